@@ -1,17 +1,16 @@
 //! Identifies the remote end of a connection, and asks the access policy for its grants.
 
-use std::collections::BTreeMap;
-
 use anyhow::Result;
 use hub_engine::{Action, Grants};
-use sdk::Node;
+use sdk::{GrantCache, Node};
 use tokio::net::TcpStream;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::watch;
 use tonic::{Code, Status};
 
+use crate::limits::GRANTS_RETRY;
 use crate::socket_owner;
 
-/// A party that the policy decides about.
+/// The user or machine whose grants apply to a connection.
 #[derive(Debug, Clone)]
 pub(crate) enum Subject {
     /// A user of this machine.
@@ -38,24 +37,18 @@ impl Subject {
 
 pub(crate) struct Access {
     node: Node,
-    cache: Mutex<Cache>,
-}
-
-/// The daemon's answers since the last change. They let local programs connect while the daemon restarts.
-#[derive(Default)]
-struct Cache {
-    change: u64,
-    machines: BTreeMap<String, Vec<api::Grant>>,
+    cache: GrantCache,
 }
 
 impl Access {
     pub(crate) fn new(node: Node) -> Self {
-        Self { node, cache: Mutex::default() }
+        Self { cache: GrantCache::new(node.clone()), node }
     }
 
     /// Fails for a client that is neither a local user nor a machine of the network.
     pub(crate) async fn identify(&self, stream: &TcpStream) -> Result<Subject> {
-        let (client, server) = (stream.peer_addr()?, stream.local_addr()?);
+        let client = stream.peer_addr()?;
+        let server = stream.local_addr()?;
         if !server.ip().is_loopback() && client.ip() != server.ip() {
             let address = client.ip().to_string();
             let request = api::WhoIsRequest { address: address.clone() };
@@ -81,7 +74,7 @@ impl Access {
         }
     }
 
-    /// Changes when any grants may have changed.
+    /// A counter that grows when any grants may have changed.
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.node.changes()
     }
@@ -95,9 +88,7 @@ impl Access {
         changes.changed().await.ok()?;
         loop {
             match self.grants(subject).await {
-                Err(error) if error.code() != Code::NotFound => {
-                    tokio::time::sleep(crate::limits::GRANTS_RETRY).await
-                }
+                Err(error) if error.code() != Code::NotFound => tokio::time::sleep(GRANTS_RETRY).await,
                 grants => return grants.ok(),
             }
         }
@@ -105,15 +96,8 @@ impl Access {
 
     /// The grants of a whole machine, and those of its users for which `includes` is true.
     async fn select(&self, machine: &str, includes: impl Fn(u32) -> bool) -> Result<Grants, Status> {
-        let mut cache = self.cache.lock().await;
-        let change = *self.changes().borrow();
-        if cache.change != change {
-            *cache = Cache { change, ..Cache::default() };
-        }
-        if !cache.machines.contains_key(machine) {
-            cache.machines.insert(machine.to_owned(), self.node.grants(machine).await?.grants);
-        }
-        let grants = cache.machines[machine].iter().filter(|grant| grant.uid.is_none_or(&includes));
+        let reply = self.cache.current(machine).await?;
+        let grants = reply.grants.iter().filter(|grant| grant.uid.is_none_or(&includes));
         Ok(Grants(grants.filter_map(|grant| Some((action(&grant.action)?, grant.pattern.clone()))).collect()))
     }
 }

@@ -1,12 +1,15 @@
 //! Accepts programs: MQTT over TCP, and MQTT or webmesh over WebSocket.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::future::ready;
+use std::rc::Rc;
 
 use futures_util::{SinkExt, TryStreamExt};
 use hub_engine::{Bytes, Identity, MESSAGE_MAX};
 use hyper::StatusCode;
 use hyper::header::{HeaderValue, ORIGIN, SEC_WEBSOCKET_PROTOCOL};
-use sdk::Permit;
+use sdk::{Permit, Quota};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -15,10 +18,13 @@ use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{self, Message};
 use tokio_util::codec::{BytesCodec, Framed};
 
-use crate::access::Subject;
-use crate::limits::{CLIENT_KEEPALIVE, CLIENT_KEEPALIVE_RETRIES, HANDSHAKE_TIMEOUT, WEBSOCKET_BUFFER};
+use crate::access::{Access, Subject};
+use crate::limits::{
+    CLIENT_CONNECTIONS_MAX, CLIENT_KEEPALIVE, CLIENT_KEEPALIVE_RETRIES, HANDSHAKE_TIMEOUT, WEBSOCKET_BUFFER,
+};
+use crate::names::Names;
 use crate::origin;
-use crate::service::Hub;
+use crate::runner::Engines;
 
 /// The engine that a WebSocket is for.
 enum Route {
@@ -38,7 +44,7 @@ pub(crate) enum Refusal {
 }
 
 impl Refusal {
-    pub(crate) fn sentence(self) -> &'static str {
+    pub(crate) fn message(self) -> &'static str {
         match self {
             Self::Unidentified => {
                 "the client cannot be identified: it must be local, a node or a guest, and wait for CONNACK before it closes"
@@ -53,81 +59,121 @@ impl Refusal {
     }
 }
 
-pub(crate) async fn accept_mqtt(hub: &Hub, stream: TcpStream) {
-    if let Some((subject, _permit)) = admit(hub, &stream).await {
-        serve_mqtt(hub, &subject, stream).await;
-    }
+/// Admits programs, and hands their connections to an engine.
+pub(crate) struct Clients {
+    access: Rc<Access>,
+    engines: Rc<Engines>,
+    names: Rc<Names>,
+    /// The origins of the web pages that may connect, besides local ones.
+    origins: Vec<String>,
+    /// By [`Subject::owner`].
+    connections: Quota<String>,
+    refusals: RefCell<BTreeMap<Refusal, u64>>,
 }
 
-pub(crate) async fn serve_mqtt(hub: &Hub, subject: &Subject, stream: impl AsyncRead + AsyncWrite) {
-    hub.topics
-        .serve(Identity::Program(subject.owner()), subject, Framed::new(stream, BytesCodec::new()))
-        .await;
-}
-
-#[expect(clippy::result_large_err, reason = "the library defines the result of the callback")]
-pub(crate) async fn accept_websocket(hub: &Hub, stream: TcpStream) {
-    let Some((subject, _permit)) = admit(hub, &stream).await else { return };
-    // The webmesh package retries after a refused upgrade, but hangs if an open socket closes before the first reply.
-    if hub.access.grants(&subject).await.is_err() {
-        return;
+impl Clients {
+    pub(crate) fn new(
+        access: Rc<Access>,
+        engines: Rc<Engines>,
+        names: Rc<Names>,
+        origins: Vec<String>,
+    ) -> Self {
+        let connections = Quota::new(CLIENT_CONNECTIONS_MAX);
+        Self { access, engines, names, origins, connections, refusals: RefCell::default() }
     }
-    let mut chosen = None;
-    let check = |request: &Request, mut response: Response| {
-        let route = chosen.insert(route(hub, request).map_err(|refusal| refuse(hub, refusal))?);
-        if matches!(route, Route::Topics) && request.headers().contains_key(SEC_WEBSOCKET_PROTOCOL) {
-            response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("mqtt"));
+
+    /// The number of refused connections, by reason.
+    pub(crate) fn refusals(&self) -> BTreeMap<Refusal, u64> {
+        self.refusals.borrow().clone()
+    }
+
+    /// Serves a connection to the MQTT port.
+    pub(crate) async fn accept_mqtt(&self, stream: TcpStream) {
+        if let Some((subject, _permit)) = self.admit(&stream).await {
+            self.serve_mqtt(&subject, stream).await;
         }
-        Ok(response)
-    };
-    let config = WebSocketConfig::default()
-        .read_buffer_size(WEBSOCKET_BUFFER)
-        .write_buffer_size(WEBSOCKET_BUFFER)
-        .max_frame_size(Some(MESSAGE_MAX))
-        .max_message_size(Some(MESSAGE_MAX));
-    let handshake = tokio_tungstenite::accept_hdr_async_with_config(stream, check, Some(config));
-    let Ok(Ok(socket)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await else { return };
-    let socket = socket
-        .with(|message: Bytes| ready(Ok::<_, tungstenite::Error>(Message::Binary(message))))
-        .try_filter(|message| ready(message.is_binary() || message.is_text()));
-    match chosen {
-        Some(Route::Topics) => hub.topics.serve(Identity::Program(subject.owner()), &subject, socket).await,
-        Some(Route::Channels { name }) => hub.channels.serve(Identity::Program(name), &subject, socket).await,
-        None => {}
     }
-}
 
-async fn admit(hub: &Hub, stream: &TcpStream) -> Option<(Subject, Permit)> {
-    let keepalive = TcpKeepalive::new().with_time(CLIENT_KEEPALIVE).with_interval(CLIENT_KEEPALIVE);
-    SockRef::from(stream).set_tcp_keepalive(&keepalive.with_retries(CLIENT_KEEPALIVE_RETRIES)).ok()?;
-    let admitted = hub.access.identify(stream).await.or(Err(Refusal::Unidentified)).and_then(|subject| {
-        hub.clients.acquire(subject.owner()).map(|permit| (subject, permit)).ok_or(Refusal::Quota)
-    });
-    admitted.inspect_err(|refusal| hub.count(*refusal)).ok()
-}
+    /// Serves an MQTT client that has already been identified.
+    pub(crate) async fn serve_mqtt(&self, subject: &Subject, stream: impl AsyncRead + AsyncWrite) {
+        let socket = Framed::new(stream, BytesCodec::new());
+        self.engines.topics.serve(Identity::Program(subject.owner()), subject, socket).await;
+    }
 
-fn route(hub: &Hub, request: &Request) -> Result<Route, Refusal> {
-    // Only browsers send the header, and pages cannot change it.
-    let is_from = |allowed: &[String]| {
-        request.headers().get(ORIGIN).is_none_or(|origin| origin::is_allowed(origin.as_bytes(), allowed))
-    };
-    let path = request.uri().path().trim_matches('/');
-    if matches!(path, "" | "mqtt") {
-        return is_from(&hub.settings.origins).then_some(Route::Topics).ok_or(Refusal::Origin);
+    /// Serves a connection to the WebSocket port.
+    #[expect(clippy::result_large_err, reason = "the library defines the result of the callback")]
+    pub(crate) async fn accept_websocket(&self, stream: TcpStream) {
+        let Some((subject, _permit)) = self.admit(&stream).await else { return };
+        // The webmesh package retries after a refused upgrade, but hangs if an open socket closes before the first reply.
+        if self.access.grants(&subject).await.is_err() {
+            return;
+        }
+        let mut chosen = None;
+        let check = |request: &Request, mut response: Response| {
+            let route = chosen.insert(self.route(request).map_err(|refusal| self.refuse(refusal))?);
+            if matches!(route, Route::Topics) && request.headers().contains_key(SEC_WEBSOCKET_PROTOCOL) {
+                response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("mqtt"));
+            }
+            Ok(response)
+        };
+        let config = WebSocketConfig::default()
+            .read_buffer_size(WEBSOCKET_BUFFER)
+            .write_buffer_size(WEBSOCKET_BUFFER)
+            .max_frame_size(Some(MESSAGE_MAX))
+            .max_message_size(Some(MESSAGE_MAX));
+        let handshake = tokio_tungstenite::accept_hdr_async_with_config(stream, check, Some(config));
+        let Ok(Ok(socket)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await else { return };
+        let socket = socket
+            .with(|message: Bytes| ready(Ok::<_, tungstenite::Error>(Message::Binary(message))))
+            .try_filter(|message| ready(message.is_binary() || message.is_text()));
+        let Engines { topics, channels } = &*self.engines;
+        match chosen {
+            Some(Route::Topics) => topics.serve(Identity::Program(subject.owner()), &subject, socket).await,
+            Some(Route::Channels { name }) => channels.serve(Identity::Program(name), &subject, socket).await,
+            None => {}
+        }
     }
-    let (name, origins) = hub.names.authenticate(path).ok_or(Refusal::Token)?;
-    if !is_from(&origins) && !is_from(&hub.settings.origins) {
-        return Err(Refusal::Origin);
-    }
-    if hub.channels.with(|switch, _| switch.is_connected(&name)) {
-        return Err(Refusal::NameInUse);
-    }
-    Ok(Route::Channels { name })
-}
 
-fn refuse(hub: &Hub, refusal: Refusal) -> ErrorResponse {
-    hub.count(refusal);
-    let mut response = ErrorResponse::new(Some(format!("{}\n", refusal.sentence())));
-    *response.status_mut() = StatusCode::FORBIDDEN;
-    response
+    async fn admit(&self, stream: &TcpStream) -> Option<(Subject, Permit)> {
+        let keepalive = TcpKeepalive::new().with_time(CLIENT_KEEPALIVE).with_interval(CLIENT_KEEPALIVE);
+        SockRef::from(stream).set_tcp_keepalive(&keepalive.with_retries(CLIENT_KEEPALIVE_RETRIES)).ok()?;
+        let admitted =
+            self.access.identify(stream).await.or(Err(Refusal::Unidentified)).and_then(|subject| {
+                self.connections
+                    .acquire(subject.owner())
+                    .map(|permit| (subject, permit))
+                    .ok_or(Refusal::Quota)
+            });
+        admitted.inspect_err(|refusal| self.count(*refusal)).ok()
+    }
+
+    fn route(&self, request: &Request) -> Result<Route, Refusal> {
+        // Only browsers send the header, and pages cannot change it.
+        let is_from = |allowed: &[String]| {
+            request.headers().get(ORIGIN).is_none_or(|origin| origin::is_allowed(origin.as_bytes(), allowed))
+        };
+        let path = request.uri().path().trim_matches('/');
+        if matches!(path, "" | "mqtt") {
+            return is_from(&self.origins).then_some(Route::Topics).ok_or(Refusal::Origin);
+        }
+        let (name, origins) = self.names.authenticate(path).ok_or(Refusal::Token)?;
+        if !is_from(&origins) && !is_from(&self.origins) {
+            return Err(Refusal::Origin);
+        }
+        if self.engines.channels.with(|switch, _| switch.is_connected(&name)) {
+            return Err(Refusal::NameInUse);
+        }
+        Ok(Route::Channels { name })
+    }
+
+    fn refuse(&self, refusal: Refusal) -> ErrorResponse {
+        self.count(refusal);
+        let mut response = ErrorResponse::new(Some(format!("{}\n", refusal.message())));
+        *response.status_mut() = StatusCode::FORBIDDEN;
+        response
+    }
+
+    fn count(&self, refusal: Refusal) {
+        *self.refusals.borrow_mut().entry(refusal).or_default() += 1;
+    }
 }

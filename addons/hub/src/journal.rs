@@ -26,14 +26,14 @@ pub(crate) struct Journal {
     /// The changes since the last commit.
     batch: Vec<u8>,
     /// Bytes that may be appended before the file is rewritten.
-    room: u64,
+    bytes_left: u64,
 }
 
 impl Journal {
     /// Reads the file, or creates it.
     pub(crate) fn open(path: &Path) -> Result<(Self, Entries)> {
         let opened = read(path).and_then(|entries| Ok((rewrite(path, &entries)?, entries)));
-        opened.with_context(|| failure(path))
+        opened.with_context(|| write_error(path))
     }
 
     /// Adds a change to the next commit.
@@ -47,20 +47,23 @@ impl Journal {
             return Ok(false);
         }
         let batch = encode_batch(&self.batch);
-        // A failed write leaves no room, so the next commit first removes its incomplete batch.
-        if self.room == 0 {
+        // A failed write leaves `bytes_left` at 0, so the next commit first removes its incomplete batch.
+        if self.bytes_left == 0 {
             let (compact, _) = Self::open(&self.path)?;
-            (self.file, self.room) = (compact.file, compact.room);
+            self.file = compact.file;
+            self.bytes_left = compact.bytes_left;
         }
-        let room = std::mem::take(&mut self.room);
-        self.file.write_all(&batch).with_context(|| failure(&self.path))?;
-        (self.room, self.batch) = (room.saturating_sub(batch.len() as u64), vec![]);
+        let bytes_left = std::mem::take(&mut self.bytes_left);
+        self.file.write_all(&batch).with_context(|| write_error(&self.path))?;
+        self.bytes_left = bytes_left.saturating_sub(batch.len() as u64);
+        self.batch = vec![];
         Ok(true)
     }
 
     /// Makes the commits so far survive a power failure.
     pub(crate) fn sync(&self) -> impl Future<Output = Result<()>> + use<> {
-        let (file, message) = (self.file.try_clone(), failure(&self.path));
+        let file = self.file.try_clone();
+        let message = write_error(&self.path);
         async { tokio::task::spawn_blocking(|| file?.sync_data()).await?.context(message) }
     }
 }
@@ -70,7 +73,8 @@ fn read(path: &Path) -> io::Result<Entries> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => vec![],
         file => file?,
     };
-    let (mut rest, mut entries) = (&file[..], Entries::new());
+    let mut rest = &file[..];
+    let mut entries = Entries::new();
     while !rest.is_empty() {
         if decode_batch(&mut rest, &mut entries).is_none() {
             let copy = path.with_extension("damaged");
@@ -96,7 +100,12 @@ fn rewrite(path: &Path, entries: &Entries) -> io::Result<Journal> {
     }
     file.into_inner()?;
     let file = replacement.commit()?;
-    Ok(Journal { path: path.to_owned(), room: file.metadata()?.len() + JOURNAL_SLACK, file, batch: vec![] })
+    Ok(Journal {
+        path: path.to_owned(),
+        bytes_left: file.metadata()?.len() + JOURNAL_SLACK,
+        file,
+        batch: vec![],
+    })
 }
 
 fn encode_change(batch: &mut Vec<u8>, key: &[u8], value: Option<&[u8]>) {
@@ -111,7 +120,8 @@ fn encode_batch(changes: &[u8]) -> Vec<u8> {
 }
 
 fn decode_batch(rest: &mut &[u8], entries: &mut Entries) -> Option<()> {
-    let (length, checksum) = (rest.try_get_u32().ok()?, rest.try_get_u32().ok()?);
+    let length = rest.try_get_u32().ok()?;
+    let checksum = rest.try_get_u32().ok()?;
     let mut changes =
         rest.split_off(..length as usize).filter(|changes| crc32fast::hash(changes) == checksum)?;
     while let Ok(length) = changes.try_get_u32() {
@@ -124,7 +134,7 @@ fn decode_batch(rest: &mut &[u8], entries: &mut Entries) -> Option<()> {
     Some(())
 }
 
-fn failure(path: &Path) -> String {
+fn write_error(path: &Path) -> String {
     format!("cannot write {}; check the free space and the permissions", path.display())
 }
 
@@ -133,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_counts_as_a_whole_or_not_at_all() {
+    fn a_truncated_or_damaged_batch_is_skipped_entirely() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("journal");
         let (mut journal, _) = Journal::open(&path).unwrap();

@@ -7,7 +7,8 @@
 //!                            access    journal
 //! ```
 //!
-//! This crate does the I/O. The two engines make all decisions about messages.
+//! This crate does the I/O. The two engines make all decisions about messages. `service` creates the parts and
+//! hands each of them the parts that it uses.
 
 mod access;
 mod cli;

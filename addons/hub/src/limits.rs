@@ -17,7 +17,7 @@ pub(crate) const DIAL_STAGGER: Duration = Duration::from_secs(4);
 /// HTTP/2 window of each engine's stream, in bytes: 80 Mbit/s at a round-trip time of 100 ms.
 pub(crate) const STREAM_WINDOW: u32 = 1 << 20;
 
-/// Connections of one local user or one machine, so that none can lock the others out.
+/// Connections of one local user or one machine, so that no client can lock the others out.
 pub(crate) const CLIENT_CONNECTIONS_MAX: usize = 1024;
 /// Idle time and interval of TCP keepalives to clients. The webmesh package sends none, and a dead tab holds its name.
 pub(crate) const CLIENT_KEEPALIVE: Duration = Duration::from_secs(20);
@@ -39,7 +39,7 @@ pub(crate) const JOURNAL_SLACK: u64 = 4 << 20;
 
 /// Characters in a program's name. It is part of a record's name, which has at most 128.
 pub(crate) const NAME_MAX: usize = 100;
-/// Names of one machine. It may have 256 records, and one announces the hub.
+/// Names of one machine. The daemon allows the hub 256 records, one of which announces the hub.
 pub(crate) const NAMES_MAX: usize = 255;
 /// Time for a simultaneous registration on another machine to arrive. Gossip takes 1.7 s at the 99th percentile.
 pub(crate) const NAME_SETTLE: Duration = Duration::from_secs(2);

@@ -1,23 +1,16 @@
-//! Keeps one HTTP/2 connection to each other hub.
+//! Keeps one link to each other hub.
 //!
-//! Each engine has its own stream, opened with CONNECT (RFC 9113, section 8.5), so back-pressure on one does not stop
-//! the other. [`Peers`] authenticates the connection. A message on a stream is a 32-bit big-endian
-//! length and the engine's bytes. An idle link sends nothing, so only one end may notice a failure: both ends dial.
+//! Each engine has its own stream of [`sdk::link`]. A message on a stream is a 32-bit big-endian length and the engine's
+//! bytes. An idle link sends nothing, so possibly only one end notices a failure. For that reason, both ends dial.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
-use http_body_util::Empty;
-use hub_engine::{Bytes, Identity, LINK_MESSAGE_MAX};
-use hyper::body::Incoming;
-use hyper::client::conn::http2::SendRequest;
-use hyper::upgrade::Upgraded;
-use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use sdk::{LocalExecutor, Peer, Peers};
-use socket2::SockRef;
+use anyhow::{Context, Result};
+use hub_engine::{Identity, LINK_MESSAGE_MAX, NodeId};
+use sdk::link::{self, LinkOptions, StreamOptions};
+use sdk::{Peer, Peers};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_local};
@@ -28,193 +21,182 @@ use crate::access::Subject;
 use crate::limits::{
     DIAL_STAGGER, HANDSHAKE_TIMEOUT, LINK_PORT, LINK_TIMEOUT, REDIAL_MAX, REDIAL_MIN, STREAM_WINDOW,
 };
-use crate::service::Hub;
+use crate::runner::Engines;
 
-/// The authorities of the two streams. The port is the version of the engine's protocol.
-const TOPICS: &str = "topics:1";
-const CHANNELS: &str = "channels:1";
-const STREAMS: u32 = 2;
+const STREAM_COUNT: u32 = 2;
+const LINK: LinkOptions = LinkOptions {
+    port: LINK_PORT,
+    ack_timeout: LINK_TIMEOUT,
+    keepalive: None,
+    stream_window: Some(STREAM_WINDOW),
+    connection_window: Some((STREAM_COUNT + 1) * STREAM_WINDOW),
+};
+const STREAMS: StreamOptions<Protocol> = StreamOptions {
+    protocols: &[Protocol::Topics, Protocol::Channels],
+    streams_max: STREAM_COUNT,
+    grace: HANDSHAKE_TIMEOUT,
+    idle_timeout: Duration::ZERO,
+};
 
+/// The engine that a stream belongs to.
+#[derive(Clone, Copy)]
+enum Protocol {
+    Topics,
+    Channels,
+}
+
+impl AsRef<str> for Protocol {
+    fn as_ref(&self) -> &str {
+        match self {
+            Self::Topics => "topics:1",
+            Self::Channels => "channels:1",
+        }
+    }
+}
+
+/// Connects the engines to those of other hubs.
 pub(crate) struct Links {
-    pub(crate) peers: Peers,
-    links: watch::Sender<BTreeMap<Peer, Link>>,
+    node_id: NodeId,
+    transport: link::Links,
+    engines: Rc<Engines>,
+    states: watch::Sender<BTreeMap<Peer, LinkState>>,
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct Link {
+pub(crate) struct LinkState {
     streams: u32,
-    /// Why the last attempt to open it has failed.
+    /// Why the last attempt to open the link has failed.
     pub(crate) error: Option<String>,
 }
 
-impl Link {
+impl LinkState {
     pub(crate) fn is_open(&self) -> bool {
-        self.streams >= STREAMS
+        self.streams >= STREAM_COUNT
     }
 }
 
 impl Links {
-    pub(crate) fn new(peers: Peers) -> Self {
-        Self { peers, links: watch::Sender::default() }
+    pub(crate) fn new(node_id: NodeId, peers: Peers, engines: Rc<Engines>) -> Self {
+        Self { node_id, transport: link::Links::new(peers, LINK), engines, states: watch::Sender::default() }
     }
 
-    pub(crate) fn link(&self, peer: &Peer) -> Link {
-        self.links.borrow().get(peer).cloned().unwrap_or_default()
+    pub(crate) fn peers(&self) -> &Peers {
+        self.transport.peers()
     }
 
-    fn update(&self, peer: &Peer, change: impl FnOnce(&mut Link)) {
-        let peers = self.peers.all();
-        self.links.send_modify(|links| {
-            change(links.entry(peer.clone()).or_default());
-            links.retain(|peer, link| link.streams > 0 || peers.contains(peer));
+    pub(crate) fn state(&self, peer: &Peer) -> LinkState {
+        self.states.borrow().get(peer).cloned().unwrap_or_default()
+    }
+
+    /// Dials every hub that the records announce.
+    pub(crate) async fn dial_all(self: Rc<Self>) {
+        let mut tasks = BTreeMap::<Peer, JoinHandle<()>>::new();
+        let mut changes = self.peers().changes();
+        loop {
+            tasks.retain(|_, task| !task.is_finished());
+            for peer in self.peers().all() {
+                tasks.entry(peer.clone()).or_insert_with(|| spawn_local(self.clone().keep_linked(peer)));
+            }
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Serves a connection to the link port.
+    pub(crate) async fn accept(self: &Rc<Self>, socket: TcpStream) {
+        let links = self.clone();
+        let serve = move |peer, protocol, stream| {
+            let links = links.clone();
+            async move { links.serve_stream(&peer, protocol, stream).await }
+        };
+        let _closed = self.transport.serve_streams(socket, &STREAMS, serve).await;
+    }
+
+    /// An open link outlives the peer's record, which is missing for a moment when a daemon restarts.
+    async fn keep_linked(self: Rc<Self>, peer: Peer) {
+        let mut states = self.states.subscribe();
+        let mut pause = REDIAL_MIN;
+        loop {
+            drop(states.wait_for(|states| !states.get(&peer).is_some_and(LinkState::is_open)).await);
+            if self.node_id > peer.id {
+                sleep(DIAL_STAGGER).await;
+            }
+            if !self.peers().all().contains(&peer) {
+                return;
+            }
+            let began = Instant::now();
+            if !self.state(&peer).is_open() {
+                let error = self.dial(&peer).await.err().map(|error| format!("{error:#}"));
+                self.update(&peer, |state| state.error = error);
+            }
+            pause = if began.elapsed() > REDIAL_MAX { REDIAL_MIN } else { REDIAL_MAX.min(pause * 2) };
+            sleep(pause).await;
+        }
+    }
+
+    /// Opens a link and serves it until one of its streams ends.
+    async fn dial(&self, peer: &Peer) -> Result<()> {
+        let connected = timeout(HANDSHAKE_TIMEOUT, self.transport.connect(peer)).await;
+        let (sender, connection) = connected.ok().context("no answer")??;
+        if self.state(peer).is_open() {
+            return Ok(());
+        }
+        let run = async |protocol: Protocol| {
+            let opened =
+                timeout(HANDSHAKE_TIMEOUT, link::open_stream(sender.clone(), protocol.as_ref())).await;
+            let stream = opened.ok().context("the hub does not answer")??;
+            self.serve_stream(peer, protocol, stream.context("the hub has another version")?).await;
+            Ok(())
+        };
+        tokio::select! {
+            result = run(Protocol::Topics) => result,
+            result = run(Protocol::Channels) => result,
+            result = connection => Ok(result?),
+        }
+    }
+
+    async fn serve_stream(&self, peer: &Peer, protocol: Protocol, stream: link::Stream) {
+        let socket = LengthDelimitedCodec::builder().max_frame_length(LINK_MESSAGE_MAX).new_framed(stream);
+        let identity = Identity::Hub(peer.id.clone());
+        let subject = Subject::Hub(peer.id.clone());
+        let _counted = CountedStream::new(self, peer);
+        match protocol {
+            Protocol::Topics => self.engines.topics.serve(identity, &subject, socket).await,
+            Protocol::Channels => self.engines.channels.serve(identity, &subject, socket).await,
+        }
+    }
+
+    fn update(&self, peer: &Peer, change: impl FnOnce(&mut LinkState)) {
+        let peers = self.peers().all();
+        self.states.send_modify(|states| {
+            change(states.entry(peer.clone()).or_default());
+            states.retain(|peer, state| state.streams > 0 || peers.contains(peer));
         });
     }
 }
 
-/// Dials every hub that the records announce.
-pub(crate) async fn dial_all(hub: Rc<Hub>) {
-    let mut tasks = BTreeMap::<Peer, JoinHandle<()>>::new();
-    let mut changes = hub.links.peers.changes();
-    loop {
-        tasks.retain(|_, task| !task.is_finished());
-        for peer in hub.links.peers.all() {
-            tasks.entry(peer.clone()).or_insert_with(|| spawn_local(keep_linked(hub.clone(), peer)));
-        }
-        if changes.changed().await.is_err() {
-            return;
-        }
-    }
+/// Counts a stream in its [`LinkState`] until it is dropped.
+struct CountedStream<'a> {
+    links: &'a Links,
+    peer: &'a Peer,
 }
-
-/// An open link outlives the peer's record, which is missing for a moment when a daemon restarts.
-async fn keep_linked(hub: Rc<Hub>, peer: Peer) {
-    let (mut links, mut pause) = (hub.links.links.subscribe(), REDIAL_MIN);
-    loop {
-        drop(links.wait_for(|links| !links.get(&peer).is_some_and(Link::is_open)).await);
-        if hub.node.id > peer.id {
-            sleep(DIAL_STAGGER).await;
-        }
-        if !hub.links.peers.all().contains(&peer) {
-            return;
-        }
-        let began = Instant::now();
-        if !hub.links.link(&peer).is_open() {
-            let error = dial(&hub, &peer).await.err().map(|error| format!("{error:#}"));
-            hub.links.update(&peer, |link| link.error = error);
-        }
-        pause = if began.elapsed() > REDIAL_MAX { REDIAL_MIN } else { REDIAL_MAX.min(pause * 2) };
-        sleep(pause).await;
-    }
-}
-
-/// Opens a link and serves it until one of its streams ends.
-async fn dial(hub: &Hub, peer: &Peer) -> Result<()> {
-    let stream = timeout(HANDSHAKE_TIMEOUT, hub.links.peers.connect(peer, LINK_PORT))
-        .await
-        .ok()
-        .context("no answer")??;
-    if hub.links.link(peer).is_open() {
-        return Ok(());
-    }
-    SockRef::from(&stream).set_tcp_user_timeout(Some(LINK_TIMEOUT))?;
-    let (sender, connection) = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
-        .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size((STREAMS + 1) * STREAM_WINDOW)
-        .handshake(TokioIo::new(stream))
-        .await?;
-    let run = async |authority| {
-        let opened = timeout(HANDSHAKE_TIMEOUT, open_stream(sender.clone(), authority)).await;
-        serve_stream(hub, peer, authority, opened.ok().context("the hub does not answer")??).await;
-        Ok(())
-    };
-    tokio::select! {
-        result = run(TOPICS) => result,
-        result = run(CHANNELS) => result,
-        result = connection => Ok(result?),
-    }
-}
-
-async fn open_stream(mut sender: SendRequest<Empty<Bytes>>, authority: &str) -> Result<Upgraded> {
-    let response = sender.send_request(Request::connect(authority).body(Empty::new())?).await?;
-    ensure!(response.status().is_success(), "the hub has another version");
-    Ok(hyper::upgrade::on(response).await?)
-}
-
-/// Serves a connection to the link port.
-pub(crate) async fn accept(hub: &Rc<Hub>, mut stream: TcpStream) {
-    let Some((peer, _permit)) = hub.links.peers.accept(&mut stream).await else { return };
-    let _closed = SockRef::from(&stream).set_tcp_user_timeout(Some(LINK_TIMEOUT));
-    // Each stream holds a receiver. A connection without one is closed.
-    let streams = watch::Sender::new(());
-    let service = hyper::service::service_fn(|request| {
-        accept_stream(hub.clone(), peer.clone(), request, streams.clone())
-    });
-    let connection = hyper::server::conn::http2::Builder::new(LocalExecutor)
-        .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size((STREAMS + 1) * STREAM_WINDOW)
-        .max_concurrent_streams(STREAMS)
-        .serve_connection(TokioIo::new(stream), service);
-    let unused = async {
-        sleep(HANDSHAKE_TIMEOUT).await;
-        streams.closed().await;
-    };
-    tokio::select! {
-        _ = connection => {}
-        () = unused => {}
-    }
-}
-
-async fn accept_stream(
-    hub: Rc<Hub>,
-    peer: Peer,
-    request: Request<Incoming>,
-    streams: watch::Sender<()>,
-) -> hyper::http::Result<Response<Empty<Bytes>>> {
-    let is_requested = |known: &&str| request.uri().authority().is_some_and(|authority| authority == *known);
-    let (&Method::CONNECT, Some(authority)) =
-        (request.method(), [TOPICS, CHANNELS].into_iter().find(is_requested))
-    else {
-        return Response::builder().status(StatusCode::NOT_IMPLEMENTED).body(Empty::new());
-    };
-    let in_use = streams.subscribe();
-    spawn_local(async move {
-        if let Ok(stream) = hyper::upgrade::on(request).await {
-            serve_stream(&hub, &peer, authority, stream).await;
-        }
-        drop(in_use);
-    });
-    Ok(Response::new(Empty::new()))
-}
-
-async fn serve_stream(hub: &Hub, peer: &Peer, authority: &str, stream: Upgraded) {
-    let socket =
-        LengthDelimitedCodec::builder().max_frame_length(LINK_MESSAGE_MAX).new_framed(TokioIo::new(stream));
-    let (identity, subject) = (Identity::Hub(peer.id.clone()), Subject::Hub(peer.id.clone()));
-    let _counted = CountedStream::new(&hub.links, peer);
-    if authority == TOPICS {
-        hub.topics.serve(identity, &subject, socket).await;
-    } else {
-        hub.channels.serve(identity, &subject, socket).await;
-    }
-}
-
-struct CountedStream<'a>(&'a Links, &'a Peer);
 
 impl<'a> CountedStream<'a> {
     fn new(links: &'a Links, peer: &'a Peer) -> Self {
-        links.update(peer, |link| *link = Link { streams: link.streams + 1, error: None });
-        if links.link(peer).streams == STREAMS {
+        links.update(peer, |state| *state = LinkState { streams: state.streams + 1, error: None });
+        if links.state(peer).streams == STREAM_COUNT {
             tracing::info!("linked to the hub of {}", peer.name);
         }
-        Self(links, peer)
+        Self { links, peer }
     }
 }
 
 impl Drop for CountedStream<'_> {
     fn drop(&mut self) {
-        if self.0.link(self.1).streams == STREAMS {
-            tracing::info!("the link to the hub of {} has closed", self.1.name);
+        if self.links.state(self.peer).streams == STREAM_COUNT {
+            tracing::info!("the link to the hub of {} has closed", self.peer.name);
         }
-        self.0.update(self.1, |link| link.streams -= 1);
+        self.links.update(self.peer, |state| state.streams -= 1);
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! A machine claims a name with the permanent record `hub/name/NAME`, whose value is the time in milliseconds since
 //! 1970, in decimal. A hub keeps the first owner that it has seen until that record is deleted, so a later claim cannot
-//! take a name, whatever time it states. A hub that first sees several claims accepts none. The time only tells
-//! two hubs that register at the same moment which of them must withdraw.
+//! take a name, even with an earlier time. A hub that first sees several claims accepts none. The time only decides
+//! which of two hubs must withdraw if both register at the same moment.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ pub(crate) struct Names {
     stored: RefCell<Stored>,
     journal: RefCell<Journal>,
     /// Held during a registration or revocation.
-    changing: Mutex<()>,
+    writing: Mutex<()>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -62,19 +62,19 @@ impl Names {
         let stored = stored
             .with_context(|| format!("{} is from a newer version; update hopmesh-hub", path.display()))?;
         let records = node.records(PREFIX).await?;
-        Ok(Self { node, records, stored: stored.into(), journal: journal.into(), changing: Mutex::new(()) })
+        Ok(Self { node, records, stored: stored.into(), journal: journal.into(), writing: Mutex::new(()) })
     }
 
-    /// Claims a name for this machine, and returns its secret. Repeating it returns the same secret, and adds origins.
+    /// Claims a name for this machine, and returns its secret. A repeated call returns the same secret and adds origins.
     pub(crate) async fn register(&self, name: &str, origins: Vec<String>) -> Result<String> {
         ensure!(
             is_valid(name),
             "a name has up to {NAME_MAX} letters, digits, '.', '_' and '-', starts with a letter or digit, and is not \"ws\""
         );
-        let _changing = self.changing.lock().await;
+        let _writing = self.writing.lock().await;
         match self.owner(name) {
             Some(owner) if owner.node_id == self.node.id => {}
-            Some(owner) => bail!(taken(&owner)),
+            Some(owner) => bail!(already_owned(&owner)),
             None => self.claim(name).await?,
         }
         let secret = {
@@ -90,7 +90,7 @@ impl Names {
 
     /// Invalidates a token and releases its name.
     pub(crate) async fn revoke(&self, name: &str) -> Result<()> {
-        let _changing = self.changing.lock().await;
+        let _writing = self.writing.lock().await;
         let is_ours = self.claims().iter().any(|claim| claim.name == name && claim.node_id == self.node.id);
         ensure!(is_ours, "this machine has no token for {name:?}: `hopmesh hub status` lists the names");
         self.release(name).await?;
@@ -121,7 +121,7 @@ impl Names {
         }
     }
 
-    /// All claims, sorted.
+    /// All claims, sorted by name and precedence.
     pub(crate) fn claims(&self) -> Vec<Claim> {
         let claim = |record: &api::Record| {
             let name = record.name.strip_prefix(PREFIX).filter(|name| is_valid(name))?.to_owned();
@@ -158,12 +158,12 @@ impl Names {
             && first.node_id != self.node.id
         {
             self.release(name).await?;
-            bail!(taken(&first));
+            bail!(already_owned(&first));
         }
         Ok(())
     }
 
-    /// Returns when this hub has seen the deletion, so that the next command starts from it.
+    /// Deletes our claim, and waits until the records show that, so that the next command does not see the claim.
     async fn release(&self, name: &str) -> Result<()> {
         let key = (format!("{PREFIX}{name}"), self.node.id.clone());
         self.node.client()?.records().delete(api::DeleteRecordRequest { name: key.0.clone() }).await?;
@@ -191,13 +191,13 @@ fn choose_owners(claims: Vec<Claim>, previous: &BTreeMap<String, NodeId>) -> BTr
     owners.map(|claim| (claim.name.clone(), claim.node_id.clone())).collect()
 }
 
-/// The webmesh package uses "ws" for the hub, and "-" for all programs.
+/// Whether a program may have this name. The webmesh package uses "ws" for the hub, and "-" for all programs.
 fn is_valid(name: &str) -> bool {
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     is_plain && name.starts_with(char::is_alphanumeric) && name.len() <= NAME_MAX && name != "ws"
 }
 
-fn taken(Claim { name, node, .. }: &Claim) -> String {
+fn already_owned(Claim { name, node, .. }: &Claim) -> String {
     format!(
         "the name {name} belongs to the machine {node}: choose another, or run `hopmesh hub revoke {name}` there"
     )

@@ -1,4 +1,4 @@
-//! Connects one [`Engine`] with sockets, a timer and a journal.
+//! Connects each [`Engine`] with sockets, a timer and a journal.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -9,7 +9,9 @@ use std::time::Instant;
 
 use anyhow::Result;
 use futures_util::{Sink, SinkExt, StreamExt, TryStream, TryStreamExt};
+use hub_broker::Broker;
 use hub_engine::{Bytes, ConnectionId, Engine, Identity, Output, Remote, Start};
+use hub_switch::Switch;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout_at};
 
@@ -17,12 +19,19 @@ use crate::access::{Access, Subject};
 use crate::journal::Journal;
 use crate::limits::{BATCH_MAX, LINGER, SYNC_DELAY};
 
+/// The hub's two engines.
+pub(crate) struct Engines {
+    pub(crate) topics: Runner<Broker>,
+    pub(crate) channels: Runner<Switch>,
+}
+
+/// Runs one engine.
 pub(crate) struct Runner<E> {
     state: RefCell<State<E>>,
     access: Rc<Access>,
-    /// The timer must fire sooner.
+    /// Notified when the timer must fire sooner.
     rescheduled: Notify,
-    /// The journal has a new commit, or has failed.
+    /// Notified when the journal has a new commit, or has failed.
     written: Notify,
 }
 
@@ -30,7 +39,8 @@ struct State<E> {
     engine: E,
     journal: Journal,
     connections: BTreeMap<ConnectionId, Connection>,
-    opened: u64,
+    /// The number in the latest [`ConnectionId`].
+    last_id: u64,
     /// When the timer fires. The engine's deadline may be later by now.
     timer: Option<Instant>,
     /// Outputs that wait for the journal's commit.
@@ -38,7 +48,7 @@ struct State<E> {
     failure: Option<anyhow::Error>,
 }
 
-/// Dropping it closes the socket.
+/// The engine's end of a connection. Dropping it closes the socket.
 struct Connection {
     identity: Identity,
     /// The engine bounds this queue.
@@ -61,12 +71,11 @@ impl<E: Engine> Runner<E> {
             unix: sdk::unix_time(),
             stored,
         };
-        let (engine, connections) = (create(start, Instant::now()), BTreeMap::new());
         let state = State {
-            engine,
+            engine: create(start, Instant::now()),
             journal,
-            connections,
-            opened: 0,
+            connections: BTreeMap::new(),
+            last_id: 0,
             timer: Some(Instant::now()),
             outputs: vec![],
             failure: None,
@@ -92,9 +101,10 @@ impl<E: Engine> Runner<E> {
     ) {
         let mut changes = self.access.changes();
         let Ok(mut grants) = self.access.grants(subject).await else { return };
-        let ((outbound, queue), (is_paused, mut paused)) = (mpsc::unbounded_channel(), watch::channel(false));
+        let (outbound, queue) = mpsc::unbounded_channel();
+        let (is_paused, mut paused) = watch::channel(false);
         let id = self.add(Connection { identity: identity.clone(), outbound, is_paused });
-        let _closes_if_cancelled = Closer(self, id);
+        let _close_on_drop = CloseOnDrop(self, id);
         self.with(|engine, now| engine.handle_open(id, Remote { identity, grants: grants.clone() }, now));
 
         let (sink, mut stream) = socket.into_stream().split();
@@ -125,7 +135,8 @@ impl<E: Engine> Runner<E> {
 
     /// Calls the engine, then carries out its outputs.
     pub(crate) fn with<T>(&self, call: impl FnOnce(&mut E, Instant) -> T) -> T {
-        let (state, now) = (&mut *self.state.borrow_mut(), Instant::now());
+        let state = &mut *self.state.borrow_mut();
+        let now = Instant::now();
         state.engine.set_wall_clock(sdk::unix_time(), now);
         let result = call(&mut state.engine, now);
         if let Some(deadline) = state.collect_outputs(now)
@@ -170,24 +181,26 @@ impl<E: Engine> Runner<E> {
         }
     }
 
-    /// A failed socket discards messages until the reader ends, because its last messages may still be unread.
+    /// Writes the queue to the socket. After a failure, it discards messages instead of returning, because the client's
+    /// last messages may still be unread.
     async fn write(
         &self,
         id: ConnectionId,
         mut queue: mpsc::UnboundedReceiver<Bytes>,
         mut sink: impl Sink<Bytes> + Unpin,
     ) {
-        let (mut batch, mut works) = (vec![], true);
+        let mut batch = vec![];
+        let mut is_writable = true;
         while queue.recv_many(&mut batch, BATCH_MAX).await > 0 {
             let bytes = batch.iter().map(Bytes::len).sum();
             let mut messages = futures_util::stream::iter(batch.drain(..).map(Ok));
-            works = works && sink.send_all(&mut messages).await.is_ok();
+            is_writable = is_writable && sink.send_all(&mut messages).await.is_ok();
             self.with(|engine, now| engine.handle_sent(id, bytes, now));
         }
         let _already_closed = sink.close().await;
     }
 
-    /// A new link replaces the old one to the same hub.
+    /// Adds a connection. A new link replaces the old one to the same hub.
     fn add(&self, connection: Connection) -> ConnectionId {
         if matches!(connection.identity, Identity::Hub(_)) {
             let is_same = |(id, old): (&ConnectionId, &Connection)| {
@@ -197,8 +210,8 @@ impl<E: Engine> Runner<E> {
             old.into_iter().for_each(|old| self.close(old));
         }
         let mut state = self.state.borrow_mut();
-        state.opened += 1;
-        let id = ConnectionId(state.opened);
+        state.last_id += 1;
+        let id = ConnectionId(state.last_id);
         state.connections.insert(id, connection);
         id
     }
@@ -242,9 +255,10 @@ impl<E: Engine> State<E> {
     }
 }
 
-struct Closer<'r, E: Engine>(&'r Runner<E>, ConnectionId);
+/// Closes a connection whose task is cancelled.
+struct CloseOnDrop<'r, E: Engine>(&'r Runner<E>, ConnectionId);
 
-impl<E: Engine> Drop for Closer<'_, E> {
+impl<E: Engine> Drop for CloseOnDrop<'_, E> {
     fn drop(&mut self) {
         self.0.close(self.1);
     }

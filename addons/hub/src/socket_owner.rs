@@ -29,7 +29,8 @@ pub(crate) fn uid(client: SocketAddr, server: SocketAddr) -> io::Result<u32> {
     let mut reply = [0; UID + 8];
     rustix::net::recv(&socket, &mut reply, RecvFlags::DONTWAIT)?;
     let mut owner = &reply[UID..];
-    let (uid, inode) = (owner.get_u32_ne(), owner.get_u32_ne());
+    let uid = owner.get_u32_ne();
+    let inode = owner.get_u32_ne();
     // The kernel reports a closed socket as root's, and falls back to a listener on the same port.
     let is_open =
         (&reply[TYPE..]).get_u16_ne() == SOCK_DIAG_BY_FAMILY && reply[STATE] != TCP_LISTEN && inode != 0;
@@ -64,7 +65,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     #[test]
-    fn a_closed_socket_does_not_count_as_roots() {
+    fn a_closed_socket_is_not_attributed_to_root() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let server = listener.local_addr().unwrap();
         let stream = TcpStream::connect(server).unwrap();

@@ -1,68 +1,65 @@
-//! The grants of the nodes that we deal with. They stay in force while the daemon does not run.
-
-use std::cell::RefCell;
-use std::collections::BTreeMap;
+//! Looks up the grants of users. The last grants stay in force while the daemon does not answer.
 
 use nsm_protocol::denied;
-use sdk::Node;
-use tonic::Status;
+use sdk::{GrantCache, Node};
+use tonic::Result;
 
-/// The action of a client.
-pub(crate) const WIRE: &str = "wire";
-/// The action of an endpoint.
-pub(crate) const OFFER: &str = "offer";
+/// An action that needs a grant for its service.
+#[derive(Clone, Copy)]
+pub(crate) enum Action {
+    /// Request a vwire, as a client.
+    Connect,
+    /// Provide the service, as an endpoint.
+    Offer,
+}
+
+impl Action {
+    /// The name in the access policy.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Connect => "wire",
+            Self::Offer => "offer",
+        }
+    }
+}
+
+/// A user of some node.
+#[derive(Clone, Copy)]
+pub(crate) struct User<'a> {
+    /// The node ID.
+    pub(crate) node: &'a str,
+    pub(crate) uid: u32,
+}
+
+/// The users to whom a grant applies.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Grantee {
+    /// All users of the machine.
+    Machine,
+    /// One user, whom the grant names.
+    User,
+}
 
 pub(crate) struct Access {
-    node: Node,
-    grants: RefCell<BTreeMap<String, Vec<api::Grant>>>,
+    cache: GrantCache,
 }
 
 impl Access {
     pub(crate) fn new(node: Node) -> Self {
-        Self { node, grants: RefCell::default() }
+        Self { cache: GrantCache::new(node) }
     }
 
-    /// Fails with `PERMISSION_DENIED` if the policy forbids the action, and with another code if it is unknown.
-    pub(crate) async fn require(
-        &self,
-        node: &str,
-        uid: u32,
-        action: &str,
-        service: &str,
-    ) -> Result<(), Status> {
-        if !self.grants.borrow().contains_key(node) {
-            self.load(node).await?;
-        }
-        self.has(node, action, service, |only| only.is_none_or(|only| only == uid))
-            .then_some(())
-            .ok_or_else(denied)
-    }
-
-    /// Whether a grant that [`Self::require`] has loaded applies. `is_for` gets the user that the grant names.
-    pub(crate) fn has(
-        &self,
-        node: &str,
-        action: &str,
-        service: &str,
-        is_for: impl Fn(Option<u32>) -> bool,
-    ) -> bool {
-        self.grants.borrow().get(node).into_iter().flatten().any(|grant| {
-            grant.action == action && ["#", service].contains(&grant.pattern.as_str()) && is_for(grant.uid)
-        })
-    }
-
-    pub(crate) async fn reload(&self) {
-        let nodes: Vec<_> = self.grants.borrow().keys().cloned().collect();
-        for node in nodes {
-            if self.load(&node).await.is_err_and(|error| error.code() == tonic::Code::NotFound) {
-                self.grants.borrow_mut().remove(&node);
-            }
-        }
-    }
-
-    async fn load(&self, node: &str) -> Result<(), Status> {
-        let grants = self.node.grants(node).await?.grants;
-        self.grants.borrow_mut().insert(node.into(), grants);
-        Ok(())
+    /// Returns the grantee of the most specific grant that applies. Fails with `PERMISSION_DENIED` if none does, and with
+    /// another code if the grants are unknown.
+    pub(crate) async fn require(&self, user: User<'_>, action: Action, service: &str) -> Result<Grantee> {
+        let reply = self.cache.current_or_last(user.node).await?;
+        let matches = |grant: &&api::Grant| {
+            grant.action == action.name() && ["#", service].contains(&grant.pattern.as_str())
+        };
+        let grantee = |grant: &api::Grant| match grant.uid {
+            None => Some(Grantee::Machine),
+            Some(uid) => (uid == user.uid).then_some(Grantee::User),
+        };
+        reply.grants.iter().filter(matches).filter_map(grantee).max().ok_or_else(denied)
     }
 }

@@ -11,8 +11,8 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use crate::limits::CALL_TIMEOUT;
-use crate::link::excerpt;
-use crate::{PROGRAM, manager};
+use crate::message::excerpt;
+use crate::{PROGRAM, gateway, manager};
 
 /// Manage network services, with the API of Network Service Mesh
 #[derive(Debug, clap::Parser)]
@@ -52,8 +52,9 @@ impl NsmCommand {
 }
 
 async fn status(options: &Options) -> Result<()> {
-    let (socket, workloads) = (options.socket(PROGRAM), manager::workload_socket(options));
-    let channel = manager::dial(&socket, &options.network).await?.channel;
+    let socket = options.socket(PROGRAM);
+    let workloads = manager::workload_socket(options);
+    let channel = gateway::dial(options).await?.channel;
     let mut monitor = MonitorConnectionClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
     let mut events = monitor.monitor_connections(MonitorScopeSelector::default()).await?.into_inner();
     let ends = events.message().await?.unwrap_or_default().connections.len();
@@ -66,7 +67,8 @@ async fn status(options: &Options) -> Result<()> {
     );
     let mut endpoints = vec![];
     while let Some(endpoint) = found.message().await?.and_then(|reply| reply.network_service_endpoint) {
-        let (name, services) = (endpoint.name, endpoint.network_service_names);
+        let name = endpoint.name;
+        let services = endpoint.network_service_names;
         let node = endpoint.url.trim_start_matches("hopmesh://");
         text += &format!("\nEndpoint:     {name} on {node} offers {}", excerpt(&services.join(", ")));
         endpoints.push(json!({"name": name, "node": node, "services": services}));

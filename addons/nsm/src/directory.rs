@@ -7,13 +7,20 @@ use nsm_protocol::registry::{NetworkService, NetworkServiceEndpoint};
 use prost::Message;
 use sdk::Records;
 
-use crate::access::{Access, OFFER};
+use crate::access::{Access, Action, User};
 use crate::message::Registration;
 
 pub(crate) const SERVICES: &str = "nsm/service/";
 pub(crate) const ENDPOINTS: &str = "nsm/endpoint/";
+/// The service that the manager itself provides: the device becomes a guest of this node.
+pub(crate) const MESH: &str = "mesh";
+/// The payloads in NSM's API.
 pub(crate) const ETHERNET: &str = "ETHERNET";
 pub(crate) const IP: &str = "IP";
+
+pub(crate) fn payload(is_ethernet: bool) -> &'static str {
+    if is_ethernet { ETHERNET } else { IP }
+}
 
 /// An endpoint on some node.
 pub(crate) struct Offer {
@@ -47,10 +54,11 @@ impl Directory {
                 directory.own.insert(name.clone(), registration.clone());
             }
             let Registration { uid, service, endpoint, version } = registration;
+            let user = User { node: &node, uid };
             let owner = vec![format!("{}/uid/{uid}", record.owner)];
             if let Some(mut service) =
                 service.filter(|service| name.strip_prefix(SERVICES) == Some(&service.name))
-                && access.require(&node, uid, OFFER, &service.name).await.is_ok()
+                && access.require(user, Action::Offer, &service.name).await.is_ok()
             {
                 service.path_ids.clone_from(&owner);
                 if node == own_id && version > 0 {
@@ -62,7 +70,7 @@ impl Directory {
                 endpoint.filter(|endpoint| name.strip_prefix(ENDPOINTS) == Some(&endpoint.name))
             {
                 for service in std::mem::take(&mut endpoint.network_service_names) {
-                    if access.require(&node, uid, OFFER, &service).await.is_ok()
+                    if access.require(user, Action::Offer, &service).await.is_ok()
                         && !endpoint.network_service_names.contains(&service)
                     {
                         endpoint.network_service_names.push(service);
@@ -76,16 +84,16 @@ impl Directory {
         directory
     }
 
-    /// The definition of a service. One that nobody has registered has no `matches`.
+    /// The definition of a service. An unregistered service has no `matches`.
     pub(crate) fn service(&self, name: &str) -> NetworkService {
         let latest = self.services.get(name).map(|(_, service)| service);
         self.defined_here.get(name).or(latest).cloned().unwrap_or_default()
     }
 
-    /// The payload of wires to a node's endpoints. That node's own registration has priority.
-    pub(crate) fn payload(&self, service: &str, node: &str) -> &'static str {
+    /// Whether vwires to a node's endpoints carry Ethernet frames. That node's own registration has priority.
+    pub(crate) fn is_ethernet(&self, service: &str, node: &str) -> bool {
         let own = self.is_ethernet.get(&(service.into(), node.into())).copied();
-        if own.unwrap_or_else(|| self.service(service).payload == ETHERNET) { ETHERNET } else { IP }
+        own.unwrap_or_else(|| self.service(service).payload == ETHERNET)
     }
 
     fn add_service(&mut self, node: &str, version: u64, service: NetworkService) {

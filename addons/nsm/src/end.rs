@@ -1,39 +1,34 @@
-//! The ends of wires on this machine: their table, their start and their removal.
+//! One end of a vwire on this machine.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::cell::{Cell, Ref, RefCell};
+use std::time::Duration;
 
 use api::{OpenWireRequest, WireRole};
-use nsm_protocol::connection::{Connection, ConnectionEventType, State as ConnectionState};
-use sdk::{Permit, Quota};
-use tokio::sync::watch;
-use tokio::task::{JoinSet, spawn_local};
-use tokio::time::{Instant, timeout};
-use tonic::Status;
+use nsm_protocol::connection::Connection;
+use nsm_protocol::path;
+use sdk::Permit;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
 
-use crate::limits::{CLOSE_TIMEOUT, USER_WIRES_MAX, WIRES_MAX};
-use crate::manager::Manager;
-use crate::message::{Call, State};
+use crate::limits::LEASE;
+use crate::message::{EndState, excerpt};
+use crate::owner::Owner;
 
-/// The reason after which our own clients do not ask again.
-pub(crate) const BY_OPERATOR: &str = "operator";
-/// The reason when a request replaces a wire. Its client must not heal in addition.
-pub(crate) const REPLACED: &str = "the client has requested another wire";
-/// The role of a client whose wire belongs to the manager of another network. Our node does not know it.
+/// The role of a client whose vwire belongs to the manager of another network. Our node does not know such an end.
 pub(crate) const GATEWAY: WireRole = WireRole::Unspecified;
 
 pub(crate) struct End {
-    pub(crate) wire: OpenWireRequest,
-    /// The key under which requests find and lock it.
+    /// The request that opens this end in the node.
+    pub(crate) vwire: OpenWireRequest,
+    /// The key under which requests find and lock this end.
     pub(crate) key: Key,
-    pub(crate) state: RefCell<State>,
-    /// When the other end's manager last confirmed the wire.
-    pub(crate) confirmed: Cell<Instant>,
-    /// When the local program last refreshed it.
-    pub(crate) refreshed: Cell<Instant>,
-    /// Its watchers, which end with it.
-    pub(crate) tasks: RefCell<JoinSet<()>>,
+    state: RefCell<EndState>,
+    /// When the other end's manager last confirmed the vwire.
+    confirmed: Cell<Instant>,
+    /// When the local program last refreshed the vwire.
+    refreshed: Cell<Instant>,
+    /// Tasks that run until the next refresh, or until the end closes.
+    watchers: RefCell<JoinSet<()>>,
     _permit: Permit,
 }
 
@@ -43,166 +38,147 @@ pub(crate) enum Key {
     Id(String),
     /// The ID that a client has chosen, and its user.
     Client(String, u32),
-    /// The role, the other node and the number of the wire.
+    /// The role, the other node and the number of the vwire.
     Number(WireRole, String, u32),
 }
 
-pub(crate) struct Ends {
-    index: RefCell<BTreeMap<Key, Rc<End>>>,
-    /// Dropping a sender wakes the tasks that wait for its key.
-    locks: RefCell<BTreeMap<Key, watch::Sender<()>>>,
-    users: Quota<u32>,
-    operators: Quota<u32>,
-    nodes: Quota<String>,
+/// Why an end closes.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum CloseReason {
+    ByClient,
+    /// Our own clients do not request the vwire again after this reason.
+    ByOperator,
+    /// A request has replaced the vwire. Its client must not heal it as well.
+    Replaced,
+    OwnerExited,
+    TokenExpired,
+    LeaseExpired,
+    Forbidden,
+    Deselected,
+    Unregistered,
+    ClientEndClosed,
+    EndpointEndClosed,
+    ByEndpoint,
+    DeviceLost,
+    /// The text of the node, another manager or an endpoint.
+    Reported(String),
 }
 
-/// The exclusive right to change the end with one key.
-pub(crate) struct Lock<'a>(&'a Ends, Key);
+impl CloseReason {
+    /// The reason that an endpoint or another manager has sent, which may be hostile.
+    pub(crate) fn untrusted(text: &str) -> Self {
+        Self::Reported(excerpt(text))
+    }
 
-impl Ends {
-    pub(crate) fn new() -> Self {
-        Self {
-            index: RefCell::default(),
-            locks: RefCell::default(),
-            users: Quota::new(USER_WIRES_MAX),
-            operators: Quota::new(WIRES_MAX),
-            nodes: Quota::new(WIRES_MAX),
+    /// The text for the log and for the programs at both ends.
+    pub(crate) fn text(&self) -> &str {
+        match self {
+            Self::ByClient => "the client has closed the wire",
+            Self::ByOperator => "operator",
+            Self::Replaced => "the client has requested another wire",
+            Self::OwnerExited => "the process at one end has exited",
+            Self::TokenExpired => "its token has expired",
+            Self::LeaseExpired => "the other machine does not answer",
+            Self::Forbidden => "the access policy no longer permits it",
+            Self::Deselected => "the service now selects other endpoints",
+            Self::Unregistered => "the endpoint is no longer registered",
+            Self::ClientEndClosed => "the client's end has closed",
+            Self::EndpointEndClosed => "the endpoint's end has closed",
+            Self::ByEndpoint => "the endpoint has closed the wire",
+            Self::DeviceLost => "the node has lost the device",
+            Self::Reported(text) => text,
         }
-    }
-
-    /// An end that counts against its quota, and is not in the table yet.
-    pub(crate) fn create(&self, wire: OpenWireRequest, state: State) -> Result<Rc<End>, Status> {
-        let (role, uid) = (wire.role(), state.owner.uid);
-        let (key, permit) = if role == WireRole::Endpoint {
-            (Key::Number(role, wire.peer_id.clone(), wire.number), self.nodes.acquire(wire.peer_id.clone()))
-        } else {
-            let permit =
-                if state.owner.is_operator { self.operators.acquire(uid) } else { self.users.acquire(uid) };
-            (Key::Client(client_id(&state.connection), uid), permit)
-        };
-        let _permit = permit.ok_or_else(|| {
-            Status::resource_exhausted("this user or machine has too many wires: close some")
-        })?;
-        Ok(Rc::new(End {
-            wire,
-            key,
-            state: state.into(),
-            confirmed: Instant::now().into(),
-            refreshed: Instant::now().into(),
-            tasks: RefCell::default(),
-            _permit,
-        }))
-    }
-
-    pub(crate) fn get(&self, key: &Key) -> Option<Rc<End>> {
-        self.index.borrow().get(key).cloned()
-    }
-
-    pub(crate) fn all(&self) -> Vec<Rc<End>> {
-        self.index.borrow().range(..Key::Client(String::new(), 0)).map(|(_, end)| end.clone()).collect()
-    }
-
-    /// The ends whose keys differ only in their last part.
-    pub(crate) fn range(&self, key: impl Fn(u32) -> Key) -> Vec<Rc<End>> {
-        self.index.borrow().range(key(0)..=key(u32::MAX)).map(|(_, end)| end.clone()).collect()
-    }
-
-    pub(crate) fn contains(&self, end: &End) -> bool {
-        self.index.borrow().contains_key(&Key::Id(end.wire.id.clone()))
-    }
-
-    pub(crate) async fn lock(&self, key: &Key) -> Lock<'_> {
-        loop {
-            let Some(mut holder) = self.locks.borrow().get(key).map(watch::Sender::subscribe) else { break };
-            let _released = holder.changed().await;
-        }
-        self.locks.borrow_mut().insert(key.clone(), watch::Sender::new(()));
-        Lock(self, key.clone())
-    }
-}
-
-impl Drop for Lock<'_> {
-    fn drop(&mut self) {
-        self.0.locks.borrow_mut().remove(&self.1);
     }
 }
 
 impl End {
-    pub(crate) fn connection(&self) -> Connection {
-        self.state.borrow().connection.clone()
+    pub(crate) fn new(vwire: OpenWireRequest, state: EndState, permit: Permit) -> Self {
+        let key = if vwire.role() == WireRole::Endpoint {
+            Key::Number(WireRole::Endpoint, vwire.peer_id.clone(), vwire.number)
+        } else {
+            Key::Client(client_id(&state.connection), state.owner.uid)
+        };
+        Self {
+            vwire,
+            key,
+            state: state.into(),
+            confirmed: Instant::now().into(),
+            refreshed: Instant::now().into(),
+            watchers: RefCell::default(),
+            _permit: permit,
+        }
     }
 
-    fn keys(&self) -> impl Iterator<Item = Key> {
-        let number = Key::Number(WireRole::Client, self.wire.peer_id.clone(), self.wire.number);
-        [Key::Id(self.wire.id.clone()), self.key.clone()]
+    /// All keys of this end.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = Key> {
+        let number = Key::Number(WireRole::Client, self.vwire.peer_id.clone(), self.vwire.number);
+        [Key::Id(self.vwire.id.clone()), self.key.clone()]
             .into_iter()
-            .chain((self.wire.role() == WireRole::Client).then_some(number))
+            .chain((self.role() == WireRole::Client).then_some(number))
+    }
+
+    pub(crate) fn role(&self) -> WireRole {
+        self.vwire.role()
+    }
+
+    pub(crate) fn owner(&self) -> Owner {
+        self.state().owner
+    }
+
+    pub(crate) fn connection(&self) -> Connection {
+        self.state().connection.clone()
+    }
+
+    pub(crate) fn state(&self) -> Ref<'_, EndState> {
+        self.state.borrow()
+    }
+
+    pub(crate) fn set_state(&self, state: EndState) {
+        self.state.replace(state);
+    }
+
+    pub(crate) fn set_connection(&self, connection: Connection) {
+        self.state.borrow_mut().connection = connection;
+    }
+
+    /// Records that the other end's manager still has the vwire.
+    pub(crate) fn confirm(&self) {
+        self.confirmed.set(Instant::now());
+    }
+
+    /// Whether the other end's manager has been silent for a whole lease.
+    pub(crate) fn is_lease_expired(&self) -> bool {
+        !self.vwire.peer_id.is_empty() && self.confirmed.get().elapsed() > LEASE
+    }
+
+    /// Records a refresh by the local program, and cancels the watchers from before it.
+    pub(crate) fn mark_refreshed(&self) {
+        self.refreshed.set(Instant::now());
+        self.cancel_watchers();
+    }
+
+    pub(crate) fn since_refresh(&self) -> Duration {
+        self.refreshed.get().elapsed()
+    }
+
+    /// Runs a task until the next refresh, or until the end closes.
+    pub(crate) fn spawn_watcher(&self, task: impl Future<Output = ()> + 'static) {
+        self.watchers.borrow_mut().spawn_local(task);
+    }
+
+    pub(crate) fn cancel_watchers(&self) {
+        self.watchers.take();
     }
 }
 
-impl Manager {
-    /// Enters a new or refreshed end into the table, and watches its owner.
-    pub(crate) fn commit(self: &Rc<Self>, end: &Rc<End>) {
-        if !self.ends.contains(end) {
-            tracing::info!(id = end.wire.id, service = end.wire.service, "a wire is up");
-            self.ends.index.borrow_mut().extend(end.keys().map(|key| (key, end.clone())));
-        }
-        let (manager, watched, owner, mut tasks) =
-            (self.clone(), end.clone(), end.state.borrow().owner, JoinSet::new());
-        tasks.spawn_local(async move {
-            owner.exited().await;
-            manager.close_soon(watched, "the process at one end has exited");
-        });
-        end.tasks.replace(tasks);
-        end.refreshed.set(Instant::now());
-        if end.wire.role() == WireRole::Client {
-            self.keep_leases(&end.wire.peer_id);
-        }
-        self.monitors.publish(end, ConnectionEventType::Update, &end.connection());
-    }
-
-    pub(crate) fn close_soon(self: &Rc<Self>, end: Rc<End>, reason: &str) {
-        let (manager, reason) = (self.clone(), reason.to_owned());
-        spawn_local(async move { manager.close(&end, &reason).await });
-    }
-
-    pub(crate) async fn close(self: &Rc<Self>, end: &Rc<End>, reason: &str) {
-        let _lock = self.ends.lock(&end.key).await;
-        self.remove(end, reason).await;
-    }
-
-    /// Closes an end whose lock the caller holds.
-    pub(crate) async fn remove(self: &Rc<Self>, end: &Rc<End>, reason: &str) {
-        if !self.ends.contains(end) {
-            return;
-        }
-        tracing::info!(id = end.wire.id, service = end.wire.service, "a wire is down: {reason}");
-        end.keys().for_each(|key| drop(self.ends.index.borrow_mut().remove(&key)));
-        end.tasks.take();
-        self.release(end).await;
-        let mut connection = Connection { state: ConnectionState::Down.into(), ..end.connection() };
-        annotate(&mut connection, "closed", reason);
-        self.monitors.publish(end, ConnectionEventType::Delete, &connection);
-        if end.wire.role() == WireRole::Endpoint {
-            self.leases.notify(end, Some(reason));
-        }
-    }
-
-    /// Frees the device of an end and everything towards the endpoint. Leases cover all failures.
-    pub(crate) async fn release(self: &Rc<Self>, end: &Rc<End>) {
-        let (manager, shared) = (self.clone(), end.clone());
-        let onward = spawn_local(async move {
-            match shared.wire.role() {
-                WireRole::Client => {
-                    manager.call(&shared.wire.peer_id, Call::Close(shared.wire.number)).await.map(drop)
-                }
-                WireRole::Endpoint => manager.close_at_endpoint(&shared).await,
-                WireRole::Guest => Ok(()),
-                GATEWAY => manager.close_in_other_network(&shared).await,
-            }
-        });
-        let _expires = self.close_in_node(end).await;
-        let _continues = timeout(CLOSE_TIMEOUT, onward).await;
+/// A request for a new end, still without a peer.
+pub(crate) fn new_vwire(role: WireRole, service: &str) -> OpenWireRequest {
+    OpenWireRequest {
+        id: path::new_id(),
+        role: role.into(),
+        service: service.into(),
+        lease_s: LEASE.as_secs() as u32,
+        ..Default::default()
     }
 }
 
@@ -210,20 +186,4 @@ impl Manager {
 pub(crate) fn client_id(connection: &Connection) -> String {
     let segment = connection.path.as_ref().and_then(|path| path.path_segments.iter().nth_back(1));
     segment.map(|segment| segment.id.clone()).unwrap_or_default()
-}
-
-/// Sets `hopmesh/KEY` in the extra context.
-pub(crate) fn annotate(connection: &mut Connection, key: &str, value: &str) {
-    connection.context.get_or_insert_default().extra_context.insert(format!("hopmesh/{key}"), value.into());
-}
-
-pub(crate) fn annotation<'a>(connection: &'a Connection, key: &str) -> Option<&'a str> {
-    connection.context.as_ref()?.extra_context.get(&format!("hopmesh/{key}")).map(String::as_str)
-}
-
-/// Replaces all annotations, so that programs can trust them.
-pub(crate) fn describe(connection: &mut Connection, role: &str, node: &str) {
-    connection.context.get_or_insert_default().extra_context.retain(|key, _| !key.starts_with("hopmesh/"));
-    annotate(connection, "role", role);
-    annotate(connection, "node", node);
 }

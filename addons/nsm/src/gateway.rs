@@ -1,6 +1,6 @@
-//! `SERVICE@NETWORK`: passes a request to this machine's manager of another network, in the name of the caller.
+//! `SERVICE@NETWORK`: passes a request to this machine's manager of another network, on behalf of the caller.
 //!
-//! That manager owns the wire and applies its own policy. After our restart, the client's next request finds it again.
+//! That manager owns the vwire and applies its own policy. After our restart, the client's next request finds the vwire again.
 
 use std::rc::Rc;
 
@@ -9,33 +9,44 @@ use nsm_protocol::connection::{Connection, MonitorScopeSelector, Path, PathSegme
 use nsm_protocol::networkservice::NetworkServiceRequest;
 use nsm_protocol::networkservice::network_service_client::NetworkServiceClient;
 use nsm_protocol::{Dialled, inode, path};
+use sdk::Options;
 use tokio::time::timeout;
 use tonic::{Result, Status};
 
 use crate::PROGRAM;
-use crate::client::Request;
-use crate::device::new_wire;
-use crate::end::{End, GATEWAY, client_id};
+use crate::end::{End, GATEWAY, client_id, new_vwire};
 use crate::limits::LEASE;
-use crate::manager::{self, Manager};
+use crate::request::Request;
+use crate::table::Table;
 
-impl Manager {
-    pub(crate) async fn request_in_other_network(
-        self: &Rc<Self>,
-        request: &Request,
-        known: Option<Rc<End>>,
-    ) -> Result<Connection> {
-        let wire = new_wire(GATEWAY, &request.connection.network_service);
-        let end = known.map_or_else(|| self.ends.create(wire.clone(), request.state(&wire.id)), Ok)?;
-        let mut state = request.state(&end.wire.id);
-        let (other, connection) = self.forward(&state.connection).await?;
+pub(crate) struct Gateway {
+    options: Options,
+    table: Rc<Table>,
+}
+
+impl Gateway {
+    pub(crate) fn new(options: Options, table: Rc<Table>) -> Self {
+        Self { options, table }
+    }
+
+    pub(crate) fn is_in_other_network(&self, service: &str) -> bool {
+        service.split_once('@').is_some_and(|(_, network)| network != self.options.network)
+    }
+
+    /// Creates a vwire, or refreshes the `known` one, and commits its end. The caller holds the lock of the end.
+    pub(crate) async fn request(&self, request: &Request, known: Option<Rc<End>>) -> Result<Connection> {
+        let vwire = new_vwire(GATEWAY, &request.connection.network_service);
+        let end =
+            known.map_or_else(|| self.table.create(vwire.clone(), request.initial_state(&vwire.id)), Ok)?;
+        let mut state = request.initial_state(&end.vwire.id);
+        let (other, connection) = self.dial_and_translate(&state.connection).await?;
         if let Ok(namespace) = &request.namespace {
             inode::send(&other.peer.descriptors, namespace)?;
         }
         let segment = PathSegment { id: connection.id.clone(), ..PathSegment::default() };
         let selector = MonitorScopeSelector { path_segments: vec![segment], network_services: vec![] };
         let onward = NetworkServiceRequest { connection: Some(connection), mechanism_preferences: vec![] };
-        let (answer, mut events) = in_time(async {
+        let (answer, mut events) = with_timeout(async {
             let answer = NetworkServiceClient::new(other.channel.clone())
                 .request(request.owner.request(onward))
                 .await?;
@@ -47,29 +58,30 @@ impl Manager {
         .await?;
         let Connection { id, path, network_service, .. } = state.connection;
         state.connection = Connection { id, path, network_service, ..answer };
-        end.state.replace(state);
-        self.commit(&end);
-        let (manager, watched) = (self.clone(), end.clone());
-        end.tasks.borrow_mut().spawn_local(async move {
+        end.set_state(state);
+        self.table.commit(&end);
+        let table = self.table.clone();
+        let watched = end.clone();
+        end.spawn_watcher(async move {
             while let Ok(Some(event)) = events.message().await
                 && let Some(connection) = event.connections.values().next()
             {
-                manager.relay(&watched, event.r#type(), connection);
+                table.forward_event(&watched, event.r#type(), connection);
             }
-            manager.request_refresh(&watched);
+            table.request_refresh(&watched);
         });
         Ok(end.connection())
     }
 
-    pub(crate) async fn close_in_other_network(&self, end: &End) -> Result<()> {
-        let (other, connection) = self.forward(&end.connection()).await?;
-        let request = end.state.borrow().owner.request(connection);
-        in_time(NetworkServiceClient::new(other.channel).close(request)).await.map(drop)
+    pub(crate) async fn close_onward(&self, end: &End) -> Result<()> {
+        let (other, connection) = self.dial_and_translate(&end.connection()).await?;
+        let request = end.owner().request(connection);
+        with_timeout(NetworkServiceClient::new(other.channel).close(request)).await.map(drop)
     }
 
     /// Connects to the other manager, and translates a connection for it. With `--state-dir`, the directory of the other
     /// network is the sibling with its name.
-    async fn forward(&self, connection: &Connection) -> Result<(Dialled, Connection)> {
+    async fn dial_and_translate(&self, connection: &Connection) -> Result<(Dialled, Connection)> {
         let is_name = |name: &str| {
             !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
         };
@@ -79,7 +91,7 @@ impl Manager {
         let mut options = self.options.clone();
         options.network = network.into();
         options.state_dir = options.state_dir.map(|directory| directory.with_file_name(network));
-        let other = manager::dial(&options.socket(PROGRAM), network).await?;
+        let other = dial(&options).await?;
         if !other.peer.is_operator {
             return Err(nsm_protocol::denied());
         }
@@ -94,7 +106,17 @@ impl Manager {
     }
 }
 
-async fn in_time<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
+/// Connects to the manager of the network that `options` selects.
+pub(crate) async fn dial(options: &Options) -> Result<Dialled> {
+    let network = &options.network;
+    nsm_protocol::dial(&options.socket(PROGRAM)).await.map_err(|error| {
+        Status::unavailable(format!(
+            "cannot reach the manager of the network {network}: {error}; start it with `systemctl enable --now hopmesh-nsm@{network}`"
+        ))
+    })
+}
+
+async fn with_timeout<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
     timeout(LEASE, call)
         .await
         .map_err(|_| Status::unavailable("the manager of the other network does not answer: see its log"))?

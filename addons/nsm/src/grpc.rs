@@ -1,6 +1,6 @@
 //! The gRPC services of the NSM socket.
 //!
-//! Each call runs in a task of its own, so a caller that gives up never leaves half a wire.
+//! Each call runs in a task of its own, so a caller that gives up never leaves half a vwire.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,35 +19,46 @@ use nsm_protocol::registry::network_service_registry_server::{
 use nsm_protocol::registry::{self, NetworkService, NetworkServiceEndpoint};
 use nsm_protocol::{Authority, Peer, Services, inode};
 use sdk::{Quota, Socket};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Result, Status};
 
-use crate::directory::{ENDPOINTS, SERVICES};
+use crate::client::Clients;
+use crate::directory::{Directory, ENDPOINTS, SERVICES};
 use crate::limits::{CALL_MAX, CALLS_MAX, REFUSAL_DELAY, USER_CALLS_MAX};
-use crate::manager::{Manager, SEGMENT};
-use crate::monitor::Scope;
+use crate::message::Sink;
+use crate::monitor::{Monitors, Scope};
 use crate::owner::Owner;
-use crate::{client, device};
+use crate::registry::Registry;
+use crate::table::Table;
+use crate::{SEGMENT, device, find};
 
-/// The messages of a stream.
-pub(crate) type Sink<T> = mpsc::Sender<Result<T>>;
-type Job = Box<dyn FnOnce(Rc<Manager>, sdk::Permit) + Send>;
+/// The parts that answer the calls.
+pub(crate) struct Handlers {
+    pub(crate) clients: Clients,
+    pub(crate) registry: Registry,
+    pub(crate) monitors: Rc<Monitors>,
+    pub(crate) table: Rc<Table>,
+    pub(crate) directory: watch::Receiver<Directory>,
+}
 
-/// tonic requires services that can move between threads, which the manager cannot.
+type Job = Box<dyn FnOnce(Rc<Handlers>, sdk::Permit) + Send>;
+
+/// Passes calls to the [`Handlers`] through a channel, because tonic requires services that can move between threads.
 #[derive(Clone)]
 struct Api(mpsc::Sender<(Peer, Job)>);
 
-pub(crate) async fn serve(manager: &Rc<Manager>, socket: &Socket, authority: Arc<Authority>) -> ! {
+pub(crate) async fn serve(handlers: Rc<Handlers>, socket: &Socket, authority: Arc<Authority>) -> ! {
     let (sender, mut jobs) = mpsc::channel(1);
-    let (api, manager) = (Api(sender), manager.clone());
+    let api = Api(sender);
     spawn_local(async move {
-        let (operators, users) = (Quota::new(CALLS_MAX), Quota::new(USER_CALLS_MAX));
+        let operators = Quota::new(CALLS_MAX);
+        let users = Quota::new(USER_CALLS_MAX);
         while let Some((caller, job)) = jobs.recv().await {
             if let Some(permit) = if caller.is_operator { &operators } else { &users }.acquire(caller.uid) {
-                job(manager.clone(), permit);
+                job(handlers.clone(), permit);
             }
         }
     });
@@ -64,12 +75,12 @@ impl Api {
     async fn spawn<T: Send + 'static, F: Future + 'static>(
         &self,
         caller: Peer,
-        work: impl FnOnce(Rc<Manager>, oneshot::Sender<T>) -> F + Send + 'static,
+        work: impl FnOnce(Rc<Handlers>, oneshot::Sender<T>) -> F + Send + 'static,
     ) -> Result<T> {
         let (sender, reply) = oneshot::channel();
-        let job: Job = Box::new(move |manager, permit| {
+        let job: Job = Box::new(move |handlers, permit| {
             spawn_local(async move {
-                work(manager, sender).await;
+                work(handlers, sender).await;
                 drop(permit);
             });
         });
@@ -82,11 +93,11 @@ impl Api {
     async fn unary<R: Send + 'static, T: Send + 'static, F: Future<Output = Result<T>> + 'static>(
         &self,
         request: Request<R>,
-        work: fn(Rc<Manager>, Peer, Request<R>) -> F,
+        work: fn(Rc<Handlers>, Peer, Request<R>) -> F,
     ) -> Result<T> {
         let caller = Peer::of(&request)?;
-        self.spawn(caller.clone(), move |manager, reply| async move {
-            reply.send(work(manager, caller, request).await)
+        self.spawn(caller.clone(), move |handlers, reply| async move {
+            reply.send(work(handlers, caller, request).await)
         })
         .await?
     }
@@ -94,12 +105,12 @@ impl Api {
     async fn stream<T: Send + 'static, F: Future + 'static>(
         &self,
         caller: Peer,
-        work: impl FnOnce(Rc<Manager>, Sink<T>) -> F + Send + 'static,
+        work: impl FnOnce(Rc<Handlers>, Sink<T>) -> F + Send + 'static,
     ) -> Result<Response<BoxStream<T>>> {
         let (sink, mut messages) = mpsc::channel(1);
-        let start = |manager, started: oneshot::Sender<()>| {
-            let _left = started.send(());
-            work(manager, sink)
+        let start = |handlers, started: oneshot::Sender<()>| {
+            let _caller_left = started.send(());
+            work(handlers, sink)
         };
         self.spawn(caller, start).await?;
         Ok(Response::new(Box::pin(futures_util::stream::poll_fn(move |context| messages.poll_recv(context)))))
@@ -110,7 +121,7 @@ impl Api {
 impl network_service_server::NetworkService for Api {
     async fn request(&self, request: Request<NetworkServiceRequest>) -> Result<Response<Connection>> {
         let delay = sleep(REFUSAL_DELAY);
-        let result = self.unary(request, request_wire).await;
+        let result = self.unary(request, request_vwire).await;
         if let Err(error) = &result {
             tracing::debug!("refused a request: {}", error.message());
             delay.await;
@@ -119,16 +130,17 @@ impl network_service_server::NetworkService for Api {
     }
 
     async fn close(&self, request: Request<Connection>) -> Result<Response<()>> {
-        self.unary(request, close_wire).await.map(Response::new)
+        self.unary(request, close_vwire).await.map(Response::new)
     }
 }
 
-async fn request_wire(
-    manager: Rc<Manager>,
+async fn request_vwire(
+    handlers: Rc<Handlers>,
     caller: Peer,
     request: Request<NetworkServiceRequest>,
 ) -> Result<Connection> {
-    let (owner, (metadata, _, request)) = (Owner::of(&request)?, request.into_parts());
+    let owner = Owner::of(&request)?;
+    let (metadata, _, request) = request.into_parts();
     let mut connection = request.connection.unwrap_or_default();
     // The preferences come first: the previous mechanism of a restarted client may name a namespace that is gone.
     let received = device::receive(
@@ -138,16 +150,17 @@ async fn request_wire(
     path::enter(SEGMENT, &caller, &metadata, &mut connection)?;
     let (mechanism, namespace) = received?;
     connection.mechanism = Some(mechanism);
-    let mut connection = manager.request(&client::Request { owner, connection, namespace }).await?;
+    let mut connection =
+        handlers.clients.request(&crate::request::Request { owner, connection, namespace }).await?;
     path::leave(&mut connection);
     Ok(connection)
 }
 
 /// The kernel has identified the caller, so an expired token does not prevent this.
-async fn close_wire(manager: Rc<Manager>, caller: Peer, request: Request<Connection>) -> Result<()> {
+async fn close_vwire(handlers: Rc<Handlers>, caller: Peer, request: Request<Connection>) -> Result<()> {
     let namespace = device::receive(&caller.descriptors, &request.get_ref().mechanism)
         .and_then(|(_, namespace)| namespace);
-    manager.close_for(Owner::of(&request)?, &request.get_ref().id, namespace).await
+    handlers.clients.close(Owner::of(&request)?, &request.get_ref().id, namespace).await
 }
 
 #[tonic::async_trait]
@@ -158,10 +171,15 @@ impl MonitorConnection for Api {
         &self,
         request: Request<MonitorScopeSelector>,
     ) -> Result<Response<Self::MonitorConnectionsStream>> {
-        let (caller, owner) = (Peer::of(&request)?, Owner::of(&request)?);
+        let caller = Peer::of(&request)?;
+        let owner = Owner::of(&request)?;
         let sees_all = owner.is_operator && caller.certificate.is_none() && owner == (&caller).into();
         let scope = Scope { selector: request.into_inner(), uid: (!sees_all).then_some(owner.uid) };
-        self.stream(caller, |manager, sink| async move { manager.monitor(scope, &sink).await }).await
+        self.stream(caller, |handlers, sink| async move {
+            let ends = handlers.table.with_id(scope.id());
+            handlers.monitors.stream(scope, ends, &sink).await
+        })
+        .await
     }
 }
 
@@ -170,9 +188,9 @@ impl NetworkServiceRegistry for Api {
     type FindStream = BoxStream<registry::NetworkServiceResponse>;
 
     async fn register(&self, request: Request<NetworkService>) -> Result<Response<NetworkService>> {
-        self.unary(request, |manager, caller, request| async move {
+        self.unary(request, |handlers, caller, request| async move {
             let path = Registration::check(&caller, request.metadata())?;
-            let service = manager.register_service(&caller, request.into_inner()).await?;
+            let service = handlers.registry.register_service(&caller, request.into_inner()).await?;
             Ok(path.respond(NetworkService { path_ids: path.path_ids.clone(), ..service }))
         })
         .await
@@ -182,8 +200,8 @@ impl NetworkServiceRegistry for Api {
         &self,
         request: Request<registry::NetworkServiceQuery>,
     ) -> Result<Response<Self::FindStream>> {
-        self.stream(Peer::of(&request)?, |manager, sink| async move {
-            manager.find_services(request.into_inner(), &sink).await
+        self.stream(Peer::of(&request)?, |handlers, sink| async move {
+            find::services(handlers.directory.clone(), request.into_inner(), &sink).await
         })
         .await
     }
@@ -201,9 +219,10 @@ impl NetworkServiceEndpointRegistry for Api {
         &self,
         request: Request<NetworkServiceEndpoint>,
     ) -> Result<Response<NetworkServiceEndpoint>> {
-        self.unary(request, |manager, caller, request| async move {
+        self.unary(request, |handlers, caller, request| async move {
             let path = Registration::check(&caller, request.metadata())?;
-            let endpoint = manager.register_endpoint(&caller, request.into_inner(), path.expires).await?;
+            let endpoint =
+                handlers.registry.register_endpoint(&caller, request.into_inner(), path.expires).await?;
             Ok(path.respond(NetworkServiceEndpoint { path_ids: path.path_ids.clone(), ..endpoint }))
         })
         .await
@@ -213,8 +232,8 @@ impl NetworkServiceEndpointRegistry for Api {
         &self,
         request: Request<registry::NetworkServiceEndpointQuery>,
     ) -> Result<Response<Self::FindStream>> {
-        self.stream(Peer::of(&request)?, |manager, sink| async move {
-            manager.find_endpoints(request.into_inner(), &sink).await
+        self.stream(Peer::of(&request)?, |handlers, sink| async move {
+            find::endpoints(handlers.directory.clone(), request.into_inner(), &sink).await
         })
         .await
     }
@@ -225,7 +244,7 @@ impl NetworkServiceEndpointRegistry for Api {
     }
 }
 
-async fn unregister(manager: Rc<Manager>, caller: Peer, record: Request<String>) -> Result<Response<()>> {
+async fn unregister(handlers: Rc<Handlers>, caller: Peer, record: Request<String>) -> Result<Response<()>> {
     let path = Registration::check(&caller, record.metadata())?;
-    manager.unregister(&caller, record.get_ref()).await.map(|()| path.respond(()))
+    handlers.registry.unregister(&caller, record.get_ref()).await.map(|()| path.respond(()))
 }

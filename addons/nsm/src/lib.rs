@@ -1,18 +1,30 @@
-//! The manager of network services: it implements the API of Network Service Mesh on the wires of the node.
+//! The manager of network services: it implements the API of Network Service Mesh on the node's virtual wires (vwires).
 //!
-//! A request takes this way:
+//! Each part owns its state, and calls only parts in the rows below it. `manager` creates and connects them.
 //!
-//! 1. `grpc` identifies the caller and checks its path.
-//! 2. `client` orders the endpoints of the `directory` by `selection`, and opens its end in the node.
-//! 3. A `link` carries the request to the manager of the endpoint, where `endpoint` asks the registered program.
-//! 4. Both managers turn the answer into a `plan`, and `device` has the root helper create it.
-//! 5. `lease` closes ends that have lost their reason to exist, and `monitor` reports that. Clients then ask again.
+//! ```text
+//! grpc                            the NSM socket: identifies the caller and checks its path
+//! client      registry    find    Request and Close; Register and Unregister; Find
+//! balancer    connector   gateway chooses an endpoint; sets up the client's end; SERVICE@NETWORK
+//! lease                           renews ends in the node and at other managers, and closes expired ones
+//! link                            carries calls to the manager of the endpoint
+//! endpoint                        sets up the endpoint's end
+//! publisher   server              this node's records; the program behind an endpoint
+//! table                           all ends of this machine; its `Output` is the only path upwards
+//! monitor     notice              events for local programs; events for the managers of clients
+//! device      policy              the end in the node and its device; the access policy
+//! ```
+//!
+//! `directory`, `end`, `request` and `message` are data. `selection` and `plan` are pure functions.
 //!
 //! The manager never sees a packet, and keeps no namespace descriptor beyond a request.
 
 mod access;
+mod annotation;
+mod balancer;
 mod cli;
 mod client;
+mod connector;
 mod device;
 mod directory;
 mod end;
@@ -26,12 +38,20 @@ mod link;
 mod manager;
 mod message;
 mod monitor;
+mod notice;
 mod owner;
 mod plan;
+mod policy;
+mod publisher;
 mod registry;
+mod request;
 mod selection;
+mod server;
+mod table;
 
 pub use cli::NsmCommand;
 
 /// The name of the program's socket, directory and namespace of records.
 const PROGRAM: &str = "nsm";
+/// The name of our segment in a path.
+const SEGMENT: &str = "hopmesh-nsm";

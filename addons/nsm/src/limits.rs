@@ -19,7 +19,7 @@ pub(crate) const LINK_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for another manager's answer: longer than an endpoint may take, shorter than the 15 s of NSM's client.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(13);
-/// `Close` waits this long for the other end, whose addresses the next request may need. A dead one must not delay healing.
+/// `Close` waits this long for the other end, whose addresses the next request may need. A dead machine must not delay healing.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A request waits this long for an endpoint to appear. Gossip takes 1.7 s at the 99th percentile.
 pub(crate) const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -38,25 +38,25 @@ pub(crate) const USER_RECORDS_MAX: usize = 32;
 pub(crate) const NAME_MAX: usize = 110;
 
 /// Ends of one operator or of one other node: twice the thousand that a node is designed for.
-pub(crate) const WIRES_MAX: usize = 2048;
-/// Ends of any other user, who must not exhaust the node's.
-pub(crate) const USER_WIRES_MAX: usize = 128;
-/// Unfinished calls and streams of one operator or node. NSM's client holds three streams for a wire.
-pub(crate) const CALLS_MAX: usize = 4 * WIRES_MAX;
-/// The same for any other user.
-pub(crate) const USER_CALLS_MAX: usize = 4 * USER_WIRES_MAX;
+pub(crate) const VWIRES_MAX: usize = 2048;
+/// Ends of any other user, who must not use up the ends that the node allows.
+pub(crate) const USER_VWIRES_MAX: usize = 128;
+/// Unfinished calls and streams of one operator or node. NSM's client holds three streams for a vwire.
+pub(crate) const CALLS_MAX: usize = 4 * VWIRES_MAX;
+/// Unfinished calls and streams of any other user.
+pub(crate) const USER_CALLS_MAX: usize = 4 * USER_VWIRES_MAX;
 /// IDs in one renewal at the node, which limits the size of requests.
 pub(crate) const RENEW_BATCH: usize = 256;
 /// Bytes of a connection, so that it fits with our own state into the 8 KiB that the node keeps for an end.
 pub(crate) const CONNECTION_MAX: usize = 7 << 10;
-/// Bytes of a call: a connection, or the numbers of all wires of a node.
+/// Bytes of a call: a connection, or the numbers of all vwires of a node.
 pub(crate) const CALL_MAX: usize = 16 << 10;
-/// Bytes of a reply on a link: a notice for each wire of a node.
+/// Bytes of a reply on a link: a notice for each vwire of a node.
 pub(crate) const REPLY_MAX: usize = 1 << 20;
-/// Characters of a sentence from another manager that we pass on.
-pub(crate) const SENTENCE_MAX: usize = 400;
-/// Messages that a stream may fall behind: all wires of a node may close at once.
-pub(crate) const EVENTS_MAX: usize = 2 * WIRES_MAX;
+/// Characters of a text from another manager that we pass on.
+pub(crate) const EXCERPT_MAX: usize = 400;
+/// Messages that a stream may fall behind: all vwires of a node may close at once.
+pub(crate) const EVENTS_MAX: usize = 2 * VWIRES_MAX;
 /// The shortest route in the node's own namespace, as for fc00::/7. A shorter one would capture the node's packets.
 pub(crate) const HOST_ROUTE_LENGTH_MIN: u8 = 7;
 /// The lowest MTU that a program can request. With a lower one, the endpoint's bridge would lose its IPv6 addresses.

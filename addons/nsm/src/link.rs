@@ -1,60 +1,75 @@
-//! Links between managers. The client's manager opens one on demand, and makes all calls.
+//! Calls between managers. The client's manager opens a link on demand, and makes all calls.
 //!
-//! Each side first sends its proof from [`Peers`]. HTTP/2 follows, with one [`Call`] in each request.
+//! Each request of [`sdk::link`] carries one [`Call`], and its response carries the [`Reply`].
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use anyhow::{Context, Result, anyhow};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::{Bytes, Incoming};
-use hyper::client::conn::http2::{self, SendRequest};
-use hyper_util::rt::TokioIo;
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
 use prost::Message;
-use sdk::{LocalExecutor, Peer, Peers, Quota};
+use sdk::link::{self, Keepalive, LinkOptions, Timeouts};
+use sdk::{Peers, Quota};
 use tokio::net::TcpStream;
-use tokio::sync::Mutex;
 use tokio::task::spawn_local;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 
+use crate::endpoint::Endpoints;
 use crate::limits::{
-    CALL_MAX, CALL_TIMEOUT, CALLS_MAX, LEASE, LINK_PORT, LINK_TIMEOUT, REPLY_MAX, SENTENCE_MAX,
+    CALL_MAX, CALL_TIMEOUT, CALLS_MAX, LEASE, LINK_PORT, LINK_TIMEOUT, RECORD_TTL, REPLY_MAX,
 };
-use crate::manager::Manager;
-use crate::message::{Call, Envelope, Reply};
+use crate::message::{Call, Envelope, Reply, excerpt};
 
-type Sender = SendRequest<Full<Bytes>>;
+const LINK: LinkOptions = LinkOptions {
+    port: LINK_PORT,
+    ack_timeout: LINK_TIMEOUT,
+    keepalive: Some(Keepalive { idle: LEASE, interval: LINK_TIMEOUT }),
+    stream_window: None,
+    connection_window: None,
+};
 
+/// Carries calls to the [`Endpoints`] of any node, including this one.
 pub(crate) struct Links {
-    pub(crate) peers: Peers,
-    outbound: RefCell<BTreeMap<String, Rc<Link>>>,
-    calls: Quota<String>,
+    node_id: String,
+    transport: link::Links,
+    endpoints: Rc<Endpoints>,
+    /// The unfinished calls from each node.
+    inbound_calls: Quota<String>,
 }
 
-#[derive(Default)]
-struct Link {
-    sender: Mutex<Option<Sender>>,
-    has_failed: Cell<bool>,
-}
+impl Links {
+    pub(crate) fn new(node_id: String, peers: Peers, endpoints: Rc<Endpoints>) -> Self {
+        let transport = link::Links::new(peers, LINK);
+        Self { node_id, transport, endpoints, inbound_calls: Quota::new(CALLS_MAX) }
+    }
 
-impl Manager {
-    /// Calls the manager of a node, which may be this one. `UNAVAILABLE`: it has not answered.
-    pub(crate) async fn call(self: &Rc<Self>, node: &str, call: Call) -> Result<Reply, Status> {
-        if node == self.node.id {
-            return Box::pin(self.answer(node, call)).await;
+    /// Announces this manager, and closes idle links.
+    pub(crate) async fn run(&self) -> ! {
+        let close_idle = async {
+            loop {
+                sleep(RECORD_TTL).await;
+                self.transport.close_idle();
+            }
+        };
+        tokio::select! {
+            never = self.transport.peers().announce() => never,
+            never = close_idle => never,
         }
-        let link = self.links.outbound.borrow_mut().entry(node.into()).or_default().clone();
-        let exchange = async {
-            let mut sender = timeout(LINK_TIMEOUT, self.links.sender(&link, node)).await??;
+    }
+
+    /// Calls the manager of a node. Fails with `UNAVAILABLE` if that manager does not answer.
+    pub(crate) async fn call(&self, node: &str, call: Call) -> Result<Reply, Status> {
+        if node == self.node_id {
+            return self.endpoints.answer(node, call).await;
+        }
+        let exchange = async |mut sender: link::Sender| {
             let body = Envelope { call: Some(call) }.encode_to_vec();
             let request = hyper::Request::post("http://nsm/v1").body(body.into())?;
             read::<Reply>(sender.send_request(request).await?.into_body(), REPLY_MAX).await
         };
-        let reply = timeout(CALL_TIMEOUT, exchange).await.unwrap_or_else(|late| Err(late.into()));
-        link.has_failed.set(reply.is_err());
-        match reply {
+        let timeouts = Timeouts { dial: LINK_TIMEOUT, call: CALL_TIMEOUT };
+        match self.transport.call(node, timeouts, exchange).await {
             Ok(reply) if reply.code == 0 => Ok(reply),
             Ok(reply) => Err(Status::new(reply.code.into(), excerpt(&reply.error))),
             Err(error) => Err(Status::unavailable(format!(
@@ -63,31 +78,30 @@ impl Manager {
         }
     }
 
-    /// Serves a link from another manager.
-    pub(crate) async fn accept(self: &Rc<Self>, mut stream: TcpStream) -> Result<()> {
-        let (peer, _permit) = self.links.peers.accept(&mut stream).await.context("not a manager")?;
-        detect_silence(&stream)?;
-        let service = hyper::service::service_fn(|request| self.clone().respond(peer.id.clone(), request));
-        Ok(hyper::server::conn::http2::Builder::new(LocalExecutor)
-            .serve_connection(TokioIo::new(stream), service)
-            .await?)
+    /// Whether the latest call to a node got no answer.
+    pub(crate) fn has_failed(&self, node: &str) -> bool {
+        self.transport.has_failed(node)
     }
 
-    async fn respond(
-        self: Rc<Self>,
-        node: String,
-        request: hyper::Request<Incoming>,
-    ) -> Result<hyper::Response<Full<Bytes>>> {
-        let permit = self.links.calls.acquire(node.clone()).context("too many calls")?;
+    /// Serves a link from another manager.
+    pub(crate) async fn accept(self: &Rc<Self>, socket: TcpStream) {
+        let respond = |peer: &sdk::Peer, request| self.clone().respond(peer.id.clone(), request);
+        if let Err(error) = self.transport.serve_requests(socket, respond).await {
+            tracing::debug!("a link has ended: {error:#}");
+        }
+    }
+
+    async fn respond(self: Rc<Self>, node: String, request: link::Request) -> Result<link::Response> {
+        let permit = self.inbound_calls.acquire(node.clone()).context("too many calls")?;
         let envelope: Envelope = timeout(CALL_TIMEOUT, read(request.into_body(), CALL_MAX)).await??;
         let reply = match envelope.call {
             None => Err(Status::unimplemented("upgrade hopmesh-nsm on the endpoint's machine")),
-            // A poll ends with its link, and so takes no notices that it cannot deliver. Other calls must finish.
-            Some(call @ Call::Poll(())) => self.answer(&node, call).await,
+            // A poll ends with its link, so it takes no notices that it cannot deliver. Other calls must finish.
+            Some(call @ Call::Poll(())) => self.endpoints.answer(&node, call).await,
             Some(call) => {
                 spawn_local(async move {
                     let _permit = permit;
-                    self.answer(&node, call).await
+                    self.endpoints.answer(&node, call).await
                 })
                 .await?
             }
@@ -99,59 +113,6 @@ impl Manager {
         };
         Ok(hyper::Response::new(reply.unwrap_or_else(refusal).encode_to_vec().into()))
     }
-}
-
-impl Links {
-    pub(crate) fn new(peers: Peers) -> Self {
-        Self { peers, outbound: RefCell::default(), calls: Quota::new(CALLS_MAX) }
-    }
-
-    /// Whether the latest call to a node got no answer.
-    pub(crate) fn has_failed(&self, node: &str) -> bool {
-        self.outbound.borrow().get(node).is_some_and(|link| link.has_failed.get())
-    }
-
-    /// Closes the links without a current call, and forgets their failures.
-    pub(crate) fn close_idle(&self) {
-        self.outbound.borrow_mut().retain(|_, link| Rc::strong_count(link) > 1);
-    }
-
-    async fn sender(&self, link: &Link, node: &str) -> Result<Sender> {
-        let mut sender = link.sender.lock().await;
-        if let Some(open) = sender.as_ref().filter(|sender| !sender.is_closed()) {
-            return Ok(open.clone());
-        }
-        let (mut changes, find) =
-            (self.peers.changes(), || self.peers.all().into_iter().find(|peer| peer.id == node));
-        loop {
-            // A restarted manager has a new key, whose record may arrive during the attempt.
-            let peer = find();
-            let replaced = async { while changes.changed().await.is_ok() && find() == peer {} };
-            tokio::select! {
-                Some(opened) = async { Some(self.dial(peer.as_ref()?).await) } => return Ok(sender.insert(opened?).clone()),
-                () = replaced => {}
-            }
-        }
-    }
-
-    async fn dial(&self, peer: &Peer) -> Result<Sender> {
-        let stream = self.peers.connect(peer, LINK_PORT).await?;
-        detect_silence(&stream)?;
-        let (sender, connection) = http2::handshake(LocalExecutor, TokioIo::new(stream)).await?;
-        spawn_local(connection);
-        Ok(sender)
-    }
-}
-
-/// The start of a text from another machine, safe for logs and terminals.
-pub(crate) fn excerpt(text: &str) -> String {
-    sdk::printable(text).chars().take(SENTENCE_MAX).collect()
-}
-
-fn detect_silence(stream: &TcpStream) -> std::io::Result<()> {
-    let socket = socket2::SockRef::from(stream);
-    socket.set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(LEASE).with_interval(LINK_TIMEOUT))?;
-    socket.set_tcp_user_timeout(Some(LINK_TIMEOUT))
 }
 
 async fn read<T: Message + Default>(body: Incoming, maximum: usize) -> Result<T> {

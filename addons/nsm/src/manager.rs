@@ -1,94 +1,83 @@
-//! Starts the manager and keeps it running.
+//! Creates the parts of the manager, connects them and runs them. The picture in `lib.rs` shows their order.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use anyhow::Result;
+use api::WireRole;
 use ipnet::IpNet;
-use nsm_protocol::{Authority, Dialled};
+use nsm_protocol::Authority;
 use sdk::{Node, Notifier, Options, Peers, Records, Socket};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_local;
-use tokio::time::Instant;
-use tonic::Status;
 
+use crate::PROGRAM;
 use crate::access::Access;
+use crate::balancer::Balancer;
+use crate::client::Clients;
+use crate::connector::Connector;
+use crate::device::Devices;
 use crate::directory::Directory;
-use crate::end::Ends;
-use crate::lease::Leases;
+use crate::end::{End, GATEWAY};
+use crate::endpoint::Endpoints;
+use crate::gateway::Gateway;
+use crate::grpc::{self, Handlers};
+use crate::lease::{self, NodeLeases, PeerLeases};
 use crate::limits::LINK_PORT;
 use crate::link::Links;
+use crate::message::Call;
 use crate::monitor::Monitors;
+use crate::notice::Notices;
+use crate::policy::Policy;
+use crate::publisher::Publisher;
 use crate::registry::Registry;
-use crate::{PROGRAM, grpc};
+use crate::table::{Output, Table};
 
-/// The name of our segment in a path.
-pub(crate) const SEGMENT: &str = "hopmesh-nsm";
-
-/// The parts that all tasks share.
-pub(crate) struct Manager {
-    pub(crate) options: Options,
-    pub(crate) excluded: Vec<IpNet>,
-    pub(crate) started: Instant,
-    pub(crate) node: Node,
-    pub(crate) access: Access,
-    pub(crate) directory: watch::Sender<Directory>,
-    pub(crate) registry: Registry,
-    pub(crate) ends: Ends,
-    pub(crate) leases: Leases,
-    pub(crate) links: Links,
-    pub(crate) monitors: Monitors,
-    /// The position of the round robin for each set of candidates, by a hash of the set.
-    pub(crate) turns: RefCell<BTreeMap<u16, usize>>,
+/// No part refers to this struct. Each receives only the parts that it uses.
+struct Manager {
+    node: Node,
+    access: Rc<Access>,
+    directory: watch::Sender<Directory>,
+    policy: Rc<Policy>,
+    table: Rc<Table>,
+    publisher: Rc<Publisher>,
+    endpoints: Rc<Endpoints>,
+    links: Rc<Links>,
+    gateway: Rc<Gateway>,
+    node_leases: Rc<NodeLeases>,
+    peer_leases: Rc<PeerLeases>,
+    handlers: Rc<Handlers>,
 }
 
-/// Runs the manager until it fails. Wires and records stay for the time of their leases, so a restart keeps them.
+/// Runs the manager until it fails. Vwires and records stay for the time of their leases, so a restart keeps them.
 pub(crate) async fn run(options: Options, excluded: Vec<IpNet>) -> Result<()> {
-    let (socket, workloads) =
-        (Socket::bind(&options.socket(PROGRAM))?, Socket::bind(&workload_socket(&options))?);
+    let socket = Socket::bind(&options.socket(PROGRAM))?;
+    let workloads = Socket::bind(&workload_socket(&options))?;
     // The sockets queue connections until the node runs, which may be much later.
     Notifier::from_environment().ready("listening");
     let node = Node::connect(&options).await?;
     let status = node.client()?.diagnosis().status(api::StatusRequest::default()).await?.into_inner();
-    let authority = Authority::open(
-        &options.create_directory(PROGRAM)?,
-        &options.network,
-        &status.node.unwrap_or_default().name,
-    )?;
-    let (policy, records) = (node.changes(), node.records(&format!("{PROGRAM}/")).await?);
-    let manager = Rc::new(Manager {
-        access: Access::new(node.clone()),
-        links: Links::new(Peers::new(node.clone(), PROGRAM).await?),
-        directory: watch::Sender::default(),
-        registry: Registry::default(),
-        ends: Ends::new(),
-        leases: Leases::default(),
-        monitors: Monitors::default(),
-        turns: RefCell::default(),
-        started: Instant::now(),
-        node: node.clone(),
-        options,
-        excluded,
-    });
+    let node_name = status.node.unwrap_or_default().name;
+    let authority = Authority::open(&options.create_directory(PROGRAM)?, &options.network, &node_name)?;
+    let policy_changes = node.changes();
+    let records = node.records(&format!("{PROGRAM}/")).await?;
+    let peers = Peers::new(node.clone(), PROGRAM).await?;
+    let (output_sender, outputs) = mpsc::unbounded_channel();
+    let manager = Rc::new(Manager::new(node.clone(), peers, options, excluded, output_sender));
+    spawn_local(manager.clone().handle_outputs(outputs));
     manager.read_directory(&records).await;
-    manager.restore().await?;
-    let shared = manager.clone();
-    spawn_local(sdk::listen_on_mesh(node.clone(), LINK_PORT, async move |stream| {
-        if let Err(error) = shared.accept(stream).await {
-            tracing::debug!("a link has ended: {error:#}");
-        }
-    }));
+    manager.node_leases.restore().await?;
+    let links = manager.links.clone();
+    spawn_local(sdk::listen_on_mesh(node.clone(), LINK_PORT, async move |socket| links.accept(socket).await));
     tracing::info!("the manager is ready");
     tokio::select! {
         failure = node.replaced() => failure,
-        failure = manager.follow_network(policy, records) => failure,
-        never = manager.links.peers.announce() => never,
-        never = manager.follow_node() => never,
-        never = manager.sweep() => never,
-        never = manager.renew_records() => never,
-        never = grpc::serve(&manager, &socket, authority.clone()) => never,
+        failure = manager.follow_network(policy_changes, records) => failure,
+        never = manager.links.run() => never,
+        never = manager.node_leases.run() => never,
+        never = lease::close_expired(&manager.table) => never,
+        never = manager.publisher.run() => never,
+        never = grpc::serve(manager.handlers.clone(), &socket, authority.clone()) => never,
         never = nsm_protocol::serve_workloads(&workloads.listener, authority) => never,
     }
 }
@@ -97,26 +86,101 @@ pub(crate) fn workload_socket(options: &Options) -> PathBuf {
     options.socket(PROGRAM).with_extension("spiffe.sock")
 }
 
-/// Connects to the manager of a network.
-pub(crate) async fn dial(socket: &Path, network: &str) -> Result<Dialled, Status> {
-    nsm_protocol::dial(socket).await.map_err(|error| {
-        Status::unavailable(format!(
-            "cannot reach the manager of the network {network}: {error}; start it with `systemctl enable --now hopmesh-nsm@{network}`"
-        ))
-    })
-}
-
 impl Manager {
-    /// Applies changes of the policy and of the records, also to existing wires.
+    fn new(
+        node: Node,
+        peers: Peers,
+        options: Options,
+        excluded: Vec<IpNet>,
+        outputs: mpsc::UnboundedSender<Output>,
+    ) -> Self {
+        let directory = watch::Sender::<Directory>::default();
+        let access = Rc::new(Access::new(node.clone()));
+        let policy = Rc::new(Policy::new(node.id.clone(), access.clone(), directory.subscribe()));
+        let devices = Rc::new(Devices::new(node.clone(), nsm_helper::socket(options.state_dir.as_deref())));
+        let monitors = Rc::new(Monitors::new(devices.clone()));
+        let notices = Rc::new(Notices::default());
+        let table = Rc::new(Table::new(devices.clone(), monitors.clone(), notices.clone(), outputs));
+
+        let publisher = Rc::new(Publisher::new(node.clone(), directory.subscribe(), table.clone()));
+        let registry = Registry::new(policy.clone(), directory.subscribe(), publisher.clone(), table.clone());
+        let endpoints = Rc::new(Endpoints::new(
+            policy.clone(),
+            directory.subscribe(),
+            publisher.clone(),
+            table.clone(),
+            devices.clone(),
+            notices,
+        ));
+        let links = Rc::new(Links::new(node.id.clone(), peers, endpoints.clone()));
+
+        let gateway = Rc::new(Gateway::new(options, table.clone()));
+        let clients = Clients::new(
+            policy.clone(),
+            table.clone(),
+            devices.clone(),
+            Balancer::new(directory.subscribe(), links.clone()),
+            Connector::new(excluded, directory.subscribe(), table.clone(), devices.clone(), links.clone()),
+            gateway.clone(),
+        );
+        let handlers =
+            Handlers { clients, registry, monitors, table: table.clone(), directory: directory.subscribe() };
+        Self {
+            node_leases: Rc::new(NodeLeases::new(table.clone(), devices)),
+            peer_leases: Rc::new(PeerLeases::new(table.clone(), links.clone())),
+            handlers: Rc::new(handlers),
+            node,
+            access,
+            directory,
+            policy,
+            table,
+            publisher,
+            endpoints,
+            links,
+            gateway,
+        }
+    }
+
+    async fn handle_outputs(self: Rc<Self>, mut outputs: mpsc::UnboundedReceiver<Output>) {
+        while let Some(output) = outputs.recv().await {
+            match output {
+                Output::Renew(node) => self.peer_leases.start(node),
+                Output::CloseOnward { end, done } => {
+                    let manager = self.clone();
+                    spawn_local(async move {
+                        let _expires = manager.close_onward(&end).await;
+                        drop(done);
+                    });
+                }
+            }
+        }
+    }
+
+    async fn close_onward(&self, end: &End) -> tonic::Result<()> {
+        match end.role() {
+            WireRole::Client => {
+                self.links.call(&end.vwire.peer_id, Call::Close(end.vwire.number)).await.map(drop)
+            }
+            WireRole::Endpoint => self.endpoints.close_onward(end).await,
+            WireRole::Guest => Ok(()),
+            GATEWAY => self.gateway.close_onward(end).await,
+        }
+    }
+
+    /// Applies changes of the policy and of the records, also to existing vwires.
     async fn follow_network(
-        self: &Rc<Self>,
-        mut policy: watch::Receiver<u64>,
+        &self,
+        mut policy_changes: watch::Receiver<u64>,
         mut records: watch::Receiver<Records>,
     ) -> Result<()> {
         loop {
-            self.review().await;
+            for end in self.table.all() {
+                if let Some(reason) = self.policy.violation(&end).await {
+                    self.table.spawn_close(end, reason);
+                }
+            }
             tokio::select! {
-                Ok(()) = policy.changed() => self.access.reload().await,
+                Ok(()) = policy_changes.changed() => {}
                 changed = records.changed() => changed?,
             }
             self.read_directory(&records).await;

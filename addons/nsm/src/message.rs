@@ -3,12 +3,21 @@
 use nsm_protocol::connection::Connection;
 use nsm_protocol::registry::{NetworkService, NetworkServiceEndpoint};
 
+use crate::limits::EXCERPT_MAX;
 use crate::owner::Owner;
+
+/// The messages of a gRPC stream to a local program.
+pub(crate) type Sink<T> = tokio::sync::mpsc::Sender<tonic::Result<T>>;
+
+/// The start of a text from another machine, safe for logs and terminals.
+pub(crate) fn excerpt(text: &str) -> String {
+    sdk::printable(text).chars().take(EXCERPT_MAX).collect()
+}
 
 /// The value of the record `nsm/service/NAME` or `nsm/endpoint/NAME`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Registration {
-    /// The user who owns it.
+    /// The user who owns the record.
     #[prost(uint32, tag = "1")]
     pub(crate) uid: u32,
     #[prost(message, optional, tag = "2")]
@@ -29,13 +38,13 @@ pub(crate) struct Envelope {
 
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(crate) enum Call {
-    /// Opens or refreshes a wire. The reply has the endpoint's context.
+    /// Opens or refreshes a vwire. The reply has the endpoint's context.
     #[prost(message, boxed, tag = "1")]
     Open(Box<Open>),
-    /// Closes the wire with this number.
+    /// Closes the vwire with this number.
     #[prost(uint32, tag = "2")]
     Close(u32),
-    /// Renews leases. The reply has a notice for each unknown wire.
+    /// Renews leases. The reply has a notice for each unknown vwire.
     #[prost(message, tag = "3")]
     Renew(Numbers),
     /// Waits for notices, for at most the interval of renewals.
@@ -50,7 +59,7 @@ pub(crate) struct Open {
     /// The client's user.
     #[prost(uint32, tag = "2")]
     pub(crate) uid: u32,
-    /// Without ID, path and mechanism.
+    /// The requested connection, without ID, path and mechanism.
     #[prost(message, required, tag = "3")]
     pub(crate) connection: Connection,
     #[prost(bool, tag = "4")]
@@ -80,15 +89,15 @@ pub(crate) struct Reply {
 pub(crate) struct Notice {
     #[prost(uint32, tag = "1")]
     pub(crate) number: u32,
-    /// Why the wire has closed. Absent: the endpoint requests a refresh.
+    /// Why the vwire has closed. Absent: the endpoint requests a refresh.
     #[prost(string, optional, tag = "2")]
     pub(crate) closed: Option<String>,
 }
 
 /// The state of an end. The node keeps a copy as `Wire.context`, from which a restarted manager continues.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct State {
-    /// As the local program knows it.
+pub(crate) struct EndState {
+    /// The connection as the local program knows it.
     #[prost(message, required, tag = "1")]
     pub(crate) connection: Connection,
     #[prost(message, required, tag = "2")]

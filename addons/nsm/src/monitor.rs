@@ -4,25 +4,24 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use api::WireRole;
 use nsm_protocol::connection::{
     Connection, ConnectionEvent, ConnectionEventType, MonitorScopeSelector, PathSegment, State,
 };
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use crate::device::add_metrics;
-use crate::end::{End, Key, REPLACED, annotation};
-use crate::grpc::Sink;
+use crate::annotation::Annotation;
+use crate::device::{Devices, add_metrics};
+use crate::end::{CloseReason, End};
 use crate::limits::EVENTS_MAX;
-use crate::link::excerpt;
-use crate::manager::Manager;
+use crate::message::Sink;
 
-#[derive(Default)]
+/// Sends the changes of ends to the local programs that monitor them.
 pub(crate) struct Monitors {
-    /// By an ID in their selector, which may be empty, so that an event does not visit the monitors of other wires.
+    devices: Rc<Devices>,
+    /// By [`Scope::id`] and a serial number, so that an event does not visit the monitors of other vwires.
     by_id: RefCell<BTreeMap<(String, u64), Monitor>>,
-    count: Cell<u64>,
+    next_serial: Cell<u64>,
 }
 
 struct Monitor {
@@ -30,65 +29,43 @@ struct Monitor {
     events: mpsc::Sender<Rc<ConnectionEvent>>,
 }
 
+/// The ends that a caller wants to see, and may see.
 pub(crate) struct Scope {
     pub(crate) selector: MonitorScopeSelector,
     /// `None` for all users.
     pub(crate) uid: Option<u32>,
 }
 
-impl Monitors {
-    pub(crate) fn publish(&self, end: &End, kind: ConnectionEventType, connection: &Connection) {
-        let event = Rc::new(ConnectionEvent {
-            r#type: kind.into(),
-            connections: [(connection.id.clone(), connection.clone())].into(),
-        });
-        let is_replaced = annotation(connection, "closed") == Some(REPLACED);
-        let ids = segments(connection)
-            .iter()
-            .map(|segment| segment.id.as_str())
-            .filter(|id| !id.is_empty() && !is_replaced);
-        for id in ids.chain([""]) {
-            let is_behind = |_: &_, monitor: &mut Monitor| {
-                monitor.scope.contains(end) && monitor.events.try_send(event.clone()).is_err()
-            };
-            self.by_id
-                .borrow_mut()
-                .extract_if((id.into(), 0)..=(id.into(), u64::MAX), is_behind)
-                .for_each(drop);
-        }
-    }
-}
-
 impl Scope {
+    /// The last ID in the selector. Empty if it has none.
+    pub(crate) fn id(&self) -> &str {
+        let mut ids = self.selector.path_segments.iter().map(|segment| segment.id.as_str());
+        ids.rfind(|id| !id.is_empty()).unwrap_or_default()
+    }
+
     fn contains(&self, end: &End) -> bool {
-        let state = end.state.borrow();
+        let state = end.state();
         self.uid.is_none_or(|uid| uid == state.owner.uid) && selects(&self.selector, &state.connection)
     }
 }
 
-impl Manager {
-    /// Sends the current connections with their counters, and then events until the caller leaves.
-    pub(crate) async fn monitor(&self, scope: Scope, sink: &Sink<ConnectionEvent>) {
-        let id = scope
-            .selector
-            .path_segments
-            .iter()
-            .map(|segment| &segment.id)
-            .rfind(|id| !id.is_empty())
-            .cloned()
-            .unwrap_or_default();
-        let mut ends =
-            if id.is_empty() { self.ends.all() } else { self.ends.range(|uid| Key::Client(id.clone(), uid)) };
-        ends.extend(self.ends.get(&Key::Id(id.clone())));
+impl Monitors {
+    pub(crate) fn new(devices: Rc<Devices>) -> Self {
+        Self { devices, by_id: RefCell::default(), next_serial: Cell::new(0) }
+    }
+
+    /// Sends those of `ends` that are in the scope, with their counters, and then events until the caller leaves.
+    pub(crate) async fn stream(&self, scope: Scope, ends: Vec<Rc<End>>, sink: &Sink<ConnectionEvent>) {
         let visible = ends.into_iter().filter(|end| scope.contains(end));
-        let connections = visible.map(|end| (end.wire.id.clone(), end.connection())).collect();
-        let (key, (events, mut queue)) = ((id, self.monitors.count.get()), mpsc::channel(EVENTS_MAX));
-        self.monitors.count.set(key.1 + 1);
-        self.monitors.by_id.borrow_mut().insert(key.clone(), Monitor { scope, events });
+        let connections = visible.map(|end| (end.vwire.id.clone(), end.connection())).collect();
+        let key = (scope.id().to_owned(), self.next_serial.get());
+        self.next_serial.update(|serial| serial + 1);
+        let (events, mut queue) = mpsc::channel(EVENTS_MAX);
+        self.by_id.borrow_mut().insert(key.clone(), Monitor { scope, events });
         let forward = async {
             let mut next = Some(self.initial_state(connections).await);
             while let Some(event) = next {
-                let _left = sink.send(Ok(event)).await;
+                let _caller_left = sink.send(Ok(event)).await;
                 next = queue.recv().await.map(Rc::unwrap_or_clone);
             }
             sink.send(Err(Status::resource_exhausted("the events were read too slowly: monitor again"))).await
@@ -97,52 +74,65 @@ impl Manager {
             () = sink.closed() => {}
             _ = forward => {}
         }
-        self.monitors.by_id.borrow_mut().remove(&key);
+        self.by_id.borrow_mut().remove(&key);
     }
 
-    /// Passes an event from the endpoint's side on towards the client.
-    pub(crate) fn relay(self: &Rc<Self>, end: &Rc<End>, kind: ConnectionEventType, connection: &Connection) {
-        if kind == ConnectionEventType::Delete
-            || matches!(connection.state(), State::Down | State::ReselectRequested)
-        {
-            self.close_soon(
-                end.clone(),
-                &excerpt(annotation(connection, "closed").unwrap_or("the endpoint has closed the wire")),
-            );
-        } else if connection.state() == State::RefreshRequested {
-            self.request_refresh(end);
-        }
+    pub(crate) fn publish_update(&self, end: &End, connection: Connection) {
+        self.publish(end, ConnectionEventType::Update, &connection, segments(&connection));
     }
 
-    pub(crate) fn request_refresh(&self, end: &End) {
-        if end.wire.role() == WireRole::Endpoint {
-            return self.leases.notify(end, None);
+    /// The monitors of a single vwire do not see that it was replaced, because its client would heal it.
+    pub(crate) fn publish_close(&self, end: &End, reason: &CloseReason) {
+        let mut connection = Connection { state: State::Down.into(), ..end.connection() };
+        Annotation::Closed.set(&mut connection, reason.text());
+        let audience = if *reason == CloseReason::Replaced { &[] } else { segments(&connection) };
+        self.publish(end, ConnectionEventType::Delete, &connection, audience);
+    }
+
+    /// Sends an event to the monitors of the IDs in `audience` and to those without an ID. Drops any that are behind.
+    fn publish(
+        &self,
+        end: &End,
+        kind: ConnectionEventType,
+        connection: &Connection,
+        audience: &[PathSegment],
+    ) {
+        let event = Rc::new(ConnectionEvent {
+            r#type: kind.into(),
+            connections: [(connection.id.clone(), connection.clone())].into(),
+        });
+        let ids = audience.iter().map(|segment| segment.id.as_str()).filter(|id| !id.is_empty());
+        for id in ids.chain([""]) {
+            let is_behind = |_: &_, monitor: &mut Monitor| {
+                monitor.scope.contains(end) && monitor.events.try_send(event.clone()).is_err()
+            };
+            let monitors = (id.into(), 0)..=(id.into(), u64::MAX);
+            self.by_id.borrow_mut().extract_if(monitors, is_behind).for_each(drop);
         }
-        let connection = Connection { state: State::RefreshRequested.into(), ..end.connection() };
-        self.monitors.publish(end, ConnectionEventType::Update, &connection);
     }
 
     async fn initial_state(&self, mut connections: BTreeMap<String, Connection>) -> ConnectionEvent {
-        let wires = match connections.keys().next() {
+        let vwires = match connections.keys().next() {
             Some(id) => {
-                self.list_in_node(if connections.len() == 1 { id } else { "" }).await.unwrap_or_default()
+                self.devices.list(if connections.len() == 1 { id } else { "" }).await.unwrap_or_default()
             }
             None => vec![],
         };
-        for wire in wires {
+        for vwire in vwires {
             if let Some(connection) =
-                wire.request.as_ref().and_then(|request| connections.get_mut(&request.id))
+                vwire.request.as_ref().and_then(|request| connections.get_mut(&request.id))
             {
-                add_metrics(connection, &wire);
+                add_metrics(connection, &vwire);
             }
         }
         ConnectionEvent { r#type: ConnectionEventType::InitialStateTransfer.into(), connections }
     }
 }
 
-/// The selector's segments must be a run somewhere in the path. Empty fields match everything.
+/// The selector's segments must match consecutive segments of the path. Empty fields match everything.
 fn selects(selector: &MonitorScopeSelector, connection: &Connection) -> bool {
-    let (run, services) = (&selector.path_segments, &selector.network_services);
+    let run = &selector.path_segments;
+    let services = &selector.network_services;
     let matches = |(wanted, segment): (&PathSegment, &PathSegment)| {
         [(&wanted.name, &segment.name), (&wanted.id, &segment.id), (&wanted.token, &segment.token)]
             .iter()
@@ -164,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_selector_is_a_run_of_segments() {
+    fn a_selector_matches_only_consecutive_segments() {
         let run = |ids: &[&str]| {
             ids.iter().map(|id| PathSegment { id: (*id).into(), ..Default::default() }).collect()
         };

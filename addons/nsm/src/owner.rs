@@ -45,7 +45,7 @@ impl Owner {
         request
     }
 
-    /// Waits for the end of the process. If that cannot be observed, only leases remove its property.
+    /// Waits for the end of the process. If that cannot be observed, its ends and records stay until their leases expire.
     pub(crate) async fn exited(&self) {
         match self.pid.and_then(Pid::from_raw).map(|pid| pidfd_open(pid, PidfdFlags::empty())) {
             Some(Err(Errno::SRCH | Errno::INVAL)) => return,

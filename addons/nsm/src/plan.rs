@@ -47,8 +47,10 @@ pub(crate) fn mtu(path: u32, requested: u32) -> u32 {
 
 /// The client's device. `excluded` must come from the client's request, not from the endpoint's answer.
 pub(crate) fn client(context: &ConnectionContext, excluded: &[String]) -> Result<Plan> {
-    let (ip, excluded) = (context.ip_context.clone().unwrap_or_default(), prefixes(excluded)?);
-    let (own, peers) = (addresses(&ip.src_ip_addrs)?, addresses(&ip.dst_ip_addrs)?);
+    let ip = context.ip_context.clone().unwrap_or_default();
+    let excluded = prefixes(excluded)?;
+    let own = addresses(&ip.src_ip_addrs)?;
+    let peers = addresses(&ip.dst_ip_addrs)?;
     for address in &own {
         let is_excluded = excluded.iter().any(|prefix| prefix.contains(&address.addr()));
         ensure!(!is_excluded, "the address {address} is in an excluded prefix");
@@ -59,7 +61,7 @@ pub(crate) fn client(context: &ConnectionContext, excluded: &[String]) -> Result
     plan.routes.retain(|route| !excluded.iter().any(|prefix| prefix.contains(&route.prefix)));
     for policy in &ip.policies {
         let rule = rule(policy, &peers)?;
-        // A rule precedes the main table, so it must select only packets from this wire's addresses.
+        // A rule precedes the main table, so it must select only packets from this vwire's addresses.
         let sources = plan.addresses.iter().map(IpNet::addr);
         for source in sources.filter(|source| policy.from.is_empty() || rule.from.contains(source)) {
             let routes = rule.routes.iter().filter(|route| route.prefix.addr().is_ipv4() == source.is_ipv4());
@@ -89,9 +91,9 @@ fn device(
     Ok(Plan {
         mtu: context.mtu.try_into()?,
         mac: own_mac.filter(|text| !text.is_empty()).map(mac).transpose()?,
-        routes: to_peers.chain(routes.iter().map(|one| route(one, peers))).collect::<Result<_>>()?,
+        routes: to_peers.chain(routes.iter().map(|wanted| route(wanted, peers))).collect::<Result<_>>()?,
         neighbours: neighbours
-            .map(|one| Ok((prefix(&one.ip)?.addr(), mac(&one.hardware_address)?)))
+            .map(|neighbour| Ok((prefix(&neighbour.ip)?.addr(), mac(&neighbour.hardware_address)?)))
             .collect::<Result<_>>()?,
         addresses,
         ..Plan::default()
@@ -109,7 +111,7 @@ fn route_to<'a>(prefix: IpNet, hops: impl Iterator<Item = &'a IpNet>) -> Route {
 }
 
 fn rule(policy: &PolicyRoute, peers: &[IpNet]) -> Result<Rule> {
-    let mut routes = policy.routes.iter().map(|one| route(one, peers)).collect::<Result<Vec<_>>>()?;
+    let mut routes = policy.routes.iter().map(|wanted| route(wanted, peers)).collect::<Result<Vec<_>>>()?;
     if routes.is_empty() {
         let families = [IpAddr::from(Ipv4Addr::UNSPECIFIED), Ipv6Addr::UNSPECIFIED.into()];
         routes.extend(families.map(|any| route_to(IpNet::new_assert(any, 0), peers.iter())));
@@ -175,7 +177,8 @@ mod tests {
             policies: vec![PolicyRoute { proto: "6".into(), dst_port: "80-81".into(), ..Default::default() }],
             ..Default::default()
         };
-        let (src_mac, dst_mac) = ("02:00:00:00:00:01".into(), "02:00:00:00:00:02".into());
+        let src_mac = "02:00:00:00:00:01".into();
+        let dst_mac = "02:00:00:00:00:02".into();
         let ethernet_context = Some(context::EthernetContext { src_mac, dst_mac, vlan_tag: 0 });
         ConnectionContext { ip_context: Some(ip), ethernet_context, mtu: 1300, ..Default::default() }
     }
@@ -185,8 +188,9 @@ mod tests {
     }
 
     #[test]
-    fn the_two_ends_mirror_each_other() {
-        let (near, far) = (client(&example(), &[]).unwrap(), endpoint(&example()).unwrap());
+    fn each_end_gets_its_own_routes_and_mac_address() {
+        let near = client(&example(), &[]).unwrap();
+        let far = endpoint(&example()).unwrap();
         assert_eq!(show(&near.routes), ["10.0.0.0/32 None", "192.168.1.0/25 Some(10.0.0.0)"]);
         assert_eq!(show(&far.routes), ["10.0.0.1/32 None", "172.16.0.0/12 Some(10.0.0.1)"]);
         assert_eq!((near.mac.unwrap()[5], far.mac.unwrap()[5], near.neighbours[0].1[5]), (1, 2, 9));
@@ -194,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_configures_nothing_at_the_endpoint() {
+    fn a_client_cannot_configure_the_endpoints_device() {
         assert_eq!(endpoint(&for_endpoint(example(), None)).unwrap(), Plan { mtu: 1300, ..Plan::default() });
         assert_eq!(endpoint(&for_endpoint(example(), Some(Default::default()))).unwrap(), Plan::default());
     }

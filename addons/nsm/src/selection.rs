@@ -31,8 +31,8 @@ pub(crate) fn candidates<T>(
     endpoints
 }
 
-/// The labels that an endpoint for this client needs, for an error message.
-pub(crate) fn wanted(service: &NetworkService, client: &Labels) -> String {
+/// The `--label` options that an endpoint for this client needs, for an error message.
+pub(crate) fn label_options(service: &NetworkService, client: &Labels) -> String {
     let rule = service.matches.iter().find(|rule| selects(&rule.source_selector, client, client));
     let labels =
         rule.and_then(|rule| rule.routes.first()).into_iter().flat_map(|route| &route.destination_selector);
@@ -41,7 +41,7 @@ pub(crate) fn wanted(service: &NetworkService, client: &Labels) -> String {
         .collect()
 }
 
-/// Whether a client may use this endpoint. One that it has reached by fall-through stays valid when a better one appears.
+/// Whether a client may use this endpoint. An endpoint chosen by fall-through stays valid when a better one appears.
 pub(crate) fn permits(service: &NetworkService, client: &Labels, endpoint: &NetworkServiceEndpoint) -> bool {
     !candidates(service, client, vec![endpoint], |endpoint| endpoint).is_empty()
 }
@@ -65,15 +65,15 @@ pub(crate) fn is_step(service: &NetworkService, client: &Labels, endpoint: &Netw
 }
 
 /// Orders candidates for attempts: by rank, lowest first, and round robin among the best.
-pub(crate) fn order<T, R: Ord>(candidates: &mut [T], turn: usize, rank: impl Fn(&T) -> R) {
+pub(crate) fn order<T, R: Ord>(candidates: &mut [T], position: usize, rank: impl Fn(&T) -> R) {
     candidates.sort_by_key(&rank);
     let Some(best) = candidates.first().map(&rank) else { return };
     let equals = candidates.partition_point(|candidate| rank(candidate) == best);
-    candidates[..equals].rotate_left(turn % equals);
+    candidates[..equals].rotate_left(position % equals);
 }
 
 /// Whether `Find` returns the endpoint. Empty fields of the query match everything.
-pub(crate) fn finds(query: &NetworkServiceEndpoint, endpoint: &NetworkServiceEndpoint) -> bool {
+pub(crate) fn matches_query(query: &NetworkServiceEndpoint, endpoint: &NetworkServiceEndpoint) -> bool {
     (query.name.is_empty() || query.name == endpoint.name)
         && endpoint.url.contains(&query.url)
         && query.network_service_names.iter().all(|name| endpoint.network_service_names.contains(name))
@@ -147,8 +147,9 @@ mod tests {
     }
 
     #[test]
-    fn the_first_match_for_the_labels_decides() {
-        let (service, all) = (service(&[("a=1", "x=1", false), ("b=1", "x=2", false)]), ["x=1,y=1", "x=2"]);
+    fn the_first_match_that_selects_the_client_applies() {
+        let service = service(&[("a=1", "x=1", false), ("b=1", "x=2", false)]);
+        let all = ["x=1,y=1", "x=2"];
         assert_eq!(choose(&service, "a=1,b=1", &all), ["x=1,y=1"]);
         assert_eq!(choose(&service, "b=1", &all), ["x=2"]);
         assert_eq!(choose(&service, "", &all), all);
@@ -158,19 +159,22 @@ mod tests {
     #[test]
     fn templates_select_by_the_labels_of_the_client_and_fall_through() {
         for template in ["at=n-{{ .node }}", r#"at=n-{{index . "node"}}"#] {
-            let (service, all) =
-                (service(&[("", template, true), ("", "at=far", false)]), ["at=n-a", "at=n-", "at=far"]);
+            let service = service(&[("", template, true), ("", "at=far", false)]);
+            let all = ["at=n-a", "at=n-", "at=far"];
             assert_eq!(choose(&service, "node=a", &all), ["at=n-a"]);
             assert_eq!(choose(&service, "node=b", &all), ["at=far"]);
             assert_eq!(choose(&service, "", &all), ["at=far"]);
-            assert!(permits(&service, &labels("node=a"), &endpoint("at=far")), "a healthy wire stays");
+            assert!(
+                permits(&service, &labels("node=a"), &endpoint("at=far")),
+                "a better endpoint must not close an existing vwire"
+            );
             assert!(!permits(&service, &labels("node=b"), &endpoint("at=n-a")));
         }
         assert_eq!(expand("{{ .node", &labels("node=a")), None);
     }
 
     #[test]
-    fn a_chain_leads_through_its_steps() {
+    fn each_step_of_a_chain_selects_the_next() {
         let chain = service(&[("app=filter", "app=db", false), ("", "app=filter", false)]);
         assert_eq!(choose(&chain, "", &["app=db", "app=filter"]), ["app=filter"]);
         assert_eq!(choose(&chain, "app=filter", &["app=db", "app=filter"]), ["app=db"]);
@@ -181,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn the_best_candidates_take_turns_and_the_others_remain_for_retries() {
+    fn the_best_candidates_rotate_and_the_others_remain_for_retries() {
         let ordered = |turn| {
             let mut candidates = ["dead", "a", "b"];
             order(&mut candidates, turn, |name| *name == "dead");
@@ -191,8 +195,11 @@ mod tests {
     }
 
     #[test]
-    fn a_query_needs_all_of_its_labels() {
-        assert!(finds(&endpoint("a=1"), &endpoint("a=1,b=2")) && finds(&Default::default(), &endpoint("")));
-        assert!(!finds(&endpoint("a=1,b=2"), &endpoint("a=1")));
+    fn an_endpoint_must_have_all_labels_of_a_query() {
+        assert!(
+            matches_query(&endpoint("a=1"), &endpoint("a=1,b=2"))
+                && matches_query(&Default::default(), &endpoint(""))
+        );
+        assert!(!matches_query(&endpoint("a=1,b=2"), &endpoint("a=1")));
     }
 }

@@ -1,8 +1,5 @@
 //! Text for the terminal.
 
-use qrcode::render::unicode::Dense1x2;
-use qrcode::{EcLevel, QrCode};
-
 /// A duration, rounded to one unit.
 pub(crate) fn duration(seconds: u64) -> String {
     match seconds {
@@ -11,10 +8,4 @@ pub(crate) fn duration(seconds: u64) -> String {
         7200..172_800 => format!("{} h", (seconds + 1800) / 3600),
         _ => format!("{} d", seconds.saturating_add(43_200) / 86_400),
     }
-}
-
-/// A QR code for light text on a dark terminal. Empty if the text is too long.
-pub(crate) fn qr_code(text: &str) -> String {
-    let render = |code: QrCode| code.render().dark_color(Dense1x2::Light).light_color(Dense1x2::Dark).build();
-    QrCode::with_error_correction_level(text, EcLevel::L).map(render).unwrap_or_default()
 }

@@ -1,10 +1,11 @@
 //! The grants and addresses of the nodes that have records. They stay in force while the daemon does not run.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::rc::Rc;
 
-use sdk::Node;
+use sdk::{GrantCache, Node};
 use tonic::{Code, Status};
 use work_model::{Error, Key, Kind, NodeId};
 
@@ -20,26 +21,27 @@ pub(crate) fn scope(key: &Key) -> &str {
     if key.kind == Kind::Node { "*" } else { &key.name }
 }
 
-#[derive(Default)]
 pub(crate) struct Access {
-    nodes: RefCell<BTreeMap<NodeId, api::GrantsReply>>,
-    /// The value of [`Node::changes`] for which `nodes` is valid.
-    version: Cell<u64>,
+    cache: GrantCache,
+    /// The result of the last [`Self::load`], so that all decisions of one plan use the same grants.
+    nodes: RefCell<BTreeMap<NodeId, Rc<api::GrantsReply>>>,
 }
 
 impl Access {
-    /// Loads the grants that are missing or outdated, and forgets other nodes.
-    pub(crate) async fn load(&self, node: &Node, ids: BTreeSet<NodeId>) -> Result<(), Status> {
-        let (version, mut nodes) = (*node.changes().borrow(), BTreeMap::new());
+    pub(crate) fn new(node: Node) -> Self {
+        Self { cache: GrantCache::new(node), nodes: RefCell::default() }
+    }
+
+    /// Loads the current grants of these nodes, and forgets other nodes.
+    pub(crate) async fn load(&self, ids: BTreeSet<NodeId>) -> Result<(), Status> {
+        let mut nodes = BTreeMap::new();
         for id in ids {
-            let known = self.nodes.borrow().get(&id).filter(|_| version == self.version.get()).cloned();
-            match if let Some(known) = known { Ok(known) } else { node.grants(&id).await } {
+            match self.cache.current(&id).await {
                 Err(error) if error.code() == Code::NotFound => {}
                 grants => drop(nodes.insert(id, grants?)),
             }
         }
         self.nodes.replace(nodes);
-        self.version.set(version);
         Ok(())
     }
 

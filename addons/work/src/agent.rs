@@ -18,7 +18,7 @@ use work_runtime::Runner;
 
 use crate::access::Access;
 use crate::limits::{FETCHES_MAX, LINK_PORT, WIRE_CALLS_MAX};
-use crate::links::{self, Links};
+use crate::links::Links;
 use crate::mirror::{self, Mirror};
 use crate::offer::{self, Survey};
 use crate::pod::Pod;
@@ -73,7 +73,11 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     let reconciler = Reconciler::start(agent.clone()).await?;
     let (for_links, for_commands) = (agent.clone(), agent.clone());
     spawn_local(sdk::listen_on_mesh(agent.node.clone(), LINK_PORT, async move |stream| {
-        links::accept(&for_links, stream).await
+        let agent = for_links.clone();
+        for_links
+            .links
+            .serve(stream, async move |caller: &str, call| agent.answer_call(caller, call).await)
+            .await
     }));
     spawn_local(work_kube::serve(agent.clone(), kubectl, secret));
     spawn_local(mirror::follow_runner(agent.clone()));
@@ -85,7 +89,7 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     let answer = async move |request, caller| commands::answer(&for_commands, request, caller).await;
     tokio::select! {
         failure = agent.node.replaced() => failure,
-        never = agent.links.peers.announce() => never,
+        never = agent.links.peers().announce() => never,
         never = control::serve(&socket, answer) => never,
     }
 }
@@ -100,7 +104,7 @@ impl Agent {
             settings: watch::Sender::new(store::read(&directory.join(SETTINGS))?.unwrap_or(new)),
             records: node.records(&format!("{PROGRAM}/")).await?,
             mirror: watch::Sender::default(),
-            access: Access::default(),
+            access: Access::new(node.clone()),
             links: Links::new(Peers::new(node.clone(), PROGRAM).await?),
             runner: Runner::new(&options.network),
             store: watch::Sender::new(Store::open(&directory)?),

@@ -25,7 +25,8 @@ pub(crate) enum Call {
     Attach(String, u32, Attach),
 }
 
-type Answer = Result<(String, Option<Stream>), Error>;
+/// The reply, and the stream for frames.
+pub(crate) type Answer = Result<(String, Option<Stream>), Error>;
 
 impl Cluster for Agent {
     fn state(&self) -> watch::Receiver<State> {
@@ -61,7 +62,7 @@ impl Agent {
         if node == self.node.id {
             return self.answer_call(node, call).await;
         }
-        let peer = self.links.peers.all().into_iter().find(|peer| peer.id == node);
+        let peer = self.links.peers().find(node);
         let peer = peer
             .ok_or_else(|| Error::Unavailable("the agent of that machine does not run: start it".into()))?;
         self.links.call(&peer, &call).await.map(|(reply, stream)| (reply, Some(stream)))

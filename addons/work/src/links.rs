@@ -1,61 +1,62 @@
-//! Calls to other agents. All calls to one agent share an HTTP/2 connection, which closes when it is idle.
+//! Calls to other agents. All calls to one agent share a link, which closes when it is idle.
 //!
-//! A call is a stream that CONNECT opens (RFC 9113, section 8.5), on a connection that [`Peers`] authenticates. The
-//! request and its reply follow, each as a 32-bit big-endian length and JSON. After that, it may carry frames.
+//! A call is a stream of [`sdk::link`]. The request and its reply are each a 32-bit big-endian length and JSON. After
+//! that, the stream may carry frames.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::rc::Rc;
-
-use anyhow::{Result, ensure};
-use bytes::Bytes;
-use http_body_util::Empty;
-use hyper::body::Incoming;
-use hyper::client::conn::http2::SendRequest;
-use hyper::{Request, Response};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use anyhow::{Context, Result};
 use sdk::control::{read, write};
-use sdk::{LocalExecutor, Peer, Peers};
-use socket2::{SockRef, TcpKeepalive};
+use sdk::link::{self, Keepalive, LinkOptions, StreamOptions, Timeouts};
+use sdk::{Peer, Peers};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio::sync::{Mutex, watch};
-use tokio::task::spawn_local;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Duration, Instant, timeout, timeout_at};
 use work_model::{Error, Stream};
 
-use crate::agent::Agent;
-use crate::calls::Call;
+use crate::calls::{Answer, Call};
 use crate::limits::{
     CALL_MAX, CALL_TIMEOUT, DIAL_TIMEOUT, LINK_IDLE, LINK_PORT, LINK_STREAMS_MAX, REPLY_MAX, STREAM_WINDOW,
 };
 
-/// The port is the version of the protocol.
-const AUTHORITY: &str = "work:1";
+const PROTOCOL: &str = "work:1";
+const LINK: LinkOptions = LinkOptions {
+    port: LINK_PORT,
+    ack_timeout: LINK_IDLE.saturating_mul(2),
+    // A quiet `logs -f` must end when the other machine is gone.
+    keepalive: Some(Keepalive { idle: LINK_IDLE, interval: DIAL_TIMEOUT }),
+    stream_window: Some(STREAM_WINDOW),
+    connection_window: Some(LINK_STREAMS_MAX * STREAM_WINDOW),
+};
+const STREAMS: StreamOptions<&str> = StreamOptions {
+    protocols: &[PROTOCOL],
+    streams_max: LINK_STREAMS_MAX,
+    grace: Duration::ZERO,
+    idle_timeout: LINK_IDLE,
+};
 
-type Sender = SendRequest<Empty<Bytes>>;
-
-pub(crate) struct Links {
-    pub(crate) peers: Peers,
-    dialed: RefCell<BTreeMap<Peer, Rc<Mutex<Option<Sender>>>>>,
-}
+pub(crate) struct Links(link::Links);
 
 impl Links {
     pub(crate) fn new(peers: Peers) -> Self {
-        Self { peers, dialed: RefCell::default() }
+        Self(link::Links::new(peers, LINK))
+    }
+
+    pub(crate) fn peers(&self) -> &Peers {
+        self.0.peers()
     }
 
     /// Returns the reply, and the stream for frames.
     pub(crate) async fn call(&self, peer: &Peer, call: &Call) -> Result<(String, Stream), Error> {
-        let exchange = async {
-            let mut stream = timeout(DIAL_TIMEOUT, self.open(peer)).await??;
+        let dial_deadline = Instant::now() + DIAL_TIMEOUT;
+        let exchange = async |sender| {
+            let opened = timeout_at(dial_deadline, link::open_stream(sender, PROTOCOL)).await??;
+            let mut stream: Stream = Box::new(opened.context("it has another version")?);
             write(&mut stream, call).await?;
             let reply: Result<String, Error> = read(&mut stream, REPLY_MAX).await?;
-            anyhow::Ok(reply.map(|reply| (reply, stream)))
+            Ok(reply.map(|reply| (reply, stream)))
         };
-        let result = async { timeout(CALL_TIMEOUT, exchange).await? }.await;
-        result.map_err(|error| {
-            self.dialed.borrow_mut().remove(peer);
+        let timeouts = Timeouts { dial: DIAL_TIMEOUT, call: CALL_TIMEOUT };
+        self.0.call(&peer.id, timeouts, exchange).await.map_err(|error| {
+            self.0.close(&peer.id);
             Error::Unavailable(format!(
                 "the agent of {0} does not answer ({error}): try `hopmesh ping {0}`",
                 peer.name
@@ -63,77 +64,24 @@ impl Links {
         })?
     }
 
-    async fn open(&self, peer: &Peer) -> Result<Stream> {
-        let response =
-            self.dial(peer).await?.send_request(Request::connect(AUTHORITY).body(Empty::new())?).await?;
-        Ok(Box::new(TokioIo::new(hyper::upgrade::on(response).await?)))
-    }
-
-    async fn dial(&self, peer: &Peer) -> Result<Sender> {
-        let peers = self.peers.all();
-        self.dialed.borrow_mut().retain(|peer, _| peers.contains(peer));
-        let link = self.dialed.borrow_mut().entry(peer.clone()).or_default().clone();
-        let mut link = link.lock().await;
-        if let Some(sender) = link.clone().filter(|sender| !sender.is_closed()) {
-            return Ok(sender);
-        }
-        let (sender, connection) = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(LINK_STREAMS_MAX * STREAM_WINDOW)
-            .handshake(monitored(self.peers.connect(peer, LINK_PORT).await?))
-            .await?;
-        spawn_local(connection);
-        Ok(link.insert(sender).clone())
+    /// Serves a connection to the link port. `answer` receives the caller's node ID and the call.
+    pub(crate) async fn serve(
+        &self,
+        socket: TcpStream,
+        answer: impl AsyncFn(&str, Call) -> Answer + Clone + 'static,
+    ) {
+        let serve = move |peer, _protocol, stream| serve_call(peer, Box::new(stream), answer.clone());
+        let _closed = self.0.serve_streams(socket, &STREAMS, serve).await;
     }
 }
 
-/// Serves a connection to the link port.
-pub(crate) async fn accept(agent: &Rc<Agent>, mut stream: TcpStream) {
-    let Some((peer, _permit)) = agent.links.peers.accept(&mut stream).await else { return };
-    // Counts the calls. Each holds a receiver.
-    let calls = watch::Sender::new(0_u64);
-    let service = hyper::service::service_fn(|request| {
-        accept_call(agent.clone(), peer.clone(), request, calls.clone())
-    });
-    let connection = hyper::server::conn::http2::Builder::new(LocalExecutor)
-        .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(LINK_STREAMS_MAX * STREAM_WINDOW)
-        .max_concurrent_streams(LINK_STREAMS_MAX)
-        .serve_connection(monitored(stream), service);
-    let idle = async {
-        let mut seen = None;
-        while seen != Some(*calls.borrow()) {
-            calls.closed().await;
-            seen = Some(*calls.borrow());
-            sleep(LINK_IDLE).await;
-        }
-    };
-    tokio::select! {
-        _ = connection => {}
-        () = idle => {}
-    }
-}
-
-async fn accept_call(
-    agent: Rc<Agent>,
+async fn serve_call(
     peer: Peer,
-    request: Request<Incoming>,
-    calls: watch::Sender<u64>,
-) -> Result<Response<Empty<Bytes>>> {
-    ensure!(request.uri() == AUTHORITY && calls.receiver_count() < LINK_STREAMS_MAX as usize);
-    let in_use = calls.subscribe();
-    calls.send_modify(|count| *count += 1);
-    spawn_local(async move {
-        let _caller_is_gone = serve_call(&agent, &peer, request).await;
-        drop(in_use);
-    });
-    Ok(Response::new(Empty::new()))
-}
-
-async fn serve_call(agent: &Agent, peer: &Peer, request: Request<Incoming>) -> Result<()> {
-    let mut stream: Stream = Box::new(TokioIo::new(hyper::upgrade::on(request).await?));
+    mut stream: Stream,
+    answer: impl AsyncFn(&str, Call) -> Answer,
+) -> Result<()> {
     let exchange = async {
-        let answer = agent.answer_call(&peer.id, read(&mut stream, CALL_MAX).await?).await;
+        let answer = answer(&peer.id, read(&mut stream, CALL_MAX).await?).await;
         write(&mut stream, &answer.as_ref().map(|(reply, _)| reply)).await?;
         anyhow::Ok(answer.ok().and_then(|(_, replica)| replica))
     };
@@ -158,12 +106,4 @@ pub(crate) async fn splice(caller: Stream, replica: Stream) {
         _ = input => {}
         Err(_) = output => {}
     }
-}
-
-/// A quiet `logs -f` must end when the other machine is gone.
-fn monitored(stream: TcpStream) -> TokioIo<TcpStream> {
-    let (socket, keepalive) =
-        (SockRef::from(&stream), TcpKeepalive::new().with_time(LINK_IDLE).with_interval(DIAL_TIMEOUT));
-    let _closed = socket.set_tcp_keepalive(&keepalive).and(socket.set_tcp_user_timeout(Some(2 * LINK_IDLE)));
-    TokioIo::new(stream)
 }

@@ -134,7 +134,7 @@ impl Agent {
     pub(crate) async fn load_grants(&self) -> Result<()> {
         let owners =
             self.records.borrow().keys().map(|(_, owner)| owner).chain([&self.node.id]).cloned().collect();
-        let loaded = timeout(GRANTS_TIMEOUT, self.access.load(&self.node, owners)).await;
+        let loaded = timeout(GRANTS_TIMEOUT, self.access.load(owners)).await;
         Ok(loaded.context("the node does not answer; see `hopmesh status`")??)
     }
 
@@ -275,7 +275,7 @@ impl Agent {
     }
 
     fn readers(&self, key: &Key) -> Vec<Peer> {
-        self.links.peers.all().into_iter().filter(|peer| self.may_read(&peer.id, key)).collect()
+        self.links.peers().all().into_iter().filter(|peer| self.may_read(&peer.id, key)).collect()
     }
 
     /// Whether a node may receive a manifest.

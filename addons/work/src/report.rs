@@ -137,21 +137,15 @@ fn replica_table(replicas: &[Replica]) -> String {
     table(["REPLICA", "MACHINE", "ADDRESS", "RESTARTS", "STATE"], replicas.iter().map(row).collect())
 }
 
-/// Other machines have written the cells, so control characters are replaced.
-fn table<const N: usize>(header: [&str; N], mut rows: Vec<[String; N]>) -> String {
+/// A table and an empty line, or nothing if there are no rows.
+fn table<const N: usize>(headings: [&str; N], rows: Vec<[String; N]>) -> String {
     if rows.is_empty() {
         return String::new();
     }
-    rows.insert(0, header.map(Into::into));
-    let widths: [_; N] =
-        std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
-    let line = |row: &[String; N]| {
-        let cells: String = row
-            .iter()
-            .zip(widths)
-            .map(|(cell, width)| cell.clone() + &" ".repeat(width + 2 - cell.len()))
-            .collect();
-        cells.trim_end().replace(char::is_control, " ") + "\n"
-    };
-    rows.iter().map(line).collect::<String>() + "\n"
+    let mut table = sdk::Table::with_headings(headings);
+    for row in rows {
+        // A problem may have several lines, whose words must stay apart.
+        table.row(row.map(|cell| sdk::printable(&cell)));
+    }
+    table.lines().join("\n") + "\n\n"
 }

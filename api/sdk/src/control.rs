@@ -27,7 +27,8 @@ pub async fn call<T: DeserializeOwned>(
     program: &str,
     request: &impl Serialize,
 ) -> Result<(T, UnixStream)> {
-    let (path, unit) = (options.socket(program), format!("hopmesh-{program}@{}", options.network));
+    let path = options.socket(program);
+    let unit = format!("hopmesh-{program}@{}", options.network);
     let mut stream = match UnixStream::connect(&path).await {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
             bail!("hopmesh-{program} is not running: start it with `systemctl enable --now {unit}`")
@@ -54,7 +55,8 @@ pub struct Caller {
 
 /// Calls `answer` for each request, in a task of its own.
 pub async fn serve<T: DeserializeOwned>(socket: &Socket, answer: impl AsyncFn(T, Caller) + 'static) -> ! {
-    let (answer, quota) = (Rc::new(answer), Quota::new(CONTROL_CONNECTIONS_MAX));
+    let answer = Rc::new(answer);
+    let quota = Quota::new(CONTROL_CONNECTIONS_MAX);
     loop {
         let Ok(mut caller) = socket.listener.accept().await.and_then(|(stream, _)| Caller::new(stream))
         else {
@@ -76,7 +78,8 @@ pub async fn serve<T: DeserializeOwned>(socket: &Socket, answer: impl AsyncFn(T,
 
 impl Caller {
     fn new(stream: UnixStream) -> std::io::Result<Self> {
-        let (user, accounts) = (stream.peer_cred()?, Accounts::read());
+        let user = stream.peer_cred()?;
+        let accounts = Accounts::read();
         let is_member = |group| user.gid() == group || accounts.groups_of(user.uid()).contains(&group);
         let is_owner = [0, rustix::process::geteuid().as_raw()].contains(&user.uid());
         Ok(Self {

@@ -1,11 +1,55 @@
-//! The parts that the daemon and the programs on its API have in common.
+//! The toolkit for add-ons: programs that build on the daemon's API, such as `hopmesh-hub`.
 //!
-//! A program such as `hopmesh-hub` parses [`Options`], runs its service with [`serve`], reaches the daemon through
-//! [`Node`], answers its own commands with [`control`], and finds its instances on other machines with [`Peers`].
-//! Everything runs on one thread: tasks are started with `tokio::task::spawn_local`.
+//! This add-on announces itself, and lists its instances on other machines:
+//!
+//! ```no_run
+//! use clap::Parser;
+//! use sdk::{Node, Options, Peers};
+//!
+//! #[derive(Parser)]
+//! struct Command {
+//!     #[command(flatten)]
+//!     options: Options,
+//! }
+//!
+//! fn main() -> std::process::ExitCode {
+//!     let options = Command::parse().options;
+//!     sdk::run(sdk::serve(async {
+//!         let node = Node::connect(&options).await?;
+//!         let peers = Peers::new(node, "hello").await?;
+//!         let mut changes = peers.changes();
+//!         let list = async {
+//!             loop {
+//!                 for peer in peers.all() {
+//!                     sdk::print_line(sdk::printable(&peer.name))?;
+//!                 }
+//!                 changes.changed().await?;
+//!             }
+//!         };
+//!         tokio::select! {
+//!             failure = list => failure,
+//!             never = peers.announce() => never,
+//!         }
+//!     }))
+//! }
+//! ```
+//!
+//! | to | use |
+//! |---|---|
+//! | start, log and stop | [`Options`], [`run`], [`serve`] |
+//! | call the daemon and follow records | [`Node`] |
+//! | enforce the access policy | [`GrantCache`] |
+//! | find and call other instances | [`Peers`], [`link`], [`listen_on_mesh`] |
+//! | answer the add-on's own commands | [`control`] |
+//! | print text from other machines | [`printable`], [`Table`], [`qr`] |
+//! | write a file that survives a crash | [`durable`] |
+//!
+//! Everything runs on one thread: start tasks with `tokio::task::spawn_local`.
 
 pub mod control;
+mod grants;
 mod limits;
+pub mod link;
 mod listen;
 mod node;
 mod options;
@@ -14,6 +58,7 @@ mod process;
 pub mod qr;
 mod text;
 
+pub use grants::GrantCache;
 pub use listen::{accept, bind, listen_on_mesh};
 pub use node::{Node, Records};
 pub use options::Options;

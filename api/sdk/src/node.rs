@@ -38,7 +38,8 @@ impl Node {
             client => client?,
         };
         let id = identify(&client).await?;
-        let (clients, changes) = (watch::Sender::new(Some(client.clone())), watch::Sender::new(0));
+        let clients = watch::Sender::new(Some(client.clone()));
+        let changes = watch::Sender::new(0);
         let node = Self { id: id.clone(), client: clients.subscribe(), changes: changes.subscribe() };
         spawn_local(async move {
             let mut client = client;
@@ -109,7 +110,8 @@ impl Node {
     /// If this user may not read records.
     pub async fn records(&self, prefix: &str) -> Result<watch::Receiver<Records>> {
         let (sender, mut records) = watch::channel(Records::new());
-        let (node, prefix) = (self.clone(), prefix.to_owned());
+        let node = self.clone();
+        let prefix = prefix.to_owned();
         spawn_local(async move {
             while !node
                 .copy_records(&prefix, &sender)

@@ -59,7 +59,8 @@ impl Peers {
     /// Publishes this instance, and renews its record.
     pub async fn announce(&self) -> ! {
         let value = PublicKey::from(&self.secret).to_bytes().to_vec();
-        let (mut records, own) = (self.records.clone(), (self.record.clone(), self.node.id.clone()));
+        let mut records = self.records.clone();
+        let own = (self.record.clone(), self.node.id.clone());
         let request = api::PutRecordRequest {
             name: self.record.clone(),
             value,
@@ -86,17 +87,14 @@ impl Peers {
     /// The other instances now.
     #[must_use]
     pub fn all(&self) -> BTreeSet<Peer> {
+        self.records.borrow().values().filter_map(|record| self.peer(record)).collect()
+    }
+
+    /// The instance on the node with this ID.
+    #[must_use]
+    pub fn find(&self, node: &str) -> Option<Peer> {
         let records = self.records.borrow();
-        let others =
-            records.values().filter(|record| record.name == self.record && record.owner_id != self.node.id);
-        let peer = |record: &api::Record| {
-            Some(Peer {
-                name: record.owner.clone(),
-                id: record.owner_id.clone(),
-                key: *record.value.first_chunk()?,
-            })
-        };
-        others.filter_map(peer).collect()
+        records.get(&(self.record.clone(), node.to_owned())).and_then(|record| self.peer(record))
     }
 
     /// Changes when [`Peers::all`] may have changed.
@@ -129,13 +127,20 @@ impl Peers {
         Some((timeout(PRESENCE_TIMEOUT, self.authenticate(address, stream)).await.ok()??, permit))
     }
 
+    fn peer(&self, record: &api::Record) -> Option<Peer> {
+        let key = *record.value.first_chunk()?;
+        let is_other = record.name == self.record && record.owner_id != self.node.id;
+        is_other.then(|| Peer { name: record.owner.clone(), id: record.owner_id.clone(), key })
+    }
+
     /// Waits for a record that matches the client's proof, because the connection can arrive first.
     async fn authenticate(&self, address: IpAddr, stream: &mut TcpStream) -> Option<Peer> {
-        let (received, mut changes) = (stream.read_u128().await.ok()?, self.changes());
+        let received = stream.read_u128().await.ok()?;
+        let mut changes = self.changes();
         let request = api::WhoIsRequest { address: address.to_string() };
         let id = self.node.client().ok()?.identity().who_is(request).await.ok()?.into_inner().id;
         loop {
-            if let Some(peer) = self.all().into_iter().find(|peer| peer.id == id) {
+            if let Some(peer) = self.find(&id) {
                 let [theirs, ours] = self.proofs(&peer, &peer.id, &self.node.id);
                 if is_equal(received, theirs) {
                     return stream.write_u128(ours).await.ok().map(|()| peer);

@@ -98,7 +98,7 @@ fn describe(status: &Status) -> String {
         format!("channels   {}", counters(&status.channels)),
     ];
     lines.extend(
-        status.refused.iter().map(|(refusal, count)| format!("refused    {count} × {}", refusal.sentence())),
+        status.refused.iter().map(|(refusal, count)| format!("refused    {count} × {}", refusal.message())),
     );
     lines.extend(status.problems.iter().map(|problem| format!("problem    {problem}")));
     lines.join("\n")

@@ -18,7 +18,7 @@ use tokio::net::UnixStream;
 use crate::PROGRAM;
 use crate::commands::Request;
 
-/// Reason codes (MQTT 5, section 2.4). All from the first one upward are failures.
+/// Reason codes (MQTT 5, section 2.4). All codes from `FAILURE` upward are failures.
 const FAILURE: u8 = 0x80;
 const NOT_AUTHORIZED: u8 = 0x87;
 const FILTER_INVALID: u8 = 0x8F;
@@ -28,7 +28,7 @@ const QUOTA_EXCEEDED: u8 = 0x97;
 pub struct Client {
     stream: BufReader<UnixStream>,
     connection: Connection<role::Client>,
-    /// Messages that have arrived.
+    /// Received messages that the caller has not taken yet.
     messages: VecDeque<Publish>,
     /// The reason code that has completed the current request.
     reply: Option<u8>,
@@ -37,7 +37,7 @@ pub struct Client {
 impl Client {
     pub(super) async fn connect(options: &Options) -> Result<Self> {
         let mut client =
-            Self::open(options, Connect::builder().clean_start(true).build().map_err(failure)?).await?;
+            Self::open(options, Connect::builder().clean_start(true).build().map_err(explain)?).await?;
         client.connection.set_auto_pub_response(true);
         Ok(client)
     }
@@ -45,12 +45,12 @@ impl Client {
     /// Subscribes with QoS 1 in a persistent session. The next message arrives only after [`Client::acknowledge`].
     pub async fn consume(options: &Options, session: &str, expiry_s: u32, filter: &str) -> Result<Self> {
         let properties = vec![
-            SessionExpiryInterval::new(expiry_s).map_err(failure)?.into(),
-            ReceiveMaximum::new(1).map_err(failure)?.into(),
+            SessionExpiryInterval::new(expiry_s).map_err(explain)?.into(),
+            ReceiveMaximum::new(1).map_err(explain)?.into(),
         ];
         let connect =
-            Connect::builder().client_id(session).map_err(failure)?.clean_start(false).props(properties);
-        let mut client = Self::open(options, connect.build().map_err(failure)?).await?;
+            Connect::builder().client_id(session).map_err(explain)?.clean_start(false).props(properties);
+        let mut client = Self::open(options, connect.build().map_err(explain)?).await?;
         client.subscribe(filter, Qos::AtLeastOnce).await?;
         Ok(client)
     }
@@ -58,7 +58,7 @@ impl Client {
     /// Reports that a message has been processed.
     pub async fn acknowledge(&mut self, message: &Publish) -> Result<()> {
         let Some(id) = message.packet_id() else { return Ok(()) };
-        self.send(Puback::builder().packet_id(id).build().map_err(failure)?.into()).await
+        self.send(Puback::builder().packet_id(id).build().map_err(explain)?.into()).await
     }
 
     async fn open(options: &Options, connect: Connect) -> Result<Self> {
@@ -83,19 +83,23 @@ impl Client {
         retain: bool,
     ) -> Result<()> {
         let publish =
-            Publish::builder().topic_name(topic).map_err(failure)?.qos(qos).retain(retain).payload(payload);
+            Publish::builder().topic_name(topic).map_err(explain)?.qos(qos).retain(retain).payload(payload);
         if qos == Qos::AtMostOnce {
-            return self.send(publish.build().map_err(failure)?.into()).await;
+            return self.send(publish.build().map_err(explain)?.into()).await;
         }
-        let id = self.connection.acquire_packet_id().map_err(failure)?;
-        check(self.request(publish.packet_id(id).build().map_err(failure)?.into()).await?, "publish", topic)
+        let id = self.connection.acquire_packet_id().map_err(explain)?;
+        require_success(
+            self.request(publish.packet_id(id).build().map_err(explain)?.into()).await?,
+            "publish",
+            topic,
+        )
     }
 
     pub(super) async fn subscribe(&mut self, filter: &str, qos: Qos) -> Result<()> {
-        let entry = SubEntry::new(filter, SubOpts::new().set_qos(qos)).map_err(failure)?;
-        let id = self.connection.acquire_packet_id().map_err(failure)?;
-        let subscribe = Subscribe::builder().packet_id(id).entries(vec![entry]).build().map_err(failure)?;
-        check(self.request(subscribe.into()).await?, "subscribe", filter)
+        let entry = SubEntry::new(filter, SubOpts::new().set_qos(qos)).map_err(explain)?;
+        let id = self.connection.acquire_packet_id().map_err(explain)?;
+        let subscribe = Subscribe::builder().packet_id(id).entries(vec![entry]).build().map_err(explain)?;
+        require_success(self.request(subscribe.into()).await?, "subscribe", filter)
     }
 
     /// Waits for a message.
@@ -127,7 +131,8 @@ impl Client {
         let bytes = self.stream.fill_buf().await?;
         ensure!(!bytes.is_empty(), "the hub has closed the connection: see `hopmesh hub status`");
         let mut cursor = Cursor::new(bytes);
-        let (events, consumed) = (self.connection.recv(&mut cursor), cursor.position() as usize);
+        let events = self.connection.recv(&mut cursor);
+        let consumed = cursor.position() as usize;
         self.stream.consume(consumed);
         self.handle_events(events).await
     }
@@ -141,7 +146,7 @@ impl Client {
                 }
                 Event::NotifyPacketReceived(Packet::V5_0Publish(message)) => self.messages.push_back(message),
                 Event::NotifyPacketReceived(packet) => self.reply = reason_code(&packet),
-                Event::NotifyError(error) => return Err(failure(error)),
+                Event::NotifyError(error) => return Err(explain(error)),
                 _ => {}
             }
         }
@@ -166,7 +171,7 @@ fn reason_code(packet: &Packet) -> Option<u8> {
     }
 }
 
-fn check(code: u8, action: &str, topic: &str) -> Result<()> {
+fn require_success(code: u8, action: &str, topic: &str) -> Result<()> {
     match code {
         ..FAILURE => Ok(()),
         NOT_AUTHORIZED => bail!(
@@ -180,7 +185,7 @@ fn check(code: u8, action: &str, topic: &str) -> Result<()> {
     }
 }
 
-fn failure(error: MqttError) -> anyhow::Error {
+fn explain(error: MqttError) -> anyhow::Error {
     if error == MqttError::PacketTooLarge {
         return anyhow!("the message and its topic must be smaller than {} bytes", hub_engine::MESSAGE_MAX);
     }

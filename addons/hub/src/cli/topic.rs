@@ -124,9 +124,11 @@ impl Subscribe {
         let is_terminal = std::io::stdout().is_terminal();
         for _ in 0..self.count.unwrap_or(u64::MAX) {
             let message = client.next_message().await?;
-            let (topic, payload) = (message.topic_name(), message.payload().as_slice());
+            let topic = message.topic_name();
+            let payload = message.payload().as_slice();
             if is_json {
-                let (text, base64) = (str::from_utf8(payload).ok(), BASE64.encode(payload));
+                let text = str::from_utf8(payload).ok();
+                let base64 = BASE64.encode(payload);
                 print_line(json!({ "topic": topic, "payload": text, "payload_base64": base64, "is_retained": message.retain() }).to_string())?;
                 continue;
             }

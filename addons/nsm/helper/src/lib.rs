@@ -24,7 +24,7 @@ pub use plan::{Plan, Route, Rule};
 pub use server::serve;
 
 /// The start of the error from [`create`] for a name that is in use.
-pub const NAME_IN_USE: &str = "the namespace already has an interface";
+const NAME_IN_USE: &str = "the namespace already has an interface";
 
 /// Bytes of a message: a plan with a thousand routes.
 const MESSAGE_MAX: u64 = 128 << 10;
@@ -44,6 +44,13 @@ pub fn socket(state_dir: Option<&Path>) -> PathBuf {
 /// A sentence for the user. The device does not exist then.
 pub async fn create(socket: &Path, namespace: BorrowedFd<'_>, plan: &Plan) -> Result<OwnedFd> {
     call(socket, namespace, Some(plan)).await?.context("the wire helper has returned no device")
+}
+
+/// Whether [`create`] has failed because the namespace already has an interface with that name.
+#[must_use]
+pub fn is_name_in_use(error: &anyhow::Error) -> bool {
+    // The helper's reply has only a text, and a helper may be older than its client.
+    error.to_string().starts_with(NAME_IN_USE)
 }
 
 /// Removes the [`Rule`]s of devices that no longer exist. The kernel removes everything else with the device.

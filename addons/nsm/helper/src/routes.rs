@@ -79,7 +79,8 @@ async fn add_routes(netlink: &Handle, device: u32, plan: &Plan, table: u32, rout
 
 async fn add_rule(netlink: &Handle, table: u32, rule: &Rule) -> Result<()> {
     let mut request = netlink.rule().add().table_id(table).priority(PRIORITY).action(RuleAction::ToTable);
-    let (message, range) = (request.message_mut(), |(start, end)| RulePortRange { start, end });
+    let message = request.message_mut();
+    let range = |(start, end)| RulePortRange { start, end };
     message.header.family =
         if rule.from.addr().is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
     message.header.src_len = rule.from.prefix_len();

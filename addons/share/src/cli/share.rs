@@ -139,7 +139,8 @@ fn describe_new(share: &Summary) -> String {
     let mut parts = vec![];
     if std::io::stdout().is_terminal() {
         // Capital letters make the code a third smaller.
-        parts.push(text::qr_code(share.url.as_ref().unwrap_or(&share.link.to_ascii_uppercase())));
+        let code = share.url.as_deref().map_or_else(|| sdk::qr::lines(&share.link), sdk::qr::exact_lines);
+        parts.push(code.join("\n"));
     }
     parts.push(format!("Sharing {} ({}). On any other machine, run:", share.name, terms(share)));
     parts.push(format!("  hopmesh open {}", share.link));
