@@ -116,7 +116,11 @@ pub(crate) const CRATES: &[Crate] = &[
     ),
     above("hopmesh-nsm-protocol", "addons/nsm/protocol", &["hopmesh-api", "hopmesh-sdk"]),
     above("hopmesh-nsm-helper", "addons/nsm/helper", &["hopmesh-api", "hopmesh-sdk"]),
-    above("hopmesh-nsm-vwire", "addons/nsm/vwire", &["hopmesh-api", "hopmesh-nsm-protocol", "hopmesh-sdk"]),
+    above(
+        "hopmesh-nsm-vwire",
+        "addons/nsm/vwire",
+        &["hopmesh-api", "hopmesh-nsm-protocol", "hopmesh-platform", "hopmesh-sdk"],
+    ),
     above(
         "hopmesh-nsm",
         "addons/nsm",

@@ -43,8 +43,8 @@ impl Authority {
         durable::create_directory(&directory, 0o700)
             .with_context(|| format!("cannot create {}", directory.display()))?;
         let trust_domain = format!("spiffe://{}", network.to_ascii_lowercase());
-        let (key, own_key) =
-            (stored_key(&directory.join("authority"))?, stored_key(&directory.join("manager"))?);
+        let key = stored_key(&directory.join("authority"))?;
+        let own_key = stored_key(&directory.join("manager"))?;
         let mut root = parameters(&trust_domain)?;
         root.distinguished_name.push(DnType::CommonName, "Hopmesh workloads");
         root.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -83,7 +83,8 @@ impl Authority {
     }
 
     pub(crate) fn tls(&self) -> Result<Tls> {
-        let (mut cached, now) = (self.tls.lock().unwrap_or_else(PoisonError::into_inner), unix_time());
+        let mut cached = self.tls.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = unix_time();
         if let Some((tls, _)) = cached.as_ref().filter(|(_, issued)| is_fresh(*issued, now)) {
             return Ok(tls.clone());
         }
@@ -93,8 +94,10 @@ impl Authority {
     }
 
     pub(crate) fn issue(&self, id: &str, key: &KeyPair, now: Duration) -> Result<CertificateDer<'static>> {
-        let (mut leaf, now) = (parameters(id)?, rcgen::date_time_ymd(1970, 1, 1) + now);
-        (leaf.not_before, leaf.not_after) = (now - BACKDATING, now + CERTIFICATE_LIFETIME);
+        let mut leaf = parameters(id)?;
+        let now = rcgen::date_time_ymd(1970, 1, 1) + now;
+        leaf.not_before = now - BACKDATING;
+        leaf.not_after = now + CERTIFICATE_LIFETIME;
         leaf.is_ca = IsCa::ExplicitNoCa;
         leaf.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         leaf.extended_key_usages =

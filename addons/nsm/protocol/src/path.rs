@@ -31,7 +31,8 @@ pub fn enter(
 ) -> Result<SystemTime, Status> {
     start("client", connection);
     let path = connection.path.get_or_insert_default();
-    let (index, segments) = (path.index as usize, &mut path.path_segments);
+    let index = path.index as usize;
+    let segments = &mut path.path_segments;
     if index >= SEGMENTS_MAX || segments.get(index).is_none_or(|segment| segment.id != connection.id) {
         return Err(Status::invalid_argument(
             "the path is too long, or its current segment lacks the connection's ID",
@@ -120,7 +121,8 @@ impl Registration {
     pub fn check(caller: &Peer, metadata: &MetadataMap) -> Result<Self, Status> {
         let mut connection = Connection::default();
         let expires = enter("registry", caller, metadata, &mut connection)?;
-        let (mut path_ids, mut headers) = (vec![caller.spiffe_id.clone()], MetadataMap::new());
+        let mut path_ids = vec![caller.spiffe_id.clone()];
+        let mut headers = MetadataMap::new();
         if let (Some(authority), Some(path)) = (caller.tls_authority(), connection.path) {
             let tokens: Vec<_> =
                 path.path_segments.iter().map(|segment| json!({"token": segment.token})).collect();

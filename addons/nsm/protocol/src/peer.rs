@@ -65,7 +65,9 @@ impl Peer {
 
     pub(crate) fn identify(stream: &UnixStream, authority: Option<&Arc<Authority>>) -> io::Result<Self> {
         let user = stream.peer_cred()?;
-        let (uid, gid, pid) = (user.uid(), user.gid(), user.pid().filter(|pid| *pid > 0));
+        let uid = user.uid();
+        let gid = user.gid();
+        let pid = user.pid().filter(|pid| *pid > 0);
         let pidfd = match getsockopt(stream, PeerPidfd) {
             Err(Errno::ENOPROTOOPT) => {
                 pid.and_then(Pid::from_raw).map(|pid| pidfd_open(pid, PidfdFlags::empty())).transpose()?

@@ -68,7 +68,8 @@ pub async fn serve(listener: &UnixListener, authority: Option<Arc<Authority>>, s
     let health =
         HealthServer::new(Serving(services.0.keys().copied().collect())).max_decoding_message_size(CALL_MAX);
     let services = Rc::new(services.with(health));
-    let (operators, users) = (Quota::new(OPERATOR.connections), Quota::new(UNPRIVILEGED.connections));
+    let operators = Quota::new(OPERATOR.connections);
+    let users = Quota::new(UNPRIVILEGED.connections);
     let all_users = Quota::new(UNPRIVILEGED_CONNECTIONS_MAX);
     loop {
         let Ok((stream, _)) = listener.accept().await else {

@@ -29,7 +29,8 @@ impl Tls {
         own: CertificateDer<'static>,
         key: &rcgen::KeyPair,
     ) -> Result<Self> {
-        let (mut roots, key) = (RootCertStore::empty(), PrivateKeyDer::Pkcs8(key.serialize_der().into()));
+        let mut roots = RootCertStore::empty();
+        let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
         roots.add(root.clone())?;
         #[expect(deprecated, reason = "it lacks post-quantum key exchange, but these connections are local")]
         let ring = Arc::new(rustls::crypto::ring::default_provider());
@@ -46,7 +47,8 @@ impl Tls {
         // Sessions are cached by server name, which is the same for all endpoints.
         client.resumption = rustls::client::Resumption::disabled();
         // grpc-go refuses connections without ALPN.
-        (server.alpn_protocols, client.alpn_protocols) = (vec![b"h2".into()], vec![b"h2".into()]);
+        server.alpn_protocols = vec![b"h2".into()];
+        client.alpn_protocols = vec![b"h2".into()];
         Ok(Self { acceptor: Arc::new(server).into(), connector: Arc::new(client).into() })
     }
 }

@@ -73,7 +73,9 @@ impl Signer {
     /// The public key as a JWK set (RFC 7517).
     pub(crate) fn key_set(&self) -> String {
         let (x, y) = self.public_key()[1..].split_at(PUBLIC_KEY_LENGTH / 2);
-        let (x, y, id) = (BASE64.encode(x), BASE64.encode(y), self.key_id());
+        let x = BASE64.encode(x);
+        let y = BASE64.encode(y);
+        let id = self.key_id();
         json!({"keys": [{"kty": "EC", "crv": "P-256", "use": "jwt-svid", "kid": id, "x": x, "y": y}]})
             .to_string()
     }

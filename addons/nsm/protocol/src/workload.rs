@@ -41,7 +41,8 @@ impl SpiffeWorkloadApi for Workloads {
             while issued.is_some_and(|issued| is_fresh(issued, unix_time())) {
                 tokio::time::sleep(RENEWAL_CHECK_INTERVAL).await;
             }
-            let (spiffe_id, now) = (authority.id_of(uid), unix_time());
+            let spiffe_id = authority.id_of(uid);
+            let now = unix_time();
             let svid = spiffe::X509svid {
                 x509_svid: authority.issue(&spiffe_id, &key, now).map_err(unavailable)?.to_vec(),
                 x509_svid_key: key.serialize_der(),
@@ -68,7 +69,8 @@ impl SpiffeWorkloadApi for Workloads {
         &self,
         request: Request<spiffe::JwtsvidRequest>,
     ) -> Result<Response<spiffe::JwtsvidResponse>> {
-        let (spiffe_id, request) = (self.0.id_of(attest(&request)?), request.into_inner());
+        let spiffe_id = self.0.id_of(attest(&request)?);
+        let request = request.into_inner();
         if request.audience.is_empty() {
             return Err(Status::invalid_argument("name at least one audience"));
         }

@@ -17,8 +17,8 @@ struct Echo;
 #[tonic::async_trait]
 impl NetworkService for Echo {
     async fn request(&self, request: Request<NetworkServiceRequest>) -> Result<Response<Connection>> {
-        let (caller, mut connection) =
-            (Peer::of(&request)?, request.get_ref().connection.clone().unwrap_or_default());
+        let caller = Peer::of(&request)?;
+        let mut connection = request.get_ref().connection.clone().unwrap_or_default();
         path::enter("echo", &caller, request.metadata(), &mut connection)?;
         if let Some(url) = connection.labels.get("file") {
             inode::send(&caller.descriptors, inode::receive(&caller.descriptors, url)?)?;
@@ -36,7 +36,8 @@ impl NetworkService for Echo {
 async fn with_server(test: impl AsyncFnOnce(Dialled, OwnedFd)) -> std::io::Result<()> {
     let directory = tempfile::tempdir()?;
     let socket = directory.path().join("socket");
-    let (listener, tasks) = (tokio::net::UnixListener::bind(&socket)?, tokio::task::LocalSet::new());
+    let listener = tokio::net::UnixListener::bind(&socket)?;
+    let tasks = tokio::task::LocalSet::new();
     let services = Services::default().with(NetworkServiceServer::new(Echo));
     tasks.spawn_local(async move { nsm_protocol::serve(&listener, None, services).await });
     let file = rustix::fs::open(&socket, OFlags::PATH, Mode::empty())?;

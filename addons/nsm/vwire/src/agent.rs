@@ -23,7 +23,7 @@ const DETACHED: &str = "HOPMESH_WIRE_DETACHED";
 /// Runs `agent` in this process, or runs the command again in the background and waits until that is ready.
 pub(crate) async fn run(is_foreground: bool, agent: impl Future<Output = Result<()>>) -> Result<()> {
     if std::env::var_os(DETACHED).is_some() {
-        return agent.await.or_else(|error| report(&Err(crate::sentence(&error))));
+        return agent.await.or_else(|error| report(&Err(crate::error_text(&error))));
     }
     if is_foreground || std::env::var_os("NOTIFY_SOCKET").is_some() {
         return agent.await;
@@ -35,7 +35,7 @@ pub(crate) async fn run(is_foreground: bool, agent: impl Future<Output = Result<
     BufReader::new(child.stdout.context("no pipe")?).read_line(&mut line)?;
     let result: Result<String, String> =
         serde_json::from_str(&line).ok().context("the agent has ended; use --foreground to see its log")?;
-    print_line(result.map_err(|sentence| anyhow!(sentence))?)
+    print_line(result.map_err(|error_text| anyhow!(error_text))?)
 }
 
 fn report(result: &Result<String, String>) -> Result<()> {

@@ -54,7 +54,7 @@ impl Client {
         while self.keep().await == End::Lost {
             let mut logged = String::new();
             while let Err(error) = self.request(State::ReselectRequested).await {
-                if std::mem::replace(&mut logged, crate::sentence(&error)) != logged {
+                if std::mem::replace(&mut logged, crate::error_text(&error)) != logged {
                     tracing::warn!("the wire is down, retrying: {logged}");
                 }
                 sleep(RETRY).await;
@@ -72,7 +72,7 @@ impl Client {
         loop {
             match self.follow(due).await {
                 Ok(end) => return end,
-                Err(error) => tracing::debug!("cannot refresh the wire: {}", crate::sentence(&error)),
+                Err(error) => tracing::debug!("cannot refresh the wire: {}", crate::error_text(&error)),
             }
             sleep(RETRY).await;
             due = Instant::now();

@@ -11,7 +11,7 @@ use sdk::Options;
 
 use crate::agent::{self, Agent};
 use crate::client::Client;
-use crate::list::Wire;
+use crate::list::Vwire;
 use crate::namespace::{Target, Undo};
 
 #[derive(clap::Args)]
@@ -39,7 +39,8 @@ pub(crate) struct Connect {
 
 impl Connect {
     pub(crate) async fn run(&self, options: &Options) -> Result<()> {
-        let (namespace, id) = (self.target.find()?, crate::new_id());
+        let namespace = self.target.find()?;
+        let id = crate::new_id();
         let interface = self.interface.clone().unwrap_or_else(|| format!("hw-{id}"));
         let _entry = Agent::new(&id, &self.service, Some(&interface)).enter(options)?;
         let client =
@@ -52,8 +53,8 @@ impl Connect {
             let mut granted = client.granted.subscribe();
             let _undo = self.resolv_conf.as_deref().map(preserve).transpose()?;
             self.write_resolv_conf(&granted.borrow())?;
-            let wire = Wire::from(&*granted.borrow());
-            agent::ready(options, &wire.summary(), serde_json::to_value(&wire)?)?;
+            let vwire = Vwire::from(&*granted.borrow());
+            agent::ready(options, &vwire.summary(), serde_json::to_value(&vwire)?)?;
             let follow = async {
                 loop {
                     granted.changed().await?;
@@ -110,7 +111,8 @@ impl Connect {
 /// Locks it until then, because a second wire would restore the servers of the first.
 fn preserve(path: &Path) -> Result<(Undo, File)> {
     let directory = path.parent().unwrap_or(path);
-    let (had_directory, had_file) = (directory.exists(), path.exists());
+    let had_directory = directory.exists();
+    let had_file = path.exists();
     let file = fs::create_dir_all(directory)
         .and_then(|()| File::options().read(true).append(true).create(true).open(path))
         .with_context(|| format!("cannot write {}", path.display()))?;

@@ -52,11 +52,14 @@ impl Resolver {
     }
 
     async fn serve_datagrams(self, socket: Rc<UdpSocket>) {
-        let (quota, mut buffer) = (quota(), [0; DNS_DATAGRAM_MAX]);
+        let quota = quota();
+        let mut buffer = [0; DNS_DATAGRAM_MAX];
         loop {
             let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
             let Some(permit) = quota.acquire(client.ip()) else { continue };
-            let (resolver, socket, query) = (self.clone(), socket.clone(), buffer[..length].to_vec());
+            let resolver = self.clone();
+            let socket = socket.clone();
+            let query = buffer[..length].to_vec();
             spawn_local(async move {
                 if let Ok(reply) = resolver.answer(&query, false).await {
                     let _gone = socket.send_to(&reply, client).await;
@@ -79,8 +82,8 @@ impl Resolver {
             (metadata.message_type, metadata.op_code, queries.len())
                 == (MessageType::Query, OpCode::Query, 1)
         );
-        let (query, mut reply) =
-            (&queries[0], Message::new(metadata.id, MessageType::Response, OpCode::Query));
+        let query = &queries[0];
+        let mut reply = Message::new(metadata.id, MessageType::Response, OpCode::Query);
         let name = query.name().to_lowercase().to_ascii();
         reply.metadata.response_code = match self {
             Self::Clients(domain, pool) => match name
@@ -142,8 +145,8 @@ async fn exchange(server: IpAddr, query: &[u8], is_tcp: bool) -> Result<Vec<u8>>
         write(&mut stream, query).await?;
         return read(&mut stream).await;
     }
-    let (socket, mut reply) =
-        (UdpSocket::bind((unspecified(server), 0)).await?, Vec::with_capacity(DNS_DATAGRAM_MAX));
+    let socket = UdpSocket::bind((unspecified(server), 0)).await?;
+    let mut reply = Vec::with_capacity(DNS_DATAGRAM_MAX);
     socket.connect((server, PORT)).await?;
     socket.send(query).await?;
     socket.recv_buf(&mut reply).await?;

@@ -22,7 +22,7 @@ use tonic::{Request, Response, Status};
 
 use crate::dns::{Resolver, is_label};
 use crate::hop::Hops;
-use crate::limits::{CALL_TIMEOUT, INTERFACE_GRACE, NAMESPACE_POLL, UNSEEN_WIRE_TIMEOUT, WIRES_MAX};
+use crate::limits::{CALL_TIMEOUT, INTERFACE_GRACE, NAMESPACE_POLL, UNSEEN_VWIRE_TIMEOUT, VWIRES_MAX};
 use crate::manager::{self, Map};
 use crate::namespace::Namespace;
 use crate::pool::{Claim, Pool};
@@ -32,7 +32,7 @@ pub(crate) struct Endpoint {
     namespace: Namespace,
     kind: Kind,
     /// By the manager's ID.
-    wires: RefCell<BTreeMap<String, Wire>>,
+    vwires: RefCell<BTreeMap<String, Vwire>>,
 }
 
 pub(crate) enum Kind {
@@ -50,7 +50,7 @@ pub(crate) struct Addressing {
     pub(crate) file: Option<(PathBuf, File)>,
 }
 
-struct Wire {
+struct Vwire {
     interface: String,
     /// The wire ends if its interface is missing at this time.
     expires: Instant,
@@ -58,7 +58,7 @@ struct Wire {
 
 impl Endpoint {
     pub(crate) fn new(name: &str, namespace: Namespace, kind: Kind) -> Rc<Self> {
-        Rc::new(Self { name: name.into(), namespace, kind, wires: RefCell::default() })
+        Rc::new(Self { name: name.into(), namespace, kind, vwires: RefCell::default() })
     }
 
     pub(crate) async fn serve(self: &Rc<Self>, listener: &UnixListener) {
@@ -72,30 +72,32 @@ impl Endpoint {
         checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                _ = &mut server => {}
-                _ = checks.tick(), if !self.wires.borrow().is_empty() => self.expire(Instant::now()),
-                Some(call) = calls.recv() => match call {
-                    Call::Close(id) => self.close(&id),
-                    Call::Request(manager, connection, reply) => {
-                        let (endpoint, interface) = (self.clone(), self.admit(&connection.id));
-                        tokio::task::spawn_local(async move {
-                            let _gone = reply.send(async { endpoint.answer(&manager, *connection, interface?).await }.await);
-                        });
-                    }
-                },
-            }
+                            _ = &mut server => {}
+                            _ = checks.tick(), if !self.vwires.borrow().is_empty() => self.expire(Instant::now()),
+                            Some(call) = calls.recv() => match call {
+                                Call::Close(id) => self.close(&id),
+                                Call::Request(manager, connection, reply) => {
+            let endpoint = self.clone();
+            let interface = self.admit(&connection.id);
+                                    tokio::task::spawn_local(async move {
+                                        let _gone = reply.send(async { endpoint.answer(&manager, *connection, interface?).await }.await);
+                                    });
+                                }
+                            },
+                        }
         }
     }
 
     /// Returns the name of the wire's interface.
     fn admit(&self, id: &str) -> Result<String> {
-        let (mut wires, expires) = (self.wires.borrow_mut(), Instant::now() + CALL_TIMEOUT);
-        ensure!(wires.len() < WIRES_MAX || wires.contains_key(id), "the service has too many clients");
-        let wire = wires
+        let mut vwires = self.vwires.borrow_mut();
+        let expires = Instant::now() + CALL_TIMEOUT;
+        ensure!(vwires.len() < VWIRES_MAX || vwires.contains_key(id), "the service has too many clients");
+        let vwire = vwires
             .entry(id.into())
-            .or_insert_with(|| Wire { interface: format!("hw-{}", crate::new_id()), expires });
-        wire.expires = expires;
-        Ok(wire.interface.clone())
+            .or_insert_with(|| Vwire { interface: format!("hw-{}", crate::new_id()), expires });
+        vwire.expires = expires;
+        Ok(vwire.interface.clone())
     }
 
     async fn answer(
@@ -127,12 +129,13 @@ impl Endpoint {
 
     /// A killed manager sends no Close, and its wires may live on. The interface is the proof that a wire exists.
     fn expire(&self, now: Instant) {
-        let (interfaces, mut ended) = (self.namespace.interfaces(), vec![]);
-        for (id, wire) in self.wires.borrow_mut().iter_mut() {
+        let interfaces = self.namespace.interfaces();
+        let mut ended = vec![];
+        for (id, vwire) in self.vwires.borrow_mut().iter_mut() {
             match &interfaces {
-                Ok(all) if all.contains_key(&wire.interface) => wire.expires = now + INTERFACE_GRACE,
-                Ok(_) if now < wire.expires => {}
-                Err(_) if now < wire.expires + UNSEEN_WIRE_TIMEOUT => {}
+                Ok(all) if all.contains_key(&vwire.interface) => vwire.expires = now + INTERFACE_GRACE,
+                Ok(_) if now < vwire.expires => {}
+                Err(_) if now < vwire.expires + UNSEEN_VWIRE_TIMEOUT => {}
                 _ => ended.push(id.clone()),
             }
         }
@@ -143,10 +146,10 @@ impl Endpoint {
     }
 
     fn close(&self, id: &str) {
-        let Some(wire) = self.wires.borrow_mut().remove(id) else { return };
+        let Some(vwire) = self.vwires.borrow_mut().remove(id) else { return };
         match &self.kind {
             Kind::Routed(addressing) => addressing.pool.borrow_mut().release(id),
-            Kind::PassThrough(hops) => hops.close(&wire.interface),
+            Kind::PassThrough(hops) => hops.close(&vwire.interface),
             Kind::Bridge(_) => {}
         }
     }
@@ -156,13 +159,13 @@ impl Addressing {
     fn grant(&self, request: &Connection) -> Result<ConnectionContext> {
         let domain =
             if let Some(Resolver::Clients(domain, _)) = &self.resolver { Some(domain) } else { None };
-        let (ip, name) =
-            (manager::ip_context(request), domain.and(request.labels.get("name")).map(String::as_str));
+        let ip = manager::ip_context(request);
+        let name = domain.and(request.labels.get("name")).map(String::as_str);
         ensure!(name.is_none_or(is_label), "use lower-case letters, digits and hyphens in the label `name`");
         let requested =
             ip.src_ip_addrs.iter().map(String::as_str).chain(manager::previous_addresses(request));
         let claim = Claim {
-            wire: &request.id,
+            vwire: &request.id,
             client: &manager::client(request),
             name,
             requested: requested.flat_map(str::parse).map(|address: IpNet| address.addr()).collect(),
@@ -218,7 +221,7 @@ impl NetworkService for Handler {
         );
         let _ended = self.0.send(call).await;
         let answer = answer.await.map_err(|_| Status::unavailable("the offer has ended"))?;
-        answer.map(Response::new).map_err(|error| Status::failed_precondition(crate::sentence(&error)))
+        answer.map(Response::new).map_err(|error| Status::failed_precondition(crate::error_text(&error)))
     }
 
     async fn close(&self, request: Request<Connection>) -> Result<Response<()>, Status> {

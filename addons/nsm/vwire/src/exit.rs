@@ -12,13 +12,11 @@ use std::net::IpAddr;
 
 use anyhow::{Result, ensure};
 use ipnet::IpNet;
+use platform::mark::MARK;
 use serde_json::Value;
 
 use crate::limits::UPLINK_POLL;
 use crate::namespace::{Namespace, Undo};
-
-/// The daemon's packet mark. Where Hopmesh has turned forwarding on, only packets with this mark are forwarded.
-const MARK: u32 = 0x484d;
 
 /// Halves of the address space, which take precedence over a client's default route whatever their metric.
 pub(crate) fn routes() -> impl Iterator<Item = IpNet> {
@@ -60,13 +58,15 @@ impl Exit {
     pub(crate) fn start(host: Namespace, router: Namespace) -> Result<Self> {
         ensure!(!uplinks(&host)?.is_empty(), "an exit needs a default route: see `ip route`");
         let [a, b, c] = sdk::random();
-        let (name, mut undo) = (format!("hm-exit{a:02x}{b:02x}{c:02x}"), host.enter(|| Undo::new(&[]))?);
+        let name = format!("hm-exit{a:02x}{b:02x}{c:02x}");
+        let mut undo = host.enter(|| Undo::new(&[]))?;
         undo.wait_for_children()?;
         undo.push(&format!("ip link delete {name}; nft delete table inet {name}"))?;
         host.ip(&format!("link add {name} up type veth peer name uplink netns {}", router.path().display()))?;
         router.ip("link set uplink up")?;
         // A random pair in 169.254.1.0 to 169.254.127.255. Clouds have their own services above that.
-        let (subnet, even) = (a % 127 + 1, b & !1);
+        let subnet = a % 127 + 1;
+        let even = b & !1;
         let mut links = vec![([even, even + 1].map(|end| format!("169.254.{subnet}.{end}")), "31")];
         if host.has_ipv6() {
             links.push(([2, 3].map(|end| format!("fd68:6d65:{a:x}:{b:x}{c:02x}::{end}")), "127 nodad"));
@@ -94,11 +94,14 @@ impl Exit {
 
     /// Forwarding is turned on only after the rules that restrict it exist.
     fn update(&mut self) -> Result<()> {
-        let (host, name, uplinks) = (&self.host, &self.name, uplinks(&self.host)?);
+        let host = &self.host;
+        let name = &self.name;
+        let uplinks = uplinks(&self.host)?;
         let needs_switch = |uplink: &&Uplink| host.switch(&uplink.global_switch()) != Some(true);
         let mut switches = vec![];
         for uplink in uplinks.iter().filter(needs_switch) {
-            let (all, switch) = (uplink.global_switch(), uplink.switch(&uplink.interface));
+            let all = uplink.global_switch();
+            let switch = uplink.switch(&uplink.interface);
             if host.switch(&switch) == Some(false) && self.turned_on.insert(uplink.clone()) {
                 self.undo.push(&format!("cd /proc/sys/net; grep -q 1 {all} || echo 0 > {switch}"))?;
             }
@@ -140,7 +143,8 @@ fn local_prefixes(host: &Namespace) -> Result<Vec<IpNet>> {
         let text = route["dst"].as_str().filter(|_| is_direct)?;
         text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)).ok()
     };
-    let (links, routes) = (host.list(&["address"])?, host.list(&["route", "show", "table", "all"])?);
+    let links = host.list(&["address"])?;
+    let routes = host.list(&["route", "show", "table", "all"])?;
     let subnets = links.iter().filter_map(|link| link["addr_info"].as_array()).flatten().filter_map(subnet);
     let main = routes.iter().filter(|route| route["table"].is_null());
     Ok(subnets.chain(main.filter_map(on_link)).collect())
@@ -166,12 +170,14 @@ fn router_rules(mut closed: Vec<IpNet>) -> String {
     )
 }
 
+/// Where Hopmesh has turned forwarding on, only packets with the daemon's mark are forwarded.
 fn host_rules<'a>(
     name: &str,
     uplinks: &BTreeSet<Uplink>,
     turned_on: impl Iterator<Item = &'a Uplink>,
 ) -> String {
-    let (mut forward, mut others) = (String::new(), String::new());
+    let mut forward = String::new();
+    let mut others = String::new();
     for Uplink { family, interface } in uplinks {
         forward += &format!(
             "iifname {name} oifname \"{interface}\" meta nfproto {family} meta mark set {MARK} accept\n"

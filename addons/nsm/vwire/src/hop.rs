@@ -173,7 +173,8 @@ impl Pair {
         };
         let indices = timeout(CALL_TIMEOUT, appeared).await.context("its interface has not appeared")??;
         self.joined.replace(Some(indices));
-        let ([near, far], bridge) = (&self.interfaces, self.bridge());
+        let [near, far] = &self.interfaces;
+        let bridge = self.bridge();
         self.namespace.ip(&format!("link set {near} group {tag} up\nlink set {far} group {tag}"))?;
         if self.next.granted.borrow().payload == "ETHERNET" {
             return self.namespace.ip(&format!(

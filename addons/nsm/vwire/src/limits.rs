@@ -17,15 +17,15 @@ pub(crate) const SHORT_POLL: Duration = Duration::from_millis(10);
 /// Time without an interface after which a wire has ended. Replacing a device takes less.
 pub(crate) const INTERFACE_GRACE: Duration = Duration::from_secs(1);
 /// Time without a refresh after which an endpoint that cannot see its interfaces forgets a wire: several token lifetimes.
-pub(crate) const UNSEEN_WIRE_TIMEOUT: Duration = Duration::from_secs(3600);
+pub(crate) const UNSEEN_VWIRE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Interval at which an exit follows the addresses and default routes of its machine. Each check runs five programs.
 pub(crate) const UPLINK_POLL: Duration = Duration::from_secs(3);
 
 /// Wires of one offer, and address leases that it remembers: more than a node carries.
-pub(crate) const WIRES_MAX: usize = 8192;
+pub(crate) const VWIRES_MAX: usize = 8192;
 /// The part of a prefix that the wires of one machine may use, so that the rest remains for others.
 pub(crate) const NODE_SHARE_PERCENT: u128 = 75;
-/// Addresses that any machine may use, so that small prefixes work. One that has more displaces no reserved names.
+/// Addresses that any machine may use, so that small prefixes work. A machine with more cannot displace reserved names.
 pub(crate) const NODE_ADDRESSES_MIN: usize = 8;
 /// Excluded prefixes in a request. Allocation compares addresses with each of them.
 pub(crate) const EXCLUDED_MAX: usize = 4096;
@@ -38,7 +38,8 @@ pub(crate) const IDENTITY_MAX: usize = HOPS_MAX * 80;
 
 /// DNS queries and connections in progress for one client. A browser starts a few dozen at once.
 pub(crate) const QUERIES_MAX: usize = 64;
-/// The same for all clients, for UDP and again for TCP. Their sockets fit into the kernel's default of 4,096 descriptors.
+/// DNS queries in progress for all clients, counted separately for UDP and TCP.
+/// Their sockets fit into the kernel's default of 4,096 descriptors.
 pub(crate) const ALL_QUERIES_MAX: usize = 1024;
 /// Time for a reply from one upstream DNS server. Resolvers wait 5 s, so a second server has a chance.
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(2);

@@ -16,11 +16,11 @@ use crate::manager::{self, extra};
 
 /// One end of a wire, as the commands print it.
 #[derive(Default, Clone, PartialEq, Serialize)]
-pub(crate) struct Wire {
+pub(crate) struct Vwire {
     id: String,
     service: String,
     role: String,
-    state: &'static str,
+    state: Status,
     interface: String,
     addresses: Vec<String>,
     peer_addresses: Vec<String>,
@@ -32,9 +32,29 @@ pub(crate) struct Wire {
     dns: Vec<String>,
 }
 
-impl From<&Connection> for Wire {
+#[derive(Clone, Copy, Default, PartialEq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Status {
+    Up,
+    #[default]
+    Down,
+    Closed,
+}
+
+impl Status {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Up => "up",
+            Self::Down => "down",
+            Self::Closed => "closed",
+        }
+    }
+}
+
+impl From<&Connection> for Vwire {
     fn from(connection: &Connection) -> Self {
-        let (ip, role) = (manager::ip_context(connection), extra(connection, "hopmesh/role"));
+        let ip = manager::ip_context(connection);
+        let role = extra(connection, "hopmesh/role");
         let (addresses, peer_addresses) = if role == "endpoint" {
             (ip.dst_ip_addrs, ip.src_ip_addrs)
         } else {
@@ -46,7 +66,7 @@ impl From<&Connection> for Wire {
             id: first.map_or(&connection.id, |segment| &segment.id).clone(),
             service: connection.network_service.clone(),
             role: role.into(),
-            state: if connection.state() == State::Down { "down" } else { "up" },
+            state: if connection.state() == State::Down { Status::Down } else { Status::Up },
             interface: connection
                 .mechanism
                 .as_ref()
@@ -68,7 +88,7 @@ impl From<&Connection> for Wire {
     }
 }
 
-impl Wire {
+impl Vwire {
     pub(crate) fn summary(&self) -> String {
         let Self { id, service, interface, endpoint, node, .. } = self;
         let ends =
@@ -88,7 +108,7 @@ impl Wire {
             &self.id,
             &self.service,
             &self.role,
-            self.state,
+            self.state.name(),
             &self.interface,
             &self.node,
             &self.addresses.join(" "),
@@ -99,20 +119,21 @@ impl Wire {
 
 pub(crate) async fn list(options: &Options) -> Result<()> {
     let manager = manager::dial(options).await?;
-    let mut wires: Vec<_> = connections(&manager).await?.iter().map(Wire::from).collect();
+    let mut vwires: Vec<_> = connections(&manager).await?.iter().map(Vwire::from).collect();
     for Agent { id, service, interface, .. } in Agent::all(options) {
-        if let Some(interface) = interface.filter(|_| wires.iter().all(|wire| wire.id != id)) {
-            wires.push(Wire {
+        if let Some(interface) = interface.filter(|_| vwires.iter().all(|vwire| vwire.id != id)) {
+            vwires.push(Vwire {
                 id,
                 service,
                 interface,
                 role: "client".into(),
-                state: "down",
-                ..Wire::default()
+                state: Status::Down,
+                ..Vwire::default()
             });
         }
     }
-    let (mut found, mut services) = (manager::find(&manager, "", false).await?, BTreeSet::new());
+    let mut found = manager::find(&manager, "", false).await?;
+    let mut services = BTreeSet::new();
     while let Some(reply) = found.message().await? {
         let mut endpoint = reply.network_service_endpoint.unwrap_or_default();
         for service in endpoint.network_service_names {
@@ -124,10 +145,10 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
         let services = services.iter().map(
             |(name, endpoint, owner, labels)| json!({ "service": name, "endpoint": endpoint, "owner": owner, "labels": labels }),
         );
-        return print_line(json!({ "wires": wires, "services": services.collect::<Vec<_>>() }).to_string());
+        return print_line(json!({ "wires": vwires, "services": services.collect::<Vec<_>>() }).to_string());
     }
     let head = ["WIRE", "SERVICE", "ROLE", "STATE", "INTERFACE", "NODE", "ADDRESSES"];
-    table(head, wires.iter().map(Wire::row).collect(), "This machine has no wires.")?;
+    table(head, vwires.iter().map(Vwire::row).collect(), "This machine has no wires.")?;
     print_line("")?;
     let rows = services.iter().map(|(service, endpoint, owner, labels)| {
         let labels: String = labels.iter().map(|(key, value)| format!("{key}={value} ")).collect();
@@ -142,17 +163,18 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
 
 pub(crate) async fn watch(options: &Options) -> Result<()> {
     let manager = manager::dial(options).await?;
-    let (mut events, mut known) = (manager::monitor(&manager, "").await?, BTreeMap::new());
+    let mut events = manager::monitor(&manager, "").await?;
+    let mut known = BTreeMap::new();
     while let Ok(Some(event)) = events.message().await {
         for (id, connection) in &event.connections {
-            let mut wire = Wire::from(connection);
+            let mut vwire = Vwire::from(connection);
             if event.r#type() == ConnectionEventType::Delete {
                 known.remove(id);
-                wire.state = "closed";
-            } else if known.insert(id.clone(), wire.clone()).as_ref() == Some(&wire) {
+                vwire.state = Status::Closed;
+            } else if known.insert(id.clone(), vwire.clone()).as_ref() == Some(&vwire) {
                 continue;
             }
-            print_line(if options.json { serde_json::to_string(&wire)? } else { wire.row().join("  ") })?;
+            print_line(if options.json { serde_json::to_string(&vwire)? } else { vwire.row().join("  ") })?;
         }
     }
     bail!("hopmesh-nsm has stopped")
@@ -169,15 +191,16 @@ pub(crate) async fn close(options: &Options, name: &str) -> Result<()> {
         manager => manager.ok(),
     };
     let all = if let Some(manager) = &manager { connections(manager).await? } else { vec![] };
-    let mut wires: Vec<_> = all.into_iter().map(|connection| (Wire::from(&connection), connection)).collect();
-    wires.retain(|(wire, _)| [&*wire.id, &wire.service, &wire.interface].contains(&name));
+    let mut vwires: Vec<_> =
+        all.into_iter().map(|connection| (Vwire::from(&connection), connection)).collect();
+    vwires.retain(|(vwire, _)| [&*vwire.id, &vwire.service, &vwire.interface].contains(&name));
     let named = agents
         .iter()
         .map(|agent| (&agent.id, &agent.service))
-        .chain(wires.iter().map(|(wire, _)| (&wire.id, &wire.service)));
+        .chain(vwires.iter().map(|(vwire, _)| (&vwire.id, &vwire.service)));
     let mut named: BTreeMap<_, _> = named.collect();
-    let (service, has_chain) =
-        (name.to_owned(), crate::offer::chain_owner(options, name).await.is_ok_and(|owner| owner.is_some()));
+    let service = name.to_owned();
+    let has_chain = crate::offer::chain_owner(options, name).await.is_ok_and(|owner| owner.is_some());
     if has_chain && named.is_empty() {
         named.insert(&service, &service);
     }
@@ -193,10 +216,10 @@ pub(crate) async fn close(options: &Options, name: &str) -> Result<()> {
     for agent in &agents {
         agent.stop(options).await?;
     }
-    for (wire, connection) in &wires {
+    for (vwire, connection) in &vwires {
         if let Some(manager) = manager
             .as_ref()
-            .filter(|_| agents.iter().all(|agent| agent.id != wire.id && agent.id != wire.endpoint))
+            .filter(|_| agents.iter().all(|agent| agent.id != vwire.id && agent.id != vwire.endpoint))
         {
             manager::close(manager, Connection { id: connection.id.clone(), ..Default::default() }).await?;
         }
@@ -217,20 +240,11 @@ async fn connections(manager: &Dialled) -> Result<Vec<Connection>> {
     Ok(event.connections.into_values().collect())
 }
 
-fn table<const N: usize>(head: [&str; N], mut rows: Vec<[String; N]>, if_empty: &str) -> Result<()> {
+fn table<const N: usize>(headings: [&str; N], rows: Vec<[String; N]>, if_empty: &str) -> Result<()> {
     if rows.is_empty() {
         return print_line(if_empty);
     }
-    rows.insert(0, head.map(Into::into));
-    let widths: [_; N] =
-        std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
-    rows.iter().try_for_each(|row| {
-        print_line(
-            row.iter()
-                .zip(widths)
-                .map(|(cell, width)| format!("{cell:width$}  "))
-                .collect::<String>()
-                .trim_end(),
-        )
-    })
+    let mut table = sdk::Table::with_headings(headings);
+    rows.into_iter().for_each(|row| table.row(row));
+    table.lines().into_iter().try_for_each(print_line)
 }

@@ -78,7 +78,7 @@ fn new_id() -> String {
     format!("{:08x}", u32::from_ne_bytes(sdk::random()))
 }
 
-fn sentence(error: &anyhow::Error) -> String {
+fn error_text(error: &anyhow::Error) -> String {
     printable(
         &error
             .downcast_ref::<tonic::Status>()

@@ -45,7 +45,8 @@ pub(crate) fn explain(error: anyhow::Error, action: &str, service: &str) -> anyh
     match error.downcast_ref::<Status>().filter(|status| status.code() == tonic::Code::PermissionDenied) {
         Some(status) => {
             let users = "; without sudo, the rule must name your uid/UID, or the service must end in -uUID";
-            let (refusal, users) = (status.message(), if action == "offer" { users } else { "" });
+            let refusal = status.message();
+            let users = if action == "offer" { users } else { "" };
             anyhow::anyhow!("{refusal}: check that the access policy grants {action}:{service}{users}")
         }
         None => error,

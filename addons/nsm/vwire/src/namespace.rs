@@ -111,7 +111,8 @@ impl Namespace {
         if self.path == Path::new(OWN) {
             return work();
         }
-        let (file, runtime) = (self.open()?, tokio::runtime::Handle::current());
+        let file = self.open()?;
+        let runtime = tokio::runtime::Handle::current();
         let run = || {
             move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))
                 .context("cannot enter the network namespace; run this as root")?;

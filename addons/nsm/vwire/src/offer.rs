@@ -78,7 +78,8 @@ impl Offer {
     pub(crate) async fn run(&self, options: &Options) -> Result<()> {
         self.check()?;
         self.check_chain(options).await?;
-        let (target, name) = (self.target.find()?, format!("{:.40}-{}", self.service, crate::new_id()));
+        let target = self.target.find()?;
+        let name = format!("{:.40}-{}", self.service, crate::new_id());
         let _entry = Agent::new(&name, &self.service, None).enter(options)?;
         let namespace = if self.exit || self.vl3 { router()? } else { target.clone() };
         let kind = self.kind(options, &namespace)?;
@@ -91,8 +92,8 @@ impl Offer {
                 .register()
                 .await
                 .map_err(|error| crate::manager::explain(error, "offer", &self.service))?;
-            let (mut text, warning) =
-                (format!("Offering {} as the endpoint {name}.", self.service), self.warning());
+            let mut text = format!("Offering {} as the endpoint {name}.", self.service);
+            let warning = self.warning();
             text.extend(warning.map(|warning| format!(" Warning: {warning}.")));
             agent::ready(
                 options,
@@ -170,8 +171,8 @@ impl Offer {
             ensure!(!is_missing, "there is no bridge {bridge}: see `ip link show type bridge`");
             return Ok(Kind::Bridge(bridge.clone()));
         }
-        let (prefixes, file) =
-            (self.prefixes(namespace), self.vl3.then(|| self.lease_file(options)).transpose()?);
+        let prefixes = self.prefixes(namespace);
+        let file = self.vl3.then(|| self.lease_file(options)).transpose()?;
         let leases = match file.as_ref().filter(|(path, _)| path.exists()) {
             Some((path, _)) => serde_json::from_slice(&fs::read(path)?).with_context(|| {
                 format!("{} is damaged; delete it to give all clients new addresses", path.display())

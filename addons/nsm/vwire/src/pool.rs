@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::limits::{EXCLUDED_MAX, NAME_RESERVATION, NODE_ADDRESSES_MIN, NODE_SHARE_PERCENT, WIRES_MAX};
+use crate::limits::{EXCLUDED_MAX, NAME_RESERVATION, NODE_ADDRESSES_MIN, NODE_SHARE_PERCENT, VWIRES_MAX};
 
 pub(crate) struct Pool {
     prefixes: Vec<IpNet>,
@@ -29,13 +29,13 @@ pub(crate) struct Lease {
     name: Option<String>,
     used: Duration,
     #[serde(skip)]
-    wire: Option<String>,
+    vwire: Option<String>,
 }
 
 /// A request for addresses.
 #[derive(Default)]
 pub(crate) struct Claim<'a> {
-    pub(crate) wire: &'a str,
+    pub(crate) vwire: &'a str,
     /// See [`crate::manager::client`].
     pub(crate) client: &'a str,
     pub(crate) name: Option<&'a str>,
@@ -78,7 +78,7 @@ impl Pool {
             .map(|index| &self.leases[index])
             .filter(|lease| lease.all().all(|one| claim.exclusion(one).is_none()));
         ensure!(
-            usable.is_some_and(|lease| lease.wire.is_some()) || self.is_within_share(claim),
+            usable.is_some_and(|lease| lease.vwire.is_some()) || self.is_within_share(claim),
             "this machine uses too many of the service's addresses: close wires, or offer it with more --addresses"
         );
         let (addresses, gateways) = match usable {
@@ -87,8 +87,9 @@ impl Pool {
                 "the service has no free address that the client accepts: offer it with other --addresses",
             )?,
         };
-        let (name, wire) = (claim.name.map(Into::into), Some(claim.wire.into()));
-        let lease = Lease { addresses, gateways, client: claim.client.into(), name, used: now, wire };
+        let name = claim.name.map(Into::into);
+        let vwire = Some(claim.vwire.into());
+        let lease = Lease { addresses, gateways, client: claim.client.into(), name, used: now, vwire };
         if let Some(index) = previous {
             self.forget(index);
         }
@@ -100,7 +101,7 @@ impl Pool {
                 self.forget(index);
             }
         }
-        if self.leases.len() >= WIRES_MAX {
+        if self.leases.len() >= VWIRES_MAX {
             self.forget(*self.unused(claim, now).first().context("the service has too many clients")?);
         }
         self.taken.extend(lease.all());
@@ -108,9 +109,9 @@ impl Pool {
         Ok(lease)
     }
 
-    pub(crate) fn release(&mut self, wire: &str) {
+    pub(crate) fn release(&mut self, vwire: &str) {
         for lease in &mut self.leases {
-            lease.wire.take_if(|own| own == wire);
+            lease.vwire.take_if(|own| own == vwire);
         }
     }
 
@@ -120,7 +121,7 @@ impl Pool {
             &self
                 .leases
                 .iter()
-                .find(|lease| lease.wire.is_some() && lease.name.as_deref() == Some(name))?
+                .find(|lease| lease.vwire.is_some() && lease.name.as_deref() == Some(name))?
                 .addresses,
         )
     }
@@ -136,9 +137,9 @@ impl Pool {
 
     fn is_within_share(&self, claim: &Claim<'_>) -> bool {
         self.prefixes.iter().all(|prefix| {
-            let used = self.of_node(claim).filter(|lease| lease.wire.is_some()).flat_map(Lease::all);
-            let (count, (first, last)) =
-                (used.filter(|one| is_for_clients(prefix, *one)).count(), hosts(prefix));
+            let used = self.of_node(claim).filter(|lease| lease.vwire.is_some()).flat_map(Lease::all);
+            let count = used.filter(|one| is_for_clients(prefix, *one)).count();
+            let (first, last) = hosts(prefix);
             count < NODE_ADDRESSES_MIN || count as u128 * 100 / NODE_SHARE_PERCENT < last - first
         })
     }
@@ -146,7 +147,7 @@ impl Pool {
     /// The lease that the claim continues.
     fn previous(&self, claim: &Claim<'_>, now: Duration) -> Result<Option<usize>> {
         let find = |is_wanted: &dyn Fn(&Lease) -> bool| self.leases.iter().position(is_wanted);
-        if let Some(index) = find(&|lease| lease.wire.as_deref() == Some(claim.wire)) {
+        if let Some(index) = find(&|lease| lease.vwire.as_deref() == Some(claim.vwire)) {
             ensure!(
                 self.leases[index].name.as_deref() == claim.name,
                 "a wire cannot change its name: connect again"
@@ -155,13 +156,13 @@ impl Pool {
         }
         let Some(name) = claim.name else {
             return Ok(find(&|lease| {
-                let is_own = lease.wire.is_none() && lease.name.is_none() && lease.client == claim.client;
+                let is_own = lease.vwire.is_none() && lease.name.is_none() && lease.client == claim.client;
                 is_own && lease.addresses.iter().any(|one| claim.requested.contains(one))
             }));
         };
         let Some(index) = find(&|lease| lease.name.as_deref() == Some(name)) else { return Ok(None) };
-        let Lease { wire, client, used, .. } = &self.leases[index];
-        let is_available = wire.is_none() && (client == claim.client || now > *used + NAME_RESERVATION);
+        let Lease { vwire, client, used, .. } = &self.leases[index];
+        let is_available = vwire.is_none() && (client == claim.client || now > *used + NAME_RESERVATION);
         ensure!(is_available, "the name {name} is in use: choose another with --label name=NAME");
         Ok(Some(index))
     }
@@ -192,7 +193,7 @@ impl Pool {
     fn unused(&self, claim: &Claim<'_>, now: Duration) -> Vec<usize> {
         let mut counts = BTreeMap::<&str, usize>::new();
         let mut unused: Vec<_> =
-            self.leases.iter().enumerate().filter(|(_, lease)| lease.wire.is_none()).collect();
+            self.leases.iter().enumerate().filter(|(_, lease)| lease.vwire.is_none()).collect();
         if self.of_node(claim).count() >= NODE_ADDRESSES_MIN {
             unused.retain(|(_, lease)| {
                 lease.name.is_none() || lease.client == claim.client || now > lease.used + NAME_RESERVATION
@@ -234,7 +235,8 @@ fn is_for_clients(prefix: &IpNet, address: IpAddr) -> bool {
 
 /// The first and the last usable address. A prefix of two addresses has no reserved ones (RFC 3021, RFC 6164).
 fn hosts(prefix: &IpNet) -> (u128, u128) {
-    let (first, last) = (number(prefix.network()), number(prefix.broadcast()));
+    let first = number(prefix.network());
+    let last = number(prefix.broadcast());
     if last - first > 1 { (first + 1, last - 1) } else { (first, last) }
 }
 
@@ -260,8 +262,8 @@ mod tests {
         text.split(' ').flat_map(str::parse).collect()
     }
 
-    fn claim<'a>(wire: &'a str, client: &'a str, requested: &str, excluded: &str) -> Claim<'a> {
-        Claim { wire, client, name: None, requested: list(requested), excluded: list(excluded) }
+    fn claim<'a>(vwire: &'a str, client: &'a str, requested: &str, excluded: &str) -> Claim<'a> {
+        Claim { vwire, client, name: None, requested: list(requested), excluded: list(excluded) }
     }
 
     fn lease(pool: &mut Pool, claim: &Claim<'_>) -> String {
@@ -288,13 +290,13 @@ mod tests {
         assert_eq!(lease(pool, &claim("2", "b", "10.0.0.6 10.0.0.1", "")), "10.0.0.2 10.0.0.1");
         assert_eq!(lease(pool, &claim("3", "a", "10.0.0.6", "")), "10.0.0.6 10.0.0.1");
         pool.release("3");
-        let rest = ["4", "5", "6", "7", "8"].map(|wire| lease(pool, &claim(wire, "b", "", "")));
+        let rest = ["4", "5", "6", "7", "8"].map(|vwire| lease(pool, &claim(vwire, "b", "", "")));
         assert_eq!(rest[3..], ["10.0.0.6 10.0.0.1", "refused"]);
         assert_eq!(lease(pool, &claim("9", "a", "10.0.0.6", "")), "refused");
     }
 
     #[test]
-    fn one_machine_takes_neither_all_addresses_nor_reserved_names() {
+    fn one_machine_cannot_take_all_addresses_or_reserved_names() {
         for (reserved, granted) in [(0, 190), (100, 153)] {
             let pool = &mut Pool::new(list("10.0.0.0/24"), vec![]);
             for name in (0..reserved).map(|number| format!("n{number}")) {
@@ -308,9 +310,9 @@ mod tests {
     }
 
     #[test]
-    fn a_name_stays_reserved_for_a_while() {
+    fn an_unused_name_stays_reserved_for_its_client() {
         let pool = &mut Pool::new(list("10.0.0.0/24"), vec![]);
-        let web = |wire, client| Claim { name: Some("web"), ..claim(wire, client, "", "") };
+        let web = |vwire, client| Claim { name: Some("web"), ..claim(vwire, client, "", "") };
         lease(pool, &web("1", "a"));
         assert_eq!(lease(pool, &web("2", "a")), "refused");
         pool.release("1");

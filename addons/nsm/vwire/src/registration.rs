@@ -69,7 +69,7 @@ impl Registration {
     pub(crate) async fn keep(&self) -> ! {
         let mut logged = None;
         loop {
-            let error = self.refresh().await.err().map(|error| crate::sentence(&error));
+            let error = self.refresh().await.err().map(|error| crate::error_text(&error));
             if let Some(text) = error.as_ref().filter(|_| error != logged) {
                 tracing::warn!("the offer is not registered, retrying: {text}");
             }
