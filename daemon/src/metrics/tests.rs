@@ -202,7 +202,7 @@ fn names_in(query: &str) -> Vec<&str> {
 #[test]
 fn the_dashboard_asks_for_what_there_is() {
     let dashboard: serde_json::Value =
-        serde_json::from_str(include_str!("../../docs/reference/grafana/hopmesh.json")).unwrap();
+        serde_json::from_str(include_str!("../../../docs/reference/grafana/hopmesh.json")).unwrap();
     let scrape = scraped(&text(2));
     let mut asked = BTreeSet::new();
     for panel in dashboard["panels"].as_array().unwrap() {

@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn every_method_that_is_named_here_exists() {
-        let generated = include_str!("../../api/src/generated/hopmesh.v1.rs");
+        let generated = include_str!("../../../api/src/generated/hopmesh.v1.rs");
         let is_path = |text: &&str| text.starts_with("/hopmesh.v1.");
         let paths: std::collections::BTreeSet<&str> = generated.split('"').filter(is_path).collect();
         let of = |wanted: Access| -> Vec<&str> {
