@@ -4,18 +4,24 @@ use overlay::CommandError;
 
 use crate::host::RequestError;
 
+/// The result of a command that waits for other nodes. The channel closes if this node stops first.
+pub type Pending<T> = tokio::sync::oneshot::Receiver<Result<T, CallError>>;
+/// The other end of a [`Pending`] result.
+pub(crate) type ReplySender<T> = tokio::sync::oneshot::Sender<Result<T, CallError>>;
+
 /// Why a call was rejected or failed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct CallError {
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct CallError {
     /// The category of the error.
-    pub(super) kind: CallErrorKind,
+    pub kind: CallErrorKind,
     /// One sentence with the problem and its solution, without a full stop.
-    pub(super) message: String,
+    pub message: String,
 }
 
 /// Categories of errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum CallErrorKind {
+pub enum CallErrorKind {
     /// The request is invalid in any state. The command line exits with status 2, and with 1 for all other kinds.
     InvalidArgument,
     /// The node or service does not exist.
@@ -35,8 +41,7 @@ pub(super) enum CallErrorKind {
 }
 
 impl CallError {
-    /// Creates a refusal of `kind` with `message`.
-    pub(super) fn new(kind: CallErrorKind, message: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: CallErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into() }
     }
 }
@@ -44,7 +49,7 @@ impl CallError {
 impl From<RequestError> for CallError {
     fn from(error: RequestError) -> Self {
         let kind = match &error {
-            RequestError::Command(error) => return refusal(error),
+            RequestError::Command(error) => return of_command(error),
             RequestError::NotAdvertised(_) => CallErrorKind::NotFound,
             RequestError::TooManySubnets
             | RequestError::AlreadyAdvertised { .. }
@@ -57,29 +62,13 @@ impl From<RequestError> for CallError {
     }
 }
 
-impl From<CallError> for tonic::Status {
-    fn from(refusal: CallError) -> Self {
-        let code = match refusal.kind {
-            CallErrorKind::InvalidArgument => tonic::Code::InvalidArgument,
-            CallErrorKind::NotFound => tonic::Code::NotFound,
-            CallErrorKind::Exists => tonic::Code::AlreadyExists,
-            CallErrorKind::Denied => tonic::Code::PermissionDenied,
-            CallErrorKind::Precondition => tonic::Code::FailedPrecondition,
-            CallErrorKind::Timeout => tonic::Code::DeadlineExceeded,
-            CallErrorKind::Exhausted => tonic::Code::ResourceExhausted,
-            CallErrorKind::Internal => tonic::Code::Internal,
-        };
-        Self::new(code, refusal.message)
+impl From<CommandError> for CallError {
+    fn from(error: CommandError) -> Self {
+        of_command(&error)
     }
 }
 
-/// The refusal for a request that would fail in any state.
-pub(super) fn invalid(message: impl ToString) -> CallError {
-    CallError::new(CallErrorKind::InvalidArgument, message.to_string())
-}
-
-/// The refusal for an error of the Node.
-pub(super) fn refusal(error: &CommandError) -> CallError {
+fn of_command(error: &CommandError) -> CallError {
     let kind = match error {
         CommandError::NoSuchNode(_)
         | CommandError::Ambiguous(_)
@@ -116,25 +105,4 @@ pub(super) fn refusal(error: &CommandError) -> CallError {
         CommandError::Credential(_) => CallErrorKind::Internal,
     };
     CallError::new(kind, error.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use tonic::Code;
-
-    #[test]
-    fn refusals_keep_kind_and_words() {
-        for (kind, code) in [
-            (CallErrorKind::InvalidArgument, Code::InvalidArgument),
-            (CallErrorKind::NotFound, Code::NotFound),
-            (CallErrorKind::Precondition, Code::FailedPrecondition),
-            (CallErrorKind::Timeout, Code::DeadlineExceeded),
-            (CallErrorKind::Exhausted, Code::ResourceExhausted),
-            (CallErrorKind::Internal, Code::Internal),
-        ] {
-            let status = tonic::Status::from(CallError::new(kind, "no node is called b"));
-            assert_eq!((status.code(), status.message()), (code, "no node is called b"));
-        }
-    }
 }

@@ -1,31 +1,36 @@
 //! Calls to the control thread.
 //!
 //! The gRPC services run beside the control thread's loop and never touch its state. A call sends a [`Job`], a closure
-//! that the loop runs, and awaits the result. Each subject implements its service for [`ControlThread`], in the file with
-//! the functions that do the work.
+//! that the loop runs, and awaits the result. Each file in `grpc` implements a service for [`ControlThread`].
 
+use std::time::Instant;
+
+use hopmesh::CallError;
+use hopmesh::driver::{Driver, Pending};
+use overlay::{CommandError, Node};
+use platform::clock;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
-use super::driver::Driver;
-use super::refusal::CallError;
+use crate::grpc::error::{going_down, status};
+use crate::main_loop::Daemon;
 
 /// Jobs that can wait for the control thread. Further ones are rejected immediately, so that callers cannot exhaust the
 /// daemon's memory.
-pub(super) const REQUESTS_MAX: usize = 64;
+pub(crate) const REQUESTS_MAX: usize = 64;
 /// One in this many places in the control thread's queue is reserved for root, so that other users cannot lock root out.
 const ROOT_PLACES_PART: usize = 8;
 
 /// Work for the control thread.
-pub(super) type Job = Box<dyn FnOnce(&mut Driver) + Send>;
+pub(crate) type Job = Box<dyn FnOnce(&mut Daemon) + Send>;
 
 /// Receives the result of a call, at any later time. If it is dropped, the caller is told that the daemon is shutting
 /// down.
-pub(super) type ReplySender<T> = oneshot::Sender<Result<T, CallError>>;
+pub(crate) type ReplySender<T> = oneshot::Sender<Result<T, Status>>;
 
 /// The control thread, for the calls of one user.
 #[derive(Clone)]
-pub(super) struct ControlThread {
+pub(crate) struct ControlThread {
     jobs: mpsc::Sender<Job>,
     /// Places in the queue that are reserved for other callers.
     kept_free: usize,
@@ -33,41 +38,67 @@ pub(super) struct ControlThread {
 
 impl ControlThread {
     /// `jobs` should have a capacity of [`REQUESTS_MAX`].
-    pub(super) fn new(jobs: mpsc::Sender<Job>, is_root: bool) -> Self {
+    pub(crate) fn new(jobs: mpsc::Sender<Job>, is_root: bool) -> Self {
         let kept_free = if is_root { 0 } else { jobs.max_capacity() / ROOT_PLACES_PART };
         Self { jobs, kept_free }
     }
 
-    /// Runs `work` on the control thread and returns its result.
-    pub(super) async fn run<T: Send + 'static>(
+    /// Runs `work` with the driver, and returns its result.
+    pub(crate) async fn run<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Driver) -> Result<T, CallError> + Send + 'static,
+        work: impl FnOnce(&mut Driver) -> Result<T, Status> + Send + 'static,
+    ) -> Result<T, Status> {
+        self.with_daemon(|daemon| work(&mut daemon.driver)).await
+    }
+
+    /// Runs a command of the Node, and returns its result when its changes are on the disk.
+    pub(crate) async fn change<T: Send + 'static>(
+        &self,
+        command: impl FnOnce(&mut Node, Instant) -> Result<T, CommandError> + Send + 'static,
+    ) -> Result<T, Status> {
+        self.run(|driver| {
+            let done = command(&mut driver.node, clock::now()).map_err(status)?;
+            driver.save().map_err(status)?;
+            Ok(done)
+        })
+        .await
+    }
+
+    /// Starts a command of the driver, and waits for its result.
+    pub(crate) async fn wait<T: Send + 'static>(
+        &self,
+        start: impl FnOnce(&mut Driver) -> Result<Pending<T>, CallError> + Send + 'static,
+    ) -> Result<T, Status> {
+        let pending = self.run(|driver| start(driver).map_err(status)).await?;
+        pending.await.map_err(|_| going_down())?.map_err(status)
+    }
+
+    /// Runs `work` with all parts of the daemon, and returns its result.
+    pub(crate) async fn with_daemon<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Daemon) -> Result<T, Status> + Send + 'static,
     ) -> Result<T, Status> {
         // The caller may have disconnected, so a failed send is ignored.
-        self.ask(|driver, answer| drop(answer.send(work(driver)))).await
+        self.ask(|daemon, answer| drop(answer.send(work(daemon)))).await
     }
 
     /// Runs `work` on the control thread and waits for the result, which may be sent after `work` has returned.
-    pub(super) async fn ask<T: Send + 'static>(
+    pub(crate) async fn ask<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Driver, ReplySender<T>) + Send + 'static,
+        work: impl FnOnce(&mut Daemon, ReplySender<T>) + Send + 'static,
     ) -> Result<T, Status> {
         let busy = || Status::resource_exhausted("the daemon is busy: try again in a moment");
         if !self.jobs.is_closed() && self.jobs.capacity() <= self.kept_free {
             return Err(busy());
         }
         let (answer, result) = oneshot::channel();
-        let job: Job = Box::new(|driver: &mut Driver| work(driver, answer));
+        let job: Job = Box::new(|daemon| work(daemon, answer));
         self.jobs.try_send(job).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => busy(),
             mpsc::error::TrySendError::Closed(_) => going_down(),
         })?;
-        Ok(result.await.map_err(|_| going_down())??)
+        result.await.map_err(|_| going_down())?
     }
-}
-
-pub(super) fn going_down() -> Status {
-    Status::unavailable("the daemon is shutting down")
 }
 
 #[cfg(test)]
@@ -85,7 +116,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_busy_and_an_ending_daemon_say_so() {
+    async fn calls_fail_when_the_daemon_is_busy_or_stopping() {
         let (jobs, mut queue) = mpsc::channel(1);
         let waiting = call(&jobs, false);
         let job = queue.recv().await.unwrap();

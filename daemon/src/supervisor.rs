@@ -1,25 +1,43 @@
 //! Notifies the service manager. Only the main loop sends notifications, so a stuck loop sends none and the watchdog
 //! ends the process.
 
-use overlay::{PeerState, View};
+use overlay::{Node, PeerState, View};
+use platform::clock;
 use platform::notify::Notifier;
 use tokio::time::Interval;
 
-use super::driver::Driver;
-use platform::clock;
-
-impl Driver {
-    /// Sends the node's state with the notification `send`, if a service manager is listening.
-    pub(super) fn notify_supervisor(&mut self, send: fn(&mut Notifier, &str)) {
-        self.lifecycle.notify(send, || state(&self.node.view(clock::now())));
-    }
+/// The connection to the service manager. Without one, it does nothing.
+pub(crate) struct Supervisor {
+    notifier: Notifier,
+    heartbeat: Option<Interval>,
 }
 
-/// Waits for the next heartbeat, or forever if none is needed.
-pub(super) async fn beat(heart: &mut Option<Interval>) {
-    match heart {
-        Some(heart) => drop(heart.tick().await),
-        None => std::future::pending().await,
+impl Supervisor {
+    pub(crate) fn from_environment() -> Self {
+        let notifier = Notifier::from_environment();
+        Self { heartbeat: notifier.interval().map(tokio::time::interval), notifier }
+    }
+
+    pub(crate) fn announce_ready(&mut self, node: &Node) {
+        if self.heartbeat.is_some() {
+            self.notifier.ready(&state(&node.view(clock::now())));
+        }
+    }
+
+    /// Waits until a heartbeat is due, or forever if none is needed. Cancel-safe.
+    pub(crate) async fn next_heartbeat(&mut self) {
+        match &mut self.heartbeat {
+            Some(heartbeat) => drop(heartbeat.tick().await),
+            None => std::future::pending().await,
+        }
+    }
+
+    pub(crate) fn send_heartbeat(&mut self, node: &Node) {
+        self.notifier.tick(&state(&node.view(clock::now())));
+    }
+
+    pub(crate) fn announce_stop(&self) {
+        self.notifier.stopping();
     }
 }
 

@@ -1,113 +1,115 @@
-//! The metrics endpoint, for the control thread.
+//! Event counters, and the HTTP endpoint that publishes the metrics.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{mpsc, oneshot};
-
-use super::control_thread::{ControlThread, Job};
-use super::driver::Driver;
-use crate::metrics::{self, EventCounters, Listener, Observed};
 use platform::clock;
+use tokio::sync::oneshot;
 
-/// The metrics endpoint, if it is enabled.
-#[derive(Default)]
-pub(super) struct Exporter {
-    /// The address, and a sender that stops the endpoint when it is dropped.
-    running: Option<(SocketAddr, oneshot::Sender<()>)>,
-    problem: Option<String>,
-}
+use crate::control_thread::ControlThread;
+use crate::main_loop::Daemon;
+use crate::metrics::{self, EventCounters, Listener, Observed, ProxyCounts};
 
-impl Exporter {
-    /// Listens on `wanted`, and stops listening anywhere else.
-    pub(super) async fn update(&mut self, wanted: Option<SocketAddr>, jobs: &mpsc::Sender<Job>) {
-        if wanted.is_some() && self.running.as_ref().map(|(address, _)| *address) == wanted {
-            return;
-        }
-        *self = Self::default();
-        let Some(wanted) = wanted else { return };
-        match Listener::bind(wanted).await {
-            Ok(listener) => {
-                tracing::info!(address = %listener.address(), "metrics are available");
-                let (running, end) = oneshot::channel::<()>();
-                let end = async move {
-                    let _dropped = end.await;
-                };
-                // Every local program can reach the endpoint.
-                let thread = ControlThread::new(jobs.clone(), false);
-                let scrape = move || {
-                    let thread = thread.clone();
-                    async move { thread.run(|driver| Ok(driver.metrics())).await.ok() }
-                };
-                tokio::spawn(metrics::serve(listener, scrape, end));
-                self.running = Some((wanted, running));
-            }
-            Err(error) => {
-                let problem = format!("{}.", super::capitalised(&error.to_string()));
-                tracing::warn!("{problem}");
-                self.problem = Some(problem);
-            }
-        }
-    }
-
-    /// Why the endpoint is not available, if it is enabled.
-    pub(super) fn problem(&self) -> Option<String> {
-        self.problem.clone()
-    }
-}
-
-/// Event counters, and the endpoint that publishes them.
-pub(super) struct Telemetry {
-    /// Counts events for the metrics.
+/// The state of the metrics.
+pub(crate) struct Telemetry {
     events: EventCounters,
-    /// The metrics endpoint.
-    exporter: Exporter,
     /// When the node was started.
     started: Instant,
+    /// Renders the metrics for the endpoint.
+    thread: ControlThread,
+    endpoint: Endpoint,
+}
+
+enum Endpoint {
+    Off,
+    /// Dropping the sender stops the endpoint.
+    Listening {
+        address: SocketAddr,
+        _stop: oneshot::Sender<()>,
+    },
+    /// The sentence says why.
+    Failed(String),
 }
 
 impl Telemetry {
-    pub(super) fn new(now: Instant) -> Self {
-        Self { events: EventCounters::default(), exporter: Exporter::default(), started: now }
+    pub(crate) fn new(thread: ControlThread, now: Instant) -> Self {
+        Self { events: EventCounters::default(), started: now, thread, endpoint: Endpoint::Off }
     }
 
-    pub(super) fn count(&mut self, event: &overlay::Event) {
+    pub(crate) fn count(&mut self, event: &overlay::Event) {
         self.events.note(event);
     }
 
-    pub(super) fn uptime(&self, now: Instant) -> Duration {
+    pub(crate) fn uptime(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.started)
     }
 
-    /// Serves the metrics at `address`, or stops serving them.
-    pub(super) async fn listen(&mut self, address: Option<SocketAddr>, jobs: &mpsc::Sender<Job>) {
-        self.exporter.update(address, jobs).await;
+    /// Serves the metrics at `wanted`, and stops serving them anywhere else.
+    pub(crate) async fn listen(&mut self, wanted: Option<SocketAddr>) {
+        if matches!(self.endpoint, Endpoint::Listening { address, .. } if Some(address) == wanted) {
+            return;
+        }
+        self.endpoint = Endpoint::Off;
+        let Some(address) = wanted else { return };
+        self.endpoint = match Listener::bind(address).await {
+            Ok(listener) => {
+                tracing::info!(address = %listener.address(), "metrics are available");
+                let (stop, stopped) = oneshot::channel::<()>();
+                let thread = self.thread.clone();
+                let scrape = move || {
+                    let thread = thread.clone();
+                    async move { thread.with_daemon(|daemon| Ok(render(daemon))).await.ok() }
+                };
+                tokio::spawn(metrics::serve(listener, scrape, async { drop(stopped.await) }));
+                Endpoint::Listening { address, _stop: stop }
+            }
+            Err(error) => {
+                let problem = format!("{}.", capitalised(&error.to_string()));
+                tracing::warn!("{problem}");
+                Endpoint::Failed(problem)
+            }
+        };
     }
 
-    pub(super) fn problem(&self) -> Option<String> {
-        self.exporter.problem()
+    /// Why the endpoint is not available, if it is enabled.
+    pub(crate) fn problem(&self) -> Option<String> {
+        match &self.endpoint {
+            Endpoint::Off | Endpoint::Listening { .. } => None,
+            Endpoint::Failed(problem) => Some(problem.clone()),
+        }
     }
 }
 
-impl Driver {
-    /// The node's metrics in the Prometheus text format.
-    pub(super) fn metrics(&self) -> String {
-        let now = clock::now();
-        let view = self.node.view(now);
-        let uptime = self.telemetry.uptime(now);
-        metrics::render(&Observed {
-            view: &view,
-            drops: &self.shared.drops,
-            sent: self.node.sent(),
-            handshakes: self.node.handshakes(),
-            events: &self.telemetry.events,
-            dns: self.host.dns_counters(),
-            proxied_services: self.services.proxy_counts(),
-            wires: self.wires.counts(),
-            services: self.node.zone().services.len(),
-            problems: view.problems.len() + self.problems(&view).len(),
-            mtu: self.host.mtu(),
-            started_unix_s: clock::unix_s().saturating_sub(uptime.as_secs()),
-        })
-    }
+/// The metrics in the Prometheus text format.
+pub(crate) fn render(daemon: &Daemon) -> String {
+    let Daemon { driver, telemetry, vwires, .. } = daemon;
+    let now = clock::now();
+    let view = driver.node.view(now);
+    let report = driver.report();
+    let proxy = driver.services.proxy();
+    let (connections, clients) = proxy.taken();
+    metrics::render(&Observed {
+        view: &view,
+        drops: &driver.node.drops(),
+        sent: driver.node.sent(),
+        handshakes: driver.node.handshakes(),
+        events: &telemetry.events,
+        dns: report.dns_counters,
+        proxied_services: ProxyCounts {
+            proxied_services: proxy.views().count(),
+            connections: connections + clients,
+            counted: proxy.counted(),
+        },
+        wires: vwires.counts(),
+        services: driver.node.zone().services.len(),
+        problems: view.problems.len() + daemon.problems(&view).len(),
+        mtu: report.mtu,
+        started_unix_s: clock::unix_s().saturating_sub(telemetry.uptime(now).as_secs()),
+    })
+}
+
+/// The sentence with its first letter capitalised.
+fn capitalised(sentence: &str) -> String {
+    let mut letters = sentence.chars();
+    letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::refusal::{CallError, CallErrorKind};
 use super::state::{self, GuestEndpoint};
 use crate::store::StateDirectory;
 
@@ -91,23 +90,18 @@ impl StateFiles {
         self.failure.take()
     }
 
-    /// Returns an error if the last change could not be saved and would be lost in a restart.
-    pub(super) fn check_saved(&mut self) -> Result<(), CallError> {
-        match self.failure.take() {
-            None => Ok(()),
-            Some(failure) => Err(CallError::new(
-                CallErrorKind::Internal,
-                format!("done, but not saved, so a reboot may undo it: {failure}"),
-            )),
-        }
-    }
-
     pub(super) fn guest_places(&self) -> &[GuestEndpoint] {
         &self.guest_places
     }
 
-    /// Saves the guests' addresses if they have changed.
-    pub(super) fn save_guest_places(&mut self, places: Vec<GuestEndpoint>) {
+    /// Saves the guests' addresses for the next start, if they have changed. `seen` lists those that have sent something.
+    pub(super) fn save_guest_places(&mut self, seen: Vec<GuestEndpoint>, hosted: &overlay::HostedGuests) {
+        // The other guests may still be at their saved address.
+        let is_silent = |key: &wire::GuestKey| {
+            !seen.iter().any(|(known, _)| known == key) && hosted.values().any(|guest| guest.key == *key)
+        };
+        let silent = self.guest_places.iter().filter(|(key, _)| is_silent(key));
+        let places: Vec<GuestEndpoint> = silent.chain(&seen).copied().collect();
         if places != self.guest_places {
             self.guest_places = places;
             if let Err(error) = state::save_places(&self.directory, &self.guest_places) {

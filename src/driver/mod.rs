@@ -1,295 +1,502 @@
-//! The daemon: connects the sans-IO Node with sockets, TUN, files and the clock.
+//! The driver: connects the sans-IO Node with the parts that perform its I/O.
 //!
 //! ```text
-//!              ┌──────────── control thread (tokio, current-thread) ────────────┐
-//!  CLI ─gRPC─▶ │     jobs ─▶                                    ─▶ state files  │
-//!              │             driver ⇄ overlay::Node             ─▶ netlink      │
-//!              └─────▲───────────┬───────────────────────────────────┬──────────┘
-//!         slow input │           │ tables (arc-swap), packets        │ UDP
-//!              ┌─────┴───────────▼──────────────────┐                │
-//!  apps ─TUN─▶ │ worker threads: fast path          │ ─────────UDP───┴─────▶ peers
-//!              └────────────────────────────────────┘
+//!              ┌─────────────────── control task ───────────────────┐
+//!  commands ─▶ │  inputs ─▶ Driver ⇄ overlay::Node ─▶ files, host   │
+//!              └─────▲───────────┬───────────────────────────┬──────┘
+//!         slow input │           │ tables, packets           │ UDP
+//!              ┌─────┴───────────▼──────────────┐            │
+//!  device ───▶ │ worker threads: fast path      │ ─────UDP───┴────▶ peers
+//!              └────────────────────────────────┘
 //! ```
 //!
-//! [`run`] calls `start` (locks, sockets, TUN, membership), starts the workers, and then stays in `driver`.
-//!
-//! `grpc` lists the services of the API. Each subject has a file that implements its service, from parsing the request to
-//! building the reply: `diagnosis`, `identity`, `membership`, `services`, `records`, `guests`, `wires`, `routes`, `exit` and
-//! `lifecycle`. `control_thread` explains how a call reaches the driver.
+//! A start takes three steps: [`Opened::open`], [`Opened::become_member`] and [`Driver::start`]. Each part owns its
+//! state in its own file; this file only routes between them. Most programs use [`crate::Node`] instead.
 
-mod control_thread;
-mod diagnosis;
 mod discovery;
-mod driver;
 mod enrol;
 mod events;
-mod exit;
 mod files;
-mod grpc;
-mod guests;
-mod identity;
+mod inputs;
 mod lifecycle;
 mod lookup;
-mod membership;
-mod metrics;
-mod outputs;
-mod parse;
-mod pending;
-mod policy;
+mod offline;
+mod params;
+mod ping;
 mod progress;
 mod reachability;
-mod records;
-mod refusal;
-mod reload;
-mod renaming;
+mod report;
 mod rotation;
-mod routes;
 mod services;
 mod snapshots;
 mod start;
 pub(crate) mod state;
-mod supervisor;
-mod wires;
 mod workloads;
 
+pub use crate::error::Pending;
+pub use crate::guests::GuestState;
+pub use crate::worker::vwire_devices;
+pub use inputs::{Event, Input};
+pub use lifecycle::{Closed, Shutdown};
+pub use lookup::Lookups;
+pub use offline::{is_member, leave_offline};
+pub use ping::{Pings, Pong};
 pub use progress::Progress;
+pub use report::{Reachability, Report};
+pub use rotation::Rotated;
+pub use services::{Services, Withdrawn};
+pub use snapshots::{Snapshots, ZONES_MAX};
+pub use start::{Interface, Launch, Member, Opened, StartParams};
 
-use std::io;
-use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
-use std::rc::Rc;
-use std::time::Duration;
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, mpsc};
 
-use anyhow::Context;
-use overlay::state::StateFile;
-use platform::paths::Paths;
-use tokio::runtime::{Builder, Runtime};
+use anyhow::Result;
+use overlay::{HostedGuests, InviteRequest, Node, Output, SocketId, View};
+use platform::clock;
+use platform::device::Device;
+use platform::underlay::Underlay;
+use tokio::sync::mpsc::channel;
+use wire::Invite;
 
-use self::lifecycle::Shutdown;
-use crate::host;
+use self::discovery::Discovery;
+use self::files::StateFiles;
+use self::inputs::{InputKind, Inputs};
+use self::lifecycle::Lifecycle;
+use self::rotation::KeyRotation;
+use crate::dns::LOOKUPS_MAX;
+use crate::error::{CallError, CallErrorKind};
+use crate::guests::{GuestThread, Guests};
+use crate::host::{HostManager, HostOutput, HostParams, NameSources, consent};
 use crate::store::StateDirectory;
-use platform::descriptor_store::{self, Inherited};
-use platform::{process, system_host};
+use crate::worker::{RELEASED_MAX, SLOW_MAX, Shared, ToNode, ToWorker, WorkerPool};
 
-/// How a node starts.
-pub enum Launch {
-    /// With its existing state, or by creating a network if there is none.
-    Up,
-    /// Like `Up`, for a network that anyone can join.
-    Open,
-    /// By joining a network with an invite.
-    Join {
-        /// The invite, as text.
-        invite: String,
-    },
-}
-
-/// The parameters of a launch.
-pub struct LaunchParams {
-    /// Name of the network, if given.
-    pub network: Option<String>,
-    /// State directory, if given.
-    pub state_dir: Option<PathBuf>,
-    /// The configuration.
-    pub settings: config::Settings,
-    /// The name that this machine requests when it creates or joins a network. `None`: the host name.
-    pub node_name: Option<String>,
-    /// How the node starts.
-    pub launch: Launch,
-    /// Reads the configuration again later.
-    pub source: Source,
-}
-
-/// Gives access to the configuration while a node is running.
-#[derive(Clone)]
-pub struct Source {
-    /// Reads the configuration again. The error is a sentence for the user.
-    pub read: Rc<dyn Fn() -> Result<config::Settings, String>>,
-    /// Changes the log level.
-    pub set_log_level: fn(config::LogLevel),
-}
-
-/// Information about a node that has started.
-#[derive(Debug, Clone)]
-pub struct Ready {
-    /// Name of the network.
-    pub network_name: String,
-    /// Id of the network.
-    pub network_id: String,
-    /// Prefix of the IPv4 mesh addresses.
-    pub ipv4_range: String,
-    /// Prefix of the IPv6 mesh addresses.
-    pub ipv6_prefix: String,
-    /// Name of this node.
-    pub node_name: String,
-    /// Id of this node.
-    pub node_id: String,
-    /// Mesh addresses, IPv4 first.
-    pub addresses: Vec<IpAddr>,
-    /// Roles of this node.
-    pub roles: Vec<String>,
-    /// Interface name.
-    pub interface: String,
-    /// Interface MTU in bytes.
-    pub mtu: u32,
-    /// Local addresses of the UDP sockets.
-    pub listen: Vec<SocketAddr>,
-    /// An invite, if the network is new.
-    pub invite: Option<String>,
-}
-
-/// Validity of the first invite to a new network.
-pub const FIRST_INVITE_LIFE: Duration = Duration::from_secs(3600);
-
-/// Runs the node until a signal or a command stops it. Calls `on_progress` for each step of the start, and `on_ready`
-/// once, when the node is connected and knows the network's names, or no other member has replied within two seconds.
-///
-/// # Errors
-/// Every reason why a node cannot start, as one sentence that says what to do.
-pub fn run(
-    params: LaunchParams,
-    on_progress: &mut dyn FnMut(&Progress),
-    on_ready: impl FnOnce(&Ready),
-) -> anyhow::Result<()> {
-    let again = Again::of(&params);
-    let inherited = descriptor_store::inherit();
-    let mut shutdown = to_its_end(async {
-        let started = start::start(params, on_progress).await?;
-        driver::run(started, inherited, on_ready).await
-    })?;
-    // Use a new runtime each time, so that tasks of the previous run end with it.
-    while shutdown == Shutdown::Again {
-        shutdown = to_its_end(async {
-            let started = start::start(again.params(), on_progress).await?;
-            driver::run(started, Inherited::new(), |_| {}).await
-        })?;
-    }
-    Ok(())
-}
-
-/// The parameters for starting a node again in the same process.
-struct Again {
-    network: Option<String>,
-    state_dir: Option<PathBuf>,
+/// A running node. Its owner loops over [`Driver::apply_changes`], [`Driver::poll_event`], [`Driver::wait`] and
+/// [`Driver::handle`]. Commands act on the public parts in between.
+pub struct Driver {
+    /// The state machine that makes every decision.
+    pub node: Node,
+    /// The services that this machine publishes.
+    pub services: Services,
+    /// Lookups of service names on other nodes.
+    pub lookups: Lookups,
+    /// Pings that wait for their answer.
+    pub pings: Pings,
+    /// The network's names, records and grants, for readers in other tasks.
+    pub snapshots: Snapshots,
+    rotation: KeyRotation,
+    files: StateFiles,
+    shared: Arc<Shared>,
+    underlay: Arc<dyn Underlay>,
+    host: HostManager,
+    reach: reachability::Reachability,
+    discovery: Discovery,
     settings: config::Settings,
-    source: Source,
+    lifecycle: Lifecycle,
+    inputs: Inputs,
+    events: VecDeque<Event>,
+    /// `None` until the host is configured.
+    threads: Option<(WorkerPool, GuestThread)>,
 }
 
-impl Again {
-    fn of(params: &LaunchParams) -> Self {
-        let LaunchParams { network, state_dir, settings, source, .. } = params;
-        Self {
-            network: network.clone(),
-            state_dir: state_dir.clone(),
-            settings: settings.clone(),
-            source: source.clone(),
-        }
+impl Driver {
+    /// Configures the host, and starts to move packets.
+    ///
+    /// # Errors
+    /// If the interface cannot be configured, or the system has no more threads or file descriptors.
+    pub async fn start<D: Device>(member: Member<D>) -> Result<Self> {
+        let Member { directory, loaded, udp, interface, underlay, settings, host, .. } = member;
+        let Interface { device, index: interface_index } = interface;
+        let guest_key = loaded.identity.guest_key();
+        let offers = loaded.offers.clone();
+        let network_name = loaded.network.name.to_string();
+        let port = udp.port();
+        let mut node = params::make_node(loaded, &settings, udp.test_port());
+        let (guests, guest_datagrams) = Guests::new(guest_key, node.drops());
+        let (to_node, from_worker) = channel(SLOW_MAX);
+        let (to_worker, from_node) = mpsc::sync_channel(RELEASED_MAX);
+        let (lookup, lookups) = channel(LOOKUPS_MAX);
+        let reach = reachability::Reachability::start(&settings, underlay.clone(), device.name(), port);
+        let snapshots = Snapshots::new(&node);
+        let names = NameSources { zone: snapshots.zone(), lookups: lookup };
+        let params = HostParams { network_name, offers, settings: &settings, interface_index, port, names };
+        let mut driver = Self {
+            inputs: Inputs::new(from_worker, lookups, &*underlay)?,
+            host: HostManager::new(host, node.claims(), params),
+            shared: Arc::new(Shared::new(
+                &mut node,
+                udp,
+                reach.sender(),
+                guests.clone(),
+                to_worker,
+                &settings,
+            )?),
+            services: Services::new(device.name(), snapshots.zone()),
+            lookups: Lookups::default(),
+            pings: Pings::default(),
+            rotation: KeyRotation::new(&settings, underlay.clone()),
+            discovery: Discovery::start(&settings, underlay.clone(), &directory),
+            files: StateFiles::new(directory),
+            lifecycle: Lifecycle::new(clock::now()),
+            events: VecDeque::new(),
+            threads: None,
+            snapshots,
+            underlay,
+            reach,
+            settings,
+            node,
+        };
+        driver.set_up().await?;
+        let places = driver.files.guest_places().to_vec();
+        let shared = driver.shared.clone();
+        let guest_thread = GuestThread::start(guests, guest_datagrams, places, move |remote, bytes| {
+            shared.send(remote, bytes)
+        })?;
+        driver.threads =
+            Some((WorkerPool::start(device, &driver.shared, &to_node, from_node)?, guest_thread));
+        driver.services.start(&mut driver.node, driver.host.own_ips(), driver.settings.service.clone());
+        // Restore anything that changed before we subscribed to changes.
+        driver.host.repair(&mut driver.node, driver.files.directory()).await;
+        tracing::info!(interface = %driver.host.name(), "up");
+        Ok(driver)
     }
 
-    fn params(&self) -> LaunchParams {
-        LaunchParams {
-            network: self.network.clone(),
-            state_dir: self.state_dir.clone(),
-            // Read the configuration as at any start. If the file is broken now, use the last one.
-            settings: (self.source.read)().unwrap_or_else(|_| self.settings.clone()),
-            node_name: None,
-            launch: Launch::Up,
-            source: self.source.clone(),
-        }
+    /// Configures the machine, and tells the Node how it is connected.
+    async fn set_up(&mut self) -> Result<()> {
+        self.host.start(&*self.underlay, &mut self.node, self.files.directory()).await?;
+        self.set_guests(&self.node.hosted_guests());
+        self.discovery.refresh_links().await;
+        self.reach.refresh_addresses(&self.shared.udp, &mut self.node).await;
+        self.apply_host().await;
+        self.node.handle_carriers(self.discovery.carriers(), clock::now());
+        self.reach.refresh_gateway().await;
+        self.node.handle_stream_port(self.reach.stream_port(), clock::now());
+        Ok(())
     }
-}
 
-/// Makes this machine a member as [`Launch`] says, but does not run the node: another process will.
-///
-/// # Errors
-/// See [`run`].
-pub fn prepare(params: LaunchParams, on_progress: &mut dyn FnMut(&Progress)) -> anyhow::Result<()> {
-    to_its_end(async { start::start(params, on_progress).await.map(drop) })
-}
-
-/// Runs `work`, which needs the node's keys, to completion on this thread. Keeps the keys out of core files.
-fn to_its_end<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    process::protect_memory().context("cannot keep keys out of core files")?;
-    process::raise_descriptor_limit();
-    let runtime = runtime()?;
-    let outcome = runtime.block_on(work);
-    // Do not wait for unanswered name lookups: they would block for half a minute.
-    runtime.shutdown_background();
-    outcome
-}
-
-/// Whether this state directory contains a membership. An admin may have revoked it since. Needs only search
-/// permission on the directory.
-#[must_use]
-pub fn is_member(state_dir: &Path) -> bool {
-    state::store_file(StateFile::Network).path_in(state_dir).exists()
-}
-
-/// Gives up the membership of a node that is not running, and overwrites and removes its keys. The other nodes are
-/// not notified; an admin may revoke this one.
-///
-/// # Errors
-/// When there is no membership, when this machine holds the root key and `force` is not set, or when a file cannot be
-/// removed.
-pub fn leave_offline(state_dir: &Path, force: bool) -> anyhow::Result<()> {
-    if !state_dir.exists() {
-        anyhow::bail!("this machine is not a member: there is no state in {}", state_dir.display());
+    /// Waits for the next input. Cancel-safe.
+    pub async fn wait(&mut self) -> Input {
+        Input(tokio::select! {
+            input = self.inputs.next(self.lifecycle.deadline()) => input,
+            event = self.discovery.next() => InputKind::Discovery(event),
+            event = self.reach.next() => InputKind::Reachability(event),
+            () = self.host.changed() => InputKind::Host,
+            answer = self.rotation.next_answer() => InputKind::Rotation(Box::new(answer)),
+            verdict = self.services.next_verdict() => InputKind::Health(verdict),
+        })
     }
-    StateDirectory::take_over(state_dir)?;
-    let directory = StateDirectory::open(state_dir)?;
-    if !force {
-        match state::load(&directory)? {
-            Some(loaded) if loaded.network.root.is_some() => {
-                return Err(overlay::CommandError::LastRoot.into());
+
+    /// Passes an input to the part that it belongs to.
+    pub async fn handle(&mut self, Input(input): Input) {
+        let node = &mut self.node;
+        match input {
+            InputKind::Worker(Some(message)) => self.handle_worker_messages(message),
+            InputKind::Worker(None) => self.events.push_back(Event::Ended(Shutdown::Down)),
+            InputKind::DnsLookup(request) => self.lookups.handle_query(node, request),
+            InputKind::Discovery(event) => self.discovery.handle_event(event, node, self.files.directory()),
+            InputKind::Reachability(event) => self.reach.handle_event(event, &self.shared, node),
+            InputKind::Network => {
+                self.discovery.refresh_links().await;
+                self.host.refresh_networks(&*self.underlay, node, self.files.directory()).await;
+                self.reach.refresh_addresses(&self.shared.udp, node).await;
+                self.drain_outputs();
+                self.reach.refresh_gateway().await;
             }
-            Some(_) | None => {}
+            InputKind::Host => self.host.repair(node, self.files.directory()).await,
+            InputKind::Rotation(answer) => self.rotation.handle_answer(node, self.files.directory(), *answer),
+            InputKind::Health(verdict) => self.services.handle_verdict(node, &verdict),
+            InputKind::WallClock => self.handle_wall_clock().await,
+            InputKind::Deadline => {}
         }
     }
-    // Only this directory records the changes that a killed node made to the machine, so undo them first.
-    runtime()?.block_on(host::release(&mut *system_host(), &directory))?;
-    let wiped = directory.wipe()?;
-    if !wiped.left.is_empty() {
-        tracing::warn!(left = ?wiped.left, "kept files in the state directory that do not belong to Hopmesh");
+
+    fn handle_worker_messages(&mut self, first: ToNode) {
+        for message in self.inputs.worker_batch(first) {
+            match message {
+                ToNode::Slow(input, remote) => self.node.handle_slow(input, remote, clock::now()),
+                ToNode::Stun(from, bytes) => self.reach.handle_stun(from, &bytes, &self.shared),
+                ToNode::TooLong(remote) => {
+                    self.shared.too_long_reported.store(false, Relaxed);
+                    self.node.handle_too_long(remote, clock::now());
+                }
+                ToNode::DeviceGone(port) => self.events.push_back(Event::DeviceGone(port)),
+                ToNode::Packet(position, packet) => self.node.handle_packet(position, packet, clock::now()),
+            }
+        }
     }
-    Ok(())
+
+    /// Does what is due at regular intervals.
+    async fn handle_wall_clock(&mut self) {
+        self.read_wall_clock();
+        if self.lifecycle.detect_suspension() {
+            tracing::info!("the machine was suspended: replacing all sessions");
+            self.node.handle_resume(clock::now());
+            self.drain_outputs();
+        }
+        self.files.catch_up();
+        self.services.retry(&mut self.node);
+        self.files.save_guest_places(self.shared.guests.places(), &self.node.hosted_guests());
+        self.host.refresh_exit_servers(&self.node);
+        self.shared.udp.retry_segmentation();
+        if self.host.polls_networks(&self.node) {
+            self.host.refresh_networks(&*self.underlay, &mut self.node, self.files.directory()).await;
+        }
+    }
+
+    /// Gives the Node the wall-clock time. Call it before a command, which may sign something.
+    pub fn read_wall_clock(&mut self) {
+        self.node.handle_wall_clock(clock::unix_s(), clock::now());
+    }
+
+    /// Carries out everything that the last input or command has caused, including changes to the host.
+    pub async fn apply_changes(&mut self) {
+        self.reach.drain_stun(&self.shared, &mut self.node);
+        self.apply_host().await;
+        if self.lifecycle.becomes_ready(&self.node) {
+            self.events.push_back(Event::Ready);
+            self.rotation.resume(&self.node, self.files.directory());
+        }
+    }
+
+    async fn apply_host(&mut self) {
+        self.drain_outputs();
+        while let Some(output) = self.host.apply(&mut self.node, self.files.directory()).await {
+            self.drain_outputs();
+            if matches!(output, HostOutput::Readdressed) {
+                self.services.handle_addresses(&mut self.node, self.host.own_ips());
+                self.drain_outputs();
+            }
+        }
+    }
+
+    /// The next event. Take all of them after [`Driver::apply_changes`], until one is [`Event::Ended`].
+    pub fn poll_event(&mut self) -> Option<Event> {
+        self.events
+            .pop_front()
+            .or_else(|| self.rotation.is_agreed().then_some(Event::Ended(Shutdown::NewKeys)))
+    }
+
+    /// Carries out the Node's outputs until it waits. State is written before the next output is taken, so later outputs
+    /// may rely on it.
+    pub fn drain_outputs(&mut self) {
+        let mut has_packets = false;
+        loop {
+            match self.node.poll_output(clock::now()) {
+                Output::Transmit { remote, bytes, ttl } => self.shared.send_with_ttl(remote, &bytes, ttl),
+                Output::TransmitWhole { remote, bytes, node, token } => {
+                    if !self.shared.send_whole(remote, &bytes) {
+                        self.node.handle_refused(node, token, clock::now());
+                    }
+                }
+                Output::InterfaceMtu(mtu) => self.host.handle_path_mtu(mtu),
+                Output::Beacon(bytes) => self.discovery.beacon(&bytes),
+                Output::Dht(request) => self.discovery.ask_dht(request),
+                Output::Dial(address) => self.reach.dial(address),
+                Output::CloseStream(number) => self.reach.close_stream(number),
+                Output::OpenSockets { first, count } => {
+                    sockets(first, count).for_each(|id| self.shared.open_spare(id))
+                }
+                Output::CloseSockets { first, count } => {
+                    sockets(first, count).for_each(|id| self.shared.udp.close_spare(id))
+                }
+                Output::Publish(tables) => {
+                    self.shared.tables.store(tables);
+                    self.events.push_back(Event::Tables);
+                    self.snapshots.publish_grants(&self.node);
+                }
+                Output::Release(packets) => {
+                    packets.into_iter().for_each(|packet| self.shared.queue(ToWorker::Released(packet)));
+                    has_packets = true;
+                }
+                Output::Unreachable { packet, reason } => {
+                    self.shared.queue(ToWorker::Unreachable(packet, reason));
+                    has_packets = true;
+                }
+                Output::Persist { file, bytes, ticket } => {
+                    let is_written = self.files.write(file, &bytes);
+                    self.node.handle_persisted(ticket, is_written, clock::now());
+                }
+                Output::PingDone { ticket, outcome } => self.pings.handle_done(&self.node, ticket, outcome),
+                Output::Addresses(addresses) => {
+                    tracing::info!(?addresses, "an admin has changed this machine's mesh addresses");
+                    self.host.handle_new_addresses();
+                }
+                Output::Guests(hosted) => self.set_guests(&hosted),
+                Output::Routes(routes) => self.host.handle_routes(routes),
+                Output::Zone(zone) => {
+                    self.snapshots.publish_zone(zone);
+                    self.snapshots.publish_grants(&self.node);
+                }
+                Output::AppRecords(records) => {
+                    self.node.handle_workloads(workloads::heads(&records));
+                    self.snapshots.publish_app_records(records);
+                }
+                Output::Found { name, zone } => self.lookups.handle_found(&name, zone.as_ref()),
+                Output::Event(event) => {
+                    events::log(&event);
+                    self.events.push_back(Event::Node(event));
+                }
+                Output::Wait(deadline, _) => break self.lifecycle.set_deadline(deadline),
+            }
+        }
+        if has_packets {
+            self.shared.wake_first();
+        }
+    }
+
+    /// Opens and closes the tunnels of guests, and permits their DNS queries for names outside the mesh.
+    fn set_guests(&mut self, hosted: &HostedGuests) {
+        let mut tunnels = hosted.clone();
+        tunnels.retain(|_, guest| !guest.is_transient);
+        self.shared.guests.set(&tunnels);
+        self.services.handle_guests(&mut self.node, hosted);
+        self.host.refresh_dns_clients(&self.node);
+    }
+
+    /// Carries out the outputs of a command, and reports whether its changes are on the disk.
+    ///
+    /// # Errors
+    /// If a state file cannot be written. The command has taken effect anyway, and the node retries the write.
+    pub fn save(&mut self) -> Result<(), CallError> {
+        self.write_outputs().map_err(|failure| {
+            let message =
+                format!("done, but not saved yet, so a reboot may undo it: {failure}; the node retries every few seconds");
+            CallError::new(CallErrorKind::Internal, message)
+        })
+    }
+
+    fn write_outputs(&mut self) -> Result<(), String> {
+        self.files.clear_failure();
+        self.drain_outputs();
+        self.files.take_failure().map_or(Ok(()), Err)
+    }
+
+    /// Creates an invite. The caller receives it only after it has been saved.
+    ///
+    /// # Errors
+    /// If this node may not invite on these terms, or cannot save the invite.
+    pub fn invite(&mut self, request: &InviteRequest) -> Result<Invite, CallError> {
+        let invite = self.node.invite(request, clock::now())?;
+        if let Err(failure) = self.write_outputs() {
+            self.node.forget_invite(&invite.id);
+            return Err(CallError::new(
+                CallErrorKind::Internal,
+                format!("cannot save the invite: {failure}"),
+            ));
+        }
+        Ok(invite)
+    }
+
+    /// Replaces this machine's keys. When that has succeeded, the node ends with [`Shutdown::NewKeys`].
+    ///
+    /// # Errors
+    /// If an earlier request is unanswered, the invite is for another network, or the new keys cannot be saved.
+    pub fn rotate_key(&mut self, invite: Option<Invite>) -> Result<Pending<Rotated>, CallError> {
+        self.rotation.start(&mut self.node, self.files.directory(), invite)
+    }
+
+    /// Revokes this node. Then close it with [`Shutdown::Leave`].
+    ///
+    /// # Errors
+    /// If the disk is read-only, or if only this machine holds the root key and `force` is not set.
+    pub fn leave(&mut self, force: bool) -> Result<(), CallError> {
+        // Leaving revokes this machine and opens the kill switch, so it must not begin if the keys cannot be erased.
+        if platform::file::is_on_read_only_disk(self.files.directory().path()) {
+            let message = "cannot erase this machine's keys, because the disk is read-only: repair it first";
+            return Err(CallError::new(CallErrorKind::Precondition, message));
+        }
+        Ok(self.node.leave(force, clock::now())?)
+    }
+
+    /// Runs a command about subnet routes or exits.
+    pub fn with_host<T>(
+        &mut self,
+        command: impl FnOnce(&mut HostManager, &mut Node, &StateDirectory) -> T,
+    ) -> T {
+        command(&mut self.host, &mut self.node, self.files.directory())
+    }
+
+    /// Applies a changed configuration without closing a session. Some keys take effect only at the next start.
+    pub async fn reconfigure(&mut self, settings: config::Settings) {
+        let changed = config::changes(&self.settings, &settings);
+        let has = |table| changed.iter().any(|key| key.table == table);
+        params::apply(&mut self.node, &settings);
+        if has("addresses") {
+            self.reach.apply_settings(&settings);
+            self.discovery.set_seeds(settings.addresses.seeds.clone());
+            self.node.handle_carriers(self.discovery.carriers(), clock::now());
+            self.reach.refresh_addresses(&self.shared.udp, &mut self.node).await;
+        }
+        if has("dns") {
+            self.host.handle_dns_settings(&settings.dns, &self.node, self.files.directory()).await;
+        }
+        if has("routes") {
+            self.host.handle_route_settings(&settings.routes);
+            self.host.refresh_networks(&*self.underlay, &mut self.node, self.files.directory()).await;
+        }
+        if has("inbound") {
+            self.node.handle_exposure(consent::exposure(&settings.inbound));
+        }
+        if has("service") {
+            self.services.reconfigure(&mut self.node, settings.service.clone());
+        }
+        self.settings = settings;
+        self.apply_host().await;
+    }
+
+    /// The configuration that was applied last.
+    #[must_use]
+    pub fn settings(&self) -> &config::Settings {
+        &self.settings
+    }
+
+    /// Status information that the Node does not track.
+    #[must_use]
+    pub fn report(&self) -> Report {
+        Report::new(&self.host, &self.reach, self.discovery.dht_view(&self.node), &self.shared)
+    }
+
+    /// One sentence per problem that the Node does not know about. `view` is the Node's.
+    #[must_use]
+    pub fn problems(&self, view: &View) -> Vec<String> {
+        let here = [self.files.problem(), self.discovery.dht_problem(view)];
+        here.into_iter().flatten().chain(self.services.problems()).chain(self.host.problems()).collect()
+    }
+
+    /// The tunnel of the guest at this position.
+    #[must_use]
+    pub fn guest_state(&self, position: u32) -> GuestState {
+        self.shared.guests.state(position)
+    }
+
+    /// The devices of virtual wires, which the workers read and write beside the mesh interface.
+    #[must_use]
+    pub fn vwire_devices(&self) -> Arc<vwire_devices::Devices> {
+        self.shared.devices.clone()
+    }
+
+    /// Notifies the peers, and undoes the changes to the machine, except for those that must outlast a restart.
+    pub async fn close(mut self, shutdown: Shutdown) -> Closed {
+        if shutdown != Shutdown::Restart {
+            // While sessions exist, so that the names of guests disappear on other nodes.
+            self.node.begin_close(clock::now());
+        }
+        self.drain_outputs();
+        self.node.close(clock::now());
+        self.apply_host().await;
+        self.reach.close().await;
+        self.host
+            .stop(matches!(shutdown, Shutdown::Restart | Shutdown::NewKeys), self.files.directory())
+            .await;
+        if shutdown == Shutdown::Leave {
+            self.host.leave(self.files.directory()).await;
+        }
+        self.files.save_guest_places(self.shared.guests.places(), &self.node.hosted_guests());
+        Closed { shutdown, files: self.files, threads: self.threads }
+    }
 }
 
-/// Runs [`host::restore_host`] on this machine.
-///
-/// # Errors
-/// See there.
-pub fn restore_host(state_dir: &Path, is_restart: bool) -> anyhow::Result<bool> {
-    runtime()?.block_on(host::restore_host(&mut *system_host(), state_dir, is_restart))
-}
-
-/// Runs [`host::open_exit`] on this machine.
-///
-/// # Errors
-/// See there.
-pub fn open_exit(state_dir: &Path) -> anyhow::Result<bool> {
-    runtime()?.block_on(host::open_exit(&mut *system_host(), state_dir))
-}
-
-/// Runs [`host::close_exit`] on this machine.
-///
-/// # Errors
-/// See there.
-pub fn close_exit(state_dir: &Path) -> anyhow::Result<bool> {
-    runtime()?.block_on(host::close_exit(&mut *system_host(), state_dir))
-}
-
-/// A runtime for commands that do not run a node.
-fn runtime() -> io::Result<Runtime> {
-    Builder::new_current_thread().enable_all().build()
-}
-
-/// The sentence with its first letter capitalised.
-fn capitalised(sentence: &str) -> String {
-    let mut letters = sentence.chars();
-    letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
-}
-
-/// The paths for a launch. An invite provides the network name if the command line does not.
-fn paths_of(params: &LaunchParams, network: Option<&str>) -> Paths {
-    Paths::new(params.network.as_deref().or(network), params.state_dir.as_deref())
+fn sockets(first: SocketId, count: u16) -> impl Iterator<Item = SocketId> {
+    (first.0..first.0.saturating_add(count)).map(SocketId)
 }

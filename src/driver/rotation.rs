@@ -11,90 +11,102 @@
 use std::sync::Arc;
 
 use anyhow::{Result, anyhow};
-use overlay::{Identity, JoinError};
-use tokio::sync::oneshot;
-use wire::{Invite, Name};
-
-use super::control_thread::ReplySender;
-use super::driver::Driver;
-use super::enrol::{self, Joined, Ways};
-use super::lifecycle::Shutdown;
-use super::refusal::{CallError, CallErrorKind, refusal};
-use super::state::{self, Rotation};
+use overlay::{Identity, JoinError, Node};
 use platform::multicast::Asker;
 use platform::underlay::Underlay;
 use platform::{clock, entropy};
+use tokio::sync::oneshot;
+use wire::{Invite, Name, NodeId};
 
-/// A request for new keys that an admin has not answered yet.
-pub(super) struct PendingRotation {
+use super::enrol::{self, Joined, Ways};
+use super::state::{self, Rotation};
+use crate::error::{CallError, CallErrorKind, Pending, ReplySender};
+use crate::store::StateDirectory;
+
+/// The result of a request for new keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rotated {
+    /// This machine holds the root key, and has signed its new identity itself.
+    ByRootKey(NodeId),
+    /// An admin has signed the new identity.
+    ByAdmin(NodeId),
+    /// Nothing has changed: without the root key, this machine needs an invite that replaces it.
+    NeedsInvite,
+}
+
+/// The replacement of this machine's keys.
+pub(super) struct KeyRotation {
+    /// Whether the admin may be dialled over TCP.
+    may_stream: bool,
+    underlay: Arc<dyn Underlay>,
+    state: State,
+}
+
+enum State {
+    Idle,
+    Asking(Box<Request>),
+    /// The new keys are saved, and the next start uses them.
+    Agreed,
+}
+
+/// A request that the admin has not answered yet.
+struct Request {
     next: Identity,
     outcome: oneshot::Receiver<Result<Joined>>,
-    /// `None` if the request was resumed after a restart.
-    reply: Option<ReplySender<api::RotateKeyReply>>,
+    reply: ReplySender<Rotated>,
 }
 
-impl PendingRotation {
-    /// Waits for the admin's answer.
-    pub(super) async fn answer(&mut self) -> Result<Joined> {
-        (&mut self.outcome).await.unwrap_or_else(|_| Err(anyhow!("the attempt was interrupted")))
+impl KeyRotation {
+    pub(super) fn new(settings: &config::Settings, underlay: Arc<dyn Underlay>) -> Self {
+        Self { may_stream: settings.stream.enabled, underlay, state: State::Idle }
     }
-}
 
-impl Driver {
-    /// Replaces this machine's keys: at once if it holds the root key, otherwise after the invite's admin has agreed.
-    pub(super) fn rotate_key(&mut self, invite: Option<Invite>, reply: ReplySender<api::RotateKeyReply>) {
-        if self.pending.is_rotating() {
+    /// Whether the node must start again to use its new keys.
+    pub(super) fn is_agreed(&self) -> bool {
+        matches!(self.state, State::Agreed)
+    }
+
+    /// Replaces the keys: at once if this machine holds the root key, otherwise after the invite's admin has agreed.
+    pub(super) fn start(
+        &mut self,
+        node: &mut Node,
+        directory: &StateDirectory,
+        invite: Option<Invite>,
+    ) -> Result<Pending<Rotated>, CallError> {
+        if !matches!(self.state, State::Idle) {
             let message = "new keys were already requested from an admin: wait for the answer";
-            return drop(reply.send(Err(CallError::new(CallErrorKind::Precondition, message))));
+            return Err(CallError::new(CallErrorKind::Precondition, message));
         }
-        let next = self.node.next_identity(entropy::seed());
-        let outcome = match invite {
-            None if self.node.view(clock::now()).has_root_key => self.succeed(&next),
-            None => Ok(api::RotateKeyReply { needs_invite: true, ..<_>::default() }),
+        let next = node.next_identity(entropy::seed());
+        let rotated = match invite {
             Some(invite) => {
-                match self.check_replacement(&invite).and_then(|()| self.note_asked(&next, &invite)) {
-                    Ok(()) => return self.ask_admin(invite, next, Some(reply)),
-                    Err(refusal) => Err(refusal),
-                }
+                check_network(node, &invite)?;
+                state::save_rotation(directory, &Rotation::asked(&next, &invite)).map_err(unwritten)?;
+                return Ok(self.ask_admin(node, invite, next));
             }
+            None if node.view(clock::now()).has_root_key => {
+                let network = node.successor(&next, clock::now())?;
+                state::save_rotation(directory, &Rotation::agreed(&next, &network)).map_err(unwritten)?;
+                self.state = State::Agreed;
+                Rotated::ByRootKey(next.node())
+            }
+            None => Rotated::NeedsInvite,
         };
-        let is_done = matches!(&outcome, Ok(reply) if !reply.needs_invite);
-        let _gone = reply.send(outcome);
-        if is_done {
-            self.end(Shutdown::Again, None);
-        }
-    }
-
-    fn succeed(&mut self, next: &Identity) -> Result<api::RotateKeyReply, CallError> {
-        let network = self.node.successor(next, clock::now()).map_err(|error| refusal(&error))?;
-        state::save_rotation(self.files.directory(), &Rotation::agreed(next, &network)).map_err(unwritten)?;
-        Ok(rotated(next, true))
-    }
-
-    fn check_replacement(&self, invite: &Invite) -> Result<(), CallError> {
-        let name = self.node.view(clock::now()).network_name;
-        if invite.network == self.own().network && invite.network_name == name {
-            return Ok(());
-        }
-        let message = format!("this invite is for another network, {}", invite.network_name);
-        Err(CallError::new(CallErrorKind::Precondition, message))
-    }
-
-    fn note_asked(&self, next: &Identity, invite: &Invite) -> Result<(), CallError> {
-        state::save_rotation(self.files.directory(), &Rotation::asked(next, invite)).map_err(unwritten)
+        let (reply, pending) = oneshot::channel();
+        let _is_received = reply.send(Ok(rotated));
+        Ok(pending)
     }
 
     /// Repeats a request that was open before a crash. The admin may have agreed to it already and revoked this node.
-    pub(super) fn resume_rotation(&mut self) {
-        if let Some((next, invite)) = state::load_asked(self.files.directory()) {
-            self.ask_admin(invite, next, None);
+    pub(super) fn resume(&mut self, node: &Node, directory: &StateDirectory) {
+        if let Some((next, invite)) = state::load_asked(directory) {
+            drop(self.ask_admin(node, invite, next));
         }
     }
 
-    fn ask_admin(&mut self, invite: Invite, next: Identity, reply: Option<ReplySender<api::RotateKeyReply>>) {
+    fn ask_admin(&mut self, node: &Node, invite: Invite, next: Identity) -> Pending<Rotated> {
         let (mut sender, outcome) = oneshot::channel();
-        let asking =
-            ask(self.underlay.clone(), invite, next.clone(), self.own().name, self.reload.may_stream());
+        let asking = ask(self.underlay.clone(), invite, next.clone(), node.name().clone(), self.may_stream);
         tokio::spawn(async move {
             // If the node stops before the answer, its next start repeats the request.
             tokio::select! {
@@ -102,45 +114,64 @@ impl Driver {
                 () = sender.closed() => {}
             }
         });
-        self.pending.start_rotation(PendingRotation { next, outcome, reply });
+        let (reply, pending) = oneshot::channel();
+        self.state = State::Asking(Box::new(Request { next, outcome, reply }));
+        pending
     }
 
-    /// Handles the admin's answer.
-    pub(super) fn finish_rotation(&mut self, outcome: Result<Joined>) {
-        let Some(PendingRotation { next, reply, .. }) = self.pending.take_rotation() else { return };
-        let written = match outcome {
-            Ok(joined) if joined.network.chain.claims().ipv4.trunc() != self.own().ipv4.trunc() => {
-                Err("the keys were not replaced: the admin has sent an address in another range".to_owned())
-            }
-            Ok(joined) => {
-                state::save_rotation(self.files.directory(), &Rotation::agreed(&next, &joined.network))
-                    .map_err(|error| unwritten(error).message)
+    /// Waits for the admin's answer, or forever if no new keys were requested. Cancel-safe.
+    pub(super) async fn next_answer(&mut self) -> Result<Joined> {
+        let State::Asking(request) = &mut self.state else { return std::future::pending().await };
+        (&mut request.outcome).await.unwrap_or_else(|_| Err(anyhow!("the attempt was interrupted")))
+    }
+
+    /// Handles the result of [`Self::next_answer`].
+    pub(super) fn handle_answer(
+        &mut self,
+        node: &mut Node,
+        directory: &StateDirectory,
+        answer: Result<Joined>,
+    ) {
+        let State::Asking(request) = std::mem::replace(&mut self.state, State::Idle) else { return };
+        let result = match accept(node, directory, &request.next, answer) {
+            Ok(()) => {
+                self.state = State::Agreed;
+                // Announce that the old keys are no longer valid, in case the admin goes offline before it does.
+                let _may_be_revoked = node.leave(true, clock::now());
+                Ok(Rotated::ByAdmin(request.next.node()))
             }
             Err(error) => {
-                if matches!(error.downcast_ref(), Some(JoinError::Refused(_)))
-                    && let Err(error) = state::forget_rotation(self.files.directory())
-                {
-                    tracing::warn!("{error}");
-                }
-                Err(format!("the keys were not replaced: {error:#}"))
-            }
-        };
-        let answer = match &written {
-            Ok(()) => Ok(rotated(&next, false)),
-            Err(message) => {
+                let message = format!("the keys were not replaced: {error:#}");
                 tracing::warn!("{message}");
-                Err(CallError::new(CallErrorKind::Precondition, message.clone()))
+                Err(CallError::new(CallErrorKind::Precondition, message))
             }
         };
-        if let Some(reply) = reply {
-            let _gone = reply.send(answer);
-        }
-        if written.is_ok() {
-            // Announce that the old keys are no longer valid, in case the admin goes offline before it does.
-            let _may_be_revoked = self.node.leave(true, clock::now());
-            self.end(Shutdown::Again, None);
-        }
+        let _gone = request.reply.send(result);
     }
+}
+
+fn check_network(node: &Node, invite: &Invite) -> Result<(), CallError> {
+    let name = node.view(clock::now()).network_name;
+    if invite.network == node.claims().network && invite.network_name == name {
+        return Ok(());
+    }
+    let message = format!("this invite is for another network, {}", invite.network_name);
+    Err(CallError::new(CallErrorKind::Precondition, message))
+}
+
+/// Saves the new keys with the membership that the admin has sent. Forgets the request if the admin has refused it.
+fn accept(node: &Node, directory: &StateDirectory, next: &Identity, answer: Result<Joined>) -> Result<()> {
+    let joined = answer.inspect_err(|error| {
+        if matches!(error.downcast_ref(), Some(JoinError::Refused(_)))
+            && let Err(error) = state::forget_rotation(directory)
+        {
+            tracing::warn!("{error}");
+        }
+    })?;
+    let is_same_range = joined.network.chain.claims().ipv4.trunc() == node.claims().ipv4.trunc();
+    anyhow::ensure!(is_same_range, "the admin has sent an address in another range");
+    let saved = state::save_rotation(directory, &Rotation::agreed(next, &joined.network));
+    saved.map_err(|error| anyhow!("{error}"))
 }
 
 async fn ask(
@@ -153,10 +184,6 @@ async fn ask(
     let udp = underlay.bind(0)?;
     let ways = Ways { udp: &udp, lan: &Asker::default(), tcp, dht: None };
     enrol::enrol(ways, invite, identity, name, false, |_| {}).await
-}
-
-fn rotated(next: &Identity, has_root_key: bool) -> api::RotateKeyReply {
-    api::RotateKeyReply { id: next.node().to_string(), has_root_key, needs_invite: false }
 }
 
 fn unwritten(error: impl std::fmt::Display) -> CallError {

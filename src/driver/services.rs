@@ -1,266 +1,207 @@
-//! Services that the user or the configuration publishes, their health, and the clients that watch the zone.
-//!
-//! Most answers are views of an [`overlay::Zone`], an immutable snapshot of all names: `zone` creates responses from it, and
-//! `watch` a stream of changes.
+//! Services that the user or the configuration publishes: their proxies and health checks.
 
 mod configured;
-mod request;
-#[cfg(test)]
-mod tests;
-mod watch;
-mod zone;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use overlay::{
-    HealthCheck, HostedGuest, HostedGuests, PublishError, PublishedService, Sharing, Target, Zone,
-};
-use tokio::sync::broadcast;
-use tonic::{Request, Response, Status};
+use overlay::{HealthCheck, HostedGuest, HostedGuests, Node, PublishError, PublishedService, Sharing, Zone};
+use platform::clock;
 use wire::Name;
 use wire::service::Version;
 
-use self::request::{parse_publish, parse_unpublish};
-use self::watch::{Changes, Watching};
-use self::zone::Query;
-use super::control_thread::ControlThread;
-use super::driver::Driver;
-use super::refusal::{CallError, CallErrorKind, invalid, refusal};
+use crate::error::{CallError, CallErrorKind};
 use crate::health::{Checker, Identity, Verdict};
-use crate::metrics::ProxyCounts;
-use crate::proxy::{DialError, ProxiedServiceView, ProxyError, ServiceProxy, UpstreamDialer};
-use platform::clock;
+use crate::proxy::{DialError, ProxyError, ServiceProxy, UpstreamDialer};
 
-/// Maximum number of concurrent watchers. Each keeps a connection open for a long time, and some must remain for other
-/// commands.
-const WATCHERS_MAX: usize = 16;
-/// Number of zones that a watcher may lag behind. After that, its stream ends with an error. All watchers share the
-/// same zones.
-const ZONES_MAX: usize = 32;
-
-#[tonic::async_trait]
-impl api::services_server::Services for ControlThread {
-    async fn publish(
-        &self,
-        call: Request<api::PublishRequest>,
-    ) -> Result<Response<api::PublishReply>, Status> {
-        let (definition, nodes) = parse_publish(call.into_inner())?;
-        let published = self.ask(move |driver, answer| {
-            if driver.node.zone().knows(&definition.name) {
-                drop(answer.send(driver.publish(definition, &nodes)));
-            } else {
-                driver.publish_when_known(Box::new(definition), nodes, answer);
-            }
-        });
-        published.await.map(Response::new)
-    }
-
-    async fn unpublish(
-        &self,
-        call: Request<api::UnpublishRequest>,
-    ) -> Result<Response<api::UnpublishReply>, Status> {
-        let (name, version) = parse_unpublish(&call.into_inner())?;
-        self.run(move |driver| driver.unpublish(&name, version.as_ref())).await.map(Response::new)
-    }
-
-    async fn list(
-        &self,
-        _: Request<api::ListServicesRequest>,
-    ) -> Result<Response<api::ListServicesReply>, Status> {
-        self.run(|driver| Ok(driver.services_view())).await.map(Response::new)
-    }
-
-    async fn resolve(
-        &self,
-        call: Request<api::ResolveRequest>,
-    ) -> Result<Response<api::ResolveReply>, Status> {
-        let query = Query::parse(call.into_inner())?;
-        let zone = self.run(|driver| Ok(driver.node.zone())).await?;
-        let zone = complete(zone, query.name(), self.find(query.name().clone())).await?;
-        Ok(Response::new(query.answer(&zone)?))
-    }
-
-    type WatchStream = Changes;
-
-    async fn watch(&self, call: Request<api::WatchRequest>) -> Result<Response<Changes>, Status> {
-        let name = call.into_inner().name.map(|name| name.parse::<Name>().map_err(invalid)).transpose()?;
-        let mut watching = self.run(|driver| driver.watch()).await?;
-        let unknown = name.as_ref().filter(|name| !watching.zone.knows(name));
-        if let Some(name) = unknown {
-            let found = self.find(name.clone()).await?;
-            let mut zone = Zone::clone(&watching.zone);
-            zone.services.extend(found.services.get(name).map(|service| (name.clone(), service.clone())));
-            watching.zone = Arc::new(zone);
-        }
-        Ok(Response::new(watch::stream(watching, name, self.clone())))
-    }
+/// The result of withdrawing a service.
+#[derive(Debug, Clone, Copy)]
+pub struct Withdrawn {
+    /// The number of versions that were withdrawn.
+    pub versions: usize,
+    /// Whether the configuration declares one of them, so that it returns at the next start.
+    pub is_configured: bool,
 }
 
-impl ControlThread {
-    /// Looks up a service on other nodes.
-    pub(super) async fn find(&self, name: Name) -> Result<Arc<Zone>, Status> {
-        self.ask(move |driver, answer| driver.find_place(name, answer)).await
-    }
-}
-
-/// `zone` if it is complete for this service name, otherwise the result of `lookup`.
-async fn complete(
-    zone: Arc<Zone>,
-    name: &Name,
-    lookup: impl Future<Output = Result<Arc<Zone>, Status>>,
-) -> Result<Arc<Zone>, Status> {
-    if zone.knows(name) { Ok(zone) } else { lookup.await }
+/// The source of a service.
+#[derive(Clone, Copy)]
+enum Origin {
+    Command,
+    Configuration,
 }
 
 /// Service state that the Node does not track.
-pub(super) struct Services {
+pub struct Services {
     /// Health checks of our published services.
     health: Checker,
     /// Proxies for services on other hosts.
-    proxied_services: ServiceProxy,
+    proxy: ServiceProxy,
     /// Published services that the configuration declares.
     configured: BTreeSet<Identity>,
     /// Declared services that could not be published, with the reason. They are retried.
     failed: Vec<(config::Service, String)>,
+    /// The mesh addresses of this machine.
+    addresses: Vec<IpAddr>,
     /// The mesh addresses of our guests, by name.
     guests: BTreeMap<String, Vec<IpAddr>>,
-    /// Sends each new zone to all watchers.
-    zones: broadcast::Sender<Arc<Zone>>,
 }
 
 impl Services {
     pub(super) fn new(interface: &str, zone: Arc<ArcSwap<Zone>>) -> Self {
-        let (zones, _nobody) = broadcast::channel(ZONES_MAX);
-        let reach = UpstreamDialer::new(zone);
-        let (health, proxied_services) = (Checker::new(reach.clone()), ServiceProxy::new(interface, reach));
+        let dialer = UpstreamDialer::new(zone);
         Self {
-            health,
-            proxied_services,
+            health: Checker::new(dialer.clone()),
+            proxy: ServiceProxy::new(interface, dialer),
             configured: BTreeSet::new(),
             failed: vec![],
+            addresses: vec![],
             guests: BTreeMap::new(),
-            zones,
         }
     }
 
-    /// The guest that a service names, if we do not host it.
-    fn missing_guest<'s>(&self, service: &'s PublishedService) -> Option<&'s str> {
-        service.guest().filter(|guest| !self.guests.contains_key(*guest))
+    /// Publishes a service. `sharing_nodes` selects the nodes that may publish under the same name.
+    ///
+    /// # Errors
+    /// If the service is invalid, its name belongs to another machine, or its proxy cannot listen.
+    pub fn publish(
+        &mut self,
+        node: &mut Node,
+        definition: PublishedService,
+        sharing_nodes: &[String],
+    ) -> Result<(), CallError> {
+        let identity = identity(&definition);
+        self.offer(node, definition, sharing_nodes, Origin::Command)?;
+        self.configured.remove(&identity);
+        self.refresh(node);
+        Ok(())
     }
 
-    /// Counters of the proxied services, for the metrics.
-    pub(super) fn proxy_counts(&self) -> ProxyCounts {
-        let (connections, clients) = self.proxied_services.taken();
-        let proxied_services = self.proxied_services.views().count();
-        ProxyCounts {
-            proxied_services,
-            connections: connections + clients,
-            counted: self.proxied_services.counted(),
+    /// Withdraws one version of a service, or all versions that this machine publishes.
+    ///
+    /// # Errors
+    /// If this machine publishes none.
+    pub fn unpublish(
+        &mut self,
+        node: &mut Node,
+        name: &Name,
+        version: Option<&Version>,
+    ) -> Result<Withdrawn, CallError> {
+        let is_selected = |ours: &Identity| {
+            ours.0 == *name && version.is_none_or(|version| ours.1.as_ref() == Some(version))
+        };
+        let selected: Vec<Identity> = node.published_services().map(identity).filter(is_selected).collect();
+        if selected.is_empty() {
+            let what = version.map_or_else(String::new, |version| format!(" version {version}"));
+            let message =
+                format!("this machine does not publish {name}{what}: `hopmesh services` lists all services");
+            return Err(CallError::new(CallErrorKind::NotFound, message));
+        }
+        let mut is_configured = false;
+        for ours in &selected {
+            node.unpublish(&ours.0, ours.1.as_ref(), clock::now())?;
+            is_configured |= self.configured.remove(ours);
+        }
+        self.refresh(node);
+        Ok(Withdrawn { versions: selected.len(), is_configured })
+    }
+
+    /// The proxies of services on other hosts.
+    #[must_use]
+    pub fn proxy(&self) -> &ServiceProxy {
+        &self.proxy
+    }
+
+    /// Publishes the declared services, in addition to those that were published before the restart. The Node does
+    /// not save declared services, and withdraws those of the last run that are not declared again.
+    pub(super) fn start(&mut self, node: &mut Node, addresses: Vec<IpAddr>, declared: Vec<config::Service>) {
+        self.addresses = addresses;
+        let saved = node.published_services().map(|ours| (identity(ours), ours.health == HealthCheck::None));
+        for ((name, version), is_healthy) in saved.collect::<Vec<_>>() {
+            node.handle_health(&name, version.as_ref(), is_healthy, clock::now());
+        }
+        self.publish_declared(node, declared);
+    }
+
+    /// Publishes the services that the configuration declares now, and withdraws those that it no longer declares.
+    pub(super) fn reconfigure(&mut self, node: &mut Node, declared: Vec<config::Service>) {
+        let parsed = declared.iter().filter_map(|service| configured::parse(service).ok());
+        let wanted: BTreeSet<Identity> = parsed.map(|(definition, _)| identity(&definition)).collect();
+        for (name, version) in self.configured.extract_if(.., |ours| !wanted.contains(ours)) {
+            // The user may have withdrawn it already.
+            let _not_there = node.unpublish(&name, version.as_ref(), clock::now());
+        }
+        self.failed.clear();
+        self.publish_declared(node, declared);
+    }
+
+    /// Retries declared services and proxies that have failed: a node may be known by now, or a port free.
+    pub(super) fn retry(&mut self, node: &mut Node) {
+        if !self.failed.is_empty() || self.proxy.views().any(|service| service.problem.is_some()) {
+            let failed = std::mem::take(&mut self.failed);
+            self.publish_declared(node, failed.into_iter().map(|(service, _)| service).collect());
         }
     }
 
-    /// Sends a new zone to all watchers, without waiting for slow ones.
-    pub(super) fn handle_zone(&self, zone: Arc<Zone>) {
-        let _nobody = self.zones.send(zone);
+    /// Moves proxies and health checks to this machine's new mesh addresses.
+    pub(super) fn handle_addresses(&mut self, node: &mut Node, addresses: Vec<IpAddr>) {
+        self.addresses = addresses;
+        self.refresh(node);
+    }
+
+    /// Withdraws the services of guests that are gone.
+    pub(super) fn handle_guests(&mut self, node: &mut Node, hosted: &HostedGuests) {
+        let addresses =
+            |guest: &HostedGuest| guest.v4.map(IpAddr::V4).into_iter().chain([guest.v6.into()]).collect();
+        self.guests = hosted.values().map(|guest| (guest.name.to_string(), addresses(guest))).collect();
+        let orphans = node.published_services().filter(|ours| self.missing_guest(ours).is_some());
+        for (name, version) in orphans.map(identity).collect::<Vec<_>>() {
+            let _is_published = node.unpublish(&name, version.as_ref(), clock::now());
+        }
+        self.refresh_health_checks(node);
+    }
+
+    /// Waits for the next result of a health check. Cancel-safe.
+    pub(super) async fn next_verdict(&mut self) -> Verdict {
+        self.health.next().await
+    }
+
+    /// Passes the result of a health check to the Node.
+    pub(super) fn handle_verdict(&self, node: &mut Node, verdict: &Verdict) {
+        let Verdict { identity: ours @ (name, version), is_healthy } = verdict;
+        let needs_proxy = node.published_services().any(|it| it.target.is_some() && identity(it) == *ours);
+        let is_reachable = !needs_proxy || self.proxy.is_open(ours);
+        node.handle_health(name, version.as_ref(), *is_healthy && is_reachable, clock::now());
     }
 
     /// One sentence for each configured service that could not be published, and for each service that cannot be
     /// proxied. The Node reports names that belong to other members.
     pub(super) fn problems(&self) -> Vec<String> {
         let failed = self.failed.iter().map(|(_, problem)| problem.clone());
-        let proxied_services = self.proxied_services.views().filter_map(|service| {
+        let unproxied = self.proxy.views().filter_map(|service| {
             let problem = service.problem?;
             Some(format!("Service {} cannot be proxied to {}: {problem}.", service.name, service.target))
         });
-        failed.chain(proxied_services).collect()
+        failed.chain(unproxied).collect()
     }
 
-    pub(super) fn proxy_views(&self) -> impl Iterator<Item = ProxiedServiceView> {
-        self.proxied_services.views()
-    }
-
-    /// Waits for the next result of a health check.
-    pub(super) async fn next_verdict(&mut self) -> Verdict {
-        self.health.next().await
-    }
-}
-
-impl Driver {
-    /// Publishes a service for the user.
-    pub(super) fn publish(
-        &mut self,
-        definition: PublishedService,
-        sharing_nodes: &[String],
-    ) -> Result<api::PublishReply, CallError> {
-        self.files.clear_failure();
-        let (identity, port) = (identity(&definition), definition.port);
-        let to = definition.target.as_ref().map(ToString::to_string);
-        self.offer(definition, sharing_nodes, false)?;
-        self.services.configured.remove(&identity);
-        self.refresh_services();
-        self.files.check_saved()?;
-        let addresses = self.host.own_ips().into_iter().map(|address| SocketAddr::new(address, port));
-        let (name, version) = identity;
-        Ok(api::PublishReply {
-            name: name.to_string(),
-            version: version.map(|version| version.to_string()),
-            addresses: addresses.map(|address| address.to_string()).collect(),
-            to,
-        })
-    }
-
-    /// Withdraws one version of a service, or all versions that this machine publishes.
-    fn unpublish(
-        &mut self,
-        name: &Name,
-        version: Option<&Version>,
-    ) -> Result<api::UnpublishReply, CallError> {
-        let is_meant = |ours: &Identity| {
-            ours.0 == *name && version.is_none_or(|version| ours.1.as_ref() == Some(version))
-        };
-        let meant: Vec<Identity> = self.node.published_services().map(identity).filter(is_meant).collect();
-        if meant.is_empty() {
-            let what = version.map_or_else(String::new, |version| format!(" version {version}"));
-            let message =
-                format!("this machine does not publish {name}{what}: `hopmesh services` lists all services");
-            return Err(CallError::new(CallErrorKind::NotFound, message));
+    fn publish_declared(&mut self, node: &mut Node, services: Vec<config::Service>) {
+        for service in services {
+            let published = configured::parse(&service).and_then(|(definition, nodes)| {
+                let identity = identity(&definition);
+                self.offer(node, definition, &nodes, Origin::Configuration).map_err(|error| error.message)?;
+                self.configured.insert(identity);
+                Ok(())
+            });
+            if let Err(error) = published {
+                let problem =
+                    format!("Service {} from the configuration is not published: {error}.", service.name);
+                tracing::warn!("{problem}");
+                self.failed.push((service, problem));
+            }
         }
-        self.files.clear_failure();
-        let mut is_configured = false;
-        for ours in &meant {
-            self.node.unpublish(&ours.0, ours.1.as_ref(), clock::now()).map_err(|error| no(&error))?;
-            is_configured |= self.services.configured.remove(ours);
-        }
-        self.refresh_services();
-        self.files.check_saved()?;
-        Ok(api::UnpublishReply {
-            name: name.to_string(),
-            withdrawn: u32::try_from(meant.len()).unwrap_or(u32::MAX),
-            is_configured,
-        })
-    }
-
-    /// Starts to watch the zone for a client.
-    fn watch(&self) -> Result<Watching, CallError> {
-        if self.services.zones.receiver_count() >= WATCHERS_MAX {
-            let message = format!("{WATCHERS_MAX} watches are already open: close one of them first");
-            return Err(CallError::new(CallErrorKind::Exhausted, message));
-        }
-        Ok(Watching { zone: self.node.zone(), zones: self.services.zones.subscribe() })
-    }
-
-    /// All services, with the targets of our proxied ones.
-    fn services_view(&self) -> api::ListServicesReply {
-        let targets = self
-            .services
-            .proxied_services
-            .views()
-            .map(|service| ((service.name, service.version), service.target));
-        zone::services(&self.node.zone(), &targets.collect())
+        self.refresh(node);
     }
 
     /// Starts the service's proxy if it needs one, then passes the service to the Node. A new service with a
@@ -268,108 +209,65 @@ impl Driver {
     /// untested instance.
     fn offer(
         &mut self,
+        node: &mut Node,
         mut definition: PublishedService,
         sharing_nodes: &[String],
-        is_configured: bool,
+        origin: Origin,
     ) -> Result<(), CallError> {
-        if let Some(guest) = self.services.missing_guest(&definition) {
+        if let Some(guest) = self.missing_guest(&definition) {
             let message = format!("this machine has no guest {guest}: `hopmesh guest list` shows all guests");
             return Err(CallError::new(CallErrorKind::NotFound, message));
         }
         if let Sharing::Nodes(ids) = &mut definition.sharing {
-            for node in sharing_nodes {
-                ids.push(self.node.select(node).map_err(|error| refusal(&error))?.node);
+            for selector in sharing_nodes {
+                ids.push(node.select(selector)?.node);
             }
             ids.sort_unstable();
             ids.dedup();
         }
-        let (identity, is_checked) = (identity(&definition), definition.health != HealthCheck::None);
-        let is_new = !self
-            .node
-            .published_services()
-            .any(|ours| (&ours.name, &ours.version) == (&identity.0, &identity.1));
+        let offered = identity(&definition);
+        let is_checked = definition.health != HealthCheck::None;
+        let is_new = !node.published_services().any(|ours| identity(ours) == offered);
         let now = clock::now();
-        let addresses = self.host.own_ips();
-        let offered = match self.services.proxied_services.open(&definition, &addresses) {
-            Err(error) => Err(cannot_proxy(&error)),
-            Ok(()) if is_configured => {
-                self.node.publish_configured(definition, now).map_err(|error| no(&error))
+        let published = match (self.proxy.open(&definition, &self.addresses), origin) {
+            (Err(error), _) => Err(cannot_proxy(&error)),
+            (Ok(()), Origin::Configuration) => {
+                node.publish_configured(definition, now).map_err(CallError::from)
             }
-            Ok(()) => self.node.publish(definition, now).map_err(|error| no(&error)),
+            (Ok(()), Origin::Command) => node.publish(definition, now).map_err(CallError::from),
         };
-        if offered.is_err() {
-            // An earlier service with this name and version is still valid, so restore its proxy.
-            self.services.proxied_services.keep(self.node.published_services(), &addresses);
-        }
-        offered?;
+        // An earlier service with this name and version is still valid, so restore its proxy.
+        published.inspect_err(|_| self.proxy.keep(node.published_services(), &self.addresses))?;
         if is_new || !is_checked {
-            self.node.handle_health(&identity.0, identity.1.as_ref(), !is_checked, now);
+            node.handle_health(&offered.0, offered.1.as_ref(), !is_checked, now);
         }
-        self.services.health.forget(&identity);
+        self.health.forget(&offered);
         Ok(())
     }
 
-    /// Updates proxies and health checks after a change of services or addresses.
-    pub(super) fn refresh_services(&mut self) {
-        self.drain_outputs();
-        let addresses = self.host.own_ips();
-        self.services.proxied_services.keep(self.node.published_services(), &addresses);
-        self.refresh_health_checks();
-        self.refresh_proxy_health();
+    /// The guest that a service names, if we do not host it.
+    fn missing_guest<'s>(&self, service: &'s PublishedService) -> Option<&'s str> {
+        service.guest().filter(|guest| !self.guests.contains_key(*guest))
     }
 
-    /// Withdraws the services of guests that are gone. The caller drains the Node's outputs.
-    pub(super) fn refresh_guest_services(&mut self, hosted: &HostedGuests) {
-        let addresses =
-            |guest: &HostedGuest| guest.v4.map(IpAddr::V4).into_iter().chain([guest.v6.into()]).collect();
-        self.services.guests =
-            hosted.values().map(|guest| (guest.name.to_string(), addresses(guest))).collect();
-        let orphans =
-            self.node.published_services().filter(|ours| self.services.missing_guest(ours).is_some());
-        for (name, version) in orphans.map(identity).collect::<Vec<_>>() {
-            let _is_published = self.node.unpublish(&name, version.as_ref(), clock::now());
-        }
-        self.refresh_health_checks();
-    }
-
-    fn refresh_health_checks(&mut self) {
-        let (own, Services { health, guests, .. }) = (self.host.own_ips(), &mut self.services);
-        health.keep(self.node.published_services(), |ours| {
-            ours.guest().and_then(|guest| guests.get(guest).cloned()).unwrap_or_else(|| own.clone())
-        });
-    }
-
-    /// Retries proxies that could not listen: their port may be free now.
-    pub(super) fn reopen_proxies(&mut self) {
-        if self.services.proxied_services.views().any(|service| service.problem.is_some()) {
-            self.refresh_services();
-        }
-    }
-
-    /// A service is unhealthy while its proxy is not listening. Without a health check, a listening proxy is enough
-    /// to be healthy.
-    fn refresh_proxy_health(&mut self) {
-        let judged = self.node.published_services().filter(|ours| ours.target.is_some()).filter_map(|ours| {
-            let is_open = self.services.proxied_services.is_open(&identity(ours));
+    /// Updates proxies and health checks. A service is unhealthy while its proxy is not listening. Without a health
+    /// check, a listening proxy is enough to be healthy.
+    fn refresh(&mut self, node: &mut Node) {
+        self.proxy.keep(node.published_services(), &self.addresses);
+        self.refresh_health_checks(node);
+        let judged = node.published_services().filter(|ours| ours.target.is_some()).filter_map(|ours| {
+            let is_open = self.proxy.is_open(&identity(ours));
             (!is_open || ours.health == HealthCheck::None).then(|| (identity(ours), is_open))
         });
-        for ((name, version), is_well) in judged.collect::<Vec<_>>() {
-            self.node.handle_health(&name, version.as_ref(), is_well, clock::now());
+        for ((name, version), is_healthy) in judged.collect::<Vec<_>>() {
+            node.handle_health(&name, version.as_ref(), is_healthy, clock::now());
         }
-        self.drain_outputs();
     }
 
-    /// Passes the result of a health check to the Node.
-    pub(super) fn take_verdict(&mut self, verdict: &Verdict) {
-        let Verdict { identity: ours @ (name, version), is_healthy } = verdict;
-        let is_proxied = self.services.proxied_services.is_open(ours) || self.target(ours).is_none();
-        self.node.handle_health(name, version.as_ref(), *is_healthy && is_proxied, clock::now());
-        self.drain_outputs();
-    }
-
-    fn target(&self, (name, version): &Identity) -> Option<&Target> {
-        let mut ours = self.node.published_services();
-        ours.find(|ours| (&ours.name, &ours.version) == (name, version))?.target.as_ref()
+    fn refresh_health_checks(&mut self, node: &Node) {
+        self.health.keep(node.published_services(), |ours| {
+            ours.guest().and_then(|guest| self.guests.get(guest)).unwrap_or(&self.addresses).clone()
+        });
     }
 }
 
@@ -390,20 +288,22 @@ fn cannot_proxy(error: &ProxyError) -> CallError {
     CallError::new(kind, error.to_string())
 }
 
-fn no(error: &PublishError) -> CallError {
-    let kind = match error {
-        PublishError::Port | PublishError::Ttl | PublishError::Label(_) | PublishError::TooLong => {
-            CallErrorKind::InvalidArgument
-        }
-        PublishError::NotPublished(_) => CallErrorKind::NotFound,
-        PublishError::Revoked
-        | PublishError::NodeName(_)
-        | PublishError::GuestName(_)
-        | PublishError::WorkloadName(_)
-        | PublishError::Taken { .. }
-        | PublishError::TooManyShared
-        | PublishError::NotShared(_)
-        | PublishError::TooMany => CallErrorKind::Precondition,
-    };
-    CallError::new(kind, error.to_string())
+impl From<PublishError> for CallError {
+    fn from(error: PublishError) -> Self {
+        let kind = match error {
+            PublishError::Port | PublishError::Ttl | PublishError::Label(_) | PublishError::TooLong => {
+                CallErrorKind::InvalidArgument
+            }
+            PublishError::NotPublished(_) => CallErrorKind::NotFound,
+            PublishError::Revoked
+            | PublishError::NodeName(_)
+            | PublishError::GuestName(_)
+            | PublishError::WorkloadName(_)
+            | PublishError::Taken { .. }
+            | PublishError::TooManyShared
+            | PublishError::NotShared(_)
+            | PublishError::TooMany => CallErrorKind::Precondition,
+        };
+        Self::new(kind, error.to_string())
+    }
 }

@@ -3,12 +3,17 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
+
+/// Number of zones that a subscriber may lag behind before it misses one. All subscribers share the same zones.
+pub const ZONES_MAX: usize = 32;
 
 /// The latest snapshots.
-pub(super) struct Snapshots {
+pub struct Snapshots {
     /// The service names of the network. The DNS server and the service proxy read them too.
     zone: Arc<ArcSwap<overlay::Zone>>,
+    /// Sends each new zone to all subscribers, without waiting for slow ones.
+    zones: broadcast::Sender<Arc<overlay::Zone>>,
     /// The application records that this node holds. Subscribers receive each change.
     app_records: watch::Sender<Arc<overlay::AppRecords>>,
     /// The policy at the last change of grants. It is kept up to date only while it has subscribers.
@@ -19,6 +24,7 @@ impl Snapshots {
     pub(super) fn new(node: &overlay::Node) -> Self {
         Self {
             zone: Arc::new(ArcSwap::new(node.zone())),
+            zones: broadcast::Sender::new(ZONES_MAX),
             app_records: watch::Sender::new(node.app_records()),
             grants: watch::Sender::new(None),
         }
@@ -30,14 +36,29 @@ impl Snapshots {
     }
 
     pub(super) fn publish_zone(&self, zone: Arc<overlay::Zone>) {
-        self.zone.store(zone);
+        self.zone.store(zone.clone());
+        let _nobody = self.zones.send(zone);
+    }
+
+    /// All later zones.
+    #[must_use]
+    pub fn subscribe_zones(&self) -> broadcast::Receiver<Arc<overlay::Zone>> {
+        self.zones.subscribe()
+    }
+
+    /// The number of subscribers to zones.
+    #[must_use]
+    pub fn zone_subscribers(&self) -> usize {
+        self.zones.receiver_count()
     }
 
     pub(super) fn publish_app_records(&self, records: Arc<overlay::AppRecords>) {
         self.app_records.send_replace(records);
     }
 
-    pub(super) fn subscribe_app_records(&self) -> watch::Receiver<Arc<overlay::AppRecords>> {
+    /// The application records, now and after each change.
+    #[must_use]
+    pub fn subscribe_app_records(&self) -> watch::Receiver<Arc<overlay::AppRecords>> {
         self.app_records.subscribe()
     }
 
@@ -52,16 +73,17 @@ impl Snapshots {
         });
     }
 
-    pub(super) fn subscribe_grants(
-        &self,
-        node: &overlay::Node,
-    ) -> watch::Receiver<Option<Arc<policy::Table>>> {
+    /// The policy, now and after each change of machines or their grants.
+    #[must_use]
+    pub fn subscribe_grants(&self, node: &overlay::Node) -> watch::Receiver<Option<Arc<policy::Table>>> {
         let receiver = self.grants.subscribe();
         self.publish_grants(node);
         receiver
     }
 
-    pub(super) fn app_record_subscribers(&self) -> usize {
+    /// The number of subscribers to application records.
+    #[must_use]
+    pub fn app_record_subscribers(&self) -> usize {
         self.app_records.receiver_count()
     }
 }

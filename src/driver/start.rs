@@ -7,16 +7,14 @@ use anyhow::{Context, Result, anyhow, bail};
 use overlay::limits::OPEN_RANGE_LENGTH_MAX;
 use overlay::state::{Contact, Network, StateFile};
 use overlay::{CommandError, Identity, choose_ipv4_range, choose_large_ipv4_range, found, found_open};
-use platform::paths::Paths;
-use platform::socket::Socket;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use wire::handshake::Suite;
 use wire::{Admission, Invite, Name};
 
 use super::discovery::dht_settings;
 use super::enrol::{DhtWay, Joined, Ways};
 use super::state::{self, Loaded};
-use super::{Launch, LaunchParams, Progress, Source, enrol, paths_of};
+use super::{Progress, enrol};
 use crate::host::{self, GuardedHost, consent};
 use crate::store::StateDirectory;
 use crate::worker;
@@ -26,107 +24,176 @@ use platform::multicast::Asker;
 use platform::tun::{NAME_LENGTH_MAX, Queues, Tun};
 use platform::udp::{BindError, Udp};
 use platform::underlay::{Reached, Underlay};
-use platform::{clock, entropy, process, system_host};
+use platform::{clock, entropy, process};
 
 /// The first UDP port to try. A second network on the same machine gets another one.
 const PORT_FIRST: u16 = 41820;
 
-/// Everything that a running node needs.
-pub(super) struct Started {
-    pub(super) paths: Paths,
+/// How a node starts.
+#[derive(Clone)]
+pub enum Launch {
+    /// With its existing state, or by creating a network if there is none.
+    Up,
+    /// Like `Up`, for a network that anyone can join.
+    Open,
+    /// By joining a network with an invite.
+    Join(Box<Invite>),
+}
+
+/// The parameters of a start.
+#[derive(Clone)]
+pub struct StartParams {
+    /// The directory of the node's keys and state. It is created if it does not exist.
+    pub state_dir: PathBuf,
+    /// Name of the network. `None`: the name in the state or the invite, otherwise `home`.
+    pub network: Option<String>,
+    /// The name that this machine requests when it creates or joins a network. `None`: the host name.
+    pub node_name: Option<String>,
+    /// How the node starts.
+    pub launch: Launch,
+    /// The configuration.
+    pub settings: config::Settings,
+}
+
+impl StartParams {
+    fn invite(&self) -> Option<&Invite> {
+        match &self.launch {
+            Launch::Up | Launch::Open => None,
+            Launch::Join(invite) => Some(invite),
+        }
+    }
+}
+
+/// The mesh interface.
+pub struct Interface<D> {
+    /// The device that carries its packets.
+    pub device: D,
+    /// The system's index for it; 0 if the system does not know the device.
+    pub index: u32,
+}
+
+impl Interface<Tun> {
+    /// Creates the TUN device for a network.
+    ///
+    /// # Errors
+    /// If its name is too long or in use, or this process may not create one.
+    pub fn tun(settings: &config::Settings, network: &Name) -> Result<Self> {
+        let queues = Queues::for_workers(worker::count(settings.interface.workers));
+        let device = Tun::create(&interface_name(settings, network)?, queues)?;
+        Ok(Self { index: device.index(), device })
+    }
+}
+
+/// The first step of a start: the state directory is locked, and the sockets and the device exist.
+pub struct Opened<D> {
+    params: StartParams,
+    directory: StateDirectory,
+    loaded: Option<Loaded>,
+    network_name: Name,
+    udp: Udp,
+    interface: Interface<D>,
+    underlay: Arc<dyn Underlay>,
+    host: GuardedHost,
+}
+
+/// The second step: the machine is a member of a network, so a [`Driver`](super::Driver) can start.
+pub struct Member<D> {
+    /// Whether this start has created the network.
+    pub is_new: bool,
     pub(super) directory: StateDirectory,
     pub(super) loaded: Loaded,
-    pub(super) is_new: bool,
     pub(super) udp: Udp,
-    pub(super) tun: Tun,
+    pub(super) interface: Interface<D>,
     pub(super) underlay: Arc<dyn Underlay>,
-    pub(super) socket: Socket,
     pub(super) settings: config::Settings,
-    pub(super) source: Source,
     pub(super) host: GuardedHost,
 }
 
-/// Prepares everything that is needed to create the Node.
-pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Progress)) -> Result<Started> {
-    let invite = match &params.launch {
-        Launch::Up | Launch::Open => None,
-        Launch::Join { invite } => Some(invite.parse::<Invite>()?),
-    };
-    check_invite(&params, invite.as_ref())?;
-    let mut paths = paths_of(&params, invite.as_ref().map(|invite| invite.network_name.as_str()));
-    let mut host = system_host();
-    // This comes first, because any later step may fail. They all meet and report the same errors.
-    let _reported_later = host::close_exit(&mut *host, &paths.state_dir).await;
-    let directory = open(&paths, &mut *host).await?;
-    let loaded = state::load(&directory)?;
-    if let Some(loaded) = &loaded {
-        check_membership(&params, loaded, invite.as_ref())?;
+impl<D: Device> Opened<D> {
+    /// Tries everything that can fail on this machine. Creates no network, and uses no invite. `create_interface` gets the
+    /// name of the network.
+    ///
+    /// # Errors
+    /// Every reason why a node cannot run here, as one sentence that says what to do.
+    pub async fn open(
+        params: StartParams,
+        mut host: Box<dyn Host>,
+        create_interface: impl FnOnce(&config::Settings, &Name) -> Result<Interface<D>>,
+    ) -> Result<Self> {
+        let invite = params.invite();
+        check_invite(&params, invite)?;
+        // This comes first, because any later step may fail. They all meet and report the same errors.
+        let _reported_later = host::close_exit(&mut *host, &params.state_dir).await;
+        let directory = open_directory(&params.state_dir, &mut *host).await?;
+        let loaded = state::load(&directory)?;
+        if let Some(loaded) = &loaded {
+            check_membership(&params, loaded, invite)?;
+        }
+        let network_name = network_name(&params, loaded.as_ref(), invite)?;
+        let underlay = platform::open_underlay()?;
+        let udp = bind(&*underlay, &directory, params.settings.listen.port)?;
+        let interface = create_interface(&params.settings, &network_name)?;
+        let name = interface.device.name().to_owned();
+        let host = GuardedHost::new(host, &name, network_name.as_str(), &*underlay, &directory).await?;
+        Ok(Self { params, directory, loaded, network_name, udp, interface, underlay, host })
     }
-    let network_name = network_name(&params, loaded.as_ref(), invite.as_ref())?;
-    let underlay = platform::open_underlay()?;
-    let mut udp = bind(&*underlay, &directory, params.settings.listen.port)?;
-    let queues = Queues::for_workers(worker::count(params.settings.interface.workers));
-    let tun = Tun::create(&interface_name(&params.settings, &network_name)?, queues)?;
-    let host = GuardedHost::new(host, tun.name(), network_name.as_str(), &*underlay, &directory).await?;
-    let socket = paths.bind()?;
-    let is_new = loaded.is_none() && invite.is_none();
-    let mut loaded = match (loaded, invite) {
-        (Some(loaded), _) => {
-            if !loaded.contacts.is_empty() {
-                on_progress(&Progress::LookingForPeers { known: loaded.contacts.len() });
+
+    /// Creates or joins a network, unless the machine is a member already. Joining takes up to two minutes.
+    ///
+    /// # Errors
+    /// If the invite's admin refuses or does not answer, or the membership cannot be saved.
+    pub async fn become_member(self, mut on_progress: impl FnMut(&Progress)) -> Result<Member<D>> {
+        let Self { params, directory, loaded, network_name, mut udp, interface, underlay, host } = self;
+        let invite = params.invite().cloned();
+        let name = interface.device.name().to_owned();
+        let is_new = loaded.is_none() && invite.is_none();
+        let mut loaded = match (loaded, invite) {
+            (Some(loaded), _) => {
+                if !loaded.contacts.is_empty() {
+                    on_progress(&Progress::LookingForPeers { known: loaded.contacts.len() });
+                }
+                loaded
             }
-            loaded
-        }
-        (None, Some(invite)) => {
-            let reached = underlay.reached_beside(tun.name()).await?;
-            let lan = match params.settings.lan.enabled {
-                true => Asker::new(&underlay.lan_interfaces().await?),
-                false => Asker::default(),
-            };
-            let local = underlay.local_addresses(tun.name()).await?;
-            let local = local.into_iter().map(|address| address.ip).collect();
-            let may_move = params.settings.listen.port == 0;
-            let dht = dht_settings(&params.settings, state::load_dht(&directory));
-            let dht = dht.map(|settings| DhtWay { settings, underlay: underlay.clone(), local, may_move });
-            let ways = Ways { udp: &udp, lan: &lan, tcp: params.settings.stream.enabled, dht };
-            let (loaded, sockets) = join(&directory, &params, invite, ways, reached, on_progress).await?;
-            if let Some(sockets) = sockets {
-                state::save_port(&directory, sockets.port());
-                udp = sockets;
+            (None, Some(invite)) => {
+                let reached = underlay.reached_beside(&name).await?;
+                let lan = match params.settings.lan.enabled {
+                    true => Asker::new(&underlay.lan_interfaces().await?),
+                    false => Asker::default(),
+                };
+                let local = underlay.local_addresses(&name).await?;
+                let local = local.into_iter().map(|address| address.ip).collect();
+                let may_move = params.settings.listen.port == 0;
+                let dht = dht_settings(&params.settings, state::load_dht(&directory));
+                let dht =
+                    dht.map(|settings| DhtWay { settings, underlay: underlay.clone(), local, may_move });
+                let ways = Ways { udp: &udp, lan: &lan, tcp: params.settings.stream.enabled, dht };
+                let (loaded, sockets) = join(&directory, &params, invite, ways, reached, on_progress).await?;
+                if let Some(sockets) = sockets {
+                    state::save_port(&directory, sockets.port());
+                    udp = sockets;
+                }
+                loaded
             }
-            loaded
-        }
-        (None, None) => {
-            on_progress(&Progress::Creating { network: network_name.to_string() });
-            create(&directory, &params, network_name, &*underlay).await?
-        }
-    };
-    state::count_start(&directory, &mut loaded.identity);
-    Ok(Started {
-        paths,
-        directory,
-        loaded,
-        is_new,
-        udp,
-        tun,
-        underlay,
-        socket,
-        settings: params.settings,
-        source: params.source,
-        host,
-    })
+            (None, None) => {
+                on_progress(&Progress::Creating { network: network_name.to_string() });
+                create(&directory, &params, network_name, &*underlay).await?
+            }
+        };
+        state::count_start(&directory, &mut loaded.identity);
+        Ok(Member { is_new, directory, loaded, udp, interface, underlay, settings: params.settings, host })
+    }
 }
 
 /// Opens the state directory, unless a later version has written to it. Undoes changes that a killed node left on the
 /// host.
-async fn open(paths: &Paths, host: &mut dyn Host) -> Result<StateDirectory> {
-    let directory = StateDirectory::open(&paths.state_dir)?;
+async fn open_directory(state_dir: &Path, host: &mut dyn Host) -> Result<StateDirectory> {
+    let directory = StateDirectory::open(state_dir)?;
     directory.refuse_later()?;
     host::recover(host, &directory).await;
     Ok(directory)
 }
 
-fn check_invite(params: &LaunchParams, invite: Option<&Invite>) -> Result<()> {
+fn check_invite(params: &StartParams, invite: Option<&Invite>) -> Result<()> {
     let Some(invite) = invite else { return Ok(()) };
     if let Some(network) = &params.network
         && network.to_ascii_lowercase() != invite.network_name.as_str()
@@ -143,7 +210,7 @@ fn check_invite(params: &LaunchParams, invite: Option<&Invite>) -> Result<()> {
     Ok(())
 }
 
-fn check_membership(params: &LaunchParams, loaded: &Loaded, invite: Option<&Invite>) -> Result<()> {
+fn check_membership(params: &StartParams, loaded: &Loaded, invite: Option<&Invite>) -> Result<()> {
     let network = &loaded.network;
     if matches!(params.launch, Launch::Open) && network.chain.claims().roles.admission == Admission::Private {
         bail!(CommandError::NotOpen);
@@ -179,7 +246,7 @@ fn check_membership(params: &LaunchParams, loaded: &Loaded, invite: Option<&Invi
 
 /// The name of the network: from the state or the invite if there is one, otherwise from the command line or the
 /// default.
-fn network_name(params: &LaunchParams, loaded: Option<&Loaded>, invite: Option<&Invite>) -> Result<Name> {
+fn network_name(params: &StartParams, loaded: Option<&Loaded>, invite: Option<&Invite>) -> Result<Name> {
     let known = loaded.map(|loaded| &loaded.network.name).or(invite.map(|invite| &invite.network_name));
     match known {
         Some(name) => Ok(name.clone()),
@@ -220,7 +287,7 @@ fn bind(underlay: &dyn Underlay, directory: &StateDirectory, configured: u16) ->
 }
 
 /// The name that this machine requests, and whether it accepts no other.
-fn node_name(params: &LaunchParams) -> Result<(Name, bool)> {
+fn node_name(params: &StartParams) -> Result<(Name, bool)> {
     match &params.node_name {
         Some(name) => {
             let name =
@@ -244,7 +311,7 @@ fn identity_of(directory: &StateDirectory) -> Result<Identity> {
 
 async fn create(
     directory: &StateDirectory,
-    params: &LaunchParams,
+    params: &StartParams,
     network_name: Name,
     underlay: &dyn Underlay,
 ) -> Result<Loaded> {
@@ -273,11 +340,11 @@ async fn create(
 
 async fn join(
     directory: &StateDirectory,
-    params: &LaunchParams,
+    params: &StartParams,
     invite: Invite,
     ways: Ways<'_>,
     reached: Reached,
-    on_progress: &mut dyn FnMut(&Progress),
+    on_progress: impl FnMut(&Progress),
 ) -> Result<(Loaded, Option<Udp>)> {
     consent::check_network(&invite, &reached, &params.settings)?;
     let (name, is_firm) = node_name(params)?;
@@ -312,16 +379,4 @@ fn fresh(identity: Identity, network: Network, contacts: Vec<Contact>) -> Loaded
         offers: vec![],
         by_tcp: false,
     }
-}
-
-/// The cipher suites that are fast on this machine, best first.
-pub(super) fn quick_suites() -> Vec<Suite> {
-    #[cfg(target_arch = "x86_64")]
-    let aes = std::arch::is_x86_feature_detected!("aes") && std::arch::is_x86_feature_detected!("pclmulqdq");
-    #[cfg(target_arch = "aarch64")]
-    let aes =
-        std::arch::is_aarch64_feature_detected!("aes") && std::arch::is_aarch64_feature_detected!("pmull");
-    #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
-    let aes = false;
-    if aes { vec![Suite::Aes256Gcm, Suite::ChaCha20Poly1305] } else { vec![Suite::ChaCha20Poly1305] }
 }

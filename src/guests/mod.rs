@@ -45,15 +45,15 @@ pub(crate) struct Guests {
 
 /// The current state of a guest.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct GuestState {
+pub struct GuestState {
     /// Remote address of the last authenticated message.
-    pub(crate) remote: Option<Remote>,
+    pub remote: Option<Remote>,
     /// Age of the session, if there is one.
-    pub(crate) last_handshake: Option<Duration>,
+    pub last_handshake: Option<Duration>,
     /// Bytes of inner packets received.
-    pub(crate) rx_bytes: u64,
+    pub rx_bytes: u64,
     /// Bytes of inner packets sent.
-    pub(crate) tx_bytes: u64,
+    pub tx_bytes: u64,
 }
 
 /// A worker's buffers for decrypted and encrypted packets. Allocated once.

@@ -52,7 +52,7 @@ struct ExitChange {
 }
 
 /// Owns this node's settings on the machine.
-pub(crate) struct HostManager {
+pub struct HostManager {
     host: Box<dyn Host>,
     desired: Desired,
     /// Whether `desired` may differ from the state that the host was last given.
@@ -367,7 +367,8 @@ impl HostManager {
 
 /// Requests and questions of the user.
 impl HostManager {
-    pub(crate) fn advertise_route(
+    /// Advertises a subnet.
+    pub fn advertise_route(
         &mut self,
         offer: AdvertisedRoute,
         node: &mut Node,
@@ -376,7 +377,8 @@ impl HostManager {
         self.offers.advertise(offer, node, directory)
     }
 
-    pub(crate) fn withdraw_route(
+    /// Stops advertising a subnet.
+    pub fn withdraw_route(
         &mut self,
         prefix: IpNet,
         node: &mut Node,
@@ -386,7 +388,7 @@ impl HostManager {
     }
 
     /// Starts or stops advertising this machine as an exit.
-    pub(crate) fn offer_exit(
+    pub fn offer_exit(
         &mut self,
         is_offered: bool,
         node: &mut Node,
@@ -409,7 +411,7 @@ impl HostManager {
 
     /// Requests a change to the exit that `selector` names, or to none. Returns that exit. `done` receives the outcome
     /// after the change.
-    pub(crate) fn use_exit(
+    pub fn use_exit(
         &mut self,
         selector: Option<&str>,
         allow_lan: bool,

@@ -20,7 +20,8 @@ mod routes;
 
 pub use error::RequestError;
 pub(crate) use guarded::GuardedHost;
-pub(crate) use manager::{HostManager, HostOutput, HostParams};
+pub use manager::HostManager;
+pub(crate) use manager::{HostOutput, HostParams};
 pub use name_service::NameServiceView;
 pub(crate) use name_service::NameSources;
 pub use offline::{close_exit, open_exit, restore_host};

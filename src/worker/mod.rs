@@ -18,7 +18,7 @@ mod pacing;
 mod pool;
 mod ports;
 mod streamed;
-pub(crate) mod vwire_devices;
+pub mod vwire_devices;
 mod vwires;
 
 use std::io;
@@ -146,6 +146,13 @@ impl Shared {
     pub(crate) fn queue(&self, message: ToWorker) {
         if self.to_worker.try_send(message).is_err() {
             self.drops.count(DropReason::StagedFull);
+        }
+    }
+
+    /// Opens a spare socket. Without it, hole punching has one port less.
+    pub(crate) fn open_spare(&self, id: overlay::SocketId) {
+        if let Err(error) = self.udp.open_spare(id) {
+            tracing::debug!(id = id.0, %error, "a spare socket could not be opened");
         }
     }
 

@@ -14,11 +14,11 @@ use platform::vwire::{DeviceSet, VwireDevice};
 
 /// Ends on one node. systemd passes the names of their descriptors in one variable of at most 128 KiB. It must agree with
 /// `FileDescriptorStoreMax` in `hopmesh@.service`.
-pub(crate) const ENDS_MAX: usize = 8192;
+pub const ENDS_MAX: usize = 8192;
 
 /// Where the packets of a device go.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Target {
+pub enum Target {
     /// To an end on another node.
     Remote(WireEnd),
     /// To another end on this node.
@@ -29,13 +29,16 @@ pub(crate) enum Target {
 
 /// The traffic of an end. Like the kernel, it counts a superpacket as one packet.
 #[derive(Default)]
-pub(crate) struct Counters {
-    pub(crate) rx: Counter,
-    pub(crate) tx: Counter,
+pub struct Counters {
+    /// Written to the device.
+    pub rx: Counter,
+    /// Read from the device.
+    pub tx: Counter,
 }
 
+/// The traffic in one direction.
 #[derive(Default)]
-pub(crate) struct Counter {
+pub struct Counter {
     bytes: AtomicU64,
     packets: AtomicU64,
 }
@@ -46,20 +49,24 @@ impl Counter {
         self.packets.fetch_add(1, Relaxed);
     }
 
-    pub(crate) fn bytes(&self) -> u64 {
+    /// The number of bytes.
+    pub fn bytes(&self) -> u64 {
         self.bytes.load(Relaxed)
     }
 
-    pub(crate) fn packets(&self) -> u64 {
+    /// The number of packets.
+    pub fn packets(&self) -> u64 {
         self.packets.load(Relaxed)
     }
 }
 
 /// The device of an end.
-pub(crate) struct Attached {
-    pub(crate) port: u32,
+pub struct Attached {
+    /// The number of its port.
+    pub port: u32,
     pub(crate) target: Target,
-    pub(crate) device: Arc<VwireDevice>,
+    /// The device itself.
+    pub device: Arc<VwireDevice>,
     pub(crate) counters: Arc<Counters>,
     /// The worker that reads it. It changes only while `reading` is locked.
     worker: AtomicUsize,
@@ -74,7 +81,8 @@ enum Reading {
 }
 
 impl Attached {
-    pub(crate) fn is_stopped(&self) -> bool {
+    /// Whether it was removed, or a worker has found it deleted.
+    pub fn is_stopped(&self) -> bool {
         *self.reading() == Reading::Stopped
     }
 
@@ -84,7 +92,7 @@ impl Attached {
 }
 
 /// All devices.
-pub(crate) struct Devices {
+pub struct Devices {
     /// By the slot of their port, and guests again after these. Most nodes never allocate it.
     slots: OnceLock<Box<[ArcSwapOption<Attached>]>>,
     /// One for each worker.
@@ -93,13 +101,18 @@ pub(crate) struct Devices {
     workers: AtomicUsize,
 }
 
-/// Ports count upwards, so a queued packet of a closed wire does not match the next one in the same slot.
-pub(crate) fn slot_of(port: u32) -> usize {
+/// The slot of a port. Ports count upwards, so a queued packet of a closed wire does not match the next one in the same slot.
+#[must_use]
+pub fn slot_of(port: u32) -> usize {
     port as usize % ENDS_MAX
 }
 
 impl Devices {
-    pub(crate) fn new(workers: usize) -> io::Result<Self> {
+    /// An empty set for this number of workers.
+    ///
+    /// # Errors
+    /// If the system has no more file descriptors.
+    pub fn new(workers: usize) -> io::Result<Self> {
         let sets = (0..workers).map(|_| DeviceSet::new()).collect::<io::Result<_>>()?;
         Ok(Self { slots: OnceLock::new(), sets, workers: AtomicUsize::new(1) })
     }
@@ -137,7 +150,7 @@ impl Devices {
     }
 
     /// Adds a device, which is not read before [`Devices::set_ready`].
-    pub(crate) fn insert(
+    pub fn insert(
         &self,
         port: u32,
         target: Target,
@@ -151,11 +164,13 @@ impl Devices {
         attached
     }
 
-    pub(crate) fn set_ready(&self, attached: &Attached, is_ready: bool) {
+    /// Starts or pauses reading a device.
+    pub fn set_ready(&self, attached: &Attached, is_ready: bool) {
         self.change(attached, None, Some(if is_ready { Reading::Active } else { Reading::Paused }));
     }
 
-    pub(crate) fn remove(&self, attached: &Attached) {
+    /// Takes a device from the workers.
+    pub fn remove(&self, attached: &Attached) {
         self.stop_reading(attached);
         self.store(attached, None);
     }

@@ -68,14 +68,7 @@ pub(crate) const CRATES: &[Crate] = &[
     above(
         "hopmesh",
         "src",
-        &[
-            "hopmesh-api",
-            "hopmesh-config",
-            "hopmesh-overlay",
-            "hopmesh-platform",
-            "hopmesh-policy",
-            "hopmesh-wire",
-        ],
+        &["hopmesh-config", "hopmesh-overlay", "hopmesh-platform", "hopmesh-policy", "hopmesh-wire"],
     ),
     above("hopmesh-platform", "platform", &["hopmesh-wire"]),
     above(
@@ -88,6 +81,8 @@ pub(crate) const CRATES: &[Crate] = &[
         "daemon",
         &[
             "hopmesh",
+            "hopmesh-api",
+            "hopmesh-policy",
             "hopmesh-cmdline",
             "hopmesh-config",
             "hopmesh-overlay",

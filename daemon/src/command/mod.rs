@@ -80,7 +80,7 @@ fn dispatch(command: Command, context: &mut Context<'_>, err: &mut dyn Write) ->
         Command::Standalone(Standalone::RestoreHost) => offline::restore_host(context),
         Command::Standalone(Standalone::CloseExit) => offline::close_exit(context),
         Command::Standalone(Standalone::SetResolver) => offline::set_resolver(),
-        Command::Standalone(Standalone::EvalRego) => Ok(hopmesh::rego::serve()?),
+        Command::Standalone(Standalone::EvalRego) => Ok(daemon::rego::serve()?),
         Command::Standalone(Standalone::DhtNode(arguments)) => dht_node::run(&arguments, context),
         Command::CheckState { user } => {
             context.print_json(&check_state::check(&context.paths.state_dir, user))

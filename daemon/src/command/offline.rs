@@ -3,7 +3,7 @@
 use std::io::{stdin, stdout};
 
 use cmdline::{Context, Failure};
-use hopmesh::driver;
+use daemon::offline;
 use hopmesh::store::open_journal;
 use platform::resolver::{System, serve};
 use platform::systemd;
@@ -11,28 +11,28 @@ use serde_json::{Value, json};
 
 /// Gives up the membership, and removes the keys.
 pub(super) fn leave(context: &mut Context<'_>, force: bool) -> Result<(), Failure> {
-    driver::leave_offline(&context.paths.state_dir, force)?;
+    offline::leave_offline(&context.paths.state_dir, force)?;
     print(context, &json!({ "ok": true }), "this machine is no longer a member")
 }
 
 /// Undoes the changes to this machine that a killed node left behind. The systemd unit runs this after the daemon.
 pub(super) fn restore_host(context: &mut Context<'_>) -> Result<(), Failure> {
     let is_restart = systemd::is_after_service();
-    let restored = driver::restore_host(&context.paths.state_dir, is_restart)?;
+    let restored = offline::restore_host(&context.paths.state_dir, is_restart)?;
     let text = if restored { "all changes were undone" } else { "there was nothing to undo" };
     print(context, &json!({ "restored": restored }), text)
 }
 
 /// Turns on the kill switch of a machine that uses an exit. A systemd unit runs this at boot, before the network is up.
 pub(super) fn close_exit(context: &mut Context<'_>) -> Result<(), Failure> {
-    let closed = driver::close_exit(&context.paths.state_dir)?;
+    let closed = offline::close_exit(&context.paths.state_dir)?;
     let text = if closed { "the kill switch is on" } else { "no exit is selected" };
     print(context, &json!({ "closed": closed }), text)
 }
 
 /// Selects no exit, and turns off the kill switch.
 pub(super) fn open_exit(context: &mut Context<'_>) -> Result<(), Failure> {
-    let opened = driver::open_exit(&context.paths.state_dir)?;
+    let opened = offline::open_exit(&context.paths.state_dir)?;
     print(context, &json!({ "opened": opened }), "this machine uses no exit")
 }
 

@@ -9,8 +9,8 @@ use cmdline::arguments::{JoinArguments, UpArguments};
 use cmdline::configuration::ConfigFile;
 use cmdline::ready::{self, Prepared};
 use cmdline::{Context, Failure};
-use daemon::{Launch, LaunchParams, Progress, Ready, Source};
-use hopmesh::driver::{self, FIRST_INVITE_LIFE};
+use daemon::{FIRST_INVITE_LIFE, Launch, LaunchParams, Progress, Ready, Source};
+use hopmesh::driver;
 use hopmesh::store::StateDirectory;
 use platform::private::Ownership;
 use platform::process;
@@ -119,7 +119,7 @@ fn network_of(context: &Context<'_>, launch: &Launch) -> Result<String, Failure>
 /// the service has no permission to do so.
 fn make_way(state_dir: &Path) -> Result<(), Failure> {
     if state_dir.metadata().is_ok_and(|metadata| Ownership::of(&metadata).owner == 0) {
-        driver::restore_host(state_dir, true)?;
+        daemon::offline::restore_host(state_dir, true)?;
     }
     Ok(())
 }

@@ -4,10 +4,10 @@ use overlay::{ExitState, ExitView, Node};
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
-use super::control_thread::{ControlThread, going_down};
+use super::error::{going_down, status};
 use super::parse::parse_node;
-use super::refusal::CallError;
-use crate::host::HostManager;
+use crate::control_thread::ControlThread;
+use hopmesh::driver::Report;
 
 #[tonic::async_trait]
 impl api::exits_server::Exits for ControlThread {
@@ -17,7 +17,9 @@ impl api::exits_server::Exits for ControlThread {
     ) -> Result<Response<api::OfferExitReply>, Status> {
         let api::OfferExitRequest { withdraw } = call.into_inner();
         self.run(move |driver| {
-            Ok(driver.host.offer_exit(!withdraw, &mut driver.node, driver.files.directory())?)
+            driver
+                .with_host(|host, node, directory| host.offer_exit(!withdraw, node, directory))
+                .map_err(status)
         })
         .await?;
         Ok(Response::new(api::OfferExitReply {}))
@@ -31,9 +33,13 @@ impl api::exits_server::Exits for ControlThread {
         let node = node.map(parse_node).transpose()?;
         let (done, outcome) = oneshot::channel();
         let selected = self
-            .run(move |driver| Ok(driver.host.use_exit(node.as_deref(), allow_lan, done, &driver.node)?))
+            .run(move |driver| {
+                driver
+                    .with_host(|host, own, _| host.use_exit(node.as_deref(), allow_lan, done, own))
+                    .map_err(status)
+            })
             .await?;
-        outcome.await.map_err(|_| going_down())?.map_err(CallError::from)?;
+        outcome.await.map_err(|_| going_down())?.map_err(status)?;
         let reply = selected.map(|exit| api::SelectExitReply {
             node: exit.name.to_string(),
             id: exit.node.to_string(),
@@ -43,16 +49,16 @@ impl api::exits_server::Exits for ControlThread {
     }
 
     async fn list(&self, _: Request<api::ListExitsRequest>) -> Result<Response<api::ListExitsReply>, Status> {
-        self.run(|driver| Ok(exits(&driver.node, &driver.host))).await.map(Response::new)
+        self.run(|driver| Ok(exits(&driver.node, &driver.report()))).await.map(Response::new)
     }
 }
 
 /// The exits of the network, and this machine's use of them.
-pub(super) fn exits(node: &Node, host: &HostManager) -> api::ListExitsReply {
+pub(super) fn exits(node: &Node, report: &Report) -> api::ListExitsReply {
     api::ListExitsReply {
         exits: node.exits().iter().map(exit).collect(),
-        allow_lan: host.allows_lan(),
-        is_exit: host.is_exit(),
+        allow_lan: report.allow_lan,
+        is_exit: report.is_exit,
     }
 }
 

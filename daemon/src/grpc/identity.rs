@@ -2,35 +2,31 @@
 
 use std::net::IpAddr;
 
-use overlay::WhoIs;
+use overlay::{Node, WhoIs};
 use tonic::{Request, Response, Status};
 use wire::NodeId;
 
-use super::control_thread::ControlThread;
 use super::diagnosis::roles;
-use super::driver::Driver;
 use super::parse::parse_address;
-use super::refusal::{CallError, CallErrorKind};
+use crate::control_thread::ControlThread;
 
 #[tonic::async_trait]
 impl api::identity_server::Identity for ControlThread {
     async fn who_is(&self, call: Request<api::WhoIsRequest>) -> Result<Response<api::WhoIsReply>, Status> {
         let address = parse_address(&call.into_inner().address)?;
-        self.run(move |driver| driver.who_is(address)).await.map(Response::new)
+        self.run(move |driver| who_is(&driver.node, address)).await.map(Response::new)
     }
 }
 
-impl Driver {
-    fn who_is(&self, address: IpAddr) -> Result<api::WhoIsReply, CallError> {
-        let found = self.node.who_is(address).ok_or_else(|| {
-            let [v4, v6] = self.own().network_prefixes();
+fn who_is(node: &Node, address: IpAddr) -> Result<api::WhoIsReply, Status> {
+    let found = node.who_is(address).ok_or_else(|| {
+            let [v4, v6] = node.claims().network_prefixes();
             let message = format!(
                 "no machine of this network has the address {address}: mesh addresses are in {v4} and {v6}, and `hopmesh peers` lists them"
             );
-            CallError::new(CallErrorKind::NotFound, message)
+            Status::not_found(message)
         })?;
-        Ok(reply(found, self.own().node))
-    }
+    Ok(reply(found, node.claims().node))
 }
 
 /// The machine, as a message of the API. `own` is this node.

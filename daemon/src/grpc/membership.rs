@@ -1,20 +1,19 @@
-//! The machines of the network: invites, names, addresses, revocation, and copies of the root key. `renaming` and
-//! `rotation` contain the calls that wait for an admin.
+//! The machines of the network: invites, names, addresses, revocation, and copies of the root key. `renaming`
+//! contains the call that waits for an admin.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
-use overlay::{AdmissionView, CommandError, InviteRequest, Selected};
+use overlay::{AdmissionView, InviteRequest, Node};
 use tonic::{Request, Response, Status};
 use wire::invite::InviteRole;
 use wire::recovery::SHARES;
 use wire::{Invite, Name, RecoveryKey};
 use zeroize::Zeroizing;
 
-use super::control_thread::ControlThread;
-use super::driver::Driver;
+use super::error::{invalid, status};
 use super::parse::{parse_address, parse_names, parse_node, parse_tags};
-use super::refusal::{CallError, CallErrorKind, invalid, refusal};
+use crate::control_thread::ControlThread;
+use hopmesh::driver::Rotated;
 use platform::clock;
 
 /// Maximum lifetime of an invite. An invite is a secret that people send in emails.
@@ -24,22 +23,30 @@ const INVITE_AGE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 impl api::membership_server::Membership for ControlThread {
     async fn invite(&self, call: Request<api::InviteRequest>) -> Result<Response<api::InviteReply>, Status> {
         let request = parse_invite(call.into_inner())?;
-        let invite = self.run(move |driver| driver.invite(&request)).await?;
-        let (invite, expires_unix) = (invite.to_string(), invite.expires_s);
-        Ok(Response::new(api::InviteReply { invite, expires_unix }))
+        let invite = self.run(move |driver| driver.invite(&request).map_err(status)).await?;
+        Ok(Response::new(api::InviteReply { invite: invite.to_string(), expires_unix: invite.expires_s }))
     }
 
     async fn rename(&self, call: Request<api::RenameRequest>) -> Result<Response<api::RenameReply>, Status> {
         let api::RenameRequest { name, node } = call.into_inner();
-        let (node, name) = (node.map(parse_node).transpose()?, name.parse().map_err(invalid)?);
-        let renamed = self.ask(move |driver, answer| driver.rename(node.as_deref(), name, answer)).await;
-        renamed.map(Response::new)
+        let node = node.map(parse_node).transpose()?;
+        let name = name.parse().map_err(invalid)?;
+        let renamed = self.ask(move |daemon, answer| {
+            daemon.renaming.start(&mut daemon.driver, node.as_deref(), name, answer)
+        });
+        renamed.await.map(Response::new)
     }
 
     async fn assign(&self, call: Request<api::AssignRequest>) -> Result<Response<api::AssignReply>, Status> {
         let api::AssignRequest { node, address } = call.into_inner();
-        let (node, address) = (parse_node(node)?, parse_address(&address)?);
-        self.run(move |driver| driver.assign(&node, address)).await.map(Response::new)
+        let machine = parse_node(node)?;
+        let address = parse_address(&address)?;
+        let machine = self.change(move |node, now| node.assign(&machine, address, now)).await?;
+        Ok(Response::new(api::AssignReply {
+            node: machine.name.to_string(),
+            id: machine.node.to_string(),
+            address: address.to_string(),
+        }))
     }
 
     async fn delegate(
@@ -47,13 +54,25 @@ impl api::membership_server::Membership for ControlThread {
         call: Request<api::DelegateRequest>,
     ) -> Result<Response<api::DelegateReply>, Status> {
         let api::DelegateRequest { node, services } = call.into_inner();
-        let (node, services) = (parse_node(node)?, parse_names(&services)?);
-        self.run(move |driver| driver.delegate(&node, services)).await.map(Response::new)
+        let machine = parse_node(node)?;
+        let names = parse_names(&services)?;
+        let services = names.iter().map(ToString::to_string).collect();
+        let machine = self.change(move |node, now| node.delegate(&machine, names, now)).await?;
+        Ok(Response::new(api::DelegateReply {
+            node: machine.name.to_string(),
+            id: machine.node.to_string(),
+            services,
+        }))
     }
 
     async fn revoke(&self, call: Request<api::RevokeRequest>) -> Result<Response<api::RevokeReply>, Status> {
-        let node = parse_node(call.into_inner().node)?;
-        self.run(move |driver| driver.revoke(&node)).await.map(Response::new)
+        let machine = parse_node(call.into_inner().node)?;
+        let reply = self.change(move |node, now| {
+            let keeps_key = node.claims().roles.admission != wire::Admission::Private;
+            let machine = node.revoke(&machine, now)?;
+            Ok(api::RevokeReply { keeps_key, node: machine.name.to_string(), id: machine.node.to_string() })
+        });
+        reply.await.map(Response::new)
     }
 
     async fn admission(
@@ -61,7 +80,14 @@ impl api::membership_server::Membership for ControlThread {
         call: Request<api::AdmissionRequest>,
     ) -> Result<Response<api::AdmissionReply>, Status> {
         let api::AdmissionRequest { is_open, limit } = call.into_inner();
-        self.run(move |driver| driver.admission(is_open, limit)).await.map(Response::new)
+        if is_open.is_some() || limit.is_some() {
+            self.change(move |node, now| node.set_admission(is_open, limit, now)).await?;
+        }
+        let reply = self.run(|driver| {
+            let link = driver.node.link(clock::now()).map_err(status)?;
+            Ok(api::AdmissionReply { link: link.to_string(), admission: admission_state(&driver.node) })
+        });
+        reply.await.map(Response::new)
     }
 
     async fn create_recovery_key(
@@ -69,9 +95,7 @@ impl api::membership_server::Membership for ControlThread {
         call: Request<api::CreateRecoveryKeyRequest>,
     ) -> Result<Response<api::CreateRecoveryKeyReply>, Status> {
         let holders = parse_holders(&call.into_inner().holders)?;
-        let copy =
-            move |driver: &mut Driver| driver.node.recovery_keys(holders).map_err(|error| refusal(&error));
-        let keys = self.run(copy).await?;
+        let keys = self.run(move |driver| driver.node.recovery_keys(holders).map_err(status)).await?;
         let key = |key: &RecoveryKey| api::RecoveryKey {
             line: key.to_line().to_string(),
             holder: key.holder().map(ToString::to_string),
@@ -86,7 +110,9 @@ impl api::membership_server::Membership for ControlThread {
         let lines = Zeroizing::new(call.into_inner().lines);
         let keys = lines.iter().map(|line| line.parse().map_err(invalid));
         let keys = keys.collect::<Result<Vec<RecoveryKey>, _>>()?;
-        self.run(move |driver| driver.recover(&keys)).await.map(Response::new)
+        let own = self.change(move |node, now| node.recover(&keys, now)).await?;
+        tracing::info!("this machine now holds the network's root key");
+        Ok(Response::new(api::UseRecoveryKeyReply { node: own.name.to_string(), id: own.node.to_string() }))
     }
 
     async fn rotate_key(
@@ -96,13 +122,22 @@ impl api::membership_server::Membership for ControlThread {
         let invite =
             call.into_inner().invite.map(|line| line.parse::<Invite>().map_err(invalid)).transpose()?;
         if invite.as_ref().is_some_and(|invite| invite.role == InviteRole::Public) {
-            return Err(invalid("a public link cannot replace keys: use `hopmesh invite --replace`").into());
+            return Err(invalid("a public link cannot replace keys: use `hopmesh invite --replace`"));
         }
-        self.ask(move |driver, answer| driver.rotate_key(invite, answer)).await.map(Response::new)
+        let rotated = |id: wire::NodeId, has_root_key| api::RotateKeyReply {
+            id: id.to_string(),
+            has_root_key,
+            needs_invite: false,
+        };
+        Ok(Response::new(match self.wait(move |driver| driver.rotate_key(invite)).await? {
+            Rotated::ByRootKey(id) => rotated(id, true),
+            Rotated::ByAdmin(id) => rotated(id, false),
+            Rotated::NeedsInvite => api::RotateKeyReply { needs_invite: true, ..<_>::default() },
+        }))
     }
 }
 
-fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, CallError> {
+fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
     let role = match request.role() {
         api::Role::Unspecified | api::Role::Member => InviteRole::Member,
         api::Role::Admin => InviteRole::Admin,
@@ -125,7 +160,7 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, CallError>
     Ok(InviteRequest { name, address, role, life, services, tags, replaces })
 }
 
-fn parse_holders(texts: &[String]) -> Result<Option<[Name; SHARES]>, CallError> {
+fn parse_holders(texts: &[String]) -> Result<Option<[Name; SHARES]>, Status> {
     let holders = parse_names(texts)?;
     if holders.is_empty() {
         return Ok(None);
@@ -139,100 +174,15 @@ fn parse_holders(texts: &[String]) -> Result<Option<[Name; SHARES]>, CallError> 
     }
 }
 
-impl Driver {
-    /// Creates an invite. The caller receives it only after it has been saved.
-    pub(super) fn invite(&mut self, request: &InviteRequest) -> Result<Invite, CallError> {
-        let invite = self.node.invite(request, clock::now()).map_err(|error| refusal(&error))?;
-        self.files.clear_failure();
-        self.drain_outputs();
-        match self.files.take_failure() {
-            None => Ok(invite),
-            Some(failure) => {
-                self.node.forget_invite(&invite.id);
-                self.drain_outputs();
-                Err(CallError::new(CallErrorKind::Internal, format!("cannot save the invite: {failure}")))
-            }
-        }
-    }
-
-    fn assign(&mut self, node: &str, address: IpAddr) -> Result<api::AssignReply, CallError> {
-        let assigned = self.node.assign(node, address, clock::now());
-        self.answer_written(assigned, |Selected { node, name }| {
-            let (node, id, address) = (name.to_string(), node.to_string(), address.to_string());
-            api::AssignReply { node, id, address }
-        })
-    }
-
-    fn delegate(&mut self, node: &str, services: Vec<Name>) -> Result<api::DelegateReply, CallError> {
-        let names = services.iter().map(ToString::to_string).collect();
-        let delegated = self.node.delegate(node, services, clock::now());
-        self.answer_written(delegated, |Selected { node, name }| api::DelegateReply {
-            node: name.to_string(),
-            id: node.to_string(),
-            services: names,
-        })
-    }
-
-    fn revoke(&mut self, node: &str) -> Result<api::RevokeReply, CallError> {
-        let keeps_key = self.node.claims().roles.admission != wire::Admission::Private;
-        let revoked = self.node.revoke(node, clock::now());
-        self.answer_written(revoked, |Selected { node, name }| api::RevokeReply {
-            keeps_key,
-            node: name.to_string(),
-            id: node.to_string(),
-        })
-    }
-
-    fn admission(
-        &mut self,
-        is_open: Option<bool>,
-        limit: Option<u32>,
-    ) -> Result<api::AdmissionReply, CallError> {
-        if is_open.is_some() || limit.is_some() {
-            let changed = self.node.set_admission(is_open, limit, clock::now());
-            self.answer_written(changed, drop)?;
-        }
-        let link = self.node.link(clock::now()).map_err(|error| refusal(&error))?;
-        Ok(api::AdmissionReply { link: link.to_string(), admission: self.admission_state() })
-    }
-
-    pub(super) fn admission_state(&self) -> Option<api::AdmissionState> {
-        let AdmissionView { is_open, limit, places, places_taken } = self.node.admission().ok()?;
-        Some(api::AdmissionState { is_open, limit, places, places_taken })
-    }
-
-    fn recover(&mut self, keys: &[RecoveryKey]) -> Result<api::UseRecoveryKeyReply, CallError> {
-        let recovered = self.node.recover(keys, clock::now());
-        let reply = self.answer_written(recovered, |Selected { node, name }| api::UseRecoveryKeyReply {
-            node: name.to_string(),
-            id: node.to_string(),
-        })?;
-        tracing::info!("this machine now holds the network's root key");
-        Ok(reply)
-    }
-
-    pub(super) fn answer_written<D, T>(
-        &mut self,
-        outcome: Result<D, CommandError>,
-        reply: impl FnOnce(D) -> T,
-    ) -> Result<T, CallError> {
-        self.files.clear_failure();
-        self.drain_outputs();
-        let done = outcome.map_err(|error| refusal(&error))?;
-        match self.files.take_failure() {
-            None => Ok(reply(done)),
-            Some(failure) => Err(CallError::new(
-                CallErrorKind::Internal,
-                format!(
-                    "done, but not saved yet, so a crash would undo it: {failure}; the node retries every few seconds"
-                ),
-            )),
-        }
-    }
+pub(super) fn admission_state(node: &Node) -> Option<api::AdmissionState> {
+    let AdmissionView { is_open, limit, places, places_taken } = node.admission().ok()?;
+    Some(api::AdmissionState { is_open, limit, places, places_taken })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
     use super::*;
 
     #[test]
@@ -279,8 +229,8 @@ mod tests {
             },
         ] {
             assert_eq!(
-                parse_invite(request.clone()).unwrap_err().kind,
-                CallErrorKind::InvalidArgument,
+                parse_invite(request.clone()).unwrap_err().code(),
+                tonic::Code::InvalidArgument,
                 "{request:?}"
             );
         }

@@ -1,5 +1,24 @@
 //! The gRPC services on the control socket, and who may call them. Each subject implements its service in its own file.
 
+mod diagnosis;
+pub(crate) mod error;
+mod exits;
+mod guests;
+mod identity;
+mod lifecycle;
+mod membership;
+mod parse;
+mod policy;
+mod records;
+mod renaming;
+mod routes;
+mod services;
+mod vwires;
+
+pub(crate) use diagnosis::roles;
+pub(crate) use guests::{GuestNetwork, NewGuests, guest_network};
+pub(crate) use renaming::Renaming;
+
 use std::future::ready;
 
 use api::daemon_server::{self, DaemonServer};
@@ -20,13 +39,13 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service as _;
 
-use super::control_thread::{ControlThread, Job};
-use super::records::Records;
-use super::wires::WireService;
+use self::records::Records;
+use self::vwires::VwireService;
 use crate::control::{Access, Caller, GrpcFuture};
+use crate::control_thread::{ControlThread, Job};
 
 /// The access rule for the method at `path`. Programs can get permissions only for the methods that are named here.
-pub(super) fn access(path: &str) -> Access {
+pub(crate) fn access(path: &str) -> Access {
     let permission = match path {
         "/hopmesh.v1.Membership/CreateRecoveryKey" => return Access::Owner,
         "/hopmesh.v1.Identity/WhoIs" => Permission::WhoIs,
@@ -55,7 +74,7 @@ pub(super) fn access(path: &str) -> Access {
 }
 
 /// The services for [`control::serve`](crate::control::serve), which send `jobs` to the control thread.
-pub(super) fn services(
+pub(crate) fn services(
     jobs: mpsc::Sender<Job>,
 ) -> impl Fn(&Caller, Request<Body>) -> GrpcFuture + Clone + Send + 'static {
     move |caller, request| answer(ControlThread::new(jobs.clone(), caller.is_root()), caller, request)
@@ -76,7 +95,7 @@ fn answer(thread: ControlThread, caller: &Caller, request: Request<Body>) -> Grp
         }
         routes_server::SERVICE_NAME => RoutesServer::new(thread).call(request),
         services_server::SERVICE_NAME => ServicesServer::new(thread).call(request),
-        wires_server::SERVICE_NAME => WiresServer::new(WireService::new(thread, caller)).call(request),
+        wires_server::SERVICE_NAME => WiresServer::new(VwireService::new(thread, caller)).call(request),
         _ => Box::pin(ready(Ok(Status::unimplemented("this daemon has no such service").into_http()))),
     }
 }

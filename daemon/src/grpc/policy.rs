@@ -16,11 +16,10 @@ use tonic::{Request, Response, Status};
 use wire::policy::{PolicyFiles, PolicyVersion};
 use wire::{ChunkId, Kind, Name};
 
-use super::control_thread::ControlThread;
+use super::error::{invalid, status};
 use super::parse::{parse_node, parse_tags};
-use super::refusal::{invalid, refusal};
+use crate::control_thread::ControlThread;
 use crate::rego;
-use platform::clock;
 
 /// Number of versions in the log unless the caller asks for more.
 const LOG_LENGTH: usize = 20;
@@ -50,11 +49,8 @@ impl api::policy_server::Policy for ControlThread {
             return Err(Status::failed_precondition(format!("the policy is unchanged, because {failure}")));
         }
         if !effect.is_unchanged {
-            let signed = self.run(move |driver| {
-                let signed = driver.node.set_policy(&files, parents, clock::now());
-                driver.answer_written(signed, |id| id.to_string())
-            });
-            effect.version = signed.await?;
+            let signed = self.change(move |node, now| node.set_policy(&files, parents, now));
+            effect.version = signed.await?.to_string();
         }
         Ok(Response::new(effect))
     }
@@ -127,11 +123,8 @@ impl api::policy_server::Policy for ControlThread {
         let api::TagRequest { machine, tags } = call.into_inner();
         let (machine, tags) = (parse_node(machine)?, parse_tags(&tags)?);
         let texts = tags.iter().map(ToString::to_string).collect();
-        let tagged = self.run(move |driver| {
-            let tagged = driver.node.tag(&machine, tags, clock::now());
-            driver.answer_written(tagged, |machine| api::TagReply { machine, tags: texts })
-        });
-        tagged.await.map(Response::new)
+        let machine = self.change(move |node, now| node.tag(&machine, tags, now)).await?;
+        Ok(Response::new(api::TagReply { machine, tags: texts }))
     }
 }
 
@@ -172,7 +165,7 @@ async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
 }
 
 fn current_files(policy: &PolicyView) -> Result<&PolicyFiles, Status> {
-    policy.files.as_deref().ok_or_else(|| refusal(&CommandError::PolicyMissing).into())
+    policy.files.as_deref().ok_or_else(|| status(CommandError::PolicyMissing))
 }
 
 fn files_of(history: &History, id: &str) -> Result<PolicyFiles, Status> {

@@ -15,17 +15,17 @@ use std::time::{Duration, Instant};
 use api::RecordChangeKind;
 use futures_util::Stream;
 use futures_util::stream::{iter, unfold};
-use overlay::{AppRecord, AppRecordError, AppRecords};
+use overlay::{AppRecord, AppRecordError, AppRecords, Node};
 use tokio::sync::mpsc::{self, error::SendTimeoutError};
 use tokio::sync::watch;
 use tokio::time::{interval, timeout};
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 use wire::record::AppRecordName;
 
-use super::control_thread::{ControlThread, going_down};
-use super::driver::Driver;
-use super::refusal::{CallError, CallErrorKind, invalid};
+use super::error::{going_down, invalid, status};
 use crate::control::Caller;
+use crate::control_thread::ControlThread;
+use hopmesh::driver::Driver;
 use platform::clock;
 
 /// Maximum number of concurrent reads, including watches. In a large network, a program watches each name separately.
@@ -63,7 +63,12 @@ impl api::records_server::Records for Records {
         let api::PutRecordRequest { name, value, ttl_s } = call.into_inner();
         let name = self.writable(&name)?;
         let ttl = ttl_s.map(|ttl_s| Duration::from_secs(ttl_s.into()));
-        self.thread.run(move |driver| driver.put_record(&name, &value, ttl)).await?;
+        self.thread
+            .run(move |driver| {
+                let put = driver.node.put_record(&name, &value, ttl, clock::now());
+                save(driver, put)
+            })
+            .await?;
         Ok(Response::new(api::PutRecordReply {}))
     }
 
@@ -72,7 +77,12 @@ impl api::records_server::Records for Records {
         call: Request<api::DeleteRecordRequest>,
     ) -> Result<Response<api::DeleteRecordReply>, Status> {
         let name = self.writable(&call.into_inner().name)?;
-        self.thread.run(move |driver| driver.delete_record(&name)).await?;
+        self.thread
+            .run(move |driver| {
+                let deleted = driver.node.delete_record(&name, clock::now());
+                save(driver, deleted)
+            })
+            .await?;
         Ok(Response::new(api::DeleteRecordReply {}))
     }
 
@@ -125,14 +135,14 @@ impl Records {
     }
 }
 
-fn parse_name(text: &str) -> Result<AppRecordName, CallError> {
+fn parse_name(text: &str) -> Result<AppRecordName, Status> {
     text.parse().map_err(invalid)
 }
 
 impl ControlThread {
     /// The records that this node holds, with all changes until now.
     async fn read_records(&self) -> Result<Snapshots, Status> {
-        let (mut snapshots, is_current) = self.run(|driver| driver.read_records()).await?;
+        let (mut snapshots, is_current) = self.run(|driver| subscribe(driver)).await?;
         if !is_current {
             snapshots.changed().await.map_err(|_| going_down())?;
         }
@@ -142,7 +152,7 @@ impl ControlThread {
     /// The records that this node holds, with all records of a name. Asks other nodes for them if necessary.
     async fn find_records(&self, name: &AppRecordName) -> Result<Snapshots, Status> {
         let wanted = name.clone();
-        self.run(move |driver| driver.find_record(&wanted)).await?;
+        self.run(move |driver| start_lookup(&mut driver.node, &wanted)).await?;
         let mut snapshots = self.read_records().await?;
         let found = snapshots.wait_for(|snapshot| snapshot.is_complete_for(name));
         match timeout(FIND_TIMEOUT, found).await {
@@ -152,64 +162,42 @@ impl ControlThread {
                 let message = format!(
                     "other machines hold the records called {name}, and none of them answers: try again in a moment"
                 );
-                return Err(CallError::new(CallErrorKind::Timeout, message).into());
+                return Err(Status::deadline_exceeded(message));
             }
         }
         Ok(snapshots)
     }
 }
 
-impl Driver {
-    fn put_record(
-        &mut self,
-        name: &AppRecordName,
-        value: &[u8],
-        ttl: Option<Duration>,
-    ) -> Result<(), CallError> {
-        self.files.clear_failure();
-        self.node.put_record(name, value, ttl, clock::now()).map_err(|error| no(&error))?;
-        self.drain_outputs();
-        self.files.check_saved()
-    }
-
-    fn delete_record(&mut self, name: &AppRecordName) -> Result<(), CallError> {
-        self.files.clear_failure();
-        self.node.delete_record(name, clock::now()).map_err(|error| no(&error))?;
-        self.drain_outputs();
-        self.files.check_saved()
-    }
-
-    /// Starts to look up a name on other nodes if this one does not hold it. The result is in a later snapshot.
-    fn find_record(&mut self, name: &AppRecordName) -> Result<(), CallError> {
-        if self.node.find_record(name, clock::now()) {
-            return Ok(());
-        }
-        Err(CallError::new(
-            CallErrorKind::Exhausted,
-            "too many names are looked up now: try again in a moment",
-        ))
-    }
-
-    /// The snapshots, and whether the latest one has all changes until now.
-    fn read_records(&self) -> Result<(Snapshots, bool), CallError> {
-        if self.snapshots.app_record_subscribers() >= READERS_MAX {
-            let message = format!("{READERS_MAX} programs read records already: end a watch first");
-            return Err(CallError::new(CallErrorKind::Exhausted, message));
-        }
-        Ok((self.snapshots.subscribe_app_records(), self.node.has_current_app_records()))
+/// Starts to look up a name on other nodes if this one does not hold it. The result is in a later snapshot.
+fn start_lookup(node: &mut Node, name: &AppRecordName) -> Result<(), Status> {
+    match node.find_record(name, clock::now()) {
+        true => Ok(()),
+        false => Err(Status::resource_exhausted("too many names are looked up now: try again in a moment")),
     }
 }
 
-fn no(error: &AppRecordError) -> CallError {
-    let kind = match error {
-        AppRecordError::TooLong | AppRecordError::Ttl => CallErrorKind::InvalidArgument,
-        AppRecordError::NotFound(_) => CallErrorKind::NotFound,
+/// The snapshots, and whether the latest one has all changes until now.
+fn subscribe(driver: &Driver) -> Result<(Snapshots, bool), Status> {
+    if driver.snapshots.app_record_subscribers() >= READERS_MAX {
+        let message = format!("{READERS_MAX} programs read records already: end a watch first");
+        return Err(Status::resource_exhausted(message));
+    }
+    Ok((driver.snapshots.subscribe_app_records(), driver.node.has_current_app_records()))
+}
+
+/// The result of a change, once it is on the disk.
+fn save(driver: &mut Driver, changed: Result<(), AppRecordError>) -> Result<(), Status> {
+    let Err(error) = changed else { return driver.save().map_err(status) };
+    let code = match error {
+        AppRecordError::TooLong | AppRecordError::Ttl => Code::InvalidArgument,
+        AppRecordError::NotFound(_) => Code::NotFound,
         AppRecordError::Revoked
         | AppRecordError::Public
         | AppRecordError::NamespaceFull(_)
-        | AppRecordError::TooManyNames => CallErrorKind::Precondition,
+        | AppRecordError::TooManyNames => Code::FailedPrecondition,
     };
-    CallError::new(kind, error.to_string())
+    Err(Status::new(code, error.to_string()))
 }
 
 /// A record as a message of the API.
@@ -229,14 +217,14 @@ fn messages(records: &[AppRecord]) -> Vec<api::Record> {
     records.iter().map(|record| message(record, now)).collect()
 }
 
-fn with_name(snapshot: &AppRecords, name: &AppRecordName) -> Result<api::GetRecordReply, CallError> {
+fn with_name(snapshot: &AppRecords, name: &AppRecordName) -> Result<api::GetRecordReply, Status> {
     let records = messages(snapshot.with_name(name));
     if records.is_empty() {
         let message = format!(
             "no machine has a record {name}: `hopmesh record list {}` lists those there are",
             name.namespace()
         );
-        return Err(CallError::new(CallErrorKind::NotFound, message));
+        return Err(Status::not_found(message));
     }
     Ok(api::GetRecordReply { records })
 }
@@ -263,7 +251,7 @@ enum Selection {
 }
 
 impl Selection {
-    fn parse(request: api::WatchRecordsRequest) -> Result<Self, CallError> {
+    fn parse(request: api::WatchRecordsRequest) -> Result<Self, Status> {
         match request.name {
             None => Ok(Self::Prefix(request.prefix)),
             Some(name) if request.prefix.is_empty() => parse_name(&name).map(Self::Name),
@@ -360,7 +348,7 @@ impl Watcher {
             && !latest.is_complete()
         {
             let name = name.clone();
-            let _in_a_snapshot = self.thread.run(move |driver| driver.find_record(&name)).await;
+            let _in_a_snapshot = self.thread.run(move |driver| start_lookup(&mut driver.node, &name)).await;
         }
     }
 }

@@ -1,47 +1,56 @@
 //! Renames machines: at once if this node may sign the new name, otherwise as soon as an admin has signed it.
 
-use overlay::Selected;
+use hopmesh::driver::Driver;
+use overlay::{Node, Selected};
+use platform::clock;
 use wire::Name;
 
-use super::control_thread::ReplySender;
-use super::driver::Driver;
-use super::refusal::{CallError, CallErrorKind};
-use platform::clock;
+use super::error::status;
+use crate::control_thread::ReplySender;
+use tonic::Status;
 
-/// A command that waits for this machine's new name.
-pub(super) struct Renaming {
+/// The call that waits for this machine's new name, if there is one.
+#[derive(Default)]
+pub(crate) struct Renaming(Option<Waiting>);
+
+struct Waiting {
     selected: Selected,
     name: Name,
     reply: ReplySender<api::RenameReply>,
 }
 
-impl Driver {
-    pub(super) fn rename(&mut self, node: Option<&str>, name: Name, reply: ReplySender<api::RenameReply>) {
-        let renamed = self.node.rename(node, name.clone(), clock::now());
-        if let (Ok(selected), true) = (&renamed, self.node.wants_name()) {
-            let selected = selected.clone();
-            if let Some(earlier) = self.pending.start_renaming(Renaming { selected, name, reply }) {
-                let message = "a later request to rename this machine has replaced this one".to_owned();
-                let _gone = earlier.reply.send(Err(CallError::new(CallErrorKind::Precondition, message)));
+impl Renaming {
+    /// Renames the machine that `machine` selects, or this one.
+    pub(super) fn start(
+        &mut self,
+        driver: &mut Driver,
+        machine: Option<&str>,
+        name: Name,
+        reply: ReplySender<api::RenameReply>,
+    ) {
+        let answer = match driver.node.rename(machine, name.clone(), clock::now()) {
+            Ok(selected) if driver.node.wants_name() => {
+                if let Some(earlier) = self.0.replace(Waiting { selected, name, reply }) {
+                    let message = "a later request to rename this machine has replaced this one";
+                    let _gone = earlier.reply.send(Err(Status::failed_precondition(message)));
+                }
+                return;
             }
-            return self.drain_outputs();
-        }
-        let answer = self.answer_written(renamed, |selected| renamed_to(&selected, &name));
-        let _gone = reply.send(answer);
+            Ok(selected) => driver.save().map(|()| renamed_to(&selected, &name)),
+            Err(error) => Err(error.into()),
+        };
+        let _gone = reply.send(answer.map_err(status));
     }
 
-    /// Answers the waiting command when this machine has its new name, or when no admin has assigned it in time.
-    pub(super) fn answer_rename(&mut self) {
-        if self.node.wants_name() {
-            return;
-        }
-        let Some(Renaming { selected, name, reply }) = self.pending.take_renaming() else { return };
-        let answer = if *self.node.name() == name {
+    /// Answers the waiting call when this machine has its new name, or when no admin has assigned it in time.
+    pub(crate) fn review(&mut self, node: &Node) {
+        let Some(Waiting { selected, name, reply }) = self.0.take_if(|_| !node.wants_name()) else { return };
+        let answer = if *node.name() == name {
             Ok(renamed_to(&selected, &name))
         } else {
             let message = "an admin must sign the new name, but none has answered: start an admin's machine, or the founder's if this machine \
                 is an admin, and try again";
-            Err(CallError::new(CallErrorKind::Timeout, message.to_owned()))
+            Err(Status::deadline_exceeded(message))
         };
         let _gone = reply.send(answer);
     }

@@ -7,10 +7,9 @@ use tonic::{Request, Response, Status};
 use wire::credential::is_routable;
 use wire::record::AdvertisedRoute;
 
-use super::control_thread::ControlThread;
+use super::error::{invalid, status};
 use super::parse::parse_node;
-use super::refusal::{CallError, invalid};
-use platform::clock;
+use crate::control_thread::ControlThread;
 
 #[tonic::async_trait]
 impl api::routes_server::Routes for ControlThread {
@@ -20,7 +19,9 @@ impl api::routes_server::Routes for ControlThread {
     ) -> Result<Response<api::AdvertiseRouteReply>, Status> {
         let offer = parse_offer(&call.into_inner())?;
         let advertised = self.run(move |driver| {
-            driver.host.advertise_route(offer, &mut driver.node, driver.files.directory())?;
+            driver
+                .with_host(|host, node, directory| host.advertise_route(offer, node, directory))
+                .map_err(status)?;
             let own = driver.node.claims();
             let is_approved = own.prefixes.contains(&offer.prefix);
             Ok(api::AdvertiseRouteReply {
@@ -38,7 +39,9 @@ impl api::routes_server::Routes for ControlThread {
     ) -> Result<Response<api::WithdrawRouteReply>, Status> {
         let prefix = parse_prefix(&call.into_inner().prefix)?;
         self.run(move |driver| {
-            Ok(driver.host.withdraw_route(prefix, &mut driver.node, driver.files.directory())?)
+            driver
+                .with_host(|host, node, directory| host.withdraw_route(prefix, node, directory))
+                .map_err(status)
         })
         .await?;
         Ok(Response::new(api::WithdrawRouteReply {}))
@@ -49,15 +52,13 @@ impl api::routes_server::Routes for ControlThread {
         call: Request<api::ApproveRouteRequest>,
     ) -> Result<Response<api::ApproveRouteReply>, Status> {
         let api::ApproveRouteRequest { node, prefix } = call.into_inner();
-        let (node, prefix) = (parse_node(node)?, parse_prefix(&prefix)?);
-        let approved = self
-            .run(move |driver| {
-                let outcome = driver.node.approve_route(&node, prefix, clock::now());
-                driver.answer_written(outcome, |selected| selected)
-            })
-            .await?;
-        let (node, id) = (approved.name.to_string(), approved.node.to_string());
-        Ok(Response::new(api::ApproveRouteReply { node, id }))
+        let router = parse_node(node)?;
+        let prefix = parse_prefix(&prefix)?;
+        let router = self.change(move |node, now| node.approve_route(&router, prefix, now)).await?;
+        Ok(Response::new(api::ApproveRouteReply {
+            node: router.name.to_string(),
+            id: router.node.to_string(),
+        }))
     }
 
     async fn reject(
@@ -65,15 +66,13 @@ impl api::routes_server::Routes for ControlThread {
         call: Request<api::RejectRouteRequest>,
     ) -> Result<Response<api::RejectRouteReply>, Status> {
         let api::RejectRouteRequest { node, prefix } = call.into_inner();
-        let (node, prefix) = (parse_node(node)?, parse_prefix(&prefix)?);
-        let rejected = self
-            .run(move |driver| {
-                let outcome = driver.node.reject_route(&node, prefix, clock::now());
-                driver.answer_written(outcome, |selected| selected)
-            })
-            .await?;
-        let (node, id) = (rejected.name.to_string(), rejected.node.to_string());
-        Ok(Response::new(api::RejectRouteReply { node, id }))
+        let router = parse_node(node)?;
+        let prefix = parse_prefix(&prefix)?;
+        let router = self.change(move |node, now| node.reject_route(&router, prefix, now)).await?;
+        Ok(Response::new(api::RejectRouteReply {
+            node: router.name.to_string(),
+            id: router.node.to_string(),
+        }))
     }
 
     async fn list(
@@ -84,7 +83,7 @@ impl api::routes_server::Routes for ControlThread {
     }
 }
 
-fn parse_offer(request: &api::AdvertiseRouteRequest) -> Result<AdvertisedRoute, CallError> {
+fn parse_offer(request: &api::AdvertiseRouteRequest) -> Result<AdvertisedRoute, Status> {
     let prefix = parse_prefix(&request.prefix)?;
     let behind = request.behind.as_deref().map(parse_prefix).transpose()?;
     let offer = AdvertisedRoute { prefix, behind, is_masqueraded: !request.no_snat };
@@ -96,14 +95,13 @@ fn parse_offer(request: &api::AdvertiseRouteRequest) -> Result<AdvertisedRoute, 
     Ok(offer)
 }
 
-fn parse_prefix(text: &str) -> Result<IpNet, CallError> {
+fn parse_prefix(text: &str) -> Result<IpNet, Status> {
     text.parse().map_err(|_| invalid(format!("{text:?} is not a prefix: expected one like 192.168.1.0/24")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::driver::refusal::CallErrorKind;
 
     #[test]
     fn a_route_may_translate_a_subnet_of_the_same_length() {
@@ -120,7 +118,7 @@ mod tests {
         assert_eq!(offer(prefix, Some(behind)).unwrap(), expected);
         for (prefix, behind) in [("nonsense", None), (prefix, Some("10.0.0.0/8")), (prefix, Some(prefix))] {
             let refused = offer(prefix, behind).unwrap_err();
-            assert_eq!(refused.kind, CallErrorKind::InvalidArgument, "{prefix} {behind:?}");
+            assert_eq!(refused.code(), tonic::Code::InvalidArgument, "{prefix} {behind:?}");
         }
     }
 }

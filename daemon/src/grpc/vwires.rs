@@ -7,32 +7,31 @@ use futures_util::stream::{BoxStream, iter, unfold};
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Response, Status};
 
-use super::limits::{CLOSE_WAIT, CONTEXT_LENGTH_MAX, OPEN_INTERVAL, POLICY_TIMEOUT};
-use super::terms::{Owner, Terms};
-use super::unknown;
+use super::error::going_down;
+use super::guests::ADDRESS_TIMEOUT;
 use crate::control::Caller;
-use crate::driver::control_thread::{ControlThread, going_down};
-use crate::driver::driver::Driver;
-use crate::driver::guests::ADDRESS_TIMEOUT;
-use crate::driver::refusal::CallError;
+use crate::control_thread::ControlThread;
+use crate::main_loop::Daemon;
+use crate::vwires::limits::{CLOSE_WAIT, CONTEXT_LENGTH_MAX, OPEN_INTERVAL, POLICY_TIMEOUT};
+use crate::vwires::{Owner, Terms};
 use platform::clock;
 use platform::vwire::VwireDevice;
 
 /// The service for the calls of one user.
-pub(in crate::driver) struct WireService {
+pub(crate) struct VwireService {
     thread: ControlThread,
     caller: Owner,
 }
 
 #[tonic::async_trait]
-impl api::wires_server::Wires for WireService {
+impl api::wires_server::Wires for VwireService {
     async fn open(&self, call: Request<api::OpenWireRequest>) -> Result<Response<api::Wire>, Status> {
         let is_guest = call.get_ref().role() == api::WireRole::Guest;
         let terms = Terms::parse(call.into_inner(), self.caller)?;
-        let opened = self.retry(POLICY_TIMEOUT, move |driver| {
-            let port = driver.wires.open(terms, &mut driver.node, clock::now())?;
-            driver.drain_outputs();
-            port.map(|port| Ok((port, driver.wire_at(port)?))).transpose()
+        let opened = self.retry(POLICY_TIMEOUT, move |daemon| {
+            let port = daemon.vwires.open(terms, &mut daemon.driver.node, clock::now())?;
+            daemon.settle();
+            port.map(|port| Ok((port, daemon.vwires.describe_port(port)?))).transpose()
         });
         let undecided =
             || Status::unavailable("this node is waiting for the access policy: try again in a moment");
@@ -52,10 +51,10 @@ impl api::wires_server::Wires for WireService {
             )));
         }
         let caller = self.caller;
-        let attached = self.thread.run(move |driver| {
-            let port = driver.wires.find(&id, caller).ok_or_else(unknown)?.port;
-            driver.wires.attach(port, device, context)?;
-            driver.wire_at(port)
+        let attached = self.thread.with_daemon(move |daemon| {
+            let port = daemon.vwires.port_of(&id, caller)?;
+            daemon.vwires.attach(port, device, context)?;
+            daemon.vwires.describe_port(port)
         });
         attached.await.map(Response::new)
     }
@@ -65,9 +64,9 @@ impl api::wires_server::Wires for WireService {
         call: Request<api::RenewWiresRequest>,
     ) -> Result<Response<api::RenewWiresReply>, Status> {
         let (mut unknown, caller) = (call.into_inner().ids, self.caller);
-        let renewed = self.thread.run(move |driver| {
+        let renewed = self.thread.with_daemon(move |daemon| {
             let now = clock::now();
-            unknown.retain(|id| !driver.wires.renew(id, caller, now));
+            unknown.retain(|id| !daemon.vwires.renew(id, caller, now));
             Ok(api::RenewWiresReply { unknown })
         });
         renewed.await.map(Response::new)
@@ -78,10 +77,10 @@ impl api::wires_server::Wires for WireService {
         call: Request<api::CloseWireRequest>,
     ) -> Result<Response<api::CloseWireReply>, Status> {
         let (id, caller) = (call.into_inner().id, self.caller);
-        let closing = self.thread.run(move |driver| {
-            let Some(end) = driver.wires.find(&id, caller) else { return Ok(None) };
-            let (port, closed) = (end.port, end.attached.as_ref().map(|attached| attached.device.closed()));
-            driver.wires.close(port, "it was closed on request", &mut driver.node);
+        let closing = self.thread.with_daemon(move |daemon| {
+            let Ok(port) = daemon.vwires.port_of(&id, caller) else { return Ok(None) };
+            let closed = daemon.vwires.device_closed(port);
+            daemon.vwires.close(port, "it was closed on request", &mut daemon.driver.node);
             Ok(closed)
         });
         if let Some(closed) = closing.await? {
@@ -94,7 +93,7 @@ impl api::wires_server::Wires for WireService {
 
     async fn list(&self, call: Request<api::ListWiresRequest>) -> Result<Response<Self::ListStream>, Status> {
         let (id, caller) = (call.into_inner().id, self.caller);
-        let wires = self.thread.run(move |driver| Ok(driver.wires.list(&id, caller))).await?;
+        let wires = self.thread.with_daemon(move |daemon| Ok(daemon.vwires.list(&id, caller))).await?;
         Ok(Response::new(Box::pin(iter(wires.into_iter().map(Ok)))))
     }
 
@@ -102,7 +101,7 @@ impl api::wires_server::Wires for WireService {
 
     async fn watch(&self, _: Request<api::WatchWiresRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let caller = self.caller;
-        let changes = self.thread.run(move |driver| driver.wires.watch(caller)).await?;
+        let changes = self.thread.with_daemon(move |daemon| daemon.vwires.watch(caller)).await?;
         Ok(Response::new(Box::pin(unfold(Some(changes), |changes| async {
             let mut changes = changes?;
             let ended = "the daemon is shutting down, or the client reads changes too slowly: watch again";
@@ -114,8 +113,8 @@ impl api::wires_server::Wires for WireService {
     }
 }
 
-impl WireService {
-    pub(in crate::driver) fn new(thread: ControlThread, caller: &Caller) -> Self {
+impl VwireService {
+    pub(crate) fn new(thread: ControlThread, caller: &Caller) -> Self {
         Self { thread, caller: caller.program() }
     }
 
@@ -123,17 +122,18 @@ impl WireService {
     async fn with_addresses(&self, port: u32) -> Result<api::Wire, Status> {
         const WHY: &str =
             "no admin has assigned an IPv4 address to the guest: start an admin's machine, or remove guests";
-        let complete = self.retry(ADDRESS_TIMEOUT, move |driver| {
+        let complete = self.retry(ADDRESS_TIMEOUT, move |daemon| {
             // The caller cannot renew the lease before it has the reply.
-            let id = driver.wires.at(port).ok_or_else(unknown)?.terms.id.clone();
-            driver.wires.renew(&id, None, clock::now());
-            Ok(Some(driver.wire_at(port)?).filter(|wire| !wire.addresses.is_empty()))
+            let wire = daemon.vwires.describe_port(port)?;
+            let id = wire.request.as_ref().map_or("", |request| &request.id);
+            daemon.vwires.renew(id, None, clock::now());
+            Ok(Some(wire).filter(|wire| !wire.addresses.is_empty()))
         });
         if let Some(wire) = complete.await? {
             return Ok(wire);
         }
-        let closed = self.thread.run(move |driver| {
-            driver.wires.close(port, WHY, &mut driver.node);
+        let closed = self.thread.with_daemon(move |daemon| {
+            daemon.vwires.close(port, WHY, &mut daemon.driver.node);
             Ok(())
         });
         closed.await.and(Err(Status::deadline_exceeded(WHY)))
@@ -143,23 +143,17 @@ impl WireService {
     async fn retry<T: Send + 'static>(
         &self,
         patience: Duration,
-        work: impl FnOnce(&mut Driver) -> Result<Option<T>, CallError> + Clone + Send + 'static,
+        work: impl FnOnce(&mut Daemon) -> Result<Option<T>, Status> + Clone + Send + 'static,
     ) -> Result<Option<T>, Status> {
         let until = clock::now() + patience;
         loop {
             let attempt = work.clone();
-            let result = self.thread.run(attempt).await?;
+            let result = self.thread.with_daemon(attempt).await?;
             if result.is_some() || clock::now() >= until {
                 return Ok(result);
             }
             sleep(OPEN_INTERVAL).await;
         }
-    }
-}
-
-impl Driver {
-    fn wire_at(&self, port: u32) -> Result<api::Wire, CallError> {
-        self.wires.at(port).map(|end| self.wires.describe(end)).ok_or_else(unknown)
     }
 }
 

@@ -27,7 +27,7 @@ impl ByPath {
 
 /// Events since the node started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct EventCounters {
+pub(crate) struct EventCounters {
     /// Peers that became connected, by kind of their first path.
     pub(super) connected: ByPath,
     /// Changes of a primary path, by kind of the new path.
@@ -46,7 +46,7 @@ pub struct EventCounters {
 
 impl EventCounters {
     /// Counts an event.
-    pub fn note(&mut self, event: &Event) {
+    pub(crate) fn note(&mut self, event: &Event) {
         match event {
             Event::Connected(_, _, remote) => self.connected.count(*remote),
             Event::Moved(_, _, remote) => self.moved.count(*remote),

@@ -21,14 +21,14 @@ const PLAIN: &str = "text/plain; charset=utf-8";
 /// The port for metrics cannot be opened.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot serve metrics at {address}: {error}; set `listen` in [metrics] to another loopback port")]
-pub struct ListenerError {
+pub(crate) struct ListenerError {
     address: SocketAddr,
     error: io::Error,
 }
 
 /// The listening port for metrics.
 #[derive(Debug)]
-pub struct Listener {
+pub(crate) struct Listener {
     socket: TcpListener,
     address: SocketAddr,
 }
@@ -38,7 +38,7 @@ impl Listener {
     ///
     /// # Errors
     /// [`ListenerError`], for example if another program uses the port.
-    pub async fn bind(address: SocketAddr) -> Result<Self, ListenerError> {
+    pub(crate) async fn bind(address: SocketAddr) -> Result<Self, ListenerError> {
         let bind = async {
             let socket = TcpListener::bind(address).await?;
             let address = socket.local_addr()?;
@@ -49,13 +49,13 @@ impl Listener {
 
     /// The address of the port.
     #[must_use]
-    pub fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 }
 
 /// Serves metrics until `end` completes. `scrape` returns their text, or `None` if the daemon is busy or shutting down.
-pub async fn serve<F>(
+pub(crate) async fn serve<F>(
     listener: Listener,
     scrape: impl Fn() -> F + Clone + Send + 'static,
     end: impl Future<Output = ()>,

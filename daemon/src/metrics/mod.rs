@@ -13,6 +13,6 @@ mod node;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use event_counters::EventCounters;
-pub use listener::{Listener, ListenerError, serve};
-pub use node::{Observed, PEERS_MAX, ProxyCounts, WireCounts, render};
+pub(crate) use event_counters::EventCounters;
+pub(crate) use listener::{Listener, serve};
+pub(crate) use node::{Observed, ProxyCounts, WireCounts, render};

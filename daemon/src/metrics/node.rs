@@ -7,67 +7,67 @@ use overlay::{Drops, Handshakes, PathView, PeerState, PeerView, Remote, TrafficS
 
 use super::event_counters::EventCounters;
 use super::exposition::{Exposition, MetricType};
-use crate::dns::Counted;
-use crate::proxy;
+use hopmesh::dns::Counted;
+use hopmesh::proxy;
 
 /// Maximum number of peers with individual samples; those with the most traffic are included. A network can have
 /// thousands of nodes, and Prometheus stores seven series for each.
-pub const PEERS_MAX: usize = 1000;
+pub(crate) const PEERS_MAX: usize = 1000;
 
 /// Counters of the services that are proxied to other hosts.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct ProxyCounts {
+pub(crate) struct ProxyCounts {
     /// Proxied services.
-    pub proxied_services: usize,
+    pub(crate) proxied_services: usize,
     /// Open connections, including UDP clients.
-    pub connections: usize,
+    pub(crate) connections: usize,
     /// Totals since the start.
-    pub counted: proxy::Counted,
+    pub(crate) counted: proxy::Counted,
 }
 
 /// Counters of wires.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct WireCounts {
+pub(crate) struct WireCounts {
     /// Open ends.
-    pub ends: usize,
+    pub(crate) ends: usize,
     /// Bytes written to their devices since the start.
-    pub rx_bytes: u64,
+    pub(crate) rx_bytes: u64,
     /// Bytes read from their devices and sent since the start.
-    pub tx_bytes: u64,
+    pub(crate) tx_bytes: u64,
 }
 
 /// The state of a node at the time of a scrape.
 #[derive(Debug)]
-pub struct Observed<'a> {
+pub(crate) struct Observed<'a> {
     /// The node's view of itself and its peers.
-    pub view: &'a View,
+    pub(crate) view: &'a View,
     /// Dropped packets, datagrams and messages, by reason.
-    pub drops: &'a Drops,
+    pub(crate) drops: &'a Drops,
     /// Control traffic that the node has sent.
-    pub sent: &'a TrafficStats,
+    pub(crate) sent: &'a TrafficStats,
     /// Completed handshakes.
-    pub handshakes: Handshakes,
+    pub(crate) handshakes: Handshakes,
     /// Counted events.
-    pub events: &'a EventCounters,
+    pub(crate) events: &'a EventCounters,
     /// Counters of the DNS server; `None` if it is disabled.
-    pub dns: Option<Counted>,
+    pub(crate) dns: Option<Counted>,
     /// Counters of proxied services.
-    pub proxied_services: ProxyCounts,
+    pub(crate) proxied_services: ProxyCounts,
     /// Counters of wires.
-    pub wires: WireCounts,
+    pub(crate) wires: WireCounts,
     /// Services with a name in the network.
-    pub services: usize,
+    pub(crate) services: usize,
     /// Problems that `hopmesh status` reports.
-    pub problems: usize,
+    pub(crate) problems: usize,
     /// MTU of the interface, in bytes.
-    pub mtu: u32,
+    pub(crate) mtu: u32,
     /// Start time of the node, in seconds since 1970.
-    pub started_unix_s: u64,
+    pub(crate) started_unix_s: u64,
 }
 
 /// Renders all metrics as text.
 #[must_use]
-pub fn render(observed: &Observed<'_>) -> String {
+pub(crate) fn render(observed: &Observed<'_>) -> String {
     let mut out = Exposition::default();
     node(&mut out, observed);
     peers(&mut out, &observed.view.peers);

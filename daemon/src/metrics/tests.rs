@@ -13,8 +13,9 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use wire::Name;
 
-use super::{EventCounters, Listener, Observed, PEERS_MAX, ProxyCounts, WireCounts, render, serve};
-use crate::dns::Counted;
+use super::node::PEERS_MAX;
+use super::{EventCounters, Listener, Observed, ProxyCounts, WireCounts, render, serve};
+use hopmesh::dns::Counted;
 use platform::clock;
 
 fn name(text: &str) -> Name {
@@ -22,7 +23,12 @@ fn name(text: &str) -> Name {
 }
 
 pub(crate) fn node() -> Node {
-    let identity = Identity::generate([1; 32]);
+    node_with_seed(1)
+}
+
+/// The founder of a network, with keys from this seed.
+pub(crate) fn node_with_seed(seed: u8) -> Node {
+    let identity = Identity::generate([seed; 32]);
     let range = "10.7.0.0/24".parse().unwrap();
     let params = Params {
         network: found(name("home"), name("a"), range, &identity, clock::unix_s(), [2; 32]),
@@ -92,7 +98,7 @@ fn text(peers: u64) -> String {
         proxied_services: ProxyCounts {
             proxied_services: 2,
             connections: 9,
-            counted: crate::proxy::Counted { passed: 40, refused: 7, unreached: 1 },
+            counted: hopmesh::proxy::Counted { passed: 40, refused: 7, unreached: 1 },
         },
         wires: WireCounts { ends: 2, rx_bytes: 70, tx_bytes: 80 },
         services: 3,

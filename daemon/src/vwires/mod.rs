@@ -1,18 +1,17 @@
 //! Virtual wires: their ends, leases and devices. The Node knows only their addresses, and the workers carry their packets.
 //!
-//! `service` answers the API, `review` follows paths, guests and the policy, `view` describes ends, `devices` is shared
-//! with the workers, and `store` keeps ends during a restart. No call visits all ends or waits for the disk.
+//! `review` follows paths, guests and the policy, `view` describes ends, and `store` keeps ends during a restart. No call
+//! visits all ends or waits for the disk.
 
-mod limits;
+pub(crate) mod limits;
 mod review;
-mod service;
 mod store;
 mod terms;
 #[cfg(test)]
 mod tests;
 mod view;
 
-pub(super) use service::WireService;
+pub(crate) use terms::{Owner, Terms};
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,21 +21,21 @@ use std::time::Instant;
 use overlay::{GuestRequest, Node};
 use tokio::task::JoinSet;
 
-use super::driver::Driver;
-use super::lifecycle::Shutdown;
-use super::refusal::{CallError, CallErrorKind, invalid, refusal};
+use crate::grpc::error::{invalid, status};
 use crate::metrics::WireCounts;
-use crate::worker::vwire_devices::{Attached, Counters, Devices, ENDS_MAX, Target, slot_of};
+use hopmesh::driver::Shutdown;
+use hopmesh::driver::vwire_devices::{Attached, Counters, Devices, ENDS_MAX, Target, slot_of};
 use limits::SHUTDOWN_WAIT;
 use platform::clock;
 use platform::descriptor_store::Inherited;
 use platform::vwire::VwireDevice;
 use review::Known;
 use store::Store;
-use terms::{Owner, Role, Terms};
+use terms::Role;
+use tonic::Status;
 
 /// All ends on this node.
-pub(super) struct Wires {
+pub(crate) struct Vwires {
     /// By the slot of their port.
     ends: BTreeMap<usize, End>,
     /// The port of each ID.
@@ -67,25 +66,8 @@ struct End {
     addresses: Vec<IpAddr>,
 }
 
-impl Driver {
-    /// Continues with the ends of the previous process. Their leases start again.
-    pub(super) fn restore_wires(&mut self, inherited: Inherited) {
-        for (port, terms, device) in self.wires.store.restore(inherited) {
-            self.wires.last_port = self.wires.last_port.max(port);
-            match self.wires.insert(port, terms, &mut self.node, clock::now()) {
-                Ok(()) => self.wires.connect(port, device),
-                Err(error) => {
-                    tracing::warn!("cannot restore a wire: {}", error.message);
-                    self.wires.store.remove(port);
-                }
-            }
-        }
-        self.drain_outputs();
-    }
-}
-
-impl Wires {
-    pub(super) fn new(devices: Arc<Devices>) -> Self {
+impl Vwires {
+    pub(crate) fn new(devices: Arc<Devices>) -> Self {
         Self {
             ends: BTreeMap::new(),
             ports: BTreeMap::new(),
@@ -101,24 +83,38 @@ impl Wires {
         }
     }
 
+    /// Continues with the ends of the previous process. Their leases start again.
+    pub(crate) fn restore(&mut self, inherited: Inherited, node: &mut Node) {
+        for (port, terms, device) in self.store.restore(inherited) {
+            self.last_port = self.last_port.max(port);
+            match self.insert(port, terms, node, clock::now()) {
+                Ok(()) => self.connect(port, device),
+                Err(error) => {
+                    tracing::warn!("cannot restore a wire: {}", error.message());
+                    self.store.remove(port);
+                }
+            }
+        }
+    }
+
+    /// The number of open ends.
+    pub(crate) fn len(&self) -> usize {
+        self.ends.len()
+    }
+
     /// When a lease may end.
-    pub(super) fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         self.next_expiry
     }
 
-    /// Whether the guest at this position is a wire, and so has no tunnel.
-    pub(super) fn has_guest(&self, position: u32) -> bool {
-        self.guests.contains_key(&position)
-    }
-
     /// Closes an end whose device a worker has found deleted, unless it has a new one.
-    pub(super) fn handle_device_gone(&mut self, port: u32, node: &mut Node) {
+    pub(crate) fn handle_device_gone(&mut self, port: u32, node: &mut Node) {
         if self.at(port).and_then(|end| end.attached.as_ref()).is_some_and(|attached| attached.is_stopped()) {
             self.close(port, "its device was deleted", node);
         }
     }
 
-    pub(super) fn close_all(&mut self, node: &mut Node) {
+    pub(crate) fn close_all(&mut self, node: &mut Node) {
         self.await_devices();
         for port in self.ports.values().copied().collect::<Vec<_>>() {
             self.close(port, "the node has stopped", node);
@@ -126,7 +122,7 @@ impl Wires {
     }
 
     /// Ends the watches and closes our descriptors. During a restart, systemd keeps the devices.
-    pub(super) async fn finish(&mut self, shutdown: Shutdown) {
+    pub(crate) async fn finish(&mut self, shutdown: Shutdown) {
         self.watches.clear();
         self.await_devices();
         for attached in std::mem::take(&mut self.ends).into_values().filter_map(|end| end.attached) {
@@ -144,35 +140,34 @@ impl Wires {
     }
 
     /// Opens an end and returns its port. `None` if the policy cannot decide yet.
-    fn open(&mut self, terms: Terms, node: &mut Node, now: Instant) -> Result<Option<u32>, CallError> {
+    pub(crate) fn open(
+        &mut self,
+        terms: Terms,
+        node: &mut Node,
+        now: Instant,
+    ) -> Result<Option<u32>, Status> {
         if let Some(end) = terms.end() {
             let path = node.wire_path(&end.peer).ok_or_else(|| {
-                CallError::new(
-                    CallErrorKind::NotFound,
-                    format!("{} is not a member of this network", end.peer.short()),
-                )
+                Status::not_found(format!("{} is not a member of this network", end.peer.short()))
             })?;
             if path.is_outdated {
                 let message = format!("{} is too old for wires: upgrade Hopmesh there", path.name);
-                return Err(CallError::new(CallErrorKind::Precondition, message));
+                return Err(Status::failed_precondition(message));
             }
             let Some(verdict) = node.check_wire(&end, &terms.service) else { return Ok(None) };
-            verdict.map_err(|why| CallError::new(CallErrorKind::Denied, why))?;
+            verdict.map_err(|why| Status::permission_denied(why))?;
         }
         let mut next = (1..=ENDS_MAX as u32).map(|step| self.last_port.wrapping_add(step));
         let port = next.find(|port| !self.ends.contains_key(&slot_of(*port))).ok_or_else(|| {
-            CallError::new(
-                CallErrorKind::Exhausted,
-                format!("this node has {ENDS_MAX} wires: close some first"),
-            )
+            Status::resource_exhausted(format!("this node has {ENDS_MAX} wires: close some first"))
         })?;
         self.insert(port, terms, node, now)?;
         self.last_port = port;
         Ok(Some(port))
     }
 
-    fn insert(&mut self, port: u32, terms: Terms, node: &mut Node, now: Instant) -> Result<(), CallError> {
-        let in_use = |what| CallError::new(CallErrorKind::Exists, format!("another wire has this {what}"));
+    fn insert(&mut self, port: u32, terms: Terms, node: &mut Node, now: Instant) -> Result<(), Status> {
+        let in_use = |what| Status::already_exists(format!("another wire has this {what}"));
         if self.ports.contains_key(&terms.id) {
             return Err(in_use("ID"));
         }
@@ -182,7 +177,7 @@ impl Wires {
                 key: guest.key,
                 address: guest.address().map(IpAddr::V4),
             };
-            let position = node.add_transient_guest(request, now).map_err(|error| refusal(&error))?;
+            let position = node.add_transient_guest(request, now).map_err(status)?;
             self.guests.insert(position, port);
             Target::Guest(position)
         } else {
@@ -209,7 +204,12 @@ impl Wires {
     }
 
     /// Replaces the context of an end, and its device if there is a new one.
-    fn attach(&mut self, port: u32, device: Option<VwireDevice>, context: Vec<u8>) -> Result<(), CallError> {
+    pub(crate) fn attach(
+        &mut self,
+        port: u32,
+        device: Option<VwireDevice>,
+        context: Vec<u8>,
+    ) -> Result<(), Status> {
         let end = self.ends.get_mut(&slot_of(port)).ok_or_else(unknown)?;
         if device.as_ref().is_some_and(|device| device.is_ethernet() != end.terms.is_ethernet) {
             return Err(invalid("an Ethernet wire needs a TAP device, and an IP wire a TUN device"));
@@ -237,13 +237,13 @@ impl Wires {
     }
 
     /// Starts a lease again. Returns whether the end exists.
-    fn renew(&mut self, id: &str, caller: Owner, now: Instant) -> bool {
+    pub(crate) fn renew(&mut self, id: &str, caller: Owner, now: Instant) -> bool {
         let slot = self.find(id, caller).map(|end| slot_of(end.port));
         let end = slot.and_then(|slot| self.ends.get_mut(&slot));
         end.map(|end| end.expires = now + end.terms.lease()).is_some()
     }
 
-    fn close(&mut self, port: u32, why: &str, node: &mut Node) {
+    pub(crate) fn close(&mut self, port: u32, why: &str, node: &mut Node) {
         self.announce(port, Some(why));
         let slot = self.at(port).map(|_| slot_of(port));
         let Some(end) = slot.and_then(|slot| self.ends.remove(&slot)) else { return };
@@ -267,6 +267,16 @@ impl Wires {
         }
     }
 
+    /// The port of the caller's end with this ID.
+    pub(crate) fn port_of(&self, id: &str, caller: Owner) -> Result<u32, Status> {
+        self.find(id, caller).map(|end| end.port).ok_or_else(unknown)
+    }
+
+    /// Completes when the kernel has deleted the device of an end, if it has one.
+    pub(crate) fn device_closed(&self, port: u32) -> Option<impl Future<Output = ()> + use<>> {
+        Some(self.at(port)?.attached.as_ref()?.device.closed())
+    }
+
     fn at(&self, port: u32) -> Option<&End> {
         self.ends.get(&slot_of(port)).filter(|end| end.port == port)
     }
@@ -276,6 +286,6 @@ impl Wires {
     }
 }
 
-fn unknown() -> CallError {
-    CallError::new(CallErrorKind::NotFound, "this wire is not open: its lease may have expired")
+fn unknown() -> Status {
+    Status::not_found("this wire is not open: its lease may have expired")
 }

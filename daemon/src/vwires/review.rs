@@ -8,11 +8,9 @@ use overlay::{Node, WirePath};
 use wire::NodeId;
 
 use super::terms::Role;
-use super::{End, Wires};
-use crate::driver::driver::Driver;
-use crate::driver::guests::GuestNetwork;
-use crate::worker::vwire_devices::slot_of;
-use platform::clock;
+use super::{End, Vwires};
+use crate::grpc::GuestNetwork;
+use hopmesh::driver::vwire_devices::slot_of;
 
 /// The state of the Node at the last review.
 #[derive(Default)]
@@ -51,25 +49,19 @@ impl Known {
     }
 }
 
-impl Driver {
-    /// Call it when the Node has no more outputs. Returns whether ends were closed, which causes further outputs.
-    pub(in crate::driver) fn review_wires(&mut self) -> bool {
-        let before = self.wires.ends.len();
-        if self.wires.known.is_old && !self.wires.guests.is_empty() {
-            self.wires.review_guests(self.guest_network(), &mut self.node);
-        }
-        self.wires.review(&mut self.node, clock::now());
-        self.wires.ends.len() < before
-    }
-}
-
-impl Wires {
+impl Vwires {
     /// Notes that the workers have new tables.
-    pub(in crate::driver) fn outdate(&mut self) {
+    pub(crate) fn outdate(&mut self) {
         self.known.is_old = true;
     }
 
-    pub(super) fn review(&mut self, node: &mut Node, now: Instant) {
+    /// Whether [`Self::review_guests`] is due. It must precede [`Self::review`].
+    pub(crate) fn needs_guest_network(&self) -> bool {
+        self.known.is_old && !self.guests.is_empty()
+    }
+
+    /// Call it when the Node has no more outputs. Closing an end causes further ones.
+    pub(crate) fn review(&mut self, node: &mut Node, now: Instant) {
         if std::mem::take(&mut self.known.is_old) && !self.known.peers.is_empty() {
             self.review_paths(node);
             self.review_policy(node);
@@ -120,7 +112,7 @@ impl Wires {
         }
     }
 
-    pub(super) fn review_guests(&mut self, network: GuestNetwork, node: &mut Node) {
+    pub(crate) fn review_guests(&mut self, network: GuestNetwork, node: &mut Node) {
         let is_new_network = network != self.known.guest_network;
         self.known.guest_network = network;
         let hosted = node.hosted_guests();

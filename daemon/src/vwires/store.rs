@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::limits::{CHANGES_MAX, SAVED_LENGTH};
 use super::terms::Terms;
-use crate::worker::vwire_devices::{Attached, slot_of};
+use hopmesh::driver::vwire_devices::{Attached, slot_of};
 use platform::descriptor_store::{DescriptorStore, Inherited};
 use platform::file::MemoryFile;
 use platform::vwire::VwireDevice;

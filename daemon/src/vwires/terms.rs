@@ -9,14 +9,15 @@ use wire::datagram::WireAddress;
 use wire::{GuestKey, NodeId};
 
 use super::limits::{ID_LENGTH_MAX, LEASE_S_MAX, SERVICE_LENGTH_MAX};
-use crate::driver::refusal::{CallError, invalid};
+use crate::grpc::error::invalid;
 use platform::entropy;
+use tonic::Status;
 
 /// The user of a program; `None` for callers who control the daemon, and see all ends.
-pub(super) type Owner = Option<u32>;
+pub(crate) type Owner = Option<u32>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(super) struct Terms {
+pub(crate) struct Terms {
     #[n(0)]
     pub(super) id: String,
     #[n(1)]
@@ -56,7 +57,7 @@ impl Role {
 }
 
 impl Terms {
-    pub(super) fn parse(request: api::OpenWireRequest, owner: Owner) -> Result<Self, CallError> {
+    pub(crate) fn parse(request: api::OpenWireRequest, owner: Owner) -> Result<Self, Status> {
         let role = parse_role(&request)?;
         let api::OpenWireRequest { id, service, is_ethernet, lease_s, .. } = request;
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-".contains(&byte);
@@ -110,7 +111,7 @@ impl Terms {
     }
 }
 
-fn parse_role(request: &api::OpenWireRequest) -> Result<Role, CallError> {
+fn parse_role(request: &api::OpenWireRequest) -> Result<Role, Status> {
     let bytes = data_encoding::BASE32_NOPAD.decode(request.peer_id.to_ascii_uppercase().as_bytes());
     let peer = bytes.ok().and_then(|bytes| bytes.try_into().ok()).map(NodeId);
     let peer = peer.ok_or_else(|| invalid("the peer of a wire is a complete node ID in base32"));

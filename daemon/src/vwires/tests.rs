@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::*;
 use crate::metrics::tests::node;
 
-fn wires() -> Wires {
-    Wires::new(Arc::new(Devices::new(1).unwrap()))
+fn wires() -> Vwires {
+    Vwires::new(Arc::new(Devices::new(1).unwrap()))
 }
 
 /// An end with a lease of ten seconds, whose ID is the name of its service.
@@ -25,7 +25,7 @@ fn terms(node: &Node, id: &str, number: u32, owner: Owner) -> Terms {
     terms
 }
 
-fn ids(wires: &Wires, caller: Owner) -> Vec<String> {
+fn ids(wires: &Vwires, caller: Owner) -> Vec<String> {
     wires.list("", caller).into_iter().map(|wire| wire.request.unwrap().id).collect()
 }
 
@@ -51,13 +51,13 @@ fn only_the_owner_sees_and_renews_a_lease() {
 fn ids_and_numbers_are_unique_and_ends_are_limited() {
     let (mut wires, mut node) = (wires(), node());
     let mut open = |id: &str, number| {
-        wires.open(terms(&node, id, number, None), &mut node, clock::now()).err().map(|error| error.kind)
+        wires.open(terms(&node, id, number, None), &mut node, clock::now()).err().map(|error| error.code())
     };
     assert_eq!(open("a", 0), None);
-    assert_eq!([open("a", 1), open("b", 0)], [Some(CallErrorKind::Exists); 2]);
-    assert_eq!(open("b", 1 << 31), Some(CallErrorKind::InvalidArgument));
+    assert_eq!([open("a", 1), open("b", 0)], [Some(tonic::Code::AlreadyExists); 2]);
+    assert_eq!(open("b", 1 << 31), Some(tonic::Code::InvalidArgument));
     assert!((1..ENDS_MAX as u32).all(|number| open(&number.to_string(), number).is_none()));
-    assert_eq!(open("b", 1 << 30), Some(CallErrorKind::Exhausted));
+    assert_eq!(open("b", 1 << 30), Some(tonic::Code::ResourceExhausted));
     let unit = include_str!("../../../systemd/hopmesh@.service");
     assert!(unit.contains(&format!("FileDescriptorStoreMax={}\n", ENDS_MAX + 1)));
 }
@@ -76,7 +76,7 @@ fn a_new_policy_closes_and_refuses_the_wires_that_it_forbids() {
     assert_eq!(ids(&wires, None), ["db"]);
     let refusal = wires.open(terms(&node, "lan", 2, None), &mut node, now).unwrap_err();
     assert!(
-        refusal.kind == CallErrorKind::Denied && refusal.message.contains("offer:lan to a"),
+        refusal.code() == tonic::Code::PermissionDenied && refusal.message().contains("offer:lan to a"),
         "{refusal:?}"
     );
 }

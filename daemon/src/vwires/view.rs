@@ -8,10 +8,10 @@ use tokio::sync::mpsc;
 
 use super::limits::{CHANGES_MAX, WATCHES_MAX};
 use super::terms::Owner;
-use super::{End, Target, Wires};
-use crate::driver::guests::GuestNetwork;
-use crate::driver::refusal::{CallError, CallErrorKind};
+use super::{End, Target, Vwires, unknown};
+use crate::grpc::GuestNetwork;
 use crate::metrics::WireCounts;
+use tonic::Status;
 
 /// A caller's subscription.
 pub(super) struct Watch {
@@ -19,8 +19,8 @@ pub(super) struct Watch {
     changes: mpsc::Sender<Arc<api::WireChange>>,
 }
 
-impl Wires {
-    pub(in crate::driver) fn groups(&self) -> Vec<api::WireGroup> {
+impl Vwires {
+    pub(crate) fn groups(&self) -> Vec<api::WireGroup> {
         let mut groups = BTreeMap::new();
         for end in self.ends.values() {
             let (service, role, peer) = (&end.terms.service, end.terms.role.name(), self.peer_name(end));
@@ -37,7 +37,7 @@ impl Wires {
         groups.into_values().collect()
     }
 
-    pub(in crate::driver) fn counts(&self) -> WireCounts {
+    pub(crate) fn counts(&self) -> WireCounts {
         self.ends.values().fold(self.closed, |sum, end| WireCounts {
             ends: sum.ends + 1,
             rx_bytes: sum.rx_bytes + end.counters.rx.bytes(),
@@ -46,7 +46,7 @@ impl Wires {
     }
 
     /// The caller's end with this ID, or all its ends if the ID is empty.
-    pub(super) fn list(&self, id: &str, caller: Owner) -> Vec<api::Wire> {
+    pub(crate) fn list(&self, id: &str, caller: Owner) -> Vec<api::Wire> {
         let describe = |id: &str| self.find(id, caller).map(|end| self.describe(end));
         match id {
             "" => self.ports.keys().filter_map(|id| describe(id)).collect(),
@@ -55,11 +55,11 @@ impl Wires {
     }
 
     /// The current ends, a change without an end, and all later changes. The channel closes if its reader is too slow.
-    pub(super) fn watch(&mut self, caller: Owner) -> Result<mpsc::Receiver<Arc<api::WireChange>>, CallError> {
+    pub(crate) fn watch(&mut self, caller: Owner) -> Result<mpsc::Receiver<Arc<api::WireChange>>, Status> {
         self.watches.retain(|watch| !watch.changes.is_closed());
         if self.watches.len() >= WATCHES_MAX {
             let message = format!("{WATCHES_MAX} programs watch wires already: end a watch first");
-            return Err(CallError::new(CallErrorKind::Exhausted, message));
+            return Err(Status::resource_exhausted(message));
         }
         let (changes, receiver) = mpsc::channel(CHANGES_MAX);
         for wire in self.list("", caller).into_iter().map(Some).chain([None]) {
@@ -84,7 +84,12 @@ impl Wires {
         self.watches = watches;
     }
 
-    pub(super) fn describe(&self, end: &End) -> api::Wire {
+    /// The end with this port.
+    pub(crate) fn describe_port(&self, port: u32) -> Result<api::Wire, Status> {
+        self.at(port).map(|end| self.describe(end)).ok_or_else(unknown)
+    }
+
+    fn describe(&self, end: &End) -> api::Wire {
         let GuestNetwork { routes, dns, domain } = match end.target {
             Target::Guest(_) => self.known.guest_network.clone(),
             Target::Local(_) | Target::Remote(_) => GuestNetwork::default(),

@@ -6,7 +6,8 @@ use std::time::Duration;
 use overlay::{MeshNode, MeshView, Netcheck, PortMappingView, Why, WhyAttempt, nat_words};
 use wire::{Dependence, NatProfile, NodeId, Ports};
 
-use super::status::{Reachability, path};
+use super::status::path;
+use hopmesh::driver::Reachability;
 
 /// The NAT, the addresses and the reachability of this node.
 pub(super) fn netcheck(view: &Netcheck, reachability: &Reachability) -> api::NetcheckReply {

@@ -1,49 +1,29 @@
 //! The status, as a message of the API.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::time::Duration;
 
-use overlay::{DhtView, Drops, PathView, PeerState, PeerView, PortMappingView, Remote, View};
+use hopmesh::driver::Reachability;
+use hopmesh::proxy::ProxiedServiceView;
+use overlay::{PathView, PeerState, PeerView, Remote};
+use platform::clock;
 use wire::address::ipv6_prefix;
 use wire::credential::Claims;
 use wire::service::Protocol;
 
-use crate::proxy::ProxiedServiceView;
+use crate::grpc::exits::exits;
+use crate::grpc::guests::guests;
+use crate::grpc::membership::admission_state;
+use crate::main_loop::Daemon;
 
-/// Status information that the Node does not track.
-pub(super) struct Inputs<'a> {
-    pub(super) interface: &'a str,
-    pub(super) mtu: u32,
-    pub(super) admission: Option<api::AdmissionState>,
-    pub(super) listen: Vec<String>,
-    pub(super) uptime: Duration,
-    pub(super) drops: &'a Drops,
-    pub(super) reachability: &'a Reachability,
-    pub(super) problems: Vec<String>,
-    pub(super) names: Option<api::DnsServer>,
-    pub(super) guests: Vec<api::Guest>,
-    pub(super) wires: Vec<api::WireGroup>,
-    pub(super) proxied_services: Vec<api::ProxiedService>,
-    pub(super) exits: api::ListExitsReply,
-}
-
-/// Reachability information that the Node does not track. By default, everything is unknown.
-#[derive(Debug, Default, Clone)]
-pub(in crate::driver) struct Reachability {
-    pub(in crate::driver) port_mapping: PortMappingView,
-    /// `None` omits the DHT from the report.
-    pub(in crate::driver) dht: Option<DhtView>,
-    /// The remote addresses of the TCP streams that carry datagrams, by stream number.
-    pub(in crate::driver) streams: BTreeMap<u32, SocketAddr>,
-}
-
-/// The complete status.
-pub(super) fn status(view: &View, around: Inputs<'_>) -> api::StatusReply {
+/// The status of this node and its peers, including revoked ones if `former_members` is set.
+pub(super) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply {
+    let driver = &daemon.driver;
+    let now = clock::now();
+    let view = driver.node.view(now);
     let own = &view.own;
-    let mut problems = view.problems.clone();
-    problems.extend(around.problems);
-    let api::ListExitsReply { exits, allow_lan, is_exit } = around.exits;
+    let report = driver.report();
+    let peers = view.peers.iter().filter(|peer| former_members || peer.state != PeerState::Revoked);
+    let api::ListExitsReply { exits, allow_lan, is_exit } = exits(&driver.node, &report);
     api::StatusReply {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         network: Some(api::Network {
@@ -52,23 +32,27 @@ pub(super) fn status(view: &View, around: Inputs<'_>) -> api::StatusReply {
             ipv4_range: own.ipv4.trunc().to_string(),
             ipv6_prefix: ipv6_prefix(&own.network).to_string(),
             epoch: view.epoch,
-            admission: around.admission,
+            admission: admission_state(&driver.node),
         }),
         node: Some(api::Node {
             name: own.name.to_string(),
             id: own.node.to_string(),
-            addresses: addresses(own),
+            addresses: texts(&report.addresses),
             roles: roles(own),
         }),
-        interface: Some(api::Interface { name: around.interface.to_owned(), mtu: around.mtu }),
-        listen: around.listen,
-        uptime_s: around.uptime.as_secs(),
-        peers: view.peers.iter().map(|view| peer(view, around.reachability)).collect(),
-        drops: around.drops.counted().map(|(reason, count)| (reason.to_owned(), count)).collect(),
-        problems,
-        guests: around.guests,
-        wires: around.wires,
-        dns: around.names,
+        interface: Some(api::Interface { name: report.interface, mtu: report.mtu }),
+        listen: texts(&report.listen),
+        uptime_s: daemon.telemetry.uptime(now).as_secs(),
+        peers: peers.map(|view| peer(view, &report.reachability)).collect(),
+        drops: driver.node.drops().counted().map(|(reason, count)| (reason.to_owned(), count)).collect(),
+        problems: [view.problems.clone(), daemon.problems(&view)].concat(),
+        guests: guests(driver),
+        wires: daemon.vwires.groups(),
+        dns: report.dns.map(|dns| api::DnsServer {
+            domain: dns.domain,
+            listen: texts(&dns.listen),
+            host_resolver: dns.host,
+        }),
         registry: Some(api::RegistryStats {
             records: view.held.records as u64,
             sharded: view.held.sharded as u64,
@@ -76,7 +60,7 @@ pub(super) fn status(view: &View, around: Inputs<'_>) -> api::StatusReply {
             shards: view.held.shards,
             is_complete: view.held.is_complete,
         }),
-        proxied_services: around.proxied_services,
+        proxied_services: driver.services.proxy().views().map(proxied_service).collect(),
         exit: exits.into_iter().find(|exit| exit.is_selected),
         allow_lan,
         is_exit,
@@ -85,7 +69,7 @@ pub(super) fn status(view: &View, around: Inputs<'_>) -> api::StatusReply {
 }
 
 /// A service of another host that this machine proxies.
-pub(super) fn proxied_service(service: ProxiedServiceView) -> api::ProxiedService {
+fn proxied_service(service: ProxiedServiceView) -> api::ProxiedService {
     let protocol = match service.protocol {
         Protocol::Tcp => api::Protocol::Tcp,
         Protocol::Udp => api::Protocol::Udp,
@@ -103,19 +87,12 @@ pub(super) fn proxied_service(service: ProxiedServiceView) -> api::ProxiedServic
     }
 }
 
-/// Mesh addresses, IPv4 first.
-pub(in crate::driver) fn addresses(claims: &Claims) -> Vec<String> {
-    vec![claims.ipv4.addr().to_string(), claims.ipv6().to_string()]
-}
-
-/// The DNS section of the status.
-pub(super) fn names(view: crate::host::NameServiceView) -> api::DnsServer {
-    let listen = view.listen.iter().map(ToString::to_string).collect();
-    api::DnsServer { domain: view.domain, listen, host_resolver: view.host }
+fn texts(values: &[impl ToString]) -> Vec<String> {
+    values.iter().map(ToString::to_string).collect()
 }
 
 /// The names of a node's roles.
-pub(in crate::driver) fn roles(claims: &Claims) -> Vec<String> {
+pub(crate) fn roles(claims: &Claims) -> Vec<String> {
     let mut roles = vec![if claims.roles.admin { "admin" } else { "member" }.to_owned()];
     if claims.roles.is_public() {
         roles.push("public".to_owned());

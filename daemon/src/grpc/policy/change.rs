@@ -11,7 +11,7 @@ use wire::ChunkId;
 use wire::policy::PolicyFiles;
 
 use super::{compute, with_rego};
-use crate::driver::control_thread::ControlThread;
+use crate::control_thread::ControlThread;
 use crate::rego;
 use platform::clock;
 

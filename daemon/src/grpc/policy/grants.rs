@@ -8,8 +8,8 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::{compute, current_files, reply, with_rego};
-use crate::driver::control_thread::{ControlThread, going_down};
-use crate::driver::refusal::invalid;
+use crate::control_thread::ControlThread;
+use crate::grpc::error::{going_down, invalid};
 
 /// The notifications for one caller.
 pub(super) type Changes = BoxStream<'static, Result<api::WatchPolicyReply, Status>>;

@@ -5,7 +5,7 @@ use overlay::Output;
 use tonic::Code;
 
 use super::*;
-use crate::driver::enrol::tests::node;
+use crate::metrics::tests::node_with_seed as node;
 
 /// A snapshot of a node on which programs have put these records: names, values, and seconds until they expire.
 fn snapshot(seed: u8, records: &[(&str, &str, Option<u64>)]) -> Arc<AppRecords> {
@@ -31,11 +31,11 @@ fn a_client_watches_a_prefix_or_a_name() {
         let (prefix, name) = (prefix.to_owned(), name.map(str::to_owned));
         Selection::parse(api::WatchRecordsRequest { prefix, name })
     };
-    assert_eq!(request("hub/", None), Ok(Selection::Prefix("hub/".to_owned())));
-    assert_eq!(request("", Some("hub/door")), Ok(Selection::Name(name("hub/door"))));
+    assert_eq!(request("hub/", None).unwrap(), Selection::Prefix("hub/".to_owned()));
+    assert_eq!(request("", Some("hub/door")).unwrap(), Selection::Name(name("hub/door")));
     for (prefix, name) in [("hub/", "hub/door"), ("", "hub"), ("", "Hub/door"), ("", "hub/a b")] {
         let refused = request(prefix, Some(name)).unwrap_err();
-        assert_eq!(refused.kind, CallErrorKind::InvalidArgument, "{prefix} {name}");
+        assert_eq!(refused.code(), Code::InvalidArgument, "{prefix} {name}");
     }
 }
 
@@ -63,8 +63,8 @@ fn one_name_is_found_with_its_records_or_not_at_all() {
     let found = with_name(&held, &name("hub/door")).unwrap();
     assert_eq!(found.records.len(), 1);
     let refused = with_name(&held, &name("hub/window")).unwrap_err();
-    assert_eq!(refused.kind, CallErrorKind::NotFound);
-    assert!(refused.message.contains("`hopmesh record list hub`"), "{}", refused.message);
+    assert_eq!(refused.code(), Code::NotFound);
+    assert!(refused.message().contains("`hopmesh record list hub`"), "{}", refused.message());
 }
 
 #[test]

@@ -5,16 +5,15 @@ use wire::Name;
 use wire::record::SHARED_NODES_MAX;
 use wire::service::{Protocol, Version};
 
-use crate::driver::parse::parse_node;
-use crate::driver::refusal::{CallError, invalid};
+use crate::grpc::error::invalid;
+use crate::grpc::parse::parse_node;
+use tonic::Status;
 
 /// Default TTL in seconds. Records of a crashed node expire within a minute, and renewals cost next to nothing.
 const TTL_S_DEFAULT: u32 = 60;
 
 /// The service, and the nodes that may also publish under its name, which are not looked up yet.
-pub(super) fn parse_publish(
-    request: api::PublishRequest,
-) -> Result<(PublishedService, Vec<String>), CallError> {
+pub(super) fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<String>), Status> {
     let (protocol, sharing) = (protocol(request.protocol()), sharing(&request)?);
     let nodes = request.sharing_nodes.into_iter().map(parse_node).collect::<Result<_, _>>()?;
     let port = u16::try_from(request.port).ok().filter(|port| *port != 0);
@@ -37,11 +36,11 @@ pub(super) fn parse_publish(
     Ok((published, nodes))
 }
 
-pub(super) fn parse_unpublish(request: &api::UnpublishRequest) -> Result<(Name, Option<Version>), CallError> {
+pub(super) fn parse_unpublish(request: &api::UnpublishRequest) -> Result<(Name, Option<Version>), Status> {
     Ok((request.name.parse().map_err(invalid)?, parse_version(request.version.as_deref())?))
 }
 
-pub(super) fn parse_version(text: Option<&str>) -> Result<Option<Version>, CallError> {
+pub(super) fn parse_version(text: Option<&str>) -> Result<Option<Version>, Status> {
     text.map(|text| text.parse().map_err(invalid)).transpose()
 }
 
@@ -52,7 +51,7 @@ fn protocol(protocol: api::Protocol) -> Protocol {
     }
 }
 
-fn sharing(request: &api::PublishRequest) -> Result<Sharing, CallError> {
+fn sharing(request: &api::PublishRequest) -> Result<Sharing, Status> {
     let (sharing, named) = (request.sharing(), request.sharing_nodes.len());
     match sharing {
         api::Sharing::Nodes if (1..=SHARED_NODES_MAX).contains(&named) => Ok(Sharing::Nodes(vec![])),

@@ -5,8 +5,10 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use hopmesh::driver::ZONES_MAX;
+use overlay::{HealthCheck, Sharing};
 use overlay::{Instance, OwnershipBasis, ZoneNode, ZoneService};
-use tokio::sync::mpsc;
+use tokio::sync::{broadcast, mpsc};
 use tonic::Code;
 use wire::service::Protocol;
 use wire::{NodeId, Shard, ShardKey};
@@ -105,7 +107,7 @@ fn only_our_own_instance_has_a_target() {
     assert_eq!(targets, [None, None, Some("printer:80"), None]);
 }
 
-fn resolve(zone: &Zone, request: api::ResolveRequest) -> Result<api::ResolveReply, CallError> {
+fn resolve(zone: &Zone, request: api::ResolveRequest) -> Result<api::ResolveReply, Status> {
     Query::parse(request)?.answer(zone)
 }
 
@@ -134,26 +136,27 @@ fn resolve_says_which_kind_of_nothing_there_is() {
         (
             "mail",
             None,
-            CallErrorKind::NotFound,
+            Code::NotFound,
             "no service is called mail: `hopmesh services` lists all services, `hopmesh publish` adds one",
         ),
-        ("db", None, CallErrorKind::Precondition, "db has no instances: its owner only reserves the name"),
+        ("db", None, Code::FailedPrecondition, "db has no instances: its owner only reserves the name"),
         (
             "web",
             None,
-            CallErrorKind::Precondition,
+            Code::FailedPrecondition,
             "web has no healthy instance: 4 of the matching instances fail their health check",
         ),
         (
             "web",
             Some("mars"),
-            CallErrorKind::Precondition,
+            Code::FailedPrecondition,
             "none of the 4 instances of web has this version and these labels: `hopmesh services --json` lists them",
         ),
     ] {
         let labels = label.map(|label| ("zone".to_owned(), label.to_owned())).into_iter().collect();
         let request = api::ResolveRequest { name: name.to_owned(), labels, ..api::ResolveRequest::default() };
-        assert_eq!(resolve(&sick, request).unwrap_err(), CallError::new(kind, sentence));
+        let error = resolve(&sick, request).unwrap_err();
+        assert_eq!((error.code(), error.message()), (kind, sentence));
     }
 }
 
@@ -329,10 +332,6 @@ fn malformed_requests_to_publish_are_refused() {
             ..good.clone()
         },
     ] {
-        assert_eq!(
-            parse_publish(request.clone()).unwrap_err().kind,
-            CallErrorKind::InvalidArgument,
-            "{request:?}"
-        );
+        assert_eq!(parse_publish(request.clone()).unwrap_err().code(), Code::InvalidArgument, "{request:?}");
     }
 }

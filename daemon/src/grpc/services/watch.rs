@@ -17,7 +17,8 @@ use tonic::Status;
 use wire::{Name, NodeId, ShardKey};
 
 use super::zone::{instance, names_of};
-use crate::driver::control_thread::{ControlThread, going_down};
+use crate::control_thread::ControlThread;
+use crate::grpc::error::going_down;
 
 /// The stream of changes for one caller.
 pub(super) type Changes = Pin<Box<dyn Stream<Item = Result<api::WatchReply, Status>> + Send>>;

@@ -8,7 +8,8 @@ use wire::service::{Protocol, Version};
 use wire::{Name, NodeId, Shard};
 
 use super::request::parse_version;
-use crate::driver::refusal::{CallError, CallErrorKind, invalid};
+use crate::grpc::error::invalid;
+use tonic::Status;
 
 /// Targets of this node's proxied services, by name and version.
 pub(super) type Targets = BTreeMap<(Name, Option<Version>), Target>;
@@ -78,7 +79,7 @@ pub(super) struct Query {
 }
 
 impl Query {
-    pub(super) fn parse(request: api::ResolveRequest) -> Result<Self, CallError> {
+    pub(super) fn parse(request: api::ResolveRequest) -> Result<Self, Status> {
         Ok(Self {
             name: request.name.parse().map_err(invalid)?,
             version: parse_version(request.version.as_deref())?,
@@ -92,17 +93,17 @@ impl Query {
     }
 
     /// Returns the healthy instances that match the query. If there are none, the refusal explains why.
-    pub(super) fn answer(&self, zone: &Zone) -> Result<api::ResolveReply, CallError> {
+    pub(super) fn answer(&self, zone: &Zone) -> Result<api::ResolveReply, Status> {
         let Some(service) = zone.services.get(&self.name) else {
             let message = format!(
                 "no service is called {}: `hopmesh services` lists all services, `hopmesh publish` adds one",
                 self.name
             );
-            return Err(CallError::new(CallErrorKind::NotFound, message));
+            return Err(Status::not_found(message));
         };
         let mut wanted: Vec<&Instance> = service.healthy().filter(|instance| self.wants(instance)).collect();
         if wanted.is_empty() {
-            return Err(CallError::new(CallErrorKind::Precondition, self.why_none(service)));
+            return Err(Status::failed_precondition(self.why_none(service)));
         }
         if self.nearest {
             // The sort is stable: instances without a measurement keep their order at the end.

@@ -1,0 +1,141 @@
+//! The service `Services` of the API.
+//!
+//! Most answers are views of an [`overlay::Zone`], an immutable snapshot of all names: `zone` creates responses from it, and
+//! `watch` a stream of changes.
+
+mod request;
+#[cfg(test)]
+mod tests;
+mod watch;
+mod zone;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use hopmesh::driver::Driver;
+use overlay::{PublishedService, Zone};
+use tonic::{Request, Response, Status};
+use wire::Name;
+
+use self::request::{parse_publish, parse_unpublish};
+use self::watch::{Changes, Watching};
+use self::zone::Query;
+use super::error::{invalid, status};
+use crate::control_thread::ControlThread;
+
+/// Maximum number of concurrent watchers. Each keeps a connection open for a long time, and some must remain for other
+/// commands.
+const WATCHERS_MAX: usize = 16;
+
+#[tonic::async_trait]
+impl api::services_server::Services for ControlThread {
+    async fn publish(
+        &self,
+        call: Request<api::PublishRequest>,
+    ) -> Result<Response<api::PublishReply>, Status> {
+        let (definition, nodes) = parse_publish(call.into_inner())?;
+        // Another node may own the name.
+        self.zone_with(&definition.name).await?;
+        self.run(move |driver| publish(driver, definition, &nodes)).await.map(Response::new)
+    }
+
+    async fn unpublish(
+        &self,
+        call: Request<api::UnpublishRequest>,
+    ) -> Result<Response<api::UnpublishReply>, Status> {
+        let (name, version) = parse_unpublish(&call.into_inner())?;
+        let reply = self.run(move |driver| {
+            let withdrawn =
+                driver.services.unpublish(&mut driver.node, &name, version.as_ref()).map_err(status)?;
+            driver.save().map_err(status)?;
+            Ok(api::UnpublishReply {
+                name: name.to_string(),
+                withdrawn: u32::try_from(withdrawn.versions).unwrap_or(u32::MAX),
+                is_configured: withdrawn.is_configured,
+            })
+        });
+        reply.await.map(Response::new)
+    }
+
+    async fn list(
+        &self,
+        _: Request<api::ListServicesRequest>,
+    ) -> Result<Response<api::ListServicesReply>, Status> {
+        let reply = self.run(|driver| {
+            let targets = driver.services.proxy().views().map(|it| ((it.name, it.version), it.target));
+            Ok(zone::services(&driver.node.zone(), &targets.collect()))
+        });
+        reply.await.map(Response::new)
+    }
+
+    async fn resolve(
+        &self,
+        call: Request<api::ResolveRequest>,
+    ) -> Result<Response<api::ResolveReply>, Status> {
+        let query = Query::parse(call.into_inner())?;
+        let zone = self.zone_with(query.name()).await?;
+        Ok(Response::new(query.answer(&zone)?))
+    }
+
+    type WatchStream = Changes;
+
+    async fn watch(&self, call: Request<api::WatchRequest>) -> Result<Response<Changes>, Status> {
+        let name = call.into_inner().name.map(|name| name.parse::<Name>().map_err(invalid)).transpose()?;
+        let mut watching = self.run(|driver| start_watch(driver)).await?;
+        let unknown = name.as_ref().filter(|name| !watching.zone.knows(name));
+        if let Some(name) = unknown {
+            let found = self.find(name.clone()).await?;
+            let mut zone = Zone::clone(&watching.zone);
+            zone.services.extend(found.services.get(name).map(|service| (name.clone(), service.clone())));
+            watching.zone = Arc::new(zone);
+        }
+        Ok(Response::new(watch::stream(watching, name, self.clone())))
+    }
+}
+
+impl ControlThread {
+    /// Looks up a service on other nodes.
+    pub(super) async fn find(&self, name: Name) -> Result<Arc<Zone>, Status> {
+        self.wait(move |driver| Ok(driver.lookups.find(&mut driver.node, name))).await
+    }
+
+    /// A zone that is complete for this service name.
+    async fn zone_with(&self, name: &Name) -> Result<Arc<Zone>, Status> {
+        let zone = self.run(|driver| Ok(driver.node.zone())).await?;
+        complete(zone, name, self.find(name.clone())).await
+    }
+}
+
+/// `zone` if it is complete for this service name, otherwise the result of `lookup`.
+async fn complete(
+    zone: Arc<Zone>,
+    name: &Name,
+    lookup: impl Future<Output = Result<Arc<Zone>, Status>>,
+) -> Result<Arc<Zone>, Status> {
+    if zone.knows(name) { Ok(zone) } else { lookup.await }
+}
+
+fn publish(
+    driver: &mut Driver,
+    definition: PublishedService,
+    nodes: &[String],
+) -> Result<api::PublishReply, Status> {
+    let addresses = driver.report().addresses.into_iter().map(|ip| SocketAddr::new(ip, definition.port));
+    let reply = api::PublishReply {
+        name: definition.name.to_string(),
+        version: definition.version.as_ref().map(ToString::to_string),
+        addresses: addresses.map(|address| address.to_string()).collect(),
+        to: definition.target.as_ref().map(ToString::to_string),
+    };
+    driver.services.publish(&mut driver.node, definition, nodes).map_err(status)?;
+    driver.save().map_err(status)?;
+    Ok(reply)
+}
+
+fn start_watch(driver: &Driver) -> Result<Watching, Status> {
+    if driver.snapshots.zone_subscribers() >= WATCHERS_MAX {
+        let message = format!("{WATCHERS_MAX} watches are already open: close one of them first");
+        return Err(Status::resource_exhausted(message));
+    }
+    Ok(Watching { zone: driver.node.zone(), zones: driver.snapshots.subscribe_zones() })
+}

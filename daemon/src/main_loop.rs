@@ -1,0 +1,195 @@
+//! The main loop: runs the driver, the calls of the API, and the parts that only the daemon has.
+
+use std::time::Instant;
+
+use anyhow::{Context, Result};
+use hopmesh::driver::{Driver, Event, Shutdown};
+use overlay::{RegoRequest, View};
+use platform::clock;
+use platform::descriptor_store::Inherited;
+use platform::signal::{SignalRequest, Signals};
+use policy::RegoResults;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+
+use crate::control_thread::{ControlThread, Job, REQUESTS_MAX, ReplySender};
+use crate::grpc::{self, NewGuests, Renaming};
+use crate::launch::{Source, Started};
+use crate::reload::Reload;
+use crate::supervisor::Supervisor;
+use crate::telemetry::Telemetry;
+use crate::vwires::Vwires;
+use crate::{Ready, control, rego};
+
+/// The state of the control thread. Calls of the API act on its parts.
+pub(crate) struct Daemon {
+    pub(crate) driver: Driver,
+    pub(crate) vwires: Vwires,
+    pub(crate) telemetry: Telemetry,
+    pub(crate) reload: Reload,
+    pub(crate) renaming: Renaming,
+    pub(crate) new_guests: NewGuests,
+    supervisor: Supervisor,
+    /// The running evaluation of Rego documents, if any.
+    rego: JoinSet<(RegoResults, RegoRequest)>,
+    /// Whether the node has become ready, and that is not announced yet.
+    must_announce: bool,
+    /// Set when the node shuts down, with the caller that waits for the end.
+    ending: Option<(Shutdown, Option<ReplySender<()>>)>,
+}
+
+/// Runs a node until it shuts down.
+pub(crate) async fn run(
+    Started { member, socket, socket_path }: Started,
+    source: Source,
+    inherited: Inherited,
+    mut on_ready: Option<impl FnOnce(&Ready)>,
+) -> Result<Shutdown> {
+    // From here on, signals end the node in an orderly way.
+    let mut signals = Signals::listen()?;
+    let is_new = member.is_new;
+    let (sender, mut jobs) = mpsc::channel(REQUESTS_MAX);
+    let mut daemon = Daemon::new(Driver::start(member).await?, source, &sender);
+    daemon.telemetry.listen(daemon.driver.settings().metrics.listen).await;
+    daemon.vwires.restore(inherited, &mut daemon.driver.node);
+    let (stop_server, stopped) = oneshot::channel::<()>();
+    let server = tokio::spawn(control::serve(socket, grpc::access, grpc::services(sender), async move {
+        let _closed = stopped.await;
+    }));
+    let (shutdown, reply) = loop {
+        daemon.apply_changes().await;
+        if let Some(ending) = daemon.ending.take() {
+            break ending;
+        }
+        if std::mem::take(&mut daemon.must_announce) {
+            if let Some(report) = on_ready.take() {
+                report(&Ready::new(&mut daemon.driver, is_new));
+            }
+            daemon.supervisor.announce_ready(&daemon.driver.node);
+            continue;
+        }
+        daemon.handle_next(&mut jobs, &mut signals).await;
+    };
+    let Daemon { mut driver, mut vwires, supervisor, .. } = daemon;
+    if shutdown != Shutdown::Restart {
+        vwires.close_all(&mut driver.node);
+    }
+    if shutdown != Shutdown::NewKeys {
+        supervisor.announce_stop();
+    }
+    let closed = driver.close(shutdown).await;
+    vwires.finish(shutdown).await;
+    if shutdown == Shutdown::Leave {
+        // The socket may be in the state directory. The caller still gets its answer, because its connection stays open.
+        let _absent = std::fs::remove_file(socket_path);
+    }
+    let finished = closed.finish();
+    if let Some(reply) = reply.filter(|_| finished.is_ok()) {
+        let _gone = reply.send(Ok(()));
+    }
+    drop((stop_server, jobs));
+    server.await.context("the control server failed")?;
+    finished.map(|()| shutdown)
+}
+
+impl Daemon {
+    fn new(mut driver: Driver, source: Source, jobs: &mpsc::Sender<Job>) -> Self {
+        if rego::IS_SUPPORTED {
+            driver.node.handle_rego_support(clock::now());
+        }
+        Self {
+            vwires: Vwires::new(driver.vwire_devices()),
+            // Every local program can reach the metrics, so they get no reserved place in the queue.
+            telemetry: Telemetry::new(ControlThread::new(jobs.clone(), false), clock::now()),
+            reload: Reload::new(driver.settings().clone(), source),
+            renaming: Renaming::default(),
+            new_guests: NewGuests::default(),
+            supervisor: Supervisor::from_environment(),
+            rego: JoinSet::new(),
+            must_announce: false,
+            ending: None,
+            driver,
+        }
+    }
+
+    /// Waits for one event, and handles it.
+    async fn handle_next(&mut self, jobs: &mut mpsc::Receiver<Job>, signals: &mut Signals) {
+        let deadline = self.new_guests.deadline().into_iter().chain(self.vwires.deadline()).min();
+        tokio::select! {
+            input = self.driver.wait() => self.driver.handle(input).await,
+            Some(job) = jobs.recv() => {
+                self.driver.read_wall_clock();
+                job(self);
+            }
+            Some(Ok((results, request))) = self.rego.join_next() => self.driver.node.handle_rego(&request, results),
+            () = self.supervisor.next_heartbeat() => self.supervisor.send_heartbeat(&self.driver.node),
+            () = sleep_until(deadline) => {}
+            request = signals.next() => match request {
+                SignalRequest::Stop => self.end(Shutdown::Down, None),
+                SignalRequest::Restart => self.end(Shutdown::Restart, None),
+                SignalRequest::Reload => self.reload.request(None),
+            },
+        }
+    }
+
+    /// Carries out everything that the last event has caused.
+    async fn apply_changes(&mut self) {
+        if self.ending.is_some() {
+            return;
+        }
+        self.reload.run(&mut self.driver, &mut self.telemetry).await;
+        self.settle();
+        self.new_guests.review(&mut self.driver);
+        self.driver.apply_changes().await;
+        self.settle();
+        self.renaming.review(&self.driver.node);
+        if let Some(request) = self.driver.node.poll_rego() {
+            self.rego.spawn(async { (rego::evaluate(&request).await, request) });
+        }
+    }
+
+    /// Passes the driver's events to the other parts, until these cause no further ones.
+    pub(crate) fn settle(&mut self) {
+        loop {
+            self.driver.drain_outputs();
+            let ends = self.vwires.len();
+            while let Some(event) = self.driver.poll_event() {
+                match event {
+                    Event::Ready => self.must_announce = true,
+                    Event::Node(event) => self.telemetry.count(&event),
+                    Event::Tables => self.vwires.outdate(),
+                    Event::DeviceGone(port) => self.vwires.handle_device_gone(port, &mut self.driver.node),
+                    Event::Ended(shutdown) => return self.end(shutdown, None),
+                }
+            }
+            if self.vwires.needs_guest_network() {
+                self.vwires.review_guests(grpc::guest_network(&self.driver), &mut self.driver.node);
+            }
+            self.vwires.review(&mut self.driver.node, clock::now());
+            if self.vwires.len() == ends {
+                return;
+            }
+        }
+    }
+
+    /// Ends the main loop. `reply` is sent after the node has shut down.
+    pub(crate) fn end(&mut self, shutdown: Shutdown, reply: Option<ReplySender<()>>) {
+        self.ending = Some((shutdown, reply));
+    }
+
+    /// One sentence per problem that the Node does not know about. `view` is the Node's.
+    pub(crate) fn problems(&self, view: &View) -> Vec<String> {
+        let mut problems = self.driver.problems(view);
+        problems.extend(self.telemetry.problem());
+        problems.extend(self.reload.problem(self.driver.settings()));
+        problems.extend(control::problems());
+        problems
+    }
+}
+
+async fn sleep_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
+        None => std::future::pending().await,
+    }
+}

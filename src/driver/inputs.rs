@@ -1,0 +1,93 @@
+//! The inputs of the driver, and its events for its owner.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use platform::timer::Timer;
+use platform::underlay::{NetworkChanges, Underlay};
+use tokio::sync::mpsc::Receiver;
+use tokio::time::Interval;
+
+use super::Shutdown;
+use super::discovery::DiscoveryEvent;
+use super::enrol::Joined;
+use super::reachability::ReachabilityEvent;
+use crate::dns::LookupRequest;
+use crate::health::Verdict;
+use crate::worker::ToNode;
+
+/// How often the Node gets the wall-clock time, in addition to every command. Only credentials and invites depend on
+/// it, and the Node should notice a corrected clock before the user wonders.
+const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum number of further worker messages that are handled before the Node's outputs are carried out.
+const SLOW_BATCH: usize = 64;
+
+/// Something that has happened, for [`Driver::handle`](super::Driver::handle).
+pub struct Input(pub(super) InputKind);
+
+pub(super) enum InputKind {
+    /// `None` if the workers have ended, which means that the interface is gone.
+    Worker(Option<ToNode>),
+    DnsLookup(LookupRequest),
+    Discovery(DiscoveryEvent),
+    Reachability(ReachabilityEvent),
+    /// Addresses, links or routes have changed.
+    Network,
+    /// Another program may have changed our settings.
+    Host,
+    Rotation(Box<Result<Joined>>),
+    Health(Verdict),
+    WallClock,
+    Deadline,
+}
+
+/// News for the owner of a driver.
+#[derive(Debug)]
+pub enum Event {
+    /// The node knows the network's names, or no other member has replied within two seconds. Comes once.
+    Ready,
+    /// The state of the Node has changed. The driver has logged it.
+    Node(overlay::Event),
+    /// The workers have new tables: sessions, paths, guests or the policy may have changed.
+    Tables,
+    /// The device of the virtual wire with this port was deleted.
+    DeviceGone(u32),
+    /// The node cannot continue: call [`Driver::close`](super::Driver::close).
+    Ended(Shutdown),
+}
+
+/// The inputs that belong to no other part: messages of threads, notices of the system, and time.
+pub(super) struct Inputs {
+    from_worker: Receiver<ToNode>,
+    lookups: Receiver<LookupRequest>,
+    changes: Box<dyn NetworkChanges>,
+    timer: Timer,
+    wall_clock: Interval,
+}
+
+impl Inputs {
+    pub(super) fn new(
+        from_worker: Receiver<ToNode>,
+        lookups: Receiver<LookupRequest>,
+        underlay: &dyn Underlay,
+    ) -> Result<Self> {
+        let wall_clock = tokio::time::interval(WALL_CLOCK_INTERVAL);
+        Ok(Self { from_worker, lookups, changes: underlay.changes()?, timer: Timer::new()?, wall_clock })
+    }
+
+    /// Waits for the next input, at most until `deadline`. Cancel-safe.
+    pub(super) async fn next(&mut self, deadline: Instant) -> InputKind {
+        tokio::select! {
+            message = self.from_worker.recv() => InputKind::Worker(message),
+            Some(request) = self.lookups.recv() => InputKind::DnsLookup(request),
+            Ok(()) = self.changes.next() => InputKind::Network,
+            _ = self.wall_clock.tick() => InputKind::WallClock,
+            () = self.timer.sleep_until(deadline) => InputKind::Deadline,
+        }
+    }
+
+    /// `first`, and a batch of further messages that wait.
+    pub(super) fn worker_batch(&mut self, first: ToNode) -> impl Iterator<Item = ToNode> {
+        std::iter::once(first).chain(std::iter::from_fn(|| self.from_worker.try_recv().ok()).take(SLOW_BATCH))
+    }
+}

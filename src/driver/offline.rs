@@ -1,0 +1,46 @@
+//! The membership of a machine whose node is not running.
+
+use std::path::Path;
+
+use overlay::state::StateFile;
+use platform::host::Host;
+
+use super::state;
+use crate::host;
+use crate::store::StateDirectory;
+
+/// Whether this state directory contains a membership. An admin may have revoked it since. Needs only search
+/// permission on the directory.
+#[must_use]
+pub fn is_member(state_dir: &Path) -> bool {
+    state::store_file(StateFile::Network).path_in(state_dir).exists()
+}
+
+/// Gives up the membership of a node that is not running, and overwrites and removes its keys. The other nodes are
+/// not notified; an admin may revoke this one.
+///
+/// # Errors
+/// When there is no membership, when this machine holds the root key and `force` is not set, or when a file cannot be
+/// removed.
+pub async fn leave_offline(machine: &mut dyn Host, state_dir: &Path, force: bool) -> anyhow::Result<()> {
+    if !state_dir.exists() {
+        anyhow::bail!("this machine is not a member: there is no state in {}", state_dir.display());
+    }
+    StateDirectory::take_over(state_dir)?;
+    let directory = StateDirectory::open(state_dir)?;
+    if !force {
+        match state::load(&directory)? {
+            Some(loaded) if loaded.network.root.is_some() => {
+                return Err(overlay::CommandError::LastRoot.into());
+            }
+            Some(_) | None => {}
+        }
+    }
+    // Only this directory records the changes that a killed node made to the machine, so undo them first.
+    host::release(machine, &directory).await?;
+    let wiped = directory.wipe()?;
+    if !wiped.left.is_empty() {
+        tracing::warn!(left = ?wiped.left, "kept files in the state directory that do not belong to Hopmesh");
+    }
+    Ok(())
+}

@@ -1,0 +1,71 @@
+//! The parameters of the Node, from the saved state and the configuration.
+
+use std::time::Duration;
+
+use overlay::{DialStreams, Node, Params};
+use platform::{clock, entropy};
+use wire::handshake::Suite;
+
+use super::state::Loaded;
+use crate::host::consent;
+
+pub(super) fn make_node(loaded: Loaded, settings: &config::Settings, test_port: u16) -> Node {
+    let params = Params {
+        identity: loaded.identity,
+        network: loaded.network,
+        invites: loaded.invites,
+        records: loaded.records,
+        contacts: loaded.contacts,
+        published_services: loaded.published_services,
+        guests: loaded.guests,
+        app_records: loaded.app_records,
+        leases: loaded.leases,
+        rekey_after: Duration::from_secs(settings.session.rekey_after_s),
+        suites: quick_suites(),
+        revisions: wire::Revisions::OURS,
+        full_replication_max: settings.registry.full_replication_max,
+        hop: hop_params(settings),
+        exit: exit_params(settings),
+        streams: match (settings.stream.enabled, loaded.by_tcp) {
+            (false, _) => DialStreams::Never,
+            (true, false) => DialStreams::WhenAlone,
+            (true, true) => DialStreams::AtOnce,
+        },
+        mtu_max: settings.interface.mtu.unwrap_or(overlay::MTU_MAX),
+        test_port,
+        seed: entropy::seed(),
+        unix_s: clock::unix_s(),
+    };
+    let mut node = Node::new(params, clock::now());
+    node.handle_exposure(consent::exposure(&settings.inbound));
+    node.handle_offers(loaded.offers, clock::now());
+    node
+}
+
+/// Applies the settings that the Node can change while it runs.
+pub(super) fn apply(node: &mut Node, settings: &config::Settings) {
+    let rekey_after = Duration::from_secs(settings.session.rekey_after_s);
+    node.handle_settings(rekey_after, hop_params(settings), exit_params(settings), clock::now());
+}
+
+/// Limits for the traffic that this machine relays for other members.
+fn hop_params(settings: &config::Settings) -> overlay::HopParams {
+    overlay::HopParams { enabled: settings.hop.enabled, rate_max: settings.hop.bytes_per_second() }
+}
+
+/// Limits for the internet traffic that this machine forwards for other members when it is an exit.
+fn exit_params(settings: &config::Settings) -> overlay::ExitParams {
+    overlay::ExitParams { rate_max: settings.exit.bytes_per_second() }
+}
+
+/// The cipher suites that are fast on this machine, best first.
+fn quick_suites() -> Vec<Suite> {
+    #[cfg(target_arch = "x86_64")]
+    let aes = std::arch::is_x86_feature_detected!("aes") && std::arch::is_x86_feature_detected!("pclmulqdq");
+    #[cfg(target_arch = "aarch64")]
+    let aes =
+        std::arch::is_aarch64_feature_detected!("aes") && std::arch::is_aarch64_feature_detected!("pmull");
+    #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+    let aes = false;
+    if aes { vec![Suite::Aes256Gcm, Suite::ChaCha20Poly1305] } else { vec![Suite::ChaCha20Poly1305] }
+}
