@@ -12,6 +12,7 @@ mod graph;
 mod links;
 mod renames;
 mod retries;
+mod routers;
 mod samples;
 mod sources;
 
