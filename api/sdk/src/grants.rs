@@ -1,6 +1,6 @@
 //! The cache of grants. It spares the daemon a call for each request, and answers while the daemon restarts.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -9,6 +9,7 @@ use tokio::sync::Mutex;
 use tonic::{Code, Result};
 
 use crate::Node;
+use crate::limits::CACHED_MACHINES_MAX;
 
 /// The replies of [`Node::grants`]. Each is valid until [`Node::changes`] reports the next change.
 #[derive(Debug)]
@@ -33,7 +34,7 @@ impl GrantCache {
         self.replies.load(machine, version, self.node.grants(machine)).await
     }
 
-    /// Like [`Self::current`], but an outdated reply stays in force for as long as the daemon does not answer.
+    /// Like [`Self::current`], but an outdated reply stays in force while the daemon is down.
     ///
     /// # Errors
     /// `NOT_FOUND` if the machine is not a member. Another code if there is no reply at all.
@@ -47,8 +48,6 @@ impl GrantCache {
 struct Replies {
     /// The version and the reply, by machine.
     machines: RefCell<BTreeMap<String, (u64, Rc<GrantsReply>)>>,
-    /// The highest version in `machines`.
-    newest: Cell<u64>,
     /// Held during a call to the daemon, so that many requests after a change cause one call.
     fetching: Mutex<()>,
 }
@@ -74,10 +73,10 @@ impl Replies {
             machines.remove(machine);
         }
         let reply = Rc::new(fetched?);
-        if version > self.newest.get() {
-            // Only two versions are kept, so machines that are no longer asked for do not accumulate.
-            let previous = self.newest.replace(version);
-            machines.retain(|_, (version, _)| *version == previous);
+        if machines.len() >= CACHED_MACHINES_MAX && !machines.contains_key(machine) {
+            let oldest =
+                machines.iter().min_by_key(|(_, (version, _))| *version).map(|(name, _)| name.clone());
+            machines.remove(&oldest.unwrap_or_default());
         }
         machines.insert(machine.to_owned(), (version, reply.clone()));
         Ok(reply)
@@ -137,12 +136,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_unused_reply_is_dropped_after_two_changes() {
+    async fn the_last_reply_survives_changes_until_the_cache_is_full() {
         let replies = Replies::default();
-        replies.load("unused", 1, reply("")).await.unwrap();
-        replies.load("a", 2, reply("")).await.unwrap();
-        assert!(replies.last("unused").is_some());
-        replies.load("a", 3, reply("")).await.unwrap();
-        assert!(replies.last("unused").is_none());
+        replies.load("oldest", 1, reply("")).await.unwrap();
+        for number in 2..=CACHED_MACHINES_MAX as u64 {
+            replies.load(&number.to_string(), number, reply("")).await.unwrap();
+        }
+        assert!(replies.last("oldest").is_some());
+        replies.load("newest", u64::MAX, reply("")).await.unwrap();
+        assert!(replies.last("oldest").is_none());
     }
 }

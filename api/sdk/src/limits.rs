@@ -24,3 +24,5 @@ pub(crate) const REQUEST_MAX: u32 = 16 << 10;
 pub(crate) const MESSAGE_MAX: u32 = 32 << 20;
 /// Connections of one user to a control socket, so that no user can lock the others out.
 pub(crate) const CONTROL_CONNECTIONS_MAX: usize = 256;
+/// Machines whose grants are cached: more than one instance talks to at a time. The oldest reply makes room.
+pub(crate) const CACHED_MACHINES_MAX: usize = 4096;

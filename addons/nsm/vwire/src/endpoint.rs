@@ -72,19 +72,18 @@ impl Endpoint {
         checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                            _ = &mut server => {}
-                            _ = checks.tick(), if !self.vwires.borrow().is_empty() => self.expire(Instant::now()),
-                            Some(call) = calls.recv() => match call {
-                                Call::Close(id) => self.close(&id),
-                                Call::Request(manager, connection, reply) => {
-            let endpoint = self.clone();
-            let interface = self.admit(&connection.id);
-                                    tokio::task::spawn_local(async move {
-                                        let _gone = reply.send(async { endpoint.answer(&manager, *connection, interface?).await }.await);
-                                    });
-                                }
-                            },
-                        }
+                _ = &mut server => {}
+                _ = checks.tick(), if !self.vwires.borrow().is_empty() => self.expire(Instant::now()),
+                Some(call) = calls.recv() => match call {
+                    Call::Close(id) => self.close(&id),
+                    Call::Request(manager, connection, reply) => {
+                        let endpoint = self.clone();
+                        let interface = self.admit(&connection.id);
+                        let answer = async move { endpoint.answer(&manager, *connection, interface?).await };
+                        tokio::task::spawn_local(async move { drop(reply.send(answer.await)) });
+                    }
+                },
+            }
         }
     }
 
