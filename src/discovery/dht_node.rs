@@ -110,4 +110,14 @@ mod tests {
         let now = clock::now();
         assert!((0..10_000).all(|bits| budget.allows(Ipv4Addr::from_bits(bits), now)));
     }
+
+    #[tokio::test]
+    async fn a_taken_port_is_named_and_so_is_a_host_of_the_wrong_family() {
+        let listen = "127.0.0.1:0".parse().unwrap();
+        let node = start(listen, vec![]).await.unwrap();
+        let taken = node.info().await.local_addr();
+        assert!(start(taken, vec![]).await.unwrap_err().to_string().contains("in use"));
+        let error = resolve(&["[::1]:5".parse().unwrap()]).await.unwrap_err();
+        assert!(error.to_string().contains("IPv4"), "{error}");
+    }
 }

@@ -2,7 +2,9 @@
 
 mod class;
 
-pub use class::{BlockSize, NOT_INTERNET, PRIVATE, is_internet, is_lan_range, is_private, is_private_range};
+pub use class::{
+    BlockSize, NOT_INTERNET, PRIVATE, is_internet, is_lan_range, is_local, is_private, is_private_range,
+};
 
 use crate::{GuestKey, NetworkId, NodeId};
 use ipnet::Ipv6Net;

@@ -65,6 +65,13 @@ pub fn is_private(address: IpAddr) -> bool {
     address.is_loopback() || LINK_LOCAL.contains(&address) || is_private_range(&address.into())
 }
 
+/// Whether an address is on this machine or can be on its LAN. Unlike [`is_private`], this excludes the inside of a
+/// carrier-grade NAT, because a home router translates addresses on the way there.
+#[must_use]
+pub fn is_local(address: IpAddr) -> bool {
+    address.is_loopback() || is_lan_range(&address.into())
+}
+
 /// Whether a range lies in [`PRIVATE`].
 #[must_use]
 pub fn is_private_range(range: &IpNet) -> bool {

@@ -103,8 +103,9 @@ pub(crate) struct Discovery {
 }
 
 impl Discovery {
-    pub(super) fn new(secrets: &Secrets) -> Self {
-        let table_key = wire::secret::derive(secrets.current().bytes(), b"address record limiter");
+    /// `seed` must be private: a member who knew it could choose an address that shares a victim's budget.
+    pub(super) fn new(secrets: &Secrets, seed: &[u8; 32]) -> Self {
+        let table_key = wire::secret::derive(seed, b"address record limiter");
         Self {
             carriers: Carriers::default(),
             limiter: Arc::new(AddressRecordLimiter::new(secrets)),

@@ -37,7 +37,7 @@ impl Peering {
             relay: Relay::new(params.hop, now),
             link_states: LinkStates::new(now),
             streams: Streams::new(params.streams, now),
-            discovery: Discovery::new(&params.network.secrets),
+            discovery: Discovery::new(&params.network.secrets, &params.seed),
             connections: ConnectionManager::new(now),
             vwires: Vwires::default(),
             pings: Pings::default(),

@@ -9,7 +9,7 @@ use nat::{DialBack, Observer, Remote, SocketId, Topology};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
-use wire::address::is_private;
+use wire::address::is_local;
 use wire::control::Message;
 use wire::{Candidate, Dependence, NatProfile, NodeId, Ports, Revision};
 
@@ -74,7 +74,7 @@ impl Prober {
         let (Remote::Udp { socket, address }, Some(observed)) = (remote, observed) else { return };
         let observed = observed.socket_address();
         // A neighbour in the same private network cannot tell how we look from outside.
-        if context.is_inside(observed) || (is_private(address.ip()) && is_private(observed.ip())) {
+        if context.is_inside(observed) || (is_local(address.ip()) && is_local(observed.ip())) {
             return;
         }
         // A host with several addresses has several sockets on the main port.

@@ -9,7 +9,7 @@ use nat::{Remote, SocketId};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Instant;
-use wire::address::is_private;
+use wire::address::is_local;
 use wire::control::Message;
 use wire::{Dependence, NodeId};
 
@@ -56,7 +56,7 @@ impl Sampler {
                     .address()
                     .is_some_and(|other| OPERATOR.block_of(other.ip()) != OPERATOR.block_of(address.ip()))
             };
-            if address.is_ipv4() && !is_private(address.ip()) && observers.iter().all(is_new) {
+            if address.is_ipv4() && !is_local(address.ip()) && observers.iter().all(is_new) {
                 observers.push((node, remote));
             }
         }
@@ -107,7 +107,7 @@ impl Sampler {
     /// Stores the other port of a peer, which we can use for measurements.
     pub(super) fn handle_other_port(&mut self, node: NodeId, port: u16, remote: Remote) {
         let Remote::Udp { socket: SocketId::MAIN, address } = remote else { return };
-        if port != 0 && port != address.port() && !is_private(address.ip()) {
+        if port != 0 && port != address.port() && !is_local(address.ip()) {
             let other = SocketAddr::new(address.ip(), port);
             self.other_ports.entry(node).or_insert((other, None)).0 = other;
         }
