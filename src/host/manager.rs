@@ -218,9 +218,9 @@ impl HostManager {
     /// Undoes the changes to the machine, except for the kill switch. With `is_restart`, packets for the mesh are still
     /// dropped afterwards.
     pub(crate) async fn stop(&mut self, is_restart: bool, directory: &StateDirectory) {
-        // Our DNS server answers until the host's resolver is restored.
+        // The DNS server must not outlive the rules that keep other networks away from it.
+        self.stop_names(directory).await;
         self.host.undo(is_restart, directory).await;
-        self.desired.names.stop();
     }
 
     /// Opens the kill switch, because this machine is no longer a member.

@@ -55,6 +55,8 @@ impl Host for Unmanaged {
     }
 
     fn open_kill_switch<'a>(&'a mut self, _: &'a str) -> BoxFuture<'a, Result<(), HostError>> {
-        Box::pin(ready(Ok(())))
+        // Success would erase the saved choice, while a kill switch that hopmeshd has closed stays closed.
+        let refusal = "this node does not manage its machine: run `hopmesh exit use none`";
+        Box::pin(ready(Err(HostError::KillSwitch(refusal.into()))))
     }
 }
