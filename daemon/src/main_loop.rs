@@ -72,24 +72,27 @@ pub(crate) async fn run(
     };
     let Daemon { mut driver, mut vwires, supervisor, .. } = daemon;
     if shutdown != Shutdown::Restart {
+        // First, so that every neighbour gets the withdrawals of guests at once.
+        driver.node.begin_close(clock::now());
         vwires.close_all(&mut driver.node);
     }
     if shutdown != Shutdown::NewKeys {
         supervisor.announce_stop();
     }
-    let closed = driver.close(shutdown).await;
+    let mut closed = driver.close(shutdown).await;
     vwires.finish(shutdown).await;
     if shutdown == Shutdown::Leave {
         // The socket may be in the state directory. The caller still gets its answer, because its connection stays open.
         let _absent = std::fs::remove_file(socket_path);
     }
+    let worked = closed.stop_workers();
     let finished = closed.finish();
     if let Some(reply) = reply.filter(|_| finished.is_ok()) {
         let _gone = reply.send(Ok(()));
     }
     drop((stop_server, jobs));
     server.await.context("the control server failed")?;
-    finished.map(|()| shutdown)
+    finished.and(worked).map(|()| shutdown)
 }
 
 impl Daemon {
@@ -140,8 +143,15 @@ impl Daemon {
         self.reload.run(&mut self.driver, &mut self.telemetry).await;
         self.settle();
         self.new_guests.review(&mut self.driver);
-        self.driver.apply_changes().await;
-        self.settle();
+        loop {
+            self.driver.apply_changes().await;
+            let ends = self.vwires.len();
+            self.settle();
+            // The end of a guest's wire changes the host again.
+            if self.vwires.len() == ends {
+                break;
+            }
+        }
         self.renaming.review(&self.driver.node);
         if let Some(request) = self.driver.node.poll_rego() {
             self.rego.spawn(async { (rego::evaluate(&request).await, request) });

@@ -73,16 +73,22 @@ pub struct Closed {
 }
 
 impl Closed {
-    /// Stops the workers, which removes the interface. Then releases the state directory, or wipes it if the node
-    /// leaves the network.
+    /// Stops the workers, which removes the interface. Does nothing the second time.
+    ///
+    /// # Errors
+    /// If a worker had failed.
+    pub fn stop_workers(&mut self) -> anyhow::Result<()> {
+        let Some((workers, guest_thread)) = self.threads.take() else { return Ok(()) };
+        guest_thread.stop();
+        workers.stop()
+    }
+
+    /// Stops the workers. Then releases the state directory, or wipes it if the node leaves the network.
     ///
     /// # Errors
     /// If a worker had failed, or the state cannot be wiped.
-    pub fn finish(self) -> anyhow::Result<()> {
-        let worked = self.threads.map_or(Ok(()), |(workers, guest_thread)| {
-            guest_thread.stop();
-            workers.stop()
-        });
+    pub fn finish(mut self) -> anyhow::Result<()> {
+        let worked = self.stop_workers();
         match self.shutdown {
             Shutdown::Leave => self.files.wipe()?,
             Shutdown::Down | Shutdown::Restart | Shutdown::NewKeys => drop(self.files),
