@@ -43,6 +43,26 @@ pub struct LaunchParams {
     pub source: Source,
 }
 
+impl LaunchParams {
+    /// The name of the network, if it was given or is in a valid invite.
+    fn network_name(&self) -> Option<String> {
+        match (&self.network, &self.launch) {
+            (None, Launch::Join { invite }) => {
+                Some(invite.parse::<wire::Invite>().ok()?.network_name.to_string())
+            }
+            (given, _) => given.clone(),
+        }
+    }
+
+    /// The parameters for starting the same member again.
+    fn into_restart(self) -> Self {
+        let network = self.network_name();
+        // Read the configuration as at any start. If the file is broken now, use the last one.
+        let settings = (self.source.read)().unwrap_or(self.settings);
+        Self { network, settings, node_name: None, launch: Launch::Up, ..self }
+    }
+}
+
 /// Gives access to the configuration while a node is running.
 #[derive(Clone)]
 pub struct Source {
@@ -74,9 +94,7 @@ pub fn run(
         if shutdown != Shutdown::NewKeys {
             return Ok(());
         }
-        // Read the configuration as at any start. If the file is broken now, use the last one.
-        let settings = (params.source.read)().unwrap_or(params.settings);
-        params = LaunchParams { settings, node_name: None, launch: Launch::Up, ..params };
+        params = params.into_restart();
     }
 }
 
@@ -101,11 +119,7 @@ async fn start(params: &LaunchParams, on_progress: &mut dyn FnMut(&Progress)) ->
         Launch::Open => driver::Launch::Open,
         Launch::Join { invite } => driver::Launch::Join(Box::new(invite.parse()?)),
     };
-    let network = match (&params.network, &launch) {
-        (None, driver::Launch::Join(invite)) => Some(invite.network_name.as_str()),
-        (given, _) => given.as_deref(),
-    };
-    let mut paths = Paths::new(network, params.state_dir.as_deref());
+    let mut paths = Paths::new(params.network_name().as_deref(), params.state_dir.as_deref());
     let params = StartParams {
         state_dir: paths.state_dir.clone(),
         network: params.network.clone(),
@@ -129,4 +143,24 @@ fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     // Do not wait for unanswered name lookups: they would block for half a minute.
     runtime.shutdown_background();
     outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_joined_node_restarts_in_the_network_of_its_invite() {
+        let link =
+            wire::open::link(wire::NetworkId([7; 16]), "lab".parse().unwrap(), wire::NodeId([1; 32]), vec![]);
+        let params = LaunchParams {
+            network: None,
+            state_dir: None,
+            settings: config::Settings::default(),
+            node_name: None,
+            launch: Launch::Join { invite: link.to_string() },
+            source: Source { read: Rc::new(|| Err(String::new())), set_log_level: |_| {} },
+        };
+        assert_eq!(params.into_restart().network_name().as_deref(), Some("lab"));
+    }
 }
