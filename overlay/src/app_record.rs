@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_selected_by_name_and_prefix_in_one_order() {
+    fn records_are_selected_by_name_or_prefix_and_sorted() {
         let names = ["hub/b", "hub/a/c", "work/a", "hub/a", "hub/ab", "hub/a"];
         let held: Vec<AppRecord> =
             names.iter().zip(1..).map(|(name, owner)| record(owner, name, false)).collect();

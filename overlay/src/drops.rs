@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_by_name() {
+    fn drops_are_counted_by_reason() {
         let drops = Drops::default();
         drops.count(DropReason::SendError);
         drops.count(DropReason::BadMac1);

@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_label_means_one_thing_once() {
+    fn a_removed_label_stays_invalid_when_its_slot_is_reused() {
         let mut table = LabelTable::default();
         let first = table.insert("a", 7, 2).unwrap();
         let second = table.insert("b", 7, 2).unwrap();
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_for_workers_follows_what_changes() {
+    fn the_worker_copy_updates_only_changed_chunks() {
         let mut table = LabelTable::default();
         let mut copy = Labels::default();
         let as_label = |is_end: &bool| is_end.then_some(Label::End);
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_carried_once_and_other_datagrams_always() {
+    fn only_duplicate_datagrams_are_not_relayed() {
         let carried = Relayed::default();
         assert!(carried.note(Some(5), 10));
         assert!(!carried.note(Some(5), 10));
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_budget_ends_and_is_refilled() {
+    fn a_budget_carries_over_debt_but_not_credit() {
         let budget = Budget::default();
         assert!(!budget.take(1));
         assert!(budget.should_notify() && !budget.should_notify());

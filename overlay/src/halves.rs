@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_are_joined_in_whatever_order_they_come() {
+    fn halves_are_joined_in_any_order() {
         let halves = Halves::default();
         assert_eq!(halves.join(None, Fragment::First, 7, b"ab"), None);
         assert_eq!(halves.join(None, Fragment::Second, 20, b"z"), None);
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_different_packets_stay_apart() {
+    fn halves_of_different_packets_are_not_joined() {
         let halves = Halves::default();
         assert_eq!(halves.join(None, Fragment::First, 7, b"a"), None);
         for (half, counter) in
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn few_wait() {
+    fn the_oldest_waiting_half_is_evicted_at_the_limit() {
         let halves = Halves::default();
         for number in 0..=WAITING_MAX as u64 {
             assert_eq!(halves.join(None, Fragment::First, number * 2, b"a"), None);

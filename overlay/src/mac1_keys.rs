@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn each_secret_has_its_place_and_others_have_none() {
+    fn mac1_identifies_known_secrets_and_rejects_others() {
         let mac1_keys = mac1_keys();
         assert_eq!(judge(&mac1_keys, &secret(2, 3)), (Ok(()), Some(0)));
         assert_eq!(judge(&mac1_keys, &secret(2, 2)), (Ok(()), Some(1)));
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_under_an_earlier_secret_leaves_the_latest_its_place() {
+    fn a_flood_under_an_earlier_secret_does_not_block_the_latest() {
         let mac1_keys = mac1_keys();
         for _ in 0..EARLIER_HANDED_OVER_MAX {
             assert_eq!(judge(&mac1_keys, &secret(1, 1)).0, Ok(()));

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_only_after_the_end() {
+    fn an_incomplete_handshake_yields_no_keys() {
         let (mut initiator, _) = handshake();
         initiator.write(b"").unwrap();
         assert!(initiator.finish().is_err());

@@ -51,7 +51,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn each_counter_once_in_order_and_out_of_order() {
+    fn each_counter_is_accepted_once_in_any_order() {
         let window = ReplayWindow::default();
         for counter in [0, 1, 5, 3, 2, 4, 100, 99] {
             assert!(window.accept(counter), "{counter}");
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn the_window_is_exactly_as_wide_as_it_says() {
+    fn the_window_has_exactly_its_declared_width() {
         let window = ReplayWindow::default();
         let top = 1_000_000;
         assert!(window.accept(top));

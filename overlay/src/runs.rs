@@ -59,7 +59,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_run_that_comes_back_is_another_machine() {
+    fn a_returning_run_id_reveals_a_duplicate_machine() {
         #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
         let now = Instant::now();
         let mut runs = Runs::default();

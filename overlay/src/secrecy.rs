@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_secret_in_use_outlives_exchanges_that_never_end() {
+    fn the_secret_in_use_survives_unfinished_exchanges() {
         let (mut a, mut b, mut random) = (Secrecy::default(), Secrecy::default(), Random::new([1; 32]));
         let (id, ciphertext) = b.answer(&a.ask(&mut random, now()), &mut random).unwrap();
         assert!(a.take_answer(id, &ciphertext) && b.named(id).is_some());

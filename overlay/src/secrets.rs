@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_that_comes_into_use_again_is_no_earlier_one() {
+    fn a_reused_secret_is_removed_from_the_earlier_secrets() {
         let mut secrets = Secrets::new(secret(1));
         secrets.replace(secret(2), 1);
         secrets.replace(secret(1), 2);

@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn both_suites_carry_both_ways() {
+    fn both_suites_round_trip_in_both_directions() {
         for suite in [Suite::ChaCha20Poly1305, Suite::Aes256Gcm] {
             let (a, b) = pair(suite);
             for length in [0, 1, 20, 1420, 65_000] {
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_ends_with_its_counters() {
+    fn a_session_ends_when_its_counter_is_exhausted() {
         let (a, b) = pair(Suite::Aes256Gcm);
         a.counter.store(REJECT_AFTER_COUNTER - 1, Relaxed);
         let last = sealed(&a, b"last");

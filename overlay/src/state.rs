@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_network_come_back() {
+    fn identity_and_network_round_trip() {
         let (identity, network) = network();
         let read = Identity::decode(&identity.encode()).unwrap();
         assert_eq!((read.node(), read.noise_key()), (identity.node(), identity.noise_key()));
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn earlier_secrets_come_back_and_a_file_without_any_is_read() {
+    fn the_network_round_trips_with_and_without_earlier_secrets() {
         let (identity, mut network) = network();
         let epochs = |network: &Network| -> Vec<(u32, [u8; 32])> {
             let read = Network::decode(&network.encode(), &identity).unwrap();
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_come_back() {
+    fn invites_and_contacts_round_trip() {
         let invite = IssuedInvite {
             id: InviteId([1; 16]),
             secret: [2; 16].into(),

@@ -304,7 +304,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_network_in_public_addresses_is_not_the_internet() {
+    fn a_public_mesh_range_is_not_exit_traffic() {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let routes = Routes {
             network: vec!["11.7.0.0/16".parse().unwrap()],

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn fragments_together_are_the_packet() {
+    fn fragments_reassemble_to_the_original_packet() {
         for (length, place) in [(1301, 0), (1420, 100), (5000, MORE_FRAGMENTS), (65_535, 0), (64_000, 100)]
             .into_iter()
             .flat_map(|(length, place)| [(length, place), (length, place | MORE_FRAGMENTS)])

@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_label_stands_before_each() {
+    fn each_datagram_is_prefixed_with_its_label() {
         let (mut batches, mut bytes) = (SegmentBatches::new(), vec![]);
         let to = Destination { label: Some(0x0102), ..to(1) };
         for _ in 0..2 {

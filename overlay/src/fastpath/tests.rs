@@ -86,7 +86,7 @@ impl Pair {
 }
 
 #[test]
-fn a_packet_becomes_a_datagram_and_the_same_packet_again() {
+fn a_sealed_packet_opens_unchanged() {
     let pair = Pair::new();
     for family in [0, 1] {
         for length in [1, 100, 1400] {
@@ -120,7 +120,7 @@ fn both_sides_count_packets_and_their_bytes() {
 }
 
 #[test]
-fn a_packet_without_a_session_is_handed_over_untouched() {
+fn a_packet_without_a_session_is_staged() {
     let mut pair = Pair::new();
     pair.lab.lose = Box::new(|_| true);
     pair.lab.run(200 * SECOND);
@@ -131,7 +131,7 @@ fn a_packet_without_a_session_is_handed_over_untouched() {
 }
 
 #[test]
-fn packets_that_must_not_leave_are_dropped_for_a_reason() {
+fn invalid_outbound_packets_are_dropped_with_a_reason() {
     let pair = Pair::new();
     let outcome =
         |source: IpAddr, destination: &str| pair.outbound(&packet(source, address(destination), b"x")).0;
@@ -160,7 +160,7 @@ fn packets_that_must_not_leave_are_dropped_for_a_reason() {
 }
 
 #[test]
-fn buffers_of_any_length_are_survived() {
+fn truncated_and_garbage_buffers_are_dropped() {
     let pair = Pair::new();
     let whole = packet(pair.a[0], pair.b[0], b"payload");
     for length in 0..whole.len() {
@@ -215,7 +215,7 @@ fn the_inner_destination_must_be_ours() {
 }
 
 #[test]
-fn sealed_garbage_is_no_packet() {
+fn a_malformed_inner_packet_is_dropped() {
     let pair = Pair::new();
     let good = packet(pair.a[0], pair.b[0], b"x");
     for plaintext in [&b""[..], b"\x45", b"hello, this is no packet", &good[..good.len() - 1]] {
@@ -225,7 +225,7 @@ fn sealed_garbage_is_no_packet() {
 }
 
 #[test]
-fn forged_replayed_and_homeless_datagrams_are_told_apart() {
+fn forged_replayed_and_sessionless_datagrams_have_distinct_drop_reasons() {
     let pair = Pair::new();
     let good = pair.sealed(PlaintextKind::Data, &packet(pair.a[0], pair.b[0], b"x"));
     for at in 0..good.len() {
@@ -251,7 +251,7 @@ fn forged_replayed_and_homeless_datagrams_are_told_apart() {
 }
 
 #[test]
-fn a_new_address_is_told_once_until_the_node_has_looked() {
+fn a_new_address_is_reported_once_until_the_node_handles_it() {
     let mut pair = Pair::new();
     let elsewhere = Remote::udp("198.51.100.1:9".parse().unwrap());
     let inner = packet(pair.a[0], pair.b[0], b"x");
@@ -272,7 +272,7 @@ fn a_new_address_is_told_once_until_the_node_has_looked() {
 }
 
 #[test]
-fn the_first_use_of_a_session_is_told_once() {
+fn the_first_use_of_a_session_is_reported_once() {
     let mut pair = Pair::new();
     pair.lab.machines[0].is_up = false;
     pair.lab.lose = Box::new(|f| matches!(Datagram::parse(&f.bytes), Some(Datagram::Control(_))));
@@ -357,7 +357,7 @@ fn left_out(packet: &[u8], size: Option<u16>) -> Offload {
 }
 
 #[test]
-fn a_superpacket_crosses_as_datagrams_and_is_whole_again() {
+fn a_superpacket_is_segmented_and_coalesced_again() {
     let pair = Pair::new();
     let mut counted = pair.lab.peer(0, 1).unwrap().tx_packets;
     for family in [0, 1] {
@@ -389,7 +389,7 @@ fn a_superpacket_crosses_as_datagrams_and_is_whole_again() {
 }
 
 #[test]
-fn a_checksum_is_left_out_only_where_the_receiver_knows_it() {
+fn only_checksums_of_known_protocols_stay_offloaded() {
     let pair = Pair::new();
     let kind_of = |offload: Offload, packet: &[u8]| pair.outbound_with(offload, packet).1[0].1[0];
     let tcp = tcp(pair.a[0], pair.b[0], b"x");
@@ -406,7 +406,7 @@ fn a_checksum_is_left_out_only_where_the_receiver_knows_it() {
 }
 
 #[test]
-fn offloads_that_lie_are_survived() {
+fn invalid_offload_metadata_drops_the_packet() {
     let pair = Pair::new();
     let tcp = tcp(pair.a[0], pair.b[0], &[7; 100]);
     let malformed = Outbound::Drop(DropReason::MalformedPacket);
@@ -447,7 +447,7 @@ fn checksum_offload_requires_a_known_checksum() {
 }
 
 #[test]
-fn packets_are_staged_whole() {
+fn staged_packets_are_segmented_and_checksummed() {
     let pair = Pair::new();
     let whole = tcp(pair.a[0], pair.b[0], &[9; 250]);
     let mut parts = vec![];

@@ -94,7 +94,7 @@ fn a_long_reply_needs_a_proved_address() {
 }
 
 #[test]
-fn under_load_cookies_come_first_and_budgets_hold() {
+fn under_load_cookies_are_required_and_budgets_apply() {
     let mut f = Fixture::new();
     for _ in 0..INITIATIONS_WITHOUT_COOKIE {
         assert_eq!(f.attempt(VICTIM, None, false), Verdict::Admit);
@@ -112,7 +112,7 @@ fn under_load_cookies_come_first_and_budgets_hold() {
 }
 
 #[test]
-fn a_flood_without_cookies_leaves_those_with_a_cookie_their_budget() {
+fn a_flood_without_cookies_does_not_block_senders_with_cookies() {
     let mut f = Fixture::new();
     let cookie = f.cookie(VICTIM, 0);
     for n in 0..COOKIE_REPLIES_MAX + 1000 {
@@ -126,7 +126,7 @@ fn a_flood_without_cookies_leaves_those_with_a_cookie_their_budget() {
 }
 
 #[test]
-fn a_flood_with_cookies_leaves_sessions_their_new_keys() {
+fn a_flood_with_cookies_does_not_block_rekeys() {
     let mut f = Fixture::new();
     let (neighbour, victim) = ("192.0.2.1:6", f.cookie(VICTIM, 0));
     let cookie = f.cookie(neighbour, 0);
@@ -159,7 +159,7 @@ fn initiations_under_an_earlier_secret_have_smaller_budgets_of_their_own() {
 }
 
 #[test]
-fn a_replayed_initiation_is_handed_over_a_few_times_and_never_once_it_was_processed() {
+fn replayed_initiations_are_rate_limited_and_dropped_once_processed() {
     let mut f = Fixture::new();
     let old = f.make(0, None);
     let Some(Datagram::Initiation(initiation)) = Datagram::parse(&old) else { panic!() };
@@ -184,7 +184,7 @@ fn a_replayed_initiation_is_handed_over_a_few_times_and_never_once_it_was_proces
 }
 
 #[test]
-fn a_thousand_replayed_initiations_are_remembered_as_one_is() {
+fn a_thousand_processed_initiations_are_recognized_as_replays() {
     let mut f = Fixture::new();
     let all: Vec<_> = (0..1000).map(|_| f.make(0, None)).collect();
     for bytes in &all {

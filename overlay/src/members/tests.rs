@@ -56,7 +56,7 @@ fn the_lower_serial_keeps_address_and_name_in_any_order() {
 }
 
 #[test]
-fn of_one_node_the_highest_serial_counts() {
+fn the_highest_serial_of_a_node_wins() {
     let f = fixture();
     let mut membership = Members::new(f.network.clone());
     assert!(membership.note_chain(f.member(3, "b", 9, 5)));
@@ -67,7 +67,7 @@ fn of_one_node_the_highest_serial_counts() {
 }
 
 #[test]
-fn a_revoked_node_owns_nothing_and_an_admin_falls_only_by_the_root() {
+fn a_revoked_node_owns_nothing_and_only_the_root_revokes_admins() {
     let f = fixture();
     let mut membership = Members::new(f.network.clone());
     let b = f.member(3, "b", 9, 5);
@@ -97,7 +97,7 @@ fn addresses_inside_the_mesh_are_no_candidates() {
 }
 
 #[test]
-fn of_two_credentials_with_one_serial_everybody_keeps_the_same() {
+fn credentials_with_equal_serials_resolve_the_same_in_any_order() {
     let f = fixture();
     let (one, other) = (f.member(7, "b", 7, 5), f.member(7, "b", 8, 5));
     let known = |chains: [&Chain; 2]| {

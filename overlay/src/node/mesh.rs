@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn links_of_others_are_shown_at_both_ends_as_they_tell_them() {
+    fn links_between_other_nodes_are_shown_at_both_ends() {
         let mut lab = Lab::with(&["b", "c"]);
         lab.run(MINUTE);
         let [a, b, c] = [0, 1, 2].map(|at| lab.id(at));
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_anchors_come_first_and_the_rest_is_counted() {
+    fn a_truncated_mesh_view_keeps_anchors_and_counts_omitted_nodes() {
         let mut lab = Lab::new();
         let now = lab.now;
         let node = &mut lab.machines[0].node;

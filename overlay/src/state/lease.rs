@@ -151,7 +151,7 @@ mod tests {
     use wire::service::{Protocol, Sharing};
 
     #[test]
-    fn publications_come_back() {
+    fn published_services_round_trip() {
         let published = PublishedService {
             name: "web".parse().unwrap(),
             version: Some("2".parse().unwrap()),
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_from_before_there_were_targets_is_read_and_written_as_it_was() {
+    fn a_services_file_without_targets_round_trips_unchanged() {
         let before = [
             &[0x81, 0x88, 0x63][..],
             b"web",
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn application_records_come_back() {
+    fn application_records_round_trip() {
         let record = |name: &str, value: &[u8]| OwnAppRecord {
             name: name.parse().unwrap(),
             value: value.to_vec().into(),
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_and_sequences_come_back() {
+    fn claims_and_sequences_round_trip() {
         let key = SigningKey::from_bytes(&[1; 32]);
         let node = NodeId(key.verifying_key().to_bytes());
         let claim = Content::Claim { node, name: "web".parse().unwrap(), sharing: Sharing::Owner };

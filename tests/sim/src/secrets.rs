@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_found_wherever_it_stands() {
+    fn a_secret_is_found_at_any_offset() {
         let mut secrets = Secrets::default();
         assert_eq!(secrets.found_in(b"anything"), None);
         secrets.add("key", b"abcdef");

@@ -77,7 +77,7 @@ fn an_idle_node_sends_little_to_each_peer() {
 }
 
 #[test]
-fn nor_does_one_behind_a_nat() {
+fn an_idle_node_behind_a_nat_sends_little_to_each_peer() {
     let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Open);
     let homes: Vec<_> = [(Kind::Open, 3)].into_iter().chain(kinds.map(|kind| (kind, 1))).collect();
     let peers = homes.iter().map(|(_, machines)| machines).sum::<usize>() - 1;
@@ -86,7 +86,7 @@ fn nor_does_one_behind_a_nat() {
 }
 
 #[test]
-fn nor_does_one_among_many() {
+fn an_idle_node_in_a_large_network_sends_little() {
     let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Open);
     let homes: Vec<_> = [(Kind::Open, 8)].into_iter().chain(kinds.map(|kind| (kind, 3))).collect();
     let rate = idle_rate("many", &homes, LOOK_S / 2);
@@ -94,7 +94,7 @@ fn nor_does_one_among_many() {
 }
 
 #[test]
-fn nor_does_one_among_many_on_busy_machines() {
+fn an_idle_node_among_busy_machines_sends_little() {
     let mut world = network(&[(Kind::Open, 60)]);
     world.network.conditions.jitter = BUSY;
     let rate = rate("busy", &mut world, LOOK_S / 4);

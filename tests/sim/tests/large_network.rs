@@ -27,7 +27,7 @@ fn assert_news_reaches_all(crowd: &mut LargeNetwork) {
 }
 
 #[test]
-fn a_thousand_are_one_whole_and_hear_everything() {
+fn a_thousand_nodes_stay_connected_and_receive_every_record() {
     let mut crowd = crowd(1000, LinkConditions::default(), 1);
     for _ in 0..20 {
         assert_news_reaches_all(&mut crowd);
@@ -53,7 +53,7 @@ fn the_survivors_stay_connected() {
 }
 
 #[test]
-fn pairs_that_cannot_reach_each_other_do_not_matter() {
+fn records_reach_all_nodes_despite_blocked_pairs() {
     let surroundings =
         LinkConditions { blocked_per_mille: 300, loss_per_mille: 50, ..LinkConditions::default() };
     let mut crowd = crowd(500, surroundings, 4);
@@ -63,7 +63,7 @@ fn pairs_that_cannot_reach_each_other_do_not_matter() {
 }
 
 #[test]
-fn halves_that_were_apart_for_long_grow_together() {
+fn a_long_partition_heals() {
     let mut crowd = crowd(200, LinkConditions::default(), 5);
     crowd.cut(true);
     crowd.run(s(3600));
@@ -74,7 +74,7 @@ fn halves_that_were_apart_for_long_grow_together() {
 }
 
 #[test]
-fn newcomers_are_taken_in_and_the_old_are_known() {
+fn newcomers_get_neighbours_and_older_nodes_are_better_known() {
     let mut crowd = crowd(300, LinkConditions::default(), 6);
     crowd.run(s(3600));
     crowd.join(300, s(30));
@@ -90,7 +90,7 @@ fn newcomers_are_taken_in_and_the_old_are_known() {
 }
 
 #[test]
-fn the_same_seed_does_the_same() {
+fn a_run_is_determined_by_its_seed() {
     let run = |seed| {
         let mut crowd = crowd(100, LinkConditions::default(), seed);
         crowd.publish();

@@ -94,7 +94,7 @@ fn disturb(world: &mut World, homes: &[Home], second: usize) {
 }
 
 #[test]
-fn many_nodes_come_together_within_half_a_minute() {
+fn many_nodes_reconnect_within_half_a_minute() {
     let mut world = World::new(200);
     let nodes = nodes();
     let homes = settle(&mut world, nodes);

@@ -42,12 +42,12 @@ fn complaint(test: &str, seed: u64, why: &str) -> String {
 }
 
 #[test]
-fn networks_come_together_again() {
+fn random_networks_reconnect_after_faults() {
     play_all("networks", SEEDS, |seed, keep_lines| scenario::run(seed, keep_lines).map(drop));
 }
 
 #[test]
-fn names_mean_the_same_to_all_and_never_what_they_meant_before() {
+fn names_resolve_consistently_and_never_to_stale_values() {
     play_all("names", HISTORIES, names::run);
 }
 

@@ -157,7 +157,7 @@ fn segments_are_coalesced_into_the_original_packet() {
 }
 
 #[test]
-fn every_part_is_what_the_kernel_would_cut() {
+fn segments_match_those_of_the_kernel() {
     let whole = packet(TCP, 7, 1000, ACK | PSH | FIN | CWR, &[3; 250]);
     let parsed = Packet::parse(&whole).unwrap();
     let segments = Some(Segments { kind: SegmentKind::Tcp4, size: 100, headers: 52 });
@@ -180,7 +180,7 @@ fn every_part_is_what_the_kernel_would_cut() {
 }
 
 #[test]
-fn a_lone_packet_stays_as_it_is() {
+fn a_single_packet_is_unchanged() {
     for flow in flows() {
         let packet = packet(flow, 1, 2, ACK, b"alone");
         assert_eq!(merged(&[(packet.clone(), false)]), [(Offload::NONE, packet)]);
@@ -197,7 +197,7 @@ fn nth(flow: Flow, n: u16) -> Vec<u8> {
 }
 
 #[test]
-fn only_what_goes_on_is_joined() {
+fn only_consecutive_segments_are_coalesced() {
     for flow in flows() {
         let of = |numbers: &[u16]| counts(&numbers.iter().map(|n| nth(flow, *n)).collect::<Vec<_>>());
         assert_eq!(of(&[0, 1, 2, 3]), [4], "{flow:?}");
@@ -214,7 +214,7 @@ fn only_what_goes_on_is_joined() {
 }
 
 #[test]
-fn flags_end_runs_or_stand_alone() {
+fn tcp_flags_end_or_prevent_coalescing() {
     let then = |flags: u8, next: u8| {
         counts(&[
             packet(TCP, 0, 0, flags, &[0; 10]),
@@ -235,7 +235,7 @@ fn flags_end_runs_or_stand_alone() {
 }
 
 #[test]
-fn other_headers_end_a_run() {
+fn packets_with_different_headers_are_not_coalesced() {
     let tcp_fields =
         [("acknowledgement", 28), ("window", 34), ("option", 48), ("type of service", 1), ("ttl", 8)];
     for (what, at) in tcp_fields {
@@ -250,7 +250,7 @@ fn other_headers_end_a_run() {
 }
 
 #[test]
-fn identification_goes_on_or_stays_where_nothing_is_cut() {
+fn ipv4_ids_must_increment_or_be_constant_with_dont_fragment() {
     let dont = |n: u16, id: u16| {
         with(nth(TCP, n), |bytes| {
             bytes[4..6].copy_from_slice(&id.to_be_bytes());
@@ -294,7 +294,7 @@ fn a_wrong_checksum_is_never_hidden() {
 }
 
 #[test]
-fn flows_alternate_and_each_is_joined() {
+fn interleaved_flows_are_coalesced_separately() {
     let flow = |port: u8| Flow { port, ..TCP };
     let packets: Vec<Vec<u8>> = (0..6).flat_map(|n| (0..4).map(move |port| nth(flow(port), n))).collect();
     assert_eq!(counts(&packets), [6; 4]);
@@ -305,7 +305,7 @@ fn flows_alternate_and_each_is_joined() {
 }
 
 #[test]
-fn runs_have_an_end() {
+fn coalescing_is_limited_by_segment_count_and_length() {
     let many: Vec<Vec<u8>> = (0..150).map(|n| nth(TCP, n)).collect();
     assert_eq!(counts(&many), [RUN_MAX, RUN_MAX, 22]);
     let long = |n: u16| packet(TCP, n, u32::from(n) * 9000, ACK, &[0; 9000]);
@@ -313,7 +313,7 @@ fn runs_have_an_end() {
 }
 
 #[test]
-fn any_order_of_any_packets_keeps_every_byte_of_every_flow_in_order() {
+fn coalescing_preserves_the_byte_order_of_every_flow() {
     let mut random = Random::new([9; 32]);
     for _ in 0..300 {
         let mut next = [0u16; 3];

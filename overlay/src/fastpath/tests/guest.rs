@@ -20,7 +20,7 @@ fn given(offload: Offload, packet: &[u8]) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn a_superpacket_reaches_a_guest_in_packets_that_fit_with_checksums() {
+fn a_superpacket_for_a_guest_is_segmented_and_checksummed() {
     let pair = Pair::new();
     for family in [0, 1] {
         let payload: Vec<u8> = (0..5000).map(|n| (n % 251) as u8).collect();
@@ -41,7 +41,7 @@ fn a_superpacket_reaches_a_guest_in_packets_that_fit_with_checksums() {
 }
 
 #[test]
-fn both_ends_of_a_connection_hear_what_a_guests_tunnel_takes() {
+fn the_mss_is_clamped_to_the_guest_mtu_in_both_directions() {
     let mut lab = Lab::with(&["b"]);
     let phone = GuestRequest { name: "phone".parse().unwrap(), key: GuestKey([5; 32]), address: None };
     lab.command(1, |node, now| node.add_guest(phone, now)).unwrap();

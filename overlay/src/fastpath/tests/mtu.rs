@@ -124,7 +124,7 @@ fn a_packet_above_the_measured_mtu_is_rejected_with_that_mtu() {
 }
 
 #[test]
-fn a_superpacket_of_tcp_is_cut_into_segments_that_fit() {
+fn a_tcp_superpacket_is_segmented_to_the_path_mtu() {
     for mtu in [MEASURED, ASSUMED, NARROW] {
         let path = Path::new(mtu);
         for family in [0, 1] {
@@ -142,7 +142,7 @@ fn a_superpacket_of_tcp_is_cut_into_segments_that_fit() {
 }
 
 #[test]
-fn a_segment_of_tcp_is_cut_until_the_path_was_measured() {
+fn a_long_tcp_segment_is_split_until_the_path_is_measured() {
     let (assumed, measured) = (Path::new(ASSUMED), Path::new(MEASURED));
     for family in [0, 1] {
         let payload: Vec<u8> = (0..8900).map(|n| (n % 249) as u8).collect();
@@ -169,7 +169,7 @@ fn a_segment_of_tcp_is_cut_until_the_path_was_measured() {
 }
 
 #[test]
-fn superpackets_of_udp_are_not_cut_otherwise() {
+fn udp_superpackets_keep_their_segment_size() {
     for (mtu, expected) in [(MEASURED, (Outbound::TooBig(1300), 0)), (ASSUMED, (Outbound::Sealed, 2))] {
         let path = Path::new(mtu);
         let payload = [&[0, 9, 0, 80, 0x0f, 0xa8, 0, 0][..], &[5; 4000]].concat();
@@ -185,7 +185,7 @@ fn superpackets_of_udp_are_not_cut_otherwise() {
 }
 
 #[test]
-fn ipv4_that_may_be_fragmented_is_and_with_its_checksum() {
+fn fragmentable_ipv4_is_checksummed_and_fragmented() {
     for mtu in [MEASURED, NARROW] {
         let path = Path::new(mtu);
         let payload: Vec<u8> = (0..5000).map(|n| (n % 249) as u8).collect();
@@ -206,7 +206,7 @@ fn ipv4_that_may_be_fragmented_is_and_with_its_checksum() {
 }
 
 #[test]
-fn by_a_narrow_path_what_is_long_goes_in_halves() {
+fn long_packets_cross_a_narrow_path_in_halves() {
     for narrow in [NARROW, Mtu { is_measured: false, ..NARROW }] {
         let path = Path::new(narrow);
         for family in [0, 1] {
@@ -234,7 +234,7 @@ fn by_a_narrow_path_what_is_long_goes_in_halves() {
 }
 
 #[test]
-fn segments_of_udp_go_in_halves_each() {
+fn each_udp_segment_crosses_a_narrow_path_in_halves() {
     let path = Path::new(NARROW);
     let payload = [&[0, 9, 0, 80, 0x0e, 0x7c, 0, 0][..], &[5; 3700]].concat();
     let mut whole = packet(path.pair.a[0], path.pair.b[0], &payload);
@@ -252,7 +252,7 @@ fn segments_of_udp_go_in_halves_each() {
 }
 
 #[test]
-fn a_half_that_says_too_much_is_none() {
+fn oversized_and_spoofed_halves_are_dropped() {
     let path = Path::new(NARROW);
     let from = path.pair.lab.machines[0].remote;
     let whole = packet(path.pair.a[0], path.pair.b[0], &[7; 2000]);
@@ -269,7 +269,7 @@ fn a_half_that_says_too_much_is_none() {
 }
 
 #[test]
-fn the_segment_size_of_a_syn_is_lowered_both_ways() {
+fn the_mss_is_clamped_by_sender_and_receiver() {
     let path = Path::new(MEASURED);
     for (family, most) in [(0, 1260), (1, 1240)] {
         for (said, expected) in [(8900, most), (most, most), (600, 600)] {

@@ -94,7 +94,7 @@ fn superpacket(link: &[u8], length: usize, size: u16) -> (Offload, Vec<u8>) {
 }
 
 #[test]
-fn any_content_leaves_only_at_the_other_end_of_its_wire() {
+fn any_frame_is_delivered_only_to_the_other_end_of_its_wire() {
     let mut wired = Wired::new();
     let of_mesh = packet(wired.lab.mesh(0)[0], wired.lab.mesh(1)[0], b"x");
     let multicast = packet(address("fe80::1"), address("ff02::1"), b"x");

@@ -21,7 +21,7 @@ fn a_connected_peer_is_direct_and_needs_no_advice() {
 }
 
 #[test]
-fn a_silent_peer_shows_what_was_tried_and_when_next() {
+fn a_silent_peer_shows_its_attempts_and_next_retry() {
     let mut lab = Lab::with(&["b"]);
     lab.machines[1].is_up = false;
     lab.run(60 * SECOND);
@@ -48,7 +48,7 @@ fn why_excludes_unknown_nodes_and_ourselves_and_revoked_nodes_have_no_retry() {
 }
 
 #[test]
-fn an_ipv6_address_counts_when_it_is_routed_between_networks() {
+fn only_a_global_ipv6_address_counts_in_netcheck() {
     let mut lab = Lab::new();
     for (address, is_global) in [("[2001:db8::1]:7", true), ("[fd00::1]:7", false), ("192.0.2.1:7", false)] {
         let candidates = vec![Candidate::new(address.parse().unwrap()).unwrap()];

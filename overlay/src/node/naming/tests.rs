@@ -260,7 +260,7 @@ fn a_node_claims_no_name_before_it_knows_the_records_of_others() {
 }
 
 #[test]
-fn a_name_is_lost_to_the_node_that_it_is_delegated_to_and_comes_back() {
+fn a_name_is_lost_to_its_delegate_and_regained_when_that_claim_ends() {
     let mut world = World::new();
     world.enter(|naming, around, now| naming.publish(service("web"), around, now)).unwrap();
     world.run(SECOND);
@@ -276,7 +276,7 @@ fn a_name_is_lost_to_the_node_that_it_is_delegated_to_and_comes_back() {
 }
 
 #[test]
-fn an_admin_attests_a_claim_after_a_peer_has_had_the_same_records() {
+fn an_admin_attests_claims_only_after_synchronizing() {
     let mut world = World::new();
     let b = world.add_member(2, "b", |_| ());
     world.claim(&b, "web");
@@ -312,7 +312,7 @@ fn a_new_guest_is_published_and_an_admin_grants_its_host_addresses() {
 }
 
 #[test]
-fn an_approved_subnet_goes_to_its_router_unless_it_is_here() {
+fn an_approved_subnet_is_routed_unless_it_overlaps_a_local_network() {
     let mut world = World::new();
     let b = world.add_member(2, "b", |claims| claims.prefixes = vec![net(OFFICE)]);
     world.refresh_routes();

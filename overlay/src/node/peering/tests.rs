@@ -61,7 +61,7 @@ fn a_packet_to_a_silent_peer_is_refused() {
 }
 
 #[test]
-fn a_session_becomes_secret_against_quantum_computers() {
+fn a_session_becomes_post_quantum_secure() {
     let mut world = World::new(2);
     world.run(5 * SECOND);
     assert_eq!([world.peer(0, 1), world.peer(1, 0)].map(|peer| peer.is_post_quantum()), [Some(true); 2]);

@@ -284,7 +284,7 @@ fn a_permanent_record_is_on_disk_when_it_is_acknowledged() {
 }
 
 #[test]
-fn earlier_versions_are_spared_and_miss_nothing() {
+fn older_revisions_receive_no_app_records_and_stay_synchronized() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[1].revisions = revision::range(1, 2);
     lab.restart(1);
@@ -313,7 +313,7 @@ fn find(lab: &mut Lab, at: usize, text: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn in_a_large_network_each_node_holds_a_part_and_finds_the_rest() {
+fn in_a_large_network_each_node_holds_a_shard_and_looks_up_the_rest() {
     let mut lab = sharding::machines();
     let (machines, each) = (sharding::MACHINES, 10);
     for (at, n) in (0..machines).flat_map(|at| (0..each).map(move |n| (at, n))) {

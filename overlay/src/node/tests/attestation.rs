@@ -77,7 +77,7 @@ fn an_older_member_does_not_take_an_attested_name() {
 }
 
 #[test]
-fn without_an_admin_the_older_member_holds_the_name_and_is_attested_when_one_comes() {
+fn without_an_admin_the_older_member_wins_and_is_attested_later() {
     let mut lab = lab();
     lab.machines[0].is_up = false;
     publish(&mut lab, 2, web()).unwrap();
@@ -92,7 +92,7 @@ fn without_an_admin_the_older_member_holds_the_name_and_is_attested_when_one_com
 }
 
 #[test]
-fn an_attestation_outlives_its_admins_absence_and_everybodys_restart() {
+fn an_attestation_survives_its_admins_absence_and_restarts() {
     let mut lab = lab();
     publish(&mut lab, 2, web()).unwrap();
     lab.run(20 * SECOND);
@@ -119,7 +119,7 @@ fn an_attestation_outlives_its_admins_absence_and_everybodys_restart() {
 }
 
 #[test]
-fn an_admin_writes_what_it_says() {
+fn an_admin_persists_its_attestations() {
     let mut lab = lab();
     publish(&mut lab, 2, web()).unwrap();
     lab.run(6 * SECOND);
@@ -129,7 +129,7 @@ fn an_admin_writes_what_it_says() {
 }
 
 #[test]
-fn a_withdrawn_name_is_free_at_once_and_attested_for_the_next() {
+fn a_withdrawn_name_is_free_at_once_and_attested_for_its_next_owner() {
     let mut lab = lab();
     publish(&mut lab, 2, web()).unwrap();
     lab.run(6 * SECOND);
@@ -148,7 +148,7 @@ fn a_withdrawn_name_is_free_at_once_and_attested_for_the_next() {
 }
 
 #[test]
-fn nothing_is_left_of_a_name_that_nobody_wants() {
+fn an_attestation_ends_with_its_claim() {
     let mut lab = lab();
     publish(&mut lab, 2, web()).unwrap();
     lab.run(6 * SECOND);
@@ -188,7 +188,7 @@ fn the_second_admin_attests_while_the_first_is_offline_and_one_attestation_suffi
 }
 
 #[test]
-fn of_two_that_admins_have_attested_apart_the_older_admins_holds_the_name() {
+fn the_older_admins_attestation_wins_after_a_partition() {
     let mut lab = lab();
     let d = add_admin(&mut lab, "d");
     let side = [lab.machines[0].remote, lab.machines[2].remote];
@@ -222,7 +222,7 @@ fn a_member_at_its_claim_limit_leaves_room_for_others() {
 }
 
 #[test]
-fn names_that_are_delegated_or_a_nodes_are_not_attested() {
+fn delegated_names_are_not_attested() {
     let mut lab = lab();
     lab.command(0, |node, now| node.delegate("b", vec![name("web")], now)).unwrap();
     lab.run(2 * SECOND);
@@ -236,7 +236,7 @@ fn names_that_are_delegated_or_a_nodes_are_not_attested() {
 }
 
 #[test]
-fn an_admin_that_has_met_nobody_attests_nothing() {
+fn an_isolated_admin_attests_nothing() {
     let mut lab = lab();
     publish(&mut lab, 2, web()).unwrap();
     lab.run(SECOND);
@@ -270,7 +270,7 @@ fn only_admins_attest() {
 }
 
 #[test]
-fn an_old_attestation_brings_no_name_back() {
+fn a_replayed_attestation_does_not_restore_a_name() {
     let mut lab = lab();
     let d = add_admin(&mut lab, "d");
     publish(&mut lab, 1, web()).unwrap();
@@ -297,7 +297,7 @@ fn an_old_attestation_brings_no_name_back() {
 }
 
 #[test]
-fn an_admin_that_was_away_takes_no_name_for_free() {
+fn a_returning_admin_does_not_assume_that_a_name_is_free() {
     let mut lab = lab();
     publish(&mut lab, 2, web()).unwrap();
     lab.run(10 * SECOND);

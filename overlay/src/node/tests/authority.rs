@@ -60,7 +60,7 @@ fn rotates(lab: &mut Lab, name: &str) -> bool {
 }
 
 #[test]
-fn only_the_root_key_replaces_what_it_has_signed() {
+fn only_the_root_key_replaces_credentials_signed_by_it() {
     let mut lab = Lab::with_two_admins();
     let before = lab.view(FOUNDER).own;
     let demoted = reissue(&lab, FOUNDER, |claims| {
@@ -115,7 +115,7 @@ fn no_admin_gives_away_the_name_or_address_of_another() {
 }
 
 #[test]
-fn an_admin_that_was_revoked_revokes_nobody() {
+fn a_revoked_admin_cannot_revoke_members() {
     let mut lab = Lab::with_two_admins();
     let d = lab.enrol("d");
     lab.run(3 * SECOND);
@@ -192,7 +192,7 @@ fn invented(lab: &Lab, tags: Vec<Name>) -> Chain {
 }
 
 #[test]
-fn no_admin_is_saved_from_its_revocation_by_the_length_of_what_it_has_signed() {
+fn credentials_of_maximum_length_do_not_prevent_revoking_their_signer() {
     let mut lab = Lab::with_two_admins();
     // The founder's own credential, which stands in those that it signs, becomes longer than the admin's.
     let guest = GuestRequest { name: "phone".parse().unwrap(), key: GuestKey([5; 32]), address: None };
@@ -214,7 +214,7 @@ fn no_admin_is_saved_from_its_revocation_by_the_length_of_what_it_has_signed() {
 }
 
 #[test]
-fn no_number_of_an_epoch_is_the_last() {
+fn an_admin_cannot_exhaust_epoch_numbers() {
     let mut lab = Lab::with_two_admins();
     let last = NetworkSecret::new(u32::MAX, [9; 32]);
     let record = epoch_record(&lab, &last, vec![], 0);
@@ -249,7 +249,7 @@ fn a_member_that_was_away_for_several_epochs_catches_up() {
 }
 
 #[test]
-fn an_epoch_that_overstates_revocations_or_names_the_founder_gives_way() {
+fn an_epoch_that_overstates_revocations_or_names_the_founder_is_replaced() {
     let mut lab = Lab::with_two_admins();
     let (secret, founder) = (NetworkSecret::new(2, [9; 32]), lab.id(FOUNDER));
     let record = epoch_record(&lab, &secret, vec![founder], u32::MAX);
@@ -270,7 +270,7 @@ fn an_epoch_that_overstates_revocations_or_names_the_founder_gives_way() {
 }
 
 #[test]
-fn no_serial_is_the_last() {
+fn an_admin_cannot_exhaust_credential_serials() {
     let mut lab = Lab::with_two_admins();
     let address = lab.mesh(MEMBER)[0];
     let stuck = reissue(&lab, MEMBER, |claims| {
@@ -286,7 +286,7 @@ fn no_serial_is_the_last() {
 }
 
 #[test]
-fn no_policy_is_the_last() {
+fn an_admin_cannot_exhaust_policy_numbers() {
     let mut lab = Lab::with_two_admins();
     let by = Box::new(own_chain(&lab, ADMIN));
     let chunk =
@@ -303,7 +303,7 @@ fn no_policy_is_the_last() {
 }
 
 #[test]
-fn an_admin_that_outvotes_the_clock_cannot_use_up_the_numbers() {
+fn an_admin_that_outvotes_the_clock_cannot_exhaust_policy_numbers() {
     let mut lab = Lab::with_two_admins();
     let ahead_s = CLOCK_ERROR_S_MAX / 2;
     for at in [ADMIN, MEMBER] {
@@ -342,7 +342,7 @@ fn versions_of_a_revoked_admin_that_only_one_member_saw_do_not_block_later_ones(
 }
 
 #[test]
-fn a_restart_does_not_replace_the_lost_rules_of_a_revoked_admin_with_none() {
+fn a_restart_does_not_open_access_after_the_policys_author_is_revoked() {
     let mut lab = Lab::with_two_admins();
     publish_file(&mut lab, FOUNDER, "teams.rego", "package hopmesh").unwrap();
     lab.machines[FOUNDER].is_up = false;

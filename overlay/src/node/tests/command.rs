@@ -31,7 +31,7 @@ fn with_an_admin() -> Lab {
 }
 
 #[test]
-fn an_address_that_cannot_be_had_is_not_assigned() {
+fn an_unavailable_address_is_not_assigned() {
     let mut lab = Lab::with(&["b", "c"]);
     let promised = InviteRequest { address: Some(address("10.7.0.60")), ..any_member() };
     lab.invite(0, &promised);
@@ -130,7 +130,7 @@ fn the_last_root_leaves_only_by_force() {
 }
 
 #[test]
-fn a_node_is_named_by_name_address_or_the_beginning_of_its_id() {
+fn a_node_is_selected_by_name_address_or_id_prefix() {
     let mut lab = Lab::with(&["b", "c"]);
     let id = lab.id(1).to_string();
     let expected = Selected { node: lab.id(1), name: "b".parse().unwrap() };
@@ -148,7 +148,7 @@ fn a_node_is_named_by_name_address_or_the_beginning_of_its_id() {
 }
 
 #[test]
-fn an_id_prefix_that_fits_two_nodes_names_none() {
+fn an_ambiguous_id_prefix_is_rejected() {
     let mut seen: BTreeMap<String, Identity> = BTreeMap::new();
     let mut twins = None;
     for n in 0..10_000u32 {
@@ -177,7 +177,7 @@ fn an_id_prefix_that_fits_two_nodes_names_none() {
 }
 
 #[test]
-fn a_ping_measures_the_path_and_ends_when_nobody_answers() {
+fn a_ping_measures_the_round_trip_or_times_out() {
     let mut lab = Lab::with(&["b"]);
     let (ticket, _) = lab.command(0, |node, now| node.ping("b", SECOND, now)).unwrap();
     lab.run(SECOND / 10);

@@ -108,7 +108,7 @@ fn beacons_alone_find_a_node_with_stale_addresses() {
 }
 
 #[test]
-fn without_carriers_nothing_is_said() {
+fn no_discovery_traffic_is_sent_with_lan_and_dht_disabled() {
     let mut lab = scattered(&["b"]);
     lab.command(0, |node, now| {
         node.handle_dht(DhtEvent::State(entered()), now);
@@ -119,7 +119,7 @@ fn without_carriers_nothing_is_said() {
 }
 
 #[test]
-fn beacons_are_rare_while_nobody_is_missing() {
+fn beacons_are_rare_while_all_peers_are_connected() {
     let mut lab = Lab::with(&["b"]);
     carriers(&mut lab, LAN);
     lab.run(12 * SECOND);
@@ -213,7 +213,7 @@ fn revoked_own_and_wrongly_keyed_address_records_are_ignored() {
 
 /// Any member can make up nodes.
 #[test]
-fn made_up_nodes_are_few_and_forgotten() {
+fn invented_nodes_are_limited_and_expire() {
     let mut lab = Lab::new();
     let made_up = |n: u8| {
         let identity = Identity::generate([n; 32]);
@@ -271,7 +271,7 @@ fn a_seed_identifies_itself_in_an_answer_half_as_long_as_the_query() {
 }
 
 #[test]
-fn seeds_that_do_not_answer_are_asked_ever_more_rarely() {
+fn queries_to_silent_seeds_back_off() {
     let mut lab = scattered(&["b"]);
     lab.command(0, |node, now| node.handle_seed(&[([192, 0, 2, 60], 7000).into()], now));
     lab.run(60 * SECOND);
@@ -283,7 +283,7 @@ fn seeds_that_do_not_answer_are_asked_ever_more_rarely() {
 }
 
 #[test]
-fn asks_are_answered_within_an_allowance_and_not_to_the_revoked() {
+fn seed_queries_are_rate_limited_and_ignored_from_revoked_nodes() {
     let mut lab = scattered(&["b"]);
     lab.command(0, |node, now| node.handle_seed(&[([192, 0, 2, 101], 7000).into()], now));
     let ask = lab.sent.iter().find(|flight| stage(flight) == Some(AddressRecordStage::Ask)).unwrap().clone();
@@ -390,7 +390,7 @@ fn our_address_record_is_published_on_change_and_every_half_hour() {
 }
 
 #[test]
-fn the_missing_are_looked_up_ever_more_rarely_and_few_at_a_time() {
+fn lookups_for_missing_peers_back_off_and_have_a_concurrency_limit() {
     let mut lab = Lab::with(&["b"]);
     lab.machines[1].is_up = false;
     lab.run(40 * SECOND);
@@ -433,7 +433,7 @@ fn foreign_values_in_a_slot_are_ignored() {
 }
 
 #[test]
-fn dht_nodes_are_asked_where_they_see_us_and_nobody_else_may_answer() {
+fn only_queried_dht_nodes_can_report_our_address() {
     let mut lab = Lab::new();
     enter_dht(&mut lab);
     lab.run(SECOND);
@@ -455,7 +455,7 @@ fn dht_nodes_are_asked_where_they_see_us_and_nobody_else_may_answer() {
 }
 
 #[test]
-fn a_joiner_is_heard_on_the_lan() {
+fn a_joiner_finds_its_issuer_on_the_lan() {
     let mut lab = Lab::new();
     let invite = lab.invite(0, &super::lab::any_member());
     // All addresses of the invite are dead.

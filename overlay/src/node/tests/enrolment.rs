@@ -43,7 +43,7 @@ fn a_founder_and_a_joiner_become_a_network() {
 }
 
 #[test]
-fn a_used_invite_is_refused_to_others_and_gives_its_own_machine_the_same_again() {
+fn a_used_invite_is_refused_to_others_and_idempotent_for_its_joiner() {
     let mut lab = Lab::new();
     let invite = lab.invite(0, &any_member());
     let first = lab.apply(&invite, "b");
@@ -65,7 +65,7 @@ fn a_used_invite_is_refused_to_others_and_gives_its_own_machine_the_same_again()
 }
 
 #[test]
-fn an_address_that_was_given_before_the_joiner_had_its_answer_counts_for_all() {
+fn an_address_assigned_during_enrolment_applies_on_all_nodes() {
     let mut lab = Lab::with(&["d"]);
     let invite = lab.invite(0, &any_member());
     let lost = lab.apply(&invite, "b");
@@ -112,7 +112,7 @@ fn a_joiner_without_the_secret_gets_no_answer() {
 }
 
 #[test]
-fn a_taken_name_is_refused_when_it_is_firm_and_numbered_when_not() {
+fn a_taken_name_is_refused_if_required_and_numbered_otherwise() {
     let mut lab = Lab::new();
     let invites = [0; 3].map(|_| lab.invite(0, &any_member()));
     let firm = lab.apply_as(Identity::generate([50; 32]), &invites[0], "a", true);
@@ -128,7 +128,7 @@ fn a_taken_name_is_refused_when_it_is_firm_and_numbered_when_not() {
 }
 
 #[test]
-fn an_invite_keeps_what_it_promises() {
+fn an_invite_reserves_its_name_and_address() {
     let mut lab = Lab::new();
     let (name, address) = (Some("printer".parse().unwrap()), Some("10.7.0.2".parse().unwrap()));
     let promise = InviteRequest { name, address, ..any_member() };
@@ -149,7 +149,7 @@ fn an_invite_keeps_what_it_promises() {
 }
 
 #[test]
-fn an_invite_that_cannot_be_kept_is_not_made() {
+fn an_invite_with_an_invalid_address_or_expiry_is_rejected() {
     let mut lab = Lab::new();
     let mut ask =
         |request: InviteRequest| lab.command(0, |node, now| node.invite(&request, now)).unwrap_err();
@@ -164,7 +164,7 @@ fn an_invite_that_cannot_be_kept_is_not_made() {
 }
 
 #[test]
-fn an_admin_by_invite_invites_members_and_no_admins() {
+fn an_invited_admin_can_invite_members_but_not_admins() {
     let mut lab = Lab::new();
     let admin = InviteRequest { role: InviteRole::Admin, ..any_member() };
     let invite = lab.invite(0, &admin);
@@ -215,7 +215,7 @@ fn a_failed_write_refuses_the_joiner_and_leaves_the_invite_usable() {
 }
 
 #[test]
-fn a_mark_that_was_taken_back_does_not_stay_on_disk() {
+fn an_invite_is_unused_on_disk_after_a_failed_enrolment_write() {
     let mut lab = Lab::new();
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
@@ -250,7 +250,7 @@ fn each_lost_message_costs_only_one_retry() {
 }
 
 #[test]
-fn of_two_joiners_at_the_same_instant_exactly_one_gets_in() {
+fn exactly_one_of_two_simultaneous_joiners_is_admitted() {
     // Whichever of the two sends its third message first; and the journal of the first may still be open.
     for slow_disk in [false, true] {
         let mut lab = Lab::new();
@@ -282,7 +282,7 @@ fn an_answered_joiner_makes_room_for_a_waiting_one() {
 }
 
 #[test]
-fn altered_messages_change_nothing_and_true_ones_still_work() {
+fn tampered_messages_are_ignored_and_genuine_ones_still_work() {
     let mut lab = Lab::new();
     let invite = lab.invite(0, &any_member());
     let flights = Rc::new(RefCell::new(vec![]));

@@ -102,7 +102,7 @@ fn a_new_member_is_not_directed_to_addresses_behind_nats() {
 }
 
 #[test]
-fn three_members_are_told_and_another_when_one_goes() {
+fn three_members_relay_an_invite_and_a_lost_one_is_replaced() {
     let mut lab = settled(&["b", "c", "d", "e"]);
     lab.invite(0, &any_member());
     lab.run(SECOND);
@@ -116,7 +116,7 @@ fn three_members_are_told_and_another_when_one_goes() {
 }
 
 #[test]
-fn a_member_that_was_started_again_is_told_again() {
+fn a_restarted_member_is_asked_to_relay_again() {
     let mut lab = settled(&["b"]);
     lab.invite(0, &any_member());
     lab.run(SECOND);
@@ -127,7 +127,7 @@ fn a_member_that_was_started_again_is_told_again() {
 }
 
 #[test]
-fn an_invite_that_is_taken_back_lets_nobody_through() {
+fn a_withdrawn_invite_is_no_longer_relayed() {
     let mut lab = settled(&["b"]);
     cut_off(&mut lab, 0);
     let invite = lab.invite(0, &any_member());
@@ -159,7 +159,7 @@ fn a_used_invite_is_rejected_and_soon_ignored() {
 }
 
 #[test]
-fn the_answer_is_asked_for_again_through_the_member() {
+fn a_lost_answer_is_retried_through_the_relay() {
     let mut lab = settled(&["b"]);
     cut_off(&mut lab, 0);
     let mut cut = std::mem::replace(&mut lab.lose, Box::new(|_| false));
@@ -190,7 +190,7 @@ fn an_invite_expires_at_the_member_too() {
 }
 
 #[test]
-fn a_member_that_is_no_admin_cannot_vouch() {
+fn only_admins_can_request_enrolment_relaying() {
     let mut lab = settled(&["b", "c"]);
     let to = lab.id(2);
     let message = Message::RelayEnrolment { invite: InviteId([9; 16]), mac_key: [9; 32].into(), open_s: 60 };
@@ -206,7 +206,7 @@ fn a_member_that_is_no_admin_cannot_vouch() {
 }
 
 #[test]
-fn a_revoked_admins_vouching_ends() {
+fn relaying_for_an_admin_ends_with_its_revocation() {
     let mut lab = settled(&["b"]);
     let admin = InviteRequest { role: InviteRole::Admin, ..any_member() };
     let invite = lab.invite(0, &admin);
@@ -229,7 +229,7 @@ fn a_revoked_admins_vouching_ends() {
 }
 
 #[test]
-fn nobody_fills_a_members_tables() {
+fn relayed_invites_joiners_and_messages_are_bounded() {
     let mut lab = settled(&["b"]);
     let to = lab.id(1);
     let invites: Vec<_> =
@@ -262,7 +262,7 @@ fn nobody_fills_a_members_tables() {
 }
 
 #[test]
-fn a_member_sends_no_more_than_came_and_to_nobody_else() {
+fn a_relay_neither_amplifies_nor_misdirects_answers() {
     let mut lab = settled(&["b"]);
     let to = lab.id(1);
     let (invite, key) = (InviteId([9; 16]), [9; 32]);
@@ -291,7 +291,7 @@ fn a_member_sends_no_more_than_came_and_to_nobody_else() {
 }
 
 #[test]
-fn an_issuer_checks_what_no_worker_has_seen() {
+fn an_issuer_verifies_the_mac_of_relayed_messages() {
     let mut lab = settled(&["b"]);
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
@@ -315,7 +315,7 @@ fn an_issuer_checks_what_no_worker_has_seen() {
 }
 
 #[test]
-fn when_the_first_to_answer_falls_silent_all_are_asked_again() {
+fn a_joiner_retries_all_addresses_when_the_first_responder_falls_silent() {
     let mut lab = settled(&["b"]);
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
@@ -352,7 +352,7 @@ fn a_joiner_restarts_when_the_issuer_has_forgotten_it() {
 }
 
 #[test]
-fn an_invite_names_public_addresses_first_and_two_of_members_at_least() {
+fn an_invite_lists_public_addresses_first_and_at_least_two_of_members() {
     let mut lab = settled(&["b"]);
     let list = |texts: &[&str]| -> Vec<Candidate> {
         texts.iter().map(|text| Candidate::new(text.parse().unwrap()).unwrap()).collect()

@@ -72,7 +72,7 @@ fn a_revocation_gives_all_others_a_new_secret_at_once() {
 }
 
 #[test]
-fn the_secret_is_on_disk_before_anybody_hears_of_it() {
+fn a_new_secret_is_persisted_before_it_is_announced() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[0].disk = None;
     lab.command(0, |node, now| node.revoke("c", now)).unwrap();
@@ -106,7 +106,7 @@ fn secret_and_record_survive_a_kill_at_any_moment() {
 }
 
 #[test]
-fn a_full_disk_delays_the_secret_and_loses_none() {
+fn a_full_disk_only_delays_the_new_secret() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[0].disk = Some(false);
     lab.command(0, |node, now| node.revoke("c", now)).unwrap();
@@ -119,7 +119,7 @@ fn a_full_disk_delays_the_secret_and_loses_none() {
 }
 
 #[test]
-fn many_revocations_in_a_short_time_have_few_secrets_between_them() {
+fn a_burst_of_revocations_causes_few_rotations() {
     let names = ["b", "c", "d", "e", "f"];
     let mut lab = Lab::with(&names);
     for name in &names[1..] {
@@ -149,7 +149,7 @@ fn an_admin_rotates_the_secret_when_a_member_leaves() {
 }
 
 #[test]
-fn an_admin_that_vanishes_after_it_has_revoked_is_stood_in_for() {
+fn another_admin_rotates_the_secret_if_the_revoking_admin_vanishes() {
     let mut lab = Lab::with_two_admins();
     lab.enrol("d");
     lab.run(3 * SECOND);
@@ -231,7 +231,7 @@ fn a_node_that_missed_too_many_epochs_reports_the_possible_cause() {
 }
 
 #[test]
-fn two_that_were_apart_from_the_rest_meet_under_the_secret_that_both_have() {
+fn partitioned_nodes_keep_communicating_under_their_old_secret() {
     let mut lab = Lab::with(&["b", "c", "d"]);
     let apart = [lab.machines[2].remote, lab.machines[3].remote];
     lab.lose = Box::new(move |flight| apart.contains(&flight.from) != apart.contains(&flight.to));
@@ -246,7 +246,7 @@ fn two_that_were_apart_from_the_rest_meet_under_the_secret_that_both_have() {
 }
 
 #[test]
-fn two_admins_that_begin_an_epoch_apart_settle_it_alike() {
+fn concurrent_epochs_of_two_admins_converge_after_a_partition() {
     let mut lab = Lab::with_two_admins();
     let (d, e) = (lab.enrol("d"), lab.enrol("e"));
     lab.run(5 * SECOND);
@@ -284,7 +284,7 @@ fn hear(lab: &mut Lab, at: usize, bytes: &[u8]) {
 }
 
 #[test]
-fn of_two_secrets_of_one_epoch_the_lower_commitment_holds_whatever_the_order() {
+fn the_lower_commitment_wins_within_an_epoch_in_any_order() {
     let of = |lab: &Lab, byte: u8| {
         let secret = NetworkSecret::new(2, [byte; 32]);
         (
@@ -307,7 +307,7 @@ fn of_two_secrets_of_one_epoch_the_lower_commitment_holds_whatever_the_order() {
 }
 
 #[test]
-fn a_secret_that_no_record_commits_to_is_not_believed() {
+fn a_secret_without_a_matching_commitment_is_rejected() {
     let mut lab = Lab::with(&["b", "c"]);
     let before = secret(&mut lab, 1);
     let lie = || EpochMessage::Secret { epoch: 2, secret: [9; 32].into() };
@@ -356,7 +356,7 @@ fn the_secret_is_withheld_from_revoked_or_listed_nodes() {
 }
 
 #[test]
-fn nobody_gives_the_secret_before_it_has_heard_of_all_revocations_that_it_was_made_for() {
+fn a_node_shares_the_secret_only_after_receiving_all_its_revocations() {
     let mut lab = Lab::with(&["b", "c", "d"]);
     let (c, d) = (lab.id(2), lab.id(3));
     let secret = NetworkSecret::new(2, [8; 32]);
@@ -476,7 +476,7 @@ fn address_records_work_for_returning_nodes_but_not_for_revoked_ones() {
 }
 
 #[test]
-fn epochs_of_an_admin_that_was_revoked_end_with_it() {
+fn epochs_of_a_revoked_admin_are_dropped() {
     let mut lab = Lab::with_two_admins();
     lab.enrol("d");
     lab.run(3 * SECOND);
@@ -505,7 +505,7 @@ fn epochs_of_an_admin_that_was_revoked_end_with_it() {
 }
 
 #[test]
-fn a_secret_that_nobody_has_is_replaced() {
+fn a_lost_secret_is_replaced() {
     let mut lab = Lab::with_two_admins();
     let nobodys = Commitment::of(&lab.view(0).own.network, &NetworkSecret::new(2, [7; 32]));
     let record = founders_word(&mut lab, 2, nobodys);
@@ -601,7 +601,7 @@ fn an_admin_listed_as_revoked_by_another_still_gets_the_secret() {
 }
 
 #[test]
-fn a_peer_that_is_off_is_asked_under_few_secrets_at_a_time() {
+fn initiations_to_an_offline_peer_use_few_secrets_at_a_time() {
     let mut lab = Lab::with(&["b"]);
     lab.machines[1].is_up = false;
     (0..4).for_each(|n| roll(&mut lab, &format!("x{n}")));

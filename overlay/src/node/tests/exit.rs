@@ -75,7 +75,7 @@ fn internet_traffic_passes_through_the_selected_exit_in_both_directions() {
 }
 
 #[test]
-fn nothing_near_and_nothing_of_the_mesh_goes_by_an_exit() {
+fn private_and_mesh_addresses_are_not_routed_through_an_exit() {
     let mut lab = Lab::with(&["b", "c"]);
     offer(&mut lab, 1, &["0.0.0.0/0", "::/0"]);
     choose(&mut lab, 2, Some(1));
@@ -106,7 +106,7 @@ fn only_the_selected_exit_may_send_from_internet_addresses() {
 }
 
 #[test]
-fn a_lost_exit_is_replaced_by_nothing_and_said() {
+fn a_lost_exit_is_reported_and_not_replaced() {
     let mut lab = Lab::with(&["b", "c", "d"]);
     for exit in [1, 3] {
         offer(&mut lab, exit, &["0.0.0.0/0"]);

@@ -143,7 +143,7 @@ fn each_direction_has_its_own_rate_and_idle_users_take_no_share() {
 }
 
 #[test]
-fn a_superpacket_counts_whole_and_its_excess_is_owed() {
+fn a_superpacket_is_charged_in_full_and_its_excess_carries_over() {
     let mut lab = lab(&["c"], Some(RATE));
     let own = lab.mesh(2)[0];
     // Five times what an interval has.
@@ -164,7 +164,7 @@ fn a_superpacket_counts_whole_and_its_excess_is_owed() {
 }
 
 #[test]
-fn without_a_rate_nobody_has_a_budget_and_another_rate_counts_at_once() {
+fn an_exit_is_unlimited_without_a_rate_and_applies_a_new_rate_at_once() {
     let mut lab = lab(&["c", "d"], None);
     for way in [Way::ToTheInternet, Way::Back] {
         assert!(lab.machines[EXIT].tables.routes.shares.is_empty());
@@ -196,7 +196,7 @@ fn budgets_apply_only_to_exit_traffic_on_exits() {
 }
 
 #[test]
-fn an_exit_that_nobody_uses_sleeps_and_wakes_for_either_direction() {
+fn an_idle_exit_sleeps_and_wakes_for_either_direction() {
     let mut lab = lab(&["c"], Some(RATE));
     let wake_ups = |lab: &mut Lab| {
         let before = lab.machines[EXIT].wake_ups;
@@ -216,7 +216,7 @@ fn an_exit_that_nobody_uses_sleeps_and_wakes_for_either_direction() {
 }
 
 #[test]
-fn a_notice_that_is_lost_keeps_nobody_out() {
+fn a_lost_budget_notice_does_not_block_a_user() {
     let mut lab = lab(&["c"], Some(RATE));
     let position = lab.machines[EXIT].tables.routes.table.lookup(lab.mesh(2)[0]).unwrap();
     let share = lab.machines[EXIT].tables.routes.share(position).unwrap().clone();

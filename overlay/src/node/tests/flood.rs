@@ -20,7 +20,7 @@ const TURN: Duration = Duration::from_millis(1);
 const TURNS: u32 = 10_000;
 
 #[test]
-fn others_pass_on_a_part_of_what_is_signed_without_a_pause_and_end_with_the_latest() {
+fn a_flood_of_record_updates_is_rate_limited_and_converges() {
     let mut lab = Lab::with(&["b", "c", "d"]);
     lab.run(10 * SECOND);
     let before = lab.sent.len();
@@ -71,7 +71,7 @@ fn sent_to(lab: &Lab, since: usize, is_meant: impl Fn(Remote) -> bool) -> (usize
 }
 
 #[test]
-fn twenty_thousand_replayed_initiations_a_second_cost_nobody_a_session() {
+fn a_flood_of_replayed_initiations_disturbs_no_session() {
     let mut lab = Lab::with(&["b", "c", "d"]);
     for at in 0..4 {
         lab.machines[at].rekey_after = 4 * SECOND;
@@ -112,7 +112,7 @@ fn twenty_thousand_replayed_initiations_a_second_cost_nobody_a_session() {
 }
 
 #[test]
-fn old_invites_take_no_place_from_new_ones() {
+fn a_flood_with_a_used_invite_does_not_block_new_invites() {
     let mut lab = Lab::with(&["b"]);
     let invite = lab.invite(0, &any_member());
     lab.apply(&invite, "c");
@@ -138,7 +138,7 @@ fn old_invites_take_no_place_from_new_ones() {
 }
 
 #[test]
-fn an_enrolment_sends_a_forged_address_at_most_half_of_what_came_from_there() {
+fn enrolment_replies_are_at_most_half_the_size_of_requests() {
     let mut lab = Lab::with(&["b"]);
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
@@ -187,7 +187,7 @@ fn aimed(others: usize, minutes: usize) -> Vec<usize> {
 }
 
 #[test]
-fn a_member_that_announces_a_victim_and_leaves_has_little_sent_there() {
+fn traffic_to_a_falsely_advertised_address_is_bounded() {
     // The tests of `nat::unverified` show that it ends by itself.
     let few = aimed(5, 6);
     assert!(few[0] <= 30 && few[1..].iter().all(|minute| *minute <= 10), "{few:?}");
@@ -196,7 +196,7 @@ fn a_member_that_announces_a_victim_and_leaves_has_little_sent_there() {
 }
 
 #[test]
-fn a_member_that_names_a_victim_in_calls_has_little_sent_there() {
+fn traffic_to_a_victim_named_in_punch_requests_is_bounded() {
     let mut lab = Lab::with(&["b", "c", "d", "e"]);
     let callers: Vec<Remote> = lab.machines.iter().map(|machine| machine.remote).collect();
     // Only by the first node does it reach the others.
@@ -244,7 +244,7 @@ fn a_member_that_names_a_victim_in_calls_has_little_sent_there() {
 }
 
 #[test]
-fn empty_summaries_call_forth_a_bounded_stream_of_records() {
+fn empty_summaries_trigger_a_bounded_stream_of_records() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.run(10 * SECOND);
     let (a, b) = (lab.id(0), lab.machines[1].remote);
@@ -273,7 +273,7 @@ fn empty_summaries_call_forth_a_bounded_stream_of_records() {
 }
 
 #[test]
-fn a_route_as_long_as_a_datagram_can_be_is_not_even_read() {
+fn an_oversized_circuit_route_is_dropped_before_parsing() {
     let mut lab = Lab::with(&["b"]);
     let (a, origin) = (lab.id(0), lab.id(1));
     lab.lose = Box::new(|_| true);
@@ -290,7 +290,7 @@ fn a_route_as_long_as_a_datagram_can_be_is_not_even_read() {
 }
 
 #[test]
-fn a_member_that_overstates_the_age_of_a_lease_ends_nobody_elses_service() {
+fn an_overstated_lease_age_does_not_end_another_nodes_service() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.run(10 * SECOND);
     let (a, owner) = (lab.id(0), lab.id(1));

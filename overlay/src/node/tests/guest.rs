@@ -72,7 +72,7 @@ fn through(tables: &Tables, port: Port, packet: &[u8]) -> Outbound {
 }
 
 #[test]
-fn packets_go_to_a_guest_and_come_from_it_and_from_nobody_else() {
+fn a_guest_exchanges_packets_and_its_address_cannot_be_spoofed() {
     let mut lab = with_a_phone();
     let addresses = lab.guest(1, "phone").unwrap().addresses;
     for (own, guest) in lab.mesh(2).into_iter().zip(&addresses) {
@@ -135,7 +135,7 @@ fn a_requested_address_is_granted_if_it_is_free() {
 }
 
 #[test]
-fn of_two_wishes_for_one_address_one_is_granted() {
+fn only_one_of_two_requests_for_an_address_is_granted() {
     let mut lab = Lab::with(&["b", "c"]);
     for (at, guest) in [(1, "phone"), (2, "tablet")] {
         lab.add_guest(at, request(guest, 5, Some("10.7.0.77"))).unwrap();
@@ -153,7 +153,7 @@ fn of_two_wishes_for_one_address_one_is_granted() {
 }
 
 #[test]
-fn wishes_are_granted_as_far_as_they_fit_a_credential() {
+fn requested_addresses_are_granted_up_to_the_credentials_limit() {
     let mut lab = Lab::with(&["b"]);
     let wishes = PREFIXES_MAX as u8 + 4;
     for number in 0..wishes {
@@ -166,7 +166,7 @@ fn wishes_are_granted_as_far_as_they_fit_a_credential() {
 }
 
 #[test]
-fn names_and_keys_are_had_once() {
+fn guest_names_and_keys_must_be_unique() {
     let mut lab = with_a_phone();
     publish(&mut lab, 2, web()).unwrap();
     lab.run(SECOND);
@@ -185,7 +185,7 @@ fn names_and_keys_are_had_once() {
 }
 
 #[test]
-fn a_removed_guest_is_gone_everywhere_and_its_host_says_so_again() {
+fn a_removed_guest_is_gone_everywhere_even_after_a_restart() {
     let mut lab = with_a_phone();
     let address = lab.guest_address(1, "phone");
     lab.command(1, |node, now| node.remove_guest(&name("phone"), now)).unwrap();
@@ -202,7 +202,7 @@ fn a_removed_guest_is_gone_everywhere_and_its_host_says_so_again() {
 }
 
 #[test]
-fn guests_survive_restarts_and_go_with_their_host() {
+fn guests_survive_restarts_and_end_with_their_hosts_revocation() {
     let mut lab = with_a_phone();
     let before = lab.guest(1, "phone");
     for at in [1, 2, 0] {
@@ -225,7 +225,7 @@ fn guests_survive_restarts_and_go_with_their_host() {
 }
 
 #[test]
-fn many_guests_get_more_blocks_and_there_is_an_end() {
+fn a_host_gets_more_guest_blocks_up_to_a_limit() {
     let mut lab = Lab::with(&["b"]);
     for number in 0..40 {
         lab.add_guest(1, request(&format!("guest{number}"), number, None)).unwrap();
@@ -247,7 +247,7 @@ fn many_guests_get_more_blocks_and_there_is_an_end() {
 }
 
 #[test]
-fn another_admin_steps_in_for_one_that_is_away() {
+fn another_admin_grants_guest_addresses_while_the_signer_is_offline() {
     let mut lab = Lab::with_two_admins();
     let c = 2;
     lab.machines[0].is_up = false;

@@ -53,7 +53,7 @@ fn talk_both_ways(lab: &mut Lab) {
 }
 
 #[test]
-fn both_may_begin_at_once_and_agree_on_one_session() {
+fn simultaneous_initiations_agree_on_one_session() {
     // Two members: both want a cookie first, so that their initiations still cross.
     let mut lab = Lab::with(&["b", "c"]);
     lab.run(SECOND);
@@ -134,7 +134,7 @@ fn a_tampered_response_leaves_the_attempt_alive() {
 }
 
 #[test]
-fn garbage_of_a_member_never_gets_an_answer() {
+fn a_corrupted_initiation_from_a_member_gets_no_answer() {
     let mut lab = restarted_b();
     lab.run(SECOND);
     let old = lab.sent.iter().find(|flight| is_initiation(flight)).unwrap().clone();
@@ -192,7 +192,7 @@ fn a_cookie_reply_causes_no_traffic_to_uncontacted_addresses() {
 }
 
 #[test]
-fn a_forged_cookie_reply_calls_forth_nothing() {
+fn a_forged_cookie_reply_causes_no_traffic() {
     let mut lab = restarted_b();
     let reply = {
         let Some(Datagram::Initiation(initiation)) = Datagram::parse(&lab.sent[0].bytes) else { panic!() };
@@ -232,7 +232,7 @@ fn no_reply_to_an_unproved_address_is_longer_than_half_of_the_initiation() {
 }
 
 #[test]
-fn the_cipher_is_one_that_both_are_quick_at() {
+fn negotiates_a_cipher_that_is_fast_on_both_sides() {
     let both = vec![Suite::Aes256Gcm, Suite::ChaCha20Poly1305];
     for (suites, agreed) in [
         (both.clone(), Suite::Aes256Gcm),
@@ -252,7 +252,7 @@ fn the_cipher_is_one_that_both_are_quick_at() {
 }
 
 #[test]
-fn a_machine_that_was_revoked_while_it_was_down_is_told_why_nobody_answers() {
+fn a_machine_revoked_while_offline_learns_why_it_is_refused() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[1].is_up = false;
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
@@ -269,7 +269,7 @@ fn a_machine_that_was_revoked_while_it_was_down_is_told_why_nobody_answers() {
 }
 
 #[test]
-fn a_round_trip_longer_than_the_first_wait_still_makes_a_session() {
+fn a_handshake_completes_when_the_round_trip_exceeds_the_first_timeout() {
     let mut lab = Lab::with(&["b"]);
     lab.machines[0].is_up = false;
     lab.run(SECOND);

@@ -23,7 +23,7 @@ fn an_idle_node_seldom_wakes_and_seldom_sends() {
 }
 
 #[test]
-fn a_node_whose_peers_are_gone_asks_ever_more_seldom() {
+fn initiations_to_offline_peers_back_off() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[1].is_up = false;
     lab.machines[2].is_up = false;
@@ -36,7 +36,7 @@ fn a_node_whose_peers_are_gone_asks_ever_more_seldom() {
 }
 
 #[test]
-fn a_lonely_founder_only_looks_at_its_credentials() {
+fn a_founder_without_peers_wakes_only_to_check_credentials() {
     let mut lab = Lab::new();
     lab.run(TEN_MINUTES);
     assert!(lab.sent.is_empty());

@@ -70,7 +70,7 @@ impl Forger {
 }
 
 #[test]
-fn a_joiner_gets_no_credential_for_an_id_whose_key_it_has_not() {
+fn a_joiner_gets_no_credential_for_an_id_without_its_key() {
     for (node, answered) in [(Identity::generate([40; 32]).node(), true), (NodeId([8; 32]), false)] {
         let mut lab = Lab::new();
         let invite = lab.invite(0, &any_member());
@@ -87,7 +87,7 @@ fn a_joiner_gets_no_credential_for_an_id_whose_key_it_has_not() {
 }
 
 #[test]
-fn a_member_that_shows_anothers_credentials_gets_no_session() {
+fn a_member_with_stolen_credentials_gets_no_session() {
     let mut lab = Lab::with(&["b", "c"]);
     let b = lab.machines[1].remote;
     lab.machines[2].is_up = false;

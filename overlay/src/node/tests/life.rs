@@ -11,7 +11,7 @@ use wire::{Dependence, NodeId};
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
-fn a_machine_with_an_old_count_of_starts_is_in_at_once() {
+fn a_machine_with_a_stale_start_counter_reconnects_at_once() {
     let mut lab = Lab::with(&["b"]);
     lab.restart_as_start(1, 300);
     lab.run(3 * SECOND);
@@ -28,7 +28,7 @@ fn a_machine_with_an_old_count_of_starts_is_in_at_once() {
 }
 
 #[test]
-fn starts_that_cannot_be_counted_reuse_no_sequence() {
+fn sequences_are_not_reused_when_the_start_counter_cannot_be_written() {
     let mut lab = Lab::with(&["b"]);
     let key = wire::record::Key { kind: wire::Kind::Member, owner: lab.id(1), name: String::new() };
     let counted = 7;
@@ -69,7 +69,7 @@ fn a_machine_with_neither_a_disk_nor_a_clock_is_reachable_after_each_start() {
 }
 
 #[test]
-fn of_two_machines_with_the_same_keys_one_has_sessions_and_all_know() {
+fn cloned_keys_are_reported_everywhere_and_cause_little_traffic() {
     let mut lab = Lab::with(&["b", "c"]);
     let clone = lab.clone_machine(1);
     lab.run(200 * SECOND);
@@ -89,7 +89,7 @@ fn of_two_machines_with_the_same_keys_one_has_sessions_and_all_know() {
 }
 
 #[test]
-fn a_restart_is_no_clone() {
+fn a_restart_is_not_mistaken_for_a_clone() {
     let mut lab = Lab::with(&["b"]);
     for _ in 0..20 {
         lab.restart(1);
@@ -100,7 +100,7 @@ fn a_restart_is_no_clone() {
 }
 
 #[test]
-fn a_member_is_renamed_by_an_admin_and_its_old_name_means_it_still() {
+fn a_renamed_member_can_still_be_selected_by_its_old_name() {
     let mut lab = Lab::with(&["b", "c"]);
     let taken = lab.command(1, |node, now| node.rename(None, "c".parse().unwrap(), now)).unwrap_err();
     assert!(matches!(taken, CommandError::NameTaken(_)));
@@ -168,7 +168,7 @@ fn a_revocation_received_just_before_a_crash_survives_it() {
 }
 
 #[test]
-fn no_circuit_is_asked_for_to_a_peer_that_answers_when_it_is_dialled() {
+fn no_circuit_is_requested_for_a_directly_reachable_peer() {
     let mut lab = Lab::with(&["b", "c"]);
     let circuits = |lab: &Lab| {
         lab.machines[1]
@@ -192,7 +192,7 @@ fn no_circuit_is_asked_for_to_a_peer_that_answers_when_it_is_dialled() {
 }
 
 #[test]
-fn a_machine_seen_as_it_is_has_no_nat_by_whichever_of_its_sockets() {
+fn an_untranslated_address_means_no_nat_on_any_socket() {
     let mut lab = Lab::new();
     let own = lab.machines[0].remote.candidate();
     let remote = Remote::Udp { socket: SocketId(0xff00), address: "198.51.100.7:7000".parse().unwrap() };

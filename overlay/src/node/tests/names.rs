@@ -91,7 +91,7 @@ fn nobody_joins_under_the_name_of_a_guest() {
 }
 
 #[test]
-fn a_node_that_was_given_the_name_of_a_guest_apart_gets_another() {
+fn a_node_given_a_guests_name_during_a_partition_is_renamed() {
     let mut lab = Lab::with_two_admins();
     // Admin b and its joiner on one side, the others with the guest on the other.
     let joiner = nat::Remote::udp(([192, 0, 2, 10 + lab.applicants.len() as u8], 7000).into());

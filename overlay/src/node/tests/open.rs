@@ -100,7 +100,7 @@ fn a_public_member_publishes_only_instances_and_only_while_it_is_listed() {
 }
 
 #[test]
-fn the_records_of_a_public_member_are_few_and_change_slowly() {
+fn the_records_of_a_public_member_are_bounded_and_rate_limited() {
     let (mut lab, _) = garden();
     list(&mut lab);
     // Each name is lower than the last, so it displaces another one.
@@ -155,7 +155,7 @@ fn a_member_of_an_open_network_denies_everything_without_a_policy() {
 }
 
 #[test]
-fn an_admin_that_has_crashed_gives_no_address_twice() {
+fn an_admin_assigns_no_address_twice_after_a_crash() {
     let (mut lab, link) = garden();
     let addresses = ["c", "d"].map(|name| {
         let applicant = lab.apply(&link, name);

@@ -40,7 +40,7 @@ impl Lab {
 }
 
 #[test]
-fn a_path_is_measured_when_packets_go_by_it_and_not_before() {
+fn a_path_is_measured_only_once_it_carries_packets() {
     let mut lab = Lab::with(&["b"]);
     lab.sent.clear();
     lab.run(60 * SECOND);
@@ -53,7 +53,7 @@ fn a_path_is_measured_when_packets_go_by_it_and_not_before() {
 }
 
 #[test]
-fn the_interface_grows_with_the_widest_path_and_shrinks_late() {
+fn the_interface_mtu_follows_the_widest_path_and_shrinks_after_a_delay() {
     let mut lab = Lab::with_wires(&["b", "c"], 8972, 8972);
     lab.chat(3 * SECOND);
     assert_eq!(lab.mtu(0, 1), measured(8940));
@@ -67,7 +67,7 @@ fn the_interface_grows_with_the_widest_path_and_shrinks_late() {
 }
 
 #[test]
-fn a_path_that_swallows_what_is_long_is_found_out() {
+fn an_mtu_black_hole_is_detected() {
     let mut lab = Lab::with_wires(&["b"], 8972, 1372);
     lab.chat(20 * SECOND);
     let found = lab.mtu(0, 1);
@@ -81,7 +81,7 @@ fn a_path_that_swallows_what_is_long_is_found_out() {
 }
 
 #[test]
-fn a_new_address_is_another_path() {
+fn the_mtu_is_measured_again_after_roaming() {
     let mut lab = Lab::with_wires(&["b"], 8972, 8972);
     lab.chat(3 * SECOND);
     assert_eq!(lab.mtu(0, 1), measured(8940));
@@ -106,7 +106,7 @@ fn local_fragmentation_starts_an_mtu_search() {
 }
 
 #[test]
-fn a_measure_is_answered_with_less() {
+fn replies_to_mtu_probes_are_short() {
     let mut lab = Lab::with(&["b"]);
     lab.sent.clear();
     lab.chat(2 * SECOND);

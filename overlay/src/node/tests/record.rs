@@ -51,7 +51,7 @@ fn gossip_passes_through_nodes_that_are_not_admins() {
 }
 
 #[test]
-fn a_lost_record_is_found_by_comparing() {
+fn a_lost_record_is_recovered_by_anti_entropy() {
     let mut lab = Lab::with(&["b", "c"]);
     let c = lab.machines[2].remote;
     lab.lose = Box::new(move |flight| flight.to == c && is_control(flight));
@@ -85,7 +85,7 @@ fn changes_on_both_sides_of_a_partition_merge_afterwards() {
 }
 
 #[test]
-fn records_that_prove_nothing_are_dropped() {
+fn malformed_records_and_control_messages_are_dropped() {
     let mut lab = Lab::with(&["b"]);
     let message = wire::control::Message::Record { bytes: vec![1, 2, 3].into(), age_s: None };
     let session = lab.session(0, 1).unwrap().local_index;
@@ -100,7 +100,7 @@ fn records_that_prove_nothing_are_dropped() {
 }
 
 #[test]
-fn an_address_is_assigned_and_everybody_follows() {
+fn an_assigned_address_takes_effect_on_all_nodes() {
     let mut lab = Lab::with(&["b", "c"]);
     let old = lab.mesh(1)[0];
     lab.command(0, |node, now| node.assign("b", "10.7.0.77".parse().unwrap(), now)).unwrap();
@@ -124,7 +124,7 @@ fn an_address_is_assigned_and_everybody_follows() {
 }
 
 #[test]
-fn an_own_address_is_assigned_like_anybodys() {
+fn an_admin_can_assign_its_own_address() {
     let mut lab = Lab::with(&["b"]);
     lab.command(0, |node, now| node.assign("a", "10.7.0.9".parse().unwrap(), now)).unwrap();
     lab.run(SECOND);
@@ -136,7 +136,7 @@ fn an_own_address_is_assigned_like_anybodys() {
 }
 
 #[test]
-fn a_revocation_ends_all_sessions_and_the_node_is_told() {
+fn a_revocation_ends_all_sessions_and_notifies_the_node() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.command(0, |node, now| node.revoke("c", now)).unwrap();
     lab.run(SECOND / 10);
@@ -158,7 +158,7 @@ fn a_revocation_ends_all_sessions_and_the_node_is_told() {
 }
 
 #[test]
-fn a_revoked_node_that_missed_it_learns_it_by_asking() {
+fn a_node_that_missed_its_revocation_learns_it_from_a_handshake() {
     let mut lab = Lab::with(&["b", "c"]);
     let c = lab.machines[2].remote;
     lab.lose = Box::new(move |flight| flight.from == c || flight.to == c);
@@ -174,7 +174,7 @@ fn a_revoked_node_that_missed_it_learns_it_by_asking() {
 }
 
 #[test]
-fn two_nodes_that_were_given_one_address_apart_settle_it() {
+fn an_address_conflict_from_a_partition_is_resolved() {
     // Two admins, cut off from each other, assign the same address.
     let mut lab = Lab::new();
     let admin = crate::InviteRequest { role: wire::invite::InviteRole::Admin, ..super::lab::any_member() };

@@ -18,7 +18,7 @@ fn copies(lab: &mut Lab, holders: Option<[Name; 3]>) -> Vec<RecoveryKey> {
 }
 
 #[test]
-fn a_member_takes_the_place_of_a_founder_that_is_lost() {
+fn a_member_replaces_a_lost_founder_with_the_recovery_key() {
     let mut lab = Lab::with_two_admins();
     let key = copies(&mut lab, None);
     lab.machines[0].is_up = false;
@@ -71,7 +71,7 @@ fn two_machines_may_hold_the_root_key() {
 }
 
 #[test]
-fn a_key_that_is_not_this_networks_changes_nothing() {
+fn invalid_recovery_keys_are_rejected() {
     let mut lab = Lab::with(&["b"]);
     let (first, second) = (copies(&mut lab, Some(names())), copies(&mut lab, Some(names())));
     let stranger = RecoveryKey::whole(&crate::Identity::generate([77; 32]).signing);
@@ -91,7 +91,7 @@ fn a_key_that_is_not_this_networks_changes_nothing() {
 }
 
 #[test]
-fn a_root_key_without_a_copy_is_noted_once_others_depend_on_it() {
+fn a_root_key_without_a_backup_is_reported_once_there_are_members() {
     let mut lab = Lab::new();
     assert!(!lab.view(0).is_root_key_only_here, "nobody depends on it yet");
     lab.enrol("b");

@@ -123,7 +123,7 @@ fn an_unreachable_dht_does_not_delay_giving_up() {
 }
 
 #[test]
-fn mailboxes_of_the_latest_open_invites_are_looked_into_often_while_they_are_young() {
+fn rendezvous_slots_of_the_latest_invites_are_polled_often_while_new() {
     let mut lab = Lab::new();
     enter_dht(&mut lab);
     let invites: Vec<Invite> = (0..RENDEZVOUS_POINTS_MAX + 2).map(|_| lab.invite(0, &any_member())).collect();
@@ -178,7 +178,7 @@ fn a_rendezvous_record_triggers_openers_once_for_a_limited_time_and_few_addresse
 }
 
 #[test]
-fn the_first_openers_do_not_get_far_and_later_ones_do() {
+fn only_the_first_openers_have_a_low_ttl() {
     let (mut lab, invite) = moved();
     let slot = Slot::to_issuer(&invite.secret);
     let (mut limits, mut now) = (vec![], lab.now);
@@ -206,7 +206,7 @@ fn the_first_openers_do_not_get_far_and_later_ones_do() {
 }
 
 #[test]
-fn repeating_an_invite_causes_no_additional_traffic() {
+fn openers_per_invite_are_limited() {
     let (mut lab, invite) = moved();
     let named = ["55.0.0.1:1", "55.0.0.2:2", "55.0.0.3:3", "55.0.0.4:4"];
     opened(&mut lab);
@@ -255,7 +255,7 @@ fn left(lab: &Lab, applicant: usize, invite: &Invite) -> Option<(AddressRecord, 
 }
 
 #[test]
-fn a_joiner_says_where_dht_nodes_see_it() {
+fn a_joiner_publishes_the_addresses_that_dht_nodes_observe() {
     let (mut lab, invite) = moved();
     let applicant = lab.apply(&invite, "b");
     let fresh = SocketId(7);

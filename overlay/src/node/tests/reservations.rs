@@ -75,7 +75,7 @@ fn a_name_in_a_rule_stays_with_its_owner_until_an_admin_moves_it() {
 
 /// `eve` never gets the heads, like a modified node.
 #[test]
-fn only_hosts_count_in_the_names_of_a_workload() {
+fn only_hosts_can_publish_under_the_names_of_a_workload() {
     let mut lab = Lab::with(&["b", "eve", "d"]);
     super::policy::publish(&mut lab, 0, HOSTS).unwrap();
     let (host, eve, honest) = (lab.id(1), lab.id(2), [0, 1, 3]);

@@ -94,7 +94,7 @@ fn rest(lab: &mut Lab) {
 }
 
 #[test]
-fn earlier_and_later_versions_are_one_network() {
+fn nodes_of_different_revisions_form_one_network() {
     let versions = [BOTH, FIRST, BOTH, FIRST, BOTH];
     let mut lab = lab_of(&versions);
     publish(&mut lab);
@@ -123,7 +123,7 @@ fn sent(lab: &Lab, at: usize, kind: &str) -> u64 {
 }
 
 #[test]
-fn an_earlier_version_asks_for_nothing_that_it_does_not_know() {
+fn an_older_revision_does_not_request_unknown_record_kinds() {
     let mut lab = lab_of(&[BOTH, FIRST, BOTH, FIRST, BOTH]);
     publish(&mut lab);
     rest(&mut lab);
@@ -192,7 +192,7 @@ fn an_upgrade_fetches_newer_records_and_a_downgrade_drops_them() {
 }
 
 #[test]
-fn a_later_version_that_still_speaks_ours_is_talked_to() {
+fn a_newer_node_with_a_common_revision_gets_a_session() {
     let mut lab = lab_of(&[BOTH, (1, 9), (2, 9)]);
     publish(&mut lab);
     rest(&mut lab);

@@ -34,7 +34,7 @@ fn all_connected(lab: &Lab) -> bool {
 }
 
 #[test]
-fn a_member_keeps_name_addresses_and_guests_by_an_admins_invite() {
+fn key_rotation_keeps_a_members_name_addresses_and_guests() {
     let mut lab = Lab::with(&["b", "c"]);
     let guest = GuestRequest { name: "phone".parse().unwrap(), key: GuestKey([5; 32]), address: None };
     lab.command(1, |node, now| node.add_guest(guest, now)).unwrap();
@@ -61,7 +61,7 @@ fn a_member_keeps_name_addresses_and_guests_by_an_admins_invite() {
 }
 
 #[test]
-fn an_admin_needs_the_root_and_its_invitees_stay() {
+fn rotating_an_admin_needs_the_root_and_keeps_its_invitees() {
     let mut lab = Lab::new();
     let b = lab.enrol_admin("b");
     let invite = lab.invite(b, &any_member());
@@ -99,7 +99,7 @@ fn a_founder_signs_its_own_successor_and_revokes_itself() {
 }
 
 #[test]
-fn a_place_is_taken_once_and_not_after_a_revocation() {
+fn a_replacement_invite_fails_for_the_issuer_itself_and_for_revoked_nodes() {
     let mut lab = Lab::with(&["b", "c"]);
     let oneself = lab.command(0, |node, now| node.invite(&replacing("a"), now)).unwrap_err();
     assert_eq!(oneself, CommandError::Oneself("a".parse().unwrap()));
@@ -111,7 +111,7 @@ fn a_place_is_taken_once_and_not_after_a_revocation() {
 }
 
 #[test]
-fn a_thief_that_has_the_old_node_leave_does_not_keep_its_place_from_the_owner() {
+fn leaving_with_stolen_keys_does_not_prevent_the_owners_rotation() {
     let mut lab = Lab::with(&["b", "c"]);
     let (name, mesh) = (lab.view(1).own.name, lab.mesh(1));
     lab.command(1, |node, now| node.leave(false, now)).unwrap();

@@ -96,7 +96,7 @@ fn an_advertised_route_needs_approval_and_either_side_can_end_it() {
 }
 
 #[test]
-fn a_lost_router_is_left_for_the_other_within_3_s() {
+fn a_subnet_fails_over_to_its_other_router_within_3_s() {
     let mut lab = office();
     let first = came_by(&mut lab, 3).expect("one of two");
     let other = 3 - first;
@@ -129,7 +129,7 @@ fn the_nearer_router_is_used() {
 }
 
 #[test]
-fn the_source_check_takes_a_subnet_from_each_of_its_routers_and_from_nobody_else() {
+fn the_source_check_accepts_a_subnet_only_from_its_routers() {
     let mut lab = office();
     let answer = packet(ip(PRINTER), lab.mesh(3)[0], b"done");
     for router in [1, 2] {
@@ -181,7 +181,7 @@ fn a_route_that_would_misdirect_packets_is_rejected_and_reported() {
 }
 
 #[test]
-fn an_address_that_members_announce_keeps_no_prefix_from_being_taken() {
+fn a_prefix_is_routed_even_if_it_contains_advertised_addresses() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.command(2, |node, _| node.handle_host_networks(lans(&[]), Some(vec![net("0.0.0.0/0")])));
     // Where all of the lab's machines are dialled. Datagrams to them are marked, and take no route of the mesh.
@@ -196,7 +196,7 @@ fn an_address_that_members_announce_keeps_no_prefix_from_being_taken() {
 }
 
 #[test]
-fn an_approved_subnet_without_a_router_is_blocked_but_not_at_its_own() {
+fn an_approved_subnet_without_a_router_is_blocked_except_on_the_approved_node() {
     let mut lab = Lab::with(&["b", "c"]);
     offer(&mut lab, 1, &[OFFICE]);
     approve(&mut lab, "b", OFFICE);
@@ -212,7 +212,7 @@ fn an_approved_subnet_without_a_router_is_blocked_but_not_at_its_own() {
 }
 
 #[test]
-fn members_keep_their_addresses_in_a_local_network_with_addresses_of_the_mesh() {
+fn members_keep_their_addresses_when_a_local_network_overlaps_the_mesh() {
     let mut lab = Lab::with(&["b", "c"]);
     let range = net("10.7.0.0/24");
     assert!(lab.machines[2].host_routes.mesh.contains(&range));
@@ -311,7 +311,7 @@ fn an_address_in_another_mesh_is_not_advertised_even_if_others_report_it() {
 }
 
 #[test]
-fn nobody_is_approved_for_what_cannot_be_routed() {
+fn unroutable_prefixes_cannot_be_approved() {
     let mut lab = Lab::with(&["b"]);
     let mut asked = |at: usize, prefix: &str| {
         lab.command(at, |node, now| node.approve_route("b", net(prefix), now)).map(drop).unwrap_err()
@@ -328,7 +328,7 @@ fn nobody_is_approved_for_what_cannot_be_routed() {
 }
 
 #[test]
-fn a_credential_never_outgrows_what_others_read() {
+fn route_approvals_stop_at_the_credential_size_limit() {
     let mut lab = Lab::with(&["b"]);
     let names: Vec<_> = (0..8).map(|n| format!("service-{n}").parse().unwrap()).collect();
     lab.command(0, |node, now| node.delegate("b", names, now)).unwrap();
@@ -352,7 +352,7 @@ fn a_credential_never_outgrows_what_others_read() {
 }
 
 #[test]
-fn routes_are_there_again_after_a_restart_and_go_with_their_router() {
+fn routes_survive_a_restart_and_end_with_their_routers_revocation() {
     let mut lab = office();
     lab.restart(3);
     assert!(matches!(state(&lab, 3, OFFICE), Some(RouteState::Active(_))), "from the disk");
@@ -367,7 +367,7 @@ fn routes_are_there_again_after_a_restart_and_go_with_their_router() {
 }
 
 #[test]
-fn packets_for_members_have_routes_again_after_a_restart_in_a_network_with_a_revocation() {
+fn mesh_routes_are_restored_after_a_restart_with_a_stored_revocation() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.command(0, |node, now| node.revoke("c", now)).unwrap();
     lab.run(SECOND * 10);

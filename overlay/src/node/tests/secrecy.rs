@@ -35,7 +35,7 @@ fn initiations(lab: &Lab) -> usize {
 }
 
 #[test]
-fn the_second_session_has_a_secret_of_ml_kem_and_no_packet_is_lost_for_it() {
+fn the_second_session_uses_ml_kem_without_packet_loss() {
     let mut lab = Lab::with(&["b"]);
     for at in [0, 1] {
         lab.restart(at);
@@ -64,7 +64,7 @@ fn each_rekey_has_a_new_secret() {
 }
 
 #[test]
-fn lost_messages_are_made_up_for() {
+fn the_key_exchange_survives_message_loss() {
     let mut lab = Lab::with(&["b"]);
     let mut rng = wire::SplitMix64::new(1);
     // Half of the long messages: keys, ciphertexts and initiations.
@@ -77,7 +77,7 @@ fn lost_messages_are_made_up_for() {
 }
 
 #[test]
-fn where_no_exchange_comes_through_the_session_goes_on_and_nobody_asks_for_ever() {
+fn a_blocked_key_exchange_keeps_the_session_and_has_bounded_retries() {
     let mut lab = Lab::with(&["b"]);
     // Ciphertexts are the only control messages of that length.
     lab.lose = Box::new(|flight| (1120..1150).contains(&flight.bytes.len()));
@@ -95,7 +95,7 @@ fn where_no_exchange_comes_through_the_session_goes_on_and_nobody_asks_for_ever(
 }
 
 #[test]
-fn both_that_begin_at_once_agree_on_one_secret() {
+fn simultaneous_key_exchanges_agree_on_one_secret() {
     let mut lab = Lab::with(&["b", "c"]);
     for round in 0..5 {
         lab.restart(1);
@@ -113,7 +113,7 @@ fn both_that_begin_at_once_agree_on_one_secret() {
 }
 
 #[test]
-fn an_earlier_version_is_asked_for_nothing() {
+fn no_key_exchange_is_sent_to_an_older_revision() {
     let mut lab = Lab::with(&["b"]);
     lab.machines[1].revisions = range(1, 2);
     lab.restart(1);
@@ -128,7 +128,7 @@ fn an_earlier_version_is_asked_for_nothing() {
 }
 
 #[test]
-fn a_secret_outlives_the_network_secrets_of_many_epochs() {
+fn sessions_stay_post_quantum_across_epochs() {
     let mut lab = Lab::with(&["b", "c", "d"]);
     lab.run(SECOND);
     for revoked in ["c", "d"] {

@@ -44,7 +44,7 @@ pub(super) fn seen(lab: &Lab, at: usize) -> Option<(NodeId, Vec<NodeId>)> {
 }
 
 #[test]
-fn a_publication_is_seen_by_everybody_and_withdrawn_it_is_gone() {
+fn a_service_is_visible_everywhere_until_it_is_withdrawn() {
     let mut lab = Lab::with(&["b", "c"]);
     publish(&mut lab, 1, web()).unwrap();
     lab.run(SECOND);
@@ -131,7 +131,7 @@ fn an_invalid_service_is_rejected() {
 }
 
 #[test]
-fn delegation_takes_a_name_and_its_loser_waits_for_it() {
+fn delegation_overrides_a_claim_until_the_delegate_withdraws() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 1, web()).unwrap();
     let invite = lab.invite(0, &InviteRequest { services: vec![name("web")], ..any_member() });
@@ -161,7 +161,7 @@ fn delegation_takes_a_name_and_its_loser_waits_for_it() {
 }
 
 #[test]
-fn a_name_stays_the_owners_while_others_publish_under_it() {
+fn an_owner_keeps_its_name_while_others_publish_under_it() {
     let mut lab = Lab::with(&["b", "c"]);
     publish(&mut lab, 1, shared()).unwrap();
     lab.run(SECOND);
@@ -177,7 +177,7 @@ fn a_name_stays_the_owners_while_others_publish_under_it() {
 }
 
 #[test]
-fn leases_are_renewed_and_a_crashed_publisher_leaves_with_its_own() {
+fn leases_are_renewed_and_expire_after_their_publisher_crashes() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 1, web()).unwrap();
     lab.run(600 * SECOND);
@@ -226,7 +226,7 @@ fn an_instance_that_was_left_behind_by_a_crash_is_withdrawn() {
 }
 
 #[test]
-fn a_withdrawal_that_reached_nobody_before_a_crash_is_said_again() {
+fn an_undelivered_withdrawal_is_sent_again_after_a_crash() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 1, PublishedService { ttl_s: 3600, ..web() }).unwrap();
     lab.run(SECOND);

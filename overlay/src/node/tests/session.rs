@@ -65,7 +65,7 @@ fn a_rekey_changes_the_session_on_both_sides_and_loses_nothing() {
 }
 
 #[test]
-fn a_rekey_loses_nothing_when_both_had_begun_at_once() {
+fn a_rekey_after_simultaneous_initiations_loses_no_packet() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.restart(1);
     lab.restart(2);
@@ -74,7 +74,7 @@ fn a_rekey_loses_nothing_when_both_had_begun_at_once() {
 }
 
 #[test]
-fn sessions_that_cross_lose_nothing_however_long_each_datagram_takes() {
+fn crossing_handshakes_lose_no_packet_under_random_latency() {
     for seed in 0..100 {
         let (mut lab, mut random) = (Lab::with(&["b", "c"]), wire::SplitMix64::new(seed));
         lab.restart(1);
@@ -109,7 +109,7 @@ fn a_datagram_opens_after_one_rekey_but_not_after_two() {
 }
 
 #[test]
-fn a_shorter_rekey_interval_is_kept() {
+fn a_shorter_rekey_interval_is_applied() {
     let mut lab = Lab::with(&["b"]);
     for at in [0, 1] {
         lab.machines[at].rekey_after = 5 * SECOND;
@@ -122,7 +122,7 @@ fn a_shorter_rekey_interval_is_kept() {
 }
 
 #[test]
-fn a_session_ends_at_its_age_when_nobody_replaces_it() {
+fn a_session_expires_without_a_rekey() {
     let mut lab = Lab::with(&["b"]);
     assert_eq!(lost_in(&mut lab, 3 * SECOND), 0);
     let old = [sealed(&lab, 0, 1, b"in time"), sealed(&lab, 0, 1, b"too late")];
@@ -140,7 +140,7 @@ fn a_session_ends_at_its_age_when_nobody_replaces_it() {
 }
 
 #[test]
-fn a_session_that_carries_nothing_is_kept_until_it_does() {
+fn an_idle_session_postpones_its_rekey() {
     let mut lab = Lab::with(&["b"]);
     // Datagrams from the time of the handshake predate these keys.
     lab.restart(1);
@@ -184,7 +184,7 @@ fn a_peer_that_moves_to_another_address_is_followed_within_a_second() {
 }
 
 #[test]
-fn a_copied_datagram_from_another_address_moves_nothing() {
+fn a_copied_datagram_from_another_address_does_not_change_the_path() {
     let mut lab = Lab::with(&["b"]);
     let truth = lab.machines[1].remote;
     let copied =
@@ -197,7 +197,7 @@ fn a_copied_datagram_from_another_address_moves_nothing() {
 }
 
 #[test]
-fn a_node_that_goes_down_says_so() {
+fn a_node_notifies_its_peers_at_shutdown() {
     let mut lab = Lab::with(&["b"]);
     lab.command(1, |node, now| node.close(now));
     lab.machines[1].is_up = false;
@@ -210,7 +210,7 @@ fn a_node_that_goes_down_says_so() {
 }
 
 #[test]
-fn after_a_restart_from_what_was_written_no_invite_is_needed() {
+fn restarted_nodes_reconnect_from_their_stored_state() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.run(SECOND);
     (0..3).for_each(|at| lab.machines[at].is_up = false);
@@ -223,7 +223,7 @@ fn after_a_restart_from_what_was_written_no_invite_is_needed() {
 }
 
 #[test]
-fn other_settings_count_while_a_node_runs() {
+fn changed_settings_apply_without_a_restart() {
     let mut lab = Lab::with(&["b"]);
     let is_hop = |lab: &Lab, seen_by: usize| {
         let own = lab.view(0).own.node;

@@ -85,7 +85,7 @@ fn finds(lab: &mut Lab, at: usize, of: usize, n: usize) -> bool {
 }
 
 #[test]
-fn nobody_holds_more_than_it_is_to_and_everybody_finds_everything() {
+fn nodes_stay_within_their_record_limit_and_find_every_name() {
     let mut lab = crowded();
     for at in 0..MACHINES {
         let held = lab.machines[at].node.held();
@@ -124,7 +124,7 @@ fn lookup_results_are_cached_and_kept_current() {
 }
 
 #[test]
-fn a_name_in_the_part_of_others_is_not_claimed_by_two() {
+fn a_name_in_another_shard_is_not_claimed_twice() {
     let mut lab = crowded();
     let taken = name(5, 0);
     let other = (0..MACHINES).find(|at| !lab.machines[*at].node.zone().knows(&taken)).unwrap();
@@ -179,7 +179,7 @@ fn a_shard_recovers_after_all_its_replicas_restart() {
 }
 
 #[test]
-fn records_are_compared_to_an_end() {
+fn anti_entropy_stops_once_records_agree() {
     let mut lab = crowded();
     lab.run(60 * SECOND);
     let tally = |lab: &Lab| -> u64 {
@@ -193,7 +193,7 @@ fn records_are_compared_to_an_end() {
 }
 
 #[test]
-fn with_room_again_everything_is_held_again_and_nothing_old_comes_back() {
+fn shards_merge_when_records_shrink_without_reviving_old_ones() {
     let mut lab = crowded();
     for at in 0..MACHINES {
         for n in 1..EACH {

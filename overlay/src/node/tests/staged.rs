@@ -39,7 +39,7 @@ fn packets_wait_for_the_session_and_leave_in_order() {
 }
 
 #[test]
-fn the_first_packet_wakes_the_handshake_that_has_become_rare() {
+fn the_first_packet_triggers_a_handshake_despite_backoff() {
     let mut lab = silent(&["b"]);
     let sent = lab.sent.len();
     lab.send(0, 1, b"hurry");
@@ -67,7 +67,7 @@ fn a_lost_initiation_is_sent_again_while_packets_wait() {
 }
 
 #[test]
-fn the_oldest_goes_when_too_many_wait() {
+fn the_oldest_staged_packet_is_dropped_at_the_limit() {
     let mut lab = silent(&["b"]);
     for n in 0..STAGED_PACKETS_MAX as u8 + 2 {
         lab.send(0, 1, &[n]);
@@ -98,7 +98,7 @@ fn the_sender_of_an_expired_staged_packet_is_notified() {
 }
 
 #[test]
-fn all_peers_together_have_a_limit_too() {
+fn staged_packets_have_a_limit_across_all_peers() {
     let names: Vec<String> =
         (0..STAGED_PACKETS_TOTAL_MAX / STAGED_PACKETS_MAX + 1).map(|n| format!("n{n}")).collect();
     let mut lab = silent(&names.iter().map(String::as_str).collect::<Vec<_>>());
@@ -116,7 +116,7 @@ fn all_peers_together_have_a_limit_too() {
 }
 
 #[test]
-fn packets_for_a_node_that_is_revoked_meanwhile_are_refused() {
+fn staged_packets_are_refused_when_their_peer_is_revoked() {
     let mut lab = silent(&["b"]);
     lab.send(0, 1, b"waiting");
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();

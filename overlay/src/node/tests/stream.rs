@@ -35,7 +35,7 @@ fn an_unauthenticated_stream_is_closed_and_a_peers_stream_lasts_as_long_as_the_p
 }
 
 #[test]
-fn a_joiners_stream_stays_as_long_as_a_joiner_may_take() {
+fn a_joiners_stream_stays_open_until_enrolment_times_out() {
     let mut lab = Lab::with(&[]);
     let invite = lab.invite(0, &any_member());
     open(&mut lab, 0, 1);

@@ -32,7 +32,7 @@ fn talks(lab: &mut Lab) {
 }
 
 #[test]
-fn kinds_of_messages_that_are_not_known_are_passed_over() {
+fn unknown_message_kinds_are_ignored() {
     let mut lab = Lab::with(&["b"]);
     let handshakes = |lab: &Lab| lab.peer(0, 1).unwrap().last_handshake;
     let before = handshakes(&lab);
@@ -52,7 +52,7 @@ fn kinds_of_messages_that_are_not_known_are_passed_over() {
 }
 
 #[test]
-fn kinds_of_records_that_are_not_known_are_not_kept() {
+fn unknown_record_kinds_are_not_stored() {
     let mut lab = Lab::with(&["b"]);
     let key = lab.machines[1].identity().signing.clone();
     let records = lab.view(0).held.records;
@@ -145,7 +145,7 @@ fn fields_that_a_later_version_adds_change_nothing() {
 }
 
 #[test]
-fn a_node_accepted_by_mistake_still_makes_no_session() {
+fn an_accepting_response_without_a_common_revision_creates_no_session() {
     for (revisions, is_taken) in [((2, 8), true), ((7, 9), false)] {
         let mut lab = Lab::with(&["b"]);
         lab.machines[1].is_up = false;

@@ -15,7 +15,7 @@ impl Lab {
 }
 
 #[test]
-fn every_machine_knows_whose_an_address_is() {
+fn every_machine_resolves_an_address_to_its_owner() {
     let mut lab = Lab::with(&["b", "c"]);
     let delegated = lab.command(0, |node, now| node.delegate("b", vec!["web".parse().unwrap()], now));
     assert!(delegated.is_ok());
@@ -41,7 +41,7 @@ fn every_machine_knows_whose_an_address_is() {
 }
 
 #[test]
-fn mapped_addresses_are_known_and_those_of_others_are_not() {
+fn whois_resolves_ipv4_mapped_addresses_but_not_foreign_or_revoked_ones() {
     let mut lab = Lab::with(&["b"]);
     let [v4, v6] = lab.mesh(1);
     let mapped = format!("::ffff:{v4}").parse().unwrap();

@@ -67,7 +67,7 @@ fn port_choice(kind: Kind, now: Instant) -> &'static str {
 }
 
 #[test]
-fn every_kind_is_what_the_lab_measured() {
+fn every_nat_kind_matches_the_lab_measurements() {
     let now = beginning();
     let measured = |kind| (kind, mapping(kind, now), filtering(kind, now), port_choice(kind, now));
     let expected = [
@@ -92,7 +92,7 @@ fn every_kind_is_what_the_lab_measured() {
 }
 
 #[test]
-fn the_profile_of_a_kind_says_what_it_does() {
+fn the_profile_of_each_kind_matches_its_behaviour() {
     let now = beginning();
     let short = |dependence| match dependence {
         Dependence::EndpointIndependent => "EI",
@@ -109,7 +109,7 @@ fn the_profile_of_a_kind_says_what_it_does() {
 }
 
 #[test]
-fn two_hosts_that_use_one_port_get_different_ones_that_do_not_change() {
+fn two_hosts_with_the_same_port_get_distinct_stable_mappings() {
     let now = beginning();
     let kinds = Kind::ALL.map(|kind| (kind, kind.profile()));
     for (kind, _) in
@@ -203,7 +203,7 @@ fn a_restart_closes_everything_and_changes_the_ports_of_symmetric_nats() {
 }
 
 #[test]
-fn another_outer_address_is_seen_at_once_and_the_old_one_leads_nowhere() {
+fn a_new_outer_address_replaces_the_old_one_at_once() {
     let now = beginning();
     let mut nat = Nat::new(Kind::FullCone, WAN, 1);
     let before = nat.outbound(inner(1), remote(1, 1), now).unwrap();
@@ -260,7 +260,7 @@ fn replies_to_an_admitted_sender_leave_from_the_port_it_reached() {
 }
 
 #[test]
-fn a_block_is_shared_by_flows_to_different_sockets_and_full_for_one() {
+fn a_port_block_limits_flows_per_remote_socket() {
     let now = beginning();
     let mut nat = Nat::new(Kind::SymBlock512, WAN, 1);
     // A thousand flows fit into 512 ports if they go to different remote sockets.

@@ -93,7 +93,7 @@ fn address(ip: [u8; 4], port: u16) -> SocketAddr {
 const MAIN: SocketId = SocketId::MAIN;
 
 #[test]
-fn neighbours_reach_each_other_by_their_own_addresses_and_nobody_else_does() {
+fn private_addresses_are_reachable_only_within_their_home() {
     let mut place = Place::new();
     let realm = place.router(Kind::PortRestricted, Realm::INTERNET, [198, 19, 0, 1]);
     let a = place.machine(realm, [192, 168, 1, 10]);
@@ -181,7 +181,7 @@ fn two_hops_open_the_inner_of_two_nats_and_three_open_both() {
 }
 
 #[test]
-fn two_nats_in_a_row_show_the_address_of_the_outer_one_and_filter_as_the_stricter() {
+fn a_double_nat_shows_the_outer_address_and_applies_the_stricter_filter() {
     let kinds = [Kind::FullCone, Kind::PortRestricted];
     for (inner, outer) in kinds.into_iter().flat_map(|inner| kinds.map(|outer| (inner, outer))) {
         let mut place = Place::new();
@@ -230,7 +230,7 @@ fn two_homes_with_one_range_behind_one_carrier_need_its_hairpin() {
 }
 
 #[test]
-fn a_partition_asks_for_all_that_may_get_a_datagram() {
+fn receivers_include_every_machine_that_a_datagram_may_reach() {
     let mut place = Place::new();
     let carrier = place.router(Kind::FullCone, Realm::INTERNET, [198, 19, 0, 1]);
     let realm = place.router(Kind::FullCone, carrier, [100, 64, 0, 2]);

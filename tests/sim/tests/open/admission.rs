@@ -6,7 +6,7 @@ use wire::datagram::write_enrolment;
 use wire::open::FIRST_BODY_LENGTH;
 
 #[test]
-fn the_founder_closes_limits_and_removes() {
+fn the_founder_can_close_admission_limit_it_and_revoke_members() {
     let (mut world, link) = garden(RANGE);
     allow_packets(&mut world);
     let [first, second] = [(); 2].map(|()| join(&mut world, &link).unwrap());
@@ -30,7 +30,7 @@ fn the_founder_closes_limits_and_removes() {
 }
 
 #[test]
-fn admins_share_the_limit_and_never_an_address_or_a_name() {
+fn admins_share_the_limit_and_assign_unique_addresses_and_names() {
     let (mut world, link) = garden(RANGE);
     let admins = [FOUNDER, invite(&mut world, InviteRole::Admin), invite(&mut world, InviteRole::Admin)];
     set(&mut world, None, Some(12));
@@ -42,7 +42,7 @@ fn admins_share_the_limit_and_never_an_address_or_a_name() {
 }
 
 #[test]
-fn a_prefix_gets_few_places_also_through_a_relay_without_the_founder() {
+fn the_limit_per_prefix_applies_through_a_relay_without_the_founder() {
     let (mut world, _) = garden(RANGE);
     let (admin, relay) = (invite(&mut world, InviteRole::Admin), invite(&mut world, InviteRole::Member));
     set(&mut world, None, Some(40));

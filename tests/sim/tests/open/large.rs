@@ -41,13 +41,13 @@ fn stays_whole_and_quiet(size: usize, admins: u32, hours: usize, bytes_per_secon
 }
 
 #[test]
-fn five_thousand_members_that_come_and_go_stay_whole_and_quiet() {
+fn five_thousand_members_stay_connected_and_quiet_under_churn() {
     stays_whole_and_quiet(5000, 2, 8, 200);
 }
 
 mod long {
     #[test]
-    fn a_hundred_thousand_members_that_come_and_go_stay_whole_and_quiet() {
+    fn a_hundred_thousand_members_stay_connected_and_quiet_under_churn() {
         super::stays_whole_and_quiet(100_000, 8, 12, 1500);
     }
 }

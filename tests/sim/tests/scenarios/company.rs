@@ -37,7 +37,7 @@ fn states(world: &World, machine: usize, state: PeerState) -> usize {
 }
 
 #[test]
-fn nobody_keeps_sessions_with_all_and_every_packet_arrives() {
+fn sessions_per_node_are_bounded_and_every_packet_arrives() {
     let mut world = idle();
     for machine in 0..MACHINES {
         let connected = states(&world, machine, PeerState::Connected);
@@ -57,7 +57,7 @@ fn nobody_keeps_sessions_with_all_and_every_packet_arrives() {
 }
 
 #[test]
-fn a_session_that_is_used_stays_and_one_that_is_not_ends_at_both_ends() {
+fn used_sessions_stay_and_idle_ones_close_at_both_ends() {
     let mut world = idle();
     let resting = |world: &World, of: usize| {
         let view = world.view(0).unwrap();

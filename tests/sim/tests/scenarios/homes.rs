@@ -99,7 +99,7 @@ fn an_idle_path_outlives_mappings_of_thirty_seconds() {
 }
 
 #[test]
-fn machines_measure_how_long_mappings_live_with_a_neighbour_that_can_hear_them() {
+fn machines_measure_mapping_lifetimes_with_a_reachable_neighbour() {
     let homes = [(Kind::Open, 2), (Kind::PortRestricted, 1), (Kind::PortRestricted, 1)];
     // The result must not depend on which node has the lowest ID. Nodes behind NATs receive nothing from a socket that
     // only measures, and must not conclude anything from that.
@@ -114,7 +114,7 @@ fn machines_measure_how_long_mappings_live_with_a_neighbour_that_can_hear_them()
 }
 
 #[test]
-fn a_router_that_restarts_or_moves_is_left_behind_within_seconds() {
+fn paths_recover_within_seconds_when_a_router_restarts_or_moves() {
     for moves in [false, true] {
         let (mut world, homes) = settle(&[(Kind::Open, 1), (Kind::SymRandom, 1)]);
         let (home, realm) = (homes[1].machines[0], homes[1].realm);
@@ -151,7 +151,7 @@ fn a_machine_behind_two_nats_talks_with_public_ones() {
 }
 
 #[test]
-fn a_machine_that_is_carried_home_is_found_there() {
+fn a_machine_that_moves_behind_a_nat_stays_reachable() {
     let (mut world, homes) = settle(&[(Kind::Open, 2), (Kind::PortRestricted, 1)]);
     let (laptop, host) = (1, homes[1].machines[0]);
     come_together(&mut world, 10 * SECOND);
@@ -164,7 +164,7 @@ fn a_machine_that_is_carried_home_is_found_there() {
 }
 
 #[test]
-fn a_mapping_that_lives_five_seconds_is_the_behaviour_of_its_home_alone() {
+fn a_short_mapping_lifetime_applies_only_to_its_own_home() {
     let mut world = World::new(3);
     let home = world.add_home(Kind::SymRandom, Behaviour::from(Kind::SymRandom).with_lifetime(5 * SECOND), 1);
     assert_eq!(world.nat_mut(home.realm).unwrap().behaviour().replied_lifetime, 5 * SECOND);
@@ -203,7 +203,7 @@ fn converse(world: &mut World, a: usize, b: usize, duration: Duration) -> Durati
 }
 
 #[test]
-fn a_conversation_between_two_homes_stands_still_for_less_than_a_second_when_one_moves() {
+fn traffic_between_two_homes_stalls_less_than_a_second_when_one_moves() {
     for moves in [false, true] {
         for kind in [Kind::PortRestricted, Kind::SymRandom] {
             let (mut world, homes) = settle(&[(Kind::Open, 3), (Kind::PortRestricted, 1), (kind, 1)]);

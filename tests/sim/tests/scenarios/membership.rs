@@ -16,7 +16,7 @@ fn both_restart_at_once_and_need_no_invite() {
 }
 
 #[test]
-fn of_two_joiners_with_one_invite_exactly_one_gets_in() {
+fn exactly_one_of_two_joiners_with_one_invite_is_admitted() {
     for (delay_ms, jitter_ms, loss) in [(5, 0, 0), (50, 100, 0), (5, 50, 200)] {
         let mut world = network(1, 120 * SECOND);
         let invite = world.invite(0, &any_member()).unwrap();
@@ -72,7 +72,7 @@ fn an_invite_stays_used_whenever_its_issuer_is_killed() {
 }
 
 #[test]
-fn a_revoked_node_is_out_everywhere_and_stays_out() {
+fn a_revoked_node_is_rejected_everywhere_even_after_a_restart() {
     let mut world = network(4, 120 * SECOND);
     let id = world.machines()[3].id().to_string();
     world.command(0, |node, now| node.revoke(&id, now)).unwrap().unwrap();
@@ -111,7 +111,7 @@ fn a_failed_write_is_retried_later() {
 }
 
 #[test]
-fn a_live_session_ends_when_its_peer_is_revoked_whatever_the_peer_knows() {
+fn a_live_session_ends_even_if_the_peer_is_unaware_of_its_revocation() {
     let mut world = network(3, 120 * SECOND);
     // The revoked node does not learn of its revocation, and continues as before.
     world.network.blocked.extend([(0, 2), (1, 2)]);
@@ -171,7 +171,7 @@ fn a_member_that_was_away_outlives_its_admin() {
 }
 
 #[test]
-fn addresses_of_others_are_not_taken_from_a_liar() {
+fn spoofed_and_misdirected_packets_are_dropped() {
     let mut world = network(3, 120 * SECOND);
     let mut lies = vec![];
     for family in [Family::V4, Family::V6] {
@@ -194,7 +194,7 @@ fn addresses_of_others_are_not_taken_from_a_liar() {
 }
 
 #[test]
-fn a_joiner_that_never_got_its_answer_holds_its_address_in_everybodys_eyes() {
+fn a_joiner_that_missed_its_answer_keeps_its_address_on_all_nodes() {
     let mut world = network(1, 120 * SECOND);
     let admin = enrol(&mut world, 0, &InviteRequest { role: InviteRole::Admin, ..any_member() });
     come_together(&mut world, 5 * SECOND);
@@ -224,7 +224,7 @@ fn a_joiner_that_never_got_its_answer_holds_its_address_in_everybodys_eyes() {
 }
 
 #[test]
-fn members_that_were_away_in_turn_are_brought_up_to_date_by_each_other() {
+fn members_that_missed_different_epochs_update_each_other() {
     let mut world = network(5, 120 * SECOND);
     let revoke = |world: &mut World, machine: usize| {
         let id = world.machines()[machine].id().to_string();

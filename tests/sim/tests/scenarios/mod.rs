@@ -75,7 +75,7 @@ fn reaches(world: &mut World, from: usize, to: usize, family: Family) -> bool {
 }
 
 #[test]
-fn the_same_seed_does_the_same_again_and_another_does_not() {
+fn a_scenario_is_determined_by_its_seed() {
     let run = |seed| scenario::run(seed, false).unwrap();
     for seed in [0, 1, 2] {
         assert_eq!(run(seed), run(seed));

@@ -122,7 +122,7 @@ mod long {
     use super::*;
 
     #[test]
-    fn with_a_third_dead_every_name_of_the_living_is_found() {
+    fn names_of_surviving_nodes_are_found_after_a_third_fail() {
         let mut world = crowded(12);
         let is_dead = |machine: &usize| machine % 3 == 1;
         (0..MACHINES).filter(is_dead).for_each(|machine| world.kill(machine));
@@ -143,7 +143,7 @@ mod long {
     }
 
     #[test]
-    fn two_that_claim_a_name_while_apart_settle_alike() {
+    fn conflicting_claims_converge_after_a_partition() {
         let mut world = crowded(13);
         for round in 0..3 {
             let contested: Name = format!("contested-{round}").parse().unwrap();

@@ -33,7 +33,7 @@ fn a_node_that_roams_is_found_within_a_second() {
 }
 
 #[test]
-fn a_nat_that_forgets_costs_no_session() {
+fn a_session_survives_nat_rebinding() {
     let mut world = network(2, 120 * SECOND);
     let mut moved = addresses(1, 0);
     moved.iter_mut().for_each(|address| address.set_port(9999));

@@ -59,7 +59,7 @@ fn lost_messages_do_not_prolong_a_lease() {
 }
 
 #[test]
-fn a_crashed_publisher_leaves_when_its_lease_ends_and_is_back_after_its_restart() {
+fn a_crashed_publishers_service_expires_and_returns_after_its_restart() {
     let mut world = network(4, 120 * SECOND);
     publish(&mut world, 1, PublishedService { ttl_s: 20, ..numbered("web", 1, Sharing::Owner) });
     world.run_for(60 * SECOND).unwrap();
@@ -74,7 +74,7 @@ fn a_crashed_publisher_leaves_when_its_lease_ends_and_is_back_after_its_restart(
 }
 
 #[test]
-fn the_instance_in_use_stays_first_while_it_is_well_and_then_the_nearest_is() {
+fn the_instance_in_use_stays_first_while_healthy_and_fails_over_to_the_nearest() {
     let mut world = network(4, 120 * SECOND);
     let shared = |number| numbered("web", number, Sharing::Members);
     publish(&mut world, 1, shared(1));
@@ -160,7 +160,7 @@ fn claim_apart(seed: u64) -> Result<Duration, Violation> {
 }
 
 #[test]
-fn two_that_claim_one_name_apart_settle_alike_everywhere() {
+fn conflicting_claims_converge_on_all_nodes_after_a_partition() {
     let outcomes =
         (0..ROUNDS).map(|seed| claim_apart(seed).map_err(|violation| format!("seed {seed}: {violation}")));
     let took = outcomes.collect::<Result<Vec<Duration>, String>>().unwrap();

@@ -109,7 +109,7 @@ fn settle(world: &mut World, ever: &BTreeSet<NodeId>, what: &str) {
 }
 
 #[test]
-fn machines_that_are_upgraded_one_by_one_and_set_back_have_all_that_they_should() {
+fn rolling_upgrades_and_downgrades_keep_the_expected_records() {
     for seed in 0..4 {
         let mut world = early(seed);
         let mut random = Random::new(seed);

@@ -61,7 +61,7 @@ fn said(path: &PathView, ours: Side, theirs: Side) -> (String, Vec<String>) {
 }
 
 #[test]
-fn pairs_meet_as_in_the_lab() {
+fn predictions_for_nat_pairs_match_the_lab() {
     use Meeting::{Hopeless, Plain, Search, Unknown};
     for (ours, theirs, expected) in [
         ("open", "sym_random", Plain),
@@ -93,7 +93,7 @@ fn pairs_meet_as_in_the_lab() {
 }
 
 #[test]
-fn a_port_mapping_or_ipv6_on_both_sides_ends_the_search() {
+fn a_port_mapping_or_ipv6_on_both_sides_makes_a_direct_path_easy() {
     let hard = side("sym_random");
     let mapped = Side { has_port_mapping: true, ..hard };
     let ipv6 = Side { has_ipv6: true, ..hard };
@@ -103,7 +103,7 @@ fn a_port_mapping_or_ipv6_on_both_sides_ends_the_search() {
 }
 
 #[test]
-fn every_kind_has_words_that_say_how_hard_it_is() {
+fn every_nat_kind_has_a_description_of_its_difficulty() {
     for (kind, part) in [
         ("open", "any node can connect"),
         ("firewall", "a firewall without NAT"),
@@ -123,7 +123,7 @@ fn every_kind_has_words_that_say_how_hard_it_is() {
 }
 
 #[test]
-fn two_hard_nats_are_told_what_would_help() {
+fn two_hard_nats_get_advice_on_port_mapping_and_ipv6() {
     let (reason, advice) = said(&via(), side("sym_random"), side("sym_random"));
     assert!(reason.contains("neither side can predict"), "{reason}");
     assert_eq!(advice.len(), 2, "{advice:?}");
@@ -150,7 +150,7 @@ fn a_working_path_needs_no_advice() {
 }
 
 #[test]
-fn blocked_udp_comes_before_all_else() {
+fn blocked_udp_takes_priority_over_other_advice() {
     let blocked = Side { udp: Reach::Blocked, ..side("sym_random") };
     let (reason, advice) = said(&via(), blocked, side("sym_random"));
     assert!(reason.contains("this machine"), "{reason}");
@@ -166,7 +166,7 @@ fn blocked_udp_comes_before_all_else() {
 }
 
 #[test]
-fn a_silent_peer_is_looked_for_first() {
+fn the_first_advice_for_a_silent_peer_is_to_check_that_it_is_up() {
     let (reason, advice) = said(&PathView::None, side("firewall"), Side::default());
     assert_eq!(reason, "b does not answer at any of its 2 known addresses");
     assert_eq!(advice, ["Check that b is up and connected to a network: run `hopmesh status` there."]);
@@ -187,7 +187,7 @@ fn a_silent_peer_is_looked_for_first() {
 }
 
 #[test]
-fn a_removed_node_is_not_searched_for() {
+fn the_only_advice_for_a_removed_node_is_a_new_invite() {
     let peer = name();
     let removed = Situation {
         peer: &peer,
@@ -205,7 +205,7 @@ fn a_removed_node_is_not_searched_for() {
 }
 
 #[test]
-fn words_are_sentences() {
+fn reasons_and_advice_are_short_and_correctly_punctuated() {
     let paths = [PathView::None, via(), direct()];
     let sides = KINDS.map(|(kind, _)| side(kind));
     for path in &paths {

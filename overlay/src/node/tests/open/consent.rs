@@ -45,7 +45,7 @@ fn allow_everything(lab: &mut Lab) {
 }
 
 #[test]
-fn no_policy_opens_more_than_the_owner_of_a_machine_does() {
+fn a_policy_cannot_open_ports_that_the_owner_has_not_exposed() {
     let (mut lab, _) = garden();
     allow_everything(&mut lab);
     let open = |lab: &mut Lab| [1, 22].map(|port| connects(lab, port));
@@ -73,7 +73,7 @@ fn an_admin_changes_neither_the_range_nor_the_kind_of_a_membership() {
 }
 
 #[test]
-fn an_address_outside_the_range_leads_to_no_member() {
+fn an_address_outside_the_range_is_not_routed() {
     let (mut lab, _) = garden();
     reissue(&mut lab, ADMIN, |claims| claims.ipv4 = "203.0.113.5/24".parse().unwrap());
     let address: IpAddr = "203.0.113.5".parse().unwrap();
@@ -103,7 +103,7 @@ fn a_public_member_accepts_only_the_routes_that_its_owner_lists() {
 }
 
 #[test]
-fn a_public_member_cedes_what_the_machine_reaches_otherwise() {
+fn a_public_member_does_not_override_existing_host_routes() {
     let (mut lab, _) = garden();
     let (admin, range) = (lab.mesh(ADMIN)[0], net("10.160.0.0/12"));
     let attached = HostNetworks { attached: vec![net("10.160.0.0/24")], ..HostNetworks::default() };
@@ -142,7 +142,7 @@ fn a_public_member_does_not_use_a_range_of_public_addresses() {
 }
 
 #[test]
-fn a_network_gets_no_other_name_than_the_one_in_its_link() {
+fn a_joiner_uses_the_network_name_from_its_link() {
     let (mut lab, link) = garden();
     let applicant = lab.apply(&wire::Invite { network_name: name("harmless"), ..link }, "c");
     lab.run(SECOND);

@@ -110,7 +110,7 @@ fn pairs_of_nats_meet_as_they_do_in_the_lab() {
 }
 
 #[test]
-fn a_port_that_anybody_may_use_makes_up_for_ports_that_nobody_foresees() {
+fn endpoint_independent_filtering_compensates_for_random_ports() {
     for kind in KINDS {
         assert!(['P', 'R'].contains(&letter([Kind::SymEif, kind])), "{kind:?}");
     }

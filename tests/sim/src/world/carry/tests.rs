@@ -23,7 +23,7 @@ fn world() -> World {
 }
 
 #[test]
-fn a_group_is_the_neighbours_at_home_and_nobody_on_the_internet() {
+fn multicast_reaches_only_machines_in_the_same_home() {
     let mut world = world();
     world.transmit(1, group(), None, vec![1]);
     world.run_for(Duration::from_secs(1)).unwrap();
@@ -36,7 +36,7 @@ fn a_group_is_the_neighbours_at_home_and_nobody_on_the_internet() {
 }
 
 #[test]
-fn a_home_is_near_and_the_internet_loses_nothing_of_it() {
+fn traffic_within_a_home_is_fast_and_unaffected_by_internet_loss() {
     let mut world = world();
     world.network.conditions.loss = 1000;
     let [neighbour, public] = [2, 4].map(|machine| Remote::udp(world.machines()[machine].addresses[0]));
