@@ -54,8 +54,8 @@ fn main() -> ExitCode {
     if let [flag, case, rounds] = &args[..]
         && flag == "--run"
     {
-        let (_, _, run) = CASES[case.parse::<usize>().expect("a case")];
-        run(rounds.parse().expect("a number"));
+        let (_, _, run) = CASES[case.parse::<usize>().expect("the case must exist")];
+        run(rounds.parse().expect("the value must be a number"));
         return ExitCode::SUCCESS;
     }
     if Command::new("valgrind").arg("--version").output().is_err() {
@@ -64,7 +64,7 @@ fn main() -> ExitCode {
     }
     let counted: Vec<u64> = (0..CASES.len()).map(count).collect();
     if args.iter().any(|arg| arg == "--write") {
-        std::fs::write(file(), text(&counted)).expect("the file is written");
+        std::fs::write(file(), text(&counted)).expect("the file must be writable");
     }
     report(&counted)
 }
@@ -77,10 +77,13 @@ fn count(case: usize) -> u64 {
 
 /// Instructions of a whole run.
 fn instructions(case: usize, rounds: u64) -> u64 {
-    let program = std::env::current_exe().expect("this program");
+    let program = std::env::current_exe().expect("the path of this program must be known");
     let mut valgrind = Command::new("valgrind");
     valgrind.args(["--tool=callgrind", "--callgrind-out-file=/dev/null"]).arg(program);
-    let output = valgrind.args(["--run", &case.to_string(), &rounds.to_string()]).output().expect("valgrind");
+    let output = valgrind
+        .args(["--run", &case.to_string(), &rounds.to_string()])
+        .output()
+        .expect("valgrind must be installed");
     let report = String::from_utf8_lossy(&output.stderr);
     let collected = report.lines().find_map(|line| line.split_once("Collected :")?.1.trim().parse().ok());
     collected.unwrap_or_else(|| panic!("the output of callgrind contains no instruction count:\n{report}"))
@@ -170,7 +173,7 @@ fn open_from_ports(pair: &Pair, length: usize, port: fn(u64) -> u16, rounds: u64
             batches.take().remove(0).1
         })
         .collect();
-    for datagram in sealed.iter_mut().take(usize::try_from(rounds).expect("few")) {
+    for datagram in sealed.iter_mut().take(usize::try_from(rounds).expect("the count is small")) {
         assert!(matches!(inbound(receiver, black_box(datagram), remote(0)), Inbound::Packet(..)));
     }
 }

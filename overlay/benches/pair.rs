@@ -28,19 +28,23 @@ pub(crate) struct Pair {
 }
 
 pub(crate) fn remote(at: usize) -> Remote {
-    Remote::udp(REMOTES[at].parse().expect("a socket address"))
+    Remote::udp(REMOTES[at].parse().expect("the literal is a socket address"))
 }
 
 /// Keys and memberships of the founder and of the member.
 pub(crate) fn memberships() -> [(Identity, Network); 2] {
     let [a, b] = [1, 2].map(|n| Identity::generate([n; 32]));
-    let (name, range) = ("home".parse().expect("a name"), "10.7.0.0/24".parse().expect("a range"));
-    let network = overlay::found(name, "a".parse().expect("a name"), range, &a, UNIX_S, [3; 32]);
+    let (name, range) = (
+        "home".parse().expect("the literal is a valid name"),
+        "10.7.0.0/24".parse().expect("the literal is a valid range"),
+    );
+    let network =
+        overlay::found(name, "a".parse().expect("the literal is a valid name"), range, &a, UNIX_S, [3; 32]);
     let claims = Claims {
         node: b.node(),
         noise_key: b.noise_key(),
-        name: "b".parse().expect("a name"),
-        ipv4: "10.7.0.2/24".parse().expect("an address"),
+        name: "b".parse().expect("the literal is a valid name"),
+        ipv4: "10.7.0.2/24".parse().expect("the literal is a valid address"),
         roles: Roles::default(),
         ..network.chain.claims().clone()
     };
@@ -173,7 +177,7 @@ impl Pair {
         let (mut bytes, mut all) = (vec![], vec![]);
         for mut datagram in datagrams {
             let Inbound::Packet(opened, _) = inbound(&self.tables[1], &mut datagram, remote(0)) else {
-                panic!("what was sealed does not open")
+                panic!("a sealed datagram must open")
             };
             let range = bytes.len() + opened.range.start..bytes.len() + opened.range.end;
             all.push(Opened { range, ..opened });

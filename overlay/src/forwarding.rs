@@ -223,11 +223,11 @@ mod tests {
         let first = table.insert("a", 7, 2).unwrap();
         let second = table.insert("b", 7, 2).unwrap();
         assert_eq!((table.get(first), table.get(second)), (Some(&"a"), Some(&"b")));
-        assert_eq!(table.insert("c", 8, 2), None, "full");
+        assert_eq!(table.insert("c", 8, 2), None, "a full table must refuse the entry");
         assert_eq!(table.remove(first), Some("a"));
         assert!(table.get(first).is_none() && table.remove(first).is_none());
         let third = table.insert("c", 8, 2).unwrap();
-        assert_ne!(first, third, "in the same place");
+        assert_ne!(first, third, "a reused slot must have a new label");
         assert_eq!(table.get(first), None);
         assert_eq!(table.iter().map(|(_, value)| *value).collect::<Vec<_>>(), ["c", "b"]);
     }
@@ -242,20 +242,23 @@ mod tests {
         let labels: Vec<u64> = (0..100).map(|n| table.insert(n % 2 == 0, n, 4096).unwrap()).collect();
         table.bring_up_to_date(&mut copy, as_label);
         let known = |copy: &Labels| labels.iter().filter(|label| copy.get(**label).is_some()).count();
-        assert_eq!(known(&copy), 50, "the others are nothing to workers");
+        assert_eq!(known(&copy), 50, "the copy must contain only the labels for workers");
         let before = copy.clone();
         table.remove(labels[70]);
         *table.get_mut(labels[1]).unwrap() = true;
         table.bring_up_to_date(&mut copy, as_label);
         assert!(copy.get(labels[70]).is_none() && copy.get(labels[1]).is_some());
-        assert_eq!((known(&copy), known(&before)), (50, 50), "who has the copy before keeps it");
+        assert_eq!((known(&copy), known(&before)), (50, 50), "an earlier copy must stay unchanged");
         assert!(
             Arc::ptr_eq(&copy.chunks[1], &before.chunks[1])
                 && !Arc::ptr_eq(&copy.chunks[2], &before.chunks[2])
         );
         let new = table.insert(true, 7, 4096).unwrap();
         table.bring_up_to_date(&mut copy, as_label);
-        assert!(copy.get(new).is_some() && copy.get(labels[70]).is_none(), "in the same place");
+        assert!(
+            copy.get(new).is_some() && copy.get(labels[70]).is_none(),
+            "the copy must have only the new label of a reused slot"
+        );
     }
 
     #[test]
@@ -274,13 +277,13 @@ mod tests {
         assert!(!budget.take(1));
         assert!(budget.should_notify() && !budget.should_notify());
         budget.refill(100);
-        assert!(budget.take(90) && budget.take(90), "the last one may go beyond");
+        assert!(budget.take(90) && budget.take(90), "the last packet may overdraw the budget");
         assert!(!budget.take(1));
         assert_eq!(budget.left(), -80);
         assert!(budget.should_notify());
         budget.top_up(100);
-        assert!((budget.left(), budget.should_notify()) == (20, false), "what went beyond is owed");
+        assert!((budget.left(), budget.should_notify()) == (20, false), "an overdraft must carry over");
         budget.top_up(100);
-        assert_eq!(budget.left(), 100, "and what was not used is over");
+        assert_eq!(budget.left(), 100, "unused budget must not carry over");
     }
 }

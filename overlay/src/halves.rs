@@ -86,7 +86,7 @@ mod tests {
             assert_eq!(halves.join(None, Fragment::First, number * 2, b"a"), None);
         }
         assert_eq!(halves.0.lock().unwrap().len(), WAITING_MAX);
-        assert_eq!(halves.join(None, Fragment::Second, 1, b"b"), None, "the oldest is gone");
+        assert_eq!(halves.join(None, Fragment::Second, 1, b"b"), None, "the oldest half must be evicted");
         let last = WAITING_MAX as u64 * 2 + 1;
         assert_eq!(halves.join(None, Fragment::Second, last, b"b"), Some(b"ab".to_vec()));
     }

@@ -63,15 +63,19 @@ mod tests {
         #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
         let now = Instant::now();
         let mut runs = Runs::default();
-        assert_eq!(runs.take(0, true, now), Run::Same, "nobody knows of another");
+        assert_eq!(runs.take(0, true, now), Run::Same, "the first run must not count as a restart");
         for run in 1..20 {
             assert_eq!([runs.take(run, true, now), runs.take(run, true, now)], [Run::New, Run::Same]);
         }
         assert!(!runs.has_duplicate(now));
         assert_eq!(runs.take(18, true, now), Run::Duplicate);
         assert!(runs.has_duplicate(now));
-        assert_eq!(runs.take(19, true, now), Run::Same, "who has the session keeps it");
-        assert_eq!(runs.take(18, false, now), Run::New, "until it is gone");
+        assert_eq!(runs.take(19, true, now), Run::Same, "the run with the session must keep it");
+        assert_eq!(
+            runs.take(18, false, now),
+            Run::New,
+            "the other run must be accepted once the session is gone"
+        );
         assert!(!runs.has_duplicate(now + DUPLICATE_REPORT_TIME + Duration::from_secs(1)));
     }
 }

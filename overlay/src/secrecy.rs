@@ -143,10 +143,10 @@ mod tests {
         let (id, ciphertext) = b.answer(&key, &mut random).unwrap();
         assert_eq!((id, &ciphertext), (lost.0, &lost.1));
         assert!(a.take_answer(id, &ciphertext));
-        assert!(!a.take_answer(id, &ciphertext), "a copy is not looked at");
+        assert!(!a.take_answer(id, &ciphertext), "a duplicate answer must be ignored");
         let (named, secret) = a.latest().unwrap();
         assert_eq!((named, Some(secret)), (id, b.named(id)));
-        assert_eq!(b.latest().unwrap().0, id, "a has shown that it has it");
+        assert_eq!(b.latest().unwrap().0, id, "b must use the secret once a has named it");
     }
 
     #[test]
@@ -159,7 +159,7 @@ mod tests {
         }
         assert!(b.named(id).is_some());
         let further = Secrecy::default().ask(&mut random, now());
-        assert!(b.answer(&further, &mut random).is_none(), "a peer has only so much made of us in a session");
+        assert!(b.answer(&further, &mut random).is_none(), "key exchanges per session must be limited");
         b.renew();
         assert!(b.answer(&further, &mut random).is_some());
     }
@@ -206,7 +206,7 @@ mod tests {
         for guess in [psk, *secret.hybrid_psk(&[7; 32])] {
             assert_eq!(handshake(&guess, &hybrid).unwrap_err(), NoiseError);
             let (response, derived) = handshake(&guess, &guess).unwrap();
-            assert_eq!(response[..32], recorded[..32], "it is the same handshake but for the secret");
+            assert_eq!(response[..32], recorded[..32], "the handshakes must differ only in the secret");
             assert_ne!(derived, keys);
         }
     }

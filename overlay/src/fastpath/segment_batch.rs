@@ -238,7 +238,7 @@ mod tests {
         let many: Vec<(u16, usize)> = (0..18).map(|n| (n % 9, 90)).collect();
         let all = sent(&many);
         assert_eq!(all.iter().map(|(_, lengths)| lengths.len()).sum::<usize>(), 18);
-        assert!(all.len() > 9 && all[0] == (0, vec![90]), "the oldest goes first");
+        assert!(all.len() > 9 && all[0] == (0, vec![90]), "the oldest batch must be sent first");
     }
 
     #[test]

@@ -95,7 +95,10 @@ fn a_sealed_packet_opens_unchanged() {
             assert_eq!(outcome, Outbound::Sealed);
             let [(remote, datagram)] = &sent[..] else { panic!("{} datagrams", sent.len()) };
             assert_eq!(*remote, pair.lab.machines[1].remote);
-            assert!(!datagram.windows(20).any(|part| part == &packet[..20]), "no plaintext");
+            assert!(
+                !datagram.windows(20).any(|part| part == &packet[..20]),
+                "the datagram must not contain plaintext"
+            );
             let mut buffer = datagram.clone();
             let from = pair.lab.machines[0].remote;
             let Inbound::Packet(opened, None) = inbound(&pair.tables(1), &mut buffer, from) else { panic!() };
@@ -136,14 +139,10 @@ fn invalid_outbound_packets_are_dropped_with_a_reason() {
     let outcome =
         |source: IpAddr, destination: &str| pair.outbound(&packet(source, address(destination), b"x")).0;
     let no_route = Outbound::Unreachable(Unreachable::NoRoute, DropReason::NoRoute);
-    assert_eq!(outcome(pair.a[0], "10.7.0.99"), no_route, "nobody's address of the range");
+    assert_eq!(outcome(pair.a[0], "10.7.0.99"), no_route, "an unassigned address must have no route");
     assert_eq!(outcome(pair.a[0], "192.0.2.1"), no_route);
     assert_eq!(outcome(pair.a[1], "fd00::1"), no_route);
-    assert_eq!(
-        outcome(pair.a[0], &pair.a[0].to_string()),
-        no_route,
-        "our own address is the kernel's business"
-    );
+    assert_eq!(outcome(pair.a[0], &pair.a[0].to_string()), no_route, "our own address must have no route");
     for foreign in ["10.7.0.2", "10.7.0.99", "192.168.1.1"] {
         let foreign = outcome(address(foreign), "10.7.0.2");
         assert_eq!(foreign, Outbound::Drop(DropReason::ForeignSource));
@@ -179,7 +178,10 @@ fn truncated_and_garbage_buffers_are_dropped() {
         }
     }
     assert!(matches!(pair.inbound(&[]), Inbound::Drop(DropReason::Unknown)));
-    assert!(matches!(pair.inbound(&datagram), Inbound::Packet(..)), "and nothing has moved");
+    assert!(
+        matches!(pair.inbound(&datagram), Inbound::Packet(..)),
+        "the genuine datagram must still be accepted"
+    );
 }
 
 #[test]
@@ -197,7 +199,7 @@ fn the_inner_source_must_belong_to_the_sender() {
         assert_eq!(pair.forged_packet(source, pair.b[1]), spoofed, "{source}");
     }
     let from_c = pair.lab.peer(1, c).unwrap().rx_bytes;
-    assert_eq!(from_c, 0, "nothing is counted for whom it pretends to be");
+    assert_eq!(from_c, 0, "spoofed packets must not count for the impersonated peer");
 }
 
 #[test]
@@ -261,7 +263,7 @@ fn a_new_address_is_reported_once_until_the_node_handles_it() {
     else {
         panic!()
     };
-    let slow_input = slow_input.expect("a new address is news");
+    let slow_input = slow_input.expect("a new address must be reported");
     assert_eq!(slow_input, (SlowInput::Notice { session }, elsewhere));
     let again = pair.inbound_from(&pair.sealed(PlaintextKind::Data, &inner), elsewhere);
     assert!(matches!(again, Inbound::Packet(_, None)), "{again:?}");
@@ -317,9 +319,13 @@ fn an_enrolment_passes_only_with_an_invite_of_ours() {
     assert_eq!(
         at_issuer,
         Inbound::Slow(SlowInput::Datagram(first.bytes.clone()), first.from),
-        "known, though used"
+        "a used invite must still pass"
     );
-    assert_eq!(pair.inbound(&first.bytes), Inbound::Drop(DropReason::BadMac1), "another node's invite");
+    assert_eq!(
+        pair.inbound(&first.bytes),
+        Inbound::Drop(DropReason::BadMac1),
+        "another node's invite must not pass"
+    );
     let Some(Datagram::Enrolment(enrolment)) = Datagram::parse(&first.bytes) else { panic!() };
     let id = enrolment.invite;
     pair.lab.command(0, |node, _| node.forget_invite(&id));
@@ -367,7 +373,11 @@ fn a_superpacket_is_segmented_and_coalesced_again() {
             let (outcome, sent) = pair.outbound_with(left_out(&whole, Some(1000)), &whole);
             assert_eq!((outcome, sent.len()), (Outbound::Sealed, length.div_ceil(1000)));
             counted += sent.len() as u64;
-            assert_eq!(pair.lab.peer(0, 1).unwrap().tx_packets, counted, "as many as were cut");
+            assert_eq!(
+                pair.lab.peer(0, 1).unwrap().tx_packets,
+                counted,
+                "each segment must count as a packet"
+            );
             let (mut bytes, mut coalescer) = (vec![], Coalescer::with_room_for(64, Joins::Tcp));
             for (_, datagram) in sent {
                 let begin = bytes.len();

@@ -63,7 +63,7 @@ impl Fixture {
     /// Returns the cookie for an address.
     fn cookie(&mut self, from: &str, place: usize) -> Cookie {
         let bytes = self.make(place, None);
-        let Verdict::Reply(reply) = self.judge(&bytes, from, true) else { panic!("no cookie") };
+        let Verdict::Reply(reply) = self.judge(&bytes, from, true) else { panic!("expected a cookie reply") };
         assert!(reply.len() * 2 < bytes.len());
         let Some(Datagram::CookieReply(reply)) = Datagram::parse(&reply) else { panic!() };
         let Some(Datagram::Initiation(initiation)) = Datagram::parse(&bytes) else { panic!() };
@@ -86,9 +86,16 @@ fn a_long_reply_needs_a_proved_address() {
     assert_eq!(f.attempt(VICTIM, None, false), Verdict::Admit);
     let cookie = f.cookie(VICTIM, 0);
     assert_eq!(f.attempt(VICTIM, Some(&cookie), true), Verdict::Admit);
-    assert!(matches!(f.attempt("192.0.2.1:6", Some(&cookie), true), Verdict::Reply(_)), "another port");
+    assert!(
+        matches!(f.attempt("192.0.2.1:6", Some(&cookie), true), Verdict::Reply(_)),
+        "the cookie must not be valid for another port"
+    );
     f.pass(COOKIE_LIFE);
-    assert_eq!(f.attempt(VICTIM, Some(&cookie), true), Verdict::Admit, "the cookie before");
+    assert_eq!(
+        f.attempt(VICTIM, Some(&cookie), true),
+        Verdict::Admit,
+        "the previous cookie must still be valid"
+    );
     f.pass(COOKIE_LIFE);
     assert!(matches!(f.attempt(VICTIM, Some(&cookie), true), Verdict::Reply(_)));
 }
@@ -107,8 +114,8 @@ fn under_load_cookies_are_required_and_budgets_apply() {
     assert_eq!(f.attempt(VICTIM, Some(&cookie), false), FLOOD, "the prefix's budget is used up");
     assert_eq!(f.handshake_limiter.deadline(), Some(f.now + PERIOD));
     f.pass(PERIOD);
-    assert_eq!(f.handshake_limiter.deadline(), None, "nothing is used up");
-    assert_eq!(f.attempt(VICTIM, None, false), Verdict::Admit, "a new second");
+    assert_eq!(f.handshake_limiter.deadline(), None, "a refilled budget must need no timer");
+    assert_eq!(f.attempt(VICTIM, None, false), Verdict::Admit, "the budget must be refilled after a second");
 }
 
 #[test]
@@ -133,11 +140,18 @@ fn a_flood_with_cookies_does_not_block_rekeys() {
     for _ in 0..1000 {
         f.attempt(neighbour, Some(&cookie), false);
     }
-    assert_eq!(f.attempt(VICTIM, Some(&victim), false), FLOOD, "behind the same address");
+    assert_eq!(
+        f.attempt(VICTIM, Some(&victim), false),
+        FLOOD,
+        "senders behind one address must share a budget"
+    );
     f.session = Some(VICTIM);
     assert_eq!(f.attempt(VICTIM, Some(&victim), false), Verdict::Admit);
     assert_eq!(f.attempt(neighbour, Some(&cookie), false), FLOOD);
-    assert!(matches!(f.attempt(VICTIM, None, true), Verdict::Reply(_)), "its address alone proves nothing");
+    assert!(
+        matches!(f.attempt(VICTIM, None, true), Verdict::Reply(_)),
+        "a session's address must still need a cookie"
+    );
 }
 
 #[test]
@@ -148,7 +162,11 @@ fn initiations_under_an_earlier_secret_have_smaller_budgets_of_their_own() {
         assert_eq!(f.judge(&bytes, VICTIM, false), Verdict::Admit);
     }
     let cookie = f.cookie(VICTIM, 1);
-    assert_eq!(f.attempt("192.0.2.2:5", None, false), Verdict::Admit, "others are not asked");
+    assert_eq!(
+        f.attempt("192.0.2.2:5", None, false),
+        Verdict::Admit,
+        "the latest secret must not need a cookie"
+    );
     for n in 0..EARLIER_WITH_COOKIE {
         let bytes = f.make(1, Some(&cookie));
         assert_eq!(f.judge(&bytes, VICTIM, false), Verdict::Admit, "{n}");
@@ -169,7 +187,11 @@ fn replayed_initiations_are_rate_limited_and_dropped_once_processed() {
         (0..20_000).filter(|n| f.judge(&old, &from(*n), false) != COPY).count() as u64
     };
     assert_eq!(admitted(&f), COPIES_PER_SECOND);
-    assert_eq!(f.attempt(VICTIM, None, false), Verdict::Admit, "nobody else needs a cookie for that");
+    assert_eq!(
+        f.attempt(VICTIM, None, false),
+        Verdict::Admit,
+        "replays must not force cookies on other senders"
+    );
     f.pass(PERIOD);
     assert_eq!(admitted(&f), COPIES_PER_SECOND);
     f.handshake_limiter.note_processed(&mac1);

@@ -74,7 +74,7 @@ fn a_revoked_node_owns_nothing_and_only_the_root_revokes_admins() {
     membership.note_chain(b.clone());
     let (founder, node) = (f.founder.node(), b.claims().node);
     membership.note_revocation(founder, node, false);
-    assert!(!membership.is_revoked(&f.network.chain), "a member has no power over an admin");
+    assert!(!membership.is_revoked(&f.network.chain), "a member must not be able to revoke an admin");
     membership.note_revocation(node, founder, false);
     assert!(membership.is_revoked(&b));
     assert!(membership.owners().all(|(_, owner)| owner == founder));
@@ -82,7 +82,10 @@ fn a_revoked_node_owns_nothing_and_only_the_root_revokes_admins() {
     assert!(!membership.note_chain(f.member(3, "b", 9, 5)), "the same credential again changes nothing");
     membership.note_revocation(founder, founder, true);
     assert!(membership.is_revoked(&f.network.chain));
-    assert!(membership.is_revoked(&f.member(5, "c", 10, 9)), "what a revoked admin signed is worth nothing");
+    assert!(
+        membership.is_revoked(&f.member(5, "c", 10, 9)),
+        "credentials from a revoked admin must be invalid"
+    );
 }
 
 #[test]
@@ -126,11 +129,14 @@ fn credentials_from_a_revoked_admin_rank_lowest_but_do_not_revoke_the_node() {
     let by_founder = f.member(7, "b", 9, 50);
     let mut members = Members::new(f.network.clone());
     assert!(members.note_chain(by_admin.clone()));
-    assert!(!members.note_chain(by_founder.clone()), "older");
+    assert!(!members.note_chain(by_founder.clone()), "a lower serial must be ignored");
     members.note_revocation(admin.node(), f.founder.node(), true);
     assert!(members.is_revoked(&by_admin) && !members.is_revoked_itself(by_admin.claims()));
-    assert!(members.note_chain(by_founder.clone()), "the other's signer is revoked");
-    assert!(!members.note_chain(by_admin.clone()), "and it does not come back");
+    assert!(
+        members.note_chain(by_founder.clone()),
+        "a lower serial must replace a revoked admin's credential"
+    );
+    assert!(!members.note_chain(by_admin.clone()), "the revoked admin's credential must not return");
     assert_eq!(members.best(&by_admin), &by_founder);
     assert!(!members.is_revoked(members.best(&by_admin)));
 }

@@ -158,7 +158,7 @@ mod tests {
         lab.run(5 * MINUTE);
         let view = lab.machines[0].node.mesh();
         assert_eq!(ends(&view, a), [c]);
-        assert_eq!(ends(&view, b), [], "what it told before counts no more");
+        assert_eq!(ends(&view, b), [], "the links of a silent peer must be hidden");
         lab.command(0, |node, now| node.revoke("b", now)).unwrap();
         lab.run(MINUTE);
         let view = lab.machines[0].node.mesh();

@@ -193,7 +193,11 @@ mod tests {
         };
         let all = vec![record("hub/door", b"open"), record("work/web", b"")];
         assert_eq!(decode_app_records(&encode_app_records(&all)), Ok(all));
-        assert_eq!(decode_app_records(b"\x81\x82\x63hub\x40"), Err(StateError::Malformed), "no namespace");
+        assert_eq!(
+            decode_app_records(b"\x81\x82\x63hub\x40"),
+            Err(StateError::Malformed),
+            "a name without a namespace must be rejected"
+        );
     }
 
     #[test]

@@ -70,7 +70,7 @@ fn id(number: u32) -> NodeId {
 }
 
 fn number(id: &NodeId) -> u32 {
-    let bytes: [u8; 4] = id.as_bytes()[28..].try_into().expect("four of 32 bytes");
+    let bytes: [u8; 4] = id.as_bytes()[28..].try_into().expect("the slice has four bytes");
     u32::from_be_bytes(bytes)
 }
 

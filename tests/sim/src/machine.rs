@@ -249,20 +249,20 @@ impl Machine {
         self.identity.starts += 1;
         self.disk.files.insert(StateFile::Identity, self.identity.encode().to_vec());
         let file = |file: StateFile| self.disk.files.get(&file).map_or(&b"\x80"[..], Vec::as_slice);
-        let identity = Identity::decode(file(StateFile::Identity)).expect("it was just written");
+        let identity = Identity::decode(file(StateFile::Identity)).expect("the file was just written");
         Params {
-            network: Network::decode(file(StateFile::Network), &identity).expect("a Node wrote it"),
-            invites: decode_invites(file(StateFile::Invites)).expect("a Node wrote it"),
-            records: decode_records(file(StateFile::Records)).expect("a Node wrote it"),
-            contacts: decode_contacts(file(StateFile::Contacts)).expect("a Node wrote it"),
-            published_services: decode_services(file(StateFile::Services)).expect("a Node wrote it"),
-            guests: decode_guests(file(StateFile::Guests)).expect("a Node wrote it"),
-            app_records: decode_app_records(file(StateFile::AppRecords)).expect("a Node wrote it"),
+            network: Network::decode(file(StateFile::Network), &identity).expect("a Node wrote the file"),
+            invites: decode_invites(file(StateFile::Invites)).expect("a Node wrote the file"),
+            records: decode_records(file(StateFile::Records)).expect("a Node wrote the file"),
+            contacts: decode_contacts(file(StateFile::Contacts)).expect("a Node wrote the file"),
+            published_services: decode_services(file(StateFile::Services)).expect("a Node wrote the file"),
+            guests: decode_guests(file(StateFile::Guests)).expect("a Node wrote the file"),
+            app_records: decode_app_records(file(StateFile::AppRecords)).expect("a Node wrote the file"),
             leases: self
                 .disk
                 .files
                 .get(&StateFile::Leases)
-                .map_or_else(Leases::default, |bytes| decode_leases(bytes).expect("a Node wrote it")),
+                .map_or_else(Leases::default, |bytes| decode_leases(bytes).expect("a Node wrote the file")),
             identity,
             rekey_after: self.rekey_after,
             suites: self.suites.clone(),

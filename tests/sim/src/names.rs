@@ -114,7 +114,7 @@ pub fn is_of_one_mind(world: &World) -> bool {
 #[must_use]
 pub fn numbered(name: &str, number: u64, sharing: Sharing) -> PublishedService {
     PublishedService {
-        name: name.parse().expect("a label"),
+        name: name.parse().expect("the name is a valid label"),
         version: None,
         protocol: Protocol::Tcp,
         port: 80,
@@ -139,7 +139,8 @@ fn network_of(machines: usize, full_replication_max: usize, random: &mut Random)
     let mut world = World::new(random.u64());
     for number in 0..machines {
         let address = SocketAddr::from(([198, 18, 0, number as u8 + 1], 7000));
-        let machine = world.add_machine(format!("m{number}").parse().expect("a label"), vec![address]);
+        let machine = world
+            .add_machine(format!("m{number}").parse().expect("the name is a valid label"), vec![address]);
         world.machine_mut(machine).full_replication_max = full_replication_max;
         world.machine_mut(machine).clock_ahead_s = random.below(3000) as i64;
         if number == 0 {
@@ -321,7 +322,7 @@ impl History {
     }
 
     fn withdraw(&mut self, machine: usize, name: &str) {
-        let name: Name = name.parse().expect("a label");
+        let name: Name = name.parse().expect("the name is a valid label");
         if let Some(Ok(())) = self.world.unpublish(machine, &name, None) {
             self.published[machine].remove(&name);
             let node = self.world.machines()[machine].id();
@@ -330,7 +331,7 @@ impl History {
     }
 
     fn change_health(&mut self, machine: usize, name: &str) {
-        let name: Name = name.parse().expect("a label");
+        let name: Name = name.parse().expect("the name is a valid label");
         let is_healthy = self.random.per_mille(500);
         if self.world.is_up(machine)
             && let Some(published) = self.published[machine].get_mut(&name)

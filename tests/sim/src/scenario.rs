@@ -141,7 +141,7 @@ impl Scenario {
         // Some machines request the same name, and receive a numbered one.
         let name = if self.random.per_mille(300) { "twin".to_owned() } else { format!("m{number}") };
         let addresses = self.new_addresses();
-        let machine = self.world.add_machine(name.parse().expect("a label"), addresses);
+        let machine = self.world.add_machine(name.parse().expect("the name is a valid label"), addresses);
         let rekey_after = [3, 20, 120, 120][self.random.below(4)];
         let aes = self.random.per_mille(500);
         let ahead = self.random.below(1800) as i64;

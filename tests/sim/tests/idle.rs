@@ -43,9 +43,11 @@ fn network(homes: &[(Kind, usize)]) -> World {
     for machine in &machines[1..] {
         let invite = world.invite(machines[0], &any_member()).expect("the founder is an admin");
         world.join(*machine, &invite);
-        assert!(world.run_until(10 * SECOND, |world| world.is_up(*machine)).expect("no promise is broken"));
+        assert!(
+            world.run_until(10 * SECOND, |world| world.is_up(*machine)).expect("no invariant is violated")
+        );
     }
-    world.run_for(CALM).expect("no promise is broken");
+    world.run_for(CALM).expect("no invariant is violated");
     world
 }
 
@@ -56,7 +58,7 @@ fn idle_rate(name: &str, homes: &[(Kind, usize)], look_s: u32) -> f64 {
 
 fn rate(name: &str, world: &mut World, look_s: u32) -> f64 {
     let before = sent(world);
-    world.run_for(SECOND * look_s).expect("no promise is broken");
+    world.run_for(SECOND * look_s).expect("no invariant is violated");
     let nodes = world.machines().len() as f64;
     let per_node = |bytes: u64| bytes as f64 / (f64::from(look_s) * nodes);
     let mut total = 0;

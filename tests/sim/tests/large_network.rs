@@ -35,7 +35,10 @@ fn a_thousand_nodes_stay_connected_and_receive_every_record() {
     crowd.take_traffic();
     assert_news_reaches_all(&mut crowd);
     let traffic = crowd.take_traffic();
-    assert!(traffic.record_count < 2 * 1000, "a tree, not a flood: {traffic:?}");
+    assert!(
+        traffic.record_count < 2 * 1000,
+        "records must spread along a tree, not by flooding: {traffic:?}"
+    );
     assert_eq!(traffic.without_session, 0, "{traffic:?}");
 }
 
@@ -67,7 +70,7 @@ fn a_long_partition_heals() {
     let mut crowd = crowd(200, LinkConditions::default(), 5);
     crowd.cut(true);
     crowd.run(s(3600));
-    assert!(crowd.largest_component() <= 100, "each half is on its own");
+    assert!(crowd.largest_component() <= 100, "the halves must be disconnected");
     crowd.cut(false);
     assert!(crowd.run_until(s(600), is_whole).is_some(), "{}", crowd.largest_component());
     assert_news_reaches_all(&mut crowd);
@@ -82,11 +85,14 @@ fn newcomers_get_neighbours_and_older_nodes_are_better_known() {
     assert!(is_whole(&crowd));
     assert_eq!(crowd.one_sided(), 0);
     let degrees = crowd.degrees();
-    assert_eq!(degrees[..3], [0, 0, 0], "everybody has enough neighbours: {degrees:?}");
+    assert_eq!(degrees[..3], [0, 0, 0], "every node must have enough neighbours: {degrees:?}");
     let known_by = crowd.known_by();
     let mean = |counts: &[usize]| counts.iter().sum::<usize>() as f64 / counts.len() as f64;
     let (old, new) = (mean(&known_by[..300]), mean(&known_by[300..]));
-    assert!(old > new && new > 5.0, "the old are known better, the new well enough: {old} {new}");
+    assert!(
+        old > new && new > 5.0,
+        "older nodes must be better known, and newcomers well enough: {old} {new}"
+    );
 }
 
 #[test]

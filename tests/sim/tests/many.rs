@@ -28,7 +28,7 @@ const TALKS: usize = 3;
 fn nodes() -> usize {
     #[expect(clippy::disallowed_methods, reason = "a person who has time says how many")]
     let wish = std::env::var("HOPMESH_SIM_NODES").ok();
-    wish.map_or(NODES, |wish| wish.parse().expect("a number"))
+    wish.map_or(NODES, |wish| wish.parse().expect("the value must be a number"))
 }
 
 /// Creates a network of some public machines, then homes of each kind in turn with one to three machines.
@@ -54,7 +54,7 @@ fn settle(world: &mut World, nodes: usize) -> Vec<Home> {
             world.join(*machine, &invite);
         }
         let are_up = |world: &World| joiners.iter().all(|machine| world.is_up(*machine));
-        assert!(world.run_until(10 * SECOND, are_up).expect("no promise is broken"), "{joiners:?}");
+        assert!(world.run_until(10 * SECOND, are_up).expect("no invariant is violated"), "{joiners:?}");
     }
     homes
 }
@@ -85,7 +85,7 @@ fn disturb(world: &mut World, homes: &[Home], second: usize) {
         2 => world.network.heal(),
         4 => {
             let realm = homes[1 + second % (homes.len() - 1)].realm;
-            world.nat_mut(realm).expect("it has a router").restart();
+            world.nat_mut(realm).expect("the home has a router").restart();
         }
         1 | 5 => world.kill(victim),
         3 => world.stop(victim),
@@ -98,7 +98,7 @@ fn many_nodes_reconnect_within_half_a_minute() {
     let mut world = World::new(200);
     let nodes = nodes();
     let homes = settle(&mut world, nodes);
-    world.run_for(ANCHORS_AFTER).expect("no promise is broken");
+    world.run_for(ANCHORS_AFTER).expect("no invariant is violated");
     let anchors = anchors(&world).len();
     assert!(anchors >= OPEN, "only {anchors} are anchors of {OPEN} that everybody can dial");
     world.network.conditions =
@@ -106,7 +106,7 @@ fn many_nodes_reconnect_within_half_a_minute() {
     for second in 0..TROUBLE_S {
         disturb(&mut world, &homes, second);
         talk(&mut world, second);
-        world.run_for(SECOND).expect("no promise is broken");
+        world.run_for(SECOND).expect("no invariant is violated");
     }
     world.network.heal();
     world.network.conditions = Conditions { loss: 0, duplication: 0, damage: 0, ..world.network.conditions };
@@ -163,10 +163,10 @@ fn unreached(world: &mut World, pairs: &[(usize, usize)]) -> Vec<(usize, usize)>
     let mut packets = vec![];
     for some in pairs.chunks(world.machines().len()) {
         let numbers = some.iter().map(|(from, to)| world.send(*from, *to, sim::Family::V4));
-        packets.extend(numbers.map(|number| number.expect("all run")));
-        world.run_for(SECOND / 20).expect("no promise is broken");
+        packets.extend(numbers.map(|number| number.expect("all machines are running")));
+        world.run_for(SECOND / 20).expect("no invariant is violated");
     }
-    world.run_for(SECOND).expect("no promise is broken");
+    world.run_for(SECOND).expect("no invariant is violated");
     let sent = packets.iter().map(|number| world.ledger().packet(*number));
     sent.filter(|packet| packet.arrived.is_none()).map(|packet| (packet.from, packet.to)).collect()
 }

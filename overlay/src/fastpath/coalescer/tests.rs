@@ -202,12 +202,20 @@ fn only_consecutive_segments_are_coalesced() {
         let of = |numbers: &[u16]| counts(&numbers.iter().map(|n| nth(flow, *n)).collect::<Vec<_>>());
         assert_eq!(of(&[0, 1, 2, 3]), [4], "{flow:?}");
         if flow.kind == TransportKind::Tcp {
-            assert_eq!(of(&[0, 1, 3, 2, 4]), [2, 1, 1, 1], "out of order: {flow:?}");
-            assert_eq!(of(&[0, 1, 1, 2]), [2, 2], "twice: {flow:?}");
+            assert_eq!(
+                of(&[0, 1, 3, 2, 4]),
+                [2, 1, 1, 1],
+                "reordered segments must not be coalesced: {flow:?}"
+            );
+            assert_eq!(of(&[0, 1, 1, 2]), [2, 2], "a duplicate must start a new run: {flow:?}");
         }
         let short = packet(flow, 1, 10, ACK, b"short");
         let next = packet(flow, 2, 15, ACK, b"five5");
-        assert_eq!(counts(&[nth(flow, 0), short, next]), [2, 1], "a shorter one is the last: {flow:?}");
+        assert_eq!(
+            counts(&[nth(flow, 0), short, next]),
+            [2, 1],
+            "a shorter segment must end the run: {flow:?}"
+        );
         let long = packet(flow, 1, 10, ACK, b"more than ten");
         assert_eq!(counts(&[nth(flow, 0), long]), [1, 1], "{flow:?}");
     }
@@ -231,7 +239,11 @@ fn tcp_flags_end_or_prevent_coalescing() {
     }
     assert_eq!(then(ACK, 0x40 | ACK), [1, 1, 1], "ECE");
     let pure = packet(TCP, 1, 10, ACK, b"");
-    assert_eq!(counts(&[nth(TCP, 0), pure, nth(TCP, 1)]), [1, 1, 1], "an acknowledgement is not overtaken");
+    assert_eq!(
+        counts(&[nth(TCP, 0), pure, nth(TCP, 1)]),
+        [1, 1, 1],
+        "data must not overtake an acknowledgement"
+    );
 }
 
 #[test]
@@ -259,7 +271,11 @@ fn ipv4_ids_must_increment_or_be_constant_with_dont_fragment() {
     };
     assert_eq!(counts(&[dont(0, 5), dont(1, 6), dont(2, 7)]), [3]);
     assert_eq!(counts(&[dont(0, 5), dont(1, 5), dont(2, 5)]), [3]);
-    assert_eq!(counts(&[dont(0, 5), dont(1, 5), dont(2, 7)]), [2, 1], "one way or the other");
+    assert_eq!(
+        counts(&[dont(0, 5), dont(1, 5), dont(2, 7)]),
+        [2, 1],
+        "IDs must either all increment or all be equal"
+    );
     assert_eq!(counts(&[dont(0, 5), dont(1, 9)]), [1, 1]);
     let may = |n: u16, id: u16| with(nth(TCP, n), |bytes| bytes[4..6].copy_from_slice(&id.to_be_bytes()));
     assert_eq!(counts(&[may(0, 5), may(1, 5)]), [1, 1]);
@@ -290,7 +306,7 @@ fn a_wrong_checksum_is_never_hidden() {
         zero[26..28].fill(0);
         zero
     };
-    assert_eq!(counts(&[nth(UDP, 0), zero]), [1, 1], "UDP without a checksum");
+    assert_eq!(counts(&[nth(UDP, 0), zero]), [1, 1], "UDP without a checksum must not be coalesced");
 }
 
 #[test]
@@ -299,7 +315,7 @@ fn interleaved_flows_are_coalesced_separately() {
     let packets: Vec<Vec<u8>> = (0..6).flat_map(|n| (0..4).map(move |port| nth(flow(port), n))).collect();
     assert_eq!(counts(&packets), [6; 4]);
     let many: Vec<Vec<u8>> = (0..3).flat_map(|n| (0..20).map(move |port| nth(flow(port), n))).collect();
-    assert_eq!(counts(&many), [1; 60], "too many to look for");
+    assert_eq!(counts(&many), [1; 60], "flows above the limit must not be coalesced");
     let mixed = [nth(TCP, 0), nth(UDP, 0), nth(TCP, 1), nth(UDP, 1)];
     assert_eq!(counts(&mixed), [2, 2]);
 }
@@ -309,7 +325,11 @@ fn coalescing_is_limited_by_segment_count_and_length() {
     let many: Vec<Vec<u8>> = (0..150).map(|n| nth(TCP, n)).collect();
     assert_eq!(counts(&many), [RUN_MAX, RUN_MAX, 22]);
     let long = |n: u16| packet(TCP, n, u32::from(n) * 9000, ACK, &[0; 9000]);
-    assert_eq!(counts(&(0..8).map(long).collect::<Vec<_>>()), [7, 1], "64 KiB is the longest");
+    assert_eq!(
+        counts(&(0..8).map(long).collect::<Vec<_>>()),
+        [7, 1],
+        "a coalesced packet must not exceed 64 KiB"
+    );
 }
 
 #[test]

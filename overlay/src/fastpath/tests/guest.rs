@@ -35,7 +35,7 @@ fn a_superpacket_for_a_guest_is_segmented_and_checksummed() {
         assert_eq!(
             given(left_out(&one, None), &partial(&one)),
             [one],
-            "a checksum that was left out is made"
+            "an offloaded checksum must be computed"
         );
     }
 }

@@ -110,7 +110,11 @@ fn a_packet_above_the_measured_mtu_is_rejected_with_that_mtu() {
         if family == 0 {
             forbids[6] = 0x40;
         }
-        assert_eq!(path.cross(Offload::NONE, &forbids).0, Outbound::Sealed, "as long as it may be");
+        assert_eq!(
+            path.cross(Offload::NONE, &forbids).0,
+            Outbound::Sealed,
+            "a packet as long as the MTU must be sent"
+        );
         let longer = [&forbids[..], &[0]].concat();
         let mut longer = longer;
         let at = if family == 0 { 2 } else { 4 };
@@ -119,7 +123,11 @@ fn a_packet_above_the_measured_mtu_is_rejected_with_that_mtu() {
         assert_eq!(path.cross(Offload::NONE, &longer), (Outbound::TooBig(1300), vec![]));
         let assumed = Path::new(ASSUMED);
         let whole = assumed.cross(Offload::NONE, &longer);
-        assert_eq!(whole, (Outbound::Sealed, vec![(longer, false)]), "unless it was not measured");
+        assert_eq!(
+            whole,
+            (Outbound::Sealed, vec![(longer, false)]),
+            "an unmeasured path must not reject the packet"
+        );
     }
 }
 
@@ -136,7 +144,7 @@ fn a_tcp_superpacket_is_segmented_to_the_path_mtu() {
                 assert_eq!(stream(&out), payload);
             }
             let (_, shorter) = path.cross(left_out(&whole, Some(500)), &whole);
-            assert_eq!(shorter.len(), 40, "what fits stays as it is");
+            assert_eq!(shorter.len(), 40, "segments that fit must keep their size");
         }
     }
 }
@@ -200,7 +208,7 @@ fn fragmentable_ipv4_is_checksummed_and_fragmented() {
                 assert_eq!(offset + 20, joined.len());
                 joined.extend(&fragment[20..]);
             }
-            assert_eq!(joined, whole, "checksum of TCP included");
+            assert_eq!(joined, whole, "the reassembled packet must have a valid TCP checksum");
         }
     }
 }
@@ -277,7 +285,7 @@ fn the_mss_is_clamped_by_sender_and_receiver() {
             let (outcome, out) = path.cross(Offload::NONE, &whole);
             assert_eq!(outcome, Outbound::Sealed);
             assert_eq!((size_of(&out[0].0), out[0].1), (expected, false));
-            assert_eq!(summed(out[0].0.clone()), out[0].0, "the checksum goes with it");
+            assert_eq!(summed(out[0].0.clone()), out[0].0, "clamping must update the checksum");
             let (_, out) = path.cross(left_out(&whole, None), &partial(&whole));
             assert_eq!((size_of(&out[0].0), out[0].1), (expected, true));
             // The receiver lowers the MSS if the sender did not.
@@ -292,6 +300,6 @@ fn the_mss_is_clamped_by_sender_and_receiver() {
         }
         let whole = syn(path.pair.a[family], path.pair.b[family], 8900);
         let assumed = Path::new(ASSUMED).cross(Offload::NONE, &whole);
-        assert_eq!(size_of(&assumed.1[0].0), 8900, "not before it was measured");
+        assert_eq!(size_of(&assumed.1[0].0), 8900, "an unmeasured path must not clamp the MSS");
     }
 }

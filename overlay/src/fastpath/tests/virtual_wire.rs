@@ -137,7 +137,7 @@ fn a_datagram_cannot_be_moved_to_another_wire_or_to_the_host() {
     for mut forged in [other, host] {
         assert_eq!(wired.receive(&mut forged), Inbound::Drop(DropReason::Forged));
     }
-    assert_eq!(wired.written(vec![sent.clone(), sent]).len(), 1, "no replay");
+    assert_eq!(wired.written(vec![sent.clone(), sent]).len(), 1, "a replay must be dropped");
 }
 
 #[test]

@@ -32,7 +32,11 @@ fn a_silent_peer_shows_its_attempts_and_next_retry() {
     let [attempt] = &why.attempts[..] else { panic!("{:?}", why.attempts) };
     assert!(attempt.probes > 2 && attempt.took > 10 * SECOND && attempt.result == "no answer yet");
     assert!(why.next_try.is_some_and(|wait| wait <= 60 * SECOND), "{:?}", why.next_try);
-    assert_eq!(lab.machines[0].node.netcheck(lab.now).udp, Reach::Unknown, "silence proves nothing");
+    assert_eq!(
+        lab.machines[0].node.netcheck(lab.now).udp,
+        Reach::Unknown,
+        "a silent peer must not imply that UDP is blocked"
+    );
 }
 
 #[test]

@@ -141,7 +141,11 @@ fn records_are_compared_until_the_peer_has_the_same() {
     let b = bench.connect(4, "b").node();
     let summary = sent(bench.report(b, 1, ShardReport::ALL));
     assert!(matches!(&summary[..], [(to, Message::Have { .. })] if *to == b), "{summary:?}");
-    assert_eq!(sent(bench.report(b, 1, ShardReport::ALL)), [], "not twice at once");
+    assert_eq!(
+        sent(bench.report(b, 1, ShardReport::ALL)),
+        [],
+        "a second comparison must not start during the first"
+    );
     let ping = sent(bench.run(SYNC_RETRY));
     assert!(matches!(&ping[..], [(to, Message::Ping { .. })] if *to == b), "{ping:?}");
     assert!(!bench.directory.has_agreement());

@@ -169,7 +169,7 @@ fn send(bench: &mut Bench, joiner: &mut Joiner, stage: u8) {
             return assert_eq!(outcome, Some(()));
         }
     }
-    panic!("the joiner sends nothing");
+    panic!("the joiner must send a datagram");
 }
 
 /// Passes the issuer's datagram, which must be its last output, to the joiner.
@@ -233,7 +233,7 @@ fn after_a_revocation_a_new_secret_is_used_as_soon_as_it_is_on_disk() {
     ));
     assert_eq!(bench.epoch(), 1);
 
-    assert!(bench.run(HOUR).iter().any(is_secret), "it tries again");
+    assert!(bench.run(HOUR).iter().any(is_secret), "the failed write must be retried");
     assert!(matches!(
         bench.write(StateFile::Network, 8, true)[..],
         [

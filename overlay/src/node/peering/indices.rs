@@ -99,6 +99,6 @@ mod tests {
         assert_eq!(position_of(first), position_of(second));
         assert_ne!(first, second);
         indices.free(first);
-        assert_eq!(indices.attempt(second), Some(peer), "an old index frees nothing");
+        assert_eq!(indices.attempt(second), Some(peer), "a stale index must not free the reused slot");
     }
 }

@@ -280,13 +280,16 @@ mod tests {
     fn links_are_advertised_again_when_half_have_changed() {
         let advertised = state(1..=4);
         assert!(leads_there_still(&advertised, &state(3..=6)));
-        assert!(!leads_there_still(&advertised, &state(4..=7)), "too few are left");
+        assert!(
+            !leads_there_still(&advertised, &state(4..=7)),
+            "losing most links must trigger an advertisement"
+        );
         assert!(
             leads_there_still(&advertised, &state(1..=8)) && !leads_there_still(&advertised, &state(1..=9)),
-            "too many are new"
+            "only a majority of new links must trigger an advertisement"
         );
         assert!(!leads_there_still(&state([]), &state([])) && !leads_there_still(&advertised, &state([])));
         let anchor = LinkState { is_anchor: true, ..advertised.clone() };
-        assert!(!leads_there_still(&advertised, &anchor), "more than links differs");
+        assert!(!leads_there_still(&advertised, &anchor), "a change of role must trigger an advertisement");
     }
 }

@@ -36,7 +36,7 @@ fn a_packet_waits_for_a_session_and_is_then_released() {
     let other = world.machines[1].id;
     let outputs = &world.machines[0].outputs;
     let connected = |output: &PeeringOutput| matches!(output, PeeringOutput::Established { node, path: Some(_), is_new: true } if *node == other);
-    let at = outputs.iter().position(connected).expect("there is a session");
+    let at = outputs.iter().position(connected).expect("a session must be established");
     assert!(is_released(&outputs[at + 1]));
     assert!(matches!(outputs[at + 2], PeeringOutput::Ready(node) if node == other));
 

@@ -73,8 +73,8 @@ fn a_record_is_visible_to_all_until_it_is_deleted() {
     lab.run(SECOND);
     (0..3).for_each(|at| assert_eq!(seen(&lab, at, "hub/door"), of("c", "mine"), "{at}"));
     let refused = Err(AppRecordError::NotFound(name("hub/door")));
-    assert_eq!(delete(&mut lab, 1, "hub/door"), refused, "it is gone");
-    assert_eq!(delete(&mut lab, 0, "hub/door"), refused, "it is another machine's");
+    assert_eq!(delete(&mut lab, 1, "hub/door"), refused, "a deleted record must not be found");
+    assert_eq!(delete(&mut lab, 0, "hub/door"), refused, "another machine's record must not be deletable");
     delete(&mut lab, 2, "hub/door").unwrap();
     lab.run(SECOND);
     (0..3).for_each(|at| assert_eq!(seen(&lab, at, "hub/door"), [], "{at}"));
@@ -88,7 +88,7 @@ fn a_reader_learns_whether_a_newer_snapshot_follows() {
     put(&mut lab, 0, "hub/a", "x", None).unwrap();
     assert!(is_current(&lab) && seen(&lab, 0, "hub/a") == of("a", "x"));
     put(&mut lab, 0, "hub/b", "x", None).unwrap();
-    assert!(!is_current(&lab) && seen(&lab, 0, "hub/b").is_empty(), "there is a pause between snapshots");
+    assert!(!is_current(&lab) && seen(&lab, 0, "hub/b").is_empty(), "snapshots must be rate-limited");
     lab.run(SECOND);
     assert!(is_current(&lab) && seen(&lab, 0, "hub/b") == of("a", "x"));
 }
@@ -102,7 +102,9 @@ fn a_lease_ends_when_its_program_or_its_node_dies() {
         (0..3).for_each(|at| assert_eq!(seen(&lab, at, "work/slot"), of("b", "running"), "{at}"));
     }
     lab.run(4 * SECOND);
-    (0..3).for_each(|at| assert_eq!(seen(&lab, at, "work/slot"), [], "nobody renews it: {at}"));
+    (0..3).for_each(|at| {
+        assert_eq!(seen(&lab, at, "work/slot"), [], "the lease must expire without renewal: {at}")
+    });
     put(&mut lab, 1, "work/slot", "running", Some(10)).unwrap();
     lab.run(SECOND);
     lab.machines[1].is_up = false;
@@ -158,7 +160,7 @@ fn a_deleted_record_does_not_come_back_with_a_machine_that_was_away() {
     rest(&mut lab, 30);
     // The owner stays away, and the machine that has missed the deletion returns.
     lab.restart(2);
-    assert_eq!(seen(&lab, 2, "work/old"), of("b", "x"), "it has not heard of it");
+    assert_eq!(seen(&lab, 2, "work/old"), of("b", "x"), "the returning machine must still have its old copy");
     lab.restart(0);
     lab.run(20 * SECOND);
     for at in [0, 2] {
@@ -192,7 +194,7 @@ fn a_revoked_node_loses_its_records() {
         let held = |node: &mut Node, _| {
             node.directory.registry().iter().filter(|r| r.body().kind.can_be_withdrawn()).count()
         };
-        assert_eq!(lab.command(at, held), 0, "nothing of it is kept");
+        assert_eq!(lab.command(at, held), 0, "no record of the revoked node must remain");
     }
     assert_eq!(put(&mut lab, 1, "hub/a", "y", None), Err(AppRecordError::Revoked));
     assert_eq!(delete(&mut lab, 1, "hub/a"), Err(AppRecordError::Revoked));
@@ -214,10 +216,18 @@ fn a_record_above_the_quota_is_rejected_with_advice() {
     }
     let full = AppRecordError::NamespaceFull("n0".to_owned());
     assert_eq!(put(&mut lab, 0, "n0/more", "", Some(600)), Err(full.clone()));
-    assert_eq!(put(&mut lab, 0, "n0/more", "", None), Err(full), "permanent ones count too");
-    assert_eq!(put(&mut lab, 0, "n0/7", "changed", Some(600)), Ok(()), "it is there already");
+    assert_eq!(
+        put(&mut lab, 0, "n0/more", "", None),
+        Err(full),
+        "permanent records must count towards the namespace"
+    );
+    assert_eq!(
+        put(&mut lab, 0, "n0/7", "changed", Some(600)),
+        Ok(()),
+        "an existing record must stay writable"
+    );
     assert_eq!(put(&mut lab, 0, "other/x", "", Some(600)), Err(AppRecordError::TooManyNames));
-    assert_eq!(put(&mut lab, 0, "other/x", "", None), Ok(()), "permanent ones have their own quota");
+    assert_eq!(put(&mut lab, 0, "other/x", "", None), Ok(()), "permanent records must have their own quota");
     delete(&mut lab, 0, "n0/7").unwrap();
     assert_eq!(put(&mut lab, 0, "n0/more", "", Some(600)), Err(AppRecordError::TooManyNames));
     assert_eq!(put(&mut lab, 0, "n0/7", "", Some(600)), Ok(()));
@@ -268,13 +278,13 @@ fn a_permanent_record_is_on_disk_when_it_is_acknowledged() {
     let mut lab = Lab::new();
     let is_written = |lab: &Lab| lab.machines[0].files.contains_key(&StateFile::AppRecords);
     put(&mut lab, 0, "hub/lease", "x", Some(60)).unwrap();
-    assert!(!is_written(&lab), "a lease would not outlive its program");
+    assert!(!is_written(&lab), "a lease must not be written to disk");
     lab.machines[0].disk = Some(false);
     put(&mut lab, 0, "hub/x", "x", None).unwrap();
     assert!(!is_written(&lab));
     lab.machines[0].disk = Some(true);
     put(&mut lab, 0, "hub/x", "x", None).unwrap();
-    assert!(is_written(&lab), "what has not changed is written too, if it was not yet");
+    assert!(is_written(&lab), "an unchanged record must be written after a failed write");
     lab.machines[0].disk = Some(false);
     delete(&mut lab, 0, "hub/x").unwrap();
     lab.machines[0].disk = Some(true);
@@ -295,7 +305,7 @@ fn older_revisions_receive_no_app_records_and_stay_synchronized() {
     assert!([0, 2].into_iter().all(|at| seen(&lab, at, "hub/x").len() == 2));
     let before = revision::compared(&lab, 1);
     lab.run(60 * SECOND);
-    assert_eq!(revision::compared(&lab, 1), before, "comparison is at rest");
+    assert_eq!(revision::compared(&lab, 1), before, "anti-entropy must be idle");
     assert_eq!(lab.machines[1].node.app_records().with_prefix(""), []);
     assert_eq!(lab.drops(1, DropReason::Record), 0);
 }
@@ -309,7 +319,7 @@ fn find(lab: &mut Lab, at: usize, text: &str) -> Vec<(String, String)> {
         }
         lab.run(SECOND / 10);
     }
-    panic!("{at} finds nothing out about {text} within 3 s");
+    panic!("the lookup of {text} at {at} must finish within 3 s");
 }
 
 #[test]
@@ -325,7 +335,11 @@ fn in_a_large_network_each_node_holds_a_shard_and_looks_up_the_rest() {
     for at in [0, 5, 11] {
         let records = lab.machines[at].node.app_records();
         assert!(!records.is_complete() && records.with_prefix("").len() < machines * each, "{at}");
-        assert_eq!(records.with_prefix(&format!("hub/{at}/")).len(), each, "its own are there");
+        assert_eq!(
+            records.with_prefix(&format!("hub/{at}/")).len(),
+            each,
+            "a node must hold its own records"
+        );
         for (of_machine, n) in (0..machines).flat_map(|of| (0..each).map(move |n| (of, n))) {
             let found = find(&mut lab, at, &format!("hub/{of_machine}/{n}"));
             assert_eq!(found, of(lab.view(of_machine).own.name.as_str(), "x"), "{at} {of_machine} {n}");

@@ -70,7 +70,7 @@ fn an_older_member_does_not_take_an_attested_name() {
     claim_anyway(&mut lab, 1);
     for _ in 0..30 {
         lab.run(SECOND);
-        assert!(all_see(&lab, 2, OwnershipBasis::Attested), "not for a moment");
+        assert!(all_see(&lab, 2, OwnershipBasis::Attested), "the attested owner must never lose the name");
     }
     let c = lab.id(2);
     assert!((0..3).all(|at| seen(&lab, at) == Some((c, vec![c]))));
@@ -100,11 +100,11 @@ fn an_attestation_survives_its_admins_absence_and_restarts() {
     lab.run(3 * HOUR);
     claim_anyway(&mut lab, 1);
     lab.run(2 * SECOND);
-    assert!(all_see(&lab, 2, OwnershipBasis::Attested), "longer away than any lease lives");
+    assert!(all_see(&lab, 2, OwnershipBasis::Attested), "the attestation must outlast the admin's absence");
     lab.run(60 * SECOND);
     lab.restart(0);
     lab.run(60 * SECOND);
-    assert!(all_see(&lab, 2, OwnershipBasis::Attested), "it is back");
+    assert!(all_see(&lab, 2, OwnershipBasis::Attested), "the attestation must survive the admin's return");
     (1..3).for_each(|at| lab.restart(at));
     lab.run(60 * SECOND);
     assert!(all_see(&lab, 2, OwnershipBasis::Attested));
@@ -115,7 +115,7 @@ fn an_attestation_survives_its_admins_absence_and_restarts() {
     lab.run(60 * SECOND);
     (1..3).for_each(|at| lab.restart(at));
     lab.run(20 * SECOND);
-    assert!(all_see(&lab, 2, OwnershipBasis::Attested), "and all have written it");
+    assert!(all_see(&lab, 2, OwnershipBasis::Attested), "all members must have persisted the attestation");
 }
 
 #[test]
@@ -142,9 +142,12 @@ fn a_withdrawn_name_is_free_at_once_and_attested_for_its_next_owner() {
     assert!(all_see(&lab, 1, OwnershipBasis::Attested));
     claim_anyway(&mut lab, 2);
     lab.run(6 * SECOND);
-    assert!(all_see(&lab, 1, OwnershipBasis::Attested), "who had it once has no more of a right");
+    assert!(all_see(&lab, 1, OwnershipBasis::Attested), "the former owner must not regain the name");
     let (a, b) = (lab.id(0), lab.id(1));
-    assert!((0..3).all(|at| attestations(&lab, at) == [(a, name("web"), b)]), "one word at a time");
+    assert!(
+        (0..3).all(|at| attestations(&lab, at) == [(a, name("web"), b)]),
+        "only the latest attestation must remain"
+    );
 }
 
 #[test]
@@ -171,7 +174,11 @@ fn the_second_admin_attests_while_the_first_is_offline_and_one_attestation_suffi
     publish(&mut lab, 2, web()).unwrap();
     lab.run(20 * SECOND);
     let (a, c, d_id) = (lab.id(0), lab.id(2), lab.id(d));
-    assert_eq!(attestations(&lab, 2), [(a, name("web"), c)], "the other has seen that it is done");
+    assert_eq!(
+        attestations(&lab, 2),
+        [(a, name("web"), c)],
+        "the second admin must not attest the name again"
+    );
     lab.machines[0].is_up = false;
     let db = PublishedService { name: name("db"), ..web() };
     publish(&mut lab, 2, db).unwrap();
@@ -200,7 +207,10 @@ fn the_older_admins_attestation_wins_after_a_partition() {
     assert_eq!(held(&lab, d), Some((lab.id(1), OwnershipBasis::Attested)));
     lab.lose = Box::new(|_| false);
     lab.run(90 * SECOND);
-    assert!(all_see(&lab, 2, OwnershipBasis::Attested), "the founder's, though the other member is older");
+    assert!(
+        all_see(&lab, 2, OwnershipBasis::Attested),
+        "the founder's attestation must win over the older member"
+    );
     unpublish(&mut lab, 2);
     lab.run(10 * SECOND);
     assert!(all_see(&lab, 1, OwnershipBasis::Attested));
@@ -228,7 +238,10 @@ fn delegated_names_are_not_attested() {
     lab.run(2 * SECOND);
     publish(&mut lab, 2, web()).unwrap();
     lab.run(20 * SECOND);
-    assert!(all_see(&lab, 2, OwnershipBasis::Claimed), "another may come for it");
+    assert!(
+        all_see(&lab, 2, OwnershipBasis::Claimed),
+        "a name delegated to another node must not be attested"
+    );
     publish(&mut lab, 1, web()).unwrap();
     lab.run(20 * SECOND);
     assert!(all_see(&lab, 1, OwnershipBasis::Delegated));
@@ -245,7 +258,11 @@ fn an_isolated_admin_attests_nothing() {
     lab.restart(0);
     lab.command(0, |node, now| node.publish_configured(web(), now)).unwrap();
     lab.run(900 * SECOND);
-    assert_eq!(held(&lab, 0), Some((lab.id(0), OwnershipBasis::Claimed)), "it knows of no other");
+    assert_eq!(
+        held(&lab, 0),
+        Some((lab.id(0), OwnershipBasis::Claimed)),
+        "the isolated admin must see only its own claim"
+    );
     lab.lose = Box::new(|_| false);
     lab.run(60 * SECOND);
     assert_eq!(attestations(&lab, 2).len(), 1);
@@ -284,16 +301,20 @@ fn a_replayed_attestation_does_not_restore_a_name() {
     lab.machines[0].is_up = false;
     publish(&mut lab, 2, web()).unwrap();
     lab.run(30 * SECOND);
-    assert_eq!(held(&lab, d), Some((lab.id(2), OwnershipBasis::Attested)), "by the second admin");
+    assert_eq!(
+        held(&lab, d),
+        Some((lab.id(2), OwnershipBasis::Attested)),
+        "the second admin must attest the name"
+    );
     claim_anyway(&mut lab, 1);
     let b = lab.id(1);
     lab.command(d, |node, now| node.consume_record(old.bytes(), None, Some(b), now));
     lab.restart(0);
     lab.run(60 * SECOND);
-    assert!(all_see(&lab, 2, OwnershipBasis::Attested), "the first is back and takes its old word back");
+    assert!(all_see(&lab, 2, OwnershipBasis::Attested), "the first admin must withdraw its old attestation");
     let now = lab.now;
     let next = lab.machines[0].node.directory.next_sequence(&key, now);
-    assert!(next > old.body().sequence, "and what it says next counts for more");
+    assert!(next > old.body().sequence, "the next sequence must exceed the replayed one");
 }
 
 #[test]

@@ -131,7 +131,7 @@ fn a_revoked_admin_cannot_revoke_members() {
     for at in [FOUNDER, MEMBER] {
         assert!(
             lab.machines[at].node.membership.members().is_revoked(&d),
-            "what it did as an admin stands, {at}"
+            "revocations from its time as an admin must stand at {at}"
         );
     }
 }
@@ -153,7 +153,7 @@ fn a_revoked_admin_cannot_permanently_expel_a_node_that_was_offline() {
         lab.command(at, |node, now| node.consume_record(record.bytes(), None, None, now));
     }
     lab.run(60 * SECOND);
-    assert!(lab.view(MEMBER).is_revoked, "it cannot know better");
+    assert!(lab.view(MEMBER).is_revoked, "the isolated member must accept the false revocation");
     lab.restart(MEMBER);
     assert!(lab.view(MEMBER).is_revoked);
     lab.lose = Box::new(|_| false);
@@ -264,9 +264,9 @@ fn an_epoch_that_overstates_revocations_or_names_the_founder_is_replaced() {
     lab.machines[ADMIN].is_up = false;
     lab.run(SECRET_LOST_AFTER + EPOCH_PAUSE + 10 * SECOND);
     let epochs = (lab.view(FOUNDER).epoch, lab.view(MEMBER).epoch);
-    assert_eq!(epochs, (3, 3), "an honest one follows by itself");
+    assert_eq!(epochs, (3, 3), "an honest epoch must follow automatically");
     lab.run(2 * SECRET_LOST_AFTER);
-    assert_eq!(lab.view(MEMBER).epoch, 3, "and that is all");
+    assert_eq!(lab.view(MEMBER).epoch, 3, "no further epoch must follow");
 }
 
 #[test]

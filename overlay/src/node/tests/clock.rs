@@ -126,7 +126,10 @@ fn members_stay_connected_for_years_without_an_admin() {
     lab.restart(0);
     lab.run(10 * SECOND);
     assert!(reaches(&mut lab, 0, 1) && reaches(&mut lab, 0, 2));
-    assert!(lab.view(2).own.expires_s > UNIX_S + 12 * YEAR_S.unsigned_abs(), "renewed for older nodes");
+    assert!(
+        lab.view(2).own.expires_s > UNIX_S + 12 * YEAR_S.unsigned_abs(),
+        "the credential must be renewed for older nodes"
+    );
 }
 
 #[test]
@@ -184,7 +187,7 @@ fn nodes_with_different_dates_and_new_addresses_meet_through_the_dht() {
     enter_dht(&mut lab);
     let mut dht = Store::default();
     dht.run(&mut lab, 60);
-    assert!(!lab.connected(0, 1), "the keys of their days differ");
+    assert!(!lab.connected(0, 1), "nodes with different dates must not meet at first");
     dht.run(&mut lab, 1200);
     assert!(lab.connected(0, 1));
 }
@@ -196,7 +199,7 @@ fn an_admin_with_a_wrong_clock_admits_machines_that_stay_members() {
         lab.set_clock(0, ahead_s);
         let joined = lab.enrol("b");
         lab.run(3 * SECOND);
-        assert!(lab.view(joined).own.not_before_s >= UNIX_S, "it is not senior to the founder");
+        assert!(lab.view(joined).own.not_before_s >= UNIX_S, "the joiner must not be senior to the founder");
         lab.set_clock(0, 0);
         lab.restart(joined);
         lab.run(3 * SECOND);

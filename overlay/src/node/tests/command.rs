@@ -45,7 +45,7 @@ fn an_unavailable_address_is_not_assigned() {
     lab.run(SECOND);
     assert_eq!(lab.mesh(1)[0], address("10.7.0.2"));
     let kept = lab.command(0, |node, now| node.assign("b", address("10.7.0.2"), now));
-    assert!(kept.is_ok(), "what it has already it may have");
+    assert!(kept.is_ok(), "assigning a node its current address must succeed");
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn only_the_root_revokes_an_admin_and_its_invitees_stay() {
     lab.run(2 * SECOND);
     assert!(lab.view(1).is_revoked);
     assert!(!lab.connected(0, 1) && !lab.connected(2, 1));
-    assert!(lab.connected(0, 2) && lab.connected(2, 0), "c's credentials were signed anew");
+    assert!(lab.connected(0, 2) && lab.connected(2, 0), "c must stay connected with reissued credentials");
     lab.restart(0);
     lab.restart(2);
     lab.run(2 * SECOND);
@@ -89,7 +89,7 @@ fn signatures_of_an_admin_unaware_of_its_revocation_are_undone() {
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.command(1, |node, now| node.assign("c", address("10.7.0.99"), now)).unwrap();
     lab.run(SECOND);
-    assert_eq!(lab.mesh(2)[0], address("10.7.0.99"), "c has not heard of it either");
+    assert_eq!(lab.mesh(2)[0], address("10.7.0.99"), "c must accept the assignment during the partition");
     lab.lose = Box::new(|_| false);
     lab.run(60 * SECOND);
     assert!(lab.view(1).is_revoked && lab.connected(0, 2) && lab.connected(2, 0));
@@ -114,13 +114,13 @@ fn a_leaving_node_is_removed_everywhere() {
     let again = lab.command(1, |node, now| node.ping("a", SECOND, now)).unwrap_err();
     assert_eq!(again, CommandError::Revoked);
     let d = lab.enrol("d");
-    assert_eq!(lab.mesh(d)[0], address("10.7.0.2"), "its address is free again");
+    assert_eq!(lab.mesh(d)[0], address("10.7.0.2"), "the address must be free again");
 }
 
 #[test]
 fn the_last_root_leaves_only_by_force() {
     let mut lab = Lab::new();
-    lab.command(0, |node, now| node.leave(false, now)).expect("alone there is nobody to ask");
+    lab.command(0, |node, now| node.leave(false, now)).expect("a root without members may leave");
     let mut lab = Lab::with(&["b"]);
     assert_eq!(lab.command(0, |node, now| node.leave(false, now)), Err(CommandError::LastRoot));
     assert!(lab.connected(0, 1));
@@ -202,7 +202,11 @@ fn a_ping_waits_for_the_session() {
     let [(done, Some((round_trip, _)))] = lab.machines[0].pings[..] else {
         panic!("{:?}", lab.machines[0].pings)
     };
-    assert_eq!((done, round_trip), (ticket, 2 * lab.latency), "measured from when it could leave");
+    assert_eq!(
+        (done, round_trip),
+        (ticket, 2 * lab.latency),
+        "the round trip must exclude the wait for the session"
+    );
 }
 
 #[test]

@@ -99,7 +99,7 @@ fn hear(lab: &mut Lab, at: usize, bytes: &[u8], from: &str) {
 fn beacons_alone_find_a_node_with_stale_addresses() {
     let mut lab = scattered(&["b", "c"]);
     lab.run(20 * SECOND);
-    assert!(!lab.connected(0, 1), "nothing else tells them");
+    assert!(!lab.connected(0, 1), "the nodes must not meet without beacons");
     carriers(&mut lab, LAN);
     lab.run(2 * SECOND);
     for (a, b) in [(0, 1), (1, 2), (2, 0)] {
@@ -123,7 +123,7 @@ fn beacons_are_rare_while_all_peers_are_connected() {
     let mut lab = Lab::with(&["b"]);
     carriers(&mut lab, LAN);
     lab.run(12 * SECOND);
-    assert_eq!(count(&lab, AddressRecordStage::Beacon), 6, "three each, for interfaces that are not ready");
+    assert_eq!(count(&lab, AddressRecordStage::Beacon), 6, "each node must send three initial beacons");
     lab.sent.clear();
     lab.run(4 * BEACON_INTERVAL_CONTENT);
     let few = count(&lab, AddressRecordStage::Beacon);
@@ -137,7 +137,7 @@ fn beacons_are_rare_while_all_peers_are_connected() {
     lab.sent.clear();
     lab.carry(0, 77);
     lab.run(SECOND);
-    assert_eq!(count(&lab, AddressRecordStage::Beacon), 1, "at once after a change");
+    assert_eq!(count(&lab, AddressRecordStage::Beacon), 1, "an address change must trigger a beacon at once");
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn beacons_of_non_members_are_counted_and_dropped() {
     let bytes = beacon(&lab, &address_record);
     hear(&mut lab, 0, &bytes, "192.0.2.99:41819");
     lab.run(5 * SECOND);
-    assert!(lab.connected(0, 1), "and a member's is not");
+    assert!(lab.connected(0, 1), "a member's beacon must be accepted");
 }
 
 #[test]
@@ -246,7 +246,7 @@ fn an_address_record_causes_half_a_minute_of_attempts_and_moves_no_path() {
     assert!((13..=17).contains(&asked), "{asked}");
     lab.sent.clear();
     lab.run(ADDRESS_RECORD_URGENT_TIME);
-    assert!(initiations_to(&lab, there) <= 6, "as before");
+    assert!(initiations_to(&lab, there) <= 6, "attempts must return to their normal rate");
     let mut lab = Lab::with(&["b"]);
     let before = lab.peer(0, 1).unwrap().remote;
     told(&mut lab, 0, 1, "192.0.2.50:7000", 1, AddressRecordSource::Lan);
@@ -267,7 +267,7 @@ fn a_seed_identifies_itself_in_an_answer_half_as_long_as_the_query() {
     const { assert!(ADDRESS_RECORD_LENGTH * 2 <= ASK_LENGTH) };
     lab.sent.clear();
     lab.run(600 * SECOND);
-    assert_eq!(count(&lab, AddressRecordStage::Ask), 0, "until somebody is connected");
+    assert_eq!(count(&lab, AddressRecordStage::Ask), 0, "seed queries must stop once a peer is connected");
 }
 
 #[test]
@@ -381,12 +381,12 @@ fn our_address_record_is_published_on_change_and_every_half_hour() {
     assert_eq!(puts(&mut lab, 1700), 0);
     assert_eq!(puts(&mut lab, 200), 1);
     lab.carry(0, 70);
-    assert_eq!(puts(&mut lab, 30), 0, "not twice in a minute");
+    assert_eq!(puts(&mut lab, 30), 0, "the record must not be published twice in a minute");
     lab.carry(0, 71);
     lab.carry(0, 72);
     assert_eq!(puts(&mut lab, 60), 1);
     tell(&mut lab, 0, DhtEvent::Put { seed: *own.seed(), nodes: 0 });
-    assert_eq!(puts(&mut lab, 70), 1, "nobody took it");
+    assert_eq!(puts(&mut lab, 70), 1, "a failed put must be retried");
 }
 
 #[test]
@@ -398,7 +398,7 @@ fn lookups_for_missing_peers_back_off_and_have_a_concurrency_limit() {
     enter_dht(&mut lab);
     let mut store = Store::default();
     store.run(&mut lab, 4);
-    assert_eq!(store.gets.len(), 0, "perhaps it is there in a moment");
+    assert_eq!(store.gets.len(), 0, "lookups must not start immediately");
     store.run(&mut lab, 56);
     assert!((2..=4).contains(&store.gets.len()), "{}", store.gets.len());
     store.gets.clear();
@@ -412,7 +412,7 @@ fn lookups_for_missing_peers_back_off_and_have_a_concurrency_limit() {
     enter_dht(&mut lab);
     lab.run(20 * SECOND);
     let gets = lab.machines[0].dht.iter().filter(|r| matches!(r, DhtRequest::Get { .. })).count();
-    assert_eq!(gets, DHT_LOOKUPS_MAX, "nobody has answered");
+    assert_eq!(gets, DHT_LOOKUPS_MAX, "unanswered lookups must stay within the limit");
 }
 
 #[test]
@@ -445,10 +445,14 @@ fn only_queried_dht_nodes_can_report_our_address() {
     lab.arrive(&answer(&pings[0], stranger));
     assert_eq!(lab.drops(0, DropReason::Unknown), 1);
     lab.arrive(&answer(&pings[0], pings[1].to));
-    assert_eq!(lab.drops(0, DropReason::Unknown), 2, "another server's transaction");
+    assert_eq!(
+        lab.drops(0, DropReason::Unknown),
+        2,
+        "an answer with another server's transaction must be dropped"
+    );
     lab.arrive(&answer(&pings[0], pings[0].to));
     lab.arrive(&answer(&pings[0], pings[0].to));
-    assert_eq!(lab.drops(0, DropReason::Unknown), 3, "each once");
+    assert_eq!(lab.drops(0, DropReason::Unknown), 3, "a duplicate answer must be dropped");
     lab.arrive(&answer(&pings[1], pings[1].to));
     let seen = lab.view(0).candidates;
     assert!(seen.iter().any(|c| c.to_string() == "55.1.2.3:7000"), "{seen:?}");
@@ -474,5 +478,9 @@ fn a_joiner_finds_its_issuer_on_the_lan() {
     bytes[last] ^= 1;
     let bad_macs = lab.drops(0, DropReason::BadMac1);
     hear(&mut lab, 0, &bytes, "192.0.2.10:7000");
-    assert_eq!(lab.drops(0, DropReason::BadMac1), bad_macs + 1, "without the invite's secret");
+    assert_eq!(
+        lab.drops(0, DropReason::BadMac1),
+        bad_macs + 1,
+        "a message without the invite's secret must be dropped"
+    );
 }

@@ -61,7 +61,7 @@ fn a_used_invite_is_refused_to_others_and_idempotent_for_its_joiner() {
         _ => panic!("applicant {a} was not accepted"),
     });
     assert_eq!(chains[0], chains[1]);
-    assert_eq!(chains[0], chains[2], "also after a restart of the issuer");
+    assert_eq!(chains[0], chains[2], "the credential must be the same after the issuer restarts");
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn a_taken_name_is_refused_if_required_and_numbered_otherwise() {
     let other = lab.apply_as(Identity::generate([50; 32]), &invites[0], "b", true);
     lab.run(SECOND);
     let other = lab.move_in(other);
-    assert_eq!(lab.view(other).own.name.as_str(), "b", "the refusal has not used the invite up");
+    assert_eq!(lab.view(other).own.name.as_str(), "b", "a refusal must not use up the invite");
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn an_invited_admin_can_invite_members_but_not_admins() {
     lab.run(SECOND);
     let c = lab.move_in(c);
     lab.run(3 * SECOND);
-    assert!(lab.connected(c, b) && lab.connected(c, 0), "the founder believes what its admin has signed");
+    assert!(lab.connected(c, b) && lab.connected(c, 0), "the founder must accept credentials from its admin");
     let refused = lab.command(c, |node, now| node.invite(&any_member(), now)).unwrap_err();
     assert_eq!(refused, CommandError::NotAdmin);
 }
@@ -191,8 +191,8 @@ fn the_credential_waits_for_the_journal() {
     lab.machines[0].disk = None;
     let b = lab.apply(&invite, "b");
     lab.run(2 * SECOND);
-    assert!(!stages_sent(&lab).contains(&4), "nothing leaves before the mark is on disk");
-    assert!(lab.view(0).peers.is_empty(), "nor is anybody a member before");
+    assert!(!stages_sent(&lab).contains(&4), "the credential must not be sent before the write completes");
+    assert!(lab.view(0).peers.is_empty(), "the joiner must not be a member before the write completes");
     let ticket = lab.machines[0].held_writes[0];
     lab.command(0, |node, now| node.handle_persisted(ticket, true, now));
     lab.run(SECOND);
@@ -211,7 +211,7 @@ fn a_failed_write_refuses_the_joiner_and_leaves_the_invite_usable() {
     let c = lab.apply(&invite, "c");
     lab.run(SECOND);
     let c = lab.move_in(c);
-    assert_eq!(lab.view(c).own.name.as_str(), "c", "another machine may use it now");
+    assert_eq!(lab.view(c).own.name.as_str(), "c", "another machine must be able to use the invite");
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn an_invite_is_unused_on_disk_after_a_failed_enrolment_write() {
     lab.apply(&invite, "b");
     lab.run(SECOND);
     lab.invite(0, &any_member());
-    let [mark, other] = lab.machines[0].held_writes[..] else { panic!("two writes of the invites") };
+    let [mark, other] = lab.machines[0].held_writes[..] else { panic!("expected two writes of the invites") };
     lab.machines[0].disk = Some(true);
     lab.command(0, |node, now| node.handle_persisted(mark, false, now));
     lab.command(0, |node, now| node.handle_persisted(other, true, now));
@@ -302,7 +302,10 @@ fn tampered_messages_are_ignored_and_genuine_ones_still_work() {
             bytes[at] ^= 1;
             lab.arrive(&Flight { bytes, ..flight.clone() });
         }
-        assert!(flights.borrow().is_empty() && lab.applicants[b].outcome.is_none(), "no answer to garbage");
+        assert!(
+            flights.borrow().is_empty() && lab.applicants[b].outcome.is_none(),
+            "a tampered message must get no answer"
+        );
         lab.arrive(&flight);
     }
     assert!(matches!(lab.applicants[b].outcome, Some(Ok(_))));

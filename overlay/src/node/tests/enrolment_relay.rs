@@ -68,7 +68,9 @@ fn a_machine_joins_through_a_member_and_reaches_the_issuer_over_it() {
     assert_eq!(invite.addresses, [a, b]);
     let applicant = lab.apply(&invite, "c");
     lab.run(SECOND);
-    let Some(Ok((_, contacts))) = &lab.applicants[applicant].outcome else { panic!("not accepted") };
+    let Some(Ok((_, contacts))) = &lab.applicants[applicant].outcome else {
+        panic!("the joiner must be accepted")
+    };
     let contacts: Vec<_> = contacts.iter().map(|c| (c.node, c.candidates.clone())).collect();
     assert_eq!(contacts, [(lab.id(0), vec![a]), (lab.id(1), vec![b])]);
     let c = lab.move_in(applicant);
@@ -87,7 +89,7 @@ fn a_new_member_is_not_directed_to_addresses_behind_nats() {
     let [b, c] = [1, 2].map(|at| lab.id(at));
     lab.command(0, |node, now| {
         let mut state =
-            node.peering.link_states.topology().state(&b).expect("b has told of its links").clone();
+            node.peering.link_states.topology().state(&b).expect("b must have advertised its links").clone();
         (state.is_anchor, state.profile.translates) = (false, true);
         node.take_link_state(b, state, now);
     });
@@ -96,7 +98,9 @@ fn a_new_member_is_not_directed_to_addresses_behind_nats() {
     assert_eq!(invite.addresses, [at_a, at_c]);
     let applicant = lab.apply(&invite, "d");
     lab.run(SECOND);
-    let Some(Ok((_, contacts))) = &lab.applicants[applicant].outcome else { panic!("not accepted") };
+    let Some(Ok((_, contacts))) = &lab.applicants[applicant].outcome else {
+        panic!("the joiner must be accepted")
+    };
     let contacts: Vec<_> = contacts.iter().map(|contact| (contact.node, &contact.candidates[..])).collect();
     assert_eq!(contacts, [(lab.id(0), &[at_a][..]), (c, &[at_c])]);
 }
@@ -112,7 +116,11 @@ fn three_members_relay_an_invite_and_a_lost_one_is_replaced() {
     lab.command(told[0], |node, now| node.close(now));
     lab.machines[told[0]].is_up = false;
     lab.run(SECOND);
-    assert_eq!(telling(&lab).len(), ENROLMENT_RELAYING_MEMBERS_MAX + 1, "{told:?} and one more");
+    assert_eq!(
+        telling(&lab).len(),
+        ENROLMENT_RELAYING_MEMBERS_MAX + 1,
+        "one more member than {told:?} must relay"
+    );
 }
 
 #[test]
@@ -138,7 +146,7 @@ fn a_withdrawn_invite_is_no_longer_relayed() {
     let applicant = lab.apply(&invite, "c");
     lab.run(21 * SECOND);
     assert_eq!(lab.refusal_of(applicant), JoinError::NoAnswer);
-    assert!(lab.drops(1, DropReason::BadMac1) > 0, "the member's worker has refused it");
+    assert!(lab.drops(1, DropReason::BadMac1) > 0, "the member's worker must drop the message");
 }
 
 #[test]
@@ -153,7 +161,7 @@ fn a_used_invite_is_rejected_and_soon_ignored() {
     assert_eq!(accepted.iter().filter(|accepted| **accepted).count(), 1);
     let refused = applicants[usize::from(accepted[0])];
     assert_eq!(lab.refusal_of(refused), JoinError::Refused(EnrolmentRefusal::Used));
-    assert_eq!(vouched(&lab, 1), 1, "who was accepted may have to ask for the answer again");
+    assert_eq!(vouched(&lab, 1), 1, "the relay must remain for retries by the accepted joiner");
     lab.run(ENROLMENT_LIFE + SECOND);
     assert_eq!((vouched(&lab, 1), numbers(&lab, 1).len()), (0, 0));
 }
@@ -202,7 +210,7 @@ fn only_admins_can_request_enrolment_relaying() {
     let to = lab.id(2);
     lab.command(0, |node, now| node.send(&to, &message, now));
     lab.run(SECOND);
-    assert_eq!(vouched(&lab, 2), 1, "an admin can");
+    assert_eq!(vouched(&lab, 2), 1, "an admin's request must be accepted");
 }
 
 #[test]
@@ -271,23 +279,27 @@ fn a_relay_neither_amplifies_nor_misdirects_answers() {
     lab.run(SECOND);
     let forged = first(&lab, 1, 1, invite, [8; 32]);
     lab.arrive(&forged);
-    assert_eq!(numbers(&lab, 1), [], "whose MAC is wrong gets no place");
+    assert_eq!(numbers(&lab, 1), [], "a joiner with a wrong MAC must get no entry");
     let flight = first(&lab, 1, 1, invite, key);
     lab.arrive(&flight);
     lab.run(SECOND);
-    let [joiner] = numbers(&lab, 1)[..] else { panic!("one joiner") };
+    let [joiner] = numbers(&lab, 1)[..] else { panic!("expected one joiner") };
     let mut answer = |joiner: u64, conversation: u32, stage: u8, length: usize, key: &[u8; 32]| {
         let bytes = write_enrolment(stage, &invite, conversation, &vec![1; length], key).into();
         lab.command(0, |node, now| node.send(&to, &Message::Enrolment { joiner, bytes }, now));
         lab.run(SECOND);
         sent_to(&lab, flight.from)
     };
-    assert_eq!(answer(joiner + 1, 1, 2, 96, &key), 0, "another number");
-    assert_eq!(answer(joiner, 2, 2, 96, &key), 0, "another conversation");
-    assert_eq!(answer(joiner, 1, 2, 96, &[8; 32]), 0, "another key");
-    assert_eq!(answer(joiner, 1, 2, ENROLMENT_FIRST_LENGTH / 2, &key), 0, "more than half of what came");
+    assert_eq!(answer(joiner + 1, 1, 2, 96, &key), 0, "an answer for another joiner must be dropped");
+    assert_eq!(answer(joiner, 2, 2, 96, &key), 0, "an answer for another conversation must be dropped");
+    assert_eq!(answer(joiner, 1, 2, 96, &[8; 32]), 0, "an answer under another key must be dropped");
+    assert_eq!(
+        answer(joiner, 1, 2, ENROLMENT_FIRST_LENGTH / 2, &key),
+        0,
+        "an answer above half the request's size must be dropped"
+    );
     assert_eq!(answer(joiner, 1, 2, 96, &key), 1);
-    assert_eq!(answer(joiner, 1, 2, 96, &key), 1, "one for one");
+    assert_eq!(answer(joiner, 1, 2, 96, &key), 1, "each request must get at most one answer");
 }
 
 #[test]
@@ -333,7 +345,10 @@ fn a_joiner_retries_all_addresses_when_the_first_responder_falls_silent() {
     lab.run(SECOND);
     assert_eq!(lab.applicants[applicant].joiner.answered_by(), Some(member));
     lab.run(2 * SECOND);
-    assert!(matches!(lab.applicants[applicant].outcome, Some(Ok(_))), "the issuer itself was asked");
+    assert!(
+        matches!(lab.applicants[applicant].outcome, Some(Ok(_))),
+        "the joiner must fall back to the issuer"
+    );
     assert!(lab.sent.iter().filter(|flight| is_enrolment(flight)).count() < 30);
 }
 

@@ -65,7 +65,7 @@ fn a_revocation_gives_all_others_a_new_secret_at_once() {
         assert_eq!(records_of_epochs(&mut lab, at), [2]);
         assert!(lab.machines[at].events.contains(&Event::Epoch(2)));
     }
-    assert_eq!(secret(&mut lab, 3), before, "who was revoked has not got it");
+    assert_eq!(secret(&mut lab, 3), before, "the revoked node must not have the new secret");
     lab.send(1, 2, b"as before");
     lab.run(SECOND);
     assert_eq!(lab.received(2), [b"as before"]);
@@ -77,7 +77,7 @@ fn a_new_secret_is_persisted_before_it_is_announced() {
     lab.machines[0].disk = None;
     lab.command(0, |node, now| node.revoke("c", now)).unwrap();
     lab.run(SECOND);
-    assert_eq!(epoch(&lab, 0), 1, "not written yet");
+    assert_eq!(epoch(&lab, 0), 1, "the epoch must not change before the write completes");
     assert!(records_of_epochs(&mut lab, 1).is_empty());
     let tickets = std::mem::take(&mut lab.machines[0].held_writes);
     lab.machines[0].disk = Some(true);
@@ -102,7 +102,11 @@ fn secret_and_record_survive_a_kill_at_any_moment() {
     }
     assert!(lab.connected(0, 1));
     assert_eq!(secret(&mut lab, 0), secret(&mut lab, 1));
-    assert_eq!(lab.machines[1].files.get(&StateFile::Network).unwrap()[0], 0x87, "with the one before it");
+    assert_eq!(
+        lab.machines[1].files.get(&StateFile::Network).unwrap()[0],
+        0x87,
+        "the file must include the earlier secret"
+    );
 }
 
 #[test]
@@ -127,9 +131,9 @@ fn a_burst_of_revocations_causes_few_rotations() {
         lab.run(SECOND / 2);
     }
     lab.run(2 * EPOCH_PAUSE);
-    assert_eq!((epoch(&lab, 0), epoch(&lab, 1)), (3, 3), "one at once, and one for the rest");
+    assert_eq!((epoch(&lab, 0), epoch(&lab, 1)), (3, 3), "the revocations must cause exactly two rotations");
     lab.run(60 * SECOND);
-    assert_eq!(epoch(&lab, 1), 3, "and no more");
+    assert_eq!(epoch(&lab, 1), 3, "no further rotation must follow");
 }
 
 #[test]
@@ -145,7 +149,7 @@ fn an_admin_rotates_the_secret_when_a_member_leaves() {
     }
     assert_eq!(epoch(&lab, 3), 1);
     lab.run(60 * SECOND);
-    assert_eq!(epoch(&lab, 0), 2, "one admin has done it, and no other");
+    assert_eq!(epoch(&lab, 0), 2, "only one admin must rotate the secret");
 }
 
 #[test]
@@ -383,7 +387,7 @@ fn a_node_shares_the_secret_only_after_receiving_all_its_revocations() {
     let revocation = word(&mut lab, &|node| Content::Revocation { node: d, by: by(node), by_root: false });
     hear(&mut lab, 1, &revocation);
     lab.run(10 * SECOND);
-    assert_eq!((epoch(&lab, 2), epoch(&lab, 3)), (2, 1), "{c} gets it and {d} does not");
+    assert_eq!((epoch(&lab, 2), epoch(&lab, 3)), (2, 1), "{c} must get the secret and {d} must not");
 }
 
 #[test]
@@ -454,7 +458,7 @@ fn address_records_work_for_returning_nodes_but_not_for_revoked_ones() {
         lab.command(at, |node, now| node.handle_carriers(carriers, now));
         let is_beacon = |flight: &&Flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::AddressRecord(h)) if h.stage == AddressRecordStage::Beacon);
         let found = lab.sent.iter().find(is_beacon).cloned();
-        found.expect("a beacon")
+        found.expect("a beacon must be sent")
     };
     let have = beacon(&mut lab, 0);
     let old_word = {
@@ -462,7 +466,7 @@ fn address_records_work_for_returning_nodes_but_not_for_revoked_ones() {
         wire::SealKey::lan(&first)
     };
     let Some(Datagram::AddressRecord(address_record)) = Datagram::parse(&have.bytes) else { panic!() };
-    assert!(!old_word.opens(address_record.sealed), "who has the first secret only cannot read it");
+    assert!(!old_word.opens(address_record.sealed), "the first secret must not open the beacon");
     // The member that was away reads nothing either, but is read.
     let c = lab.machines[3].remote;
     lab.lose = Box::new(move |flight| {
@@ -562,7 +566,7 @@ fn a_returning_node_finds_an_anchor_in_the_dht() {
     }
     assert_eq!(epoch(&lab, 2), 4);
     lab.run(20 * SECOND);
-    assert!(lab.connected(2, 1), "and by it the others");
+    assert!(lab.connected(2, 1), "the node must find the others through the anchor");
 }
 
 #[test]

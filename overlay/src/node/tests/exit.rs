@@ -54,8 +54,8 @@ fn internet_traffic_passes_through_the_selected_exit_in_both_directions() {
     let mut lab = Lab::with(&["b", "c"]);
     offer(&mut lab, 1, &["0.0.0.0/0", "::/0"]);
     for site in SITES {
-        assert_eq!(came_by(&mut lab, 2, site), None, "an offer alone moves nothing");
-        assert!(!is_answered(&mut lab, 1, 2, site), "nor is anything believed of who was not chosen");
+        assert_eq!(came_by(&mut lab, 2, site), None, "an exit must not be used before it is selected");
+        assert!(!is_answered(&mut lab, 1, 2, site), "packets from an unselected exit must be dropped");
     }
     assert_eq!(lab.drops(2, DropReason::SourceCheck), 2);
     assert_eq!(lab.machines[1].host_routes.served.len(), 2);
@@ -68,7 +68,7 @@ fn internet_traffic_passes_through_the_selected_exit_in_both_directions() {
     }
     let view = lab.machines[2].node.exit().unwrap();
     assert_eq!((view.state, view.families), (ExitState::Reached, ByFamily { v4: true, v6: true }));
-    assert!(lab.machines[2].node.routes().is_empty(), "an exit is no subnet");
+    assert!(lab.machines[2].node.routes().is_empty(), "an exit must not be listed as a subnet");
     choose(&mut lab, 2, None);
     assert_eq!(came_by(&mut lab, 2, SITES[0]), None);
     assert!(!is_answered(&mut lab, 1, 2, SITES[0]));
@@ -112,7 +112,7 @@ fn a_lost_exit_is_reported_and_not_replaced() {
         offer(&mut lab, exit, &["0.0.0.0/0"]);
     }
     choose(&mut lab, 2, Some(1));
-    assert_eq!(came_by(&mut lab, 2, SITES[1]), None, "a family that the exit does not have goes nowhere");
+    assert_eq!(came_by(&mut lab, 2, SITES[1]), None, "a family that the exit lacks must not be routed");
     let problem =
         |lab: &Lab| lab.view(2).problems.into_iter().find(|problem| problem.contains("uses the exit b"));
     assert_eq!(problem(&lab), None);
@@ -126,7 +126,7 @@ fn a_lost_exit_is_reported_and_not_replaced() {
     lab.received(1);
     assert_eq!(came_by(&mut lab, 2, SITES[0]), Some(1));
     offer(&mut lab, 1, &[]);
-    assert!(stays(&mut lab, 2, SITES[0]), "it is not even sent");
+    assert!(stays(&mut lab, 2, SITES[0]), "the packet must not be sent");
     assert!(problem(&lab).unwrap().contains("is no longer an exit"));
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(SECOND);
@@ -150,6 +150,6 @@ fn only_an_advertised_exit_can_be_selected() {
     assert_eq!(exits, [("b".to_owned(), false)]);
     assert!(stays(&mut lab, 0, SITES[0]));
     choose(&mut lab, 2, Some(1));
-    assert!(stays(&mut lab, 2, SITES[0]), "a family that the exit does not have");
+    assert!(stays(&mut lab, 2, SITES[0]), "a family that the exit lacks must not be sent");
     assert_eq!(came_by(&mut lab, 2, SITES[1]), Some(1));
 }

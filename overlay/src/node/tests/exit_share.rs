@@ -102,7 +102,7 @@ fn the_rate_is_shared(way: Way) {
     let mut lab = lab(&["c", "d", "e"], Some(RATE));
     let time = 4 * SECOND;
     let (offered, arrived) = load(&mut lab, way, &[10_000, 150_000, 1_500_000], time);
-    assert_eq!(arrived[0], offered[0], "who takes little loses nothing");
+    assert_eq!(arrived[0], offered[0], "a light user must lose no packets");
     assert!(is_near(arrived[1], arrived[2], 10), "{arrived:?}");
     let (sum, all) = (arrived.iter().sum::<u64>(), RATE * time.as_secs());
     assert!(is_near(sum, all, 10), "{arrived:?}");
@@ -155,12 +155,12 @@ fn a_superpacket_is_charged_in_full_and_its_excess_carries_over() {
         tables.routes.share(position).unwrap().clone()
     };
     load(&mut lab, Way::Back, &[RATE * 2], SECOND / 2);
-    assert!(share(&lab).got.take(long.len()), "something is left now");
+    assert!(share(&lab).got.take(long.len()), "some budget must be left");
     lab.run(SECOND / 10);
     assert!(share(&lab).got.left() < -20_000);
     assert!(!share(&lab).got.take(1));
     lab.run(SECOND / 2);
-    assert!(share(&lab).got.take(1), "paid");
+    assert!(share(&lab).got.take(1), "the overdraft must be repaid");
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn a_lost_budget_notice_does_not_block_a_user() {
     let position = lab.machines[EXIT].tables.routes.table.lookup(lab.mesh(2)[0]).unwrap();
     let share = lab.machines[EXIT].tables.routes.share(position).unwrap().clone();
     while share.got.take(LENGTH) {}
-    assert!(share.got.should_notify(), "and the Node does not hear of it");
+    assert!(share.got.should_notify(), "a notice must be due, which this test discards");
     send(&mut lab, Way::Back, 2);
     assert_eq!(lab.drops(EXIT, DropReason::ExitBudget), 1);
     lab.run(6 * SECOND);

@@ -48,7 +48,7 @@ fn a_flood_of_record_updates_is_rate_limited_and_converges() {
     // Each once to two others at most; twice as much and more were it all.
     let passed_on = GOSSIP_BURST + (TURN * TURNS).as_millis() as u32 / GOSSIP_INTERVAL.as_millis() as u32;
     assert!(evils >= 10_000, "{evils}");
-    assert!(others < 2 * passed_on as usize, "{others} of others, {evils} of the evil one");
+    assert!(others < 2 * passed_on as usize, "other nodes sent {others} datagrams, the attacker {evils}");
     lab.run(10 * SECOND);
     let held = |at: usize| lab.machines[at].node.directory.registry().get(&key).unwrap().body().sequence;
     // Its Node receives the record and withdraws it, so the withdrawal is the latest version.
@@ -106,8 +106,8 @@ fn a_flood_of_replayed_initiations_disturbs_no_session() {
         }
     }
     assert!(sessions.values().all(|all| all.len() >= 2), "keys are replaced every 4 s: {sessions:?}");
-    assert!(lab.connected(0, 3) && lab.connected(3, 0), "and a machine that was started again is there");
-    assert_eq!(lab.received(0).len(), 3 * 80, "no packet was lost");
+    assert!(lab.connected(0, 3) && lab.connected(3, 0), "the restarted machine must reconnect");
+    assert_eq!(lab.received(0).len(), 3 * 80, "no packet must be lost");
     assert!(lab.drops(0, DropReason::Handshake) >= 159_900);
 }
 
@@ -151,7 +151,7 @@ fn enrolment_replies_are_at_most_half_the_size_of_requests() {
         .flat_map(|at| heard.iter().map(move |flight| (at, flight)))
         .map(|(at, flight)| Flight { to: lab.machines[at].remote, ..flight.clone() })
         .collect();
-    assert!(to_both.len() >= 4, "the first and the third message, to the issuer and to a member");
+    assert!(to_both.len() >= 4, "the first and third messages must be replayed to both machines");
     let since = lab.sent.len();
     let mut came = 0;
     for n in 0..10 {
@@ -307,8 +307,8 @@ fn an_overstated_lease_age_does_not_end_another_nodes_service() {
     lab.run(45 * SECOND);
     assert!(
         lab.machines[0].node.directory.registry().get(&key).is_some(),
-        "its owner signs it again by then"
+        "the lease must last until its owner would renew it"
     );
     lab.run(20 * SECOND);
-    assert!(lab.machines[0].node.directory.registry().get(&key).is_none(), "and it does end");
+    assert!(lab.machines[0].node.directory.registry().get(&key).is_none(), "the lease must still expire");
 }

@@ -112,7 +112,11 @@ fn a_guest_exchanges_packets_and_its_address_cannot_be_spoofed() {
 fn a_requested_address_is_granted_if_it_is_free() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.add_guest(1, request("phone", 5, Some("10.7.0.77"))).unwrap();
-    assert_eq!(lab.machines[1].node.hosted_guests()[&0].v4, None, "nobody has given it yet");
+    assert_eq!(
+        lab.machines[1].node.hosted_guests()[&0].v4,
+        None,
+        "the address must not be used before it is granted"
+    );
     lab.run(2 * SECOND);
     assert_eq!(lab.guest_address(2, "phone").to_string(), "10.7.0.77");
     for (wish, at) in [("10.7.0.77", 2), ("10.7.0.1", 1), ("10.7.0.77", 1)] {
@@ -189,7 +193,7 @@ fn a_removed_guest_is_gone_everywhere_even_after_a_restart() {
     let mut lab = with_a_phone();
     let address = lab.guest_address(1, "phone");
     lab.command(1, |node, now| node.remove_guest(&name("phone"), now)).unwrap();
-    assert!(lab.machines[1].hosted.is_empty(), "at once");
+    assert!(lab.machines[1].hosted.is_empty(), "the guest must be removed at once");
     assert!(matches!(lab.outbound(1, &packet(lab.mesh(1)[0], address, b"x")), Outbound::Unreachable(..)));
     lab.run(2 * SECOND);
     assert!((0..3).all(|at| lab.guest(at, "phone").is_none()));
@@ -216,12 +220,12 @@ fn guests_survive_restarts_and_end_with_their_hosts_revocation() {
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(2 * SECOND);
     assert!(lab.guest(0, "phone").is_none() && lab.guest(2, "phone").is_none());
-    assert!(lab.machines[1].hosted.is_empty(), "a revoked host lets nobody in");
+    assert!(lab.machines[1].hosted.is_empty(), "a revoked host must have no guests");
     assert_eq!(lab.add_guest(1, request("tablet", 6, None)), Err(CommandError::Revoked));
     let record = key_of_guest(lab.id(1), &name("phone"));
     assert!([0, 2].iter().all(|at| lab.machines[*at].node.directory.registry().get(&record).is_none()));
     let free = lab.command(0, |node, now| node.assign("c", before.unwrap().addresses[0], now));
-    assert!(free.is_ok(), "its block is free again");
+    assert!(free.is_ok(), "the host's block must be free again");
 }
 
 #[test]
@@ -240,10 +244,10 @@ fn a_host_gets_more_guest_blocks_up_to_a_limit() {
     }
     lab.run(3 * SECOND);
     let with_v4 = (0..64).filter(|number| lab.guest_address(0, &format!("guest{number}")).is_ipv4());
-    assert_eq!(with_v4.count(), 64, "a quarter of a /24");
+    assert_eq!(with_v4.count(), 64, "guests must get a quarter of the /24");
     lab.add_guest(1, request("one-more", 99, None)).unwrap();
     lab.run(3 * SECOND);
-    assert!(lab.guest_address(0, "one-more").is_ipv6(), "and no more");
+    assert!(lab.guest_address(0, "one-more").is_ipv6(), "a further guest must get no IPv4 address");
 }
 
 #[test]
@@ -253,7 +257,7 @@ fn another_admin_grants_guest_addresses_while_the_signer_is_offline() {
     lab.machines[0].is_up = false;
     lab.add_guest(c, request("phone", 5, None)).unwrap();
     lab.run(SECOND);
-    assert!(lab.guest_address(c, "phone").is_ipv6(), "it waits for who signed c's credentials");
+    assert!(lab.guest_address(c, "phone").is_ipv6(), "the second admin must first wait for c's signer");
     lab.run(Duration::from_secs(GRANT_DELAY_S + 1));
     assert!(lab.guest_address(c, "phone").is_ipv4());
 }

@@ -69,10 +69,10 @@ fn simultaneous_initiations_agree_on_one_session() {
     assert_eq!(
         (a.local_index, a.remote_index),
         (b.remote_index, b.local_index),
-        "both seal by the same session"
+        "both sides must use the same session"
     );
     let initiators = [a.role, b.role].into_iter().filter(|role| *role == Role::Initiator).count();
-    assert_eq!(initiators, 1, "so that one of them begins the rekey");
+    assert_eq!(initiators, 1, "exactly one side must be the initiator, which starts the rekey");
 }
 
 #[test]
@@ -162,7 +162,11 @@ fn a_cookie_reply_is_answered_at_once() {
     assert_eq!(lab.sent.iter().filter(|flight| is_cookie_reply(flight)).count(), 1);
     assert_eq!(initiations.len(), 2);
     let (body, shown) = (INITIATION_LENGTH - 2 * MAC_LENGTH, INITIATION_LENGTH - MAC_LENGTH);
-    assert_eq!(initiations[0].bytes[..body], initiations[1].bytes[..body], "the same message, with a cookie");
+    assert_eq!(
+        initiations[0].bytes[..body],
+        initiations[1].bytes[..body],
+        "the retry must be the same message with a cookie"
+    );
     assert_eq!(initiations[0].bytes[shown..], [0; MAC_LENGTH]);
     assert_ne!(initiations[1].bytes[shown..], [0; MAC_LENGTH]);
     assert!(lab.connected(1, 0));
@@ -183,7 +187,7 @@ fn a_cookie_reply_causes_no_traffic_to_uncontacted_addresses() {
     let reply = lab.sent.iter().find(|flight| is_cookie_reply(flight)).unwrap().clone();
     lab.sent.clear();
     lab.arrive(&Flight { from: nat::Remote::udp("203.0.113.9:9".parse().unwrap()), ..reply.clone() });
-    assert!(lab.sent.is_empty(), "a victim was shouted at");
+    assert!(lab.sent.is_empty(), "nothing must be sent to an uncontacted address");
     for _ in 0..20 {
         lab.arrive(&reply);
     }
@@ -228,7 +232,7 @@ fn no_reply_to_an_unproved_address_is_longer_than_half_of_the_initiation() {
         assert!(reply.bytes.len() < INITIATION_LENGTH);
         asked_for_cookies += usize::from(is_cookie_reply(reply));
     }
-    assert!(asked_for_cookies > 0, "the longest credentials do not fit into half");
+    assert!(asked_for_cookies > 0, "the longest credentials must require a cookie");
 }
 
 #[test]
@@ -265,7 +269,11 @@ fn a_machine_revoked_while_offline_learns_why_it_is_refused() {
     let refused = Event::RefusedBy("a".parse().unwrap(), HandshakeRefusal::Revoked);
     assert_eq!(lab.machines[1].events.iter().filter(|event| **event == refused).count(), 1);
     lab.run(60 * SECOND);
-    assert_eq!(lab.machines[1].events.iter().filter(|event| **event == refused).count(), 1, "said once");
+    assert_eq!(
+        lab.machines[1].events.iter().filter(|event| **event == refused).count(),
+        1,
+        "the refusal must be reported once"
+    );
 }
 
 #[test]
@@ -287,5 +295,5 @@ fn a_handshake_completes_when_the_round_trip_exceeds_the_first_timeout() {
     lab.run(2 * SECOND);
     assert_eq!(lab.received(0).len(), 10);
     let after = lab.machines[1].events.iter().filter(|e| matches!(e, Event::Lost(..))).count();
-    assert_eq!(after, before, "and it holds");
+    assert_eq!(after, before, "the session must not be lost");
 }

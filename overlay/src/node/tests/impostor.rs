@@ -102,7 +102,7 @@ fn a_member_with_stolen_credentials_gets_no_session() {
         lab.run(2 * SECOND);
         assert!(lab.drops(0, DropReason::Credential) > refused);
         assert!(!lab.connected(0, 2));
-        assert_eq!(lab.peer(0, 1).unwrap().remote, Some(b), "b's own session is as it was");
+        assert_eq!(lab.peer(0, 1).unwrap().remote, Some(b), "b's own session must be unchanged");
     }
     lab.send(1, 0, b"it is me");
     lab.run(SECOND);

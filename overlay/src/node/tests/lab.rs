@@ -69,7 +69,7 @@ pub(crate) fn packet(source: IpAddr, destination: IpAddr, payload: &[u8]) -> Vec
             let head = [0x60, 0, 0, 0, length[0], length[1], 253, 64];
             [&head[..], &source.octets(), &destination.octets(), payload].concat()
         }
-        _ => panic!("one family"),
+        _ => panic!("both addresses must be of one family"),
     }
 }
 
@@ -123,7 +123,7 @@ impl Lab {
         lab.run(Duration::from_secs(3));
         for i in 0..lab.machines.len() {
             for j in (0..lab.machines.len()).filter(|j| *j != i) {
-                assert!(lab.connected(i, j), "{i} is connected to {j}");
+                assert!(lab.connected(i, j), "{i} must be connected to {j}");
             }
         }
         lab
@@ -325,7 +325,8 @@ impl Lab {
     /// Lets an applicant that was accepted become a node; its position among the machines.
     pub(crate) fn move_in(&mut self, applicant: usize) -> usize {
         let Applicant { outcome, identity, remote, .. } = &mut self.applicants[applicant];
-        let (network, contacts) = outcome.clone().expect("an answer came").expect("and it was accepted");
+        let (network, contacts) =
+            outcome.clone().expect("the joiner must have an answer").expect("the joiner must be accepted");
         let (identity, remote) = (identity.clone(), *remote);
         self.add(identity, network, remote, &contacts);
         self.machines.len() - 1
@@ -335,8 +336,8 @@ impl Lab {
     pub(crate) fn refusal_of(&self, applicant: usize) -> JoinError {
         match &self.applicants[applicant].outcome {
             Some(Err(error)) => *error,
-            Some(Ok(_)) => panic!("accepted"),
-            None => panic!("no outcome yet"),
+            Some(Ok(_)) => panic!("the joiner must be refused"),
+            None => panic!("the joiner must have an outcome"),
         }
     }
 

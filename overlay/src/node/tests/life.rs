@@ -21,7 +21,7 @@ fn a_machine_with_a_stale_start_counter_reconnects_at_once() {
     lab.run(300 * SECOND);
     lab.restart_as_start(1, 7);
     lab.run(SECOND / 2);
-    assert!(lab.connected(1, 0), "the founder says which timestamp to exceed");
+    assert!(lab.connected(1, 0), "the machine must reconnect with the timestamp from the founder");
     lab.send(1, 0, b"back");
     lab.run(SECOND / 2);
     assert_eq!(lab.received(0), [b"back"]);
@@ -113,11 +113,11 @@ fn a_renamed_member_can_still_be_selected_by_its_old_name() {
         assert_eq!(selected.node, lab.id(1), "{selector}");
     }
     let refused = lab.command(0, |node, now| node.rename(Some("c"), "b".parse().unwrap(), now)).unwrap_err();
-    assert!(matches!(refused, CommandError::NameTaken(_)), "a name in use never changes hands");
+    assert!(matches!(refused, CommandError::NameTaken(_)), "a former name must not go to another node");
     lab.run(100 * SECOND);
     lab.command(1, |node, now| node.rename(None, "b".parse().unwrap(), now)).unwrap();
     lab.run(2 * SECOND);
-    assert_eq!(lab.machines[1].node.name().as_str(), "b", "it may have its own back");
+    assert_eq!(lab.machines[1].node.name().as_str(), "b", "a node must be able to take its former name back");
     lab.restart(1);
     lab.run(2 * SECOND);
     assert_eq!(lab.machines[1].node.name().as_str(), "b");
@@ -140,7 +140,7 @@ fn run_until(lab: &mut Lab, holds: impl Fn(&Lab) -> bool) {
         lab.run(SECOND / 100);
         holds(lab)
     });
-    assert!(soon, "not within five seconds");
+    assert!(soon, "the condition must hold within five seconds");
 }
 
 #[test]
@@ -214,7 +214,7 @@ fn a_machine_that_was_suspended_replaces_its_sessions_and_renews_its_services() 
     let sequence = |lab: &Lab| lab.machines[1].node.directory.registry().get(&key).unwrap().body().sequence;
     let before = (lab.session(0, 1).unwrap().local_index, sequence(&lab));
     lab.command(0, |node, now| node.handle_resume(now));
-    assert!(lab.session(0, 1).is_none(), "the old keys are gone");
+    assert!(lab.session(0, 1).is_none(), "the old keys must be discarded");
     lab.run(3 * SECOND);
     assert!(lab.connected(0, 1) && lab.connected(1, 0));
     let after = (lab.session(0, 1).unwrap().local_index, sequence(&lab));

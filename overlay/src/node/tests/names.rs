@@ -45,7 +45,7 @@ fn no_service_takes_the_name_of_a_guest() {
     for _ in 0..30 {
         lab.run(SECOND);
         let c = Some(lab.id(2));
-        assert!((0..3).all(|at| host(&lab, at, &phone) == c), "not for a moment");
+        assert!((0..3).all(|at| host(&lab, at, &phone) == c), "the guest must never lose its name");
     }
     let delegated = lab.command(0, |node, now| node.delegate("b", vec![phone.clone()], now));
     assert_eq!(delegated.unwrap_err(), CommandError::NameTaken(phone));
@@ -115,7 +115,7 @@ fn a_node_given_a_guests_name_during_a_partition_is_renamed() {
 #[test]
 fn a_joiner_is_settled_once_it_knows_all_names() {
     let mut lab = Lab::with(&["b", "c"]);
-    assert!(Lab::new().machines[0].node.is_settled(), "there is nobody to learn names from");
+    assert!(Lab::new().machines[0].node.is_settled(), "a founder without peers must be settled");
     publish(&mut lab, 2, web()).unwrap();
     lab.run(10 * SECOND);
     let invite = lab.invite(0, &any_member());

@@ -57,7 +57,7 @@ fn the_interface_mtu_follows_the_widest_path_and_shrinks_after_a_delay() {
     let mut lab = Lab::with_wires(&["b", "c"], 8972, 8972);
     lab.chat(3 * SECOND);
     assert_eq!(lab.mtu(0, 1), measured(8940));
-    assert_eq!(lab.mtu(0, 2).length, MTU_ASSUMED, "nothing went there");
+    assert_eq!(lab.mtu(0, 2).length, MTU_ASSUMED, "an unused path must not be measured");
     assert_eq!((&lab.machines[0].mtus[..], &lab.machines[2].mtus[..]), (&[8940][..], &[][..]));
     lab.machines[1].is_up = false;
     lab.run(INTERFACE_MTU_KEPT);

@@ -57,7 +57,11 @@ fn a_lost_record_is_recovered_by_anti_entropy() {
     lab.lose = Box::new(move |flight| flight.to == c && is_control(flight));
     lab.command(0, |node, now| node.assign("b", "10.7.0.77".parse().unwrap(), now)).unwrap();
     lab.run(SECOND / 10);
-    assert_eq!(lab.peer(2, 1).unwrap().addresses[0].to_string(), "10.7.0.2", "it was lost");
+    assert_eq!(
+        lab.peer(2, 1).unwrap().addresses[0].to_string(),
+        "10.7.0.2",
+        "the record must be lost at first"
+    );
     lab.lose = Box::new(|_| false);
     lab.run(30 * SECOND);
     assert_eq!(lab.peer(2, 1).unwrap().addresses[0].to_string(), "10.7.0.77");
@@ -107,7 +111,7 @@ fn an_assigned_address_takes_effect_on_all_nodes() {
     lab.run(SECOND);
     let new = lab.mesh(1)[0];
     assert_eq!(new.to_string(), "10.7.0.77");
-    assert_eq!(lab.machines[1].addresses, [lab.mesh(1).to_vec()], "the interface is told");
+    assert_eq!(lab.machines[1].addresses, [lab.mesh(1).to_vec()], "the interface must get the new address");
     assert_eq!(lab.machines[1].tables.own_addresses(), lab.mesh(1));
     assert!(lab.machines[0].events.contains(&Event::Reissued(lab.id(1), name("b"), new)));
     for at in [0, 2] {
@@ -117,10 +121,10 @@ fn an_assigned_address_takes_effect_on_all_nodes() {
     }
     lab.run(SECOND);
     assert_eq!(lab.received(1), [b"by the new address", b"by the new address"]);
-    assert_eq!(lab.drops(0, DropReason::NoRoute), 1, "the old address is nobody's");
+    assert_eq!(lab.drops(0, DropReason::NoRoute), 1, "the old address must have no route");
     lab.restart(1);
     lab.run(SECOND);
-    assert_eq!(lab.mesh(1)[0], new, "also after a restart");
+    assert_eq!(lab.mesh(1)[0], new, "the address must survive a restart");
 }
 
 #[test]
@@ -152,9 +156,12 @@ fn a_revocation_ends_all_sessions_and_notifies_the_node() {
     lab.sent.clear();
     lab.run(300 * SECOND);
     let c = lab.machines[2].remote;
-    assert!(!lab.sent.iter().any(|flight| flight.from == c || flight.to == c), "nobody talks to it any more");
+    assert!(
+        !lab.sent.iter().any(|flight| flight.from == c || flight.to == c),
+        "no traffic must pass to or from the revoked node"
+    );
     lab.restart(2);
-    assert!(lab.view(2).is_revoked, "nor does a restart help");
+    assert!(lab.view(2).is_revoked, "the revocation must survive a restart");
 }
 
 #[test]
@@ -197,7 +204,7 @@ fn an_address_conflict_from_a_partition_is_resolved() {
     assert_eq!(lab.mesh(c)[0], lab.mesh(d)[0]);
     lab.lose = Box::new(|_| false);
     lab.run(90 * SECOND);
-    assert_eq!(lab.mesh(c)[0], wish, "the earlier one keeps it");
+    assert_eq!(lab.mesh(c)[0], wish, "the earlier assignment must win");
     assert_ne!(lab.mesh(d)[0], wish);
     for at in 1..4 {
         assert_eq!(known(&lab, at), known(&lab, 0));

@@ -23,7 +23,7 @@ fn a_member_replaces_a_lost_founder_with_the_recovery_key() {
     let key = copies(&mut lab, None);
     lab.machines[0].is_up = false;
     let refused = lab.command(1, |node, now| node.revoke("a", now)).unwrap_err();
-    assert_eq!(refused, CommandError::NotRoot, "the admin that is left cannot help");
+    assert_eq!(refused, CommandError::NotRoot, "the remaining admin must not be able to revoke the founder");
     let recovered = lab.command(2, |node, now| node.recover(&key, now)).unwrap();
     assert_eq!(recovered.node, lab.id(2));
     lab.run(SECOND);
@@ -33,7 +33,7 @@ fn a_member_replaces_a_lost_founder_with_the_recovery_key() {
         lab.command(2, |node, now| node.revoke(lost, now)).unwrap();
     }
     lab.run(SECOND);
-    assert!(lab.view(1).is_revoked, "the root key revokes admins");
+    assert!(lab.view(1).is_revoked, "the recovered root key must revoke admins");
     lab.restart(2);
     let invite = lab.invite(2, &InviteRequest { role: InviteRole::Admin, ..any_member() });
     let d = lab.apply(&invite, "d");
@@ -93,7 +93,7 @@ fn invalid_recovery_keys_are_rejected() {
 #[test]
 fn a_root_key_without_a_backup_is_reported_once_there_are_members() {
     let mut lab = Lab::new();
-    assert!(!lab.view(0).is_root_key_only_here, "nobody depends on it yet");
+    assert!(!lab.view(0).is_root_key_only_here, "a founder without members must get no warning");
     lab.enrol("b");
     assert!(lab.view(0).is_root_key_only_here && !lab.view(1).is_root_key_only_here);
     copies(&mut lab, None);

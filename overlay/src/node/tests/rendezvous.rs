@@ -106,7 +106,10 @@ fn without_openers_the_issuers_nat_stays_closed() {
     enter(&mut lab, applicant);
     let mut store = Store::default();
     store.run(&mut lab, RENDEZVOUS_PATIENCE.as_secs() as u32 - 1);
-    assert!(lab.applicants[applicant].outcome.is_none(), "it has left word, and waits for long");
+    assert!(
+        lab.applicants[applicant].outcome.is_none(),
+        "the joiner must keep waiting after publishing its record"
+    );
     store.run(&mut lab, 2);
     assert_eq!(lab.refusal_of(applicant), JoinError::NoRendezvous);
 }
@@ -140,8 +143,8 @@ fn rendezvous_slots_of_the_latest_invites_are_polled_often_while_new() {
     assert!(lab.applicants[applicant].outcome.is_some());
     store.gets.clear();
     store.run(&mut lab, 60);
-    assert_eq!(looks(&mut store, &invites[RENDEZVOUS_POINTS_MAX + 1]), 0, "it is used");
-    assert!(looks(&mut store, &invites[1]) > 0, "another has its place");
+    assert_eq!(looks(&mut store, &invites[RENDEZVOUS_POINTS_MAX + 1]), 0, "a used invite must not be polled");
+    assert!(looks(&mut store, &invites[1]) > 0, "an older invite must be polled instead");
     store.run(&mut lab, NEW_INVITE_TIME.as_secs() as u32);
     store.gets.clear();
     store.run(&mut lab, 10 * OLD_INVITE_POLL_INTERVAL.as_secs() as u32);
@@ -158,7 +161,7 @@ fn a_rendezvous_record_triggers_openers_once_for_a_limited_time_and_few_addresse
     assert_eq!(
         opened(&mut lab),
         ["55.0.0.1:1", "55.0.0.2:2", "55.0.0.3:3", "55.0.0.4:4"],
-        "none in the mesh"
+        "openers must not go to mesh addresses"
     );
     lab.run(2 * OPENERS_TIME);
     let rounds = OPENERS_TIME.as_secs() / OPENER_INTERVAL.as_secs() - 1;
@@ -166,7 +169,7 @@ fn a_rendezvous_record_triggers_openers_once_for_a_limited_time_and_few_addresse
     leave(&mut lab, &invite, &named, UNIX_S);
     leave(&mut lab, &invite, &named, UNIX_S - 1);
     leave(&mut lab, &invite, &named, UNIX_S + CLOCK_SKEW_S + 300);
-    assert_eq!(opened(&mut lab), [""; 0], "read before, older, or of no clock's time");
+    assert_eq!(opened(&mut lab), [""; 0], "repeated, older and future records must be ignored");
     let slot = Slot::to_issuer(&invite.secret);
     for bytes in [vec![], vec![7; 352]] {
         tell(&mut lab, 0, DhtEvent::Value { seed: *slot.seed(), bytes });
@@ -223,7 +226,7 @@ fn the_answer_belongs_to_one_rendezvous_record_and_is_republished_on_change() {
     let (mut lab, invite) = moved();
     leave(&mut lab, &invite, &["55.0.0.1:1"], UNIX_S);
     let slot = Slot::to_joiner(&invite.secret);
-    let [sealed] = &puts_to(&lab, &slot)[..] else { panic!("one answer") };
+    let [sealed] = &puts_to(&lab, &slot)[..] else { panic!("expected one answer") };
     let key = slot.seal_key().answer_to(&[4; 12]);
     let address_record = AddressRecord::open(&key, &invite.network, sealed).unwrap();
     assert_eq!(
@@ -236,14 +239,14 @@ fn the_answer_belongs_to_one_rendezvous_record_and_is_republished_on_change() {
     assert_eq!(puts_to(&lab, &slot).len(), 1);
     lab.carry(0, 101);
     lab.run(6 * SECOND);
-    assert_eq!(puts_to(&lab, &slot).len(), 2, "we have moved");
+    assert_eq!(puts_to(&lab, &slot).len(), 2, "the answer must be republished after a move");
     tell(&mut lab, 0, DhtEvent::Put { seed: *slot.seed(), nodes: 0 });
     lab.run(6 * SECOND);
-    assert_eq!(puts_to(&lab, &slot).len(), 3, "nobody took it");
+    assert_eq!(puts_to(&lab, &slot).len(), 3, "a failed put must be retried");
     lab.run(OPENERS_TIME);
     lab.carry(0, 102);
     lab.run(6 * SECOND);
-    assert_eq!(puts_to(&lab, &slot).len(), 3, "nobody waits any more");
+    assert_eq!(puts_to(&lab, &slot).len(), 3, "the answer must not be republished after the wait ends");
 }
 
 /// The latest word that an applicant has left.
@@ -275,14 +278,18 @@ fn a_joiner_publishes_the_addresses_that_dht_nodes_observe() {
     for stranger in [other_socket, pings[1].to, Remote::udp("15.0.0.1:6881".parse().unwrap())] {
         answer(&mut lab, &pings[0], stranger, "66.0.0.1:1");
     }
-    assert!(left(&lab, applicant, &invite).is_none(), "nobody who was asked has said anything");
+    assert!(left(&lab, applicant, &invite).is_none(), "answers from unqueried addresses must be ignored");
     for (ping, seen) in pings.iter().zip(["55.1.1.1:1", "55.1.1.1:2", "55.1.1.1:2"]) {
         answer(&mut lab, ping, ping.to, seen);
     }
     lab.run(6 * SECOND);
     let (address_record, _) = left(&lab, applicant, &invite).unwrap();
     let body = address_record.body();
-    assert_eq!(body.candidates, candidates(&["55.1.1.1:2", "55.1.1.1:1", "55.9.9.9:9"]), "by majority");
+    assert_eq!(
+        body.candidates,
+        candidates(&["55.1.1.1:2", "55.1.1.1:1", "55.9.9.9:9"]),
+        "the most reported address must come first"
+    );
     assert_eq!(body.node, lab.identity_of(applicant).node());
 }
 
@@ -292,7 +299,7 @@ fn a_joiner_contacts_only_the_addresses_in_its_issuers_answer() {
     let applicant = lab.apply(&invite, "b");
     enter(&mut lab, applicant);
     lab.run(4 * SECOND);
-    let (_, nonce) = left(&lab, applicant, &invite).expect("word");
+    let (_, nonce) = left(&lab, applicant, &invite).expect("the joiner must publish a rendezvous record");
     let slot = Slot::to_joiner(&invite.secret);
     let issuer = lab.machines[0].identity();
     let asked = |lab: &Lab, to: &str| lab.sent.iter().any(|f| f.to == Remote::udp(to.parse().unwrap()));
@@ -304,9 +311,15 @@ fn a_joiner_contacts_only_the_addresses_in_its_issuers_answer() {
         lab.run(SECOND);
         asked(lab, to)
     };
-    assert!(!tell_it(&mut lab, &issuer, [8; 12], "55.0.0.1:1", UNIX_S), "an answer to an older word");
-    assert!(!tell_it(&mut lab, &Identity::generate([9; 32]), nonce, "55.0.0.2:1", UNIX_S), "another's");
+    assert!(
+        !tell_it(&mut lab, &issuer, [8; 12], "55.0.0.1:1", UNIX_S),
+        "an answer to an older record must be ignored"
+    );
+    assert!(
+        !tell_it(&mut lab, &Identity::generate([9; 32]), nonce, "55.0.0.2:1", UNIX_S),
+        "an answer from another node must be ignored"
+    );
     assert!(tell_it(&mut lab, &issuer, nonce, "55.0.0.3:1", UNIX_S));
-    assert!(!tell_it(&mut lab, &issuer, nonce, "55.0.0.4:1", UNIX_S - 1), "an older answer");
+    assert!(!tell_it(&mut lab, &issuer, nonce, "55.0.0.4:1", UNIX_S - 1), "an older answer must be ignored");
     assert!(tell_it(&mut lab, &issuer, nonce, "55.0.0.5:1", UNIX_S + 1));
 }

@@ -86,7 +86,7 @@ fn rest(lab: &mut Lab) {
     let count = |lab: &Lab| (0..lab.machines.len()).map(|at| compared(lab, at)).collect::<Vec<_>>();
     let before = count(lab);
     lab.run(60 * SECOND);
-    assert_eq!(count(lab), before, "comparison is at rest");
+    assert_eq!(count(lab), before, "anti-entropy must be idle");
     for at in 0..lab.machines.len() {
         assert_eq!(lab.drops(at, DropReason::Record), 0, "at {at}");
         assert_eq!(lab.view(at).problems, [""; 0], "at {at}");
@@ -133,7 +133,7 @@ fn an_older_revision_does_not_request_unknown_record_kinds() {
         offer(&mut lab, subnet % 5, subnet);
         lab.run(2 * SECOND);
     }
-    assert_eq!([1, 3].map(|at| compared(&lab, at)), before, "nothing of it concerns them");
+    assert_eq!([1, 3].map(|at| compared(&lab, at)), before, "unknown kinds must not trigger a comparison");
     // A summary has what one of them lacks, and not what neither of them could take.
     let wants = sent(&lab, 1, "want");
     lab.lose = Box::new(|_| true);
@@ -142,8 +142,8 @@ fn an_older_revision_does_not_request_unknown_record_kinds() {
     lab.run(SECOND);
     lab.lose = Box::new(|_| false);
     lab.run(30 * SECOND);
-    assert!((0..5).all(|at| sent(&lab, at, "have") > 0), "they have compared");
-    assert_eq!(sent(&lab, 1, "want"), wants, "others lacked something, not this one");
+    assert!((0..5).all(|at| sent(&lab, at, "have") > 0), "all nodes must have compared records");
+    assert_eq!(sent(&lab, 1, "want"), wants, "the older node must request nothing");
 }
 
 #[test]
@@ -220,7 +220,7 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
         lab.restart(asks);
         lab.run(2 * SECOND);
         assert!(!lab.connected(0, 1) && !lab.connected(1, 0));
-        assert!(lab.drops(other, DropReason::Revision) > 0, "it is refused, and told so");
+        assert!(lab.drops(other, DropReason::Revision) > 0, "the initiation must be refused");
         assert_eq!(lab.drops(asks, DropReason::Revision), 0);
         let name = lab.view(other).own.name;
         assert!(lab.machines[asks].events.contains(&Event::RefusedBy(name, HandshakeRefusal::Revision)));
@@ -244,7 +244,7 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
         lab.lose = Box::new(|_| false);
         start_as(&mut lab, 0, (2, 8));
         lab.run(3 * SECOND);
-        assert!(lab.connected(0, 1) && lab.connected(1, 0), "upgraded");
+        assert!(lab.connected(0, 1) && lab.connected(1, 0), "the nodes must connect after the upgrade");
         (0..2).for_each(|at| assert!(!lab.view(at).problems.iter().any(|p| p.contains("revision")), "{at}"));
     }
 }

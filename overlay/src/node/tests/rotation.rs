@@ -74,7 +74,7 @@ fn rotating_an_admin_needs_the_root_and_keeps_its_invitees() {
     assert_eq!(refused, CommandError::NotRoot);
     let next = next(&mut lab, b);
     let refused = lab.command(b, |node, now| node.successor(&next, now).map(drop)).unwrap_err();
-    assert_eq!(refused, CommandError::NotRoot, "nobody vouches for itself");
+    assert_eq!(refused, CommandError::NotRoot, "an admin must not sign its own successor");
     let invite = lab.invite(0, &replacing("b"));
     rotate(&mut lab, b, &invite);
     assert!(lab.view(b).own.roles.admin && all_connected(&lab));

@@ -98,7 +98,7 @@ fn an_advertised_route_needs_approval_and_either_side_can_end_it() {
 #[test]
 fn a_subnet_fails_over_to_its_other_router_within_3_s() {
     let mut lab = office();
-    let first = came_by(&mut lab, 3).expect("one of two");
+    let first = came_by(&mut lab, 3).expect("one of the two routers must be used");
     let other = 3 - first;
     lab.machines[first].is_up = false;
     let lost = lab.now;
@@ -111,13 +111,13 @@ fn a_subnet_fails_over_to_its_other_router_within_3_s() {
     lab.restart(first);
     offer(&mut lab, first, &[OFFICE]);
     lab.run(20 * SECOND);
-    assert_eq!(came_by(&mut lab, 3), Some(other), "one that works as well is no reason to move");
+    assert_eq!(came_by(&mut lab, 3), Some(other), "the route must not move back to an equally good router");
 }
 
 #[test]
 fn the_nearer_router_is_used() {
     let mut lab = office();
-    let first = came_by(&mut lab, 3).expect("one of two");
+    let first = came_by(&mut lab, 3).expect("one of the two routers must be used");
     lab.far = Some(lab.machines[first].remote);
     // How far it is shows in the answers to probes, of which a path that packets go by has some.
     for _ in 0..60 {
@@ -166,16 +166,16 @@ fn a_route_that_would_misdirect_packets_is_rejected_and_reported() {
         let host = &lab.machines[3].host_routes;
         assert_eq!((&host.taken[..], &host.blocked[..]), (&[][..], &[net(OFFICE)][..]));
         let part = if net(OFFICE).contains(&net(local)) { local } else { OFFICE };
-        assert_eq!(host.local, [net(part)], "packets to the rest go nowhere");
+        assert_eq!(host.local, [net(part)], "only the local part must stay reachable");
         assert_eq!(came_by(&mut lab, 3), None, "{local}");
         let answer = packet(ip(PRINTER), lab.mesh(3)[0], b"done");
         lab.outbound(1, &answer);
         lab.run(SECOND / 10);
-        assert_eq!(lab.received(3), Vec::<Vec<u8>>::new(), "nothing is believed of a prefix that is refused");
+        assert_eq!(lab.received(3), Vec::<Vec<u8>>::new(), "packets from a rejected prefix must be dropped");
     }
     lab.command(3, |node, _| node.handle_host_networks(lans(&[]), Some(vec![net("10.0.0.0/8")])));
     assert_eq!(refused(&lab, OFFICE), Some(RouteRefusal::NotAccepted));
-    assert_eq!(lab.machines[3].host_routes.blocked, [], "people want it to go where it went");
+    assert_eq!(lab.machines[3].host_routes.blocked, [], "a prefix that is not accepted must not be blocked");
     lab.command(3, |node, _| node.handle_host_networks(lans(&["192.168.8.0/24"]), None));
     assert!(matches!(state(&lab, 3, OFFICE), Some(RouteState::Active(_))));
 }
@@ -355,7 +355,10 @@ fn route_approvals_stop_at_the_credential_size_limit() {
 fn routes_survive_a_restart_and_end_with_their_routers_revocation() {
     let mut lab = office();
     lab.restart(3);
-    assert!(matches!(state(&lab, 3, OFFICE), Some(RouteState::Active(_))), "from the disk");
+    assert!(
+        matches!(state(&lab, 3, OFFICE), Some(RouteState::Active(_))),
+        "the route must be restored from disk"
+    );
     lab.run(SECOND);
     assert!(came_by(&mut lab, 3).is_some());
     for router in ["b", "c"] {

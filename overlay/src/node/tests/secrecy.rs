@@ -124,7 +124,7 @@ fn no_key_exchange_is_sent_to_an_older_revision() {
     lab.machines[1].revisions = range(1, 3);
     lab.restart(1);
     lab.run(SECOND);
-    assert!(is_secret(&lab, 0, 1), "it was upgraded");
+    assert!(is_secret(&lab, 0, 1), "the session must be post-quantum after the upgrade");
 }
 
 #[test]

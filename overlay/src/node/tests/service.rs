@@ -59,7 +59,7 @@ fn a_service_is_visible_everywhere_until_it_is_withdrawn() {
     }
     lab.command(1, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
     lab.run(SECOND);
-    assert!((0..3).all(|at| seen(&lab, at).is_none()), "the name is free again");
+    assert!((0..3).all(|at| seen(&lab, at).is_none()), "the name must be free again");
     publish(&mut lab, 2, web()).unwrap();
     lab.run(SECOND);
     assert_eq!(seen(&lab, 0), Some((lab.id(2), vec![lab.id(2)])));
@@ -75,7 +75,7 @@ fn an_unhealthy_instance_is_announced_at_once_and_sorted_last() {
     publish(&mut lab, 1, shared()).unwrap();
     lab.run(SECOND);
     let (a, b) = (lab.id(0), lab.id(1));
-    assert_eq!(seen(&lab, 0), Some((a, vec![a, b])), "the own instance is nearest");
+    assert_eq!(seen(&lab, 0), Some((a, vec![a, b])), "the local instance must come first");
     lab.command(0, |node, now| node.handle_health(&name("web"), None, false, now));
     lab.run(SECOND / 4);
     for at in 0..2 {
@@ -98,7 +98,7 @@ fn a_taken_name_is_rejected_with_its_owner_named() {
     publish(&mut lab, 1, PublishedService { sharing: Sharing::Nodes(vec![c]), ..web() }).unwrap();
     lab.run(SECOND);
     assert_eq!(publish(&mut lab, 0, web()), Err(taken));
-    assert_eq!(publish(&mut lab, 2, web()), Ok(()), "it is shared with this one");
+    assert_eq!(publish(&mut lab, 2, web()), Ok(()), "a node that the name is shared with may publish");
     lab.run(SECOND);
     assert_eq!(lab.machines[2].node.name_status(&name("web")), NameStatus::Shared(lab.id(1)));
     let (owner, instances) = seen(&lab, 0).unwrap();
@@ -126,7 +126,11 @@ fn an_invalid_service_is_rejected() {
     }
     assert_eq!(publish(&mut lab, 0, web()), Err(PublishError::TooMany));
     lab.command(0, |node, now| node.unpublish(&name("s0"), None, now)).unwrap();
-    assert_eq!(publish(&mut lab, 0, web()), Err(PublishError::TooMany), "its tombstone takes the place");
+    assert_eq!(
+        publish(&mut lab, 0, web()),
+        Err(PublishError::TooMany),
+        "the tombstone must count towards the limit"
+    );
     assert_eq!(publish(&mut lab, 0, PublishedService { name: name("s0"), ..web() }), Ok(()));
 }
 
@@ -148,7 +152,10 @@ fn delegation_overrides_a_claim_until_the_delegate_withdraws() {
     assert!(lab.view(1).problems.iter().any(|problem| problem.contains("web belongs to c")));
     lab.command(c, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
     lab.run(SECOND);
-    assert!((0..3).all(|at| seen(&lab, at) == Some((b, vec![b]))), "and it comes back");
+    assert!(
+        (0..3).all(|at| seen(&lab, at) == Some((b, vec![b]))),
+        "the name must return to its former owner"
+    );
     assert!(lab.machines[1].events.contains(&Event::NameWon(name("web"))));
     lab.command(0, |node, now| node.delegate("b", vec![name("db")], now)).unwrap();
     lab.run(SECOND);
@@ -157,7 +164,7 @@ fn delegation_overrides_a_claim_until_the_delegate_withdraws() {
     lab.run(SECOND);
     publish(&mut lab, 1, service).unwrap();
     lab.run(SECOND);
-    assert_eq!(lab.machines[0].node.zone().services[&name("db")].owner, b, "the network says so");
+    assert_eq!(lab.machines[0].node.zone().services[&name("db")].owner, b, "the delegate must own the name");
 }
 
 #[test]
@@ -185,12 +192,12 @@ fn leases_are_renewed_and_expire_after_their_publisher_crashes() {
     assert_eq!(seen(&lab, 0), Some((b, vec![b])));
     lab.machines[1].is_up = false;
     lab.run(29 * SECOND);
-    assert_eq!(seen(&lab, 0), Some((b, vec![b])), "half of its life is left at least");
+    assert_eq!(seen(&lab, 0), Some((b, vec![b])), "the lease must last at least half its lifetime");
     lab.run(32 * SECOND);
-    assert_eq!(seen(&lab, 0), Some((b, vec![])), "the name is the owner's, who may be back");
+    assert_eq!(seen(&lab, 0), Some((b, vec![])), "the owner must keep the name after the instance expires");
     assert!(matches!(publish(&mut lab, 0, web()), Err(PublishError::Taken { .. })));
     lab.run(3600 * SECOND);
-    assert_eq!(seen(&lab, 0), None, "but not for ever");
+    assert_eq!(seen(&lab, 0), None, "the claim must expire eventually");
     assert_eq!(publish(&mut lab, 0, web()), Ok(()));
 }
 
@@ -210,7 +217,10 @@ fn services_are_withdrawn_at_shutdown_and_restored_at_start() {
     lab.run(3 * SECOND);
     assert_eq!(seen(&lab, 0), Some((b, vec![b])));
     let zone = lab.machines[0].node.zone();
-    assert!(!zone.services.contains_key(&name("db")), "the configuration says it no more: {zone:?}");
+    assert!(
+        !zone.services.contains_key(&name("db")),
+        "a service removed from the configuration must be gone: {zone:?}"
+    );
 }
 
 #[test]
@@ -222,7 +232,7 @@ fn an_instance_that_was_left_behind_by_a_crash_is_withdrawn() {
     assert!(seen(&lab, 0).is_some());
     lab.restart(1);
     lab.run(3 * SECOND);
-    assert_eq!(seen(&lab, 0), None, "its configuration says it no more");
+    assert_eq!(seen(&lab, 0), None, "a service removed from the configuration must be gone");
 }
 
 #[test]
@@ -239,7 +249,7 @@ fn an_undelivered_withdrawal_is_sent_again_after_a_crash() {
     let key = key_of_service(lab.id(1), &name("web"), None);
     let is_held =
         |lab: &Lab| lab.machines[0].node.directory.registry().get(&key).is_some_and(|r| !r.is_tombstone());
-    assert!(is_held(&lab), "it has not heard of it");
+    assert!(is_held(&lab), "the peer must have missed the withdrawal");
     lab.run(10 * SECOND);
     assert!(!is_held(&lab));
 }
@@ -259,7 +269,7 @@ fn a_starting_node_claims_nothing_before_it_has_synchronized() {
     assert_eq!(lab.machines[0].node.name_status(&name("web")), NameStatus::Taken(b));
     lab.command(1, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
     lab.run(SECOND);
-    assert_eq!(seen(&lab, 1), Some((lab.id(0), vec![lab.id(0)])), "then its turn has come");
+    assert_eq!(seen(&lab, 1), Some((lab.id(0), vec![lab.id(0)])), "the waiting node must get the name");
 }
 
 #[test]
@@ -286,7 +296,7 @@ fn a_revoked_owner_loses_its_names_at_once() {
     assert!([0, 2].into_iter().all(|at| seen(&lab, at).is_none()));
     let node = &lab.machines[0].node;
     assert!(!node.zone().nodes.contains_key(&name("b")));
-    assert!(node.naming.services().is_empty(), "nothing of it is kept");
+    assert!(node.naming.services().is_empty(), "no service of the revoked node must remain");
     assert!(node.directory.registry().iter().all(|record| !record.body().kind.can_be_withdrawn()));
     assert_eq!(publish(&mut lab, 2, web()), Ok(()));
     let refused = publish(&mut lab, 1, web());
@@ -314,7 +324,7 @@ fn an_old_record_is_rejected_after_the_new_one_was_seen() {
     lab.restart(0);
     inject(&mut lab, None);
     lab.run(SECOND);
-    assert_eq!(seen(&lab, 0), None, "over for more than an hour by the wall clock");
+    assert_eq!(seen(&lab, 0), None, "a long-expired record must be rejected by the wall clock");
     let key = key_of_service(b, &name("web"), None);
     assert!(lab.machines[0].node.directory.registry().get(&key).is_none());
 }
@@ -331,5 +341,8 @@ fn withdrawals_survive_a_restart() {
     lab.machines[1].is_up = false;
     lab.restart(0);
     lab.command(0, |node, now| node.consume_record(&old, None, Some(b), now));
-    assert!(lab.machines[0].node.directory.registry().get(&key).is_none(), "nobody has told it again");
+    assert!(
+        lab.machines[0].node.directory.registry().get(&key).is_none(),
+        "the replayed record must be rejected"
+    );
 }

@@ -15,7 +15,7 @@ fn sealed(lab: &Lab, from: usize, to: usize, payload: &[u8]) -> Flight {
     let packet = packet(lab.mesh(from)[0], lab.mesh(to)[0], payload);
     let (tables, mut batches) = (&lab.machines[from].tables, SegmentBatches::new());
     let outcome = outbound(tables, Port::Host, Offload::NONE, &mut packet.clone(), &mut batches, &mut |_| {});
-    assert_eq!(outcome, Outbound::Sealed, "no session");
+    assert_eq!(outcome, Outbound::Sealed, "a session must exist");
     let (to, bytes) = batches.take().pop().unwrap();
     Flight { from: lab.machines[from].remote, to, bytes, ttl: None }
 }
@@ -43,13 +43,13 @@ fn the_responder_seals_once_the_initiator_has_used_the_session() {
     lab.restart(1);
     lab.run(SECOND / 4);
     assert!(lab.connected(1, 0), "the initiator has the response");
-    assert!(!lab.connected(0, 1), "the responder has nothing yet that proves that it came");
+    assert!(!lab.connected(0, 1), "the responder must wait for the initiator to use the session");
     assert!(matches!(lab.send(0, 1, b"early"), Outbound::Stage(_)));
     lab.send(1, 0, b"first");
     lab.run(SECOND / 4);
     assert!(lab.connected(0, 1));
     assert_eq!(lab.received(0), [b"first"]);
-    assert_eq!(lab.received(1), [b"early"], "what waited has left");
+    assert_eq!(lab.received(1), [b"early"], "the staged packet must be delivered");
 }
 
 #[test]
@@ -61,7 +61,11 @@ fn a_rekey_changes_the_session_on_both_sides_and_loses_nothing() {
     assert_ne!(after.local_index, before);
     assert_eq!(after.remote_index, lab.session(1, 0).unwrap().local_index);
     let connects = |event: &&Event| matches!(event, Event::Connected(..));
-    assert_eq!(lab.machines[0].events.iter().filter(connects).count(), 1, "a rekey is no news");
+    assert_eq!(
+        lab.machines[0].events.iter().filter(connects).count(),
+        1,
+        "a rekey must not be reported as a new connection"
+    );
 }
 
 #[test]
@@ -136,7 +140,7 @@ fn a_session_expires_without_a_rekey() {
     assert!(lab.received(1).is_empty());
     assert_eq!(lab.drops(1, DropReason::NoSession), 1);
     let sessions = |lab: &Lab| lab.machines[1].tables.sessions.iter().flatten().count();
-    assert_eq!(sessions(&lab), 0, "nothing of it is kept");
+    assert_eq!(sessions(&lab), 0, "the expired session must be removed");
 }
 
 #[test]
@@ -152,7 +156,7 @@ fn an_idle_session_postpones_its_rekey() {
     let after = lab.session(0, 1).unwrap().local_index;
     assert_ne!(after, before);
     lab.run(IDLE_REKEY_AFTER + RESPONDER_REKEY_DELAY + SECOND);
-    assert_ne!(lab.session(0, 1).unwrap().local_index, after, "not for ever");
+    assert_ne!(lab.session(0, 1).unwrap().local_index, after, "an idle session must be rekeyed eventually");
 }
 
 #[test]
@@ -192,7 +196,7 @@ fn a_copied_datagram_from_another_address_does_not_change_the_path() {
     lab.arrive(&copied);
     lab.run(3 * SECOND);
     assert_eq!(lab.peer(0, 1).unwrap().remote, Some(truth));
-    assert_eq!(lab.received(0), [b"copied"], "it is true, after all");
+    assert_eq!(lab.received(0), [b"copied"], "the authentic packet must still be delivered");
     assert_eq!(lost_in(&mut lab, SECOND), 0);
 }
 
@@ -239,5 +243,9 @@ fn changed_settings_apply_without_a_restart() {
     lab.command(0, |node, now| node.handle_settings(5 * SECOND, hop, exit, now));
     assert_eq!(lost_in(&mut lab, 30 * SECOND), 0);
     assert!(age(&lab) < 15 * SECOND, "keys are replaced more often: {:?}", age(&lab));
-    assert_eq!((is_hop(&lab, 0), is_hop(&lab, 1)), (Some(false), Some(false)), "and others hear of it");
+    assert_eq!(
+        (is_hop(&lab, 0), is_hop(&lab, 1)),
+        (Some(false), Some(false)),
+        "peers must learn of the change"
+    );
 }

@@ -72,7 +72,7 @@ fn find(lab: &mut Lab, at: usize, name: &Name) -> Option<Arc<Zone>> {
         }
         lab.run(SECOND / 10);
     }
-    panic!("{at} is told nothing of {name} within 2.5 s");
+    panic!("the lookup of {name} at {at} must finish within 2.5 s");
 }
 
 /// Whether a machine finds a name of another, with its instance.
@@ -92,14 +92,17 @@ fn nodes_stay_within_their_record_limit_and_find_every_name() {
         assert!(held.sharded <= MAX && held.shards >= 2 && held.is_complete, "{held:?}");
         let zone = lab.machines[at].node.zone();
         assert!(zone.services.len() < MACHINES * EACH && zone.knows(&name(at, 0)));
-        assert!((0..EACH).all(|n| zone.services.contains_key(&name(at, n))), "its own are there: {at}");
+        assert!(
+            (0..EACH).all(|n| zone.services.contains_key(&name(at, n))),
+            "node {at} must hold its own services"
+        );
     }
     for at in 0..MACHINES {
         for of in 0..MACHINES {
             assert!((0..EACH).all(|n| finds(&mut lab, at, of, n)), "{at} {of}");
         }
     }
-    let nothing = find(&mut lab, 3, &"nobody".parse().unwrap()).expect("somebody has answered");
+    let nothing = find(&mut lab, 3, &"nobody".parse().unwrap()).expect("the lookup must be answered");
     assert!(nothing.services.is_empty());
 }
 
@@ -113,13 +116,13 @@ fn lookup_results_are_cached_and_kept_current() {
     assert!(shows(&lab));
     lab.command(other, |node, now| node.unpublish(&name(other, 0), None, now)).unwrap();
     lab.run(SECOND);
-    assert!(!shows(&lab), "news of it is heard");
+    assert!(!shows(&lab), "the withdrawal must update the cache");
     assert!(find(&mut lab, 0, &name(other, 0)).unwrap().services.is_empty());
     lab.command(other, |node, now| node.publish(service(name(other, 0), 81), now)).unwrap();
     lab.run(SECOND);
-    assert!(shows(&lab), "also of its coming back");
+    assert!(shows(&lab), "the new publication must update the cache");
     lab.run(40 * SECOND);
-    assert!(!shows(&lab), "it is kept no longer than it is asked for");
+    assert!(!shows(&lab), "an unused cache entry must expire");
     assert!(finds(&mut lab, 0, other, 0));
 }
 
@@ -168,7 +171,7 @@ fn a_shard_recovers_after_all_its_replicas_restart() {
     let part = lab.machines[0].node.directory.registry().part();
     let (like, unlike): (Vec<usize>, Vec<usize>) =
         (0..MACHINES).partition(|at| part.covers(lab.machines[*at].node.directory.registry().position()));
-    assert!(!unlike.is_empty(), "others hold the rest, and stay");
+    assert!(!unlike.is_empty(), "some nodes must hold other shards");
     like.iter().for_each(|at| lab.machines[*at].is_up = false);
     lab.run(30 * SECOND);
     like.iter().for_each(|at| lab.restart(*at));
@@ -189,7 +192,7 @@ fn anti_entropy_stops_once_records_agree() {
     };
     let before = tally(&lab);
     lab.run(300 * SECOND);
-    assert_eq!(tally(&lab), before, "everybody has what it should, and nothing is published");
+    assert_eq!(tally(&lab), before, "converged nodes must exchange no records");
 }
 
 #[test]

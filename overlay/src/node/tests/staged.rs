@@ -43,10 +43,10 @@ fn the_first_packet_triggers_a_handshake_despite_backoff() {
     let mut lab = silent(&["b"]);
     let sent = lab.sent.len();
     lab.send(0, 1, b"hurry");
-    assert!(lab.sent.len() > sent, "asked at once");
+    assert!(lab.sent.len() > sent, "the first packet must trigger an initiation");
     let sent = lab.sent.len();
     lab.send(0, 1, b"hurry");
-    assert_eq!(lab.sent.len(), sent, "but not for every packet");
+    assert_eq!(lab.sent.len(), sent, "the second packet must not trigger another");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn the_sender_of_an_expired_staged_packet_is_notified() {
     assert_eq!(lab.drops(0, DropReason::PeerOffline), offline + 1);
     heal(&mut lab);
     lab.run(60 * SECOND);
-    assert!(lab.received(1).is_empty(), "and it does not come after all");
+    assert!(lab.received(1).is_empty(), "the expired packet must not be delivered");
 }
 
 #[test]
@@ -110,7 +110,11 @@ fn staged_packets_have_a_limit_across_all_peers() {
     assert_eq!(lab.drops(0, DropReason::StagedFull), STAGED_PACKETS_MAX as u64);
     assert_eq!(lab.machines[0].unreachable.len(), STAGED_PACKETS_MAX);
     lab.run(STAGED_LIFE);
-    assert_eq!(lab.machines[0].unreachable.len(), names.len() * STAGED_PACKETS_MAX, "each sender is told");
+    assert_eq!(
+        lab.machines[0].unreachable.len(),
+        names.len() * STAGED_PACKETS_MAX,
+        "each sender must be notified"
+    );
     assert!(matches!(lab.send(0, 1, b"room again"), Outbound::Stage(_)));
     assert_eq!(lab.machines[0].unreachable.len(), names.len() * STAGED_PACKETS_MAX);
 }

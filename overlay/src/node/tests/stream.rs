@@ -42,7 +42,7 @@ fn a_joiners_stream_stays_open_until_enrolment_times_out() {
     open(&mut lab, 0, 2);
     lab.apply(&invite, "c");
     let is_first = |flight: &&Flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Enrolment(_)));
-    let first = lab.sent.iter().find(is_first).expect("it asks at once").clone();
+    let first = lab.sent.iter().find(is_first).expect("the joiner must send at once").clone();
     lab.arrive_unchecked(&Flight { from: Remote::Stream(1), ..first.clone() });
     let (from, bytes) = (Remote::Stream(2), first.bytes[..first.bytes.len() - 1].to_vec());
     lab.arrive_unchecked(&Flight { from, bytes, ..first });

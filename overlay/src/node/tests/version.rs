@@ -46,9 +46,9 @@ fn unknown_message_kinds_are_ignored() {
     }
     assert_eq!(lab.drops(0, DropReason::Control), 3);
     talks(&mut lab);
-    assert!(handshakes(&lab) >= before, "the session is the same");
+    assert!(handshakes(&lab) >= before, "the session must be unchanged");
     hear(&mut lab, ping);
-    assert_eq!(lab.drops(0, DropReason::Control), 3, "what is known is taken");
+    assert_eq!(lab.drops(0, DropReason::Control), 3, "a known message must be accepted");
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn datagrams_of_another_version_get_no_answer() {
     assert_eq!((lab.sent.len(), lab.drops(0, DropReason::Unknown)), (sent, strange + 1));
     initiation.bytes[1] = 1;
     lab.arrive(&initiation);
-    assert!(lab.sent.len() > sent, "the same of this version is answered");
+    assert!(lab.sent.len() > sent, "the same datagram with our version must be answered");
 }
 
 /// Asks the founder for a session as a member does that is of a later version; what is answered.
@@ -126,7 +126,7 @@ fn ask_as_later(lab: &mut Lab, revisions: Revisions) -> ResponsePayload {
         Some(Datagram::Response(response)) => Some(handshake.read(response.noise).unwrap()),
         _ => None,
     });
-    ResponsePayload::decode(&answer.expect("there is an answer")).unwrap()
+    ResponsePayload::decode(&answer.expect("the initiation must be answered")).unwrap()
 }
 
 #[test]

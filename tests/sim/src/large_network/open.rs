@@ -99,8 +99,10 @@ impl OpenNetwork {
         let mut listed = LargeNetwork::new(LinkConditions::default(), seed);
         listed.join(admins, Duration::from_secs(STEP_S));
         let settings = Settings { is_open: true, limit, pools: (0..admins).map(id).collect() };
-        let range = "10.160.0.0/12".parse().expect("a literal");
-        let admin = |node| (Places::new(0), settings.share(node, range, |_| false).expect("it has a pool"));
+        let range = "10.160.0.0/12".parse().expect("the literal is valid");
+        let admin = |node| {
+            (Places::new(0), settings.share(node, range, |_| false).expect("this NAT has a port pool"))
+        };
         Self {
             listed,
             admins: settings.pools.iter().map(admin).collect(),

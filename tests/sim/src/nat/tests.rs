@@ -88,7 +88,7 @@ fn every_nat_kind_matches_the_lab_measurements() {
     for row in expected {
         assert_eq!(measured(row.0), row);
     }
-    assert_eq!(expected.len() + 1, Kind::ALL.len(), "all but open");
+    assert_eq!(expected.len() + 1, Kind::ALL.len(), "the table must cover every kind except Open");
 }
 
 #[test]
@@ -224,10 +224,18 @@ fn an_unsolicited_datagram_to_an_open_input_occupies_the_port_of_its_flow() {
     assert_eq!(nat.inbound(outer, stranger, now), None);
     let displaced = nat.outbound(inner(1), stranger, now).unwrap();
     assert_ne!(displaced, outer);
-    assert_eq!(nat.inbound(displaced, stranger, now), Some(inner(1)), "an answer to the other port");
-    assert_eq!(nat.inbound(outer, stranger, now), None, "the first port is the stranger's");
+    assert_eq!(
+        nat.inbound(displaced, stranger, now),
+        Some(inner(1)),
+        "a reply to the displaced port must pass"
+    );
+    assert_eq!(nat.inbound(outer, stranger, now), None, "the unsolicited flow must occupy the first port");
     assert_eq!(nat.outbound(inner(1), stranger, now), Some(displaced));
-    assert_eq!(nat.outbound(inner(1), remote(2, 2), now), Some(outer), "nobody else sees it");
+    assert_eq!(
+        nat.outbound(inner(1), remote(2, 2), now),
+        Some(outer),
+        "other remotes must still see the first port"
+    );
     // A socket that was contacted first is not unsolicited.
     assert_eq!(nat.inbound(outer, remote(2, 2), now), Some(inner(1)));
     assert_eq!(nat.outbound(inner(1), remote(2, 2), now), Some(outer));

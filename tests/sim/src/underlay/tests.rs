@@ -100,7 +100,7 @@ fn private_addresses_are_reachable_only_within_their_home() {
     let b = place.machine(realm, [192, 168, 1, 11]);
     let public = place.home(Kind::Open, 9);
     assert_eq!(place.send(a, place.address(b)), Some((b, MAIN, place.address(a))));
-    assert_eq!(place.underlay.nat(realm).unwrap().flows(), 0, "the router sees nothing of it");
+    assert_eq!(place.underlay.nat(realm).unwrap().flows(), 0, "local traffic must bypass the router");
     assert_eq!(place.send(public, place.address(b)), None);
     // In another home, a different machine has the same address.
     let twin = place.home(Kind::PortRestricted, 2);
@@ -208,7 +208,7 @@ fn neighbours_meet_by_their_outer_address_only_where_the_nat_hairpins() {
         let [_, seen] = [a, b].map(|machine| place.send(machine, place.address(public)).unwrap().2);
         let receipt = place.send(a, seen);
         let expected = (b, MAIN, address([198, 19, 0, 1], 7000));
-        assert_eq!(receipt, hairpins.then_some(expected), "the outer source is seen");
+        assert_eq!(receipt, hairpins.then_some(expected), "the receiver must see the outer source address");
     }
 }
 
@@ -223,7 +223,7 @@ fn two_homes_with_one_range_behind_one_carrier_need_its_hairpin() {
         let public = place.home(Kind::Open, 9);
         let [seen_a, seen_b] = [a, b].map(|machine| place.send(machine, place.address(public)).unwrap().2);
         assert_ne!(seen_a, seen_b);
-        assert_eq!(place.send(a, seen_b), None, "the first only opens");
+        assert_eq!(place.send(a, seen_b), None, "the first datagram must only open the NAT");
         assert_eq!(place.send(b, seen_a), hairpins.then_some((a, MAIN, seen_b)));
         assert_eq!(place.send(a, seen_b), hairpins.then_some((b, MAIN, seen_a)));
     }
@@ -243,6 +243,14 @@ fn receivers_include_every_machine_that_a_datagram_may_reach() {
     };
     assert_eq!(receivers(&mut place, address([198, 19, 0, 1], 7000)), Some(vec![near, far]));
     assert_eq!(receivers(&mut place, address([198, 19, 0, 9], 7000)), Some(vec![public]));
-    assert_eq!(receivers(&mut place, address([198, 19, 0, 9], 1)), Some(vec![]), "no socket");
-    assert_eq!(receivers(&mut place, address([198, 19, 0, 8], 1)), None, "nobody");
+    assert_eq!(
+        receivers(&mut place, address([198, 19, 0, 9], 1)),
+        Some(vec![]),
+        "a closed port must have no receivers"
+    );
+    assert_eq!(
+        receivers(&mut place, address([198, 19, 0, 8], 1)),
+        None,
+        "an unknown address must be unreachable"
+    );
 }

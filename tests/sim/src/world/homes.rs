@@ -64,7 +64,7 @@ impl World {
         } else {
             self.public_address_in(realm)
         };
-        let name = format!("m{}", self.machines.len()).parse().expect("a label");
+        let name = format!("m{}", self.machines.len()).parse().expect("the name is a valid label");
         self.add_machine_in(realm, name, vec![SocketAddr::new(ip, PORT)])
     }
 

@@ -75,7 +75,10 @@ impl World {
         let found = if is_open { overlay::found_open } else { overlay::found };
         let (unix_s, seed) = (self.unix_s(machine), self.random.bytes());
         let founder = &mut self.machines[machine];
-        let (home, range) = ("home".parse().expect("a label"), range.parse().expect("an IPv4 range"));
+        let (home, range) = (
+            "home".parse().expect("the name is a valid label"),
+            range.parse().expect("the literal is an IPv4 range"),
+        );
         let network = found(home, founder.name.clone(), range, &founder.identity, unix_s, seed);
         self.secrets.add("the network secret", network.secrets.current().bytes());
         if let Some(root) = &network.root {

@@ -53,12 +53,13 @@ impl World {
         let lease = Lease { sequence, not_before_s: written_s, ttl_s: TTL_S_MAX, labels: BTreeMap::new() };
         let claim = claim.sign_lease(lease, &evil.identity.signing).expect("a claim is short");
         let leases =
-            files.get(&StateFile::Leases).map(|bytes| decode_leases(bytes).expect("a Node wrote it"));
+            files.get(&StateFile::Leases).map(|bytes| decode_leases(bytes).expect("a Node wrote the file"));
         let mut leases = leases.unwrap_or_default();
         leases.claims.push((claim, Duration::ZERO));
         files.insert(StateFile::Leases, encode_leases(&Leases { written_s, ..leases }).to_vec());
-        let written =
-            files.get(&StateFile::Services).map(|bytes| decode_services(bytes).expect("a Node wrote it"));
+        let written = files
+            .get(&StateFile::Services)
+            .map(|bytes| decode_services(bytes).expect("a Node wrote the file"));
         let mut published_services = written.unwrap_or_default();
         published_services
             .retain(|other| (&other.name, &other.version) != (&published.name, &published.version));

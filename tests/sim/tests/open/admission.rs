@@ -77,7 +77,10 @@ fn a_flood_with_the_link_does_not_block_a_joiner_that_does_the_work() {
     }
     assert!(world.is_up(joiner));
     assert_eq!(node(&world, FOUNDER).admission().unwrap().places_taken, 1);
-    assert!(world.machines()[FOUNDER].activity.bytes < 8000 * 70, "most got only a challenge");
+    assert!(
+        world.machines()[FOUNDER].activity.bytes < 8000 * 70,
+        "most flood messages must get only a challenge"
+    );
 }
 
 #[test]

@@ -46,7 +46,7 @@ fn sessions_per_node_are_bounded_and_every_packet_arrives() {
         let most = if is_anchor { SESSIONS_OF_ANCHOR_MAX } else { SESSIONS_MAX };
         assert!((1..=most).contains(&connected), "{machine} is connected to {connected}");
         let resting = states(&world, machine, PeerState::Idle);
-        assert_eq!(connected + resting, MACHINES - 1, "{machine} calls nobody offline whom it has not asked");
+        assert_eq!(connected + resting, MACHINES - 1, "{machine} must not report idle peers as offline");
     }
     for from in 0..MACHINES {
         let to = (from + MACHINES / 2) % MACHINES;

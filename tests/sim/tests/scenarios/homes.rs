@@ -71,14 +71,14 @@ fn one_public_member_is_enough_to_meet_behind_nats_of_two_kinds() {
         // Port guessing is only attempted between nodes that exchange packets.
         talk(&mut world, a, b);
     }
-    panic!("they talk by the public member for ever");
+    panic!("the machines must find a direct path");
 }
 
 #[test]
 fn neighbours_talk_without_leaving_their_home() {
     for kind in Kind::ALL.into_iter().filter(|kind| kind.profile().translates) {
         let (mut world, homes) = settle(&[(Kind::Open, 1), (kind, 2)]);
-        let [a, b] = homes[1].machines[..] else { panic!("two machines") };
+        let [a, b] = homes[1].machines[..] else { panic!("expected two machines") };
         assert!(world.run_until(10 * SECOND, |world| are_connected(world, a, b)).unwrap(), "{kind:?}");
         // Without the router, only the local network remains.
         let wan = IpAddr::from([198, 51, 100, 1]);

@@ -80,7 +80,7 @@ fn a_revoked_node_is_rejected_everywhere_even_after_a_restart() {
     for at in 0..3 {
         assert_eq!(state(&world, at, 3), Some(PeerState::Revoked));
     }
-    assert!(world.view(3).unwrap().is_revoked, "it was told");
+    assert!(world.view(3).unwrap().is_revoked, "the node must learn of its revocation");
     world.kill(3);
     world.start(3);
     world.run_for(60 * SECOND).unwrap();
@@ -188,9 +188,12 @@ fn spoofed_and_misdirected_packets_are_dropped() {
     assert_eq!(lies.len(), 9);
     for number in lies {
         let lie = world.ledger().packet(number);
-        assert!(!lie.refused && lie.arrived.is_none(), "it was sent, and refused at the other end");
+        assert!(
+            !lie.refused && lie.arrived.is_none(),
+            "the packet must be sent, and dropped by the receiver"
+        );
     }
-    assert!(reaches(&mut world, 1, 0, Family::V4), "what it sends from its own address arrives");
+    assert!(reaches(&mut world, 1, 0, Family::V4), "packets from its own address must arrive");
 }
 
 #[test]

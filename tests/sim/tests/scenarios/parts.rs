@@ -20,7 +20,7 @@ const MAX: usize = 200;
 const AT_ONCE: usize = 40;
 
 fn name(machine: usize, n: usize) -> Name {
-    format!("service-{machine}-{n}").parse().expect("a label")
+    format!("service-{machine}-{n}").parse().expect("the name is a valid label")
 }
 
 fn service(name: Name) -> PublishedService {

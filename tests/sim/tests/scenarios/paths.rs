@@ -11,11 +11,15 @@ fn a_partition_is_noticed_and_heals() {
     }
     world.run_for(10 * SECOND).unwrap();
     assert_eq!(state(&world, 0, 1), Some(PeerState::Connected));
-    assert_ne!(state(&world, 0, 2), Some(PeerState::Connected), "packets have shown that it is gone");
+    assert_ne!(
+        state(&world, 0, 2),
+        Some(PeerState::Connected),
+        "unanswered packets must reveal the partition"
+    );
     let lost = world.send(0, 2, Family::V6).unwrap();
     world.run_for(5 * SECOND).unwrap();
     let lost = world.ledger().packet(lost);
-    assert!(lost.refused && lost.arrived.is_none(), "its sender is told");
+    assert!(lost.refused && lost.arrived.is_none(), "the sender must be notified");
     world.network.heal();
     world.run_for(45 * SECOND).unwrap();
     assert!(reaches(&mut world, 0, 2, Family::V4) && reaches(&mut world, 3, 1, Family::V6));
@@ -38,8 +42,8 @@ fn a_session_survives_nat_rebinding() {
     let mut moved = addresses(1, 0);
     moved.iter_mut().for_each(|address| address.set_port(9999));
     world.roam(1, moved, false);
-    assert!(reaches(&mut world, 1, 0, Family::V4), "its packets arrive from the new port");
-    assert!(reaches(&mut world, 0, 1, Family::V4), "and so does the answer");
+    assert!(reaches(&mut world, 1, 0, Family::V4), "packets from the new port must arrive");
+    assert!(reaches(&mut world, 0, 1, Family::V4), "packets to the new port must arrive");
 }
 
 #[test]
@@ -134,7 +138,7 @@ fn a_hop_that_is_no_longer_a_member_is_abandoned() {
     // Packets reveal the dead path.
     reaches(&mut world, 0, 1, Family::V4);
     world.run_for(10 * SECOND).unwrap();
-    assert!(reaches(&mut world, 0, 1, Family::V4), "by way of 3");
+    assert!(reaches(&mut world, 0, 1, Family::V4), "the packet must arrive via machine 3");
     let hop = world.machines()[3].id().to_string();
     world.command(0, |node, now| node.revoke(&hop, now)).unwrap().unwrap();
     // A packet without a path must not keep the machine busy.

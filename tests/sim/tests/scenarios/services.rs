@@ -41,7 +41,7 @@ fn service_changes_reach_all_nodes_soon() {
     assert!(world.run_until(3 * SECOND, |world| all_see(world, &[1])).unwrap());
     world.unpublish(1, &web(), None).unwrap().unwrap();
     assert!(world.run_until(3 * SECOND, |world| all_see(world, &[])).unwrap());
-    assert!((0..4).all(|at| world.zone(at).unwrap().services.is_empty()), "nobody owns it");
+    assert!((0..4).all(|at| world.zone(at).unwrap().services.is_empty()), "the name must have no owner");
 }
 
 #[test]
@@ -65,12 +65,18 @@ fn a_crashed_publishers_service_expires_and_returns_after_its_restart() {
     world.run_for(60 * SECOND).unwrap();
     world.kill(1);
     world.run_for(9 * SECOND).unwrap();
-    assert!(all_see(&world, &[1]), "it may be back in a moment");
+    assert!(all_see(&world, &[1]), "the instance must remain until its lease ends");
     assert!(world.run_until(13 * SECOND, |world| all_see(world, &[])).unwrap());
     world.start(1);
-    assert!(world.run_until(3 * SECOND, |world| all_see(world, &[1])).unwrap(), "it was written");
+    assert!(
+        world.run_until(3 * SECOND, |world| all_see(world, &[1])).unwrap(),
+        "the service must be restored from disk"
+    );
     world.stop(1);
-    assert!(world.run_until(SECOND, |world| all_see(world, &[])).unwrap(), "who goes down says so");
+    assert!(
+        world.run_until(SECOND, |world| all_see(world, &[])).unwrap(),
+        "a clean shutdown must withdraw the service"
+    );
 }
 
 #[test]
@@ -84,14 +90,14 @@ fn the_instance_in_use_stays_first_while_healthy_and_fails_over_to_the_nearest()
     publish(&mut world, 3, shared(3));
     world.run_for(10 * SECOND).unwrap();
     assert_eq!(seen(&world, 0)[0], 1);
-    assert_eq!(seen(&world, 3)[0], 1, "though its own would be nearer");
+    assert_eq!(seen(&world, 3)[0], 1, "the instance in use must stay first despite a nearer one");
     world.report_health(1, &web(), false);
     world.run_for(SECOND).unwrap();
     assert_eq!(seen(&world, 3), [3, 2]);
     world.report_health(1, &web(), true);
     world.run_for(SECOND).unwrap();
-    assert_eq!(seen(&world, 3)[0], 3, "there is a reason to change, or there is no change");
-    assert_ne!(seen(&world, 1)[0], 1, "also for the machine itself");
+    assert_eq!(seen(&world, 3)[0], 3, "the order must not change without a reason");
+    assert_ne!(seen(&world, 1)[0], 1, "the recovered machine must not switch back either");
 }
 
 /// Two machines claim the same name during a partition. Returns how long it takes until all agree after it has healed.
@@ -234,5 +240,5 @@ fn an_old_disk_does_not_revive_a_name_on_up_to_date_nodes() {
         world.run_for(SECOND / 10).unwrap();
         assert!([0, 1].into_iter().all(|at| seen(&world, at) == [0]));
     }
-    assert!(all_see(&world, &[0]), "and it has learnt what is true");
+    assert!(all_see(&world, &[0]), "the restored machine must catch up");
 }

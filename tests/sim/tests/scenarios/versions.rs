@@ -98,7 +98,7 @@ fn settle(world: &mut World, ever: &BTreeSet<NodeId>, what: &str) {
     world.run_for(60 * SECOND).unwrap();
     let before = compared(world);
     world.run_for(120 * SECOND).unwrap();
-    assert_eq!(compared(world), before, "{what}: comparison is at rest");
+    assert_eq!(compared(world), before, "{what}: anti-entropy must be idle");
     for machine in 0..MACHINES {
         let node = world.machines()[machine].node().unwrap();
         assert_eq!(node.drops().of(DropReason::Record), 0, "{what}: at {machine}");

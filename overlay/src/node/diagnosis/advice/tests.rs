@@ -117,7 +117,11 @@ fn every_nat_kind_has_a_description_of_its_difficulty() {
         let words = side(kind).profile.map(|profile| nat_words(&profile)).unwrap();
         assert!(words.contains(part), "{kind}: {words}");
     }
-    assert_eq!(nat_words(&NatProfile::default()), "not known yet", "silence is not the absence of a NAT");
+    assert_eq!(
+        nat_words(&NatProfile::default()),
+        "not known yet",
+        "an unknown profile must not be reported as no NAT"
+    );
     let half = NatProfile { mapping: EIM, ..NatProfile::default() };
     assert!(nat_words(&half).contains("a firewall is possible"));
 }
@@ -135,7 +139,11 @@ fn two_hard_nats_get_advice_on_port_mapping_and_ipv6() {
     let (_, advice) = said(&via(), side("sym_random"), ipv6(side("sym_random")));
     assert_eq!(advice[1], "Enable IPv6 on this machine; b already has it.");
     let mapped = Side { has_port_mapping: true, ..side("sym_random") };
-    assert_eq!(said(&via(), side("sym_random"), mapped).1, Vec::<String>::new(), "it comes by itself");
+    assert_eq!(
+        said(&via(), side("sym_random"), mapped).1,
+        Vec::<String>::new(),
+        "a port mapping must need no advice"
+    );
 }
 
 #[test]

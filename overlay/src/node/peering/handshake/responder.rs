@@ -27,7 +27,7 @@ use wire::{Chain, Claims, NetworkSecret, NodeId, Revision, Revisions};
 /// fields with an IPv6 address and one-byte revisions.
 const RESPONSE_OVERHEAD: usize = 12 + 32 + 16 + 2 * MAC_LENGTH + 37 + 3;
 
-const _: () = assert!(Revision::CURRENT.number() < 24, "CBOR needs more bytes for them then");
+const _: () = assert!(Revision::CURRENT.number() < 24, "CBOR needs more bytes for revisions from 24 on");
 
 /// The terms that we accept, and the protection against floods of initiations.
 pub(crate) struct Responder {
@@ -291,6 +291,6 @@ fn write_answer(
 ) -> Result<Vec<u8>, DropReason> {
     let message = handshake.write(&answer.encode()).map_err(|_| DropReason::Handshake)?;
     let bytes = write_response(sender, receiver, &message, keys);
-    debug_assert!(bytes.len() < INITIATION_LENGTH, "a response is never longer than what it answers");
+    debug_assert!(bytes.len() < INITIATION_LENGTH, "a response must be shorter than its initiation");
     Ok(bytes)
 }

@@ -119,12 +119,15 @@ mod tests {
         let mut taken = BTreeSet::new();
         let mut last = 0;
         for _ in 0..PUNCH_RANGES {
-            last = free_range(last, &taken).expect("some are free");
+            last = free_range(last, &taken).expect("a range must be free");
             assert!(taken.insert(last), "{last} is taken");
         }
         assert_eq!(free_range(last, &taken), None);
         taken.remove(&7);
         assert_eq!(free_range(last, &taken), Some(7));
-        assert!(PUNCH_FIRST.checked_add(PUNCH_RANGES * PUNCH_SOCKETS).is_some(), "all have a number");
+        assert!(
+            PUNCH_FIRST.checked_add(PUNCH_RANGES * PUNCH_SOCKETS).is_some(),
+            "all socket IDs must fit their type"
+        );
     }
 }

@@ -222,7 +222,7 @@ impl World {
             Inbound::Answer(bytes) => self.fly(at, remote, bytes),
             Inbound::Drop(_) => {}
             Inbound::Packet(..) | Inbound::Fragment(..) | Inbound::WireGuard => {
-                panic!("nobody sends packets")
+                panic!("no machine in this test sends packets")
             }
         }
     }
@@ -246,7 +246,7 @@ impl World {
             SlowInput::Rejected { .. } | SlowInput::HopBudgetExhausted => {
                 self.enter(at, |peering, _, now| peering.relay.refill_budgets(now))
             }
-            SlowInput::ExitBudgetExhausted { .. } => panic!("nobody is an exit"),
+            SlowInput::ExitBudgetExhausted { .. } => panic!("no machine in this test is an exit"),
         }
     }
 
@@ -270,7 +270,7 @@ impl World {
                     handle_cookie_reply(&reply, remote, &peering.sessions, context.transport, now)
                 });
             }
-            _ => panic!("nobody sends that"),
+            _ => panic!("no machine in this test sends this input"),
         }
     }
 

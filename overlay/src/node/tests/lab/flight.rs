@@ -110,7 +110,7 @@ impl Lab {
                     let from = machine.remote;
                     self.fly(Flight { from, to: flight.from, bytes, ttl: None });
                 }
-                Inbound::WireGuard => panic!("nobody in this lab speaks it"),
+                Inbound::WireGuard => panic!("no machine in this lab speaks WireGuard"),
                 Inbound::Drop(reason) => return machine.node.drops().count(reason),
             }
             self.poll(at);
@@ -122,7 +122,11 @@ impl Lab {
 
     /// Gives a node a datagram without checking its MACs, which any member could compute.
     pub(crate) fn arrive_unchecked(&mut self, flight: &Flight) {
-        let at = self.machines.iter().position(|m| m.remote == flight.to).expect("a machine's address");
+        let at = self
+            .machines
+            .iter()
+            .position(|m| m.remote == flight.to)
+            .expect("the address belongs to a machine");
         let input = SlowInput::Datagram(flight.bytes.clone());
         self.command(at, |node, now| node.handle_slow(input, flight.from, now));
     }
