@@ -103,8 +103,8 @@ fn inbound_labelled(tables: &Tables, labelled: Labelled, datagram: &mut [u8]) ->
         return Inbound::Drop(DropReason::NoCircuit);
     };
     let is_within = forward.budget.take(inner.len());
-    // The first datagram that finds the budget exhausted triggers a refill and is forwarded: after a pause, nobody has
-    // refilled it.
+    // The first datagram that finds the budget exhausted triggers a refill and is forwarded, because budgets
+    // are not refilled while idle.
     let notice = (!is_within && forward.budget.should_notify()).then_some(SlowInput::HopBudgetExhausted);
     if !is_within && notice.is_none() {
         return Inbound::Drop(DropReason::HopBudget);

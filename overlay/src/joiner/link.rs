@@ -49,8 +49,8 @@ pub(super) struct Link {
     refusal: Option<(EnrolmentRefusal, Instant)>,
 }
 
-/// The admin to which an entrance passes a conversation: the one whose id begins with the upper 16 bits, or else the one
-/// that the lower 16 bits count to.
+/// The admin to which an entrance relays a conversation: the one whose id begins with the upper 16 bits, or
+/// else the one whose index the lower 16 bits select.
 pub(crate) fn admin_for(conversation: u32, admins: &[NodeId]) -> Option<NodeId> {
     let named = admins.iter().find(|admin| number_of(admin) == conversation >> u16::BITS);
     named.or_else(|| admins.get(usize::from(conversation as u16).checked_rem(admins.len())?)).copied()
@@ -96,7 +96,7 @@ impl Joiner {
     }
 
     pub(super) fn try_other_admins(&mut self, refusal: EnrolmentRefusal, now: Instant) {
-        // A false entrance can pass our messages on as its own, from a prefix that it has filled.
+        // A false entrance can relay our messages as its own, from a prefix whose places it has used up.
         let is_unnamed = |it: &Remote| it.candidate().is_some_and(|it| !self.invite.addresses.contains(&it));
         let suspect = self.answered_by().filter(|it| refusal == EnrolmentRefusal::Crowded && is_unnamed(it));
         if let Some(link) = &mut self.link {

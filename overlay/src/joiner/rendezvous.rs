@@ -235,7 +235,7 @@ impl Rendezvous {
             return Some(self.publish_rendezvous(invite, identity, random, now));
         }
         if self.look_due().is_some_and(|at| now >= at) {
-            // Until the end of this lookup is reported, or overdue.
+            // Wait until the end of this lookup is reported, or until it times out.
             self.next_look = now + DHT_LOOKUP_TIME;
             return Some(DhtRequest::Get { seed: *self.to_joiner.seed() });
         }

@@ -17,7 +17,8 @@ pub const LEASE_S_MIN: u64 = 3600;
 pub const LEASE_S_MAX: u64 = 24 * 3600;
 /// A lease lasts this many times as long as the membership so far: members that have stayed tend to stay.
 pub const LEASE_GROWTH: u64 = 4;
-/// An address rests this long after its lease, in seconds: nodes tolerate an hour, and their clocks may be an hour slow.
+/// An address stays unused for this long after its lease, in seconds: nodes tolerate an hour, and their
+/// clocks may be an hour slow.
 pub const ADDRESS_REST_S: u64 = 2 * wire::credential::CLOCK_SKEW_S;
 /// First pause after a failed renewal. It doubles up to [`LEASE_PAUSE`].
 pub const LEASE_RETRY: Duration = Duration::from_secs(10);

@@ -137,7 +137,8 @@ mod tests {
 
     const TOTAL: i64 = 9000;
 
-    /// Budgets of so many nodes, each with what it takes in an interval, after some intervals; and what each of them got.
+    /// Simulates some intervals with these demands, in bytes per interval. Returns the budgets and the bytes
+    /// that each node received.
     fn taken(wants: &[i64]) -> (Budgets, Vec<i64>) {
         let mut budgets = Budgets::new(Some(TOTAL as u64 * 20));
         let mine: Vec<_> = (0..wants.len()).map(|n| budgets.of(NodeId([n as u8; 32]))).collect();
@@ -160,7 +161,7 @@ mod tests {
         assert_eq!(all[0], 900);
         assert!((all[1] - all[2]).abs() <= 10, "{all:?}");
         assert!(all.iter().sum::<i64>() <= TOTAL + 30, "{all:?}");
-        // Of what the little one may need beyond what it takes nothing goes to others.
+        // The light user's headroom is not given to the others.
         assert!(all.iter().sum::<i64>() >= TOTAL - 900, "{all:?}");
         assert_eq!(taken(&[50_000]).1, [TOTAL]);
     }

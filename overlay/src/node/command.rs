@@ -175,8 +175,8 @@ pub struct Selected {
 }
 
 impl Node {
-    /// Call this before last changes that precede [`Node::close`]. Their records are then sent whole, because neighbours can
-    /// no longer request them.
+    /// Call this before the last changes that precede [`Node::close`]. Their records are then sent in full,
+    /// because neighbours can no longer request them.
     pub fn begin_close(&mut self, now: Instant) {
         self.with_directory(|directory, _| directory.broadcast_to_all(), now);
     }

@@ -1,4 +1,4 @@
-//! Connects membership with the other components: gives it what it reads, and carries out its outputs.
+//! Connects membership with the other components: provides its context, and carries out its outputs.
 
 use super::membership::{Context, Membership, MembershipOutput};
 use super::timers::Timer;

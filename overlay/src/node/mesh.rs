@@ -1,4 +1,5 @@
-//! The picture of direct links in the network: our own links, and those that other nodes advertise in their link state.
+//! A view of the direct links in the network: our own links, and those that other nodes advertise in their
+//! link state.
 
 use super::Node;
 use crate::limits::{LINKS_ADVERTISED_MAX, MESH_SHOWN_MAX};
@@ -17,7 +18,7 @@ pub struct MeshView {
     pub left_out: usize,
 }
 
-/// One node in the picture.
+/// One node in the view.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MeshNode {
     /// Its id.
@@ -30,13 +31,13 @@ pub struct MeshNode {
     pub is_anchor: bool,
     /// The NAT in front of it.
     pub profile: NatProfile,
-    /// Nodes in the picture that it has a direct path to, with the round trip. A link counts if either end advertises
-    /// it.
+    /// Nodes in the view that it has a direct path to, with the round trip. A link counts if either end
+    /// advertises it.
     pub links: BTreeMap<NodeId, Duration>,
 }
 
 impl Node {
-    /// The current picture.
+    /// The current view of the mesh.
     #[must_use]
     pub fn mesh(&self) -> MeshView {
         let own = self.own_mesh_node();

@@ -1,5 +1,5 @@
-//! Connects naming with the other components: gives it what it reads, carries out what it asks for, and passes on their
-//! questions about names.
+//! Connects naming with the other components: provides its context, carries out its outputs, and forwards
+//! their queries about names.
 
 use super::directory::Directory;
 use super::membership::Membership;
@@ -92,7 +92,7 @@ impl Node {
         );
     }
 
-    /// Carries out what naming has asked for.
+    /// Carries out the outputs of naming.
     fn route_naming(&mut self, now: Instant) {
         // An output can lead to other ones, which must be carried out before the rest of these.
         let outputs: Vec<NamingOutput> = std::iter::from_fn(|| self.naming.poll_output()).collect();

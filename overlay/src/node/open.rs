@@ -148,7 +148,8 @@ impl Node {
         }
     }
 
-    /// Publishes the records that we may not have been allowed to, and shows the new credential to our peers.
+    /// Publishes the records that the previous lease may have forbidden, and presents the new credential to
+    /// our peers.
     pub(super) fn handle_new_lease(&mut self, now: Instant) {
         self.naming.renew_services(now);
         // Only handshakes carry an unlisted member's credential to its peers.

@@ -103,8 +103,8 @@ pub enum Output {
     Found {
         /// The name.
         name: Name,
-        /// A zone that contains the service, or is empty if it does not exist; `None` if no member that knows has
-        /// answered.
+        /// A zone that contains the service, or is empty if it does not exist; `None` if no replica of its
+        /// shard has answered.
         zone: Option<Arc<Zone>>,
     },
     /// A state change, for the log.

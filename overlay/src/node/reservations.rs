@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use wire::{Name, NodeId};
 
-/// One node's statement about a workload, or about a Service that selects workloads. It is not verified.
+/// One node's statement about a workload, or about a Service that selects workloads. The statement is
+/// unverified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WorkloadHead {
     /// The name in DNS.
@@ -17,7 +18,7 @@ pub struct WorkloadHead {
     pub is_service: bool,
     /// The node that has signed it.
     pub publisher: NodeId,
-    /// The highest one counts.
+    /// The head with the highest generation wins.
     pub generation: u64,
     /// Whether it deletes the object.
     pub is_deleted: bool,

@@ -1,4 +1,4 @@
-//! Connects peering with the other components: gives it what it reads, and carries out its outputs.
+//! Connects peering with the other components: provides its context, and carries out its outputs.
 
 use super::peering::{Context, Peering, PeeringOutput, Prober, handle_cookie_reply};
 use super::timers::Timer;

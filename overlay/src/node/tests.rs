@@ -1,4 +1,4 @@
-//! Tests of the Node through its public API, over a wire in memory.
+//! Tests of the Node through its public API, over an in-memory network.
 
 mod app_records;
 mod attestation;

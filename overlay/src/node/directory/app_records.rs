@@ -198,8 +198,9 @@ impl Directory {
         self.knows(&name) || self.is_fresh(&name, now) || self.start_name_query(&name, context, now)
     }
 
-    /// Publishes our permanent records as far as other nodes have others, and withdraws those that we no longer have.
-    /// Needed after a start, and when a record of ours returns from before our state was lost.
+    /// Publishes those of our permanent records that other nodes hold in another version, and withdraws those
+    /// that we no longer have. Needed after a start, and when a peer returns a record of ours from before our
+    /// state was lost.
     pub(in crate::node) fn publish_app_records(&mut self, context: &Context<'_>, now: Instant) {
         let published = self.registry.of_owner(Kind::AppRecord, self.own);
         let published = published.filter_map(|record| record.body().name.parse().ok());
@@ -208,7 +209,7 @@ impl Directory {
         names.iter().for_each(|name| self.publish_app_record(name, context, now));
     }
 
-    /// Publishes or withdraws a permanent record if other nodes have another state of it.
+    /// Publishes or withdraws a permanent record if other nodes hold another version of it.
     fn publish_app_record(&mut self, name: &AppRecordName, context: &Context<'_>, now: Instant) {
         if context.is_revoked {
             return;

@@ -425,7 +425,8 @@ impl Directory {
                 let knows = |entry: &HaveEntry| {
                     entry.key == record.key_hash() && entry.sequence >= record.body().sequence
                 };
-                // An answer has room for only so many records, so a missing one may be there.
+                // An answer holds a limited number of records, so the member may have a record that its
+                // answer omits.
                 if !entries.iter().any(knows) && entries.len() < usize::from(FOUND_MAX) {
                     let age_s = self.age_s(record, now);
                     self.send_record(&node, record, age_s);

@@ -57,7 +57,7 @@ pub(in crate::node) enum DirectoryOutput {
     Found {
         /// The name.
         name: Name,
-        /// Whether we know all records of the name. If not, no member that knows has answered.
+        /// Whether we know all records of the name. If not, no replica of its shard has answered.
         is_answered: bool,
     },
     /// A new snapshot of the application records that we hold.

@@ -257,7 +257,7 @@ fn is_of_former_admin(content: &Content, members: &Members) -> bool {
 fn write_at(kind: Kind, from: Option<NodeId>, now: Instant) -> Option<Instant> {
     let rules = kind.rules();
     // A revoked node must stay out, and a node that lacks the secret of an epoch must request it, even if we crash now.
-    // Reissued credentials must survive a crash if an admin here was told that they are issued.
+    // Reissued credentials must survive a crash if we have confirmed them to the user.
     let is_urgent = rules.propagation == Propagation::Flooding && (kind != Kind::Reissue || from.is_none());
     let at = if is_urgent { now } else { now + PERSIST_DELAY };
     (rules.is_stored && !kind.can_be_withdrawn()).then_some(at)

@@ -26,7 +26,7 @@ use wire::{Candidate, NodeId, Shard, ShardKey};
 pub(in crate::node) struct Sharding {
     /// The shard for which we hold all records.
     known: Shard,
-    /// Whether we only assume that, because no peer could know better.
+    /// Whether we only assume that, because no peer can confirm it.
     is_assumed: bool,
     /// Since when `known` has been smaller than the shard that we hold.
     doubted: Instant,

@@ -62,7 +62,7 @@ impl Membership {
         self.admitting.settings = settings;
     }
 
-    /// The part of the network that this node hands out.
+    /// This admin's share of the network's addresses and places.
     pub(in crate::node) fn share(&self) -> Option<Share> {
         let is_gone =
             |admin: &NodeId| self.members.chain(admin).is_some_and(|it| self.members.is_revoked(it));

@@ -42,7 +42,7 @@ pub(super) struct Epochs {
     begun: Option<Instant>,
     /// The secret that we request from our peers.
     secret_request: Option<SecretRequest>,
-    /// Since when the latest record counts more revocations than we know.
+    /// Since when the latest record has counted more revocations than we know.
     overstated: Option<Instant>,
     /// When we last sent the secret to each peer, within [`SECRET_SEND_PAUSE`].
     sent_at: BTreeMap<NodeId, Instant>,
@@ -121,7 +121,7 @@ impl Membership {
                 pause: SECRET_ASK_DELAY,
             });
         }
-        // The old plan did not take the new records into account.
+        // Cancel the scheduled epoch, which did not take the new records into account.
         self.epochs.due = None;
         self.refresh_epoch(now);
     }
@@ -344,7 +344,7 @@ impl Membership {
         secret_request.pause = (secret_request.pause * 2).min(SECRET_ASK_PAUSE_MAX);
         let message = Message::Epoch(EpochMessage::Ask { commitment: secret_request.commitment });
         if asked.is_empty() {
-            // Without connected peers, no peer withholds the secret.
+            // A secret does not count as withheld while no peer is connected.
             secret_request.since = now;
         }
         for node in asked {

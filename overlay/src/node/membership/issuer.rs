@@ -133,7 +133,7 @@ impl Membership {
         now: Instant,
     ) -> Option<()> {
         let issued = self.invites.iter().find(|invite| invite.id == message.invite)?;
-        // Holders of used and expired invites get an answer too, but from a budget of their own.
+        // Holders of used and expired invites get an answer too, but from a separate budget.
         let is_open = issued.used_by.is_none() && issued.seconds_left(context.system_s) > 0;
         if !context.limiter.take_share(("enrolments", is_open), ENROLMENTS_PER_SECOND) {
             return None;
@@ -178,7 +178,7 @@ impl Membership {
         ephemeral[16..].copy_from_slice(&half(b"2"));
         let mut handshake = noise.responder(&mut Random::new(ephemeral));
         handshake.read(first).ok()?;
-        // Anyone knows the secret of a link, so we prove that we are an admin.
+        // The secret of a link is public, so we prove that we are an admin.
         let proof = if message.invite == LINK_ID { self.members.own().encode() } else { vec![] };
         let second = handshake.write(&proof).ok()?;
         Some((handshake, second))

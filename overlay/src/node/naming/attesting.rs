@@ -206,7 +206,7 @@ impl Naming {
         unattested
     }
 
-    /// The node that shall keep a name in the access policy.
+    /// The node that keeps a name that the access policy uses.
     fn keeper(&self, name: &Name, around: NamingContext<'_>) -> Option<NodeId> {
         if self.named_node(name, around.members).is_some() {
             return None;

@@ -84,7 +84,7 @@ impl ExitBudgets {
         self.got.retain(&is_user);
     }
 
-    /// Includes those budgets of a node in the refills that are used up.
+    /// Adds a node's exhausted budgets to the regular refills.
     pub(super) fn wake(&mut self, node: NodeId, now: Instant) {
         let Some(user) = self.users.get(&node) else { return };
         for (budgets, budget) in [(&mut self.sent, &user.sent), (&mut self.got, &user.got)] {

@@ -136,7 +136,7 @@ impl ConnectionManager {
     }
 
     /// Keeps the chosen anchors and fills free places: first with connected anchors, then with those whose ids are
-    /// nearest to ours. Each node has its own order, so no anchor is chosen by everyone. Anchors keep sessions with
+    /// nearest to ours. Each node has its own order, so no anchor is chosen by all nodes. Anchors keep sessions with
     /// each other, so that circuits through them lead everywhere.
     fn choose_anchors(&mut self, reachability: &Reachability, topology: &Topology, context: &Context<'_>) {
         let own = context.own;

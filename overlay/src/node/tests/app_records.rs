@@ -118,7 +118,7 @@ fn a_lease_ends_when_its_program_or_its_node_dies() {
 fn permanent_records_survive_restarts_and_the_absence_of_their_owner() {
     let mut lab = Lab::with(&["b", "c"]);
     put(&mut lab, 1, "work/web", "one", None).unwrap();
-    // Long enough for other nodes to write it.
+    // Wait until the other nodes have written the record to disk.
     lab.run(40 * SECOND);
     (0..3).for_each(|at| lab.machines[at].is_up = false);
     lab.run(DAY);
@@ -167,7 +167,7 @@ fn a_deleted_record_does_not_come_back_with_a_machine_that_was_away() {
         assert_eq!(seen(&lab, at, "work/old"), [], "{at}");
         assert_eq!(seen(&lab, at, "work/kept"), of("b", "y"), "{at}");
     }
-    // After more than 400 days nobody remembers the deletion, and nobody trusts its copies.
+    // After more than 400 days, nodes have forgotten the deletion and distrust their stored copies.
     rest(&mut lab, 401);
     lab.restart(0);
     lab.restart(2);
@@ -233,7 +233,7 @@ fn a_record_above_the_quota_is_rejected_with_advice() {
     assert_eq!(put(&mut lab, 0, "n0/7", "", Some(600)), Ok(()));
 }
 
-/// A record in the name of another node.
+/// Signs a record for `owner` with any key.
 fn forged(owner: NodeId, payload: Vec<u8>, ttl_s: u32, key: &ed25519_dalek::SigningKey) -> Vec<u8> {
     let body = cbor::encode(&Body {
         kind: Kind::AppRecord,
@@ -266,7 +266,7 @@ fn nobody_changes_or_deletes_the_records_of_others() {
         assert_eq!(lab.drops(0, DropReason::Record), before + 1);
         assert_eq!(seen(&lab, 0, "hub/door"), of("b", "open"));
     }
-    // The same with the right key is believed, so only the signature was wrong.
+    // The same record with the right key is accepted, so only the signature was wrong.
     let bytes = forged(b, vec![0x41, b'x'], 0, &of_b);
     lab.command(0, |node, now| node.consume_record(&bytes, None, Some(c), now));
     let key = key_of_app_record(b, &name("hub/door"), false);
@@ -310,7 +310,7 @@ fn older_revisions_receive_no_app_records_and_stay_synchronized() {
     assert_eq!(lab.drops(1, DropReason::Record), 0);
 }
 
-/// Waits until a machine has all records with a name; their values.
+/// Waits until a machine has all records with a name, and returns their values.
 fn find(lab: &mut Lab, at: usize, text: &str) -> Vec<(String, String)> {
     assert!(lab.command(at, |node, now| node.find_record(&name(text), now)));
     for _ in 0..30 {

@@ -19,14 +19,14 @@ fn lab() -> Lab {
     Lab::with(&["b", "c"])
 }
 
-/// Adds an admin; its position.
+/// Adds an admin and returns its position.
 fn add_admin(lab: &mut Lab, called: &str) -> usize {
     let at = lab.enrol_admin(called);
     lab.run(3 * SECOND);
     at
 }
 
-/// Claims `web` as no honest node does: though another holds it.
+/// Claims `web` like a malicious node, although another node holds it.
 fn claim_anyway(lab: &mut Lab, at: usize) {
     let node = lab.id(at);
     let content = Content::Claim { node, name: name("web"), sharing: Sharing::Owner };
@@ -43,13 +43,13 @@ fn held(lab: &Lab, at: usize) -> Option<(NodeId, OwnershipBasis)> {
     lab.machines[at].node.zone().services.get(&name("web")).map(|service| (service.owner, service.title))
 }
 
-/// Whether all that are up see this holder.
+/// Whether all running machines see this holder.
 fn all_see(lab: &Lab, holder: usize, title: OwnershipBasis) -> bool {
     let up = (0..lab.machines.len()).filter(|at| lab.machines[*at].is_up);
     up.into_iter().all(|at| held(lab, at) == Some((lab.id(holder), title)))
 }
 
-/// Attestations that a machine has: who says them, of which name, and whose claim they attest; without tombstones.
+/// The attestations that a machine holds, as signer, name and attested node. Tombstones are omitted.
 fn attestations(lab: &Lab, at: usize) -> Vec<(NodeId, Name, NodeId)> {
     let node = &lab.machines[at].node;
     let said = |record: &wire::Record| match record.content(&node.membership.members().id()) {
@@ -266,7 +266,7 @@ fn an_isolated_admin_attests_nothing() {
     lab.lose = Box::new(|_| false);
     lab.run(60 * SECOND);
     assert_eq!(attestations(&lab, 2).len(), 1);
-    // The founder is the oldest of all, and nobody had attested the other: that is the rule without admins.
+    // The other claim was never attested, so the oldest member wins: the founder.
     assert!(all_see(&lab, 0, OwnershipBasis::Attested));
 }
 
@@ -295,7 +295,7 @@ fn a_replayed_attestation_does_not_restore_a_name() {
     let key = key_of_attestation(lab.id(0), &name("web"));
     let old = lab.machines[0].node.directory.registry().get(&key).unwrap().clone();
     unpublish(&mut lab, 1);
-    // Until nobody remembers its tombstone.
+    // Wait until all nodes have forgotten the tombstone.
     lab.run(2 * HOUR + 60 * SECOND);
     assert!((0..4).all(|at| lab.machines[at].node.directory.registry().next_sequence(&key) == 1));
     lab.machines[0].is_up = false;
@@ -322,7 +322,7 @@ fn a_returning_admin_does_not_assume_that_a_name_is_free() {
     let mut lab = lab();
     publish(&mut lab, 2, web()).unwrap();
     lab.run(10 * SECOND);
-    // The admin starts again, cut off from the owner, and meets only the one that wants the name.
+    // The admin restarts, cut off from the owner, and meets only the rival claimant.
     lab.machines[0].is_up = false;
     let c = lab.machines[2].remote;
     lab.lose = Box::new(move |flight| flight.from == c || flight.to == c);

@@ -1,4 +1,4 @@
-//! A second admin that signs what it may not, with its real keys. All other nodes are as they are.
+//! A malicious second admin signs forbidden records with its real keys. All other nodes are honest.
 
 use super::lab::{Lab, UNIX_S};
 use super::policy::{document, only, publish, publish_file, reaches};
@@ -49,7 +49,7 @@ fn epoch_record(lab: &Lab, secret: &NetworkSecret, nodes: Vec<NodeId>, revocatio
     }
 }
 
-/// Has the founder revoke a new member, and lets the new secret spread; whether all have it.
+/// The founder revokes a new member. Returns whether the new secret reaches all nodes.
 fn rotates(lab: &mut Lab, name: &str) -> bool {
     lab.enrol(name);
     let before = lab.view(FOUNDER).epoch;
@@ -167,7 +167,7 @@ fn an_admin_that_has_left_can_still_be_revoked() {
     let mut lab = Lab::with_two_admins();
     lab.command(ADMIN, |node, now| node.leave(false, now)).unwrap();
     lab.run(2 * SECOND);
-    // It goes on signing: a member of its own invention.
+    // The departed admin still signs a credential, for an invented member.
     let stranger = invented(&lab, vec![]);
     spread(&mut lab, &Content::Reissue { chain: stranger.clone() }, 1);
     lab.command(FOUNDER, |node, now| node.revoke("b", now)).unwrap();
@@ -194,7 +194,8 @@ fn invented(lab: &Lab, tags: Vec<Name>) -> Chain {
 #[test]
 fn credentials_of_maximum_length_do_not_prevent_revoking_their_signer() {
     let mut lab = Lab::with_two_admins();
-    // The founder's own credential, which stands in those that it signs, becomes longer than the admin's.
+    // Make the founder's credential longer than the admin's. It is included in every credential that the
+    // founder signs.
     let guest = GuestRequest { name: "phone".parse().unwrap(), key: GuestKey([5; 32]), address: None };
     lab.command(FOUNDER, |node, now| node.add_guest(guest, now)).unwrap();
     lab.run(5 * SECOND);
@@ -223,14 +224,13 @@ fn an_admin_cannot_exhaust_epoch_numbers() {
     spread(&mut lab, &record, u32::MAX.into());
     assert_eq!(drops(&lab), before.map(|count| count + 1));
     assert!(rotates(&mut lab, "d"));
-    // As far as others let it go.
+    // Use the highest number that other nodes accept.
     let number = u32::try_from(UNIX_S + EPOCH_LEAD_MAX).unwrap();
     let record = epoch_record(&lab, &NetworkSecret::new(number, [9; 32]), vec![], 1);
     spread(&mut lab, &record, number.into());
     lab.run(2 * SECRET_LOST_AFTER);
     assert!(rotates(&mut lab, "e") && rotates(&mut lab, "f"));
     assert!(lab.view(MEMBER).epoch > number);
-    // Away since before all that.
     assert!(lab.connected(FOUNDER, MEMBER));
 }
 
@@ -294,7 +294,7 @@ fn an_admin_cannot_exhaust_policy_numbers() {
     spread(&mut lab, &Content::Policy { chunk, by }, u64::MAX);
     publish(&mut lab, FOUNDER, &only(&[])).unwrap();
     assert_eq!(document(&lab, MEMBER), only(&[]));
-    // As far as others let it go.
+    // Use the highest number that other nodes accept.
     let (number, by) = (UNIX_S + CLOCK_ERROR_S_MAX, Box::new(own_chain(&lab, ADMIN)));
     let chunk = wire::policy::PolicyChunk { number, is_first: true, bytes: vec![].into(), next: None };
     spread(&mut lab, &Content::Policy { chunk, by }, number);

@@ -76,7 +76,7 @@ fn policies_and_revocations_apply_whatever_the_clocks_show() {
         lab.run(2 * EPOCH_PAUSE);
         assert!(!reaches(lab, 3, wrong));
         assert_eq!([0, 1, 2].map(|at| lab.view(at).epoch), [2; 3]);
-        // A node reads its records again at the start, before any peer has told it the time.
+        // A node reads its records again at the start, before it has learned the time from a peer.
         lab.restart(wrong);
         assert_eq!(document(lab, wrong), only(&["node:d"]));
         lab.run(5 * SECOND);

@@ -41,7 +41,7 @@ fn carriers(lab: &mut Lab, carriers: Carriers) {
     }
 }
 
-/// Machines that knew each other, all of them started again at addresses that nobody knows.
+/// Machines that knew each other, all restarted at addresses that the others do not know.
 fn scattered(names: &[&str]) -> Lab {
     let mut lab = Lab::with(names);
     lab.run(SECOND);
@@ -183,7 +183,7 @@ fn a_stale_address_record_does_not_win() {
     lab.run(5 * SECOND);
     assert!(initiations_to(&lab, "192.0.2.50:7000".parse().unwrap()) > 0);
     assert_eq!(initiations_to(&lab, "192.0.2.51:7000".parse().unwrap()), 0);
-    // Made by a clock far in the future, it does not count for ever.
+    // A record dated far in the future must not block later ones.
     told(&mut lab, 0, 1, "192.0.2.52:7000", u64::MAX, AddressRecordSource::Dht);
     told(&mut lab, 0, 1, "192.0.2.101:7000", 101, AddressRecordSource::Dht);
     lab.run(10 * SECOND);
@@ -342,7 +342,7 @@ fn the_dht_alone_finds_a_node_with_stale_addresses() {
 #[test]
 fn a_node_without_records_finds_the_others_at_the_rendezvous() {
     let mut lab = scattered(&["b", "c"]);
-    // The founder alone is known to them, and is gone for good.
+    // They know only the founder, which stays offline.
     for at in [1, 2] {
         lab.machines[at].is_up = false;
         lab.machines[at].files.remove(&crate::state::StateFile::Records);

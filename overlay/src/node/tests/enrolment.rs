@@ -1,4 +1,4 @@
-//! How a machine becomes a member by an invite, and how it does not.
+//! Enrolment with an invite, and the reasons for refusing it.
 
 use super::lab::{Flight, Lab, UNIX_S, any_member};
 use crate::joiner::JoinError;
@@ -251,7 +251,7 @@ fn each_lost_message_costs_only_one_retry() {
 
 #[test]
 fn exactly_one_of_two_simultaneous_joiners_is_admitted() {
-    // Whichever of the two sends its third message first; and the journal of the first may still be open.
+    // The result must be the same while the journal write for the first joiner is still pending.
     for slow_disk in [false, true] {
         let mut lab = Lab::new();
         let invite = lab.invite(0, &any_member());

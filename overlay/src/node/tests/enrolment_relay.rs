@@ -1,4 +1,4 @@
-//! How a machine joins through a member, and what that member does not let happen.
+//! Enrolment through a relaying member, and the limits that the member enforces.
 
 use super::lab::{Flight, Lab, any_member};
 use crate::joiner::JoinError;
@@ -25,7 +25,7 @@ fn settled(names: &[&str]) -> Lab {
     lab
 }
 
-/// Lets nothing pass between a machine and everybody who is about to join.
+/// Blocks all datagrams between a machine and the joiners.
 fn cut_off(lab: &mut Lab, at: usize) {
     let issuer = lab.machines[at].remote;
     let members: Vec<Remote> = lab.machines.iter().map(|machine| machine.remote).collect();

@@ -1,4 +1,5 @@
-//! Epochs of the network secret: who gets the new one, who does not, and how members that were away come back.
+//! Epochs of the network secret: members get the new secret, revoked nodes do not, and offline members catch
+//! up.
 
 use super::lab::{Flight, Lab, Store, UNIX_S, enter_dht};
 use crate::limits::{EARLIER_SECRETS_MAX, EPOCH_PAUSE, SECRET_LOST_AFTER};
@@ -37,7 +38,7 @@ fn heal(lab: &mut Lab) {
     lab.lose = Box::new(|_| false);
 }
 
-/// Makes a member of that name and revokes it: there is another epoch.
+/// Starts a new epoch by enrolling a member with this name and revoking it.
 fn roll(lab: &mut Lab, name: &str) {
     let before = epoch(lab, 0);
     lab.enrol(name);
@@ -194,7 +195,8 @@ fn a_peer_with_an_earlier_secret_receives_the_latest_at_once() {
     lab.machines[1].is_up = false;
     roll(&mut lab, "x");
     lab.restart(1);
-    // A cookie, the handshake, the first datagram of the session, and the answer to that: records are not compared yet.
+    // Enough for a cookie, the handshake, the session's first datagram and its answer, but not for comparing
+    // records.
     lab.run(SECOND / 5);
     assert_eq!(epoch(&lab, 1), 2);
 }
@@ -205,7 +207,7 @@ fn a_returning_node_is_found_by_peers_that_it_cannot_find() {
         let mut lab = Lab::with(&["b", "c"]);
         lab.machines[2].is_up = false;
         (0..rolls).for_each(|n| roll(&mut lab, &format!("x{n}")));
-        // They have restarted, and do not know which secret it used last.
+        // After their restart, the peers do not know which secret the offline node used last.
         lab.restart(0);
         lab.restart(1);
         let c = lab.machines[2].remote;
@@ -225,7 +227,7 @@ fn a_node_that_missed_too_many_epochs_reports_the_possible_cause() {
     let mut lab = Lab::with(&["b"]);
     lab.machines[1].is_up = false;
     (0..=EARLIER_SECRETS_MAX).for_each(|n| roll(&mut lab, &format!("x{n}")));
-    // The first that was revoked has the secret that it knows, and would answer.
+    // The first revoked node shares a secret with the returning node, and would answer it.
     lab.machines[2..].iter_mut().for_each(|machine| machine.is_up = false);
     lab.restart(1);
     lab.run(30 * SECOND);
@@ -267,14 +269,14 @@ fn concurrent_epochs_of_two_admins_converge_after_a_partition() {
     heal(&mut lab);
     lab.run(90 * SECOND);
     for at in 0..3 {
-        // Neither knew of the other's revocation: a third secret is for both.
+        // Neither admin knew of the other's revocation, so a third secret covers both.
         assert_eq!(epoch(&lab, at), 3, "{at}");
         assert_eq!(secret(&mut lab, at), secret(&mut lab, 0));
         assert_eq!(records_of_epochs(&mut lab, at), [3]);
     }
 }
 
-/// The record of an epoch that the founder signs, whatever its secret is.
+/// An epoch record that the founder has signed, with any commitment.
 fn founders_word(lab: &mut Lab, number: u32, commitment: Commitment) -> Vec<u8> {
     lab.command(0, |node, _| {
         let epoch = Epoch { number, commitment, nodes: vec![], revocations: 9 };
@@ -318,7 +320,7 @@ fn a_secret_without_a_matching_commitment_is_rejected() {
     let refused = lab.drops(1, DropReason::Control);
     tell(&mut lab, 2, 1, lie());
     assert_eq!((epoch(&lab, 1), lab.drops(1, DropReason::Control)), (1, refused + 1));
-    // Nor where another secret is waited for, nor under another number.
+    // The secret is also rejected if another one is expected, or if its epoch number is wrong.
     let commitment = Commitment::of(&lab.view(0).own.network, &NetworkSecret::new(2, [8; 32]));
     let record = founders_word(&mut lab, 2, commitment);
     hear(&mut lab, 1, &record);
@@ -333,7 +335,7 @@ fn a_secret_without_a_matching_commitment_is_rejected() {
 fn the_secret_is_withheld_from_revoked_or_listed_nodes() {
     let mut lab = Lab::with(&["b", "c"]);
     let c = lab.id(2);
-    // The record names `c` and no revocation has come yet: at `b` it is a member with a session.
+    // The record names `c`, but no revocation has arrived yet, so `b` still has a session with it.
     let secret = NetworkSecret::new(2, [8; 32]);
     let commitment = Commitment::of(&lab.view(0).own.network, &secret);
     let record = lab.command(0, |node, _| {
@@ -350,7 +352,7 @@ fn the_secret_is_withheld_from_revoked_or_listed_nodes() {
         lab.run(SECOND);
     }
     assert_eq!(epoch(&lab, 2), 1);
-    // Its new session is under the first secret, and it is given nothing for that.
+    // Its new session uses the first secret, but it still must not receive the new one.
     lab.restart(2);
     lab.run(5 * SECOND);
     assert_eq!(epoch(&lab, 2), 1);
@@ -405,7 +407,7 @@ fn a_revoked_node_passes_only_the_restricted_mac1_check() {
             lab.arrive(&Flight { from, to, bytes, ttl: None });
         }
     };
-    // It cannot even pretend to be under the new one.
+    // The revoked node cannot pass by putting the new epoch in its header.
     let mut pretended = write_initiation(1, b"", &keys, None);
     pretended[3] = 2;
     let gated = lab.drops(1, DropReason::BadMac1);
@@ -414,7 +416,7 @@ fn a_revoked_node_passes_only_the_restricted_mac1_check() {
     let floods = lab.drops(1, DropReason::HandshakeFlood);
     flood(&mut lab, 200);
     assert!(lab.drops(1, DropReason::HandshakeFlood) >= floods + 100);
-    // Others are let in at once all the same.
+    // Other nodes still connect at once.
     lab.restart(0);
     lab.run(SECOND / 5);
     assert!(lab.connected(0, 1) && lab.connected(1, 0));
@@ -467,7 +469,7 @@ fn address_records_work_for_returning_nodes_but_not_for_revoked_ones() {
     };
     let Some(Datagram::AddressRecord(address_record)) = Datagram::parse(&have.bytes) else { panic!() };
     assert!(!old_word.opens(address_record.sealed), "the first secret must not open the beacon");
-    // The member that was away reads nothing either, but is read.
+    // The returning member cannot read the others' beacons either, but they can read its beacons.
     let c = lab.machines[3].remote;
     lab.lose = Box::new(move |flight| {
         flight.from == c && matches!(Datagram::parse(&flight.bytes), Some(Datagram::Initiation(_)))
@@ -545,7 +547,7 @@ fn a_returning_node_finds_an_anchor_in_the_dht() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[2].is_up = false;
     (0..3).for_each(|n| roll(&mut lab, &format!("x{n}")));
-    // Nobody is where it was, and only the anchor can be dialled.
+    // All machines have moved, and only the anchor can be dialled.
     lab.carry(0, 70);
     lab.carry(1, 71);
     lab.carry(2, 72);
@@ -573,7 +575,7 @@ fn a_returning_node_finds_an_anchor_in_the_dht() {
 fn an_admin_listed_as_revoked_by_another_still_gets_the_secret() {
     let mut lab = Lab::with_two_admins();
     let founder = lab.id(0);
-    // Without the root's word it counts for nothing.
+    // Without the root key's signature, revoking an admin has no effect.
     let word = lab.command(1, |node, _| {
         let content = Content::Revocation {
             node: founder,
@@ -612,13 +614,14 @@ fn initiations_to_an_offline_peer_use_few_secrets_at_a_time() {
     lab.run(60 * SECOND);
     lab.sent.clear();
     lab.run(120 * SECOND);
-    // Those that were removed ask it as well.
+    // The revoked nodes send initiations to it too, so count only the founder's.
     let [from, to] = [0, 1].map(|at| lab.machines[at].remote);
     let is_initiation = |flight: &&Flight| {
         (flight.from, flight.to) == (from, to)
             && matches!(Datagram::parse(&flight.bytes), Some(Datagram::Initiation(_)))
     };
     let count = lab.sent.iter().filter(is_initiation).count();
-    // Every 30 s to 37.5 s: under the latest, under the one that it has shown last, and perhaps under two more.
+    // One attempt every 30 s to 37.5 s, under the latest secret, the one that the peer last used, and up to
+    // two more.
     assert!((4..=16).contains(&count), "{count}");
 }

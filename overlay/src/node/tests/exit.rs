@@ -27,7 +27,7 @@ fn choose(lab: &mut Lab, at: usize, exit: Option<usize>) {
     lab.command(at, |node, _| node.handle_exit(exit));
 }
 
-/// Sends to a site, and says through whose interface it came.
+/// Sends a packet to a site, and returns the machine whose interface it left through.
 fn came_by(lab: &mut Lab, from: usize, site: &str) -> Option<usize> {
     let own = lab.mesh(from).into_iter().find(|own| own.is_ipv4() == ip(site).is_ipv4()).unwrap();
     lab.outbound(from, &packet(own, ip(site), b"hello"));
@@ -41,7 +41,7 @@ fn stays(lab: &mut Lab, from: usize, site: &str) -> bool {
     matches!(lab.outbound(from, &packet(own, ip(site), b"hello")), Outbound::Unreachable(..))
 }
 
-/// The site answers by a machine; whether it comes.
+/// Sends a reply from the site through a machine, and returns whether it arrives.
 fn is_answered(lab: &mut Lab, by: usize, to: usize, site: &str) -> bool {
     let own = lab.mesh(to).into_iter().find(|own| own.is_ipv4() == ip(site).is_ipv4()).unwrap();
     lab.outbound(by, &packet(ip(site), own, b"welcome"));

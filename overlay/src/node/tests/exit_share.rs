@@ -1,4 +1,4 @@
-//! The users of an exit share its rate, in either direction, and an exit that nobody uses sleeps.
+//! The users of an exit share its rate in each direction, and an idle exit sleeps.
 
 use super::lab::{Lab, packet};
 use crate::limits::REKEY_AFTER;
@@ -14,7 +14,7 @@ const EXIT: usize = 1;
 const RATE: u64 = 200_000;
 const LENGTH: usize = 500;
 
-/// Which way packets go.
+/// The direction of packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Way {
     ToTheInternet,
@@ -25,7 +25,7 @@ fn site() -> IpAddr {
     "21.1.2.3".parse().unwrap()
 }
 
-/// A lab in which `b` is an exit with a rate, and all behind it use it.
+/// A lab in which `b` is an exit with a rate limit, and all later machines use it.
 fn lab(users: &[&str], rate_max: Option<u64>) -> Lab {
     let mut lab = Lab::with(&[&["b"], users].concat());
     let offer = AdvertisedRoute::exit("0.0.0.0/0".parse().unwrap());
@@ -44,7 +44,7 @@ fn set_rate(lab: &mut Lab, rate_max: Option<u64>) {
     lab.command(EXIT, |node, now| node.handle_settings(REKEY_AFTER, HopParams::default(), exit, now));
 }
 
-/// Lets one packet go, of a user or for it.
+/// Sends one packet from or to a user.
 fn send(lab: &mut Lab, way: Way, user: usize) {
     let own = lab.machines[user].tables.own_addresses()[0];
     let payload = [7; LENGTH - 20];
@@ -73,7 +73,8 @@ fn take_arrived(lab: &mut Lab, way: Way) -> Vec<u64> {
     }
 }
 
-/// Lets every user offer so many bytes a second, for so long; what was offered, and what came through.
+/// Each user sends at its rate, in bytes per second, for a duration. Returns the bytes sent and the bytes
+/// delivered.
 fn load(lab: &mut Lab, way: Way, rates: &[u64], time: Duration) -> (Vec<u64>, Vec<u64>) {
     take_arrived(lab, way);
     let (mut offered, end) = (vec![0; rates.len()], lab.now + time);
@@ -93,7 +94,7 @@ fn load(lab: &mut Lab, way: Way, rates: &[u64], time: Duration) -> (Vec<u64>, Ve
     (offered, take_arrived(lab, way))
 }
 
-/// Within so many per cent.
+/// Whether two values differ by at most `percent`.
 fn is_near(one: u64, other: u64, percent: u64) -> bool {
     one.abs_diff(other) * 100 <= other * percent
 }
@@ -123,7 +124,7 @@ fn download_bandwidth_is_shared() {
 fn each_direction_has_its_own_rate_and_idle_users_take_no_share() {
     let mut lab = lab(&["c", "d", "e"], Some(RATE));
     for way in [Way::ToTheInternet, Way::Back] {
-        // All have used it just now, and then one alone does.
+        // All users have just sent packets; then only one continues.
         load(&mut lab, way, &[20_000; 3], SECOND);
         lab.run(2 * SECOND);
         let (_, arrived) = load(&mut lab, way, &[0, 400_000, 0], 2 * SECOND);
@@ -146,7 +147,7 @@ fn each_direction_has_its_own_rate_and_idle_users_take_no_share() {
 fn a_superpacket_is_charged_in_full_and_its_excess_carries_over() {
     let mut lab = lab(&["c"], Some(RATE));
     let own = lab.mesh(2)[0];
-    // Five times what an interval has.
+    // Five times the budget of an interval.
     let long = packet(site(), own, &vec![7; 50_000]);
     let tables = |lab: &Lab| lab.machines[EXIT].tables.clone();
     let share = |lab: &Lab| {
@@ -206,7 +207,7 @@ fn an_idle_exit_sleeps_and_wakes_for_either_direction() {
     lab.run(30 * SECOND);
     let idle = wake_ups(&mut lab);
     for way in [Way::Back, Way::ToTheInternet] {
-        // More than what a budget at rest holds, and nothing that goes the other way.
+        // Send more than an idle budget holds, and only in one direction.
         let (offered, arrived) = load(&mut lab, way, &[50_000], SECOND);
         assert_eq!(arrived, offered, "{way:?}");
         lab.run(2 * SECOND);

@@ -1,4 +1,4 @@
-//! Floods: what others lose by them, and how much a node can be made to send.
+//! Floods: their effect on other nodes, and how much traffic they can make a node send.
 
 use super::lab::{Flight, Lab, UNIX_S, any_member};
 use crate::DropReason;
@@ -16,7 +16,7 @@ use wire::{Candidate, Dependence, NatProfile, Ports};
 
 const SECOND: Duration = Duration::from_secs(1);
 const TURN: Duration = Duration::from_millis(1);
-/// Ten thousand in ten seconds.
+/// Ten thousand updates in ten seconds.
 const TURNS: u32 = 10_000;
 
 #[test]
@@ -29,7 +29,7 @@ fn a_flood_of_record_updates_is_rate_limited_and_converges() {
     let key = key_of_claim(evil, &name);
     let content = Content::Claim { node: evil, name, sharing: Sharing::Owner };
     let signing = lab.machines[1].identity().signing.clone();
-    // To one only, so that all the others have it from that one, if they have it.
+    // Send to one neighbour only, so that the other nodes depend on its forwarding.
     let neighbour = lab.id(0);
     let mut sequence = 1 << 40;
     for _ in 0..TURNS {
@@ -45,7 +45,8 @@ fn a_flood_of_record_updates_is_rate_limited_and_converges() {
     let from = lab.machines[1].remote;
     let others = lab.sent[before..].iter().filter(|flight| flight.from != from).count();
     let evils = lab.sent[before..].len() - others;
-    // Each once to two others at most; twice as much and more were it all.
+    // Each forwarded record goes to at most two other nodes. Forwarding all records would more than double
+    // the count.
     let passed_on = GOSSIP_BURST + (TURN * TURNS).as_millis() as u32 / GOSSIP_INTERVAL.as_millis() as u32;
     assert!(evils >= 10_000, "{evils}");
     assert!(others < 2 * passed_on as usize, "other nodes sent {others} datagrams, the attacker {evils}");
@@ -59,13 +60,13 @@ fn a_flood_of_record_updates_is_rate_limited_and_converges() {
     );
 }
 
-/// An address of nobody's, another for each number.
+/// A spoofed address, different for each number.
 fn forged(n: u32) -> Remote {
     Remote::udp(([198, 51, (n / 250 % 250) as u8, (n % 250) as u8], 1024 + (n % 60_000) as u16).into())
 }
 
 fn sent_to(lab: &Lab, since: usize, is_meant: impl Fn(Remote) -> bool) -> (usize, usize) {
-    // With a short life a datagram does not get there.
+    // Datagrams with a low TTL do not arrive.
     let flights = lab.sent[since..].iter().filter(|flight| flight.ttl.is_none() && is_meant(flight.to));
     flights.fold((0, 0), |(count, bytes), flight| (count + 1, bytes + flight.bytes.len()))
 }
@@ -82,7 +83,7 @@ fn a_flood_of_replayed_initiations_disturbs_no_session() {
     let is_initiation = |flight: &&Flight| {
         flight.to == a && matches!(Datagram::parse(&flight.bytes), Some(Datagram::Initiation(_)))
     };
-    // The latest, of a peer that has a session, and from its own address too.
+    // Replay the latest initiation of a connected peer, from its own address and from spoofed ones.
     let old = lab.sent.iter().rfind(is_initiation).unwrap().clone();
     let mut sessions = BTreeMap::<usize, Vec<u32>>::new();
     for tenth in 0..80 {
@@ -117,7 +118,7 @@ fn a_flood_with_a_used_invite_does_not_block_new_invites() {
     let invite = lab.invite(0, &any_member());
     lab.apply(&invite, "c");
     lab.run(ENROLMENT_LIFE + SECOND);
-    // Used by now. Its holder begins as often as it can, and never goes on.
+    // The invite is used by now. Its holder floods the issuer with first messages and never continues.
     let first = lab.sent.iter().rfind(
         |flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Enrolment(e)) if e.stage == 1),
     );
@@ -130,7 +131,7 @@ fn a_flood_with_a_used_invite_does_not_block_new_invites() {
     (0..100).for_each(|n| begin(&mut lab, n));
     let d = lab.enrol("d");
     assert_eq!(lab.view(d).own.name.as_str(), "d");
-    // Nor does the flood keep its own machine, or another one, from a clear answer a moment later.
+    // A moment after the flood, a joiner with that invite still gets a clear refusal.
     lab.run(SECOND);
     let late = lab.apply(&invite, "e");
     lab.run(SECOND);
@@ -165,7 +166,8 @@ fn enrolment_replies_are_at_most_half_the_size_of_requests() {
     assert!(count > 0 && 2 * bytes <= came, "{count} datagrams of {bytes} bytes for {came}");
 }
 
-/// Datagrams to the victim in each minute after a member of a network of so many has announced its addresses, and has left.
+/// A member advertises a victim's addresses and leaves. Returns the number of datagrams that the victim
+/// receives in each minute.
 fn aimed(others: usize, minutes: usize) -> Vec<usize> {
     let names: Vec<String> = (0..others).map(|n| format!("m{n}")).collect();
     let mut lab = Lab::new();
@@ -188,7 +190,7 @@ fn aimed(others: usize, minutes: usize) -> Vec<usize> {
 
 #[test]
 fn traffic_to_a_falsely_advertised_address_is_bounded() {
-    // The tests of `nat::unverified` show that it ends by itself.
+    // The tests of `nat::unverified` show that this traffic stops eventually.
     let few = aimed(5, 6);
     assert!(few[0] <= 30 && few[1..].iter().all(|minute| *minute <= 10), "{few:?}");
     let many = aimed(24, 2);
@@ -199,7 +201,7 @@ fn traffic_to_a_falsely_advertised_address_is_bounded() {
 fn traffic_to_a_victim_named_in_punch_requests_is_bounded() {
     let mut lab = Lab::with(&["b", "c", "d", "e"]);
     let callers: Vec<Remote> = lab.machines.iter().map(|machine| machine.remote).collect();
-    // Only by the first node does it reach the others.
+    // The attacker reaches the others only through the first node.
     let (caller, others) = (callers[1], callers[2..].to_vec());
     let is_direct = move |one, other| one == caller && others.contains(&other);
     lab.lose = Box::new(move |flight| is_direct(flight.from, flight.to) || is_direct(flight.to, flight.from));
@@ -282,7 +284,7 @@ fn an_oversized_circuit_route_is_dropped_before_parsing() {
         let open = Message::CircuitOpen { label: 1, route, origin, passed: vec![] };
         lab.command(1, |node, now| node.send(&a, &open, now));
         let Flight { from, mut bytes, .. } = lab.sent.last().unwrap().clone();
-        // The worker's verdict: the control thread sees nothing of it.
+        // The worker drops the message, so the Node never sees it.
         let verdict = inbound(&lab.machines[0].tables, &mut bytes, from);
         assert_eq!(matches!(verdict, Inbound::Slow(..)), is_read, "{hops} hops");
         assert!(is_read || verdict == Inbound::Drop(DropReason::Control));

@@ -1,4 +1,4 @@
-//! Guests: who gets an address, who may send from it, and who is gone.
+//! Guests: address assignment, source checks and removal.
 
 use super::lab::{Lab, packet};
 use super::service::{publish, web};
@@ -145,7 +145,7 @@ fn only_one_of_two_requests_for_an_address_is_granted() {
         lab.add_guest(at, request(guest, 5, Some("10.7.0.77"))).unwrap();
     }
     lab.run(2 * SECOND);
-    // Each host has other guests to be given addresses for.
+    // Each host has further guests that need addresses.
     for (at, guest) in [(1, "watch"), (2, "reader")] {
         lab.add_guest(at, request(guest, 6, None)).unwrap();
     }

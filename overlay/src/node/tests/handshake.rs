@@ -1,4 +1,4 @@
-//! Session handshakes: what makes a session, and what does not even make an answer.
+//! Session handshakes: messages that establish a session, and messages that get no answer.
 
 use super::lab::{Flight, Lab};
 use crate::limits::INITIATIONS_WITHOUT_COOKIE;
@@ -25,7 +25,7 @@ fn is_cookie_reply(flight: &Flight) -> bool {
     matches!(Datagram::parse(&flight.bytes), Some(Datagram::CookieReply(_)))
 }
 
-/// Two connected machines, of which `b` has just been started again; what was sent before is forgotten.
+/// Two machines, of which `b` has just restarted. The log of earlier datagrams is cleared.
 fn restarted_b() -> Lab {
     let mut lab = Lab::with(&["b"]);
     lab.sent.clear();
@@ -33,7 +33,7 @@ fn restarted_b() -> Lab {
     lab
 }
 
-/// Sends a machine new initiations of a member, so many that others need a cookie.
+/// Floods a machine with a member's initiations until other senders need a cookie.
 fn keep_busy(lab: &mut Lab, at: usize) {
     let secret = lab.machines[at].node.membership.members().network.secrets.current().clone();
     let keys = MacKeys::of_receiver(&secret, &lab.machines[at].noise_key());
@@ -54,12 +54,12 @@ fn talk_both_ways(lab: &mut Lab) {
 
 #[test]
 fn simultaneous_initiations_agree_on_one_session() {
-    // Two members: both want a cookie first, so that their initiations still cross.
+    // Both members require a cookie first, so their initiations still cross.
     let mut lab = Lab::with(&["b", "c"]);
     lab.run(SECOND);
     lab.machines[0].is_up = false;
     lab.sent.clear();
-    // Later revisions replace the session at once: `secrecy` has the same for them.
+    // Later revisions replace the session at once. The tests in `secrecy` cover them.
     (1..=2).for_each(|at| lab.machines[at].revisions = super::revision::range(1, 2));
     lab.restart(1);
     lab.restart(2);

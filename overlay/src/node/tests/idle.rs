@@ -1,4 +1,4 @@
-//! A node that has nothing to do does next to nothing.
+//! An idle node rarely wakes and rarely sends.
 
 use super::lab::Lab;
 use std::time::Duration;
@@ -15,9 +15,10 @@ fn an_idle_node_seldom_wakes_and_seldom_sends() {
     let wake_ups = lab.machines[0].wake_ups - before;
     let a = lab.machines[0].remote;
     let sent: usize = lab.sent.iter().filter(|f| f.from == a).map(|f| f.bytes.len()).sum();
-    // A look at each of four peers' traffic every 1.5 s, a probe every 25 s, the review every 5 s, five rekeys, links every 30 s.
+    // A traffic check for each of four peers every 1.5 s, a probe every 25 s, the review every 5 s, five
+    // rekeys, and a link check every 30 s.
     assert!(wake_ups < 4 * (400 + 24 + 10) + 120 + 20 + 20, "{wake_ups}");
-    // Rekeys are most of it: an initiation has 1232 bytes, and a member wants to see a cookie in a second one.
+    // Rekeys cause most of the traffic: an initiation has 1232 bytes, and is repeated with a cookie.
     assert!(sent < 4 * 12 * 600, "{sent} bytes in ten minutes to four peers");
     assert!((1..5).all(|peer| lab.connected(0, peer)));
 }

@@ -1,4 +1,4 @@
-//! Members and joiners that claim to be who they are not.
+//! Members and joiners that impersonate other nodes.
 
 use super::lab::{Flight, Lab, any_member};
 use crate::DropReason;
@@ -16,7 +16,7 @@ use wire::{Invite, NodeId, cbor};
 const SECOND: Duration = Duration::from_secs(1);
 const CONVERSATION: u32 = 7;
 
-/// A joiner written by hand, that may say what it likes in its request.
+/// A hand-written joiner that can put anything in its request.
 struct Forger {
     invite: Invite,
     identity: Identity,
@@ -36,7 +36,7 @@ impl Forger {
         Self { invite, identity, handshake }
     }
 
-    /// Goes as far as its request, which names `node`; whether an answer came.
+    /// Runs the enrolment up to a request that names `node`. Returns whether the issuer answered.
     fn asks_as(mut self, node: NodeId, lab: &mut Lab) -> bool {
         let to = lab.machines[0].remote;
         let from = nat::Remote::udp("198.51.100.1:7".parse().unwrap());
@@ -93,9 +93,9 @@ fn a_member_with_stolen_credentials_gets_no_session() {
     lab.machines[2].is_up = false;
     lab.run(REJECT_AFTER);
     lab.show_credentials_of(2, 1);
-    // Or it would find its own credentials there.
+    // Otherwise the impostor would find its own credentials in its records.
     lab.machines[2].files.remove(&crate::state::StateFile::Records);
-    // First the impostor asks, then it is asked.
+    // The impostor is first the initiator, then the responder.
     for at in [2, 0] {
         let refused = if at == 2 { lab.drops(0, DropReason::Credential) } else { 0 };
         lab.restart(at);

@@ -1,7 +1,8 @@
-//! A wire in memory for the tests of this crate: nodes and joiners in virtual time, and a hand that loses what it likes.
+//! An in-memory network for the tests of this crate: nodes and joiners in virtual time, with configurable
+//! loss.
 //!
-//! Every machine has one underlay address, `192.0.2.N:7000`. After every poll it is checked that the next
-//! deadline lies ahead, so that no test passes on a Node that would spin.
+//! Every machine has one underlay address, `192.0.2.N:7000`. After every poll, the lab checks that the next
+//! deadline is in the future, so that no test passes with a Node that would spin.
 
 mod dht;
 mod flight;
@@ -28,7 +29,7 @@ use wire::{Invite, Name, NodeId};
 pub(crate) const UNIX_S: u64 = 1_800_000_000;
 const LATENCY: Duration = Duration::from_millis(10);
 
-/// The wire, and all that hangs on it.
+/// The network and all its machines.
 pub(crate) struct Lab {
     pub(crate) now: Instant,
     pub(crate) machines: Vec<Machine>,
@@ -36,18 +37,18 @@ pub(crate) struct Lab {
     pub(crate) latency: Duration,
     /// A machine that is further away than others.
     pub(crate) far: Option<Remote>,
-    /// Says of a datagram whether it is lost.
+    /// Decides whether a datagram is lost.
     pub(crate) lose: Box<dyn FnMut(&Flight) -> bool>,
-    /// Everything that was ever sent, the lost included.
+    /// All datagrams that were sent, including lost ones.
     pub(crate) sent: Vec<Flight>,
-    /// Joiners reach the group of the LAN.
+    /// Whether joiners reach the LAN's multicast group.
     pub(crate) is_lan: bool,
     /// The longest datagram that a machine sends in one piece.
     pub(crate) datagram_max: usize,
-    /// Of machines that are added.
+    /// The setting for machines that are added from now on.
     pub(crate) full_replication_max: usize,
     began: Instant,
-    /// Of whichever machine sends.
+    /// Send buffers, shared by all machines.
     batches: SegmentBatches,
     flights: BTreeMap<(Instant, usize), Flight>,
 }
@@ -73,7 +74,7 @@ pub(crate) fn packet(source: IpAddr, destination: IpAddr, payload: &[u8]) -> Vec
     }
 }
 
-/// An invite request for a member that may choose for itself.
+/// A request for an invite whose joiner chooses its own name.
 pub(crate) fn any_member() -> InviteRequest {
     let life = Duration::from_secs(3600);
     InviteRequest {
@@ -197,7 +198,7 @@ impl Lab {
         }
     }
 
-    /// Kills a machine's daemon and starts it again from what was written.
+    /// Kills a machine's daemon and restarts it from its state files.
     pub(crate) fn restart(&mut self, at: usize) {
         let (now, unix_s) = (self.now, self.unix_s().saturating_add_signed(self.machines[at].clock_ahead_s));
         let machine = &mut self.machines[at];
@@ -219,13 +220,14 @@ impl Lab {
         self.poll(at);
     }
 
-    /// As [`Lab::restart`], with another count of starts: as after a backup was restored, where it is lower.
+    /// Like [`Lab::restart`], with another start counter. A lower one simulates a restored backup.
     pub(crate) fn restart_as_start(&mut self, at: usize, starts: u64) {
         self.machines[at].identity.starts = starts - 1;
         self.restart(at);
     }
 
-    /// Copies a machine with its keys and all that was written, and starts the copy at another address; its position.
+    /// Copies a machine with its keys and state files, and starts the copy at another address. Returns its
+    /// position.
     pub(crate) fn clone_machine(&mut self, at: usize) -> usize {
         let machine = &self.machines[at];
         let (mut identity, network, files) =
@@ -238,7 +240,7 @@ impl Lab {
         clone
     }
 
-    /// Starts a machine again under new keys, with the rest of what was written.
+    /// Restarts a machine with new keys and its other state files.
     pub(crate) fn restart_as(&mut self, at: usize, identity: Identity, network: &Network) {
         let machine = &mut self.machines[at];
         machine.identity = identity;
@@ -247,7 +249,8 @@ impl Lab {
         self.restart(at);
     }
 
-    /// Gives a machine another address, which it notices when it is up; others have the old one.
+    /// Moves a machine to another address. A running machine notices that; its peers still have the old
+    /// address.
     pub(crate) fn carry(&mut self, at: usize, host: usize) {
         self.machines[at].remote = underlay(host);
         let candidates: Vec<_> = self.machines[at].remote.candidate().into_iter().collect();
@@ -256,13 +259,13 @@ impl Lab {
         }
     }
 
-    /// Gives a machine the credentials of another, to show from its next start on, and lets it forget its own.
+    /// Replaces a machine's credentials with those of another machine, from its next start on.
     pub(crate) fn show_credentials_of(&mut self, at: usize, other: usize) {
         self.machines[at].files.remove(&StateFile::Records);
         self.machines[at].network.chain = self.machines[other].network.chain.clone();
     }
 
-    /// Makes an invite at a machine and a member of it, and waits until it is one; its position.
+    /// Invites a new machine and waits until it has joined. Returns its position.
     pub(crate) fn enrol(&mut self, name: &str) -> usize {
         self.enrol_within(name, Duration::from_secs(1))
     }
@@ -274,7 +277,7 @@ impl Lab {
         self.move_in(applicant)
     }
 
-    /// Lets a machine join as an admin; its position.
+    /// Enrols a machine as an admin and returns its position.
     pub(crate) fn enrol_admin(&mut self, name: &str) -> usize {
         let invite = self.invite(0, &InviteRequest { role: InviteRole::Admin, ..any_member() });
         let applicant = self.apply(&invite, name);
@@ -286,13 +289,13 @@ impl Lab {
         self.command(at, |node, now| node.invite(request, now)).unwrap()
     }
 
-    /// Lets a new machine begin to join; its position among the applicants.
+    /// Starts the enrolment of a new machine. Returns its position among the applicants.
     pub(crate) fn apply(&mut self, invite: &Invite, name: &str) -> usize {
         let n = self.applicants.len() as u8 + 10;
         self.apply_as(Identity::generate([n; 32]), invite, name, false)
     }
 
-    /// The same with given keys; the name may be firm.
+    /// Like [`Lab::apply`], with given keys. The joiner may insist on its name.
     pub(crate) fn apply_as(
         &mut self,
         identity: Identity,
@@ -311,7 +314,7 @@ impl Lab {
         n - 10
     }
 
-    /// Tells an applicant something, and lets it do what it wants.
+    /// Passes an input to an applicant, and carries out its outputs.
     pub(crate) fn ask_applicant<R>(&mut self, at: usize, tell: impl FnOnce(&mut Joiner, Instant) -> R) -> R {
         let result = tell(&mut self.applicants[at].joiner, self.now);
         self.poll_applicant(at);
@@ -322,7 +325,7 @@ impl Lab {
         self.applicants[applicant].identity.clone()
     }
 
-    /// Lets an applicant that was accepted become a node; its position among the machines.
+    /// Starts a node for an accepted applicant. Returns its position among the machines.
     pub(crate) fn move_in(&mut self, applicant: usize) -> usize {
         let Applicant { outcome, identity, remote, .. } = &mut self.applicants[applicant];
         let (network, contacts) =
@@ -376,7 +379,7 @@ impl Lab {
         self.machines[at].node.drops().of(reason)
     }
 
-    /// The session of `at` that seals for `other`.
+    /// The session with which `at` encrypts packets for `other`.
     pub(crate) fn session(&self, at: usize, other: usize) -> Option<Arc<crate::session::Session>> {
         let tables = &self.machines[at].tables;
         let position = tables.routes.table.lookup(self.mesh(other)[1])?;

@@ -16,7 +16,7 @@ fn a_machine_with_a_stale_start_counter_reconnects_at_once() {
     lab.restart_as_start(1, 300);
     lab.run(3 * SECOND);
     assert!(lab.connected(0, 1) && lab.connected(1, 0));
-    // From a backup: the founder has forgotten where it is, as behind a NAT that was restarted.
+    // Restore a backup. The founder no longer knows the machine's address, as after a NAT restart.
     lab.machines[1].is_up = false;
     lab.run(300 * SECOND);
     lab.restart_as_start(1, 7);
@@ -81,7 +81,7 @@ fn cloned_keys_are_reported_everywhere_and_cause_little_traffic() {
     let sent = lab.sent.len();
     lab.run(60 * SECOND);
     assert!(lab.sent.len() - sent < 600, "{} datagrams in a minute", lab.sent.len() - sent);
-    // The clone goes, and it is over.
+    // The reports end after the clone has stopped.
     lab.machines[clone].is_up = false;
     lab.run(700 * SECOND);
     assert!([0, 1, 2].iter().all(|at| !tells(&lab, *at)));
@@ -134,7 +134,7 @@ fn without_an_admin_a_member_keeps_its_name() {
     assert_eq!(lab.machines[1].node.name().as_str(), "b");
 }
 
-/// Runs in small steps until something holds.
+/// Runs in small steps until a condition holds.
 fn run_until(lab: &mut Lab, holds: impl Fn(&Lab) -> bool) {
     let soon = (0..500).any(|_| {
         lab.run(SECOND / 100);
@@ -183,7 +183,7 @@ fn no_circuit_is_requested_for_a_directly_reachable_peer() {
     lab.command(1, |node, now| node.disconnect(other, now));
     run_until(&mut lab, |lab| lab.connected(1, 2));
     assert_eq!(circuits(&lab), before);
-    // It is when nothing answers.
+    // A circuit is requested if the peer does not answer directly.
     let ends = [1, 2].map(|at| lab.machines[at].remote);
     lab.lose = Box::new(move |flight| ends.contains(&flight.from) && ends.contains(&flight.to));
     lab.command(1, |node, now| node.disconnect(other, now));

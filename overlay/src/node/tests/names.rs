@@ -1,4 +1,4 @@
-//! Names in use stay whose they are, whatever they name.
+//! A name in use keeps its owner, whether it names a node, a guest or a service.
 
 use super::guest::request;
 use super::lab::{Lab, any_member};
@@ -13,7 +13,7 @@ use wire::{Name, NodeId};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Claims a name and publishes an instance under it, as no honest node does: though another has the name.
+/// Claims a name and publishes an instance like a malicious node, although another node owns the name.
 fn publish_anyway(lab: &mut Lab, at: usize, name: &Name) {
     let node = lab.id(at);
     let content = Content::Claim { node, name: name.clone(), sharing: Sharing::Owner };
@@ -21,12 +21,12 @@ fn publish_anyway(lab: &mut Lab, at: usize, name: &Name) {
     lab.command(at, |node, now| node.publish_lease(&content, &key, TTL_S_MAX, BTreeMap::new(), now));
 }
 
-/// Whose guest a name means, as a machine sees it.
+/// The host of a guest, as a machine sees it.
 fn host(lab: &Lab, at: usize, guest: &Name) -> Option<NodeId> {
     lab.machines[at].node.zone().guest(guest, None).map(|guest| guest.host)
 }
 
-/// The founder `a`, `b`, and `c`, which is younger than `b` and has the guest `phone`, long enough for an admin to know.
+/// The founder `a`, `b`, and the younger `c`, whose guest `phone` is already known to the admin.
 fn with_a_phone() -> (Lab, Name) {
     let mut lab = Lab::with(&["b", "c"]);
     lab.command(2, |node, now| node.add_guest(request("phone", 5, None), now)).unwrap();
@@ -81,7 +81,7 @@ fn nobody_joins_under_the_name_of_a_guest() {
     assert_eq!(lab.refusal_of(firm), JoinError::Refused(EnrolmentRefusal::NameTaken));
     let d = lab.enrol("phone");
     assert_eq!(lab.view(d).own.name, name("phone-2"));
-    // Promised before there was such a guest.
+    // This invite reserves a name that a guest takes afterwards.
     let invite = lab.invite(0, &InviteRequest { name: Some(name("tablet")), ..any_member() });
     lab.command(2, |node, now| node.add_guest(request("tablet", 6, None), now)).unwrap();
     lab.run(SECOND);

@@ -1,4 +1,4 @@
-//! How long packets may be on the way to a peer, and on the interface.
+//! The MTU of the path to a peer, and of the interface.
 
 use super::lab::{Lab, packet};
 use crate::fastpath::Outbound;
@@ -29,7 +29,7 @@ impl Lab {
         lab
     }
 
-    /// Packets go to and fro for a while.
+    /// Sends packets in both directions for a while.
     fn chat(&mut self, duration: Duration) {
         for _ in 0..duration.as_millis() / 100 {
             self.send(0, 1, b"x");
@@ -74,7 +74,7 @@ fn an_mtu_black_hole_is_detected() {
     assert!(found.is_measured && (1333..=1340).contains(&found.length), "{found:?}");
     let [a, b] = [lab.mesh(0)[1], lab.mesh(1)[1]];
     assert_eq!(lab.outbound(0, &packet(a, b, &[0; 1400])), Outbound::TooBig(found.length));
-    // And narrower still.
+    // The path becomes even narrower.
     lab.lose = Box::new(|flight| flight.bytes.len() > 1272);
     lab.chat(20 * SECOND);
     assert_eq!(lab.mtu(0, 1), Mtu { length: 1280, is_measured: true, is_narrow: true });
@@ -113,7 +113,7 @@ fn replies_to_mtu_probes_are_short() {
     let control =
         |flight: &&super::lab::Flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Control(_)));
     let long = lab.sent.iter().filter(control).filter(|flight| flight.bytes.len() > 1232).count();
-    // Each of the two asks for 1440 and is told by its machine of the rest.
+    // Each side probes 1440 bytes. Its host rejects longer probes before they are sent.
     assert_eq!(long, 2);
     assert!(lab.sent.iter().all(|flight| flight.bytes.len() <= 1472));
 }

@@ -119,7 +119,7 @@ fn changes_on_both_sides_of_a_partition_are_merged() {
     heal(&mut lab);
     assert_eq!(sources(&lab, 2), [false, true, true, true]);
     assert!((0..2).all(|at| document(&lab, at) == document(&lab, 2)));
-    // Both now start from a merge that nobody has signed.
+    // Both admins now start from an unsigned merge.
     isolate(&mut lab, 1);
     publish(&mut lab, 0, &only(&["tag:y", "tag:one"])).unwrap();
     publish(&mut lab, 1, &only(&["tag:y", "tag:two"])).unwrap();

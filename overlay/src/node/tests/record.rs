@@ -1,4 +1,4 @@
-//! Records: how every node learns of every other, and what follows from it.
+//! Records: how nodes learn of each other, and the effects of changes.
 
 use super::lab::{Flight, Lab};
 use crate::{DropReason, Event, Node};

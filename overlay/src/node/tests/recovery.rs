@@ -41,7 +41,7 @@ fn a_member_replaces_a_lost_founder_with_the_recovery_key() {
     let d = lab.move_in(d);
     lab.run(2 * SECOND);
     assert!(lab.connected(2, d) && lab.view(d).own.roles.admin);
-    // The founder comes back from repair, with the same root key and no idea of all that.
+    // The founder returns from repair with the same root key, unaware of these changes.
     lab.restart(0);
     lab.run(30 * SECOND);
     assert!(!lab.connected(0, 2) && !lab.connected(2, 0) && !lab.connected(d, 0));

@@ -1,4 +1,4 @@
-//! Invites and the DHT: who meets by word that is left there, and what such word must not do.
+//! Enrolment through rendezvous records in the DHT, and the limits on their effects.
 
 use super::lab::{Flight, Lab, Store, UNIX_S, any_member, enter_dht, entered, ping_answer, tell};
 use crate::joiner::JoinError;
@@ -35,7 +35,7 @@ fn behind_nats(lab: &mut Lab) {
     });
 }
 
-/// Lets an applicant enter the DHT, at an address of its own.
+/// Connects an applicant to the DHT, at its own address.
 fn enter(lab: &mut Lab, applicant: usize) {
     let local = lab.applicants[applicant].remote.candidate().into_iter().collect();
     let params = RendezvousParams { socket: SocketId::MAIN, local, unix_s: UNIX_S };
@@ -47,21 +47,21 @@ fn candidates(addresses: &[&str]) -> Vec<Candidate> {
     addresses.iter().map(|address| Candidate::new(address.parse().unwrap()).unwrap()).collect()
 }
 
-/// Word by a machine with these keys, which says that it is there, made at this time.
+/// A rendezvous record with these keys, addresses and creation time.
 fn word(invite: &Invite, identity: &Identity, addresses: &[&str], unix_s: u64) -> AddressRecord {
     let (node, noise_key) = (identity.node(), identity.noise_key());
     let body = AddressRecordBody { node, noise_key, candidates: candidates(addresses), unix_s, stream: None };
     AddressRecord::sign(&body, &invite.network, &identity.signing).unwrap()
 }
 
-/// Leaves a word for the founder, which reads it.
+/// Delivers a rendezvous record to the founder.
 fn leave(lab: &mut Lab, invite: &Invite, addresses: &[&str], unix_s: u64) {
     let slot = Slot::to_issuer(&invite.secret);
     let bytes = word(invite, &Identity::generate([9; 32]), addresses, unix_s).seal(slot.seal_key(), [4; 12]);
     tell(lab, 0, DhtEvent::Value { seed: *slot.seed(), bytes });
 }
 
-/// Where openers were sent since the last look.
+/// The destinations of openers since the last call.
 fn opened(lab: &mut Lab) -> Vec<String> {
     let sent = std::mem::take(&mut lab.sent);
     let openers = sent.iter().filter(|flight| flight.bytes == [0; 16]);
@@ -186,7 +186,7 @@ fn only_the_first_openers_have_a_low_ttl() {
     let slot = Slot::to_issuer(&invite.secret);
     let (mut limits, mut now) = (vec![], lab.now);
     for n in 0..4 {
-        // The joiner repeats itself, and is no nearer for that.
+        // The joiner repeats its record, which must not restart the low TTLs.
         let word = word(&invite, &Identity::generate([9; 32]), &["55.0.0.1:1"], UNIX_S + n);
         let bytes = word.seal(slot.seal_key(), [4; 12]);
         lab.machines[0].node.handle_dht(DhtEvent::Value { seed: *slot.seed(), bytes }, now);
@@ -249,7 +249,7 @@ fn the_answer_belongs_to_one_rendezvous_record_and_is_republished_on_change() {
     assert_eq!(puts_to(&lab, &slot).len(), 3, "the answer must not be republished after the wait ends");
 }
 
-/// The latest word that an applicant has left.
+/// The latest rendezvous record that an applicant has published.
 fn left(lab: &Lab, applicant: usize, invite: &Invite) -> Option<(AddressRecord, [u8; 12])> {
     let slot = Slot::to_issuer(&invite.secret);
     let sealed = put(&lab.applicants[applicant].dht, &slot).pop()?;

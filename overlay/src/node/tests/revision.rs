@@ -1,4 +1,4 @@
-//! Nodes that speak other revisions of the protocol: earlier ones, later ones, and those with which there is none in common.
+//! Nodes with other protocol revisions: earlier ones, later ones, and incompatible ones.
 
 use super::lab::Lab;
 use crate::fastpath::SlowInput;
@@ -35,7 +35,7 @@ fn lab_of(revisions: &[(u16, u16)]) -> Lab {
     lab
 }
 
-/// Each machine has a guest and offers a subnet, if its version knows such things.
+/// Each machine adds a guest and advertises a subnet, if its version supports them.
 fn publish(lab: &mut Lab) {
     for at in 0..lab.machines.len() {
         let name = format!("phone-{at}").parse().unwrap();
@@ -63,7 +63,7 @@ pub(super) fn compared(lab: &Lab, at: usize) -> u64 {
     sent.iter().filter(|(kind, _)| kinds.contains(kind)).map(|(_, tally)| tally.datagrams).sum()
 }
 
-/// Everybody has a session with everybody by whichever revision both speak, and packets arrive.
+/// Asserts that all pairs have a session with a common revision, and that packets arrive.
 fn talk(lab: &mut Lab) {
     let count = lab.machines.len();
     for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
@@ -127,14 +127,14 @@ fn an_older_revision_does_not_request_unknown_record_kinds() {
     let mut lab = lab_of(&[BOTH, FIRST, BOTH, FIRST, BOTH]);
     publish(&mut lab);
     rest(&mut lab);
-    // Gossip of others is only offered by now, where the tree of links does not lead.
+    // By now, links outside the broadcast tree only announce records.
     let before = [1, 3].map(|at| compared(&lab, at));
     for subnet in 50..60 {
         offer(&mut lab, subnet % 5, subnet);
         lab.run(2 * SECOND);
     }
     assert_eq!([1, 3].map(|at| compared(&lab, at)), before, "unknown kinds must not trigger a comparison");
-    // A summary has what one of them lacks, and not what neither of them could take.
+    // A summary lists the records that a node lacks, but not kinds that the older nodes cannot accept.
     let wants = sent(&lab, 1, "want");
     lab.lose = Box::new(|_| true);
     let moved = wire::Candidate::new("192.0.2.99:1".parse().unwrap()).unwrap();

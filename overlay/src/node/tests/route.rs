@@ -1,4 +1,4 @@
-//! Subnets behind nodes: offered, approved, taken or refused, and led to another router when one is lost.
+//! Subnets behind nodes: advertisement, approval, rejection and failover.
 
 use super::lab::{Lab, packet};
 use crate::fastpath::Outbound;
@@ -54,7 +54,7 @@ fn office() -> Lab {
     lab
 }
 
-/// Sends from a machine to the printer, and says through whose interface it came.
+/// Sends a packet from a machine to the printer, and returns the router whose interface it left through.
 fn came_by(lab: &mut Lab, from: usize) -> Option<usize> {
     let printed = packet(lab.mesh(from)[0], ip(PRINTER), b"print");
     lab.outbound(from, &printed);
@@ -119,7 +119,7 @@ fn the_nearer_router_is_used() {
     let mut lab = office();
     let first = came_by(&mut lab, 3).expect("one of the two routers must be used");
     lab.far = Some(lab.machines[first].remote);
-    // How far it is shows in the answers to probes, of which a path that packets go by has some.
+    // Round trips are measured by probes, which are sent while the path carries packets.
     for _ in 0..60 {
         came_by(&mut lab, 3);
         lab.run(SECOND);
@@ -143,7 +143,7 @@ fn the_source_check_accepts_a_subnet_only_from_its_routers() {
     lab.run(SECOND / 10);
     assert_eq!(lab.received(3), Vec::<Vec<u8>>::new());
     assert_eq!(lab.drops(3, DropReason::SourceCheck), 1);
-    // Nor may a router of the whole speak for a part that is another's.
+    // The router of a subnet must not send from a more specific prefix that belongs to another router.
     offer(&mut lab, 0, &["192.168.9.8/29"]);
     approve(&mut lab, "a", "192.168.9.8/29");
     lab.outbound(1, &answer);
@@ -184,7 +184,8 @@ fn a_route_that_would_misdirect_packets_is_rejected_and_reported() {
 fn a_prefix_is_routed_even_if_it_contains_advertised_addresses() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.command(2, |node, _| node.handle_host_networks(lans(&[]), Some(vec![net("0.0.0.0/0")])));
-    // Where all of the lab's machines are dialled. Datagrams to them are marked, and take no route of the mesh.
+    // These prefixes contain the underlay addresses of all machines. Datagrams to those are marked, so they
+    // bypass the mesh's routes.
     for prefix in ["192.0.2.0/24", "192.0.0.0/8"] {
         offer(&mut lab, 1, &[prefix]);
         approve(&mut lab, "b", prefix);
@@ -238,7 +239,7 @@ fn members_keep_their_addresses_when_a_local_network_overlaps_the_mesh() {
 fn an_address_that_a_member_and_a_lan_claim_belongs_to_neither() {
     let mut lab = Lab::with(&["b", "c"]);
     let [router, other] = [0, 1].map(|member| IpNet::from(lab.mesh(member)[0]));
-    // To accept all subnets is no consent to this.
+    // Accepting all subnets does not imply consent to this.
     let accept = Some(vec![net("0.0.0.0/0")]);
     lab.command(2, |node, _| node.handle_host_networks(lans(&["10.0.0.0/8", "10.7.0.1/32"]), accept));
     let host = &lab.machines[2].host_routes;

@@ -1,4 +1,5 @@
-//! Post-quantum secrecy: sessions get a secret of ML-KEM, whatever is lost, started again or of an earlier version, and no packet pays for it.
+//! Post-quantum secrecy: sessions get an ML-KEM secret without packet loss, despite lost messages, restarts
+//! and older peers.
 
 use super::lab::{Flight, Lab};
 use super::revision::range;
@@ -9,14 +10,14 @@ use wire::datagram::Datagram;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Whether both ends seal by one session with such a secret.
+/// Whether both ends encrypt with the same session, and it has an ML-KEM secret.
 fn is_secret(lab: &Lab, a: usize, b: usize) -> bool {
     let index = |from, to| lab.session(from, to).map(|session| (session.local_index, session.remote_index));
     let says = |from, to| lab.peer(from, to).unwrap().is_post_quantum == Some(true);
     index(a, b) == index(b, a).map(|(local, remote)| (remote, local)) && says(a, b) && says(b, a)
 }
 
-/// How many of the packets that both send every 10 ms are lost in this time.
+/// Both sides send a packet every 10 ms for this time. Returns the number of lost packets.
 fn lost_in(lab: &mut Lab, time: Duration) -> usize {
     let rounds = time.as_millis() / 10;
     for _ in 0..rounds {
@@ -67,7 +68,7 @@ fn each_rekey_has_a_new_secret() {
 fn the_key_exchange_survives_message_loss() {
     let mut lab = Lab::with(&["b"]);
     let mut rng = wire::SplitMix64::new(1);
-    // Half of the long messages: keys, ciphertexts and initiations.
+    // Lose half of the long messages: keys, ciphertexts and initiations.
     lab.lose = Box::new(move |flight| flight.bytes.len() > 1000 && rng.draw().is_multiple_of(2));
     lab.restart(1);
     lab.run(240 * SECOND);
@@ -102,7 +103,7 @@ fn simultaneous_key_exchanges_agree_on_one_secret() {
         lab.restart(2);
         lab.run(SECOND);
         assert!(is_secret(&lab, 1, 2), "round {round}");
-        // New keys at the same time, under the secret that is there.
+        // Both sides rekey at the same time, with the existing secret.
         for (at, other) in [(1, 2), (2, 1)] {
             let other = lab.id(other);
             lab.command(at, |node, now| node.transport.peers.get_mut(&other).unwrap().start_handshake(now));

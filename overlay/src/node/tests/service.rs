@@ -242,7 +242,7 @@ fn an_undelivered_withdrawal_is_sent_again_after_a_crash() {
     lab.run(SECOND);
     lab.machines[0].is_up = false;
     lab.command(1, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
-    // Long enough for what ended to be written.
+    // Wait until the withdrawal is on disk.
     lab.run(60 * SECOND);
     lab.restart(1);
     lab.machines[0].is_up = true;
@@ -318,7 +318,7 @@ fn an_old_record_is_rejected_after_the_new_one_was_seen() {
     for _ in 0..3 {
         inject(&mut lab, Some(0));
         assert_eq!(seen(&lab, 0), None);
-        // The tombstone ends after an hour, what is remembered of it after another.
+        // The tombstone expires after an hour, and its sequence is forgotten after another.
         lab.run(3500 * SECOND);
     }
     lab.restart(0);

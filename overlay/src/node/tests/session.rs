@@ -10,7 +10,7 @@ use wire::offload::Offload;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Seals a packet with the session that is current now, to arrive whenever the test likes.
+/// Encrypts a packet with the current session, so that the test can deliver it later.
 fn sealed(lab: &Lab, from: usize, to: usize, payload: &[u8]) -> Flight {
     let packet = packet(lab.mesh(from)[0], lab.mesh(to)[0], payload);
     let (tables, mut batches) = (&lab.machines[from].tables, SegmentBatches::new());
@@ -20,7 +20,7 @@ fn sealed(lab: &Lab, from: usize, to: usize, payload: &[u8]) -> Flight {
     Flight { from: lab.machines[from].remote, to, bytes, ttl: None }
 }
 
-/// Sends a numbered packet each way every 12 ms; how many did not come out.
+/// Sends a numbered packet each way every 12 ms. Returns the number of lost packets.
 fn lost_in(lab: &mut Lab, duration: Duration) -> usize {
     let rounds = (duration.as_millis() / 12) as u16;
     let (a, b) = (lab.machines.len() - 2, lab.machines.len() - 1);

@@ -1,4 +1,4 @@
-//! More services than a node holds: each holds a part, and asks others for the rest.
+//! More services than a node may hold: each holds a shard, and queries others for the rest.
 
 use super::lab::Lab;
 use crate::{HealthCheck, NameStatus, PublishedService, Sharing, Zone};
@@ -12,7 +12,7 @@ const SECOND: Duration = Duration::from_secs(1);
 pub(super) const MACHINES: usize = 12;
 /// Services that each publishes under a name of its own.
 const EACH: usize = 6;
-/// Services and claims that a machine holds of the 144 that there are.
+/// Maximum number of service records and claims that a machine holds, of 144 in total.
 const MAX: usize = 100;
 
 fn name(machine: usize, n: usize) -> Name {

@@ -10,7 +10,7 @@ use wire::icmp::Unreachable;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// `a` and others, of whom `a` knows where they are and that nobody has answered for a while.
+/// `a` and peers whose addresses it knows, but which have not answered for a while.
 fn silent(names: &[&str]) -> Lab {
     let mut lab = Lab::with(names);
     lab.lose = Box::new(|_| true);

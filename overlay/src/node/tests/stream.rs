@@ -1,4 +1,4 @@
-//! Streams that others began: which stay.
+//! Inbound streams: which are kept and which are closed.
 
 use super::lab::{Flight, Lab, any_member};
 use crate::limits::{ENROLMENT_LIFE, STREAM_LOOK_INTERVAL, STREAM_PROOF_TIME};

@@ -16,7 +16,7 @@ use wire::mac::MacKeys;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Gives the first machine a control message of the second, as its session would.
+/// Passes a control message from the second machine's session to the first machine.
 fn hear(lab: &mut Lab, message: Vec<u8>) {
     let session = lab.session(0, 1).unwrap().local_index;
     let from = lab.machines[1].remote;
@@ -36,7 +36,7 @@ fn unknown_message_kinds_are_ignored() {
     let mut lab = Lab::with(&["b"]);
     let handshakes = |lab: &Lab| lab.peer(0, 1).unwrap().last_handshake;
     let before = handshakes(&lab);
-    // CBOR: a kind of 200 with no fields, with two, and a ping with a field more than it has.
+    // CBOR: the unknown kind 200 without fields and with two, and a ping with an extra field.
     let ping = wire::cbor::encode(&Message::Ping { token: 1, digest: 2, share: None });
     let mut longer = ping.clone();
     longer[2] += 1;
@@ -98,7 +98,7 @@ fn datagrams_of_another_version_get_no_answer() {
     assert!(lab.sent.len() > sent, "the same datagram with our version must be answered");
 }
 
-/// Asks the founder for a session as a member does that is of a later version; what is answered.
+/// Sends the founder an initiation like that of a later version, and returns the response.
 fn ask_as_later(lab: &mut Lab, revisions: Revisions) -> ResponsePayload {
     let (identity, to) = (lab.machines[1].identity(), lab.machines[0].noise_key());
     let network = lab.machines[1].network().clone();

@@ -1,4 +1,4 @@
-//! The way of datagrams from one machine through routers and the network to another.
+//! Carries datagrams from one machine through routers and the network to another.
 
 use super::{ScheduledEvent, World};
 use crate::network::Copy;

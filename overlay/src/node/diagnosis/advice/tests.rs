@@ -9,7 +9,7 @@ const fn nat(mapping: Dependence, filtering: Dependence, ports: Ports) -> NatPro
     NatProfile { translates: true, mapping, filtering, ports }
 }
 
-/// The kinds of routers that the lab has, and what is known of none.
+/// The kinds of routers in the lab, and an unknown one.
 const KINDS: [(&str, NatProfile); 12] = [
     ("unknown", nat(Dependence::Unknown, Dependence::Unknown, Ports::Unknown)),
     ("open", NatProfile { translates: false, ..nat(EIM, EIM, Ports::Preserved) }),

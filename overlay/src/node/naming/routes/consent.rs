@@ -26,7 +26,7 @@ const NARROW_LENGTH_MIN: [u8; 2] = [16, 48];
 pub struct HostNetworks {
     /// Networks in which it has an address or which it reaches through a tunnel, including other meshes.
     pub attached: Vec<IpNet>,
-    /// Those of them that are no mesh, and the address of its router.
+    /// The attached networks that are not meshes, and the address of the machine's router.
     pub local: Vec<IpNet>,
     /// Prefixes of its other routes. A DHCP server can choose these freely.
     pub routed: Vec<IpNet>,
@@ -61,7 +61,8 @@ impl Consent {
         let unnamed: Vec<IpNet> = own.network_prefixes().into_iter().filter(|it| !is_named(it)).collect();
         let rivals: Vec<IpNet> = if is_public {
             let used = || networks.attached.iter().chain(&networks.local).chain(&networks.routed);
-            // While a part of the range is in use, its fallback in the main table hides the default route from all of it.
+            // While a part of the range is in use, its fallback route in the main table overrides the default
+            // route for the whole range.
             let is_far = |server: &&IpAddr| !used().any(|prefix| prefix.contains(*server));
             let has_far_server =
                 |range: &IpNet| networks.name_servers.iter().filter(is_far).any(|it| range.contains(it));

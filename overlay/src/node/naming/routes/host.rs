@@ -74,8 +74,8 @@ impl Naming {
         let is_local = |address: &IpNet| local.iter().any(|part| part.contains(address));
         let nearby = self.member_prefixes(around.members).filter(|it| own.is_of_network(it) && is_local(it));
         let (members, contested): (Vec<IpNet>, Vec<IpNet>) = nearby.partition(|it| consent.grants(it));
-        // Neither side gets a contested address. An admin could pose as the router, and a DHCP server as a member. A
-        // stranger's network does not even block it.
+        // Neither side gets a contested address: an admin could pose as the router, and a DHCP server as a
+        // member. On a public member, the address is not even blocked.
         let is_host = |prefix: &IpNet| prefix.prefix_len() == prefix.max_prefix_len();
         let contested: Vec<IpNet> =
             contested.into_iter().filter(|it| is_host(it) && !consent.is_public).collect();

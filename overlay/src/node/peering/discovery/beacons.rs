@@ -20,7 +20,7 @@ pub(super) struct Beacons {
     keys: Vec<SealKey>,
     /// Beacons since the start or the last change of addresses.
     count: usize,
-    /// The next beacon: at the first time while a peer is missing, otherwise at the second.
+    /// When to send the next beacon: the first time applies while a peer is missing, the second otherwise.
     next: Option<(Instant, Instant)>,
 }
 

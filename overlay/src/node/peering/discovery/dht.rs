@@ -223,7 +223,7 @@ impl Dht {
         self.lookups.retain(|_, lookup| now < lookup.until);
     }
 
-    /// Publishes and looks up what is due. The DHT must be entered.
+    /// Sends the publications and lookups that are due. The DHT must be bootstrapped.
     pub(super) fn handle_timeout(
         &mut self,
         limiter: &mut Arc<AddressRecordLimiter>,

@@ -84,7 +84,7 @@ impl Initiator {
             sessions.free(index);
         }
         if matches!(peer.connect_state, ConnectState::Handshaking { next, .. } if now >= next) {
-            // Changes to idle if no session has been needed for a while.
+            // The peer becomes idle if no session has been needed for a while.
             peer.start_handshake(now);
         }
         if matches!(peer.connect_state, ConnectState::Handshaking { next, .. } if now >= next) {
@@ -287,7 +287,8 @@ fn secrets_for(node: &NodeId, context: &Context<'_>) -> Vec<NetworkSecret> {
         Some(ConnectState::Established | ConnectState::Idle) | None => 0,
     };
     let shown = peer.and_then(|peer| peer.epoch);
-    // A peer that answers under none of them is probably offline. From then on, one per attempt is enough.
+    // A peer that answers under none of the secrets is probably offline. From then on, one secret per attempt
+    // is enough.
     let first = again.saturating_sub(1) * EARLIER_TRIED;
     let turns = if first < earlier.len() { first..first + EARLIER_TRIED } else { again..again + 1 };
     // A peer with a session has our epoch, or gets it through the session. Two new sessions at once would end the
@@ -302,8 +303,8 @@ fn secrets_for(node: &NodeId, context: &Context<'_>) -> Vec<NetworkSecret> {
     tried.chain([secrets.current().clone()]).collect()
 }
 
-/// Whether to leave the first contact with a peer to a hop, instead of sending datagrams to its NAT unasked. Some
-/// NATs then assign another port to the path to us (Linux with an open input chain does).
+/// Whether to make the first contact with a peer through a hop, instead of sending unsolicited datagrams to
+/// its NAT. Those make some NATs assign another port to the path to us (Linux with an open input chain does).
 fn is_better_punched(
     node: &NodeId,
     link_states: &mut LinkStates,

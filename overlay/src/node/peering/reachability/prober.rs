@@ -126,7 +126,7 @@ impl Prober {
         self.changes.link_state = true;
     }
 
-    /// Makes this node an anchor, or none.
+    /// Sets whether this node is an anchor.
     #[cfg(test)]
     pub(crate) fn set_anchor(&mut self, is_anchor: bool) {
         self.reachability.is_anchor = is_anchor;

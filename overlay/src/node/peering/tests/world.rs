@@ -34,7 +34,7 @@ pub(super) struct Machine {
     pub(super) id: NodeId,
     pub(super) peering: Peering,
     pub(super) transport: Transport,
-    /// Outputs that are not carried out here, since the last look.
+    /// Outputs that are not carried out here, since they were last checked.
     pub(super) outputs: Vec<PeeringOutput>,
     pub(super) membership: Membership,
     identity: Identity,
@@ -100,7 +100,7 @@ impl Machine {
 }
 
 impl World {
-    /// So many machines that know each other and have not sent anything yet.
+    /// Creates `count` machines that know each other and have not sent anything yet.
     pub(super) fn new(count: usize) -> Self {
         #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
         let now = Instant::now();
@@ -288,7 +288,7 @@ impl World {
         });
     }
 
-    /// Lets time pass, and everything happen that is due in it.
+    /// Advances virtual time, and runs all events that become due.
     pub(super) fn run(&mut self, duration: Duration) {
         let end = self.now + duration;
         loop {
@@ -325,7 +325,7 @@ impl World {
         self.machines[at].transport.peers.get(&self.machines[other].id).unwrap()
     }
 
-    /// Whether a machine had such an output since the last look. Forgets all outputs.
+    /// Whether a machine has produced a matching output since the last check. Clears its outputs.
     pub(super) fn had(&mut self, at: usize, is_it: impl Fn(&PeeringOutput) -> bool) -> bool {
         std::mem::take(&mut self.machines[at].outputs).iter().any(is_it)
     }

@@ -8,18 +8,18 @@ use std::time::Duration;
 use wire::Candidate;
 use wire::bep5::PingAnswer;
 
-/// A DHT that has been entered.
+/// The state of a bootstrapped DHT.
 pub(crate) fn entered() -> DhtState {
     let contacts = ["11.0.0.1:6881", "12.0.0.1:6881", "13.0.0.1:6881", "14.0.0.1:6881"];
     DhtState { is_entered: true, nodes: 4, contacts: contacts.map(|c| c.parse().unwrap()).to_vec() }
 }
 
-/// Tells a machine something of the DHT.
+/// Passes a DHT event to a machine.
 pub(crate) fn tell(lab: &mut Lab, at: usize, event: DhtEvent) {
     lab.command(at, |node, now| node.handle_dht(event, now));
 }
 
-/// Lets all machines enter it, with no other carrier.
+/// Connects all machines to the DHT, with no other carrier.
 pub(crate) fn enter_dht(lab: &mut Lab) {
     for at in 0..lab.machines.len() {
         let carriers = Carriers { lan: false, dht: true };
@@ -28,7 +28,7 @@ pub(crate) fn enter_dht(lab: &mut Lab) {
     }
 }
 
-/// The answer of a DHT node to a ping, with where it sees who asked.
+/// A DHT node's answer to a ping, with the address at which it sees the sender.
 pub(crate) fn ping_answer(ping: &Flight, seen: SocketAddrV4) -> Flight {
     let at = ping.bytes.windows(4).position(|part| part == b"1:t4").unwrap() + 5;
     let transaction = &ping.bytes[at..at + 4];
@@ -48,7 +48,7 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// Carries out what was asked of it.
+    /// Carries out the pending DHT requests.
     fn serve(&mut self, lab: &mut Lab) {
         for at in 0..lab.machines.len() {
             let address = lab.machines[at].remote.address().unwrap();

@@ -1,4 +1,4 @@
-//! Flights: what leaves, what arrives, and the passing of time.
+//! Sends and delivers datagrams, and advances virtual time.
 
 use super::{Flight, Lab};
 use crate::fastpath::{self, Inbound, Outbound, SlowInput};
@@ -211,7 +211,7 @@ impl Lab {
         panic!("applicant {at} never waits");
     }
 
-    /// Lets time pass, and everything happen that is due in it.
+    /// Advances virtual time, and runs all events that become due.
     pub(crate) fn run(&mut self, duration: Duration) {
         let end = self.now + duration;
         while let Some(at) = self.next_event().filter(|at| *at <= end) {

@@ -1,4 +1,4 @@
-//! Machines: what hangs on the wire.
+//! The machines of the lab.
 
 use crate::joiner::{JoinError, Joiner};
 use crate::state::{
@@ -54,12 +54,12 @@ pub(crate) struct Machine {
     pub(crate) dht: Vec<crate::DhtRequest>,
     pub(crate) closed_streams: Vec<u32>,
     pub(crate) wake_ups: usize,
-    /// Names that were found, or not.
+    /// Results of name lookups.
     pub(crate) found: Vec<(wire::Name, Option<Arc<crate::Zone>>)>,
     pub(crate) full_replication_max: usize,
     pub(crate) rekey_after: Duration,
     pub(crate) suites: Vec<Suite>,
-    /// From its next start on.
+    /// The revisions that it supports from its next start on.
     pub(crate) revisions: Revisions,
     pub(crate) identity: Identity,
     pub(super) network: Network,
