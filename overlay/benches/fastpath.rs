@@ -31,7 +31,8 @@ impl fmt::Display for Case {
 #[divan::bench(args = CASES)]
 fn seal(bencher: Bencher, case: &Case) {
     let pair = Pair::connected(case.0);
-    let (tables, mut batches) = (&pair.tables[0], SegmentBatches::new());
+    let tables = &pair.tables[0];
+    let mut batches = SegmentBatches::new();
     let mut packet = pair.packet(0, case.1);
     let mut seal = || outbound(tables, Port::Host, Offload::NONE, &mut packet, &mut batches, &mut |_| {});
     assert_eq!(seal(), Outbound::Sealed);
@@ -42,7 +43,8 @@ fn seal(bencher: Bencher, case: &Case) {
 #[divan::bench(args = [Suite::ChaCha20Poly1305, Suite::Aes256Gcm], sample_count = 500)]
 fn seal_superpacket(bencher: Bencher, suite: Suite) {
     let pair = Pair::connected(suite);
-    let (tables, mut batches) = (&pair.tables[0], SegmentBatches::new());
+    let tables = &pair.tables[0];
+    let mut batches = SegmentBatches::new();
     let (offload, mut packet) = pair.superpacket(0);
     let mut seal = || outbound(tables, Port::Host, offload, &mut packet, &mut batches, &mut |_| {});
     assert_eq!(seal(), Outbound::Sealed);

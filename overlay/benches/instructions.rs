@@ -134,7 +134,8 @@ fn pair_with(rules: Option<u16>) -> Pair {
 
 fn seal(length: usize, rules: Option<u16>, rounds: u64) {
     let pair = pair_with(rules);
-    let (tables, mut batches) = (&pair.tables[0], SegmentBatches::new());
+    let tables = &pair.tables[0];
+    let mut batches = SegmentBatches::new();
     let mut packet = pair.packet(0, length);
     for _ in 0..rounds {
         let outcome =
@@ -145,7 +146,8 @@ fn seal(length: usize, rules: Option<u16>, rounds: u64) {
 
 fn superpacket(rounds: u64) {
     let pair = Pair::connected(Suite::Aes256Gcm);
-    let (tables, mut batches) = (&pair.tables[0], SegmentBatches::new());
+    let tables = &pair.tables[0];
+    let mut batches = SegmentBatches::new();
     let (offload, mut packet) = pair.superpacket(0);
     for _ in 0..rounds {
         let outcome =
@@ -165,7 +167,8 @@ fn open_flows(rules: u16, rounds: u64) {
 /// Both runs encrypt the same number of datagrams, so that encryption does not contribute to the difference.
 fn open_from_ports(pair: &Pair, length: usize, port: fn(u64) -> u16, rounds: u64) {
     let [sender, receiver] = &pair.tables;
-    let (mut packet, mut batches) = (pair.packet(0, length), SegmentBatches::new());
+    let mut packet = pair.packet(0, length);
+    let mut batches = SegmentBatches::new();
     let mut sealed: Vec<Vec<u8>> = (0..ROUNDS * LONGER)
         .map(|round| {
             packet[20..22].copy_from_slice(&port(round).to_be_bytes());

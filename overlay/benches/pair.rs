@@ -34,10 +34,8 @@ pub(crate) fn remote(at: usize) -> Remote {
 /// Keys and memberships of the founder and of the member.
 pub(crate) fn memberships() -> [(Identity, Network); 2] {
     let [a, b] = [1, 2].map(|n| Identity::generate([n; 32]));
-    let (name, range) = (
-        "home".parse().expect("the literal is a valid name"),
-        "10.7.0.0/24".parse().expect("the literal is a valid range"),
-    );
+    let name = "home".parse().expect("the literal is a valid name");
+    let range = "10.7.0.0/24".parse().expect("the literal is a valid range");
     let network =
         overlay::found(name, "a".parse().expect("the literal is a valid name"), range, &a, UNIX_S, [3; 32]);
     let claims = Claims {
@@ -168,13 +166,16 @@ impl Pair {
     /// The segments of a superpacket after decryption, in one buffer, with the headers and tags of their datagrams
     /// between them.
     pub(crate) fn parts(&self) -> (Vec<u8>, Vec<Opened>) {
-        let (tables, mut batches, mut datagrams) = (&self.tables[0], SegmentBatches::new(), vec![]);
+        let tables = &self.tables[0];
+        let mut batches = SegmentBatches::new();
+        let mut datagrams = vec![];
         let (offload, mut packet) = self.superpacket(0);
         let mut keep =
             |segment_batch: &SegmentBatch| datagrams.extend(segment_batch.datagrams().map(<[u8]>::to_vec));
         outbound(tables, Port::Host, offload, &mut packet, &mut batches, &mut keep);
         batches.flush(&mut keep);
-        let (mut bytes, mut all) = (vec![], vec![]);
+        let mut bytes = vec![];
+        let mut all = vec![];
         for mut datagram in datagrams {
             let Inbound::Packet(opened, _) = inbound(&self.tables[1], &mut datagram, remote(0)) else {
                 panic!("a sealed datagram must open")

@@ -21,7 +21,8 @@ fn handshake(bencher: Bencher) {
 fn verify_chain(bencher: Bencher, signatures: usize) {
     let memberships = memberships();
     let (_, network) = &memberships[signatures - 1];
-    let (id, bytes) = (network.id(), network.chain.encode());
+    let id = network.id();
+    let bytes = network.chain.encode();
     assert_eq!(Chain::verify(&bytes, &id).as_ref(), Ok(&network.chain));
     bencher.counter(ItemsCount::new(1usize)).bench_local(|| Chain::verify(divan::black_box(&bytes), &id));
 }

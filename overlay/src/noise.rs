@@ -151,9 +151,11 @@ mod tests {
     use super::*;
 
     fn handshake() -> (Handshake, Handshake) {
-        let (a, b) = (StaticSecret::from([1; 32]), StaticSecret::from([2; 32]));
+        let a = StaticSecret::from([1; 32]);
+        let b = StaticSecret::from([2; 32]);
         let b_public = NoisePublicKey(x25519_dalek::PublicKey::from(&b).to_bytes());
-        let (network, psk) = (NetworkId([3; 16]), [4; 32]);
+        let network = NetworkId([3; 16]);
+        let psk = [4; 32];
         let side = |secret| SessionNoise { secret, network: &network, psk: &psk };
         let mut random = Random::new([5; 32]);
         (side(&a).initiator(&b_public, &mut random), side(&b).responder(&mut random))
@@ -175,7 +177,8 @@ mod tests {
             assert_eq!(initiator.read(&second[..i]), Err(NoiseError), "cut at {i}");
         }
         assert_eq!(initiator.read(&second).unwrap(), b"and I");
-        let (a, b) = (initiator.finish().unwrap(), responder.finish().unwrap());
+        let a = initiator.finish().unwrap();
+        let b = responder.finish().unwrap();
         assert_eq!(a.outbound_of_initiator, b.outbound_of_initiator);
         assert_eq!(a.outbound_of_responder, b.outbound_of_responder);
         assert_ne!(a.outbound_of_initiator, a.outbound_of_responder);

@@ -72,7 +72,9 @@ mod tests {
     #[test]
     fn agrees_with_a_set_over_random_walks() {
         let mut random = Random::new([1; 32]);
-        let (window, mut seen, mut highest) = (ReplayWindow::default(), BTreeSet::new(), 0u64);
+        let window = ReplayWindow::default();
+        let mut seen = BTreeSet::new();
+        let mut highest = 0u64;
         for _ in 0..200_000 {
             let step = random.u64() % 64;
             let leap = if random.u64().is_multiple_of(500) { random.u64() % 40_000 } else { step };

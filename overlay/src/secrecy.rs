@@ -135,7 +135,9 @@ mod tests {
 
     #[test]
     fn both_have_the_secret_and_a_lost_answer_is_sent_again() {
-        let (mut a, mut b, mut random) = (Secrecy::default(), Secrecy::default(), Random::new([1; 32]));
+        let mut a = Secrecy::default();
+        let mut b = Secrecy::default();
+        let mut random = Random::new([1; 32]);
         let key = a.ask(&mut random, now());
         let lost = b.answer(&key, &mut random).unwrap();
         assert!(b.latest().is_none(), "b cannot know yet that a has it");
@@ -151,7 +153,9 @@ mod tests {
 
     #[test]
     fn the_secret_in_use_survives_unfinished_exchanges() {
-        let (mut a, mut b, mut random) = (Secrecy::default(), Secrecy::default(), Random::new([1; 32]));
+        let mut a = Secrecy::default();
+        let mut b = Secrecy::default();
+        let mut random = Random::new([1; 32]);
         let (id, ciphertext) = b.answer(&a.ask(&mut random, now()), &mut random).unwrap();
         assert!(a.take_answer(id, &ciphertext) && b.named(id).is_some());
         for _ in 0..KEM_ANSWERS_MAX - 1 {
@@ -166,7 +170,9 @@ mod tests {
 
     #[test]
     fn an_invalid_key_or_a_mismatched_answer_yields_no_secret() {
-        let (mut a, mut b, mut random) = (Secrecy::default(), Secrecy::default(), Random::new([1; 32]));
+        let mut a = Secrecy::default();
+        let mut b = Secrecy::default();
+        let mut random = Random::new([1; 32]);
         for key in [vec![], vec![0; 1183], vec![0xff; 1184], vec![0; 1185]] {
             assert!(b.answer(&key, &mut random).is_none(), "{} bytes", key.len());
         }
@@ -182,15 +188,17 @@ mod tests {
     /// including the ephemeral ones.
     #[test]
     fn all_x25519_keys_and_the_network_secret_do_not_reveal_the_session_keys() {
-        let (a, b) = (StaticSecret::from([1; 32]), StaticSecret::from([2; 32]));
+        let a = StaticSecret::from([1; 32]);
+        let b = StaticSecret::from([2; 32]);
         let to = NoisePublicKey(PublicKey::from(&b).to_bytes());
-        let (network, secret) = (NetworkId([3; 16]), NetworkSecret::new(1, [4; 32]));
+        let network = NetworkId([3; 16]);
+        let secret = NetworkSecret::new(1, [4; 32]);
         let psk = secret.psk();
         let side = |secret| SessionNoise { secret, network: &network, psk: &psk };
         let handshake = |of_initiator: &[u8; 32], of_responder: &[u8; 32]| {
             let mut random = Random::new([5; 32]);
-            let (mut initiator, mut responder) =
-                (side(&a).initiator(&to, &mut random), side(&b).responder(&mut random));
+            let mut initiator = side(&a).initiator(&to, &mut random);
+            let mut responder = side(&b).responder(&mut random);
             responder.read(&initiator.write(b"").unwrap()).unwrap();
             responder.set_psk(of_responder);
             let response = responder.write(b"").unwrap();

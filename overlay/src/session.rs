@@ -276,7 +276,8 @@ mod tests {
 
     #[test]
     fn suites_have_different_keys() {
-        let ((a, _), (_, b)) = (pair(Suite::ChaCha20Poly1305), pair(Suite::Aes256Gcm));
+        let (a, _) = pair(Suite::ChaCha20Poly1305);
+        let (_, b) = pair(Suite::Aes256Gcm);
         assert_eq!(open(&b, &sealed(&a, b"x")), Err(SessionError::Forged));
     }
 

@@ -121,7 +121,8 @@ impl Identity {
     /// [`StateError::Malformed`].
     pub fn decode(bytes: &[u8]) -> Result<Self, StateError> {
         let form: IdentityForm = cbor::decode(bytes)?;
-        let (signing, noise): ([u8; 32], [u8; 32]) = (form.signing.into(), form.noise.into());
+        let signing: [u8; 32] = form.signing.into();
+        let noise: [u8; 32] = form.noise.into();
         Ok(Self {
             signing: SigningKey::from_bytes(&signing),
             noise: noise.into(),
@@ -376,7 +377,8 @@ mod tests {
     fn network() -> (Identity, Network) {
         let identity = Identity::generate([1; 32]);
         let range = "10.7.0.0/16".parse().unwrap();
-        let (name, node) = ("home".parse().unwrap(), "a".parse().unwrap());
+        let name = "home".parse().unwrap();
+        let node = "a".parse().unwrap();
         let network = found(name, node, range, &identity, 1_800_000_000, [2; 32]);
         (identity, network)
     }

@@ -228,7 +228,8 @@ impl Run {
         let Some(transport) = self.transport.filter(|_| self.count > 1 || self.is_checksum_offloaded) else {
             return Offload::NONE;
         };
-        let (checksum, kind) = (transport.partial_checksum(), transport.segment_kind(&self.packet));
+        let checksum = transport.partial_checksum();
+        let kind = transport.segment_kind(&self.packet);
         let segments = Segments { kind, size: self.size as u16, headers: transport.headers as u16 };
         Offload { checksum: Some(checksum), segments: (self.count > 1).then_some(segments) }
     }

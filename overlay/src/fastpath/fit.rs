@@ -54,7 +54,8 @@ pub(super) const MALFORMED: Outbound = Outbound::Drop(DropReason::MalformedPacke
 
 /// Chooses the form in which a packet or superpacket fits the path.
 pub(super) fn fit(offload: Offload, parsed: Packet, packet: &mut [u8], mtu: Room) -> Result<Form, Outbound> {
-    let (longest, whole) = (usize::from(mtu.length), usize::from(mtu.whole));
+    let longest = usize::from(mtu.length);
+    let whole = usize::from(mtu.whole);
     if offload.segments.is_some() {
         let split = Segmenter::of(offload, parsed, packet).ok_or(MALFORMED)?;
         return if split.longest() <= whole { Ok(Form::Segments(split)) } else { fit_split(split, mtu) };

@@ -73,7 +73,8 @@ mod tests {
     use super::*;
 
     fn packet(length: usize, place: u16) -> Vec<u8> {
-        let (l, p) = ((length as u16).to_be_bytes(), place.to_be_bytes());
+        let l = (length as u16).to_be_bytes();
+        let p = place.to_be_bytes();
         let head = [0x45, 0, l[0], l[1], 0x12, 0x34, p[0], p[1], 64, 17, 0, 0, 10, 7, 0, 1, 10, 7, 0, 2];
         head.into_iter().chain((HEADER..length).map(|n| (n % 251) as u8)).collect()
     }

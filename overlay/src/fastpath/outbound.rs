@@ -183,7 +183,8 @@ fn seal_pieces(
     let counters = way.session.take_counters(count as u64 * step);
     let first = counters.map_err(|_| Outbound::Stage(way.session.peer))?;
     for number in 0..count {
-        let (counter, length) = (first + number as u64 * step, length(number));
+        let counter = first + number as u64 * step;
+        let length = length(number);
         if goes_in_halves(length, way.mtu) {
             seal_halves(way, kind, counter, length, |into| write(number, into), batches, send)?;
             continue;

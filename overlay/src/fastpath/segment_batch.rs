@@ -201,7 +201,8 @@ mod tests {
 
     /// Adds datagrams, each given as port and length. Returns the batches that were sent, each as its port and lengths.
     fn sent(datagrams: &[(u16, usize)]) -> Vec<(u16, Vec<usize>)> {
-        let (mut batches, mut sent) = (SegmentBatches::new(), vec![]);
+        let mut batches = SegmentBatches::new();
+        let mut sent = vec![];
         let mut send = |segment_batch: &SegmentBatch| {
             let port = segment_batch.remote().address().unwrap().port();
             sent.push((port, segment_batch.datagrams().map(<[u8]>::len).collect()));
@@ -243,7 +244,8 @@ mod tests {
 
     #[test]
     fn each_datagram_is_prefixed_with_its_label() {
-        let (mut batches, mut bytes) = (SegmentBatches::new(), vec![]);
+        let mut batches = SegmentBatches::new();
+        let mut bytes = vec![];
         let to = Destination { label: Some(0x0102), ..to(1) };
         for _ in 0..2 {
             batches.slot(to, 40, &mut |_| {}).unwrap().fill(7);

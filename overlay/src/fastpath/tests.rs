@@ -46,7 +46,8 @@ impl Pair {
     }
 
     fn outbound_with(&self, offload: Offload, packet: &[u8]) -> (Outbound, Vec<(Remote, Vec<u8>)>) {
-        let (mut batches, mut sent) = (SegmentBatches::new(), vec![]);
+        let mut batches = SegmentBatches::new();
+        let mut sent = vec![];
         let mut send = |segment_batch: &SegmentBatch| {
             sent.extend(
                 segment_batch.datagrams().map(|datagram| (segment_batch.remote(), datagram.to_vec())),
@@ -111,7 +112,8 @@ fn a_sealed_packet_opens_unchanged() {
 fn both_sides_count_packets_and_their_bytes() {
     let mut pair = Pair::new();
     let counted = |lab: &Lab| {
-        let (sender, receiver) = (lab.peer(0, 1).unwrap(), lab.peer(1, 0).unwrap());
+        let sender = lab.peer(0, 1).unwrap();
+        let receiver = lab.peer(1, 0).unwrap();
         [sender.tx_bytes, receiver.rx_bytes, sender.tx_packets, receiver.rx_packets]
     };
     let before = counted(&pair.lab);
@@ -378,7 +380,8 @@ fn a_superpacket_is_segmented_and_coalesced_again() {
                 counted,
                 "each segment must count as a packet"
             );
-            let (mut bytes, mut coalescer) = (vec![], Coalescer::with_room_for(64, Joins::Tcp));
+            let mut bytes = vec![];
+            let mut coalescer = Coalescer::with_room_for(64, Joins::Tcp);
             for (_, datagram) in sent {
                 let begin = bytes.len();
                 bytes.extend(datagram);
@@ -436,11 +439,9 @@ fn invalid_offload_metadata_drops_the_packet() {
 #[test]
 fn checksum_offload_requires_a_known_checksum() {
     let pair = Pair::new();
-    let [icmp, cut] = [packet(pair.a[0], pair.b[0], b"other"), {
-        let mut cut = packet(pair.a[0], pair.b[0], b"short");
-        cut[9] = 6;
-        cut
-    }];
+    let icmp = packet(pair.a[0], pair.b[0], b"other");
+    let mut cut = packet(pair.a[0], pair.b[0], b"short");
+    cut[9] = 6;
     for plaintext in [icmp, cut] {
         let outcome = pair.inbound(&pair.sealed(PlaintextKind::ChecksumOffloaded, &plaintext));
         assert_eq!(outcome, Inbound::Drop(DropReason::MalformedPacket));

@@ -62,7 +62,8 @@ impl Sealer<'_> {
         let Some((link, parsed)) = ip_packet(frame, self.from.is_ethernet) else {
             return self.opaque(offload, frame);
         };
-        let (offload, room) = (offload.shifted(-(link as i16)), room(self.way.mtu, link));
+        let offload = offload.shifted(-(link as i16));
+        let room = room(self.way.mtu, link);
         let (link, packet) = frame.split_at_mut(link);
         if room.is_measured && is_syn(&parsed, packet) {
             clamp_mss(&parsed, packet, room.whole, offload.checksum.is_none());
@@ -110,7 +111,8 @@ impl Sealer<'_> {
         let first = self.way.session.take_counters(count as u64 * step).map_err(|_| OFFLINE)?;
         let mut bytes = 0;
         for number in 0..count {
-            let (counter, length) = (first + number as u64 * step, link.len() + length(number));
+            let counter = first + number as u64 * step;
+            let length = link.len() + length(number);
             let write = |into: &mut [u8]| {
                 into[..link.len()].copy_from_slice(link);
                 write(number, &mut into[link.len()..]);

@@ -29,7 +29,8 @@ impl HandshakeLimiter {
         let Some((_, key)) = keys.iter().find(|(id, key)| *id == LINK_ID && message.passes(key)) else {
             return Verdict::Refuse(DropReason::BadMac1);
         };
-        let (seen, prefix) = (&self.counts.link, Prefix::of_remote(remote));
+        let seen = &self.counts.link;
+        let prefix = Prefix::of_remote(remote);
         let verdict = |may| if may { Verdict::Admit } else { Verdict::Refuse(DropReason::HandshakeFlood) };
         match (message.stage, message.body.len()) {
             (1, FIRST_BODY_LENGTH) | (3, FIRST_BODY_LENGTH..) => {}

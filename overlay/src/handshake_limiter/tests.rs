@@ -135,7 +135,8 @@ fn a_flood_without_cookies_does_not_block_senders_with_cookies() {
 #[test]
 fn a_flood_with_cookies_does_not_block_rekeys() {
     let mut f = Fixture::new();
-    let (neighbour, victim) = ("192.0.2.1:6", f.cookie(VICTIM, 0));
+    let neighbour = "192.0.2.1:6";
+    let victim = f.cookie(VICTIM, 0);
     let cookie = f.cookie(neighbour, 0);
     for _ in 0..1000 {
         f.attempt(neighbour, Some(&cookie), false);

@@ -190,7 +190,8 @@ impl Rendezvous {
         self.pings.clear();
         let mut pings = vec![];
         for server in servers {
-            let (transaction, id) = (random.bytes(), random.bytes::<NODE_ID_LENGTH>());
+            let transaction = random.bytes();
+            let id = random.bytes::<NODE_ID_LENGTH>();
             self.pings.insert(transaction, server);
             pings.push((self.remote(server), write_ping(transaction, &id)));
         }

@@ -10,7 +10,8 @@ struct Fixture {
 
 fn fixture() -> Fixture {
     let founder = Identity::generate([1; 32]);
-    let (name, node) = ("home".parse().unwrap(), "a".parse().unwrap());
+    let name = "home".parse().unwrap();
+    let node = "a".parse().unwrap();
     let network = found(name, node, "10.7.0.0/24".parse().unwrap(), &founder, NOW, [2; 32]);
     Fixture { founder, network }
 }
@@ -44,7 +45,8 @@ fn a_founder_is_admin_and_owns_the_first_address() {
 #[test]
 fn the_lower_serial_keeps_address_and_name_in_any_order() {
     let f = fixture();
-    let (b, c) = (f.member(3, "b", 9, 5), f.member(4, "b", 9, 6));
+    let b = f.member(3, "b", 9, 5);
+    let c = f.member(4, "b", 9, 6);
     for order in [[&b, &c], [&c, &b]] {
         let mut membership = Members::new(f.network.clone());
         order.into_iter().for_each(|chain| assert!(membership.note_chain(chain.clone())));
@@ -72,7 +74,8 @@ fn a_revoked_node_owns_nothing_and_only_the_root_revokes_admins() {
     let mut membership = Members::new(f.network.clone());
     let b = f.member(3, "b", 9, 5);
     membership.note_chain(b.clone());
-    let (founder, node) = (f.founder.node(), b.claims().node);
+    let founder = f.founder.node();
+    let node = b.claims().node;
     membership.note_revocation(founder, node, false);
     assert!(!membership.is_revoked(&f.network.chain), "a member must not be able to revoke an admin");
     membership.note_revocation(node, founder, false);
@@ -102,7 +105,8 @@ fn addresses_inside_the_mesh_are_no_candidates() {
 #[test]
 fn credentials_with_equal_serials_resolve_the_same_in_any_order() {
     let f = fixture();
-    let (one, other) = (f.member(7, "b", 7, 5), f.member(7, "b", 8, 5));
+    let one = f.member(7, "b", 7, 5);
+    let other = f.member(7, "b", 8, 5);
     let known = |chains: [&Chain; 2]| {
         let mut members = Members::new(f.network.clone());
         for chain in chains {

@@ -239,7 +239,8 @@ impl Access {
     pub(super) fn handle_inventory(&mut self, placement: Placement, random: &mut Random) {
         self.is_inventory_old = false;
         let has_new_results = self.rego.handle_inventory(&placement.inventory);
-        let (before, document) = (self.enforcement.take(), &self.policy.document);
+        let before = self.enforcement.take();
+        let document = &self.policy.document;
         self.enforcement = Some(match before {
             Some(before) if !has_new_results && before.is_for(document, &placement) => before,
             _ => Enforcement::new(document.clone(), placement, self.rego.results(), before, random),

@@ -107,7 +107,8 @@ impl Budgets {
         };
         let mut wants: Vec<(i64, NodeId)> = self.shares.iter_mut().map(want).collect();
         wants.sort_unstable();
-        let (mut rest, mut others) = (self.total(), wants.len() as i64);
+        let mut rest = self.total();
+        let mut others = wants.len() as i64;
         let mut parts = Vec::with_capacity(wants.len());
         for (want, node) in wants {
             let fair = rest / others.max(1);

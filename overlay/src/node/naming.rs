@@ -214,7 +214,8 @@ impl Naming {
 
     /// Publishes a record of this node without labels.
     fn publish_record(&mut self, content: Content, key: Key, ttl_s: u32) {
-        let (content, labels) = (Box::new(content), BTreeMap::new());
+        let content = Box::new(content);
+        let labels = BTreeMap::new();
         self.outputs.push_back(NamingOutput::Publish { content, key, ttl_s, labels });
     }
 }

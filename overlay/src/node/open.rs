@@ -70,7 +70,8 @@ impl Node {
     ) -> Result<(), CommandError> {
         let current = self.admission()?;
         self.membership.must_be_admin()?;
-        let (is_open, limit) = (is_open.unwrap_or(current.is_open), limit.unwrap_or(current.limit));
+        let is_open = is_open.unwrap_or(current.is_open);
+        let limit = limit.unwrap_or(current.limit);
         self.publish_settings(&Settings { is_open, limit, ..self.membership.settings().clone() }, now)
     }
 
@@ -177,8 +178,11 @@ impl Node {
 
     /// Forgets unlisted peers that have had no session twice in a row, or whose lease has ended.
     fn forget_absent(&mut self, now: Instant) {
-        let (members, peers, unix_s) = (self.membership.members(), &self.transport.peers, self.unix_s(now));
-        let (before, mut gone) = (std::mem::take(&mut self.sweep.absent), vec![]);
+        let members = self.membership.members();
+        let peers = &self.transport.peers;
+        let unix_s = self.unix_s(now);
+        let before = std::mem::take(&mut self.sweep.absent);
+        let mut gone = vec![];
         // A contact whose credential we do not know yet may be our only way into the network. But if stored contacts
         // leave no room for a newcomer, we would stay alone forever.
         let keeps_contacts = peers.is_alone() && self.directory.unlisted_count() < UNLISTED_PEERS_MAX;

@@ -155,11 +155,12 @@ impl Node {
         }
         if self.access.needs_inventory() {
             let mut inventory = self.inventory();
-            let (document, zone) = (&self.policy().document, self.naming.zone());
+            let document = &self.policy().document;
+            let zone = self.naming.zone();
             let all = document.names_all_services().then(|| zone.services.keys()).into_iter().flatten();
             document.services().chain(all).for_each(|name| add_service(&mut inventory, zone, name));
-            let (exit, routers) =
-                (self.exit().map_or(own, |exit| exit.node), self.membership.members().routers());
+            let exit = self.exit().map_or(own, |exit| exit.node);
+            let routers = self.membership.members().routers();
             self.access
                 .handle_inventory(Placement { inventory, own, exit, routers, has_etcd }, &mut self.random);
             self.reserve_names();
@@ -202,7 +203,8 @@ impl Node {
 
     fn publish_chunks(&mut self, chunks: Vec<PolicyChunk>, now: Instant) {
         for chunk in chunks {
-            let (number, by) = (chunk.number, Box::new(self.membership.members().own().clone()));
+            let number = chunk.number;
+            let by = Box::new(self.membership.members().own().clone());
             let content = Content::Policy { chunk, by };
             if let Ok(record) = content.sign(number, self.unix_s(now), &self.identity.signing, None) {
                 self.with_directory(|directory, context| directory.put(record, content, context, now), now);

@@ -44,7 +44,8 @@ impl Node {
     /// `document` contains the rules of `files`.
     #[must_use]
     pub fn policy_warnings(&self, files: &PolicyFiles, document: &Document, now: Instant) -> Vec<String> {
-        let (needed, has_rego) = (document.revision(), !files::rego(files).is_empty());
+        let needed = document.revision();
+        let has_rego = !files::rego(files).is_empty();
         let is_ahead = self.access.required() > Some(self.unix_s(now).saturating_add(CLOCK_SKEW_S));
         let obstacle = |machine: &MachinePolicy| {
             let revision = machine.revision.unwrap_or(Revision::OLDEST_SUPPORTED);

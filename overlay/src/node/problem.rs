@@ -82,7 +82,8 @@ impl Node {
 
     /// Peers that refuse a session with us.
     fn refusals(&self, now: Instant) -> Vec<String> {
-        let (mut revoked, mut outdated) = (vec![], vec![]);
+        let mut revoked = vec![];
+        let mut outdated = vec![];
         for peer in self.transport.peers.values() {
             match peer.refusal {
                 Some(HandshakeRefusal::Revoked) => revoked.push(self.name_of(&peer.node)),
@@ -143,7 +144,8 @@ impl Node {
 
     /// The reason, and the solution.
     fn words_apart(&self, names: &[Name], theirs: Revisions) -> (String, String) {
-        let (all, ours) = (listed(names), self.peering.initiator.revisions());
+        let all = listed(names);
+        let ours = self.peering.initiator.revisions();
         let supports = if names.len() == 1 { "supports" } else { "support" };
         let noun = if theirs.lowest() == theirs.highest() { "revision" } else { "revisions" };
         let is_ours_old = ours.is_outdated_by(theirs);
@@ -181,7 +183,8 @@ impl Node {
             }
         }
         let taken = holders.into_iter().map(|(holder, names)| {
-            let ([belongs, it], holder) = (number(&names), self.name_of(&holder));
+            let [belongs, it] = number(&names);
+            let holder = self.name_of(&holder);
             format!("The service {belongs} to {holder}, so others ignore the instances on this machine. Choose another name, or have {it} shared by {holder} or delegated to this machine by an admin.")
         });
         let machines = (!machines.is_empty()).then(|| {

@@ -191,7 +191,8 @@ impl Places {
     }
 
     fn free_address(&mut self, pool: Ipv4Net) -> Option<u32> {
-        let (first, mask) = (pool.network().to_bits(), pool.hostmask().to_bits());
+        let first = pool.network().to_bits();
+        let mask = pool.hostmask().to_bits();
         let free = (mask as usize + 1).saturating_sub(self.by_address.len());
         let skipped = (std::mem::take(&mut self.skipped) as usize).min(free / 2);
         let circle = (0..=mask).map(|step| first | (self.cursor.wrapping_add(step) & mask));

@@ -65,7 +65,8 @@ impl Settings {
     pub fn share(&self, admin: &NodeId, range: Ipv4Net, is_gone: impl Fn(&NodeId) -> bool) -> Option<Share> {
         let pool = pools(range).nth(self.pools.iter().position(|owner| owner == admin)?)?;
         let admins = || self.pools.iter().filter(|owner| !is_gone(owner));
-        let (rank, count) = (admins().position(|owner| owner == admin)? as u32, admins().count() as u32);
+        let rank = admins().position(|owner| owner == admin)? as u32;
+        let count = admins().count() as u32;
         let places = self.limit / count + u32::from(rank < self.limit % count);
         let places = places.min(pool.hostmask().to_bits() + 1);
         Some(Share { is_open: self.is_open, pool, places, listings: LISTED_MAX / count })

@@ -99,7 +99,8 @@ fn kill(count: u32, per_mille: u32) {
     let update = crowd.publish();
     crowd.run(MINUTE);
     let share = per_mille / 10;
-    let (alive, reached) = (crowd.alive(), crowd.reached(update));
+    let alive = crowd.alive();
+    let reached = crowd.reached(update);
     println!("| {count} | {share} % | {alive} | {part} | {took} | {reached} |");
 }
 

@@ -182,7 +182,8 @@ impl LargeNetwork {
     }
 
     fn can_reach(&self, a: u32, b: u32) -> bool {
-        let (low, high) = (u64::from(a.min(b)), u64::from(a.max(b)));
+        let low = u64::from(a.min(b));
+        let high = u64::from(a.max(b));
         let mixed = ((low << 32) | high).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(31);
         let drawn = mixed.wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 32;
         let is_blocked = drawn % 1000 < self.surroundings.blocked_per_mille;

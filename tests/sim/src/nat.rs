@@ -214,7 +214,8 @@ impl Nat {
         to: SocketAddr,
         now: Instant,
     ) -> Option<u16> {
-        let (first, count) = (*ports.start(), ports.len());
+        let first = *ports.start();
+        let count = ports.len();
         for _ in 0..RANDOM_TRIES {
             let port = first + self.random.below(count) as u16;
             if self.is_free(port, inner, to, now) {

@@ -169,7 +169,9 @@ impl Scenario {
     /// Random conditions with probabilities of at most `worst` per thousand.
     fn conditions(&mut self, worst: usize) -> Conditions {
         let mut chance = || self.random.below(2) as u32 * self.random.below(worst + 1) as u32;
-        let (loss, duplication, damage) = (chance(), chance(), chance());
+        let loss = chance();
+        let duplication = chance();
+        let damage = chance();
         let jitter = [0, 1, 20, 200][self.random.below(4)];
         Conditions {
             delay: self.random.duration(Duration::from_micros(200), Duration::from_millis(150)),

@@ -88,7 +88,8 @@ fn newcomers_get_neighbours_and_older_nodes_are_better_known() {
     assert_eq!(degrees[..3], [0, 0, 0], "every node must have enough neighbours: {degrees:?}");
     let known_by = crowd.known_by();
     let mean = |counts: &[usize]| counts.iter().sum::<usize>() as f64 / counts.len() as f64;
-    let (old, new) = (mean(&known_by[..300]), mean(&known_by[300..]));
+    let old = mean(&known_by[..300]);
+    let new = mean(&known_by[300..]);
     assert!(
         old > new && new > 5.0,
         "older nodes must be better known, and newcomers well enough: {old} {new}"

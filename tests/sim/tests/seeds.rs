@@ -55,7 +55,8 @@ fn play_all(test: &str, seeds: u64, run: Play) {
     if let Some(seed) = wish("HOPMESH_SIM_SEED") {
         return play(run, seed, true).unwrap_or_else(|why| panic!("{}", complaint(test, seed, &why)));
     }
-    let (seeds, next) = (wish("HOPMESH_SIM_SEEDS").unwrap_or(seeds), AtomicU64::new(0));
+    let seeds = wish("HOPMESH_SIM_SEEDS").unwrap_or(seeds);
+    let next = AtomicU64::new(0);
     let work = || {
         let mut failed = vec![];
         loop {

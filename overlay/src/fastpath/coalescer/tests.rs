@@ -43,7 +43,8 @@ fn packet(flow: Flow, identification: u16, sequence: u32, flags: u8, payload: &[
         ip.extend([0xfd, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2]);
         ip
     } else {
-        let ([high, low], [id_high, id_low]) = ((20 + length).to_be_bytes(), identification.to_be_bytes());
+        let [high, low] = (20 + length).to_be_bytes();
+        let [id_high, id_low] = identification.to_be_bytes();
         let mut ip = vec![0x45, 0, high, low, id_high, id_low, 0, 0, 64, protocol, 0, 0];
         ip.extend([10, 7, 0, 1, 10, 7, 0, 2]);
         sum_ipv4(&mut ip);
@@ -73,7 +74,8 @@ fn with(mut bytes: Vec<u8>, change: impl FnOnce(&mut [u8])) -> Vec<u8> {
 /// The packets and superpackets that are written for these packets, each with its offload information.
 fn merged(packets: &[(Vec<u8>, bool)]) -> Vec<(Offload, Vec<u8>)> {
     let mut coalescer = Coalescer::with_room_for(0, Joins::TcpAndUdp);
-    let (mut bytes, mut all) = (vec![], vec![]);
+    let mut bytes = vec![];
+    let mut all = vec![];
     for (packet, is_checksum_offloaded) in packets {
         bytes.extend([0xee; 16]);
         let range = bytes.len()..bytes.len() + packet.len();

@@ -27,7 +27,8 @@ impl Path {
 
     /// Sends a packet. Returns the result, and the packets that arrive at the other end, each with `is_checksum_offloaded`.
     fn cross(&self, offload: Offload, packet: &[u8]) -> (Outbound, Vec<(Vec<u8>, bool)>) {
-        let (mut batches, mut out) = (SegmentBatches::new(), vec![]);
+        let mut batches = SegmentBatches::new();
+        let mut out = vec![];
         let mut send = |segment_batch: &SegmentBatch| {
             assert_eq!(segment_batch.in_fragments(), self.mtu.is_narrow);
             for datagram in segment_batch.datagrams() {
@@ -104,7 +105,8 @@ fn stream(segments: &[(Vec<u8>, bool)]) -> Vec<u8> {
 fn a_packet_above_the_measured_mtu_is_rejected_with_that_mtu() {
     let path = Path::new(MEASURED);
     for family in [0, 1] {
-        let (a, b) = (path.pair.a[family], path.pair.b[family]);
+        let a = path.pair.a[family];
+        let b = path.pair.b[family];
         let header = if family == 0 { 20 } else { 40 };
         let mut forbids = packet(a, b, &vec![7; 1300 - header]);
         if family == 0 {
@@ -151,7 +153,8 @@ fn a_tcp_superpacket_is_segmented_to_the_path_mtu() {
 
 #[test]
 fn a_long_tcp_segment_is_split_until_the_path_is_measured() {
-    let (assumed, measured) = (Path::new(ASSUMED), Path::new(MEASURED));
+    let assumed = Path::new(ASSUMED);
+    let measured = Path::new(MEASURED);
     for family in [0, 1] {
         let payload: Vec<u8> = (0..8900).map(|n| (n % 249) as u8).collect();
         let mut whole = tcp(assumed.pair.a[family], assumed.pair.b[family], &payload);

@@ -44,7 +44,8 @@ impl Wired {
     }
 
     fn send(&self, at: usize, end: &WireEnd, offload: Offload, frame: &[u8]) -> (Outbound, Vec<Vec<u8>>) {
-        let (mut batches, mut sent) = (SegmentBatches::new(), vec![]);
+        let mut batches = SegmentBatches::new();
+        let mut sent = vec![];
         let mut send = |batch: &SegmentBatch| sent.extend(batch.datagrams().map(<[u8]>::to_vec));
         let outcome =
             outbound_wire(&self.tables(at), end, offload, &mut frame.to_vec(), &mut batches, &mut send);
@@ -59,7 +60,8 @@ impl Wired {
 
     /// The writes of machine 1 for one batch of datagrams.
     fn written(&self, datagrams: Vec<Vec<u8>>) -> Vec<(Port, Offload, Vec<u8>)> {
-        let (mut coalescer, mut bytes) = (Coalescer::with_room_for(8, Joins::Tcp), vec![]);
+        let mut coalescer = Coalescer::with_room_for(8, Joins::Tcp);
+        let mut bytes = vec![];
         for mut datagram in datagrams {
             let verdict = self.receive(&mut datagram);
             let (opened, buffer) = if let Inbound::Packet(opened, _) = verdict {
@@ -132,7 +134,8 @@ fn a_datagram_cannot_be_moved_to_another_wire_or_to_the_host() {
     let mut wired = Wired::new();
     let [end, _] = [0, 1].map(|number| wired.wire(0, number, false));
     let sent = wired.send(0, &end, Offload::NONE, b"x").1.remove(0);
-    let (mut other, mut host) = (sent.clone(), sent.clone());
+    let mut other = sent.clone();
+    let mut host = sent.clone();
     (other[2], host[1], host[15]) = (1, 0, 0);
     for mut forged in [other, host] {
         assert_eq!(wired.receive(&mut forged), Inbound::Drop(DropReason::Forged));
@@ -167,7 +170,8 @@ fn equal_flows_of_other_wires_or_stations_are_not_joined() {
 #[test]
 fn a_narrow_path_halves_frames_lowers_the_mss_and_reports_its_limit() {
     let mut wired = Wired { mtu: Mtu { length: 1280, is_measured: true, is_narrow: true }, ..Wired::new() };
-    let (from, to) = (address("fd00::1"), address("fd00::2"));
+    let from = address("fd00::1");
+    let to = address("fd00::2");
     for (number, link, longest) in [(1, vec![], 1280), (2, ethernet(2, 0), 2354)] {
         let end = wired.wire(0, number, !link.is_empty());
         let frame = |packet: &[u8]| [&link, packet].concat();

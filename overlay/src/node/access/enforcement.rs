@@ -44,7 +44,8 @@ impl Enforcement {
             Arc::new(Table::compile(document.clone(), placement.inventory.clone(), &[]).with_rego(rego));
         let flows =
             before.map_or_else(|| Arc::new(FlowTable::new([random.u64(), random.u64()])), |it| it.flows);
-        let (internet, keys) = (table.internet_behind(placement.exit), std::array::from_fn(|_| random.u64()));
+        let internet = table.internet_behind(placement.exit);
+        let keys = std::array::from_fn(|_| random.u64());
         Self {
             filter: Arc::new(Filter::new(table.clone(), internet, flows.clone(), keys)),
             unrestricted: unrestricted(&table, &placement),

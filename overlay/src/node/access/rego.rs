@@ -35,7 +35,8 @@ impl RegoCache {
 
     pub(super) fn handle_documents(&mut self, documents: PolicyFiles) {
         if *self.documents != documents {
-            let (documents, is_evaluating) = (Arc::new(documents), self.is_evaluating);
+            let documents = Arc::new(documents);
+            let is_evaluating = self.is_evaluating;
             *self = Self { documents, is_evaluating, has_new_results: true, ..Self::default() };
         }
     }
@@ -109,7 +110,9 @@ impl RegoCache {
 
     pub(super) fn problem(&self) -> Option<String> {
         self.results.iter().find_map(|((from, to), result)| {
-            let (error, from, to) = (result.ports.as_ref().err()?, from.label(), to.label());
+            let error = result.ports.as_ref().err()?;
+            let from = from.label();
+            let to = to.label();
             let effect = if from == to {
                 format!("grants nothing to {from}")
             } else {

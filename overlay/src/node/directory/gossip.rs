@@ -110,7 +110,8 @@ impl Directory {
     /// Handles a message about new records.
     pub(in crate::node) fn handle_gossip(&mut self, node: NodeId, message: &GossipMessage, now: Instant) {
         self.take_gossip_neighbours();
-        let (registry, passed_on) = (&self.registry, &self.gossip.passed_on);
+        let registry = &self.registry;
+        let passed_on = &self.gossip.passed_on;
         // If we hold a record, only its latest version counts, even if we have forwarded others.
         let is_others = |have: &HaveEntry| registry.by_hashes(&[have.key]).is_empty();
         let holds = |have: &HaveEntry| registry.holds(have) || (is_others(have) && passed_on.knows(have));

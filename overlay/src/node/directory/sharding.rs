@@ -160,7 +160,8 @@ impl Directory {
 
     /// A peer has the same records as we have in the shard that both hold.
     pub(super) fn note_known(&mut self, share: ShardReport, now: Instant) {
-        let (part, before) = (self.registry.part(), self.shares.known);
+        let part = self.registry.part();
+        let before = self.shares.known;
         let known = &mut self.shares.known;
         if *known == part && !self.shares.is_assumed {
             return;

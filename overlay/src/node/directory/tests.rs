@@ -99,7 +99,8 @@ fn sent(outputs: Vec<DirectoryOutput>) -> Vec<(NodeId, Message)> {
 }
 
 fn lease_of(owner: &Identity, name: &str) -> Record {
-    let (node, name) = (owner.node(), name.parse().unwrap());
+    let node = owner.node();
+    let name = name.parse().unwrap();
     let content = Content::AppRecord { node, name, value: b"x".to_vec(), is_leased: true };
     let lease = Lease { sequence: 1, not_before_s: UNIX_S, ttl_s: 60, labels: BTreeMap::new() };
     content.sign_lease(lease, &owner.signing).unwrap()
@@ -108,10 +109,12 @@ fn lease_of(owner: &Identity, name: &str) -> Record {
 #[test]
 fn a_new_record_is_applied_and_forwarded_and_a_duplicate_is_neither() {
     let mut bench = Bench::new();
-    let (b, c) = (bench.connect(4, "b"), bench.connect(5, "c"));
+    let b = bench.connect(4, "b");
+    let c = bench.connect(5, "c");
     let record = lease_of(&b, "hub/x");
     let receive = |bench: &mut Bench, from: &Identity| {
-        let (bytes, from) = (record.bytes().to_vec(), Some(from.node()));
+        let bytes = record.bytes().to_vec();
+        let from = Some(from.node());
         bench.input(|directory, context, now| directory.handle_record(&bytes, Some(0), from, context, now));
         bench.outputs()
     };

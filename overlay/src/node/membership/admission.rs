@@ -189,7 +189,8 @@ impl Membership {
 
     /// The requested name and the number of the address, which no other public member has.
     fn public_name(&self, verified: &Verified, address: Ipv4Addr, context: &Context<'_>) -> Name {
-        let (node, number) = (verified.applicant.node, (address & self.members.range().hostmask()).to_bits());
+        let node = verified.applicant.node;
+        let number = (address & self.members.range().hostmask()).to_bits();
         let name = verified.name.numbered(number);
         let is_free = context.naming.user_of_name(&name, &self.members).is_none_or(|user| user == node);
         if is_free && !self.policy_names.contains(&name) {

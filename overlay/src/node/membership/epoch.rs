@@ -258,7 +258,8 @@ impl Membership {
         let content = Content::Epoch { epoch, by: Box::new(self.members.own().clone()) };
         match content.sign(number, context.unix_s, &context.identity.signing, None) {
             Ok(record) => {
-                let (record, content) = (Box::new(record), Box::new(content));
+                let record = Box::new(record);
+                let content = Box::new(content);
                 self.push(MembershipOutput::Put { record, content });
             }
             Err(_) => self.count_drop(DropReason::Record),
@@ -307,7 +308,8 @@ impl Membership {
         }
         self.epochs.sent_at.insert(node, now);
         let current = self.members.network.secrets.current();
-        let (epoch, secret) = (current.epoch(), (*current.bytes()).into());
+        let epoch = current.epoch();
+        let secret = (*current.bytes()).into();
         let message = Message::Epoch(EpochMessage::Secret { epoch, secret });
         self.push(MembershipOutput::SendSecret { to: node, message });
     }

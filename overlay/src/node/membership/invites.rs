@@ -130,7 +130,8 @@ impl Membership {
             _ => return Err(CommandError::TooManyTags),
         }
         let own = self.members.own();
-        let (tags, services) = (request.tags.clone(), request.services.clone());
+        let tags = request.tags.clone();
+        let services = request.services.clone();
         let mut claims =
             Claims { tags, services, prefixes: vec![], former_name: None, ..own.claims().clone() };
         claims.name = request.name.clone().unwrap_or(claims.name);

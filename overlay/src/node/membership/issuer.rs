@@ -164,14 +164,16 @@ impl Membership {
         seed: &[u8; 32],
         context: &Context<'_>,
     ) -> Option<(Handshake, Vec<u8>)> {
-        let (psk, network) = (wire::invite::psk(&self.secret_of(&message.invite)?), self.members.id());
+        let psk = wire::invite::psk(&self.secret_of(&message.invite)?);
+        let network = self.members.id();
         let noise = EnrolmentNoise {
             secret: &context.identity.noise,
             network: &network,
             invite: &message.invite,
             psk: &psk,
         };
-        let (way, conversation) = (way.bytes(), message.conversation.to_le_bytes());
+        let way = way.bytes();
+        let conversation = message.conversation.to_le_bytes();
         let half = |label: &[u8]| mac::mac(seed, &[label, &message.invite.0, &conversation, first, &way]);
         let mut ephemeral = [0; 32];
         ephemeral[..16].copy_from_slice(&half(b"1"));
@@ -235,7 +237,8 @@ impl Membership {
         let keys = handshake.finish().ok()?;
         let Request { node, binding, name, name_is_firm } = request;
         let joiner = Joiner { node, noise_key, binding, name, name_is_firm };
-        let (invite, conversation) = (message.invite, message.conversation);
+        let invite = message.invite;
+        let conversation = message.conversation;
         let was_used = self.invites.iter().any(|i| i.id == invite && i.used_by.is_some());
         let chain = match self.admit_joiner(&invite, &joiner, context) {
             Ok(chain) => Box::new(chain),
@@ -257,7 +260,8 @@ impl Membership {
             self.note_used(invite, None, now);
         } else {
             self.push(MembershipOutput::InvitesChanged);
-            let (file, bytes) = (StateFile::Invites, self.encoded_invites());
+            let file = StateFile::Invites;
+            let bytes = self.encoded_invites();
             self.push(MembershipOutput::WriteFirst { file, bytes });
             self.note_used(invite, Some(Waiting { ticket: None, conversation, keys, chain, way }), now);
         }
@@ -458,7 +462,8 @@ impl Membership {
             Way::Straight(remote) => remote.candidate(),
             Way::Through { .. } => None,
         };
-        let (node, noise_key) = (claims.node, claims.noise_key);
+        let node = claims.node;
+        let noise_key = claims.noise_key;
         self.push(MembershipOutput::Admitted { node, noise_key, candidate });
     }
 

@@ -65,8 +65,8 @@ impl Membership {
         }
         let chain = self.members.own();
         let Claims { not_before_s, expires_s, roles, name, .. } = chain.claims();
-        let (left_s, life_s) =
-            (expires_s.saturating_sub(context.unix_s), expires_s.saturating_sub(*not_before_s));
+        let left_s = expires_s.saturating_sub(context.unix_s);
+        let life_s = expires_s.saturating_sub(*not_before_s);
         let lacks_listing = listing == Some(Listing::Publisher) && roles.admission == Admission::Unlisted;
         let is_void = self.members.signer_is_revoked(chain);
         let is_news =

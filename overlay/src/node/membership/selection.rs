@@ -78,7 +78,8 @@ impl Membership {
     /// unchanged.
     fn label_of<'a>(&self, selector: &'a str) -> &'a str {
         let mut labels = selector.splitn(3, '.');
-        let (label, network) = (labels.next(), labels.next());
+        let label = labels.next();
+        let network = labels.next();
         let is_ours =
             network.is_some_and(|network| network.eq_ignore_ascii_case(self.members.network.name.as_str()));
         label.filter(|_| is_ours).unwrap_or(selector)

@@ -272,7 +272,8 @@ fn a_member_asks_an_admin_for_its_new_name() {
 fn a_revoked_node_is_reinstated_when_the_admin_that_revoked_it_is_revoked() {
     let mut founder = Bench::founder();
     let mut member = Bench::member_of(&mut founder, "b");
-    let (admin, node) = (founder.identity.node(), member.identity.node());
+    let admin = founder.identity.node();
+    let node = member.identity.node();
     let is_new = |outputs: Vec<MembershipOutput>| {
         matches!(outputs[..], [MembershipOutput::RoutesChanged, MembershipOutput::RevocationChanged])
     };

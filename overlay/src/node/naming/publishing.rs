@@ -274,7 +274,8 @@ impl Naming {
         }
         let ttl_s_min = if around.own().roles.is_public() { PUBLIC_TTL_S_MIN } else { 0 };
         for (version, offered) in self.publishing.instances_of(name) {
-            let (published, ttl_s) = (&offered.published, offered.published.ttl_s.max(ttl_s_min));
+            let published = &offered.published;
+            let ttl_s = offered.published.ttl_s.max(ttl_s_min);
             let key = key_of_service(node, name, version);
             let content = content_of(node, published, offered.is_healthy);
             let says_it = |record: &Record| {

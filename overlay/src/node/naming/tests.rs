@@ -176,7 +176,8 @@ impl World {
 
     /// Applies another member's claim to a name.
     fn claim(&mut self, owner: &Identity, text: &str) {
-        let (node, name) = (owner.node(), name(text));
+        let node = owner.node();
+        let name = name(text);
         let key = key_of_claim(node, &name);
         let content = Content::Claim { node, name, sharing: Sharing::Owner };
         self.apply(owner, &content, &key, 3600, BTreeMap::new());
@@ -193,7 +194,8 @@ impl World {
     }
 
     fn run_step(&mut self) -> bool {
-        let (was_asked, has_agreement) = (self.was_asked, self.has_agreement);
+        let was_asked = self.was_asked;
+        let has_agreement = self.has_agreement;
         let facts = Facts {
             unix_s: UNIX_S,
             known: self.known,

@@ -73,7 +73,8 @@ fn a_replayed_initiation_is_dropped_without_an_answer() {
     world.run(Duration::from_millis(25));
     let is_initiation = |bytes: &&Vec<u8>| matches!(Datagram::parse(bytes), Some(Datagram::Initiation(_)));
     let initiations: Vec<Vec<u8>> = world.sent.iter().filter(is_initiation).cloned().collect();
-    let (sent, remote) = (world.sent.len(), Remote::udp(([198, 51, 100, 9], 7).into()));
+    let sent = world.sent.len();
+    let remote = Remote::udp(([198, 51, 100, 9], 7).into());
     for at in [0, 1] {
         world.machines[at].outputs.clear();
         for initiation in &initiations {

@@ -255,7 +255,8 @@ fn nobody_changes_or_deletes_the_records_of_others() {
     let mut lab = Lab::with(&["b", "c"]);
     put(&mut lab, 1, "hub/door", "open", None).unwrap();
     lab.run(SECOND);
-    let (b, c) = (lab.id(1), lab.id(2));
+    let b = lab.id(1);
+    let c = lab.id(2);
     let [of_b, of_c] = [1, 2].map(|at| lab.machines[at].identity().signing.clone());
     let tombstone_s = Kind::AppRecord.tombstone_s().unwrap();
     for (payload, ttl_s) in [(vec![0x41, b'x'], 0), (vec![], tombstone_s)] {
@@ -325,7 +326,8 @@ fn find(lab: &mut Lab, at: usize, text: &str) -> Vec<(String, String)> {
 #[test]
 fn in_a_large_network_each_node_holds_a_shard_and_looks_up_the_rest() {
     let mut lab = sharding::machines();
-    let (machines, each) = (sharding::MACHINES, 10);
+    let machines = sharding::MACHINES;
+    let each = 10;
     for (at, n) in (0..machines).flat_map(|at| (0..each).map(move |n| (at, n))) {
         let ttl_s = (n % 2 == 0).then_some(3600);
         put(&mut lab, at, &format!("hub/{at}/{n}"), "x", ttl_s).unwrap();

@@ -108,7 +108,8 @@ fn an_attestation_survives_its_admins_absence_and_restarts() {
     (1..3).for_each(|at| lab.restart(at));
     lab.run(60 * SECOND);
     assert!(all_see(&lab, 2, OwnershipBasis::Attested));
-    let (a, c) = (lab.id(0), lab.id(2));
+    let a = lab.id(0);
+    let c = lab.id(2);
     assert!((0..3).all(|at| attestations(&lab, at) == [(a, name("web"), c)]));
     lab.run(40 * SECOND);
     (0..3).for_each(|at| lab.machines[at].is_up = false);
@@ -143,7 +144,8 @@ fn a_withdrawn_name_is_free_at_once_and_attested_for_its_next_owner() {
     claim_anyway(&mut lab, 2);
     lab.run(6 * SECOND);
     assert!(all_see(&lab, 1, OwnershipBasis::Attested), "the former owner must not regain the name");
-    let (a, b) = (lab.id(0), lab.id(1));
+    let a = lab.id(0);
+    let b = lab.id(1);
     assert!(
         (0..3).all(|at| attestations(&lab, at) == [(a, name("web"), b)]),
         "only the latest attestation must remain"
@@ -173,7 +175,9 @@ fn the_second_admin_attests_while_the_first_is_offline_and_one_attestation_suffi
     let d = add_admin(&mut lab, "d");
     publish(&mut lab, 2, web()).unwrap();
     lab.run(20 * SECOND);
-    let (a, c, d_id) = (lab.id(0), lab.id(2), lab.id(d));
+    let a = lab.id(0);
+    let c = lab.id(2);
+    let d_id = lab.id(d);
     assert_eq!(
         attestations(&lab, 2),
         [(a, name("web"), c)],

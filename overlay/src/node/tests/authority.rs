@@ -90,7 +90,8 @@ fn only_the_root_key_replaces_credentials_signed_by_it() {
 #[test]
 fn no_admin_gives_away_the_name_or_address_of_another() {
     let mut lab = Lab::with_two_admins();
-    let (founder, own) = (lab.view(FOUNDER).own, own_chain(&lab, ADMIN));
+    let founder = lab.view(FOUNDER).own;
+    let own = own_chain(&lab, ADMIN);
     let eve = Identity::generate([66; 32]);
     let claims = Claims {
         node: eve.node(),
@@ -123,7 +124,8 @@ fn a_revoked_admin_cannot_revoke_members() {
     lab.run(2 * SECOND);
     lab.command(FOUNDER, |node, now| node.revoke("b", now)).unwrap();
     lab.run(2 * SECOND);
-    let (member, by) = (lab.id(MEMBER), Box::new(own_chain(&lab, ADMIN)));
+    let member = lab.id(MEMBER);
+    let by = Box::new(own_chain(&lab, ADMIN));
     spread(&mut lab, &Content::Revocation { node: member, by, by_root: false }, 1);
     assert!(lab.connected(FOUNDER, MEMBER) && lab.connected(MEMBER, FOUNDER));
     assert!(!lab.view(MEMBER).is_revoked);
@@ -146,7 +148,8 @@ fn a_revoked_admin_cannot_permanently_expel_a_node_that_was_offline() {
     lab.lose = Box::new(move |flight| away.contains(&flight.from) || away.contains(&flight.to));
     lab.command(FOUNDER, |node, now| node.revoke("b", now)).unwrap();
     lab.run(2 * SECOND);
-    let (node, by) = (lab.id(MEMBER), Box::new(own_chain(&lab, ADMIN)));
+    let node = lab.id(MEMBER);
+    let by = Box::new(own_chain(&lab, ADMIN));
     let lie = Content::Revocation { node, by, by_root: false };
     let record = lie.sign(1, UNIX_S, &lab.machines[ADMIN].identity().signing, None).unwrap();
     for at in [MEMBER, d] {
@@ -251,7 +254,8 @@ fn a_member_that_was_away_for_several_epochs_catches_up() {
 #[test]
 fn an_epoch_that_overstates_revocations_or_names_the_founder_is_replaced() {
     let mut lab = Lab::with_two_admins();
-    let (secret, founder) = (NetworkSecret::new(2, [9; 32]), lab.id(FOUNDER));
+    let secret = NetworkSecret::new(2, [9; 32]);
+    let founder = lab.id(FOUNDER);
     let record = epoch_record(&lab, &secret, vec![founder], u32::MAX);
     spread(&mut lab, &record, 2);
     for at in [FOUNDER, MEMBER] {
@@ -295,7 +299,8 @@ fn an_admin_cannot_exhaust_policy_numbers() {
     publish(&mut lab, FOUNDER, &only(&[])).unwrap();
     assert_eq!(document(&lab, MEMBER), only(&[]));
     // Use the highest number that other nodes accept.
-    let (number, by) = (UNIX_S + CLOCK_ERROR_S_MAX, Box::new(own_chain(&lab, ADMIN)));
+    let number = UNIX_S + CLOCK_ERROR_S_MAX;
+    let by = Box::new(own_chain(&lab, ADMIN));
     let chunk = wire::policy::PolicyChunk { number, is_first: true, bytes: vec![].into(), next: None };
     spread(&mut lab, &Content::Policy { chunk, by }, number);
     publish(&mut lab, FOUNDER, &only(&["node:c"])).unwrap();
@@ -311,7 +316,8 @@ fn an_admin_that_outvotes_the_clock_cannot_exhaust_policy_numbers() {
     }
     lab.run(3 * SECOND);
     assert!(lab.machines[FOUNDER].node.unix_s(lab.now) > UNIX_S + ahead_s, "the founder is outvoted");
-    let (number, by) = (UNIX_S + ahead_s + CLOCK_ERROR_S_MAX, Box::new(own_chain(&lab, ADMIN)));
+    let number = UNIX_S + ahead_s + CLOCK_ERROR_S_MAX;
+    let by = Box::new(own_chain(&lab, ADMIN));
     let chunk = wire::policy::PolicyChunk { number, is_first: true, bytes: vec![].into(), next: None };
     spread(&mut lab, &Content::Policy { chunk, by }, number);
     assert_eq!(lab.machines[FOUNDER].node.directory.registry().of_kind(wire::Kind::Policy).count(), 0);

@@ -92,8 +92,8 @@ fn a_policy_that_an_older_admin_numbered_by_a_fast_clock_can_be_replaced() {
     let mut lab = Lab::with(&["b", "old"]);
     speak_up_to(&mut lab, 2, Revision::FOURTH);
     let number = UNIX_S + YEAR_S.unsigned_abs();
-    let (by, key) =
-        (lab.machines[0].node.membership.members().own().clone(), lab.machines[0].identity().signing);
+    let by = lab.machines[0].node.membership.members().own().clone();
+    let key = lab.machines[0].identity().signing;
     let files = files::with(&Default::default(), RULES, &only(&[]));
     let header = VersionHeader { number, signed_s: number, parents: vec![] };
     for chunk in PolicyVersion::sign(header, &files, &by, &key).unwrap() {

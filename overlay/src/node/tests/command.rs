@@ -164,7 +164,8 @@ fn an_ambiguous_id_prefix_is_rejected() {
     let (prefix, identities) = twins.expect("among ten thousand ids two begin with the same 20 bits");
     let mut lab = Lab::new();
     let ids = identities.map(|identity| {
-        let (invite, id) = (lab.invite(0, &any_member()), identity.node().to_string());
+        let invite = lab.invite(0, &any_member());
+        let id = identity.node().to_string();
         lab.apply_as(identity, &invite, "twin", false);
         lab.run(SECOND);
         id

@@ -217,7 +217,8 @@ fn invented_nodes_are_limited_and_expire() {
     let mut lab = Lab::new();
     let made_up = |n: u8| {
         let identity = Identity::generate([n; 32]);
-        let (node, noise_key) = (identity.node(), identity.noise_key());
+        let node = identity.node();
+        let noise_key = identity.noise_key();
         (AddressRecordBody { node, noise_key, ..body(&Lab::new(), 0, &["192.0.2.50:7000"], 1) }, identity)
     };
     for n in 100..200 {

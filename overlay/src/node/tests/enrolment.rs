@@ -130,7 +130,8 @@ fn a_taken_name_is_refused_if_required_and_numbered_otherwise() {
 #[test]
 fn an_invite_reserves_its_name_and_address() {
     let mut lab = Lab::new();
-    let (name, address) = (Some("printer".parse().unwrap()), Some("10.7.0.2".parse().unwrap()));
+    let name = Some("printer".parse().unwrap());
+    let address = Some("10.7.0.2".parse().unwrap());
     let promise = InviteRequest { name, address, ..any_member() };
     let invite = lab.invite(0, &promise);
     let again = lab.command(0, |node, now| node.invite(&promise, now)).unwrap_err();

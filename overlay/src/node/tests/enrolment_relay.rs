@@ -273,7 +273,8 @@ fn relayed_invites_joiners_and_messages_are_bounded() {
 fn a_relay_neither_amplifies_nor_misdirects_answers() {
     let mut lab = settled(&["b"]);
     let to = lab.id(1);
-    let (invite, key) = (InviteId([9; 16]), [9; 32]);
+    let invite = InviteId([9; 16]);
+    let key = [9; 32];
     let message = Message::RelayEnrolment { invite, mac_key: key.into(), open_s: 60 };
     lab.command(0, |node, now| node.send(&to, &message, now));
     lab.run(SECOND);
@@ -307,7 +308,9 @@ fn an_issuer_verifies_the_mac_of_relayed_messages() {
     let mut lab = settled(&["b"]);
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
-    let (sent, to, member) = (lab.sent.len(), lab.id(0), lab.machines[1].remote);
+    let sent = lab.sent.len();
+    let to = lab.id(0);
+    let member = lab.machines[1].remote;
     lab.lose = Box::new(is_enrolment);
     lab.apply(&invite, "c");
     let good = lab.sent[sent].bytes.clone();

@@ -254,7 +254,8 @@ fn partitioned_nodes_keep_communicating_under_their_old_secret() {
 #[test]
 fn concurrent_epochs_of_two_admins_converge_after_a_partition() {
     let mut lab = Lab::with_two_admins();
-    let (d, e) = (lab.enrol("d"), lab.enrol("e"));
+    let d = lab.enrol("d");
+    let e = lab.enrol("e");
     lab.run(5 * SECOND);
     let side = [lab.machines[0].remote, lab.machines[2].remote, lab.machines[d].remote];
     lab.lose = Box::new(move |flight| side.contains(&flight.from) != side.contains(&flight.to));
@@ -364,7 +365,8 @@ fn the_secret_is_withheld_from_revoked_or_listed_nodes() {
 #[test]
 fn a_node_shares_the_secret_only_after_receiving_all_its_revocations() {
     let mut lab = Lab::with(&["b", "c", "d"]);
-    let (c, d) = (lab.id(2), lab.id(3));
+    let c = lab.id(2);
+    let d = lab.id(3);
     let secret = NetworkSecret::new(2, [8; 32]);
     let commitment = Commitment::of(&lab.view(0).own.network, &secret);
     let word = |lab: &mut Lab, content: &dyn Fn(&Node) -> Content| {
@@ -399,7 +401,8 @@ fn a_revoked_node_passes_only_the_restricted_mac1_check() {
     lab.run(SECOND);
     lab.machines[2].is_up = false;
     let old = lab.command(2, |node, _| node.membership.members().network.secrets.current().clone());
-    let (from, to) = (lab.machines[2].remote, lab.machines[1].remote);
+    let from = lab.machines[2].remote;
+    let to = lab.machines[1].remote;
     let keys = MacKeys::of_receiver(&old, &lab.machines[1].noise_key());
     let flood = |lab: &mut Lab, count: u32| {
         for sender in 0..count {

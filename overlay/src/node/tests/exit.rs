@@ -84,7 +84,8 @@ fn private_and_mesh_addresses_are_not_routed_through_an_exit() {
         assert!(!is_answered(&mut lab, 1, 2, near), "{near}");
     }
     // If a node sends them anyway, the exit drops them.
-    let (own, near) = (lab.mesh(2)[0], ip("192.168.1.1"));
+    let own = lab.mesh(2)[0];
+    let near = ip("192.168.1.1");
     let liar = lab.machines[2].tables.lying(own, near, lab.mesh(1)[0]);
     lab.machines[2].tables = liar.into();
     lab.outbound(2, &packet(own, near, b"router"));

@@ -77,7 +77,8 @@ fn take_arrived(lab: &mut Lab, way: Way) -> Vec<u64> {
 /// delivered.
 fn load(lab: &mut Lab, way: Way, rates: &[u64], time: Duration) -> (Vec<u64>, Vec<u64>) {
     take_arrived(lab, way);
-    let (mut offered, end) = (vec![0; rates.len()], lab.now + time);
+    let mut offered = vec![0; rates.len()];
+    let end = lab.now + time;
     let mut due = vec![0; rates.len()];
     while lab.now < end {
         for (user, rate) in rates.iter().enumerate() {
@@ -105,7 +106,8 @@ fn the_rate_is_shared(way: Way) {
     let (offered, arrived) = load(&mut lab, way, &[10_000, 150_000, 1_500_000], time);
     assert_eq!(arrived[0], offered[0], "a light user must lose no packets");
     assert!(is_near(arrived[1], arrived[2], 10), "{arrived:?}");
-    let (sum, all) = (arrived.iter().sum::<u64>(), RATE * time.as_secs());
+    let sum = arrived.iter().sum::<u64>();
+    let all = RATE * time.as_secs();
     assert!(is_near(sum, all, 10), "{arrived:?}");
     assert!(lab.drops(EXIT, DropReason::ExitBudget) > 0);
 }

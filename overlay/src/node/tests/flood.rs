@@ -202,7 +202,8 @@ fn traffic_to_a_victim_named_in_punch_requests_is_bounded() {
     let mut lab = Lab::with(&["b", "c", "d", "e"]);
     let callers: Vec<Remote> = lab.machines.iter().map(|machine| machine.remote).collect();
     // The attacker reaches the others only through the first node.
-    let (caller, others) = (callers[1], callers[2..].to_vec());
+    let caller = callers[1];
+    let others = callers[2..].to_vec();
     let is_direct = move |one, other| one == caller && others.contains(&other);
     lab.lose = Box::new(move |flight| is_direct(flight.from, flight.to) || is_direct(flight.to, flight.from));
     lab.run(60 * SECOND);
@@ -224,7 +225,8 @@ fn traffic_to_a_victim_named_in_punch_requests_is_bounded() {
             for id in &ids {
                 // With new addresses, the peer begins with the first kind of attempt again.
                 let candidates = (1..=8).map(|port| victim(port + 8 * second as u16)).collect();
-                let (public, last_port) = (Some(victim(9)), None);
+                let public = Some(victim(9));
+                let last_port = None;
                 let level = (second / 2 % 4) as u8;
                 let call = Message::PunchRequest {
                     nonce,
@@ -249,7 +251,8 @@ fn traffic_to_a_victim_named_in_punch_requests_is_bounded() {
 fn empty_summaries_trigger_a_bounded_stream_of_records() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.run(10 * SECOND);
-    let (a, b) = (lab.id(0), lab.machines[1].remote);
+    let a = lab.id(0);
+    let b = lab.machines[1].remote;
     let signing = lab.machines[2].identity().signing.clone();
     let owner = lab.id(2);
     for n in 0..100 {
@@ -277,7 +280,8 @@ fn empty_summaries_trigger_a_bounded_stream_of_records() {
 #[test]
 fn an_oversized_circuit_route_is_dropped_before_parsing() {
     let mut lab = Lab::with(&["b"]);
-    let (a, origin) = (lab.id(0), lab.id(1));
+    let a = lab.id(0);
+    let origin = lab.id(1);
     lab.lose = Box::new(|_| true);
     for (hops, is_read) in [(ROUTE_MAX, true), (1900, false)] {
         let route = (0..hops).map(|n| wire::NodeId([n as u8; 32])).collect();
@@ -295,7 +299,8 @@ fn an_oversized_circuit_route_is_dropped_before_parsing() {
 fn an_overstated_lease_age_does_not_end_another_nodes_service() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.run(10 * SECOND);
-    let (a, owner) = (lab.id(0), lab.id(1));
+    let a = lab.id(0);
+    let owner = lab.id(1);
     let signing = lab.machines[1].identity().signing.clone();
     lab.machines[1].is_up = false;
     let name: wire::Name = "web".parse().unwrap();

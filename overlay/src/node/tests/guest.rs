@@ -100,7 +100,8 @@ fn a_guest_exchanges_packets_and_its_address_cannot_be_spoofed() {
     }
     let group = packet(addresses[0], "224.0.0.251".parse().unwrap(), b"x");
     assert_eq!(through(&tables, Port::Guest(0), &group), Outbound::Drop(DropReason::Multicast));
-    let (to_a, to_phone) = (lab.mesh(0)[0], addresses[0]);
+    let to_a = lab.mesh(0)[0];
+    let to_phone = addresses[0];
     lab.machines[2].tables = lab.machines[2].tables.lying(to_phone, to_a, to_a).into();
     let before = lab.drops(0, DropReason::SourceCheck);
     assert_eq!(lab.outbound(2, &packet(to_phone, to_a, b"I am the phone")), Outbound::Sealed);
@@ -264,7 +265,8 @@ fn another_admin_grants_guest_addresses_while_the_signer_is_offline() {
 
 #[test]
 fn a_transient_guest_ends_with_its_node_and_can_return_with_its_address() {
-    let (mut lab, settle) = (Lab::with(&["b"]), Duration::from_secs(20));
+    let mut lab = Lab::with(&["b"]);
+    let settle = Duration::from_secs(20);
     for (name, key) in [("web", 1), ("gone", 2)] {
         lab.command(1, |node, now| node.add_transient_guest(request(name, key, None), now)).unwrap();
     }

@@ -37,7 +37,8 @@ fn restarted_b() -> Lab {
 fn keep_busy(lab: &mut Lab, at: usize) {
     let secret = lab.machines[at].node.membership.members().network.secrets.current().clone();
     let keys = MacKeys::of_receiver(&secret, &lab.machines[at].noise_key());
-    let (from, to) = (nat::Remote::udp("198.51.100.1:9".parse().unwrap()), lab.machines[at].remote);
+    let from = nat::Remote::udp("198.51.100.1:9".parse().unwrap());
+    let to = lab.machines[at].remote;
     for n in 0..INITIATIONS_WITHOUT_COOKIE {
         let bytes = write_initiation(n, b"", &keys, None);
         lab.arrive(&Flight { from, to, bytes, ttl: None });
@@ -65,7 +66,8 @@ fn simultaneous_initiations_agree_on_one_session() {
     lab.restart(2);
     lab.run(SECOND);
     assert_eq!(lab.sent.iter().filter(|flight| is_response(flight)).count(), 2);
-    let (a, b) = (lab.session(1, 2).unwrap(), lab.session(2, 1).unwrap());
+    let a = lab.session(1, 2).unwrap();
+    let b = lab.session(2, 1).unwrap();
     assert_eq!(
         (a.local_index, a.remote_index),
         (b.remote_index, b.local_index),
@@ -161,7 +163,8 @@ fn a_cookie_reply_is_answered_at_once() {
     let initiations: Vec<_> = lab.sent.iter().filter(|f| f.from == b && is_initiation(f)).cloned().collect();
     assert_eq!(lab.sent.iter().filter(|flight| is_cookie_reply(flight)).count(), 1);
     assert_eq!(initiations.len(), 2);
-    let (body, shown) = (INITIATION_LENGTH - 2 * MAC_LENGTH, INITIATION_LENGTH - MAC_LENGTH);
+    let body = INITIATION_LENGTH - 2 * MAC_LENGTH;
+    let shown = INITIATION_LENGTH - MAC_LENGTH;
     assert_eq!(
         initiations[0].bytes[..body],
         initiations[1].bytes[..body],
@@ -209,7 +212,8 @@ fn a_forged_cookie_reply_causes_no_traffic() {
             mac: [3; 16],
         })
     };
-    let (from, to) = (lab.machines[0].remote, lab.machines[1].remote);
+    let from = lab.machines[0].remote;
+    let to = lab.machines[1].remote;
     lab.sent.clear();
     lab.arrive(&Flight { from, to, bytes: reply, ttl: None });
     assert!(lab.sent.is_empty());

@@ -109,7 +109,8 @@ impl Lab {
             flights: BTreeMap::new(),
         };
         let identity = Identity::generate([1; 32]);
-        let (name, range) = ("home".parse().unwrap(), "10.7.0.0/24".parse().unwrap());
+        let name = "home".parse().unwrap();
+        let range = "10.7.0.0/24".parse().unwrap();
         let network = crate::found(name, "a".parse().unwrap(), range, &identity, UNIX_S, [2; 32]);
         lab.add(identity, network, underlay(1), &[]);
         lab
@@ -143,7 +144,9 @@ impl Lab {
     fn add(&mut self, identity: Identity, network: Network, remote: Remote, contacts: &[Contact]) {
         let full_replication_max = self.full_replication_max;
         let params = params_of(&identity, &network, &BTreeMap::new(), self.unix_s());
-        let (rekey_after, suites, revisions) = (params.rekey_after, params.suites.clone(), params.revisions);
+        let rekey_after = params.rekey_after;
+        let suites = params.suites.clone();
+        let revisions = params.revisions;
         let mut node = Node::new(Params { full_replication_max, ..params }, self.now);
         let mut machine = Machine {
             tables: node.snapshot(),
@@ -200,7 +203,8 @@ impl Lab {
 
     /// Kills a machine's daemon and restarts it from its state files.
     pub(crate) fn restart(&mut self, at: usize) {
-        let (now, unix_s) = (self.now, self.unix_s().saturating_add_signed(self.machines[at].clock_ahead_s));
+        let now = self.now;
+        let unix_s = self.unix_s().saturating_add_signed(self.machines[at].clock_ahead_s);
         let machine = &mut self.machines[at];
         machine.identity.starts += 1;
         if let Some(bytes) = machine.files.get(&StateFile::Network) {
@@ -230,8 +234,9 @@ impl Lab {
     /// position.
     pub(crate) fn clone_machine(&mut self, at: usize) -> usize {
         let machine = &self.machines[at];
-        let (mut identity, network, files) =
-            (machine.identity.clone(), machine.network.clone(), machine.files.clone());
+        let mut identity = machine.identity.clone();
+        let network = machine.network.clone();
+        let files = machine.files.clone();
         identity.starts += 100;
         self.add(identity, network, underlay(self.machines.len() + 100), &[]);
         let clone = self.machines.len() - 1;
@@ -308,7 +313,9 @@ impl Lab {
         let joiner =
             Joiner::new(invite.clone(), identity.clone(), name, name_is_firm, [n as u8 + 100; 32], self.now);
         let remote = underlay(n);
-        let (outcome, dht, deadline) = (None, vec![], self.now);
+        let outcome = None;
+        let dht = vec![];
+        let deadline = self.now;
         self.applicants.push(Applicant { outcome, remote, joiner, dht, identity, deadline });
         self.poll_applicant(n - 10);
         n - 10
@@ -330,7 +337,8 @@ impl Lab {
         let Applicant { outcome, identity, remote, .. } = &mut self.applicants[applicant];
         let (network, contacts) =
             outcome.clone().expect("the joiner must have an answer").expect("the joiner must be accepted");
-        let (identity, remote) = (identity.clone(), *remote);
+        let identity = identity.clone();
+        let remote = *remote;
         self.add(identity, network, remote, &contacts);
         self.machines.len() - 1
     }

@@ -26,7 +26,8 @@ fn name(text: &str) -> Name {
 /// A founder, one public member, and the link.
 fn garden() -> (Lab, Invite) {
     let mut lab = Lab::new();
-    let (identity, range) = (Identity::generate([3; 32]), "10.160.0.0/12".parse().unwrap());
+    let identity = Identity::generate([3; 32]);
+    let range = "10.160.0.0/12".parse().unwrap();
     let network = crate::found_open(name("garden"), name("a"), range, &identity, UNIX_S, [4; 32]);
     lab.machines[0].files.clear();
     lab.restart_as(0, identity, &network);
@@ -45,7 +46,8 @@ fn is_accepted(lab: &mut Lab, content: &Content, ttl_s: u32) -> bool {
         Lease { sequence: (1 << 60) + lab.sent.len() as u64, not_before_s: UNIX_S, ttl_s, labels: [].into() };
     let record = content.sign_lease(lease, &lab.machines[1].node.identity.signing).unwrap();
     record.content(&lab.view(0).own.network).expect("the record is well-formed");
-    let (to, message) = (lab.id(0), Message::Record { bytes: record.bytes().to_vec().into(), age_s: None });
+    let to = lab.id(0);
+    let message = Message::Record { bytes: record.bytes().to_vec().into(), age_s: None };
     lab.command(1, |node, now| node.send(&to, &message, now));
     lab.run(SECOND / 50);
     lab.machines[0].node.directory.registry().get(&record.key()) == Some(&record)
@@ -83,7 +85,9 @@ fn list(lab: &mut Lab) {
 #[test]
 fn a_public_member_publishes_only_instances_and_only_while_it_is_listed() {
     let (mut lab, _) = garden();
-    let (node, chain, service) = (lab.id(1), lab.machines[1].network().chain.clone(), instance(&lab, "go"));
+    let node = lab.id(1);
+    let chain = lab.machines[1].network().chain.clone();
+    let service = instance(&lab, "go");
     assert!(!is_accepted(&mut lab, &Content::Member { chain: chain.clone(), candidates: vec![] }, 0));
     assert!(!is_accepted(&mut lab, &service, 60));
     list(&mut lab);
@@ -119,7 +123,8 @@ fn a_joiner_with_the_link_continues_only_with_an_admin() {
     let Some(Datagram::Enrolment(first)) = Datagram::parse(&sent) else { panic!() };
     // The member answers first, with the admin's credential and then with its own.
     for shown in [0, 1] {
-        let (secret, psk) = (&lab.machines[1].node.identity.noise, &link.psk());
+        let secret = &lab.machines[1].node.identity.noise;
+        let psk = &link.psk();
         let noise = EnrolmentNoise { secret, network: &link.network, invite: &link.id, psk };
         let mut handshake = noise.responder(&mut Random::new([9; 32]));
         handshake.read(&first.body[..FIRST_LENGTH]).unwrap();
@@ -137,7 +142,8 @@ fn a_joiner_with_the_link_continues_only_with_an_admin() {
     lab.move_in(applicant);
 
     // As a relay, it could invent the prefixes of joiners.
-    let (to, before) = (lab.id(0), lab.drops(0, DropReason::Enrolment));
+    let to = lab.id(0);
+    let before = lab.drops(0, DropReason::Enrolment);
     lab.command(1, |node, now| node.send(&to, &Message::Enrolment { joiner: 1, bytes: sent.into() }, now));
     lab.run(SECOND);
     assert_eq!(lab.drops(0, DropReason::Enrolment), before + 1);

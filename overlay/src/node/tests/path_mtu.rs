@@ -72,7 +72,8 @@ fn an_mtu_black_hole_is_detected() {
     lab.chat(20 * SECOND);
     let found = lab.mtu(0, 1);
     assert!(found.is_measured && (1333..=1340).contains(&found.length), "{found:?}");
-    let [a, b] = [lab.mesh(0)[1], lab.mesh(1)[1]];
+    let a = lab.mesh(0)[1];
+    let b = lab.mesh(1)[1];
     assert_eq!(lab.outbound(0, &packet(a, b, &[0; 1400])), Outbound::TooBig(found.length));
     // The path becomes even narrower.
     lab.lose = Box::new(|flight| flight.bytes.len() > 1272);

@@ -42,7 +42,8 @@ fn members_learn_of_each_other_and_talk_directly() {
 #[test]
 fn gossip_passes_through_nodes_that_are_not_admins() {
     let mut lab = Lab::with(&["b", "c"]);
-    let (a, c) = (lab.machines[0].remote, lab.machines[2].remote);
+    let a = lab.machines[0].remote;
+    let c = lab.machines[2].remote;
     lab.lose =
         Box::new(move |flight| (flight.from, flight.to) == (a, c) || (flight.from, flight.to) == (c, a));
     lab.command(0, |node, now| node.assign("b", "10.7.0.77".parse().unwrap(), now)).unwrap();
@@ -189,7 +190,8 @@ fn an_address_conflict_from_a_partition_is_resolved() {
     let b = lab.apply(&invite, "b");
     lab.run(SECOND);
     let b = lab.move_in(b);
-    let (c, invite) = (lab.enrol("c"), lab.invite(b, &super::lab::any_member()));
+    let c = lab.enrol("c");
+    let invite = lab.invite(b, &super::lab::any_member());
     let d = lab.apply(&invite, "d");
     lab.run(SECOND);
     let d = lab.move_in(d);

@@ -73,7 +73,8 @@ fn two_machines_may_hold_the_root_key() {
 #[test]
 fn invalid_recovery_keys_are_rejected() {
     let mut lab = Lab::with(&["b"]);
-    let (first, second) = (copies(&mut lab, Some(names())), copies(&mut lab, Some(names())));
+    let first = copies(&mut lab, Some(names()));
+    let second = copies(&mut lab, Some(names()));
     let stranger = RecoveryKey::whole(&crate::Identity::generate([77; 32]).signing);
     let [anna, ben, _] = names();
     for (keys, error) in [

@@ -49,7 +49,8 @@ fn candidates(addresses: &[&str]) -> Vec<Candidate> {
 
 /// A rendezvous record with these keys, addresses and creation time.
 fn word(invite: &Invite, identity: &Identity, addresses: &[&str], unix_s: u64) -> AddressRecord {
-    let (node, noise_key) = (identity.node(), identity.noise_key());
+    let node = identity.node();
+    let noise_key = identity.noise_key();
     let body = AddressRecordBody { node, noise_key, candidates: candidates(addresses), unix_s, stream: None };
     AddressRecord::sign(&body, &invite.network, &identity.signing).unwrap()
 }
@@ -184,7 +185,8 @@ fn a_rendezvous_record_triggers_openers_once_for_a_limited_time_and_few_addresse
 fn only_the_first_openers_have_a_low_ttl() {
     let (mut lab, invite) = moved();
     let slot = Slot::to_issuer(&invite.secret);
-    let (mut limits, mut now) = (vec![], lab.now);
+    let mut limits = vec![];
+    let mut now = lab.now;
     for n in 0..4 {
         // The joiner repeats its record, which must not restart the low TTLs.
         let word = word(&invite, &Identity::generate([9; 32]), &["55.0.0.1:1"], UNIX_S + n);

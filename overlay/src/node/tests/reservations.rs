@@ -78,7 +78,9 @@ fn a_name_in_a_rule_stays_with_its_owner_until_an_admin_moves_it() {
 fn only_hosts_can_publish_under_the_names_of_a_workload() {
     let mut lab = Lab::with(&["b", "eve", "d"]);
     super::policy::publish(&mut lab, 0, HOSTS).unwrap();
-    let (host, eve, honest) = (lab.id(1), lab.id(2), [0, 1, 3]);
+    let host = lab.id(1);
+    let eve = lab.id(2);
+    let honest = [0, 1, 3];
     publish(&mut lab, 2, shared()).unwrap();
     let labels = [("type".to_owned(), "web".to_owned())].into();
     publish(&mut lab, 2, PublishedService { name: name("bait"), labels, ..web() }).unwrap();

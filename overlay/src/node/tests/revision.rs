@@ -154,7 +154,8 @@ fn unknown_kinds_are_neither_advertised_nor_accepted() {
     let registry = lab.machines[0].node.directory.registry();
     let of = |kind| registry.of_kind(kind).next().unwrap();
     let entry = |record: &Record| HaveEntry { key: record.key_hash(), sequence: record.body().sequence };
-    let (known, unknown) = (entry(of(Kind::Member)), entry(of(Kind::Routes)));
+    let known = entry(of(Kind::Member));
+    let unknown = entry(of(Kind::Routes));
     let bytes = of(Kind::Routes).bytes().to_vec();
     let offer = |have: &[HaveEntry]| GossipMessage::IHave { have: have.to_vec() };
     let offered =

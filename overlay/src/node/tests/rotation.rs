@@ -39,8 +39,11 @@ fn key_rotation_keeps_a_members_name_addresses_and_guests() {
     let guest = GuestRequest { name: "phone".parse().unwrap(), key: GuestKey([5; 32]), address: None };
     lab.command(1, |node, now| node.add_guest(guest, now)).unwrap();
     lab.run(5 * SECOND);
-    let (id, name, mesh) = (lab.id(1), lab.view(1).own.name, lab.mesh(1));
-    let (guests, guest_key) = (lab.machines[1].hosted.clone(), lab.machines[1].identity().guest_key());
+    let id = lab.id(1);
+    let name = lab.view(1).own.name;
+    let mesh = lab.mesh(1);
+    let guests = lab.machines[1].hosted.clone();
+    let guest_key = lab.machines[1].identity().guest_key();
     assert!(guests[&0].v4.is_some());
     let epoch = lab.view(0).epoch;
     let invite = lab.invite(0, &replacing("b"));
@@ -83,7 +86,8 @@ fn rotating_an_admin_needs_the_root_and_keeps_its_invitees() {
 #[test]
 fn a_founder_signs_its_own_successor_and_revokes_itself() {
     let mut lab = Lab::with_two_admins();
-    let (id, mesh) = (lab.id(0), lab.mesh(0));
+    let id = lab.id(0);
+    let mesh = lab.mesh(0);
     let next = next(&mut lab, 0);
     let network = lab.command(0, |node, now| node.successor(&next, now)).unwrap();
     lab.restart_as(0, next, &network);
@@ -113,7 +117,8 @@ fn a_replacement_invite_fails_for_the_issuer_itself_and_for_revoked_nodes() {
 #[test]
 fn leaving_with_stolen_keys_does_not_prevent_the_owners_rotation() {
     let mut lab = Lab::with(&["b", "c"]);
-    let (name, mesh) = (lab.view(1).own.name, lab.mesh(1));
+    let name = lab.view(1).own.name;
+    let mesh = lab.mesh(1);
     lab.command(1, |node, now| node.leave(false, now)).unwrap();
     lab.run(2 * SECOND);
     let invite = lab.invite(0, &replacing("b"));

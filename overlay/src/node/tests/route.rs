@@ -283,7 +283,8 @@ fn an_upgrade_keeps_the_mesh_address_in_a_local_network_that_overlaps() {
 #[test]
 fn an_upgrade_keeps_the_public_subnets_that_were_approved_before_it() {
     let mut lab = Lab::with(&["b", "c"]);
-    let [earlier, later] = ["203.0.113.0/24", "198.51.100.0/24"];
+    let earlier = "203.0.113.0/24";
+    let later = "198.51.100.0/24";
     offer(&mut lab, 1, &[earlier, later]);
     approve(&mut lab, "b", earlier);
     let saved = lab.command(2, |node, _| node.inherit_subnets(None));

@@ -56,7 +56,8 @@ fn each_rekey_has_a_new_secret() {
     };
     assert_eq!(lost_in(&mut lab, SECOND), 0);
     for _ in 0..3 {
-        let (before, session) = (key_exchanges(&lab), lab.session(0, 1).unwrap().local_index);
+        let before = key_exchanges(&lab);
+        let session = lab.session(0, 1).unwrap().local_index;
         assert_eq!(lost_in(&mut lab, REKEY_AFTER + 2 * SECOND), 0);
         assert_eq!(key_exchanges(&lab), before + 2);
         assert_ne!(lab.session(0, 1).unwrap().local_index, session);

@@ -74,7 +74,8 @@ fn an_unhealthy_instance_is_announced_at_once_and_sorted_last() {
     lab.run(SECOND);
     publish(&mut lab, 1, shared()).unwrap();
     lab.run(SECOND);
-    let (a, b) = (lab.id(0), lab.id(1));
+    let a = lab.id(0);
+    let b = lab.id(1);
     assert_eq!(seen(&lab, 0), Some((a, vec![a, b])), "the local instance must come first");
     lab.command(0, |node, now| node.handle_health(&name("web"), None, false, now));
     lab.run(SECOND / 4);
@@ -145,7 +146,8 @@ fn delegation_overrides_a_claim_until_the_delegate_withdraws() {
     lab.run(3 * SECOND);
     publish(&mut lab, c, web()).unwrap();
     lab.run(2 * SECOND);
-    let (b, c_id) = (lab.id(1), lab.id(c));
+    let b = lab.id(1);
+    let c_id = lab.id(c);
     assert!((0..3).all(|at| seen(&lab, at) == Some((c_id, vec![c_id]))));
     assert!(lab.machines[1].events.contains(&Event::NameLost(name("web"), c_id, name("c"))));
     assert_eq!(lab.machines[1].node.name_status(&name("web")), NameStatus::Taken(c_id));
@@ -176,7 +178,8 @@ fn an_owner_keeps_its_name_while_others_publish_under_it() {
     lab.run(SECOND);
     lab.command(1, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
     lab.run(SECOND);
-    let (b, c) = (lab.id(1), lab.id(2));
+    let b = lab.id(1);
+    let c = lab.id(2);
     assert_eq!(seen(&lab, 0), Some((b, vec![c])));
     lab.command(2, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
     lab.run(SECOND);
@@ -308,7 +311,8 @@ fn an_old_record_is_rejected_after_the_new_one_was_seen() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 1, web()).unwrap();
     lab.run(SECOND);
-    let (b, key) = (lab.id(1), key_of_service(lab.id(1), &name("web"), None));
+    let b = lab.id(1);
+    let key = key_of_service(lab.id(1), &name("web"), None);
     let old = lab.machines[0].node.directory.registry().get(&key).unwrap().bytes().to_vec();
     let inject = |lab: &mut Lab, age_s| {
         lab.command(0, |node, now| node.consume_record(&old, age_s, Some(b), now));
@@ -334,7 +338,8 @@ fn withdrawals_survive_a_restart() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 1, web()).unwrap();
     lab.run(SECOND);
-    let (b, key) = (lab.id(1), key_of_service(lab.id(1), &name("web"), None));
+    let b = lab.id(1);
+    let key = key_of_service(lab.id(1), &name("web"), None);
     let old = lab.machines[0].node.directory.registry().get(&key).unwrap().bytes().to_vec();
     lab.command(1, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
     lab.run(60 * SECOND);

@@ -13,7 +13,8 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Encrypts a packet with the current session, so that the test can deliver it later.
 fn sealed(lab: &Lab, from: usize, to: usize, payload: &[u8]) -> Flight {
     let packet = packet(lab.mesh(from)[0], lab.mesh(to)[0], payload);
-    let (tables, mut batches) = (&lab.machines[from].tables, SegmentBatches::new());
+    let tables = &lab.machines[from].tables;
+    let mut batches = SegmentBatches::new();
     let outcome = outbound(tables, Port::Host, Offload::NONE, &mut packet.clone(), &mut batches, &mut |_| {});
     assert_eq!(outcome, Outbound::Sealed, "a session must exist");
     let (to, bytes) = batches.take().pop().unwrap();
@@ -23,7 +24,8 @@ fn sealed(lab: &Lab, from: usize, to: usize, payload: &[u8]) -> Flight {
 /// Sends a numbered packet each way every 12 ms. Returns the number of lost packets.
 fn lost_in(lab: &mut Lab, duration: Duration) -> usize {
     let rounds = (duration.as_millis() / 12) as u16;
-    let (a, b) = (lab.machines.len() - 2, lab.machines.len() - 1);
+    let a = lab.machines.len() - 2;
+    let b = lab.machines.len() - 1;
     for n in 0..rounds {
         lab.send(a, b, &n.to_be_bytes());
         lab.send(b, a, &n.to_be_bytes());
@@ -80,7 +82,8 @@ fn a_rekey_after_simultaneous_initiations_loses_no_packet() {
 #[test]
 fn crossing_handshakes_lose_no_packet_under_random_latency() {
     for seed in 0..100 {
-        let (mut lab, mut random) = (Lab::with(&["b", "c"]), wire::SplitMix64::new(seed));
+        let mut lab = Lab::with(&["b", "c"]);
+        let mut random = wire::SplitMix64::new(seed);
         lab.restart(1);
         lab.restart(2);
         let mut sent = 0u16;
@@ -166,7 +169,8 @@ fn a_silent_peer_is_lost_within_seconds_and_found_again() {
     lab.send(0, 1, b"into the void");
     lab.run(8 * SECOND);
     assert!(!lab.connected(0, 1));
-    let (id, name) = (lab.id(1), "b".parse().unwrap());
+    let id = lab.id(1);
+    let name = "b".parse().unwrap();
     assert!(lab.machines[0].events.contains(&Event::Lost(id, name)));
     lab.run(60 * SECOND);
     lab.lose = Box::new(|_| false);

@@ -206,7 +206,8 @@ fn shards_merge_when_records_shrink_without_reviving_old_ones() {
     // Tombstones live an hour, and are remembered for another.
     lab.run(3 * 3600 * SECOND);
     for at in 0..MACHINES {
-        let (held, zone) = (lab.machines[at].node.held(), lab.machines[at].node.zone());
+        let held = lab.machines[at].node.held();
+        let zone = lab.machines[at].node.zone();
         assert_eq!(
             (held.shards, held.is_complete, zone.services.len()),
             (1, true, MACHINES),
@@ -219,7 +220,8 @@ fn shards_merge_when_records_shrink_without_reviving_old_ones() {
 #[test]
 fn excessive_queries_are_not_answered() {
     let mut lab = crowded();
-    let (at, other) = (1, lab.id(2));
+    let at = 1;
+    let other = lab.id(2);
     for nonce in 0..2000 {
         let name = (&name(3, usize::from(nonce) % EACH)).into();
         lab.command(at, |node, now| node.send(&other, &wire::control::Message::Find { nonce, name }, now));

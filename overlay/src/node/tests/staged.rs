@@ -54,7 +54,8 @@ fn a_lost_initiation_is_sent_again_while_packets_wait() {
     let mut lab = silent(&["b"]);
     lab.run(REJECT_AFTER);
     lab.machines[1].is_up = true;
-    let (a, mut left) = (lab.machines[0].remote, 1);
+    let a = lab.machines[0].remote;
+    let mut left = 1;
     lab.lose = Box::new(move |flight| {
         let is_initiation = matches!(Datagram::parse(&flight.bytes), Some(Datagram::Initiation(_)));
         let is_first = is_initiation && flight.from == a && left > 0;

@@ -44,7 +44,8 @@ fn a_joiners_stream_stays_open_until_enrolment_times_out() {
     let is_first = |flight: &&Flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Enrolment(_)));
     let first = lab.sent.iter().find(is_first).expect("the joiner must send at once").clone();
     lab.arrive_unchecked(&Flight { from: Remote::Stream(1), ..first.clone() });
-    let (from, bytes) = (Remote::Stream(2), first.bytes[..first.bytes.len() - 1].to_vec());
+    let from = Remote::Stream(2);
+    let bytes = first.bytes[..first.bytes.len() - 1].to_vec();
     lab.arrive_unchecked(&Flight { from, bytes, ..first });
     lab.run(STREAM_PROOF_TIME + SECOND);
     assert_eq!(lab.machines[0].closed_streams, [2]);

@@ -90,7 +90,8 @@ fn datagrams_of_another_version_get_no_answer() {
     lab.machines[0].is_up = true;
     // The second byte is the version.
     initiation.bytes[1] = 2;
-    let (sent, strange) = (lab.sent.len(), lab.drops(0, DropReason::Unknown));
+    let sent = lab.sent.len();
+    let strange = lab.drops(0, DropReason::Unknown);
     lab.arrive(&initiation);
     assert_eq!((lab.sent.len(), lab.drops(0, DropReason::Unknown)), (sent, strange + 1));
     initiation.bytes[1] = 1;
@@ -100,7 +101,8 @@ fn datagrams_of_another_version_get_no_answer() {
 
 /// Sends the founder an initiation like that of a later version, and returns the response.
 fn ask_as_later(lab: &mut Lab, revisions: Revisions) -> ResponsePayload {
-    let (identity, to) = (lab.machines[1].identity(), lab.machines[0].noise_key());
+    let identity = lab.machines[1].identity();
+    let to = lab.machines[0].noise_key();
     let network = lab.machines[1].network().clone();
     let payload = InitiationPayload {
         timestamp: u64::from(u32::MAX) << 42,
@@ -114,12 +116,14 @@ fn ask_as_later(lab: &mut Lab, revisions: Revisions) -> ResponsePayload {
     let mut payload = [&payload.encode()[..], &[0x82, 1, 0x61, b'x', 0xf6]].concat();
     payload[0] += 2;
     let secret = network.secrets.current();
-    let (id, psk) = (network.chain.claims().network, secret.psk());
+    let id = network.chain.claims().network;
+    let psk = secret.psk();
     let noise = SessionNoise { secret: &identity.noise, network: &id, psk: &psk };
     let mut handshake = noise.initiator(&to, &mut Random::new([9; 32]));
     let message = handshake.write(&payload).unwrap();
     let bytes = write_initiation(7, &message, &MacKeys::of_receiver(secret, &to), None);
-    let (from, to) = (lab.machines[1].remote, lab.machines[0].remote);
+    let from = lab.machines[1].remote;
+    let to = lab.machines[0].remote;
     let sent = lab.sent.len();
     lab.arrive(&Flight { from, to, bytes, ttl: None });
     let answer = lab.sent[sent..].iter().find_map(|flight| match Datagram::parse(&flight.bytes) {
@@ -153,9 +157,11 @@ fn an_accepting_response_without_a_common_revision_creates_no_session() {
         let to = lab.machines[1].remote;
         let initiation = lab.sent.iter().rfind(|flight| flight.to == to).unwrap().bytes.clone();
         let Some(Datagram::Initiation(initiation)) = Datagram::parse(&initiation) else { panic!() };
-        let (identity, network) = (lab.machines[1].identity(), lab.machines[1].network().clone());
+        let identity = lab.machines[1].identity();
+        let network = lab.machines[1].network().clone();
         let secret = network.secrets.current();
-        let (id, psk) = (network.chain.claims().network, secret.psk());
+        let id = network.chain.claims().network;
+        let psk = secret.psk();
         let noise = SessionNoise { secret: &identity.noise, network: &id, psk: &psk };
         let mut handshake = noise.responder(&mut Random::new([9; 32]));
         handshake.read(initiation.noise).unwrap();
@@ -169,7 +175,8 @@ fn an_accepting_response_without_a_common_revision_creates_no_session() {
         let message = handshake.write(&answer.encode()).unwrap();
         let keys = MacKeys::of_receiver(secret, &lab.machines[0].noise_key());
         let bytes = write_response(7, initiation.sender, &message, &keys);
-        let (from, to) = (to, lab.machines[0].remote);
+        let from = to;
+        let to = lab.machines[0].remote;
         lab.arrive(&Flight { from, to, bytes, ttl: None });
         assert_eq!(lab.connected(0, 1), is_taken);
         assert_eq!(lab.drops(0, DropReason::Revision), u64::from(!is_taken));

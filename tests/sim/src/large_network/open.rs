@@ -152,7 +152,8 @@ impl OpenNetwork {
 
     /// Applies to every admin with new keys from this address. Returns the number of places that this took.
     pub fn flood(&mut self, from: Ipv4Addr) -> usize {
-        let (applicant, unix_s) = (self.applicant(from), self.unix_s);
+        let applicant = self.applicant(from);
+        let unix_s = self.unix_s;
         self.admins
             .iter_mut()
             .filter_map(|(places, share)| places.admit(applicant, *share, unix_s).ok())

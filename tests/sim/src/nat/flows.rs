@@ -113,7 +113,8 @@ impl Flows {
         if self.flows.len() >= FLOWS_MAX {
             return false;
         }
-        let (sent, received) = (way == Way::Out, way == Way::In);
+        let sent = way == Way::Out;
+        let received = way == Way::In;
         let flow = Flow { outer, is_displaced, last: now, sent, received };
         if let Some(ended) = self.flows.insert((inner, remote), flow) {
             self.owners.remove(&(ended.outer, remote));

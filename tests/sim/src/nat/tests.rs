@@ -55,7 +55,8 @@ fn port_choice(kind: Kind, now: Instant) -> &'static str {
     let seen: Vec<u16> =
         (0..100).map(|number| nat.outbound(inner(1), remote(1 + number, 1), now).unwrap().port()).collect();
     let steps: Vec<i32> = seen.windows(2).map(|pair| i32::from(pair[1]) - i32::from(pair[0])).collect();
-    let (low, high) = (*seen.iter().min().unwrap(), *seen.iter().max().unwrap());
+    let low = *seen.iter().min().unwrap();
+    let high = *seen.iter().max().unwrap();
     match (seen[0] == inner(1).port(), high - low) {
         (true, 0) => "preserved",
         (false, 0) => "fixed",

@@ -46,7 +46,8 @@ impl Scenario {
 
     fn talk(&mut self) {
         for _ in 0..self.random.below(20) + 1 {
-            let (from, to) = (self.any_machine(), self.any_machine());
+            let from = self.any_machine();
+            let to = self.any_machine();
             let family = *self.random.one_of(&[Family::V4, Family::V6]);
             if from != to {
                 self.world.send(from, to, family);
@@ -123,7 +124,9 @@ impl Scenario {
     }
 
     fn lie(&mut self) {
-        let (liar, victim, third) = (self.any_machine(), self.any_machine(), self.any_machine());
+        let liar = self.any_machine();
+        let victim = self.any_machine();
+        let third = self.any_machine();
         let family = *self.random.one_of(&[Family::V4, Family::V6]);
         let nobodys = [Ipv4Addr::new(10, 77, 0, 250), Ipv4Addr::new(192, 168, 1, 1)].map(IpAddr::V4);
         let address = match self.world.mesh_address(third, family) {
@@ -177,14 +180,16 @@ impl Scenario {
     }
 
     fn assign(&mut self) {
-        let (admin, machine) = (self.any_admin(), self.any_machine());
+        let admin = self.any_admin();
+        let machine = self.any_machine();
         let selector = self.world.machines()[machine].id().to_string();
         let wish = IpAddr::V4(Ipv4Addr::new(10, 77, 0, 1 + self.random.below(12) as u8));
         self.world.command(admin, |node, now| node.assign(&selector, wish, now));
     }
 
     fn revoke(&mut self) {
-        let (admin, machine) = (self.any_admin(), self.any_machine());
+        let admin = self.any_admin();
+        let machine = self.any_machine();
         if machine != 0 {
             let selector = self.world.machines()[machine].id().to_string();
             self.world.command(admin, |node, now| node.revoke(&selector, now));
@@ -202,7 +207,8 @@ impl Scenario {
     }
 
     fn ping(&mut self) {
-        let (from, to) = (self.any_machine(), self.any_machine());
+        let from = self.any_machine();
+        let to = self.any_machine();
         let selector = self.world.machines()[to].id().to_string();
         self.world.command(from, |node, now| node.ping(&selector, Duration::from_secs(2), now));
     }

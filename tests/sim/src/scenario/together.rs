@@ -121,7 +121,8 @@ fn not_of_one_epoch(world: &World, views: &BTreeMap<usize, View>) -> Option<Stri
 }
 
 fn claimed_twice(truth: &Beliefs) -> Option<String> {
-    let (mut names, mut addresses) = (BTreeSet::new(), BTreeSet::new());
+    let mut names = BTreeSet::new();
+    let mut addresses = BTreeSet::new();
     for (name, owned) in truth.values() {
         if !names.insert(name) {
             return Some(format!("two nodes are called {name}"));

@@ -36,7 +36,8 @@ impl World {
             return;
         }
         for copy in self.copies(machine, at.realm, &bytes) {
-            let (bytes, is_damaged) = (copy.bytes, copy.is_damaged);
+            let bytes = copy.bytes;
+            let is_damaged = copy.is_damaged;
             self.plan(copy.after, ScheduledEvent::Datagram { sender: machine, at, bytes, is_damaged });
         }
     }
@@ -65,7 +66,8 @@ impl World {
         }
         for to in neighbours.into_iter().filter(|to| self.network.passes(machine, *to)).collect::<Vec<_>>() {
             for copy in self.copies(machine, realm, bytes) {
-                let (bytes, is_damaged) = (copy.bytes, copy.is_damaged);
+                let bytes = copy.bytes;
+                let is_damaged = copy.is_damaged;
                 self.plan(copy.after, ScheduledEvent::Multicast { to, from, bytes, is_damaged });
             }
         }

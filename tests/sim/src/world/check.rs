@@ -28,7 +28,8 @@ impl World {
     /// Checks the externally visible state of a Node whenever it waits.
     pub(super) fn check_machine(&mut self, machine: usize) {
         let MachineState::Up(up) = &self.machines[machine].state else { return };
-        let (staged, places) = (up.staged, up.tables.places());
+        let staged = up.staged;
+        let places = up.tables.places();
         if staged > STAGED_PACKETS_TOTAL_MAX {
             self.violate(format!("machine {machine} keeps {staged} packets"));
         }
@@ -47,7 +48,9 @@ impl World {
         self.trace.note(self.at, machine, "is given packet", &number.to_be_bytes());
         let at = self.at;
         let sent = self.ledger.packet_mut(number);
-        let (from, source, destination) = (sent.from, sent.source, sent.destination);
+        let from = sent.from;
+        let source = sent.source;
+        let destination = sent.destination;
         let came_before = sent.arrived.replace(at).is_some();
         let is_whole = sent.bytes == packet;
         if came_before {
@@ -67,7 +70,8 @@ impl World {
             self.violate(format!("packet {number} comes from machine {from}, which {machine} does not know"));
             return;
         };
-        let (owns, is_revoked) = (peer.addresses.contains(&source), peer.state == PeerState::Revoked);
+        let owns = peer.addresses.contains(&source);
+        let is_revoked = peer.state == PeerState::Revoked;
         if !owns {
             self.violate(format!(
                 "machine {machine} takes {source} from machine {from}, which does not own it"

@@ -72,7 +72,8 @@ impl World {
     pub(super) fn outbound(&mut self, machine: usize, packet: Vec<u8>) {
         let now = self.now();
         let Some(up) = self.machines[machine].up() else { return };
-        let (mut bytes, tables) = (packet.clone(), up.tables.clone());
+        let mut bytes = packet.clone();
+        let tables = up.tables.clone();
         let outcome = fastpath::outbound(
             &tables,
             overlay::Port::Host,

@@ -73,12 +73,11 @@ impl World {
 
     fn found_network(&mut self, machine: usize, range: &str, is_open: bool) {
         let found = if is_open { overlay::found_open } else { overlay::found };
-        let (unix_s, seed) = (self.unix_s(machine), self.random.bytes());
+        let unix_s = self.unix_s(machine);
+        let seed = self.random.bytes();
         let founder = &mut self.machines[machine];
-        let (home, range) = (
-            "home".parse().expect("the name is a valid label"),
-            range.parse().expect("the literal is an IPv4 range"),
-        );
+        let home = "home".parse().expect("the name is a valid label");
+        let range = range.parse().expect("the literal is an IPv4 range");
         let network = found(home, founder.name.clone(), range, &founder.identity, unix_s, seed);
         self.secrets.add("the network secret", network.secrets.current().bytes());
         if let Some(root) = &network.root {
@@ -93,7 +92,9 @@ impl World {
         if self.is_up(machine) || !self.machines[machine].is_enrolled() {
             return;
         }
-        let (unix_s, seed, now) = (self.unix_s(machine), self.random.bytes(), self.now());
+        let unix_s = self.unix_s(machine);
+        let seed = self.random.bytes();
+        let now = self.now();
         let started = &mut self.machines[machine];
         started.incarnation += 1;
         started.wake = None;
@@ -104,7 +105,8 @@ impl World {
         let candidates = started.candidates();
         let mut node = Node::new(started.params(seed, unix_s), now);
         node.handle_candidates(candidates, now);
-        let (tables, drops) = (node.snapshot(), node.drops());
+        let tables = node.snapshot();
+        let drops = node.drops();
         started.state = MachineState::Up(Box::new(Up { node, tables, drops, staged: 0 }));
         self.trace.note(self.at, machine, "starts", &[]);
         self.drive(machine);
@@ -114,7 +116,8 @@ impl World {
     pub fn set_clock(&mut self, machine: usize, ahead_s: i64) {
         self.trace.note(self.at, machine, &format!("has a clock that is {ahead_s} s ahead"), &[]);
         self.machines[machine].clock_ahead_s = ahead_s;
-        let (unix_s, now) = (self.unix_s(machine), self.now());
+        let unix_s = self.unix_s(machine);
+        let now = self.now();
         if let Some(up) = self.machines[machine].up() {
             up.node.handle_wall_clock(unix_s, now);
             self.drive(machine);
@@ -194,9 +197,11 @@ impl World {
 
     /// Starts to enrol a machine that is off.
     pub fn join(&mut self, machine: usize, invite: &Invite) {
-        let (seed, now) = (self.random.bytes(), self.now());
+        let seed = self.random.bytes();
+        let now = self.now();
         let joiner = &mut self.machines[machine];
-        let (identity, name) = (joiner.identity.clone(), joiner.name.clone());
+        let identity = joiner.identity.clone();
+        let name = joiner.name.clone();
         let state = Joiner::new(invite.clone(), identity, name, false, seed, now);
         joiner.incarnation += 1;
         joiner.wake = None;
@@ -224,7 +229,8 @@ impl World {
 
     /// Sends an inner packet from one machine to another. Returns its number in the ledger.
     pub fn send(&mut self, from: usize, to: usize, family: Family) -> Option<usize> {
-        let (source, destination) = (self.mesh_address(from, family)?, self.mesh_address(to, family)?);
+        let source = self.mesh_address(from, family)?;
+        let destination = self.mesh_address(to, family)?;
         let number = self.enter(from, to, source, destination, false);
         let packet = self.ledger.packet(number).bytes.clone();
         self.outbound(from, packet);

@@ -45,7 +45,8 @@ impl World {
         self.trace.note(self.at, machine, &format!("squats on {}", published.name), &[]);
         let written_s = self.unix_s(machine);
         let evil = &mut self.machines[machine];
-        let (node, files) = (evil.identity.node(), &mut evil.disk.files);
+        let node = evil.identity.node();
+        let files = &mut evil.disk.files;
         let sharing = published.sharing.clone();
         let claim = Content::Claim { node, name: published.name.clone(), sharing };
         // Higher than all sequence numbers that it has signed since its start.

@@ -44,7 +44,8 @@ fn admins_share_the_limit_and_assign_unique_addresses_and_names() {
 #[test]
 fn the_limit_per_prefix_applies_through_a_relay_without_the_founder() {
     let (mut world, _) = garden(RANGE);
-    let (admin, relay) = (invite(&mut world, InviteRole::Admin), invite(&mut world, InviteRole::Member));
+    let admin = invite(&mut world, InviteRole::Admin);
+    let relay = invite(&mut world, InviteRole::Member);
     set(&mut world, None, Some(40));
     world.stop(FOUNDER);
     let mut link = link_of(&mut world, relay);
@@ -63,7 +64,8 @@ fn the_limit_per_prefix_applies_through_a_relay_without_the_founder() {
 #[test]
 fn a_flood_with_the_link_does_not_block_a_joiner_that_does_the_work() {
     let (mut world, link) = garden(RANGE);
-    let (joiner, mut random) = (add(&mut world), sim::Random::new(1));
+    let joiner = add(&mut world);
+    let mut random = sim::Random::new(1);
     for round in 0..200 {
         for _ in 0..40 {
             let first =

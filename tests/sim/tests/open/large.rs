@@ -6,7 +6,8 @@ use std::net::Ipv4Addr;
 
 /// Grows a network within an hour, and replaces its members every four hours on average, during a flood from one /16.
 fn stays_whole_and_quiet(size: usize, admins: u32, hours: usize, bytes_per_second_max: u64) {
-    let (limit, stay) = (4 * size as u32, 4 * HOUR);
+    let limit = 4 * size as u32;
+    let stay = 4 * HOUR;
     let mut network = OpenNetwork::new(admins, limit, 1);
     (1..=60).for_each(|minute| network.step(size * minute / 60, stay));
     println!("growth: {:?}", network.take_tally());
@@ -17,8 +18,9 @@ fn stays_whole_and_quiet(size: usize, admins: u32, hours: usize, bytes_per_secon
             network.step(size, stay);
         }
         let tally = network.take_tally();
-        let (rate, places, uplinks) =
-            (tally.bytes / tally.member_s, network.places_taken(), network.listed.alive());
+        let rate = tally.bytes / tally.member_s;
+        let places = network.places_taken();
+        let uplinks = network.listed.alive();
         println!("hour {hour}: {rate} B/s per member, {places} places, {uplinks} uplinks, {tally:?}");
         assert!(flooded <= limit as usize / 8, "{flooded}");
         // One in 65,536 joiners comes from the flooded prefix.

@@ -11,7 +11,8 @@ fn bytes(world: &World) -> u64 {
 
 /// The bytes that all machines send during an action and the rest of a period.
 fn cost(world: &mut World, period: Duration, action: impl FnOnce(&mut World)) -> u64 {
-    let (before, end) = (bytes(world), world.at() + period);
+    let before = bytes(world);
+    let end = world.at() + period;
     action(world);
     world.run_for(end - world.at()).unwrap();
     bytes(world) - before
@@ -70,7 +71,8 @@ fn joining_and_leaving_cost_bystanders_nothing() {
     let sent = |world: &World| bystanders.iter().map(|it| world.machines()[*it].activity.bytes).sum::<u64>();
     let known = |world: &World| (world.held(bystanders[0]), world.zone(bystanders[0]).unwrap().serial);
     world.run_for(600 * SECOND).unwrap();
-    let (start, before) = (sent(&world), known(&world));
+    let start = sent(&world);
+    let before = known(&world);
     let idle = cost(&mut world, 400 * SECOND, |_| {});
     let quiet = sent(&world) - start;
     let churn = cost(&mut world, 400 * SECOND, |world| {
@@ -83,7 +85,9 @@ fn joining_and_leaving_cost_bystanders_nothing() {
             world.kill(machine);
         }
     });
-    let (busy, join, idle) = (sent(&world) - start - quiet, (churn - idle) / 30, idle / 400 / 20);
+    let busy = sent(&world) - start - quiet;
+    let join = (churn - idle) / 30;
+    let idle = idle / 400 / 20;
     println!(
         "bystanders send {quiet} B, and {busy} B during churn; a visit costs {join} B, a session {idle} B/s"
     );

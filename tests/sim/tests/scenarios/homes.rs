@@ -45,7 +45,8 @@ fn talk(world: &mut World, a: usize, b: usize) -> bool {
 fn machines_of_every_home_join_and_talk_with_public_ones() {
     for kind in Kind::ALL {
         let (mut world, homes) = settle(&[(Kind::Open, 2), (kind, 1)]);
-        let (public, home) = (&homes[0].machines, homes[1].machines[0]);
+        let public = &homes[0].machines;
+        let home = homes[1].machines[0];
         for machine in public {
             let together = |world: &World| are_connected(world, *machine, home);
             assert!(world.run_until(10 * SECOND, together).unwrap(), "{kind:?} and {machine}");
@@ -117,7 +118,8 @@ fn machines_measure_mapping_lifetimes_with_a_reachable_neighbour() {
 fn paths_recover_within_seconds_when_a_router_restarts_or_moves() {
     for moves in [false, true] {
         let (mut world, homes) = settle(&[(Kind::Open, 1), (Kind::SymRandom, 1)]);
-        let (home, realm) = (homes[1].machines[0], homes[1].realm);
+        let home = homes[1].machines[0];
+        let realm = homes[1].realm;
         assert!(world.run_until(10 * SECOND, |world| are_connected(world, 0, home)).unwrap());
         let wan = world.new_public_address();
         let router = world.nat_mut(realm).unwrap();
@@ -153,7 +155,8 @@ fn a_machine_behind_two_nats_talks_with_public_ones() {
 #[test]
 fn a_machine_that_moves_behind_a_nat_stays_reachable() {
     let (mut world, homes) = settle(&[(Kind::Open, 2), (Kind::PortRestricted, 1)]);
-    let (laptop, host) = (1, homes[1].machines[0]);
+    let laptop = 1;
+    let host = homes[1].machines[0];
     come_together(&mut world, 10 * SECOND);
     world.carry_to(laptop, homes[1].realm, vec![SocketAddr::from(([192, 168, 1, 77], 41641))]);
     come_together(&mut world, 10 * SECOND);
@@ -175,9 +178,13 @@ fn a_short_mapping_lifetime_applies_only_to_its_own_home() {
 
 /// `a` sends a packet every 50 ms and `b` answers. Returns the longest time without an answer.
 fn converse(world: &mut World, a: usize, b: usize, duration: Duration) -> Duration {
-    let (end, step) = (world.at() + duration, Duration::from_millis(10));
-    let (mut asked, mut answered, mut answers) = (vec![], 0, vec![]);
-    let (mut last, mut longest) = (world.at(), Duration::ZERO);
+    let end = world.at() + duration;
+    let step = Duration::from_millis(10);
+    let mut asked = vec![];
+    let mut answered = 0;
+    let mut answers = vec![];
+    let mut last = world.at();
+    let mut longest = Duration::ZERO;
     for turn in 0.. {
         if world.at() >= end {
             break;
@@ -207,7 +214,8 @@ fn traffic_between_two_homes_stalls_less_than_a_second_when_one_moves() {
     for moves in [false, true] {
         for kind in [Kind::PortRestricted, Kind::SymRandom] {
             let (mut world, homes) = settle(&[(Kind::Open, 3), (Kind::PortRestricted, 1), (kind, 1)]);
-            let [a, b] = [homes[1].machines[0], homes[2].machines[0]];
+            let a = homes[1].machines[0];
+            let b = homes[2].machines[0];
             world.network.conditions.delay = Duration::from_millis(20);
             converse(&mut world, a, b, 10 * SECOND);
             let wan = world.new_public_address();

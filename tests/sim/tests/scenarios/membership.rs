@@ -20,8 +20,10 @@ fn exactly_one_of_two_joiners_with_one_invite_is_admitted() {
     for (delay_ms, jitter_ms, loss) in [(5, 0, 0), (50, 100, 0), (5, 50, 200)] {
         let mut world = network(1, 120 * SECOND);
         let invite = world.invite(0, &any_member()).unwrap();
-        let (first, second) = (add(&mut world), add(&mut world));
-        let (delay, jitter) = (Duration::from_millis(delay_ms), Duration::from_millis(jitter_ms));
+        let first = add(&mut world);
+        let second = add(&mut world);
+        let delay = Duration::from_millis(delay_ms);
+        let jitter = Duration::from_millis(jitter_ms);
         world.network.conditions = Conditions { delay, jitter, loss, ..Conditions::GOOD };
         world.join(first, &invite);
         world.join(second, &invite);
@@ -57,7 +59,8 @@ fn an_invite_stays_used_whenever_its_issuer_is_killed() {
         let mut world = network(1, 120 * SECOND);
         world.network.conditions.delay = Duration::from_millis(3);
         let invite = world.invite(0, &any_member()).unwrap();
-        let (first, second) = (add(&mut world), add(&mut world));
+        let first = add(&mut world);
+        let second = add(&mut world);
         world.machine_mut(0).disk.slowness = Some(Duration::from_millis(6));
         world.join(first, &invite);
         world.run_for(Duration::from_millis(kill_after_ms)).unwrap();

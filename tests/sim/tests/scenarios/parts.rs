@@ -149,7 +149,8 @@ mod long {
             let contested: Name = format!("contested-{round}").parse().unwrap();
             world.network.groups = (0..MACHINES).map(|machine| usize::from(machine % 2 == 1)).collect();
             world.run_for(20 * SECOND).unwrap();
-            let (a, b) = (round * 2, MACHINES - 1 - round * 2);
+            let a = round * 2;
+            let b = MACHINES - 1 - round * 2;
             world.publish(a, service(contested.clone())).unwrap().unwrap();
             world.publish(b, service(contested.clone())).unwrap().unwrap();
             world.run_for(20 * SECOND).unwrap();

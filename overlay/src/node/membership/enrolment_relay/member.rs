@@ -139,7 +139,8 @@ impl Membership {
             return None;
         }
         joiner.unanswered = joiner.unanswered.checked_sub(1)?;
-        let (remote, bytes) = (joiner.remote, [message.covered, &message.mac].concat());
+        let remote = joiner.remote;
+        let bytes = [message.covered, &message.mac].concat();
         self.push(MembershipOutput::Transmit { remote, bytes });
         Some(())
     }
@@ -174,7 +175,8 @@ impl EnrolmentRelay {
         if joiners.len() >= JOINERS_MAX {
             joiners.remove(0);
         }
-        let (invite, conversation) = (message.invite, message.conversation);
+        let invite = message.invite;
+        let conversation = message.conversation;
         joiners.push(PutThrough { number, invite, conversation, remote, since: now, unanswered: 1 });
         Some(number)
     }

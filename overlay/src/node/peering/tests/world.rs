@@ -105,7 +105,8 @@ impl World {
         #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
         let now = Instant::now();
         let identities = [1, 2, 3].map(|seed| Identity::generate([seed; 32]));
-        let (name, range) = ("home".parse().unwrap(), "10.7.0.0/24".parse().unwrap());
+        let name = "home".parse().unwrap();
+        let range = "10.7.0.0/24".parse().unwrap();
         let founder = found(name, "m1".parse().unwrap(), range, &identities[0], UNIX_S, [9; 32]);
         let mut world = Self { now, machines: vec![], apart: vec![], sent: vec![], flights: BTreeMap::new() };
         for (at, identity) in identities.iter().take(count).enumerate() {
@@ -129,8 +130,10 @@ impl World {
     /// Gives a machine the member record of another.
     fn introduce(&mut self, at: usize, other: usize) {
         let other = &self.machines[other];
-        let (chain, ip) = (other.membership.members().own().clone(), other.ip);
-        let (node, noise_key) = (chain.claims().node, chain.claims().noise_key);
+        let chain = other.membership.members().own().clone();
+        let ip = other.ip;
+        let node = chain.claims().node;
+        let noise_key = chain.claims().noise_key;
         self.machines[at].membership.handle_credential(chain);
         let candidates = [Candidate::new((ip, PORT).into()).unwrap()];
         self.enter(at, |peering, context, now| {

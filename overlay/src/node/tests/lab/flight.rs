@@ -138,7 +138,8 @@ impl Lab {
         for _ in 0..10_000 {
             let now = self.now;
             let machine = &mut self.machines[at];
-            let (from, written) = (machine.remote, machine.disk);
+            let from = machine.remote;
+            let written = machine.disk;
             match machine.node.poll_output(now) {
                 Output::OpenSockets { .. } | Output::CloseSockets { .. } | Output::Dial(_) => {}
                 Output::CloseStream(number) => machine.closed_streams.push(number),

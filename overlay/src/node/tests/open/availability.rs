@@ -36,7 +36,8 @@ fn a_stranger_cannot_make_the_network_look_sharded() {
 #[test]
 fn stored_contacts_of_visitors_do_not_lock_newcomers_out() {
     let (mut lab, link) = garden();
-    let (mut random, noise_key) = (Random::new([1; 32]), lab.machines[1].noise_key());
+    let mut random = Random::new([1; 32]);
+    let noise_key = lab.machines[1].noise_key();
     let contact = |_| Contact { node: NodeId(random.bytes()), noise_key, candidates: vec![] };
     let contacts = encode_contacts(&(0..UNLISTED_PEERS_MAX).map(contact).collect());
     lab.machines[1].is_up = false;
@@ -79,7 +80,8 @@ fn a_wrong_clock_on_either_side_does_not_end_a_lease() {
 #[test]
 fn a_member_with_a_slow_clock_renews_its_lease_in_time() {
     let (mut lab, _) = garden();
-    let (before, due_s) = (lab.view(1).own.expires_s, (LEASE_S_MIN * 2 / 3).cast_signed());
+    let before = lab.view(1).own.expires_s;
+    let due_s = (LEASE_S_MIN * 2 / 3).cast_signed();
     lab.set_clock(1, -(LEASE_S_MAX.cast_signed()));
     lab.set_clock(0, due_s);
     lab.run(10 * SECOND);
@@ -93,8 +95,10 @@ fn a_false_entrance_in_a_crowded_prefix_cannot_turn_a_joiner_away() {
     for _ in 0..3 {
         apply(&mut lab, &link);
     }
-    let (admin, joiner) = (lab.machines[0].remote, remote([198, 51, 100, 1]));
-    let (entrance, crowded) = (remote([203, 0, 113, 1]), remote([192, 0, 2, 200]));
+    let admin = lab.machines[0].remote;
+    let joiner = remote([198, 51, 100, 1]);
+    let entrance = remote([203, 0, 113, 1]);
+    let crowded = remote([192, 0, 2, 200]);
     let applicant = lab.apply(&link, "d");
     lab.applicants[applicant].remote = joiner;
     for (from, to) in [(crowded, admin), (entrance, joiner)].repeat(2) {

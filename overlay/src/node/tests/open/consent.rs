@@ -17,7 +17,8 @@ fn net(text: &str) -> IpNet {
 
 /// Lets the admin sign another credential for a node, and gives it to the member.
 fn reissue(lab: &mut Lab, of: usize, change: impl FnOnce(&mut Claims)) {
-    let (admin, subject) = (lab.machines[ADMIN].network().clone(), lab.machines[of].network().chain.clone());
+    let admin = lab.machines[ADMIN].network().clone();
+    let subject = lab.machines[of].network().chain.clone();
     let mut claims = subject.claims().clone();
     claims.serial += 1;
     change(&mut claims);
@@ -105,12 +106,14 @@ fn a_public_member_accepts_only_the_routes_that_its_owner_lists() {
 #[test]
 fn a_public_member_does_not_override_existing_host_routes() {
     let (mut lab, _) = garden();
-    let (admin, range) = (lab.mesh(ADMIN)[0], net("10.160.0.0/12"));
+    let admin = lab.mesh(ADMIN)[0];
+    let range = net("10.160.0.0/12");
     let attached = HostNetworks { attached: vec![net("10.160.0.0/24")], ..HostNetworks::default() };
     let routed = HostNetworks { routed: vec![admin.into()], ..HostNetworks::default() };
     for networks in [attached, routed] {
         lab.command(MEMBER, |node, _| node.handle_host_networks(networks.clone(), None));
-        let (host, tables) = (&lab.machines[MEMBER].host_routes, &lab.machines[MEMBER].tables);
+        let host = &lab.machines[MEMBER].host_routes;
+        let tables = &lab.machines[MEMBER].tables;
         assert!(host.local[0].contains(&admin) && host.members.is_empty() && host.blocked.is_empty());
         assert_eq!(tables.routes.next(admin), None);
         assert!(lab.view(MEMBER).problems[0].contains("`routes.accept = [\"10.160.0.0/12\"]`"));
@@ -126,7 +129,8 @@ fn a_public_member_does_not_override_existing_host_routes() {
 #[test]
 fn a_public_member_does_not_use_a_range_of_public_addresses() {
     let mut lab = Lab::new();
-    let (identity, range) = (Identity::generate([3; 32]), "203.0.0.0/8".parse().unwrap());
+    let identity = Identity::generate([3; 32]);
+    let range = "203.0.0.0/8".parse().unwrap();
     let network = crate::found_open(name("garden"), name("a"), range, &identity, UNIX_S, [4; 32]);
     lab.machines[ADMIN].files.clear();
     lab.restart_as(ADMIN, identity, &network);

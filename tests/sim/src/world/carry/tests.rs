@@ -59,8 +59,10 @@ fn a_partition_applies_to_each_machine_of_a_home() {
     world.network.groups = vec![1, 0, 0];
     let seen: Vec<_> = (0..3)
         .map(|machine| {
-            let (now, to) = (world.now(), world.machines()[4].addresses[0]);
-            let (inner, realm) = (world.machines()[machine].addresses[0], world.machines()[machine].realm);
+            let now = world.now();
+            let to = world.machines()[4].addresses[0];
+            let inner = world.machines()[machine].addresses[0];
+            let realm = world.machines()[machine].realm;
             world.nat_mut(realm).unwrap().outbound(inner, to, now).unwrap()
         })
         .collect();
