@@ -45,9 +45,9 @@ impl AddressRecordLimiter {
         match keys.iter().position(opens) {
             None => Err(DropReason::BadMac1),
             Some(place) if place > 0 && message.stage == AddressRecordStage::Ask => {
-                self.take_room(EARLIER_HANDED_OVER_MAX)
+                self.merge_if_room(EARLIER_HANDED_OVER_MAX)
             }
-            Some(_) => self.take_room(HANDED_OVER_MAX),
+            Some(_) => self.merge_if_room(HANDED_OVER_MAX),
         }
     }
 
@@ -55,7 +55,7 @@ impl AddressRecordLimiter {
     pub(crate) fn admit_server(&self, from: Option<SocketAddr>, bytes: &[u8]) -> Result<(), DropReason> {
         let is_bencoded = bytes.first() == Some(&b'd') && bytes.len() <= wire::bep5::ANSWER_LENGTH_MAX;
         if is_bencoded && from.is_some_and(|from| self.servers.contains(&from)) {
-            self.take_room(HANDED_OVER_MAX)
+            self.merge_if_room(HANDED_OVER_MAX)
         } else {
             Err(DropReason::Unknown)
         }
@@ -66,7 +66,7 @@ impl AddressRecordLimiter {
         self.handed_over.store(0, Relaxed);
     }
 
-    fn take_room(&self, most: u32) -> Result<(), DropReason> {
+    fn merge_if_room(&self, most: u32) -> Result<(), DropReason> {
         let is_free = self.handed_over.fetch_add(1, Relaxed) < most;
         if is_free { Ok(()) } else { Err(DropReason::AddressRecordFlood) }
     }

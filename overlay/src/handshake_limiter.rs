@@ -133,10 +133,10 @@ impl HandshakeLimiter {
     ) -> Verdict {
         let macs = &initiation.macs;
         let shows_cookie = macs.mac2 != [0; MAC_LENGTH];
-        let is_worn = self.copies_of(&macs.mac1) >= COPIES_PER_SECOND;
+        let has_too_many_copies = self.copies_of(&macs.mac1) >= COPIES_PER_SECOND;
         // Replays are dropped here, before any cryptography. A message that was already processed is useless even with
         // a cookie.
-        if self.counts.copies.is_processed(&macs.mac1) || (is_worn && !shows_cookie) {
+        if self.counts.copies.is_processed(&macs.mac1) || (has_too_many_copies && !shows_cookie) {
             return Verdict::Refuse(DropReason::Handshake);
         }
         let passes = |keys: &mac::MacKeys| macs.passes(keys);
@@ -156,7 +156,7 @@ impl HandshakeLimiter {
                 || (has_session() && self.take_share(address, INITIATIONS_PER_SESSION));
             return if may { Verdict::Admit } else { Verdict::Refuse(DropReason::HandshakeFlood) };
         }
-        if is_worn {
+        if has_too_many_copies {
             return Verdict::Refuse(DropReason::Handshake);
         }
         self.note_copy(&macs.mac1);

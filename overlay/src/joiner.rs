@@ -14,7 +14,7 @@ pub use rendezvous::RendezvousParams;
 use crate::answer::open_answer;
 use crate::identity::Identity;
 use crate::limits::{
-    ENROLMENT_BEGIN_AGAIN_AFTER, ENROLMENT_PATIENCE, ENROLMENT_RETRY, RENDEZVOUS_PATIENCE, STREAM_DIALS_MAX,
+    ENROLMENT_PATIENCE, ENROLMENT_RESTART_AFTER, ENROLMENT_RETRY, RENDEZVOUS_PATIENCE, STREAM_DIALS_MAX,
 };
 use crate::node::{DhtEvent, DhtRequest};
 use crate::noise::{EnrolmentNoise, Handshake, RawKeys};
@@ -275,8 +275,8 @@ impl Joiner {
             })
             .collect();
         let asked = remote.candidate().into_iter().chain(self.invite.addresses.iter().copied());
-        let is_a_members = |c: &Candidate| members.iter().any(|member| member.candidates.contains(c));
-        let mut candidates: Vec<Candidate> = asked.filter(|c| !is_a_members(c)).collect();
+        let belongs_to_member = |c: &Candidate| members.iter().any(|member| member.candidates.contains(c));
+        let mut candidates: Vec<Candidate> = asked.filter(|c| !belongs_to_member(c)).collect();
         candidates.dedup();
         members.insert(0, Contact { node: self.invite.issuer, noise_key: issuer, candidates });
         members
@@ -288,9 +288,9 @@ impl Joiner {
         let is_ours = claims.node == self.identity.node() && claims.noise_key == self.identity.noise_key();
         // An invited member accepts routes and opens its ports, to which the holder of a link has not agreed.
         let is_link = self.link.is_some() || self.invite.role == wire::invite::InviteRole::Public;
-        let is_as_asked = !is_link || claims.roles.is_public();
+        let has_expected_role = !is_link || claims.roles.is_public();
         let secrets = Secrets::new(secret);
-        (is_ours && is_as_asked).then_some(Network {
+        (is_ours && has_expected_role).then_some(Network {
             // The name selects a DNS zone and firewall rules, and only the one in the invite has been checked.
             name: self.invite.network_name.clone(),
             chain,
@@ -360,7 +360,7 @@ impl Joiner {
             return JoinOutput::Wait(self.next.min(end).min(dht.unwrap_or(end)));
         }
         self.next = now + ENROLMENT_RETRY;
-        let patience = ENROLMENT_BEGIN_AGAIN_AFTER * self.attempts;
+        let patience = ENROLMENT_RESTART_AFTER * self.attempts;
         if self.link.as_ref().is_some_and(|link| link.is_stuck(&self.stage))
             || matches!(self.stage, Stage::AwaitAnswer { since, .. } if now >= since + patience)
         {

@@ -73,7 +73,7 @@ pub const RUNS_REMEMBERED: usize = 8;
 pub const DUPLICATE_REPORT_TIME: Duration = Duration::from_secs(300);
 
 /// Two machines with the same keys overwrite each other's member record. Each of them republishes it at most this often.
-pub const CONTRADICTION_PAUSE: Duration = Duration::from_secs(60);
+pub const DUPLICATE_REPUBLISH_PAUSE: Duration = Duration::from_secs(60);
 
 /// Peers for which a node keeps state. Further members are known only from their records.
 pub const PEERS_MAX: usize = 4096;
@@ -172,12 +172,12 @@ pub const JOINERS_MAX: usize = 16;
 /// See [`JOINERS_MAX`].
 pub const JOINERS_PER_INVITE_MAX: usize = 4;
 /// Datagrams of joiners that a member relays per second: two each for ten joiners.
-pub const PUT_THROUGH_PER_SECOND: u32 = 20;
+pub const RELAYED_ENROLMENTS_PER_SECOND: u32 = 20;
 /// A joiner retries after this long without a reply.
 pub const ENROLMENT_RETRY: Duration = Duration::from_millis(500);
 /// If the issuer or the relaying member replied once and then stays silent for this long, the joiner starts over at all
 /// addresses. The wait grows with each attempt.
-pub const ENROLMENT_BEGIN_AGAIN_AFTER: Duration = Duration::from_secs(2);
+pub const ENROLMENT_RESTART_AFTER: Duration = Duration::from_secs(2);
 /// The joiner gives up after this long without any reply.
 pub const ENROLMENT_PATIENCE: Duration = Duration::from_secs(20);
 
@@ -208,47 +208,47 @@ pub const SYNC_WHILE_CHANGING: Duration = Duration::from_secs(2);
 /// reachable peer would have replied by then.
 pub const CLAIM_PATIENCE: Duration = Duration::from_secs(10);
 /// Interval at which that condition is checked.
-pub const CLAIM_LOOK: Duration = Duration::from_millis(200);
+pub const CLAIM_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval at which a node checks its shard, while it holds less than the whole registry or may lack records.
 pub const SHARD_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time between two counts of the members while records arrive quickly.
 pub const SHARD_COUNT_PAUSE: Duration = Duration::from_secs(1);
 /// After this long without a connected peer, a node no longer assumes that it has all records of others.
-pub const LONG_ALONE: Duration = Duration::from_secs(10);
+pub const ISOLATED_AFTER: Duration = Duration::from_secs(10);
 /// If no peer has all records of a shard, for example after a power cut, a node treats its own as complete after this long.
-pub const KNOWN_PATIENCE: Duration = Duration::from_secs(10);
+pub const SHARD_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node merges the sibling shard into its own only after there has been room for it for this long: services come and go.
 pub const MERGE_AFTER: Duration = Duration::from_secs(60);
 /// If no peer has supplied the records of the sibling shard after this long, the node splits its shard again.
-pub const HALF_PATIENCE: Duration = Duration::from_secs(300);
+pub const SHARD_MERGE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Connected replicas for each half of our shard. If several members have just died, one of three is probably still alive.
 pub const REPLICAS_KEPT: usize = 3;
 /// Forwarded records of other shards that are stored, so that neighbours can request them: as many as arrive within
 /// seconds when very many services are published.
-pub const PASSED_ON_MAX: usize = 1024;
+pub const FORWARDED_RECORDS_MAX: usize = 1024;
 /// Forwarded records of which only the sequence is stored, so that no record circulates.
-pub const PASSED_ON_KNOWN_MAX: usize = 16_384;
+pub const FORWARDED_SEQUENCES_MAX: usize = 16_384;
 /// Members queried for a name at the same time, so that a single dishonest one cannot claim that the name does not exist.
-pub const ASKED_AT_ONCE: usize = 2;
+pub const LOOKUP_PARALLELISM: usize = 2;
 /// Members queried for one name in total. Even if a third of the nodes are dead, some of these respond.
-pub const ASKED_PER_NAME_MAX: usize = 8;
+pub const QUERIES_PER_LOOKUP_MAX: usize = 8;
 /// If a member does not reply within this time, another one is queried as well.
-pub const ASK_TIME: Duration = Duration::from_millis(500);
+pub const LOOKUP_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// A lookup ends after this long, before programs repeat their DNS query after 5 s.
-pub const FIND_TIME: Duration = Duration::from_secs(2);
+pub const NAME_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// After one member has replied with records, the lookup waits this long for the other. This is also the interval at
 /// which lookups are checked.
-pub const FIND_WAIT: Duration = Duration::from_millis(200);
+pub const LOOKUP_SECOND_ANSWER_WAIT: Duration = Duration::from_millis(200);
 /// Simultaneous lookups. Each holds up to 150 kB of replies.
-pub const ASKS_MAX: usize = 64;
+pub const CONCURRENT_LOOKUPS_MAX: usize = 64;
 /// Names of other shards whose lookup results are stored.
-pub const FOUND_NAMES_MAX: usize = 1024;
+pub const LOOKUP_CACHE_NAMES_MAX: usize = 1024;
 /// Lookup results are stored for this long after their last use.
 pub const FOUND_KEPT: Duration = Duration::from_secs(30);
 /// A lookup result is reused for this long. Changes arrive by gossip anyway.
-pub const FOUND_FRESH: Duration = Duration::from_secs(10);
+pub const LOOKUP_RESULT_TTL: Duration = Duration::from_secs(10);
 /// A negative lookup result is reused for this long: a new service must be found everywhere within 3 s.
-pub const NOT_FOUND_FRESH: Duration = Duration::from_secs(1);
+pub const LOOKUP_NEGATIVE_TTL: Duration = Duration::from_secs(1);
 /// Interval at which we look up our own names in other shards, in case gossip about them was lost.
 pub const OWN_NAMES_INTERVAL: Duration = Duration::from_secs(60);
 /// After we publish a record into another shard, we check after this delay whether its replicas have it, and send it
@@ -259,10 +259,10 @@ pub const OWN_NAMES_PAUSE: Duration = Duration::from_secs(4);
 /// Control messages per second that a peer may send us: enough for two nodes that exchange thousands of records.
 pub const CONTROL_PER_SECOND: u32 = 4096;
 /// Bytes per second that we send in reply to a peer's requests for records.
-pub const ANSWERED_PER_SECOND: u64 = 256 * 1024;
-/// The burst for [`ANSWERED_PER_SECOND`], as a duration. It equals 2 MB: all records of a thousand members with a few
-/// services each.
-pub const ANSWERED_AT_ONCE: Duration = Duration::from_secs(8);
+pub const REPLY_BYTES_PER_SECOND: u64 = 256 * 1024;
+/// The burst for [`REPLY_BYTES_PER_SECOND`], as a duration. It equals 2 MB: all records of a thousand members with a
+/// few services each.
+pub const REPLY_BURST: Duration = Duration::from_secs(8);
 /// Peers report the age of a lease without a signature. We accept at most the age that follows from its signed date,
 /// plus this tolerance for clock differences. So no peer can expire another node's service by overstating its age: the
 /// owner renews it before half of its TTL has passed.
@@ -347,30 +347,30 @@ pub const ANCHOR_CONNECTIONS_MAX: usize = 16;
 pub const CONNECTIONS_INTERVAL: Duration = Duration::from_secs(5);
 /// A session is kept for this long after the last packet or ping: programs often continue, and a new session costs 2 kB
 /// of handshakes.
-pub const USED_LIFE: Duration = Duration::from_secs(180);
+pub const USED_SESSION_LIFE: Duration = Duration::from_secs(180);
 /// A session without traffic is kept for this long after its handshake: a node that looks for neighbours only connects briefly.
-pub const GREETED_LIFE: Duration = Duration::from_secs(30);
+pub const UNUSED_SESSION_LIFE: Duration = Duration::from_secs(30);
 /// A node that no longer needs a session proposes to close it at this interval until the peer agrees.
 pub const REST_INTERVAL: Duration = Duration::from_secs(60);
 /// Unanswered initiations to a potential neighbour before the next one is tried. A circuit has been found by then.
 pub const NEIGHBOUR_TRIES: u32 = 3;
 /// Known members that are suggested when neighbours are missing. Some of them are likely to be online.
-pub const RECALLED_MAX: usize = 8;
+pub const NEIGHBOUR_SUGGESTIONS_MAX: usize = 8;
 /// Idle peers that we connect to because they have a link to a peer that we cannot reach.
-pub const APPROACHED_MAX: usize = 2;
+pub const HOP_CANDIDATES_MAX: usize = 2;
 /// Newly opened sockets have this long to learn their reflexive addresses.
 pub const SAMPLE_TIME: Duration = Duration::from_millis(800);
 /// Sockets opened at the same time for this: enough to find the limits of a NAT's port block.
 pub const SAMPLES_MAX: u16 = 48;
 /// Time from the reply to a punch request to the first probe. Openers are sent before it.
-pub const CALL_LEAD: Duration = Duration::from_millis(200);
+pub const PUNCH_START_DELAY: Duration = Duration::from_millis(200);
 /// Sockets of a punch stay open for this long after it ends. The peer may have selected a different one, and learns
 /// which to use within [`nat::CHALLENGE_TIME`].
 pub const PUNCH_CLOSE_DELAY: Duration = Duration::from_secs(2);
 /// A punch request fails if there is no reply within this time: enough for four hops and for the peer to sample its NAT first.
-pub const CALL_TIME: Duration = Duration::from_secs(3);
+pub const PUNCH_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause after a punch request without a reply.
-pub const CALL_PAUSE: Duration = Duration::from_secs(5);
+pub const PUNCH_REQUEST_PAUSE: Duration = Duration::from_secs(5);
 /// A hard punch costs both sides hundreds of datagrams. It is tried only if traffic with the peer has been relayed for
 /// this long.
 pub const RELAYED_BEFORE_HARD: Duration = Duration::from_secs(10);
@@ -390,7 +390,7 @@ pub const STREAM_RETRY: Duration = Duration::from_secs(10);
 /// node accepts only a few. Allows for three lost packets in a handshake.
 pub const STREAM_PROOF_TIME: Duration = Duration::from_secs(15);
 /// Afterwards, accepted connections are checked at this interval.
-pub const STREAM_LOOK_INTERVAL: Duration = Duration::from_secs(60);
+pub const STREAM_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The TCP port that nearly every network allows.
 pub const STREAM_PORT: u16 = 443;
 /// Interval at which UDP is tried for peers that are connected over TCP.
@@ -403,7 +403,7 @@ pub const LABELS_MAX: usize = 4096;
 /// Circuits to one peer: the one in use, the spare, and the one being opened.
 pub const CIRCUITS_PER_PEER_MAX: usize = 3;
 /// Circuits that we relay for one neighbour.
-pub const TRANSITS_PER_NEIGHBOUR_MAX: usize = 512;
+pub const RELAYED_CIRCUITS_PER_NEIGHBOUR_MAX: usize = 512;
 /// Longest time for opening a circuit: a round trip over four hops of 250 ms.
 pub const CIRCUIT_OPEN_TIME: Duration = Duration::from_secs(2);
 /// Shortest timeout for opening a circuit, if the round-trip times are low.
@@ -413,7 +413,7 @@ pub const CIRCUIT_OPEN_TIME_MIN: Duration = Duration::from_millis(400);
 pub const CIRCUIT_RETRY: Duration = Duration::from_millis(500);
 /// A peer that can be dialled directly has this long to respond before a circuit is requested: longer than a handshake
 /// around the world. Otherwise every new session would involve a third node.
-pub const DIALLED_FIRST: Duration = Duration::from_millis(400);
+pub const DIRECT_DIAL_HEAD_START: Duration = Duration::from_millis(400);
 /// A circuit over which no session was established within this time is closed: longer than two handshakes over four
 /// hops, one of them lost.
 pub const CIRCUIT_TRIAL: Duration = Duration::from_secs(4);
@@ -426,11 +426,11 @@ pub const RELAY_IDLE_TIME: Duration = Duration::from_secs(120);
 /// Interval at which the budgets for relayed traffic and exit traffic are refilled.
 pub const BUDGET_INTERVAL: Duration = Duration::from_millis(50);
 /// After this many intervals without traffic, refilling stops.
-pub const BUDGET_REST_INTERVALS: u32 = 20;
+pub const BUDGET_IDLE_INTERVALS: u32 = 20;
 /// After a pause, a member may use one part in this many of an interval's bytes before its exit budget is refilled.
 /// That is enough for a request and the first packets of a reply, and little of the total rate even if many members do
 /// so every second.
-pub const EXIT_REST_PART: i64 = 4;
+pub const EXIT_IDLE_BUDGET_DIVISOR: i64 = 4;
 /// Links are advertised this long after a change, so that a burst causes one record.
 pub const LINK_STATE_DELAY: Duration = Duration::from_millis(100);
 /// Minimum time between two link-state records. It doubles while links keep changing: every record is flooded to all
@@ -457,7 +457,7 @@ pub const ROUTES_LIFE: Duration = Duration::from_millis(200);
 /// Interval of LAN beacons while a peer is missing. Each is a datagram of 356 bytes.
 pub const BEACON_INTERVAL: Duration = Duration::from_secs(30);
 /// Interval of LAN beacons while no peer is missing: another node may still be looking for us.
-pub const BEACON_INTERVAL_CONTENT: Duration = Duration::from_secs(300);
+pub const BEACON_INTERVAL_IDLE: Duration = Duration::from_secs(300);
 /// Address records that are processed per second. Each costs one signature to verify and one to create, 0.1 ms
 /// together, so the total equals one per cent of a core.
 pub const ADDRESS_RECORD_LIMITS: PrefixLimits =
@@ -494,7 +494,7 @@ pub const ASK_ROUND_TIME: Duration = Duration::from_secs(30);
 /// Minimum time between two publications of our address record in the DHT: its nodes limit how much an address stores.
 pub const DHT_PUT_PAUSE: Duration = Duration::from_secs(60);
 /// Interval at which an unchanged address record is published again: DHT nodes delete it after two hours, and come and go.
-pub const DHT_PUT_AGAIN: Duration = Duration::from_secs(1800);
+pub const DHT_REPUBLISH_INTERVAL: Duration = Duration::from_secs(1800);
 /// An anchor also publishes its address record under the previous secrets, one after the other, at this interval, for
 /// members that were offline. All 16 are renewed before DHT nodes delete them.
 pub const DHT_EARLIER_PUT_PAUSE: Duration = Duration::from_secs(400);
@@ -522,8 +522,8 @@ pub const RENDEZVOUS_PUT_PAUSE: Duration = Duration::from_secs(5);
 pub const OPENER_ADDRESSES_MAX: usize = 4;
 /// Interval between openers: NATs keep an unanswered mapping for 20 s or more, and an opener may be lost.
 pub const OPENER_INTERVAL: Duration = Duration::from_secs(2);
-/// Openers continue for this long after a joiner's latest record, which it renews every [`JOINER_PUT_AGAIN`]. By then,
-/// the joiner has read our reply or never will.
+/// Openers continue for this long after a joiner's latest record, which it renews every [`JOINER_REPUBLISH_INTERVAL`].
+/// By then, the joiner has read our reply or never will.
 pub const OPENERS_TIME: Duration = Duration::from_secs(30);
 /// TTLs of the first openers, in order: high enough to pass our own NATs, and too low to reach the joiner's, which may
 /// block a sender after an unexpected packet. If these do not help, later openers have a normal TTL.
@@ -533,9 +533,9 @@ pub const OPENERS_PER_INVITE_MAX: u32 = 4000;
 /// A joiner starts to use the DHT after this long without a reply: three attempts at each address.
 pub const JOINER_DHT_AFTER: Duration = Duration::from_secs(2);
 /// Interval at which a joiner looks for the issuer's reply in the DHT: both NATs stay open for only a few seconds.
-pub const JOINER_LOOK_INTERVAL: Duration = Duration::from_secs(2);
+pub const JOINER_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval at which a joiner renews its rendezvous record, so that the issuer keeps sending openers.
-pub const JOINER_PUT_AGAIN: Duration = Duration::from_secs(20);
+pub const JOINER_REPUBLISH_INTERVAL: Duration = Duration::from_secs(20);
 /// A joiner accepts replies to this many of its latest rendezvous records.
 pub const RENDEZVOUS_RECORDS_MAX: usize = 3;
 /// A joiner that has published a rendezvous record gives up after this long.

@@ -297,7 +297,7 @@ impl Members {
     }
 
     /// The first of the network's own prefixes that overlaps with a prefix.
-    pub(crate) fn network_met_by(&self, prefix: &IpNet) -> Option<IpNet> {
+    pub(crate) fn overlapping_network(&self, prefix: &IpNet) -> Option<IpNet> {
         self.own()
             .claims()
             .network_prefixes()

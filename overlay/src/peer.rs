@@ -3,7 +3,7 @@
 use crate::limits::{
     EXCHANGE_TIME, HANDSHAKE_LIFE, HANDSHAKE_RETRY, HANDSHAKE_RETRY_MAX, IDLE_REKEY_AFTER, OFFLINE_AFTER,
     OTHER_SESSIONS_MAX, REJECT_AFTER, REKEY_AFTER, RESPONDER_REKEY_DELAY, STAGED_LIFE, STAGED_PACKETS_MAX,
-    USED_LIFE,
+    USED_SESSION_LIFE,
 };
 use crate::node::{CircuitSearch, ClockReading, KeepReason, Punching};
 use crate::noise::{Handshake, NoiseError};
@@ -406,8 +406,8 @@ impl Peer {
     }
 
     /// Notes that a packet or a ping needs a session.
-    pub(crate) fn use_it(&mut self, now: Instant) {
-        self.keep_reason.note(USED_LIFE, now);
+    pub(crate) fn mark_used(&mut self, now: Instant) {
+        self.keep_reason.note(USED_SESSION_LIFE, now);
     }
 
     /// Starts to send initiations at once, or continues if it already does. Becomes idle if no session is needed.

@@ -4,7 +4,7 @@
 //! Mutable access marks a peer as modified, so no change can be missed. In the same way, the sets of connected and
 //! missing peers are kept up to date without iterating over all peers, most of which are idle.
 
-use crate::limits::{ANCHORS_KEPT, GREETED_LIFE};
+use crate::limits::{ANCHORS_KEPT, UNUSED_SESSION_LIFE};
 use crate::node::WaitReason;
 use crate::peer::{Connection, Peer};
 use crate::state::{Contact, encode_contacts};
@@ -124,7 +124,7 @@ impl Peers {
     }
 
     /// The address of a connected peer that we reach without a hop.
-    pub(crate) fn straight_remote(&self, node: &NodeId) -> Option<Remote> {
+    pub(crate) fn direct_remote(&self, node: &NodeId) -> Option<Remote> {
         let peer = self.get(node).filter(|peer| peer.is_connected())?;
         peer.paths.primary().filter(Remote::is_direct)
     }
@@ -146,7 +146,7 @@ impl Peers {
     /// Starts a handshake with a peer, and keeps the session for a while.
     pub(crate) fn need_session(&mut self, node: &NodeId, now: Instant) {
         if let Some(peer) = self.get_mut(node) {
-            peer.use_it(now);
+            peer.mark_used(now);
             peer.retry_now(now);
         }
     }
@@ -154,7 +154,7 @@ impl Peers {
     /// Like [`Self::need_session`], unless the peer is connected.
     pub(crate) fn need_connection(&mut self, node: &NodeId, now: Instant) {
         if let Some(peer) = self.get_mut(node).filter(|peer| !peer.is_connected()) {
-            peer.use_it(now);
+            peer.mark_used(now);
             peer.retry_now(now);
         }
     }
@@ -162,7 +162,7 @@ impl Peers {
     /// Connects for a short time to a node that may become a neighbour.
     pub(crate) fn need_neighbour(&mut self, node: &NodeId, now: Instant) {
         if let Some(peer) = self.get_mut(node).filter(|peer| !peer.is_wanted(now)) {
-            peer.keep_reason.note(GREETED_LIFE, now);
+            peer.keep_reason.note(UNUSED_SESSION_LIFE, now);
             peer.retry_now(now);
         }
     }
@@ -257,19 +257,19 @@ impl Peers {
     /// whose probe is due within `early` are included, so that the node wakes up less often.
     pub(crate) fn take_due(&mut self, early: Duration, now: Instant) -> BTreeSet<NodeId> {
         let mut due: BTreeSet<NodeId> = self.take_touched().into_iter().collect();
-        let is_look = |node: &NodeId| {
+        let is_probe_due = |node: &NodeId| {
             let next = self.by_node.get(node).and_then(|peer| peer.plan.next);
             matches!(next, Some((_, WaitReason::Path(nat::WaitReason::NextProbe))))
         };
         let is_due = |(at, _): &&(Instant, NodeId)| *at <= now;
-        let mut looks = false;
+        let mut has_due_probe = false;
         for (_, node) in self.agenda.iter().take_while(is_due) {
-            looks = looks || is_look(node);
+            has_due_probe = has_due_probe || is_probe_due(node);
             due.insert(*node);
         }
-        if looks {
+        if has_due_probe {
             let soon = self.agenda.iter().take_while(|(at, _)| *at <= now + early).map(|(_, node)| *node);
-            due.extend(soon.filter(is_look));
+            due.extend(soon.filter(is_probe_due));
         }
         due
     }

@@ -276,7 +276,7 @@ impl Tables {
     }
 
     /// The remote of a peer that is reached without a hop.
-    pub(crate) fn straight_remote(&self, position: usize) -> Option<Remote> {
+    pub(crate) fn direct_remote(&self, position: usize) -> Option<Remote> {
         let row = self.peer(position)?;
         row.session.as_ref()?;
         row.remote.filter(Remote::is_direct)

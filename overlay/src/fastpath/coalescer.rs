@@ -217,7 +217,7 @@ impl Run {
         if self.count > 1 {
             set_length(&mut head[..transport.headers], &self.packet, &transport, length);
             if transport.kind == TransportKind::Tcp {
-                head[transport.start + 13] |= self.flags & flow::OF_THE_WHOLE;
+                head[transport.start + 13] |= self.flags & flow::SUPERPACKET_FLAGS;
             }
         }
         let at = transport.start + transport.checksum_offset();

@@ -88,7 +88,7 @@ fn fit_long(offload: Offload, parsed: Packet, packet: &mut [u8], mtu: Room) -> R
         return Ok(Form::Fragments(fragments));
     }
     if let Some(transport) = Transport::of(&parsed, packet)
-        && may_be_cut(offload, &parsed, &transport, packet)
+        && may_be_split(offload, &parsed, &transport, packet)
         && let Some(split) = Segmenter::of_one(parsed, transport, longest)
     {
         return Ok(Form::Segments(split));
@@ -98,7 +98,7 @@ fn fit_long(offload: Offload, parsed: Packet, packet: &mut [u8], mtu: Room) -> R
 
 /// Whether this TCP segment can be split without changing its meaning. If its checksum is wrong, the receiver must
 /// still notice that.
-fn may_be_cut(offload: Offload, parsed: &Packet, transport: &Transport, packet: &[u8]) -> bool {
+fn may_be_split(offload: Offload, parsed: &Packet, transport: &Transport, packet: &[u8]) -> bool {
     let flags = || packet[transport.start + 13];
     let is_right = || match offload.checksum {
         Some(partial) => transport.partial_checksum() == partial,

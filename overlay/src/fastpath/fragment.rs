@@ -31,10 +31,10 @@ impl Fragments {
         let place = u16::from_be_bytes([*bytes.get(6)?, *bytes.get(7)?]);
         // A packet that would end beyond the maximum length is invalid.
         let end = usize::from(place & OFFSET) * BLOCK + packet.length;
-        let may_be_cut =
+        let may_be_split =
             end <= LENGTH_MAX && packet.source.is_ipv4() && bytes[0] == 0x45 && place & DONT_FRAGMENT == 0;
         let size = longest.checked_sub(HEADER)? / BLOCK * BLOCK;
-        (may_be_cut && size > 0).then_some(Self { length: packet.length, place, size })
+        (may_be_split && size > 0).then_some(Self { length: packet.length, place, size })
     }
 
     /// Number of fragments.

@@ -99,7 +99,7 @@ fn inbound_labelled(tables: &Tables, labelled: Labelled, datagram: &mut [u8]) ->
         }
         Some(Label::Forward(forward)) => forward,
     };
-    let Some(remote) = tables.straight_remote(forward.peer) else {
+    let Some(remote) = tables.direct_remote(forward.peer) else {
         return Inbound::Drop(DropReason::NoCircuit);
     };
     let is_within = forward.budget.take(inner.len());

@@ -5,8 +5,7 @@
 
 use super::{Joiner, Stage};
 use crate::limits::{
-    CHALLENGES_SOLVED_MAX, ENROLMENT_BEGIN_AGAIN_AFTER, ENTRANCES_AT_ONCE, ENTRANCES_MAX,
-    REFUSALS_DOUBTED_MAX,
+    CHALLENGES_SOLVED_MAX, ENROLMENT_RESTART_AFTER, ENTRANCES_AT_ONCE, ENTRANCES_MAX, REFUSALS_DOUBTED_MAX,
 };
 use crate::open::Prefix;
 use crate::random::Random;
@@ -102,7 +101,7 @@ impl Joiner {
         if let Some(link) = &mut self.link {
             let suspect = suspect.filter(|_| link.refused_by.len() < REFUSALS_DOUBTED_MAX);
             link.refused_by.push((self.invite.issuer, suspect.map(Prefix::of_remote)));
-            link.refusal = Some((refusal, now + ENROLMENT_BEGIN_AGAIN_AFTER));
+            link.refusal = Some((refusal, now + ENROLMENT_RESTART_AFTER));
         }
         self.stage = Stage::Over;
         self.begin_again();

@@ -8,7 +8,7 @@
 
 use crate::identity::Identity;
 use crate::limits::{
-    DHT_LOOKUP_TIME, DHT_PING_INTERVAL, DHT_PINGED_MAX, JOINER_LOOK_INTERVAL, JOINER_PUT_AGAIN,
+    DHT_LOOKUP_TIME, DHT_PING_INTERVAL, DHT_PINGED_MAX, JOINER_POLL_INTERVAL, JOINER_REPUBLISH_INTERVAL,
     MEETING_INTERVAL, RENDEZVOUS_PUT_PAUSE, RENDEZVOUS_RECORDS_MAX,
 };
 use crate::node::{DhtEvent, DhtRequest, DhtState};
@@ -24,7 +24,7 @@ use wire::{Candidate, Invite, open};
 
 /// A joiner waits this long for its reflexive address before it publishes a record without one. If the first DHT node
 /// does not reply, another one does by then.
-const SEEN_PATIENCE: Duration = Duration::from_secs(3);
+const REFLEXIVE_ADDRESS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Information about the joiner's machine.
 #[derive(Debug, Clone)]
@@ -122,7 +122,7 @@ impl Rendezvous {
                 }
             }
             DhtEvent::Got { seed } if seed == *self.to_joiner.seed() => {
-                self.next_look = now + JOINER_LOOK_INTERVAL;
+                self.next_look = now + JOINER_POLL_INTERVAL;
             }
             DhtEvent::Value { seed, bytes } if seed == *self.to_joiner.seed() => {
                 return self.take_answer(&bytes, invite);
@@ -221,7 +221,7 @@ impl Rendezvous {
 
     fn meeting_due(&self) -> Option<Instant> {
         let at = self.next_meeting.filter(|_| self.state.is_entered)?;
-        Some(if self.seen.is_empty() { at.max(self.entered + SEEN_PATIENCE) } else { at })
+        Some(if self.seen.is_empty() { at.max(self.entered + REFLEXIVE_ADDRESS_TIMEOUT) } else { at })
     }
 
     /// The DHT request that is due now, if any.
@@ -283,10 +283,14 @@ impl Rendezvous {
             return None;
         }
         let Some(last) = &self.word else {
-            return Some(if self.seen.is_empty() { self.entered + SEEN_PATIENCE } else { self.entered });
+            return Some(if self.seen.is_empty() {
+                self.entered + REFLEXIVE_ADDRESS_TIMEOUT
+            } else {
+                self.entered
+            });
         };
         let is_new = last.candidates != candidates || last.is_refused;
-        Some(last.at + if is_new { RENDEZVOUS_PUT_PAUSE } else { JOINER_PUT_AGAIN })
+        Some(last.at + if is_new { RENDEZVOUS_PUT_PAUSE } else { JOINER_REPUBLISH_INTERVAL })
     }
 
     fn look_due(&self) -> Option<Instant> {

@@ -55,7 +55,7 @@ pub const CONTACTS_DIALLED_MAX: usize = 8;
 /// Unlisted peers of one node. The rest of [`super::PEERS_MAX`] is reserved for listed members.
 pub const UNLISTED_PEERS_MAX: usize = 1536;
 /// An unlisted member keeps a session for this long after its last packet, because the other end cannot dial it.
-pub const UNLISTED_USED_LIFE: Duration = Duration::from_secs(1800);
+pub const UNLISTED_USED_SESSION_LIFE: Duration = Duration::from_secs(1800);
 /// Circuits from unknown nodes that wait for a handshake: a second's worth of initiations.
 pub const STRANGER_CIRCUITS_MAX: usize = 256;
 /// Interval at which a node forgets public members that have gone. It is longer than any handshake.

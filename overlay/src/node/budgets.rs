@@ -5,7 +5,7 @@
 //! **must never** be involved in a single packet.
 
 use crate::forwarding::Budget;
-use crate::limits::{BUDGET_INTERVAL, BUDGET_REST_INTERVALS};
+use crate::limits::{BUDGET_IDLE_INTERVALS, BUDGET_INTERVAL};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ struct Share {
 
 impl Share {
     fn is_quiet(&self) -> bool {
-        self.quiet_intervals >= BUDGET_REST_INTERVALS
+        self.quiet_intervals >= BUDGET_IDLE_INTERVALS
     }
 }
 
@@ -72,7 +72,7 @@ impl Budgets {
         });
     }
 
-    /// Removes and returns the budgets that have not been used for [`BUDGET_REST_INTERVALS`].
+    /// Removes and returns the budgets that have not been used for [`BUDGET_IDLE_INTERVALS`].
     pub(super) fn take_quiet(&mut self) -> impl Iterator<Item = Arc<Budget>> + '_ {
         self.shares.extract_if(.., |_, share| share.is_quiet()).map(|(_, share)| share.budget)
     }
@@ -85,7 +85,7 @@ impl Budgets {
         self.shares.is_empty()
     }
 
-    /// Whether no node has used its budget for [`BUDGET_REST_INTERVALS`].
+    /// Whether no node has used its budget for [`BUDGET_IDLE_INTERVALS`].
     pub(super) fn is_quiet(&self) -> bool {
         self.shares.values().all(Share::is_quiet)
     }
@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn an_idle_user_is_removed_after_a_while() {
         let (mut budgets, _) = taken(&[0, 500]);
-        for _ in 0..BUDGET_REST_INTERVALS {
+        for _ in 0..BUDGET_IDLE_INTERVALS {
             assert!(!budgets.is_quiet());
             let busy = budgets.of(NodeId([1; 32]));
             budgets.refill(Budget::refill);

@@ -78,7 +78,7 @@ impl Node {
         let Ok(message) = cbor::decode::<Message>(bytes) else {
             return self.drops.count(DropReason::Control);
         };
-        if !calls_for_records(&message) {
+        if !may_trigger_long_replies(&message) {
             return self.take_message(node, message, remote, now);
         }
         if !self.directory.may_ask(&node, now) {
@@ -178,7 +178,7 @@ impl Node {
 }
 
 /// Whether a message can cause replies that are much longer than itself. These count against the peer's budget.
-fn calls_for_records(message: &Message) -> bool {
+fn may_trigger_long_replies(message: &Message) -> bool {
     matches!(
         message,
         Message::Have { .. }

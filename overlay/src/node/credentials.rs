@@ -92,7 +92,7 @@ impl Node {
             MembershipOutput::RenewalChecked { is_admin } => {
                 self.review_clock(now);
                 self.report_policy(now);
-                self.naming.look_for_used_up(now);
+                self.naming.find_exhausted_budgets(now);
                 self.review_open_network(now);
                 if is_admin {
                     self.enter_naming(|naming, around| naming.refresh_guest_hosts(around, now), now);

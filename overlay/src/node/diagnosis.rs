@@ -247,7 +247,7 @@ impl Node {
     }
 
     fn anchor_view(&self, node: NodeId) -> Option<AnchorView> {
-        let remote = self.transport.peers.straight_remote(&node)?;
+        let remote = self.transport.peers.direct_remote(&node)?;
         let round_trip = self.transport.peers.get(&node)?.paths.round_trip();
         Some(AnchorView { node, name: self.name_of(&node), remote, round_trip })
     }

@@ -143,7 +143,7 @@ impl Node {
     /// another reason.
     pub(super) fn refill_exit_budget(&mut self, position: usize, now: Instant) {
         if let Some(node) = self.transport.peers.at(position) {
-            self.naming.handle_used_up(node, now);
+            self.naming.handle_exhausted_budget(node, now);
         }
     }
 

@@ -203,12 +203,12 @@ impl Naming {
     }
 
     /// Handles a worker's notice that a budget of a node that uses this exit is used up.
-    pub(super) fn handle_used_up(&mut self, node: NodeId, now: Instant) {
+    pub(super) fn handle_exhausted_budget(&mut self, node: NodeId, now: Instant) {
         self.exit_budgets.wake(node, now);
     }
 
     /// Finds budgets that are used up although no notice arrived.
-    pub(super) fn look_for_used_up(&mut self, now: Instant) {
+    pub(super) fn find_exhausted_budgets(&mut self, now: Instant) {
         self.exit_budgets.wake_all(now);
     }
 

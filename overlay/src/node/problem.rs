@@ -27,8 +27,8 @@ impl Node {
         problems.extend(self.naming.exit_problem(self.naming_context()));
         problems.extend(silence(peers));
         problems.extend(self.refusals(now));
-        problems.extend(self.revisions_apart());
-        problems.extend(self.clocks_apart(peers));
+        problems.extend(self.revision_mismatches());
+        problems.extend(self.clock_mismatches(peers));
         problems.extend(self.membership.withheld_epoch(now).map(|number| format!("The network key was rotated (epoch {number}), but no peer has sent the new key to this machine. Either the peers do not have it yet, or an admin has excluded this machine: ask an admin.")));
         if self.directory.registry().overflows() {
             problems.push("More services are published than the machines of this network can store, so some cannot be found: increase `registry.full_replication_max` on all machines.".to_owned());
@@ -122,11 +122,11 @@ impl Node {
     pub(super) fn apart(&self, peer: &Peer, now: Instant) -> Option<(String, String)> {
         let theirs = peer.revisions.filter(|_| peer.state(now) != PeerState::Connected)?;
         (peer.refusal == Some(HandshakeRefusal::Revision))
-            .then(|| self.words_apart(&[self.name_of(&peer.node)], theirs))
+            .then(|| self.revision_mismatch_text(&[self.name_of(&peer.node)], theirs))
     }
 
     /// One sentence for each range of revisions that has none in common with ours.
-    fn revisions_apart(&self) -> Vec<String> {
+    fn revision_mismatches(&self) -> Vec<String> {
         let mut apart: BTreeMap<Revisions, Vec<Name>> = BTreeMap::new();
         for peer in
             self.transport.peers.values().filter(|peer| peer.refusal == Some(HandshakeRefusal::Revision))
@@ -136,20 +136,20 @@ impl Node {
             }
         }
         let words = |(theirs, names): (&Revisions, &Vec<Name>)| {
-            let (why, what) = self.words_apart(names, *theirs);
+            let (why, what) = self.revision_mismatch_text(names, *theirs);
             format!("{why}, so there is no session. {what}")
         };
         apart.iter().map(words).collect()
     }
 
     /// The reason, and the solution.
-    fn words_apart(&self, names: &[Name], theirs: Revisions) -> (String, String) {
+    fn revision_mismatch_text(&self, names: &[Name], theirs: Revisions) -> (String, String) {
         let all = listed(names);
         let ours = self.peering.initiator.revisions();
         let supports = if names.len() == 1 { "supports" } else { "support" };
         let noun = if theirs.lowest() == theirs.highest() { "revision" } else { "revisions" };
-        let is_ours_old = ours.is_outdated_by(theirs);
-        let old = if is_ours_old { "this machine" } else { &all };
+        let is_ours_outdated = ours.is_outdated_by(theirs);
+        let old = if is_ours_outdated { "this machine" } else { &all };
         (
             format!("{all} {supports} protocol {noun} {theirs}, this machine {ours}"),
             format!("Upgrade Hopmesh on {old}."),
@@ -157,12 +157,12 @@ impl Node {
     }
 
     /// Connected peers whose clocks differ from ours by more than credentials tolerate.
-    fn clocks_apart(&self, peers: &[PeerView]) -> Option<String> {
-        let is_meant =
+    fn clock_mismatches(&self, peers: &[PeerView]) -> Option<String> {
+        let is_affected =
             |peer: &&PeerView| peer.state == PeerState::Connected && peer.clock_ahead_s.is_some_and(is_apart);
-        let meant: Vec<&PeerView> = peers.iter().filter(is_meant).collect();
-        let apart_s = meant.first()?.clock_ahead_s?;
-        let names: Vec<Name> = meant.iter().map(|peer| peer.name.clone()).collect();
+        let affected: Vec<&PeerView> = peers.iter().filter(is_affected).collect();
+        let apart_s = affected.first()?.clock_ahead_s?;
+        let names: Vec<Name> = affected.iter().map(|peer| peer.name.clone()).collect();
         Some(format!(
             "The clock of {} was {} this machine's at the last handshake: set the clock that is wrong. Until then, invites and links may expire at the wrong time.",
             listed(&names),

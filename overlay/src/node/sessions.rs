@@ -114,7 +114,7 @@ impl Node {
 
     /// Refills the exit budget of a peer and publishes the tables, before a worker tries the packet again.
     fn retry_packet(&mut self, node: NodeId, packet: Vec<u8>, now: Instant) {
-        self.naming.handle_used_up(node, now);
+        self.naming.handle_exhausted_budget(node, now);
         if self.tables_are_old() {
             self.publish_tables();
         }

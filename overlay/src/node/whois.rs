@@ -28,9 +28,9 @@ impl Node {
         let address = address.to_canonical();
         let owners = self.membership.members().owners().filter(|(prefix, _)| prefix.contains(&address));
         let owner = owners.max_by_key(|(prefix, _)| prefix.prefix_len()).map(|(_, node)| node);
-        let has_it =
+        let owns_address =
             |claims: &&Claims| [claims.ipv4.addr().into(), IpAddr::V6(claims.ipv6())].contains(&address);
-        if let Some(claims) = owner.and_then(|node| self.credentials(&node)).filter(has_it) {
+        if let Some(claims) = owner.and_then(|node| self.credentials(&node)).filter(owns_address) {
             return Some(WhoIs::Node(Box::new(claims.clone())));
         }
         // Only IPv4 addresses of guests are in prefixes of their hosts.

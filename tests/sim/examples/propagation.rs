@@ -38,45 +38,45 @@ fn main() {
     }
 }
 
-fn crowd(count: u32) -> LargeNetwork {
-    let mut crowd = LargeNetwork::new(LinkConditions::default(), 1);
-    crowd.join(count, Duration::from_secs(count.div_ceil(JOINS_PER_S).into()));
-    crowd.run(SETTLING);
-    crowd
+fn network(count: u32) -> LargeNetwork {
+    let mut network = LargeNetwork::new(LinkConditions::default(), 1);
+    network.join(count, Duration::from_secs(count.div_ceil(JOINS_PER_S).into()));
+    network.run(SETTLING);
+    network
 }
 
-fn is_whole(crowd: &LargeNetwork) -> bool {
-    crowd.largest_component() == crowd.alive()
+fn is_whole(network: &LargeNetwork) -> bool {
+    network.largest_component() == network.alive()
 }
 
 fn rest(count: u32) {
     let before = resident_kib();
-    let mut crowd = crowd(count);
+    let mut network = network(count);
     let memory = resident_kib().saturating_sub(before) as f64 / f64::from(count);
-    assert!(is_whole(&crowd), "{} of {count}", crowd.largest_component());
-    crowd.take_traffic();
-    crowd.run(IDLING);
-    let idle = crowd.take_traffic();
+    assert!(is_whole(&network), "{} of {count}", network.largest_component());
+    network.take_traffic();
+    network.run(IDLING);
+    let idle = network.take_traffic();
     assert_eq!(idle.without_session, 0);
     let mut longest = Duration::ZERO;
     for update in 0..NEWS * 2 {
         if update == NEWS {
-            crowd.take_traffic();
+            network.take_traffic();
         }
-        let update = crowd.publish();
-        let took = crowd.run_until(MINUTE, |crowd| crowd.reached(update) == crowd.alive());
-        assert!(took.is_some(), "{} of {count}", crowd.reached(update));
-        longest = longest.max(crowd.spread_time());
+        let update = network.publish();
+        let took = network.run_until(MINUTE, |network| network.reached(update) == network.alive());
+        assert!(took.is_some(), "{} of {count}", network.reached(update));
+        longest = longest.max(network.spread_time());
     }
-    let costs = crowd.take_traffic();
+    let costs = network.take_traffic();
     let of_each = |total: u64| total as f64 / f64::from(count);
-    let mut known_by = crowd.known_by();
+    let mut known_by = network.known_by();
     known_by.sort_unstable();
-    let degrees = crowd.degrees();
+    let degrees = network.degrees();
     let links: usize = degrees.iter().enumerate().map(|(degree, nodes)| degree * nodes).sum();
     println!(
         "| {count} | {} | {} / {} / {} | {:.2} | {memory:.1} | {:.1} | {:.1} | {:.2} | {:.0} | {:.1} |",
-        crowd.largest_views(),
+        network.largest_views(),
         known_by[0],
         known_by[known_by.len() / 2],
         known_by[known_by.len() - 1],
@@ -90,17 +90,17 @@ fn rest(count: u32) {
 }
 
 fn kill(count: u32, per_mille: u32) {
-    let mut crowd = crowd(count);
-    crowd.kill(per_mille);
-    let part = crowd.largest_component();
-    let took = crowd.run_until(MINUTE * 10, is_whole);
+    let mut network = network(count);
+    network.kill(per_mille);
+    let part = network.largest_component();
+    let took = network.run_until(MINUTE * 10, is_whole);
     let took = took.map_or("never".to_owned(), |took| took.as_secs().to_string());
-    crowd.run(MINUTE);
-    let update = crowd.publish();
-    crowd.run(MINUTE);
+    network.run(MINUTE);
+    let update = network.publish();
+    network.run(MINUTE);
     let share = per_mille / 10;
-    let alive = crowd.alive();
-    let reached = crowd.reached(update);
+    let alive = network.alive();
+    let reached = network.reached(update);
     println!("| {count} | {share} % | {alive} | {part} | {took} | {reached} |");
 }
 

@@ -12,7 +12,7 @@ mod sessions;
 
 use crate::Random;
 use crate::world::beginning;
-use event::{Events, Letter, What};
+use event::{EventKind, Events, Payload};
 pub use link_conditions::{LinkConditions, Traffic};
 pub use open::{COSTS, Costs, OpenNetwork, Tally};
 use registry::{HyParView, HyParViewOutput, Plumtree, PlumtreeOutput};
@@ -80,7 +80,7 @@ impl LargeNetwork {
     pub fn new(surroundings: LinkConditions, seed: u64) -> Self {
         let now = beginning();
         let mut events = Events::default();
-        events.push(now + SESSIONS_INTERVAL, What::EndIdleSessions);
+        events.push(now + SESSIONS_INTERVAL, EventKind::EndIdleSessions);
         Self {
             now,
             random: Random::new(seed),
@@ -101,7 +101,7 @@ impl LargeNetwork {
         let first = self.members.len() as u32;
         for at in 0..count {
             self.members.push(None);
-            self.events.push(self.now + within * at / count, What::Join(first + at));
+            self.events.push(self.now + within * at / count, EventKind::Join(first + at));
         }
         self.run(within);
     }
@@ -130,12 +130,12 @@ impl LargeNetwork {
         self.now = end;
     }
 
-    /// Advances virtual time in steps of one second until `is_so` returns true. Returns the time that this took, or
+    /// Advances virtual time in steps of one second until `condition` returns true. Returns the time that this took, or
     /// `None` if it took longer than `longest`.
-    pub fn run_until(&mut self, longest: Duration, is_so: impl Fn(&Self) -> bool) -> Option<Duration> {
+    pub fn run_until(&mut self, longest: Duration, condition: impl Fn(&Self) -> bool) -> Option<Duration> {
         let start = self.now;
         while self.now - start <= longest {
-            if is_so(self) {
+            if condition(self) {
                 return Some(self.now - start);
             }
             self.run(Duration::from_secs(1));
@@ -191,11 +191,11 @@ impl LargeNetwork {
         self.is_alive(b) && !is_blocked && !is_cut_off
     }
 
-    fn happen(&mut self, what: What) {
+    fn happen(&mut self, what: EventKind) {
         let now = self.now;
         match what {
-            What::Join(at) => self.begin(at),
-            What::Timer(at) => {
+            EventKind::Join(at) => self.begin(at),
+            EventKind::Timer(at) => {
                 let Some(member) = &mut self.members[at as usize] else { return };
                 if member.timer.is_none_or(|timer| timer > now) {
                     return;
@@ -203,8 +203,8 @@ impl LargeNetwork {
                 member.timer = None;
                 self.drain_outputs(at);
             }
-            What::Arrival { from, to, letter } => self.arrive(from, to, letter),
-            What::Connected { by, to } if self.is_alive(by) && self.can_reach(by, to) => {
+            EventKind::Arrival { from, to, payload } => self.arrive(from, to, payload),
+            EventKind::Connected { by, to } if self.is_alive(by) && self.can_reach(by, to) => {
                 if !self.sessions.use_one(by, to, now) {
                     self.sessions.insert(by, to, now);
                     self.traffic.handshakes += HANDSHAKE_LENGTH;
@@ -217,17 +217,17 @@ impl LargeNetwork {
                     }
                 }
             }
-            What::Connected { by, to } => self.give_up(by, to),
-            What::Unreachable { by, to } => {
+            EventKind::Connected { by, to } => self.give_up(by, to),
+            EventKind::Unreachable { by, to } => {
                 self.sessions.remove(by, to);
                 if let Some(member) = &mut self.members[by as usize] {
                     member.views.handle_unreachable(&id(to), now);
                     self.drain_outputs(by);
                 }
             }
-            What::EndIdleSessions => {
+            EventKind::EndIdleSessions => {
                 self.sessions.end_idle(now);
-                self.events.push(now + SESSIONS_INTERVAL, What::EndIdleSessions);
+                self.events.push(now + SESSIONS_INTERVAL, EventKind::EndIdleSessions);
             }
         }
     }
@@ -251,11 +251,11 @@ impl LargeNetwork {
         }
     }
 
-    fn arrive(&mut self, from: u32, to: u32, letter: Letter) {
+    fn arrive(&mut self, from: u32, to: u32, payload: Payload) {
         let Some(member) = &mut self.members[to as usize] else { return };
-        match letter {
-            Letter::View(message) => member.views.handle_message(id(from), &message, self.now),
-            Letter::News(message) => {
+        match payload {
+            Payload::View(message) => member.views.handle_message(id(from), &message, self.now),
+            Payload::News(message) => {
                 let held = &member.held;
                 member.broadcast.handle_message(
                     id(from),
@@ -264,7 +264,7 @@ impl LargeNetwork {
                     self.now,
                 );
             }
-            Letter::Record(update) => self.take_record(update, Some(id(from)), to),
+            Payload::Record(update) => self.take_record(update, Some(id(from)), to),
         }
         self.drain_outputs(to);
     }
@@ -286,20 +286,20 @@ impl LargeNetwork {
             let Some(member) = &mut self.members[at as usize] else { return };
             match (member.views.poll_output(now), &mut member.broadcast) {
                 (HyParViewOutput::Connect(to), _) => self.connect(at, number(&to)),
-                (HyParViewOutput::Send(to, message), _) => self.send(at, number(&to), Letter::View(message)),
+                (HyParViewOutput::Send(to, message), _) => self.send(at, number(&to), Payload::View(message)),
                 (HyParViewOutput::NeedPeers, _) => self.remind(at),
                 (HyParViewOutput::Joined(node), broadcast) => broadcast.handle_neighbour_joined(node),
                 (HyParViewOutput::Left(node), broadcast) => broadcast.handle_neighbour_left(&node),
                 (HyParViewOutput::Wait(next), broadcast) => match broadcast.poll_output(now) {
                     PlumtreeOutput::SendRecord(to, update) => {
-                        self.send(at, number(&to), Letter::Record(update))
+                        self.send(at, number(&to), Payload::Record(update))
                     }
-                    PlumtreeOutput::Send(to, message) => self.send(at, number(&to), Letter::News(message)),
+                    PlumtreeOutput::Send(to, message) => self.send(at, number(&to), Payload::News(message)),
                     PlumtreeOutput::Wait(also) => {
                         let next = also.map_or(next, |also| also.min(next));
                         if member.timer.is_none_or(|timer| next < timer) {
                             member.timer = Some(next);
-                            self.events.push(next, What::Timer(at));
+                            self.events.push(next, EventKind::Timer(at));
                         }
                         return;
                     }
@@ -318,38 +318,38 @@ impl LargeNetwork {
         } else {
             self.random.duration(least, most)
         };
-        self.events.push(self.now + takes, What::Connected { by, to });
+        self.events.push(self.now + takes, EventKind::Connected { by, to });
     }
 
     /// Reports the other member as unreachable after a delay.
     fn give_up(&mut self, by: u32, to: u32) {
         let (least, most) = self.surroundings.giving_up;
         let at = self.now + self.random.duration(least, most);
-        self.events.push(at, What::Unreachable { by, to });
+        self.events.push(at, EventKind::Unreachable { by, to });
     }
 
-    fn send(&mut self, from: u32, to: u32, letter: Letter) {
+    fn send(&mut self, from: u32, to: u32, payload: Payload) {
         if !self.sessions.use_one(from, to, self.now) {
             self.traffic.without_session += 1;
             return;
         }
-        self.count(&letter);
+        self.count(&payload);
         if !self.can_reach(from, to) {
             return self.give_up(from, to);
         }
         if !self.random.per_mille(self.surroundings.loss_per_mille) {
             let (least, most) = self.surroundings.delay;
             let at = self.now + self.random.duration(least, most);
-            self.events.push(at, What::Arrival { from, to, letter });
+            self.events.push(at, EventKind::Arrival { from, to, payload });
         }
     }
 
-    fn count(&mut self, letter: &Letter) {
+    fn count(&mut self, payload: &Payload) {
         let length = |message: Message| (cbor::encode(&message).len() + datagram::OVERHEAD) as u64;
-        match letter {
-            Letter::View(message) => self.traffic.views += length(Message::View(message.clone())),
-            Letter::News(message) => self.traffic.gossip += length(Message::Gossip(message.clone())),
-            Letter::Record(_) => {
+        match payload {
+            Payload::View(message) => self.traffic.views += length(Message::View(message.clone())),
+            Payload::News(message) => self.traffic.gossip += length(Message::Gossip(message.clone())),
+            Payload::Record(_) => {
                 self.traffic.records += RECORD_LENGTH;
                 self.traffic.record_count += 1;
             }

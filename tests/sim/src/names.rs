@@ -27,11 +27,11 @@ use wire::{Name, NodeId, ShardKey};
 /// Number of machines in a history.
 const MACHINES: usize = 4;
 /// Number of machines in a history with shards: enough that each half of the records still has some holders.
-const MACHINES_OF_PARTS: usize = 12;
+const SHARDED_MACHINES: usize = 12;
 /// Maximum number of service records and claims that each of them holds.
-const PART_MAX: usize = 20;
+const SHARD_RECORDS_MAX: usize = 20;
 /// One history in this many has shards.
-const PARTS_EVERY: u64 = 12;
+const SHARDED_EVERY: u64 = 12;
 /// A lookup is answered within this time.
 const ANSWER: Duration = Duration::from_millis(2500);
 /// The malicious machine. The founder is the admin, and this is the oldest member after it.
@@ -39,7 +39,7 @@ const EVIL: usize = 1;
 /// Names that the machines compete for.
 const NAMES: [&str; 3] = ["web", "db", "mail"];
 /// Names in histories with shards.
-const NAMES_OF_PARTS: [&str; 10] =
+const SHARDED_NAMES: [&str; 10] =
     ["web", "db", "mail", "wiki", "chat", "git", "music", "photos", "print", "backup"];
 /// The label that contains the number of a publication.
 const NUMBER: &str = "number";
@@ -98,13 +98,13 @@ fn whole_picture(world: &World, machine: usize) -> Option<Picture> {
 /// The names that a machine has to look up; empty if it does not run.
 fn unknown(world: &World, machine: usize) -> Vec<Name> {
     let Some(zone) = world.zone(machine) else { return vec![] };
-    let names = NAMES_OF_PARTS.iter().filter_map(|name| name.parse().ok());
+    let names = SHARDED_NAMES.iter().filter_map(|name| name.parse().ok());
     names.filter(|name: &Name| !zone.known.covers(ShardKey::of_name(name.as_str()))).collect()
 }
 
 /// Whether all running machines see the same.
 #[must_use]
-pub fn is_of_one_mind(world: &World) -> bool {
+pub fn all_agree(world: &World) -> bool {
     let mut pictures = (0..world.machines().len()).filter_map(|machine| picture(world, machine));
     let first = pictures.next();
     pictures.all(|picture| Some(picture) == first)
@@ -181,9 +181,9 @@ struct History {
 /// Returns the first broken invariant.
 pub fn run(seed: u64, keep_lines: bool) -> Result<(), Failure> {
     let mut random = Random::new(seed);
-    let has_parts = seed.is_multiple_of(PARTS_EVERY);
+    let is_sharded = seed.is_multiple_of(SHARDED_EVERY);
     let (machines, max) =
-        if has_parts { (MACHINES_OF_PARTS, PART_MAX) } else { (MACHINES, FULL_REPLICATION_MAX) };
+        if is_sharded { (SHARDED_MACHINES, SHARD_RECORDS_MAX) } else { (MACHINES, FULL_REPLICATION_MAX) };
     let world =
         network_of(machines, max, &mut random).map_err(|violation| Failure { violation, lines: vec![] })?;
     let mut history = History {
@@ -232,7 +232,7 @@ impl History {
     fn act(&mut self) {
         let machines = self.published.len();
         let machine = self.random.below(machines);
-        let names: &[&str] = if machines == MACHINES { &NAMES } else { &NAMES_OF_PARTS };
+        let names: &[&str] = if machines == MACHINES { &NAMES } else { &SHARDED_NAMES };
         let name = *self.random.one_of(names);
         match self.random.below(20) {
             0..=6 => self.register(machine, name),
@@ -409,7 +409,7 @@ impl History {
             self.ask()?;
             let machines = 0..self.published.len();
             let pictures: Vec<_> = machines.map(|machine| whole_picture(&self.world, machine)).collect();
-            let truth = pictures[0].as_ref().and_then(|picture| self.picture_of_truth(&picture.owners));
+            let truth = pictures[0].as_ref().and_then(|picture| self.expected_picture(&picture.owners));
             if truth.is_some() && pictures.iter().all(|picture| *picture == truth) {
                 return Ok(());
             }
@@ -430,10 +430,10 @@ impl History {
             self.world.find(*machine, name);
         }
         let end = self.world.at() + ANSWER;
-        let is_told = |world: &World, (machine, name): &(usize, Name)| {
+        let is_answered = |world: &World, (machine, name): &(usize, Name)| {
             world.machines()[*machine].found.contains_key(name)
         };
-        while !asks.iter().all(|ask| is_told(&self.world, ask)) && self.world.at() < end {
+        while !asks.iter().all(|ask| is_answered(&self.world, ask)) && self.world.at() < end {
             self.world.run_for(Duration::from_millis(50))?;
         }
         Ok(())
@@ -441,7 +441,7 @@ impl History {
 
     /// The expected picture: every published instance that is valid according to its publisher, and one owner for each
     /// name. `None` while the publishers disagree with `owners`.
-    fn picture_of_truth(&self, owners: &BTreeMap<Name, NodeId>) -> Option<Picture> {
+    fn expected_picture(&self, owners: &BTreeMap<Name, NodeId>) -> Option<Picture> {
         let mut truth = Picture { owners: owners.clone(), ..Picture::default() };
         let mut owned = BTreeSet::new();
         for (machine, published) in self.published.iter().enumerate() {

@@ -186,7 +186,7 @@ impl World {
                 self.come(sender, at, bytes, is_damaged);
             }
             ScheduledEvent::Multicast { to, from, bytes, is_damaged } => {
-                self.come_to_all(to, from, bytes, is_damaged);
+                self.deliver_multicast(to, from, bytes, is_damaged);
             }
             ScheduledEvent::Wake { machine, incarnation } => self.wake(machine, incarnation),
             ScheduledEvent::Written { machine, incarnation } => {

@@ -9,7 +9,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// After this time, nodes no longer search for better paths.
 const CALM: Duration = Duration::from_secs(600);
 /// Duration of a measurement in seconds: 50 probes.
-const LOOK_S: u32 = 1200;
+const MEASUREMENT_S: u32 = 1200;
 /// Maximum UDP payload in bytes per second for each peer: probes with their replies, and a rekey every half an hour.
 const BYTES_PER_PEER_MAX: f64 = 8.0;
 
@@ -74,7 +74,7 @@ fn rate(name: &str, world: &mut World, look_s: u32) -> f64 {
 
 #[test]
 fn an_idle_node_sends_little_to_each_peer() {
-    let rate = idle_rate("open", &[(Kind::Open, 8)], LOOK_S) / 7.0;
+    let rate = idle_rate("open", &[(Kind::Open, 8)], MEASUREMENT_S) / 7.0;
     assert!(rate < BYTES_PER_PEER_MAX, "{rate} B/s for each peer");
 }
 
@@ -83,7 +83,7 @@ fn an_idle_node_behind_a_nat_sends_little_to_each_peer() {
     let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Open);
     let homes: Vec<_> = [(Kind::Open, 3)].into_iter().chain(kinds.map(|kind| (kind, 1))).collect();
     let peers = homes.iter().map(|(_, machines)| machines).sum::<usize>() - 1;
-    let rate = idle_rate("homes", &homes, LOOK_S) / peers as f64;
+    let rate = idle_rate("homes", &homes, MEASUREMENT_S) / peers as f64;
     assert!(rate < BYTES_PER_PEER_MAX, "{rate} B/s for each peer");
 }
 
@@ -91,7 +91,7 @@ fn an_idle_node_behind_a_nat_sends_little_to_each_peer() {
 fn an_idle_node_in_a_large_network_sends_little() {
     let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Open);
     let homes: Vec<_> = [(Kind::Open, 8)].into_iter().chain(kinds.map(|kind| (kind, 3))).collect();
-    let rate = idle_rate("many", &homes, LOOK_S / 2);
+    let rate = idle_rate("many", &homes, MEASUREMENT_S / 2);
     assert!(rate < BYTES_AMONG_MANY_MAX, "{rate} B/s");
 }
 
@@ -99,6 +99,6 @@ fn an_idle_node_in_a_large_network_sends_little() {
 fn an_idle_node_among_busy_machines_sends_little() {
     let mut world = network(&[(Kind::Open, 60)]);
     world.network.conditions.jitter = BUSY;
-    let rate = rate("busy", &mut world, LOOK_S / 4);
+    let rate = rate("busy", &mut world, MEASUREMENT_S / 4);
     assert!(rate < BYTES_ON_BUSY_MACHINES_MAX, "{rate} B/s");
 }

@@ -6,7 +6,7 @@ use wire::checksum::Sum;
 use wire::transport::{Transport, TransportKind};
 
 /// Flags of the last packet that are copied to the superpacket.
-pub(super) const OF_THE_WHOLE: u8 = FIN | PSH;
+pub(super) const SUPERPACKET_FLAGS: u8 = FIN | PSH;
 
 /// Whether a packet with these flags must be the last of its run.
 pub(super) fn ends_run(flags: u8) -> bool {
@@ -54,7 +54,7 @@ pub(super) fn continuity(run: &Run, opened: &Opened, bytes: &[u8]) -> Continuity
     let (first_ip, first_transport) = first[..theirs.headers].split_at(theirs.start);
     let (next_ip, next_transport) = next[..ours.headers].split_at(ours.start);
     let goes_on = match theirs.kind {
-        TransportKind::Tcp => tcp_goes_on(first_transport, next_transport, run.payload),
+        TransportKind::Tcp => tcp_continues_run(first_transport, next_transport, run.payload),
         TransportKind::Udp => true,
     };
     if !goes_on {
@@ -93,9 +93,9 @@ fn ipv4_step(first: &[u8], next: &[u8], run: &Run) -> Option<u16> {
 
 /// Whether a TCP header continues a run with this many bytes of payload: ports, acknowledgement number, window, options
 /// and flags must be equal, except for FIN and PSH.
-fn tcp_goes_on(first: &[u8], next: &[u8], payload: usize) -> bool {
+fn tcp_continues_run(first: &[u8], next: &[u8], payload: usize) -> bool {
     let sequence = |tcp: &[u8]| u32::from_be_bytes([tcp[4], tcp[5], tcp[6], tcp[7]]);
-    let flags = |tcp: &[u8]| tcp[13] & !OF_THE_WHOLE;
+    let flags = |tcp: &[u8]| tcp[13] & !SUPERPACKET_FLAGS;
     sequence(next) == sequence(first).wrapping_add(payload as u32)
         && first[..4] == next[..4]
         && first[8..13] == next[8..13]

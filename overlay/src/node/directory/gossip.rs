@@ -4,7 +4,7 @@
 //! In a full mesh, all connected peers are neighbours, and any of their links can be part of the tree.
 
 use super::Directory;
-use crate::limits::{PASSED_ON_KNOWN_MAX, PASSED_ON_MAX};
+use crate::limits::{FORWARDED_RECORDS_MAX, FORWARDED_SEQUENCES_MAX};
 use registry::{Plumtree, PlumtreeOutput, RateLimiter};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -23,12 +23,12 @@ pub(in crate::node) struct Gossip {
     /// Whether `neighbours` may be out of date.
     neighbours_are_old: bool,
     next: Option<Instant>,
-    passed_on: PassedOn,
+    passed_on: ForwardedRecords,
 }
 
 /// New records that we forward but do not hold, because other nodes hold them.
 #[derive(Default)]
-struct PassedOn {
+struct ForwardedRecords {
     /// Sequence numbers by key hash.
     known: BTreeMap<u64, u64>,
     /// Key hashes in order of arrival.
@@ -44,7 +44,7 @@ impl Gossip {
     }
 }
 
-impl PassedOn {
+impl ForwardedRecords {
     fn note(&mut self, have: HaveEntry, record: Record, age: Duration, now: Instant) {
         if self.known.insert(have.key, have.sequence).is_none() {
             self.order.push_back(have.key);
@@ -52,12 +52,12 @@ impl PassedOn {
         if self.records.insert(have.key, (record, age, now)).is_none() {
             self.latest.push_back(have.key);
         }
-        if self.order.len() > PASSED_ON_KNOWN_MAX
+        if self.order.len() > FORWARDED_SEQUENCES_MAX
             && let Some(oldest) = self.order.pop_front()
         {
             self.known.remove(&oldest);
         }
-        if self.latest.len() > PASSED_ON_MAX
+        if self.latest.len() > FORWARDED_RECORDS_MAX
             && let Some(oldest) = self.latest.pop_front()
         {
             self.records.remove(&oldest);
@@ -173,12 +173,12 @@ impl Directory {
     }
 
     /// Whether we have already forwarded this record without holding it.
-    pub(super) fn was_passed_on(&self, have: &HaveEntry) -> bool {
+    pub(super) fn was_forwarded(&self, have: &HaveEntry) -> bool {
         self.gossip.passed_on.knows(have)
     }
 
     /// Records about a name that we have recently forwarded, with their ages.
-    pub(super) fn passed_on_about(&self, name: &LookupName, now: Instant) -> Vec<(Record, Duration)> {
+    pub(super) fn forwarded_about(&self, name: &LookupName, now: Instant) -> Vec<(Record, Duration)> {
         let records = self.gossip.passed_on.records.values();
         let about = records.filter(|(record, ..)| record.key().lookup_name() == name.as_str());
         about.map(|(record, age, at)| (record.clone(), *age + now.saturating_duration_since(*at))).collect()

@@ -23,7 +23,7 @@ impl Directory {
         context: &Context<'_>,
         now: Instant,
     ) {
-        if !self.speaks_of(key.kind) {
+        if !self.supports_kind(key.kind) {
             return;
         }
         let lease =
@@ -119,7 +119,7 @@ impl Directory {
             let is_stored = kind.can_be_withdrawn() && kind.rules().is_stored;
             // We may have missed its deletion, and other nodes no longer remember that.
             let is_stale = kind == Kind::AppRecord && off.as_secs() >= APP_RECORD_MEMORY_S.into();
-            if !is_stored || is_stale || !self.speaks_of(kind) {
+            if !is_stored || is_stale || !self.supports_kind(kind) {
                 continue;
             }
             if may_sign(&record, context)
@@ -134,7 +134,7 @@ impl Directory {
             // it, because our last withdrawal before a crash may have reached no peer. The sequence numbers of this run
             // are higher than those of all earlier runs anyway.
             let is_of_others = sequence.key.kind.can_be_withdrawn() && sequence.key.owner != self.own;
-            let is_known = self.speaks_of(sequence.key.kind);
+            let is_known = self.supports_kind(sequence.key.kind);
             if is_of_others && is_known && context.members.credentials(&sequence.key.owner).is_some() {
                 self.registry.remember(sequence, now);
             }

@@ -15,8 +15,10 @@ mod answers;
 use super::peers::DirectoryPeer;
 use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{
-    ASK_TIME, ASKED_AT_ONCE, ASKED_PER_NAME_MAX, ASKS_MAX, CHECK_DELAY, CLAIM_PATIENCE, FIND_TIME, FIND_WAIT,
-    FOUND_FRESH, FOUND_KEPT, FOUND_NAMES_MAX, NOT_FOUND_FRESH, OWN_NAMES_INTERVAL, OWN_NAMES_PAUSE,
+    CHECK_DELAY, CLAIM_PATIENCE, CONCURRENT_LOOKUPS_MAX, FOUND_KEPT, LOOKUP_CACHE_NAMES_MAX,
+    LOOKUP_NEGATIVE_TTL, LOOKUP_PARALLELISM, LOOKUP_QUERY_TIMEOUT, LOOKUP_RESULT_TTL,
+    LOOKUP_SECOND_ANSWER_WAIT, NAME_LOOKUP_TIMEOUT, OWN_NAMES_INTERVAL, OWN_NAMES_PAUSE,
+    QUERIES_PER_LOOKUP_MAX,
 };
 use crate::peer::PeerState;
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,12 +74,12 @@ enum LookupState {
     /// All of its records have arrived and were merged.
     Complete(Vec<HaveEntry>),
     /// It does not hold the name's shard, or sent an invalid answer.
-    Ignorant,
+    Declined,
 }
 
 impl Queried {
     fn is_under_way(&self, now: Instant) -> bool {
-        matches!(self.state, LookupState::Answering(_)) && now < self.since + ASK_TIME
+        matches!(self.state, LookupState::Answering(_)) && now < self.since + LOOKUP_QUERY_TIMEOUT
     }
 }
 
@@ -85,7 +87,7 @@ impl Query {
     fn complete(&self) -> impl Iterator<Item = (NodeId, &Vec<HaveEntry>)> {
         self.asked.iter().filter_map(|asked| match &asked.state {
             LookupState::Complete(entries) => Some((asked.node, entries)),
-            LookupState::Answering(_) | LookupState::Ignorant => None,
+            LookupState::Answering(_) | LookupState::Declined => None,
         })
     }
 }
@@ -154,8 +156,8 @@ impl Directory {
 
     /// Whether the last answer is still fresh.
     pub(super) fn is_fresh(&self, name: &LookupName, now: Instant) -> bool {
-        self.lookups.names.get(name).and_then(|lookup| lookup.answered).is_some_and(|(at, is_something)| {
-            now < at + if is_something { FOUND_FRESH } else { NOT_FOUND_FRESH }
+        self.lookups.names.get(name).and_then(|lookup| lookup.answered).is_some_and(|(at, had_records)| {
+            now < at + if had_records { LOOKUP_RESULT_TTL } else { LOOKUP_NEGATIVE_TTL }
         })
     }
 
@@ -175,7 +177,7 @@ impl Directory {
         let names = &mut self.lookups.names;
         let under_way = names.values().filter(|lookup| lookup.ask.is_some()).count();
         let is_known = names.contains_key(name);
-        if !is_known && names.len() >= FOUND_NAMES_MAX && !self.forget_a_name(context, now) {
+        if !is_known && names.len() >= LOOKUP_CACHE_NAMES_MAX && !self.forget_a_name(context, now) {
             return false;
         }
         if !self.registry.keep(name) {
@@ -192,14 +194,14 @@ impl Directory {
         });
         lookup.until = lookup.until.max(until);
         if lookup.ask.is_none() {
-            if under_way >= ASKS_MAX {
+            if under_way >= CONCURRENT_LOOKUPS_MAX {
                 return false;
             }
             lookup.ask = Some(Query { began: now, asked: vec![], complete: None });
         }
         if !is_known {
             // Gossip that we have forwarded may not have reached the members that we query.
-            for (record, age) in self.passed_on_about(name, now) {
+            for (record, age) in self.forwarded_about(name, now) {
                 if let Ok(content) = record.content(&context.members.id()) {
                     self.take_found(record, content, age, context, now);
                 }
@@ -262,12 +264,14 @@ impl Directory {
             self.lookups.names.iter().filter(over).map(|(name, _)| name.clone()).collect();
         old.iter().for_each(|name| self.forget_name(name, context, now));
         let end = |lookup: &Lookup| match lookup.ask {
-            Some(_) => now + FIND_WAIT,
+            Some(_) => now + LOOKUP_SECOND_ANSWER_WAIT,
             None if lookup.until > now => lookup.until,
             // One of our own names, which does not expire.
             None => now + FOUND_KEPT,
         };
-        let check = |lookup: &Lookup| lookup.check.map_or(now + FOUND_KEPT, |at| at.max(now + FIND_WAIT));
+        let check = |lookup: &Lookup| {
+            lookup.check.map_or(now + FOUND_KEPT, |at| at.max(now + LOOKUP_SECOND_ANSWER_WAIT))
+        };
         self.lookups.next = self.lookups.names.values().map(|lookup| check(lookup).min(end(lookup))).min();
     }
 
@@ -323,16 +327,16 @@ impl Directory {
         };
         let complete = ask.complete().count();
         let under_way = ask.asked.iter().filter(|asked| asked.is_under_way(now)).count();
-        let has_something = ask.complete().any(|(_, entries)| !entries.is_empty());
-        let is_late = now >= ask.began + FIND_TIME;
+        let has_records = ask.complete().any(|(_, entries)| !entries.is_empty());
+        let is_late = now >= ask.began + NAME_LOOKUP_TIMEOUT;
         // One answer with records is enough if the second member is slow.
-        let is_enough = has_something && ask.complete.is_some_and(|at| now >= at + FIND_WAIT);
-        if complete >= ASKED_AT_ONCE || is_enough || is_late || self.knows(name) {
+        let is_enough = has_records && ask.complete.is_some_and(|at| now >= at + LOOKUP_SECOND_ANSWER_WAIT);
+        if complete >= LOOKUP_PARALLELISM || is_enough || is_late || self.knows(name) {
             return self.end_ask(name, context, now);
         }
-        let wanted = ASKED_AT_ONCE - complete;
+        let wanted = LOOKUP_PARALLELISM - complete;
         let mut begun = vec![];
-        if under_way < wanted && ask.asked.len() < ASKED_PER_NAME_MAX {
+        if under_way < wanted && ask.asked.len() < QUERIES_PER_LOOKUP_MAX {
             let asked: BTreeSet<NodeId> = ask.asked.iter().map(|asked| asked.node).collect();
             begun = self.nearest_to(name, &asked, now, wanted - under_way);
         }
@@ -402,9 +406,9 @@ impl Directory {
     fn end_ask(&mut self, name: &LookupName, context: &Context<'_>, now: Instant) {
         let Some(lookup) = self.lookups.names.get_mut(name) else { return };
         let Some(ask) = lookup.ask.take() else { return };
-        let has_something = ask.complete().any(|(_, entries)| !entries.is_empty());
+        let has_records = ask.complete().any(|(_, entries)| !entries.is_empty());
         if ask.complete.is_some() {
-            lookup.answered = Some((now, has_something));
+            lookup.answered = Some((now, has_records));
         }
         let is_wanted = std::mem::take(&mut lookup.is_wanted);
         self.send_own_leases(name, &ask, context, now);

@@ -5,7 +5,7 @@
 //! network the neighbours keep the network connected.
 
 use super::{Directory, DirectoryOutput};
-use crate::limits::{NEIGHBOUR_TRIES, RECALLED_MAX};
+use crate::limits::{NEIGHBOUR_SUGGESTIONS_MAX, NEIGHBOUR_TRIES};
 use crate::peer::{ConnectState, Connection};
 use crate::random::Random;
 use registry::{HyParView, HyParViewOutput};
@@ -61,7 +61,7 @@ impl Directory {
         }
         self.neighbours.next = now;
         self.gossip_neighbours_changed(now);
-        self.peer_came_or_went(now);
+        self.handle_peer_change(now);
         self.lookups.handle_connections(now);
     }
 
@@ -71,7 +71,7 @@ impl Directory {
         self.neighbours.views.handle_unreachable(node, now);
         self.neighbours.next = now;
         self.gossip_neighbours_changed(now);
-        self.peer_came_or_went(now);
+        self.handle_peer_change(now);
     }
 
     /// Removes a node that is no longer a peer.
@@ -141,17 +141,19 @@ impl Directory {
     fn find_more_peers(&mut self, random: &mut Random, now: Instant) {
         let known: Vec<NodeId> =
             self.peers.values().map(|peer| peer.node).filter(|node| self.peers.are_listed(node)).collect();
-        for node in random.some_of(known, RECALLED_MAX) {
+        for node in random.some_of(known, NEIGHBOUR_SUGGESTIONS_MAX) {
             self.neighbours.views.handle_known(node, now);
         }
     }
 
     /// Gives up candidates that have not answered several initiations.
     fn give_up_neighbours(&mut self, now: Instant) {
-        let is_vain = |connection: Connection| matches!(connection.connect_state, ConnectState::Handshaking { attempts, .. } if attempts > NEIGHBOUR_TRIES);
-        let is_vain = |node: &&NodeId| self.peers.get(node).is_none_or(|peer| is_vain(peer.connection));
-        let vain: Vec<NodeId> = self.neighbours.tried.iter().filter(is_vain).copied().collect();
-        for node in vain {
+        let has_given_no_answer = |connection: Connection| matches!(connection.connect_state, ConnectState::Handshaking { attempts, .. } if attempts > NEIGHBOUR_TRIES);
+        let has_given_no_answer =
+            |node: &&NodeId| self.peers.get(node).is_none_or(|peer| has_given_no_answer(peer.connection));
+        let unresponsive: Vec<NodeId> =
+            self.neighbours.tried.iter().filter(has_given_no_answer).copied().collect();
+        for node in unresponsive {
             self.handle_unreachable(&node, now);
         }
     }

@@ -1,6 +1,6 @@
 //! The peers, as the directory sees them: their connections, what they have reported, and their budgets.
 
-use crate::limits::{ANSWERED_AT_ONCE, ANSWERED_PER_SECOND, FULL_MESH_MAX};
+use crate::limits::{FULL_MESH_MAX, REPLY_BURST, REPLY_BYTES_PER_SECOND};
 use crate::peer::Connection;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -9,7 +9,7 @@ use wire::limiter::{Rate, TokenBucket, Window};
 use wire::{NodeId, Revision};
 
 const ANSWER_RATE: Rate =
-    Rate::per_second(ANSWERED_PER_SECOND, ANSWERED_PER_SECOND * ANSWERED_AT_ONCE.as_secs());
+    Rate::per_second(REPLY_BYTES_PER_SECOND, REPLY_BYTES_PER_SECOND * REPLY_BURST.as_secs());
 
 /// One peer.
 pub(super) struct DirectoryPeer {

@@ -61,7 +61,7 @@ impl Directory {
         }
         let is_others = key.position().is_some_and(|position| !self.registry.part().covers(position));
         let have = is_others.then(|| HaveEntry { key: key.hash(), sequence })?;
-        (self.registry.get(&key).is_none() && self.was_passed_on(&have)).then_some(have)
+        (self.registry.get(&key).is_none() && self.was_forwarded(&have)).then_some(have)
     }
 
     /// Adds and broadcasts a record that this node has signed.
@@ -111,9 +111,9 @@ impl Directory {
             }
         }
         // The member record shows which node a revocation refers to, so write it as promptly as the revocation.
-        let is_explained = !was_there
+        let identifies_revoked_node = !was_there
             && matches!(&content, Content::Member { chain, .. } if context.members.is_revoked(chain));
-        let write_at = if is_explained { Some(now) } else { write_at(key.kind, from, now) };
+        let write_at = if identifies_revoked_node { Some(now) } else { write_at(key.kind, from, now) };
         if let Some(at) = write_at {
             self.push(DirectoryOutput::Write { file: StateFile::Records, at });
         }
@@ -151,14 +151,14 @@ impl Directory {
     /// Whether no node may publish this record: our revision does not include its kind, its signer is no longer an
     /// admin, or it belongs to a past epoch.
     fn is_invalid(&mut self, record: &Record, content: &Content, context: &Context<'_>) -> bool {
-        !self.speaks_of(record.body().kind)
+        !self.supports_kind(record.body().kind)
             || is_of_former_admin(content, context.members)
             || Members::exceeds_lease(content, context.unix_s)
             || self.is_past_epoch(content, context.epoch)
     }
 
     /// Whether our revisions include records of this kind.
-    pub(super) fn speaks_of(&self, kind: Kind) -> bool {
+    pub(super) fn supports_kind(&self, kind: Kind) -> bool {
         kind.revision() <= self.revision
     }
 
@@ -225,7 +225,7 @@ impl Directory {
         context: &Context<'_>,
         now: Instant,
     ) {
-        if !self.speaks_of(key.kind) {
+        if !self.supports_kind(key.kind) {
             return;
         }
         let sequence = self.next_sequence(key, now);

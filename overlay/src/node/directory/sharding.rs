@@ -13,7 +13,7 @@
 use super::peers::DirectoryPeer;
 use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{
-    HALF_PATIENCE, KNOWN_PATIENCE, LONG_ALONE, MERGE_AFTER, SHARD_COUNT_PAUSE, SHARD_INTERVAL,
+    ISOLATED_AFTER, MERGE_AFTER, SHARD_COUNT_PAUSE, SHARD_INTERVAL, SHARD_MERGE_TIMEOUT, SHARD_SYNC_TIMEOUT,
 };
 use registry::limits::{DEPTH_MAX, HOLDERS_MIN};
 use std::collections::BTreeMap;
@@ -137,11 +137,11 @@ impl Directory {
     }
 
     /// A peer was connected or lost.
-    pub(super) fn peer_came_or_went(&mut self, now: Instant) {
+    pub(super) fn handle_peer_change(&mut self, now: Instant) {
         if self.peers.is_alone() {
             self.shares.alone.get_or_insert(now);
         } else if let Some(since) = self.shares.alone.take()
-            && now >= since + LONG_ALONE
+            && now >= since + ISOLATED_AFTER
         {
             self.shares.known = Shard::NOTHING;
             self.shares.doubt(now);
@@ -213,12 +213,12 @@ impl Directory {
             self.shares.positions.entry(claims.node).or_insert_with(|| ShardKey::of_node(&claims.node));
         }
         let own = self.registry.position();
-        let is_left_to_enough = |depth: &u8| {
+        let has_enough_replicas = |depth: &u8| {
             let half = Shard::around(own, *depth).sibling();
             let holders = members.iter().filter(|claims| half.covers(self.position_of(&claims.node)));
             holders.take(HOLDERS_MIN).count() == HOLDERS_MIN
         };
-        let deepest = (1..=DEPTH_MAX).take_while(is_left_to_enough).count();
+        let deepest = (1..=DEPTH_MAX).take_while(has_enough_replicas).count();
         let before = self.registry.part();
         self.registry.allow_depth(u8::try_from(deepest).unwrap_or(DEPTH_MAX));
         if self.registry.part() != before {
@@ -239,7 +239,7 @@ impl Directory {
             }
             self.push(DirectoryOutput::ConnectionsChanged);
             self.fit(context, now);
-            self.take_room(now);
+            self.merge_if_room(now);
         }
         self.learn_part(context, now);
         let is_known = self.shares.known == self.registry.part();
@@ -249,7 +249,7 @@ impl Directory {
     }
 
     /// Adds the other half to our shard after there has been room for it for a while.
-    fn take_room(&mut self, now: Instant) {
+    fn merge_if_room(&mut self, now: Instant) {
         let part = self.registry.part();
         if !self.registry.is_roomy() || self.shares.known != part {
             self.shares.roomy = None;
@@ -297,14 +297,17 @@ impl Directory {
             // No connected peer knows this shard: all nodes, or all that hold it, have just started and are waiting for
             // each other.
             _ if (widest.is_none() || self.shares.known == Shard::NOTHING)
-                && now >= self.shares.doubted + KNOWN_PATIENCE =>
+                && now >= self.shares.doubted + SHARD_SYNC_TIMEOUT =>
             {
                 self.shares.known = part;
                 self.shares.is_assumed = true;
                 self.push(DirectoryOutput::KnownShardChanged);
             }
             // No peer has sent the half that we wanted to add.
-            Some(_) if self.shares.known != Shard::NOTHING && now >= self.shares.doubted + HALF_PATIENCE => {
+            Some(_)
+                if self.shares.known != Shard::NOTHING
+                    && now >= self.shares.doubted + SHARD_MERGE_TIMEOUT =>
+            {
                 let given_up = self.registry.split_to(self.shares.known.depth());
                 self.given_up(given_up, now);
             }

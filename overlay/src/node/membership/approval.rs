@@ -48,7 +48,7 @@ impl Membership {
         if !is_routable(&prefix) {
             return Err(CommandError::Prefix(prefix));
         }
-        match self.members.network_met_by(&prefix) {
+        match self.members.overlapping_network(&prefix) {
             Some(own) => Err(CommandError::PrefixOfNetwork(prefix, own)),
             None => Ok(()),
         }

@@ -66,7 +66,7 @@ struct RelayedInvite {
 }
 
 /// A joiner whose datagrams we relay.
-struct PutThrough {
+struct RelayedJoiner {
     number: u64,
     invite: InviteId,
     conversation: u32,
@@ -81,7 +81,7 @@ struct PutThrough {
 pub(super) struct EnrolmentRelay {
     announced: BTreeMap<(NodeId, InviteId), InviteAnnouncement>,
     relayed: Vec<RelayedInvite>,
-    joiners: Vec<PutThrough>,
+    joiners: Vec<RelayedJoiner>,
     /// Datagrams of joiners that were relayed in the current second.
     window: Window,
 }

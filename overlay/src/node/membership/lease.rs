@@ -69,9 +69,9 @@ impl Membership {
         let life_s = expires_s.saturating_sub(*not_before_s);
         let lacks_listing = listing == Some(Listing::Publisher) && roles.admission == Admission::Unlisted;
         let is_void = self.members.signer_is_revoked(chain);
-        let is_news =
+        let must_renew_at_once =
             (lacks_listing && self.lease.asked != listing) || (is_void && self.lease.failure.is_none());
-        let is_paused = self.lease.paused_until.is_some_and(|until| now < until) && !is_news;
+        let is_paused = self.lease.paused_until.is_some_and(|until| now < until) && !must_renew_at_once;
         let is_large = self.settings().limit > PUBLIC_MEMBERS_DEFAULT;
         let is_unheard = is_large
             && roles.admission == Admission::Unlisted
@@ -106,7 +106,7 @@ impl Membership {
         let remotes = peers.flat_map(|peer| {
             context
                 .peers
-                .straight_remote(&peer.node)
+                .direct_remote(&peer.node)
                 .map_or_else(|| peer.paths.targets(), |remote| vec![remote])
         });
         remotes.filter(Remote::is_direct).take(ENTRANCES_MAX).collect()

@@ -106,11 +106,11 @@ impl Membership {
         };
         let since = |former: &FormerName| former.until_s.saturating_sub(FORMER_NAME_LIFE_S);
         let unix_s = context.unix_s;
-        let is_lately = |former| unix_s < since(former) + RENAME_PAUSE_S;
+        let is_recently_renamed = |former| unix_s < since(former) + RENAME_PAUSE_S;
         if claims.name != name
             && !claims.roles.is_public()
             && self.may_choose(&claims, &name)
-            && !claims.former_name.as_ref().is_some_and(is_lately)
+            && !claims.former_name.as_ref().is_some_and(is_recently_renamed)
             && self.must_be_free_for(&claims, &name, context).is_ok()
         {
             // If this fails, another admin may be able to do it.

@@ -59,13 +59,13 @@ impl Membership {
         is_wanted: impl Fn(&Claims) -> bool,
     ) -> Result<Selected, CommandError> {
         let id = selector.to_ascii_lowercase();
-        let is_meant = |claims: &&Claims| {
+        let matches_selector = |claims: &&Claims| {
             let has_id = id.len() >= ID_PREFIX_MIN && claims.node.to_string().starts_with(&id);
             let is_revoked = self.members.is_revoked_by_others(&claims.node, claims.roles.admin);
             (claims.name.as_str() == selector || has_id) && is_wanted(claims) && !is_revoked
         };
         self.select(selector, naming).or_else(|error| {
-            let mut departed = self.members.revoked().filter(is_meant);
+            let mut departed = self.members.revoked().filter(matches_selector);
             match (departed.next(), departed.next()) {
                 (Some(claims), None) => Ok(Selected { node: claims.node, name: claims.name.clone() }),
                 (Some(_), Some(_)) => Err(CommandError::Ambiguous(selector.to_owned())),

@@ -2,7 +2,7 @@
 
 use super::counters::is_issued_ahead;
 use super::{Context, Membership, MembershipOutput};
-use crate::limits::{CONTRADICTION_PAUSE, DUPLICATE_REPORT_TIME};
+use crate::limits::{DUPLICATE_REPORT_TIME, DUPLICATE_REPUBLISH_PAUSE};
 use crate::members::has_lease_ended;
 use crate::node::CommandError;
 use crate::state::StateFile;
@@ -99,7 +99,7 @@ impl Membership {
             return;
         }
         // Two machines with the same keys overwrite each other's record for as long as both run.
-        let pause = if self.has_duplicate(now) { CONTRADICTION_PAUSE } else { Duration::ZERO };
+        let pause = if self.has_duplicate(now) { DUPLICATE_REPUBLISH_PAUSE } else { Duration::ZERO };
         if self.announced.is_none_or(|at| now >= at + pause) {
             self.announced = Some(now);
             self.publish(content, key, false);

@@ -11,7 +11,7 @@
 //! budgets.
 
 use crate::forwarding::{Budget, ExitShare};
-use crate::limits::{BUDGET_INTERVAL, EXIT_REST_PART};
+use crate::limits::{BUDGET_INTERVAL, EXIT_IDLE_BUDGET_DIVISOR};
 use crate::node::budgets::Budgets;
 use crate::peers::Peers;
 use crate::tables::Routes;
@@ -120,6 +120,6 @@ impl ExitBudgets {
 
     /// Size of a budget at rest, in bytes.
     fn at_rest(&self) -> i64 {
-        self.sent.total() / EXIT_REST_PART
+        self.sent.total() / EXIT_IDLE_BUDGET_DIVISOR
     }
 }

@@ -15,7 +15,7 @@
 
 use super::services::NameStatus;
 use super::{Facts, Naming, NamingContext, NamingOutput, Step};
-use crate::limits::{CLAIM_LOOK, CLAIM_PATIENCE, PUBLIC_TTL_S_MIN};
+use crate::limits::{CLAIM_CHECK_INTERVAL, CLAIM_PATIENCE, PUBLIC_TTL_S_MIN};
 use crate::node::Event;
 use crate::random::Random;
 use crate::service::PublishedService;
@@ -33,7 +33,7 @@ pub(super) struct PublishedServices {
     name_statuses: BTreeMap<Name, NameStatus>,
     /// When to review all names again.
     next: Option<Instant>,
-    has_looked_around: bool,
+    knows_taken_names: bool,
 }
 
 /// A service that this node publishes.
@@ -62,7 +62,7 @@ impl PublishedServices {
             offered: published_services.into_iter().map(offered).collect(),
             claimed: BTreeMap::new(),
             name_statuses: BTreeMap::new(),
-            has_looked_around: false,
+            knows_taken_names: false,
         }
     }
 
@@ -136,7 +136,7 @@ impl Naming {
             return;
         }
         // Note whether we know enough by now to tell which names are taken.
-        self.publishing.has_looked_around = self.publishing.has_looked_around
+        self.publishing.knows_taken_names = self.publishing.knows_taken_names
             || now >= self.started + CLAIM_PATIENCE
             || around.members.iter().nth(1).is_none()
             || (facts.has_agreement)();
@@ -186,7 +186,7 @@ impl Naming {
         let status = self.name_status_of(&name, around);
         let claims = match status {
             NameStatus::Waiting if around.own().roles.is_public() => false,
-            NameStatus::Waiting => is_offered && self.publishing.has_looked_around && facts.may_judge(&name),
+            NameStatus::Waiting => is_offered && self.publishing.knows_taken_names && facts.may_judge(&name),
             NameStatus::Held => is_offered || self.others_publish_under(&name, around),
             NameStatus::Taken(_) | NameStatus::Shared(_) => {
                 is_offered && self.services.is_claimed_by(&name, &around.own().node)
@@ -312,12 +312,12 @@ impl Naming {
 
     /// Decides when to review all names again.
     pub(super) fn schedule_refresh(&mut self, facts: Facts<'_>, now: Instant) {
-        let PublishedServices { offered, claimed, has_looked_around, .. } = &self.publishing;
+        let PublishedServices { offered, claimed, knows_taken_names, .. } = &self.publishing;
         let renewals = offered.values().filter_map(|offered| offered.renewal);
         let renewals = renewals.chain(claimed.values().map(|claimed| claimed.renewal));
         let waits = offered.keys().any(|(name, _)| !facts.may_judge(name))
-            || (!has_looked_around && !offered.is_empty());
-        self.publishing.next = renewals.chain(waits.then(|| now + CLAIM_LOOK)).min();
+            || (!knows_taken_names && !offered.is_empty());
+        self.publishing.next = renewals.chain(waits.then(|| now + CLAIM_CHECK_INTERVAL)).min();
     }
 
     /// Withdraws all our instances at shutdown. We keep the names until the claims expire.

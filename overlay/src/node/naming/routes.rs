@@ -294,7 +294,7 @@ impl Naming {
     fn judge(&self, prefix: &IpNet, current: Option<NodeId>, around: NamingContext<'_>) -> RouteState {
         let own = around.own();
         let is_served = own.prefixes.contains(prefix) && self.subnets.offer(&own.node, prefix).is_some();
-        if around.members.network_met_by(prefix).is_some() {
+        if around.members.overlapping_network(prefix).is_some() {
             return RouteState::Rejected(RouteRefusal::Network);
         }
         if is_served {

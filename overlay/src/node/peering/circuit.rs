@@ -297,12 +297,12 @@ pub(super) fn handle_closed(
     transport: &mut Transport,
     now: Instant,
 ) {
-    let is_its_own = match transport.circuits.entries.get(label) {
+    let is_from_its_neighbour = match transport.circuits.entries.get(label) {
         Some(Circuit::End(end)) => end.hop == from,
         Some(Circuit::Relayed(relayed)) => relayed.from == from,
         None => return,
     };
-    if !is_its_own {
+    if !is_from_its_neighbour {
         return transport.count_drop(DropReason::Control);
     }
     match transport.circuits.entries.remove(label) {

@@ -19,7 +19,7 @@ use super::transport::Transport;
 use super::vwire::Vwires;
 use crate::limits::{
     ANCHOR_CONNECTIONS_MAX, ANCHORS_KEPT, CONNECTIONS_INTERVAL, FULL_MESH_MAX, NEIGHBOUR_TRIES,
-    REPLICAS_KEPT, REST_INTERVAL, UNLISTED_USED_LIFE, USED_LIFE,
+    REPLICAS_KEPT, REST_INTERVAL, UNLISTED_USED_SESSION_LIFE, USED_SESSION_LIFE,
 };
 use crate::peer::{ConnectState, Peer, PeerState};
 use crate::peers::Peers;
@@ -94,7 +94,11 @@ impl ConnectionManager {
             }
         }
         if has_idle_peers {
-            let life = if context.members.is_listed(&context.own) { USED_LIFE } else { UNLISTED_USED_LIFE };
+            let life = if context.members.is_listed(&context.own) {
+                USED_SESSION_LIFE
+            } else {
+                UNLISTED_USED_SESSION_LIFE
+            };
             propose_rest(life, context.transport, now);
         }
     }

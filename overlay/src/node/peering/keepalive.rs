@@ -120,7 +120,7 @@ fn find_helper(
 ) -> Option<(NodeId, SocketAddr)> {
     let may_be_dialled = |node: &NodeId| topology.state(node).is_some_and(LinkState::may_be_dialled);
     peers.links().into_iter().filter(|(node, _)| may_be_dialled(node)).find_map(|(node, _)| {
-        let address = peers.straight_remote(&node)?.address()?;
+        let address = peers.direct_remote(&node)?.address()?;
         let is_outside = reachability.observed_by.get(&node).is_some_and(|seen| {
             !reachability.local.iter().any(|local| local.socket_address().ip() == seen.ip())
         });

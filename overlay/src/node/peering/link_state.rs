@@ -171,19 +171,19 @@ impl LinkStates {
         let factor = context.transport.peers.len().div_ceil(FULL_MESH_MAX).max(1) as u32;
         let is_recent = now < self.last + LINK_DETAILS_PAUSE * factor;
         let is_unchanged = |advertised: &LinkState| {
-            if differs_only_in_time(advertised, &state) {
+            if differs_only_in_round_trips(advertised, &state) {
                 is_recent || is_equivalent(advertised, &state)
             } else {
                 is_recent
                     && !connections.is_full_mesh(&context.transport.peers)
-                    && leads_there_still(advertised, &state)
+                    && is_advertisement_still_useful(advertised, &state)
             }
         };
         if advertised.is_some_and(is_unchanged) {
             return;
         }
-        let is_restless = now < self.last + LINK_STATE_REST;
-        self.pause = if is_restless { (self.pause * 2).min(LINK_STATE_PAUSE_MAX) } else { LINK_STATE_PAUSE };
+        let is_changing = now < self.last + LINK_STATE_REST;
+        self.pause = if is_changing { (self.pause * 2).min(LINK_STATE_PAUSE_MAX) } else { LINK_STATE_PAUSE };
         self.last = now;
         context.transport.push(PeeringOutput::LinkState(state));
     }
@@ -228,7 +228,7 @@ fn awaiting_route(peers: &Peers) -> Vec<NodeId> {
 }
 
 /// Whether at most the round trips differ.
-fn differs_only_in_time(advertised: &LinkState, now: &LinkState) -> bool {
+fn differs_only_in_round_trips(advertised: &LinkState, now: &LinkState) -> bool {
     differs_only_in_links(advertised, now)
         && advertised.links.iter().map(|link| link.node).eq(now.links.iter().map(|link| link.node))
 }
@@ -242,9 +242,9 @@ fn differs_only_in_links(advertised: &LinkState, now: &LinkState) -> bool {
 /// a large network links change all the time, and each record goes to every node. A node that looks for a route tries
 /// the links in turn, so a few outdated ones do no harm. A quarter is enough for a node that rarely needs routes or offers
 /// them: one without a NAT that is not an anchor.
-fn leads_there_still(advertised: &LinkState, now: &LinkState) -> bool {
-    let is_there = |link: &&Link| now.links.iter().any(|other| other.node == link.node);
-    let there = advertised.links.iter().filter(is_there).count();
+fn is_advertisement_still_useful(advertised: &LinkState, now: &LinkState) -> bool {
+    let still_exists = |link: &&Link| now.links.iter().any(|other| other.node == link.node);
+    let there = advertised.links.iter().filter(still_exists).count();
     let parts = if now.may_translate() || now.is_anchor { 2 } else { 4 };
     differs_only_in_links(advertised, now)
         && there > 0
@@ -279,17 +279,24 @@ mod tests {
     #[test]
     fn links_are_advertised_again_when_half_have_changed() {
         let advertised = state(1..=4);
-        assert!(leads_there_still(&advertised, &state(3..=6)));
+        assert!(is_advertisement_still_useful(&advertised, &state(3..=6)));
         assert!(
-            !leads_there_still(&advertised, &state(4..=7)),
+            !is_advertisement_still_useful(&advertised, &state(4..=7)),
             "losing most links must trigger an advertisement"
         );
         assert!(
-            leads_there_still(&advertised, &state(1..=8)) && !leads_there_still(&advertised, &state(1..=9)),
+            is_advertisement_still_useful(&advertised, &state(1..=8))
+                && !is_advertisement_still_useful(&advertised, &state(1..=9)),
             "only a majority of new links must trigger an advertisement"
         );
-        assert!(!leads_there_still(&state([]), &state([])) && !leads_there_still(&advertised, &state([])));
+        assert!(
+            !is_advertisement_still_useful(&state([]), &state([]))
+                && !is_advertisement_still_useful(&advertised, &state([]))
+        );
         let anchor = LinkState { is_anchor: true, ..advertised.clone() };
-        assert!(!leads_there_still(&advertised, &anchor), "a change of role must trigger an advertisement");
+        assert!(
+            !is_advertisement_still_useful(&advertised, &anchor),
+            "a change of role must trigger an advertisement"
+        );
     }
 }

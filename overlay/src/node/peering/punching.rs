@@ -22,7 +22,9 @@ use super::reachability::Reachability;
 use super::reachability::prober::Prober;
 use super::transport::Transport;
 use crate::drops::DropReason;
-use crate::limits::{CALL_LEAD, CALL_PAUSE, CALL_TIME, RELAYED_BEFORE_HARD, SAMPLE_TIME};
+use crate::limits::{
+    PUNCH_REQUEST_PAUSE, PUNCH_REQUEST_TIMEOUT, PUNCH_START_DELAY, RELAYED_BEFORE_HARD, SAMPLE_TIME,
+};
 use crate::node::changes::announced_candidates;
 use crate::peers::Peers;
 use attempt::Plan;
@@ -85,7 +87,7 @@ impl Punching {
     pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
         match &self.state {
             PunchingState::Running(running) => Some(running.next),
-            PunchingState::Requested { since, .. } => Some(*since + CALL_TIME),
+            PunchingState::Requested { since, .. } => Some(*since + PUNCH_REQUEST_TIMEOUT),
             PunchingState::Answering { until, .. } => Some(*until),
             PunchingState::Idle => {
                 let (since, _) = self.relayed_since?;
@@ -93,12 +95,12 @@ impl Punching {
                 let hard = if is_hard { since + RELAYED_BEFORE_HARD } else { since };
                 let Some(at) = self.escalation.next_try() else {
                     // No attempt is possible until one side reports a change.
-                    return Some(now + CALL_PAUSE);
+                    return Some(now + PUNCH_REQUEST_PAUSE);
                 };
                 let at = at.max(hard).max(self.next_request.unwrap_or(hard));
                 // An attempt may be due and still have to wait for another attempt or for traffic, so check again
                 // later.
-                Some(at.max(now + if is_hard { CALL_PAUSE } else { CALL_PAUSE / 10 }))
+                Some(at.max(now + if is_hard { PUNCH_REQUEST_PAUSE } else { PUNCH_REQUEST_PAUSE / 10 }))
             }
         }
     }
@@ -161,15 +163,15 @@ impl Puncher {
             peer.punching.escalation.handle_use();
         }
         match &peer.punching.state {
-            PunchingState::Requested { since, .. } if now >= *since + CALL_TIME => {
+            PunchingState::Requested { since, .. } if now >= *since + PUNCH_REQUEST_TIMEOUT => {
                 peer.punching.state = PunchingState::Idle;
-                peer.punching.next_request = Some(now + CALL_PAUSE);
+                peer.punching.next_request = Some(now + PUNCH_REQUEST_PAUSE);
             }
             PunchingState::Answering { until, .. } if now >= *until => {
                 self.answer(node, prober.reachability(), context, now)
             }
             PunchingState::Idle if peer.punching.next_evaluation.is_none_or(|at| now >= at) => {
-                peer.punching.next_evaluation = Some(now + CALL_PAUSE / 10);
+                peer.punching.next_evaluation = Some(now + PUNCH_REQUEST_PAUSE / 10);
                 request_if_due(node, prober, topology, context, now);
             }
             PunchingState::Idle => {}
@@ -203,7 +205,7 @@ impl Puncher {
             (PunchingState::Requested { nonce, level, .. }, true) if *nonce == request.nonce => {
                 let level = *level;
                 punching.escalation.handle_sides(&ours, &theirs, now);
-                let plan = Plan { level, ours, theirs, start: now + CALL_LEAD };
+                let plan = Plan { level, ours, theirs, start: now + PUNCH_START_DELAY };
                 attempt::begin(node, plan, &mut self.sockets, context, now);
             }
             // Both sides have sent a request. The one from the node with the lower id counts.
@@ -243,7 +245,7 @@ impl Puncher {
         let half = peer.paths.round_trip().unwrap_or(Duration::ZERO) / 2;
         let ours = reachability.own_side(context, now);
         context.transport.send(&node, &request_message(nonce, true, level, ours.clone()), None);
-        let plan = Plan { level, ours, theirs: *theirs, start: now + half + CALL_LEAD };
+        let plan = Plan { level, ours, theirs: *theirs, start: now + half + PUNCH_START_DELAY };
         attempt::begin(node, plan, &mut self.sockets, context, now);
     }
 

@@ -236,7 +236,7 @@ impl Peering {
 
     /// We may have gained or lost the direct path to a node.
     fn link_changed(&mut self, node: NodeId, transport: &mut Transport, now: Instant) {
-        if transport.peers.straight_remote(&node).is_none() {
+        if transport.peers.direct_remote(&node).is_none() {
             self.prober.forget_observer(&node);
             circuit::close_all_via(node, transport, now);
         }

@@ -77,6 +77,6 @@ pub(super) fn choose_psk(
 /// When to send our encapsulation key to a peer; `None` if no exchange is due.
 pub(super) fn next_exchange(peer: &Peer, rekey_after: Duration, now: Instant) -> Option<Instant> {
     let begin = peer.sessions.exchange(rekey_after)?;
-    let is_calm = peer.connect_state == ConnectState::Established && peer.is_connected();
-    (is_calm && peer.is_wanted(now)).then(|| peer.secrecy.next_ask(begin)).flatten()
+    let is_established = peer.connect_state == ConnectState::Established && peer.is_connected();
+    (is_established && peer.is_wanted(now)).then(|| peer.secrecy.next_ask(begin)).flatten()
 }

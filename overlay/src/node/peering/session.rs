@@ -5,7 +5,7 @@ use super::reachability::is_for_tests;
 use super::transport::Transport;
 use super::{Context, PeeringOutput, secrecy};
 use crate::drops::DropReason;
-use crate::limits::GREETED_LIFE;
+use crate::limits::UNUSED_SESSION_LIFE;
 use crate::node::WaitReason;
 use crate::peer::{ConnectState, Held, Peer, Terms};
 use crate::random::Random;
@@ -176,7 +176,7 @@ pub(super) fn establish(peer: &mut Peer, remote: Remote, now: Instant) -> (Optio
     peer.connect_state = ConnectState::Established;
     peer.secrecy.renew();
     // One of the two ends has asked for the session, so keep it for a while.
-    peer.keep_reason.note(GREETED_LIFE, now);
+    peer.keep_reason.note(UNUSED_SESSION_LIFE, now);
     peer.last_handshake = Some(now);
     peer.last_initiation = None;
     peer.refusal = None;

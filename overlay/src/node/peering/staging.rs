@@ -33,12 +33,12 @@ impl Staging {
         };
         let has_session = peer.is_connected();
         let primary = peer.paths.primary();
-        let has_way = |label| transport.first_hop(label).is_some();
-        if has_session && !matches!(primary, Some(Remote::Circuit(label)) if !has_way(label)) {
+        let has_first_hop = |label| transport.first_hop(label).is_some();
+        if has_session && !matches!(primary, Some(Remote::Circuit(label)) if !has_first_hop(label)) {
             return transport.push(PeeringOutput::Retry { node, packet });
         }
         let Some(peer) = transport.peers.get_mut(&node) else { return };
-        peer.use_it(now);
+        peer.mark_used(now);
         peer.retry_now(now);
         let full = self.count >= STAGED_PACKETS_TOTAL_MAX;
         let refused = if full { Some(packet) } else { peer.stage(packet, now) };

@@ -5,7 +5,7 @@
 
 use super::Context;
 use crate::limits::{
-    STREAM_AFTER, STREAM_DIALS_MAX, STREAM_LOOK_INTERVAL, STREAM_PORT, STREAM_PROOF_TIME, STREAM_RETRY,
+    STREAM_AFTER, STREAM_CHECK_INTERVAL, STREAM_DIALS_MAX, STREAM_PORT, STREAM_PROOF_TIME, STREAM_RETRY,
     UDP_RETRY,
 };
 use crate::node::Output;
@@ -100,7 +100,7 @@ impl Streams {
         let due = self.accepted.iter_mut().filter(|(_, look)| now >= **look);
         let mut unused = vec![];
         for (number, look) in due {
-            *look = now + STREAM_LOOK_INTERVAL;
+            *look = now + STREAM_CHECK_INTERVAL;
             if !serves(Remote::Stream(*number)) {
                 unused.push(*number);
             }

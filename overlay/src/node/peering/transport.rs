@@ -135,7 +135,7 @@ impl Transport {
     /// The address of a circuit's first hop, and the hop's label for the circuit.
     pub(super) fn first_hop(&self, label: u64) -> Option<(Remote, u64)> {
         let (hop, forward) = self.circuits.first_hop(label)?;
-        Some((self.peers.straight_remote(&hop)?, forward))
+        Some((self.peers.direct_remote(&hop)?, forward))
     }
 
     /// The revision of the session with a peer; the first one if there is no session.

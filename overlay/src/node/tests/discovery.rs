@@ -3,7 +3,7 @@
 use super::lab::{Flight, GROUP, Lab, Store, enter_dht, entered, ping_answer, tell};
 use crate::limits::{
     ADDRESS_ONLY_PEER_LIFE, ADDRESS_ONLY_PEERS_MAX, ADDRESS_RECORD_LIMITS, ADDRESS_RECORD_URGENT_TIME,
-    BEACON_INTERVAL, BEACON_INTERVAL_CONTENT, DHT_LOOKUPS_MAX,
+    BEACON_INTERVAL, BEACON_INTERVAL_IDLE, DHT_LOOKUPS_MAX,
 };
 use crate::{AddressRecordSource, Carriers, DhtEvent, DhtRequest, DropReason, Identity};
 use nat::Remote;
@@ -29,10 +29,10 @@ fn count(lab: &Lab, wanted: AddressRecordStage) -> usize {
 }
 
 fn initiations_to(lab: &Lab, to: SocketAddr) -> usize {
-    let is_one = |f: &&Flight| {
+    let is_match = |f: &&Flight| {
         f.to == Remote::udp(to) && matches!(Datagram::parse(&f.bytes), Some(Datagram::Initiation(_)))
     };
-    lab.sent.iter().filter(is_one).count()
+    lab.sent.iter().filter(is_match).count()
 }
 
 fn carriers(lab: &mut Lab, carriers: Carriers) {
@@ -125,7 +125,7 @@ fn beacons_are_rare_while_all_peers_are_connected() {
     lab.run(12 * SECOND);
     assert_eq!(count(&lab, AddressRecordStage::Beacon), 6, "each node must send three initial beacons");
     lab.sent.clear();
-    lab.run(4 * BEACON_INTERVAL_CONTENT);
+    lab.run(4 * BEACON_INTERVAL_IDLE);
     let few = count(&lab, AddressRecordStage::Beacon);
     assert!((6..=8).contains(&few), "{few}");
     lab.machines[1].is_up = false;

@@ -4,7 +4,7 @@ use super::lab::{Flight, Lab, any_member};
 use crate::joiner::JoinError;
 use crate::limits::{
     ENROLMENT_LIFE, ENROLMENT_RELAYED_PER_ADMIN_MAX, ENROLMENT_RELAYING_MEMBERS_MAX, JOINERS_MAX,
-    JOINERS_PER_INVITE_MAX, PUT_THROUGH_PER_SECOND,
+    JOINERS_PER_INVITE_MAX, RELAYED_ENROLMENTS_PER_SECOND,
 };
 use crate::{DropReason, InviteRequest};
 use nat::Remote;
@@ -21,7 +21,7 @@ const SECOND: Duration = Duration::from_secs(1);
 fn settled(names: &[&str]) -> Lab {
     let mut lab = Lab::with(names);
     lab.run(ENROLMENT_LIFE + SECOND);
-    (0..lab.machines.len()).for_each(|at| assert_eq!(vouched(&lab, at), 0));
+    (0..lab.machines.len()).for_each(|at| assert_eq!(relayed_invite_count(&lab, at), 0));
     lab
 }
 
@@ -39,7 +39,7 @@ fn is_enrolment(flight: &Flight) -> bool {
     matches!(Datagram::parse(&flight.bytes), Some(Datagram::Enrolment(_)))
 }
 
-fn vouched(lab: &Lab, at: usize) -> usize {
+fn relayed_invite_count(lab: &Lab, at: usize) -> usize {
     lab.machines[at].node.membership.relays_for().0
 }
 
@@ -63,7 +63,7 @@ fn a_machine_joins_through_a_member_and_reaches_the_issuer_over_it() {
     cut_off(&mut lab, 0);
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
-    assert_eq!(vouched(&lab, 1), 1);
+    assert_eq!(relayed_invite_count(&lab, 1), 1);
     let [a, b] = [0, 1].map(|at| lab.machines[at].remote.candidate().unwrap());
     assert_eq!(invite.addresses, [a, b]);
     let applicant = lab.apply(&invite, "c");
@@ -110,7 +110,8 @@ fn three_members_relay_an_invite_and_a_lost_one_is_replaced() {
     let mut lab = settled(&["b", "c", "d", "e"]);
     lab.invite(0, &any_member());
     lab.run(SECOND);
-    let telling = |lab: &Lab| -> Vec<usize> { (1..5).filter(|at| vouched(lab, *at) == 1).collect() };
+    let telling =
+        |lab: &Lab| -> Vec<usize> { (1..5).filter(|at| relayed_invite_count(lab, *at) == 1).collect() };
     let told = telling(&lab);
     assert_eq!(told.len(), ENROLMENT_RELAYING_MEMBERS_MAX);
     lab.command(told[0], |node, now| node.close(now));
@@ -129,9 +130,9 @@ fn a_restarted_member_is_asked_to_relay_again() {
     lab.invite(0, &any_member());
     lab.run(SECOND);
     lab.restart(1);
-    assert_eq!(vouched(&lab, 1), 0);
+    assert_eq!(relayed_invite_count(&lab, 1), 0);
     lab.run(3 * SECOND);
-    assert_eq!(vouched(&lab, 1), 1);
+    assert_eq!(relayed_invite_count(&lab, 1), 1);
 }
 
 #[test]
@@ -142,7 +143,7 @@ fn a_withdrawn_invite_is_no_longer_relayed() {
     lab.run(SECOND);
     lab.command(0, |node, _| node.forget_invite(&invite.id));
     lab.run(SECOND);
-    assert_eq!(vouched(&lab, 1), 0);
+    assert_eq!(relayed_invite_count(&lab, 1), 0);
     let applicant = lab.apply(&invite, "c");
     lab.run(21 * SECOND);
     assert_eq!(lab.refusal_of(applicant), JoinError::NoAnswer);
@@ -161,9 +162,9 @@ fn a_used_invite_is_rejected_and_soon_ignored() {
     assert_eq!(accepted.iter().filter(|accepted| **accepted).count(), 1);
     let refused = applicants[usize::from(accepted[0])];
     assert_eq!(lab.refusal_of(refused), JoinError::Refused(EnrolmentRefusal::Used));
-    assert_eq!(vouched(&lab, 1), 1, "the relay must remain for retries by the accepted joiner");
+    assert_eq!(relayed_invite_count(&lab, 1), 1, "the relay must remain for retries by the accepted joiner");
     lab.run(ENROLMENT_LIFE + SECOND);
-    assert_eq!((vouched(&lab, 1), numbers(&lab, 1).len()), (0, 0));
+    assert_eq!((relayed_invite_count(&lab, 1), numbers(&lab, 1).len()), (0, 0));
 }
 
 #[test]
@@ -192,9 +193,9 @@ fn an_invite_expires_at_the_member_too() {
     lab.run(SECOND);
     lab.machines[0].is_up = false;
     lab.run(58 * SECOND);
-    assert_eq!(vouched(&lab, 1), 1);
+    assert_eq!(relayed_invite_count(&lab, 1), 1);
     lab.run(3 * SECOND);
-    assert_eq!(vouched(&lab, 1), 0);
+    assert_eq!(relayed_invite_count(&lab, 1), 0);
 }
 
 #[test]
@@ -204,13 +205,13 @@ fn only_admins_can_request_enrolment_relaying() {
     let message = Message::RelayEnrolment { invite: InviteId([9; 16]), mac_key: [9; 32].into(), open_s: 60 };
     lab.command(1, |node, now| node.send(&to, &message, now));
     lab.run(SECOND);
-    assert_eq!((vouched(&lab, 2), lab.drops(2, DropReason::Control)), (0, 1));
+    assert_eq!((relayed_invite_count(&lab, 2), lab.drops(2, DropReason::Control)), (0, 1));
     lab.arrive(&first(&lab, 2, 1, InviteId([9; 16]), [9; 32]));
     assert_eq!(lab.drops(2, DropReason::BadMac1), 1);
     let to = lab.id(2);
     lab.command(0, |node, now| node.send(&to, &message, now));
     lab.run(SECOND);
-    assert_eq!(vouched(&lab, 2), 1, "an admin's request must be accepted");
+    assert_eq!(relayed_invite_count(&lab, 2), 1, "an admin's request must be accepted");
 }
 
 #[test]
@@ -225,13 +226,13 @@ fn relaying_for_an_admin_ends_with_its_revocation() {
     assert!(lab.connected(d, 1));
     let invite = lab.invite(d, &any_member());
     lab.run(SECOND);
-    assert_eq!(vouched(&lab, 1), 1);
+    assert_eq!(relayed_invite_count(&lab, 1), 1);
     let flight = first(&lab, 1, 1, invite.id, invite.mac_key());
     lab.arrive(&flight);
     assert_eq!((numbers(&lab, 1).len(), lab.drops(1, DropReason::BadMac1)), (1, 0));
     lab.command(0, |node, now| node.revoke("d", now)).unwrap();
     lab.run(SECOND);
-    assert_eq!((vouched(&lab, 1), numbers(&lab, 1).len()), (0, 0));
+    assert_eq!((relayed_invite_count(&lab, 1), numbers(&lab, 1).len()), (0, 0));
     lab.arrive(&flight);
     assert_eq!(lab.drops(1, DropReason::BadMac1), 1);
 }
@@ -247,7 +248,7 @@ fn relayed_invites_joiners_and_messages_are_bounded() {
         lab.command(0, |node, now| node.send(&to, &message, now));
     }
     lab.run(SECOND);
-    assert_eq!(vouched(&lab, 1), ENROLMENT_RELAYED_PER_ADMIN_MAX);
+    assert_eq!(relayed_invite_count(&lab, 1), ENROLMENT_RELAYED_PER_ADMIN_MAX);
     for n in 0..10 {
         let (id, mac_key) = invites[0];
         lab.arrive(&first(&lab, 1, n, id, mac_key));
@@ -264,7 +265,7 @@ fn relayed_invites_joiners_and_messages_are_bounded() {
     let known = first(&lab, 1, 0, id, mac_key);
     (0..100).for_each(|_| lab.arrive(&known));
     let passed_on = sent_to(&lab, lab.machines[0].remote) - before;
-    assert_eq!(passed_on, PUT_THROUGH_PER_SECOND as usize);
+    assert_eq!(passed_on, RELAYED_ENROLMENTS_PER_SECOND as usize);
     lab.run(ENROLMENT_LIFE);
     assert_eq!(numbers(&lab, 1).len(), 0);
 }

@@ -278,7 +278,7 @@ fn concurrent_epochs_of_two_admins_converge_after_a_partition() {
 }
 
 /// An epoch record that the founder has signed, with any commitment.
-fn founders_word(lab: &mut Lab, number: u32, commitment: Commitment) -> Vec<u8> {
+fn founders_epoch_record(lab: &mut Lab, number: u32, commitment: Commitment) -> Vec<u8> {
     lab.command(0, |node, _| {
         let epoch = Epoch { number, commitment, nodes: vec![], revocations: 9 };
         let content = Content::Epoch { epoch, by: Box::new(node.membership.members().own().clone()) };
@@ -304,7 +304,7 @@ fn the_lower_commitment_wins_within_an_epoch_in_any_order() {
         let lowest = [1, 2].into_iter().min_by_key(|byte| of(&lab, *byte).0).unwrap();
         for byte in order {
             let (commitment, secret) = of(&lab, byte);
-            let record = founders_word(&mut lab, 2, commitment);
+            let record = founders_epoch_record(&mut lab, 2, commitment);
             hear(&mut lab, 1, &record);
             tell(&mut lab, 0, 1, secret);
         }
@@ -323,7 +323,7 @@ fn a_secret_without_a_matching_commitment_is_rejected() {
     assert_eq!((epoch(&lab, 1), lab.drops(1, DropReason::Control)), (1, refused + 1));
     // The secret is also rejected if another one is expected, or if its epoch number is wrong.
     let commitment = Commitment::of(&lab.view(0).own.network, &NetworkSecret::new(2, [8; 32]));
-    let record = founders_word(&mut lab, 2, commitment);
+    let record = founders_epoch_record(&mut lab, 2, commitment);
     hear(&mut lab, 1, &record);
     tell(&mut lab, 2, 1, lie());
     tell(&mut lab, 2, 1, EpochMessage::Secret { epoch: 3, secret: [8; 32].into() });
@@ -466,12 +466,12 @@ fn address_records_work_for_returning_nodes_but_not_for_revoked_ones() {
         found.expect("a beacon must be sent")
     };
     let have = beacon(&mut lab, 0);
-    let old_word = {
+    let old_beacon_key = {
         let first = lab.command(3, |node, _| node.membership.members().network.secrets.current().clone());
         wire::SealKey::lan(&first)
     };
     let Some(Datagram::AddressRecord(address_record)) = Datagram::parse(&have.bytes) else { panic!() };
-    assert!(!old_word.opens(address_record.sealed), "the first secret must not open the beacon");
+    assert!(!old_beacon_key.opens(address_record.sealed), "the first secret must not open the beacon");
     // The returning member cannot read the others' beacons either, but they can read its beacons.
     let c = lab.machines[3].remote;
     lab.lose = Box::new(move |flight| {
@@ -517,7 +517,7 @@ fn epochs_of_a_revoked_admin_are_dropped() {
 fn a_lost_secret_is_replaced() {
     let mut lab = Lab::with_two_admins();
     let nobodys = Commitment::of(&lab.view(0).own.network, &NetworkSecret::new(2, [7; 32]));
-    let record = founders_word(&mut lab, 2, nobodys);
+    let record = founders_epoch_record(&mut lab, 2, nobodys);
     for at in 0..3 {
         hear(&mut lab, at, &record);
     }

@@ -3,7 +3,7 @@
 use super::lab::{Flight, Lab, UNIX_S, any_member};
 use crate::DropReason;
 use crate::fastpath::{Inbound, inbound};
-use crate::limits::{ANSWERED_AT_ONCE, ANSWERED_PER_SECOND, ENROLMENT_LIFE};
+use crate::limits::{ENROLMENT_LIFE, REPLY_BURST, REPLY_BYTES_PER_SECOND};
 use nat::Remote;
 use registry::limits::{GOSSIP_BURST, GOSSIP_INTERVAL};
 use std::collections::BTreeMap;
@@ -65,9 +65,9 @@ fn forged(n: u32) -> Remote {
     Remote::udp(([198, 51, (n / 250 % 250) as u8, (n % 250) as u8], 1024 + (n % 60_000) as u16).into())
 }
 
-fn sent_to(lab: &Lab, since: usize, is_meant: impl Fn(Remote) -> bool) -> (usize, usize) {
+fn sent_to(lab: &Lab, since: usize, is_target: impl Fn(Remote) -> bool) -> (usize, usize) {
     // Datagrams with a low TTL do not arrive.
-    let flights = lab.sent[since..].iter().filter(|flight| flight.ttl.is_none() && is_meant(flight.to));
+    let flights = lab.sent[since..].iter().filter(|flight| flight.ttl.is_none() && is_target(flight.to));
     flights.fold((0, 0), |(count, bytes), flight| (count + 1, bytes + flight.bytes.len()))
 }
 
@@ -273,7 +273,7 @@ fn empty_summaries_trigger_a_bounded_stream_of_records() {
         lab.run(SECOND / 50);
     }
     let (_, bytes) = sent_to(&lab, since, |to| to == b);
-    let most = ANSWERED_PER_SECOND * (seconds + ANSWERED_AT_ONCE.as_secs() + 1);
+    let most = REPLY_BYTES_PER_SECOND * (seconds + REPLY_BURST.as_secs() + 1);
     assert!(bytes as u64 <= most, "{bytes} of {most}");
 }
 

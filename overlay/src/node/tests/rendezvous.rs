@@ -305,7 +305,7 @@ fn a_joiner_contacts_only_the_addresses_in_its_issuers_answer() {
     let slot = Slot::to_joiner(&invite.secret);
     let issuer = lab.machines[0].identity();
     let asked = |lab: &Lab, to: &str| lab.sent.iter().any(|f| f.to == Remote::udp(to.parse().unwrap()));
-    let tell_it = |lab: &mut Lab, identity: &Identity, nonce: [u8; 12], to: &str, unix_s: u64| {
+    let follows_answer = |lab: &mut Lab, identity: &Identity, nonce: [u8; 12], to: &str, unix_s: u64| {
         let key = slot.seal_key().answer_to(&nonce);
         let bytes = word(&invite, identity, &[to], unix_s).seal(&key, [6; 12]);
         let event = DhtEvent::Value { seed: *slot.seed(), bytes };
@@ -314,14 +314,17 @@ fn a_joiner_contacts_only_the_addresses_in_its_issuers_answer() {
         asked(lab, to)
     };
     assert!(
-        !tell_it(&mut lab, &issuer, [8; 12], "55.0.0.1:1", UNIX_S),
+        !follows_answer(&mut lab, &issuer, [8; 12], "55.0.0.1:1", UNIX_S),
         "an answer to an older record must be ignored"
     );
     assert!(
-        !tell_it(&mut lab, &Identity::generate([9; 32]), nonce, "55.0.0.2:1", UNIX_S),
+        !follows_answer(&mut lab, &Identity::generate([9; 32]), nonce, "55.0.0.2:1", UNIX_S),
         "an answer from another node must be ignored"
     );
-    assert!(tell_it(&mut lab, &issuer, nonce, "55.0.0.3:1", UNIX_S));
-    assert!(!tell_it(&mut lab, &issuer, nonce, "55.0.0.4:1", UNIX_S - 1), "an older answer must be ignored");
-    assert!(tell_it(&mut lab, &issuer, nonce, "55.0.0.5:1", UNIX_S + 1));
+    assert!(follows_answer(&mut lab, &issuer, nonce, "55.0.0.3:1", UNIX_S));
+    assert!(
+        !follows_answer(&mut lab, &issuer, nonce, "55.0.0.4:1", UNIX_S - 1),
+        "an older answer must be ignored"
+    );
+    assert!(follows_answer(&mut lab, &issuer, nonce, "55.0.0.5:1", UNIX_S + 1));
 }

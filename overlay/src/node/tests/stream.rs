@@ -1,7 +1,7 @@
 //! Inbound streams: which are kept and which are closed.
 
 use super::lab::{Flight, Lab, any_member};
-use crate::limits::{ENROLMENT_LIFE, STREAM_LOOK_INTERVAL, STREAM_PROOF_TIME};
+use crate::limits::{ENROLMENT_LIFE, STREAM_CHECK_INTERVAL, STREAM_PROOF_TIME};
 use nat::Remote;
 use std::time::Duration;
 use wire::datagram::Datagram;
@@ -26,11 +26,11 @@ fn an_unauthenticated_stream_is_closed_and_a_peers_stream_lasts_as_long_as_the_p
     assert_eq!(lab.machines[0].closed_streams, []);
     lab.run(2 * SECOND);
     assert_eq!(lab.machines[0].closed_streams, [1]);
-    lab.run(STREAM_LOOK_INTERVAL * 3);
+    lab.run(STREAM_CHECK_INTERVAL * 3);
     assert_eq!(lab.machines[0].closed_streams, [1]);
     lab.command(1, |node, now| node.close(now));
     lab.machines[1].is_up = false;
-    lab.run(STREAM_LOOK_INTERVAL * 2);
+    lab.run(STREAM_CHECK_INTERVAL * 2);
     assert_eq!(lab.machines[0].closed_streams, [1, 2]);
 }
 

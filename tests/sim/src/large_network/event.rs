@@ -9,7 +9,7 @@ use wire::gossip::GossipMessage;
 
 /// A message from one member to another.
 #[derive(Debug)]
-pub(super) enum Letter {
+pub(super) enum Payload {
     View(ViewMessage),
     News(GossipMessage),
     Record(HaveEntry),
@@ -17,10 +17,10 @@ pub(super) enum Letter {
 
 /// A scheduled event. Members are identified by number.
 #[derive(Debug)]
-pub(super) enum What {
+pub(super) enum EventKind {
     Join(u32),
     Timer(u32),
-    Arrival { from: u32, to: u32, letter: Letter },
+    Arrival { from: u32, to: u32, payload: Payload },
     Connected { by: u32, to: u32 },
     Unreachable { by: u32, to: u32 },
     EndIdleSessions,
@@ -30,7 +30,7 @@ pub(super) enum What {
 struct Event {
     at: Instant,
     number: u64,
-    what: What,
+    what: EventKind,
 }
 
 impl Ord for Event {
@@ -61,13 +61,13 @@ pub(super) struct Events {
 }
 
 impl Events {
-    pub(super) fn push(&mut self, at: Instant, what: What) {
+    pub(super) fn push(&mut self, at: Instant, what: EventKind) {
         self.count += 1;
         self.heap.push(Reverse(Event { at, number: self.count, what }));
     }
 
     /// Removes and returns the next event, unless it is later than `until`.
-    pub(super) fn pop(&mut self, until: Instant) -> Option<(Instant, What)> {
+    pub(super) fn pop(&mut self, until: Instant) -> Option<(Instant, EventKind)> {
         if self.heap.peek()?.0.at > until {
             return None;
         }

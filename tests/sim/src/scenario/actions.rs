@@ -22,7 +22,7 @@ impl Scenario {
             54..=61 => self.restart(),
             62..=64 => self.trouble_disk(),
             65..=69 => self.lie(),
-            70..=77 => self.be_a_stranger(),
+            70..=77 => self.inject_garbage(),
             78..=84 => self.newcomer(),
             85..=89 => self.assign(),
             90..=93 => self.revoke(),
@@ -141,7 +141,7 @@ impl Scenario {
     }
 
     /// Sends random bytes and replayed datagrams from an unknown address.
-    fn be_a_stranger(&mut self) {
+    fn inject_garbage(&mut self) {
         let from = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(203, 0, 113, 9)), 4000);
         for _ in 0..self.random.below(8) + 1 {
             if self.random.per_mille(400) {

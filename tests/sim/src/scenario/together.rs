@@ -36,11 +36,11 @@ pub(super) fn required(world: &World) -> Vec<usize> {
     (0..world.machines().len()).filter(|number| *number == 0 || counts(&world.machines()[*number])).collect()
 }
 
-/// Whether `is_such` is true for all peers that a machine knows. If it has only met a node that was revoked afterwards,
-/// it is isolated until nodes can find each other in another way.
-fn knows_only(world: &World, machine: &Machine, is_such: impl Fn(&NodeId) -> bool) -> bool {
+/// Whether `condition` is true for all peers that a machine knows. If it has only met a node that was revoked
+/// afterwards, it is isolated until nodes can find each other in another way.
+fn knows_only(world: &World, machine: &Machine, condition: impl Fn(&NodeId) -> bool) -> bool {
     let view = machine.node().map(|node| node.view(world.now()));
-    view.is_some_and(|view| !view.peers.is_empty() && view.peers.iter().all(|peer| is_such(&peer.node)))
+    view.is_some_and(|view| !view.peers.is_empty() && view.peers.iter().all(|peer| condition(&peer.node)))
 }
 
 fn is_revoked_somewhere(world: &World, machine: &Machine) -> bool {
@@ -83,12 +83,12 @@ pub fn apart(world: &World) -> Option<String> {
         }
     }
     claimed_twice(&truth)
-        .or_else(|| not_expelled(world, views.keys().copied()))
-        .or_else(|| not_of_one_epoch(world, &views))
+        .or_else(|| find_connected_revoked(world, views.keys().copied()))
+        .or_else(|| find_epoch_mismatch(world, &views))
 }
 
 /// Finds a revoked machine that is still connected to a member.
-fn not_expelled(world: &World, mut members: impl Iterator<Item = usize>) -> Option<String> {
+fn find_connected_revoked(world: &World, mut members: impl Iterator<Item = usize>) -> Option<String> {
     let founder = world.view(0)?;
     let revoked = founder.peers.iter().filter(|peer| peer.state == PeerState::Revoked);
     let revoked: BTreeSet<usize> = revoked.filter_map(|peer| world.machine_of(&peer.node)).collect();
@@ -104,7 +104,7 @@ fn not_expelled(world: &World, mut members: impl Iterator<Item = usize>) -> Opti
 }
 
 /// Finds a member whose network secret differs from the founder's, or a revoked machine that has the same secret.
-fn not_of_one_epoch(world: &World, views: &BTreeMap<usize, View>) -> Option<String> {
+fn find_epoch_mismatch(world: &World, views: &BTreeMap<usize, View>) -> Option<String> {
     let founder = world.view(0)?;
     let behind = views.iter().find(|(_, view)| view.commitment != founder.commitment);
     let revoked = founder.peers.iter().filter(|peer| peer.state == PeerState::Revoked);

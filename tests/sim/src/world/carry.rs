@@ -74,7 +74,13 @@ impl World {
     }
 
     /// Delivers a multicast datagram to one machine.
-    pub(super) fn come_to_all(&mut self, to: usize, from: SocketAddr, bytes: Vec<u8>, is_damaged: bool) {
+    pub(super) fn deliver_multicast(
+        &mut self,
+        to: usize,
+        from: SocketAddr,
+        bytes: Vec<u8>,
+        is_damaged: bool,
+    ) {
         self.note_datagram(to, "gets from the group", &bytes);
         self.arrive(to, Remote::udp(from), bytes, is_damaged);
     }

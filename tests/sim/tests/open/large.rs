@@ -5,7 +5,7 @@ use sim::large_network::OpenNetwork;
 use std::net::Ipv4Addr;
 
 /// Grows a network within an hour, and replaces its members every four hours on average, during a flood from one /16.
-fn stays_whole_and_quiet(size: usize, admins: u32, hours: usize, bytes_per_second_max: u64) {
+fn stays_connected_and_quiet(size: usize, admins: u32, hours: usize, bytes_per_second_max: u64) {
     let limit = 4 * size as u32;
     let stay = 4 * HOUR;
     let mut network = OpenNetwork::new(admins, limit, 1);
@@ -44,12 +44,12 @@ fn stays_whole_and_quiet(size: usize, admins: u32, hours: usize, bytes_per_secon
 
 #[test]
 fn five_thousand_members_stay_connected_and_quiet_under_churn() {
-    stays_whole_and_quiet(5000, 2, 8, 200);
+    stays_connected_and_quiet(5000, 2, 8, 200);
 }
 
 mod long {
     #[test]
     fn a_hundred_thousand_members_stay_connected_and_quiet_under_churn() {
-        super::stays_whole_and_quiet(100_000, 8, 12, 1500);
+        super::stays_connected_and_quiet(100_000, 8, 12, 1500);
     }
 }

@@ -72,8 +72,9 @@ fn ask(world: &mut World, machine: usize, names: &[Name]) -> BTreeMap<Name, Arc<
     let mut told = BTreeMap::new();
     for some in names.chunks(AT_ONCE) {
         assert!(some.iter().all(|name| world.find(machine, name)));
-        let is_told = |world: &World| some.iter().all(|n| world.machines()[machine].found.contains_key(n));
-        assert!(world.run_until(5 * SECOND / 2, is_told).unwrap(), "an answer comes within two seconds");
+        let is_answered =
+            |world: &World| some.iter().all(|n| world.machines()[machine].found.contains_key(n));
+        assert!(world.run_until(5 * SECOND / 2, is_answered).unwrap(), "an answer comes within two seconds");
         for name in some {
             let zone = world.machines()[machine].found[name].clone();
             told.insert(

@@ -2,14 +2,14 @@
 
 use super::*;
 use overlay::{NameStatus, PublishedService, Sharing};
-use sim::names::{self, is_of_one_mind, numbered, picture};
+use sim::names::{self, all_agree, numbered, picture};
 use sim::{Random, Violation};
 use wire::{Name, NodeId};
 
 /// Number of rounds in which two nodes claim the same name during a partition.
 const ROUNDS: u64 = 200;
 /// Number of rounds in which the oldest member claims another node's name.
-const SPITEFUL_ROUNDS: u64 = 50;
+const TAKEOVER_ROUNDS: u64 = 50;
 
 fn web() -> Name {
     "web".parse().unwrap()
@@ -131,7 +131,7 @@ fn claim_apart(seed: u64) -> Result<Duration, Violation> {
     let settled = |world: &World| {
         let holders =
             [first, second].map(|machine| world.name_status(machine, &web()) == Some(NameStatus::Held));
-        is_of_one_mind(world) && holders.iter().filter(|holds| **holds).count() == 1
+        all_agree(world) && holders.iter().filter(|holds| **holds).count() == 1
     };
     if !world.run_until(10 * SECOND, settled)? {
         let pictures: Vec<_> = (0..machines).map(|machine| picture(&world, machine)).collect();
@@ -174,7 +174,7 @@ fn conflicting_claims_converge_on_all_nodes_after_a_partition() {
 }
 
 /// The oldest member claims another node's name, with or without a partition, and with or without a running admin.
-fn claim_in_spite(seed: u64) -> Result<(), Violation> {
+fn attempt_takeover(seed: u64) -> Result<(), Violation> {
     let mut random = Random::new(seed);
     let machines = 4;
     let mut world = names::network(machines, &mut random)?;
@@ -217,8 +217,8 @@ fn claim_in_spite(seed: u64) -> Result<(), Violation> {
 
 #[test]
 fn nobody_takes_over_a_name_that_an_admin_has_attested() {
-    for seed in 0..SPITEFUL_ROUNDS {
-        claim_in_spite(seed).map_err(|violation| format!("seed {seed}: {violation}")).unwrap();
+    for seed in 0..TAKEOVER_ROUNDS {
+        attempt_takeover(seed).map_err(|violation| format!("seed {seed}: {violation}")).unwrap();
     }
 }
 

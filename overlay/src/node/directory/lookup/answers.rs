@@ -68,11 +68,11 @@ impl Directory {
         now: Instant,
     ) {
         let LookupAnswer { nonce, count, record, age_s } = answer;
-        let is_meant = |asked: &&mut Queried| asked.node == node && asked.nonce == nonce;
+        let matches_query = |asked: &&mut Queried| asked.node == node && asked.nonce == nonce;
         let asks =
             self.lookups.names.iter_mut().filter_map(|(name, lookup)| Some((name, lookup.ask.as_mut()?)));
         let place = asks.into_iter().find_map(|(name, ask)| {
-            let asked = ask.asked.iter_mut().find(is_meant)?;
+            let asked = ask.asked.iter_mut().find(matches_query)?;
             Some((name.clone(), asked))
         });
         let Some((name, asked)) = place else {
@@ -80,7 +80,7 @@ impl Directory {
         };
         let LookupState::Answering(records) = &mut asked.state else { return };
         let Some(count) = count.filter(|count| *count <= FOUND_MAX) else {
-            asked.state = LookupState::Ignorant;
+            asked.state = LookupState::Declined;
             return self.lookups.next = Some(now);
         };
         if let Some(bytes) = record {
@@ -95,7 +95,7 @@ impl Directory {
                 }
                 Ok(_) | Err(_) => {
                     // Do not trust the other records of a member that sends an invalid one.
-                    asked.state = LookupState::Ignorant;
+                    asked.state = LookupState::Declined;
                     self.lookups.next = Some(now);
                     return self.push(DirectoryOutput::Dropped(DropReason::Record));
                 }

@@ -1,10 +1,10 @@
 //! The member's side: accepts invites from admins, and relays their joiners' datagrams.
 
-use super::{EnrolmentRelay, PutThrough, RelayedInvite, Way};
+use super::{EnrolmentRelay, RelayedInvite, RelayedJoiner, Way};
 use crate::drops::DropReason;
 use crate::limits::{
     ENROLMENT_LIFE, ENROLMENT_RELAYED_MAX, ENROLMENT_RELAYED_PER_ADMIN_MAX, ENROLMENTS_PER_INVITE,
-    INVITE_LIFE_MAX, JOINERS_MAX, JOINERS_PER_INVITE_MAX, PUT_THROUGH_PER_SECOND,
+    INVITE_LIFE_MAX, JOINERS_MAX, JOINERS_PER_INVITE_MAX, RELAYED_ENROLMENTS_PER_SECOND,
 };
 use crate::members::Members;
 use crate::node::membership::{Context, Membership, MembershipOutput};
@@ -36,11 +36,11 @@ impl Membership {
             return;
         }
         let until = now + Duration::from_secs(open_s).min(INVITE_LIFE_MAX);
-        let is_anothers = self.invites.iter().any(|issued| issued.id == invite)
+        let is_of_other_admin = self.invites.iter().any(|issued| issued.id == invite)
             || relayed.iter().any(|v| v.admin != admin && v.invite == invite);
         let of_admin = relayed.iter().filter(|v| v.admin == admin).count();
         let is_full = of_admin >= ENROLMENT_RELAYED_PER_ADMIN_MAX || relayed.len() >= ENROLMENT_RELAYED_MAX;
-        if !is_admin(&self.members, &admin) || is_anothers || (known.is_none() && is_full) {
+        if !is_admin(&self.members, &admin) || is_of_other_admin || (known.is_none() && is_full) {
             return self.count_drop(DropReason::Control);
         }
         let new = RelayedInvite { invite, mac_key, admin, until };
@@ -128,7 +128,7 @@ impl Membership {
     /// Sends an admin's answer to the joiner.
     fn answer_joiner(&mut self, admin: NodeId, number: u64, message: &Enrolment<'_>) -> Option<()> {
         let relayed = self.relay.relayed.iter().find(|v| v.invite == message.invite && v.admin == admin)?;
-        let is_for = |j: &&mut PutThrough| {
+        let is_for = |j: &&mut RelayedJoiner| {
             (j.number, j.invite, j.conversation) == (number, message.invite, message.conversation)
         };
         let joiner = self.relay.joiners.iter_mut().find(is_for)?;
@@ -156,17 +156,17 @@ impl EnrolmentRelay {
         now: Instant,
     ) -> Option<u64> {
         let Self { joiners, window, .. } = self;
-        if !window.take(1, PUT_THROUGH_PER_SECOND, now) {
+        if !window.take(1, RELAYED_ENROLMENTS_PER_SECOND, now) {
             return None;
         }
-        let same = |j: &&mut PutThrough| {
+        let same = |j: &&mut RelayedJoiner| {
             (j.invite, j.conversation, j.remote) == (message.invite, message.conversation, remote)
         };
         if let Some(known) = joiners.iter_mut().find(same) {
             known.unanswered = known.unanswered.saturating_add(1);
             return Some(known.number);
         }
-        let of_invite = |j: &PutThrough| j.invite == message.invite;
+        let of_invite = |j: &RelayedJoiner| j.invite == message.invite;
         if joiners.iter().filter(|j| of_invite(j)).count() >= JOINERS_PER_INVITE_MAX {
             // The list is in order of arrival: remove the oldest joiner with this invite.
             let oldest = joiners.iter().position(of_invite)?;
@@ -177,7 +177,7 @@ impl EnrolmentRelay {
         }
         let invite = message.invite;
         let conversation = message.conversation;
-        joiners.push(PutThrough { number, invite, conversation, remote, since: now, unanswered: 1 });
+        joiners.push(RelayedJoiner { number, invite, conversation, remote, since: now, unanswered: 1 });
         Some(number)
     }
 }

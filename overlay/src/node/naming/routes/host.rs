@@ -107,8 +107,9 @@ impl Naming {
         let ip = address.ip();
         let consent = &self.subnets.consent;
         let is_nearby = || consent.networks.attached.iter().any(|prefix| prefix.contains(&ip));
-        let is_members = || members.owners().any(|(prefix, _)| prefix.contains(&ip));
-        let is_ours = members.is_inside(ip) && consent.grants(&ip.into()) && (!is_nearby() || is_members());
+        let belongs_to_member = || members.owners().any(|(prefix, _)| prefix.contains(&ip));
+        let is_ours =
+            members.is_inside(ip) && consent.grants(&ip.into()) && (!is_nearby() || belongs_to_member());
         is_ours || consent.networks.mesh_addresses.contains(&ip)
     }
 

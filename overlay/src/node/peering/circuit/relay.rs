@@ -6,7 +6,7 @@
 use super::CircuitRequest;
 use super::table::Circuit;
 use crate::forwarding::{Budget, Forward, Relayed};
-use crate::limits::{BUDGET_INTERVAL, LABELS_MAX, RELAY_IDLE_TIME, TRANSITS_PER_NEIGHBOUR_MAX};
+use crate::limits::{BUDGET_INTERVAL, LABELS_MAX, RELAY_IDLE_TIME, RELAYED_CIRCUITS_PER_NEIGHBOUR_MAX};
 use crate::node::budgets::Budgets;
 use crate::node::peering::reachability::Reachability;
 use crate::node::peering::transport::Transport;
@@ -104,11 +104,11 @@ impl Relay {
         // The route begins with `next`.
         let others = request.route.get(1..).unwrap_or_default();
         let is_full = context.transport.circuits.relayed().filter(|relayed| relayed.from == from).count()
-            >= TRANSITS_PER_NEIGHBOUR_MAX;
+            >= RELAYED_CIRCUITS_PER_NEIGHBOUR_MAX;
         if !self.params.enabled || is_full {
             return Err(CircuitEnd::Refused);
         }
-        if context.transport.peers.straight_remote(&next).is_none() {
+        if context.transport.peers.direct_remote(&next).is_none() {
             return Err(CircuitEnd::Unreachable);
         }
         let first = context.random.u64();
@@ -281,7 +281,7 @@ fn addresses_of(
     peers: &Peers,
     now: Instant,
 ) -> Option<Vec<Candidate>> {
-    let seen = peers.straight_remote(neighbour)?.candidate()?;
+    let seen = peers.direct_remote(neighbour)?.candidate()?;
     let own = reachability.public(now).filter(|_| is_private(seen.socket_address().ip()));
     Some([seen].into_iter().chain(own).collect())
 }

@@ -2,7 +2,8 @@
 
 use super::table::{Circuit, End};
 use crate::limits::{
-    APPROACHED_MAX, CIRCUIT_RETRY, CIRCUIT_RETRY_MAX, CIRCUIT_TRIAL, DIALLED_FIRST, TRIED_HOPS_MAX,
+    CIRCUIT_RETRY, CIRCUIT_RETRY_MAX, CIRCUIT_TRIAL, DIRECT_DIAL_HEAD_START, HOP_CANDIDATES_MAX,
+    TRIED_HOPS_MAX,
 };
 use crate::node::peering::link_state::LinkStates;
 use crate::node::peering::transport::Transport;
@@ -134,12 +135,13 @@ fn has_spare_circuit(peer: &Peer, transport: &Transport) -> bool {
     other.is_some() && other != first_hop(peer.paths.primary()) && !peer.paths.is_silent()
 }
 
-/// When the next circuit to a peer may be opened. A peer that can be dialled gets [`DIALLED_FIRST`] to answer.
+/// When the next circuit to a peer may be opened. A peer that can be dialled gets [`DIRECT_DIAL_HEAD_START`] to
+/// answer.
 fn next_request(peer: &Peer, topology: &Topology) -> Instant {
     let may_be_dialled = || topology.state(&peer.node).is_some_and(LinkState::may_be_dialled);
     match peer.connect_state {
         ConnectState::Handshaking { since, .. } if !peer.is_connected() && may_be_dialled() => {
-            peer.circuit_search.next.max(since + DIALLED_FIRST)
+            peer.circuit_search.next.max(since + DIRECT_DIAL_HEAD_START)
         }
         ConnectState::Handshaking { .. } | ConnectState::Established | ConnectState::Idle => {
             peer.circuit_search.next
@@ -163,7 +165,7 @@ fn connect_to_its_links(node: &NodeId, topology: &Topology, peers: &mut Peers, n
             && topology.state(&peer.node).is_some_and(LinkState::may_be_dialled)
     };
     let leading: Vec<NodeId> =
-        peers.values().filter(leads).take(APPROACHED_MAX).map(|peer| peer.node).collect();
+        peers.values().filter(leads).take(HOP_CANDIDATES_MAX).map(|peer| peer.node).collect();
     for node in leading {
         peers.need_session(&node, now);
     }

@@ -1,7 +1,7 @@
 //! Beacons: our address record, sent to the multicast group of the local networks.
 
 use super::own_address_record;
-use crate::limits::{BEACON_INTERVAL, BEACON_INTERVAL_CONTENT};
+use crate::limits::{BEACON_INTERVAL, BEACON_INTERVAL_IDLE};
 use crate::node::Output;
 use crate::node::peering::Context;
 use crate::node::peering::reachability::Reachability;
@@ -66,8 +66,7 @@ impl Beacons {
 
         let burst = BEACON_BURST.get(self.count).copied();
         self.count += 1;
-        let [soon, late] =
-            [BEACON_INTERVAL, BEACON_INTERVAL_CONTENT].map(|interval| burst.unwrap_or(interval));
+        let [soon, late] = [BEACON_INTERVAL, BEACON_INTERVAL_IDLE].map(|interval| burst.unwrap_or(interval));
         self.next = Some((now + context.random.jitter(soon), now + context.random.jitter(late)));
     }
 

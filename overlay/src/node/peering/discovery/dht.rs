@@ -12,8 +12,8 @@ use super::{AddressRecordSource, Opened, Received, own_address_record, update_li
 use crate::address_record_limiter::AddressRecordLimiter;
 use crate::drops::DropReason;
 use crate::limits::{
-    DHT_LOOKUP_TIME, DHT_LOOKUPS_MAX, DHT_PING_INTERVAL, DHT_PINGED_MAX, DHT_PUT_AGAIN, DHT_PUT_PAUSE,
-    UNDATED_AFTER_SEARCHES,
+    DHT_LOOKUP_TIME, DHT_LOOKUPS_MAX, DHT_PING_INTERVAL, DHT_PINGED_MAX, DHT_PUT_PAUSE,
+    DHT_REPUBLISH_INTERVAL, UNDATED_AFTER_SEARCHES,
 };
 use crate::node::Output;
 use crate::node::peering::Context;
@@ -275,7 +275,7 @@ impl Dht {
             || last.stream != self.stream
             || last.day != rendezvous::day(context.unix_s)
             || !last.is_stored;
-        Some(last.at + if is_new { DHT_PUT_PAUSE } else { DHT_PUT_AGAIN })
+        Some(last.at + if is_new { DHT_PUT_PAUSE } else { DHT_REPUBLISH_INTERVAL })
     }
 
     fn publish_address_record(

@@ -20,7 +20,7 @@ use wire::address_record::AddressRecordBody;
 use wire::{Candidate, NodeId};
 
 /// Number of addresses to probe for a LAN neighbour that is reached over hops.
-const LAN_WAYS_MAX: usize = 2;
+const LAN_PROBES_MAX: usize = 2;
 
 /// Facts from the address records of one node.
 #[derive(Debug, Clone, Copy)]
@@ -100,7 +100,7 @@ impl DiscoveredPeers {
                     peer.paths.handle_sign_of_life(now);
                 }
                 if below_min_connections {
-                    peer.use_it(now);
+                    peer.mark_used(now);
                 }
                 peer.reset_backoff(now);
             }
@@ -195,7 +195,7 @@ fn advertised_candidates(
 fn try_lan(peer: &mut Peer, source: AddressRecordSource, candidates: &[Candidate]) {
     let is_relayed = peer.paths.primary().is_some_and(|remote| !remote.is_direct());
     if source == AddressRecordSource::Lan && is_relayed {
-        for candidate in candidates.iter().take(LAN_WAYS_MAX) {
+        for candidate in candidates.iter().take(LAN_PROBES_MAX) {
             peer.paths.handle_reached(Remote::udp(candidate.socket_address()));
         }
     }

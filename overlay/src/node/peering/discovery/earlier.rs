@@ -4,7 +4,7 @@
 //! nodes can read these records too, but learn only that there is an anchor, and its addresses. Other nodes must never
 //! publish under an earlier secret.
 
-use crate::limits::{DHT_EARLIER_PUT_PAUSE, DHT_PUT_AGAIN};
+use crate::limits::{DHT_EARLIER_PUT_PAUSE, DHT_REPUBLISH_INTERVAL};
 use crate::secrets::Secrets;
 use std::time::Instant;
 use wire::NetworkSecret;
@@ -23,7 +23,7 @@ impl EarlierSecrets {
     pub(super) fn take_due<'a>(&mut self, secrets: &'a Secrets, now: Instant) -> Option<&'a NetworkSecret> {
         self.deadline(secrets, now).filter(|at| now >= *at)?;
         let count = secrets.all().count() - 1;
-        let pause = DHT_PUT_AGAIN / u32::try_from(count).unwrap_or(u32::MAX);
+        let pause = DHT_REPUBLISH_INTERVAL / u32::try_from(count).unwrap_or(u32::MAX);
         self.next = Some(now + pause.max(DHT_EARLIER_PUT_PAUSE));
         self.place = self.place % count + 1;
         secrets.all().nth(self.place)

@@ -101,7 +101,7 @@ impl Initiator {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        let is_better_punched = is_better_punched(&node, link_states, context.transport, now);
+        let should_avoid_direct_dial = should_avoid_direct_dial(&node, link_states, context.transport, now);
         let secrets = secrets_for(&node, context);
         let is_alone = context.transport.peers.is_alone();
         let Some(peer) = context.transport.peers.get_mut(&node) else { return };
@@ -112,7 +112,7 @@ impl Initiator {
             // A rekey first uses only the primary path, and all addresses if that fails.
             targets.truncate(1);
         }
-        if is_better_punched {
+        if should_avoid_direct_dial {
             keep_off_the_nat(peer, &mut targets);
         }
         peer.paths.limit_unverified(&mut targets, secrets.len() as u32, is_alone, now);
@@ -305,7 +305,7 @@ fn secrets_for(node: &NodeId, context: &Context<'_>) -> Vec<NetworkSecret> {
 
 /// Whether to make the first contact with a peer through a hop, instead of sending unsolicited datagrams to
 /// its NAT. Those make some NATs assign another port to the path to us (Linux with an open input chain does).
-fn is_better_punched(
+fn should_avoid_direct_dial(
     node: &NodeId,
     link_states: &mut LinkStates,
     transport: &Transport,

@@ -2,7 +2,7 @@
 
 use super::sockets::PunchSockets;
 use super::{PunchingState, Running, is_punching_hard};
-use crate::limits::{CALL_PAUSE, PUNCH_CLOSE_DELAY};
+use crate::limits::{PUNCH_CLOSE_DELAY, PUNCH_REQUEST_PAUSE};
 use crate::node::Output;
 use crate::node::peering::Context;
 use crate::peers::Peers;
@@ -34,7 +34,7 @@ pub(super) fn begin(
         // The attempt is harder than the peer's records suggested.
         if let Some(peer) = context.transport.peers.get_mut(&node) {
             peer.punching.state = PunchingState::Idle;
-            peer.punching.next_request = Some(now + CALL_PAUSE);
+            peer.punching.next_request = Some(now + PUNCH_REQUEST_PAUSE);
         }
         return;
     }

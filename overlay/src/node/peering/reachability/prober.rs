@@ -207,7 +207,7 @@ impl Prober {
         let has_known_ports = topology.state(node).is_some_and(|state| {
             !state.profile.translates || state.profile.mapping == Dependence::EndpointIndependent
         });
-        let remote = peers.straight_remote(node).and_then(|remote| remote.address());
+        let remote = peers.direct_remote(node).and_then(|remote| remote.address());
         !self.sampler.has_opened_nat_for(node)
             && has_known_ports
             && remote.is_some_and(|remote| !self.reachability.is_neighbour(remote.ip()))

@@ -47,7 +47,7 @@ impl Sampler {
         }
         let mut observers: Vec<(NodeId, Remote)> = vec![];
         for (node, _) in context.transport.peers.links() {
-            let Some(remote @ Remote::Udp { address, .. }) = context.transport.peers.straight_remote(&node)
+            let Some(remote @ Remote::Udp { address, .. }) = context.transport.peers.direct_remote(&node)
             else {
                 continue;
             };
