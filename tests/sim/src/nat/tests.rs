@@ -4,7 +4,7 @@ use super::flows::FLOWS_MAX;
 use super::{Behaviour, Kind, Nat};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
-use wire::Dependence;
+use wire::Dependence::{self, AddressAndPortDependent, AddressDependent, EndpointIndependent};
 
 const WAN: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 19, 0, 1));
 const SECOND: Duration = Duration::from_secs(1);
@@ -28,29 +28,39 @@ fn ports(nat: &mut Nat, now: Instant) -> [u16; 3] {
     remotes.map(|to| nat.outbound(inner(1), to, now).unwrap().port())
 }
 
-fn mapping(kind: Kind, now: Instant) -> &'static str {
+fn mapping(kind: Kind, now: Instant) -> Dependence {
     match ports(&mut Nat::new(kind, WAN, 1), now) {
-        [a, b, c] if a == b && b == c => "EIM",
-        [a, b, c] if a == b && b != c => "ADM",
-        [a, b, c] if a != b && b != c && c != a => "APDM",
+        [a, b, c] if a == b && b == c => EndpointIndependent,
+        [a, b, c] if a == b && b != c => AddressDependent,
+        [a, b, c] if a != b && b != c && c != a => AddressAndPortDependent,
         other => panic!("{kind:?}: {other:?}"),
     }
 }
 
-fn filtering(kind: Kind, now: Instant) -> &'static str {
+fn filtering(kind: Kind, now: Instant) -> Dependence {
     let mut nat = Nat::new(kind, WAN, 1);
     let outer = nat.outbound(inner(1), remote(1, 1), now).unwrap();
     assert_eq!(nat.inbound(outer, remote(1, 1), now), Some(inner(1)), "{kind:?}");
     let mut passes = |from| nat.inbound(outer, from, now).is_some();
     match [passes(remote(1, 2)), passes(remote(2, 1))] {
-        [true, true] => "EIF",
-        [true, false] => "ADF",
-        [false, false] => "APDF",
+        [true, true] => EndpointIndependent,
+        [true, false] => AddressDependent,
+        [false, false] => AddressAndPortDependent,
         other @ [false, true] => panic!("{kind:?}: {other:?}"),
     }
 }
 
-fn port_choice(kind: Kind, now: Instant) -> &'static str {
+/// How a NAT chooses outer ports.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum PortChoice {
+    Preserved,
+    Fixed,
+    Sequential,
+    Block,
+    Random,
+}
+
+fn port_choice(kind: Kind, now: Instant) -> PortChoice {
     let mut nat = Nat::new(kind, WAN, 1);
     let seen: Vec<u16> =
         (0..100).map(|number| nat.outbound(inner(1), remote(1 + number, 1), now).unwrap().port()).collect();
@@ -58,11 +68,11 @@ fn port_choice(kind: Kind, now: Instant) -> &'static str {
     let low = *seen.iter().min().unwrap();
     let high = *seen.iter().max().unwrap();
     match (seen[0] == inner(1).port(), high - low) {
-        (true, 0) => "preserved",
-        (false, 0) => "fixed",
-        (false, 99) if steps.iter().all(|step| *step == 1) => "+1",
-        (false, 300..512) => "block",
-        (false, 20_000..) => "random",
+        (true, 0) => PortChoice::Preserved,
+        (false, 0) => PortChoice::Fixed,
+        (false, 99) if steps.iter().all(|step| *step == 1) => PortChoice::Sequential,
+        (false, 300..512) => PortChoice::Block,
+        (false, 20_000..) => PortChoice::Random,
         other => panic!("{kind:?}: {other:?}"),
     }
 }
@@ -72,19 +82,19 @@ fn every_nat_kind_matches_the_lab_measurements() {
     let now = beginning();
     let measured = |kind| (kind, mapping(kind, now), filtering(kind, now), port_choice(kind, now));
     let expected = [
-        (Kind::FullCone, "EIM", "EIF", "preserved"),
-        (Kind::FullConeX, "EIM", "EIF", "fixed"),
-        (Kind::AddrRestricted, "EIM", "ADF", "preserved"),
-        (Kind::AddrRestrictedX, "EIM", "ADF", "fixed"),
-        (Kind::PortRestricted, "EIM", "APDF", "preserved"),
-        (Kind::PortRestrictedX, "EIM", "APDF", "fixed"),
-        (Kind::SymRandom, "APDM", "APDF", "random"),
-        (Kind::SymSeq, "APDM", "APDF", "+1"),
-        (Kind::SymBlock512, "APDM", "APDF", "block"),
-        (Kind::SymAddr, "ADM", "ADF", "random"),
-        (Kind::SymEif, "APDM", "EIF", "random"),
-        (Kind::LinuxOpenInput, "EIM", "APDF", "preserved"),
-        (Kind::Firewall, "EIM", "APDF", "preserved"),
+        (Kind::FullCone, EndpointIndependent, EndpointIndependent, PortChoice::Preserved),
+        (Kind::FullConeX, EndpointIndependent, EndpointIndependent, PortChoice::Fixed),
+        (Kind::AddrRestricted, EndpointIndependent, AddressDependent, PortChoice::Preserved),
+        (Kind::AddrRestrictedX, EndpointIndependent, AddressDependent, PortChoice::Fixed),
+        (Kind::PortRestricted, EndpointIndependent, AddressAndPortDependent, PortChoice::Preserved),
+        (Kind::PortRestrictedX, EndpointIndependent, AddressAndPortDependent, PortChoice::Fixed),
+        (Kind::SymRandom, AddressAndPortDependent, AddressAndPortDependent, PortChoice::Random),
+        (Kind::SymSeq, AddressAndPortDependent, AddressAndPortDependent, PortChoice::Sequential),
+        (Kind::SymBlock512, AddressAndPortDependent, AddressAndPortDependent, PortChoice::Block),
+        (Kind::SymAddr, AddressDependent, AddressDependent, PortChoice::Random),
+        (Kind::SymEif, AddressAndPortDependent, EndpointIndependent, PortChoice::Random),
+        (Kind::LinuxOpenInput, EndpointIndependent, AddressAndPortDependent, PortChoice::Preserved),
+        (Kind::Firewall, EndpointIndependent, AddressAndPortDependent, PortChoice::Preserved),
     ];
     for row in expected {
         assert_eq!(measured(row.0), row);
@@ -95,16 +105,10 @@ fn every_nat_kind_matches_the_lab_measurements() {
 #[test]
 fn the_profile_of_each_kind_matches_its_behaviour() {
     let now = beginning();
-    let short = |dependence| match dependence {
-        Dependence::EndpointIndependent => "EI",
-        Dependence::AddressDependent => "AD",
-        Dependence::AddressAndPortDependent => "APD",
-        Dependence::Unknown => "?",
-    };
     for kind in Kind::ALL.into_iter().filter(|kind| *kind != Kind::Open) {
         let profile = kind.profile();
-        assert_eq!(mapping(kind, now), format!("{}M", short(profile.mapping)), "{kind:?}");
-        assert_eq!(filtering(kind, now), format!("{}F", short(profile.filtering)), "{kind:?}");
+        assert_eq!(mapping(kind, now), profile.mapping, "{kind:?}");
+        assert_eq!(filtering(kind, now), profile.filtering, "{kind:?}");
         assert_eq!(Nat::new(kind, WAN, 1).wan().is_some(), profile.translates, "{kind:?}");
     }
 }
@@ -113,9 +117,7 @@ fn the_profile_of_each_kind_matches_its_behaviour() {
 fn two_hosts_with_the_same_port_get_distinct_stable_mappings() {
     let now = beginning();
     let kinds = Kind::ALL.map(|kind| (kind, kind.profile()));
-    for (kind, _) in
-        kinds.iter().filter(|(_, p)| p.translates && p.mapping == Dependence::EndpointIndependent)
-    {
+    for (kind, _) in kinds.iter().filter(|(_, p)| p.translates && p.mapping == EndpointIndependent) {
         let mut nat = Nat::new(*kind, WAN, 1);
         let [a, b] = [1, 2].map(|host| nat.outbound(inner(host), remote(1, 1), now).unwrap());
         assert_ne!(a, b, "{kind:?}");
@@ -160,7 +162,7 @@ fn after_pause(kind: Kind, is_replied: bool, pause: Duration) -> (bool, bool) {
 #[test]
 fn a_flow_ends_after_30_s_unreplied_and_120_s_replied() {
     for kind in Kind::ALL.into_iter().filter(|kind| *kind != Kind::Open) {
-        let is_fixed = kind.profile().mapping != Dependence::AddressAndPortDependent;
+        let is_fixed = kind.profile().mapping != AddressAndPortDependent;
         assert_eq!(after_pause(kind, false, 29 * SECOND), (true, true), "{kind:?}");
         assert_eq!(after_pause(kind, false, 30 * SECOND), (false, is_fixed), "{kind:?}");
         assert_eq!(after_pause(kind, true, 119 * SECOND), (true, true), "{kind:?}");
@@ -198,7 +200,7 @@ fn a_restart_closes_everything_and_changes_the_ports_of_symmetric_nats() {
         assert_eq!(nat.inbound(seen, remote(1, 1), now), None, "{kind:?}");
         // That datagram was unsolicited and may have occupied the port. Compare the ports without it.
         let (mut nat, before) = restarted();
-        let is_fixed = kind.profile().mapping != Dependence::AddressAndPortDependent;
+        let is_fixed = kind.profile().mapping != AddressAndPortDependent;
         assert_eq!(ports(&mut nat, now) == before, is_fixed, "{kind:?}");
     }
 }
@@ -249,9 +251,10 @@ fn an_unsolicited_datagram_to_an_open_input_occupies_the_port_of_its_flow() {
 fn other_kinds_ignore_unsolicited_datagrams() {
     let now = beginning();
     let kinds = Kind::ALL.map(|kind| (kind, kind.profile()));
-    for (kind, _) in kinds.iter().filter(|(kind, profile)| {
-        *kind != Kind::LinuxOpenInput && profile.mapping == Dependence::EndpointIndependent
-    }) {
+    for (kind, _) in kinds
+        .iter()
+        .filter(|(kind, profile)| *kind != Kind::LinuxOpenInput && profile.mapping == EndpointIndependent)
+    {
         let mut nat = Nat::new(*kind, WAN, 1);
         let outer = nat.outbound(inner(1), remote(1, 1), now).unwrap();
         nat.inbound(outer, remote(9, 9), now);
