@@ -6,7 +6,7 @@
 //! * Messages are recognised by their MAC. The same message is passed on only a few times per second, and an initiation that
 //!   the Node has processed is never passed on again.
 //! * Initiations with a valid cookie have their own budget, and each address range has a share of it.
-//! * Initiations with a valid cookie from the address of an existing session have another budget that no other sender can use, so
+//! * Initiations with a valid cookie from the address of an existing session have a separate, reserved budget, so
 //!   that rekeying always works.
 //! * For other initiations, the worker sends a cookie reply once there are too many, or if the response would exceed half of
 //!   the initiation's length.

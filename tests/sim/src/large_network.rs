@@ -255,7 +255,7 @@ impl LargeNetwork {
         let Some(member) = &mut self.members[to as usize] else { return };
         match payload {
             Payload::View(message) => member.views.handle_message(id(from), &message, self.now),
-            Payload::News(message) => {
+            Payload::Gossip(message) => {
                 let held = &member.held;
                 member.broadcast.handle_message(
                     id(from),
@@ -294,7 +294,7 @@ impl LargeNetwork {
                     PlumtreeOutput::SendRecord(to, update) => {
                         self.send(at, number(&to), Payload::Record(update))
                     }
-                    PlumtreeOutput::Send(to, message) => self.send(at, number(&to), Payload::News(message)),
+                    PlumtreeOutput::Send(to, message) => self.send(at, number(&to), Payload::Gossip(message)),
                     PlumtreeOutput::Wait(also) => {
                         let next = also.map_or(next, |also| also.min(next));
                         if member.timer.is_none_or(|timer| next < timer) {
@@ -348,7 +348,7 @@ impl LargeNetwork {
         let length = |message: Message| (cbor::encode(&message).len() + datagram::OVERHEAD) as u64;
         match payload {
             Payload::View(message) => self.traffic.views += length(Message::View(message.clone())),
-            Payload::News(message) => self.traffic.gossip += length(Message::Gossip(message.clone())),
+            Payload::Gossip(message) => self.traffic.gossip += length(Message::Gossip(message.clone())),
             Payload::Record(_) => {
                 self.traffic.records += RECORD_LENGTH;
                 self.traffic.record_count += 1;

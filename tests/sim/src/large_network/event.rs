@@ -11,7 +11,7 @@ use wire::gossip::GossipMessage;
 #[derive(Debug)]
 pub(super) enum Payload {
     View(ViewMessage),
-    News(GossipMessage),
+    Gossip(GossipMessage),
     Record(HaveEntry),
 }
 
