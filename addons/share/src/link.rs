@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_explained() {
+    fn unusable_links_get_specific_errors() {
         let errors = ["hopmesh1abc", "hopshare2abc", "https://a.example/", "web"]
             .map(|text| text.parse::<Link>().err());
         assert_eq!(

@@ -31,7 +31,7 @@ fn host(number: u8) -> IpAddr {
 
 /// Gateways see the server name, so the handshake alone must admit nobody.
 #[tokio::test]
-async fn a_wrong_secret_is_rejected_and_uses_nothing_up() {
+async fn a_wrong_secret_is_rejected_and_does_not_count_as_a_use() {
     let ((_folder, shares), share) = (shares(), Share { uses_max: Some(1), ..share() });
     let shared = shares.add(share.clone()).unwrap();
     let config = quic::server([&share].into_iter()).unwrap();
@@ -73,7 +73,7 @@ fn one_visitor_can_neither_erase_the_log_nor_connect_without_limit() {
 }
 
 #[test]
-fn rendezvous_keys_end_with_their_shares_and_are_few() {
+fn rendezvous_keys_are_limited_and_end_with_their_shares() {
     let (_folder, shares) = shares();
     let add = || shares.add(Share { rendezvous: shares.choose_rendezvous(false), ..share() }).unwrap();
     let (first, ended) = (

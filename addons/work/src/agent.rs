@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_offer_and_the_workload_of_the_oldest_version_are_read() {
+    fn reads_the_offer_and_workload_of_the_oldest_version() {
         let directory =
             Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/compatibility/3b3775b/host/work");
         let settings: Settings = store::read(&directory.join(SETTINGS)).unwrap().unwrap();

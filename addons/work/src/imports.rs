@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn imports_cannot_multiply_an_object() {
+    fn the_total_size_of_imports_is_limited() {
         let from = Key { kind: Kind::Secret, name: "s".into() };
         let copy =
             |number| Import { from: from.clone(), key: None, to: format!("/{number}/"), is_optional: false };

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn limited_grants_allow_exactly_the_names_that_both_allow() {
+    fn intersected_grants_allow_exactly_the_names_that_both_allow() {
         let patterns = ["#", "+", "a", "a/#", "a/+", "+/b", "b/#", "+/+/#", "a/b/c"];
         let of = |pattern: &str| Grants(vec![(Action::Publish, pattern.into())]);
         for (first, second) in patterns.iter().flat_map(|first| patterns.map(|second| (first, second))) {

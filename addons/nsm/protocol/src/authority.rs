@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_user_keeps_a_key_of_their_own_across_restarts() {
+    fn each_user_has_a_distinct_key_that_survives_restarts() {
         let directory = tempfile::tempdir().unwrap();
         let key = |uid| {
             Authority::open(directory.path(), "home", "a").unwrap().key_of(uid).unwrap().serialize_der()

@@ -72,7 +72,7 @@ async fn a_refresh_keeps_the_segments_and_a_malformed_path_is_refused() -> std::
 }
 
 #[tokio::test]
-async fn descriptors_pass_both_ways_and_only_the_socket_of_the_owner_is_dialled() -> std::io::Result<()> {
+async fn passes_descriptors_both_ways_and_dials_only_the_owners_socket() -> std::io::Result<()> {
     with_server(async |mut server, file| {
         let url = inode::send(&server.peer.descriptors, file).unwrap();
         let connection = Connection { labels: [("file".into(), url.clone())].into(), ..Default::default() };

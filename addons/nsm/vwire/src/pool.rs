@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn only_its_client_recovers_an_address_until_the_pool_is_full() {
+    fn a_released_address_stays_reserved_until_the_pool_is_full() {
         let pool = &mut Pool::new(list("10.0.0.0/29"), vec![]);
         assert_eq!(lease(pool, &claim("1", "a", "10.0.0.6", "")), "10.0.0.6 10.0.0.1");
         pool.release("1");

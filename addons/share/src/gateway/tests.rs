@@ -46,7 +46,7 @@ fn register(
 }
 
 #[test]
-fn only_the_holder_of_a_members_key_registers() {
+fn registration_needs_a_members_key_and_cannot_be_replayed() {
     let now = Instant::now();
     let (mut gateway, _) = gateway(now);
     assert!(!register(&mut gateway, RendezvousKey([2; 32]), GATEWAY, OWNER, now));
@@ -55,7 +55,7 @@ fn only_the_holder_of_a_members_key_registers() {
 }
 
 #[test]
-fn it_relays_only_between_a_member_and_a_visitor_that_has_asked() {
+fn relays_only_between_a_member_and_a_visitor_with_a_cookie() {
     let now = Instant::now();
     let (mut gateway, header) = gateway(now);
     let mut relay = |from, header| gateway.handle(from, header, b"data", now).map(|(to, _)| to);

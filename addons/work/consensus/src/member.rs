@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn the_membership_of_the_oldest_version_is_read() {
+    fn reads_a_membership_file_of_the_oldest_version() {
         let text =
             include_str!("../../../../tests/compatibility/3b3775b/host/work/etcd-abfcaef56bdca070-1.json");
         let Membership { id, url, peers, stage } = serde_json::from_str(text).unwrap();

@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listed_registry_opens_no_other_port_or_path() {
+    fn listing_a_registry_allows_no_other_port_or_path() {
         let registries =
             serde_json::json!({"nas:5000/team": {}, "localhost": {}, "*.lan": {}, "search": ["10.0.0.1"]});
         for listed in ["nas:5000/team/x", "nas:5000/team:1", "localhost/x", "a.lan/x", "10.0.0.1/x"] {

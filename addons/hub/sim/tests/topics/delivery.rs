@@ -48,7 +48,7 @@ fn messages_arrive_once_and_in_order_while_links_fail_and_the_receiving_hub_rest
 }
 
 #[test]
-fn messages_wait_ten_minutes_for_a_hub() {
+fn messages_for_an_unreachable_hub_are_queued_for_ten_minutes() {
     for (seconds, expected) in [(599, &["during", "after"][..]), (601, &["after"]), (9999, &["after"])] {
         let mesh = &mut mesh(2, 0);
         let (publisher, subscriber) = (Client::clean(mesh, 0), Client::clean(mesh, 1).subscribe(mesh, "t"));
@@ -87,7 +87,7 @@ fn a_repeated_qos_2_message_is_delivered_once_even_after_a_restart() {
 }
 
 #[test]
-fn a_suback_waits_for_other_hubs_but_not_for_ever() {
+fn a_suback_waits_for_other_hubs_until_a_timeout() {
     let mesh = &mut mesh(2, 0);
     let subscriber = Client::clean(mesh, 1);
     subscriber.read(mesh);

@@ -47,7 +47,7 @@ fn a_change_of_grants_applies_to_retained_and_queued_messages() {
 }
 
 #[test]
-fn only_its_owner_can_take_over_a_session() {
+fn only_the_same_owner_can_take_over_a_session() {
     let mesh = &mut mesh(1, 0);
     let first = Client::connect(mesh, 0, "uid:1", "id").subscribe(mesh, "t");
     first.publish(mesh, "t", "mine", 1);

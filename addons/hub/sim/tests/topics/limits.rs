@@ -30,7 +30,7 @@ fn a_long_search_for_retained_messages_takes_several_rounds() {
 }
 
 #[test]
-fn one_large_message_does_not_exceed_the_total_of_all_queues() {
+fn a_large_fan_out_respects_the_total_queue_limit() {
     let mesh = &mut mesh(1, 0);
     for id in numbers(200) {
         let absent = Client::connect(mesh, 0, "uid:0", &id).request(mesh, "t");
@@ -43,7 +43,7 @@ fn one_large_message_does_not_exceed_the_total_of_all_queues() {
 }
 
 #[test]
-fn a_full_share_of_retained_messages_stops_neither_delivery_nor_other_owners() {
+fn a_full_retained_quota_blocks_neither_delivery_nor_other_owners() {
     let (mesh, large) = (&mut mesh(1, 0), "x".repeat(1_000_000));
     let greedy = Client::connect(mesh, 0, "uid:1", "");
     let subscriber = Client::clean(mesh, 0).subscribe(mesh, "19");
@@ -54,7 +54,7 @@ fn a_full_share_of_retained_messages_stops_neither_delivery_nor_other_owners() {
 }
 
 #[test]
-fn the_filters_of_another_hub_have_a_total_size() {
+fn the_total_size_of_another_hubs_filters_is_limited() {
     let mesh = &mut mesh(2, 0);
     let client = Client::clean(mesh, 1);
     for number in 0..8200 {
@@ -65,7 +65,7 @@ fn the_filters_of_another_hub_have_a_total_size() {
 }
 
 #[test]
-fn wills_and_subscription_identifiers_count() {
+fn wills_and_subscription_identifiers_count_towards_the_limits() {
     let mesh = &mut mesh(1, 0);
     let mut is_accepted = |owner| {
         let client =

@@ -72,7 +72,7 @@ fn a_clock_far_in_the_future_does_not_pin_a_topic() {
 }
 
 #[test]
-fn more_retained_messages_than_fit_a_queue_reach_a_new_subscriber() {
+fn a_new_subscriber_gets_retained_messages_beyond_the_queue_limit() {
     let mesh = &mut mesh(2, 0);
     let publishers = ["uid:1", "uid:2"].map(|owner| Client::connect(mesh, 0, owner, ""));
     (0..6000)
@@ -91,7 +91,7 @@ fn more_retained_messages_than_fit_a_queue_reach_a_new_subscriber() {
 }
 
 #[test]
-fn the_list_has_retained_topics_and_the_filters_of_the_mesh() {
+fn lists_retained_topics_and_the_filters_of_all_hubs() {
     let mesh = &mut mesh(2, 0);
     Client::clean(mesh, 0).subscribe(mesh, "a/+").retain(mesh, "a/b", "12");
     Client::clean(mesh, 1).subscribe(mesh, "a/+").subscribe(mesh, "other");

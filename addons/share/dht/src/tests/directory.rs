@@ -17,7 +17,7 @@ fn thirty_percent_liars_spoil_at_most_one_search_in_a_hundred() {
 }
 
 #[test]
-fn the_same_liars_defeat_a_search_along_one_path() {
+fn thirty_percent_liars_defeat_a_single_path_search() {
     assert!(right_searches(1) < 50);
 }
 

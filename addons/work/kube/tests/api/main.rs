@@ -33,7 +33,7 @@ fn deployment(mut container: Value) -> Value {
 }
 
 #[tokio::test]
-async fn strangers_browsers_and_large_bodies_are_refused() {
+async fn rejects_wrong_secrets_browsers_and_large_bodies() {
     with_cluster(async |cluster| {
         for (path, headers, length, code) in [
             ("secret/version", "Host: 127.0.0.1:1", 0, 200),
@@ -114,7 +114,7 @@ async fn concurrent_patches_all_apply() {
 }
 
 #[tokio::test]
-async fn a_manager_removes_only_its_own_fields() {
+async fn a_field_manager_removes_only_its_own_fields() {
     with_cluster(async |cluster| {
         let apply = async |manager: &str, names: &str, value: &str| {
             let variables: Value = names.chars().map(|name| json!({"name": name, "value": value})).collect();
@@ -175,7 +175,7 @@ async fn patches_follow_their_directives() {
 }
 
 #[tokio::test]
-async fn fields_that_cannot_be_honoured_are_refused() {
+async fn rejects_unsupported_fields() {
     with_cluster(async |cluster| {
         let created = cluster.ok("POST", DEPLOYMENTS, deployment(json!({}))).await;
         for patch in [

@@ -36,7 +36,7 @@ fn a_hundred_replicas_fill_five_machines_in_one_round() {
 }
 
 #[test]
-fn full_far_and_unproven_machines_win_less_often() {
+fn loaded_distant_or_restarted_machines_get_fewer_replicas() {
     let handicaps: [fn(&mut World); 3] = [
         |world| world.submit(0, "load", Spec { selector: [("node".into(), name(1))].into(), ..spec(24) }),
         |world| world.set_latency(1, 200),
@@ -61,7 +61,7 @@ fn full_far_and_unproven_machines_win_less_often() {
 }
 
 #[test]
-fn only_able_machines_take_replicas_and_why_explains_the_others() {
+fn only_eligible_machines_take_replicas_and_why_reports_the_obstacles() {
     for mut world in worlds(6) {
         for machine in 0..5 {
             world.configure(machine, |machine| {
@@ -234,7 +234,7 @@ fn members_of_an_etcd_keep_their_slots_through_a_mistake_in_the_policy() {
 }
 
 #[test]
-fn a_stable_network_writes_no_slots() {
+fn a_stable_network_publishes_no_slot_changes() {
     for (mut world, _) in running(5, spec(7)) {
         world.submit(0, "too-many", spec(u32::MAX));
         world.run(60);

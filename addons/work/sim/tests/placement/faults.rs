@@ -19,7 +19,7 @@ fn the_last_machine_needs_neither_a_quorum_nor_the_submitter() {
 
 /// Records contain no addresses, so a change of address is such an absence too.
 #[test]
-fn a_short_absence_neither_restarts_nor_doubles_work() {
+fn a_short_partition_neither_restarts_nor_duplicates_replicas() {
     for (mut world, hosts) in running(5, spec(3)) {
         let starts = world.history.len();
         world.partition(&hosts[..1]);
@@ -92,7 +92,7 @@ fn a_laptop_that_wakes_up_claims_nothing_and_its_duplicates_end() {
 }
 
 #[test]
-fn a_machine_that_returns_with_an_old_version_yields() {
+fn a_returning_machine_stops_its_outdated_replica() {
     for (mut world, _) in running(3, spec(3)) {
         world.set(1, Asleep);
         world.submit(0, "web", Spec { revision: 1, ..spec(3) });
@@ -164,7 +164,7 @@ fn healthy_work_never_moves_for_balance() {
 }
 
 #[test]
-fn a_liar_without_a_grant_holds_no_slot() {
+fn claims_of_a_machine_without_the_grant_are_ignored() {
     for (mut world, hosts) in running(3, Spec { forbidden: [name(2)].into(), grace_s: 600, ..spec(1) }) {
         let web = world.view(0).workloads["web"].clone();
         let lie = |ordinal| Slot {
