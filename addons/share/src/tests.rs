@@ -52,7 +52,7 @@ async fn a_wrong_secret_is_rejected_and_does_not_count_as_a_use() {
         assert_eq!(shared.history.borrow().visits.len(), usize::from(is_admitted));
         if !is_admitted {
             let ConnectionError::ApplicationClosed(close) = connection.closed().await else {
-                panic!("no reason")
+                panic!("the owner must close the connection with a reason")
             };
             assert_eq!(close.error_code.into_inner(), Refusal::Unknown as u64);
         }
@@ -146,6 +146,9 @@ fn parsers_survive_garbage() {
         }
         assert_eq!(Record::open(&[2; 16], bytes), None, "seed {seed}");
     }
-    assert!(messages > 100 && locations > 100, "{messages} and {locations}");
+    assert!(
+        messages > 100 && locations > 100,
+        "over 100 of each must parse, but got {messages} messages and {locations} locations"
+    );
     assert!(format!("hopshare1{}", " a".repeat(100_000)).parse::<Link>().is_err());
 }

@@ -221,7 +221,11 @@ impl<E: Engine> Mesh<E> {
 
     fn transmit(&mut self, id: ConnectionId, message: Bytes) {
         let Some(other) = self.ends[&id].other else { return self.end(id).outbound.push(message) };
-        assert!(message.len() <= hub_engine::LINK_MESSAGE_MAX, "a link message has {} bytes", message.len());
+        assert!(
+            message.len() <= hub_engine::LINK_MESSAGE_MAX,
+            "a link message must fit the limit, but has {} bytes",
+            message.len()
+        );
         self.link_bytes += message.len();
         let at = self.now + self.delay * (100 + self.below(50) as u32) / 100;
         self.end(other).inbound.push_back((at, message));

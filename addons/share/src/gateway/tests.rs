@@ -50,8 +50,8 @@ fn registration_needs_a_members_key_and_cannot_be_replayed() {
     let now = Instant::now();
     let (mut gateway, _) = gateway(now);
     assert!(!register(&mut gateway, RendezvousKey([2; 32]), GATEWAY, OWNER, now));
-    assert!(!register(&mut gateway, KEY, GATEWAY, OTHER, now), "replayed from another address");
-    assert!(!register(&mut gateway, KEY, OTHER, OWNER, now), "signed for another gateway");
+    assert!(!register(&mut gateway, KEY, GATEWAY, OTHER, now), "a replay from another address must fail");
+    assert!(!register(&mut gateway, KEY, OTHER, OWNER, now), "a registration for another gateway must fail");
 }
 
 #[test]
@@ -62,7 +62,11 @@ fn relays_only_between_a_member_and_a_visitor_with_a_cookie() {
     assert_eq!([VISITOR, OWNER, OTHER].map(|from| relay(from, header)), [Some(OWNER), Some(VISITOR), None]);
     assert_eq!([OWNER, OTHER].map(|from| relay(from, Message { address: OTHER, ..header })), [None; 2]);
     gateway.handle_records(&Records::new());
-    assert_eq!(gateway.handle(VISITOR, header, b"data", now), None, "the owner is no longer a member");
+    assert_eq!(
+        gateway.handle(VISITOR, header, b"data", now),
+        None,
+        "the gateway must not relay to a former member"
+    );
 }
 
 #[test]

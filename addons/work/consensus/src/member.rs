@@ -165,12 +165,20 @@ mod tests {
             directory: directory.path().into(),
             state: tokio::sync::watch::channel(work_model::State::default()).1,
         };
-        assert_eq!(start(&Seat { disk: 2, ..seat.clone() }).await, None, "it has lost its disk");
-        assert_eq!(start(&Seat { node: "d".into(), ..seat.clone() }).await, None, "it is no founder");
+        assert_eq!(
+            start(&Seat { disk: 2, ..seat.clone() }).await,
+            None,
+            "a founder with a new disk must not start"
+        );
+        assert_eq!(
+            start(&Seat { node: "d".into(), ..seat.clone() }).await,
+            None,
+            "only a founder may start a new etcd"
+        );
         assert_eq!(
             start(&Seat { ordinal: 1, ..seat.clone() }).await,
             None,
-            "it is the slot of another founder"
+            "a founder must not start in another founder's slot"
         );
 
         let runs_without_data = async || {
@@ -188,9 +196,9 @@ mod tests {
         };
         assert!(runs_without_data().await?);
         Membership::advance(&seat, Stage::Answered);
-        assert!(!runs_without_data().await?, "it has lost its volume");
+        assert!(!runs_without_data().await?, "a member that has lost its volume must not run");
         Membership::advance(&seat, Stage::Removed);
-        assert_eq!(start(&seat).await, None, "it was replaced");
+        assert_eq!(start(&seat).await, None, "a replaced member must not start");
         Ok(())
     }
 
@@ -199,7 +207,10 @@ mod tests {
         let text =
             include_str!("../../../../tests/compatibility/3b3775b/host/work/etcd-abfcaef56bdca070-1.json");
         let Membership { id, url, peers, stage } = serde_json::from_str(text).unwrap();
-        assert!(id.is_none() && stage == Stage::Answered, "a founder that must not found again");
+        assert!(
+            id.is_none() && stage == Stage::Answered,
+            "the member must be a founder that has already answered"
+        );
         assert!(url.ends_with(".host.home.internal:2380") && peers.len() == 3 && peers.contains(&url));
     }
 }

@@ -108,10 +108,13 @@ impl Machine {
         let view = &mut self.registry.view;
         let plan =
             self.planner.plan(view, &Vec::from_iter(self.pods.iter().map(|pod| pod.slot.clone())), now_ms);
-        assert!(plan.deadline_ms > now_ms, "the agent would spin");
+        assert!(plan.deadline_ms > now_ms, "the next plan must be in the future, or the agent would spin");
         self.deadline_ms = if plan.stop.is_empty() { plan.deadline_ms } else { now_ms };
         for slot in plan.start {
-            assert!(self.pods.iter().all(|pod| !pod.slot.is_same(&slot)), "{slot:?} exists already");
+            assert!(
+                self.pods.iter().all(|pod| !pod.slot.is_same(&slot)),
+                "{slot:?} must not be started twice"
+            );
             if view.workloads[&slot.workload].is_pinned {
                 view.volumes.insert(format!("{}-{}", slot.workload, slot.ordinal));
             }

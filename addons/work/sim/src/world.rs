@@ -154,7 +154,7 @@ impl World {
     pub fn always(&mut self, seconds: u64, invariant: impl Fn(&Self) -> bool) {
         for _ in 0..seconds * 1000 / STEP_MS {
             self.step();
-            assert!(invariant(self), "seed {}: violated at {} ms", self.seed, self.now_ms);
+            assert!(invariant(self), "seed {}: the invariant must hold at {} ms", self.seed, self.now_ms);
         }
     }
 
@@ -165,7 +165,7 @@ impl World {
         while !goal(self) {
             assert!(
                 self.now_ms < start_ms + seconds * 1000,
-                "seed {}: not reached in {seconds} s",
+                "seed {}: the goal must be reached within {seconds} s",
                 self.seed
             );
             self.step();

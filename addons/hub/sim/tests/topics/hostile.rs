@@ -74,8 +74,10 @@ fn damaged_input_harms_only_its_sender() {
         let mesh = &mut mesh(3, seed);
         let bystander = Client::clean(mesh, 0).subscribe(mesh, "#");
         for round in 0..60 {
-            let (client, link) =
-                (mesh.connect(0, "uid:1", Grants::all()), mesh.link(0, 1).expect("it was healed"));
+            let (client, link) = (
+                mesh.connect(0, "uid:1", Grants::all()),
+                mesh.link(0, 1).expect("the link must exist after healing"),
+            );
             for (id, mut bytes) in [(client, from_client.concat()), (link, from_hub.concat())] {
                 for _ in 0..round % 4 {
                     let (at, bound) = (mesh.below(bytes.len()), [4, 256][mesh.below(2)]);
@@ -84,7 +86,10 @@ fn damaged_input_harms_only_its_sender() {
                 mesh.send(id, bytes);
             }
             mesh.run(SECOND);
-            assert!(round > 0 || counter(mesh, 0, "protocol_errors") == 0, "the undamaged input is valid");
+            assert!(
+                round > 0 || counter(mesh, 0, "protocol_errors") == 0,
+                "the undamaged input must be accepted"
+            );
             mesh.close(client);
             mesh.heal();
         }

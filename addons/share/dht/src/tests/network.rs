@@ -101,7 +101,7 @@ impl Network {
         start(self.client(host));
         let (mut events, deadline) = (Vec::new(), self.now + Duration::from_secs(120));
         while !matches!(events.last(), Some(Event::Done { .. })) {
-            events.push(self.next_event(deadline).expect("the operation ends").1);
+            events.push(self.next_event(deadline).expect("the operation must end").1);
         }
         events
     }
@@ -141,7 +141,7 @@ impl Network {
     }
 
     fn exchange(&mut self, host: SocketAddrV4, to: SocketAddrV4, query: &[u8]) {
-        assert!(is_public(to), "a referral led to {to}");
+        assert!(is_public(to), "a referral must not lead to the private address {to}");
         self.sent += 1;
         let arrives = self.random.next_u32() % 100 >= self.loss_percent;
         let Some(node) = self.nodes.get_mut(&to).filter(|_| arrives) else { return };

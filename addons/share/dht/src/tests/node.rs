@@ -55,7 +55,7 @@ impl Node {
         let recent = self.queries.entry(from).or_default();
         recent.retain(|time| *time + Duration::from_secs(10) > now);
         recent.push(now);
-        assert!(!self.is_libtorrent || recent.len() < 50, "libtorrent would ban {from}");
+        assert!(!self.is_libtorrent || recent.len() < 50, "{from} must stay below libtorrent's rate limit");
         assert_eq!(Value(query).field("ro").unwrap().integer(), Some(1));
         let arguments = Value(query).field("a").unwrap();
         let target = Id(arguments.field("target").or(arguments.field("info_hash")).unwrap().array().unwrap());

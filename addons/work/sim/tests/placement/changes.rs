@@ -56,7 +56,7 @@ fn loaded_distant_or_restarted_machines_get_fewer_replicas() {
             wins += world.ready(&job)[0];
             world.submit(2, &job, None);
         }
-        assert!(wins < 70, "{wins} of 200");
+        assert!(wins < 70, "the handicapped machine must get fewer than 70 of 200 jobs, but got {wins}");
     }
 }
 
@@ -202,7 +202,8 @@ fn a_workload_that_is_run_again_finds_its_volumes() {
 fn members_of_an_etcd_start_on_the_founders_and_never_share_a_machine() {
     for mut world in worlds(4) {
         assert!(founders(world.view(0), &spec(5)).is_err());
-        let founders = founders(world.view(0), &spec(3)).expect("there are four machines");
+        let founders =
+            founders(world.view(0), &spec(3)).expect("four machines must be enough for three founders");
         world.submit(0, "db-etcd", Spec { founders: founders.clone(), is_pinned: true, ..spec(3) });
         world.run(20);
         let hosts = world.ready("db-etcd");
@@ -219,7 +220,8 @@ fn members_of_an_etcd_start_on_the_founders_and_never_share_a_machine() {
 fn members_of_an_etcd_keep_their_slots_through_a_mistake_in_the_policy() {
     for mut world in worlds(3) {
         let members = Spec {
-            founders: founders(world.view(0), &spec(3)).expect("they suffice"),
+            founders: founders(world.view(0), &spec(3))
+                .expect("three machines must be enough for three founders"),
             is_pinned: true,
             ..spec(3)
         };

@@ -46,7 +46,7 @@ fn both_sides_of_a_partition_run_everything_and_one_copy_remains() {
         world.partition(&[0, 1]);
         world.run(50);
         assert_eq!(world.ready("web").len(), 8);
-        assert!(overlap(&world.history).is_some(), "the history reveals duplicates");
+        assert!(overlap(&world.history).is_some(), "the history must show the duplicates");
         world.partition(&[]);
         world.always(15, |world| {
             (0..4).all(|ordinal| {

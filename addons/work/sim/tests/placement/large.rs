@@ -102,7 +102,10 @@ impl Trial {
                     );
                 } else {
                     let since_ms = *self.vacant.entry(slot.clone()).or_insert(now_ms - 1000);
-                    assert!(now_ms < since_ms + GRACE_MS + 30_000, "{slot:?} is vacant since {since_ms} ms");
+                    assert!(
+                        now_ms < since_ms + GRACE_MS + 30_000,
+                        "{slot:?} must be filled in time, but has been vacant since {since_ms} ms"
+                    );
                 }
             }
         }
@@ -118,7 +121,7 @@ impl Trial {
         for (name, spec) in &self.workloads {
             assert!(
                 self.world.has_exactly(name, spec.replicas),
-                "{name} runs on {:?}",
+                "{name} must have exactly its replicas, but runs on {:?}",
                 self.world.ready(name)
             );
         }
