@@ -16,15 +16,15 @@ pub(crate) fn public_ips() -> Vec<IpAddr> {
     routes.into_iter().filter_map(source).filter(|&ip| is_internet(ip) && !is_in_mesh(ip)).collect()
 }
 
-/// Whether this machine has this address in a Hopmesh network. With an exit, it is the source of all traffic, and a
-/// gateway or a DHT node on the exit reports it.
+/// Whether `ip` is this machine's address in a Hopmesh network. With an exit, that address is the source of
+/// all traffic, so a gateway or DHT node on the exit reports it.
 pub(crate) fn is_in_mesh(ip: IpAddr) -> bool {
     let has_ip = |entry: &InterfaceAddress| {
         let v4 = entry.address.as_ref().and_then(|it| it.as_sockaddr_in()).map(|it| IpAddr::V4(it.ip()));
         let v6 = entry.address.as_ref().and_then(|it| it.as_sockaddr_in6()).map(|it| IpAddr::V6(it.ip()));
         v4.or(v6) == Some(ip)
     };
-    // The node sets this alias. The name is only a default.
+    // The node sets this interface alias. The interface name is only a default.
     let is_mesh = |name: &str| {
         let alias = std::fs::read_to_string(format!("/sys/class/net/{name}/ifalias"));
         name.starts_with("hm-") || alias.is_ok_and(|alias| alias.starts_with("hopmesh"))

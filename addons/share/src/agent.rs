@@ -70,7 +70,8 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
             spawn_local(maintain(agent.clone(), shared));
         }
         tracing::info!("the agent is ready on udp/{}", agent.network.socket.local.port());
-        // Each message wakes these three, and would otherwise poll all other parts too.
+        // These three parts get their own tasks, because each message wakes them and would otherwise poll all
+        // other parts too.
         let [first, second, third, own] = [(); 4].map(|()| agent.clone());
         let gateway = spawn_local(async move { gateway::run(&first).await });
         let registration = spawn_local(async move { second.registrations.run(&second).await });
@@ -121,7 +122,7 @@ impl Agent {
         Ok(Self { settings, directory, node, network, shares, web, registrations: Registrations::default() })
     }
 
-    /// Whether the node is not running. The agent then admits and relays nobody.
+    /// Whether the node is down. The agent then neither admits visitors nor relays traffic.
     pub(crate) fn is_paused(&self) -> bool {
         !self.node.is_running()
     }

@@ -20,9 +20,9 @@ use crate::web::{choice, site};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// The reply is a [`Summary`].
+    /// Creates a share. The reply is a [`Summary`].
     Create(Box<Order>),
-    /// The reply is a list of them.
+    /// Lists the shares. The reply is a list of [`Summary`].
     List,
     /// Ends the shares with this name or ID. The reply is their IDs.
     Stop(String),
@@ -61,11 +61,11 @@ pub(crate) struct Summary {
     pub(crate) url: Option<String>,
     pub(crate) url_gateway: Option<String>,
     pub(crate) expires_unix: Option<u64>,
-    /// Counted only if there is a maximum.
+    /// The number of uses. It is counted only if there is a maximum.
     pub(crate) uses: Option<usize>,
     pub(crate) uses_max: Option<u32>,
     pub(crate) visits: Vec<VisitEntry>,
-    /// One sentence each, with the solution.
+    /// One sentence for each problem, including the remedy.
     pub(crate) problems: Vec<String>,
 }
 
@@ -132,7 +132,7 @@ async fn create(agent: &Rc<Agent>, order: Order) -> Result<Summary> {
     Ok(summarize(agent, &shared))
 }
 
-/// The agent follows the node, unless it has its own setting.
+/// Whether the node's configuration forbids the DHT. The agent's own setting takes precedence.
 fn node_forbids_dht(agent: &Agent, order: &Order) -> Result<bool> {
     if agent.settings.no_dht || !agent.settings.bootstrap.is_default() {
         return Ok(false);

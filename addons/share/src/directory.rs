@@ -80,7 +80,7 @@ async fn publish(agent: &Agent, shared: &Shared, listing: &Listing) -> ! {
     }
 }
 
-/// Stores a tombstone until all copies of the entry have expired, or a new share has taken its place.
+/// Keeps a tombstone stored until all copies of the entry have expired, or a new share has replaced it.
 async fn withdraw(agent: &Agent, shared: &Shared, listing: &Listing) {
     let replaces = |other: &Shared| {
         other.end().is_none()

@@ -4,7 +4,7 @@
 //! 2. Ask the owner to punch: through each gateway that has sent a cookie, and through the mailbox in the DHT.
 //! 3. Take the first path with an answer. Replace a relayed path if a direct one answers.
 //!
-//! An answer proves only that the path works. The QUIC handshake proves the owner.
+//! An answer proves only that the path works. The QUIC handshake authenticates the owner.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -54,7 +54,7 @@ struct Search {
     /// The time of the last change of the path.
     changed: Instant,
     answered: Instant,
-    /// The time since which our address is in the mailbox.
+    /// The time at which our address was stored in the mailbox.
     knocked: Option<Instant>,
     /// The paths with failed handshakes, and the ends of their penalties.
     avoided: BTreeMap<SocketAddr, Instant>,
@@ -82,7 +82,8 @@ impl Finder {
         }
     }
 
-    /// For a link that the user has not chosen. Its author must not direct datagrams into the user's LAN.
+    /// Creates a finder for a link that the user has not chosen. The link's author must not direct datagrams
+    /// into the user's LAN.
     pub(crate) fn restricted(network: Rc<Network>, mut link: Link) -> Self {
         link.location.restrict();
         Self { is_restricted: true, ..Self::new(network, link) }
@@ -246,7 +247,7 @@ impl Finder {
                         if self.is_restricted {
                             location.restrict();
                         }
-                        // An agent that has just started does not know all its ways yet.
+                        // An agent that has just started does not know all its addresses and gateways yet.
                         let old = std::mem::take(&mut search.location);
                         if location.reflexive.is_empty() {
                             location.reflexive = old.reflexive;
@@ -275,7 +276,7 @@ impl Finder {
         }
     }
 
-    /// Grows while the owner is away, which may be for days.
+    /// The pause between lookups. It grows while the owner is offline, which may last for days.
     fn lookup_pause(&self) -> Duration {
         (self.search.borrow().changed.elapsed() / 10).clamp(LOOKUP_PAUSE, LOOKUP_PAUSE_MAX)
     }

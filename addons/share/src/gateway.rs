@@ -156,7 +156,7 @@ impl Gateway {
         }
         let datagram = Message { kind: Kind::Deliver, ..message }.encode(payload);
         let source = self.sources.entry(BlockSize::SUBSCRIBER.block_of(owner.address.ip())).or_default();
-        // Each bucket holds the bytes of one second.
+        // Each bucket holds one second of traffic.
         let take = |bucket: &mut TokenBucket, rate| {
             bucket.take(Rate::per_second(rate, rate), datagram.len() as u64, now)
         };

@@ -16,13 +16,15 @@ pub(crate) const ADDRESSES_MAX: usize = 2;
 pub(crate) const INPUT_BYTES_MAX: u64 = 16 << 10;
 /// Lines of that input. The text is parsed again after each one.
 pub(crate) const INPUT_LINES_MAX: usize = 100;
-/// Characters of a link: twice the longest one. Each word within them may cost a signature check.
+/// Characters of a link: twice the length of the longest link. Each word in that range may cost a signature
+/// check.
 pub(crate) const LINK_DIGITS_MAX: usize = 900;
 /// Shares of an agent, including ended ones. Each has a record in the DHT.
 pub(crate) const SHARES_MAX: usize = 64;
 /// An ended share is kept this many seconds, so that the owner sees its visits and late visitors get the reason.
 pub(crate) const ENDED_KEPT_S: u64 = 86_400;
-/// Gateways lead to an ended share for this many seconds. After that, its link no longer shows that the owner is online.
+/// An ended share stays registered at gateways for this many seconds. After that, its link no longer shows
+/// that the owner is online.
 pub(crate) const ENDED_REGISTERED_S: u64 = 600;
 /// Private shares with a rendezvous key of their own. Each key costs almost three DHT queries a second.
 pub(crate) const PRIVATE_RENDEZVOUS_MAX: usize = 4;
@@ -34,11 +36,13 @@ pub(crate) const VISITORS_MAX: usize = 256;
 pub(crate) const VISITS_MAX: usize = 2 * VISITORS_MAX;
 /// Pause between writes of the log, so that visitors cannot keep the disk busy.
 pub(crate) const SAVE_INTERVAL: Duration = Duration::from_secs(5);
-/// Interval for reading the wall clock and the own addresses. Both change without notice, and expiry may take 2 s.
+/// Interval for reading the wall clock and the local addresses. Both change without notice, and an expiry may
+/// take 2 s.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Time for the DHT and the gateways to answer before a new link is printed without them.
 pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(6);
-/// Interval for checking whether they have answered. The user waits.
+/// Interval for checking whether the DHT and the gateways have answered. It is short, because the user is
+/// waiting.
 pub(crate) const READY_INTERVAL: Duration = Duration::from_millis(50);
 /// Time for a service to appear after `publish` has returned. A mistyped name is reported this late.
 pub(crate) const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -51,17 +55,17 @@ pub(crate) const TARGET_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Requested size of the socket's buffers: one socket carries the bursts of all visitors.
 pub(crate) const SOCKET_BUFFER_BYTES: usize = 2 << 20;
-/// Datagrams or events that wait for a task. Further ones are lost.
+/// Datagrams or events that are queued for a task. Further ones are dropped.
 pub(crate) const QUEUE_MAX: usize = 1024;
 /// Relayed paths that a socket remembers. The next datagram restores an evicted one.
 pub(crate) const RELAYED_MAX: usize = 4096;
 /// Time for resolving the names of bootstrap nodes before a search starts without them.
 pub(crate) const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Pause before names are resolved again, or a record is put again that no node has stored.
+/// Pause before resolving names again, or before retrying a record that no node has stored.
 pub(crate) const DHT_RETRY: Duration = Duration::from_secs(10);
 /// Pause between a visitor's lookups. libtorrent blocks clients that send five queries a second.
 pub(crate) const LOOKUP_PAUSE: Duration = Duration::from_secs(2);
-/// The same after a long outage, so that a forgotten `open` is no burden for the DHT.
+/// Pause between a visitor's lookups after a long outage, so that a forgotten `open` does not burden the DHT.
 pub(crate) const LOOKUP_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Head start of public addresses and gateways. If they answer, the DHT does not learn of the visit.
 pub(crate) const LOOKUP_DELAY: Duration = Duration::from_millis(750);
@@ -72,9 +76,10 @@ pub(crate) const LOOKUP_DELAY: Duration = Duration::from_millis(750);
 pub(crate) const OPENER_TTL: u32 = 4;
 /// Pauses before the owner's punches, in milliseconds. The first lets the visitor send its opener.
 pub(crate) const PUNCH_PAUSES_MS: [u64; 5] = [150, 250, 600, 1000, 2000];
-/// Addresses that an owner punches at a time. Strangers can name them, so this bounds the traffic that they cause.
+/// Addresses that an owner punches at a time. Anyone can supply an address, so this bounds the traffic that
+/// an attacker can cause.
 pub(crate) const PUNCHES_MAX: usize = 256;
-/// The same for the ports of one subscriber, so that this traffic cannot all go to one victim.
+/// Ports of one subscriber that an owner punches at a time, so that this traffic cannot all go to one victim.
 pub(crate) const SOURCE_PUNCHES_MAX: usize = SOURCE_CONNECTIONS_MAX;
 /// Time for the owner to read its mailbox. After it, a visitor pings the owner's NAT without having received a punch.
 pub(crate) const PUNCH_TIMEOUT: Duration = Duration::from_secs(4);
@@ -113,7 +118,8 @@ pub(crate) const REGISTRATIONS_MAX: usize = 1024;
 pub(crate) const COOKIE_PERIOD_S: u64 = 15;
 /// Bytes per second that a gateway relays for one registration: 40 Mbit/s, the uplink of a home.
 pub(crate) const RELAY_RATE: u64 = 5_000_000;
-/// The same for all registrations from one subscriber, so that one member leaves room for others.
+/// Bytes per second that a gateway relays for all registrations from one subscriber, so that one member
+/// leaves room for others.
 pub(crate) const RELAY_RATE_SOURCE: u64 = 2 * RELAY_RATE;
 /// Bytes per second that a gateway relays in total.
 pub(crate) const RELAY_RATE_TOTAL: u64 = 4 * RELAY_RATE;
@@ -124,7 +130,8 @@ pub(crate) const RELAY_RATE_TOTAL: u64 = 4 * RELAY_RATE;
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Direct connections that are not yet admitted.
 pub(crate) const HANDSHAKES_MAX: usize = 512;
-/// The same through each gateway. It can invent addresses, and must not use up the handshakes of other paths.
+/// Connections through one gateway that are not yet admitted. A gateway can invent addresses, and must not
+/// use up the handshakes of other paths.
 pub(crate) const RELAYED_HANDSHAKES_MAX: usize = 128;
 /// Open files that the agent plans with, unless its limit is lower. The systemd unit allows this many.
 pub(crate) const FILES_MAX: u64 = 16_384;
@@ -164,7 +171,8 @@ pub(crate) const WEB_PORT: u16 = 7886;
 pub(crate) const WEB_TIMEOUT: Duration = Duration::from_secs(10);
 /// First pause before a tunnel is opened again. It doubles with each failure.
 pub(crate) const WEB_RETRY: Duration = Duration::from_millis(250);
-/// Longest such pause, and that between attempts to listen. It bounds the delay after a gateway has returned.
+/// Longest pause before a tunnel is reopened or listening is retried. It bounds the delay after a gateway has
+/// returned.
 pub(crate) const WEB_RETRY_MAX: Duration = Duration::from_secs(10);
 /// Shares that a gateway serves to browsers. Each has a socket and buffers.
 pub(crate) const WEB_TUNNELS_MAX: usize = 1024;
@@ -179,7 +187,8 @@ pub(crate) const JOIN_BYTES_MAX: usize = 600;
 pub(crate) const FIND_TIMEOUT: Duration = Duration::from_secs(30);
 /// Concurrent latency measurements. More would delay each other, as each may need two DHT lookups.
 pub(crate) const PROBES_AT_ONCE: usize = 16;
-/// Used titles, and separately recent results, that a user remembers: years of use in a small file.
+/// Titles that are remembered, counted separately for used titles and recent results: years of use in a small
+/// file.
 pub(crate) const KNOWN_TITLES_MAX: usize = 4096;
 /// DHT nodes that a user remembers: as many as the DHT client accepts.
 pub(crate) const KNOWN_NODES_MAX: usize = 32;

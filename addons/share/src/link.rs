@@ -22,12 +22,12 @@ const PREFIX: &str = "hopshare1";
 pub(crate) struct Link {
     /// The Ed25519 key of the share.
     pub(crate) key: [u8; 32],
-    /// Admits its holder.
+    /// The secret that admits the link's holder.
     pub(crate) secret: [u8; 16],
     pub(crate) rendezvous: RendezvousId,
     pub(crate) expires_unix: Option<u64>,
     pub(crate) protocol: Protocol,
-    /// The owner's location when it made the link.
+    /// The owner's location at the time the link was created.
     pub(crate) location: Location,
     bytes: Vec<u8>,
 }
@@ -106,7 +106,8 @@ impl fmt::Display for Link {
     }
 }
 
-/// Finds a link in pasted text: in either case, broken into lines, quoted, or between other words.
+/// Finds a link in pasted text. The link may be in upper or lower case, broken into lines, quoted, or between
+/// other words.
 impl FromStr for Link {
     type Err = LinkError;
 
@@ -132,7 +133,7 @@ impl FromStr for Link {
     }
 }
 
-/// The ID of the share with this secret. It is not secret.
+/// The public ID of the share with this secret.
 pub(crate) fn share_id(secret: &[u8; 16]) -> String {
     HEXLOWER.encode(&derive::<6>(secret, b"id"))
 }

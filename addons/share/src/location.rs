@@ -1,4 +1,5 @@
-//! The ways to reach an owner. A link has those of its first day, and a record in the DHT has the current ones.
+//! The addresses at which an owner is reachable. A link has those from its creation, and a record in the DHT
+//! has the current ones.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -8,7 +9,8 @@ use crate::limits::{ADDRESSES_MAX, PORT};
 use crate::link::derive;
 use crate::message::take;
 
-/// The ways to reach an owner. It contains no address of the mesh or of the owner's LAN.
+/// The addresses at which an owner is reachable. They never include mesh addresses or addresses in the
+/// owner's LAN.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Location {
     /// The agent's local port, to which visitors in the same LAN broadcast.
@@ -30,7 +32,7 @@ pub(crate) enum Record {
 }
 
 impl Location {
-    /// Removes the ways that lead to other programs on this machine or in its LAN.
+    /// Removes the addresses that lead to other programs on this machine or in its LAN.
     pub(crate) fn restrict(&mut self) {
         self.port = PORT;
         for addresses in [&mut self.direct, &mut self.reflexive, &mut self.gateways, &mut self.nodes] {

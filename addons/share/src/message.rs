@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-/// Identifies an owner at gateways and in the DHT: the beginning of its rendezvous key.
+/// Identifies an owner at gateways and in the DHT: the first bytes of its rendezvous key.
 pub(crate) type RendezvousId = [u8; 8];
 
 /// The first byte of a message. QUIC and KRPC start with 64 or more.
@@ -12,7 +12,7 @@ pub(crate) enum Kind {
     Ping = 1,
     /// Like `Ping`, through a gateway. It also asks the owner to punch.
     Call,
-    /// The answer to both.
+    /// The answer to `Ping` and `Call`.
     Pong,
     /// Opens the owner's NAT, and shows its address to the visitor.
     Punch,

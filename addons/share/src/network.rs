@@ -19,19 +19,20 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// Binds a UDP port; 0 means any. Sends nothing until it is used.
+    /// Binds a UDP port; 0 means any. Nothing is sent until the first use.
     pub(crate) fn new(port: u16, bootstrap: &Bootstrap) -> io::Result<Rc<Self>> {
         let (sender, krpc) = mpsc::channel(QUEUE_MAX);
         let socket = Arc::new(Socket::bind(port, sender)?);
         let mut config = EndpointConfig::default();
-        // The fixed bit separates QUIC from our messages. The size also applies to the buffer for KRPC.
+        // QUIC's fixed bit distinguishes its packets from our messages. The payload size also limits the
+        // buffer for KRPC.
         config.grease_quic_bit(false).max_udp_payload_size(2048).map_err(io::Error::other)?;
         let endpoint =
             Endpoint::new_with_abstract_socket(config, None, socket.clone(), Arc::new(TokioRuntime))?;
         Ok(Rc::new(Self { dht: Dht::new(socket.clone(), krpc, bootstrap), socket, endpoint }))
     }
 
-    /// Like [`Network::new`], and waits for the addresses of the bootstrap nodes.
+    /// Like [`Network::new`], but also waits for the addresses of the bootstrap nodes.
     pub(crate) async fn bind(port: u16, bootstrap: &Bootstrap) -> anyhow::Result<Rc<Self>> {
         let network = Self::new(port, bootstrap)?;
         network.dht.bootstrap().await;

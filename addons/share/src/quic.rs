@@ -60,7 +60,7 @@ pub(crate) fn client(key: [u8; 32]) -> Result<quinn::ClientConfig> {
     Ok(config)
 }
 
-/// Lifts the limits for strangers after admission.
+/// Raises the limits of a connection after its admission.
 pub(crate) fn widen(connection: &Connection, protocol: Protocol) {
     connection.set_receive_window(WINDOW_BYTES.into());
     match protocol {

@@ -63,11 +63,12 @@ async fn serve(agent: Rc<Agent>, incoming: Incoming, from: IpAddr, _source: Perm
     let Ok(Ok((connection, visit))) = timeout(HANDSHAKE_TIMEOUT, admission).await else { return };
     drop(handshake);
     let (protocol, visit) = (visit.shared.share.protocol, Rc::new(visit));
-    // The tasks outlive the close. Otherwise, they could end their streams as if the data were complete.
+    // The tasks outlive the connection's close. Otherwise they could finish their streams as if the data were
+    // complete.
     let mut tasks = JoinSet::new();
     tokio::select! {
         reason = visit.shared.ended() => refuse(&connection, reason),
-        // Without a reason, the visitor waits and connects again.
+        // A close without a reason makes the visitor wait and reconnect.
         () = agent.node_is_down() => connection.close(0u32.into(), b""),
         () = serve_tcp(&agent, &connection, &visit, &mut tasks), if protocol == Protocol::Tcp => {}
         () = serve_udp(&agent, &connection, &visit), if protocol == Protocol::Udp => {}

@@ -46,7 +46,7 @@ impl Registrations {
         gateways
     }
 
-    /// Whether a new link should wait for a gateway, or for that of an admin.
+    /// Whether a new link should wait for a gateway, or for an admin's gateway.
     pub(crate) fn is_pending(&self, id: RendezvousId) -> bool {
         let rank = |gateways: &[SocketAddr]| gateways.first().map(|best| self.is_admin(best));
         let is_choosing = self.candidates.borrow().is_empty() && !self.announced.borrow().is_empty();
@@ -134,7 +134,8 @@ impl Registrations {
             if self.confirmed.borrow_mut().insert((gateway, message.id), Instant::now()).is_none() {
                 tracing::info!("registered at the gateway {gateway}");
             }
-            // Some NATs show each gateway another port, and the location must not alternate between them.
+            // Some NATs use a different port for each gateway, and the location must not alternate between
+            // those ports.
             if message.address.is_ipv4()
                 && may_refer(gateway, message.address)
                 && self.gateways(message.id).first() == Some(&gateway)

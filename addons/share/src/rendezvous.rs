@@ -24,7 +24,8 @@ struct Rendezvous {
     punching: RefCell<BTreeSet<(Origin, SocketAddr)>>,
 }
 
-/// The source of a request to punch. Each has its own limit, so that a flood blocks no other share and no other way.
+/// The source of a request to punch. Each source has its own limit, so that a flood blocks no other share or
+/// source.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Origin {
     Mailbox(RendezvousId),
@@ -93,7 +94,7 @@ impl Rendezvous {
         socket.send(from, &pong.encode(&[]));
     }
 
-    /// Starts and ends the readers of mailboxes. Dropping a set ends its task.
+    /// Starts and stops the tasks that read mailboxes. Dropping a set cancels its task.
     fn update(self: &Rc<Self>, readers: &mut BTreeMap<RendezvousId, JoinSet<()>>) {
         let live = self
             .agent

@@ -74,7 +74,7 @@ impl Shares {
         }
     }
 
-    /// All shares, including those that have ended lately. Oldest first.
+    /// All shares, including recently ended ones, oldest first.
     pub(crate) fn all(&self) -> Vec<Rc<Shared>> {
         self.all.borrow().clone()
     }
@@ -92,8 +92,9 @@ impl Shares {
         self.all.borrow().iter().any(|shared| shared.rendezvous == id && shared.end().is_none())
     }
 
-    /// The key for a new share. A link locates the owner while its key is in use, so a private share gets a new key
-    /// if the idle traffic allows it. Otherwise it gets that of the newest private share.
+    /// The key for a new share. A link locates the owner while its key is in use, so a private share gets a
+    /// new key if the budget for idle traffic allows it. Otherwise it reuses the key of the newest private
+    /// share.
     pub(crate) fn choose_rendezvous(&self, is_public: bool) -> RendezvousKey {
         let mut siblings = self.all();
         siblings.retain(|other| other.end().is_none() && other.share.listing.is_some() == is_public);
@@ -102,7 +103,8 @@ impl Shares {
         sibling.map_or_else(|| RendezvousKey(sdk::random()), |sibling| sibling.share.rendezvous)
     }
 
-    /// The keys to register at gateways. Those of ended shares remain for a while, so that late visitors get the reason.
+    /// The keys to register at gateways. The keys of ended shares remain for a while, so that late visitors
+    /// get the reason.
     pub(crate) fn rendezvous_keys(&self) -> BTreeMap<RendezvousId, RendezvousKey> {
         let end = |shared: &Shared| shared.history.borrow().ended_unix.unwrap_or(u64::MAX);
         let (mut all, mut keys) = (self.all(), BTreeMap::new());
@@ -133,7 +135,7 @@ impl Shares {
         Ok(shared)
     }
 
-    /// Ends a share and its connections. The file follows soon, or with [`Shares::save`].
+    /// Ends a share and its connections. The file is written soon afterwards, or by [`Shares::save`].
     pub(crate) fn stop(&self, shared: &Shared) {
         shared.history.borrow_mut().ended_unix.get_or_insert(now_unix());
         tracing::info!("the share {} of {} has ended", shared.share.id(), shared.share.name);

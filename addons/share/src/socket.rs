@@ -87,7 +87,8 @@ impl Socket {
         Messages(self.messages.subscribe())
     }
 
-    /// Sends a datagram to an address or alias. A failure counts as a loss, which all protocols here repair.
+    /// Sends a datagram to an address or alias. A failure counts as packet loss, which all protocols here
+    /// recover from.
     pub(crate) fn send(&self, to: SocketAddr, datagram: &[u8]) {
         let (paths, socket) = (self.paths(), SockRef::from(&self.udp));
         let to = paths.owner.filter(|_| to == OWNER).unwrap_or(canonical(to));
@@ -99,8 +100,8 @@ impl Socket {
         };
     }
 
-    /// Sends a datagram that opens our NAT and expires before the other side's. A NAT that receives a datagram too
-    /// early may give its own machine another port (docs/internals/paths.md).
+    /// Sends a datagram that opens our NAT and expires before it reaches the other NAT. A NAT that receives a
+    /// datagram too early may move its host to another port (docs/internals/paths.md).
     pub(crate) fn send_opener(&self, to: SocketAddr, datagram: &[u8]) {
         if let Ok(usual) = self.udp.ttl()
             && self.udp.set_ttl(OPENER_TTL).is_ok()
@@ -110,7 +111,8 @@ impl Socket {
         }
     }
 
-    /// Sends a datagram to a port of all machines in the LAN. Addresses from strangers never get this permission.
+    /// Broadcasts a datagram to a port in the LAN. Datagrams to untrusted addresses never get the broadcast
+    /// permission.
     pub(crate) fn broadcast(&self, port: u16, datagram: &[u8]) {
         if self.udp.set_broadcast(true).is_ok() {
             self.send((Ipv4Addr::BROADCAST, port).into(), datagram);
@@ -205,7 +207,7 @@ impl quinn::AsyncUdpSocket for Socket {
         Poll::Ready(Ok(1))
     }
 
-    /// Always IPv6, because quinn would otherwise reject the aliases.
+    /// The address is always IPv6, because quinn would otherwise reject the aliases.
     fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok((Ipv6Addr::UNSPECIFIED, self.local.port()).into())
     }

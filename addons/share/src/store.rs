@@ -18,7 +18,7 @@ use crate::web::WebLink;
 /// The content of the file.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Stored {
-    /// The keys of public shares are derived from it.
+    /// The seed from which the keys of public shares are derived.
     pub(crate) seed: [u8; 32],
     pub(crate) shares: Vec<(Share, History)>,
     /// The ID of the node that the shares belong to. Older versions did not store it.
@@ -42,7 +42,7 @@ pub(crate) struct Share {
     pub(crate) expires_unix: Option<u64>,
     pub(crate) uses_max: Option<u32>,
     pub(crate) web: Option<WebLink>,
-    /// The node had the DHT disabled when the share was created.
+    /// Whether the node had the DHT disabled when the share was created.
     #[serde(default)]
     pub(crate) no_dht: bool,
 }
@@ -54,11 +54,12 @@ pub(crate) struct RendezvousKey(pub(crate) [u8; 32]);
 /// The part of a share that changes.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct History {
-    /// The time of the stop or the expiry. It is stored, so that a clock that goes back revives no share.
+    /// The time of the stop or the expiry. It is stored, so that setting the clock back cannot revive a
+    /// share.
     pub(crate) ended_unix: Option<u64>,
     /// The admitted visitors, if their number is limited.
     pub(crate) users: BTreeSet<[u8; 16]>,
-    /// Oldest first.
+    /// The log of visits, oldest first.
     pub(crate) visits: Vec<VisitEntry>,
 }
 

@@ -28,7 +28,8 @@ pub(crate) enum Target {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Service {
     pub(crate) address: SocketAddr,
-    /// The node's proxy listens there. It cannot answer loopback addresses, and hides the source from its target anyway.
+    /// Whether the node's proxy listens at this address. The proxy cannot answer loopback addresses, and
+    /// hides the source from its target anyway.
     is_proxied: bool,
 }
 
@@ -65,7 +66,7 @@ impl Target {
     }
 }
 
-/// The protocol of a service, which this node may have published only a moment ago.
+/// Waits for a service that this node may have published only a moment ago, and returns its protocol.
 pub(crate) async fn await_published(node: &Node, name: &str) -> Result<Protocol> {
     let deadline = Instant::now() + PUBLISH_TIMEOUT;
     loop {

@@ -129,7 +129,7 @@ fn an_entry_cannot_direct_probes_into_the_lan() {
 fn parsers_survive_garbage() {
     let (mut messages, mut locations) = (0, 0);
     for seed in 0..3000usize {
-        // Small bytes are valid kinds and tags, so they get further.
+        // Small bytes are valid kinds and tags, so they get further into the parsers.
         let mask = [0xff, 0x0f, 0x01][seed / 1000];
         let blocks = (0..10).flat_map(|block| derive::<32>(&seed.to_be_bytes(), &[block]));
         let bytes: Vec<_> = blocks.take(seed % 320).map(|byte| byte & mask).collect();

@@ -29,7 +29,7 @@ pub(crate) async fn splice(
     let outbound = async {
         match tokio::io::copy(&mut reader, &mut send).await {
             Ok(_) => Ok(send.finish()?),
-            // The other end no longer reads, but its answer or its reason may still be on the way.
+            // The other end has stopped reading, but its answer or its close reason may still be in flight.
             Err(error) if error.get_ref().is_some_and(|cause| cause.is::<quinn::WriteError>()) => Ok(()),
             Err(error) => Err(error),
         }

@@ -94,7 +94,7 @@ impl Visitor {
         }
     }
 
-    /// Tries until the owner admits or rejects us. A visitor that returns waits for a busy owner.
+    /// Retries until the owner admits or rejects us. A returning visitor waits for a busy owner.
     async fn connect(&self, is_first: bool) -> Result<(Connection, Path), Refusal> {
         loop {
             let path = self.finder.next_path(None).await;
@@ -202,7 +202,8 @@ async fn serve_udp(socket: &UdpSocket, connection: &Connection) -> Option<()> {
     }
 }
 
-/// The round-trip time to the owner of a link. It does not present the secret, so it is neither a use nor a visit.
+/// Measures the round-trip time to the owner of a link. The secret is not sent, so this counts as neither a
+/// use nor a visit.
 pub(crate) async fn probe(network: &Rc<Network>, link: &Link) -> Option<Duration> {
     let finder = Finder::restricted(network.clone(), link.clone());
     let connect = async { handshake(network, link, finder.next_path(None).await.address).await };
@@ -225,7 +226,7 @@ fn refusal(error: ConnectionError) -> Option<Refusal> {
     reasons.into_iter().find(|&reason| reason as u64 == close.error_code.into_inner())
 }
 
-/// The seed that makes a later `open` the same visitor, if this user can store one.
+/// The seed that identifies a later `open` as the same visitor, if this user can store one.
 fn stored_seed(options: &Options) -> Option<[u8; 32]> {
     let path = state_directory(options)?.join("visitor");
     let read = || std::fs::read(&path).ok()?.try_into().ok();

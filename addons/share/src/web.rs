@@ -39,11 +39,11 @@ pub(crate) struct Web {
     needs_peers: Notify,
     records: watch::Receiver<Records>,
     site: site::Site,
-    /// The state of each own tunnel after its first attempt, by URL. An error is a sentence for the user.
+    /// The state of each of our tunnels after its first attempt, by URL. An error is a sentence for the user.
     tunnels: RefCell<BTreeMap<String, Result<(), String>>>,
 }
 
-/// The place of a share on the web. It is stored with the share.
+/// The web address of a share. It is stored with the share.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct WebLink {
     pub(crate) url: String,
@@ -53,7 +53,7 @@ pub(crate) struct WebLink {
     secret: [u8; 16],
 }
 
-/// Where browsers reach a gateway.
+/// The domain and addresses at which browsers reach a gateway.
 #[derive(Serialize, Deserialize)]
 struct Offer {
     domain: String,
@@ -84,7 +84,7 @@ impl Web {
     }
 }
 
-/// Runs the site if there is a certificate, and keeps the records.
+/// Runs the site if there is a certificate, and keeps the records up to date.
 pub(crate) async fn run(agent: &Rc<Agent>) -> Result<()> {
     let web = &agent.web;
     let present = async {

@@ -1,4 +1,4 @@
-//! The grants and addresses of the nodes that have records. They stay in force while the daemon does not run.
+//! The grants and addresses of the nodes that have records. They stay in force while the daemon is down.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,14 +9,15 @@ use sdk::{GrantCache, Node};
 use tonic::{Code, Status};
 use work_model::{Error, Key, Kind, NodeId};
 
-/// May change an object, read its logs and run commands in it.
+/// The action that lets a node change an object, read its logs and run commands in it.
 pub(crate) const DEPLOY: &str = "deploy";
-/// May run a workload, and receive its manifest and imports.
+/// The action that lets a node run a workload, and receive its manifest and imports.
 pub(crate) const HOST: &str = "host";
-/// May receive the messages of the topics that match a filter.
+/// The action that lets a node receive the messages of the topics that match a filter.
 pub(crate) const SUBSCRIBE: &str = "subscribe";
 
-/// The name for which a change of this object needs [`DEPLOY`]. The settings of a machine affect all workloads.
+/// The name on which a node needs [`DEPLOY`] to change this object. The settings of a machine affect all
+/// workloads.
 pub(crate) fn scope(key: &Key) -> &str {
     if key.kind == Kind::Node { "*" } else { &key.name }
 }

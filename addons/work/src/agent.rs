@@ -1,4 +1,4 @@
-//! Starts the agent and keeps it running. Its end does not stop any replica.
+//! Starts the agent and keeps it running. Replicas keep running when the agent exits.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +59,8 @@ pub(crate) struct Settings {
     pub(crate) disk: u64,
     pub(crate) kube_port: u16,
     pub(crate) kube_secret: String,
-    /// The slots, by `uid` and ordinal, that other machines got with the grant and that may have volumes.
+    /// The slots, by `uid` and ordinal, that other machines claimed while they had the grant and that may
+    /// have volumes.
     pub(crate) pins: BTreeSet<(NodeId, u64, u32)>,
 }
 
@@ -146,7 +147,7 @@ impl Agent {
     }
 }
 
-/// Wakes the receivers only for a different value. Returns whether it differs.
+/// Sets the value, and wakes the receivers only if it has changed. Returns whether it has changed.
 pub(crate) fn update<T: PartialEq>(sender: &watch::Sender<T>, value: T) -> bool {
     sender.send_if_modified(|current| std::mem::replace(current, value) != *current)
 }

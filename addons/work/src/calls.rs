@@ -21,7 +21,7 @@ pub(crate) enum Call {
     Explain(String),
     /// Replaces the replica with this workload and ordinal.
     Restart(String, u32),
-    /// Frames follow the reply.
+    /// Attaches to a replica. Frames follow the reply.
     Attach(String, u32, Attach),
 }
 

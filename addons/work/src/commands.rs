@@ -25,9 +25,9 @@ pub(crate) enum Request {
     Why(String),
     Offer(Option<Offer>),
     Kubeconfig,
-    /// The reachable replicas of `WORKLOAD` or `ORDINAL.WORKLOAD`.
+    /// Lists the reachable replicas of `WORKLOAD` or `ORDINAL.WORKLOAD`.
     Find(String),
-    /// Frames follow the reply.
+    /// Attaches to a replica. Frames follow the reply.
     Attach(Replica, Attach),
 }
 
@@ -64,7 +64,7 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
 }
 
 async fn run(agent: &Agent, name: &str, mut workload: Box<Workload>) -> Result<Report> {
-    // As after `kubectl create deployment`, a service can select it.
+    // This label lets a service select the workload, as after `kubectl create deployment`.
     workload.template.labels.insert("app".into(), name.into());
     let manifest = Manifest { content: Content::Workload(workload), kubernetes: None };
     let has_offers = agent.state.borrow().machines.iter().any(|machine| machine.offer.is_some());

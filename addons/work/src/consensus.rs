@@ -10,7 +10,8 @@ pub(crate) use work_consensus::{Guard, Seat, is_installed, members, owner};
 use work_model::{Error, NodeId, Workload};
 use work_placement::{Head, Spec, View};
 
-/// Fixes the founders of a new workload's etcd in its head. Every version of a workload passes through here before it is published.
+/// Records the founders of a new workload's etcd in its head. Every version of a workload passes through here
+/// before it is published.
 pub(crate) fn found(
     head: &mut Head,
     workload: &Workload,

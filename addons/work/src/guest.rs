@@ -14,9 +14,9 @@ use crate::pod::Pod;
 
 /// This label places an instance at the addresses of a guest.
 const GUEST_LABEL: &str = "hopmesh.guest";
-/// Marks our wires, because an agent that runs as root also sees others.
+/// Marks our wires, because an agent that runs as root also sees the wires of other programs.
 const WIRE_PREFIX: &str = "work.";
-/// A name needs a port, so a replica without one publishes that of the discard protocol.
+/// A name needs a port, so a replica without a port publishes the discard port.
 const NO_PORT: Port = Port { number: 9, is_udp: false };
 
 pub(crate) fn wire_id(pod: &str) -> String {
@@ -125,7 +125,7 @@ fn names(agent: &Agent, pod: &Pod) -> (Vec<PublishRequest>, Vec<Redirect>) {
                 ports.iter().filter(|(port, target)| port.number != *target && Some(*port) != context.port),
             );
             if state == SlotState::Ready && key.name != *workload {
-                // A service may select equal ordinals of several workloads.
+                // A service may select replicas of several workloads that have the same ordinal.
                 let version = format!("{}-{:.8}", context.slot.ordinal, crate::store::digest(workload));
                 instances.push(instance(&key.name, version, ports.first().map(|(port, _)| *port), None));
             }
@@ -160,7 +160,8 @@ pub(crate) async fn withdraw(agent: &Agent, pod: &str, kept: &[PublishRequest]) 
 }
 
 impl Agent {
-    /// The first guest of a node needs a block of addresses from an admin, who may be gone when a replica arrives.
+    /// Reserves a block of guest addresses early. An admin must assign the block, and may be offline when a
+    /// replica arrives.
     pub(crate) async fn reserve_addresses(&self) -> Result<()> {
         self.open_guest("work-offer", PROBE_LEASE_S).await?;
         self.close_guest("work-offer").await

@@ -11,8 +11,8 @@ use work_model::{Attach, FRAME_MAX, Frame, Stream};
 /// The main process of such a replica. It copies the output of the jobs to the log.
 pub(crate) const IDLE: [&str; 3] =
     ["/bin/sh", "-c", "[ -p /tmp/.jobs ] || mkfifo /tmp/.jobs; exec cat 0<>/tmp/.jobs"];
-/// Runs a job. Its arguments are the topic and the command. It prints a line if the command has ended by itself, also
-/// with an error: repeating that job would block all later ones.
+/// The script that runs a job. Its arguments are the topic and the command. It prints a line if the command
+/// has exited by itself, even with an error: repeating a failing job would block all later jobs.
 const JOB: &str = r#"[ -p /tmp/.jobs ] || exit
 TOPIC=$0 "$@" >/tmp/.jobs 2>&1 || echo "the job for $0 has failed with exit code $?" >/tmp/.jobs
 echo done"#;

@@ -6,18 +6,18 @@ pub(crate) use work_placement::limits::REPLICAS_MAX;
 
 /// Time for which a silent machine keeps its slots. It covers a reboot.
 pub(crate) const GRACE_DEFAULT_S: u32 = 60;
-/// A month. Work that should wait longer needs a volume.
+/// The longest grace period: a month. Work that should wait longer needs a volume.
 pub(crate) const GRACE_MAX_S: u32 = 30 * 86_400;
 /// The smallest etcd that survives a failure.
 pub(crate) const ETCD_MEMBERS_DEFAULT: u32 = 3;
-/// Reserved for a container that names no memory: enough for a small script.
+/// Memory that is reserved for a container that requests none: enough for a small script.
 pub(crate) const MEMORY_DEFAULT: u64 = 32 << 20;
-/// Reserved for a container that names no cores. Most programs are idle.
+/// CPU time that is reserved for a container that requests none. Most programs are idle.
 pub(crate) const MILLICPUS_DEFAULT: u32 = 10;
 
 /// Characters of a DNS label.
 pub(crate) const LABEL_MAX: usize = 63;
-/// Leaves room for `work.` and `-etcd-0` in the ID of a wire.
+/// Characters of a workload's name. This leaves room for `work.` and `-etcd-0` in the ID of a wire.
 pub(crate) const WORKLOAD_NAME_MAX: usize = 52;
 /// Characters of other names: two labels, for a name in a namespace.
 pub(crate) const NAME_MAX: usize = 128;
@@ -25,7 +25,7 @@ pub(crate) const NAME_MAX: usize = 128;
 pub(crate) const CONTAINERS_MAX: usize = 8;
 /// Imports of a container. Each copies an object.
 pub(crate) const IMPORTS_MAX: usize = 256;
-/// Bytes that they add to it: three full config maps in base64.
+/// Bytes that imports add to a container: three full config maps in base64.
 pub(crate) const IMPORTED_MAX: usize = 4 << 20;
 /// Ports of a service. Each is a rule in every replica.
 pub(crate) const PORTS_MAX: usize = 32;
@@ -35,7 +35,8 @@ pub(crate) const MANIFEST_MAX: usize = 4 << 20;
 pub(crate) const STORE_MAX: usize = 64 << 20;
 /// Names that a machine remembers, including deleted ones. They fill a file of 4 MB.
 pub(crate) const OBJECTS_MAX: usize = 20_000;
-/// A generation may exceed the clock's milliseconds by this much, so no author can use up the numbers of a name.
+/// A generation may exceed the Unix time in milliseconds by this much, so no author can exhaust an object's
+/// generations.
 pub(crate) const GENERATION_LEAD: u128 = 1 << 32;
 
 /// Bytes of a record's value. The daemon allows 1040 with the name.
@@ -55,17 +56,17 @@ pub(crate) const PROBE_LEASE_S: u32 = 60;
 
 /// The first pause after a failure. A daemon restarts within a second.
 pub(crate) const RETRY: Duration = Duration::from_millis(500);
-/// The pause doubles up to here. People wait this long after they have fixed the cause.
+/// The longest pause between retries. Users wait up to this long after they have fixed the cause.
 pub(crate) const RETRY_MAX: Duration = Duration::from_secs(15);
-/// Pause between two plans, so that a burst of records causes few.
+/// Pause between two plans, so that a burst of records causes few plans.
 pub(crate) const PLAN_PAUSE: Duration = Duration::from_millis(100);
-/// Interval for facts that cause no event: installed programs and latency.
+/// Interval for polling facts that raise no event: installed programs and latency.
 pub(crate) const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
 /// A replica without a health check is ready after running this long, so a program that fails at once stops a rollout.
 pub(crate) const STABLE: Duration = Duration::from_secs(1);
 /// Time for a call to the daemon that must not delay a stop.
 pub(crate) const DAEMON_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time for the grants of all machines, for which the daemon may evaluate Rego.
+/// Time for loading the grants of all machines. The daemon may have to evaluate Rego for them.
 pub(crate) const GRANTS_TIMEOUT: Duration = Duration::from_secs(20);
 /// Concurrent changes of wires. The daemon serves 16 calls at a time, and watches and renewals need some.
 pub(crate) const WIRE_CALLS_MAX: usize = 4;
@@ -92,5 +93,5 @@ pub(crate) const FETCHES_MAX: usize = 8;
 pub(crate) const FETCH_STAGGER: Duration = Duration::from_millis(400);
 /// Time for which a change waits for its first copy. kubectl gives up after 32 s.
 pub(crate) const COPY_TIMEOUT: Duration = Duration::from_secs(15);
-/// Time for each further copy. Some machines are off.
+/// Time for which a change waits for each further copy. It is short, because some machines are off.
 pub(crate) const COPY_LINGER: Duration = Duration::from_millis(500);

@@ -90,7 +90,8 @@ async fn serve_call(
     Ok(())
 }
 
-/// Copies both ways until the caller closes. Closing first could discard output that it has not read yet.
+/// Copies both ways until the caller closes. Closing first could discard output that the caller has not read
+/// yet.
 pub(crate) async fn splice(caller: Stream, replica: Stream) {
     let (mut from_caller, mut to_caller) = tokio::io::split(caller);
     let (mut from_replica, mut to_replica) = tokio::io::split(replica);

@@ -1,4 +1,5 @@
-//! Follows the state of this machine's pods in the daemon and the runtime. It keeps the last state while one restarts.
+//! Mirrors the state of this machine's pods from the daemon and the runtime, and keeps the last state while
+//! either restarts.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,7 +18,7 @@ pub(crate) struct Mirror {
     /// Counts the connections to the daemon.
     pub(crate) epoch: u64,
     pub(crate) node_name: String,
-    /// By ID.
+    /// The wires, by ID.
     pub(crate) wires: BTreeMap<String, api::Wire>,
     pub(crate) instances: Instances,
     pub(crate) pods: Vec<PodStatus>,

@@ -49,7 +49,8 @@ impl Agent {
         self.await_copies(key, &head).await
     }
 
-    /// A node with the name of an object or of its etcd would receive their clients.
+    /// Checks that no node has the name of the object or of its etcd. Such a node would receive their
+    /// clients.
     async fn require_free_names(&self, key: &Key) -> Result<(), Error> {
         if ![Kind::Workload, Kind::Service].contains(&key.kind) {
             return Ok(());
@@ -189,7 +190,8 @@ impl Agent {
         if changes.is_empty() { Ok(()) } else { self.save(changes, false) }
     }
 
-    /// Our own heads, all deletions, and heads that have lost their author's record, as many as fit. A host reports orphans.
+    /// Our own heads, all deletions, and heads whose author's record is gone, as many as fit. A host also
+    /// reports orphans.
     pub(crate) fn heads_to_publish(&self, signers: &Signers) -> Vec<(Key, Head)> {
         let (store, us) = (self.store.borrow(), &self.node.id);
         let mut heads: Vec<_> = store.heads.clone().into_iter().collect();
@@ -200,7 +202,8 @@ impl Agent {
             // Signing a head vouches for its imports, which are only checked when the manifest arrives.
             let Some(version) = store.current(key) else { return head.is_gone() };
             let covers = |node: &NodeId| {
-                // Our signature would lend our topics to an author that may no longer read them.
+                // Our signature would give an author access to our topics after it has lost the grant to read
+                // them.
                 let suffices = |(action, name)| {
                     (action == SUBSCRIBE && *node == head.author) || self.access.allows(node, action, name)
                 };
@@ -210,7 +213,8 @@ impl Agent {
             store.submitted.contains(key) || !signers.get(row).into_iter().flatten().any(covers)
         });
         heads.retain(records::fits);
-        // A report becomes a signature if this machine gets the grant, so it must not name an unchecked manifest.
+        // A reported head counts as signed once this machine gets the grant, so it must not name an unchecked
+        // manifest.
         for (_, head) in heads.iter_mut().filter(|(key, _)| store.current(key).is_none()) {
             head.digest.iter_mut().for_each(String::clear);
         }
@@ -227,7 +231,7 @@ impl Agent {
         heads
     }
 
-    /// Tries until the manifest is on disk.
+    /// Fetches a manifest, and retries until it is on disk.
     pub(crate) async fn fetch(self: Rc<Self>, key: Key, head: Head) {
         let (mut pause, mut logged) = (RETRY, String::new());
         while let Err(error) = self.fetch_once(&key, &head).await {

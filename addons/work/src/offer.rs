@@ -1,4 +1,4 @@
-//! This machine's offer: its lease, the workloads that it can run, and the space that they leave behind.
+//! This machine's offer: its lease, the workloads that it can run, and the volumes that they leave behind.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,7 +21,7 @@ const PODMAN: &str = "/usr/bin/podman";
 
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Survey {
-    /// By workload.
+    /// The checks, by workload.
     pub(crate) checks: BTreeMap<String, Check>,
     pub(crate) latency_ms: u64,
     /// The pods that had persistent volumes at the last check.
@@ -52,7 +52,7 @@ impl Agent {
     }
 }
 
-/// Renews the lease. It waits for nothing but the daemon.
+/// Renews the lease. This task waits only for the daemon.
 pub(crate) async fn renew(agent: Rc<Agent>) {
     let (mut network, own) = (agent.network.subscribe(), (LEASE.to_owned(), agent.node.id.clone()));
     loop {

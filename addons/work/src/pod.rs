@@ -25,14 +25,15 @@ use crate::records::Claim;
 use crate::view::Program;
 use crate::{guest, imports, jobs};
 
-/// Starts a problem that is no failure.
+/// The prefix of a problem text that reports a wait instead of a failure.
 pub(crate) const WAITING: &str = "waiting for etcd: ";
 
 #[derive(Default)]
 pub(crate) struct Pod {
     pub(crate) name: String,
     pub(crate) context: Context,
-    /// The context as the runtime has it. It distinguishes this pod from an earlier one with its name.
+    /// The context as stored in the runtime. It distinguishes this pod from an earlier pod with the same
+    /// name.
     saved: String,
     pub(crate) state: watch::Sender<SlotState>,
     is_started: Cell<bool>,
@@ -43,12 +44,12 @@ pub(crate) struct Pod {
     problems: RefCell<BTreeMap<Step, String>>,
 }
 
-/// Enough for the next agent to continue, even if the manifest has changed.
+/// The data that the next agent needs to take over the pod, even if the manifest has changed.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Context {
     pub(crate) slot: Slot,
     pub(crate) port: Option<Port>,
-    /// Absent if there is no check.
+    /// The health check, if there is one.
     pub(crate) health: Option<String>,
     pub(crate) labels: Labels,
     head: Head,
@@ -90,7 +91,7 @@ pub(crate) fn start(agent: &Rc<Agent>, slot: &Slot, program: Rc<Program>) {
     Pod { name, context, saved, ..Pod::default() }.spawn(agent, Some(program));
 }
 
-/// Returns `None` for a pod that was never started.
+/// Takes over a pod from the runtime. Returns `None` for a pod that was never started.
 pub(crate) fn adopt(agent: &Rc<Agent>, status: &PodStatus) -> Option<()> {
     let context = serde_json::from_str(&status.context).ok()?;
     let pod = Pod { name: status.name.clone(), context, saved: status.context.clone(), ..Pod::default() };
@@ -150,7 +151,7 @@ impl Pod {
         };
         let known = self.run.get().filter(|(restarts, _)| *restarts == status.restarts);
         self.run.set(status.is_running.then(|| known.unwrap_or_else(begin)));
-        // After a restart, the result of the check may be that of the earlier process.
+        // After a restart, the health check's result may still be from the earlier process.
         let is_checked = self.context.health.is_some() && status.restarts == 0;
         self.run.get().is_some_and(|(_, stable)| is_checked || Instant::now() >= stable)
     }

@@ -20,11 +20,11 @@ use crate::{guest, pod, state};
 pub(crate) struct Reconciler {
     agent: Rc<Agent>,
     planner: Planner,
-    /// The connection to the daemon for which `planner` was created.
+    /// The number of the daemon connection for which `planner` was created.
     epoch: u64,
     claims: watch::Sender<Vec<Claim>>,
     heads: watch::Sender<Vec<(Key, Head)>>,
-    /// Dropping a set ends its task.
+    /// Each set holds one fetch task. Dropping the set cancels the task.
     fetches: BTreeMap<(Key, Head), JoinSet<()>>,
 }
 
@@ -90,7 +90,7 @@ impl Reconciler {
             let network = agent.read_network(&self.claims.borrow());
             agent.network.send_replace(network);
         }
-        // A daemon that restarts lacks the records of others for a moment. A new planner waits for them.
+        // A restarted daemon briefly lacks the records of other nodes. A new planner waits for them.
         let epoch = agent.mirror.borrow().epoch;
         if std::mem::replace(&mut self.epoch, epoch) != epoch || agent.node.client().is_err() {
             self.planner = new_planner(agent, &self.claims.borrow());
@@ -154,7 +154,7 @@ impl Reconciler {
     }
 }
 
-/// Removes the pods and wires that an earlier agent has left half created.
+/// Adopts the running pods, and removes the pods and wires that an earlier agent left half created.
 async fn adopt_pods(agent: &Rc<Agent>) -> Result<()> {
     let offer = agent.settings.borrow().offer.clone();
     let pods = match offer {

@@ -25,7 +25,7 @@ pub(crate) const LEASE: &str = "work/lease";
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Lease {
     pub(crate) offer: Option<Offer>,
-    /// Workloads that its runtime cannot start, as many as fit.
+    /// Workloads that the machine's runtime cannot start, as many as fit.
     pub(crate) unable: BTreeSet<String>,
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct Claim {
 pub(crate) trait Row: Clone + PartialEq + Serialize + DeserializeOwned {
     const PREFIX: &str;
 
-    /// Whether both are about the same thing. It keeps its number, so no reader sees it missing.
+    /// Whether both rows have the same key. An update reuses the row's number, so readers see no gap.
     fn is_same(&self, other: &Self) -> bool;
 }
 
@@ -106,7 +106,7 @@ pub(crate) async fn publish<T: Row>(agent: Rc<Agent>, mut wanted: watch::Receive
     }
 }
 
-/// The records to put, or with `None` to delete.
+/// The records to write. `None` deletes a record.
 fn difference<T: Row>(own: BTreeMap<String, T>, wanted: &[T]) -> BTreeMap<String, Option<T>> {
     let name_of = |row: &T| own.iter().find(|(_, old)| old.is_same(row)).map(|(name, _)| name.clone());
     let kept: BTreeSet<_> = wanted.iter().filter_map(name_of).collect();

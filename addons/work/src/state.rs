@@ -1,4 +1,4 @@
-//! The network as people and kubectl see it.
+//! Builds the cluster state that users and kubectl see.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -22,11 +22,12 @@ use crate::validation;
 pub(crate) struct Store {
     index: PathBuf,
     manifests: PathBuf,
-    /// Includes deleted objects, so that they stay deleted.
+    /// The current heads. Deleted objects are included, so that they stay deleted.
     pub(crate) heads: BTreeMap<Key, Head>,
-    /// The last version of each object that has arrived.
+    /// The latest received version of each object.
     pub(crate) versions: BTreeMap<Key, Rc<Version>>,
-    /// The objects whose head was made here. The author in a head is only its signer's word.
+    /// The objects whose head was created on this machine. The `author` field of a head is only a claim by
+    /// its signer.
     pub(crate) submitted: BTreeSet<Key>,
 }
 
@@ -59,8 +60,8 @@ impl Version {
         containers.flat_map(|container| &container.imports).map(|import| &import.from)
     }
 
-    /// The action and name of each grant that its author needs for the data that it reads. Otherwise a grant for one
-    /// workload would reveal all secrets, and all topics that its host may read.
+    /// The grants, as action and name, that the author needs for the data that the workload reads. Otherwise
+    /// a grant for one workload would reveal all secrets, and all topics that its host may read.
     pub(crate) fn needed_grants(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let topic = self.workload().and_then(|workload| workload.template.topic.as_deref());
         let imports = self.imports().map(|import| (DEPLOY, import.name.as_str()));
@@ -69,7 +70,7 @@ impl Version {
 }
 
 impl Store {
-    /// A damaged manifest counts as missing, so it is fetched again.
+    /// Opens the store. A damaged manifest counts as missing, so it is fetched again.
     pub(crate) fn open(directory: &Path) -> Result<Self> {
         let (index, manifests) = (directory.join("heads.json"), directory.join("manifests"));
         durable::create_directory(&manifests, 0o700)?;
@@ -122,7 +123,7 @@ impl Store {
             }
             next.heads.insert(key, head);
         }
-        // Deletions make room, so that a flood of them does not use up the names.
+        // Evict deleted objects, so that a flood of deletions cannot fill the store.
         while next.heads.len() > OBJECTS_MAX {
             let oldest = next
                 .heads

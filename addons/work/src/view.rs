@@ -73,13 +73,14 @@ impl Agent {
         store.heads.get(&key).is_some_and(Head::is_gone) || store.current(&key).is_some()
     }
 
-    /// `None` until the runtime has answered.
+    /// Whether this machine can run a program, or `None` until the runtime has answered.
     fn can_run(&self, name: &str, program: &Program) -> Option<bool> {
         let survey = self.survey.borrow();
         Some(survey.checks.get(name).filter(|check| check.revision == program.revision)?.problem.is_none())
     }
 
-    /// The claims of other machines with the grant. One that loses the grant keeps the slots of its volumes, parked.
+    /// The claims of other machines that have the grant. A machine that loses the grant keeps the slots of
+    /// its volumes, parked.
     fn valid_claims<'a>(
         &self,
         records: &'a Records,
@@ -89,7 +90,7 @@ impl Agent {
         let owners: BTreeSet<_> = records.keys().map(|(_, owner)| owner).collect();
         let uids: BTreeSet<_> =
             self.store.borrow().heads.values().filter(|head| !head.is_gone()).map(|head| head.uid).collect();
-        // A daemon that restarts lacks the records of others for a moment.
+        // A restarted daemon briefly lacks the records of other nodes.
         let mut pins = earlier.clone();
         pins.retain(|(node, uid, _)| !owners.contains(node) && uids.contains(uid));
         for (record, mut claim) in records::rows::<Claim>(records, |record| record.owner_id != self.node.id) {

@@ -1,8 +1,9 @@
 //! The size of a queue, and the back-pressure on its publishers.
 //!
-//! A burst pauses its publishers until the queue has drained. A receiver that misses the deadline for this is slow: it
-//! pauses nobody until its queue is empty again, and loses the messages that do not fit.
-//! The times for which it alone delays other receivers add up, so short pauses cannot throttle those for ever.
+//! A burst pauses its publishers until the queue has drained. A receiver that does not drain its queue in
+//! time is slow: it pauses no publisher until its queue is empty again, and loses the messages that do not
+//! fit. The delays that one receiver causes add up, so it cannot throttle the others for ever with short
+//! pauses.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,7 @@ pub(crate) struct Backlog {
     state: State,
     /// The time for which only this queue has delayed other receivers.
     delay: Time,
-    /// The time at which `delay` is forgotten.
+    /// The time at which `delay` is reset.
     renewal: Time,
 }
 
@@ -36,7 +37,8 @@ enum State {
 }
 
 impl Backlog {
-    /// Whether a message fits. A connected receiver with an empty queue takes any, whatever the others have queued.
+    /// Whether a message fits. A connected receiver with an empty queue takes any message, regardless of the
+    /// other queues.
     pub(crate) fn fits(&self, size: usize, is_connected: bool, context: &Context) -> bool {
         let limit = if context.queued + size <= QUEUES_MAX { QUEUE_MAX } else { QUEUE_RESERVE };
         self.size + size <= limit || (is_connected && self.size == 0)

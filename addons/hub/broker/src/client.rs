@@ -101,7 +101,7 @@ impl Broker {
                 })?,
             }
         }
-        // A large packet arrives in many pieces, and must not be copied for each.
+        // A large packet arrives in many pieces, and must not be copied again for each piece.
         client.partial = if stream.len() == length && !joined.is_empty() { joined } else { stream.to_vec() };
         if self.context.unsent(client.id) > CLIENT_UNSENT_MAX { Err(Reason::QuotaExceeded) } else { Ok(()) }
     }
@@ -167,7 +167,7 @@ impl Broker {
         owned + will.size() <= OWNER_WILLS_MAX && others.map(size).sum::<usize>() + will.size() <= WILLS_MAX
     }
 
-    /// Disconnects an earlier client with the same ID. Returns its session if that continues.
+    /// Disconnects an earlier client with the same ID. Returns that client's session if it is resumed.
     fn take_over(&mut self, owner: &str, client_id: &str, is_clean: bool) -> Option<SessionId> {
         let id = self.find_session(owner, client_id)?;
         if let Some((earlier, _)) = self.sessions[&id].connection {
@@ -270,7 +270,8 @@ impl Broker {
         }
     }
 
-    /// Publishes the will of a disconnected session and ends the session, each when it is due.
+    /// Publishes the will of a disconnected session when the will is due, and ends the session when it
+    /// expires.
     pub(crate) fn expire_session(&mut self, id: SessionId) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
         let Some(since) = session.record.disconnected else { return };

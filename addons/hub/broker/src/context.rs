@@ -26,13 +26,13 @@ pub(crate) struct Context {
     pub sockets: BTreeMap<ConnectionId, Socket>,
     /// The connection whose input is being handled. A full queue pauses it.
     pub source: Option<ConnectionId>,
-    /// The queues that may have something to send.
+    /// The queues that may have data to send.
     pub ready: BTreeSet<Receiver>,
     /// The size of all queues.
     pub queued: usize,
     /// The last result of [`Context::next_serial`].
     pub serial: u64,
-    /// Set by each [`Context::store`].
+    /// Whether [`Context::store`] has been called since this flag was cleared.
     pub has_stored: bool,
     written: Vec<ConnectionId>,
 }
@@ -52,7 +52,7 @@ pub(crate) struct Socket {
     pub unsent: usize,
     /// The number of queues that this connection waits for.
     pub pauses: usize,
-    /// The last change of `pauses`.
+    /// The time of the last change of `pauses`.
     pub pauses_changed: Time,
     buffer: Vec<u8>,
 }

@@ -27,7 +27,7 @@ impl Index {
         self.0.get(prefix(filter))?.get(filter)
     }
 
-    /// Changes the subscribers of a filter. The index keeps only filters that have some.
+    /// Changes the subscribers of a filter. The index drops filters without subscribers.
     pub(crate) fn update<T>(&mut self, filter: &str, change: impl FnOnce(&mut Subscribers) -> T) -> T {
         let filters = self.0.entry(prefix(filter).into()).or_default();
         let subscribers = filters.entry(filter.into()).or_default();

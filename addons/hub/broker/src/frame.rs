@@ -14,8 +14,9 @@ use crate::message::Message;
 
 #[derive(Encode, Decode)]
 pub(crate) enum Frame<'a> {
-    /// The sender's epoch: the random start of its sequence numbers, which changes when it has lost its queue. The
-    /// filters up to the next `Barrier` replace all earlier ones. It is sent again when the policy changes.
+    /// The sender's epoch: the random start of its sequence numbers, which changes when the sender has lost
+    /// its queue. The filters up to the next `Barrier` replace all earlier ones. `Hello` is sent again when
+    /// the policy changes.
     #[n(0)]
     Hello(#[n(0)] u64),
     /// The sender's subscribers of a filter. A new filter also requests its retained messages.
@@ -24,14 +25,15 @@ pub(crate) enum Frame<'a> {
     /// Requests an [`Item::Confirm`] with this number. Numbers increase.
     #[n(2)]
     Barrier(#[n(0)] u64),
-    /// An item with its sequence number. Numbers increase, with gaps; the receiver ignores those that do not.
+    /// An item with its sequence number. Numbers increase, with gaps. The receiver ignores an item whose
+    /// number does not increase.
     #[n(3)]
     Item(#[n(0)] u64, #[n(1)] Item),
     /// Acknowledges all items up to a sequence number.
     #[n(4)]
     Ack(#[n(0)] u64),
-    /// The sender waits for outcomes. The receiver returns the jobs that a connected member elsewhere can take: one
-    /// may have connected while they were on their way.
+    /// The sender is waiting for outcomes. The receiver returns the jobs that a connected member on another
+    /// hub can take, because such a member may have connected while the jobs were in flight.
     #[n(5)]
     Probe,
 }
@@ -58,7 +60,7 @@ pub(crate) enum Item {
     /// The sender knows all filters before this barrier, and has sent their retained messages.
     #[n(2)]
     Confirm(#[n(0)] u64),
-    /// A message for one member of a shared subscription, and whether that may be a disconnected one.
+    /// A message for one member of a shared subscription, and whether that member may be disconnected.
     #[n(3)]
     Job(#[n(0)] Message, #[n(1)] String, #[n(2)] bool),
     /// The outcome of the job with this sequence number, if its QoS is 1 or 2.

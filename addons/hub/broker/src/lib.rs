@@ -48,7 +48,7 @@ use crate::subscription::Requests;
 
 /// The broker of one hub.
 pub struct Broker {
-    /// The start, by both clocks.
+    /// The start time, on the monotonic clock and on the wall clock.
     started: (Instant, Time),
     seed: u64,
     context: Context,

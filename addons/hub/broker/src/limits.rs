@@ -4,7 +4,7 @@
 pub(crate) type Time = u64;
 pub(crate) const SECOND: Time = 1_000_000;
 
-/// Deadlines are rounded up to this, so that one pass over all sessions serves many of them.
+/// Deadlines are rounded up to a multiple of this, so that one pass over all sessions handles many deadlines.
 pub(crate) const TIMER_STEP: Time = SECOND / 20;
 /// Time for a new connection to send CONNECT. It allows for several TCP retransmissions.
 pub(crate) const CONNECT_TIMEOUT: Time = 10 * SECOND;
@@ -22,10 +22,10 @@ pub(crate) const PEER_MEMORY: Time = 6 * LINK_GRACE;
 pub(crate) const JOB_GRACE: Time = 5 * SECOND;
 /// Interval of probes to a hub that has unfinished jobs. TCP only detects a dead machine when it has data to send.
 pub(crate) const JOB_PROBE_INTERVAL: Time = 5 * SECOND;
-/// Largest difference between clocks that is taken at face value. It exceeds the delay of any working link.
+/// Largest difference between two clocks that is trusted. It exceeds the delay of any working link.
 pub(crate) const CLOCK_SKEW_MAX: Time = 60 * SECOND;
 
-/// Size of a topic, filter or client ID. Real ones have about a tenth of this.
+/// Size of a topic, filter or client ID. Typical ones are about a tenth of this size.
 pub(crate) const NAME_MAX: usize = 1024;
 /// Sessions of a hub, with or without a connection. A large building has fewer devices.
 pub(crate) const SESSIONS_MAX: usize = 4096;
@@ -48,7 +48,8 @@ pub(crate) const QUEUE_MAX: usize = 8 << 20;
 pub(crate) const QUEUE_PAUSE: usize = 1 << 20;
 /// Size of a queue at which its publishers resume, before the receiver runs out of messages.
 pub(crate) const QUEUE_RESUME: usize = QUEUE_PAUSE / 2;
-/// Size of all queues above which each is limited to [`QUEUE_RESERVE`]. A small machine can spare this much.
+/// Total size of all queues above which each queue is limited to [`QUEUE_RESERVE`]. A small machine can spare
+/// this much.
 pub(crate) const QUEUES_MAX: usize = 128 << 20;
 /// Size that a queue may always reach, so that slow subscribers cannot starve the others.
 pub(crate) const QUEUE_RESERVE: usize = 64 << 10;
@@ -78,7 +79,9 @@ pub(crate) const PEER_FILTERS_MAX: usize = SUBSCRIPTIONS_MAX * 128;
 pub(crate) const WILLS_MAX: usize = 16 << 20;
 /// Size of the wills of one owner, so that it cannot lock out the others.
 pub(crate) const OWNER_WILLS_MAX: usize = WILLS_MAX / 4;
-/// Time after which a receiver may delay the others again. A slow subscriber then costs them 2.5% of their time.
+/// Time after which a receiver may delay the others again. A slow subscriber thus costs them 2.5% of their
+/// time.
 pub(crate) const PATIENCE_RENEWAL: Time = 10 * SECOND;
-/// Smallest jump of the wall clock that is followed. Less is noise from reading two clocks.
+/// Smallest change of the wall clock that counts as a jump. Smaller differences are noise from reading two
+/// clocks.
 pub(crate) const CLOCK_STEP_MIN: Time = SECOND / 100;

@@ -1,4 +1,4 @@
-//! A link to another hub: its start, the frames that arrive on it, and the time after its end.
+//! A link to another hub: opening it, handling its frames, and the grace period after it closes.
 
 use std::mem::take;
 
@@ -57,7 +57,7 @@ impl Broker {
         self.context.has_stored = false;
         let result = self.read_frames(id, bytes);
         let (peer, context) = self.peer(id);
-        // A resent message can only be a duplicate after a restart if its first copy was stored.
+        // After a restart, a resent message can only be a duplicate if its first copy was stored.
         if context.has_stored {
             context.store(Key::Peer(id), &peer.record);
         }
@@ -182,7 +182,7 @@ impl Broker {
         }
     }
 
-    /// Delivers another hub's retained message, so that the last one that subscribers receive is the newest.
+    /// Delivers another hub's retained message, so that subscribers receive the newest value last.
     fn merge(&mut self, entry: Entry) {
         if !entry.is_fetched {
             self.route(&entry.message, Source::Hub);

@@ -53,7 +53,7 @@ impl Message {
         Self(Arc::new(content))
     }
 
-    /// Converts the expiry from a clock that shows `then` to one that shows `now`.
+    /// Converts the expiry from a clock that reads `then` to a clock that reads `now`.
     pub(crate) fn rebase(mut self, then: Time, now: Time) -> Self {
         if let Some(expires) = self.expires {
             Arc::make_mut(&mut self.0).expires = Some(expires.saturating_add(now).saturating_sub(then));

@@ -23,7 +23,7 @@ pub(crate) struct Peer {
     pub id: PeerId,
     pub record: Record,
     pub link: Option<Link>,
-    /// The time since which there is no link.
+    /// The time at which the link was lost, and the stage of the absence.
     pub absence: Option<(Time, Absence)>,
     /// Each filter, with the value of `hellos` when the peer last sent it.
     pub filters: BTreeMap<String, u64>,
@@ -37,7 +37,7 @@ pub(crate) struct Peer {
     pub epoch: u64,
     /// The size of `queue` and `unacknowledged`.
     pub backlog: Backlog,
-    /// The sequence number from which no earlier link has carried an item.
+    /// The first sequence number that no earlier link has carried.
     pub first_fresh: u64,
     job_backlog: Backlog,
     queue: VecDeque<(u64, Item)>,
@@ -63,11 +63,11 @@ pub(crate) struct Record {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Absence {
-    /// Everything waits for the next link.
+    /// All items wait for the next link.
     Short,
     /// Jobs go to other members.
     Long,
-    /// Only the sequence number is left.
+    /// Only the peer's sequence number is kept.
     Gone,
 }
 
@@ -112,7 +112,7 @@ impl Peer {
         peer
     }
 
-    /// Starts far from earlier sequence numbers, so that an old outcome matches no new job.
+    /// Starts an epoch far from earlier sequence numbers, so that an old outcome matches no new job.
     pub(crate) fn start_epoch(&mut self, random: u64) {
         [self.epoch, self.sequence, self.first_fresh] = [random / 2; 3];
     }
@@ -188,7 +188,8 @@ impl Peer {
         }
     }
 
-    /// Stores a message that waits for a link. A restart renumbers it, so one with QoS 2 must never have been sent.
+    /// Stores a message that waits for a link. A restart renumbers it, so a QoS 2 message is stored only if
+    /// it was never sent.
     fn store(&mut self, sequence: u64, item: &Item, context: &mut Context) {
         if let (None, Item::Publish(message, _)) = (&self.link, item)
             && (message.qos == 1 || sequence >= self.first_fresh)
@@ -234,7 +235,8 @@ impl Peer {
         refused
     }
 
-    /// Queues a batch of retained messages once the previous one has left. In the queue, none overtakes an older value.
+    /// Queues a batch of retained messages once the previous batch has been sent. Using the queue keeps them
+    /// from overtaking older values.
     fn scan(&mut self, retained: &Retained, context: &mut Context) {
         let next = self.queue.front().map_or(u64::MAX, |(sequence, _)| *sequence);
         let Some(link) = self.link.as_mut().filter(|link| link.scanned < next) else { return };

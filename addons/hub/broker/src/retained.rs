@@ -40,10 +40,11 @@ pub(crate) struct Entry {
     pub message: Message,
     #[n(1)]
     pub origin: NodeId,
-    /// A hybrid clock: the time of publication, but later than the value that it replaced.
+    /// A hybrid clock: the time of publication, but always later than the clock of the value that it
+    /// replaced.
     #[n(2)]
     pub clock: Time,
-    /// The clock as the origin sent it, to recognise a repetition.
+    /// The clock as the origin sent it, which identifies a repeated message.
     #[n(3)]
     pub version: Time,
     /// Whether the origin is gone or no longer has the message. The entry then only serves to detect changes.
@@ -55,10 +56,10 @@ pub(crate) struct Entry {
     /// Whether the message arrived on request, and not when it was published.
     #[cbor(skip)]
     pub is_fetched: bool,
-    /// The serial at its arrival.
+    /// The serial number at the entry's arrival.
     #[cbor(skip)]
     pub serial: u64,
-    /// The serial at its last repetition.
+    /// The serial number at which the origin last repeated the entry.
     #[cbor(skip)]
     pub repeated: u64,
 }
@@ -79,7 +80,8 @@ impl Entry {
         }
     }
 
-    /// An entry from a hub whose clock showed `sent`. If that clock is wrong, only the age of the message counts.
+    /// An entry from a hub whose clock read `sent`. If that clock is wrong, only the age of the message
+    /// counts.
     pub(crate) fn received(
         message: Message,
         origin: &str,
@@ -100,7 +102,8 @@ impl Entry {
         self.is_fetched && !held.is_stale && self.origin == held.origin && self.version == held.version
     }
 
-    /// The messages of one origin arrive in order, so its last one is its newest.
+    /// Whether `held` wins over this entry. The messages of one origin arrive in order, so its last message
+    /// is its newest.
     fn loses_to(&self, held: &Self) -> bool {
         self.origin != held.origin && (self.clock, &self.origin) < (held.clock, &held.origin)
     }
@@ -203,7 +206,8 @@ impl Retained {
         true
     }
 
-    /// Our own messages have their share whatever other hubs send.
+    /// Whether there is room for an entry. Our own messages keep their share regardless of other hubs'
+    /// messages.
     fn fits(&self, entry: &Entry) -> bool {
         let replaced = self.entries.get(&entry.message.topic).filter(|held| held.origin == entry.origin);
         let growth = entry.message.size().saturating_sub(replaced.map_or(0, |held| held.message.size()));
@@ -225,7 +229,7 @@ impl Retained {
         }
     }
 
-    /// Withholds the entries that their origin has not sent since a serial.
+    /// Withholds the entries that their origin has not sent since the serial number `since`.
     pub(crate) fn mark_stale(&mut self, origin: &str, since: u64, context: &mut Context) {
         for (topic, entry) in &mut self.entries {
             if entry.origin == origin && entry.serial.max(entry.repeated) < since && !entry.is_stale {

@@ -13,7 +13,8 @@ use crate::{Broker, filter};
 /// The source of a message, which decides the subscriptions that receive it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// A client of this hub, with the clock of a retained message. Only these go to other hubs and to groups.
+    /// A client of this hub, with the clock of a retained message. Only messages from this source go to other
+    /// hubs and to groups.
     Client(SessionId, Option<Time>),
     /// A client of another hub.
     Hub,
@@ -22,8 +23,8 @@ pub(crate) enum Source {
 }
 
 impl Broker {
-    /// Publishes a client's message or will, whose expiry counts from time 0.
-    /// One that cannot be retained still reaches subscribers, unless the client `learns_result`.
+    /// Publishes a client's message or will, whose expiry counts from time 0. A message that cannot be
+    /// retained still reaches subscribers, unless the client `learns_result`.
     pub(crate) fn publish(
         &mut self,
         session: SessionId,

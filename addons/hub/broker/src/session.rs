@@ -33,7 +33,7 @@ pub(crate) struct Session {
     /// The size of `queue` and `in_flight`.
     pub backlog: Backlog,
     pub queue: VecDeque<Delivery>,
-    /// Whether the session is in the store. A session that starts without an expiry interval never is.
+    /// Whether the session is in the store. A session that starts without an expiry interval is never stored.
     pub is_stored: bool,
     in_flight: BTreeMap<u16, Delivery>,
     last_packet_id: u16,
@@ -60,7 +60,7 @@ pub(crate) struct Record {
 
 #[derive(Encode, Decode)]
 pub(crate) struct Will {
-    /// Its expiry counts from time 0.
+    /// The will's message. Its expiry counts from time 0.
     #[n(0)]
     pub message: Message,
     #[n(1)]
@@ -176,7 +176,8 @@ impl Session {
         }
     }
 
-    /// Sends as much as the client and its socket accept. Returns the tickets of the jobs that this has finished.
+    /// Sends as much as the client and its socket accept. Returns the tickets of the jobs that this call has
+    /// finished.
     pub(crate) fn flush(&mut self, retained: &Retained, context: &mut Context) -> Vec<Ticket> {
         let mut finished = vec![];
         let Some((connection, dialect)) = self.connection else { return finished };
@@ -202,7 +203,7 @@ impl Session {
         finished
     }
 
-    /// Refills an empty queue with one retained message, so that any number of them fits.
+    /// Refills an empty queue with one retained message, so that a replay of any length fits.
     fn replay(&mut self, retained: &Retained, context: &mut Context) {
         while self.queue.is_empty()
             && self.backlog.fits(0, true, context)
@@ -221,7 +222,7 @@ impl Session {
         }
     }
 
-    /// The error is the counter for the dropped message.
+    /// Sends one delivery. The error names the counter for the dropped message.
     fn send(
         &mut self,
         delivery: &mut Delivery,

@@ -1,7 +1,8 @@
 //! Shared subscriptions. A message for a group is a job, which one member in the whole mesh receives.
 //!
-//! The publisher's hub selects the member. If that is on another hub, it keeps the job until that hub reports an
-//! [`Outcome`]. Jobs never travel via a third hub, so the receiver can always check the publisher's grants.
+//! The publisher's hub selects the member. If the member is on another hub, the publisher's hub keeps the job
+//! until that hub reports an [`Outcome`]. Jobs never travel via a third hub, so the receiver can always check
+//! the publisher's grants.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +37,8 @@ pub(crate) enum Refusal {
     All,
 }
 
-/// The hub that a job came from, and its sequence number. A job with QoS 0 has none, because nobody keeps it.
+/// The hub that a job came from, and the job's sequence number. A job with QoS 0 has no number, because its
+/// hub does not keep it.
 #[derive(Clone, Copy, Encode, Decode)]
 pub(crate) struct Ticket(#[n(0)] pub PeerId, #[n(1)] pub Option<u64>);
 
@@ -199,7 +201,8 @@ impl Broker {
     }
 }
 
-/// Whether the member may have received the message with QoS 2. No other member may then (MQTT 5, section 4.8.2).
+/// Whether the member may have received the message with QoS 2. If so, no other member may receive it (MQTT
+/// 5, section 4.8.2).
 fn is_bound(delivery: &Delivery) -> bool {
     delivery.qos == 2 && delivery.packet_id != 0
 }

@@ -23,7 +23,7 @@ pub(crate) enum Key<'a> {
     Unreleased(#[n(0)] SessionId, #[n(1)] u16),
     #[n(4)]
     Peer(#[n(0)] PeerId),
-    /// With a peer's filters, messages are queued for it before its link is back.
+    /// A peer's filter. Storing it lets the broker queue messages for the peer before its link is back.
     #[n(5)]
     Interest(#[n(0)] PeerId, #[b(1)] &'a str),
     #[n(6)]

@@ -58,9 +58,9 @@ struct Request {
 pub(crate) struct Replay {
     subscription: Subscription,
     last_topic: String,
-    /// The serial from which the subscription has received published messages directly.
+    /// The serial number from which the subscription has received published messages directly.
     subscribed: u64,
-    /// The serial from which it has also received fetched ones directly.
+    /// The serial number from which the subscription has also received fetched messages directly.
     started: u64,
 }
 

@@ -1,13 +1,13 @@
 //! The permissions that the access policy gives to one machine or user.
 
-/// Something that needs a permission.
+/// An action that needs a permission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Action {
     /// Publish to a topic.
     Publish,
     /// Receive the messages of a topic.
     Subscribe,
-    /// Open a channel to the program with a name.
+    /// Open a channel to the program with a given name.
     Channel,
 }
 

@@ -20,7 +20,7 @@ pub const LINK_MESSAGE_MAX: usize = MESSAGE_MAX + (64 << 10);
 ///
 /// Calls for an unknown or closed connection have no effect.
 pub trait Engine {
-    /// A connection has opened. There is at most one to each hub: an earlier one is closed first.
+    /// A connection has opened. There is at most one connection to each hub: an earlier one is closed first.
     fn handle_open(&mut self, id: ConnectionId, remote: Remote, now: Instant);
 
     /// One message has arrived. From an MQTT client, these are the next bytes of its stream instead.
@@ -59,8 +59,8 @@ pub enum Output {
     Resume(ConnectionId),
     /// Send the waiting messages and close. The engine has already forgotten the connection.
     Close(ConnectionId),
-    /// Store a value for [`Start::stored`], or delete it. All changes between two `Wait`s are written as a whole, and
-    /// before any message of the same round is sent.
+    /// Store a value for [`Start::stored`], or delete it. All changes between two `Wait`s are written
+    /// atomically, and before any message of the same round is sent.
     Store {
         /// Chosen by the engine.
         key: Bytes,
@@ -105,7 +105,7 @@ pub struct Remote {
 pub enum Identity {
     /// The hub of another node.
     Hub(NodeId),
-    /// A program. For the broker, this is its owner: `uid:1000`, `node:ID` or `guest:NAME@ID`. For the switch, it is
-    /// the name that its token was made for.
+    /// A program. For the broker, this is its owner: `uid:1000`, `node:ID` or `guest:NAME@ID`. For the
+    /// switch, it is the name that its token was issued for.
     Program(String),
 }

@@ -15,7 +15,7 @@ const UNIX: Duration = Duration::from_secs(1_800_000_000);
 
 /// Hubs, numbered from 0, with their links and programs.
 pub struct Mesh<E> {
-    /// The one-way delay of links. Each message takes up to half as long again.
+    /// The one-way delay of links. Each message takes up to 50% longer.
     pub delay: Duration,
     hubs: Vec<Hub<E>>,
     ends: BTreeMap<ConnectionId, End>,
@@ -110,7 +110,7 @@ impl<E: Engine> Mesh<E> {
         self.run(Duration::ZERO);
     }
 
-    /// Reads the messages that wait for a program. A program that does not read is a slow one.
+    /// Reads the messages that wait for a program. A program that does not read counts as slow.
     pub fn receive(&mut self, id: ConnectionId) -> Vec<Bytes> {
         let messages = std::mem::take(&mut self.end(id).outbound);
         let bytes = messages.iter().map(Bytes::len).sum();
@@ -139,7 +139,7 @@ impl<E: Engine> Mesh<E> {
         self.ends[&id].is_paused
     }
 
-    /// The end at `hub` of its link to `other`. [`Mesh::send`] forges a message of `other` with it.
+    /// The end at `hub` of its link to `other`. Pass it to [`Mesh::send`] to forge a message from `other`.
     #[must_use]
     pub fn link(&self, hub: usize, other: usize) -> Option<ConnectionId> {
         let mut open = self.ends.iter().filter(|(_, end)| !end.is_closed && end.hub == hub);

@@ -4,8 +4,8 @@
 //! 2. A hub that receives `Open` invites its program with a request of its own.
 //! 3. A hub that has both the program's packet and the peer's `Open` responds to the program.
 //!
-//! The response always answers a packet that has just arrived. A late one would break a channel that the program
-//! has created again in the meantime.
+//! The hub responds only to a packet that has just arrived. A late response would break a channel that the
+//! program has recreated in the meantime.
 
 mod inbound;
 mod outbound;
@@ -61,7 +61,7 @@ struct Record {
 pub(crate) struct Party {
     #[n(0)]
     pub(crate) program: String,
-    /// Whether the policy allows it to open channels to the other program.
+    /// Whether the policy allows this program to open channels to the other program.
     #[n(1)]
     pub(crate) is_granted: bool,
 }
@@ -208,7 +208,8 @@ impl Channel {
         }
     }
 
-    /// Handles a sign of life from the local end. A worker cannot answer an invitation, so this replaces its answer.
+    /// Handles evidence that the local end exists. A worker cannot answer an invitation, so this stands in
+    /// for its answer.
     pub(crate) fn handle_presence(&mut self, ports: &mut Ports) {
         if self.is_of_worker() && self.is_allowed(ports) {
             self.confirm(&self.record.candidate.clone(), None, ports);
@@ -265,7 +266,8 @@ impl Channel {
             .is_some_and(|peer| self.record.own.is_granted || (peer.is_granted && is_credible()))
     }
 
-    /// The package drops a worker's responses and acknowledgements at the first hop, so none of them arrive.
+    /// Whether the local end is a worker. The package drops a worker's responses and acknowledgements at the
+    /// first hop.
     fn is_of_worker(&self) -> bool {
         self.address.local != self.program()
     }

@@ -12,7 +12,8 @@ use crate::msgpack::{Fields, UNDEFINED, Value};
 pub(crate) const HUB: &str = "ws";
 /// The target of packets for all nodes.
 pub(crate) const EVERYONE: &str = "-";
-/// The hub's half of every channel ID. It is constant, so no restart elsewhere outdates a program's ID.
+/// The hub's half of every channel ID. It is constant, so a restart elsewhere never invalidates a program's
+/// ID.
 const CANDIDATE: &str = "hopmesh";
 
 /// A message from a program.
@@ -159,7 +160,7 @@ pub(crate) struct Reply<'a> {
 
 impl<'a> Reply<'a> {
     pub(crate) fn new(request: &'a str, source: &str, mut hops: Vec<String>) -> Self {
-        // The last hop is the program itself. An empty route would crash it if its worker has ended.
+        // The last hop is the program itself. An empty route would crash the program if its worker has ended.
         hops.pop();
         hops.insert(0, source.into());
         Self { request, route: hops }
@@ -179,7 +180,7 @@ fn in_channel(tag: &str, id: &str, address: &Address, candidate: &str, fields: &
 fn packet(tag: &str, id: &str, source: &str, target: &str, fields: &[(&str, Value)]) -> Bytes {
     let common = [("_tag", tag), ("id", id), ("source", source), ("target", target)]
         .map(|(name, text)| (name, Text(text)));
-    // Without the hub among the hops, a program sends broadcasts back.
+    // A program sends a broadcast back unless the hub is among its hops.
     let hops = [HUB.into()];
     let fields = [&common[..], &[("hops", Texts(&hops))], fields].concat();
     encode(&[("_tag", Text("WSEdgePayload")), ("from", Text(HUB)), ("payload", Map(&fields))])

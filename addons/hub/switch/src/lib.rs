@@ -147,7 +147,7 @@ impl Engine for Switch {
         }
         match connection.remote.identity.clone() {
             Identity::Hub(_) => {
-                // Start anywhere, so that busy channels cannot starve the later ones.
+                // Start at a random channel, so that busy channels cannot starve the later ones.
                 let first = self.ports.random() as usize % self.channels.len().max(1);
                 for skipped in [first, 0] {
                     self.channels

@@ -14,15 +14,16 @@ pub(crate) const HOPS_MAX: usize = 8;
 pub(crate) const PROGRAM_NAMES_MAX: usize = 32;
 /// Maximum number of names at one hub. Their list must fit in one link message.
 pub(crate) const HUB_NAMES_MAX: usize = 1024;
-/// Maximum number of channels of one program. Beyond it, the longest idle one is forgotten until its next use.
+/// Maximum number of channels of one program. Beyond this, the channel that has been idle longest is dropped
+/// until its next use.
 pub(crate) const CHANNELS_MAX: usize = 256;
 
 /// Maximum number of undelivered messages of a channel. This allows 1,700 a second at a round trip of 600 ms.
 pub(crate) const QUEUE_MESSAGES_MAX: usize = 1024;
 /// A channel with this many undelivered bytes accepts no further message.
 pub(crate) const QUEUE_BYTES_MAX: usize = 1 << 20;
-/// With this many undelivered bytes in all channels, only empty ones accept a message. Stuck channels thus
-/// leave room for working ones.
+/// With this many undelivered bytes in all channels, only empty channels accept a message. Stuck channels
+/// thus leave room for working ones.
 pub(crate) const QUEUES_BYTES_SHARED: usize = 16 << 20;
 /// With this many undelivered bytes in all channels, none accepts a message.
 pub(crate) const QUEUES_BYTES_MAX: usize = 64 << 20;

@@ -1,5 +1,5 @@
-//! Handles the messages of hubs, which may be hostile. A hub speaks only for the names of its own programs, and it
-//! cannot create a channel here: only a local program can.
+//! Handles the messages of other hubs, which may be hostile. A hub may use only the names of its own
+//! programs. It cannot create a channel here: only a local program can.
 
 use std::time::Instant;
 

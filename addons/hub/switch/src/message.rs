@@ -9,7 +9,8 @@ use minicbor::{Decode, Encode};
 use crate::limits::{HUB_NAMES_MAX, TEXT_MAX};
 use crate::msgpack;
 
-/// Names, each with the registered name of the program that it is behind. A program is behind itself.
+/// Maps each name to the registered name of the program that it belongs to. A program's own name maps to
+/// itself.
 pub(crate) type Names = BTreeMap<String, String>;
 
 /// A channel, as one of its ends sees it.
@@ -39,7 +40,7 @@ pub(crate) enum Message<'a> {
     },
     #[n(2)]
     Channel {
-        /// From the receiver's point of view.
+        /// The channel, from the receiver's point of view.
         #[n(0)]
         address: Address,
         /// Whether the policy allows the sending program to open the channel. Only its hub knows its user.
@@ -76,7 +77,7 @@ pub(crate) enum Event<'a> {
 /// Identifies a message of a channel.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Position {
-    /// Random. It changes if the sending hub forgets the channel.
+    /// A random number. It changes if the sending hub forgets the channel.
     #[n(0)]
     pub(crate) epoch: u64,
     /// Increases within an epoch, with gaps.

@@ -49,7 +49,8 @@ impl Switch {
     }
 
     fn admit(&mut self, id: ConnectionId, program: &str, name: &str, now: Instant) {
-        // The package reconnects, without a pause, only if it got this answer. A wrong name would stay wrong.
+        // The package reconnects, without a pause, only after it has received this answer. Reconnecting would
+        // not fix a wrong name.
         if name != program {
             self.ports.count("refused_wrong_name");
             return self.close(id, now);
@@ -65,7 +66,7 @@ impl Switch {
         self.refresh(|channel| channel.program() == program);
     }
 
-    /// Returns whether the program may use a name, which it gets if it is free.
+    /// Returns whether the program may use a name. A free name is assigned to the program.
     fn learn(&mut self, program: &str, name: &str) -> bool {
         if self.directory.claim(&self.ports.node, program, name) {
             self.remove_channels(|address, channel| address.local == name && channel.program() != program);

@@ -1,7 +1,8 @@
 //! Distinguishes the package's resends from new messages with the same content.
 //!
-//! The package resends under a new ID if it has not handled the acknowledgement within 100 ms, and nothing in the
-//! packet marks it as a resend. Only timing does. Probes give certain bounds on it, even on a busy machine:
+//! The package resends under a new ID if it has not handled the acknowledgement within 100 ms. Nothing in the
+//! packet marks it as a resend, so only timing can tell. Probes give reliable bounds on that timing, even on
+//! a busy machine:
 //!
 //! 1. A copy that arrives before the package's timer can have fired is new.
 //! 2. A copy that was sent before the program read the acknowledgement is a resend.
@@ -19,7 +20,8 @@ use crate::limits::{
 #[derive(Clone, Copy)]
 pub(crate) struct Probes {
     pub(crate) latest: Instant,
-    /// The latest answered probe. The program has sent all frames that arrive from now on after this time.
+    /// The send time of the latest answered probe. Every frame that arrives from now on was sent after this
+    /// time.
     pub(crate) answered: Instant,
 }
 
@@ -39,7 +41,7 @@ struct Trial {
     attempts: u32,
     /// The time of the latest attempt according to that schedule.
     expected: Instant,
-    /// The most by which an attempt was early. The first one was delayed by at least this much.
+    /// The largest amount by which an attempt was early. The first attempt was delayed by at least this much.
     lead: Duration,
 }
 

@@ -1,7 +1,7 @@
 //! Creates a device here, moves it into the namespace, and configures it there.
 //!
-//! A TUN descriptor keeps the namespace alive in which it was opened. If that were the workload's, a container that has
-//! ended would keep its wire.
+//! A TUN descriptor keeps alive the namespace in which it was opened. If that were the workload's namespace,
+//! a container that has ended would keep its wire.
 
 use std::fs::{self, File};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -39,7 +39,7 @@ pub async fn replace(namespace: File, plan: &Plan) -> Result<OwnedFd> {
     create(&namespace.into(), Some(plan)).await?.context("no device was created")
 }
 
-/// Without a plan, only removes old rules.
+/// Creates the device of a plan. Without a plan, it only removes old rules.
 pub(crate) async fn create(namespace: &OwnedFd, plan: Option<&Plan>) -> Result<Option<OwnedFd>> {
     // Opening any other file as root could have effects, or block.
     ensure!(
@@ -77,7 +77,7 @@ pub(crate) async fn create(namespace: &OwnedFd, plan: Option<&Plan>) -> Result<O
     configure(&there, &Plan { mac, ..plan.clone() })
         .await
         .with_context(|| format!("cannot configure {name}"))?;
-    // Containers often have a read-only /proc/sys. The wire works without this.
+    // Containers often have a read-only /proc/sys. The wire works without ping sockets.
     let _read_only = inside(&namespace, allow_ping);
     Ok(Some(device.as_fd().try_clone_to_owned()?))
 }
@@ -106,7 +106,8 @@ async fn configure(netlink: &Handle, plan: &Plan) -> Result<()> {
     routes::add(netlink, device, plan).await
 }
 
-/// Gives this thread the user's rights for good, and tries something that needs a capability in the namespace.
+/// Permanently drops this thread to the user's rights, and tries an operation that needs a capability in the
+/// namespace.
 fn require_owner(uid: u32) -> Result<()> {
     // For the kernel, this ID means "unchanged".
     ensure!(uid != u32::MAX, "there is no user {uid}");
@@ -142,7 +143,8 @@ async fn index(netlink: &Handle, name: &str) -> Option<u32> {
     Some(netlink.link().get().match_name(name.to_owned()).execute().try_next().await.ok()??.header.index)
 }
 
-/// NSM's client checks its wire with ping sockets, which a new namespace allows to no group.
+/// Allows ping sockets. NSM's client checks its wire with them, and a new namespace denies them to all
+/// groups.
 fn allow_ping() -> Result<()> {
     if fs::read_to_string(PING_GROUPS)?.split_whitespace().eq(["1", "0"]) {
         fs::write(PING_GROUPS, format!("0 {}", i32::MAX))?;

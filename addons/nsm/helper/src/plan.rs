@@ -9,13 +9,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
-    /// The user who asks; 0 for an operator. Any other user must own the namespace, as with a rootless container.
+    /// The requesting user, or 0 for an operator. Any other user must own the namespace, as with a rootless
+    /// container.
     pub uid: u32,
     /// Name of the interface, of at most 15 bytes. It must be free.
     pub name: String,
     /// A TAP device instead of a TUN device.
     pub is_ethernet: bool,
-    /// In bytes.
+    /// The MTU in bytes.
     pub mtu: u16,
     /// The address of a TAP device; random if absent.
     pub mac: Option<[u8; 6]>,
@@ -27,7 +28,7 @@ pub struct Plan {
     pub routes: Vec<Route>,
     /// Permanent neighbours of a TAP device.
     pub neighbours: Vec<(IpAddr, [u8; 6])>,
-    /// At most 64.
+    /// At most 64 routing rules.
     pub rules: Vec<Rule>,
 }
 
@@ -53,6 +54,6 @@ pub struct Rule {
     pub source_ports: Option<(u16, u16)>,
     /// The first and the last port.
     pub destination_ports: Option<(u16, u16)>,
-    /// The table.
+    /// The routes in the rule's table.
     pub routes: Vec<Route>,
 }

@@ -15,10 +15,11 @@ use rtnetlink::{Handle, IpVersion, RouteMessageBuilder};
 use crate::{Plan, Route, Rule};
 
 const MAIN_TABLE: u32 = 254;
-/// Far above the numbers that people and other programs choose.
+/// The first number of our tables: far above the numbers that people and other programs choose.
 const FIRST_TABLE: u32 = 0x6800_0000;
 const RULES_MAX: u32 = 64;
-/// Above the metrics of the kernel and of DHCP clients, so an equal route that the namespace already has stays in use.
+/// The lowest metric of our routes. It exceeds those of the kernel and of DHCP clients, so an equal route
+/// that the namespace already has stays in use.
 const FIRST_METRIC: u32 = 2000;
 /// The priority of our rules: shortly before the main table.
 const PRIORITY: u32 = 32_668;
@@ -39,7 +40,7 @@ pub(crate) async fn add(netlink: &Handle, device: u32, plan: &Plan) -> Result<()
 /// Removes our rules for devices that no longer exist.
 pub(crate) async fn remove_rules(netlink: &Handle) -> Result<()> {
     for family in [IpVersion::V4, IpVersion::V6] {
-        // A family that is off has no rules.
+        // A disabled address family has no rules.
         let rules: Vec<_> = netlink.rule().get(family).execute().try_collect().await.unwrap_or_default();
         for rule in
             rules.into_iter().filter(|rule| rule.attributes.contains(&RuleAttribute::Priority(PRIORITY)))

@@ -36,8 +36,8 @@ pub async fn dial(path: &Path) -> io::Result<Dialled> {
 /// Connects to the socket file of an endpoint that `owner` has registered, with TLS if `owner` has used TLS.
 ///
 /// # Errors
-/// If no server accepts the connection, or the server is not of the owner's user. Otherwise a user could make us
-/// call other servers with our privileges.
+/// If no server accepts the connection, or the server runs as another user than `owner`. Otherwise a user
+/// could make us call other servers with our privileges.
 pub async fn dial_descriptor(socket_file: impl AsFd, owner: &Peer) -> Result<Dialled> {
     let stream = UnixStream::connect(format!("/proc/self/fd/{}", socket_file.as_fd().as_raw_fd())).await?;
     let mut peer = Peer::identify(&stream, owner.tls_authority())?;

@@ -34,7 +34,7 @@ pub(crate) struct Allowance {
     pub(crate) descriptors: usize,
 }
 
-/// Enough for 1,000 wires, from as many programs or from one.
+/// The limits of an operator: enough for 1,000 wires, from one program or from 1,000.
 pub(crate) const OPERATOR: Allowance = Allowance { connections: 8192, calls: 4096, descriptors: 1024 };
-/// Enough for the containers of one person.
+/// The limits of other users: enough for the containers of one person.
 pub(crate) const UNPRIVILEGED: Allowance = Allowance { connections: 256, calls: 64, descriptors: 16 };

@@ -18,8 +18,9 @@ const TOKEN_HEADER: &str = "nsm-client-token";
 
 /// Checks a caller's path, and makes our segment its current and last one. Returns the end of the lease.
 ///
-/// The connection's ID becomes that of our segment. A caller repeats it in a refresh and can forge it, so check the
-/// owner of any state that it selects. A plaintext caller may omit the path, or set `expires` for a shorter lease.
+/// The connection takes the ID of our segment. A caller repeats that ID in a refresh and can forge it, so
+/// check the owner of any state that the ID selects. A plaintext caller may omit the path, or set `expires`
+/// for a shorter lease.
 ///
 /// # Errors
 /// If the path is malformed, or [`denied`] for a wrong token.
@@ -88,7 +89,7 @@ pub fn verify(server: &Peer, connection: &Connection) -> Result<SystemTime, Stat
     Ok(expiry(connection))
 }
 
-/// The earliest expiry in the path, and [`TOKEN_LIFETIME`] from now at the latest.
+/// The earliest expiry in the path, but at most [`TOKEN_LIFETIME`] from now.
 #[must_use]
 pub fn expiry(connection: &Connection) -> SystemTime {
     let segments = connection.path.iter().flat_map(|path| &path.path_segments);

@@ -1,6 +1,7 @@
 //! The process at the other end of a unix connection.
 //!
-//! The kernel names its user. A certificate must name the same user, so a stolen key alone is useless.
+//! The kernel reports the process's user. A certificate must name the same user, so a stolen key alone is
+//! useless.
 
 use std::io;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ pub struct Peer {
     pub spiffe_id: String,
     /// Its verified certificate, unless the connection is in plaintext.
     pub certificate: Option<CertificateDer<'static>>,
-    /// Whether it runs as root, as our own user or as a member of the group `hopmesh`.
+    /// Whether the process runs as root, as our own user or as a member of the group `hopmesh`.
     pub is_operator: bool,
     /// The descriptors of the connection; see [`crate::inode`].
     pub descriptors: Descriptors,
@@ -40,7 +41,7 @@ pub struct Peer {
     authority: Option<Arc<Authority>>,
 }
 
-/// The refusal of an identity or a token, with the text that NSM's programs expect.
+/// The error for a rejected identity or token, with the text that NSM's programs expect.
 #[must_use]
 pub fn denied() -> Status {
     Status::permission_denied("no sufficient privileges")
@@ -102,7 +103,7 @@ impl Peer {
         self.certificate.as_ref().and(self.authority.as_ref())
     }
 
-    /// Whether it has shown the certificate of another user.
+    /// Whether the peer has presented the certificate of another user.
     pub(crate) fn is_impostor(&self) -> bool {
         self.certificate.as_ref().is_some_and(|certificate| {
             let leaf = webpki::EndEntityCert::try_from(certificate);

@@ -36,7 +36,7 @@ impl Claims {
         Self::unverified(token)
     }
 
-    /// The claims of an unexpired token, which may be forged.
+    /// The claims of an unexpired token, without verifying its signature.
     pub(crate) fn unverified(token: &str) -> Option<Self> {
         let payload = token.split_once('.')?.1.rsplit_once('.')?.0;
         let claims: Self = serde_json::from_slice(&BASE64.decode(payload.as_bytes()).ok()?).ok()?;

@@ -134,7 +134,7 @@ pub(crate) fn ready(options: &Options, text: &str, mut json: Value) -> Result<()
 /// The private directory of this user's agents.
 pub(crate) fn directory(options: &Options) -> Result<PathBuf> {
     let mut base = options.state_dir.clone().unwrap_or("/run".into());
-    // The root of a user namespace cannot write there.
+    // The root user of a user namespace cannot write to that directory.
     if !rustix::process::geteuid().is_root() || access(&base, Access::WRITE_OK) == Err(Errno::ACCESS) {
         let path = ["RUNTIME_DIRECTORY", "XDG_RUNTIME_DIR"].into_iter().find_map(std::env::var_os);
         base = path

@@ -107,8 +107,8 @@ impl Connect {
     }
 }
 
-/// Arranges that the file gets its present content back, or is removed if it does not exist yet.
-/// Locks it until then, because a second wire would restore the servers of the first.
+/// Ensures that the file is later restored, or removed if it does not exist yet. The file stays locked until
+/// then, because a second wire would restore the servers of the first.
 fn preserve(path: &Path) -> Result<(Undo, File)> {
     let directory = path.parent().unwrap_or(path);
     let had_directory = directory.exists();

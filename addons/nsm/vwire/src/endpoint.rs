@@ -31,7 +31,7 @@ pub(crate) struct Endpoint {
     name: String,
     namespace: Namespace,
     kind: Kind,
-    /// By the manager's ID.
+    /// The wires, by the manager's ID.
     vwires: RefCell<BTreeMap<String, Vwire>>,
 }
 

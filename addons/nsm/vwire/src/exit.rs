@@ -18,7 +18,8 @@ use serde_json::Value;
 use crate::limits::UPLINK_POLL;
 use crate::namespace::{Namespace, Undo};
 
-/// Halves of the address space, which take precedence over a client's default route whatever their metric.
+/// The two halves of each address space. They take precedence over a client's default route, regardless of
+/// their metric.
 pub(crate) fn routes() -> impl Iterator<Item = IpNet> {
     ["0.0.0.0/1", "128.0.0.0/1", "::/1", "8000::/1"].into_iter().flat_map(str::parse)
 }
@@ -31,7 +32,7 @@ struct Uplink {
 }
 
 impl Uplink {
-    /// The switch that forwards this family's packets from one interface.
+    /// The sysctl that forwards this family's packets from one interface.
     fn switch(&self, interface: &str) -> String {
         let name = if self.family == "ipv4" { "forwarding" } else { "force_forwarding" };
         format!("{}/conf/{interface}/{name}", self.family)
@@ -84,7 +85,8 @@ impl Exit {
         Ok(exit)
     }
 
-    /// Follows the host's networks. Ends only with an error, because old rules may allow too much.
+    /// Keeps the rules in step with the host's networks. An error ends it, because outdated rules may allow
+    /// too much.
     pub(crate) async fn follow(mut self) -> Result<()> {
         loop {
             tokio::time::sleep(UPLINK_POLL).await;
@@ -134,7 +136,7 @@ fn uplinks(host: &Namespace) -> Result<BTreeSet<Uplink>> {
 
 /// The subnets of the host's interfaces, and the destinations of its routes without a gateway.
 fn local_prefixes(host: &Namespace) -> Result<Vec<IpNet>> {
-    // With DHCPv6, an address has the length 128 although its LAN is a /64.
+    // With DHCPv6, an address has the prefix length 128 although its LAN is a /64.
     let subnet = |info: &Value| {
         IpNet::new(info["local"].as_str()?.parse().ok()?, info["prefixlen"].as_u64()?.min(64) as u8).ok()
     };

@@ -31,7 +31,7 @@ pub(crate) struct Hops {
     labels: Map,
     /// The priority of our rules and the group of our bridges, by which they are removed at the end.
     tag: u16,
-    /// By the interface towards the client.
+    /// The pairs, by the interface towards the client.
     pairs: RefCell<BTreeMap<String, Rc<Pair>>>,
     _undo: Undo,
 }
@@ -39,7 +39,7 @@ pub(crate) struct Hops {
 struct Pair {
     next: Client,
     namespace: Namespace,
-    /// Towards the client, and towards the service.
+    /// The interface towards the client, and the one towards the service.
     interfaces: [String; 2],
     /// The indices of the interfaces, once they are joined.
     joined: RefCell<Option<[u32; 2]>>,
@@ -48,7 +48,7 @@ struct Pair {
 
 impl Hops {
     pub(crate) fn new(options: &Options, namespace: &Namespace, labels: Map) -> Result<Self> {
-        // Between the round numbers that people choose, and before the main table.
+        // The tag avoids the round priorities that people choose, and comes before the main table.
         let tag = 10_001 + u16::from_ne_bytes(sdk::random()) % 10_000 * 2;
         let mut undo = namespace.enter(|| Undo::new(&[]))?;
         undo.push(&format!(

@@ -100,7 +100,8 @@ pub(crate) fn extra<'a>(connection: &'a Connection, key: &str) -> &'a str {
     connection.context.as_ref().and_then(|context| context.extra_context.get(key)).map_or("", String::as_str)
 }
 
-/// The owner of names and addresses. It starts with the verified identity, so a false rest cannot impersonate others.
+/// The identity that owns names and addresses. It starts with the verified identity, so a forged suffix
+/// cannot impersonate other clients.
 pub(crate) fn client(request: &Connection) -> String {
     format!("{} {:.IDENTITY_MAX$}", extra(request, "hopmesh/client"), extra(request, ON_BEHALF_OF))
 }

@@ -130,7 +130,7 @@ impl Namespace {
         })
     }
 
-    /// Reads a file below `/proc/sys/net`.
+    /// Reads a boolean sysctl below `/proc/sys/net`.
     pub(crate) fn switch(&self, name: &str) -> Option<bool> {
         self.enter(|| Ok(fs::read_to_string(format!("/proc/sys/net/{name}"))?.trim() != "0")).ok()
     }
@@ -179,7 +179,7 @@ impl Namespace {
     }
 }
 
-/// Shell commands that run when this value is dropped or the agent is killed, the latest first.
+/// Shell commands that run in reverse order when this value is dropped or the agent is killed.
 ///
 /// A waiting shell collects them until its input closes. Unlike a table with nftables' `flags owner`, it can turn
 /// forwarding off before it removes the rules that restrict forwarding.
@@ -201,7 +201,7 @@ impl Undo {
         Ok(rustix::io::fcntl_setfd(self.0.stdin.as_ref().context("no pipe")?, rustix::io::FdFlags::empty())?)
     }
 
-    /// Call this before the change.
+    /// Adds a command that undoes a change. Call this before making the change.
     pub(crate) fn push(&mut self, command: &str) -> Result<()> {
         Ok(writeln!(self.0.stdin.as_mut().context("no pipe")?, "{command}")?)
     }

@@ -28,7 +28,7 @@ const LAST_HOP: (&str, &str) = ("hop", "last");
 
 /// The default IPv4 prefixes are subnets of this range, whose addresses few LANs use.
 const DEFAULT_RANGE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 128, 0, 0), 9);
-/// Room for about 4,000 clients.
+/// The length of a default prefix, which has room for about 4,000 clients.
 const DEFAULT_LENGTH: u8 = 20;
 
 /// Each wire has a route only to its client, so the reverse path proves the source address.
@@ -196,7 +196,8 @@ impl Offer {
         Ok(Kind::Routed(Addressing { pool, routes, resolver, file }))
     }
 
-    /// The default prefixes follow from the service's name, so that they are stable and rarely equal another service's.
+    /// The default prefixes are derived from the service's name, so that they are stable and rarely collide
+    /// with another service's.
     fn prefixes(&self, namespace: &Namespace) -> Vec<IpNet> {
         if !self.addresses.is_empty() {
             return self.addresses.iter().map(IpNet::trunc).collect();

@@ -130,7 +130,7 @@ impl Pool {
         &self.leases
     }
 
-    /// The leases of the client's machine, which can claim to have any user.
+    /// The leases of the client's machine. They count together, because a machine can claim any user.
     fn of_node(&self, claim: &Claim<'_>) -> impl Iterator<Item = &Lease> {
         self.leases.iter().filter(|lease| lease.client.split('/').next() == claim.client.split('/').next())
     }
@@ -189,7 +189,7 @@ impl Pool {
         self.allocate(claim, &(&self.taken - &lease.all().collect()))
     }
 
-    /// Unused leases in the order of their reuse. A client that has many loses its own first.
+    /// Unused leases in the order of their reuse. A client with many leases loses its own first.
     fn unused(&self, claim: &Claim<'_>, now: Duration) -> Vec<usize> {
         let mut counts = BTreeMap::<&str, usize>::new();
         let mut unused: Vec<_> =

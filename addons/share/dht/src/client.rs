@@ -39,7 +39,8 @@ pub enum Output {
 pub enum Event {
     /// A verified item, with a higher sequence than earlier ones of its key.
     Item(Item),
-    /// A node claims that this address has knocked. Limit the traffic that you send there.
+    /// A node claims that a visitor at this address has announced itself. Limit the traffic that you send
+    /// there.
     Visitor(SocketAddrV4),
     /// The operation has ended.
     Done {
@@ -54,7 +55,7 @@ pub enum Event {
 pub struct Client {
     pub(crate) rpc: Rpc,
     tasks: BTreeMap<Operation, Box<dyn Task>>,
-    /// Tasks with input since they last advanced.
+    /// Tasks that have received input since they last advanced.
     ready: BTreeSet<Operation>,
     operations: u64,
 }
@@ -71,7 +72,7 @@ impl Client {
         nodes.iter().for_each(|node| self.rpc.table.add_bootstrap(*node));
     }
 
-    /// Adds nodes that strangers have named. They never displace a bootstrap node.
+    /// Adds nodes from untrusted sources. They never displace a bootstrap node.
     pub fn add_hints(&mut self, nodes: &[SocketAddrV4]) {
         nodes.iter().for_each(|node| admit(&mut self.rpc.table.hints, *node));
     }
@@ -82,7 +83,8 @@ impl Client {
         self.rpc.table.alive.clone()
     }
 
-    /// Our address according to the last majority. A NAT that maps each destination separately yields none.
+    /// Our address according to the last majority vote. There is none behind a NAT that maps each destination
+    /// separately.
     #[must_use]
     pub fn reflexive(&self) -> Option<SocketAddrV4> {
         self.rpc.table.reflexive
@@ -98,7 +100,7 @@ impl Client {
         self.start(Store::item(item))
     }
 
-    /// Leaves our address in a mailbox.
+    /// Announces our address in a mailbox.
     pub fn knock(&mut self, mailbox: Id, unix_seconds: u64) -> Operation {
         self.start(mailbox::knock(mailbox, unix_seconds))
     }

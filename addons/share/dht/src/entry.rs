@@ -8,13 +8,13 @@ use minicbor::{Decode, Encode};
 use crate::limits::{NAME_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::{Item, Topic};
 
-/// The description of one service. Its text comes from a stranger.
+/// The description of one service. Its text is untrusted.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Entry {
     /// The public name. Several keys can claim it.
     #[n(0)]
     pub title: String,
-    /// The end of its validity, in Unix seconds.
+    /// The expiry time, in Unix seconds.
     #[n(1)]
     pub expires: u64,
     /// The link to the service.

@@ -41,7 +41,7 @@ impl Id {
     }
 }
 
-/// Orders nodes for one target. A node that chose its ID freely comes after all others.
+/// Orders nodes for one target. A node whose ID violates BEP 42 comes after all others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     unbound: bool,

@@ -83,7 +83,7 @@ pub(crate) struct Response {
     pub(crate) token: Option<Vec<u8>>,
     pub(crate) nodes: Vec<(Id, SocketAddrV4)>,
     pub(crate) peers: Vec<SocketAddrV4>,
-    /// Its salt is empty, because responses do not contain it.
+    /// The item's salt is empty, because responses do not contain it.
     pub(crate) item: Option<Item>,
 }
 

@@ -8,14 +8,14 @@ pub const VALUE_BYTES_MAX: usize = 996;
 pub const REPUBLISH: Duration = Duration::from_secs(10 * 60);
 /// Validity of an entry. It outlasts several failed attempts to publish, and bounds the replay of a withdrawn entry.
 pub const ENTRY_LIFETIME: Duration = Duration::from_secs(60 * 60);
-/// Size of a title or topic, so that it fits on a line, and into an item with two links.
+/// Size of a title or topic. It must fit on a line, and into an item together with two links.
 pub const NAME_BYTES_MAX: usize = 64;
 
 /// Size of a response: the largest item with 20 nodes fits.
 pub(crate) const DATAGRAM_BYTES_MAX: usize = 2048;
 /// Size of a write token. Nodes use 4 to 20 bytes, and we send it back many times.
 pub(crate) const TOKEN_BYTES_MAX: usize = 64;
-/// After this time a query is sent again and its path moves on. Most round trips on earth are shorter.
+/// After this time a query is retransmitted and its path tries the next node. Most round trips are shorter.
 pub(crate) const QUERY_SLOW: Duration = Duration::from_millis(400);
 /// Further time after which a slow query fails.
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_millis(1600);
@@ -23,18 +23,20 @@ pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_millis(1600);
 pub(crate) const RATE_WINDOW: Duration = Duration::from_secs(11);
 /// Queries to a libtorrent node in one window. Further reads fail at once.
 pub(crate) const RATE_READS_MAX: usize = 46;
-/// Writes wait from this number of queries on, which leaves room for lookups.
+/// Once a node has received this many queries in a window, writes wait. That leaves room for lookups.
 pub(crate) const RATE_WRITES_MAX: usize = 36;
 /// Nodes whose rate is tracked: more than a large search reaches in one window.
 pub(crate) const RATE_NODES_MAX: usize = 4096;
 
-/// Bootstrap nodes, and separately other nodes, that are remembered: some of them will survive a long pause.
+/// Remembered nodes, counted separately for bootstrap nodes and others. Some of them will survive a long
+/// pause.
 pub(crate) const KNOWN_NODES_MAX: usize = 32;
 /// Bootstrap nodes at which a lookup starts. They get most paths, because a liar cannot choose them.
 pub(crate) const ROOTS_BOOTSTRAP: usize = 8;
-/// Other nodes are added while fewer bootstrap nodes than this are known to answer.
+/// A lookup also starts at other nodes while fewer than this many bootstrap nodes are known to answer.
 pub(crate) const ROOTS_LEARNED: usize = 3;
-/// Recent voters on our address. The nodes of one mailbox are a majority, so polling detects a change.
+/// Recent nodes that vote on our address. The nodes of one mailbox form a majority, so polling detects a
+/// change.
 pub(crate) const VOTERS: usize = 9;
 
 /// Disjoint paths of a lookup. Each of six roots gets one per referral, so one honest root is enough.
@@ -48,7 +50,8 @@ pub(crate) const NEIGHBOURS: usize = 8;
 
 /// Nodes that the owner of a mailbox polls in turn, so that each gets a query every few seconds.
 pub(crate) const MAILBOX_NODES: usize = 6;
-/// Nodes at which a visitor knocks: more, because both sides see slightly different nodes.
+/// Nodes at which a visitor announces itself. This exceeds [`MAILBOX_NODES`], because the two sides see
+/// slightly different nodes.
 pub(crate) const KNOCK_NODES: usize = 10;
 /// Seconds after which a mailbox moves to a new infohash, and leaves stale announcements behind.
 pub(crate) const MAILBOX_SLOT_SECONDS: u64 = 30;
@@ -64,7 +67,8 @@ pub(crate) const SAMPLE: usize = 10;
 pub(crate) const PEERS_MAX: usize = 100;
 /// Interval between lookups of a mailbox, because the closest nodes change.
 pub(crate) const MAILBOX_REFRESH: Duration = Duration::from_secs(5 * 60);
-/// The same interval after half of the nodes have failed, as they do while we are offline.
+/// Interval between lookups of a mailbox after half of its nodes have failed, as they do while we are
+/// offline.
 pub(crate) const MAILBOX_RETRY: Duration = Duration::from_secs(3);
 /// A visitor in the current slot is reported again after this time, in case the first punch was lost.
 pub(crate) const VISITOR_REPEAT: Duration = Duration::from_secs(10);
@@ -85,5 +89,6 @@ pub(crate) const POINTERS_PER_SUBNET_MAX: usize = 4;
 pub const FETCHES_MAX: usize = 128;
 /// Concurrent fetches. Their responses must fit into a socket's buffer.
 pub(crate) const FETCHES_AT_ONCE: usize = 4;
-/// A search ignores a node after this many of its pointers led nowhere: more than three hosts can plant.
+/// A search ignores a node after this many of its pointers led to no item. Three hosts cannot plant that
+/// many.
 pub(crate) const MISSES_MAX: usize = 3 * POINTERS_PER_SUBNET_MAX + 1;

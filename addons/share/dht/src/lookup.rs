@@ -89,7 +89,7 @@ impl Lookup {
                     self.step(path, root, context);
                 }
             } else if path.hops.contains(&reply.node) {
-                // A late response also counts, or a slow link would get nowhere.
+                // A late response also counts. Otherwise a lookup on a slow link would make no progress.
                 self.step(path, reply.node, context);
             }
         }
@@ -97,7 +97,7 @@ impl Lookup {
         true
     }
 
-    /// A path whose root is silent moves to another root, once each root has had its time.
+    /// A path whose root is silent moves to another root, once every root has had time to answer.
     fn usable_root(&self, own: SocketAddrV4, path: usize) -> Option<SocketAddrV4> {
         let answered = |root: &SocketAddrV4| matches!(self.nodes.get(root), Some(Progress::Answered { .. }));
         if answered(&own) {

@@ -15,7 +15,7 @@ use crate::limits::{
 use crate::table::{Table, admit};
 use crate::{Event, Id, Operation, Output};
 
-/// News about a query.
+/// The progress or result of a query.
 pub(crate) struct Reply {
     pub(crate) operation: Operation,
     pub(crate) node: SocketAddrV4,
@@ -24,7 +24,7 @@ pub(crate) struct Reply {
 }
 
 pub(crate) enum Outcome {
-    /// One of the other outcomes follows.
+    /// The query is slow. Another outcome follows later.
     Slow,
     Answered(Box<Response>),
     Failed,
@@ -189,8 +189,8 @@ impl Rpc {
         true
     }
 
-    /// The `mainline` crate keeps one announcement per sender ID. Each port therefore needs its own ID, and so does
-    /// each node, or it could replace our announcements at the other nodes.
+    /// The `mainline` crate keeps one announcement per sender ID, so each port needs its own ID. The ID also
+    /// differs per node, or one node could replace our announcements at the others.
     fn sender(&self, request: &Request) -> Id {
         // libtorrent adds even a read-only writer to its routing table, unless the writer has the node's own ID. Visitors
         // would then query the owner's NAT before the punch, after which some NATs change the port.

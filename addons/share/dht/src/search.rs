@@ -37,11 +37,11 @@ pub(crate) struct Search {
 
 #[derive(Default)]
 struct Replica {
-    /// By the owner's address, with the tag as its port.
+    /// The pointers, keyed by the owner's address with the tag as its port.
     pointers: BTreeMap<SocketAddrV4, Pointer>,
     /// Queries so far, by infohash.
     samples: BTreeMap<Id, usize>,
-    /// In the order of arrival, which an owner cannot choose.
+    /// The targets in order of arrival, which an owner cannot choose.
     targets: Vec<Id>,
     /// Fetches that this replica has caused.
     turns: usize,
@@ -120,7 +120,8 @@ impl Task for Search {
         for (node, _) in self.lookup.take_replicas() {
             self.sample(node, self.list, context);
         }
-        // Half of the fetches are reserved until all lists are in, because liars may be the fastest nodes.
+        // Half of the fetches are reserved until all lists have arrived, because liars may be the fastest
+        // nodes.
         let has_lists = self.pending == 0 && self.lookup.is_done();
         while self.fetches.len() < FETCHES_AT_ONCE
             && self.started.len() < if has_lists { FETCHES_MAX } else { FETCHES_MAX / 2 }

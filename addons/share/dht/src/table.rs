@@ -13,9 +13,9 @@ use crate::limits::{KNOWN_NODES_MAX, ROOTS_BOOTSTRAP, ROOTS_LEARNED, VOTERS};
 
 #[derive(Default)]
 pub(crate) struct Table {
-    /// Nodes from the user. They stay after a failure, because we may be the one that is offline.
+    /// Nodes that the user has configured. They stay after a failure, because this host may be offline.
     bootstrap: Vec<SocketAddrV4>,
-    /// Nodes from strangers.
+    /// Nodes from untrusted sources.
     pub(crate) hints: Vec<SocketAddrV4>,
     /// Nodes that answered their last query, oldest first.
     pub(crate) alive: Vec<SocketAddrV4>,
@@ -53,7 +53,7 @@ impl Table {
         }
         self.votes.push_back((voter, vote));
         let count = self.votes.iter().filter(|(_, other)| *other == vote).count();
-        // One vote is enough only from the user's only node.
+        // A single vote is enough only if the user has configured a single node.
         let wins = 2 * count > self.votes.len() && (count > 1 || self.bootstrap == [voter]);
         (wins && self.reflexive.replace(vote) != Some(vote)).then_some(vote)
     }

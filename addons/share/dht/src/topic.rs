@@ -1,4 +1,4 @@
-//! A topic's list of entries, spelled in the port numbers of announcements.
+//! A topic's list of entries, encoded in the port numbers of announcements.
 //!
 //! An entry's target has 160 bits. The first 16 are its *tag*, which the owner announces in the topic's list. The
 //! others are its *pointer*: twelve ports under an infohash of that tag, each with a position and twelve bits.

@@ -15,7 +15,7 @@ use crate::token::Token;
 pub struct Certificate {
     /// The domain, in lower case.
     pub domain: String,
-    /// Whether it is valid for all names directly below the domain.
+    /// Whether the certificate is valid for all names directly below the domain.
     pub is_wildcard: bool,
     pub(crate) acceptor: TlsAcceptor,
     leaf: CertificateDer<'static>,
@@ -27,10 +27,10 @@ pub enum CertificateError {
     /// The certificate or the key is missing.
     #[error("the files must contain a certificate and its private key in PEM format")]
     Incomplete,
-    /// It is for other names.
+    /// The certificate is for other names.
     #[error("the certificate is not valid for {0}: get one for this domain")]
     OtherDomain(String),
-    /// It is damaged, or has another key.
+    /// The certificate is damaged, or does not match the key.
     #[error("the certificate is damaged or does not belong to the key")]
     Unusable(#[from] rustls::Error),
 }
@@ -59,7 +59,7 @@ impl Certificate {
         Ok(Self { domain: domain.to_ascii_lowercase(), is_wildcard, acceptor: Arc::new(config).into(), leaf })
     }
 
-    /// Whether its last day has passed.
+    /// Whether the certificate has expired.
     #[must_use]
     pub fn is_expired(&self) -> bool {
         // The verifier checks the dates before it looks for an issuer.

@@ -18,7 +18,7 @@ use crate::token::Token;
 use crate::tunnel::Tunnel;
 use crate::{Certificate, Secret};
 
-/// The addresses that one customer of a provider may have.
+/// The address block that one customer of an ISP may have.
 const CUSTOMER: BlockSize = BlockSize::new(32, 48);
 
 /// The public side of all shares at one domain.

@@ -13,7 +13,8 @@ const COOKIE_NAME: &str = "__Host-hopmesh";
 /// Headers that apply to one connection (RFC 9110, section 7.6.1). hyper handles `Transfer-Encoding` itself.
 const HOP_BY_HOP: [&str; 6] =
     ["connection", "keep-alive", "proxy-authorization", "proxy-connection", "te", "upgrade"];
-/// Headers with which one share would change the domain for all later ones, or receive reports with their links.
+/// Headers that would let one share change the domain for all later shares, or receive reports that contain
+/// their links.
 const DOMAIN_WIDE: [&str; 4] = ["alt-svc", "nel", "report-to", "strict-transport-security"];
 
 /// The share that a browser has opened, and a random ID of that browser.
@@ -101,7 +102,8 @@ fn is_ours(cookie: &[u8]) -> bool {
     cookie.starts_with(COOKIE_NAME.as_bytes())
 }
 
-/// Keeps only upgrades to WebSocket. After one to HTTP/2, requests would pass without being rewritten.
+/// Removes hop-by-hop headers, except for upgrades to WebSocket. After an upgrade to HTTP/2, requests would
+/// bypass rewriting.
 fn remove_hop_by_hop(headers: &mut HeaderMap) {
     let upgrade = headers.remove(UPGRADE).filter(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket"));
     for name in HOP_BY_HOP {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-/// Connections of all browsers. With their buffers, those of strangers need at most 150 MB.
+/// Connections of all browsers. Unauthenticated connections need at most 150 MB with their buffers.
 pub(crate) const CONNECTIONS_MAX: usize = 1024;
-/// Connections from one IPv4 address or IPv6 /48. A browser opens six, and a class shares one address.
+/// Connections from one IPv4 address or IPv6 /48. A browser opens six, and a school class shares one address.
 pub(crate) const PREFIX_CONNECTIONS_MAX: usize = 128;
 /// Time for the TLS handshake, and then for the head of each request. It also ends idle connections.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -24,11 +24,12 @@ const HEADERS: [(&str, &str); 6] = [
     ("referrer-policy", "no-referrer"),
     ("x-robots-tag", "noindex"),
     ("x-frame-options", "DENY"),
-    // A stranger gets one request for each connection.
+    // An unauthenticated client gets one request per connection.
     ("connection", "close"),
 ];
 
-/// Exchanges the link for a cookie. This takes a click, so that previews in chats and mail scanners use nothing up.
+/// Exchanges the link for a cookie. This takes a click, so that chat previews and mail scanners do not count
+/// as uses.
 pub(crate) fn entrance(share: Token, request: &Request<Incoming>) -> Reply {
     let old = Cookie::find(request.headers());
     let is_from_our_page = request.headers().get("sec-fetch-site").is_none_or(|site| site == "same-origin");

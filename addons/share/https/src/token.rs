@@ -7,7 +7,7 @@ use ring::digest::{SHA256, digest};
 /// The start of the path of a link.
 pub(crate) const ENTRANCE: &str = "/.hopmesh/";
 
-/// Proves to a gateway that a tunnel belongs to a URL. A member who knows only the URL cannot take it over.
+/// Proves to a gateway that a tunnel belongs to a URL. A member that knows only the URL cannot take it over.
 #[derive(Clone, Copy)]
 pub struct Secret(pub [u8; 16]);
 

@@ -29,7 +29,7 @@ const BROWSER: &str = "hopmesh-browser";
 /// A visitor, as the gateway reports it.
 #[derive(Debug, Clone, Copy)]
 pub struct Browser {
-    /// The same for all connections with one cookie, and different in each share.
+    /// An ID that is the same for all connections with one cookie, and differs between shares.
     pub id: [u8; 16],
     /// Its address on the internet.
     pub address: IpAddr,
@@ -106,7 +106,8 @@ async fn accept<T: 'static>(
     Ok(())
 }
 
-/// Ends when the gateway closes the stream, even if the service ignores that. Otherwise browsers could pile up sockets.
+/// Ends when the gateway closes the stream, even if the service ignores the close. Otherwise browsers could
+/// accumulate sockets.
 async fn carry(request: Request<Incoming>, mut service: TcpStream) -> io::Result<u64> {
     let stream = TokioIo::new(upgrade::on(request).await.map_err(io::Error::other)?);
     let ((mut from_gateway, mut to_gateway), (mut from_service, mut to_service)) =
@@ -136,7 +137,7 @@ pub(crate) struct Tunnel {
 }
 
 impl Tunnel {
-    /// Also returns the future that drives the tunnel until it ends.
+    /// Creates a tunnel, and the future that drives it until it ends.
     pub(crate) async fn new(
         stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
     ) -> hyper::Result<(Self, impl Future<Output = ()>)> {

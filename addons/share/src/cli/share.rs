@@ -129,7 +129,7 @@ impl Create {
     }
 }
 
-/// Only operators may ask the node for this, so the agent cannot.
+/// The command queries the node itself, because the query needs an operator and the agent is not one.
 async fn node_uses_dht(options: &Options) -> Option<bool> {
     let client = api::connect(&options.daemon_socket()).await.ok()?;
     Some(client.diagnosis().netcheck(api::NetcheckRequest::default()).await.ok()?.into_inner().dht?.enabled)

@@ -1,4 +1,5 @@
-//! A user's memory of the directory. Like SSH's known hosts, a title belongs to the first key that the user opened.
+//! The directory keys that a user knows. As with SSH's known hosts, a title belongs to the first key that the
+//! user opened.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -127,12 +128,12 @@ impl Known {
     }
 }
 
-/// The first 120 bits of a key, which are too many to imitate.
+/// The first 120 bits of a key, which is too many to forge.
 pub(super) fn fingerprint(key: &[u8; 32]) -> String {
     BASE32_NOPAD.encode(&key[..15]).to_ascii_lowercase()
 }
 
-/// Case, spaces and punctuation do not make a title new, unless it has only symbols.
+/// Normalises a title by ignoring case, spaces and punctuation, unless the title has only symbols.
 fn normalise(title: &str) -> String {
     let letters = title.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "");
     if letters.is_empty() { title.to_owned() } else { letters }

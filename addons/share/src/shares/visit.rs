@@ -19,7 +19,8 @@ use crate::store::{VisitEntry, Way};
 /// An admitted visitor. The log shows it as connected until this is dropped.
 pub(crate) struct Visit {
     pub(crate) shared: Rc<Shared>,
-    /// The visitor's address as the service sees it. A mesh address would lend it the identity of this node.
+    /// The visitor's address as the service sees it. A mesh address would give the visitor this node's
+    /// identity.
     pub(crate) source: Ipv4Addr,
     visitor: String,
     address: IpAddr,
@@ -42,7 +43,8 @@ pub(crate) enum Refusal {
     Unknown,
 }
 
-/// Limits the sockets to services. Without a free file, the agent could neither accept nor store a `share stop`.
+/// Limits the sockets to services. Without a free file descriptor, the agent could neither accept nor store a
+/// `share stop`.
 pub(super) struct Sockets {
     total: Quota<()>,
     by_share: Quota<String>,
@@ -53,7 +55,7 @@ pub(super) struct Sockets {
 pub(crate) type SocketPermit = [Permit; 3];
 
 impl Shares {
-    /// Admits and logs a visitor that has proved its right. Equal values of `visitor` are one use.
+    /// Admits and logs an authenticated visitor. Equal values of `visitor` count as one use.
     pub(crate) fn admit(
         &self,
         shared: &Rc<Shared>,
@@ -103,7 +105,7 @@ impl Shares {
         Ok(visit)
     }
 
-    /// A use is on disk before the visitor is admitted, so that a crash cannot return it.
+    /// Counts a use. It is on disk before the visitor is admitted, so that a crash cannot undo it.
     fn count_use(&self, shared: &Shared, visitor: [u8; 16]) -> Result<(), Refusal> {
         let Some(maximum) = shared.share.uses_max else { return Ok(()) };
         let users = || std::cell::RefMut::map(shared.history.borrow_mut(), |history| &mut history.users);
@@ -122,7 +124,8 @@ impl Shares {
     }
 }
 
-/// Removes the oldest ended visit of the subscriber that has the most, so that one visitor cannot erase the others.
+/// Removes the oldest ended visit of the subscriber with the most visits, so that one visitor cannot erase
+/// the others.
 fn shorten(visits: &mut Vec<VisitEntry>) {
     let mut by_source = BTreeMap::<_, Vec<_>>::new();
     for (index, entry) in visits.iter().enumerate().filter(|(_, entry)| entry.connections == 0) {

@@ -147,7 +147,8 @@ async fn deliver(options: &Options, content: &str) -> Result<bool> {
     Ok(is_running)
 }
 
-/// Writes in a thread with the agent's user. Root would follow links that a compromised agent has put there.
+/// Writes the file in a thread that runs as the agent's user. Root would follow links that a compromised
+/// agent has planted.
 fn write_as_owner(directory: &Path, content: &str) -> io::Result<()> {
     // The directory itself may be such a link. Only root may choose its target.
     let entry = directory.symlink_metadata()?;

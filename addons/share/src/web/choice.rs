@@ -1,7 +1,8 @@
 //! Chooses the gateway for a new link, or explains why there is none.
 //!
-//! A gateway sees the traffic and can use the service, and any member can announce any domain. So the agent chooses
-//! only this machine or an admin by itself, and another member only if it alone has the domain that the user names.
+//! A gateway sees the traffic and can use the service, and any member can announce any domain. So by default
+//! the agent chooses only this machine or an admin. It chooses another member only if the user names a domain
+//! that this member alone announces.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -73,7 +74,7 @@ async fn choose(agent: &Agent, wanted: Option<&str>) -> Result<Candidate> {
     }
 }
 
-/// This machine comes first.
+/// The members that announce a domain, with this machine first.
 fn candidates(agent: &Agent) -> Vec<Candidate> {
     let own = |domain| Candidate { name: THIS_MACHINE.into(), id: agent.node.id.clone(), domain };
     let parse = |record: &api::Record| {

@@ -66,7 +66,8 @@ async fn register(agent: &Rc<Agent>, link: &WebLink) -> Result<Box<dyn Stream>> 
     Ok(stream)
 }
 
-/// Connects to the gateway with this node ID, and reads its offer. An error calls the gateway "it".
+/// Connects to the gateway with this node ID, and reads its offer. Error messages refer to the gateway as
+/// "it".
 pub(super) async fn connect(agent: &Rc<Agent>, gateway: &str) -> Result<(Box<dyn Stream>, Offer)> {
     let greet = async {
         let mut stream: Box<dyn Stream> = if gateway == agent.node.id {

@@ -58,7 +58,7 @@ impl Client {
 
     /// The current members.
     pub(crate) async fn members(&mut self) -> Result<Vec<Entry>> {
-        // etcd 3.4 answers from the member's own state, which a read brings up to date.
+        // etcd 3.4 answers from the member's local state. A quorum read brings that state up to date first.
         self.read("/hopmesh").await?;
         Ok(Vec::deserialize(&self.call("cluster/member/list", json!({})).await?["members"])?)
     }
@@ -68,7 +68,7 @@ impl Client {
         self.call("kv/range", json!({ "key": BASE64.encode(key.as_bytes()) })).await
     }
 
-    /// Sends one request. After an error, it may still take effect.
+    /// Sends one request. A request that returns an error may still take effect.
     pub(crate) async fn call(&mut self, path: &str, body: Value) -> Result<Value> {
         let exchange = async {
             let request =

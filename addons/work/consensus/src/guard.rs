@@ -22,7 +22,7 @@ use crate::{member, now_ms, owner};
 pub struct Seat {
     /// The name of the workload, such as `db` or `db-etcd`.
     pub workload: String,
-    /// The slot.
+    /// The number of the slot.
     pub ordinal: u32,
     /// The head of the workload, or of its [`owner`].
     pub head: Head,
@@ -38,7 +38,7 @@ pub struct Seat {
     pub disk: u64,
     /// The state directory in which `disk` is stored.
     pub directory: PathBuf,
-    /// Lists the members with their addresses. One that asks for a successor has the phase `Stopping`.
+    /// Lists the members with their addresses. A member that needs a successor is in the phase `Stopping`.
     pub state: watch::Receiver<State>,
 }
 
@@ -51,7 +51,7 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// Does not connect yet.
+    /// Creates a guard without connecting to etcd.
     pub fn new(seat: Seat) -> Self {
         Self { lock: Lock::new(&format!("slots/{}", seat.ordinal), &seat), seat, client: None }
     }
@@ -91,7 +91,8 @@ impl Guard {
         }
     }
 
-    /// Lets a successor start at once. Call this only after the pod's processes have ended.
+    /// Releases the lock, so that a successor can start at once. Call this only after the pod's processes
+    /// have ended.
     pub async fn release(&mut self) {
         if let Some(mut client) = self.client.take() {
             self.lock.release(&mut client).await;
@@ -142,7 +143,7 @@ impl Seat {
         format!("http://{ordinal}.{}{SUFFIX}.{}:{CLIENT_PORT}", owner(&self.workload), self.domain)
     }
 
-    /// The URL of a member for other members. It names a pod on one machine, whatever its address and health.
+    /// The peer URL of a member. It names a pod on one machine, regardless of the pod's address and health.
     pub(crate) fn peer_url(&self, ordinal: u32, node_name: &str) -> String {
         format!("http://{}-{ordinal}.{node_name}.{}:{PEER_PORT}", self.workload, self.domain)
     }

@@ -1,7 +1,8 @@
 //! The etcd of a workload, and the locks of exclusive work.
 //!
-//! The members are the replicas of a derived workload, [`members`], so placement finds their machines. A slot only entitles a machine to
-//! ask: etcd alone decides who is a member and who has a lock. Each pod has a [`Guard`], which delays its start until etcd agrees.
+//! The members are the replicas of a derived workload, [`members`], so placement chooses their machines. A
+//! slot only lets a machine apply: etcd alone decides on membership and locks. Each pod has a [`Guard`],
+//! which delays the pod's start until etcd agrees.
 //!
 //! An etcd must never be founded twice, because two of them would grant the same lock. `member.rs` has the rules.
 

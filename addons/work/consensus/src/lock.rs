@@ -11,7 +11,7 @@ use crate::{Seat, now_ms};
 /// A key in etcd that belongs to at most one machine.
 pub(crate) struct Lock {
     key: String,
-    /// The value, in base64. By it, an agent that has restarted recognises its lock.
+    /// The key's value, in base64. A restarted agent recognises its lock by this value.
     owner: String,
     lease: Option<Value>,
     state: work_placement::Lock,

@@ -1,7 +1,9 @@
 //! The life of one member. Three rules prevent a second etcd:
 //!
-//! 1. Only the founders in the head start a new one, and only with the disk that they had then. They need a majority of each other.
-//! 2. A member that has answered never starts without its data again. The agent stores that fact, and `member.sh` enforces it.
+//! 1. Only the founders listed in the head start a new etcd, and only with their original disk. A majority of
+//!    them must take part.
+//! 2. Once a member has answered, it never starts without its data. The agent stores that fact, and
+//!    `member.sh` enforces it.
 //! 3. Every other member is added by a quorum (`repair.rs`), with a new ID and a new data directory.
 
 use std::fs;
@@ -25,7 +27,7 @@ struct Membership {
     id: Option<String>,
     /// Its peer URL.
     url: String,
-    /// The peer URLs of all members when it was created.
+    /// The peer URLs of all members at the time this member was created.
     peers: Vec<String>,
     stage: Stage,
 }
@@ -65,7 +67,8 @@ pub(crate) async fn admit(seat: &Seat, repair: &mut Repair) -> Result<Vec<(&'sta
     ])
 }
 
-/// Returns when a quorum no longer lists the member. It removes a member that stays silent while the others have a quorum.
+/// Returns when a quorum no longer lists the member. Removes the member if it stays silent while the others
+/// have a quorum.
 pub(crate) async fn supervise(seat: &Seat) -> String {
     let (url, mut repair, mut excused_ms) = (seat.own_url(), Repair::new(seat), now_ms());
     loop {
@@ -143,7 +146,7 @@ mod tests {
 
     use super::*;
 
-    /// The environment of a founder that reaches no other member, if it may start.
+    /// The environment of a founder that reaches no other member, or `None` if the founder must not start.
     async fn start(seat: &Seat) -> Option<BTreeMap<&'static str, String>> {
         admit(seat, &mut Repair::new(seat)).await.ok().map(BTreeMap::from_iter)
     }

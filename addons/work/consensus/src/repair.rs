@@ -77,7 +77,7 @@ impl Repair {
         Ok(client)
     }
 
-    /// Makes one change while no other machine can.
+    /// Makes one membership change under a lock that excludes other machines.
     async fn change<T>(
         &mut self,
         client: &mut Client,

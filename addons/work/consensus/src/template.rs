@@ -33,7 +33,7 @@ const SETTINGS: [(&str, &str); 13] = [
     ("ETCD_QUOTA_BACKEND_BYTES", "134217728"),
     ("ETCD_LOGGER", "zap"),
     ("ETCD_LOG_LEVEL", "warn"),
-    // etcd 3.4 refuses to start on this architecture without it.
+    // etcd 3.4 refuses to start on arm64 without this setting.
     ("ETCD_UNSUPPORTED_ARCH", "arm64"),
 ];
 

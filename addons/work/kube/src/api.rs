@@ -14,7 +14,8 @@ use crate::{attach, discovery, read};
 pub(crate) struct Api<C> {
     pub(crate) cluster: Rc<C>,
     pub(crate) store: Rc<Store>,
-    /// Held from reading an object to writing it, so that concurrent requests to this node lose no change.
+    /// Held between reading an object and writing it, so that concurrent requests to this node lose no
+    /// change.
     pub(crate) writing: Mutex<()>,
 }
 

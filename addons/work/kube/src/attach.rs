@@ -81,7 +81,7 @@ pub(crate) async fn exec(cluster: &impl Cluster, replica: &Replica, request: &Re
 /// Returns the status of the command, or `None` if the client leaves first.
 async fn relay(socket: &mut Socket, process: Stream, has_input: bool) -> Option<Value> {
     let ((sink, mut messages), (reader, mut writer)) = (socket.split(), tokio::io::split(process));
-    // A write fails when the command has ended. Its last output is still to be read.
+    // A write fails once the command has ended, but the command's last output must still be read.
     let input = async {
         if !has_input {
             let _ended = Frame::Input(Vec::new()).write(&mut writer).await;

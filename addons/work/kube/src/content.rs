@@ -1,4 +1,4 @@
-//! Converts a Kubernetes object to its effect.
+//! Converts a Kubernetes object to the `Content` that Hopmesh acts on.
 
 use std::str::FromStr;
 

@@ -63,7 +63,8 @@ fn with_subresources(resource: Resource) -> Vec<Value> {
     if resource.is_scalable() {
         entries.push(subresource("autoscaling", "Scale", &["get", "patch", "update"]));
     } else if resource == Resource::Pod {
-        // Without this, `kubectl drain` would restart the pods where they are, and report success.
+        // Without this subresource, `kubectl drain` would restart the pods on the same machine and report
+        // success.
         entries.push(subresource("policy", "Eviction", &["create"]));
     }
     entries

@@ -11,8 +11,8 @@ use crate::limits::GRACE_DEFAULT_S;
 use crate::resource::{Id, Resource};
 use crate::schema::{self, Warnings};
 
-/// Returns the object that kubectl has sent only if it has the effect of the content. Otherwise a member could show
-/// one program and run another.
+/// Returns the object that kubectl sent only if it matches the manifest's content. Otherwise a member could
+/// show one program and run another.
 pub(crate) fn object(key: &Key, Manifest { content, kubernetes }: &Manifest) -> (Id, Value) {
     let mut sent = kubernetes.as_ref().map(|state| state["object"].clone()).unwrap_or_default();
     let resource = match key.kind {
@@ -132,7 +132,7 @@ fn workload_spec(id: &Id, Workload { replicas, template, selector, .. }: &Worklo
     .compact()
 }
 
-/// Adds the volumes for its imported files.
+/// Converts a container, and adds the volumes for its imported files to `volumes`.
 fn container(container: &Container, volumes: &mut Vec<Value>) -> Value {
     let mut variables: Vec<_> =
         container.environment.iter().map(|(name, value)| json!({"name": name, "value": value})).collect();

@@ -63,7 +63,8 @@ impl<C: Cluster> Server<C> {
         self.api.answer(&path, &request).await
     }
 
-    /// Returns the path after the secret. Web pages are refused even with it, since kubectl prints it in some errors.
+    /// Returns the path after the secret. Requests from web pages are refused even with the secret, because
+    /// kubectl prints it in some errors.
     fn authenticate<'a>(&self, request: &'a Request) -> Result<&'a str> {
         let is_local = matches!(request.header(HOST).split(':').next(), Some("127.0.0.1" | "localhost"));
         if !is_local || request.head.headers.contains_key(ORIGIN) {
@@ -81,7 +82,7 @@ impl<C: Cluster> Server<C> {
 pub(crate) struct Request {
     pub(crate) head: Parts,
     pub(crate) body: Bytes,
-    /// A WebSocket keeps this, so that it still counts as a connection.
+    /// A WebSocket keeps this permit, so that it still counts as a connection.
     pub(crate) permit: Rc<Permit>,
 }
 

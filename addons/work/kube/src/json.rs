@@ -11,9 +11,9 @@ pub(crate) trait Json {
     fn fields(&self) -> impl Iterator<Item = (&String, &Value)>;
     fn labels(&self) -> Labels;
     fn is_blank(&self) -> bool;
-    /// Creates the objects on the way. `null` removes the field.
+    /// Sets a field, creating missing parent objects. `null` removes the field.
     fn set(&mut self, path: &str, value: impl Into<Value>);
-    /// Without the fields that are blank.
+    /// Returns the value without its blank fields.
     fn compact(self) -> Value;
 }
 
@@ -64,7 +64,7 @@ impl Json for Value {
     }
 }
 
-/// The levels of objects and lists.
+/// The nesting depth of objects and lists.
 pub(crate) fn depth(value: &Value) -> usize {
     let children = value.fields().map(|(_, child)| child).chain(value.items());
     children.map(|child| 1 + depth(child)).max().unwrap_or(0)

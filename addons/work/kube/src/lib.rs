@@ -7,7 +7,8 @@
 //!              └─ attach ◀─▶ Cluster::attach
 //! ```
 //!
-//! All lasting state is in the manifests, so every node gives the same answers. Only resource versions are local.
+//! All persistent state is in the manifests, so every node gives the same answers. Only resource versions are
+//! local.
 
 mod api;
 mod attach;

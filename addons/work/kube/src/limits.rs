@@ -12,7 +12,8 @@ pub(crate) const BODY_MAX: usize = 1 << 20;
 pub(crate) const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time until the head of a response. kubectl itself would wait for ever.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// Changes that a watch can be behind: a few for each replica of a large workload. After that, the client lists again.
+/// Changes by which a watch may lag: a few for each replica of a large workload. A client that lags further
+/// must list again.
 pub(crate) const HISTORY_MAX: usize = 1024;
 /// Field managers of one object. The manifest holds a configuration for each.
 pub(crate) const MANAGERS_MAX: usize = 8;

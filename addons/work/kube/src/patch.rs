@@ -41,7 +41,7 @@ fn operate(object: &mut Value, operation: &Value) -> Option<()> {
     json_patch::patch_unsafe(object, &[operation]).ok()
 }
 
-/// `field` is the name under which `object` is stored.
+/// Applies a strategic merge patch. `field` is the name under which `object` is stored.
 fn merge_strategically(object: &mut Value, patch: &Value, field: &str) {
     if patch.is_array() && !merge_keys(field).is_empty() {
         *object = merge_lists(object.items(), patch.items(), field);
@@ -147,7 +147,8 @@ fn conflict(live: &Value, theirs: &Value, ours: &Value, field: &str) -> Option<S
     }
 }
 
-/// Removes the parts of `previous` that none of `wanted` has. Returns whether `live` itself stays.
+/// Removes from `live` the fields of `previous` that no entry of `wanted` has. Returns whether `live` itself
+/// stays.
 fn prune(live: &mut Value, previous: &Value, wanted: &[&Value], field: &str) -> bool {
     let is_wanted = |wanted: &[&Value]| wanted.iter().any(|value| !value.is_null());
     if previous.is_null() {
@@ -173,7 +174,7 @@ fn prune(live: &mut Value, previous: &Value, wanted: &[&Value], field: &str) -> 
     is_wanted(wanted) || !live.is_blank()
 }
 
-/// Makes in `base` the changes that lead from `old` to `new`.
+/// Applies the difference between `old` and `new` to `base`.
 pub(crate) fn rebase(base: &Value, old: &Value, new: &Value, field: &str) -> Value {
     if old == new {
         base.clone()

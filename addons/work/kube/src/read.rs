@@ -109,7 +109,7 @@ impl Query {
             && self.fields.matches(|path| object.at(path).text().into())
     }
 
-    /// An object that starts or ceases to match counts as added or deleted.
+    /// An object that starts or stops matching counts as added or deleted.
     fn event(&self, change: Change, version: u64) -> Option<Bytes> {
         let (kind, entry) =
             match [change.old, change.new].map(|entry| entry.filter(|entry| self.matches(entry))) {

@@ -10,7 +10,7 @@ use crate::limits::NAME_MAX;
 use crate::status::{Result, Status};
 
 pub(crate) const DEFAULT_NAMESPACE: &str = "default";
-/// Between the name and the namespace in a key.
+/// Separates the name from the namespace in a key.
 const SEPARATOR: &str = "--";
 
 /// Each variant is named after its `kind`.
@@ -82,7 +82,7 @@ impl Resource {
         format!("{}/v1", self.group()).trim_start_matches('/').to_owned()
     }
 
-    /// The path of its group.
+    /// The URL path of the resource's API group.
     pub(crate) fn root(self) -> String {
         format!("{}/{}", if self.group().is_empty() { "api" } else { "apis" }, self.api_version())
     }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::json::Json;
 use crate::status::{Result, Status};
 
-/// Sentences that kubectl prints although the request succeeds.
+/// Warnings that kubectl prints although the request succeeds.
 pub(crate) type Warnings = BTreeSet<String>;
 
 pub(crate) struct Field {
@@ -34,7 +34,7 @@ static MESSAGES: LazyLock<BTreeMap<&str, Vec<Field>>> = LazyLock::new(|| {
     messages
 });
 
-/// Empty unless the shape is a message.
+/// The fields of a shape. The list is empty unless the shape is a message.
 pub(crate) fn fields(shape: &str) -> &'static [Field] {
     MESSAGES.get(shape).map_or(&[], Vec::as_slice)
 }

@@ -23,7 +23,7 @@ pub(crate) struct Store(RefCell<Cache>);
 struct Cache {
     state: watch::Receiver<State>,
     entries: BTreeMap<Id, Rc<Entry>>,
-    /// Each change has the next version, and the last one has `version`.
+    /// Versions are consecutive, and the last change has `version`.
     history: VecDeque<Change>,
     version: u64,
 }
@@ -37,7 +37,7 @@ pub(crate) struct Change {
 impl Store {
     pub(crate) fn new(mut state: watch::Receiver<State>) -> Self {
         state.mark_changed();
-        // This exceeds the versions of earlier runs.
+        // The current time in microseconds exceeds all versions of earlier runs.
         let version = sdk::unix_time().as_micros().try_into().unwrap_or_default();
         Self(RefCell::new(Cache { state, entries: BTreeMap::new(), history: VecDeque::new(), version }))
     }

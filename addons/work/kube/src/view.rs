@@ -16,9 +16,9 @@ use crate::status::{Result, Status};
 pub(crate) struct Entry {
     pub(crate) id: Id,
     pub(crate) object: Value,
-    /// 0 if it is unknown.
+    /// The creation time, or 0 if it is unknown.
     pub(crate) created_unix: u64,
-    /// Set for a pod.
+    /// Present only for a pod.
     pub(crate) replica: Option<Replica>,
 }
 
@@ -82,7 +82,7 @@ pub(crate) fn entries(state: &State) -> BTreeMap<Id, Entry> {
     implied.extend(namespaces.filter(|name| !name.is_empty()).map(|name| {
         Entry::new(Id::new(Resource::Namespace, "", name), json!({"status": {"phase": "Active"}}), (0, 0), 0)
     }));
-    // A stored object replaces another one of its name.
+    // A stored object replaces an implied or derived object with the same name.
     [implied, derived, entries].into_iter().flatten().map(|entry| (entry.id.clone(), entry)).collect()
 }
 
@@ -98,7 +98,8 @@ pub(crate) fn reason(phase: Phase) -> &'static str {
     }
 }
 
-/// The labels of a machine that kubectl cannot change. Its offer also lists those that kubectl has added.
+/// The labels of a machine that kubectl cannot change. The machine's offer also lists the labels that kubectl
+/// has added.
 pub(crate) fn own_labels(machine: &Machine, state: &State) -> Labels {
     let mut own = machine.offer.clone().unwrap_or_default().labels;
     let settings = state.objects.get(&Key { kind: Kind::Node, name: machine.name.clone() });
@@ -109,7 +110,7 @@ pub(crate) fn own_labels(machine: &Machine, state: &State) -> Labels {
     own
 }
 
-/// Of two replicas in one slot, the higher one is shown.
+/// If a slot has two replicas, the one with the higher rank is shown.
 fn rank(replica: &&Replica) -> (bool, bool, bool) {
     (
         replica.phase == Phase::Ready,

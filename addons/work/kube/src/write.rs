@@ -91,7 +91,8 @@ impl<C: Cluster> Api<C> {
         Ok(http::json(&entry.object))
     }
 
-    /// Waits for the replacement. kubectl would wait for ever if it appeared between two of its own requests.
+    /// Restarts a pod and waits for its replacement. kubectl would wait for ever if the replacement appeared
+    /// between two of its requests.
     async fn restart(&self, pod: &Entry) -> Result<()> {
         let mut state = self.cluster.state();
         self.cluster.restart(pod.placed()?).await?;
@@ -121,7 +122,7 @@ impl<C: Cluster> Api<C> {
         if let Some(previous) = &previous {
             content = keep_other_settings(&key, previous, content, &mut warnings)?;
         }
-        // The content has these values.
+        // The manifest's content already holds these values.
         ["data", "binaryData", "stringData"].into_iter().for_each(|field| object.set(field, ()));
         let kubernetes = json!({"object": object, "managers": managers}).compact();
         if depth(&kubernetes) > DEPTH_MAX {
@@ -146,7 +147,7 @@ impl<C: Cluster> Api<C> {
         } else if id.resource.is_namespaced() {
             self.store.get(&Id::new(Resource::Namespace, "", &id.namespace))?;
         }
-        // Deployments, StatefulSets and bare pods share their names.
+        // Deployments, StatefulSets and bare pods share one set of names.
         let key = id.key()?;
         let stored = self.manifest(&key).map(|manifest| export::object(&key, &manifest).0);
         match stored.or(self.store.get(id).ok().map(|_| id.clone())) {

@@ -27,13 +27,13 @@ pub trait Cluster {
 /// A failure, with a sentence that says what to do.
 #[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]
 pub enum Error {
-    /// The request would fail at any time.
+    /// The request is invalid, so a retry cannot succeed.
     #[error("{0}")]
     Invalid(String),
-    /// The access policy forbids it.
+    /// The access policy forbids the request.
     #[error("{0}")]
     Forbidden(String),
-    /// It may succeed later.
+    /// The request may succeed later.
     #[error("{0}")]
     Unavailable(String),
 }
@@ -43,7 +43,8 @@ pub enum Error {
 pub struct State {
     /// The objects that are not deleted, and whose manifests have arrived.
     pub objects: BTreeMap<Key, Object>,
-    /// By workload and ordinal. A slot without a holder has one without a node. A slot may briefly have two.
+    /// Sorted by workload and ordinal. A vacant slot has one replica without a node. A slot may briefly have
+    /// two replicas.
     pub replicas: Vec<Replica>,
     /// The machines that run an agent, by name.
     pub machines: Vec<Machine>,
@@ -56,9 +57,9 @@ pub struct Object {
     pub manifest: Manifest,
     /// Grows with each change.
     pub generation: u64,
-    /// Random. It changes only if the object is deleted and created again.
+    /// A random ID. It changes only if the object is deleted and created again.
     pub uid: u64,
-    /// When it was created.
+    /// The object's creation time.
     pub created_unix: u64,
     /// The name of the node that has signed this version.
     pub author: String,
@@ -75,15 +76,15 @@ pub struct Replica {
     pub node: Option<String>,
     /// Its state.
     pub phase: Phase,
-    /// Whether it runs the current template.
+    /// Whether the replica runs the current template.
     pub is_current: bool,
     /// Its mesh addresses, IPv4 first.
     pub addresses: Vec<IpAddr>,
-    /// When it was created.
+    /// The replica's creation time.
     pub started_unix: u64,
-    /// How often its processes have ended.
+    /// How often the replica's processes have ended.
     pub restarts: u32,
-    /// Why it is not ready, as a sentence.
+    /// Why the replica is not ready, as a sentence.
     pub problem: Option<String>,
 }
 
@@ -91,18 +92,18 @@ pub struct Replica {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Phase {
-    /// It has no machine yet.
+    /// The replica has no machine yet.
     #[default]
     Pending,
-    /// It is not healthy yet.
+    /// The replica is not healthy yet.
     Starting,
-    /// It runs and is healthy.
+    /// The replica runs and is healthy.
     Ready,
-    /// It cannot start, or keeps ending.
+    /// The replica cannot start, or keeps exiting.
     Failing,
-    /// It is no longer wanted.
+    /// The replica is no longer wanted.
     Stopping,
-    /// Its machine is silent, and still has the slot.
+    /// The replica's machine is silent, but still holds the slot.
     Lost,
 }
 
@@ -115,23 +116,23 @@ pub struct Machine {
     pub id: NodeId,
     /// Its mesh addresses, IPv4 first.
     pub addresses: Vec<IpAddr>,
-    /// Absent if it runs no workloads.
+    /// Absent if the machine runs no workloads.
     pub offer: Option<Offer>,
-    /// Whether it renews its lease.
+    /// Whether the machine renews its lease.
     pub is_alive: bool,
 }
 
 /// The share of a machine that its owner contributes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
-    /// For all replicas together.
+    /// Memory for all replicas together.
     pub memory_bytes: u64,
-    /// The same, in thousandths of a core.
+    /// CPU time for all replicas together, in thousandths of a core.
     pub millicpus: u32,
-    /// The same, for volumes, temporary files and pulled images. Older offers have 0, which stands for all but the last
-    /// GiB of the disk. It is not published, so it is also 0 for other machines.
+    /// Disk space for all volumes, temporary files and pulled images. Older offers have 0, which means all
+    /// but the last GiB of the disk. The value is not published, so it is also 0 for other machines.
     #[serde(default)]
     pub disk_bytes: u64,
-    /// For the selectors of workloads.
+    /// The labels that the selectors of workloads match.
     pub labels: Labels,
 }

@@ -25,7 +25,7 @@ pub enum Kind {
     Service,
     /// [`Content::Data`].
     ConfigMap,
-    /// [`Content::Data`] that only its readers and the machines that may need it receive.
+    /// [`Content::Data`] that is sent only to its readers and to the machines that may need it.
     Secret,
     /// [`Content::Empty`]: a Kubernetes namespace.
     Namespace,
@@ -36,13 +36,13 @@ pub enum Kind {
 /// One version of an object. Its digest is the SHA-256 of its JSON.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// The part that has an effect.
+    /// The part that Hopmesh acts on.
     pub content: Content,
     /// State of the Kubernetes API, such as the object as kubectl has sent it. Where they differ, `content` applies.
     pub kubernetes: Option<serde_json::Value>,
 }
 
-/// The effect of an object.
+/// The part of an object that Hopmesh acts on.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Content {
@@ -52,54 +52,54 @@ pub enum Content {
     Service {
         /// The labels.
         selector: Labels,
-        /// The ports of the name, each with the replica's port that it leads to.
+        /// The ports of the service, each with the replica's port that it forwards to.
         ports: Vec<(Port, u16)>,
     },
     /// Values in base64, by key.
     Data(BTreeMap<String, String>),
-    /// Settings for a machine that others may make.
+    /// Settings of a machine that other machines may change.
     Node {
-        /// Whether it takes no new replicas.
+        /// Whether the machine takes no new replicas.
         is_cordoned: bool,
-        /// Whether it also hands over those that it has.
+        /// Whether the machine also hands over its current replicas.
         is_drained: bool,
-        /// Added to the labels of its offer.
+        /// Labels that are added to those of the machine's offer.
         labels: Labels,
     },
     /// Nothing.
     Empty,
 }
 
-/// A program, and how many copies of it run where.
+/// A program, its number of replicas, and the rules for placing them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Workload {
     /// The number of slots.
     pub replicas: u32,
-    /// A change of it replaces the replicas, one at a time.
+    /// Changing the template replaces the replicas, one at a time.
     pub template: Template,
-    /// Labels that a machine must have. Each has the label `node` with its name.
+    /// Labels that a machine must have. Every machine has the label `node`, whose value is its name.
     pub selector: Labels,
     /// Time for which a silent machine keeps its slots.
     pub grace_s: u32,
     /// Whether a slot must never run twice. This needs `etcd_members`.
     pub is_exclusive: bool,
-    /// The size of its own etcd: 0, 3 or 5.
+    /// The size of the workload's own etcd: 0, 3 or 5.
     pub etcd_members: u32,
 }
 
-/// One replica.
+/// The definition of one replica.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Template {
-    /// At least one. They share the replica's network namespace.
+    /// At least one container. All containers share the replica's network namespace.
     pub containers: Vec<Container>,
-    /// The first one is published under the workload's name.
+    /// The first port is published under the workload's name.
     pub ports: Vec<Port>,
     /// `none`, `tcp` or `http:PATH`, for the first port. Empty means `tcp` if that is a TCP port.
     pub health: String,
-    /// For the selectors of services.
+    /// The labels that the selectors of services match.
     pub labels: Labels,
-    /// Without any effect, except that a change restarts the replicas.
+    /// Annotations have no effect, except that changing them restarts the replicas.
     pub annotations: Labels,
     /// If set, the first container's command runs once for each message that matches this MQTT filter.
     pub topic: Option<String>,
@@ -127,22 +127,23 @@ pub struct Container {
     pub imports: Vec<Import>,
     /// Private directories, by absolute path as the process sees them. They never expose a directory of the machine.
     pub volumes: BTreeMap<String, Volume>,
-    /// Reserved, and the limit. 0 reserves a small default, and leaves only the limit of the offer.
+    /// The memory reservation and limit. With 0, a small default is reserved and only the offer's limit
+    /// applies.
     pub memory_bytes: u64,
-    /// The same, in thousandths of a core.
+    /// The CPU reservation and limit, in thousandths of a core. 0 works as for `memory_bytes`.
     pub millicpus: u32,
 }
 
 /// Values from a config map or secret.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Import {
-    /// The object.
+    /// The config map or secret.
     pub from: Key,
-    /// One of its keys. If absent, all keys are imported, each appended to `to`.
+    /// The key to import. If absent, all keys are imported, each appended to `to`.
     pub key: Option<String>,
     /// An absolute path for a file, or else the name of a variable.
     pub to: String,
-    /// Whether the replica starts without it.
+    /// Whether the replica may start if the value is missing.
     pub is_optional: bool,
 }
 
@@ -151,15 +152,15 @@ pub struct Import {
 pub struct Volume {
     /// One DNS label. Containers that use the same name share the directory.
     pub name: String,
-    /// Whether it outlives the replica. Then its slot stays on that machine.
+    /// Whether the volume outlives the replica. If so, the slot stays on that machine.
     pub is_persistent: bool,
 }
 
 /// A port at the mesh addresses of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Port {
-    /// From 1.
+    /// The port number, at least 1.
     pub number: u16,
-    /// UDP instead of TCP.
+    /// Whether the protocol is UDP instead of TCP.
     pub is_udp: bool,
 }

@@ -15,41 +15,42 @@ pub const FRAME_MAX: usize = u16::MAX as usize;
 pub struct Pod {
     /// One DNS label, such as `web-0`. It also names the guest and the persistent volumes.
     pub name: String,
-    /// With their imports resolved.
+    /// The containers, with their imports resolved.
     pub containers: Vec<Container>,
     /// The DNS servers.
     pub dns: Vec<IpAddr>,
     /// The search domain.
     pub domain: String,
-    /// If set, the processes are killed at this time on `CLOCK_BOOTTIME` unless it is extended, even if the agent hangs.
+    /// If set, the processes are killed at this time on `CLOCK_BOOTTIME`, even if the agent hangs. The agent
+    /// can extend the time.
     pub fence_ms: Option<u64>,
-    /// The runtime keeps this for the agent, which has no other record of its pods.
+    /// Data that the runtime stores for the agent, which has no other record of its pods.
     pub context: String,
 }
 
-/// A pod that a runtime has.
+/// The status of a pod in a runtime.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct PodStatus {
     /// [`Pod::name`].
     pub name: String,
     /// [`Pod::context`].
     pub context: String,
-    /// Whether all its processes run.
+    /// Whether all of the pod's processes run.
     pub is_running: bool,
-    /// How often they have ended.
+    /// How often the pod's processes have ended.
     pub restarts: u32,
-    /// Why one does not run, as a sentence.
+    /// Why a process does not run, as a sentence.
     pub problem: Option<String>,
 }
 
-/// A request for a [`Stream`] to a container; the first one if none is named.
+/// A request for a [`Stream`] to a container. The default is the first container.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Attach {
-    /// Its log, as [`Frame::Output`].
+    /// The container's log, as [`Frame::Output`].
     Logs {
         /// The container.
         container: Option<String>,
-        /// Whether the stream waits for more.
+        /// Whether the stream waits for more output.
         follow: bool,
         /// Start with this many of the last lines.
         tail: Option<u32>,
@@ -60,7 +61,7 @@ pub enum Attach {
         container: Option<String>,
         /// The program and its arguments.
         command: Vec<String>,
-        /// Whether it gets a terminal.
+        /// Whether the command gets a terminal.
         terminal: bool,
     },
 }
@@ -76,7 +77,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
 /// A message on a [`Stream`]: a type, a 16-bit big-endian length, and the content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Frame {
-    /// Standard input. An empty one closes it.
+    /// Standard input. An empty frame closes it.
     Input(Vec<u8>),
     /// Standard output.
     Output(Vec<u8>),
@@ -89,7 +90,7 @@ pub enum Frame {
 }
 
 impl Frame {
-    /// Reads the next frame. Cancelling this loses a part of it.
+    /// Reads the next frame. Not cancel-safe: cancelling loses part of the frame.
     ///
     /// # Errors
     /// If the stream fails or ends, or the frame is malformed.

@@ -1,4 +1,5 @@
-//! When a machine claims a vacant slot. The better suited it is, the less it waits, so machines need not agree on scores.
+//! Decides when a machine claims a vacant slot. A better suited machine waits less, so machines need not
+//! agree on scores.
 
 use crate::holder::hash;
 use crate::limits::{
@@ -15,7 +16,7 @@ struct Share {
     machines: usize,
     /// The position of this machine among them.
     position: usize,
-    /// The number of replicas up to which it need not leave slots to others.
+    /// The number of replicas that this machine may take before it leaves slots to others.
     replicas: usize,
 }
 
@@ -32,7 +33,7 @@ impl Planner {
         let is_home = |ordinal| spec.is_founder(&self.node, ordinal) || view.has_volume(name, spec, ordinal);
         // A drain does not separate a slot from its volume.
         let open = Machine { is_cordoned: false, is_drained: false, ..round.machine.clone() };
-        // Each machine prefers other ordinals, so that many slots fill in one round.
+        // Each machine prefers different ordinals, so that many slots fill in one round.
         let stride = share.machines.min(spec.replicas as usize);
         vacant.sort_by_key(|&ordinal| (!is_home(ordinal), (ordinal as usize + share.position) % stride));
         let wait_ms = self.wait_ms(round, name) + if spec.pins() { WAIT_VOLUME_MS } else { 0 };

@@ -10,13 +10,13 @@ use crate::limits::{DELETION_LEAD, GENERATION_MAX};
 pub struct Head {
     /// Grows with each change, including a deletion and the next creation.
     pub generation: u64,
-    /// Random. It changes when the object is created again.
+    /// A random ID. It changes when the object is created again.
     pub uid: u64,
     /// The digest of the manifest, or `None` if the object is gone.
     pub digest: Option<String>,
     /// The node that has made this version.
     pub author: NodeId,
-    /// When the object was created. It is only displayed.
+    /// The object's creation time, for display only.
     pub created_unix: u64,
     /// The first members of the workload's etcd, from [`crate::founders`]. Once set, they never change for this `uid`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -30,7 +30,8 @@ pub struct Founder {
     pub node: NodeId,
     /// Its name in DNS.
     pub name: String,
-    /// Its [`crate::Offer::disk`]. With another disk, it cannot know whether it has voted before.
+    /// The founder's [`crate::Offer::disk`]. With another disk, the founder cannot know whether it has voted
+    /// before.
     pub disk: u64,
 }
 
@@ -65,10 +66,11 @@ impl Head {
     }
 }
 
-/// The current version among the heads of one object. The highest generation wins, and within it a deletion.
+/// The current version among the heads of one object. The highest generation wins, and a deletion wins a tie.
 ///
-/// Pass the heads of all nodes that may deploy the object, and the last winner, which each machine keeps on disk. A machine that may
-/// deploy the object also publishes a winner that is gone as its own head, so that the deletion outlives its author.
+/// Pass the heads of all nodes that may deploy the object, and the last winner, which each machine keeps on
+/// disk. If the winner is a deletion, every machine that may deploy the object republishes it as its own
+/// head, so that the deletion outlives its author.
 pub fn winner<'a>(heads: impl IntoIterator<Item = &'a Head>) -> Option<&'a Head> {
     heads
         .into_iter()

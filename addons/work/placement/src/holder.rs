@@ -11,18 +11,18 @@ pub struct Candidate<'a> {
     pub node: &'a str,
     /// Its claim.
     pub slot: &'a Slot,
-    /// Whether it is alive.
+    /// Whether the machine is alive.
     pub presence: Presence,
 }
 
 /// Whether the claims of a machine count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Presence {
-    /// It renews its lease.
+    /// The machine renews its lease.
     Alive,
-    /// It is silent, but keeps its slots: the grace period lasts, or it has their volumes.
+    /// The machine is silent, but keeps its slots: its grace period has not ended, or it has their volumes.
     Silent,
-    /// It has lost its slots.
+    /// The machine has lost its slots.
     Expired,
 }
 

@@ -1,7 +1,8 @@
-//! The lock of an exclusive slot: a key in etcd that ends with a lease.
+//! The lock of an exclusive slot: a key in etcd that expires with a lease.
 //!
-//! etcd counts a lease from the moment at which it receives a request. The holder counts from the moment at which it has sent the
-//! request, and subtracts a margin. So its fence, the time at which its processes are killed, comes before etcd frees the key.
+//! etcd starts a lease when it receives the request. The holder counts from the time it sent the request, and
+//! subtracts a margin. So the holder's fence, the time at which its processes are killed, comes before etcd
+//! frees the key.
 
 use crate::limits::{FENCE_MARGIN_MS, LOCK_TTL_MS};
 
@@ -23,7 +24,8 @@ impl Lock {
         LockRequest { sent_ms: now_ms }
     }
 
-    /// etcd has renewed the lease for `ttl_ms`, and the key belongs to that lease. Failed attempts change nothing.
+    /// Records that etcd has renewed the lease for `ttl_ms`, and that the key belongs to that lease. Failed
+    /// attempts change nothing.
     pub fn confirm(&mut self, request: LockRequest, ttl_ms: u64) {
         self.fence_ms =
             self.fence_ms.max(request.sent_ms + ttl_ms.min(LOCK_TTL_MS).saturating_sub(FENCE_MARGIN_MS));

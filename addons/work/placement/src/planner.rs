@@ -30,7 +30,7 @@ pub struct Plan {
     pub slots: Vec<Slot>,
     /// Pods to start with the current template. List them in the next call, even if their start is slow or fails.
     pub start: Vec<Slot>,
-    /// Pods to stop. Plan again when one is gone: its next revision starts only then.
+    /// Pods to stop. Plan again when a pod is gone: its next revision starts only then.
     pub stop: Vec<Slot>,
     /// Plan again at this time, or when an input changes.
     pub deadline_ms: u64,
@@ -44,7 +44,8 @@ pub(crate) enum Timer {
     Beaten(u32),
 }
 
-/// The start of each condition, by workload. A timer ends with the first plan that does not ask for it.
+/// The start time of each condition, by workload. A timer is dropped by the first plan that does not query
+/// it.
 type Timers = BTreeMap<(String, Timer), u64>;
 
 /// The state of one call of [`Planner::plan`].
@@ -73,8 +74,8 @@ impl Planner {
         }
     }
 
-    /// `pods` has an entry from [`Plan::start`] for each pod of this machine until it is gone, in the state `Waiting`, `Starting` or `Ready`.
-    /// A pod that disappears is started again.
+    /// `pods` lists each pod of this machine until it is gone: its entry from [`Plan::start`], in the state
+    /// `Waiting`, `Starting` or `Ready`. A pod that disappears is started again.
     pub fn plan(&mut self, view: &View, pods: &[Slot], now_ms: u64) -> Plan {
         self.observe(view, now_ms);
         self.adopt(pods);
@@ -128,7 +129,7 @@ impl Planner {
 
     fn observe(&mut self, view: &View, now_ms: u64) {
         if now_ms >= self.planned_ms + SLEEP_MS {
-            // The others were not silent: this machine did not listen.
+            // This machine was asleep, so it cannot conclude that the others were silent.
             *self = Self::new(self.node.clone(), std::mem::take(&mut self.slots), self.seed, now_ms);
         }
         self.planned_ms = now_ms;
@@ -150,7 +151,7 @@ impl Planner {
         }
     }
 
-    /// Returns the slot if the machine keeps it. Meanwhile, `self.slots` has only the other ones.
+    /// Returns the slot if the machine keeps it. During the call, `self.slots` holds only the other slots.
     fn review(&self, round: &mut Round<'_>, mut slot: Slot, pod: Option<&Slot>) -> Option<Slot> {
         let (view, machine) = (round.view, round.machine);
         let Some(spec) = view.workloads.get(&slot.workload) else {
@@ -182,7 +183,7 @@ impl Planner {
         let rival = self
             .holder(round, spec, &slot.workload, slot.ordinal, Some(&slot))
             .filter(|holder| holder.node != self.node);
-        // The rival of a founder or member may need its vote to join.
+        // A rival may need the vote of this founder or member in order to join.
         let may_vote = spec.is_founder(&self.node, slot.ordinal) || (spec.is_etcd() && has_volume);
         match (pod, rival) {
             (Some(pod), Some(rival)) => {
@@ -233,7 +234,8 @@ impl Planner {
         self.slots.iter().find(|slot| slot.ordinal == ordinal && slot.workload == workload)
     }
 
-    /// The holder among the other machines and `own`. If it is silent, the next plan is due when its grace period ends.
+    /// The holder among the other machines and `own`. If the holder is silent, the next plan is due when its
+    /// grace period ends.
     pub(crate) fn holder<'a, 'v: 'a>(
         &'a self,
         round: &mut Round<'v>,
@@ -266,10 +268,12 @@ impl Planner {
     }
 }
 
-/// Whether a pod stops for the holder of its slot. A healthy one serves until the holder is healthy, unless the holder needs its lock.
+/// Whether a pod must stop in favour of the holder of its slot. A healthy pod serves until the holder is
+/// healthy, unless the holder needs the pod's lock.
 fn yields(spec: &Spec, slot: &Slot, holder: &Candidate<'_>) -> bool {
     let needed = match slot.state {
-        // Only etcd knows its members. A healthy one is still a member, and any other may be one until its rival is healthy.
+        // Only etcd knows its members. A healthy pod is still a member, and any other pod may be one until
+        // its rival is healthy.
         SlotState::Ready if spec.is_etcd() => return false,
         SlotState::Waiting | SlotState::Starting if spec.is_etcd() => SlotState::Ready,
         SlotState::Ready if !spec.is_exclusive => SlotState::Ready,
@@ -283,7 +287,7 @@ fn yields(spec: &Spec, slot: &Slot, holder: &Candidate<'_>) -> bool {
 }
 
 impl Round<'_> {
-    /// Whether a condition has been true in all plans for this long. If not, the next plan is due then.
+    /// Whether a condition has held in all plans for `duration_ms`. If not, schedules a plan for that time.
     pub(crate) fn has_lasted(&mut self, workload: &str, timer: Timer, duration_ms: u64) -> bool {
         let key = (workload.to_owned(), timer);
         let since_ms = *self.earlier.get(&key).unwrap_or(&self.now_ms);

@@ -9,7 +9,7 @@ use crate::{Founder, Labels, NodeId};
 /// The input of all decisions.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct View {
-    /// The workloads in the last version that has arrived, by name.
+    /// The latest received version of each workload, by name.
     pub workloads: BTreeMap<String, Spec>,
     /// The deleted workloads. Replicas of a workload that is in neither list are left alone.
     pub gone: BTreeSet<String>,
@@ -30,22 +30,22 @@ pub struct Spec {
     pub revision: u64,
     /// The number of slots.
     pub replicas: u32,
-    /// Reserved for each replica.
+    /// The resources that are reserved for each replica.
     pub needs: Resources,
     /// Labels that a machine must have.
     pub selector: Labels,
-    /// Whether it needs podman.
+    /// Whether the workload needs podman.
     pub needs_images: bool,
-    /// Machines that the access policy does not allow to host it. Their slots are ignored unless a volume pins them,
-    /// so the view must have only those that they held with the grant.
+    /// Machines that the access policy does not allow to host the workload. Their slots are ignored unless a
+    /// volume pins them, so the view must list only the slots that they claimed while they had the grant.
     pub forbidden: BTreeSet<NodeId>,
-    /// Machines whose runtime cannot start this revision. They keep an earlier one running.
+    /// Machines whose runtime cannot start this revision. They keep an earlier revision running.
     pub unable: BTreeSet<NodeId>,
     /// Whether this machine is in `unable` only because its check has not ended.
     pub is_checking: bool,
     /// Time for which a silent machine keeps its slots.
     pub grace_s: u32,
-    /// Whether it has a persistent volume, which keeps a slot on its machine.
+    /// Whether the workload has a persistent volume, which keeps a slot on its machine.
     pub is_pinned: bool,
     /// Whether a replica must stop before its successor can run.
     pub is_exclusive: bool,
@@ -67,24 +67,24 @@ pub struct Resources {
 pub struct Machine {
     /// The name of its node.
     pub name: String,
-    /// Whether its lease is visible.
+    /// Whether the machine's lease is visible.
     pub is_alive: bool,
     /// Its offer, with the labels that others have added.
     pub offer: Option<Offer>,
-    /// Whether it takes no new replicas.
+    /// Whether the machine takes no new replicas.
     pub is_cordoned: bool,
-    /// Whether it also hands over its replicas, except for pinned ones.
+    /// Whether the machine also hands over its replicas, except for pinned ones.
     pub is_drained: bool,
-    /// Its last [`crate::Plan::slots`], even if it is silent.
+    /// The machine's last [`crate::Plan::slots`], even if it is silent.
     pub slots: Vec<Slot>,
 }
 
 /// The share of a machine that its owner contributes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
-    /// For all replicas together.
+    /// The resources for all replicas together.
     pub capacity: Resources,
-    /// For selectors. The label `node` is always the machine's name.
+    /// The labels that selectors match. The label `node` is always the machine's name.
     pub labels: Labels,
     /// Whether podman is installed.
     pub has_images: bool,
@@ -99,11 +99,11 @@ pub struct Offer {
 pub struct Slot {
     /// The name of the workload.
     pub workload: String,
-    /// From 0.
+    /// The number of the replica, from 0.
     pub ordinal: u32,
     /// [`Spec::uid`].
     pub uid: u64,
-    /// The [`Spec::revision`] that it runs.
+    /// The [`Spec::revision`] that the replica runs.
     pub revision: u64,
     /// The [`Spec::needs`] of that revision.
     pub needs: Resources,
@@ -122,11 +122,11 @@ pub enum SlotState {
     Claimed,
     /// Only its volume exists.
     Parked,
-    /// It has no processes yet: it waits for its lock, or to join its etcd.
+    /// The pod has no processes yet: it waits for its lock, or to join its etcd.
     Waiting,
-    /// It was started, and is not healthy.
+    /// The pod has started, but is not healthy.
     Starting,
-    /// It is healthy.
+    /// The pod is healthy.
     Ready,
 }
 
@@ -151,14 +151,14 @@ impl Spec {
 }
 
 impl Slot {
-    /// Whether both have the same workload name and ordinal.
+    /// Whether both slots have the same workload name and ordinal.
     pub fn is_same(&self, other: &Self) -> bool {
         self.ordinal == other.ordinal && self.workload == other.workload
     }
 }
 
 impl Resources {
-    /// The sum that these slots reserve.
+    /// The total resources that these slots reserve.
     pub fn reserved<'a>(slots: impl IntoIterator<Item = &'a Slot>) -> Self {
         slots.into_iter().filter(|slot| slot.state != SlotState::Parked).fold(Self::default(), |sum, slot| {
             Self {

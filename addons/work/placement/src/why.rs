@@ -1,4 +1,4 @@
-//! Which machines can run a workload. The planner and `hopmesh work why` use the same rules.
+//! Determines which machines can run a workload. The planner and `hopmesh work why` use the same rules.
 
 use std::fmt;
 
@@ -13,38 +13,38 @@ pub struct Verdict {
     pub node: NodeId,
     /// The name of its node.
     pub name: String,
-    /// The ordinals that it has claimed.
+    /// The ordinals that the machine has claimed.
     pub ordinals: Vec<u32>,
-    /// The reason why it cannot take another replica.
+    /// Why the machine cannot take another replica.
     pub obstacle: Option<Obstacle>,
 }
 
 /// A reason why a machine cannot take a replica. It prints as a phrase that follows the machine's name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Obstacle {
-    /// Its lease has expired.
+    /// The machine's lease has expired.
     Silent,
-    /// It has no offer.
+    /// The machine has no offer.
     NoOffer,
-    /// The access policy forbids it.
+    /// The access policy does not let the machine host the workload.
     Forbidden,
-    /// Its runtime cannot start the workload.
+    /// The machine's runtime cannot start the workload.
     Unable,
-    /// It hands over its replicas.
+    /// The machine hands over its replicas.
     Drained,
-    /// It takes no new replicas.
+    /// The machine takes no new replicas.
     Cordoned,
-    /// It lacks this label and value.
+    /// The machine lacks this label and value.
     Label(String, String),
-    /// It lacks this Debian package.
+    /// The machine lacks this Debian package.
     Package(&'static str),
-    /// It has only this many bytes left.
+    /// The machine has only this many bytes of memory left.
     Memory(u64),
-    /// It has only this many thousandths of a core left.
+    /// The machine has only this many thousandths of a core left.
     Cpu(u32),
-    /// It has [`SLOTS_MAX`] slots.
+    /// The machine already has [`SLOTS_MAX`] slots.
     Slots,
-    /// It has a member of this etcd already.
+    /// The machine already runs a member of this etcd.
     Member,
 }
 
@@ -138,7 +138,7 @@ pub(crate) fn mismatch(spec: &Spec, node: &str, machine: &Machine) -> Option<Obs
         .or_else(|| (spec.is_etcd() && !offer.has_etcd).then_some(Obstacle::Package("etcd-server")))
 }
 
-/// The resource of which too little is left.
+/// The resource that the machine is short of, if any.
 pub(crate) fn shortage(needs: Resources, machine: &Machine, reserved: Resources) -> Option<Obstacle> {
     let capacity = machine.offer.as_ref().map(|offer| offer.capacity).unwrap_or_default();
     let (memory, cpu) = (

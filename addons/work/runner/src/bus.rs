@@ -44,7 +44,7 @@ impl Bus {
         Ok(())
     }
 
-    /// Waits until the unit, which may be missing, has ended, and frees its name.
+    /// Waits until the unit has stopped, and frees its name. The unit need not exist.
     pub(crate) async fn stop(&self, unit: &str) -> Result<()> {
         if !self.units(unit).await?.is_empty() {
             let stopped = self.manage("StopUnit", &(unit, "replace")).await;

@@ -1,7 +1,8 @@
 //! Kills a pod at a time on `CLOCK_BOOTTIME`, which also advances during a suspend.
 //!
-//! The time is in a file. A unit of its own waits for it, outside the pod's limits, and needs neither the agent nor the
-//! runner nor the bus. A timer unit would not do: it cannot be moved, and uses that clock only if it may wake the machine.
+//! The time is stored in a file. A separate unit waits for it, outside the pod's limits, and depends on
+//! neither the agent, the runner nor the bus. A timer unit would not work: it cannot be rescheduled, and uses
+//! that clock only if it may wake the machine.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -22,13 +23,13 @@ pub(crate) async fn start(bus: &Bus, name: &Name, fence_ms: u64) -> Result<()> {
         ("Restart", "always".into()),
         ("StartLimitIntervalUSec", 0_u64.into()),
         ("Nice", FENCE_NICE.into()),
-        // At a shutdown, it ends after the pod.
+        // At shutdown, the fence's unit stops after the pod.
         ("Before", vec![name.slice()].into()),
     ];
     bus.start(&unit(name), &["fence", "--", &name.network, &name.pod], properties).await
 }
 
-/// A fence never moves back, so requests may overtake each other.
+/// A fence never moves back, so requests may arrive out of order.
 pub(crate) fn extend(name: &Name, fence_ms: u64) -> Result<()> {
     require_open(name)?;
     let old = name.number(FILE).context("the replica has no fence")?;
@@ -51,7 +52,7 @@ pub(crate) fn require_open(name: &Name) -> Result<()> {
     Ok(())
 }
 
-/// The process of the unit.
+/// The main function of the fence's unit.
 pub(crate) fn guard(name: &Name) -> Result<()> {
     let mut first_kill = None;
     loop {

@@ -1,5 +1,5 @@
-//! Finds and pulls images. podman connects as root from the machine's own network, so a deployer must neither choose a
-//! local address for it nor learn what answers there.
+//! Finds and pulls images. podman connects as root from the machine's own network, so a deployer must not be
+//! able to direct it to a local address or to read the response.
 
 use std::fs::{self, File};
 use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
@@ -15,10 +15,10 @@ use crate::offer;
 use crate::rest::{call, call_slow};
 use crate::usage::FreeSpace;
 
-/// As in Kubernetes, a short name is there.
+/// The registry of short image names, as in Kubernetes.
 const DOCKER_HUB: &str = "docker.io";
 
-/// The ID of an image. It is pulled if the machine lacks it, and then counts towards the offer for `network`.
+/// Returns the ID of an image. A missing image is pulled, and then counts towards the offer for `network`.
 pub(crate) async fn provide(network: &str, image: &str) -> Result<String> {
     let host = image.split_once('/').map(|(host, _)| host);
     let host = host.filter(|host| {
@@ -57,7 +57,7 @@ async fn pull(network: &str, reference: &str, is_listed: bool) -> Result<String>
             sleep(FREE_SPACE_INTERVAL).await;
         }
     };
-    // The explicit transport excludes those that read files.
+    // Naming the transport rules out the transports that read local files.
     let path = format!("images/pull?quiet=true&policy=missing&reference=docker://{reference}");
     let reply = tokio::select! {
         reply = timeout(PULL, call_slow("POST", &path, Null)) => reply?,
@@ -91,7 +91,7 @@ fn is_listed(reference: &str, registries: &Value) -> bool {
     prefixes.filter(|key| *key != "search").chain(search).any(matches)
 }
 
-/// Whether `HOST[:PORT]` resolves, and only to addresses of the internet that are not this machine's.
+/// Whether `HOST[:PORT]` resolves, and all its addresses are public and belong to other machines.
 async fn is_public(host: &str) -> Result<bool> {
     let name = host.split(':').next().unwrap_or_default().to_owned();
     let resolve = move || {
@@ -110,7 +110,7 @@ fn is_global(address: IpAddr) -> bool {
     is_nat64 || sdk::is_internet(address.to_canonical())
 }
 
-/// The kernel reaches an address of its own from that same address. No packet is sent.
+/// An address is local if the kernel also selects it as the source address. No packet is sent.
 fn is_own(address: IpAddr) -> bool {
     let any = if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     let source =
@@ -118,7 +118,8 @@ fn is_own(address: IpAddr) -> bool {
     source.is_ok_and(|source| source.ip().to_canonical() == address.to_canonical())
 }
 
-/// Has a file for each image that was pulled for a network. Its name is the ID, and its content the size.
+/// The directory with one file for each image that was pulled for a network. A file is named after the
+/// image's ID and contains its size.
 fn pulled(network: &str) -> PathBuf {
     Path::new(PRIVATE).join(format!("hopmesh-work-runner/{network}/images"))
 }
@@ -129,7 +130,7 @@ pub(crate) fn bytes(network: &str) -> u64 {
     entries(pulled(network)).iter().filter_map(size).sum()
 }
 
-/// Deletes those of them that no container uses. podman refuses the others.
+/// Deletes the pulled images that no container uses. podman refuses to delete the others.
 pub(crate) async fn remove_unused(network: &str) {
     for id in entries(pulled(network)) {
         if call("DELETE", &format!("images/{id}"), Null).await.is_ok() {

@@ -13,12 +13,13 @@ use work_model::Container;
 /// The [`Container`] as JSON.
 pub(crate) const FILE: &str = "/.container";
 pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin";
-/// The targets of `/etc/passwd` and `/etc/group`. A dynamic user's ID is not known earlier, and PostgreSQL needs its name.
+/// The link targets of `/etc/passwd` and `/etc/group`. A dynamic user's ID is not known before the start, and
+/// PostgreSQL needs the user's name.
 pub(crate) const ACCOUNTS: [&str; 2] = ["/dev/shm/.passwd", "/dev/shm/.group"];
-/// The exit code of a shell in the same case.
+/// The exit code that a shell uses for a missing command.
 const NOT_FOUND: u8 = 127;
 
-/// Becomes the container's command, or the one given as JSON in base64.
+/// Replaces this process with the container's command, or with `command`, which is JSON in base64.
 pub(crate) fn run(command: Option<&str>) -> ExitCode {
     let Err(error) = execute(command);
     eprintln!("error: {error:#}");

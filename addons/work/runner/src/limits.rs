@@ -4,7 +4,8 @@ use std::time::Duration;
 
 /// Pods on one machine. systemd has about 4,000 dynamic users.
 pub(crate) const PODS_MAX: usize = 1024;
-/// Directories of `PATH` in which a check looks for a program. The same thread extends the fences.
+/// Directories of `PATH` in which a check looks for a program. A long search would delay the fences, which
+/// the same thread extends.
 pub(crate) const SEARCH_MAX: usize = 32;
 /// Threads of a container, against fork bombs.
 pub(crate) const TASKS_MAX: u64 = 4096;
@@ -17,26 +18,27 @@ pub(crate) const CALLS_MAX: usize = 32;
 /// Bytes of a reply of podman. The progress of a pull is the longest.
 pub(crate) const REPLY_MAX: usize = 4 << 20;
 
-/// The files of all pods may take one part in this many of the offered memory.
+/// The files of all pods may use at most 1/N of the offered memory.
 pub(crate) const FILES_SHARE: u64 = 4;
-/// They leave this much of `/run` free. systemd cannot reload with less than 16 MiB.
+/// The files of pods leave this much of `/run` free. systemd cannot reload with less than 16 MiB.
 pub(crate) const RUN_RESERVE_BYTES: u64 = 32 << 20;
 /// An offer without a disk size leaves this much free, or a tenth of a smaller space.
 pub(crate) const DISK_RESERVE_BYTES: u64 = 1 << 30;
-/// The least that a file or directory counts, because inodes run out too.
+/// The minimum size that is charged for a file or directory, because inodes run out too.
 pub(crate) const INODE_BYTES: u64 = 4096;
-/// A process may open one file for this much of the offered memory, which pays for the kernel's structures.
+/// A process may open one file per this many bytes of offered memory. That covers the kernel's structures.
 pub(crate) const BYTES_PER_OPEN_FILE: u64 = 16 << 10;
-/// But it may always open as many as programs expect.
+/// The lowest limit on open files: the number that programs expect.
 pub(crate) const OPEN_FILES_MIN: u64 = 1024;
-/// Interval for reading the free disk space. Replicas can exceed the offer by what they write meanwhile.
+/// Interval for reading the free disk space. Replicas can exceed the offer by the amount that they write in
+/// one interval.
 pub(crate) const FREE_SPACE_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest time between two measurements of the disk use, in case other programs free as much as replicas write.
 pub(crate) const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
-/// The same while replicas wait for room.
+/// The longest time between two measurements while replicas wait for disk space.
 pub(crate) const MEASURE_INTERVAL_FULL: Duration = Duration::from_secs(2);
 
-/// The share of CPU and disk time when the owner's programs, which have 100, want all of it.
+/// The CPU and I/O weight of replicas. The owner's programs have a weight of 100.
 pub(crate) const WEIGHT: u64 = 1;
 /// The kernel kills replicas first when memory runs out.
 pub(crate) const OOM_SCORE: i32 = 1000;
@@ -53,9 +55,10 @@ pub(crate) const PULL: Duration = Duration::from_secs(600);
 pub(crate) const PROGRESS: Duration = Duration::from_millis(50);
 /// Pause before the first restart. It doubles each time.
 pub(crate) const RESTART_FIRST: Duration = Duration::from_millis(500);
-/// The longest pause. A process that has run this long gets the first one again.
+/// The longest pause between restarts. The pause is reset once a process has run this long.
 pub(crate) const RESTART_MAX: Duration = Duration::from_secs(30);
 /// Pause between the kills of a fence while a start may still be in progress.
 pub(crate) const KILL_AGAIN: Duration = Duration::from_millis(500);
-/// Time for which podman keeps the exit code of a command, and a process with it. Its default is five minutes.
+/// Time for which podman keeps the exit code of a command, which costs one process. podman's default is five
+/// minutes.
 pub(crate) const EXIT_CODE_S: u64 = 15;

@@ -10,14 +10,14 @@ use ring::digest::{SHA256, digest};
 use sdk::durable;
 use work_runtime::check::label;
 
-/// Has a directory `NETWORK/POD` for each pod. Only root can enter it.
+/// Contains a directory `NETWORK/POD` for each pod. Only root can enter it.
 pub(crate) const PODS: &str = "/run/hopmesh-work-runner";
 /// systemd keeps the directories of dynamic users here. Only root can enter it.
 pub(crate) const PRIVATE: &str = "/var/lib/private";
 /// The slice of all pods. A hyphen would begin another level.
 pub(crate) const SLICE: &str = "hopmesh_work";
 
-/// A pod. Both parts are DNS labels, so they are safe in paths and in the names of units.
+/// The name of a pod. Both parts are DNS labels, so they are safe in paths and unit names.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Name {
     pub(crate) network: String,
@@ -56,7 +56,7 @@ impl Name {
         format!("{}-{}.{container}", prefix(&self.network), self.pod)
     }
 
-    /// The name of a user may have 31 bytes.
+    /// The pod's user name. User names are limited to 31 bytes.
     pub(crate) fn user(&self) -> String {
         format!("work-{}", HEXLOWER.encode(&digest(&SHA256, self.slice().as_bytes()).as_ref()[..13]))
     }

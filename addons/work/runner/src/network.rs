@@ -70,7 +70,7 @@ pub(crate) async fn redirect(name: &Name, ports: &[Redirect]) -> Result<()> {
     if rules.is_empty() && !file.exists() {
         return Ok(());
     }
-    // A pod may get its own address for the name of a service.
+    // The name of a service may resolve to the pod's own address.
     let chains = ["prerouting", "output"]
         .map(|hook| format!("chain {hook} {{ type nat hook {hook} priority -100\n{rules}}}\n"));
     fs::write(&file, format!("flush ruleset\ntable inet work {{\n{}}}\n", chains.concat()))?;

@@ -26,7 +26,7 @@ use crate::pods::{Pods, tasks};
 use crate::usage::{self, FreeSpace, free_bytes};
 use crate::{images, podman, systemd};
 
-/// The files of a network, beside its pods: the [`Offer`], and the last [`Disk`].
+/// The files of a network, next to its pods: the [`Offer`] and the last [`Disk`].
 const OFFER: &str = ".offer";
 const DISK: &str = ".disk";
 /// The bytes of memory that the files of a pod occupy.
@@ -48,7 +48,7 @@ pub(crate) struct ProcessLimits {
 pub(crate) async fn set(pods: &Pods, network: &str, offer: &Offer) -> Result<()> {
     fs::create_dir_all(Path::new(PODS).join(network))?;
     write(network, OFFER, offer)?;
-    // A weight counts among siblings, so it belongs on the top slice, beside those of the system and the users.
+    // Weights apply among siblings, so they belong on the top slice, next to the system and user slices.
     let weights = vec![("CPUWeight", WEIGHT.into()), ("IOWeight", WEIGHT.into())];
     pods.bus.set(&format!("{SLICE}.slice"), weights).await?;
     pods.all.send_modify(|_| {});
@@ -71,7 +71,7 @@ fn files_bytes(network: &str) -> u64 {
 pub(crate) fn reserve_files(name: &Name, containers: &[Container]) -> Result<()> {
     let paths = containers.iter().flat_map(|container| container.files.keys());
     let inodes: usize = paths.map(|path| path.matches('/').count()).sum();
-    // Each exists as a file and in the description of the pod.
+    // Each file is stored twice: on its own, and in the description of the pod.
     let bytes = 2 * serde_json::to_vec(containers)?.len() as u64 + inodes as u64 * INODE_BYTES;
     let share =
         read::<Offer>(&name.network, OFFER).map_or(u64::MAX, |offer| offer.memory_bytes / FILES_SHARE);
@@ -92,7 +92,7 @@ pub(crate) fn process_limits(network: &str) -> ProcessLimits {
     }
 }
 
-/// The bytes of disk space that are left of the offer. Fails if replicas use more than it.
+/// The bytes of disk space that are left of the offer. Fails if the replicas exceed the offer.
 pub(crate) fn require_room(network: &str) -> Result<u64> {
     let Some(Disk { used_bytes, limit_bytes }) = read(network, DISK) else { return Ok(u64::MAX) };
     ensure!(
@@ -104,7 +104,8 @@ pub(crate) fn require_room(network: &str) -> Result<u64> {
     Ok(limit_bytes - used_bytes)
 }
 
-/// Measures again after each change of the pods, and as soon as the file systems have lost as much as an offer had left.
+/// Measures disk use after each change of the pods, and whenever free space has dropped by as much as an
+/// offer had left.
 pub(crate) async fn enforce(pods: Rc<Pods>) {
     let mut changes = pods.all.subscribe();
     let mut reviews = BTreeMap::<String, Review>::new();
@@ -148,7 +149,7 @@ impl Review {
         let usage = tokio::task::spawn_blocking(move || usage::measure(&directories)).await??;
         let before = std::mem::replace(&mut self.usage, usage);
         let of_pods: u64 = self.usage.values().sum();
-        // An offer from before `--disk` must not stop the databases that already run.
+        // An offer that predates `--disk` must not stop the databases that already run.
         let limit_bytes = match offer.disk_bytes {
             0 => without_reserve(of_pods + images::bytes(network) + free_bytes("/var/lib")),
             bytes => bytes,

@@ -1,6 +1,7 @@
 //! Runs an image with podman, in a user namespace.
 //!
-//! It creates each container itself: `play kube` cannot put a pod into a slice, on which the offer and the fence depend.
+//! This module creates each container itself: `play kube` cannot put a pod into a slice, which the offer and
+//! the fence need.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, Permissions};
@@ -22,7 +23,7 @@ use crate::stream::Client;
 use crate::supervisor::{Runtime, State, Task, wait};
 use crate::{images, network, offer};
 
-/// The machine's ID for root in a container. It follows the range of systemd-nspawn (systemd.io/UIDS-GIDS).
+/// The host UID of root in a container. It lies above the range of systemd-nspawn (systemd.io/UIDS-GIDS).
 const ROOT: u32 = 0x7000_0000;
 const GONE: &str = "podman no longer has the container or its image";
 
@@ -43,7 +44,8 @@ impl Runtime for Podman {
         for (_, source) in task.volumes() {
             let path = Path::new(PRIVATE).join(source);
             DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
-            // It is new, or a version without an image has used it. chown follows no link, and changes the top directory last.
+            // The volume is new, or a version without an image has used it. chown follows no link, and
+            // changes the top directory last.
             if path.metadata()?.uid() < ROOT {
                 let mut chown = tokio::process::Command::new("chown");
                 chown.args(["-RPh", &format!("+{ROOT}:+{ROOT}")]).arg(&path).kill_on_drop(true);
@@ -98,7 +100,7 @@ impl Runtime for Podman {
             if terminal {
                 outbound.copy(&mut output, Frame::Output).await?;
             }
-            // Without a terminal, each piece starts with the number of its descriptor and its length.
+            // Without a terminal, each chunk starts with its descriptor number and its length.
             while let (Ok(descriptor), Ok(length)) = (output.read_u32_le().await, output.read_u32().await) {
                 let frame = if descriptor == 1 { Frame::Output } else { Frame::Error };
                 outbound.copy((&mut output).take(length.into()), frame).await?;
@@ -116,7 +118,8 @@ impl Runtime for Podman {
     }
 }
 
-/// Notes where the container writes, apart from the pod's volumes: its layer, and the volumes that its image declares.
+/// Records where the container writes outside the pod's volumes: its layer, and the volumes that its image
+/// declares.
 async fn note_directories(task: &Task) -> Result<()> {
     let reply = call("GET", &format!("containers/{}/json", task.id()), Null).await?.context(GONE)?;
     let volumes = reply["Mounts"].as_array().into_iter().flatten().filter(|mount| mount["Type"] == "volume");

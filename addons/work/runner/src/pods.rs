@@ -1,4 +1,5 @@
-//! The pods of this machine. Their directories say which should run, and the runtimes say which do.
+//! The pods of this machine. Their directories record which pods should run, and the runtimes report which
+//! do.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -27,7 +28,7 @@ use crate::{fence, network, offer, sandbox, systemd};
 const CONTAINERS: &str = "started/.containers";
 const RESTARTS: &str = "started/.restarts";
 const CONTEXT: &str = "started/.context";
-/// A random number that distinguishes its log from those of earlier pods of that name.
+/// A random number that distinguishes the pod's log from the logs of earlier pods with the same name.
 pub(crate) const INSTANCE: &str = "started/.instance";
 
 pub(crate) struct Pods {
@@ -53,7 +54,7 @@ impl Pods {
         }))
     }
 
-    /// Continues after an earlier runner, whose commands have lost their clients.
+    /// Takes over the pods of an earlier runner. That runner's commands have lost their clients.
     pub(crate) async fn adopt() -> Result<Rc<Self>> {
         let pods = Self::new().await?;
         // Debian mounts /run with noexec, but the files of a pod may be scripts.
@@ -65,7 +66,8 @@ impl Pods {
         for (unit, ..) in pods.bus.units(systemd::COMMANDS).await? {
             pods.bus.stop(&unit).await?;
         }
-        // They count as running until their runtime answers, so that an upgrade does not make healthy replicas flap.
+        // Adopted containers count as running until their runtime answers, so that an upgrade does not make
+        // healthy replicas flap.
         existing().for_each(|name| pods.supervise(&name, &Health::Running));
         Ok(pods)
     }
@@ -108,7 +110,7 @@ impl Pods {
         if let Some(fence_ms) = pod.fence_ms {
             fence::start(&self.bus, name, fence_ms).await?;
         }
-        // A power failure leaves them behind.
+        // A power failure leaves temporary volumes behind.
         remove_volumes(name, false).await?;
         for container in &pod.containers {
             let task = Task { name: name.clone(), container: container.clone() };
@@ -143,7 +145,8 @@ impl Pods {
     }
 
     pub(crate) async fn stop(&self, name: &Name, at_once: bool) -> Result<()> {
-        // The first kill cuts short a stop that has the lock, and the second ends a start that had it.
+        // The first kill interrupts a stop that holds the lock. The second ends the processes of a start that
+        // held it.
         if at_once {
             self.bus.kill(&name.slice()).await;
         }
@@ -164,7 +167,8 @@ impl Pods {
         self.all.borrow().get(name).is_some_and(runs)
     }
 
-    /// Kills the processes of a pod, which frees its temporary files. They start again when they may.
+    /// Kills the processes of a pod, which frees its temporary files. The processes restart when there is
+    /// room.
     pub(crate) async fn evict(self: &Rc<Self>, name: &Name, reason: String) -> Result<()> {
         tracing::warn!("killing {}: {reason}", name.pod);
         self.bus.kill(&name.slice()).await;
@@ -259,7 +263,7 @@ impl Pods {
     }
 }
 
-/// For the removal of the package.
+/// Stops all pods before the package is removed.
 pub(crate) async fn stop_all() -> Result<()> {
     let (pods, mut stops) = (Pods::new().await?, JoinSet::new());
     for name in existing() {

@@ -26,7 +26,7 @@ pub(crate) async fn call(method: &str, path: &str, body: Value) -> Result<Option
     timeout(CALL, call_slow(method, path, body)).await.context(SILENT)?
 }
 
-/// The same without a deadline. Of several values, it returns the last.
+/// Like [`call`], but without a deadline. If the reply has several values, returns the last.
 pub(crate) async fn call_slow(method: &str, path: &str, body: Value) -> Result<Option<Value>> {
     read_reply(send(connect().await?, request(method, path), body).await?).await
 }

@@ -1,5 +1,5 @@
-//! The view of a container without an image: an empty root with the machine's programs. Everything else, including the
-//! machine's sockets, is absent rather than forbidden.
+//! The file system of a container without an image: an empty root with the machine's programs. Everything
+//! else, including the machine's sockets, is absent rather than forbidden.
 //!
 //! A read-only bind mount would not keep a replica from connecting to a socket in it, or from opening a FIFO. The
 //! machine's directories are therefore overlays, whose sockets and FIFOs are distinct from the originals.

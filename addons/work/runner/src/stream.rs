@@ -86,7 +86,7 @@ impl Inbound {
         anyhow!("the client has left")
     }
 
-    /// Notices the end of the stream behind input that the process does not read.
+    /// Returns when the client closes the stream, even if unread input is still queued.
     async fn closed(&self) {
         while self.0.ready(Interest::READABLE).await.is_ok_and(|ready| !ready.is_read_closed()) {
             tokio::time::sleep(PROGRESS).await;
@@ -95,7 +95,7 @@ impl Inbound {
 }
 
 impl Outbound {
-    /// A terminal ends with an error, so any error counts as the end of `output`.
+    /// Reading a closed terminal fails, so any error counts as the end of `output`.
     pub(crate) async fn copy(
         &self,
         mut output: impl AsyncRead + Unpin,
@@ -109,7 +109,7 @@ impl Outbound {
     }
 }
 
-/// The text of an entry of the journal. systemd removes the end of a line, and podman keeps it.
+/// The text of a journal entry. systemd strips the newline, and podman keeps it.
 fn line(entry: &Value) -> Vec<u8> {
     let message = &entry["MESSAGE"];
     let mut line = message

@@ -24,15 +24,16 @@ pub(crate) trait Runtime {
     async fn prepare(&self, _: &Task) -> Result<()> {
         Ok(())
     }
-    /// Starts an absent container in its pod's slice and network namespace.
+    /// Starts a container that does not exist yet, in its pod's slice and network namespace.
     async fn start(&self, task: &Task) -> Result<()>;
-    /// Makes a container absent.
+    /// Stops and removes a container.
     async fn stop(&self, task: &Task) -> Result<()>;
     /// The container's entry in the runtime's own list.
     async fn state(&self, task: &Task) -> Result<State>;
-    /// The matches for its output in the journal.
+    /// The journal matches that select the container's output.
     fn logs(&self, task: &Task) -> Vec<String>;
-    /// Runs a command in it, and returns the exit code. Kills the command if the client leaves.
+    /// Runs a command in the container, and returns the exit code. Kills the command if the client
+    /// disconnects.
     async fn exec(&self, task: &Task, command: &[String], terminal: bool, client: &mut Client) -> Result<u8>;
 }
 
@@ -40,7 +41,7 @@ pub(crate) trait Runtime {
 pub(crate) enum State {
     Absent,
     Running(Pid),
-    /// With the exit code, or 128 plus the signal.
+    /// The container has ended with this exit code, or with 128 plus the signal.
     Ended(u8),
 }
 
@@ -68,14 +69,14 @@ impl Task {
         format!("{}.{:08x}", self.name.pod, self.name.number(crate::pods::INSTANCE).unwrap_or(0))
     }
 
-    /// The place on the machine of the container's file with this absolute path.
+    /// The host path of the file that the container sees at `path`.
     pub(crate) fn file(&self, path: &str) -> String {
-        // systemd covers the root's /run before it mounts files there.
+        // systemd mounts over the root's /run before it mounts files there.
         let beside = if path.starts_with("/run/") { ".covered" } else { "" };
         format!("{}/{}{beside}{path}", self.name.path("started").display(), self.container.name)
     }
 
-    /// Creates a file unless it exists. It may be a script.
+    /// Creates a file unless it exists. The file may be a script.
     pub(crate) fn add_file(&self, path: &str, content: &[u8]) -> Result<()> {
         let file = self.file(path);
         if !Path::new(&file).exists() {
@@ -156,7 +157,7 @@ pub(crate) async fn wait(state: impl AsyncFn() -> Result<State>) -> Result<u8> {
             State::Absent => anyhow::bail!("the process was stopped on its machine"),
         };
         match pidfd_open(pid, PidfdFlags::empty()) {
-            // The ID could have been reused.
+            // The process ID may have been reused, so check it again.
             Ok(process) if state().await? == State::Running(pid) => {
                 drop(AsyncFd::new(process)?.readable().await?)
             }

@@ -25,7 +25,7 @@ const EXITED: i32 = 1;
 
 impl Runtime for Bus {
     async fn start(&self, task: &Task) -> Result<()> {
-        // An earlier view may show programs from before an upgrade.
+        // Earlier mounts may still show the programs from before an upgrade.
         sandbox::unmount_shared(task);
         sandbox::mount_shared(task)?;
         self.start(&unit(task), &["launch"], sandbox::properties(task)).await
@@ -70,7 +70,7 @@ impl Runtime for Bus {
         let unit = COMMANDS.replace('*', &HEXLOWER.encode(&sdk::random::<8>()));
         self.start(&unit, &["launch", &BASE64.encode(&serde_json::to_vec(command)?)], properties).await?;
 
-        // systemd keeps its ends open for as long as the unit exists.
+        // systemd keeps its copies of the descriptors open for as long as the unit exists.
         let run = async {
             let code = wait(async || state(self, &unit).await).await;
             self.stop(&unit).await.and(code)
@@ -87,7 +87,7 @@ impl Runtime for Bus {
     }
 }
 
-/// The places on the machine of a container's `/tmp` and `/var/tmp`.
+/// The host paths of a container's `/tmp` and `/var/tmp`.
 pub(crate) fn directories(task: &Task) -> Vec<PathBuf> {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let prefix = format!("systemd-private-{}-{}-", boot.trim().replace('-', ""), unit(task));
@@ -95,7 +95,7 @@ pub(crate) fn directories(task: &Task) -> Vec<PathBuf> {
         let own = entries(parent).into_iter().filter(|entry| entry.starts_with(&prefix));
         own.map(move |entry| Path::new(parent).join(entry))
     });
-    // Any user can create such a name.
+    // Any user can create a directory with such a name, so check the owner.
     all.filter(|path| path.symlink_metadata().is_ok_and(|directory| directory.uid() == 0)).collect()
 }
 

@@ -13,9 +13,9 @@ use rustix::fs::{statfs, statvfs};
 use crate::limits::INODE_BYTES;
 use crate::name::{Name, PRIVATE, entries};
 
-/// Replicas write only below these: volumes, temporary files, and podman's layers.
+/// Replicas write only below these paths: volumes, temporary files, and podman's layers.
 const PLACES: [&str; 4] = [PRIVATE, "/tmp", "/var/tmp", "/var/lib/containers"];
-/// TMPFS_MAGIC (statfs(2)). Such files count as memory.
+/// TMPFS_MAGIC (statfs(2)). Files in a tmpfs count as memory.
 const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 
 /// The free bytes of each file system that replicas write to, at one moment. Reading it is cheap.
@@ -26,18 +26,19 @@ impl FreeSpace {
         Self(PLACES.map(free_bytes))
     }
 
-    /// The most bytes that one file system has lost since then, to any program.
+    /// The largest drop in free space on any file system since this reading, whichever program caused it.
     pub(crate) fn consumed(&self) -> u64 {
         self.0.iter().zip(Self::now().0).map(|(before, now)| before.saturating_sub(now)).max().unwrap_or(0)
     }
 }
 
-/// 0 if the path does not exist.
+/// The free bytes of the file system at `path`, or 0 if the path does not exist.
 pub(crate) fn free_bytes(path: &str) -> u64 {
     statvfs(path).map_or(0, |space| space.f_bavail * space.f_frsize)
 }
 
-/// The bytes of each pod: those below its directories, and those in deleted files that it keeps open. This blocks.
+/// The disk use of each pod in bytes: its directories, and the deleted files that it keeps open. This call
+/// blocks.
 pub(crate) fn measure(directories: &BTreeMap<PathBuf, Name>) -> Result<BTreeMap<Name, u64>> {
     let mut usage: BTreeMap<Name, u64> = directories.values().map(|name| (name.clone(), 0)).collect();
     if usage.is_empty() {
@@ -54,7 +55,7 @@ pub(crate) fn measure(directories: &BTreeMap<PathBuf, Name>) -> Result<BTreeMap<
             *bytes += INODE_BYTES.max(blocks.parse().unwrap_or(0) * 512);
         }
     }
-    // It fails whenever a file disappears meanwhile.
+    // Ignore the exit code: `find` fails whenever a file disappears during the scan.
     find.wait()?;
     add_deleted_files(&mut usage);
     Ok(usage)

@@ -12,10 +12,10 @@ use crate::limits::{CONTAINERS_MAX, LABEL_MAX, PATH_BYTES_MAX, PATHS_MAX};
 const KERNEL: [&str; 3] = ["/dev", "/proc", "/sys"];
 /// The read-only parts of the machine in a container without an image.
 pub const SHARED: [&str; 5] = ["/usr", "/opt", "/etc/alternatives", "/etc/ssl/certs", "/etc/ld.so.cache"];
-/// The runner creates these there.
+/// The paths that the runner creates in a container without an image.
 pub const CREATED: [&str; 7] =
     ["/bin", "/sbin", "/lib", "/lib64", "/etc/passwd", "/etc/group", "/.container"];
-/// systemd mounts these there.
+/// The paths that systemd mounts in a container without an image.
 const MANAGED: [&str; 7] = [
     "/tmp",
     "/var/tmp",
@@ -54,7 +54,8 @@ pub fn containers(containers: &[Container]) -> Result<()> {
     Ok(())
 }
 
-/// No path lies in another, because a pod could put a symbolic link where root creates a mount point.
+/// Checks that no path lies inside another, because a pod could put a symbolic link where root creates a
+/// mount point.
 pub fn paths(container: &Container) -> Result<()> {
     let own: Vec<&str> = container.files.keys().chain(container.volumes.keys()).map(String::as_str).collect();
     ensure!(own.len() <= PATHS_MAX, "a container may have {PATHS_MAX} files and volumes");

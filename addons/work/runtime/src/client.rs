@@ -25,7 +25,7 @@ pub struct Runner {
 }
 
 impl Runner {
-    /// Does not connect yet.
+    /// Creates a client without connecting to the runner.
     #[must_use]
     pub fn new(network: &str) -> Self {
         Self { network: network.to_owned() }
@@ -36,7 +36,8 @@ impl Runner {
         self.call::<()>(Request::Limit(offer.clone())).await.map(drop)
     }
 
-    /// Fails with the reason if this machine cannot run these containers, such as a missing program or podman.
+    /// Checks that this machine can run these containers. The error names the reason, such as a missing
+    /// program or podman.
     pub async fn check(&self, containers: &[Container]) -> Result<()> {
         self.call::<()>(Request::Check(containers.into())).await.map(drop)
     }
@@ -83,7 +84,8 @@ impl Runner {
         self.act(pod, Action::Context(context.into())).await
     }
 
-    /// Moves [`Pod::fence_ms`], also during `start` and `stop`. Fails if it has passed: then only `start` runs the pod again.
+    /// Extends [`Pod::fence_ms`], also during `start` and `stop`. Fails if the fence has passed: then only
+    /// `start` runs the pod again.
     pub async fn extend(&self, pod: &str, fence_ms: u64) -> Result<()> {
         self.act(pod, Action::Extend(fence_ms)).await
     }

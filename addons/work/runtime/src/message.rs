@@ -12,9 +12,9 @@ const MESSAGE_MAX: u32 = 16 << 20;
 /// The configuration of a pod's device. Create it from the guest's [`api::Wire`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
-    /// Without prefix lengths.
+    /// The addresses, without prefix lengths.
     pub addresses: Vec<String>,
-    /// In bytes.
+    /// The MTU in bytes.
     pub mtu: u32,
     /// The prefixes that the pod can reach.
     pub routes: Vec<String>,
@@ -32,10 +32,11 @@ impl From<&api::Wire> for Link {
     }
 }
 
-/// A port at the pod's addresses, and the port of the pod that it leads to.
+/// A port at the pod's addresses, and the port of the pod that it forwards to.
 pub type Redirect = (Port, u16);
 
-/// One for each method of [`crate::Runner`]. It is sent after the name of the network.
+/// A request, with one variant for each method of [`crate::Runner`]. It is sent after the name of the
+/// network.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[expect(missing_docs, reason = "the methods have the documentation")]

@@ -9,7 +9,7 @@ pub struct Run {
     pub machine: usize,
     /// Its slot.
     pub slot: Slot,
-    /// Whether it needed a lock.
+    /// Whether the replica needed a lock.
     pub is_exclusive: bool,
     /// The first step.
     pub from_ms: u64,

@@ -22,9 +22,9 @@ pub enum Condition {
     Up,
     /// The agent or the daemon hangs. Pods continue.
     Hung,
-    /// Nothing runs, but everything continues afterwards.
+    /// The machine is suspended. Everything resumes when it wakes.
     Asleep,
-    /// Only the disk remains.
+    /// The machine is off. Only its disk survives.
     Off,
 }
 

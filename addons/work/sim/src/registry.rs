@@ -1,4 +1,4 @@
-//! The spread of records.
+//! Models the propagation of records.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -21,12 +21,13 @@ pub(crate) enum Record {
 pub(crate) struct Registry {
     pub(crate) view: View,
     pub(crate) heads: BTreeMap<String, Rc<(Head, Spec)>>,
-    /// With the time of the renewal, and whether the view shows the lease.
+    /// The records of each machine, with the time of its last renewal and whether the view shows its lease.
     machines: BTreeMap<usize, (Rc<Machine>, u64, bool)>,
     pub(crate) has_changed: bool,
 }
 
-/// The median is 0.1 s, the 99th percentile 1.7 s, and a few records take longer than a claim settles.
+/// A random delay. The median is 0.1 s, the 99th percentile is 1.7 s, and a few records take longer than a
+/// claim needs to settle.
 pub(crate) fn delay_ms(random: &mut ChaCha8Rng) -> u64 {
     match random.next_u32() % 100 {
         0..50 => 100,

@@ -12,7 +12,7 @@ use crate::machine::Machine;
 use crate::registry::{Record, Registry, delay_ms};
 use crate::{Condition, Run, STEP_MS, overlap};
 
-/// Bytes. Each machine offers 32 GiB at first.
+/// One GiB in bytes. Each machine offers 32 GiB at first.
 pub const GIB: u64 = 1 << 30;
 
 /// A workload that needs 1 GiB for each replica, with a grace period of 20 s.
@@ -40,7 +40,7 @@ pub struct World {
 }
 
 impl World {
-    /// Machines that know each other.
+    /// Creates a network of machines that know each other.
     pub fn new(machines: usize, seed: u64) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let offer = Offer {
@@ -131,7 +131,7 @@ impl World {
         self.machines.iter_mut().for_each(|other| drop(other.registry.view.machines.remove(&name(machine))));
     }
 
-    /// The agent forgets everything that is not in its records or its runtime.
+    /// Restarts an agent. It forgets everything that is not in its records or its runtime.
     pub fn restart_agent(&mut self, index: usize) {
         let machine = &mut self.machines[index];
         machine.planner =

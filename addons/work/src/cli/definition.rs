@@ -134,7 +134,7 @@ fn either<T>(option: Option<String>, key: Option<Value>, parse: fn(&str) -> Resu
     option.or(key.map(text)).as_deref().map(parse).transpose()
 }
 
-/// Numbers need no quotes.
+/// Converts a TOML value to text, so that numbers need no quotes.
 fn text(value: Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

@@ -311,7 +311,7 @@ impl World {
         self.run(100);
     }
 
-    /// Frames spend a step in each direction, so a closing connection loses some.
+    /// Runs the simulation. Frames take one step in each direction, so a closing connection loses some.
     fn run(&mut self, duration_ms: u64) {
         for _ in 0..duration_ms / STEP_MS {
             for program in self.programs.iter_mut().filter(|program| program.stalled_until <= self.now_ms) {

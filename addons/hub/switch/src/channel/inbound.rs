@@ -1,5 +1,5 @@
-//! From the other hub to the program. Nothing is queued here: a message that the program cannot take stays at the
-//! sending hub, so a stuck channel never blocks a link.
+//! Delivers messages from the other hub to the program. Nothing is queued here: a message that the program
+//! cannot take stays at the sending hub, so a stuck channel never blocks a link.
 //!
 //! A message keeps its packet ID across restarts of both hubs. The package ignores an ID that it has already seen.
 
@@ -12,7 +12,7 @@ use crate::ports::Ports;
 pub(super) struct Inbound {
     /// The number of the last message that was sent to the program.
     forwarded: u64,
-    /// Whether the program has acknowledged a message. It cannot have seen any of the later ones before.
+    /// Whether the program has acknowledged a message. If so, all later messages are new to it.
     has_caught_up: bool,
 }
 
@@ -41,7 +41,8 @@ impl Channel {
         ports.send_frame(self.program(), |_| {
             frame::payload(&id, &self.address, &self.record.candidate, payload)
         });
-        // Neither a worker's message nor an ignored one is acknowledged. The answer to the next packet is its receipt.
+        // Workers' messages and ignored messages are never acknowledged. The answer to the next packet serves
+        // as their receipt.
         if self.is_of_worker() {
             ports.send_frame(self.program(), |unique| frame::probe(&format!("{id}.{unique}")));
         } else if !self.inbound.has_caught_up {
@@ -65,7 +66,8 @@ impl Channel {
         }
     }
 
-    /// Depends on the candidate, because a new channel acknowledges and discards the messages for its predecessor.
+    /// The prefix of packet IDs. It depends on the candidate, because a new channel acknowledges and discards
+    /// the messages for its predecessor.
     fn id_prefix(&self) -> String {
         format!(
             "{:x}.",

@@ -1,5 +1,5 @@
-//! From the program to the other hub. A message is stored, then acknowledged to its sender, and deleted only when
-//! the receiving program has it.
+//! Carries messages from the program to the other hub. A message is stored, then acknowledged to its sender,
+//! and deleted only when the receiving program has it.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -22,7 +22,7 @@ pub(super) struct Outbound {
     accepted: u64,
     /// The number of the last message that was sent to the other hub.
     sent: u64,
-    /// By digest of the content.
+    /// The messages that may be resent, by the digest of their content.
     pub(super) recent: BTreeMap<u64, Recent>,
     /// False if the next message may have had earlier attempts that were lost or refused.
     pub(super) sees_all_attempts: bool,
@@ -50,7 +50,8 @@ impl Outbound {
 }
 
 impl Channel {
-    /// Handles one attempt of a `send`. Without an acknowledgement, the package tries again: that is the back-pressure.
+    /// Handles one attempt of a `send`. The package retries until it gets an acknowledgement, which provides
+    /// back-pressure.
     pub(super) fn handle_payload(&mut self, payload: &[u8], reply: &Reply, ports: &mut Ports, now: Instant) {
         let probes = if self.is_of_worker() { None } else { ports.probe(self.program(), now) };
         let digest = digest(payload);

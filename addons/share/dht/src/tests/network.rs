@@ -39,7 +39,7 @@ impl Network {
         let addresses: Vec<_> = (0..count).map(|_| address(&mut random)).collect();
         let all: Vec<_> =
             addresses.iter().map(|node| (random_id(&mut random).bound_to(*node.ip()), *node)).collect();
-        // Tables are filled in the order of the list, so the liars must be scattered in it.
+        // Routing tables are filled in list order, so the liars must be scattered across the list.
         let mut lying = all.clone();
         lying.sort_by_cached_key(|_| random.next_u32());
         lying.truncate(liars);

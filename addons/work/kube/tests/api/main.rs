@@ -59,7 +59,7 @@ async fn unknown_and_truncated_protobuf_is_refused() {
     with_cluster(async |cluster| {
         let post =
             async |body: &[u8]| cluster.raw(&format!("POST /secret/{MAPS}"), "Host: localhost", body).await.0;
-        // A config map named `a` with the field 15, whose value is still to come.
+        // A config map named `a` that ends with the tag of field 15. The field's value is missing.
         let start = b"k8s\0\x0a\x0f\x0a\x02v1\x12\x09ConfigMap\x12\x07\x0a\x03\x0a\x01a\x78";
         for length in 0..=start.len() {
             assert_eq!(post(&start[..length]).await, 400);
