@@ -180,10 +180,13 @@ impl Agent {
 
     /// Keeps this node's application record `name` equal to `value`. An empty value means no record.
     pub(crate) async fn announce(&self, name: &str, value: impl Fn() -> Vec<u8>) -> Result<()> {
-        let (records, own) = (self.node.records(name).await?, (name.to_owned(), self.node.id.clone()));
-        let (mut renew_at, mut changes) = (Instant::now(), self.shares.changes());
+        let records = self.node.records(name).await?;
+        let own = (name.to_owned(), self.node.id.clone());
+        let mut renew_at = Instant::now();
+        let mut changes = self.shares.changes();
         loop {
-            let (name, value) = (name.to_owned(), value());
+            let name = name.to_owned();
+            let value = value();
             let differs = records.borrow().get(&own).map_or(&[][..], |record| &record.value) != value;
             if let Ok(client) = self.node.client() {
                 if value.is_empty() && differs {

@@ -105,7 +105,8 @@ async fn create(agent: &Rc<Agent>, order: Order) -> Result<Summary> {
     } else {
         None
     };
-    let (all, is_public) = (agent.shares.all(), order.listing.is_some());
+    let all = agent.shares.all();
+    let is_public = order.listing.is_some();
     let shared = agent.shares.add(Share {
         seed: if is_public {
             derive(&agent.shares.seed, format!("public {}", order.name).as_bytes())
@@ -164,9 +165,12 @@ fn stop(agent: &Agent, name: &str) -> Result<Vec<String>> {
 }
 
 fn summarize(agent: &Agent, shared: &Shared) -> Summary {
-    let (share, history, link) = (&shared.share, shared.history.borrow(), agent.link(&shared.share));
+    let share = &shared.share;
+    let history = shared.history.borrow();
+    let link = agent.link(&shared.share);
     let ended = |reason| if reason == Refusal::Expired { ShareState::Expired } else { ShareState::Stopped };
-    let (state, location) = (shared.end().map_or(ShareState::Open, ended), &link.location);
+    let state = shared.end().map_or(ShareState::Open, ended);
+    let location = &link.location;
     let mut problems = vec![];
     if state == ShareState::Open && agent.is_paused() {
         problems.push("the link admits nobody while the node is down: run `sudo hopmesh up`".to_owned());

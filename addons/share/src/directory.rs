@@ -45,7 +45,9 @@ pub(crate) fn problem(agent: &Agent, shared: &Shared) -> Option<String> {
 }
 
 async fn publish(agent: &Agent, shared: &Shared, listing: &Listing) -> ! {
-    let (share, dht, topic) = (&shared.share, &agent.network.dht, Topic::new(&listing.topic));
+    let share = &shared.share;
+    let dht = &agent.network.dht;
+    let topic = Topic::new(&listing.topic);
     let key = share.key();
     loop {
         dht.bootstrap().await;

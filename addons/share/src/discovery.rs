@@ -75,21 +75,23 @@ impl Dht {
         }
         self.0.resolved_at.set(Some(Instant::now()));
         let resolve = |host: &String| {
-            let (dht, host) = (self.clone(), host.clone());
+            let dht = self.clone();
+            let host = host.clone();
             spawn_local(async move {
                 let nodes = ipv4(tokio::net::lookup_host(host).await.into_iter().flatten());
                 dht.with(|client| client.add_nodes(&nodes));
             })
         };
-        let (tasks, deadline) =
-            (Vec::from_iter(self.0.hosts.iter().map(resolve)), Instant::now() + RESOLVE_TIMEOUT);
+        let tasks = Vec::from_iter(self.0.hosts.iter().map(resolve));
+        let deadline = Instant::now() + RESOLVE_TIMEOUT;
         for task in tasks {
             let _slow = timeout_at(deadline.into(), task).await;
         }
     }
 
     pub(crate) fn start(&self, start: impl FnOnce(&mut Client) -> Operation) -> Events {
-        let (operation, (sender, receiver)) = (self.with(start), mpsc::channel(QUEUE_MAX));
+        let operation = self.with(start);
+        let (sender, receiver) = mpsc::channel(QUEUE_MAX);
         self.0.operations.borrow_mut().insert(operation, sender);
         Events { dht: self.clone(), operation, receiver }
     }
@@ -138,7 +140,8 @@ impl Driver {
 
     /// Handles all outputs, and returns the next deadline.
     fn drain(&self, socket: &Socket) -> Option<Instant> {
-        let (mut client, mut operations) = (self.client.borrow_mut(), self.operations.borrow_mut());
+        let mut client = self.client.borrow_mut();
+        let mut operations = self.operations.borrow_mut();
         loop {
             match client.poll_output(Instant::now()) {
                 Output::Send { to, datagram } => socket.send(to.into(), &datagram),

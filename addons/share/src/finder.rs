@@ -62,7 +62,8 @@ struct Search {
 
 impl Finder {
     pub(crate) fn new(network: Rc<Network>, link: Link) -> Self {
-        let (location, now) = (link.location.clone(), Instant::now());
+        let location = link.location.clone();
+        let now = Instant::now();
         let search = Search {
             location,
             sequence: 0,
@@ -123,7 +124,8 @@ impl Finder {
 
     /// Avoids a path for a while, because the handshake has failed on it.
     pub(crate) fn reject(&self, path: Path) {
-        let (mut search, now) = (self.search.borrow_mut(), Instant::now());
+        let mut search = self.search.borrow_mut();
+        let now = Instant::now();
         search.avoided.retain(|_, end| now < *end);
         search.avoided.insert(path.address, now + PATH_PENALTY);
         if *self.path.borrow() == Some(path) {
@@ -139,8 +141,9 @@ impl Finder {
     }
 
     fn ping(&self) {
-        let (mut search, socket, ping) =
-            (self.search.borrow_mut(), &self.network.socket, self.request(Kind::Ping));
+        let mut search = self.search.borrow_mut();
+        let socket = &self.network.socket;
+        let ping = self.request(Kind::Ping);
         if self.path.borrow().is_some() && search.answered.elapsed() >= PATH_TIMEOUT {
             self.switch(&mut search, None);
         }
@@ -166,7 +169,8 @@ impl Finder {
     }
 
     fn handle(&self, from: SocketAddr, message: Message) {
-        let (mut search, socket) = (self.search.borrow_mut(), &self.network.socket);
+        let mut search = self.search.borrow_mut();
+        let socket = &self.network.socket;
         let is_answer = (message.id, message.nonce) == (self.link.rendezvous, self.nonce);
         let is_searching = self.is_searching(&search);
         if message.kind == Kind::Punch && is_searching {
@@ -191,7 +195,8 @@ impl Finder {
     }
 
     fn consider(&self, search: &mut Search, path: Path) {
-        let (current, now) = (*self.path.borrow(), Instant::now());
+        let current = *self.path.borrow();
+        let now = Instant::now();
         let replaces =
             |old: Path| old.address == path.address || (is_alias(old.address) && !is_alias(path.address));
         if current.is_none_or(replaces) && search.avoided.get(&path.address).is_none_or(|end| *end <= now) {
@@ -204,7 +209,8 @@ impl Finder {
 
     fn switch(&self, search: &mut Search, path: Option<Path>) {
         tracing::debug!(?path, "the path has changed");
-        (search.changed, search.knocked) = (Instant::now(), None);
+        search.changed = Instant::now();
+        search.knocked = None;
         self.path.send_replace(path);
     }
 
@@ -220,7 +226,8 @@ impl Finder {
 
     /// Uses the DHT whenever there is no path. Returns if the share has ended.
     async fn use_dht(&self) {
-        let (location, mut paths) = (&self.link.location, self.path.subscribe());
+        let location = &self.link.location;
+        let mut paths = self.path.subscribe();
         if location.direct.iter().chain(&location.gateways).any(SocketAddr::is_ipv4) {
             sleep(LOOKUP_DELAY).await;
         }
@@ -255,7 +262,9 @@ impl Finder {
                         if location.gateways.is_empty() {
                             location.gateways = old.gateways;
                         }
-                        (search.location, search.sequence, search.knocked) = (location, item.sequence, None);
+                        search.location = location;
+                        search.sequence = item.sequence;
+                        search.knocked = None;
                         drop(search);
                         self.ping();
                     }
@@ -267,7 +276,8 @@ impl Finder {
     }
 
     async fn keep_knocking(&self) -> ! {
-        let (dht, mailbox) = (&self.network.dht, mailbox(&self.link.rendezvous));
+        let dht = &self.network.dht;
+        let mailbox = mailbox(&self.link.rendezvous);
         loop {
             let knock = dht.start(|client| client.knock(mailbox, sdk::unix_time().as_secs()));
             tokio::join!(knock.stored(), dht.bootstrap());

@@ -50,8 +50,10 @@ pub(crate) async fn run(agent: &Agent) -> Result<()> {
         address.set(agent.public_addresses().first().copied().filter(|_| !agent.settings.no_gateway));
         address.get().map(|address| address.to_string().into_bytes()).unwrap_or_default()
     };
-    let (mut records, socket) = (agent.node.records(OWNER_RECORD).await?, &agent.network.socket);
-    let (mut gateway, mut messages) = (Gateway::new(Instant::now()), socket.messages());
+    let mut records = agent.node.records(OWNER_RECORD).await?;
+    let socket = &agent.network.socket;
+    let mut gateway = Gateway::new(Instant::now());
+    let mut messages = socket.messages();
     let mut announce = std::pin::pin!(agent.announce(GATEWAY_RECORD, value));
     records.mark_changed();
     loop {
@@ -148,7 +150,8 @@ impl Gateway {
         payload: &[u8],
         now: Instant,
     ) -> Option<(SocketAddr, Vec<u8>)> {
-        let (visitor, has_cookie) = (message.address, self.has_cookie(&message, message.address, now));
+        let visitor = message.address;
+        let has_cookie = self.has_cookie(&message, message.address, now);
         let owner = self.owners.get_mut(&message.id)?;
         if !has_cookie || now >= owner.renewed + REGISTRATION_TTL || ![visitor, owner.address].contains(&from)
         {

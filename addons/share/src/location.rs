@@ -57,7 +57,8 @@ impl Location {
 
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let rest = &mut bytes;
-        let (port, mut roles) = (u16::from_be_bytes(take(rest)?), <[Vec<_>; 4]>::default());
+        let port = u16::from_be_bytes(take(rest)?);
+        let mut roles = <[Vec<_>; 4]>::default();
         while let Some([tag]) = take(rest) {
             let ip = if tag & 1 == 0 { IpAddr::from(take::<4>(rest)?) } else { take::<16>(rest)?.into() };
             let address = SocketAddr::new(ip, u16::from_be_bytes(take(rest)?));

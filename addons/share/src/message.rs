@@ -46,8 +46,10 @@ impl Message {
     }
 
     pub(crate) fn encode(&self, payload: &[u8]) -> Vec<u8> {
-        let (nonce, token) = (self.nonce.to_be_bytes(), self.token.to_be_bytes());
-        let (ip, port) = (to_ipv6(self.address.ip()).octets(), self.address.port().to_be_bytes());
+        let nonce = self.nonce.to_be_bytes();
+        let token = self.token.to_be_bytes();
+        let ip = to_ipv6(self.address.ip()).octets();
+        let port = self.address.port().to_be_bytes();
         [&[self.kind as u8][..], &self.id, &nonce, &token, &ip, &port, payload].concat()
     }
 

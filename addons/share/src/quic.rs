@@ -39,7 +39,8 @@ pub(crate) fn server<'s>(shares: impl Iterator<Item = &'s Share>) -> Result<quin
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(Keys(shares.map(entry).collect::<Result<_>>()?)));
-    (tls.alpn_protocols, tls.send_tls13_tickets) = (vec![ALPN.into()], 0);
+    tls.alpn_protocols = vec![ALPN.into()];
+    tls.send_tls13_tickets = 0;
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls)?));
     config
         .transport_config(transport())

@@ -25,7 +25,8 @@ use crate::tunnel::{self, Flows, Payloads, UNREACHABLE};
 
 /// Accepts connections while there are shares.
 pub(crate) async fn run(agent: &Rc<Agent>) -> Result<()> {
-    let (endpoint, mut changes) = (&agent.network.endpoint, agent.shares.changes());
+    let endpoint = &agent.network.endpoint;
+    let mut changes = agent.shares.changes();
     let [direct, relayed] = [HANDSHAKES_MAX, RELAYED_HANDSHAKES_MAX].map(Quota::new);
     let sources = Quota::new(SOURCE_CONNECTIONS_MAX);
     changes.mark_changed();
@@ -43,8 +44,10 @@ pub(crate) async fn run(agent: &Rc<Agent>) -> Result<()> {
             let _refused = incoming.retry();
             continue;
         }
-        let (path, socket) = (incoming.remote_address(), &agent.network.socket);
-        let (from, gateway) = (socket.visitor(path).ip(), socket.gateway(path));
+        let path = incoming.remote_address();
+        let socket = &agent.network.socket;
+        let from = socket.visitor(path).ip();
+        let gateway = socket.gateway(path);
         let handshakes = if is_alias(path) { &relayed } else { &direct };
         match sources
             .acquire((gateway, BlockSize::SUBSCRIBER.block_of(from)))
@@ -62,7 +65,8 @@ async fn serve(agent: Rc<Agent>, incoming: Incoming, from: IpAddr, _source: Perm
     let admission = admit(&agent.shares, incoming, from, || agent.is_paused());
     let Ok(Ok((connection, visit))) = timeout(HANDSHAKE_TIMEOUT, admission).await else { return };
     drop(handshake);
-    let (protocol, visit) = (visit.shared.share.protocol, Rc::new(visit));
+    let protocol = visit.shared.share.protocol;
+    let visit = Rc::new(visit);
     // The tasks outlive the connection's close. Otherwise they could finish their streams as if the data were
     // complete.
     let mut tasks = JoinSet::new();
@@ -85,7 +89,8 @@ pub(crate) async fn admit(
     let path = incoming.remote_address();
     let connection = incoming.await?;
     let (mut answer, mut request) = connection.accept_bi().await?;
-    let (secret, visitor) = (request.read_u128().await?, request.read_u128().await?);
+    let secret = request.read_u128().await?;
+    let visitor = request.read_u128().await?;
     // The lookup uses a hash, so its duration reveals nothing about the secret.
     let shared = shares.find(&share_id(&secret.to_be_bytes()));
     let shared = shared.filter(|shared| u128::from_be_bytes(shared.share.secret) == secret);
@@ -111,7 +116,8 @@ async fn serve_tcp(agent: &Agent, connection: &Connection, visit: &Rc<Visit>, ta
             let _closed = send.reset(UNREACHABLE);
             continue;
         }
-        let (node, visit) = (agent.node.clone(), visit.clone());
+        let node = agent.node.clone();
+        let visit = visit.clone();
         tasks.spawn_local(async move {
             let Ok(0) = receive.read_u8().await else { return };
             match visit.connect(&node).await {
@@ -127,14 +133,16 @@ async fn serve_tcp(agent: &Agent, connection: &Connection, visit: &Rc<Visit>, ta
 
 /// Each flow has its own socket, so that the service can tell the visitor's clients apart.
 async fn serve_udp(agent: &Agent, connection: &Connection, visit: &Visit) {
-    let (payloads, mut flows) = (Payloads::new(connection.clone()), Flows::default());
+    let payloads = Payloads::new(connection.clone());
+    let mut flows = Flows::default();
     let mut large = JoinSet::new();
     while let Some((flow, payload)) = payloads.receive(&mut large).await {
         if flows.find(|&(number, _, _, _): &(u32, _, _, _)| number == flow).is_none() {
             let Some(permit) = visit.reserve_socket() else { continue };
             let Ok(service) = visit.shared.target.service(&agent.node).await else { continue };
             let Ok(socket) = service.bind(visit.source).await else { continue };
-            let (socket, mut reader) = (Rc::new(socket), JoinSet::new());
+            let socket = Rc::new(socket);
+            let mut reader = JoinSet::new();
             reader.spawn_local(return_payloads(
                 socket.clone(),
                 service.address.port(),

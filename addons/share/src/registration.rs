@@ -73,10 +73,14 @@ impl Registrations {
     }
 
     async fn register(&self, agent: &Agent) -> Result<()> {
-        let (mut announced, mut changes) = (self.announced.subscribe(), agent.shares.changes());
-        let (mut messages, nonce) = (agent.network.socket.messages(), u64::from_be_bytes(sdk::random()));
+        let mut announced = self.announced.subscribe();
+        let mut changes = agent.shares.changes();
+        let mut messages = agent.network.socket.messages();
+        let nonce = u64::from_be_bytes(sdk::random());
         // The first attempts follow quickly, because the gateway may not have our record yet.
-        let (started, mut due, mut pause) = (Instant::now(), Instant::now(), REGISTER_RETRY);
+        let started = Instant::now();
+        let mut due = Instant::now();
+        let mut pause = REGISTER_RETRY;
         loop {
             tokio::select! {
                 (from, message, _) = messages.next() => {
@@ -86,13 +90,18 @@ impl Registrations {
                 }
                 Ok(()) = announced.changed() => {
                     self.choose(agent, started);
-                    (due, pause) = (due.min(Instant::now() + REGISTER_RETRY), REGISTER_RETRY);
+                    due = due.min(Instant::now() + REGISTER_RETRY);
+                    pause = REGISTER_RETRY;
                 }
-                Ok(()) = changes.changed() => (due, pause) = (Instant::now(), REGISTER_RETRY),
+                Ok(()) = changes.changed() => {
+                    due = Instant::now();
+                    pause = REGISTER_RETRY;
+                }
                 () = sleep_until(due.into()) => {
                     self.choose(agent, started);
                     self.greet(agent, nonce);
-                    (due, pause) = (Instant::now() + pause, REGISTER_INTERVAL.min(pause * 2));
+                    due = Instant::now() + pause;
+                    pause = REGISTER_INTERVAL.min(pause * 2);
                 }
             }
         }
@@ -152,7 +161,8 @@ mod tests {
 
     #[test]
     fn a_link_waits_until_a_new_agent_knows_the_gateways() {
-        let (registrations, id) = (Registrations::default(), RendezvousId::default());
+        let registrations = Registrations::default();
+        let id = RendezvousId::default();
         assert!(registrations.is_pending(id));
         registrations.is_loaded.set(true);
         assert!(!registrations.is_pending(id));

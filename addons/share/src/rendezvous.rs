@@ -34,14 +34,16 @@ enum Origin {
 
 /// Keeps the record of a share in the DHT up to date.
 pub(crate) async fn publish(agent: &Agent, shared: &Shared) -> ! {
-    let (share, dht) = (&shared.share, &agent.network.dht);
+    let share = &shared.share;
+    let dht = &agent.network.dht;
     let current = || match shared.end() {
         Some(_) => Record::Stopped,
         None => Record::Located(agent.location(shared.rendezvous)),
     };
     loop {
         dht.bootstrap().await;
-        let (record, sequence) = (current(), unix_time().as_millis() as i64);
+        let record = current();
+        let sequence = unix_time().as_millis() as i64;
         let item =
             Item::sign(&share.key(), &Record::salt(&share.secret), sequence, record.seal(&share.secret));
         let put = async {
@@ -64,8 +66,10 @@ pub(crate) async fn publish(agent: &Agent, shared: &Shared) -> ! {
 /// Answers pings, and reads the mailboxes of all shares that have not ended.
 pub(crate) async fn run(agent: &Rc<Agent>) -> ! {
     let rendezvous = Rc::new(Rendezvous { agent: agent.clone(), punching: RefCell::default() });
-    let (mut messages, mut changes) = (agent.network.socket.messages(), agent.shares.changes());
-    let (run, mut readers) = (u64::from_be_bytes(sdk::random()), BTreeMap::new());
+    let mut messages = agent.network.socket.messages();
+    let mut changes = agent.shares.changes();
+    let run = u64::from_be_bytes(sdk::random());
+    let mut readers = BTreeMap::new();
     changes.mark_changed();
     loop {
         tokio::select! {
@@ -139,7 +143,8 @@ impl Rendezvous {
             && punching.insert((origin, visitor))
         {
             // The address is unverified, so the punch does not reveal the ID.
-            let (own, punch) = (self.clone(), Message::new(Kind::Punch, [0; 8], 0).encode(&[]));
+            let own = self.clone();
+            let punch = Message::new(Kind::Punch, [0; 8], 0).encode(&[]);
             tracing::debug!("punching towards {visitor}");
             self.agent.network.socket.send_opener(visitor, &punch);
             spawn_local(async move {

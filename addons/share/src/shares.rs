@@ -107,7 +107,8 @@ impl Shares {
     /// get the reason.
     pub(crate) fn rendezvous_keys(&self) -> BTreeMap<RendezvousId, RendezvousKey> {
         let end = |shared: &Shared| shared.history.borrow().ended_unix.unwrap_or(u64::MAX);
-        let (mut all, mut keys) = (self.all(), BTreeMap::new());
+        let mut all = self.all();
+        let mut keys = BTreeMap::new();
         all.sort_by_key(|shared| Reverse(end(shared)));
         for shared in all {
             if keys.len() < RENDEZVOUS_MAX && now_unix().saturating_sub(end(&shared)) < ENDED_REGISTERED_S {
@@ -123,7 +124,8 @@ impl Shares {
     }
 
     pub(crate) fn add(&self, share: Share) -> Result<Rc<Shared>> {
-        let (shared, mut all) = (Shared::new(share, History::default()), self.all());
+        let shared = Shared::new(share, History::default());
+        let mut all = self.all();
         if all.len() >= SHARES_MAX {
             let ended = all.iter().position(|shared| shared.end().is_some());
             all.remove(ended.context("this machine has too many shares: end one with `hopmesh share stop`")?);

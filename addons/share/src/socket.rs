@@ -72,7 +72,8 @@ impl Socket {
         socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES)?;
         socket.set_send_buffer_size(SOCKET_BUFFER_BYTES)?;
         socket.bind(&SocketAddr::new(any, port).into())?;
-        let (udp, messages) = (UdpSocket::from_std(socket.into())?, broadcast::Sender::new(QUEUE_MAX));
+        let udp = UdpSocket::from_std(socket.into())?;
+        let messages = broadcast::Sender::new(QUEUE_MAX);
         Ok(Self {
             local: udp.local_addr()?,
             udp,
@@ -90,7 +91,8 @@ impl Socket {
     /// Sends a datagram to an address or alias. A failure counts as packet loss, which all protocols here
     /// recover from.
     pub(crate) fn send(&self, to: SocketAddr, datagram: &[u8]) {
-        let (paths, socket) = (self.paths(), SockRef::from(&self.udp));
+        let paths = self.paths();
+        let socket = SockRef::from(&self.udp);
         let to = paths.owner.filter(|_| to == OWNER).unwrap_or(canonical(to));
         // Linux accepts IPv4 addresses on a dual-stack socket.
         let _lost = match paths.relayed.get(&to) {
@@ -131,7 +133,8 @@ impl Socket {
 
     /// Stores the relayed path with the cookie and the visitor's address in `header`. Returns its alias.
     pub(crate) fn add_relayed(&self, gateway: SocketAddr, header: Message) -> SocketAddr {
-        let (alias, relayed) = (self.alias(gateway, &header), &mut self.paths().relayed);
+        let alias = self.alias(gateway, &header);
+        let relayed = &mut self.paths().relayed;
         if relayed.len() >= RELAYED_MAX && !relayed.contains_key(&alias) {
             relayed.pop_first();
         }
@@ -155,7 +158,8 @@ impl Socket {
             if self.paths().gateways.contains(&from) {
                 self.add_relayed(from, header);
             }
-            (from, datagram) = (self.alias(from, &header), payload);
+            from = self.alias(from, &header);
+            datagram = payload;
             self.paths().relayed.get(&from)?;
         }
         if let Some((message, payload)) = Message::decode(datagram) {

@@ -101,7 +101,8 @@ async fn instances(node: &Node, name: &str) -> Result<Vec<api::Instance>> {
         return Ok(service.instances);
     }
     let request = api::WatchRequest { name: Some(name.into()) };
-    let (mut stream, mut instances) = (node.client()?.services().watch(request).await?.into_inner(), vec![]);
+    let mut stream = node.client()?.services().watch(request).await?.into_inner();
+    let mut instances = vec![];
     while let Some(change) = stream.message().await?.filter(|change| change.change() != ChangeKind::Present) {
         instances.extend(change.instance);
     }

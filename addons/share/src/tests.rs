@@ -32,7 +32,8 @@ fn host(number: u8) -> IpAddr {
 /// Gateways see the server name, so the handshake alone must admit nobody.
 #[tokio::test]
 async fn a_wrong_secret_is_rejected_and_does_not_count_as_a_use() {
-    let ((_folder, shares), share) = (shares(), Share { uses_max: Some(1), ..share() });
+    let (_folder, shares) = shares();
+    let share = Share { uses_max: Some(1), ..share() };
     let shared = shares.add(share.clone()).unwrap();
     let config = quic::server([&share].into_iter()).unwrap();
     let mut endpoint = quinn::Endpoint::server(config, "127.0.0.1:0".parse().unwrap()).unwrap();
@@ -76,14 +77,12 @@ fn one_visitor_can_neither_erase_the_log_nor_connect_without_limit() {
 fn rendezvous_keys_are_limited_and_end_with_their_shares() {
     let (_folder, shares) = shares();
     let add = || shares.add(Share { rendezvous: shares.choose_rendezvous(false), ..share() }).unwrap();
-    let (first, ended) = (
-        add(),
-        [(); RENDEZVOUS_MAX].map(|()| {
-            let shared = add();
-            shares.stop(&shared);
-            shared
-        }),
-    );
+    let first = add();
+    let ended = [(); RENDEZVOUS_MAX].map(|()| {
+        let shared = add();
+        shares.stop(&shared);
+        shared
+    });
     let open = [(); RENDEZVOUS_MAX].map(|()| add());
     assert!(ended.iter().all(|shared| !shares.is_open(shared.rendezvous)));
     let keys = shares.rendezvous_keys();
@@ -127,7 +126,8 @@ fn an_entry_cannot_direct_probes_into_the_lan() {
 
 #[test]
 fn parsers_survive_garbage() {
-    let (mut messages, mut locations) = (0, 0);
+    let mut messages = 0;
+    let mut locations = 0;
     for seed in 0..3000usize {
         // Small bytes are valid kinds and tags, so they get further into the parsers.
         let mask = [0xff, 0x0f, 0x01][seed / 1000];

@@ -59,7 +59,8 @@ impl Payloads {
 
     /// Sends a payload in a datagram, or in a stream if it does not fit. Drops it if the path is congested.
     pub(crate) fn send(&self, flow: u32, payload: &[u8]) {
-        let (bytes, connection) = ([&flow.to_be_bytes(), payload].concat(), self.connection.clone());
+        let bytes = [&flow.to_be_bytes(), payload].concat();
+        let connection = self.connection.clone();
         if Some(bytes.len()) <= connection.max_datagram_size() {
             let _closed = connection.send_datagram(bytes.into());
         } else if let Some(permit) = self.large.acquire(()) {

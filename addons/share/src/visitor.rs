@@ -179,8 +179,11 @@ async fn serve_tcp(listener: &TcpListener, connection: &Connection, tasks: &mut 
 }
 
 async fn serve_udp(socket: &UdpSocket, connection: &Connection) -> Option<()> {
-    let (payloads, mut large) = (Payloads::new(connection.clone()), JoinSet::new());
-    let (mut flows, mut last, mut buffer) = (Flows::default(), 0u32, vec![0; PAYLOAD_BYTES_MAX]);
+    let payloads = Payloads::new(connection.clone());
+    let mut large = JoinSet::new();
+    let mut flows = Flows::default();
+    let mut last = 0u32;
+    let mut buffer = vec![0; PAYLOAD_BYTES_MAX];
     loop {
         tokio::select! {
             received = socket.recv_from(&mut buffer) => {

@@ -69,10 +69,12 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     // The socket queues connections until the node runs, which may be much later.
     Notifier::from_environment().ready("listening");
     let agent = Rc::new(Agent::open(options).await?);
-    let (kubectl, secret) = (agent.listen_for_kubectl()?, agent.settings.borrow().kube_secret.clone());
+    let kubectl = agent.listen_for_kubectl()?;
+    let secret = agent.settings.borrow().kube_secret.clone();
     spawn_local(mirror::follow_daemon(agent.clone()));
     let reconciler = Reconciler::start(agent.clone()).await?;
-    let (for_links, for_commands) = (agent.clone(), agent.clone());
+    let for_links = agent.clone();
+    let for_commands = agent.clone();
     spawn_local(sdk::listen_on_mesh(agent.node.clone(), LINK_PORT, async move |stream| {
         let agent = for_links.clone();
         for_links
@@ -123,8 +125,8 @@ impl Agent {
 
     /// A program that has taken our port may have received the secret, so a new port gets a new secret.
     fn listen_for_kubectl(&self) -> Result<TcpListener> {
-        let (old, bind) =
-            (self.settings.borrow().kube_port, |port| sdk::bind((Ipv4Addr::LOCALHOST, port).into()));
+        let old = self.settings.borrow().kube_port;
+        let bind = |port| sdk::bind((Ipv4Addr::LOCALHOST, port).into());
         let warn =
             |error: &_| tracing::warn!(%error, "cannot use port {old}: run `hopmesh work kubeconfig` again");
         let listener =
@@ -132,7 +134,10 @@ impl Agent {
         let port = listener.local_addr()?.port();
         if port != old {
             let secret = HEXLOWER.encode(&sdk::random::<16>());
-            self.change_settings(|settings| (settings.kube_port, settings.kube_secret) = (port, secret))?;
+            self.change_settings(|settings| {
+                settings.kube_port = port;
+                settings.kube_secret = secret;
+            })?;
         }
         Ok(listener)
     }
@@ -167,7 +172,8 @@ mod tests {
         assert_eq!((offer.memory_bytes, offer.millicpus), (4 << 30, 2000));
         assert_eq!(offer.labels["gpu"], "yes");
 
-        let (store, key) = (Store::open(&directory).unwrap(), crate::objects::workload_key("db"));
+        let store = Store::open(&directory).unwrap();
+        let key = crate::objects::workload_key("db");
         let version = store.current(&key).unwrap();
         assert_eq!(version.workload().unwrap().etcd_members, 3);
         assert!(store.submitted.contains(&key));

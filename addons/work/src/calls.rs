@@ -82,7 +82,8 @@ impl Agent {
                 .cloned()
                 .ok_or_else(|| not_running(workload, ordinal))
         };
-        let (mut reply, mut stream) = (String::new(), None);
+        let mut reply = String::new();
+        let mut stream = None;
         match call {
             Call::Fetch(key) => {
                 require_reader(&key)?;

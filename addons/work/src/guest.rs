@@ -44,16 +44,19 @@ pub(crate) async fn attached(agent: &Agent, pod: &str) -> Result<Wire> {
 
 /// Restores the wire and the names whenever the daemon lacks them. Returns only after a failure.
 pub(crate) async fn keep(agent: &Agent, pod: &Pod, succeeded: impl Fn()) -> Result<()> {
-    let (mut mirror, mut store, mut state) =
-        (agent.mirror.subscribe(), agent.store.subscribe(), pod.state.subscribe());
-    let (mut published, mut epoch) = (vec![], 0);
+    let mut mirror = agent.mirror.subscribe();
+    let mut store = agent.store.subscribe();
+    let mut state = pod.state.subscribe();
+    let mut published = vec![];
+    let mut epoch = 0;
     // The redirects of a pod that already runs are unknown.
     let mut redirected = (*state.borrow() < SlotState::Starting).then(Vec::new);
     loop {
         let is_missing =
             mirror.borrow().wires.get(&wire_id(&pod.name)).is_none_or(|wire| wire.interface.is_empty());
         if is_missing || epoch != mirror.borrow().epoch {
-            (published, epoch) = (vec![], mirror.borrow().epoch);
+            published = vec![];
+            epoch = mirror.borrow().epoch;
             connect(agent, &pod.name).await?;
         }
         let (instances, redirects) = names(agent, pod);
@@ -84,7 +87,9 @@ pub(crate) async fn keep(agent: &Agent, pod: &Pod, succeeded: impl Fn()) -> Resu
 }
 
 async fn connect(agent: &Agent, pod: &str) -> Result<()> {
-    let (_permit, client, id) = (agent.wire_calls.acquire().await, agent.node.client()?, wire_id(pod));
+    let _permit = agent.wire_calls.acquire().await;
+    let client = agent.node.client()?;
+    let id = wire_id(pod);
     let known =
         client.wires().list(api::ListWiresRequest { id: id.clone() }).await?.into_inner().message().await?;
     let wire = match known {
@@ -99,7 +104,9 @@ async fn connect(agent: &Agent, pod: &str) -> Result<()> {
 
 /// A started pod has its workload's name. While it is ready, it also has the names of the services that select it.
 fn names(agent: &Agent, pod: &Pod) -> (Vec<PublishRequest>, Vec<Redirect>) {
-    let (context, state, workload) = (&pod.context, *pod.state.borrow(), &pod.context.slot.workload);
+    let context = &pod.context;
+    let state = *pod.state.borrow();
+    let workload = &pod.context.slot.workload;
     if state < SlotState::Starting {
         return Default::default();
     }
@@ -169,7 +176,8 @@ impl Agent {
 
     async fn open_guest(&self, name: &str, lease_s: u32) -> Result<Wire> {
         self.close_guest(name).await?;
-        let (id, role) = (wire_id(name), WireRole::Guest.into());
+        let id = wire_id(name);
+        let role = WireRole::Guest.into();
         let request =
             OpenWireRequest { id, role, service: name.into(), lease_s, ..OpenWireRequest::default() };
         Ok(self.node.client()?.wires().open(request).await?.into_inner())

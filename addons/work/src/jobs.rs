@@ -29,8 +29,8 @@ pub(crate) async fn run(
     attach: impl AsyncFn(Attach) -> Result<Stream>,
 ) -> Result<()> {
     // A session remembers its filters, so a new filter needs a new session.
-    let (session, group) =
-        (format!("{workload} {ordinal} {filter}"), format!("$share/work-{workload}/{filter}"));
+    let session = format!("{workload} {ordinal} {filter}");
+    let group = format!("$share/work-{workload}/{filter}");
     let mut client = Client::consume(options, &session, SESSION_EXPIRY_S, &group).await?;
     loop {
         let message = client.next_message().await?;

@@ -78,7 +78,8 @@ impl Agent {
         let confirm =
             async |peer: Peer| self.links.call(&peer, &call).await.map(|(author, _)| (peer, author));
         let mut answers: FuturesUnordered<_> = self.readers(key).into_iter().map(confirm).collect();
-        let (mut copies, mut deadline) = (vec![], Instant::now() + COPY_TIMEOUT);
+        let mut copies = vec![];
+        let mut deadline = Instant::now() + COPY_TIMEOUT;
         while let Ok(Some(answer)) = timeout_at(deadline, answers.next()).await {
             let Ok((peer, author)) = answer else { continue };
             if author != head.author && copies.is_empty() {
@@ -93,10 +94,11 @@ impl Agent {
     }
 
     fn next_version(&self, key: &Key, manifest: Option<Manifest>) -> Result<(Head, Option<Version>), Error> {
-        let (store, invalid) =
-            (self.store.borrow(), |error: anyhow::Error| Error::Invalid(error.to_string()));
+        let store = self.store.borrow();
+        let invalid = |error: anyhow::Error| Error::Invalid(error.to_string());
         let text = manifest.as_ref().map(serde_json::to_string).transpose().map_err(unavailable)?;
-        let (uid, now) = (u64::from_be_bytes(sdk::random()), sdk::unix_time().as_secs());
+        let uid = u64::from_be_bytes(sdk::random());
+        let now = sdk::unix_time().as_secs();
         let mut head =
             Head::next(store.heads.get(key), text.as_deref().map(digest), self.node.id.clone(), uid, now);
         head.generation =
@@ -144,7 +146,8 @@ impl Agent {
     }
 
     fn publishers(&self, counts: impl Fn(&str, &Key) -> bool) -> Signers {
-        let (mut signers, highest) = (Signers::new(), sdk::unix_time().as_millis() + GENERATION_LEAD);
+        let mut signers = Signers::new();
+        let highest = sdk::unix_time().as_millis() + GENERATION_LEAD;
         for (record, (key, head)) in records::rows::<(Key, Head)>(&self.records.borrow(), |_| true) {
             if counts(&record.owner_id, &key) && u128::from(head.generation) <= highest {
                 signers.entry((key, head)).or_default().insert(record.owner_id.clone());
@@ -174,7 +177,8 @@ impl Agent {
 
     /// Saves the heads that beat the known ones.
     pub(crate) fn accept_heads(&self, signers: &Signers) -> Result<()> {
-        let (store, mut winners) = (self.store.borrow(), BTreeMap::new());
+        let store = self.store.borrow();
+        let mut winners = BTreeMap::new();
         let existing = store.heads.values().filter(|head| !head.is_gone()).count();
         for (key, head) in signers.keys() {
             let known = winners.get(key).copied().or(store.heads.get(key));
@@ -193,7 +197,8 @@ impl Agent {
     /// Our own heads, all deletions, and heads whose author's record is gone, as many as fit. A host also
     /// reports orphans.
     pub(crate) fn heads_to_publish(&self, signers: &Signers) -> Vec<(Key, Head)> {
-        let (store, us) = (self.store.borrow(), &self.node.id);
+        let store = self.store.borrow();
+        let us = &self.node.id;
         let mut heads: Vec<_> = store.heads.clone().into_iter().collect();
         heads.retain(|row @ (key, head)| {
             if !self.access.allows(us, DEPLOY, scope(key)) {
@@ -233,7 +238,8 @@ impl Agent {
 
     /// Fetches a manifest, and retries until it is on disk.
     pub(crate) async fn fetch(self: Rc<Self>, key: Key, head: Head) {
-        let (mut pause, mut logged) = (RETRY, String::new());
+        let mut pause = RETRY;
+        let mut logged = String::new();
         while let Err(error) = self.fetch_once(&key, &head).await {
             if pause * 2 >= RETRY_MAX && logged != error.to_string() {
                 logged = error.to_string();
@@ -245,7 +251,8 @@ impl Agent {
     }
 
     async fn fetch_once(&self, key: &Key, head: &Head) -> Result<()> {
-        let (_permit, mut peers) = (self.fetches.acquire().await, self.readers(key));
+        let _permit = self.fetches.acquire().await;
+        let mut peers = self.readers(key);
         peers.sort_by_key(|peer| peer.id != head.author);
         let ask = async |(peer, position): (Peer, u32)| {
             sleep(FETCH_STAGGER * position).await;

@@ -37,7 +37,8 @@ pub(crate) struct Check {
 
 impl Agent {
     pub(crate) fn lease(&self) -> Lease {
-        let (settings, survey) = (self.settings.borrow(), self.survey.borrow());
+        let settings = self.settings.borrow();
+        let survey = self.survey.borrow();
         let offer = settings.offer.clone().map(|offer| Offer {
             capacity: Resources { memory_bytes: offer.memory_bytes, millicpus: offer.millicpus },
             labels: offer.labels,
@@ -54,7 +55,8 @@ impl Agent {
 
 /// Renews the lease. This task waits only for the daemon.
 pub(crate) async fn renew(agent: Rc<Agent>) {
-    let (mut network, own) = (agent.network.subscribe(), (LEASE.to_owned(), agent.node.id.clone()));
+    let mut network = agent.network.subscribe();
+    let own = (LEASE.to_owned(), agent.node.id.clone());
     loop {
         let lease = agent.lease();
         let (ttl_s, renewal_s) =
@@ -79,7 +81,9 @@ pub(crate) async fn renew(agent: Rc<Agent>) {
 
 /// Checks each new revision, and repeats failed checks from time to time.
 pub(crate) async fn survey(agent: Rc<Agent>) {
-    let (mut network, mut survey, mut due) = (agent.network.subscribe(), Survey::default(), Instant::now());
+    let mut network = agent.network.subscribe();
+    let mut survey = Survey::default();
+    let mut due = Instant::now();
     loop {
         drop(agent.settings.subscribe().wait_for(|settings| settings.offer.is_some()).await);
         if Instant::now() >= due {
@@ -109,7 +113,8 @@ pub(crate) async fn survey(agent: Rc<Agent>) {
 
 /// Deletes the data of etcd members whose workload is gone.
 pub(crate) async fn sweep(agent: Rc<Agent>) {
-    let (mut network, mut swept) = (agent.network.subscribe(), BTreeMap::new());
+    let mut network = agent.network.subscribe();
+    let mut swept = BTreeMap::new();
     while network.changed().await.is_ok() {
         let is_used = |key: &Key| {
             agent.pods.borrow().values().any(|pod| consensus::owner(&pod.context.slot.workload) == key.name)

@@ -74,7 +74,8 @@ pub(crate) fn name(workload: &str, ordinal: u32) -> String {
 
 pub(crate) fn start(agent: &Rc<Agent>, slot: &Slot, program: Rc<Program>) {
     let template = &program.workload.template;
-    let (port, main) = (template.ports.first().copied(), &template.containers[0]);
+    let port = template.ports.first().copied();
+    let main = &template.containers[0];
     let health = if template.health.is_empty() { "tcp" } else { &template.health };
     let context = Context {
         slot: slot.clone(),
@@ -86,7 +87,8 @@ pub(crate) fn start(agent: &Rc<Agent>, slot: &Slot, program: Rc<Program>) {
         job: template.topic.clone().map(|topic| (topic, [&main.command[..], &main.arguments].concat())),
         started_unix: sdk::unix_time().as_secs(),
     };
-    let (name, saved) = (name(&slot.workload, slot.ordinal), serde_json::json!(context).to_string());
+    let name = name(&slot.workload, slot.ordinal);
+    let saved = serde_json::json!(context).to_string();
     tracing::info!("starting {name}");
     Pod { name, context, saved, ..Pod::default() }.spawn(agent, Some(program));
 }
@@ -109,7 +111,8 @@ impl Pod {
 
     /// Updates the state from the runtime and the health check.
     pub(crate) fn observe(&self, agent: &Rc<Agent>) -> Claim {
-        let (mirror, slot) = (agent.mirror.borrow(), &self.context.slot);
+        let mirror = agent.mirror.borrow();
+        let slot = &self.context.slot;
         let status = mirror
             .pods
             .iter()
@@ -142,7 +145,8 @@ impl Pod {
 
     fn is_stable(&self, agent: &Rc<Agent>, status: &PodStatus) -> bool {
         let begin = || {
-            let (agent, stable) = (agent.clone(), Instant::now() + STABLE);
+            let agent = agent.clone();
+            let stable = Instant::now() + STABLE;
             spawn_local(async move {
                 tokio::time::sleep_until(stable).await;
                 agent.wake.notify_one();
@@ -157,10 +161,12 @@ impl Pod {
     }
 
     fn spawn(self, agent: &Rc<Agent>, program: Option<Rc<Program>>) {
-        let (pod, agent) = (Rc::new(self), agent.clone());
+        let pod = Rc::new(self);
+        let agent = agent.clone();
         agent.pods.borrow_mut().insert(pod.name.clone(), pod.clone());
         spawn_local(async move {
-            let (mut guard, mut is_stopping) = (None, pod.is_stopping.subscribe());
+            let mut guard = None;
+            let mut is_stopping = pod.is_stopping.subscribe();
             let run = async || pod.run(&agent, program.as_deref(), &mut guard).await;
             tokio::select! {
                 _ = is_stopping.wait_for(|is_stopping| *is_stopping) => tracing::info!("stopping {}", pod.name),
@@ -229,7 +235,8 @@ impl Pod {
             }
             _ => Ok(None),
         };
-        let (mut containers, slot) = (program.workload.template.containers.clone(), &self.context.slot);
+        let mut containers = program.workload.template.containers.clone();
+        let slot = &self.context.slot;
         let identity = [
             ("HOPMESH_WORKLOAD", slot.workload.clone()),
             ("HOPMESH_ORDINAL", slot.ordinal.to_string()),
@@ -242,7 +249,8 @@ impl Pod {
             container.environment.extend(identity.clone().map(|(name, value)| (name.into(), value)));
         }
         if self.context.job.is_some() {
-            (containers[0].command, containers[0].arguments) = (jobs::IDLE.map(Into::into).into(), vec![]);
+            containers[0].command = jobs::IDLE.map(Into::into).into();
+            containers[0].arguments = vec![];
         }
         let dns = wire.dns.iter().flat_map(|text| text.parse()).collect();
         Ok(work_model::Pod {
@@ -256,7 +264,8 @@ impl Pod {
     }
 
     async fn run_jobs(&self, agent: &Agent) -> Result<()> {
-        let (slot, Some((filter, command))) = (&self.context.slot, &self.context.job) else { return Ok(()) };
+        let Some((filter, command)) = &self.context.job else { return Ok(()) };
+        let slot = &self.context.slot;
         agent.require_subscriber(&slot.workload, filter)?;
         let attach = async |request| {
             agent.require_subscriber(&slot.workload, filter)?;

@@ -40,7 +40,8 @@ impl Reconciler {
             records::rows(&agent.records.borrow(), |record| record.owner_id == agent.node.id)
                 .map(|(_, claim)| claim)
                 .collect();
-        let (planner, claims) = (new_planner(&agent, &claims), watch::Sender::new(claims));
+        let planner = new_planner(&agent, &claims);
+        let claims = watch::Sender::new(claims);
         let mut this = Self {
             agent,
             planner,
@@ -57,8 +58,9 @@ impl Reconciler {
 
     pub(crate) async fn run(mut self) {
         let agent = self.agent.clone();
-        let (mut records, mut grants, mut mirror) =
-            (agent.records.clone(), agent.node.changes(), agent.mirror.subscribe());
+        let mut records = agent.records.clone();
+        let mut grants = agent.node.changes();
+        let mut mirror = agent.mirror.subscribe();
         let mut has_changed = true;
         loop {
             if has_changed && agent.load_grants().await.is_err() {
@@ -126,12 +128,14 @@ impl Reconciler {
     }
 
     fn follow_heads(&mut self) {
-        let (agent, signers) = (&self.agent, self.agent.signers());
+        let agent = &self.agent;
+        let signers = self.agent.signers();
         if let Err(error) = agent.accept_heads(&signers) {
             tracing::warn!("this machine ignores changes until its disk has room: {error:#}");
         }
         update(&self.heads, agent.heads_to_publish(&signers));
-        let (store, mut running) = (agent.store.borrow(), std::mem::take(&mut self.fetches));
+        let store = agent.store.borrow();
+        let mut running = std::mem::take(&mut self.fetches);
         for (key, head) in &store.heads {
             if !head.is_gone() && store.current(key).is_none() && agent.may_read(&agent.node.id, key) {
                 let row = (key.clone(), head.clone());

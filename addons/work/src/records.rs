@@ -83,7 +83,8 @@ pub(crate) fn fits(value: &impl Serialize) -> bool {
 
 /// Keeps this node's records equal to `wanted`.
 pub(crate) async fn publish<T: Row>(agent: Rc<Agent>, mut wanted: watch::Receiver<Vec<T>>) {
-    let (mut records, mut pause) = (agent.records.clone(), RETRY);
+    let mut records = agent.records.clone();
+    let mut pause = RETRY;
     loop {
         let own = rows(&records.borrow_and_update(), |record| record.owner_id == agent.node.id)
             .map(|(record, row)| (record.name.clone(), row))

@@ -14,8 +14,10 @@ use crate::commands::Report;
 use crate::consensus;
 
 pub(crate) fn list(agent: &Agent) -> Report {
-    let (state, problems) = (&*agent.state.borrow(), problems(agent));
-    let (mut rows, mut workloads) = (vec![], vec![]);
+    let state = &*agent.state.borrow();
+    let problems = problems(agent);
+    let mut rows = vec![];
+    let mut workloads = vec![];
     for (Key { name, .. }, object) in &state.objects {
         let Content::Workload(workload) = &object.manifest.content else { continue };
         let ready =
@@ -53,7 +55,9 @@ pub(crate) fn list(agent: &Agent) -> Report {
 
 /// The workloads whose last version this machine lacks.
 fn problems(agent: &Agent) -> BTreeMap<String, String> {
-    let (store, state, mut problems) = (agent.store.borrow(), agent.state.borrow(), BTreeMap::new());
+    let store = agent.store.borrow();
+    let state = agent.state.borrow();
+    let mut problems = BTreeMap::new();
     let is_shown = |(key, head): &(&Key, &Head)| {
         key.kind == Kind::Workload && !head.is_gone() && agent.may_read(&agent.node.id, key)
     };
@@ -95,7 +99,8 @@ pub(crate) async fn why(agent: &Agent, name: &str) -> Result<Report> {
     let verdicts = work_placement::why(&agent.network.borrow().view, name);
     ensure!(!verdicts.is_empty(), "this machine lacks the manifest of {name}: ask on one that may deploy it");
     let obstacles = join_all(verdicts.iter().map(|verdict| obstacle(agent, name, verdict))).await;
-    let (mut rows, mut machines) = (vec![], vec![]);
+    let mut rows = vec![];
+    let mut machines = vec![];
     for (verdict, obstacle) in verdicts.into_iter().zip(obstacles) {
         machines.push(json!({"name": verdict.name, "ordinals": verdict.ordinals, "obstacle": obstacle}));
         let answer = obstacle.map_or("yes".into(), |obstacle| format!("no: it {obstacle}"));

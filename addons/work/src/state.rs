@@ -10,7 +10,8 @@ use crate::objects::workload_key;
 use crate::records::Claim;
 
 pub(crate) fn objects(agent: &Agent) -> BTreeMap<Key, Object> {
-    let (records, mut objects) = (agent.records.borrow(), BTreeMap::new());
+    let records = agent.records.borrow();
+    let mut objects = BTreeMap::new();
     let names: BTreeMap<_, _> = records.values().map(|record| (&record.owner_id, &record.owner)).collect();
     for (key, version) in &agent.store.borrow().versions {
         let work_placement::Head { generation, uid, created_unix, ref author, .. } = version.head;
@@ -43,7 +44,8 @@ pub(crate) fn machines(agent: &Agent) -> Vec<Machine> {
 }
 
 pub(crate) fn replicas(agent: &Agent, planner: &Planner, own: &[Claim]) -> Vec<Replica> {
-    let (network, store) = (agent.network.borrow(), agent.store.borrow());
+    let network = agent.network.borrow();
+    let store = agent.store.borrow();
     let claims = network
         .claims
         .iter()
@@ -71,7 +73,8 @@ pub(crate) fn replicas(agent: &Agent, planner: &Planner, own: &[Claim]) -> Vec<R
 }
 
 fn replica(view: &View, planner: &Planner, node: &str, claim: &Claim) -> Option<Replica> {
-    let (slot, machine) = (&claim.slot, view.machines.get(node)?);
+    let slot = &claim.slot;
+    let machine = view.machines.get(node)?;
     let spec = view.workloads.get(&slot.workload);
     let is_wanted = !view.gone.contains(&slot.workload)
         && spec.is_none_or(|spec| spec.uid == slot.uid && slot.ordinal < spec.replicas);

@@ -72,7 +72,8 @@ impl Version {
 impl Store {
     /// Opens the store. A damaged manifest counts as missing, so it is fetched again.
     pub(crate) fn open(directory: &Path) -> Result<Self> {
-        let (index, manifests) = (directory.join("heads.json"), directory.join("manifests"));
+        let index = directory.join("heads.json");
+        let manifests = directory.join("manifests");
         durable::create_directory(&manifests, 0o700)?;
         let saved: Vec<(Key, Head, Option<Head>, bool)> = read(&index)?.unwrap_or_default();
         let load = |(key, _, arrived, _): &(Key, Head, Option<Head>, bool)| {

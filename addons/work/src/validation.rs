@@ -41,7 +41,8 @@ pub(crate) fn check_labels(labels: &Labels) -> Result<()> {
 }
 
 fn check_workload(name: &str, workload: &Workload) -> Result<()> {
-    let (template, containers) = (&workload.template, &workload.template.containers);
+    let template = &workload.template;
+    let containers = &workload.template.containers;
     check_name(name, WORKLOAD_NAME_MAX)?;
     check_labels(&workload.selector)?;
     ensure!(!name.ends_with("-etcd"), "names that end in -etcd are reserved: choose another");

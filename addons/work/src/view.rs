@@ -31,10 +31,13 @@ pub(crate) struct Program {
 
 impl Agent {
     pub(crate) fn read_network(&self, own: &[Claim]) -> Network {
-        let (records, us) = (self.records.borrow(), &self.node.id);
+        let records = self.records.borrow();
+        let us = &self.node.id;
         let mut view = View { latency_ms: self.survey.borrow().latency_ms, ..View::default() };
         view.volumes.extend(self.survey.borrow().volumes.iter().cloned());
-        let (programs, mut claims, mut unable) = (self.programs(), vec![], BTreeMap::new());
+        let programs = self.programs();
+        let mut claims = vec![];
+        let mut unable = BTreeMap::new();
         for record in records.values().filter(|record| record.name == LEASE) {
             let lease: Lease = serde_json::from_slice(&record.value).unwrap_or_default();
             view.machines.insert(record.owner_id.clone(), self.machine(&record.owner, Some(&lease)));
@@ -69,7 +72,8 @@ impl Agent {
 
     /// Whether this machine has the last version of a workload, which may be its deletion.
     fn is_decided(&self, name: &str) -> bool {
-        let (store, key) = (self.store.borrow(), crate::objects::workload_key(consensus::owner(name)));
+        let store = self.store.borrow();
+        let key = crate::objects::workload_key(consensus::owner(name));
         store.heads.get(&key).is_some_and(Head::is_gone) || store.current(&key).is_some()
     }
 
@@ -86,7 +90,8 @@ impl Agent {
         records: &'a Records,
         programs: &BTreeMap<String, Rc<Program>>,
     ) -> Vec<(&'a api::Record, Claim)> {
-        let (earlier, mut claims) = (self.settings.borrow().pins.clone(), vec![]);
+        let earlier = self.settings.borrow().pins.clone();
+        let mut claims = vec![];
         let owners: BTreeSet<_> = records.keys().map(|(_, owner)| owner).collect();
         let uids: BTreeSet<_> =
             self.store.borrow().heads.values().filter(|head| !head.is_gone()).map(|head| head.uid).collect();
@@ -94,7 +99,8 @@ impl Agent {
         let mut pins = earlier.clone();
         pins.retain(|(node, uid, _)| !owners.contains(node) && uids.contains(uid));
         for (record, mut claim) in records::rows::<Claim>(records, |record| record.owner_id != self.node.id) {
-            let (name, slot) = (consensus::owner(&claim.slot.workload), &claim.slot);
+            let name = consensus::owner(&claim.slot.workload);
+            let slot = &claim.slot;
             let pin = (record.owner_id.clone(), slot.uid, slot.ordinal);
             let may_pin = name == slot.workload
                 && slot.state != SlotState::Claimed
@@ -129,14 +135,17 @@ impl Agent {
         let settings =
             store.versions.get(&Key { kind: Kind::Node, name: name.into() }).map(|version| &version.manifest);
         if let Some(Manifest { content: Content::Node { is_cordoned, is_drained, labels }, .. }) = settings {
-            (machine.is_cordoned, machine.is_drained) = (*is_cordoned, *is_drained);
+            machine.is_cordoned = *is_cordoned;
+            machine.is_drained = *is_drained;
             machine.offer.iter_mut().for_each(|offer| offer.labels.extend(labels.clone()));
         }
         machine
     }
 
     fn programs(&self) -> BTreeMap<String, Rc<Program>> {
-        let (store, earlier, mut programs) = (self.store.borrow(), self.network.borrow(), BTreeMap::new());
+        let store = self.store.borrow();
+        let earlier = self.network.borrow();
+        let mut programs = BTreeMap::new();
         // The next manifest may never arrive, so the last one stays in force.
         for (key, version) in
             store.versions.iter().filter(|(key, last)| store.heads[key].uid == last.head.uid)
@@ -176,7 +185,8 @@ impl Program {
     }
 
     fn spec(&self, name: &str, forbidden: BTreeSet<NodeId>) -> Spec {
-        let (workload, containers) = (&self.workload, &self.workload.template.containers);
+        let workload = &self.workload;
+        let containers = &self.workload.template.containers;
         let memory = containers
             .iter()
             .map(|one| if one.memory_bytes == 0 { MEMORY_DEFAULT } else { one.memory_bytes });

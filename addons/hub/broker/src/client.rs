@@ -45,7 +45,8 @@ impl Client {
     pub(crate) fn new(id: ConnectionId, owner: String, grants: Grants, context: &mut Context) -> Self {
         context.wake_after(CONNECT_TIMEOUT);
         let (dialect, partial, aliases) = Default::default();
-        let (last_packet, timeout) = (context.now, CONNECT_TIMEOUT);
+        let last_packet = context.now;
+        let timeout = CONNECT_TIMEOUT;
         Self { id, grants, dialect, owner, session: None, partial, aliases, last_packet, timeout }
     }
 
@@ -119,7 +120,9 @@ impl Broker {
         let id = present.unwrap_or(serial);
         self.owners.entry(client.owner.clone()).or_default().sessions.insert(client_id.clone(), id);
 
-        let (owner, grants, expiry_s) = (client.owner.clone(), client.grants.clone(), connect.expiry_s);
+        let owner = client.owner.clone();
+        let grants = client.grants.clone();
+        let expiry_s = connect.expiry_s;
         let session =
             self.sessions.entry(id).or_insert_with(|| Session::new(id, Record::default(), expiry_s > 0));
         session.record =
@@ -238,7 +241,8 @@ impl Broker {
         id: u16,
         message: Message,
     ) -> Result<(), Reason> {
-        let (qos, unreleased) = (message.qos, &self.sessions[&session_id].unreleased);
+        let qos = message.qos;
+        let unreleased = &self.sessions[&session_id].unreleased;
         let code = match qos {
             2 if unreleased.contains(&id) => PubackReasonCode::Success,
             2 if client.dialect.is_v5 && unreleased.len() >= IN_FLIGHT_MAX.into() => {

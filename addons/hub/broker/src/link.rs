@@ -26,7 +26,8 @@ impl Broker {
             .or_insert_with(|| Peer::new(id, Record { node, ..Record::default() }, self.seed));
         self.close_link(id);
         let (peer, context) = self.peer(id);
-        (peer.link, peer.absence) = (Some(Link::new(connection)), None);
+        peer.link = Some(Link::new(connection));
+        peer.absence = None;
         context.sockets.entry(connection).or_default().receiver = Some(Receiver::Peer(id));
         self.greet(id, grants);
     }
@@ -73,7 +74,8 @@ impl Broker {
 
     fn read_frames(&mut self, id: PeerId, bytes: &[u8]) -> Result<(), decode::Error> {
         let mut decoder = Decoder::new(bytes);
-        let (sent, mut ack) = (decoder.u64()?, None);
+        let sent = decoder.u64()?;
+        let mut ack = None;
         while decoder.position() < bytes.len() {
             let (peer, context) = self.peer(id);
             match decoder.decode()? {
@@ -101,7 +103,8 @@ impl Broker {
         peer.link.iter_mut().for_each(|link| link.is_listing = true);
         peer.hellos += 1;
         if peer.record.epoch != epoch {
-            (peer.record.epoch, peer.record.received) = (epoch, 0);
+            peer.record.epoch = epoch;
+            peer.record.received = 0;
             let first_fresh = peer.first_fresh;
             self.abandon_jobs(id, first_fresh);
         }
@@ -153,7 +156,8 @@ impl Broker {
     }
 
     fn handle_item(&mut self, id: PeerId, sequence: u64, item: Item, sent: Time) {
-        let (record, now) = (&self.peers[&id].record, self.context.now);
+        let record = &self.peers[&id].record;
+        let now = self.context.now;
         let ticket =
             matches!(item, Item::Job(..)).then(|| Ticket(id, item.is_reliable().then_some(sequence)));
         if item.message().is_some_and(|message| !record.grants.allows(Action::Publish, &message.topic)) {

@@ -130,7 +130,8 @@ impl Peer {
 
     /// Sends a frame ahead of the queue, if there is a link.
     pub(crate) fn send(&self, frame: &Frame<'_>, context: &mut Context) {
-        let (Some(link), now) = (&self.link, context.wall_clock()) else { return };
+        let Some(link) = &self.link else { return };
+        let now = context.wall_clock();
         if context.unsent(link.connection) > LINK_UNSENT_MAX {
             // The next flush closes the link.
             context.ready.insert(Receiver::Peer(self.id));
@@ -244,7 +245,8 @@ impl Peer {
             let filters = self.filters.keys().filter(|filter| self.record.gets_retained(filter));
             link.scans.extend(filters.map(|filter| (filter.clone(), String::new())));
         }
-        let (mut items, mut size) = (vec![], 0);
+        let mut items = vec![];
+        let mut size = 0;
         while size < BATCH
             && let Some((filter, last_topic)) = link.scans.pop_first()
         {

@@ -50,7 +50,8 @@ impl Dialect {
         is_duplicate: bool,
         now: Time,
     ) -> bool {
-        let (message, start) = (&delivery.message, to.len());
+        let message = &delivery.message;
+        let start = to.len();
         let mut properties = vec![];
         if let Some(expires) = message.expires {
             let seconds = u32::try_from(expires.saturating_sub(now).div_ceil(SECOND)).unwrap_or(u32::MAX);
@@ -63,8 +64,8 @@ impl Dialect {
                 integer(*identifier as usize).as_bytes(),
             );
         }
-        let (id, length) =
-            (delivery.packet_id.to_be_bytes(), integer(properties.len() + message.properties.len()));
+        let id = delivery.packet_id.to_be_bytes();
+        let length = integer(properties.len() + message.properties.len());
         let parts: [&[u8]; _] = [
             &(message.topic.len() as u16).to_be_bytes(),
             message.topic.as_bytes(),

@@ -179,7 +179,8 @@ impl Retained {
             }
             is_news |= !held.message.payload.is_empty();
         }
-        let (message, is_fetched) = (entry.message.clone(), entry.is_fetched);
+        let message = entry.message.clone();
+        let is_fetched = entry.is_fetched;
         if !index.is_followed(&message.topic) || !self.insert(entry, context) {
             self.remove(&message.topic, context);
         }
@@ -189,7 +190,8 @@ impl Retained {
     fn insert(&mut self, mut entry: Entry, context: &mut Context) -> bool {
         if !self.fits(&entry) && context.now >= self.next_eviction {
             self.next_eviction = context.now + EVICTION_INTERVAL;
-            let (now, node) = (context.now, self.node.clone());
+            let now = context.now;
+            let node = self.node.clone();
             // Another hub must not be able to evict our tombstones.
             self.remove_where(
                 |held| !held.is_current(now) && (held.origin != node || entry.origin == node),

@@ -48,7 +48,9 @@ impl Broker {
     }
 
     pub(crate) fn route(&mut self, message: &Message, source: Source) {
-        let (mut matched, mut peers, mut groups) = (vec![], vec![], vec![]);
+        let mut matched = vec![];
+        let mut peers = vec![];
+        let mut groups = vec![];
         for (filter, subscribers) in self.index.matching(&message.topic) {
             if filter::is_shared(filter) {
                 groups.push(filter.clone());

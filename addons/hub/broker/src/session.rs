@@ -230,7 +230,8 @@ impl Session {
         dialect: Dialect,
         context: &mut Context,
     ) -> Result<(), &'static str> {
-        let (is_duplicate, now) = (delivery.packet_id != 0, context.now);
+        let is_duplicate = delivery.packet_id != 0;
+        let now = context.now;
         if delivery.is_received {
             dialect.acknowledge(context.buffer(to), FixedHeader::Pubrel, delivery.packet_id, SUCCESS);
             return Ok(());

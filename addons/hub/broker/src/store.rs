@@ -66,7 +66,8 @@ impl Broker {
                 self.add_subscription(self.sessions.get(&id)?.id, filter, decode(value).ok()?)
             }
             Key::Delivery(id, _) => {
-                let (session, delivery) = (self.sessions.get_mut(&id)?, decode::<Delivery>(value).ok()?);
+                let session = self.sessions.get_mut(&id)?;
+                let delivery = decode::<Delivery>(value).ok()?;
                 session.backlog.add(delivery.size(), &mut self.context);
                 session.queue.push_back(delivery);
             }

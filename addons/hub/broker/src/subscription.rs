@@ -87,9 +87,11 @@ impl Broker {
         if entries.iter().any(|entry| entry.sub_opts().nl() && filter::is_shared(entry.topic_filter())) {
             return Err(Reason::ProtocolError);
         }
-        let (mut codes, mut replays) = (vec![], vec![]);
+        let mut codes = vec![];
+        let mut replays = vec![];
         for entry in entries {
-            let (filter, options) = (entry.topic_filter(), entry.sub_opts());
+            let filter = entry.topic_filter();
+            let options = entry.sub_opts();
             let earlier = self.index.get(filter).and_then(|subscribers| subscribers.sessions.get(&session));
             if let Some(refusal) = self.refusal(session, filter, earlier.is_none()) {
                 self.context.count("subscriptions_refused");
@@ -100,7 +102,9 @@ impl Broker {
                 options.rh() != RetainHandling::DoNotSendRetained && !filter::is_shared(filter);
             let is_new = earlier.is_none_or(|earlier| earlier.awaits_replay);
             let awaits_replay = wants_retained && (is_new || options.rh() == RetainHandling::SendRetained);
-            let (qos, no_local, retain_as_published) = (options.qos() as u8, options.nl(), options.rap());
+            let qos = options.qos() as u8;
+            let no_local = options.nl();
+            let retain_as_published = options.rap();
             let subscription = Subscription {
                 qos,
                 no_local,
@@ -118,7 +122,8 @@ impl Broker {
             codes.push(qos);
             replays.extend(awaits_replay.then(|| filter.to_owned()));
         }
-        let (barrier, deadline) = (self.context.next_serial(), self.context.now + SUBSCRIBE_TIMEOUT);
+        let barrier = self.context.next_serial();
+        let deadline = self.context.now + SUBSCRIBE_TIMEOUT;
         self.peers.values().for_each(|peer| peer.send(&Frame::Barrier(barrier), &mut self.context));
         self.requests.filters += codes.len();
         self.requests.queue.push_back(Request {
@@ -185,7 +190,8 @@ impl Broker {
         if let Some((id, dialect)) = session.connection.filter(|(id, _)| *id == request.connection) {
             dialect.subscribed(self.context.buffer(id), request.packet_id, &request.codes);
         }
-        let (subscribed, started) = (request.barrier, self.context.next_serial());
+        let subscribed = request.barrier;
+        let started = self.context.next_serial();
         for filter in request.replays {
             let replay = self.index.update(&filter, |subscribers| {
                 let subscription = subscribers.sessions.get_mut(&session.id)?;

@@ -60,7 +60,8 @@ pub fn covers(pattern: &str, name: &str) -> bool {
 
 /// The filter for the names that both filters match, if there are any.
 fn intersection(first: &str, second: &str) -> Option<String> {
-    let (mut first, mut second) = (first.split('/'), second.split('/'));
+    let mut first = first.split('/');
+    let mut second = second.split('/');
     let mut levels = vec![];
     loop {
         match (first.next(), second.next()) {

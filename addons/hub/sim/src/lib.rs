@@ -68,7 +68,9 @@ impl<E: Engine> Mesh<E> {
             Hub { engine: create(start, now), stored: BTreeMap::new(), grants: Grants::all(), deadline: None }
         };
         let hubs = (0..count).map(hub).collect();
-        let (delay, ends, create) = (Duration::from_millis(10), BTreeMap::new(), Box::new(create));
+        let delay = Duration::from_millis(10);
+        let ends = BTreeMap::new();
+        let create = Box::new(create);
         let mut mesh = Self { delay, hubs, ends, create, random, start: now, now, link_bytes: 0 };
         mesh.heal();
         mesh
@@ -159,7 +161,8 @@ impl<E: Engine> Mesh<E> {
             if self.link(a, b).is_some() {
                 continue;
             }
-            let (at_a, at_b) = (self.add_end(a), self.add_end(b));
+            let at_a = self.add_end(a);
+            let at_b = self.add_end(b);
             for (hub, id, other, other_id) in [(a, at_a, b, at_b), (b, at_b, a, at_a)] {
                 self.end(id).other = Some(other_id);
                 let remote =
@@ -171,7 +174,8 @@ impl<E: Engine> Mesh<E> {
 
     /// Kills a hub and starts it from its stored state. It has no links until [`Mesh::heal`].
     pub fn restart(&mut self, hub: usize) {
-        let (seed, unix) = (self.random.next_u64(), UNIX + (self.now - self.start));
+        let seed = self.random.next_u64();
+        let unix = UNIX + (self.now - self.start);
         let start = Start { node: node(hub), seed, unix, stored: self.hubs[hub].stored.clone() };
         self.hubs[hub].engine = (self.create)(start, self.now);
         let ids: Vec<_> = self.ends.iter().filter(|(_, end)| end.hub == hub).map(|(id, _)| *id).collect();

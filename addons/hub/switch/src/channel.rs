@@ -138,7 +138,10 @@ impl Channel {
         if has_moved || self.record.peer.as_ref().is_some_and(|peer| peer.program != *program) {
             // Another program or machine now has this name. It must not get the messages for the earlier one.
             self.discard_queue(ports);
-            self.update(ports, |record| (record.peer, record.own.is_granted) = (None, false));
+            self.update(ports, |record| {
+                record.peer = None;
+                record.own.is_granted = false;
+            });
         }
         if let Some(is_granted) = ports.program_may(self.program(), Action::Channel, program) {
             self.update(ports, |record| record.own.is_granted = is_granted);

@@ -60,9 +60,12 @@ impl<'a> Frame<'a> {
             "WSEdgePayload" => Fields::parse(outer.encoded("payload")?)?,
             _ => return None,
         };
-        let (id, source) = (fields.text("id")?, fields.text("source")?);
-        let (request, candidate) = (fields.text("reqId"), fields.text("channelIdCandidate"));
-        let (channel, hops) = (fields.text("channelName"), fields.texts("hops", HOPS_MAX));
+        let id = fields.text("id")?;
+        let source = fields.text("source")?;
+        let request = fields.text("reqId");
+        let candidate = fields.text("channelIdCandidate");
+        let channel = fields.text("channelName");
+        let hops = fields.texts("hops", HOPS_MAX);
         let payload = fields.encoded("payload").unwrap_or(UNDEFINED);
         let packet = match fields.text("_tag")? {
             "NetworkEdgeAdded" => return Some(Self::EdgeAdded),

@@ -86,7 +86,8 @@ fn text<'a>(input: &mut &'a [u8]) -> Option<&'a str> {
 }
 
 fn value<'a>(input: &mut &'a [u8], depth: usize) -> Option<&'a [u8]> {
-    let (start, depth) = (*input, depth.checked_sub(1)?);
+    let start = *input;
+    let depth = depth.checked_sub(1)?;
     match head(input)? {
         Head::Array(count) => (0..count).try_for_each(|_| value(input, depth).map(drop))?,
         Head::Map(count) => {

@@ -73,7 +73,8 @@ impl Ports {
     pub(crate) fn probe(&mut self, name: &str, now: Instant) -> Option<Probes> {
         let program = self.programs.get_mut(name)?;
         program.probes.latest = now.max(program.probes.latest + Duration::from_nanos(1));
-        let (probes, nanos) = (program.probes, (program.probes.latest - program.connected).as_nanos());
+        let probes = program.probes;
+        let nanos = (program.probes.latest - program.connected).as_nanos();
         self.send_frame(name, |id| frame::probe(&format!("{nanos}@{id}")));
         Some(probes)
     }

@@ -17,7 +17,8 @@ fn the_committed_code_matches_the_proto_files() {
     for entry in target.path().read_dir().unwrap().map(Result::unwrap) {
         // The Workload API has no package to name its file after.
         let name = entry.file_name().into_string().unwrap().replace("_.rs", "spiffe.rs");
-        let (path, generated) = (root.join("src/generated").join(&name), fs::read(entry.path()).unwrap());
+        let path = root.join("src/generated").join(&name);
+        let generated = fs::read(entry.path()).unwrap();
         if std::env::var_os(UPDATE).is_some() {
             fs::write(&path, &generated).unwrap();
         }

@@ -108,7 +108,8 @@ pub(crate) struct Rpc {
 
 impl Rpc {
     pub(crate) fn new(seed: [u8; 32]) -> Self {
-        let (mut random, mut secret) = (ChaCha12Rng::from_seed(seed), [0; 16]);
+        let mut random = ChaCha12Rng::from_seed(seed);
+        let mut secret = [0; 16];
         random.fill_bytes(&mut secret);
         let (table, outputs, requests, timers, rates) = Default::default();
         Self { table, random, outputs, paths: PATHS, secret, requests, timers, rates }

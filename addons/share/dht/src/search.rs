@@ -49,7 +49,8 @@ struct Replica {
 
 impl Search {
     pub(crate) fn new(topic: Topic, unix_seconds: u64) -> Self {
-        let (list, lookup) = (topic.list(unix_seconds), Lookup::new(Query::Peers(topic.0)));
+        let list = topic.list(unix_seconds);
+        let lookup = Lookup::new(Query::Peers(topic.0));
         let (replicas, fetches, started, missed) = Default::default();
         Self { topic, list, lookup, replicas, pending: 0, fetches, started, missed }
     }

@@ -34,7 +34,8 @@ fn ids_match_the_vectors_of_bep_42() {
 #[test]
 fn a_client_without_operations_is_silent_and_answers_no_query() {
     let mut network = Network::new(1, 20, 0);
-    let (host, now) = (network.host(), network.now);
+    let host = network.host();
+    let now = network.now;
     let ping = b"d1:ad2:id20:abcdefghij0123456789e1:q4:ping1:t4:aaaa1:y1:qe";
     network.client(host).handle_datagram(host, ping, now);
     assert_eq!(network.client(host).poll_output(now), Output::Wait(None));
@@ -66,7 +67,8 @@ fn operations_end_when_no_node_answers() {
 #[test]
 fn damaged_responses_never_yield_a_wrong_item() {
     let mut network = Network::new(4, 200, 0);
-    let (owner, topic) = (network.host(), Topic::new("chess"));
+    let owner = network.host();
+    let topic = Topic::new("chess");
     let item = Item::sign(&key(1), topic.salt(), 1, vec![1; 100]);
     network.finish(owner, |client| client.put(item.clone()));
     network.finish(owner, |client| client.enlist(topic, &item.key, UNIX));
@@ -127,7 +129,8 @@ fn polling_detects_a_new_address_and_survives_an_outage() {
 
 fn watched(seed: u64) -> (Network, SocketAddrV4) {
     let mut network = Network::new(seed, 500, 0);
-    let (owner, now) = (network.host(), network.now);
+    let owner = network.host();
+    let now = network.now;
     network.client(owner).watch(MAILBOX, UNIX, now);
     network.run_for(3 * SECOND);
     (network, owner)

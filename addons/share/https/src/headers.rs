@@ -34,7 +34,8 @@ impl Cookie {
 
     /// The value of `Set-Cookie`.
     pub(crate) fn to_header(self) -> String {
-        let (Self { share, browser }, seconds) = (self, COOKIE_LIFETIME.as_secs());
+        let Self { share, browser } = self;
+        let seconds = COOKIE_LIFETIME.as_secs();
         format!("{COOKIE_NAME}={share}.{browser}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite=Lax")
     }
 }

@@ -70,7 +70,8 @@ impl Proxy {
             .with_upgrades()
             .await?;
         if let Some([browser, service]) = self.upgrade.take() {
-            let (mut browser, mut service) = (TokioIo::new(browser.await?), TokioIo::new(service.await?));
+            let mut browser = TokioIo::new(browser.await?);
+            let mut service = TokioIo::new(service.await?);
             let _closed = copy_bidirectional(&mut browser, &mut service).await;
         }
         Ok(())
@@ -123,7 +124,8 @@ impl Proxy {
             .handshake(tunnel.open(browser).await?)
             .await
             .map_err(|_| Denial::Unavailable)?;
-        let (mut task, share_ended) = (JoinSet::new(), self.share_ended.clone());
+        let mut task = JoinSet::new();
+        let share_ended = self.share_ended.clone();
         task.spawn_local(async move { drop(connection.with_upgrades().await) });
         task.spawn_local(async move {
             tunnel.closed().await;

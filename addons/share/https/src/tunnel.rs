@@ -110,8 +110,8 @@ async fn accept<T: 'static>(
 /// accumulate sockets.
 async fn carry(request: Request<Incoming>, mut service: TcpStream) -> io::Result<u64> {
     let stream = TokioIo::new(upgrade::on(request).await.map_err(io::Error::other)?);
-    let ((mut from_gateway, mut to_gateway), (mut from_service, mut to_service)) =
-        (split(stream), service.split());
+    let (mut from_gateway, mut to_gateway) = split(stream);
+    let (mut from_service, mut to_service) = service.split();
     let responses = async {
         copy(&mut from_service, &mut to_gateway).await?;
         to_gateway.shutdown().await?;

@@ -75,7 +75,8 @@ impl OpenCommand {
 
 /// Reads lines until they contain a link. On a terminal, an empty line also ends the input.
 fn read_link() -> Result<Link, LinkError> {
-    let (input, mut text) = (std::io::stdin().lock(), String::new());
+    let input = std::io::stdin().lock();
+    let mut text = String::new();
     let is_terminal = input.is_terminal();
     if is_terminal {
         eprintln!("Paste the link, then press Enter twice:");

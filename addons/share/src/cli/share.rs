@@ -170,7 +170,8 @@ fn describe(share: &Summary) -> String {
         } else {
             format!("left {} ago", ago(visit.last_unix))
         };
-        let (way, first) = (visit.way.word(), ago(visit.first_unix));
+        let way = visit.way.word();
+        let first = ago(visit.first_unix);
         lines.push(format!(
             "  visitor  {}  {:15}  {way:7}  arrived {first} ago, {state}",
             visit.visitor, visit.address

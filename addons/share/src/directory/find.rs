@@ -153,7 +153,8 @@ async fn search(network: &Network, topic: &str) -> Result<Vec<Found>> {
 
 /// Sorts the entries by latency. Owners that do not answer come last.
 async fn measure(network: &Rc<Network>, found: Vec<Found>) -> Result<Vec<Found>> {
-    let (mut probes, mut measured) = (JoinSet::new(), Vec::new());
+    let mut probes = JoinSet::new();
+    let mut measured = Vec::new();
     for entry in found {
         if probes.len() == PROBES_AT_ONCE {
             measured.extend(probes.join_next().await.transpose()?);

@@ -70,7 +70,8 @@ impl Known {
     }
 
     fn update_in(&mut self, directory: &Path, change: impl FnOnce(&mut Self)) -> Result<()> {
-        let (lock, path) = (directory.join(LOCK), directory.join(FILE));
+        let lock = directory.join(LOCK);
+        let path = directory.join(FILE);
         let _exists = std::fs::create_dir(&lock);
         // NFS cannot lock a directory. The write is atomic even then.
         let _held = File::open(lock).and_then(|lock| lock.lock().map(|()| lock));

@@ -21,8 +21,8 @@ pub(super) async fn follow(agent: &Agent, announced: &watch::Sender<Announced>) 
     let mut records = agent.node.records(GATEWAY_RECORD).await?;
     let mut roles = BTreeMap::<String, (bool, Instant)>::new();
     loop {
-        let (members, mut gateways) =
-            (addresses(&records.borrow_and_update(), &agent.node.id), Announced::new());
+        let members = addresses(&records.borrow_and_update(), &agent.node.id);
+        let mut gateways = Announced::new();
         roles.retain(|id, _| members.contains_key(id));
         for (id, address) in members {
             if roles.get(&id).is_none_or(|(_, time)| time.elapsed() >= ROLE_TTL)

@@ -81,7 +81,8 @@ impl Shares {
             if history.visits.len() >= VISITS_MAX {
                 shorten(&mut history.visits);
             }
-            let (visitor, now) = (name.clone(), now_unix());
+            let visitor = name.clone();
+            let now = now_unix();
             history.visits.push(VisitEntry {
                 visitor,
                 address: from,
@@ -101,7 +102,10 @@ impl Shares {
             unsaved: self.unsaved.clone(),
             sockets: self.sockets.clone(),
         };
-        visit.update(|entry| (entry.way, entry.connections) = (way, entry.connections + 1));
+        visit.update(|entry| {
+            entry.way = way;
+            entry.connections += 1;
+        });
         Ok(visit)
     }
 
@@ -154,7 +158,8 @@ impl Visit {
     }
 
     pub(crate) fn reserve_socket(&self) -> Option<SocketPermit> {
-        let (Sockets { total, by_share, by_source }, id) = (&*self.sockets, self.shared.share.id());
+        let Sockets { total, by_share, by_source } = &*self.sockets;
+        let id = self.shared.share.id();
         Some([
             total.acquire(())?,
             by_share.acquire(id.clone())?,

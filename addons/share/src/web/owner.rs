@@ -41,7 +41,8 @@ async fn keep_tunnel(agent: &Rc<Agent>, shared: &Rc<Shared>, link: &WebLink) -> 
             Ok(stream) => {
                 report(Ok(()));
                 pause = WEB_RETRY;
-                let (own, shared) = (agent.clone(), shared.clone());
+                let own = agent.clone();
+                let shared = shared.clone();
                 let tunnel = share_https::serve_tunnel(stream, async move |browser| {
                     admit(&own, &shared, browser).await
                 });
@@ -85,7 +86,8 @@ pub(super) async fn connect(agent: &Rc<Agent>, gateway: &str) -> Result<(Box<dyn
 }
 
 async fn dial(agent: &Agent, gateway: &str) -> Result<TcpStream> {
-    let (peers, mut changes) = (&agent.web.peers, agent.web.peers.changes());
+    let peers = &agent.web.peers;
+    let mut changes = agent.web.peers.changes();
     agent.web.needs_peers.notify_one();
     loop {
         if let Some(peer) = peers.all().into_iter().find(|peer| peer.id == gateway) {

@@ -60,7 +60,8 @@ pub(super) async fn run(agent: &Rc<Agent>) -> Result<()> {
 
 /// Reads the certificate again, and starts or stops listening. A renewal ends no connection.
 pub(crate) fn reload(agent: &Rc<Agent>) -> Result<()> {
-    let (site, certificate) = (&agent.web.site, certificate::read(&agent.directory)?);
+    let site = &agent.web.site;
+    let certificate = certificate::read(&agent.directory)?;
     if certificate.is_none() {
         site.listeners.take();
     } else if site.listeners.borrow().is_empty() {
@@ -80,7 +81,8 @@ fn listen(agent: &Rc<Agent>) -> Result<JoinSet<()>> {
     let listener = listener.with_context(|| {
         format!("cannot listen on tcp/{port}; free it, or choose another port with HOPMESH_SHARE_HTTPS_PORT")
     })?;
-    let (mut tasks, own) = (JoinSet::new(), agent.clone());
+    let mut tasks = JoinSet::new();
+    let own = agent.clone();
     tasks.spawn_local(sdk::accept(listener, async move |stream| serve_browser(&own.web.site, stream).await));
     let own = agent.clone();
     let serve = async move |mut stream| {
@@ -109,7 +111,8 @@ pub(super) async fn serve_owner(
     let offer =
         permits.as_ref().context("it serves too many shares: try again later").and_then(|_| offer(&agent));
     control::write(&mut stream, &offer.as_ref().map_err(ToString::to_string)).await?;
-    let (offer, mut secret) = (offer?, Secret([0; 16]));
+    let offer = offer?;
+    let mut secret = Secret([0; 16]);
     timeout(WEB_TIMEOUT, stream.read_exact(&mut secret.0)).await??;
     stream.write_u8(0).await?;
     let mut certificates = site.certificate.subscribe();

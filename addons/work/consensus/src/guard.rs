@@ -58,7 +58,8 @@ impl Guard {
 
     /// Waits until the pod may start, and completes its environment and its fence. `report` gets each new reason for waiting.
     pub async fn admit(&mut self, pod: &mut Pod, report: impl Fn(&str)) {
-        let (mut repair, mut logged) = (Repair::new(&self.seat), String::new());
+        let mut repair = Repair::new(&self.seat);
+        let mut logged = String::new();
         while let Err(error) = self.try_admit(pod, &mut repair).await {
             if logged != error.to_string() {
                 logged = error.to_string();

@@ -70,7 +70,9 @@ pub(crate) async fn admit(seat: &Seat, repair: &mut Repair) -> Result<Vec<(&'sta
 /// Returns when a quorum no longer lists the member. Removes the member if it stays silent while the others
 /// have a quorum.
 pub(crate) async fn supervise(seat: &Seat) -> String {
-    let (url, mut repair, mut excused_ms) = (seat.own_url(), Repair::new(seat), now_ms());
+    let url = seat.own_url();
+    let mut repair = Repair::new(seat);
+    let mut excused_ms = now_ms();
     loop {
         if seat.connect(|pod| seat.is_at(pod, &url)).await.is_ok() {
             Membership::advance(seat, Stage::Answered);

@@ -32,7 +32,8 @@ impl<C: Cluster> Api<C> {
                 .filter(|_| method == "GET")
                 .ok_or_else(|| Status::not_found(unknown()));
         };
-        let (is_named, is_scalable) = (!id.name.is_empty(), id.resource.is_scalable());
+        let is_named = !id.name.is_empty();
+        let is_scalable = id.resource.is_scalable();
         match (method, subresource) {
             ("GET", "") if request.flag("watch") => read::watch(self.store.clone(), id, request),
             ("GET", "" | "status") if is_named => read::get(&self.store, &id, request),

@@ -34,7 +34,8 @@ pub(crate) async fn logs(cluster: &impl Cluster, replica: &Replica, request: &Re
     if let Some(option) = unsupported.into_iter().find(|option| request.flag(option)) {
         return Err(Status::invalid(format!("Hopmesh does not support the log option {option}: use --tail")));
     }
-    let (container, follow) = (request.parameter("container"), request.flag("follow"));
+    let container = request.parameter("container");
+    let follow = request.flag("follow");
     let log = cluster
         .attach(replica, Attach::Logs { container, follow, tail: request.number("tailLines")? })
         .await?;
@@ -60,7 +61,8 @@ pub(crate) async fn exec(cluster: &impl Cluster, replica: &Replica, request: &Re
     let command = request.parameters("command").collect();
     let process =
         cluster.attach(replica, Attach::Exec { container, command, terminal: request.flag("tty") }).await;
-    let (permit, has_input) = (request.permit.clone(), request.flag("stdin"));
+    let permit = request.permit.clone();
+    let has_input = request.flag("stdin");
     tokio::task::spawn_local(async move {
         let (_permit, Ok(connection)) = (permit, upgrade.await) else { return };
         let config =
@@ -80,7 +82,8 @@ pub(crate) async fn exec(cluster: &impl Cluster, replica: &Replica, request: &Re
 
 /// Returns the status of the command, or `None` if the client leaves first.
 async fn relay(socket: &mut Socket, process: Stream, has_input: bool) -> Option<Value> {
-    let ((sink, mut messages), (reader, mut writer)) = (socket.split(), tokio::io::split(process));
+    let (sink, mut messages) = socket.split();
+    let (reader, mut writer) = tokio::io::split(process);
     // A write fails once the command has ended, but the command's last output must still be read.
     let input = async {
         if !has_input {

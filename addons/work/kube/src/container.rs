@@ -18,7 +18,8 @@ pub(crate) struct Pod<'a> {
 impl Pod<'_> {
     pub(crate) fn container(&self, spec: &Value, warnings: &mut Warnings) -> Result<Container> {
         let words = |field: &str| spec[field].items().iter().map(|word| word.text().to_owned()).collect();
-        let (name, image) = (spec["name"].text(), spec["image"].text());
+        let name = spec["name"].text();
+        let image = spec["image"].text();
         if name.is_empty() || image.is_empty() {
             return Err(Status::invalid(
                 "a container needs a name, and an image or the absolute path of a program",
@@ -80,7 +81,8 @@ impl Pod<'_> {
     }
 
     fn add_mount(&self, container: &mut Container, mount: &Value) -> Result<()> {
-        let (name, part) = (mount["name"].text(), mount["subPath"].text());
+        let name = mount["name"].text();
+        let part = mount["subPath"].text();
         let path = mount["mountPath"].text().trim_end_matches('/');
         let refuse = |problem| Status::invalid(format!("the mount of {name:?} {problem}"));
         let claim = self.claims.iter().find(|claim| claim.at("metadata.name") == name);
@@ -128,8 +130,8 @@ impl Pod<'_> {
                     reference.get("secretName").unwrap_or(&reference["name"]).text(),
                 );
                 id.check_name()?;
-                let (key, is_optional) =
-                    (reference["key"].as_str().map(str::to_owned), reference["optional"] == true);
+                let key = reference["key"].as_str().map(str::to_owned);
+                let is_optional = reference["optional"] == true;
                 return Ok(Some(Import { from: id.key()?, key, to: to.to_owned(), is_optional }));
             }
         }
@@ -139,7 +141,8 @@ impl Pod<'_> {
 
 /// One number is both the reservation and the limit. 0 means that neither is set.
 fn amount(resources: &Value, name: &str, scale: f64, warnings: &mut Warnings) -> Result<u64> {
-    let (limit, request) = (&resources["limits"][name], &resources["requests"][name]);
+    let limit = &resources["limits"][name];
+    let request = &resources["requests"][name];
     let Some(value) = [limit, request].into_iter().find(|value| !value.is_null()) else { return Ok(0) };
     let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     if !request.is_null() && request != limit {

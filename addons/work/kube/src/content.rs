@@ -100,14 +100,14 @@ pub(crate) fn parse(id: &Id, object: &Value, warnings: &mut Warnings) -> Result<
 fn workload(id: &Id, object: &Value, warnings: &mut Warnings) -> Result<Workload> {
     let is_pod = id.resource == Resource::Pod;
     let template = if is_pod { object } else { object.at("spec.template") };
-    let (labels, selector) =
-        (template.at("metadata.labels").labels(), object.at("spec.selector.matchLabels").labels());
+    let labels = template.at("metadata.labels").labels();
+    let selector = object.at("spec.selector.matchLabels").labels();
     if !is_pod && (selector.is_empty() || selector.iter().any(|(key, value)| labels.get(key) != Some(value)))
     {
         return Err(Status::invalid("spec.selector.matchLabels must match spec.template.metadata.labels"));
     }
-    let (settings, annotations) =
-        (object.at("metadata.annotations"), object.at("spec.template.metadata.annotations").labels());
+    let settings = object.at("metadata.annotations");
+    let annotations = object.at("spec.template.metadata.annotations").labels();
     let unknown = settings
         .fields()
         .map(|(key, _)| key)
@@ -121,8 +121,8 @@ fn workload(id: &Id, object: &Value, warnings: &mut Warnings) -> Result<Workload
     if containers.is_empty() {
         return Err(Status::invalid("a pod needs a container"));
     }
-    let (volumes, claims) =
-        (template.at("spec.volumes").items(), object.at("spec.volumeClaimTemplates").items());
+    let volumes = template.at("spec.volumes").items();
+    let claims = object.at("spec.volumeClaimTemplates").items();
     let pod = Pod { namespace: &id.namespace, volumes, claims };
     let (ports, health) = ports_and_health(containers, warnings)?;
     let containers =

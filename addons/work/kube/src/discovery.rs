@@ -73,7 +73,8 @@ fn with_subresources(resource: Resource) -> Vec<Value> {
 /// The parameter `fieldValidation` makes kubectl leave validation to the server. The schemas are for `kubectl explain`.
 fn openapi(members: &[Resource]) -> Value {
     const KIND: &str = "x-kubernetes-group-version-kind";
-    let (mut paths, mut schemas) = (json!({}), json!({}));
+    let mut paths = json!({});
+    let mut schemas = json!({});
     for resource in members {
         let kind = json!({"group": resource.group(), "version": "v1", "kind": resource.kind()});
         let scope = if resource.is_namespaced() { "/namespaces/{namespace}" } else { "" };

@@ -98,7 +98,8 @@ fn overwrite(object: &mut Value, id: &Id, content: &Content) {
 }
 
 fn workload_spec(id: &Id, Workload { replicas, template, selector, .. }: &Workload) -> Value {
-    let (mut volumes, mut claims) = (Vec::new(), Vec::new());
+    let mut volumes = Vec::new();
+    let mut claims = Vec::new();
     for volume in template.containers.iter().flat_map(|container| container.volumes.values()) {
         let (list, item) = match volume.is_persistent {
             true => (&mut claims, json!({"metadata": {"name": volume.name}})),

@@ -84,7 +84,8 @@ fn pair(bytes: &[u8]) -> Result<(&[u8], &[u8])> {
 fn split(mut bytes: &[u8]) -> Result<Vec<(u64, Raw<'_>)>> {
     let mut fields = Vec::new();
     while !bytes.is_empty() {
-        let (tag, number) = (varint(&mut bytes)?, varint(&mut bytes)?);
+        let tag = varint(&mut bytes)?;
+        let number = varint(&mut bytes)?;
         let raw = match (tag & 7, usize::try_from(number)) {
             (0, _) => Raw::Number(number),
             (2, Ok(length)) => Raw::Bytes(bytes.split_off(..length).ok_or_else(malformed)?),

@@ -37,7 +37,8 @@ pub(crate) fn get(store: &Store, id: &Id, request: &Request) -> Result<Response>
 }
 
 pub(crate) fn list(store: &Store, scope: Id, request: &Request) -> Result<Response> {
-    let (resource, query) = (scope.resource, Query::parse(scope, request)?);
+    let resource = scope.resource;
+    let query = Query::parse(scope, request)?;
     let (version, entries) = store.list(|entry| query.matches(entry));
     let mut list = if query.wants_table {
         table(resource, &entries)
@@ -94,7 +95,8 @@ struct Query {
 impl Query {
     fn parse(scope: Id, request: &Request) -> Result<Self> {
         let selector = |name| Selector::parse(&request.parameter(name).unwrap_or_default());
-        let (labels, fields) = (selector("labelSelector")?, selector("fieldSelector")?);
+        let labels = selector("labelSelector")?;
+        let fields = selector("fieldSelector")?;
         if let Some(key) = fields.keys().find(|key| !SELECTABLE.contains(key)) {
             return Err(Status::invalid(format!("Hopmesh cannot select by the field {key}")));
         }

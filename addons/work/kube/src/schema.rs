@@ -19,7 +19,8 @@ pub(crate) struct Field {
 }
 
 static MESSAGES: LazyLock<BTreeMap<&str, Vec<Field>>> = LazyLock::new(|| {
-    let (mut messages, mut message) = (BTreeMap::<_, Vec<_>>::new(), "");
+    let mut messages = BTreeMap::<_, Vec<_>>::new();
+    let mut message = "";
     let lines = include_str!("schema.txt").lines().filter(|line| !line.starts_with("//"));
     for word in lines.flat_map(str::split_whitespace) {
         let (word, number) = word.split_once('#').unwrap_or((word, ""));

@@ -142,7 +142,8 @@ fn add_workload_status(workload: &mut Value, generation: u64, slots: &BTreeMap<u
 
 fn pod(owner: &Entry, workload: &Object, replica: &Replica) -> Entry {
     let id = Id::new(Resource::Pod, &owner.id.namespace, &format!("{}-{}", owner.id.name, replica.ordinal));
-    let (mut object, mut reference) = (owner.object.at("spec.template").clone(), owner.reference());
+    let mut object = owner.object.at("spec.template").clone();
+    let mut reference = owner.reference();
     reference.set("controller", true);
     object.set("metadata.ownerReferences", vec![reference]);
     // A replacement has the same name, so kubectl recognises it by its UID.
@@ -153,7 +154,8 @@ fn pod(owner: &Entry, workload: &Object, replica: &Replica) -> Entry {
 }
 
 fn add_pod_status(pod: &mut Entry, replica: Replica) {
-    let (is_ready, started) = (replica.phase == Phase::Ready, timestamp(replica.started_unix));
+    let is_ready = replica.phase == Phase::Ready;
+    let started = timestamp(replica.started_unix);
     let phase = match replica.phase {
         Phase::Pending | Phase::Starting => "Pending",
         Phase::Ready | Phase::Failing | Phase::Stopping => "Running",

@@ -31,7 +31,8 @@ impl<C: Cluster> Api<C> {
 
     pub(crate) async fn update(&self, id: &Id, request: &Request) -> Result<Response> {
         let _writing = self.writing.lock().await;
-        let (current, mut managers) = (self.store.get(id), self.managers(&id.key()?));
+        let current = self.store.get(id);
+        let mut managers = self.managers(&id.key()?);
         let (object, current) = if request.header(CONTENT_TYPE) == patch::APPLY {
             let mut object = current.as_ref().map(|entry| entry.object.clone()).unwrap_or_default();
             let manager = request
@@ -64,7 +65,9 @@ impl<C: Cluster> Api<C> {
 
     pub(crate) async fn delete(&self, id: &Id, request: &Request) -> Result<Response> {
         let writing = self.writing.lock().await;
-        let (entry, key, options) = (self.store.get(id)?, id.key()?, request.json()?);
+        let entry = self.store.get(id)?;
+        let key = id.key()?;
+        let options = request.json()?;
         check_preconditions(&entry, &options["preconditions"])?;
         let is_namespace = id.resource == Resource::Namespace;
         if id.resource == Resource::Node {
@@ -116,7 +119,9 @@ impl<C: Cluster> Api<C> {
             Some(current) => self.prepare_update(current, &mut object)?,
             None => self.check_creation(id)?,
         }
-        let (key, mut object, mut warnings) = (id.key()?, content::normalise(id, object), Warnings::new());
+        let key = id.key()?;
+        let mut object = content::normalise(id, object);
+        let mut warnings = Warnings::new();
         let mut content = content::parse(id, &object, &mut warnings)?;
         let previous = self.manifest(&key);
         if let Some(previous) = &previous {
@@ -171,7 +176,8 @@ impl<C: Cluster> Api<C> {
             object.set("spec.nodeName", ());
         }
         if current.id.resource == Resource::Node {
-            let (state, mut labels) = (self.cluster.state(), object.at("metadata.labels").labels());
+            let state = self.cluster.state();
+            let mut labels = object.at("metadata.labels").labels();
             let state = state.borrow();
             let machines = state.machines.iter().filter(|machine| machine.name == current.id.name);
             for (key, value) in machines.flat_map(|machine| own_labels(machine, &state)) {
@@ -269,7 +275,8 @@ fn keep_other_settings(
     new: Content,
     warnings: &mut Warnings,
 ) -> Result<Content> {
-    let ((id, shown), mut known) = (export::object(key, previous), Warnings::new());
+    let (id, shown) = export::object(key, previous);
+    let mut known = Warnings::new();
     let Ok(old) = content::parse(&id, &shown, &mut known) else { return Ok(new) };
     warnings.retain(|warning| !known.contains(warning));
     // Uncordoning also ends a drain.

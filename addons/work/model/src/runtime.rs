@@ -95,7 +95,8 @@ impl Frame {
     /// # Errors
     /// If the stream fails or ends, or the frame is malformed.
     pub async fn read(stream: &mut (impl AsyncRead + Unpin)) -> std::io::Result<Self> {
-        let (kind, mut content) = (stream.read_u8().await?, vec![0; stream.read_u16().await?.into()]);
+        let kind = stream.read_u8().await?;
+        let mut content = vec![0; stream.read_u16().await?.into()];
         stream.read_exact(&mut content).await?;
         match (kind, &content[..]) {
             (0, _) => Ok(Self::Input(content)),

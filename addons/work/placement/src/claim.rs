@@ -82,7 +82,9 @@ impl Planner {
     }
 
     fn share(&self, view: &View, name: &str, spec: &Spec) -> Share {
-        let (mut machines, mut position, mut fewest) = (1, 0, usize::MAX);
+        let mut machines = 1;
+        let mut position = 0;
+        let mut fewest = usize::MAX;
         for (node, machine) in
             view.machines.iter().filter(|(node, machine)| machine.is_alive && **node != self.node)
         {

@@ -153,7 +153,8 @@ impl Planner {
 
     /// Returns the slot if the machine keeps it. During the call, `self.slots` holds only the other slots.
     fn review(&self, round: &mut Round<'_>, mut slot: Slot, pod: Option<&Slot>) -> Option<Slot> {
-        let (view, machine) = (round.view, round.machine);
+        let view = round.view;
+        let machine = round.machine;
         let Some(spec) = view.workloads.get(&slot.workload) else {
             let is_gone = view.gone.contains(&slot.workload);
             round.plan.stop.extend(pod.filter(|_| is_gone || machine.offer.is_none()).cloned());

@@ -68,7 +68,8 @@ pub fn why(view: &View, workload: &str) -> Vec<Verdict> {
 /// If there are too few: the names of the other machines, each with its obstacle.
 pub fn founders(view: &View, spec: &Spec) -> Result<Vec<Founder>, Vec<(String, Obstacle)>> {
     let spec = Spec { founders: vec![Founder::default()], ..spec.clone() };
-    let (mut able, mut unable) = (Vec::new(), Vec::new());
+    let mut able = Vec::new();
+    let mut unable = Vec::new();
     for (node, machine) in &view.machines {
         if let Some(obstacle) = obstacle("", &spec, node, machine, &machine.slots) {
             unable.push((machine.name.clone(), obstacle));
@@ -141,10 +142,8 @@ pub(crate) fn mismatch(spec: &Spec, node: &str, machine: &Machine) -> Option<Obs
 /// The resource that the machine is short of, if any.
 pub(crate) fn shortage(needs: Resources, machine: &Machine, reserved: Resources) -> Option<Obstacle> {
     let capacity = machine.offer.as_ref().map(|offer| offer.capacity).unwrap_or_default();
-    let (memory, cpu) = (
-        capacity.memory_bytes.saturating_sub(reserved.memory_bytes),
-        capacity.millicpus.saturating_sub(reserved.millicpus),
-    );
+    let memory = capacity.memory_bytes.saturating_sub(reserved.memory_bytes);
+    let cpu = capacity.millicpus.saturating_sub(reserved.millicpus);
     (memory < needs.memory_bytes)
         .then_some(Obstacle::Memory(memory))
         .or((cpu < needs.millicpus).then_some(Obstacle::Cpu(cpu)))

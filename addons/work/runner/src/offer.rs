@@ -209,7 +209,8 @@ mod tests {
 
     #[test]
     fn an_offer_without_a_size_keeps_a_large_database_running() {
-        let (used, free) = (500 << 30, 20 << 30);
+        let used = 500 << 30;
+        let free = 20 << 30;
         assert!((used..used + free).contains(&without_reserve(used + free)));
     }
 }

@@ -32,7 +32,8 @@ pub(crate) struct Podman;
 impl Runtime for Podman {
     /// Pins the image, so that a restart runs the same one even if its tag has moved.
     async fn prepare(&self, task: &Task) -> Result<()> {
-        let (image, pin) = (task.container.image.as_deref().unwrap_or_default(), task.file(".image"));
+        let image = task.container.image.as_deref().unwrap_or_default();
+        let pin = task.file(".image");
         if Path::new(&pin).exists() {
             return Ok(());
         }
@@ -176,7 +177,8 @@ fn specification(task: &Task) -> Result<Value> {
     // Only the owner of a network namespace may mount sysfs.
     mounts.push(json!({"type": "tmpfs", "source": "tmpfs", "destination": "/sys", "options": ["notmpcopyup", "size=64k"]}));
     let ids = json!([{"container_id": 0, "host_id": ROOT, "size": 1 << 16}]);
-    let (memory, cpu) = (container.memory_bytes, u64::from(container.millicpus));
+    let memory = container.memory_bytes;
+    let cpu = u64::from(container.millicpus);
     let limits = offer::process_limits(&task.name.network);
     let rlimit = |kind, value: u64| json!({"type": kind, "soft": value, "hard": value});
     // With any list, podman would ask for more processes than the runner may have.

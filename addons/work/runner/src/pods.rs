@@ -227,7 +227,8 @@ impl Pods {
         };
         for (index, task) in tasks(name).into_iter().map(Rc::new).enumerate() {
             entry.containers.push((Rc::clone(&task), health.clone()));
-            let (pods, lock) = (Rc::clone(self), self.mutex(name));
+            let pods = Rc::clone(self);
+            let lock = self.mutex(name);
             entry.supervisors.spawn_local(async move {
                 let report = |health| pods.report(&task.name, index, health);
                 match task.container.image {
@@ -265,7 +266,8 @@ impl Pods {
 
 /// Stops all pods before the package is removed.
 pub(crate) async fn stop_all() -> Result<()> {
-    let (pods, mut stops) = (Pods::new().await?, JoinSet::new());
+    let pods = Pods::new().await?;
+    let mut stops = JoinSet::new();
     for name in existing() {
         let pods = Rc::clone(&pods);
         stops.spawn_local(async move { pods.stop(&name, false).await });

@@ -32,11 +32,13 @@ pub(crate) async fn serve() -> Result<()> {
     );
     let listener = std::os::unix::net::UnixListener::from(input.as_fd().try_clone_to_owned()?);
     listener.set_nonblocking(true)?;
-    let (listener, pods) = (UnixListener::from_std(listener)?, Pods::adopt().await?);
+    let listener = UnixListener::from_std(listener)?;
+    let pods = Pods::adopt().await?;
     tokio::task::spawn_local(offer::enforce(Rc::clone(&pods)));
     let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
     loop {
-        let (permit, pods) = (Arc::clone(&requests).acquire_owned().await?, Rc::clone(&pods));
+        let permit = Arc::clone(&requests).acquire_owned().await?;
+        let pods = Rc::clone(&pods);
         let (stream, _) = tokio::select! {
             accepted = listener.accept() => accepted?,
             () = pods.bus.closed() => bail!("the system bus has ended"),
@@ -72,7 +74,8 @@ async fn answer(pods: &Rc<Pods>, mut stream: UnixStream) -> Result<()> {
 async fn act(pods: &Rc<Pods>, name: &Name, action: Action, stream: UnixStream) -> Result<()> {
     let done = match action {
         Action::Connect(link) => {
-            let (_locked, stream) = (pods.lock(name).await, DescriptorStream::new(stream, 0));
+            let _locked = pods.lock(name).await;
+            let stream = DescriptorStream::new(stream, 0);
             let connected = async {
                 pods.add(name)?;
                 stream.descriptors().send(network::connect(name, link).await?);

@@ -110,7 +110,8 @@ pub(crate) async fn supervise(
         // A pod that is being stopped has not failed.
         let locked = lock.lock().await;
         let fenced = fence::require_open(&task.name);
-        let (name, is_fenced) = (&task.container.name, fenced.is_err());
+        let name = &task.container.name;
+        let is_fenced = fenced.is_err();
         let has_ended = ended.is_ok();
         report(Health::Failed(match fenced.and(ended) {
             Ok(137) => format!("{name} was killed; it may need more memory"),

@@ -54,8 +54,8 @@ impl Runtime for Bus {
                 .map(|window| tcsetwinsize(window, Winsize { ws_row, ws_col, ws_xpixel: 0, ws_ypixel: 0 }));
         };
         let input = Sender::from_owned_fd_unchecked(input)?;
-        let (output, errors) =
-            (Receiver::from_owned_fd_unchecked(output)?, Receiver::from_owned_fd_unchecked(errors)?);
+        let output = Receiver::from_owned_fd_unchecked(output)?;
+        let errors = Receiver::from_owned_fd_unchecked(errors)?;
 
         // An older runner may have started the container.
         sandbox::mount_shared(task)?;
@@ -114,7 +114,9 @@ async fn state(bus: &Bus, unit: &str) -> Result<State> {
 
 /// Our ends and the command's ends of its standard input, output and error.
 fn descriptors(terminal: bool) -> Result<([OwnedFd; 3], [OwnedFd; 3])> {
-    let (input, output, errors) = (std::io::pipe()?, std::io::pipe()?, std::io::pipe()?);
+    let input = std::io::pipe()?;
+    let output = std::io::pipe()?;
+    let errors = std::io::pipe()?;
     let (ours, theirs) = if terminal {
         let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
         let ours = openpt(flags)?;

@@ -50,7 +50,8 @@ impl Runner {
     /// [`Self::list`] and its changes, also across restarts of the runner. It may lag behind the other calls.
     pub async fn watch(&self) -> Result<watch::Receiver<Vec<PodStatus>>> {
         let (pods, mut stream) = self.call(Request::Watch).await?;
-        let ((sender, receiver), runner) = (watch::channel(pods), self.clone());
+        let (sender, receiver) = watch::channel(pods);
+        let runner = self.clone();
         tokio::task::spawn_local(async move {
             while !sender.is_closed() {
                 if let Ok(Ok(pods)) = receive::<Result<_, String>>(&mut stream).await {

@@ -55,7 +55,8 @@ impl Machine {
         for pod in &mut self.pods {
             let before = pod.slot.state;
             if pod.session.as_ref().is_some_and(|session| session.lock.fence_ms(now_ms).is_none()) {
-                (pod.run, pod.slot.state) = (None, SlotState::Waiting);
+                pod.run = None;
+                pod.slot.state = SlotState::Waiting;
             } else if let Some(run) =
                 pod.run.map(|run| &mut history[run]).filter(|run| run.until_ms + STEP_MS == now_ms)
             {
@@ -64,7 +65,8 @@ impl Machine {
                     pod.slot.state = SlotState::Ready;
                 }
             } else {
-                (pod.run, pod.slot.state) = (Some(history.len()), before.max(SlotState::Starting));
+                pod.run = Some(history.len());
+                pod.slot.state = before.max(SlotState::Starting);
                 let is_exclusive = pod.session.is_some();
                 history.push(Run {
                     machine: self.index,
@@ -127,7 +129,8 @@ impl Machine {
         self.pods.retain(|pod| !plan.stop.contains(&pod.slot));
         if plan.slots != self.own.slots {
             Rc::make_mut(&mut self.own).slots = plan.slots;
-            (self.renewal_ms, self.writes) = (now_ms, self.writes + 1);
+            self.renewal_ms = now_ms;
+            self.writes = self.writes + 1;
         }
     }
 }

@@ -77,7 +77,8 @@ impl Registry {
             self.machines.values_mut().filter(|known| known.2 && !is_alive(known.1, now_ms))
         {
             self.view.machines.entry(machine.name.clone()).or_default().is_alive = false;
-            (*is_shown, self.has_changed) = (false, true);
+            *is_shown = false;
+            self.has_changed = true;
         }
     }
 

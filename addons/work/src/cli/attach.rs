@@ -90,7 +90,8 @@ impl Logs {
     ) -> Result<()> {
         let request =
             Attach::Logs { container: self.target.container.clone(), follow: self.follow, tail: self.tail };
-        let (mut stream, mut line) = (attach(options, replica, request).await?, vec![]);
+        let mut stream = attach(options, replica, request).await?;
+        let mut line = vec![];
         while let Frame::Output(bytes) | Frame::Error(bytes) =
             Frame::read(&mut stream).await.ok().context(BROKEN)?
         {
@@ -129,14 +130,17 @@ impl Exec {
 
 /// Keeps the stream open after the end of the input, because closing it kills the command.
 async fn send_input(mut stream: impl AsyncWrite + Unpin, has_terminal: bool) -> Result<()> {
-    let (mut input, mut resized) = (tokio::io::stdin(), signal(SignalKind::window_change())?);
+    let mut input = tokio::io::stdin();
+    let mut resized = signal(SignalKind::window_change())?;
     let size = || {
         tcgetwinsize(stdin())
             .ok()
             .filter(|_| has_terminal)
             .map(|size| Frame::Resize(size.ws_col, size.ws_row))
     };
-    let (mut buffer, mut next, mut is_open) = (vec![0; FRAME_MAX], size(), true);
+    let mut buffer = vec![0; FRAME_MAX];
+    let mut next = size();
+    let mut is_open = true;
     loop {
         if let Some(frame) = next {
             is_open &= frame != Frame::Input(vec![]);

@@ -24,7 +24,8 @@ fn messages_arrive_once_and_in_order_despite_crashes_partitions_and_stalls() {
         let ends = world.pair("ana", if seed % 4 == 0 { "amy" } else { "bob" });
         ends.iter().for_each(|end| world.programs[*end].unsent = numbers(200).into());
         for _ in 0..40 {
-            let (victim, duration) = (world.mesh.below(2), world.mesh.below(250) as u64);
+            let victim = world.mesh.below(2);
+            let duration = world.mesh.below(250) as u64;
             match world.mesh.below(7) {
                 0 => world.mesh.restart(victim),
                 1 => world.mesh.cut(0, 1),
@@ -93,7 +94,8 @@ fn a_late_or_restarted_peer_gets_its_messages_even_after_the_sender_has_left() {
 fn a_stuck_channel_slows_only_its_sender_and_loses_nothing() {
     for (count, width, queued) in [(1100, 1, 1024), (30, 60_000, 18)] {
         let mut world = World::new(0);
-        let ([ana, bob], [amy, ben]) = (world.open("ana", "bob"), world.open("amy", "ben"));
+        let [ana, bob] = world.open("ana", "bob");
+        let [amy, ben] = world.open("amy", "ben");
         let messages: Vec<_> = (0..count).map(|number| format!("{number:width$}")).collect();
         world.programs[bob].stalled_until = world.now_ms + 14_000;
         world.programs[ana].unsent = messages.clone().into();
@@ -139,7 +141,8 @@ fn links_are_silent_when_idle_and_abandoned_messages_expire() {
 fn one_permission_opens_a_channel_and_both_hubs_check_it() {
     let mut world = World::new(0);
     let [ana, bob] = world.pair("ana", "bob");
-    let (none, to_bob) = (Grants::default(), Grants(vec![(Action::Channel, "bob".into())]));
+    let none = Grants::default();
+    let to_bob = Grants(vec![(Action::Channel, "bob".into())]);
     world.grant(bob, &none);
     for (program, hub, count) in [
         (&none, &to_bob, 0),
@@ -172,7 +175,8 @@ fn a_broadcast_reaches_each_permitted_listener_once() {
 #[test]
 fn no_program_or_hub_can_take_the_name_of_another() {
     let mut world = World::new(0);
-    let ([ana, bob], cat) = (world.open("ana", "bob"), world.start("cat", "nobody"));
+    let [ana, bob] = world.open("ana", "bob");
+    let cat = world.start("cat", "nobody");
     let twin = world.start("bob", "ana");
     world.broadcast(bob, "worker", "genuine");
     assert!(world.mesh.is_closed(world.connection(twin)));
@@ -257,9 +261,11 @@ impl World {
     }
 
     fn start(&mut self, name: &str, peer: &str) -> usize {
-        let (index, mut program) = (self.programs.len(), Program::default());
+        let index = self.programs.len();
+        let mut program = Program::default();
         program.hub = BTreeMap::from(NAMES)[name];
-        (program.name, program.peer) = (name.into(), peer.into());
+        program.name = name.into();
+        program.peer = peer.into();
         program.candidate = format!("{}{index}", ["a", "z"][index % 2]);
         self.programs.push(program);
         self.connect(index);

@@ -30,7 +30,8 @@ pub(crate) fn numbers(count: usize) -> Vec<String> {
 }
 
 pub(crate) fn packet(header: u8, parts: &[&[u8]]) -> Vec<u8> {
-    let (body, mut packet) = (parts.concat(), vec![header]);
+    let body = parts.concat();
+    let mut packet = vec![header];
     let mut length = body.len();
     while length > 127 {
         packet.push(length as u8 | 128);
@@ -86,7 +87,8 @@ impl Client {
 
     /// Reads packets without acknowledging them.
     pub(crate) fn packets(self, mesh: &mut Mesh) -> Vec<(u8, Vec<u8>)> {
-        let (bytes, mut packets) = (mesh.receive(self.0).concat(), vec![]);
+        let bytes = mesh.receive(self.0).concat();
+        let mut packets = vec![];
         let mut stream = &bytes[..];
         while let [header, rest @ ..] = stream {
             let (length, rest) = rest.split_at(1 + rest.iter().take_while(|byte| **byte > 127).count());

@@ -7,7 +7,8 @@ use super::client::{Client, NOTHING, SECOND, counter, mesh, numbers, packet, tex
 #[test]
 fn links_carry_only_subscribed_messages() {
     let mesh = &mut mesh(3, 0);
-    let (publisher, subscriber) = (Client::clean(mesh, 0), Client::clean(mesh, 1).subscribe(mesh, "a/+"));
+    let publisher = Client::clean(mesh, 0);
+    let subscriber = Client::clean(mesh, 1).subscribe(mesh, "a/+");
     subscriber.subscribe(mesh, "a/#");
     publisher.publish(mesh, "a/b", "once", 1);
     assert_eq!(subscriber.collect(mesh), ["once"]);
@@ -24,8 +25,8 @@ fn messages_arrive_once_and_in_order_while_links_fail_and_the_receiving_hub_rest
     for seed in 0..30 {
         let mesh = &mut mesh(2, seed);
         let publisher = Client::clean(mesh, 0);
-        let (mut subscriber, mut received) =
-            (Client::connect(mesh, 1, "uid:0", "s").subscribe(mesh, "t"), vec![]);
+        let mut subscriber = Client::connect(mesh, 1, "uid:0", "s").subscribe(mesh, "t");
+        let mut received = vec![];
         for number in numbers(300) {
             publisher.publish(mesh, "t", &number, 1 + seed as u8 % 2);
             mesh.run(SECOND / 200);
@@ -51,7 +52,8 @@ fn messages_arrive_once_and_in_order_while_links_fail_and_the_receiving_hub_rest
 fn messages_for_an_unreachable_hub_are_queued_for_ten_minutes() {
     for (seconds, expected) in [(599, &["during", "after"][..]), (601, &["after"]), (9999, &["after"])] {
         let mesh = &mut mesh(2, 0);
-        let (publisher, subscriber) = (Client::clean(mesh, 0), Client::clean(mesh, 1).subscribe(mesh, "t"));
+        let publisher = Client::clean(mesh, 0);
+        let subscriber = Client::clean(mesh, 1).subscribe(mesh, "t");
         mesh.cut(0, 1);
         publisher.publish(mesh, "t", "during", 1);
         mesh.run(seconds * SECOND);

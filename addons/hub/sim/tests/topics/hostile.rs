@@ -74,13 +74,12 @@ fn damaged_input_harms_only_its_sender() {
         let mesh = &mut mesh(3, seed);
         let bystander = Client::clean(mesh, 0).subscribe(mesh, "#");
         for round in 0..60 {
-            let (client, link) = (
-                mesh.connect(0, "uid:1", Grants::all()),
-                mesh.link(0, 1).expect("the link must exist after healing"),
-            );
+            let client = mesh.connect(0, "uid:1", Grants::all());
+            let link = mesh.link(0, 1).expect("the link must exist after healing");
             for (id, mut bytes) in [(client, from_client.concat()), (link, from_hub.concat())] {
                 for _ in 0..round % 4 {
-                    let (at, bound) = (mesh.below(bytes.len()), [4, 256][mesh.below(2)]);
+                    let at = mesh.below(bytes.len());
+                    let bound = [4, 256][mesh.below(2)];
                     bytes[at] = mesh.below(bound) as u8;
                 }
                 mesh.send(id, bytes);

@@ -44,7 +44,8 @@ fn a_large_fan_out_respects_the_total_queue_limit() {
 
 #[test]
 fn a_full_retained_quota_blocks_neither_delivery_nor_other_owners() {
-    let (mesh, large) = (&mut mesh(1, 0), "x".repeat(1_000_000));
+    let mesh = &mut mesh(1, 0);
+    let large = "x".repeat(1_000_000);
     let greedy = Client::connect(mesh, 0, "uid:1", "");
     let subscriber = Client::clean(mesh, 0).subscribe(mesh, "19");
     numbers(20).iter().for_each(|topic| greedy.retain(mesh, topic, &large));
@@ -82,7 +83,8 @@ fn wills_and_subscription_identifiers_count_towards_the_limits() {
 
 #[test]
 fn expired_messages_make_room_for_fresh_ones() {
-    let (mesh, large) = (&mut mesh(1, 0), "x".repeat(1_000_000));
+    let mesh = &mut mesh(1, 0);
+    let large = "x".repeat(1_000_000);
     let subscriber = Client::connect(mesh, 0, "uid:0", "s").subscribe(mesh, "t");
     mesh.close(subscriber.0);
     let publisher = connect(mesh, "uid:0", &[CONNECT_V5]);
@@ -95,7 +97,8 @@ fn expired_messages_make_room_for_fresh_ones() {
 
 #[test]
 fn a_moderately_slow_subscriber_does_not_throttle_a_fast_one() {
-    let (mesh, mut received) = (&mut mesh(1, 0), 0);
+    let mesh = &mut mesh(1, 0);
+    let mut received = 0;
     let [slow, fast] = [(); 2].map(|()| Client::clean(mesh, 0).subscribe(mesh, "t"));
     let publisher = Client::clean(mesh, 0);
     (0..400).for_each(|_| publisher.publish(mesh, "t", &"x".repeat(100_000), 0));

@@ -17,9 +17,11 @@ fn fetch(mesh: &mut Mesh, hub: usize) -> Vec<String> {
 fn retained_messages_converge_after_partitions_and_restarts() {
     for seed in 0..200 {
         let mesh = &mut mesh(4, seed);
-        let (watcher, mut last) = (Client::clean(mesh, 0).subscribe(mesh, "t"), String::new());
+        let watcher = Client::clean(mesh, 0).subscribe(mesh, "t");
+        let mut last = String::new();
         for step in 0..40 {
-            let (hub, other) = (mesh.below(4), mesh.below(4));
+            let hub = mesh.below(4);
+            let other = mesh.below(4);
             match mesh.below(12) {
                 0..4 => mesh.cut(hub, other),
                 4 => mesh.heal(),

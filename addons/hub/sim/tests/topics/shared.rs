@@ -10,7 +10,8 @@ const GROUP: &str = "$share/workers/jobs";
 fn the_members_of_a_group_take_turns_across_the_mesh() {
     let mesh = &mut mesh(3, 0);
     let members = [0, 1, 1, 2].map(|hub| Client::clean(mesh, hub).subscribe(mesh, GROUP));
-    let (publisher, observer) = (Client::clean(mesh, 0), Client::clean(mesh, 1).subscribe(mesh, "jobs"));
+    let publisher = Client::clean(mesh, 0);
+    let observer = Client::clean(mesh, 1).subscribe(mesh, "jobs");
     (0..120).for_each(|number| publisher.publish(mesh, "jobs", &number.to_string(), number % 3));
     let received = members.map(|member| member.collect(mesh));
     assert_eq!(received.each_ref().map(Vec::len), [30; 4]);
@@ -69,7 +70,8 @@ fn no_job_is_lost_while_members_and_their_hubs_fail() {
         let join = |mesh: &mut Mesh, hub| {
             Client::connect(mesh, hub, "uid:0", ["", "w"][hub % 2]).request(mesh, GROUP)
         };
-        let (publisher, mut members) = (Client::clean(mesh, 0), [1, 2, 3].map(|hub| join(mesh, hub)));
+        let publisher = Client::clean(mesh, 0);
+        let mut members = [1, 2, 3].map(|hub| join(mesh, hub));
         let mut done = BTreeSet::new();
         mesh.run(SECOND);
         for number in numbers(100) {

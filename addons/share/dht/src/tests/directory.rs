@@ -23,7 +23,8 @@ fn thirty_percent_liars_defeat_a_single_path_search() {
 
 #[test]
 fn a_topic_holds_many_owners_and_one_host_cannot_fill_the_result() {
-    let (mut network, topic) = (Network::new(1, 1000, 0), Topic::new("chess"));
+    let mut network = Network::new(1, 1000, 0);
+    let topic = Topic::new("chess");
     let spammer = network.host();
     for number in 0..50 {
         network.finish(spammer, |client| client.enlist(topic, &[number; 32], UNIX));
@@ -41,7 +42,8 @@ fn a_topic_holds_many_owners_and_one_host_cannot_fill_the_result() {
 
 #[test]
 fn owners_behind_one_address_are_listed_until_their_entries_expire() {
-    let (mut network, topic) = (Network::new(2, 200, 0), Topic::new("chess"));
+    let mut network = Network::new(2, 200, 0);
+    let topic = Topic::new("chess");
     let owner = network.host();
     for number in 0..3 {
         publish(&mut network, owner, topic, number, 1);
@@ -53,9 +55,11 @@ fn owners_behind_one_address_are_listed_until_their_entries_expire() {
 
 /// Of 100 searches by new clients in ten DHTs, the number that return exactly the current entries.
 fn right_searches(paths: usize) -> usize {
-    let (mut right, mut queries) = (0, 0);
+    let mut right = 0;
+    let mut queries = 0;
     for seed in 0..10 {
-        let (mut network, topic) = (Network::new(seed, 1000, 300), Topic::new(&format!("topic {seed}")));
+        let mut network = Network::new(seed, 1000, 300);
+        let topic = Topic::new(&format!("topic {seed}"));
         let expected = populate(&mut network, topic);
         let before = network.sent;
         for _ in 0..10 {
@@ -118,7 +122,8 @@ fn publish(network: &mut Network, host: SocketAddrV4, topic: Topic, owner: u8, s
 }
 
 fn search(network: &mut Network, topic: Topic, paths: usize, clock: u64) -> List {
-    let (reader, mut entries) = (network.host(), Entries::default());
+    let reader = network.host();
+    let mut entries = Entries::default();
     network.client(reader).rpc.paths = paths;
     for event in network.finish(reader, |client| client.search(topic, clock)) {
         if let Event::Item(item) = event {

@@ -35,7 +35,8 @@ type Datagram = (SocketAddrV4, Vec<u8>);
 impl Network {
     #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
     pub(super) fn new(seed: u64, count: usize, liars: usize) -> Self {
-        let (mut random, now) = (ChaCha12Rng::seed_from_u64(seed), Instant::now());
+        let mut random = ChaCha12Rng::seed_from_u64(seed);
+        let now = Instant::now();
         let addresses: Vec<_> = (0..count).map(|_| address(&mut random)).collect();
         let all: Vec<_> =
             addresses.iter().map(|node| (random_id(&mut random).bound_to(*node.ip()), *node)).collect();
@@ -99,7 +100,8 @@ impl Network {
         start: impl FnOnce(&mut Client) -> Operation,
     ) -> Vec<Event> {
         start(self.client(host));
-        let (mut events, deadline) = (Vec::new(), self.now + Duration::from_secs(120));
+        let mut events = Vec::new();
+        let deadline = self.now + Duration::from_secs(120);
         while !matches!(events.last(), Some(Event::Done { .. })) {
             events.push(self.next_event(deadline).expect("the operation must end").1);
         }

@@ -32,7 +32,9 @@ struct Answer {
 
 impl Node {
     pub(super) fn new(number: usize, lies: bool, all: &[Contact], random: &mut ChaCha12Rng) -> Self {
-        let (own, mut table, mut buckets) = (all[number], all.to_vec(), [0; 65]);
+        let own = all[number];
+        let mut table = all.to_vec();
+        let mut buckets = [0; 65];
         table.swap_remove(number);
         table.rotate_left(random.next_u32() as usize % all.len());
         table.retain(|(id, _)| {
@@ -67,7 +69,8 @@ impl Node {
             self.peers.get(&target).into_iter().flat_map(BTreeMap::values).copied().collect();
         peers.sort_by_cached_key(|_| random.next_u32());
         peers.truncate(if self.is_libtorrent { 100 } else { 10 });
-        let (nodes, item) = (closest(&self.table, target, BUCKET), self.items.get(&target).cloned());
+        let nodes = closest(&self.table, target, BUCKET);
+        let item = self.items.get(&target).cloned();
         let mut answer = Answer { id: self.own.0, nodes, peers, item };
         if self.lies {
             conspiracy.mislead(&mut answer, self.own, target, random);
@@ -141,7 +144,10 @@ impl Conspiracy {
     fn forge(&self, answer: &mut Answer, target: Id, random: &mut ChaCha12Rng) {
         let choice = random.next_u32() as usize;
         match random.next_u32() % 4 {
-            0 => (answer.item, answer.peers) = (None, Vec::new()),
+            0 => {
+                answer.item = None;
+                answer.peers = Vec::new();
+            }
             1 => {
                 answer.peers.iter_mut().for_each(|peer| peer.set_port(peer.port() ^ 1));
                 if let Some(item) = &mut answer.item {

@@ -209,14 +209,16 @@ async fn edits_keep_the_settings_of_work_run() {
             "imports": [{"from": key(Kind::Secret, "s"), "key": "k", "to": "/k", "is_optional": false}],
         });
         let template = json!({"containers": [container], "ports": [{"number": 80, "is_udp": false}], "health": "none", "topic": "t"});
-        let (template, selector) = (serde_json::from_value(template).unwrap(), [("gpu".into(), "yes".into())].into());
+        let template = serde_json::from_value(template).unwrap();
+        let selector = [("gpu".into(), "yes".into())].into();
         let mut web = Workload { replicas: 1, template, selector, grace_s: 5, is_exclusive: true, etcd_members: 5 };
         let manifest = Manifest { content: Content::Workload(web.clone().into()), kubernetes: None };
         cluster.put(&key(Kind::Workload, "web"), Some(manifest)).await.unwrap();
         cluster.ok(MERGE, &format!("{WEB}/scale"), json!({"spec": {"replicas": 3}})).await;
         cluster.ok(STRATEGIC, WEB, with_container(json!({"resources": {"limits": {"memory": "1.5Gi"}}}))).await;
         cluster.ok("PUT", WEB, cluster.get(WEB).await).await;
-        (web.replicas, web.template.containers[0].memory_bytes) = (3, 3 << 29);
+        web.replicas = 3;
+        web.template.containers[0].memory_bytes = 3 << 29;
         assert_eq!(cluster.web(), web);
     }).await;
 }

@@ -46,7 +46,8 @@ fn loaded_distant_or_restarted_machines_get_fewer_replicas() {
         },
     ];
     for handicap in handicaps {
-        let (mut world, mut wins) = (World::new(3, 0), 0);
+        let mut world = World::new(3, 0);
+        let mut wins = 0;
         world.configure(2, |submitter| submitter.offer = None);
         handicap(&mut world);
         for job in (0..200).map(|number| format!("job{number}")) {
@@ -189,7 +190,10 @@ fn a_workload_that_is_run_again_finds_its_volumes() {
     let pinned = Spec { is_pinned: true, ..spec(3) };
     for (mut world, hosts) in running(5, pinned.clone()) {
         let was_doubled = world.history.len() > 3;
-        world.configure(hosts[0], |machine| (machine.is_drained, machine.is_cordoned) = (true, true));
+        world.configure(hosts[0], |machine| {
+            machine.is_drained = true;
+            machine.is_cordoned = true;
+        });
         world.submit(0, "web", None);
         world.run(60);
         world.submit(1, "web", pinned.clone());

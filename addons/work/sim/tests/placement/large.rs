@@ -57,7 +57,8 @@ fn a_hundred_machines_keep_two_hundred_workloads_running() {
 impl Trial {
     fn churn(&mut self, seconds: u64) {
         for second in 0..seconds {
-            let (machine, now_ms) = (self.world.pick(MACHINES), self.world.now_ms);
+            let machine = self.world.pick(MACHINES);
+            let now_ms = self.world.now_ms;
             if second % 4 == 0 && !self.faulty.contains_key(&machine) {
                 // A slot whose successor fails too gets another grace period.
                 for slot in &self.world.view(machine).machines[&work_sim::name(machine)].slots {
