@@ -66,7 +66,7 @@ pub(crate) struct Clients {
     names: Rc<Names>,
     /// The origins of the web pages that may connect, besides local ones.
     origins: Vec<String>,
-    /// By [`Subject::owner`].
+    /// The open connections, by [`Subject::owner`].
     connections: Quota<String>,
     refusals: RefCell<BTreeMap<Refusal, u64>>,
 }

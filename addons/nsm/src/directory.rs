@@ -35,9 +35,9 @@ pub(crate) struct Directory {
     pub(crate) services: BTreeMap<String, (u64, NetworkService)>,
     /// This node's own definitions. They apply here, so that no other node can remove the chain before our endpoints.
     defined_here: BTreeMap<String, NetworkService>,
-    /// By service.
+    /// The offers, by service.
     pub(crate) offers: BTreeMap<String, Vec<Rc<Offer>>>,
-    /// By name and node.
+    /// The endpoints, by name and node.
     pub(crate) endpoints: BTreeMap<(String, String), Rc<Offer>>,
     /// The records of this node, by their whole name.
     pub(crate) own: BTreeMap<String, Registration>,

@@ -19,7 +19,7 @@ use crate::message::Sink;
 /// Sends the changes of ends to the local programs that monitor them.
 pub(crate) struct Monitors {
     devices: Rc<Devices>,
-    /// By [`Scope::id`] and a serial number, so that an event does not visit the monitors of other vwires.
+    /// The monitors, by [`Scope::id`] and a serial number, so that an event skips those of other vwires.
     by_id: RefCell<BTreeMap<(String, u64), Monitor>>,
     next_serial: Cell<u64>,
 }

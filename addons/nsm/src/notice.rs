@@ -12,7 +12,7 @@ use crate::message::{Notice, excerpt};
 
 #[derive(Default)]
 pub(crate) struct Notices {
-    /// By node ID. If a notice about a closed end is lost, the next renewal reports that end.
+    /// One queue per node ID. If a notice about a closed end is lost, the next renewal reports that end.
     queues: RefCell<BTreeMap<String, watch::Sender<Vec<Notice>>>>,
 }
 

@@ -24,7 +24,7 @@ pub(crate) struct Publisher {
     node: Node,
     directory: watch::Receiver<Directory>,
     table: Rc<Table>,
-    /// By the name of the record.
+    /// The leases, by the name of their record.
     leases: RefCell<BTreeMap<String, Lease>>,
     writing: Mutex<()>,
 }
