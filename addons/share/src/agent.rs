@@ -117,7 +117,7 @@ impl Agent {
         // The control socket queues commands until the node runs, which may be much later.
         Notifier::from_environment().ready("listening");
         let node = Node::connect(options).await?;
-        shares.belong_to(&node.id);
+        shares.bind_to_node(&node.id);
         let web = Web::new(&node).await?;
         Ok(Self { settings, directory, node, network, shares, web, registrations: Registrations::default() })
     }

@@ -21,7 +21,7 @@ use crate::web::{choice, site};
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
     /// Creates a share. The reply is a [`Summary`].
-    Create(Box<Order>),
+    Create(Box<CreateRequest>),
     /// Lists the shares. The reply is a list of [`Summary`].
     List,
     /// Ends the shares with this name or ID. The reply is their IDs.
@@ -34,7 +34,7 @@ pub(crate) enum Request {
 
 /// The user's choices for a new share.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Order {
+pub(crate) struct CreateRequest {
     pub(crate) name: String,
     /// A port on loopback, in place of a published service.
     pub(crate) port: Option<(u16, Protocol)>,
@@ -94,7 +94,7 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
     }
 }
 
-async fn create(agent: &Rc<Agent>, order: Order) -> Result<Summary> {
+async fn create(agent: &Rc<Agent>, order: CreateRequest) -> Result<Summary> {
     let no_dht = node_forbids_dht(agent, &order)?;
     let protocol = match order.port {
         Some((_, protocol)) => protocol,
@@ -134,7 +134,7 @@ async fn create(agent: &Rc<Agent>, order: Order) -> Result<Summary> {
 }
 
 /// Whether the node's configuration forbids the DHT. The agent's own setting takes precedence.
-fn node_forbids_dht(agent: &Agent, order: &Order) -> Result<bool> {
+fn node_forbids_dht(agent: &Agent, order: &CreateRequest) -> Result<bool> {
     if agent.settings.no_dht || !agent.settings.bootstrap.is_default() {
         return Ok(false);
     }

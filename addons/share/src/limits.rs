@@ -153,7 +153,7 @@ pub(crate) const LARGE_PAYLOADS_MAX: u32 = 16;
 /// Bytes of a UDP payload with its flow number.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 65_535;
 /// Bytes that a connection buffers before admission: enough for the request.
-pub(crate) const STRANGER_WINDOW_BYTES: u32 = 4096;
+pub(crate) const UNADMITTED_WINDOW_BYTES: u32 = 4096;
 /// Bytes that an admitted connection buffers in each direction: 160 Mbit/s at 100 ms.
 pub(crate) const WINDOW_BYTES: u32 = 2 << 20;
 /// Bytes that one stream buffers, so that a stalled reader does not block the others.

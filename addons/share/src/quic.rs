@@ -15,7 +15,7 @@ use quinn::{Connection, TransportConfig, VarInt};
 
 use crate::limits::{
     DATAGRAM_BUFFER_BYTES, HANDSHAKES_MAX, IDLE_TIMEOUT_MS, KEEPALIVE, LARGE_PAYLOADS_MAX,
-    STRANGER_WINDOW_BYTES, STREAM_WINDOW_BYTES, STREAMS_MAX, WINDOW_BYTES,
+    STREAM_WINDOW_BYTES, STREAMS_MAX, UNADMITTED_WINDOW_BYTES, WINDOW_BYTES,
 };
 use crate::link::{Protocol, is_signed, share_id};
 use crate::store::Share;
@@ -45,7 +45,7 @@ pub(crate) fn server<'s>(shares: impl Iterator<Item = &'s Share>) -> Result<quin
     config
         .transport_config(transport())
         .max_incoming(HANDSHAKES_MAX)
-        .incoming_buffer_size(STRANGER_WINDOW_BYTES.into());
+        .incoming_buffer_size(UNADMITTED_WINDOW_BYTES.into());
     Ok(config)
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn client(key: [u8; 32]) -> Result<quinn::ClientConfig> {
 }
 
 /// Raises the limits of a connection after its admission.
-pub(crate) fn widen(connection: &Connection, protocol: Protocol) {
+pub(crate) fn raise_limits(connection: &Connection, protocol: Protocol) {
     connection.set_receive_window(WINDOW_BYTES.into());
     match protocol {
         Protocol::Tcp => connection.set_max_concurrent_bi_streams(STREAMS_MAX.into()),
@@ -80,7 +80,7 @@ fn transport() -> Arc<TransportConfig> {
     transport
         .max_concurrent_bidi_streams(1u32.into())
         .max_concurrent_uni_streams(0u32.into())
-        .receive_window(STRANGER_WINDOW_BYTES.into())
+        .receive_window(UNADMITTED_WINDOW_BYTES.into())
         .stream_receive_window(STREAM_WINDOW_BYTES.into())
         .send_window(WINDOW_BYTES.into())
         .datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_BYTES))

@@ -20,7 +20,7 @@ use crate::link::{Protocol, share_id};
 use crate::quic;
 use crate::shares::{Refusal, Shares, Visit};
 use crate::socket::is_alias;
-use crate::store::Way;
+use crate::store::PathKind;
 use crate::tunnel::{self, Flows, Payloads, UNREACHABLE};
 
 /// Accepts connections while there are shares.
@@ -76,7 +76,7 @@ async fn serve(agent: Rc<Agent>, incoming: Incoming, from: IpAddr, _source: Perm
         () = agent.node_is_down() => connection.close(0u32.into(), b""),
         () = serve_tcp(&agent, &connection, &visit, &mut tasks), if protocol == Protocol::Tcp => {}
         () = serve_udp(&agent, &connection, &visit), if protocol == Protocol::Udp => {}
-        never = log_way(&connection, &visit) => never,
+        never = log_path_kind(&connection, &visit) => never,
     }
 }
 
@@ -97,9 +97,9 @@ pub(crate) async fn admit(
     let visit = shared
         .ok_or(Refusal::Unknown)
         .and_then(|shared| if is_paused() { Err(shared.end().unwrap_or(Refusal::Busy)) } else { Ok(shared) })
-        .and_then(|shared| shares.admit(&shared, visitor.to_be_bytes(), from, Way::of(path)))
+        .and_then(|shared| shares.admit(&shared, visitor.to_be_bytes(), from, PathKind::of(path)))
         .inspect_err(|&reason| refuse(&connection, reason))?;
-    quic::widen(&connection, visit.shared.share.protocol);
+    quic::raise_limits(&connection, visit.shared.share.protocol);
     answer.write_all(&[0]).await?;
     Ok((connection, visit))
 }
@@ -168,11 +168,11 @@ async fn return_payloads(socket: Rc<UdpSocket>, port: u16, payloads: Payloads, f
     }
 }
 
-async fn log_way(connection: &Connection, visit: &Visit) -> ! {
+async fn log_path_kind(connection: &Connection, visit: &Visit) -> ! {
     loop {
-        let way = Way::of(connection.remote_address());
+        let way = PathKind::of(connection.remote_address());
         visit.update(|entry| entry.way = way);
-        while Way::of(connection.remote_address()) == way {
+        while PathKind::of(connection.remote_address()) == way {
             sleep(PING_INTERVAL).await;
         }
     }

@@ -64,7 +64,7 @@ impl Shares {
     }
 
     /// Ends the shares of an earlier node, because this machine has since left the network or replaced its keys.
-    pub(crate) fn belong_to(&mut self, node: &str) {
+    pub(crate) fn bind_to_node(&mut self, node: &str) {
         match self.node.replace(node.to_owned()) {
             Some(earlier) if earlier == node => {}
             Some(_) => {

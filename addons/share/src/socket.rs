@@ -1,6 +1,6 @@
 //! One UDP socket for QUIC, the DHT and our messages, so that all of them use the same mapping of the NAT.
 //!
-//! quinn reads the socket, and [`Socket::sort`] takes out the datagrams that are not QUIC. Two kinds of aliases from
+//! quinn reads the socket, and [`Socket::demultiplex`] takes out the datagrams that are not QUIC. Two kinds of aliases from
 //! the discard prefix 100::/64 hide paths from quinn: one for each relayed path, and [`OWNER`].
 
 use std::collections::BTreeMap;
@@ -153,7 +153,11 @@ impl Socket {
     }
 
     /// Returns the source and the QUIC part of a datagram, or queues the datagram for another task.
-    fn sort<'d>(&self, mut from: SocketAddr, mut datagram: &'d [u8]) -> Option<(SocketAddr, &'d [u8])> {
+    fn demultiplex<'d>(
+        &self,
+        mut from: SocketAddr,
+        mut datagram: &'d [u8],
+    ) -> Option<(SocketAddr, &'d [u8])> {
         if let Some((header @ Message { kind: Kind::Deliver, .. }, payload)) = Message::decode(datagram) {
             if self.paths().gateways.contains(&from) {
                 self.add_relayed(from, header);
@@ -201,9 +205,9 @@ impl quinn::AsyncUdpSocket for Socket {
     ) -> Poll<io::Result<usize>> {
         let mut buffer = ReadBuf::new(&mut buffers[0]);
         let from = canonical(ready!(self.udp.poll_recv_from(context, &mut buffer))?);
-        let sorted = if is_alias(from) { None } else { self.sort(from, buffer.filled()) };
+        let quic_part = if is_alias(from) { None } else { self.demultiplex(from, buffer.filled()) };
         // quinn skips an empty datagram but counts it as work, so a flood cannot starve other tasks.
-        let (from, len) = sorted.map_or((from, 0), |(from, quic)| (from, quic.len()));
+        let (from, len) = quic_part.map_or((from, 0), |(from, quic)| (from, quic.len()));
         let start = buffer.filled().len() - len;
         buffer.filled_mut().copy_within(start.., 0);
         let addr = (to_ipv6(from.ip()), from.port()).into();

@@ -69,7 +69,7 @@ pub(crate) struct VisitEntry {
     /// A pseudonym, which differs from share to share.
     pub(crate) visitor: String,
     pub(crate) address: IpAddr,
-    pub(crate) way: Way,
+    pub(crate) way: PathKind,
     pub(crate) first_unix: u64,
     pub(crate) last_unix: u64,
     /// The number of open connections.
@@ -79,7 +79,7 @@ pub(crate) struct VisitEntry {
 /// How a visitor is connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Way {
+pub(crate) enum PathKind {
     Direct,
     Relayed,
     Browser,
@@ -119,7 +119,7 @@ impl RendezvousKey {
     }
 }
 
-impl Way {
+impl PathKind {
     pub(crate) fn of(path: std::net::SocketAddr) -> Self {
         if crate::socket::is_alias(path) { Self::Relayed } else { Self::Direct }
     }

@@ -9,7 +9,7 @@ use crate::link::{Link, derive};
 use crate::location::{Location, Record};
 use crate::message::Message;
 use crate::shares::{Refusal, Shares};
-use crate::store::{Share, Way};
+use crate::store::{PathKind, Share};
 use crate::{quic, reception};
 
 pub(crate) fn share() -> Share {
@@ -64,8 +64,9 @@ async fn a_wrong_secret_is_rejected_and_does_not_count_as_a_use() {
 fn one_visitor_can_neither_erase_the_log_nor_connect_without_limit() {
     let (_folder, shares) = shares();
     let shared = shares.add(share()).unwrap();
-    let admit =
-        |token: usize, from| shares.admit(&shared, (token as u128).to_be_bytes(), host(from), Way::Direct);
+    let admit = |token: usize, from| {
+        shares.admit(&shared, (token as u128).to_be_bytes(), host(from), PathKind::Direct)
+    };
     assert!(admit(0, 1).is_ok() && (0..2 * VISITS_MAX).all(|token| admit(token, 2).is_ok()));
     let visits = shared.history.borrow().visits.clone();
     assert_eq!((visits.len(), visits[0].address), (VISITS_MAX, host(1)));

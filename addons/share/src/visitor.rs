@@ -21,7 +21,7 @@ use crate::network::Network;
 use crate::quic;
 use crate::shares::Refusal;
 use crate::socket::OWNER;
-use crate::store::Way;
+use crate::store::PathKind;
 use crate::tunnel::{self, Flows, Payloads, UNREACHABLE};
 
 const NO_ANSWER: &str = "the owner does not answer: its machine may be off, the link may have ended, or this \
@@ -44,10 +44,10 @@ pub(crate) enum Port {
 /// A change that the user should see.
 #[derive(Clone, Copy)]
 pub(crate) enum Progress {
-    Open(Way),
-    Moved(Way),
+    Open(PathKind),
+    Moved(PathKind),
     Lost,
-    Reconnected(Way),
+    Reconnected(PathKind),
 }
 
 impl Visitor {
@@ -76,7 +76,7 @@ impl Visitor {
     async fn stay_connected(&self, port: &Port, report: &impl Fn(Progress) -> Result<()>) -> Result<()> {
         let (mut connection, mut path) =
             timeout(OPEN_TIMEOUT, self.connect(true)).await.ok().context(NO_ANSWER)??;
-        report(Progress::Open(Way::of(path.address)))?;
+        report(Progress::Open(PathKind::of(path.address)))?;
         loop {
             let mut tasks = JoinSet::new();
             tokio::select! {
@@ -90,7 +90,7 @@ impl Visitor {
             report(Progress::Lost)?;
             self.finder.recheck();
             (connection, path) = self.connect(false).await?;
-            report(Progress::Reconnected(Way::of(path.address)))?;
+            report(Progress::Reconnected(PathKind::of(path.address)))?;
         }
     }
 
@@ -114,7 +114,7 @@ impl Visitor {
 
     async fn enter(&self) -> Result<Connection> {
         let connection = handshake(&self.network, &self.link, OWNER).await?;
-        quic::widen(&connection, self.link.protocol);
+        quic::raise_limits(&connection, self.link.protocol);
         let (mut request, mut answer) = connection.open_bi().await?;
         let is_sent = request.write_all(&[self.link.secret, self.token].concat()).await.is_ok();
         if is_sent && answer.read_u8().await.is_ok() {
@@ -133,7 +133,7 @@ impl Visitor {
             }
             path = next;
             self.network.socket.steer(path.address);
-            report(Progress::Moved(Way::of(path.address)))?;
+            report(Progress::Moved(PathKind::of(path.address)))?;
         }
     }
 }

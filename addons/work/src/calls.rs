@@ -133,5 +133,5 @@ fn not_running(workload: &str, ordinal: u32) -> Error {
 }
 
 pub(crate) fn unavailable(error: impl Into<anyhow::Error>) -> Error {
-    Error::Unavailable(crate::sentence(&error.into()))
+    Error::Unavailable(crate::error_text(&error.into()))
 }

@@ -133,7 +133,7 @@ async fn offer(agent: &Agent, offer: Option<Offer>) -> Result<Report> {
             );
         }
         if let Err(error) = agent.reserve_addresses().await {
-            text += &format!("\nIts replicas cannot get addresses yet: {}", crate::sentence(&error));
+            text += &format!("\nIts replicas cannot get addresses yet: {}", crate::error_text(&error));
         }
     }
     agent.change_settings(|settings| settings.offer.clone_from(&offer))?;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-pub(crate) use work_consensus::{Guard, Seat, is_installed, members, owner};
+pub(crate) use work_consensus::{Assignment, Guard, is_installed, members, owner};
 use work_model::{Error, NodeId, Workload};
 use work_placement::{Head, Spec, View};
 

@@ -35,7 +35,7 @@ pub use cli::WorkCommand;
 const PROGRAM: &str = "work";
 
 /// An error for people. The daemon's errors would otherwise print their metadata.
-fn sentence(error: &anyhow::Error) -> String {
+fn error_text(error: &anyhow::Error) -> String {
     error
         .downcast_ref::<tonic::Status>()
         .map_or_else(|| format!("{error:#}"), |status| status.message().into())

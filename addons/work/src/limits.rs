@@ -63,7 +63,7 @@ pub(crate) const PLAN_PAUSE: Duration = Duration::from_millis(100);
 /// Interval for polling facts that raise no event: installed programs and latency.
 pub(crate) const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
 /// A replica without a health check is ready after running this long, so a program that fails at once stops a rollout.
-pub(crate) const STABLE: Duration = Duration::from_secs(1);
+pub(crate) const STABLE_AFTER: Duration = Duration::from_secs(1);
 /// Time for a call to the daemon that must not delay a stop.
 pub(crate) const DAEMON_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for loading the grants of all machines. The daemon may have to evaluate Rego for them.

@@ -98,8 +98,10 @@ pub(crate) async fn survey(agent: Rc<Agent>) {
         for (name, program) in programs {
             if !survey.checks.contains_key(&name) {
                 let result = agent.runner.check(&program.workload.template.containers).await;
-                let check =
-                    Check { revision: program.revision, problem: result.as_ref().err().map(crate::sentence) };
+                let check = Check {
+                    revision: program.revision,
+                    problem: result.as_ref().err().map(crate::error_text),
+                };
                 survey.checks.extend([(name, check)]);
                 survey.volumes = agent.runner.volumes().await.unwrap_or(survey.volumes);
             }

@@ -19,8 +19,8 @@ use work_model::{Content, Key, Labels, Manifest, PodStatus, Port};
 use work_placement::{Head, Slot, SlotState};
 
 use crate::agent::{Agent, update};
-use crate::consensus::{Guard, Seat};
-use crate::limits::{DAEMON_TIMEOUT, PROBLEM_MAX, RETRY, RETRY_MAX, STABLE};
+use crate::consensus::{Assignment, Guard};
+use crate::limits::{DAEMON_TIMEOUT, PROBLEM_MAX, RETRY, RETRY_MAX, STABLE_AFTER};
 use crate::records::Claim;
 use crate::view::Program;
 use crate::{guest, imports, jobs};
@@ -146,7 +146,7 @@ impl Pod {
     fn is_stable(&self, agent: &Rc<Agent>, status: &PodStatus) -> bool {
         let begin = || {
             let agent = agent.clone();
-            let stable = Instant::now() + STABLE;
+            let stable = Instant::now() + STABLE_AFTER;
             spawn_local(async move {
                 tokio::time::sleep_until(stable).await;
                 agent.wake.notify_one();
@@ -185,7 +185,7 @@ impl Pod {
         guard: &mut Option<Guard>,
     ) -> Result<String> {
         let wire = guest::attached(agent, &self.name).await?;
-        let guard = guard.get_or_insert_with(|| Guard::new(self.seat(agent, &wire.domain)));
+        let guard = guard.get_or_insert_with(|| Guard::new(self.assignment(agent, &wire.domain)));
         let mut pod = program.map(|program| self.describe(agent, program, wire)).transpose()?;
         if let Some(pod) = &mut pod {
             let report = |reason: &str| {
@@ -212,8 +212,8 @@ impl Pod {
         }
     }
 
-    fn seat(&self, agent: &Agent, domain: &str) -> Seat {
-        Seat {
+    fn assignment(&self, agent: &Agent, domain: &str) -> Assignment {
+        Assignment {
             workload: self.context.slot.workload.clone(),
             ordinal: self.context.slot.ordinal,
             head: self.context.head.clone(),
@@ -272,7 +272,7 @@ impl Pod {
             agent.runner.attach(&self.name, request).await
         };
         let recover = async {
-            sleep(STABLE).await;
+            sleep(STABLE_AFTER).await;
             self.recover(agent, Step::Jobs);
             Ok(())
         };
@@ -302,7 +302,7 @@ impl Pod {
         loop {
             let problem = match attempt().await {
                 Ok(value) => return value,
-                Err(error) => crate::sentence(&error),
+                Err(error) => crate::error_text(&error),
             };
             let earlier = self.problems.borrow_mut().insert(step, problem.clone());
             pause = if earlier.is_some() { RETRY_MAX.min(pause * 2) } else { RETRY };

@@ -88,7 +88,7 @@ impl Reconciler {
     fn plan(&mut self, has_changed: bool) -> u64 {
         let agent = &self.agent.clone();
         if has_changed {
-            self.follow_heads();
+            self.apply_heads();
             let network = agent.read_network(&self.claims.borrow());
             agent.network.send_replace(network);
         }
@@ -127,7 +127,7 @@ impl Reconciler {
         plan.deadline_ms
     }
 
-    fn follow_heads(&mut self) {
+    fn apply_heads(&mut self) {
         let agent = &self.agent;
         let signers = self.agent.signers();
         if let Err(error) = agent.accept_heads(&signers) {

@@ -65,13 +65,15 @@ impl Agent {
         let slots =
             view.machines.values().flat_map(|machine| &machine.slots).map(|slot| slot.workload.clone());
         let pods: Vec<_> = self.pods.borrow().values().map(|pod| pod.context.slot.workload.clone()).collect();
-        view.gone =
-            slots.chain(pods).filter(|name| !programs.contains_key(name) && self.is_decided(name)).collect();
+        view.gone = slots
+            .chain(pods)
+            .filter(|name| !programs.contains_key(name) && self.has_latest_version(name))
+            .collect();
         Network { view, programs, claims }
     }
 
     /// Whether this machine has the last version of a workload, which may be its deletion.
-    fn is_decided(&self, name: &str) -> bool {
+    fn has_latest_version(&self, name: &str) -> bool {
         let store = self.store.borrow();
         let key = crate::objects::workload_key(consensus::owner(name));
         store.heads.get(&key).is_some_and(Head::is_gone) || store.current(&key).is_some()

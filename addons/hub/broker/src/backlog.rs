@@ -11,7 +11,7 @@ use hub_engine::{ConnectionId, Output};
 
 use crate::context::Context;
 use crate::limits::{
-    PATIENCE_RENEWAL, QUEUE_MAX, QUEUE_PAUSE, QUEUE_RESERVE, QUEUE_RESUME, QUEUES_MAX, Time,
+    DELAY_RESET_INTERVAL, QUEUE_MAX, QUEUE_PAUSE, QUEUE_RESERVE, QUEUE_RESUME, QUEUES_MAX, Time,
 };
 
 #[derive(Default)]
@@ -59,7 +59,7 @@ impl Backlog {
     }
 
     /// Pauses the current publisher if the queue for `receiver` is long.
-    pub(crate) fn push_back(&mut self, receiver: ConnectionId, patience: Time, context: &mut Context) {
+    pub(crate) fn push_back(&mut self, receiver: ConnectionId, drain_timeout: Time, context: &mut Context) {
         // A paused receiver could not acknowledge anything.
         let Some(source) = context.source.filter(|id| self.size >= QUEUE_PAUSE && *id != receiver) else {
             return;
@@ -68,8 +68,8 @@ impl Backlog {
             if context.now >= self.renewal {
                 self.delay = 0;
             }
-            let delays_others = context.audience > 1;
-            self.state = match patience.saturating_sub(if delays_others { self.delay } else { 0 }) {
+            let delays_others = context.fast_receivers > 1;
+            self.state = match drain_timeout.saturating_sub(if delays_others { self.delay } else { 0 }) {
                 0 => State::Slow,
                 left => State::Draining {
                     deadline: context.wake_after(left),
@@ -117,7 +117,7 @@ impl Backlog {
             context.outputs.extend((socket.pauses == 0).then_some(Output::Resume(id)));
         }
         if self.delay == 0 {
-            self.renewal = context.now + PATIENCE_RENEWAL;
+            self.renewal = context.now + DELAY_RESET_INTERVAL;
         }
         self.delay += delay;
     }

@@ -19,7 +19,7 @@ pub(crate) struct Context {
     /// The queues whose search for retained messages continues in the next round.
     pub deferred: BTreeSet<Receiver>,
     /// The connected receivers of the current message that are not slow.
-    pub audience: usize,
+    pub fast_receivers: usize,
     pub deadline: Option<Time>,
     pub outputs: VecDeque<Output>,
     pub counters: BTreeMap<&'static str, u64>,

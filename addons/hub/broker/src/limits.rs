@@ -11,13 +11,13 @@ pub(crate) const CONNECT_TIMEOUT: Time = 10 * SECOND;
 /// Time that a SUBACK waits for other hubs: several round trips over a satellite, but less than clients wait.
 pub(crate) const SUBSCRIBE_TIMEOUT: Time = 3 * SECOND;
 /// Time that publishers wait for a subscriber's queue to drain. It covers scheduling delays and nothing more.
-pub(crate) const SESSION_PATIENCE: Time = SECOND / 4;
+pub(crate) const SESSION_DRAIN_TIMEOUT: Time = SECOND / 4;
 /// Time that publishers wait for a link's queue to drain. It covers a TCP retransmission or a change of path.
-pub(crate) const LINK_PATIENCE: Time = 2 * SECOND;
+pub(crate) const LINK_DRAIN_TIMEOUT: Time = 2 * SECOND;
 /// Time for which messages are queued for a hub without a link. It covers the reboot of a machine or a router.
 pub(crate) const LINK_GRACE: Time = 600 * SECOND;
 /// Time for which a lost hub's sequence number is kept. It outlasts that hub's queue, so no message arrives twice.
-pub(crate) const PEER_MEMORY: Time = 6 * LINK_GRACE;
+pub(crate) const LOST_PEER_RETENTION: Time = 6 * LINK_GRACE;
 /// Time without a link after which a hub's jobs go to other members. A redial is faster and causes no duplicates.
 pub(crate) const JOB_GRACE: Time = 5 * SECOND;
 /// Interval of probes to a hub that has unfinished jobs. TCP only detects a dead machine when it has data to send.
@@ -81,7 +81,7 @@ pub(crate) const WILLS_MAX: usize = 16 << 20;
 pub(crate) const OWNER_WILLS_MAX: usize = WILLS_MAX / 4;
 /// Time after which a receiver may delay the others again. A slow subscriber thus costs them 2.5% of their
 /// time.
-pub(crate) const PATIENCE_RENEWAL: Time = 10 * SECOND;
+pub(crate) const DELAY_RESET_INTERVAL: Time = 10 * SECOND;
 /// Smallest change of the wall clock that counts as a jump. Smaller differences are noise from reading two
 /// clocks.
 pub(crate) const CLOCK_STEP_MIN: Time = SECOND / 100;

@@ -8,7 +8,7 @@ use minicbor::{Decoder, decode};
 use crate::context::Receiver;
 use crate::frame::{Frame, Interest, Item, Outcome};
 use crate::limits::{
-    JOB_GRACE, LINK_GRACE, LINK_UNSENT_MAX, PEER_FILTERS_MAX, PEER_MEMORY, SUBSCRIPTIONS_MAX, Time,
+    JOB_GRACE, LINK_GRACE, LINK_UNSENT_MAX, LOST_PEER_RETENTION, PEER_FILTERS_MAX, SUBSCRIPTIONS_MAX, Time,
 };
 use crate::peer::{Absence, Link, Peer, PeerId, Record};
 use crate::retained::Entry;
@@ -241,7 +241,7 @@ impl Broker {
                     self.abandon_jobs(id, u64::MAX);
                     self.retained.mark_stale(&self.peers[&id].record.node, u64::MAX, &mut self.context);
                 }
-                Absence::Gone if context.is_due(since + PEER_MEMORY) => {
+                Absence::Gone if context.is_due(since + LOST_PEER_RETENTION) => {
                     peer.rewind(|_| false, context);
                     context.delete(Key::Peer(id));
                     self.peers.remove(&id);

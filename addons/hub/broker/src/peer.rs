@@ -10,7 +10,7 @@ use crate::backlog::Backlog;
 use crate::context::{Context, Receiver};
 use crate::filter;
 use crate::frame::{Frame, Interest, Item};
-use crate::limits::{BATCH, IN_FLIGHT_MAX, JOB_PROBE_INTERVAL, LINK_PATIENCE, LINK_UNSENT_MAX, Time};
+use crate::limits::{BATCH, IN_FLIGHT_MAX, JOB_PROBE_INTERVAL, LINK_DRAIN_TIMEOUT, LINK_UNSENT_MAX, Time};
 use crate::message::Message;
 use crate::retained::Retained;
 use crate::shared::Job;
@@ -184,7 +184,7 @@ impl Peer {
         self.backlog.add(item.size(), context);
         self.queue.push_back((self.sequence, item));
         if let Some(link) = &self.link {
-            self.backlog.push_back(link.connection, LINK_PATIENCE, context);
+            self.backlog.push_back(link.connection, LINK_DRAIN_TIMEOUT, context);
             context.ready.insert(Receiver::Peer(self.id));
         }
     }

@@ -73,7 +73,7 @@ impl Broker {
             sessions.filter(|session| session.connection.is_some() && session.may_receive(message));
         let hubs = peers.iter().map(|id| &self.peers[id]).filter(|peer| peer.link.is_some());
         let backlogs = sessions.map(|session| &session.backlog).chain(hubs.map(|peer| &peer.backlog));
-        self.context.audience = backlogs.filter(|backlog| !backlog.is_slow()).count();
+        self.context.fast_receivers = backlogs.filter(|backlog| !backlog.is_slow()).count();
         for overlapping in matched.chunk_by(|first, second| first.0 == second.0) {
             let (id, first) = overlapping[0];
             let Some(session) = self.sessions.get_mut(id).filter(|session| session.may_receive(message))
@@ -87,14 +87,14 @@ impl Broker {
         }
 
         let Source::Client(_, clock) = source else {
-            self.context.audience = 0;
+            self.context.fast_receivers = 0;
             return;
         };
         for id in peers {
             let (peer, context) = self.peer(id);
             peer.offer(Item::Publish(message.clone(), clock), context);
         }
-        self.context.audience = 0;
+        self.context.fast_receivers = 0;
         for group in groups {
             self.dispatch(message, Job::new(group, None));
         }

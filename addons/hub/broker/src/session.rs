@@ -9,7 +9,7 @@ use mqtt_protocol_core::mqtt::packet::FixedHeader;
 
 use crate::backlog::Backlog;
 use crate::context::{Context, Receiver};
-use crate::limits::{EVICTION_INTERVAL, SESSION_PATIENCE, Time};
+use crate::limits::{EVICTION_INTERVAL, SESSION_DRAIN_TIMEOUT, Time};
 use crate::message::Message;
 use crate::packet::Dialect;
 use crate::reply::SUCCESS;
@@ -171,7 +171,7 @@ impl Session {
         }
         self.queue.push_back(delivery);
         if let Some((connection, _)) = self.connection {
-            self.backlog.push_back(connection, SESSION_PATIENCE, context);
+            self.backlog.push_back(connection, SESSION_DRAIN_TIMEOUT, context);
             context.ready.insert(Receiver::Session(self.id));
         }
     }

@@ -147,12 +147,12 @@ impl Broker {
 
     fn can_move(&self, delivery: &Delivery) -> bool {
         let Some(job) = delivery.job.as_ref().filter(|_| !is_bound(delivery)) else { return false };
-        let is_returnable = self.is_kept(job) && self.has_connected_member(&job.group);
+        let is_returnable = self.is_held_by_origin(job) && self.has_connected_member(&job.group);
         is_returnable || !self.members(&delivery.message, job, true).is_empty()
     }
 
     /// Whether the hub that a job came from is reachable and still has the job.
-    fn is_kept(&self, job: &Job) -> bool {
+    fn is_held_by_origin(&self, job: &Job) -> bool {
         let Some(Ticket(id, Some(sequence))) = job.ticket else { return false };
         let peer = self.peers.get(&id).filter(|peer| peer.link.is_some());
         peer.is_some_and(|peer| (peer.record.epoch..=peer.record.received).contains(&sequence))
@@ -168,7 +168,9 @@ impl Broker {
         match delivery.job.take() {
             None => self.context.count("dropped_session_ended"),
             Some(job) if is_bound(&delivery) => self.settle(job.ticket, Outcome::Finished),
-            Some(job) if self.is_kept(&job) && self.members(&delivery.message, &job, true).is_empty() => {
+            Some(job)
+                if self.is_held_by_origin(&job) && self.members(&delivery.message, &job, true).is_empty() =>
+            {
                 self.settle(job.ticket, Outcome::Returned);
             }
             Some(job) => self.dispatch(&delivery.message, Job { may_wait: true, ..*job }),

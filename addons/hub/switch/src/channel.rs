@@ -214,7 +214,7 @@ impl Channel {
     /// Handles evidence that the local end exists. A worker cannot answer an invitation, so this stands in
     /// for its answer.
     pub(crate) fn handle_presence(&mut self, ports: &mut Ports) {
-        if self.is_of_worker() && self.is_allowed(ports) {
+        if self.belongs_to_worker() && self.is_allowed(ports) {
             self.confirm(&self.record.candidate.clone(), None, ports);
         }
     }
@@ -271,7 +271,7 @@ impl Channel {
 
     /// Whether the local end is a worker. The package drops a worker's responses and acknowledgements at the
     /// first hop.
-    fn is_of_worker(&self) -> bool {
+    fn belongs_to_worker(&self) -> bool {
         self.address.local != self.program()
     }
 

@@ -57,7 +57,7 @@ impl Recent {
     }
 
     /// Classifies another packet with the same content.
-    pub(crate) fn judge(&mut self, probes: Option<Probes>, now: Instant) -> Verdict {
+    pub(crate) fn classify(&mut self, probes: Option<Probes>, now: Instant) -> Verdict {
         let verdict = match (&mut self.trial, self.probes.zip(probes)) {
             _ if now > self.seen + RECENT_LIFETIME => Verdict::New { attempts: 1 },
             (Some(trial), _) => trial.observe(now),

@@ -25,7 +25,7 @@ pub(crate) const SEGMENTS_MAX: usize = 32;
 pub(crate) const UNPRIVILEGED_CONNECTIONS_MAX: usize = 1024;
 
 /// The limits that depend on the user.
-pub(crate) struct Allowance {
+pub(crate) struct UserLimits {
     /// Connections of the user to one socket. A stock client holds three for each wire.
     pub(crate) connections: usize,
     /// Concurrent calls on a connection.
@@ -35,6 +35,6 @@ pub(crate) struct Allowance {
 }
 
 /// The limits of an operator: enough for 1,000 wires, from one program or from 1,000.
-pub(crate) const OPERATOR: Allowance = Allowance { connections: 8192, calls: 4096, descriptors: 1024 };
+pub(crate) const OPERATOR: UserLimits = UserLimits { connections: 8192, calls: 4096, descriptors: 1024 };
 /// The limits of other users: enough for the containers of one person.
-pub(crate) const UNPRIVILEGED: Allowance = Allowance { connections: 256, calls: 64, descriptors: 16 };
+pub(crate) const UNPRIVILEGED: UserLimits = UserLimits { connections: 256, calls: 64, descriptors: 16 };

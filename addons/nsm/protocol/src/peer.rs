@@ -16,7 +16,7 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tonic::{Request, Status};
 
 use crate::Authority;
-use crate::limits::{Allowance, OPERATOR, UNPRIVILEGED};
+use crate::limits::{OPERATOR, UNPRIVILEGED, UserLimits};
 use crate::token::{Claims, PUBLIC_KEY_LENGTH};
 
 /// A caller, or a server that we have dialled. It does not keep the connection open.
@@ -88,12 +88,12 @@ impl Peer {
         })
     }
 
-    pub(crate) fn allowance(&self) -> Allowance {
+    pub(crate) fn user_limits(&self) -> UserLimits {
         if self.is_operator { OPERATOR } else { UNPRIVILEGED }
     }
 
     pub(crate) fn pass_descriptors(&mut self, stream: UnixStream) -> DescriptorStream {
-        let stream = DescriptorStream::new(stream, self.allowance().descriptors);
+        let stream = DescriptorStream::new(stream, self.user_limits().descriptors);
         self.descriptors = stream.descriptors();
         stream
     }

@@ -104,7 +104,7 @@ async fn serve_connection(
     let stream = timeout(HANDSHAKE_TIMEOUT, handshake(stream, &mut peer, authority)).await??;
     let answer = hyper::service::service_fn(|call| services.clone().answer(call, peer.clone()));
     let mut server = http2::Builder::new(sdk::LocalExecutor);
-    server.max_concurrent_streams(peer.allowance().calls);
+    server.max_concurrent_streams(peer.user_limits().calls);
     Ok(server.serve_connection(TokioIo::new(stream), answer).await?)
 }
 

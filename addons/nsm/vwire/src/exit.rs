@@ -33,12 +33,12 @@ struct Uplink {
 
 impl Uplink {
     /// The sysctl that forwards this family's packets from one interface.
-    fn switch(&self, interface: &str) -> String {
+    fn sysctl(&self, interface: &str) -> String {
         let name = if self.family == "ipv4" { "forwarding" } else { "force_forwarding" };
         format!("{}/conf/{interface}/{name}", self.family)
     }
 
-    fn global_switch(&self) -> String {
+    fn global_sysctl(&self) -> String {
         format!("{}/conf/all/forwarding", self.family)
     }
 }
@@ -99,25 +99,25 @@ impl Exit {
         let host = &self.host;
         let name = &self.name;
         let uplinks = uplinks(&self.host)?;
-        let needs_switch = |uplink: &&Uplink| host.switch(&uplink.global_switch()) != Some(true);
-        let mut switches = vec![];
-        for uplink in uplinks.iter().filter(needs_switch) {
-            let all = uplink.global_switch();
-            let switch = uplink.switch(&uplink.interface);
-            if host.switch(&switch) == Some(false) && self.turned_on.insert(uplink.clone()) {
-                self.undo.push(&format!("cd /proc/sys/net; grep -q 1 {all} || echo 0 > {switch}"))?;
+        let needs_sysctl = |uplink: &&Uplink| host.sysctl(&uplink.global_sysctl()) != Some(true);
+        let mut sysctls = vec![];
+        for uplink in uplinks.iter().filter(needs_sysctl) {
+            let all = uplink.global_sysctl();
+            let sysctl = uplink.sysctl(&uplink.interface);
+            if host.sysctl(&sysctl) == Some(false) && self.turned_on.insert(uplink.clone()) {
+                self.undo.push(&format!("cd /proc/sys/net; grep -q 1 {all} || echo 0 > {sysctl}"))?;
             }
-            switches.extend([switch, uplink.switch(name)]);
+            sysctls.extend([sysctl, uplink.sysctl(name)]);
         }
-        let turned_on = self.turned_on.iter().filter(needs_switch);
+        let turned_on = self.turned_on.iter().filter(needs_sysctl);
         let rules = [router_rules(local_prefixes(host)?), host_rules(name, &uplinks, turned_on)];
         if rules != self.applied || host.nft(&format!("list table inet {name}")).is_err() {
             self.router.nft(&rules[0])?;
             host.nft(&rules[1])?;
             self.applied = rules;
         }
-        let mut off = switches.iter().filter(|switch| host.switch(switch) == Some(false));
-        off.try_for_each(|switch| host.turn_on(switch))
+        let mut off = sysctls.iter().filter(|sysctl| host.sysctl(sysctl) == Some(false));
+        off.try_for_each(|sysctl| host.turn_on(sysctl))
     }
 }
 

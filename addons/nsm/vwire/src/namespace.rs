@@ -131,7 +131,7 @@ impl Namespace {
     }
 
     /// Reads a boolean sysctl below `/proc/sys/net`.
-    pub(crate) fn switch(&self, name: &str) -> Option<bool> {
+    pub(crate) fn sysctl(&self, name: &str) -> Option<bool> {
         self.enter(|| Ok(fs::read_to_string(format!("/proc/sys/net/{name}"))?.trim() != "0")).ok()
     }
 
@@ -141,7 +141,7 @@ impl Namespace {
     }
 
     pub(crate) fn has_ipv6(&self) -> bool {
-        self.switch("ipv6/conf/default/disable_ipv6") == Some(false)
+        self.sysctl("ipv6/conf/default/disable_ipv6") == Some(false)
     }
 
     pub(crate) fn turn_on_forwarding(&self) -> Result<()> {

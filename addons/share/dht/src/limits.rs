@@ -60,7 +60,7 @@ pub(crate) const POLL: Duration = Duration::from_millis(500);
 /// Interval after a response that was only a sample: 50 visitors take about 22 samples.
 pub(crate) const POLL_CROWDED: Duration = Duration::from_millis(30);
 /// Interval between polls for visitors with a wrong clock, which are rare.
-pub(crate) const POLL_TIMELESS: Duration = Duration::from_millis(2500);
+pub(crate) const POLL_WRONG_CLOCK: Duration = Duration::from_millis(2500);
 /// The `mainline` crate responds with a random sample of this many announcements.
 pub(crate) const SAMPLE: usize = 10;
 /// Announcements that are read from one response: the most that libtorrent sends.

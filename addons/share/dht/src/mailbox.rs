@@ -12,7 +12,7 @@ use crate::id::may_refer;
 use crate::krpc::Query;
 use crate::limits::{
     KNOCK_NODES, MAILBOX_NODES, MAILBOX_REFRESH, MAILBOX_RETRY, MAILBOX_SLOT_SECONDS, POLL, POLL_CROWDED,
-    POLL_TIMELESS, SAMPLE, VISITOR_REPEAT, VISITORS_MAX,
+    POLL_WRONG_CLOCK, SAMPLE, VISITOR_REPEAT, VISITORS_MAX,
 };
 use crate::lookup::Lookup;
 use crate::rpc::{Context, Outcome, Reply, Task};
@@ -80,7 +80,7 @@ impl Watch {
         let unix_seconds = self.started.0 + now.duration_since(self.started.1).as_secs();
         context.send(node, Query::Peers(slot(self.mailbox, unix_seconds)));
         if self.next_timeless <= now {
-            self.next_timeless = now + POLL_TIMELESS;
+            self.next_timeless = now + POLL_WRONG_CLOCK;
             context.send(node, Query::Peers(self.mailbox));
         }
     }

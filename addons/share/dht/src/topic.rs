@@ -32,7 +32,7 @@ impl Topic {
     }
 
     pub(crate) fn enlist(self, key: &[u8; 32], unix_seconds: u64) -> Store {
-        let (tag, ports) = spell(Id::of(&[key, self.salt()]));
+        let (tag, ports) = encode_pointer(Id::of(&[key, self.salt()]));
         let announcements = Announcements::from([
             (self.pointer(tag), ports.into_iter().map(Some).collect()),
             (self.list(unix_seconds.saturating_sub(LIST_MARGIN_SECONDS)), vec![Some(tag)]),
@@ -43,7 +43,7 @@ impl Topic {
 }
 
 /// The tag and the ports of the pointer to `target`.
-pub(crate) fn spell(target: Id) -> (u16, Vec<u16>) {
+pub(crate) fn encode_pointer(target: Id) -> (u16, Vec<u16>) {
     let [high, low, rest @ ..] = target.0;
     let parts = rest
         .as_chunks()

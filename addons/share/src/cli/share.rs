@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use crate::agent::{self, Settings};
-use crate::commands::{Order, Request, ShareState, Summary};
+use crate::commands::{CreateRequest, Request, ShareState, Summary};
 use crate::directory::ListingOptions;
 use crate::limits::{LIFETIME_DEFAULT_S, LIFETIME_MAX_S, TARGET_TIMEOUT, USES_MAX};
 use crate::link::Protocol;
@@ -112,9 +112,9 @@ impl ShareCommand {
 }
 
 impl Create {
-    fn order(self, node_uses_dht: Option<bool>) -> Result<Order> {
+    fn order(self, node_uses_dht: Option<bool>) -> Result<CreateRequest> {
         let listing = self.listing.listing();
-        Ok(Order {
+        Ok(CreateRequest {
             name: self.name.context("name a service, as in `hopmesh share web`")?,
             port: self.port.map(|port| (port, if self.udp { Protocol::Udp } else { Protocol::Tcp })),
             lifetime_s: self

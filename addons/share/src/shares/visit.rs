@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use super::{Shared, Shares, now_unix};
 use crate::limits::{FILE_DIVISORS, FILES_MAX, VISITORS_MAX, VISITS_MAX};
 use crate::link::derive;
-use crate::store::{VisitEntry, Way};
+use crate::store::{PathKind, VisitEntry};
 
 /// An admitted visitor. The log shows it as connected until this is dropped.
 pub(crate) struct Visit {
@@ -61,15 +61,15 @@ impl Shares {
         shared: &Rc<Shared>,
         visitor: [u8; 16],
         from: IpAddr,
-        way: Way,
+        way: PathKind,
     ) -> Result<Visit, Refusal> {
         shared.end().map_or(Ok(()), Err)?;
         let pseudonym = derive::<4>(&visitor, b"pseudonym");
         let name = HEXLOWER.encode(&pseudonym);
         let is_own = |entry: &VisitEntry| entry.visitor == name && entry.address == from;
         let count = |entry: &VisitEntry| match entry.way {
-            Way::Browser => usize::from(entry.connections > 0 && !is_own(entry)),
-            Way::Direct | Way::Relayed => entry.connections,
+            PathKind::Browser => usize::from(entry.connections > 0 && !is_own(entry)),
+            PathKind::Direct | PathKind::Relayed => entry.connections,
         };
         if shared.history.borrow().visits.iter().map(count).sum::<usize>() >= VISITORS_MAX {
             return Err(Refusal::Busy);
@@ -79,7 +79,7 @@ impl Shares {
         if !history.visits.iter().any(is_own) {
             tracing::info!("visitor {name} from {from} has opened {}", shared.share.name);
             if history.visits.len() >= VISITS_MAX {
-                shorten(&mut history.visits);
+                evict_visit(&mut history.visits);
             }
             let visitor = name.clone();
             let now = now_unix();
@@ -130,7 +130,7 @@ impl Shares {
 
 /// Removes the oldest ended visit of the subscriber with the most visits, so that one visitor cannot erase
 /// the others.
-fn shorten(visits: &mut Vec<VisitEntry>) {
+fn evict_visit(visits: &mut Vec<VisitEntry>) {
     let mut by_source = BTreeMap::<_, Vec<_>>::new();
     for (index, entry) in visits.iter().enumerate().filter(|(_, entry)| entry.connections == 0) {
         by_source.entry(BlockSize::SUBSCRIBER.block_of(entry.address)).or_default().push(index);

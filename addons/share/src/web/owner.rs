@@ -14,7 +14,7 @@ use super::{Offer, WebLink, site};
 use crate::agent::Agent;
 use crate::limits::{HTTPS_PORT, WEB_OFFER_BYTES_MAX, WEB_PORT, WEB_RETRY, WEB_RETRY_MAX, WEB_TIMEOUT};
 use crate::shares::{Refusal, Shared, SocketPermit, Visit};
-use crate::store::Way;
+use crate::store::PathKind;
 
 /// A connection to another agent, or to this one.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {}
@@ -129,7 +129,7 @@ async fn admit(
     if agent.is_paused() {
         return Err(Denial::Unavailable);
     }
-    let visit = agent.shares.admit(shared, browser.id, browser.address, Way::Browser).map_err(denial)?;
+    let visit = agent.shares.admit(shared, browser.id, browser.address, PathKind::Browser).map_err(denial)?;
     let (service, permit) = visit.connect(&agent.node).await.map_err(|_| Denial::Unavailable)?;
     Ok((service, (visit, permit)))
 }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::limits::{REPLY_MAX, REQUEST};
+use crate::limits::{REPLY_MAX, REQUEST_TIMEOUT};
 use crate::template::CLIENT_PORT;
 
 const SILENT: &str = "etcd does not answer; a majority of its members must be running and reachable";
@@ -53,7 +53,7 @@ impl Client {
                 Ok(client)
             })
         });
-        Ok(timeout(REQUEST, select_ok(attempts)).await.context(SILENT)?.context(SILENT)?.0)
+        Ok(timeout(REQUEST_TIMEOUT, select_ok(attempts)).await.context(SILENT)?.context(SILENT)?.0)
     }
 
     /// The current members.
@@ -82,6 +82,6 @@ impl Client {
             }
             Ok(reply)
         };
-        timeout(REQUEST, exchange).await.context(SILENT)?
+        timeout(REQUEST_TIMEOUT, exchange).await.context(SILENT)?
     }
 }

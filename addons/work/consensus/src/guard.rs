@@ -19,7 +19,7 @@ use crate::{member, now_ms, owner};
 
 /// A slot on this machine.
 #[derive(Debug, Clone)]
-pub struct Seat {
+pub struct Assignment {
     /// The name of the workload, such as `db` or `db-etcd`.
     pub workload: String,
     /// The number of the slot.
@@ -44,7 +44,7 @@ pub struct Seat {
 
 /// Decides when one pod may run.
 pub struct Guard {
-    seat: Seat,
+    assignment: Assignment,
     lock: Lock,
     /// The connection of the last successful renewal.
     client: Option<Client>,
@@ -52,13 +52,17 @@ pub struct Guard {
 
 impl Guard {
     /// Creates a guard without connecting to etcd.
-    pub fn new(seat: Seat) -> Self {
-        Self { lock: Lock::new(&format!("slots/{}", seat.ordinal), &seat), seat, client: None }
+    pub fn new(assignment: Assignment) -> Self {
+        Self {
+            lock: Lock::new(&format!("slots/{}", assignment.ordinal), &assignment),
+            assignment,
+            client: None,
+        }
     }
 
     /// Waits until the pod may start, and completes its environment and its fence. `report` gets each new reason for waiting.
     pub async fn admit(&mut self, pod: &mut Pod, report: impl Fn(&str)) {
-        let mut repair = Repair::new(&self.seat);
+        let mut repair = Repair::new(&self.assignment);
         let mut logged = String::new();
         while let Err(error) = self.try_admit(pod, &mut repair).await {
             if logged != error.to_string() {
@@ -72,9 +76,9 @@ impl Guard {
 
     /// Keeps the pod's right to run, and passes each new fence to `extend`. Returns the reason when the pod must be stopped and admitted again.
     pub async fn hold(&mut self, mut extend: impl AsyncFnMut(u64) -> Result<()>) -> String {
-        if self.seat.is_member() {
-            return member::supervise(&self.seat).await;
-        } else if !self.seat.is_exclusive {
+        if self.assignment.is_member() {
+            return member::supervise(&self.assignment).await;
+        } else if !self.assignment.is_exclusive {
             return std::future::pending().await;
         }
         // The runtime enforces the fence. This copy only ends the attempts.
@@ -101,13 +105,13 @@ impl Guard {
     }
 
     async fn try_admit(&mut self, pod: &mut Pod, repair: &mut Repair) -> Result<()> {
-        if self.seat.is_exclusive {
+        if self.assignment.is_exclusive {
             pod.fence_ms = Some(self.acquire().await?);
         }
-        let variables = if self.seat.is_member() {
-            member::admit(&self.seat, repair).await?
+        let variables = if self.assignment.is_member() {
+            member::admit(&self.assignment, repair).await?
         } else {
-            Vec::from_iter(self.seat.endpoints().map(|urls| ("ETCD_ENDPOINTS", urls)))
+            Vec::from_iter(self.assignment.endpoints().map(|urls| ("ETCD_ENDPOINTS", urls)))
         };
         for container in &mut pod.containers {
             container
@@ -120,7 +124,7 @@ impl Guard {
     async fn acquire(&mut self) -> Result<u64> {
         let mut client = match self.client.take() {
             Some(client) => client,
-            None => self.seat.connect(|_| true).await?,
+            None => self.assignment.connect(|_| true).await?,
         };
         let fence_ms = self.lock.acquire(&mut client).await?;
         self.client = Some(client);
@@ -128,7 +132,7 @@ impl Guard {
     }
 }
 
-impl Seat {
+impl Assignment {
     fn is_member(&self) -> bool {
         self.workload.ends_with(SUFFIX)
     }

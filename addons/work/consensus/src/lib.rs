@@ -14,7 +14,7 @@ mod member;
 mod repair;
 mod template;
 
-pub use guard::{Guard, Seat};
+pub use guard::{Assignment, Guard};
 pub use template::{MEMBER_NEEDS, is_installed, members, owner};
 
 /// The time on `CLOCK_BOOTTIME`, which fences use.

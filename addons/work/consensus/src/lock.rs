@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use work_placement::limits::LOCK_TTL_MS;
 
 use crate::client::Client;
-use crate::{Seat, now_ms};
+use crate::{Assignment, now_ms};
 
 /// A key in etcd that belongs to at most one machine.
 pub(crate) struct Lock {
@@ -18,8 +18,8 @@ pub(crate) struct Lock {
 }
 
 impl Lock {
-    pub(crate) fn new(name: &str, seat: &Seat) -> Self {
-        let owner = BASE64.encode(format!("{} {:x}", seat.node, seat.disk).as_bytes());
+    pub(crate) fn new(name: &str, assignment: &Assignment) -> Self {
+        let owner = BASE64.encode(format!("{} {:x}", assignment.node, assignment.disk).as_bytes());
         Self { key: format!("/hopmesh/{name}"), owner, lease: None, state: work_placement::Lock::default() }
     }
 

@@ -15,10 +15,10 @@ use sdk::durable;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::limits::{BROKEN_MS, CHECK, RETRY};
+use crate::limits::{BROKEN_MS, CHECK_INTERVAL, RETRY};
 use crate::repair::Repair;
 use crate::template::DATA;
-use crate::{Seat, now_ms};
+use crate::{Assignment, now_ms};
 
 /// This machine's part in one slot of one etcd.
 #[derive(Serialize, Deserialize)]
@@ -40,17 +40,20 @@ enum Stage {
 }
 
 /// Resumes, founds or joins, and returns the member's environment.
-pub(crate) async fn admit(seat: &Seat, repair: &mut Repair) -> Result<Vec<(&'static str, String)>> {
-    let membership = match Membership::load(seat)?.or_else(|| Membership::found(seat)) {
+pub(crate) async fn admit(
+    assignment: &Assignment,
+    repair: &mut Repair,
+) -> Result<Vec<(&'static str, String)>> {
+    let membership = match Membership::load(assignment)?.or_else(|| Membership::found(assignment)) {
         Some(membership) if membership.stage != Stage::Removed => membership,
         Some(_) | None => {
-            let (id, peers) = repair.join(seat).await?;
-            Membership { id: Some(id), url: seat.own_url(), peers, stage: Stage::New }
+            let (id, peers) = repair.join(assignment).await?;
+            Membership { id: Some(id), url: assignment.own_url(), peers, stage: Stage::New }
         }
     };
-    membership.save(seat)?;
+    membership.save(assignment)?;
     let Membership { id, url, peers, stage } = membership;
-    let uid = format!("{:x}", seat.head.uid);
+    let uid = format!("{:x}", assignment.head.uid);
     let name = |url: &str| {
         format!("{uid}-{}", url.trim_start_matches("http://").split('.').next().unwrap_or_default())
     };
@@ -59,7 +62,7 @@ pub(crate) async fn admit(seat: &Seat, repair: &mut Repair) -> Result<Vec<(&'sta
         ("MAY_BE_EMPTY", (stage == Stage::New).to_string()),
         ("ETCD_NAME", name(&url)),
         ("ETCD_DATA_DIR", format!("{DATA}/member-{uid}-{}", id.as_deref().unwrap_or("founder"))),
-        ("ETCD_ADVERTISE_CLIENT_URLS", seat.client_url(seat.ordinal)),
+        ("ETCD_ADVERTISE_CLIENT_URLS", assignment.client_url(assignment.ordinal)),
         ("ETCD_INITIAL_ADVERTISE_PEER_URLS", url),
         ("ETCD_INITIAL_CLUSTER", peers.join(",")),
         ("ETCD_INITIAL_CLUSTER_STATE", if id.is_none() { "new" } else { "existing" }.to_owned()),
@@ -69,48 +72,55 @@ pub(crate) async fn admit(seat: &Seat, repair: &mut Repair) -> Result<Vec<(&'sta
 
 /// Returns when a quorum no longer lists the member. Removes the member if it stays silent while the others
 /// have a quorum.
-pub(crate) async fn supervise(seat: &Seat) -> String {
-    let url = seat.own_url();
-    let mut repair = Repair::new(seat);
-    let mut excused_ms = now_ms();
+pub(crate) async fn supervise(assignment: &Assignment) -> String {
+    let url = assignment.own_url();
+    let mut repair = Repair::new(assignment);
+    let mut silent_since_ms = now_ms();
     loop {
-        if seat.connect(|pod| seat.is_at(pod, &url)).await.is_ok() {
-            Membership::advance(seat, Stage::Answered);
-            sleep(CHECK).await;
-            excused_ms = now_ms();
+        if assignment.connect(|pod| assignment.is_at(pod, &url)).await.is_ok() {
+            Membership::advance(assignment, Stage::Answered);
+            sleep(CHECK_INTERVAL).await;
+            silent_since_ms = now_ms();
             continue;
         }
-        match async { seat.connect(|_| true).await?.members().await }.await {
+        match async { assignment.connect(|_| true).await?.members().await }.await {
             Ok(members) if members.iter().all(|member| member.peer_urls[0] != url) => {
-                Membership::advance(seat, Stage::Removed);
+                Membership::advance(assignment, Stage::Removed);
                 return "it is no longer a member of its etcd".to_owned();
             }
-            Ok(_) if now_ms() >= excused_ms + BROKEN_MS => {
-                if let Err(error) = repair.vacate(seat).await {
+            Ok(_) if now_ms() >= silent_since_ms + BROKEN_MS => {
+                if let Err(error) = repair.vacate(assignment).await {
                     tracing::debug!("cannot replace {url} yet: {error:#}");
                 }
             }
             Ok(_) => {}
-            Err(_) => excused_ms = now_ms(),
+            Err(_) => silent_since_ms = now_ms(),
         }
         sleep(RETRY).await;
     }
 }
 
 impl Membership {
-    fn found(seat: &Seat) -> Option<Self> {
-        let founders = &seat.head.founders;
+    fn found(assignment: &Assignment) -> Option<Self> {
+        let founders = &assignment.head.founders;
         let own = founders
-            .get(seat.ordinal as usize)
-            .filter(|founder| founder.node == seat.node && founder.disk == seat.disk)?;
-        let peers =
-            (0..).zip(founders).map(|(ordinal, founder)| seat.peer_url(ordinal, &founder.name)).collect();
-        Some(Self { id: None, url: seat.peer_url(seat.ordinal, &own.name), peers, stage: Stage::New })
+            .get(assignment.ordinal as usize)
+            .filter(|founder| founder.node == assignment.node && founder.disk == assignment.disk)?;
+        let peers = (0..)
+            .zip(founders)
+            .map(|(ordinal, founder)| assignment.peer_url(ordinal, &founder.name))
+            .collect();
+        Some(Self {
+            id: None,
+            url: assignment.peer_url(assignment.ordinal, &own.name),
+            peers,
+            stage: Stage::New,
+        })
     }
 
-    fn advance(seat: &Seat, stage: Stage) {
-        let saved = Self::load(seat).and_then(|stored| match stored {
-            Some(membership) if membership.stage != stage => Self { stage, ..membership }.save(seat),
+    fn advance(assignment: &Assignment, stage: Stage) {
+        let saved = Self::load(assignment).and_then(|stored| match stored {
+            Some(membership) if membership.stage != stage => Self { stage, ..membership }.save(assignment),
             Some(_) | None => Ok(()),
         });
         if let Err(error) = saved {
@@ -119,12 +129,12 @@ impl Membership {
     }
 
     /// The file outlives the workload, because it is the only proof that this machine has founded the etcd.
-    fn path(seat: &Seat) -> PathBuf {
-        seat.directory.join(format!("etcd-{:x}-{}.json", seat.head.uid, seat.ordinal))
+    fn path(assignment: &Assignment) -> PathBuf {
+        assignment.directory.join(format!("etcd-{:x}-{}.json", assignment.head.uid, assignment.ordinal))
     }
 
-    fn load(seat: &Seat) -> Result<Option<Self>> {
-        let path = Self::path(seat);
+    fn load(assignment: &Assignment) -> Result<Option<Self>> {
+        let path = Self::path(assignment);
         match fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             read => read
@@ -133,8 +143,8 @@ impl Membership {
         }
     }
 
-    fn save(&self, seat: &Seat) -> Result<()> {
-        let path = Self::path(seat);
+    fn save(&self, assignment: &Assignment) -> Result<()> {
+        let path = Self::path(assignment);
         durable::write(&path, &serde_json::to_vec(self)?, durable::PRIVATE)
             .with_context(|| format!("cannot write {}", path.display()))
     }
@@ -149,8 +159,8 @@ mod tests {
     use super::*;
 
     /// The environment of a founder that reaches no other member, or `None` if the founder must not start.
-    async fn start(seat: &Seat) -> Option<BTreeMap<&'static str, String>> {
-        admit(seat, &mut Repair::new(seat)).await.ok().map(BTreeMap::from_iter)
+    async fn start(assignment: &Assignment) -> Option<BTreeMap<&'static str, String>> {
+        admit(assignment, &mut Repair::new(assignment)).await.ok().map(BTreeMap::from_iter)
     }
 
     #[tokio::test]
@@ -158,7 +168,7 @@ mod tests {
         let directory = tempfile::tempdir()?;
         let founders =
             ["a", "b", "c"].map(|name| Founder { node: name.into(), name: name.into(), disk: 1 }).into();
-        let seat = Seat {
+        let assignment = Assignment {
             workload: "db-etcd".into(),
             ordinal: 0,
             head: Head { founders, ..Head::default() },
@@ -171,17 +181,17 @@ mod tests {
             state: tokio::sync::watch::channel(work_model::State::default()).1,
         };
         assert_eq!(
-            start(&Seat { disk: 2, ..seat.clone() }).await,
+            start(&Assignment { disk: 2, ..assignment.clone() }).await,
             None,
             "a founder with a new disk must not start"
         );
         assert_eq!(
-            start(&Seat { node: "d".into(), ..seat.clone() }).await,
+            start(&Assignment { node: "d".into(), ..assignment.clone() }).await,
             None,
             "only a founder may start a new etcd"
         );
         assert_eq!(
-            start(&Seat { ordinal: 1, ..seat.clone() }).await,
+            start(&Assignment { ordinal: 1, ..assignment.clone() }).await,
             None,
             "a founder must not start in another founder's slot"
         );
@@ -190,7 +200,7 @@ mod tests {
             let mut script = std::process::Command::new("sh");
             script
                 .args(["-ec", include_str!("member.sh"), "true"])
-                .envs(start(&seat).await.context("it may start")?);
+                .envs(start(&assignment).await.context("it may start")?);
             let volume = tempfile::tempdir()?;
             script.envs(["DATA", "RUN", "ETCD_DATA_DIR"].map(|key| (key, volume.path())));
             let mut child = script.stdout(std::process::Stdio::piped()).spawn()?;
@@ -200,10 +210,10 @@ mod tests {
             anyhow::Ok(child.wait_with_output()?.status.success())
         };
         assert!(runs_without_data().await?);
-        Membership::advance(&seat, Stage::Answered);
+        Membership::advance(&assignment, Stage::Answered);
         assert!(!runs_without_data().await?, "a member that has lost its volume must not run");
-        Membership::advance(&seat, Stage::Removed);
-        assert_eq!(start(&seat).await, None, "a replaced member must not start");
+        Membership::advance(&assignment, Stage::Removed);
+        assert_eq!(start(&assignment).await, None, "a replaced member must not start");
         Ok(())
     }
 

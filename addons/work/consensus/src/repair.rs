@@ -11,7 +11,7 @@ use work_model::Phase;
 use crate::client::{Client, Entry};
 use crate::limits::SILENT_MS;
 use crate::lock::Lock;
-use crate::{Seat, now_ms};
+use crate::{Assignment, now_ms};
 
 /// The state between the attempts of one machine.
 pub(crate) struct Repair {
@@ -21,17 +21,17 @@ pub(crate) struct Repair {
 }
 
 impl Repair {
-    pub(crate) fn new(seat: &Seat) -> Self {
-        Self { lock: Lock::new("members", seat), silent: None }
+    pub(crate) fn new(assignment: &Assignment) -> Self {
+        Self { lock: Lock::new("members", assignment), silent: None }
     }
 
     /// Adds this machine. Returns its member ID and the peer URLs of all members.
-    pub(crate) async fn join(&mut self, seat: &Seat) -> Result<(String, Vec<String>)> {
-        let url = seat.own_url();
-        ensure!(!is_leaving(seat, &url), "its machine hands the slot over");
-        let mut client = self.vacate(seat).await?;
+    pub(crate) async fn join(&mut self, assignment: &Assignment) -> Result<(String, Vec<String>)> {
+        let url = assignment.own_url();
+        ensure!(!is_leaving(assignment, &url), "its machine hands the slot over");
+        let mut client = self.vacate(assignment).await?;
         let add = async |client: &mut Client, members: Vec<Entry>| {
-            ensure!(predecessor(seat, &members).is_none(), "another machine has joined first");
+            ensure!(predecessor(assignment, &members).is_none(), "another machine has joined first");
             let added = client.call("cluster/member/add", json!({ "peerURLs": [url] })).await?;
             let id: u64 =
                 added["member"]["ID"].as_str().context("etcd has returned no member ID")?.parse()?;
@@ -45,28 +45,28 @@ impl Repair {
     }
 
     /// Removes the member of this slot, if it is silent or asks for a successor.
-    pub(crate) async fn vacate(&mut self, seat: &Seat) -> Result<Client> {
+    pub(crate) async fn vacate(&mut self, assignment: &Assignment) -> Result<Client> {
         let silent = self.silent.take();
-        let mut client = seat.connect(|pod| pod.ordinal != seat.ordinal).await?;
+        let mut client = assignment.connect(|pod| pod.ordinal != assignment.ordinal).await?;
         let members = client.members().await?;
-        let Some(old @ Entry { id, peer_urls: [url], .. }) = predecessor(seat, &members) else {
+        let Some(old @ Entry { id, peer_urls: [url], .. }) = predecessor(assignment, &members) else {
             return Ok(client);
         };
-        let is_healthy = probe(seat, old).await.is_ok();
+        let is_healthy = probe(assignment, old).await.is_ok();
         if is_healthy {
-            ensure!(is_leaving(seat, url), "{url} is a healthy member");
+            ensure!(is_leaving(assignment, url), "{url} is a healthy member");
         } else {
             let (_, since_ms) = self
                 .silent
                 .insert(silent.filter(|silent| silent.0 == *id).unwrap_or_else(|| (id.clone(), now_ms())));
             ensure!(now_ms() >= *since_ms + SILENT_MS, "{url} may still return");
         }
-        let size = seat.head.founders.len();
+        let size = assignment.head.founders.len();
         let remove = async |client: &mut Client, members: Vec<Entry>| {
             let remaining_min = if is_healthy { size - 1 } else { size / 2 + 1 };
             ensure!(members.len() > remaining_min, "another member is being replaced");
             if is_healthy {
-                try_join_all(members.iter().map(|member| probe(seat, member)))
+                try_join_all(members.iter().map(|member| probe(assignment, member)))
                     .await
                     .context("another member is not healthy")?;
             }
@@ -91,16 +91,21 @@ impl Repair {
     }
 }
 
-fn predecessor<'a>(seat: &Seat, members: &'a [Entry]) -> Option<&'a Entry> {
+fn predecessor<'a>(assignment: &Assignment, members: &'a [Entry]) -> Option<&'a Entry> {
     members.iter().find(|member| {
-        member.peer_urls[0].starts_with(&format!("http://{}-{}.", seat.workload, seat.ordinal))
+        member.peer_urls[0].starts_with(&format!("http://{}-{}.", assignment.workload, assignment.ordinal))
     })
 }
 
-async fn probe(seat: &Seat, member: &Entry) -> Result<Client> {
-    seat.connect(|pod| seat.is_at(pod, &member.peer_urls[0])).await
+async fn probe(assignment: &Assignment, member: &Entry) -> Result<Client> {
+    assignment.connect(|pod| assignment.is_at(pod, &member.peer_urls[0])).await
 }
 
-fn is_leaving(seat: &Seat, url: &str) -> bool {
-    seat.state.borrow().replicas.iter().any(|pod| pod.phase == Phase::Stopping && seat.is_at(pod, url))
+fn is_leaving(assignment: &Assignment, url: &str) -> bool {
+    assignment
+        .state
+        .borrow()
+        .replicas
+        .iter()
+        .any(|pod| pod.phase == Phase::Stopping && assignment.is_at(pod, url))
 }

@@ -3,7 +3,7 @@
 
 use crate::holder::hash;
 use crate::limits::{
-    PROVEN_MS, REPLICAS_MAX, SETTLE_MS, WAIT_FAR_MS, WAIT_FULL_MS, WAIT_RANDOM_MS, WAIT_SPREAD_MS,
+    PROVEN_MS, REPLICAS_MAX, SETTLE_MS, WAIT_FULL_MS, WAIT_LATENCY_MS, WAIT_RANDOM_MS, WAIT_SPREAD_MS,
     WAIT_UNPROVEN_MS, WAIT_VOLUME_MS,
 };
 use crate::planner::{Round, Timer};
@@ -107,7 +107,7 @@ impl Planner {
     fn wait_ms(&self, round: &Round<'_>, name: &str) -> u64 {
         let capacity = round.machine.offer.as_ref().map(|offer| offer.capacity).unwrap_or_default();
         let full = WAIT_FULL_MS * Resources::reserved(&self.slots).share_of(capacity) / 1000;
-        let far = round.view.latency_ms.saturating_mul(2).min(WAIT_FAR_MS);
+        let far = round.view.latency_ms.saturating_mul(2).min(WAIT_LATENCY_MS);
         let unproven =
             WAIT_UNPROVEN_MS * (self.awake_since_ms + PROVEN_MS).saturating_sub(round.now_ms) / PROVEN_MS;
         full + far + unproven + hash(self.seed, name) % WAIT_RANDOM_MS

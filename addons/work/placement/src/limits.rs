@@ -8,7 +8,7 @@ pub const RENEWAL_S: u32 = 5;
 /// How long a full machine waits before it claims a slot. Emptier machines wait less, so they win.
 pub const WAIT_FULL_MS: u64 = 1000;
 /// The longest wait that latency adds. A machine waits twice its median round-trip time.
-pub const WAIT_FAR_MS: u64 = 400;
+pub const WAIT_LATENCY_MS: u64 = 400;
 /// The wait of a machine that has just started or woken up.
 pub const WAIT_UNPROVEN_MS: u64 = 400;
 /// The uptime without sleep after which a machine counts as reliable. Few laptops reach it.

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use crate::limits::{CATCH_UP_MS, PLAN_INTERVAL_MS, SETTLE_MS, SLEEP_MS};
-use crate::why::{has_taker, mismatch, shortage};
+use crate::why::{has_eligible_machine, mismatch, shortage};
 use crate::{Candidate, Machine, NodeId, Presence, Resources, Slot, SlotState, Spec, View, holder};
 
 /// Decides which slots one machine claims, starts and stops.
@@ -177,8 +177,8 @@ impl Planner {
         let is_cramped = !fits && (is_due || slot.revision == spec.revision);
         let is_unable = spec.unable.contains(&self.node);
         let is_stuck = is_unable && !spec.is_checking && (is_due || slot.state != SlotState::Ready);
-        let is_misplaced =
-            mismatch(spec, &self.node, machine).is_some() || (is_stuck && has_taker(view, &slot.workload));
+        let is_misplaced = mismatch(spec, &self.node, machine).is_some()
+            || (is_stuck && has_eligible_machine(view, &slot.workload));
         let is_home = has_volume || view.has_volume(&slot.workload, spec, slot.ordinal);
         slot.is_leaving = (!is_home || spec.is_etcd()) && (is_cramped || is_misplaced);
         let rival = self

@@ -123,7 +123,7 @@ pub(crate) fn obstacle(
 }
 
 /// Whether any machine can take another replica.
-pub(crate) fn has_taker(view: &View, workload: &str) -> bool {
+pub(crate) fn has_eligible_machine(view: &View, workload: &str) -> bool {
     why(view, workload).iter().any(|verdict| verdict.obstacle.is_none())
 }
 

@@ -8,7 +8,7 @@ use zbus::wire::{OwnedObjectPath, OwnedVariant, Variant};
 use zbus::{Connection, DynamicType, Message};
 
 use crate::PROGRAM;
-use crate::limits::{CALL, CALLS_MAX, PROGRESS};
+use crate::limits::{CALL_TIMEOUT, CALLS_MAX, PROGRESS_INTERVAL};
 
 pub(crate) type Properties = Vec<(&'static str, Variant<'static>)>;
 /// The name, description, three states, alias and path of a unit, and the ID, type and path of its job.
@@ -71,12 +71,14 @@ impl Bus {
         let wait = async {
             loop {
                 match self.units(unit).await?.pop() {
-                    Some((.., 1.., _, _)) => sleep(PROGRESS).await,
+                    Some((.., 1.., _, _)) => sleep(PROGRESS_INTERVAL).await,
                     found => return Ok(found.map(|(.., path, _, _, _)| path)),
                 }
             }
         };
-        timeout(CALL, wait).await.with_context(|| format!("{unit} is stuck; see `systemctl list-jobs`"))?
+        timeout(CALL_TIMEOUT, wait)
+            .await
+            .with_context(|| format!("{unit} is stuck; see `systemctl list-jobs`"))?
     }
 
     pub(crate) async fn units(&self, pattern: &str) -> Result<Vec<Unit>> {
@@ -110,7 +112,7 @@ impl Bus {
             method,
             body,
         );
-        timeout(CALL, call)
+        timeout(CALL_TIMEOUT, call)
             .await
             .context("systemd does not answer")?
             .with_context(|| format!("{method} has failed"))

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::bus::Bus;
-use crate::limits::{CALL, FENCE_NICE, KILL_AGAIN};
+use crate::limits::{CALL_TIMEOUT, FENCE_NICE, KILL_INTERVAL};
 use crate::name::Name;
 
 const FILE: &str = "fence";
@@ -66,8 +66,8 @@ pub(crate) fn guard(name: &Name) -> Result<()> {
             .args(["kill", "--signal=KILL", &name.slice()])
             .stderr(Stdio::null())
             .status()?;
-        let may_still_start = first_kill.get_or_insert_with(Instant::now).elapsed() < CALL;
-        std::thread::sleep(if may_still_start { KILL_AGAIN } else { CALL });
+        let may_still_start = first_kill.get_or_insert_with(Instant::now).elapsed() < CALL_TIMEOUT;
+        std::thread::sleep(if may_still_start { KILL_INTERVAL } else { CALL_TIMEOUT });
     }
 }
 

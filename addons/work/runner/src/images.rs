@@ -9,7 +9,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use serde_json::Value::{self, Null};
 use tokio::time::{sleep, timeout};
 
-use crate::limits::{FREE_SPACE_INTERVAL, PULL};
+use crate::limits::{FREE_SPACE_INTERVAL, PULL_TIMEOUT};
 use crate::name::{PRIVATE, entries};
 use crate::offer;
 use crate::rest::{call, call_slow};
@@ -60,7 +60,7 @@ async fn pull(network: &str, reference: &str, is_listed: bool) -> Result<String>
     // Naming the transport rules out the transports that read local files.
     let path = format!("images/pull?quiet=true&policy=missing&reference=docker://{reference}");
     let reply = tokio::select! {
-        reply = timeout(PULL, call_slow("POST", &path, Null)) => reply?,
+        reply = timeout(PULL_TIMEOUT, call_slow("POST", &path, Null)) => reply?,
         () = overflow => bail!("it does not fit into the offer: raise `work offer --disk`"),
     };
     let id = reply.and_then(|reply| {

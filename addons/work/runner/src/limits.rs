@@ -48,17 +48,17 @@ pub(crate) const FENCE_NICE: i32 = -15;
 /// Time between SIGTERM and SIGKILL, as with Docker.
 pub(crate) const STOP_S: u64 = 10;
 /// Time for a request to arrive, and for systemd or podman to answer on a busy machine.
-pub(crate) const CALL: Duration = Duration::from_secs(60);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time to pull an image over a home's connection.
-pub(crate) const PULL: Duration = Duration::from_secs(600);
+pub(crate) const PULL_TIMEOUT: Duration = Duration::from_secs(600);
 /// Interval for checking a start or stop in progress. A subscription would deliver the changes of all units of the machine.
-pub(crate) const PROGRESS: Duration = Duration::from_millis(50);
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 /// Pause before the first restart. It doubles each time.
 pub(crate) const RESTART_FIRST: Duration = Duration::from_millis(500);
 /// The longest pause between restarts. The pause is reset once a process has run this long.
 pub(crate) const RESTART_MAX: Duration = Duration::from_secs(30);
 /// Pause between the kills of a fence while a start may still be in progress.
-pub(crate) const KILL_AGAIN: Duration = Duration::from_millis(500);
+pub(crate) const KILL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time for which podman keeps the exit code of a command, which costs one process. podman's default is five
 /// minutes.
 pub(crate) const EXIT_CODE_S: u64 = 15;

@@ -16,7 +16,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::{sleep, timeout};
 use work_model::Frame;
 
-use crate::limits::{CALL, EXIT_CODE_S, OOM_SCORE, PROGRESS, STOP_S, TASKS_MAX};
+use crate::limits::{CALL_TIMEOUT, EXIT_CODE_S, OOM_SCORE, PROGRESS_INTERVAL, STOP_S, TASKS_MAX};
 use crate::name::{PODS, PRIVATE};
 use crate::rest::{attach, call};
 use crate::stream::Client;
@@ -58,7 +58,7 @@ impl Runtime for Podman {
         if call("POST", "containers/create", specification(task)?).await?.is_none() {
             fs::remove_file(task.file(".image"))?;
         }
-        note_directories(task).await?;
+        record_directories(task).await?;
         let started = call("POST", &format!("containers/{}/start", task.id()), Null).await;
         if started.is_err() {
             self.stop(task).await?;
@@ -89,7 +89,8 @@ impl Runtime for Podman {
         let body = json!({"Cmd": command, "Tty": terminal, "AttachStdin": true, "AttachStdout": true, "AttachStderr": true});
         let created = call("POST", &format!("containers/{}/exec", task.id()), body).await?.context(GONE)?;
         let path = format!("exec/{}", created["Id"].as_str().context(GONE)?);
-        let attached = timeout(CALL, attach(&format!("{path}/start"), json!({"Tty": terminal}))).await??;
+        let attached =
+            timeout(CALL_TIMEOUT, attach(&format!("{path}/start"), json!({"Tty": terminal}))).await??;
         let (mut output, input) =
             attached.with_context(|| format!("podman cannot run {command:?}; is it in the image?"))?;
         let current = async || Ok(state(&call("GET", &format!("{path}/json"), Null).await?.context(GONE)?));
@@ -113,7 +114,7 @@ impl Runtime for Podman {
             left = inbound.copy(input, resize) => Err(left),
         };
         if code.is_err() {
-            timeout(CALL, kill(&path)).await??;
+            timeout(CALL_TIMEOUT, kill(&path)).await??;
         }
         code
     }
@@ -121,14 +122,14 @@ impl Runtime for Podman {
 
 /// Records where the container writes outside the pod's volumes: its layer, and the volumes that its image
 /// declares.
-async fn note_directories(task: &Task) -> Result<()> {
+async fn record_directories(task: &Task) -> Result<()> {
     let reply = call("GET", &format!("containers/{}/json", task.id()), Null).await?.context(GONE)?;
     let volumes = reply["Mounts"].as_array().into_iter().flatten().filter(|mount| mount["Type"] == "volume");
     let paths = volumes.map(|volume| &volume["Source"]).chain([&reply["GraphDriver"]["Data"]["UpperDir"]]);
     Ok(fs::write(task.file(".directories"), paths.filter_map(Value::as_str).collect::<Vec<_>>().join("\n"))?)
 }
 
-/// The result of [`note_directories`].
+/// The result of [`record_directories`].
 pub(crate) fn directories(task: &Task) -> Vec<PathBuf> {
     fs::read_to_string(task.file(".directories")).unwrap_or_default().lines().map(PathBuf::from).collect()
 }
@@ -156,7 +157,7 @@ async fn kill(path: &str) -> Result<()> {
         if let State::Running(pid) = state(&reply) {
             return Ok(kill_process_group(getpgid(Some(pid))?, Signal::KILL)?);
         }
-        sleep(PROGRESS).await;
+        sleep(PROGRESS_INTERVAL).await;
     }
     Ok(())
 }

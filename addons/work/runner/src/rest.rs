@@ -16,14 +16,14 @@ use tokio::net::UnixStream;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::time::timeout;
 
-use crate::limits::{CALL, REPLY_MAX};
+use crate::limits::{CALL_TIMEOUT, REPLY_MAX};
 
 const SOCKET: &str = "/run/hopmesh-work-podman.socket";
 const SILENT: &str = "podman does not answer; see `journalctl --unit hopmesh-work-podman`";
 
 /// The reply, or `None` if the object does not exist.
 pub(crate) async fn call(method: &str, path: &str, body: Value) -> Result<Option<Value>> {
-    timeout(CALL, call_slow(method, path, body)).await.context(SILENT)?
+    timeout(CALL_TIMEOUT, call_slow(method, path, body)).await.context(SILENT)?
 }
 
 /// Like [`call`], but without a deadline. If the reply has several values, returns the last.

@@ -35,7 +35,7 @@ const LINKS: [(&str, &str); 6] = [
 /// OVERLAYFS_SUPER_MAGIC (statfs(2)).
 const OVERLAY: rustix::fs::FsWord = 0x794c_7630;
 /// `DynamicUser` implies a read-only root, a private `/tmp`, `NoNewPrivileges` and `RestrictSUIDSGID`.
-const SWITCHES: [&str; 11] = [
+const ENABLED_PROPERTIES: [&str; 11] = [
     "DynamicUser",
     "MountAPIVFS",
     "PrivateDevices",
@@ -163,7 +163,7 @@ pub(crate) fn properties(task: &Task) -> Properties {
         properties.push(("StateDirectory", directories.into()));
         properties.extend([("StateDirectoryMode", 0o700_u32.into()), ("BindPaths", volumes.into())]);
     }
-    properties.extend(SWITCHES.map(|switch| (switch, true.into())));
+    properties.extend(ENABLED_PROPERTIES.map(|switch| (switch, true.into())));
     properties.extend(bus::limits(task.container.memory_bytes, task.container.millicpus));
     properties
 }

@@ -16,7 +16,7 @@ use work_model::Attach;
 use work_runtime::check;
 use work_runtime::message::{Action, Request, receive, send};
 
-use crate::limits::{CALL, PROGRESS, REQUESTS_MAX, STREAMS_MAX};
+use crate::limits::{CALL_TIMEOUT, PROGRESS_INTERVAL, REQUESTS_MAX, STREAMS_MAX};
 use crate::name::{self, Name, PRIVATE};
 use crate::podman::Podman;
 use crate::pods::{Pods, require_runnable};
@@ -51,7 +51,7 @@ pub(crate) async fn serve() -> Result<()> {
 }
 
 async fn answer(pods: &Rc<Pods>, mut stream: UnixStream) -> Result<()> {
-    let received = timeout(CALL, receive::<(String, Request)>(&mut stream)).await?;
+    let received = timeout(CALL_TIMEOUT, receive::<(String, Request)>(&mut stream)).await?;
     let (network, request) = match received.and_then(|both| check::label(&both.0).map(drop).map(|()| both)) {
         Ok(both) => both,
         Err(error) => return reply::<()>(stream, Err(error)).await,
@@ -104,7 +104,7 @@ async fn watch(pods: &Pods, network: &str, mut stream: UnixStream) -> Result<()>
     loop {
         reply(&mut stream, Ok(pods.list(network))).await?;
         // Changes in quick succession become one message.
-        tokio::time::sleep(PROGRESS).await;
+        tokio::time::sleep(PROGRESS_INTERVAL).await;
         tokio::select! {
             changed = changes.changed() => changed?,
             _closed = stream.read_u8() => return Ok(()),

@@ -11,7 +11,7 @@ use tokio::process::Command;
 use tokio::sync::Mutex;
 use work_model::{FRAME_MAX, Frame};
 
-use crate::limits::PROGRESS;
+use crate::limits::PROGRESS_INTERVAL;
 
 pub(crate) struct Client {
     pub(crate) inbound: Inbound,
@@ -89,7 +89,7 @@ impl Inbound {
     /// Returns when the client closes the stream, even if unread input is still queued.
     async fn closed(&self) {
         while self.0.ready(Interest::READABLE).await.is_ok_and(|ready| !ready.is_read_closed()) {
-            tokio::time::sleep(PROGRESS).await;
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
         }
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use tokio::time::sleep;
 use work_model::Container;
 
-use crate::limits::{PROGRESS, RESTART_FIRST, RESTART_MAX};
+use crate::limits::{PROGRESS_INTERVAL, RESTART_FIRST, RESTART_MAX};
 use crate::name::Name;
 use crate::stream::Client;
 use crate::{fence, offer};
@@ -164,6 +164,6 @@ pub(crate) async fn wait(state: impl AsyncFn() -> Result<State>) -> Result<u8> {
             }
             Ok(_) | Err(_) => {}
         }
-        sleep(PROGRESS).await;
+        sleep(PROGRESS_INTERVAL).await;
     }
 }

@@ -14,16 +14,16 @@ use crate::limits::INODE_BYTES;
 use crate::name::{Name, PRIVATE, entries};
 
 /// Replicas write only below these paths: volumes, temporary files, and podman's layers.
-const PLACES: [&str; 4] = [PRIVATE, "/tmp", "/var/tmp", "/var/lib/containers"];
+const WRITABLE_PATHS: [&str; 4] = [PRIVATE, "/tmp", "/var/tmp", "/var/lib/containers"];
 /// TMPFS_MAGIC (statfs(2)). Files in a tmpfs count as memory.
 const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 
 /// The free bytes of each file system that replicas write to, at one moment. Reading it is cheap.
-pub(crate) struct FreeSpace([u64; PLACES.len()]);
+pub(crate) struct FreeSpace([u64; WRITABLE_PATHS.len()]);
 
 impl FreeSpace {
     pub(crate) fn now() -> Self {
-        Self(PLACES.map(free_bytes))
+        Self(WRITABLE_PATHS.map(free_bytes))
     }
 
     /// The largest drop in free space on any file system since this reading, whichever program caused it.

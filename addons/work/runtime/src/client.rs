@@ -14,9 +14,9 @@ use crate::message::{Action, Link, Redirect, Request, receive, send};
 
 const SOCKET: &str = "/run/hopmesh-work-runner.socket";
 /// Time for a request. Pulling an image takes longest.
-const REQUEST: Duration = Duration::from_secs(900);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(900);
 /// Pause before a lost watch is opened again.
-const RECONNECT: Duration = Duration::from_secs(1);
+const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 
 /// The pods of one network on this machine. Calls may run concurrently, and complete even if they are dropped.
 #[derive(Debug, Clone)]
@@ -58,7 +58,7 @@ impl Runner {
                     sender.send_replace(pods);
                     continue;
                 }
-                tokio::time::sleep(RECONNECT).await;
+                tokio::time::sleep(RECONNECT_PAUSE).await;
                 if let Ok((pods, next)) = runner.call(Request::Watch).await {
                     sender.send_replace(pods);
                     stream = next;
@@ -134,7 +134,7 @@ impl Runner {
         };
         let silent = "the runner does not answer; check `systemctl status hopmesh-work-runner.socket`";
         let (reply, stream) =
-            tokio::time::timeout(REQUEST, exchange).await.context(silent)?.context(silent)?;
+            tokio::time::timeout(REQUEST_TIMEOUT, exchange).await.context(silent)?.context(silent)?;
         Ok((reply.map_err(|sentence| anyhow!(sentence))?, stream))
     }
 }

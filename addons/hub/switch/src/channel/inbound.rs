@@ -43,7 +43,7 @@ impl Channel {
         });
         // Workers' messages and ignored messages are never acknowledged. The answer to the next packet serves
         // as their receipt.
-        if self.is_of_worker() {
+        if self.belongs_to_worker() {
             ports.send_frame(self.program(), |unique| frame::probe(&format!("{id}.{unique}")));
         } else if !self.inbound.has_caught_up {
             ports.send_frame(self.program(), |unique| {

@@ -53,10 +53,10 @@ impl Channel {
     /// Handles one attempt of a `send`. The package retries until it gets an acknowledgement, which provides
     /// back-pressure.
     pub(super) fn handle_payload(&mut self, payload: &[u8], reply: &Reply, ports: &mut Ports, now: Instant) {
-        let probes = if self.is_of_worker() { None } else { ports.probe(self.program(), now) };
+        let probes = if self.belongs_to_worker() { None } else { ports.probe(self.program(), now) };
         let digest = digest(payload);
         let recent = self.outbound.recent.get_mut(&digest);
-        match recent.map_or(Verdict::New { attempts: 1 }, |recent| recent.judge(probes, now)) {
+        match recent.map_or(Verdict::New { attempts: 1 }, |recent| recent.classify(probes, now)) {
             Verdict::Undecided => return,
             Verdict::Resend => ports.count("resends_ignored"),
             Verdict::New { .. } if !self.is_allowed(ports) => {

@@ -6,7 +6,7 @@ use std::net::SocketAddrV4;
 use super::network::Network;
 use super::{UNIX, key};
 use crate::limits::PATHS;
-use crate::topic::spell;
+use crate::topic::encode_pointer;
 use crate::{Entries, Entry, Event, Id, Item, Topic};
 
 type List = BTreeMap<[u8; 32], Entry>;
@@ -94,7 +94,7 @@ fn populate(network: &mut Network, topic: Topic) -> List {
         // An invented pointer with the owner's address and tag.
         let mut invented = old.target();
         invented.0[2..].copy_from_slice(&Id::of(&[&old.key]).0[2..]);
-        let (tag, ports) = spell(invented);
+        let (tag, ports) = encode_pointer(invented);
         let peer = |port| SocketAddrV4::new(*owner.ip(), port);
         let liars = &mut network.conspiracy;
         liars.peers.entry(topic.list(UNIX)).or_default().push(peer(tag));
