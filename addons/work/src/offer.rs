@@ -48,7 +48,9 @@ impl Agent {
         });
         let unable = survey.checks.iter().filter(|(_, check)| check.problem.is_some());
         let mut lease = Lease { offer, unable: unable.map(|(name, _)| name.clone()).collect() };
-        while !records::fits(&lease) && lease.unable.pop_last().is_some() {}
+        while !lease.unable.is_empty() && !records::fits(&lease) {
+            lease.unable.pop_last();
+        }
         lease
     }
 }

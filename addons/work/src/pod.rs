@@ -21,12 +21,9 @@ use work_placement::{Head, Slot, SlotState};
 use crate::agent::{Agent, update};
 use crate::consensus::{Assignment, Guard};
 use crate::limits::{DAEMON_TIMEOUT, PROBLEM_MAX, RETRY, RETRY_MAX, STABLE_AFTER};
-use crate::records::Claim;
+use crate::records::{Claim, Problem, WAITING_PREFIX};
 use crate::view::Program;
 use crate::{guest, imports, jobs};
-
-/// The prefix of a problem text that reports a wait instead of a failure.
-pub(crate) const WAITING: &str = "waiting for etcd: ";
 
 #[derive(Default)]
 pub(crate) struct Pod {
@@ -139,7 +136,7 @@ impl Pod {
             addresses: wire.iter().flat_map(|wire| &wire.addresses).flat_map(|text| text.parse()).collect(),
             started_unix: self.context.started_unix,
             restarts: status.map_or(0, |status| status.restarts),
-            problem: problem.map(|problem| problem.chars().take(PROBLEM_MAX).collect()),
+            problem: problem.map(|text| Problem::from(text.chars().take(PROBLEM_MAX).collect::<String>())),
         }
     }
 
@@ -189,7 +186,7 @@ impl Pod {
         let mut pod = program.map(|program| self.describe(agent, program, wire)).transpose()?;
         if let Some(pod) = &mut pod {
             let report = |reason: &str| {
-                self.problems.borrow_mut().insert(Step::Admission, format!("{WAITING}{reason}"));
+                self.problems.borrow_mut().insert(Step::Admission, format!("{WAITING_PREFIX}{reason}"));
                 agent.wake.notify_one();
             };
             guard.admit(pod, report).await;

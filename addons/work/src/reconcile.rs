@@ -104,10 +104,7 @@ impl Reconciler {
         let describe = |slot: Slot| {
             let details = pods.iter().find(|pod| pod.slot.is_same(&slot)).cloned().unwrap_or_default();
             let mut claim = Claim { slot, ..details };
-            while claim.problem.is_some()
-                && !records::fits(&claim)
-                && claim.problem.as_mut().and_then(String::pop).is_some()
-            {}
+            claim.truncate_problem();
             claim
         };
         if update(&self.claims, plan.slots.into_iter().map(describe).collect()) {

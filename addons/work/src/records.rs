@@ -21,6 +21,8 @@ use crate::limits::{PLAN_PAUSE, RECORD_MAX, RETRY, RETRY_MAX};
 
 /// The name of a machine's [`Lease`].
 pub(crate) const LEASE: &str = "work/lease";
+/// The start of the text of a [`Problem::Waiting`]. It is part of the record format.
+pub(crate) const WAITING_PREFIX: &str = "waiting for etcd: ";
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Lease {
@@ -36,7 +38,55 @@ pub(crate) struct Claim {
     pub(crate) addresses: Vec<IpAddr>,
     pub(crate) started_unix: u64,
     pub(crate) restarts: u32,
-    pub(crate) problem: Option<String>,
+    pub(crate) problem: Option<Problem>,
+}
+
+impl Claim {
+    /// Shortens the problem's text until the claim fits into a record, or the text is empty.
+    pub(crate) fn truncate_problem(&mut self) {
+        while let Some(problem) = &self.problem {
+            let mut text = problem.text().to_owned();
+            if fits(&*self) || text.pop().is_none() {
+                return;
+            }
+            self.problem = Some(Problem::from(text));
+        }
+    }
+}
+
+/// Why a replica is not ready, with the whole text for the user.
+///
+/// A record holds only that text, which agents of all versions read. Its prefix encodes the variant, so
+/// create a problem only with `from`.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub(crate) enum Problem {
+    /// The replica waits for its lock, or to join its etcd.
+    Waiting(String),
+    /// A step of the replica has failed.
+    Failure(String),
+}
+
+impl Problem {
+    pub(crate) fn text(&self) -> &str {
+        match self {
+            Self::Waiting(text) | Self::Failure(text) => text,
+        }
+    }
+}
+
+impl From<String> for Problem {
+    fn from(text: String) -> Self {
+        if text.starts_with(WAITING_PREFIX) { Self::Waiting(text) } else { Self::Failure(text) }
+    }
+}
+
+impl From<Problem> for String {
+    fn from(problem: Problem) -> Self {
+        match problem {
+            Problem::Waiting(text) | Problem::Failure(text) => text,
+        }
+    }
 }
 
 /// The value of a permanent record with a numbered name.

@@ -7,7 +7,7 @@ use work_placement::{Planner, Presence, SlotState, View};
 
 use crate::agent::Agent;
 use crate::objects::workload_key;
-use crate::records::Claim;
+use crate::records::{Claim, Problem};
 
 pub(crate) fn objects(agent: &Agent) -> BTreeMap<Key, Object> {
     let records = agent.records.borrow();
@@ -80,7 +80,7 @@ fn replica(view: &View, planner: &Planner, node: &str, claim: &Claim) -> Option<
         && spec.is_none_or(|spec| spec.uid == slot.uid && slot.ordinal < spec.replicas);
     let is_kept =
         is_wanted && spec.is_some_and(|spec| planner.presence(view, spec, node) != Presence::Expired);
-    let problem = claim.problem.as_deref();
+    let problem = claim.problem.as_ref().map(Problem::text);
     let (phase, problem) = match slot.state {
         SlotState::Claimed => return None,
         _ if !machine.is_alive => is_kept.then_some((Phase::Lost, Some("its machine does not answer")))?,
@@ -90,7 +90,7 @@ fn replica(view: &View, planner: &Planner, node: &str, claim: &Claim) -> Option<
         _ if !is_wanted || slot.is_leaving => (Phase::Stopping, problem),
         SlotState::Ready => (Phase::Ready, None),
         SlotState::Waiting | SlotState::Starting => {
-            let has_failed = problem.is_some_and(|problem| !problem.starts_with(crate::pod::WAITING));
+            let has_failed = matches!(claim.problem, Some(Problem::Failure(_)));
             (if has_failed { Phase::Failing } else { Phase::Starting }, problem)
         }
     };

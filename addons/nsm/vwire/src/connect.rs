@@ -12,6 +12,7 @@ use sdk::Options;
 use crate::agent::{self, Agent};
 use crate::client::Client;
 use crate::list::Vwire;
+use crate::manager::Grant;
 use crate::namespace::{Target, Undo};
 
 #[derive(clap::Args)]
@@ -49,7 +50,7 @@ impl Connect {
             client
                 .request(State::Up)
                 .await
-                .map_err(|error| crate::manager::explain(error, "wire", &self.service))?;
+                .map_err(|error| crate::manager::explain(error, Grant::Wire, &self.service))?;
             let mut granted = client.granted.subscribe();
             let _undo = self.resolv_conf.as_deref().map(preserve).transpose()?;
             self.write_resolv_conf(&granted.borrow())?;

@@ -40,13 +40,23 @@ pub(crate) async fn call<T>(call: impl Future<Output = Result<Response<T>, Statu
         .into_inner())
 }
 
+/// The kind of grant that a request needs.
+#[derive(Clone, Copy)]
+pub(crate) enum Grant {
+    Wire,
+    Offer,
+}
+
 /// Adds the missing grant to a refusal, whose text NSM prescribes.
-pub(crate) fn explain(error: anyhow::Error, action: &str, service: &str) -> anyhow::Error {
+pub(crate) fn explain(error: anyhow::Error, grant: Grant, service: &str) -> anyhow::Error {
     match error.downcast_ref::<Status>().filter(|status| status.code() == tonic::Code::PermissionDenied) {
         Some(status) => {
             let users = "; without sudo, the rule must name your uid/UID, or the service must end in -uUID";
             let refusal = status.message();
-            let users = if action == "offer" { users } else { "" };
+            let (action, users) = match grant {
+                Grant::Wire => ("wire", ""),
+                Grant::Offer => ("offer", users),
+            };
             anyhow::anyhow!("{refusal}: check that the access policy grants {action}:{service}{users}")
         }
         None => error,

@@ -18,7 +18,7 @@ use crate::endpoint::{Addressing, Endpoint, Kind};
 use crate::exit::{self, Exit};
 use crate::hop::Hops;
 use crate::limits::HOPS_MAX;
-use crate::manager::Map;
+use crate::manager::{Grant, Map};
 use crate::namespace::{Namespace, Target};
 use crate::pool::Pool;
 use crate::registration::Registration;
@@ -91,7 +91,7 @@ impl Offer {
             registration
                 .register()
                 .await
-                .map_err(|error| crate::manager::explain(error, "offer", &self.service))?;
+                .map_err(|error| crate::manager::explain(error, Grant::Offer, &self.service))?;
             let mut text = format!("Offering {} as the endpoint {name}.", self.service);
             let warning = self.warning();
             text.extend(warning.map(|warning| format!(" Warning: {warning}.")));
