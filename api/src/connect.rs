@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn permission_is_told_apart() {
+    fn a_denied_permission_has_its_own_error() {
         let error = refused(io::Error::from(io::ErrorKind::PermissionDenied));
         assert!(matches!(error, ConnectError::NotPermitted));
     }

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn every_rule_is_about_keys_that_there_are() {
+    fn reload_rules_name_only_known_keys() {
         for (table, name) in AT_ONCE.iter().chain(&AT_JOINING) {
             let known = |key: &&Key| key.table == *table && name.is_none_or(|name| name == key.name);
             assert!(KEYS.iter().any(|key| known(&key)), "{table} {name:?}");

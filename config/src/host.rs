@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_addresses_read_back() {
+    fn names_and_addresses_round_trip() {
         for (text, host, is_address) in [
             ("host.example:41820", "host.example", false),
             ("HOST:1", "host", false),
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_cannot_be_dialled_is_refused() {
+    fn rejects_hosts_and_ports_that_cannot_be_dialled() {
         let (label, name) = ("a".repeat(64), "a.".repeat(128));
         for host in [
             "",

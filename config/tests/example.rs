@@ -23,7 +23,7 @@ fn live(line: &str) -> &str {
 }
 
 #[test]
-fn the_example_is_the_defaults() {
+fn the_example_parses_to_the_defaults() {
     assert_eq!(parse(EXAMPLE).unwrap(), Settings::default());
     assert_eq!(parse("").unwrap(), Settings::default());
 }
@@ -36,7 +36,7 @@ fn the_example_has_every_key_once_in_the_order_of_the_code() {
 }
 
 #[test]
-fn only_what_has_no_fixed_default_is_off() {
+fn only_keys_without_a_fixed_default_are_commented_out() {
     let off: Vec<_> = keys().into_iter().filter(|(_, _, off)| *off).map(|(_, key, _)| key).collect();
     let expected = [
         "name",
@@ -60,7 +60,7 @@ fn only_what_has_no_fixed_default_is_off() {
 }
 
 #[test]
-fn the_values_that_are_off_would_be_accepted() {
+fn commented_out_values_are_valid() {
     let text: String = EXAMPLE.lines().map(|line| format!("{}\n", live(line))).collect();
     let settings = parse(&text).unwrap();
     assert_eq!(settings.node.name.as_deref(), Some("laptop"));

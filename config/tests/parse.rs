@@ -99,7 +99,7 @@ fn a_key_without_a_table_and_a_table_without_keys_are_explained() {
 }
 
 #[test]
-fn the_first_unknown_thing_in_the_text_is_the_one_reported() {
+fn reports_the_first_unknown_key_or_table() {
     assert!(refusal("[node]\nx = 1\n[listen]\na = 1\n[aaa]\n").starts_with("line 2: "));
 }
 
@@ -113,7 +113,7 @@ fn invalid_toml_is_reported_with_its_position() {
 }
 
 #[test]
-fn a_value_that_is_not_allowed_is_named_with_what_is() {
+fn an_invalid_value_is_reported_with_the_allowed_values() {
     assert_eq!(
         refusal("[listen]\n# the port\nport = 70000\n"),
         "line 3: `port` in [listen] cannot be 70000: expected a UDP port from 1 to 65535, or 0 to pick a free one and keep it"
@@ -136,7 +136,7 @@ fn a_value_that_is_not_allowed_is_named_with_what_is() {
 }
 
 #[test]
-fn the_limits_are_where_the_sentences_say() {
+fn enforces_the_length_limits_of_names_and_lists() {
     let many = |n: usize| vec!["'192.0.2.1:1'"; n].join(",");
     let servers = |n| format!("servers = [{}]", many(n));
     let list = |key: &str, n| format!("{key} = [{}]", many(n));
@@ -159,7 +159,7 @@ fn the_limits_are_where_the_sentences_say() {
 }
 
 #[test]
-fn numbers_words_and_prefixes_have_their_limits() {
+fn enforces_the_limits_of_numbers_keywords_and_prefixes() {
     for (table, good, bad) in [
         ("listen", "port = 0|port = 65535", "port = -1|port = 65536|port = 1.5|port = true"),
         (
@@ -225,7 +225,7 @@ fn limits(table: &str, good: &[String], bad: &[String]) {
 }
 
 #[test]
-fn a_service_has_its_limits_too() {
+fn enforces_the_limits_of_service_keys() {
     let many = |n: usize| (0..n).map(|i| format!("k{i} = 'v'")).collect::<Vec<_>>().join(", ");
     let nodes = |n: usize| format!("with = [{}]", vec!["'b'"; n].join(", "));
     for (good, bad) in [
@@ -282,7 +282,7 @@ fn limits_of_required() {
 }
 
 #[test]
-fn services_that_are_no_list_or_are_there_twice_are_explained() {
+fn explains_malformed_and_duplicate_service_tables() {
     assert_eq!(
         refusal("[service]\nname = 'a'\n"),
         "line 1: `service` is a table: write [[service]] and its keys below it"
@@ -311,7 +311,7 @@ fn an_error_never_repeats_control_characters_or_endless_text() {
 }
 
 #[test]
-fn no_cut_of_a_configuration_panics() {
+fn a_truncated_configuration_never_panics() {
     let text = include_str!("../example.toml");
     for end in 0..text.len() {
         let _ = parse(text.get(..end).unwrap_or_default());

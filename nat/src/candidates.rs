@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn each_target_once_and_bounded() {
+    fn targets_are_unique_and_bounded() {
         let mut candidates = Candidates::default();
         let many: Vec<_> = (1..=20).map(candidate).collect();
         candidates.replace(Source::Record, &many);
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_address_is_remembered_first_and_four_of_them() {
+    fn remembers_the_last_four_addresses_newest_first() {
         let mut candidates = Candidates::default();
         (1..=6).map(candidate).for_each(|c| candidates.remember(c));
         candidates.remember(candidate(4));

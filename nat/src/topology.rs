@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_walked_to_its_end_and_not_beyond_four_hops() {
+    fn routes_have_at_most_four_hops() {
         let line: Vec<_> = (1..=7).map(|n| (n, vec![(n + 1, 10)])).collect();
         let line: Vec<_> = line.iter().map(|(n, links)| (*n, &links[..])).collect();
         let topology = topology(&line);
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn the_quickest_wins_and_a_failure_makes_way_for_the_next() {
+    fn picks_the_fastest_route_and_the_next_after_a_failure() {
         let mut topology = topology(&[(1, &[(9, 50)]), (2, &[(9, 5)]), (9, &[])]);
         let own = [(1, 10), (2, 10)];
         assert_eq!(hops(&topology, &own, 9), Some(vec![2]));
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn around_a_node_that_we_reach_by_ourselves() {
+    fn finds_a_relayed_route_to_a_direct_peer() {
         let topology = topology(&[(1, &[(2, 5)]), (2, &[])]);
         let own = [(node(1), 10), (node(2), 1)];
         assert_eq!(topology.route_around(&own, &node(2), now()).unwrap().hops, [node(1)]);

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn an_attestation_beats_age_and_the_older_admins_counts() {
+    fn an_attestation_beats_age_and_the_older_admin_wins() {
         let by = |one: NameClaim, since_s, id: u8| NameClaim {
             attested_by: Some((since_s, NodeId([id; 32]))),
             ..one
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn any_order_gives_the_same_holder() {
+    fn the_owner_does_not_depend_on_the_order_of_claims() {
         let all: Vec<NameClaim> = (0..5).map(|n| name_claim(n, u64::from(n * 3 % 5), n == 4)).collect();
         for turn in 0..5 {
             let mut turned = all.clone();
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn others_publish_as_the_holder_says_or_the_network() {
+    fn other_nodes_publish_only_if_shared_or_delegated() {
         let (holder, node, delegated) = (NodeId([1; 32]), name_claim(2, 5, false), name_claim(3, 5, true));
         assert!(may_publish(&name_claim(1, 1, false), holder, &Sharing::Owner));
         assert!(!may_publish(&node, holder, &Sharing::Owner));

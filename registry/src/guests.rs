@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_means_the_guest_of_the_older_member_and_addresses_come_from_credentials() {
+    fn the_older_host_wins_a_guest_name_and_credentials_limit_addresses() {
         let mut guests = Guests::default();
         let (old, young) = (claims(2, 10, &["10.7.9.0/28", "192.168.1.0/24"]), claims(1, 20, &[]));
         assert!(guests.handle_record(&guest(1, "phone", "10.7.9.3")));

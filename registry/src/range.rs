@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_key_space_are_whole_steps() {
+    fn a_shard_range_divides_into_whole_steps() {
         let part = Range { bits: 2, prefix: 0b11 };
         let steps: Vec<u64> = part.steps().into_iter().map(|step| step.prefix).collect();
         assert_eq!(steps, [0b1100, 0b1101, 0b1110, 0b1111]);
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_that_are_none_are_refused() {
+    fn rejects_invalid_ranges() {
         for (bits, prefix) in [(68, 0), (255, 0), (3, 0), (4, 16), (0, 1)] {
             assert_eq!(Range::new(bits, prefix), None, "{bits} {prefix}");
         }

@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_has_many_at_once_and_then_a_few_a_second() {
+    fn each_owner_gets_a_burst_and_then_a_steady_rate() {
         let (mut rate_limiter, now) = (RateLimiter::default(), start());
         let mut taken = |owner, now| (0..10_000).filter(|_| rate_limiter.take(node(owner), now)).count();
         assert_eq!(taken(1, now), GOSSIP_BURST as usize);
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn owners_that_rest_are_forgotten_and_there_are_not_too_many() {
+    fn tracked_owners_are_bounded_and_idle_ones_are_pruned() {
         let (mut rate_limiter, now) = (RateLimiter::default(), start());
         let most = RATE_LIMIT_OWNERS_MAX as u32;
         assert_eq!((0..most + 5).filter(|n| rate_limiter.take(node(*n), now)).count(), RATE_LIMIT_OWNERS_MAX);

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn the_present_state_is_the_difference_to_an_empty_zone() {
+    fn a_diff_against_an_empty_zone_lists_everything() {
         let empty = zone([]);
         let full = zone([("db", 2, vec![]), ("web", 1, vec![instance(2, "1"), instance(1, "1")])]);
         let first = instance(1, "1");
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_are_instances_of_their_own_and_owners_change() {
+    fn reports_a_new_owner_and_treats_a_new_version_as_a_new_instance() {
         let before = zone([("web", 1, vec![instance(1, "1")])]);
         let after = zone([("web", 2, vec![instance(1, "2")])]);
         let (old, new) = (instance(1, "1"), instance(1, "2"));

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_double_and_end_where_a_node_has_enough() {
+    fn blocks_double_in_size_up_to_the_limit_per_node() {
         let (range, mut own, mut all) = (net("10.7.0.0/16"), vec![], taken(&["10.7.0.1"], &[]));
         while let Some(block) = allocate_block(range, &own, &all, 256) {
             own.push(block);
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn small_ranges_give_small_blocks_and_a_quarter_at_most() {
+    fn a_node_gets_at_most_a_quarter_of_a_small_range() {
         for (range, blocks) in [
             ("10.7.0.0/24", vec!["10.7.0.224/28", "10.7.0.208/28", "10.7.0.160/27"]),
             ("10.7.0.0/26", vec!["10.7.0.48/29", "10.7.0.40/29"]),
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn nobodys_address_is_in_a_block_and_blocks_do_not_overlap() {
+    fn a_new_block_avoids_assigned_addresses_and_blocks() {
         let all = taken(&["10.7.0.230", "10.7.0.1"], &["10.7.0.208/28"]);
         assert_eq!(allocate_block(net("10.7.0.0/24"), &[], &all, 256), Some(net("10.7.0.192/28")));
         let full = taken(&[], &["10.7.0.0/24"]);

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn the_loser_inherits_when_the_owner_goes() {
+    fn removing_the_owner_passes_the_prefix_to_the_next_claimant() {
         let mut book = AddressBook::new();
         book.claim('a', 1, &prefixes(&["10.0.0.1/32"]));
         book.claim('b', 2, &prefixes(&["10.0.0.1/32"]));
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn host_bits_and_repetitions_make_no_second_prefix() {
+    fn host_bits_and_duplicates_are_ignored() {
         let mut book = AddressBook::new();
         book.claim('a', 1, &prefixes(&["10.1.2.3/16", "10.1.0.0/16"]));
         book.claim('b', 2, &prefixes(&["10.1.9.9/16", "10.1.9.9/32"]));
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn every_order_of_arrival_ends_in_the_naive_answer() {
+    fn agrees_with_a_naive_model_in_any_order_of_arrival() {
         let mut random = SplitMix64::new(11);
         let mut conflicts = 0;
         for _ in 0..300 {
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn removal_leaves_what_a_book_without_the_node_has() {
+    fn a_removed_node_leaves_no_state() {
         let mut random = SplitMix64::new(12);
         for _ in 0..200 {
             let (mut book, mut without) = (AddressBook::new(), AddressBook::new());

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_prefix_leads() {
+    fn the_longest_prefix_wins() {
         let table = table(&[
             ("10.0.0.0/8", 1),
             ("10.1.0.0/16", 2),
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn inserting_again_replaces_whatever_the_host_bits_say() {
+    fn inserting_a_prefix_again_replaces_it_regardless_of_host_bits() {
         let mut table = table(&[("10.1.0.0/16", 1)]);
         assert_eq!(table.insert("10.1.2.3/16".parse().unwrap(), 2), Some(1));
         assert_eq!(table.len(), 1);
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn default_routes_and_single_addresses_are_routes_too() {
+    fn matches_default_routes_and_host_routes() {
         let all = table(&[("0.0.0.0/0", 1), ("::/0", 2), ("255.255.255.255/32", 3)]);
         assert_eq!(all.lookup(Ipv6Addr::from(u128::MAX).into()), Some(2));
         assert_eq!(all.lookup("255.255.255.255".parse().unwrap()), Some(3));

@@ -249,17 +249,17 @@ fn our_crates_have_only_permitted_dependencies() {
 }
 
 #[test]
-fn nothing_below_the_line_reaches_the_operating_system() {
+fn sans_io_crates_do_not_depend_on_the_operating_system() {
     assert_none(&crossings_of_the_line(&Graph::of_this_workspace()));
 }
 
 #[test]
-fn the_task_runner_needs_nothing() {
+fn the_task_runner_has_no_dependencies() {
     assert_none(&dependencies_of_the_task_runner(&Graph::of_this_workspace()));
 }
 
 #[test]
-fn a_wrong_arrow_is_noticed() {
+fn a_forbidden_dependency_is_noticed() {
     let graph = Graph::of_this_workspace();
     for (from, to) in [
         ("hopmesh-nat", "hopmesh-routing"),
@@ -281,7 +281,7 @@ fn a_wrong_arrow_is_noticed() {
 }
 
 #[test]
-fn a_crossing_of_the_line_is_noticed_at_any_distance() {
+fn an_indirect_system_dependency_is_noticed() {
     let graph = Graph::of_this_workspace();
     for (from, to) in [("hopmesh-wire", "tokio"), ("snow", "socket2"), ("toml", "rustix")] {
         let wrong = crossings_of_the_line(&graph.clone().with_arrow(from, to));

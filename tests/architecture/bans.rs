@@ -134,7 +134,7 @@ fn pure_sources() -> Vec<PathBuf> {
 }
 
 #[test]
-fn the_bans_are_written_down_with_reasons() {
+fn the_clippy_configuration_lists_each_ban_with_a_reason() {
     let (above, below) = (crate::toml("clippy.toml"), crate::toml(PURE));
     assert_none(&wrong_bans(&below));
     assert_none(&differing_settings(&above, &below));
@@ -159,7 +159,7 @@ fn the_lint_is_denied_in_every_crate() {
 }
 
 #[test]
-fn nobody_below_the_line_lifts_a_ban() {
+fn no_sans_io_crate_lifts_a_ban() {
     let mut found: Vec<(PathBuf, usize)> = Vec::new();
     for path in pure_sources() {
         found.extend(lifts(&text(&root().join(&path))).into_iter().map(|line| (path.clone(), line)));

@@ -29,7 +29,7 @@ fn only_one_module_renames_files() {
 }
 
 #[test]
-fn a_second_routine_is_noticed() {
+fn a_rename_outside_tests_is_noticed() {
     assert!(renames(&text(&root().join(ALLOWED))));
     assert!(renames("use std::fs::{File, rename};"));
     assert!(!renames("fn a() {}\n#[cfg(test)]\nmod tests {\n    fn b() { fs::rename(c, d); }\n}"));

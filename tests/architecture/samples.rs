@@ -47,7 +47,7 @@ fn frozen_samples_are_unchanged() {
     assert_none(&wrong);
 }
 
-/// `examples_are_what_the_code_writes` compares the document with the code.
+/// `documented_examples_match_the_code` compares the document with the code.
 #[test]
 fn the_protocol_keeps_the_frozen_test_vectors() {
     let document = text(&root().join("wire/PROTOCOL.md"));

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn candidates_are_addresses_one_can_dial() {
+    fn only_dialable_addresses_are_candidates() {
         for good in ["192.0.2.1:1", "[2001:db8::1]:65535", "127.0.0.1:9"] {
             let candidate = Candidate::new(good.parse().unwrap()).unwrap();
             assert_eq!(cbor::decode::<Candidate>(&cbor::encode(&candidate)), Ok(candidate));

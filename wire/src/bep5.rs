@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ping_is_that_of_the_standard_and_read_only() {
+    fn a_ping_follows_the_standard_and_is_read_only() {
         let ping = write_ping(*b"aaaa", ID);
         let golden = b"d1:ad2:id20:abcdefghij0123456789e1:q4:ping2:roi1e1:t4:aaaa1:y1:qe";
         assert_eq!(ping, golden);
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_tells_where_we_are_seen() {
+    fn an_answer_contains_our_reflexive_address() {
         let v4 = answer(b"6:\xc0\x00\x02\x01\xa3\x5c");
         assert_eq!(observed(&v4).as_deref(), Some("192.0.2.1:41820"));
         assert_eq!(PingAnswer::parse(&v4).unwrap().transaction, *b"wxyz");
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn any_changed_byte_is_refused_or_only_changes_what_is_said() {
+    fn a_changed_byte_never_yields_an_invalid_address() {
         let good = answer(b"6:\xc0\x00\x02\x01\xa3\x5c");
         for at in 0..good.len() {
             for byte in 0..=255 {

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn agrees_with_the_plain_rule_for_all_lengths() {
+    fn agrees_with_a_naive_sum_for_all_lengths() {
         let bytes: Vec<u8> = (0..3000u32).map(|n| (n * 31 % 251) as u8).collect();
         for length in (0..100).chain([1420, 2999, 3000]) {
             let sum = Sum::default().with(&bytes[..length]);
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_add_up() {
+    fn summing_in_parts_gives_the_same_result() {
         let bytes: Vec<u8> = (0..=255).collect();
         assert_eq!(
             Sum::default().with(&bytes[..6]).with(&bytes[6..]).folded(),

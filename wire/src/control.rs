@@ -418,7 +418,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_read_back() {
+    fn messages_round_trip() {
         for message in [
             Message::Ping { token: 1, digest: u64::MAX, share: None },
             Message::Ping {
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn a_measure_is_as_long_as_it_is_to_be() {
+    fn an_mtu_probe_has_the_requested_length() {
         for token in [0, 23, 24, 255, 256, 1 << 16, 1 << 32, u64::MAX] {
             for length in [MEASURE_LENGTH_MIN, 1280, 1420, 8940, 65_475, 65_495] {
                 let bytes = Message::measure(token, length);
@@ -491,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_else_is_longer_than_a_datagram() {
+    fn other_oversized_messages_are_rejected() {
         let route = |count| {
             let route = vec![NodeId([2; 32]); count];
             cbor::encode(&Message::CircuitOpen { label: 1, route, origin: NodeId([3; 32]), passed: vec![] })

@@ -163,7 +163,7 @@ mod tests {
     use crate::cbor;
 
     #[test]
-    fn payloads_read_back() {
+    fn payloads_round_trip() {
         let request = Request {
             node: NodeId([1; 32]),
             binding: KeyBinding::sign(&NetworkId([1; 16]), &NoisePublicKey([2; 32]), &[3; 32].into()),
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_datagram_goes_through_a_member_and_a_circuit() {
+    fn the_longest_datagram_can_be_relayed_over_a_circuit() {
         let length = |bytes| {
             let message =
                 crate::control::Message::Enrolment { joiner: u64::MAX, bytes: vec![0; bytes].into() };

@@ -60,7 +60,7 @@ mod tests {
     use crate::control::Message;
 
     #[test]
-    fn a_commitment_is_to_one_secret_of_one_epoch_of_one_network() {
+    fn a_commitment_depends_on_network_epoch_and_secret() {
         let of = |network: u8, epoch, secret: u8| {
             Commitment::of(&NetworkId([network; 16]), &NetworkSecret::new(epoch, [secret; 32]))
         };
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_read_back_and_debug_shows_no_secret() {
+    fn messages_round_trip_and_debug_shows_no_secret() {
         let secret = EpochMessage::Secret { epoch: 7, secret: [0xab; 32].into() };
         assert_eq!(format!("{secret:?}"), "Secret(epoch 7)");
         for message in [EpochMessage::Ask { commitment: Commitment([1; 32]) }, secret] {

@@ -41,7 +41,7 @@ mod tests {
     use crate::{cbor, datagram};
 
     #[test]
-    fn messages_read_back_and_the_longest_fits_in_a_datagram() {
+    fn messages_round_trip_and_the_longest_fits_in_a_datagram() {
         let have = HaveEntry { key: u64::MAX, sequence: u64::MAX };
         let have = vec![have; OFFER_MAX];
         let offer = GossipMessage::IHave { have: have.clone() };

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn payloads_read_back() {
+    fn payloads_round_trip() {
         let without = InitiationPayload { secret: None, run: None, ..initiation() };
         for payload in [initiation(), without] {
             assert_eq!(InitiationPayload::decode(&payload.encode()), Ok(payload));
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_of_later_revisions_are_passed_over() {
+    fn fields_of_later_revisions_are_ignored() {
         assert_eq!(InitiationPayload::decode(&longer(&initiation().encode(), 0)), Ok(initiation()));
         for mut payload in responses() {
             if let ResponsePayload::Refused { latest, .. } = &mut payload {

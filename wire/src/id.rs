@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn prints_and_reads_back_in_either_case() {
+    fn prints_and_round_trips_in_either_case() {
         let id = NodeId([0xa7; 32]);
         let text = id.to_string();
         assert_eq!(text.len(), 52, "an id fits in a DNS label");

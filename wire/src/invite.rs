@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn one_word_that_reads_back_in_either_case() {
+    fn an_invite_is_one_word_that_parses_in_either_case() {
         let line = invite().to_string();
         assert!(line.chars().all(|c| c.is_ascii_alphanumeric()), "a double click selects all of {line}");
         assert_eq!(line.parse(), Ok(invite()));
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn mails_and_chats_do_no_harm() {
+    fn an_invite_survives_quoting_and_line_wrapping() {
         let line = invite().to_string();
         let wrapped = |begin: &str| {
             let parts: Vec<&str> =
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn every_truncation_and_every_changed_character_is_told() {
+    fn detects_every_truncation_and_every_changed_character() {
         let line = invite().to_string();
         for length in 0..line.len() {
             assert!(line[..length].parse::<Invite>().is_err(), "{length}");
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_no_invites() {
+    fn rejects_text_that_is_not_an_invite() {
         assert_eq!("".parse::<Invite>(), Err(InviteError::NotAnInvite));
         assert_eq!("ssh-ed25519 AAAA".parse::<Invite>(), Err(InviteError::NotAnInvite));
         assert_eq!("hopmesh2abc".parse::<Invite>(), Err(InviteError::Version));

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn the_size_is_lowered_and_never_raised() {
+    fn the_mss_is_lowered_and_never_raised() {
         for (is_ipv4, headers) in [(true, 40), (false, 60)] {
             for mtu in [1280, 1420, 1441, 8940] {
                 for size in [1000u16, 1240, 1380, 1460, 8960, 65_535] {
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sum_that_is_not_made_stays_as_it_is() {
+    fn mss_clamping_leaves_an_offloaded_checksum_unchanged() {
         let mut bytes = syn(true, &[2, 4, 0x22, 0xd8]);
         bytes[36..38].copy_from_slice(&[0xab, 0xcd]);
         let packet = Packet::parse(&bytes).unwrap();

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_only() {
+    fn accepts_only_dns_labels() {
         for good in ["a", "Laptop", "web-1", "0", &"x".repeat(63)] {
             assert_eq!(good.parse::<Name>().unwrap().as_str(), good.to_lowercase());
         }

@@ -79,7 +79,7 @@ mod tests {
     use crate::cbor;
 
     #[test]
-    fn profiles_read_back() {
+    fn profiles_round_trip() {
         let ports = [
             Ports::Unknown,
             Ports::Preserved,

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_come_back_as_they_were() {
+    fn offload_headers_round_trip() {
         let checksum = Some(PartialChecksum { start: 20, offset: 16 });
         for kind in [SegmentKind::Tcp4, SegmentKind::Tcp6, SegmentKind::Udp] {
             let segments = Some(Segments { kind, size: 1368, headers: 52 });
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_are_the_kernels() {
+    fn the_encoding_matches_the_kernel_layout() {
         let segments = Some(Segments { kind: SegmentKind::Tcp6, size: 0x0102, headers: 60 });
         let offload = Offload { checksum: Some(PartialChecksum { start: 40, offset: 16 }), segments };
         let ne = |word: u16| word.to_ne_bytes();

@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_key_is_one_word_that_reads_back_also_in_groups() {
+    fn a_whole_key_is_one_word_and_also_parses_in_groups() {
         let line = RecoveryKey::whole(&root()).to_line();
         assert!(line.starts_with(PREFIX) && line.chars().all(|c| c.is_ascii_alphanumeric()));
         let typed: Vec<String> =
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_alone_fits_every_seed() {
+    fn a_single_share_reveals_nothing_about_the_seed() {
         // For every seed there is exactly one slope that results in this share, so the share excludes no seed.
         for number in 1..=SHARES as u8 {
             let products: std::collections::BTreeSet<u8> =

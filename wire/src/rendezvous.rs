@@ -153,14 +153,14 @@ mod tests {
     }
 
     #[test]
-    fn the_rendezvous_moves_with_the_day_and_the_secret() {
+    fn the_rendezvous_depends_on_the_day_and_the_secret() {
         let all = [rendezvous(&secret(3), 5), rendezvous(&secret(3), 6), rendezvous(&secret(4), 5)];
         assert_eq!(BTreeSet::from(all).len(), 3);
         assert_eq!(rendezvous(&secret(3), 5), all[0]);
     }
 
     #[test]
-    fn around_the_turn_of_a_day_both_days_are_looked_up() {
+    fn both_days_are_looked_up_around_midnight() {
         let turn = 20_000 * DAY_S;
         assert_eq!(days(turn), [20_000, 19_999]);
         assert_eq!(days(turn + YESTERDAY_S - 1), [20_000, 19_999]);

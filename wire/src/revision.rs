@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_that_both_speak_is_spoken() {
+    fn negotiates_the_highest_common_revision() {
         for (ours, theirs, common) in [
             ((1, 2), (1, 2), Some(2)),
             ((1, 2), (1, 1), Some(1)),
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_read_back_and_printed() {
+    fn ranges_round_trip_and_print() {
         for (range, bytes, text) in [
             (range(1, 2), &[0x82, 1, 2][..], "1 to 2"),
             (range(7, 7), &[0x82, 7, 7], "7"),

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_covers_what_begins_as_it_does() {
+    fn a_shard_covers_the_keys_with_its_prefix() {
         let position = ShardKey(0b101_0000_0000_0000);
         assert_eq!([0, 1, 3].map(|depth| Shard::around(position, depth)), [part(""), part("1"), part("101")]);
         assert!(["", "1", "10", "101"].map(part).iter().all(|part| part.covers(position)));
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn the_narrower_of_nested_parts_is_common_to_both() {
+    fn nested_shards_intersect_in_the_smaller_one() {
         for (a, b, common) in [("", "", ""), ("", "01", "01"), ("01", "0", "01"), ("10", "101", "101")] {
             assert_eq!(part(a).common(part(b)), part(common));
             assert_eq!(part(b).common(part(a)), part(common));
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_reads_back_as_its_number() {
+    fn a_shard_round_trips_as_its_number() {
         for part in [Shard::NOTHING, Shard::WHOLE, part("101"), Shard(u16::MAX)] {
             assert_eq!(cbor::decode(&cbor::encode(&part)), Ok(part));
         }

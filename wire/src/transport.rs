@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_that_are_cut_or_lie_are_none() {
+    fn rejects_truncated_and_inconsistent_headers() {
         assert_eq!(parsed(&udp(b"x")).1.map(|t| (t.start, t.headers)), Some((20, 28)));
         assert_eq!(parsed(&tcp(&[0; 12], 8)).1.map(|t| (t.start, t.headers)), Some((20, 52)));
         assert_eq!(parsed(&tcp(b"", 6)).1, None, "longer than the packet");

@@ -91,7 +91,7 @@ mod tests {
     use crate::{cbor, datagram};
 
     #[test]
-    fn messages_read_back_and_the_longest_fits_in_a_datagram() {
+    fn messages_round_trip_and_the_longest_fits_in_a_datagram() {
         let (node, sample) = (NodeId([7; 32]), vec![Sampled { node: NodeId([9; 32]), age: 255 }; SAMPLE_MAX]);
         for message in [
             ViewMessage::Join,

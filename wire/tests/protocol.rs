@@ -118,7 +118,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn constants_are_those_of_the_code() {
+fn documented_constants_match_the_code() {
     let code = BTreeMap::from([
         ("VERSION", datagram::VERSION as usize),
         ("REVISION_LOWEST", Revision::LOWEST.number().into()),
@@ -186,7 +186,7 @@ fn constants_are_those_of_the_code() {
 }
 
 #[test]
-fn first_bytes_and_least_lengths_are_those_of_the_code() {
+fn documented_first_bytes_and_minimum_lengths_match_the_code() {
     let sealed = Sealed { receiver: 1, counter: 2 };
     let to = datagram::WireAddress::new(0x0102_0304, false).unwrap();
     let wire = datagram::WireHeader { sealed, to, is_ethernet: false, form: datagram::WireForm::Whole };
@@ -234,7 +234,7 @@ fn first_bytes_and_least_lengths_are_those_of_the_code() {
 
 /// Each label of the document is put to its use; the outcome must be what the code makes.
 #[test]
-fn labels_are_those_of_the_code() {
+fn documented_labels_match_the_code() {
     let network_secret = NetworkSecret::new(1, SECRET);
     let (mac_base_key, node) = (network_secret.mac_base_key(), NodeId(root().verifying_key().to_bytes()));
     let concat = |label: &str, parts: &[&[u8]]| [label.as_bytes(), &parts.concat()].concat();
@@ -615,7 +615,7 @@ fn leases() -> [(&'static str, Record); 7] {
 }
 
 #[test]
-fn kinds_of_records_came_with_the_revisions_of_the_code() {
+fn documented_revisions_of_record_kinds_match_the_code() {
     let heading = "| kind | revision | name of the record |";
     let lines = DOCUMENT.lines().skip_while(|line| !line.starts_with(heading)).skip(2);
     let rows: Vec<(u8, u16)> = lines
@@ -634,7 +634,7 @@ fn kinds_of_records_came_with_the_revisions_of_the_code() {
 }
 
 #[test]
-fn rules_of_records_are_those_of_the_code() {
+fn documented_record_rules_match_the_code() {
     let document: BTreeMap<usize, Vec<&str>> = table("Rules of records")
         .into_iter()
         .map(|(kind, cells)| (kind.split_once(' ').unwrap().0.parse().unwrap(), cells))
@@ -662,7 +662,7 @@ fn rules_of_records_are_those_of_the_code() {
 }
 
 #[test]
-fn examples_are_what_the_code_writes() {
+fn documented_examples_match_the_code() {
     let invite = Invite {
         network: network(),
         network_name: "home".parse().unwrap(),

@@ -34,7 +34,7 @@ const UNIT_TEST_PACKAGES: [(&str, &str); 8] = [
     ("lintian", "test(lintian_finds_no_error)"),
     ("man-db", "test(every_manual_page)"),
     ("python3-libtorrent", "test(libtorrent::)"),
-    ("systemd-container", "test(the_unit_is_hardened) | test(the_units_are_hardly_exposed)"),
+    ("systemd-container", "test(the_unit_is_hardened) | test(the_units_have_a_low_exposure_score)"),
     ("zsh", "test(each_shell_takes_its_completions)"),
 ];
 

@@ -60,7 +60,7 @@ fn dpkg_deb(arguments: &[&str], package: &Path) -> String {
 }
 
 #[test]
-fn the_package_has_what_a_machine_needs() {
+fn the_package_contains_all_required_files() {
     let Some(package) = package() else { return };
     let contents = dpkg_deb(&["--contents"], &package);
     for (mode, path) in [
@@ -153,7 +153,7 @@ fn lintian_finds_no_error() {
 }
 
 #[test]
-fn the_units_are_hardly_exposed() {
+fn the_units_have_a_low_exposure_score() {
     // The threshold in tenths. `systemd-analyze` fails above it.
     let words = ["security", "--offline=true", "--no-pager", "--threshold=20"];
     let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
@@ -210,7 +210,7 @@ fn each_shell_takes_its_completions() {
 }
 
 #[test]
-fn every_manual_page_is_set_without_a_warning() {
+fn every_manual_page_renders_without_a_warning() {
     let Some(package) = package() else { return };
     let manual = package.with_file_name("hopmesh").join("usr/share/man");
     let read = |section| fs::read_dir(manual.join(section)).expect("the package has manual pages");

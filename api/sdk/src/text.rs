@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn printable_keeps_words_apart() {
+    fn printable_keeps_words_separated() {
         assert_eq!(printable("a\nb\u{200e}c\u{2029}d\u{202e}東京"), "a b c d 東京");
     }
 

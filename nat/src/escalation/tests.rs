@@ -68,7 +68,7 @@ const WON: PunchResult = PunchResult::Won {
 };
 
 #[test]
-fn easy_attempts_climb_and_then_are_ever_rarer() {
+fn easy_attempts_escalate_and_then_back_off() {
     let mut f = Fixture::new(NatProfile::default(), port_restricted());
     assert_eq!(f.attempt(PunchResult::Failed), (0, Strategy::Plain));
     assert_eq!(f.attempt(PunchResult::Failed), (5, Strategy::LowTtl));
@@ -84,7 +84,7 @@ fn easy_attempts_climb_and_then_are_ever_rarer() {
 }
 
 #[test]
-fn hard_attempts_are_ever_rarer() {
+fn hard_attempts_back_off() {
     let mut f = Fixture::new(port_restricted(), random());
     let birthday = |ports| Strategy::Birthday { role: Role::Sprays, ports };
     assert_eq!(f.attempt(PunchResult::Failed), (0, birthday(1024)));
@@ -130,7 +130,7 @@ fn the_last_successful_strategy_is_tried_first() {
 }
 
 #[test]
-fn without_hope_there_is_no_attempt_and_a_reason() {
+fn two_random_nats_yield_a_reason_instead_of_an_attempt() {
     let f = Fixture::new(random(), random());
     assert_eq!((f.escalation.step(), f.escalation.next_try(), f.escalation.is_hard()), (None, None, false));
     let reason = f.escalation.hopeless().unwrap().to_string();
@@ -139,7 +139,7 @@ fn without_hope_there_is_no_attempt_and_a_reason() {
 }
 
 #[test]
-fn ipv6_goes_before_what_is_hard_or_hopeless() {
+fn ipv6_is_tried_even_if_ipv4_is_hopeless() {
     let mut f = Fixture::new(random(), random());
     for (side, address) in [(&mut f.ours, "[2001:db8::1]:7"), (&mut f.theirs, "[2001:db8::2]:7")] {
         side.candidates.push(Candidate::new(address.parse().unwrap()).unwrap());
@@ -152,7 +152,7 @@ fn ipv6_goes_before_what_is_hard_or_hopeless() {
 }
 
 #[test]
-fn calls_are_answered_within_bounds() {
+fn hard_punch_requests_are_rate_limited() {
     let mut f = Fixture::new(port_restricted(), random());
     let hard = f.escalation.answer(EscalationLevel::Likely, f.now).unwrap();
     assert_eq!(hard, Strategy::Birthday { role: Role::Sprays, ports: 1024 });
@@ -189,7 +189,7 @@ fn history_is_bounded() {
 }
 
 #[test]
-fn easy_attempts_in_vain_are_ever_rarer_until_one_succeeds() {
+fn a_success_resets_the_backoff_of_easy_attempts() {
     let mut f = Fixture::new(port_restricted(), port_restricted());
     let pauses =
         |f: &mut Fixture, result, count| -> Vec<u64> { (0..count).map(|_| f.attempt(result).0).collect() };
@@ -199,7 +199,7 @@ fn easy_attempts_in_vain_are_ever_rarer_until_one_succeeds() {
 }
 
 #[test]
-fn while_packets_go_over_hops_a_minute_is_the_longest_pause() {
+fn relayed_traffic_caps_the_backoff_at_one_minute() {
     let mut f = Fixture::new(port_restricted(), port_restricted());
     (0..7).for_each(|_| _ = f.attempt(PunchResult::Failed));
     f.escalation.handle_use();

@@ -72,7 +72,7 @@ impl Fixture {
 }
 
 #[test]
-fn the_interval_follows_what_the_nat_remembers() {
+fn the_keepalive_interval_follows_the_mapping_lifetime() {
     for (forgets, interval) in [(5, 4), (11, 8), (20, 15), (30, 25), (60, 55), (120, 110), (1000, 110)] {
         for loses in [u32::MAX, 3, 4] {
             let mut f = Fixture::new(forgets);
@@ -110,7 +110,7 @@ fn a_nat_that_changed_is_noticed_at_the_next_measurement() {
 }
 
 #[test]
-fn without_an_anchor_nothing_is_concluded() {
+fn keeps_the_default_interval_without_a_reachable_anchor() {
     let mut f = Fixture::new(120);
     f.loses = 1;
     f.run(10 * 67 + 20);

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn sequences_are_seen_through_reordering_other_traffic_and_the_end_of_the_range() {
+    fn detects_sequential_ports_despite_reordering_gaps_and_wraparound() {
         for (seen, step) in [
             (&[100u16, 101, 102, 103][..], 1),
             (&[100, 102, 101, 103, 104], 1),
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn few_ports_tell_nothing() {
+    fn too_few_samples_leave_the_allocation_unknown() {
         assert_eq!(allocation(&[], &[]), Ports::Unknown);
         assert_eq!(allocation(&[], &[5, 5, 5, 5, 5]), Ports::Unknown);
         assert_eq!(allocation(&[], &[5, 6, 7]), Ports::Unknown);
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_at_an_odd_place_is_covered() {
+    fn an_unaligned_block_is_covered() {
         let covers = |seed: &u64| {
             let found = allocation(&[], &drawn(10_000, 10_999, 48, *seed));
             let Ports::Block { first, last } = found else { panic!("{found:?}") };
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn all_ports_are_no_block() {
+    fn the_full_port_range_is_classified_as_random() {
         for seed in 0..200 {
             assert_eq!(allocation(&[], &drawn(1024, u16::MAX, 24, seed)), Ports::Random);
         }

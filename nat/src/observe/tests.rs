@@ -89,7 +89,7 @@ fn an_address_stays_while_enough_disagreeing_observers_report_it() {
 }
 
 #[test]
-fn an_address_stays_while_enough_go_on_saying_it_whatever_is_said_last() {
+fn the_address_does_not_flap_between_two_groups_of_observers() {
     let mut f = Fixture::new();
     let other = "203.0.113.1:5000";
     let neighbour =
@@ -127,7 +127,7 @@ fn no_single_member_sets_our_address_or_class() {
 }
 
 #[test]
-fn the_only_member_that_is_reached_shows_by_two_ports_what_the_nat_does() {
+fn two_ports_of_a_single_member_reveal_the_mapping_behaviour() {
     let (observer, main) = member(1);
     let other = SocketAddr::new(main.ip(), main.port() + 1);
     let mut f = Fixture::new();
@@ -156,7 +156,7 @@ fn a_new_address_wins_as_soon_as_the_anchors_see_it() {
 }
 
 #[test]
-fn observations_are_bounded_and_do_not_live_long() {
+fn observations_are_bounded_and_expire() {
     let mut f = Fixture::new();
     for number in 0..200 {
         f.says(member(number), OURS);
@@ -173,7 +173,7 @@ fn observations_are_bounded_and_do_not_live_long() {
 }
 
 #[test]
-fn nonsense_is_not_taken() {
+fn ignores_invalid_observed_addresses() {
     let mut f = Fixture::new();
     for nonsense in ["0.0.0.0:5", "203.0.113.1:0", "224.0.0.1:5", "[2001:db8::1]:5"] {
         f.says(member(1), nonsense);
@@ -182,7 +182,7 @@ fn nonsense_is_not_taken() {
 }
 
 #[test]
-fn both_families_are_told() {
+fn reports_reflexive_addresses_of_both_families() {
     let mut f = Fixture::new();
     for network in ["2001:db8", "2001:db9"] {
         let asked = address(&format!("[{network}::1]:7"));
@@ -194,7 +194,7 @@ fn both_families_are_told() {
 }
 
 #[test]
-fn mapping_classes() {
+fn classifies_the_mapping_behaviour() {
     let mut f = Fixture::new();
     f.says(member(1), OURS);
     f.says(member(2), OURS);
@@ -237,7 +237,7 @@ fn mapping_classes() {
 }
 
 #[test]
-fn those_on_our_lan_say_nothing_of_the_nat() {
+fn observers_on_our_lan_do_not_affect_the_nat_profile() {
     let mut f = Fixture::new();
     for host in 10..20 {
         let asked = address(&format!("192.168.1.{host}:7"));
@@ -271,7 +271,7 @@ fn filtering_classes_follow_from_dial_backs() {
 }
 
 #[test]
-fn samples_are_wanted_of_nats_whose_ports_vary_and_tell_sequence_from_block() {
+fn samples_varying_ports_to_distinguish_sequences_from_blocks() {
     let mut f = Fixture::new();
     (1..=3).for_each(|number| f.says(member(number), OURS));
     assert_eq!(f.seen.wants_samples(f.now), None);

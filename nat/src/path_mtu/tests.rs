@@ -86,7 +86,7 @@ const SHORTEST: Mtu = Mtu { length: MTU_MIN, is_measured: false, is_narrow: true
 const ASSUMED: Mtu = Mtu { length: MTU_ASSUMED, is_measured: false, is_narrow: false };
 
 #[test]
-fn a_path_that_was_narrow_for_a_moment_is_wide_as_soon_as_the_interface_is() {
+fn a_local_change_restores_a_temporarily_reduced_mtu() {
     for narrow in [MTU_MIN - 8, 1300] {
         let mut lab = Lab::new(1420);
         // Within the precision of a search.
@@ -106,7 +106,7 @@ fn a_path_that_was_narrow_for_a_moment_is_wide_as_soon_as_the_interface_is() {
 }
 
 #[test]
-fn every_length_is_found_in_few_probes() {
+fn finds_any_mtu_with_few_probes() {
     for carries in (MTU_MIN..9000).step_by(13).chain([MTU_MIN, 8940, 16_000, MTU_MAX]) {
         let mut lab = Lab::new(carries);
         let Mtu { length, is_measured, is_narrow } = lab.found();
@@ -117,7 +117,7 @@ fn every_length_is_found_in_few_probes() {
 }
 
 #[test]
-fn usual_networks_are_found_exactly() {
+fn finds_common_mtus_exactly() {
     for (mtu, probes) in [(1500, 5), (1492, 7), (9000, 5)] {
         let mut lab = Lab::new(mtu - OVERHEAD);
         // The local interface has the same MTU and rejects longer probes at once.
@@ -134,7 +134,7 @@ fn usual_networks_are_found_exactly() {
 }
 
 #[test]
-fn loss_makes_no_length_longer_and_seldom_shorter() {
+fn loss_never_raises_the_result_and_rarely_lowers_it() {
     let mut right = 0;
     for seed in 0..200u64 {
         let mut random = wire::SplitMix64::new(seed);
@@ -149,7 +149,7 @@ fn loss_makes_no_length_longer_and_seldom_shorter() {
 }
 
 #[test]
-fn nothing_is_probed_where_nothing_goes() {
+fn does_not_probe_without_traffic_or_a_path() {
     let mut lab = Lab::new(1440);
     lab.sends = false;
     assert_eq!((lab.found(), lab.probes.len()), (ASSUMED, 0));
@@ -166,7 +166,7 @@ fn nothing_is_probed_where_nothing_goes() {
 }
 
 #[test]
-fn a_path_too_narrow_for_ipv6_is_given_fragments() {
+fn a_path_below_the_ipv6_minimum_uses_fragments() {
     let mut lab = Lab::new(MTU_MIN - 1);
     lab.run(SECOND);
     assert_eq!(lab.mtu.mtu(), SHORTEST, "as soon as the first length is lost");
@@ -180,7 +180,7 @@ fn a_path_too_narrow_for_ipv6_is_given_fragments() {
 }
 
 #[test]
-fn a_wider_path_is_noticed_after_a_while_and_costs_little_until_then() {
+fn detects_a_larger_mtu_with_infrequent_probes() {
     let mut lab = Lab::new(1440);
     assert_eq!(lab.found(), measured(1440));
     lab.probes.clear();
@@ -194,7 +194,7 @@ fn a_wider_path_is_noticed_after_a_while_and_costs_little_until_then() {
 }
 
 #[test]
-fn a_black_hole_is_noticed_and_left() {
+fn a_black_hole_lowers_the_mtu() {
     for (before, after) in [(8940, 1440), (1440, 1300), (1440, MTU_MIN - 20)] {
         let mut lab = Lab::new(before);
         assert_eq!(lab.found(), measured(before));
@@ -210,7 +210,7 @@ fn a_black_hole_is_noticed_and_left() {
 }
 
 #[test]
-fn a_path_that_is_lost_altogether_says_nothing_of_lengths() {
+fn a_total_outage_leaves_the_mtu_unchanged() {
     let mut lab = Lab::new(1440);
     assert_eq!(lab.found(), measured(1440));
     (lab.is_overdue, lab.hears) = (true, false);
@@ -219,7 +219,7 @@ fn a_path_that_is_lost_altogether_says_nothing_of_lengths() {
 }
 
 #[test]
-fn another_path_is_another_search() {
+fn a_path_change_restarts_the_search() {
     let mut lab = Lab::new(8940);
     assert_eq!(lab.found(), measured(8940));
     (lab.path, lab.sends, lab.carries) = (path(2), false, 1440);
@@ -246,7 +246,7 @@ fn local_fragmentation_starts_an_mtu_search_at_once() {
 }
 
 #[test]
-fn no_length_is_beyond_the_ceiling() {
+fn probes_and_results_never_exceed_the_ceiling() {
     for ceiling in [MTU_MIN, 1300, MTU_ASSUMED, 1500, 9000] {
         let mut lab = Lab::new(MTU_MAX);
         lab.mtu = PathMtu::new(ceiling, 1);

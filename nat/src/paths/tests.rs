@@ -84,7 +84,7 @@ impl Fixture {
 }
 
 #[test]
-fn a_handshake_makes_the_path_and_probes_it() {
+fn a_handshake_sets_and_probes_the_primary_path() {
     let mut f = Fixture::new();
     assert_eq!(f.poll(), Output::Wait(None, WaitReason::NextProbe));
     f.paths.handle_handshake(address(1), f.now);
@@ -165,7 +165,7 @@ fn a_peer_that_has_moved_is_followed_when_its_old_address_is_silent() {
 }
 
 #[test]
-fn of_two_paths_that_work_the_primary_stays() {
+fn keeps_the_primary_path_if_both_paths_work() {
     let mut f = Fixture::connected();
     f.paths.handle_datagram(address(9), f.now);
     let (first, second) = (f.probe(), f.probe());
@@ -212,7 +212,7 @@ fn an_early_poll_postpones_the_next_wakeup() {
 }
 
 #[test]
-fn an_address_that_does_not_answer_takes_nothing_over() {
+fn an_unresponsive_address_does_not_become_primary() {
     let mut f = Fixture::connected();
     f.paths.handle_datagram(address(9), f.now);
     let (first, _) = (f.probe(), f.probe());
@@ -242,7 +242,7 @@ fn repeated_local_changes_do_not_extend_the_paths_deadline() {
 }
 
 #[test]
-fn a_peer_that_is_heard_again_after_its_path_was_lost_is_probed() {
+fn a_datagram_on_a_lost_path_triggers_a_probe() {
     let mut f = Fixture::connected();
     f.packets();
     while f.advance().1 != Output::Lost {}
@@ -253,7 +253,7 @@ fn a_peer_that_is_heard_again_after_its_path_was_lost_is_probed() {
 }
 
 #[test]
-fn a_straight_path_takes_over_from_a_circuit_and_gives_back_to_it() {
+fn prefers_a_direct_path_and_falls_back_to_the_circuit() {
     let circuit = Remote::Circuit(5);
     let mut f = Fixture::new();
     f.paths.handle_circuit(circuit);
@@ -300,7 +300,7 @@ fn a_path_in_use_that_falls_silent_is_suspected_after_half_a_second() {
 }
 
 #[test]
-fn a_peer_that_only_listens_is_asked_often_and_never_suspected() {
+fn a_receive_only_peer_is_probed_often_and_never_suspected() {
     let mut f = Fixture::connected();
     let mut probes = 0;
     for _ in 0..500 {
@@ -351,7 +351,7 @@ fn a_path_is_probed_once_more_after_traffic_stops() {
 }
 
 #[test]
-fn an_idle_path_has_seven_seconds_unless_packets_are_to_go_by_it() {
+fn outbound_traffic_shortens_the_timeout_of_an_idle_path() {
     let lost_after = |sends: bool| {
         let mut f = Fixture::connected();
         let start = f.now;
@@ -402,7 +402,7 @@ fn lost_probes_are_counted() {
 }
 
 #[test]
-fn a_way_that_is_gone_wins_no_challenge() {
+fn a_closed_circuit_cannot_win_a_challenge() {
     let mut f = Fixture::connected();
     let circuit = Remote::Circuit(7);
     f.paths.handle_local_change(f.now);

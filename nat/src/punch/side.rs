@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn the_aim_is_what_is_seen_from_outside() {
+    fn aims_at_the_reflexive_address_or_else_a_public_candidate() {
         let mut theirs = side("10.0.0.1:5", &["192.168.1.2:7", "198.51.100.1:7"]);
         assert_eq!(theirs.aim(), Some("10.0.0.1:5".parse().unwrap()));
         theirs.public = None;

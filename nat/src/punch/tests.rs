@@ -41,7 +41,7 @@ fn successes(a: Kind, b: Kind, seeds: u64) -> u64 {
 }
 
 #[test]
-fn cells_of_plain_low_ttl_and_sequence_always_meet() {
+fn plain_low_ttl_and_sequential_strategies_always_succeed() {
     for a in ALL {
         for b in ALL {
             let is_sure = matches!(
@@ -56,7 +56,7 @@ fn cells_of_plain_low_ttl_and_sequence_always_meet() {
 }
 
 #[test]
-fn birthdays_meet_nine_times_of_ten() {
+fn the_birthday_strategy_succeeds_nine_times_in_ten() {
     for a in ALL {
         for b in ALL {
             if let Strategy::Birthday { .. } = strategy(a, b) {
@@ -68,7 +68,7 @@ fn birthdays_meet_nine_times_of_ten() {
 }
 
 #[test]
-fn blocks_meet_as_theory_says() {
+fn the_block_strategy_succeeds_at_the_predicted_rate() {
     for (a, b, least) in [
         (Kind::Block(512), Kind::Block(512), 36),
         (Kind::Block(512), Kind::Block(2048), 36),
@@ -99,7 +99,7 @@ fn a_host_with_an_open_input_chain_needs_the_low_ttl() {
 }
 
 #[test]
-fn packets_are_lost_and_clocks_differ() {
+fn punching_tolerates_loss_and_clock_skew() {
     for (a, b) in [
         (Kind::PortRestricted, Kind::PortRestricted),
         (Kind::LinuxOpenInput, Kind::LinuxOpenInput),
@@ -121,7 +121,7 @@ fn packets_are_lost_and_clocks_differ() {
 }
 
 #[test]
-fn sequences_are_met_while_others_use_the_nat() {
+fn port_prediction_tolerates_other_traffic_through_the_nat() {
     for (a, b) in [(Kind::Sequential, Kind::Sequential), (Kind::Sequential, Kind::Firewall)] {
         let meets = |seed: &u64| {
             let mut world = World::new([a, b], *seed);
@@ -143,7 +143,7 @@ fn a_sequence_does_not_probe_before_the_peer_has_started() {
 }
 
 #[test]
-fn every_attempt_ends_closes_its_sockets_and_sends_no_more_than_it_may() {
+fn every_attempt_ends_within_its_budget_and_closes_its_sockets() {
     for a in ALL {
         for b in ALL {
             for level in EscalationLevel::ALL {
@@ -216,7 +216,7 @@ fn probes_go_to_the_peers_addresses_only() {
 }
 
 #[test]
-fn sprays_keep_their_pace() {
+fn sprayed_probes_are_paced() {
     let outcome = meet(Kind::Random, Kind::PortRestricted, 5);
     assert!(outcome.sides[1].probes > 20);
     let mut world = World::new([Kind::Random, Kind::PortRestricted], 5);
@@ -227,7 +227,7 @@ fn sprays_keep_their_pace() {
 }
 
 #[test]
-fn without_hope_nothing_is_sent() {
+fn no_probes_are_sent_between_two_random_nats() {
     let outcome = meet(Kind::Random, Kind::Random, 0);
     assert_eq!(strategy(Kind::Random, Kind::Random), Strategy::Hopeless(Reason::BothRandom));
     assert!(outcome.sides.iter().all(|side| side.probes == 0));

@@ -135,7 +135,7 @@ fn a_preview_lists_resources() {
 }
 
 #[test]
-fn a_merge_and_the_log_keep_users_and_filters() {
+fn merges_and_the_log_preserve_users_and_filters() {
     let version = |to: &str| {
         let text = format!("default = 'deny'\n[[allow]]\nfrom = 'node:ana uid/7'\nto = [{to}]\n");
         [(RULES.to_owned(), text)].into()

@@ -135,7 +135,7 @@ impl Lab {
 }
 
 #[test]
-fn a_new_node_joins_and_others_hear_of_it() {
+fn a_join_is_accepted_and_forwarded() {
     let now = beginning();
     let mut new = HyParView::new(node(9), 1, now);
     new.handle_known(node(0), now);
@@ -159,7 +159,7 @@ fn a_new_node_joins_and_others_hear_of_it() {
 }
 
 #[test]
-fn a_walk_is_remembered_on_its_way_and_ends_with_an_attempt() {
+fn a_join_walk_fills_passive_views_and_ends_in_a_connection_attempt() {
     let now = beginning();
     let mut views = with_neighbours(2, 1, now);
     let later = now + Duration::from_secs(3);
@@ -230,7 +230,7 @@ fn a_silent_node_is_retried_and_then_abandoned() {
 }
 
 #[test]
-fn refusals_make_the_search_slow_and_a_loss_makes_it_quick() {
+fn refusals_increase_the_backoff_and_a_lost_neighbour_resets_it() {
     let mut now = beginning();
     let mut views = with_neighbours(4, 1, now);
     now += Duration::from_secs(5);
@@ -256,7 +256,7 @@ fn refusals_make_the_search_slow_and_a_loss_makes_it_quick() {
 }
 
 #[test]
-fn the_last_neighbour_is_looked_for_without_haste() {
+fn a_single_free_slot_is_not_refilled_at_once() {
     let start = beginning();
     let now = start + Duration::from_secs(5);
     let lost = |count: u16| {
@@ -270,7 +270,7 @@ fn the_last_neighbour_is_looked_for_without_haste() {
 }
 
 #[test]
-fn a_neighbour_that_does_not_have_us_is_noticed() {
+fn detects_a_one_sided_neighbour_link() {
     let mut lab = Lab::new(2);
     lab.run(Duration::from_secs(1));
     assert!(lab.is_symmetric() && lab.component() == 2);
@@ -307,7 +307,7 @@ fn a_silent_neighbour_is_lost_and_replaced() {
 }
 
 #[test]
-fn many_become_one_whole_and_stay_so_when_half_of_them_die() {
+fn the_overlay_stays_connected_when_half_of_the_nodes_fail() {
     let mut lab = Lab::new(40);
     lab.run(Duration::from_secs(300));
     assert_eq!(lab.component(), 40);
@@ -334,7 +334,7 @@ fn an_isolated_node_rejoins() {
 }
 
 #[test]
-fn parts_that_keep_to_themselves_grow_together() {
+fn a_full_view_periodically_connects_to_a_new_node_to_heal_partitions() {
     let now = beginning();
     let mut views = with_neighbours(5, 1, now);
     let mut later = now + MIX_INTERVAL * 5 / 4;
@@ -357,7 +357,7 @@ fn parts_that_keep_to_themselves_grow_together() {
 }
 
 #[test]
-fn one_neighbour_fills_a_third_of_the_passive_view() {
+fn one_neighbour_fills_at_most_a_third_of_the_passive_view() {
     let now = beginning();
     let mut views = with_neighbours(5, 1, now);
     for round in 0..100 {
@@ -370,7 +370,7 @@ fn one_neighbour_fills_a_third_of_the_passive_view() {
 }
 
 #[test]
-fn an_answer_to_a_shuffle_goes_back_the_way_it_came() {
+fn a_shuffle_reply_returns_along_the_path_of_the_request() {
     let now = beginning();
     let mut views = with_neighbours(2, 1, now);
     let later = now + Duration::from_secs(3);
@@ -389,7 +389,7 @@ fn an_answer_to_a_shuffle_goes_back_the_way_it_came() {
 }
 
 #[test]
-fn no_message_makes_more_than_a_few_others_or_state_grow() {
+fn arbitrary_messages_cause_bounded_output_and_state() {
     let now = beginning();
     let mut views = with_neighbours(5, 1, now);
     let mut random = SplitMix64::new(3);
@@ -452,7 +452,7 @@ fn a_removed_node_leaves_no_state() {
 }
 
 #[test]
-fn the_same_seed_does_the_same() {
+fn the_same_seed_gives_the_same_views() {
     let mut labs = [Lab::new(15), Lab::new(15)];
     labs.iter_mut().for_each(|lab| lab.run(Duration::from_secs(600)));
     let [a, b] = labs.map(|lab| lab.nodes.values().map(|v| v.passive().collect()).collect::<Vec<Vec<_>>>());

@@ -97,7 +97,7 @@ fn a_record_that_arrives_in_time_is_not_requested() {
 }
 
 #[test]
-fn a_graft_is_answered_with_what_is_here() {
+fn a_graft_is_answered_with_the_stored_records() {
     let now = beginning();
     let mut broadcast = with_neighbours(1);
     broadcast.handle_message(node(1), &GossipMessage::Prune, nothing, now);

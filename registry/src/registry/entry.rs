@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_two_keys_with_one_hash_the_earlier_revision_stays_then_the_shorter_name() {
+    fn a_hash_collision_keeps_the_earlier_revision_then_the_shorter_name() {
         let now = Instant::now();
         let of_kind = |kind, owner: u8, name: &str, sequence| {
             let key = Key { kind, owner: NodeId([owner; 32]), name: name.to_owned() };

@@ -160,7 +160,7 @@ fn crowd(count: u32) -> Vec<Record> {
 }
 
 #[test]
-fn the_highest_version_of_a_key_stays() {
+fn keeps_the_highest_version_of_a_key() {
     let (first, second) =
         (record(Kind::Member, 1, "", 1, b"first"), record(Kind::Member, 1, "", 2, b"second"));
     let key = first.key();
@@ -325,7 +325,7 @@ fn malformed_summaries_are_harmless() {
 }
 
 #[test]
-fn an_owner_that_signs_twice_makes_nobody_exchange_for_ever() {
+fn two_records_with_one_sequence_cause_no_endless_exchange() {
     let (x, y) = (record(Kind::Member, 1, "", 1, b"x"), record(Kind::Member, 1, "", 1, b"y"));
     let (low, high) = if x.bytes() < y.bytes() { (x, y) } else { (y, x) };
     let (mut a, mut b) = (filled(quota, [low.clone()]), filled(quota, [high.clone()]));

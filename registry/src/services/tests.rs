@@ -164,7 +164,7 @@ fn an_attested_name_is_not_taken_over_by_an_older_member() {
 }
 
 #[test]
-fn names_of_nodes_are_no_names_of_services() {
+fn a_node_name_takes_precedence_over_a_service_name() {
     let mut stage = Stage::new();
     stage.claim(2, Sharing::Owner);
     stage.offer(2, None, true);
@@ -182,7 +182,7 @@ fn names_of_nodes_are_no_names_of_services() {
 }
 
 #[test]
-fn the_nearest_healthy_instance_comes_first_and_the_one_in_use_before_it() {
+fn the_instance_in_use_comes_first_then_the_nearest_healthy_one() {
     let mut stage = Stage::new();
     stage.claim(2, Sharing::Members);
     (2..=4).for_each(|n| assert!(stage.offer(n, None, true)));
@@ -204,7 +204,7 @@ fn the_nearest_healthy_instance_comes_first_and_the_one_in_use_before_it() {
 }
 
 #[test]
-fn of_each_version_one_is_in_use() {
+fn each_version_has_its_own_instance_in_use() {
     let mut stage = Stage::new();
     stage.claim(2, Sharing::Members);
     for (n, ms) in [(2, 5), (3, 10), (4, 20)] {

@@ -16,7 +16,7 @@ fn address(text: &str) -> Ipv4Addr {
 }
 
 #[test]
-fn a_free_machine_gets_a_range_that_nobody_likes_and_seeds_differ() {
+fn without_routes_the_seed_picks_an_unpopular_range() {
     let mut chosen = BTreeSet::new();
     for seed in 0..2000 {
         let range = choose_ipv4_range(&[], seed).unwrap();
@@ -86,14 +86,14 @@ fn no_choice_overlaps_a_route_or_100_64() {
 }
 
 #[test]
-fn candidates_are_all_there_once() {
+fn each_candidate_range_appears_once() {
     let all = candidates(4);
     assert_eq!(all.len(), 256 + 16 + 256);
     assert_eq!(all.iter().collect::<BTreeSet<_>>().len(), all.len());
 }
 
 #[test]
-fn the_lowest_free_address_is_given() {
+fn allocates_the_lowest_free_address() {
     let mut taken = Taken::default();
     for last in 1..=6 {
         let given = allocate_ipv4(net("10.5.0.8/29"), &taken, None).unwrap();
@@ -134,7 +134,7 @@ fn tiny_ranges_have_no_reserved_addresses() {
 }
 
 #[test]
-fn host_bits_of_the_range_mean_nothing() {
+fn host_bits_of_the_range_are_ignored() {
     let range = net("10.5.0.77/24");
     assert_eq!(allocate_ipv4(range, &Taken::default(), None), Ok(address("10.5.0.1")));
     let outside = allocate_ipv4(range, &Taken::default(), Some(address("10.6.0.1")));

@@ -48,7 +48,7 @@ fn two_sealed_address_records_have_nothing_in_common() {
 }
 
 #[test]
-fn each_purpose_and_each_ask_has_a_key_of_its_own() {
+fn each_purpose_and_each_query_has_its_own_key() {
     let who = SealKey::who(&secret());
     let keys = [
         SealKey::lan(&secret()),
@@ -68,7 +68,7 @@ fn each_purpose_and_each_ask_has_a_key_of_its_own() {
 }
 
 #[test]
-fn a_changed_byte_and_another_length_do_not_open() {
+fn a_modified_or_resized_record_fails_to_open() {
     let key = SealKey::who(&secret());
     let sealed = address_record(2).seal(&key, [4; 12]);
     for at in 0..sealed.len() {
@@ -97,7 +97,7 @@ fn sealed(signed: &[u8], last: u8) -> Vec<u8> {
 }
 
 #[test]
-fn a_member_cannot_speak_for_another_or_in_another_encoding() {
+fn rejects_forged_and_non_canonical_address_records() {
     let key = SealKey::who(&secret());
     let open = |bytes: &[u8], last| AddressRecord::open(&key, &NETWORK, &sealed(bytes, last));
     let good = address_record(1);
@@ -133,7 +133,7 @@ fn a_member_cannot_speak_for_another_or_in_another_encoding() {
 }
 
 #[test]
-fn a_length_beyond_the_text_is_malformed() {
+fn a_length_beyond_the_plaintext_is_malformed() {
     let mut text = vec![0; SEALED_ADDRESS_RECORD_LENGTH - NONCE_LENGTH - TAG_LENGTH];
     text[..2].copy_from_slice(&u16::MAX.to_le_bytes());
     let key = SealKey::who(&secret());

@@ -58,7 +58,7 @@ impl Network {
 }
 
 #[test]
-fn chains_of_one_and_two_verify() {
+fn chains_of_one_and_two_credentials_verify() {
     let network = network();
     for chain in [network.chain.clone(), network.member()] {
         let bytes = chain.encode();
@@ -145,7 +145,7 @@ fn an_admin_cannot_bind_another_nodes_id_to_a_noise_key() {
 }
 
 #[test]
-fn a_credential_is_one_networks_and_names_an_ipv6_address_only_where_it_must() {
+fn a_credential_is_bound_to_its_network_and_has_no_redundant_ipv6_address() {
     let network = network();
     let node = SigningKey::from_bytes(&[3; 32]);
     let good = claims(network.id(), &node, "b", "10.7.0.2/16", false);
@@ -173,7 +173,7 @@ fn a_member_cannot_leave_the_range_or_the_network() {
 }
 
 #[test]
-fn addresses_and_prefixes_that_lead_nowhere_or_everywhere_are_refused() {
+fn rejects_unusable_addresses_and_default_routes() {
     let network = network();
     let node = SigningKey::from_bytes(&[3; 32]);
     let verdict = |claims: Claims| {

@@ -11,7 +11,7 @@ fn secret(byte: u8) -> NetworkSecret {
 }
 
 #[test]
-fn an_initiation_reads_back_and_shows_its_cookie() {
+fn an_initiation_round_trips_and_proves_its_cookie() {
     let bytes = write_initiation(7, b"noise", &keys(), Some(&[9; 16]));
     assert_eq!(bytes.len(), INITIATION_LENGTH);
     let Some(Datagram::Initiation(initiation)) = Datagram::parse(&bytes) else { panic!("{bytes:?}") };
@@ -37,7 +37,7 @@ fn a_changed_byte_fails_the_mac_check() {
 }
 
 #[test]
-fn responses_cookies_and_enrolments_read_back() {
+fn responses_cookies_and_enrolments_round_trip() {
     let bytes = write_response(1, 2, b"noise", &keys());
     let Some(Datagram::Response(response)) = Datagram::parse(&bytes) else { panic!() };
     assert_eq!((response.sender, response.receiver, response.noise), (1, 2, &b"noise"[..]));
@@ -67,7 +67,7 @@ fn responses_cookies_and_enrolments_read_back() {
 }
 
 #[test]
-fn sealed_headers_read_back() {
+fn sealed_headers_round_trip() {
     let sealed = Sealed { receiver: 0xdead_beef, counter: 1 << 40 };
     let data = [&sealed.data_header()[..], &[0; TAG_LENGTH]].concat();
     assert_eq!(Datagram::parse(&data), Some(Datagram::Data(sealed)));
@@ -88,7 +88,7 @@ fn the_header_of_a_wire_has_the_documented_layout() {
 }
 
 #[test]
-fn foreign_protocols_on_the_port_are_none_of_ours() {
+fn datagrams_of_other_protocols_do_not_parse() {
     for first in (0..=0xa0).chain(0xa7..=0xff) {
         assert_eq!(Datagram::parse(&[first; 200]), None, "{first:#x}");
     }

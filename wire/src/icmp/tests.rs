@@ -74,7 +74,7 @@ fn dissect(error: &[u8]) -> (u8, u8, u32, &[u8]) {
 }
 
 #[test]
-fn the_independent_checksum_knows_right_from_wrong() {
+fn the_reference_checksum_detects_a_wrong_header() {
     // A well-known example of an IPv4 header with the checksum 0xb861.
     let mut header = vec![0x45, 0, 0, 0x73, 0, 0, 0x40, 0, 0x40, 0x11, 0xb8, 0x61];
     header.extend([0xc0, 0xa8, 0, 1, 0xc0, 0xa8, 0, 0xc7]);
@@ -108,7 +108,7 @@ fn unreachable_answers_the_source_with_the_reason() {
 }
 
 #[test]
-fn too_big_tells_the_mtu() {
+fn too_big_reports_the_mtu() {
     let offending = ipv4("10.9.0.2", "10.9.0.3", 6, &[7; 1400]);
     let error = too_big(&offending, ipv4_reporter(), 1380).unwrap();
     assert_eq!(dissect(&error), (3, 4, 1380, &offending[..548]));
@@ -118,7 +118,7 @@ fn too_big_tells_the_mtu() {
 }
 
 #[test]
-fn padding_behind_the_packet_is_not_quoted() {
+fn padding_after_the_packet_is_not_quoted() {
     let offending = ipv4("10.9.0.2", "10.9.0.3", 17, b"data");
     let padded = [&offending[..], &[9; 40]].concat();
     let error = unreachable(&padded, ipv4_reporter(), Unreachable::NoRoute).unwrap();
@@ -161,7 +161,7 @@ fn only_first_fragments_are_answered() {
 }
 
 #[test]
-fn groups_and_nobody_are_never_answered() {
+fn packets_with_multicast_or_special_addresses_are_never_answered() {
     for bad in ["0.0.0.0", "127.0.0.1", "169.254.1.1", "224.0.0.1", "255.255.255.255"] {
         let from = ipv4(bad, "10.9.0.3", 17, b"data");
         assert_eq!(unreachable(&from, ipv4_reporter(), Unreachable::NoRoute), None, "from {bad}");

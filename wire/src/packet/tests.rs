@@ -21,7 +21,7 @@ fn ipv6(next_header: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn reads_the_facts_of_both_families() {
+fn parses_ipv4_and_ipv6_headers() {
     let packet = Packet::parse(&[&ipv4(&[1, 1, 1, 0], b"data")[..], b"padding"].concat()).unwrap();
     assert_eq!(
         (packet.source, packet.destination),
@@ -59,7 +59,7 @@ fn stated_lengths_must_fit_the_buffer() {
 }
 
 #[test]
-fn source_routes_are_found_wherever_they_stand() {
+fn source_routes_are_detected_at_any_position() {
     for options in [[131, 3, 4, 0], [1, 137, 3, 4], [1, 1, 1, 131]] {
         assert_eq!(Packet::parse(&ipv4(&options, b"")), Err(PacketError::SourceRoute), "{options:?}");
     }
@@ -107,7 +107,7 @@ fn extension_headers_are_walked_to_the_payload() {
 }
 
 #[test]
-fn forbidden_addresses_are_named_on_either_side() {
+fn forbidden_addresses_are_detected_as_source_and_destination() {
     for (address, kind) in [
         ("0.1.2.3", Some(Forbidden::Unspecified)),
         ("127.0.0.53", Some(Forbidden::Loopback)),

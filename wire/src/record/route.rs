@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn offers_come_back_and_are_of_prefixes_that_can_be_routed() {
+    fn advertised_routes_round_trip_and_must_be_routable() {
         let good = vec![
             offer("10.50.1.0/24", Some("192.168.1.0/24")),
             offer("192.168.9.0/24", None),
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exit_is_the_offer_of_default_routes() {
+    fn an_exit_advertises_default_routes() {
         let exit = ["0.0.0.0/0", "::/0"].map(|default| AdvertisedRoute::exit(default.parse().unwrap()));
         assert!(exit.iter().all(|offer| offer.is_exit() && offer.is_valid()));
         let offers = vec![exit[0], offer("192.168.9.0/24", None), exit[1]];
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_is_offered_once_and_in_order() {
+    fn advertised_routes_must_be_unique_sorted_and_bounded() {
         let (low, high) = (offer("10.1.0.0/16", None), offer("10.2.0.0/16", None));
         assert_eq!(judged(vec![low, high]), Ok(2));
         assert_eq!(judged(vec![high, low]), Err(RecordError::Malformed));

@@ -45,7 +45,7 @@ fn node(key: &SigningKey) -> NodeId {
 }
 
 #[test]
-fn the_longest_member_record_reads_back_and_fits() {
+fn the_longest_member_record_round_trips_and_fits() {
     let keys = keys();
     let candidates = vec![Candidate::new("[2001:db8::1]:65535".parse().unwrap()).unwrap(); 8];
     let content = Content::Member { chain: keys.member_chain.clone(), candidates };
@@ -69,7 +69,7 @@ fn every_flipped_bit_is_refused() {
 }
 
 #[test]
-fn a_member_speaks_only_of_itself() {
+fn a_member_cannot_sign_the_member_record_of_another_node() {
     let keys = keys();
     let content = Content::Member { chain: keys.admin_chain.clone(), candidates: vec![] };
     let record = content.sign(1, 2, &keys.member, None).unwrap();
@@ -122,7 +122,7 @@ fn epoch(number: u32, nodes: Vec<NodeId>) -> Epoch {
 }
 
 #[test]
-fn epochs_come_from_admins_under_their_number_and_the_longest_fits() {
+fn epoch_records_need_an_admin_and_a_matching_number_and_the_longest_fits() {
     let keys = keys();
     let of = |epoch: Epoch, by: &Chain| Content::Epoch { epoch, by: Box::new(by.clone()) };
     let nodes: Vec<NodeId> = (0..EPOCH_NODES_MAX as u8).map(|n| NodeId([n; 32])).collect();

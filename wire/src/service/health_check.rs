@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn checks_read_back_from_text_and_from_bytes() {
+    fn checks_round_trip_as_text_and_as_bytes() {
         for text in ["none", "tcp", "http:/", "http:/healthz?deep=1", &format!("http:/{}", "a".repeat(254))] {
             let check: HealthCheck = text.parse().unwrap();
             assert_eq!(check.to_string(), text);
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_target_that_takes_connections_is_checked_unasked() {
+    fn only_tcp_targets_are_checked_by_default() {
         let target: Target = "printer:631".parse().unwrap();
         assert_eq!(HealthCheck::usual(Protocol::Tcp, Some(&target)), HealthCheck::Tcp);
         assert_eq!(HealthCheck::usual(Protocol::Udp, Some(&target)), HealthCheck::None);
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_cannot_smuggle_a_line_in() {
+    fn rejects_malformed_checks_and_header_injection() {
         for (text, why) in [
             ("", HealthCheckError::Word),
             ("TCP", HealthCheckError::Word),

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn targets_read_back_from_text_and_from_bytes() {
+    fn targets_round_trip_as_text_and_as_bytes() {
         for (text, again) in [
             ("192.0.2.9:631", "192.0.2.9:631"),
             ("127.0.0.1:1", "127.0.0.1:1"),

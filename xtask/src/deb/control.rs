@@ -90,7 +90,7 @@ mod tests {
     use super::{installed_size, libc_version};
 
     #[test]
-    fn the_highest_version_counts_as_a_number() {
+    fn versions_are_compared_numerically() {
         assert_eq!(libc_version(b"..GLIBC_2.4\0GLIBC_2.34\0GLIBC_2.9\0GLIBC_2.\0GLIBC_PRIVATE"), "2.34");
         assert_eq!(libc_version(b""), "2.0");
     }

@@ -37,7 +37,7 @@ fn letter(strategy: Strategy) -> &'static str {
 }
 
 #[test]
-fn the_matrix_by_letter() {
+fn each_pair_of_nat_types_gets_the_expected_strategy() {
     let kinds = ["open", "fw", "full", "addr", "port", "l_open", "seq", "rand", "blk512"];
     let matrix = [
         "P P P P P R R R R",
@@ -94,7 +94,7 @@ fn all_profiles() -> Vec<NatProfile> {
 }
 
 #[test]
-fn both_sides_compute_matching_halves() {
+fn both_sides_choose_complementary_roles() {
     for ours in all_profiles() {
         for theirs in all_profiles() {
             let sides = [ours, theirs].map(|profile| Side { profile, ..Side::default() });
@@ -116,7 +116,7 @@ fn both_sides_compute_matching_halves() {
 }
 
 #[test]
-fn unknown_classes_are_friendly_first_and_hard_later() {
+fn an_unknown_nat_escalates_from_plain_to_birthday() {
     let ours = Side::default();
     let theirs = Side { profile: kind("port"), ..Side::default() };
     let climb = EscalationLevel::ALL.map(|level| strategy_on(level, &ours, &theirs));
@@ -130,7 +130,7 @@ fn unknown_classes_are_friendly_first_and_hard_later() {
 }
 
 #[test]
-fn rungs_have_numbers() {
+fn escalation_levels_round_trip_as_numbers() {
     for level in EscalationLevel::ALL {
         assert_eq!(EscalationLevel::from_number(level.number()), Some(level));
     }

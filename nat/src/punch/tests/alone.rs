@@ -42,7 +42,7 @@ fn a_late_poll_causes_only_a_small_burst() {
 }
 
 #[test]
-fn sources_that_are_probed_back_are_bounded() {
+fn probes_back_only_a_bounded_number_of_sources() {
     let params = params(Strategy::Birthday { role: Role::Opens, ports: 1024 });
     let mut punch = Punch::new(&params);
     let end = params.start + Duration::from_secs(4);
@@ -69,7 +69,7 @@ fn ipv6_is_tried_first_and_beside_hard_strategies() {
 }
 
 #[test]
-fn openers_get_farther_behind_two_nats() {
+fn openers_have_a_higher_ttl_behind_a_double_nat() {
     let mut params = params(Strategy::LowTtl);
     let openers = |params: &PunchParams| {
         let mut punch = Punch::new(params);

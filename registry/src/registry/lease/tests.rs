@@ -35,7 +35,7 @@ fn of_kind(kind: Kind, owner: u8, name: &str, sequence: u64, ttl_s: u32, payload
 }
 
 #[test]
-fn leases_end_by_themselves_and_do_not_come_back() {
+fn leases_expire_and_do_not_return() {
     let (now, record) = (start(), lease(1, "web", 5, 60, b"x"));
     let mut registry = Registry::new();
     assert_eq!(registry.insert(record.clone(), 20 * SECOND, now), Merge::New);
@@ -106,7 +106,7 @@ fn sequences_are_remembered_over_a_restart() {
 /// Two nodes expire a lease at slightly different times, depending on its delay. In between, they differ, but must not
 /// exchange records for ever.
 #[test]
-fn two_that_end_a_lease_apart_exchange_nothing_but_summaries() {
+fn different_expiry_times_cause_no_record_transfer() {
     let (now, record) = (start(), lease(1, "web", 5, 60, b"x"));
     let (mut early, mut late) = (Registry::new(), Registry::new());
     let _ = early.insert(record.clone(), 2 * SECOND, now);
@@ -126,7 +126,7 @@ fn two_that_end_a_lease_apart_exchange_nothing_but_summaries() {
 }
 
 #[test]
-fn the_order_of_arrival_counts_for_leases_as_little_as_for_other_records() {
+fn leases_converge_in_any_order_of_arrival() {
     let now = start();
     let records: Vec<Record> = (1..=3)
         .flat_map(|owner| ["a", "b"].map(|name| (owner, name)))
@@ -158,7 +158,7 @@ fn the_order_of_arrival_counts_for_leases_as_little_as_for_other_records() {
 }
 
 #[test]
-fn a_member_that_publishes_a_million_costs_its_own_quota() {
+fn a_flooding_member_exhausts_only_its_own_quota() {
     let now = start();
     let mut registry = Registry::new();
     let theirs: Vec<Record> =

@@ -111,7 +111,7 @@ fn all_in(registry: &Registry, part: Shard) -> Vec<Record> {
 }
 
 #[test]
-fn a_node_holds_a_part_as_soon_as_all_is_too_much() {
+fn the_shard_splits_when_records_exceed_the_limit() {
     let records = claims(400);
     let mut registry = of_node(1, 100, &[]);
     for (n, record) in records.iter().enumerate() {
@@ -132,14 +132,14 @@ fn a_node_holds_a_part_as_soon_as_all_is_too_much() {
 }
 
 #[test]
-fn at_most_as_many_as_are_allowed_are_held_by_everybody() {
+fn records_up_to_the_limit_are_fully_replicated() {
     let registry = of_node(1, 100, &claims(100));
     assert_eq!((registry.part(), registry.len(), registry.overflows()), (Shard::WHOLE, 100, false));
     assert_eq!(Registry::new().shard_state.max, FULL_REPLICATION_MAX);
 }
 
 #[test]
-fn an_evicted_record_has_not_ended() {
+fn an_evicted_record_is_accepted_again_after_a_merge() {
     let records = claims(200);
     let mut registry = of_node(1, 150, &records);
     assert_eq!(registry.part().depth(), 1);
@@ -176,7 +176,7 @@ fn own_and_pinned_records_are_never_evicted() {
 }
 
 #[test]
-fn names_that_are_kept_are_bounded() {
+fn pinned_names_are_bounded() {
     let mut registry = Registry::of_node(node(1), 10);
     assert!((0..NAMES_KEPT_MAX).all(|n| registry.keep(&name(n))));
     assert!(registry.keep(&name(0)) && !registry.keep(&name(NAMES_KEPT_MAX)));
@@ -185,7 +185,7 @@ fn names_that_are_kept_are_bounded() {
 }
 
 #[test]
-fn nodes_compare_exactly_what_both_hold() {
+fn nodes_compare_only_the_overlap_of_their_shards() {
     let records = claims(500);
     let (first, second) = records.split_at(250);
     for depths in [(0, 0), (0, 2), (2, 0), (1, 1), (1, 3), (3, 1), (4, 4)] {
@@ -222,7 +222,7 @@ fn nodes_compare_exactly_what_both_hold() {
 }
 
 #[test]
-fn nobody_answers_or_asks_for_what_is_beyond_its_part() {
+fn a_node_neither_sends_nor_requests_records_outside_its_shard() {
     let records = claims(200);
     let (mut narrow, whole) = (of_node(1, 1000, &records[..100]), of_node(2, 1000, &records));
     let _ = narrow.split_to(2);
@@ -244,7 +244,7 @@ fn nobody_answers_or_asks_for_what_is_beyond_its_part() {
 }
 
 #[test]
-fn a_node_alone_with_too_much_keeps_whose_the_names_are() {
+fn an_overflowing_node_keeps_a_share_for_name_claims() {
     let mut registry = Registry::of_node(node(1), 20);
     for n in 0..10 {
         let _ = take(&mut registry, &claim(2, n, 1));
@@ -269,7 +269,7 @@ fn app_leases(count: usize) -> Vec<Record> {
 }
 
 #[test]
-fn application_records_are_divided_by_their_whole_names() {
+fn application_records_are_sharded_by_their_full_names() {
     let records = app_leases(200);
     let registry = of_node(1, 60, &records);
     assert!(registry.part().depth() >= 1 && registry.in_shard() <= 60);
@@ -281,7 +281,7 @@ fn application_records_are_divided_by_their_whole_names() {
 }
 
 #[test]
-fn a_node_alone_with_too_much_gives_up_application_records_first() {
+fn an_overflowing_node_evicts_application_records_first() {
     let mut registry = Registry::of_node(node(1), 20);
     app_leases(20).iter().for_each(|record| assert_eq!(take(&mut registry, record).0, Merge::New));
     for n in 0..10 {
@@ -293,7 +293,7 @@ fn a_node_alone_with_too_much_gives_up_application_records_first() {
 }
 
 #[test]
-fn the_part_grows_when_halves_are_left_to_too_few() {
+fn a_shard_grows_when_replicas_are_too_few() {
     let mut registry = of_node(1, 100, &claims(400));
     assert!(registry.part().depth() >= 2);
     registry.allow_depth(1);
@@ -302,7 +302,7 @@ fn the_part_grows_when_halves_are_left_to_too_few() {
 }
 
 #[test]
-fn there_is_room_when_the_other_half_may_well_fit_in() {
+fn a_shard_can_grow_if_its_sibling_is_likely_to_fit() {
     let mut registry = of_node(1, 100, &[]);
     let _ = registry.split_to(1);
     let in_shard: Vec<Record> =
@@ -317,7 +317,7 @@ fn there_is_room_when_the_other_half_may_well_fit_in() {
 }
 
 #[test]
-fn memory_of_the_part_of_others_is_no_memory() {
+fn sequences_of_other_shards_are_not_remembered() {
     let mut registry = of_node(1, 1000, &[]);
     let _ = registry.split_to(1);
     for n in 0..50 {

@@ -28,7 +28,7 @@ fn run(body: Body, what: &str, bytes: &[u8]) {
 }
 
 #[test]
-fn the_corpus_is_what_the_code_writes() {
+fn the_committed_corpus_matches_the_generated_one() {
     let writes = std::env::var_os("HOPMESH_WRITE_CORPUS").is_some();
     for (target, name, bytes) in corpus() {
         let path = fuzz().join("corpus").join(target).join(name);
@@ -42,7 +42,7 @@ fn the_corpus_is_what_the_code_writes() {
 }
 
 #[test]
-fn the_corpus_reaches_what_lies_behind_the_parsers() {
+fn corpus_entries_pass_the_parsers_unless_marked_as_refused() {
     for (target, name, bytes) in corpus() {
         assert_eq!(body(target)(&bytes), !name.starts_with("refused-"), "{target}/{name}");
     }
@@ -63,7 +63,7 @@ fn every_body_has_a_target_and_a_corpus() {
 }
 
 #[test]
-fn the_corpus_and_all_its_damaged_variants_keep_the_promises() {
+fn the_corpus_and_its_damaged_variants_keep_the_invariants() {
     for (target, body) in TARGETS {
         for name in names_in(&format!("corpus/{target}")) {
             let what = format!("{target}/{name}");
@@ -117,7 +117,7 @@ fn arbitrary_packet_batches_keep_the_invariants() {
 }
 
 #[test]
-fn datagrams_and_packets_of_every_length_keep_the_promises() {
+fn datagrams_and_packets_of_every_length_keep_the_invariants() {
     for first in [0x45, 0x60, 0xa1, 0xa2, 0xa3, 0xa4, 0xa5, 0xa6, 0xa7, 0xa8] {
         let mut bytes = vec![0; 65_507];
         SplitMix64::new(1).fill(&mut bytes);

@@ -54,7 +54,7 @@ fn names_have_a_namespace_and_are_printable() {
 }
 
 #[test]
-fn the_longest_records_read_back_and_fit() {
+fn the_longest_records_round_trip_and_fit() {
     for length in [0, 5, 16, NAME_LENGTH_MAX] {
         let name = format!("a/{}", "x".repeat(length.max(3) - 2));
         for (is_leased, ttl_s) in [(true, APP_LEASE_TTL_S_MAX), (false, 0)] {

@@ -49,7 +49,7 @@ fn judge(body: Body) -> Result<Content, RecordError> {
 }
 
 #[test]
-fn services_and_claims_read_back_and_fit() {
+fn services_and_claims_round_trip_and_fit() {
     let long = "x".repeat(63);
     let nodes: Vec<NodeId> = (0..SHARED_NODES_MAX).map(|n| NodeId([n as u8; 32])).collect();
     for content in [
@@ -87,7 +87,7 @@ fn an_empty_payload_withdraws() {
 }
 
 #[test]
-fn lives_are_bounded_and_other_kinds_have_none() {
+fn ttls_are_bounded_and_only_leases_have_one() {
     for (ttl_s, fits) in [(0, false), (4, false), (5, true), (3600, true), (3601, false), (u32::MAX, false)] {
         let record = service("web", None, 80).sign_lease(lease(ttl_s), &key()).unwrap();
         assert_eq!(record.content(&NETWORK).is_ok(), fits, "{ttl_s}");
@@ -106,7 +106,7 @@ fn lives_are_bounded_and_other_kinds_have_none() {
 }
 
 #[test]
-fn an_attestation_stands_until_it_is_replaced() {
+fn an_attestation_is_valid_until_it_is_replaced() {
     let whole = Lease { labels: BTreeMap::new(), ..lease(0) };
     let record = attestation().sign_lease(whole.clone(), &key()).unwrap();
     assert_eq!((record.ttl(), record.content(&NETWORK)), (None, Ok(attestation())));
@@ -118,7 +118,7 @@ fn an_attestation_stands_until_it_is_replaced() {
 }
 
 #[test]
-fn a_guest_stands_until_it_is_withdrawn() {
+fn a_guest_is_valid_until_it_is_withdrawn() {
     let (host, name, guest_key) = (owner(), "phone".parse().unwrap(), GuestKey([3; 32]));
     for ipv4 in [None, Some(Ipv4Addr::new(10, 7, 0, 9))] {
         let guest = Content::Guest { host, name: Name::clone(&name), key: guest_key, ipv4 };
