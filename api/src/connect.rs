@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     async fn failure(path: &Path) -> ConnectError {
-        connect(path).await.expect_err("nobody listens")
+        connect(path).await.expect_err("connecting must fail without a listener")
     }
 
     #[tokio::test]

@@ -80,6 +80,6 @@ fn the_committed_code_matches_the_proto_files() {
     }
     assert!(
         fs::read_to_string(path).unwrap() == generated,
-        "api/{GENERATED} is not what the files in api/proto say: run `{UPDATE}=1 cargo test -p hopmesh-api`"
+        "api/{GENERATED} must match api/proto: run `{UPDATE}=1 cargo test -p hopmesh-api`"
     );
 }

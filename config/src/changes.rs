@@ -78,7 +78,11 @@ mod tests {
 
     #[test]
     fn changes_are_reported_in_file_order() {
-        assert_eq!(between("", "[log]\nlevel = 'info'\n"), [], "a default that is written is none");
+        assert_eq!(
+            between("", "[log]\nlevel = 'info'\n"),
+            [],
+            "spelling out a default must not count as a change"
+        );
         let after = "[dns]\nhost = 'off'\n[listen]\nport = 7\n[interface]\nmtu = 1400\n";
         assert_eq!(between("", after), [("listen", "port"), ("interface", "mtu"), ("dns", "host")]);
         let [web, api] = ["web", "api"].map(|name| format!("[[service]]\nname = '{name}'\nport = 80\n"));

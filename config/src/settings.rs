@@ -354,6 +354,6 @@ mod tests {
         let known: BTreeSet<_> =
             crate::KEYS.iter().map(|key| (key.table.to_owned(), key.name.to_owned())).collect();
         assert_eq!(fields, known);
-        assert_eq!(known.len(), crate::KEYS.len(), "a key is listed twice");
+        assert_eq!(known.len(), crate::KEYS.len(), "each key must be listed once");
     }
 }

@@ -18,7 +18,7 @@ pub const MTU_MIN: u16 = 1280;
 /// Maximum MTU, in bytes: the payload of a UDP datagram over IPv4 (65507) less our header and tag (32).
 pub const MTU_MAX: u16 = 65475;
 /// Maximum number of worker threads: each has a queue, sockets and buffers.
-pub const WORKERS_MAX: NonZeroUsize = NonZeroUsize::new(16).expect("it is not zero");
+pub const WORKERS_MAX: NonZeroUsize = NonZeroUsize::new(16).expect("16 is not zero");
 /// Minimum prefix length of the IPv4 range: no network needs more than a /8.
 pub const PREFIX_LENGTH_MIN: u8 = 8;
 /// Maximum prefix length of the IPv4 range: the smallest with addresses for two machines.

@@ -55,7 +55,7 @@ fn only_keys_without_a_fixed_default_are_commented_out() {
     let of_services = KEYS.iter().filter(|key| key.table == "service").map(|key| key.name);
     assert!(
         off[expected.len()..].iter().eq(&of_services.collect::<Vec<_>>()),
-        "a service is there when it is declared: {off:?}"
+        "all service keys must be commented out: {off:?}"
     );
 }
 

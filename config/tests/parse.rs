@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 use config::{DnsHost, LogLevel, Protocol, parse};
 
 fn refusal(text: &str) -> String {
-    parse(text).expect_err("this configuration is wrong").to_string()
+    parse(text).expect_err("this configuration must be rejected").to_string()
 }
 
 #[test]

@@ -96,7 +96,7 @@ mod tests {
         assert_eq!(targets[0], candidate(3));
         assert_eq!(targets.len(), DIALLED_MAX);
         for (i, target) in targets.iter().enumerate() {
-            assert!(!targets[..i].contains(target), "{target} twice");
+            assert!(!targets[..i].contains(target), "{target} must appear once");
         }
     }
 

@@ -163,7 +163,7 @@ mod tests {
         let line: Vec<_> = (1..=7).map(|n| (n, vec![(n + 1, 10)])).collect();
         let line: Vec<_> = line.iter().map(|(n, links)| (*n, &links[..])).collect();
         let topology = topology(&line);
-        assert_eq!(hops(&topology, &[(1, 10)], 1), None, "we reach it by ourselves");
+        assert_eq!(hops(&topology, &[(1, 10)], 1), None, "a direct peer must not get a relayed route");
         assert_eq!(hops(&topology, &[(1, 10)], 2), Some(vec![1]));
         assert_eq!(hops(&topology, &[(1, 10)], 5), Some(vec![1, 2, 3, 4]));
         assert_eq!(hops(&topology, &[(1, 10)], 6), None);
@@ -177,7 +177,11 @@ mod tests {
         topology.handle_failure(&[node(2)], now());
         assert_eq!(hops(&topology, &own, 9), Some(vec![1]));
         topology.handle_failure(&[node(1)], now());
-        assert_eq!(hops(&topology, &own, 9), Some(vec![2]), "when both failed the quicker one again");
+        assert_eq!(
+            hops(&topology, &own, 9),
+            Some(vec![2]),
+            "the faster route must be retried after both have failed"
+        );
         topology.handle_state(node(2), None);
         assert_eq!(hops(&topology, &own, 9), Some(vec![1]));
     }

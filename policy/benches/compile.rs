@@ -21,16 +21,16 @@ fn parse(bencher: divan::Bencher<'_, '_>, rules: usize) {
 #[divan::bench(args = [1, 100, 1000])]
 fn compile(bencher: divan::Bencher<'_, '_>, rules: usize) {
     let machine = |n: u8| Machine {
-        name: format!("m{n}").parse().expect("a label"),
+        name: format!("m{n}").parse().expect("the name is a valid label"),
         host: None,
         node: wire::NodeId([n; 32]),
         former_name: None,
-        tags: vec![format!("t{}", n % 20).parse().expect("a label")],
+        tags: vec![format!("t{}", n % 20).parse().expect("the name is a valid label")],
         addresses: vec![[10, 7, 0, n].into()],
         is_exit: false,
         is_admin: false,
     };
     let inventory = Inventory { machines: (0..200).map(machine).collect(), ..Inventory::default() };
-    let document = Arc::new(Document::parse(&document(rules)).expect("it is valid"));
+    let document = Arc::new(Document::parse(&document(rules)).expect("the generated document is valid"));
     bencher.bench(|| Table::compile(document.clone(), inventory.clone(), &[]));
 }

@@ -30,12 +30,14 @@ fn key(owner: usize) -> SigningKey {
 }
 
 fn name(text: &str) -> Name {
-    text.parse().expect("a label")
+    text.parse().expect("the name is a valid label")
 }
 
 fn sign(content: &Content, sequence: u64, key: &SigningKey) -> Record {
     let labels = [("tier".to_owned(), "a".to_owned())].into();
-    content.sign_lease(Lease { sequence, not_before_s: 1, ttl_s: 60, labels }, key).expect("short enough")
+    content
+        .sign_lease(Lease { sequence, not_before_s: 1, ttl_s: 60, labels }, key)
+        .expect("the content fits in a record")
 }
 
 /// Instances of owners that use their quota, and claims to their names, with what they say.
@@ -72,7 +74,7 @@ fn renew(bencher: Bencher, size: usize) {
     let renewals = leases(1000, 2);
     let mut next = renewals.iter().cycle();
     bencher.counter(ItemsCount::new(1usize)).bench_local(|| {
-        let (record, _) = next.next().expect("a cycle has no end");
+        let (record, _) = next.next().expect("a cycle never ends");
         registry.insert(divan::black_box(record.clone()), Duration::ZERO, now)
     });
 }
@@ -117,7 +119,7 @@ fn claims(owner: usize) -> Claims {
         node: NodeId(key(owner).verifying_key().to_bytes()),
         noise_key: NoisePublicKey([1; 32]),
         name: name(&format!("m{owner}")),
-        ipv4: format!("10.7.{}.{}/16", owner / 250, owner % 250 + 1).parse().expect("an address"),
+        ipv4: format!("10.7.{}.{}/16", owner / 250, owner % 250 + 1).parse().expect("the address is valid"),
         kept_ipv6: None,
         former_name: None,
         prefixes: vec![],

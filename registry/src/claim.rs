@@ -138,23 +138,23 @@ mod tests {
         assert_eq!(
             of(&[by(old, 8, 1), by(young, 7, 7)]),
             Some((1, OwnershipBasis::Attested)),
-            "the older admin's"
+            "the older admin's attestation must win"
         );
         assert_eq!(
             of(&[by(old, 7, 1), by(young, 7, 7)]),
             Some((9, OwnershipBasis::Attested)),
-            "then the lower id's"
+            "the admin with the lower id must win a tie"
         );
         assert_eq!(
             of(&[by(old, 7, 7), by(young, 7, 7)]),
             Some((9, OwnershipBasis::Attested)),
-            "one admin said both"
+            "the older claim must win if one admin attested both"
         );
         assert_eq!(of(&[by(old, 1, 1), named]), Some((5, OwnershipBasis::Delegated)));
         assert_eq!(
             of(&[by(name_claim(6, 9, true), 1, 1), named]),
             Some((5, OwnershipBasis::Delegated)),
-            "delegated is delegated"
+            "an attestation must not rank one delegated claim above another"
         );
         assert_eq!(of(&[old, young]), Some((9, OwnershipBasis::Claimed)));
     }

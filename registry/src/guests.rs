@@ -157,16 +157,19 @@ mod tests {
         let (old, young) = (claims(2, 10, &["10.7.9.0/28", "192.168.1.0/24"]), claims(1, 20, &[]));
         assert!(guests.handle_record(&guest(1, "phone", "10.7.9.3")));
         assert!(guests.handle_record(&guest(2, "phone", "10.7.9.3")));
-        assert!(!guests.handle_record(&guest(2, "phone", "10.7.9.3")), "said before");
+        assert!(
+            !guests.handle_record(&guest(2, "phone", "10.7.9.3")),
+            "a repeated record must change nothing"
+        );
         assert!(guests.handle_record(&guest(2, "tablet", "192.168.1.3")));
         assert!(guests.handle_record(&guest(3, "stranger", "10.7.9.4")));
         let all = guests.by_name(|node| [&old, &young].into_iter().find(|claims| claims.node == *node));
         let phones: Vec<_> = all[&"phone".parse().unwrap()].iter().map(|g| (g.host.0[0], g.v4)).collect();
         assert_eq!(phones, [(2, Some(Ipv4Addr::new(10, 7, 9, 3))), (1, None)]);
         let tablet = &all[&"tablet".parse().unwrap()][0];
-        assert_eq!(tablet.v4, None, "a routed subnet is no place for guests");
+        assert_eq!(tablet.v4, None, "a guest must not get an address in a routed subnet");
         assert_ne!(tablet.v6, guests.by_name(|_| Some(&young))[&"phone".parse().unwrap()][0].v6);
-        assert_eq!(all.len(), 2, "a guest of no member is none");
+        assert_eq!(all.len(), 2, "a guest of a non-member must be ignored");
     }
 
     #[test]

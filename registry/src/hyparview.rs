@@ -236,7 +236,7 @@ impl HyParView {
     /// Our uptime in the unit of [`wire::view::Sampled::age`].
     fn age(&self, now: Instant) -> u8 {
         let minutes = now.saturating_duration_since(self.started).as_secs() / 60;
-        u8::try_from(u64::BITS - minutes.leading_zeros()).expect("at most 64")
+        u8::try_from(u64::BITS - minutes.leading_zeros()).expect("a u64 has at most 64 bits")
     }
 
     fn send(&mut self, to: NodeId, message: ViewMessage) {

@@ -66,13 +66,13 @@ mod tests {
         let (mut rate_limiter, now) = (RateLimiter::default(), start());
         let mut taken = |owner, now| (0..10_000).filter(|_| rate_limiter.take(node(owner), now)).count();
         assert_eq!(taken(1, now), GOSSIP_BURST as usize);
-        assert_eq!(taken(2, now), GOSSIP_BURST as usize, "of others that takes nothing");
+        assert_eq!(taken(2, now), GOSSIP_BURST as usize, "another owner must have its own budget");
         assert_eq!(taken(1, now + Duration::from_secs(1)), 20);
         assert_eq!(taken(1, now + Duration::from_secs(3)), 40);
         assert_eq!(
             taken(1, now + Duration::from_secs(3600)),
             GOSSIP_BURST as usize,
-            "and not more for waiting"
+            "waiting must not raise the budget above the burst"
         );
     }
 

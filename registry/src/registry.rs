@@ -223,7 +223,7 @@ impl Registry {
     }
 
     fn remove(&mut self, hash: u64) {
-        let place = self.entries.remove(&hash).expect("callers have just seen it there");
+        let place = self.entries.remove(&hash).expect("the caller has just found the entry");
         if let Some(record) = place.record() {
             self.toggle(hash, record);
             self.records -= 1;
@@ -233,12 +233,12 @@ impl Registry {
         }
         let key = place.key();
         let owner = (key.kind, key.owner);
-        let names = self.owners.get_mut(&owner).expect("what has a place has an owner");
+        let names = self.owners.get_mut(&owner).expect("every entry has an owner");
         names.remove(&key.name);
         if names.is_empty() {
             self.owners.remove(&owner);
         }
-        *self.totals.get_mut(&key.kind).expect("was counted when it was added") -= 1;
+        *self.totals.get_mut(&key.kind).expect("the entry was counted when it was added") -= 1;
         self.shard_state.discount(key.kind, hash);
     }
 

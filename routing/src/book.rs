@@ -140,11 +140,11 @@ mod tests {
         let mut book = AddressBook::new();
         assert!(book.claim('b', 7, &prefixes(&["10.0.0.5/32", "fd00::b/128"])));
         assert!(book.claim('a', 9, &prefixes(&["10.0.0.5/32", "fd00::a/128"])));
-        assert_eq!(book.owner(net("10.0.0.5/32")), Some('b'), "the lower serial");
+        assert_eq!(book.owner(net("10.0.0.5/32")), Some('b'), "the lower serial must win");
         let conflict = Conflict { prefix: net("10.0.0.5/32"), owner: 'b', loser: 'a' };
         assert_eq!(book.conflicts().collect::<Vec<_>>(), [conflict]);
         assert!(book.claim('0', 7, &prefixes(&["10.0.0.5/32"])));
-        assert_eq!(book.owner(net("10.0.0.5/32")), Some('0'), "equal serials: the lower node");
+        assert_eq!(book.owner(net("10.0.0.5/32")), Some('0'), "the lower node must win a tie");
         assert_eq!(book.conflicts().map(|conflict| conflict.loser).collect::<String>(), "ba");
         let all: Vec<_> = book.iter().collect();
         assert_eq!(all, [(net("10.0.0.5/32"), '0'), (net("fd00::a/128"), 'a'), (net("fd00::b/128"), 'b')]);
@@ -155,7 +155,10 @@ mod tests {
         let mut book = AddressBook::new();
         assert!(book.claim('a', 2, &prefixes(&["10.0.0.1/32", "10.0.0.2/32"])));
         assert!(!book.claim('a', 1, &prefixes(&["10.0.0.9/32"])));
-        assert!(!book.claim('a', 2, &prefixes(&["10.0.0.2/32", "10.0.0.1/32"])), "the same again");
+        assert!(
+            !book.claim('a', 2, &prefixes(&["10.0.0.2/32", "10.0.0.1/32"])),
+            "a repeated claim must change nothing"
+        );
         assert!(book.claim('a', 3, &prefixes(&["10.0.0.2/32"])));
         assert_eq!(book.iter().collect::<Vec<_>>(), [(net("10.0.0.2/32"), 'a')]);
     }

@@ -176,8 +176,14 @@ mod tests {
         let table = table(&[("10.1.0.0/16", 1), ("10.1.2.3/32", 2)]);
         assert!(table.lookup("10.1.9.9".parse().unwrap()) == Some(1));
         assert!(table.lookup("10.1.2.3".parse().unwrap()) == Some(2));
-        assert!(table.lookup("10.1.2.3".parse().unwrap()) != Some(1), "inside its prefix, but another's");
-        assert!(table.lookup("10.2.0.1".parse().unwrap()) != Some(1), "nobody's");
+        assert!(
+            table.lookup("10.1.2.3".parse().unwrap()) != Some(1),
+            "the longer prefix of another peer must win"
+        );
+        assert!(
+            table.lookup("10.2.0.1".parse().unwrap()) != Some(1),
+            "an address outside all prefixes must not match"
+        );
     }
 
     #[test]
@@ -191,7 +197,10 @@ mod tests {
                 assert_eq!(table.insert(prefix, to), naive.insert(prefix.trunc(), to));
             }
             assert_eq!(table.len(), naive.len());
-            assert!(table.iter().eq(naive.iter().map(|(prefix, to)| (*prefix, *to))), "in order");
+            assert!(
+                table.iter().eq(naive.iter().map(|(prefix, to)| (*prefix, *to))),
+                "iteration must be in prefix order"
+            );
             for _ in 0..200 {
                 let address = random_prefix(&mut random).addr();
                 let best = naive.iter().filter(|(prefix, _)| prefix.contains(&address));

@@ -238,7 +238,7 @@ fn crossings_of_the_line(graph: &Graph) -> Vec<String> {
 
 fn dependencies_of_the_task_runner(graph: &Graph) -> Vec<String> {
     let (_, package) =
-        graph.members().find(|(_, package)| package.name == "xtask").expect("a crate of the table");
+        graph.members().find(|(_, package)| package.name == "xtask").expect("the crate is in the table");
     let named = package.dependencies.union(&package.dev_dependencies);
     named.map(|to| format!("xtask needs nothing but cargo, not {}", graph.name(to))).collect()
 }
@@ -292,8 +292,13 @@ fn an_indirect_system_dependency_is_noticed() {
     }
     let wrong = crossings_of_the_line(&graph.clone().with_arrow("hopmesh-sim", "getrandom"));
     assert_eq!(wrong, ["hopmesh-sim names getrandom: randomness comes in as a seed"]);
-    let tokio =
-        graph.0.iter().find(|(_, package)| package.name == "tokio").expect("hopmesh has it").0.clone();
+    let tokio = graph
+        .0
+        .iter()
+        .find(|(_, package)| package.name == "tokio")
+        .expect("hopmesh depends on tokio")
+        .0
+        .clone();
     let tests = graph.clone().altered("hopmesh-nat", |package| package.dev_dependencies.extend([tokio]));
     assert_eq!(crossings_of_the_line(&tests), ["hopmesh-nat tests with tokio"]);
     assert!(!dependencies_of_the_task_runner(&graph.with_arrow("xtask", "libc")).is_empty());

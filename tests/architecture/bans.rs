@@ -129,7 +129,8 @@ pub(crate) fn is_test(path: &Path) -> bool {
 fn pure_sources() -> Vec<PathBuf> {
     let folders = CRATES.iter().filter(|known| known.side == Side::Below);
     let sources = folders.flat_map(|known| sources_below(&root().join(known.folder)));
-    let sources = sources.map(|path| path.strip_prefix(root()).expect("a part of the checkout").to_owned());
+    let sources =
+        sources.map(|path| path.strip_prefix(root()).expect("the path is in the checkout").to_owned());
     sources.filter(|path| !is_test(path)).collect()
 }
 

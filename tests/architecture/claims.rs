@@ -23,7 +23,7 @@ fn wrong_claims(page: &str, code: &str) -> Vec<String> {
 fn each_claim_names_tests_that_exist() {
     let code: String = sources_below(root()).iter().map(|path| text(path)).collect();
     let page = text(&root().join("SECURITY.md"));
-    assert!(page.matches("\n| ").count() > 20, "the page has its claims");
+    assert!(page.matches("\n| ").count() > 20, "SECURITY.md must contain its tables of claims");
     assert_none(&wrong_claims(&page, &code));
 }
 

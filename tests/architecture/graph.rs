@@ -37,7 +37,7 @@ impl Graph {
 
     fn read(metadata: &Value) -> Self {
         let text = |value: &Value| value.as_str().map(str::to_owned);
-        let list = |value: &Value| value.as_array().cloned().expect("a list of cargo metadata");
+        let list = |value: &Value| value.as_array().cloned().expect("this field of cargo metadata is a list");
         let members: BTreeSet<_> = list(&metadata["workspace_members"]).iter().filter_map(text).collect();
         let mut graph = Self::default();
         for package in list(&metadata["packages"]) {
@@ -91,14 +91,14 @@ impl Graph {
     pub(crate) fn with_arrow(mut self, from: &str, to: &str) -> Self {
         let to = self.id(to);
         let from = self.id(from);
-        self.0.get_mut(&from).expect("just found").dependencies.insert(to);
+        self.0.get_mut(&from).expect("the id comes from this graph").dependencies.insert(to);
         self
     }
 
     /// Changes a package, for tests that break a rule.
     pub(crate) fn altered(mut self, name: &str, alter: impl FnOnce(&mut Package)) -> Self {
         let id = self.id(name);
-        alter(self.0.get_mut(&id).expect("just found"));
+        alter(self.0.get_mut(&id).expect("the id comes from this graph"));
         self
     }
 

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 /// The root folder of the repository.
 fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this package is tests/architecture")
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this package is in tests/architecture")
 }
 
 /// Parses a TOML file of the repository.
@@ -45,7 +45,7 @@ fn files_below(folder: &Path) -> Vec<PathBuf> {
     let mut folders = vec![folder.to_owned()];
     while let Some(folder) = folders.pop() {
         let entries = std::fs::read_dir(&folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
-        for path in entries.map(|entry| entry.expect("a folder that could be opened").path()) {
+        for path in entries.map(|entry| entry.expect("the folder is readable").path()) {
             if path.ends_with("target") || path.ends_with(".git") {
                 continue;
             }

@@ -115,7 +115,7 @@ impl<'b, C> minicbor::Decode<'b, C> for Candidate {
                     .try_into()
                     .map_err(|_| minicbor::decode::Error::message("wrong length of address"))?;
                 let (ip, port) = bytes.split_at(16);
-                let ip: [u8; 16] = ip.try_into().expect("split at 16");
+                let ip: [u8; 16] = ip.try_into().expect("the slice has 16 bytes");
                 SocketAddr::new(Ipv6Addr::from(ip).into(), u16::from_be_bytes([port[0], port[1]]))
             }
         };

@@ -103,7 +103,7 @@ impl SealKey {
         let tag = self
             .cipher()
             .seal_in_place_separate_tag(unique, aead::Aad::empty(), &mut bytes[NONCE_LENGTH..])
-            .expect("texts are shorter than what ChaCha20-Poly1305 seals");
+            .expect("the plaintext is within the limit of ChaCha20-Poly1305");
         bytes.extend(tag.as_ref());
         bytes
     }
@@ -241,7 +241,7 @@ impl AddressRecord {
         let mut text = (self.bytes.len() as u16).to_le_bytes().to_vec();
         text.extend(&self.bytes);
         let room = length - NONCE_LENGTH - TAG_LENGTH;
-        assert!(text.len() <= room, "an address record's candidates are bounded, and with them its length");
+        assert!(text.len() <= room, "an address record has few candidates, so it must fit");
         text.resize(room, 0);
         key.seal(nonce, &text)
     }

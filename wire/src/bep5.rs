@@ -87,7 +87,7 @@ mod tests {
         let ping = write_ping(*b"aaaa", ID);
         let golden = b"d1:ad2:id20:abcdefghij0123456789e1:q4:ping2:roi1e1:t4:aaaa1:y1:qe";
         assert_eq!(ping, golden);
-        assert_eq!(PingAnswer::parse(&ping), None, "a question is no answer");
+        assert_eq!(PingAnswer::parse(&ping), None, "a query must not parse as an answer");
     }
 
     #[test]
@@ -136,9 +136,9 @@ mod tests {
     fn incomplete_foreign_and_damaged_answers_are_refused() {
         let good = answer(b"6:\xc0\x00\x02\x01\xa3\x5c");
         for length in 0..good.len() {
-            assert_eq!(PingAnswer::parse(&good[..length]), None, "cut to {length}");
+            assert_eq!(PingAnswer::parse(&good[..length]), None, "truncated to {length}");
         }
-        assert_eq!(PingAnswer::parse(&[&good[..], b"e"].concat()), None, "something stands behind it");
+        assert_eq!(PingAnswer::parse(&[&good[..], b"e"].concat()), None, "trailing bytes must be rejected");
         for text in [
             "d1:rd2:id20:abcdefghij0123456789e1:t4:aaaa1:y1:re",
             "d2:ip6:AAAAAA1:rde1:t4:aaaa1:y1:re",

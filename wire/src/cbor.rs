@@ -93,13 +93,17 @@ mod tests {
         assert_eq!(
             decode::<Vec<u64>>(&[&bytes[..], &[0]].concat()),
             Err(CborError::NotCanonical),
-            "trailing byte"
+            "a trailing byte must be rejected"
         );
-        assert_eq!(decode::<Vec<u64>>(&[0x81, 0x18, 0x01]), Err(CborError::NotCanonical), "long form of 1");
+        assert_eq!(
+            decode::<Vec<u64>>(&[0x81, 0x18, 0x01]),
+            Err(CborError::NotCanonical),
+            "the long form of 1 must be rejected"
+        );
         assert_eq!(
             decode::<Vec<u64>>(&[0x9f, 0x01, 0xff]),
             Err(CborError::NotCanonical),
-            "indefinite length"
+            "an indefinite length must be rejected"
         );
         assert_eq!(decode::<Vec<u64>>(&bytes[..2]), Err(CborError::Malformed));
     }

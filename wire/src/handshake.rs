@@ -250,11 +250,11 @@ mod tests {
         let whole = initiation().encode();
         for bytes in [whole.clone(), longer(&whole, 0)] {
             for length in 0..bytes.len() {
-                assert!(InitiationPayload::decode(&bytes[..length]).is_err(), "cut at {length}");
+                assert!(InitiationPayload::decode(&bytes[..length]).is_err(), "truncated to {length}");
             }
             assert!(
                 InitiationPayload::decode(&[&bytes[..], &[0]].concat()).is_err(),
-                "more behind the array"
+                "trailing bytes must be rejected"
             );
         }
         // An array with one field less, one whose length takes two bytes, and one of indefinite length.
@@ -264,16 +264,19 @@ mod tests {
         }
         let mut long_form = whole.clone();
         long_form.splice(whole.len() - 1.., [0x18, 2]);
-        assert!(InitiationPayload::decode(&long_form).is_err(), "a known field in another encoding");
+        assert!(
+            InitiationPayload::decode(&long_form).is_err(),
+            "a non-canonical encoding of a known field must be rejected"
+        );
         for payload in responses() {
             for bytes in [payload.encode(), longer(&payload.encode(), 2)] {
                 for length in 0..bytes.len() {
-                    assert!(ResponsePayload::decode(&bytes[..length]).is_err(), "cut at {length}");
+                    assert!(ResponsePayload::decode(&bytes[..length]).is_err(), "truncated to {length}");
                 }
                 let beside = [&[0x83], &bytes[1..], &[0]].concat();
                 assert!(
                     ResponsePayload::decode(&beside).is_err(),
-                    "a choice has a number and fields, no more"
+                    "an enum with more than a tag and fields must be rejected"
                 );
             }
         }

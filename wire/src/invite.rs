@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn an_invite_is_one_word_that_parses_in_either_case() {
         let line = invite().to_string();
-        assert!(line.chars().all(|c| c.is_ascii_alphanumeric()), "a double click selects all of {line}");
+        assert!(line.chars().all(|c| c.is_ascii_alphanumeric()), "a double click must select all of {line}");
         assert_eq!(line.parse(), Ok(invite()));
         assert_eq!(format!("  {}\n", line.to_uppercase()).parse(), Ok(invite()));
     }

@@ -111,7 +111,7 @@ impl std::fmt::Debug for Slot {
 #[must_use]
 pub fn rendezvous(secret: &NetworkSecret, day: u64) -> [u8; 20] {
     let derived = derive(secret.bytes(), &[b"hopmesh rendezvous ", &day.to_le_bytes()[..]].concat());
-    *derived.first_chunk().expect("32 bytes hold 20")
+    *derived.first_chunk().expect("32 bytes contain the first 20")
 }
 
 #[cfg(test)]
@@ -147,7 +147,7 @@ mod tests {
         assert_eq!(
             Slot::of_address_record(&secret(3), 5, &a).seed(),
             slots[0].seed(),
-            "both sides derive the same"
+            "both sides must derive the same slot"
         );
         assert_eq!(format!("{:?}", slots[0]), "Slot");
     }

@@ -147,7 +147,11 @@ mod tests {
             assert_eq!(ours.common(theirs), common.map(Revision), "{ours} and {theirs}");
             assert_eq!(theirs.common(ours), ours.common(theirs));
             let outdated = ours.is_outdated_by(theirs) || theirs.is_outdated_by(ours);
-            assert_eq!(outdated, common.is_none(), "one of them is to be upgraded, or none");
+            assert_eq!(
+                outdated,
+                common.is_none(),
+                "one side must be outdated exactly if there is no common revision"
+            );
         }
         assert!(range(1, 2).is_outdated_by(range(3, 5)) && !range(3, 5).is_outdated_by(range(1, 2)));
     }

@@ -173,8 +173,8 @@ mod tests {
     fn rejects_truncated_and_inconsistent_headers() {
         assert_eq!(parsed(&udp(b"x")).1.map(|t| (t.start, t.headers)), Some((20, 28)));
         assert_eq!(parsed(&tcp(&[0; 12], 8)).1.map(|t| (t.start, t.headers)), Some((20, 52)));
-        assert_eq!(parsed(&tcp(b"", 6)).1, None, "longer than the packet");
-        assert_eq!(parsed(&tcp(b"", 4)).1, None, "shorter than any");
+        assert_eq!(parsed(&tcp(b"", 6)).1, None, "a header longer than the packet must be rejected");
+        assert_eq!(parsed(&tcp(b"", 4)).1, None, "a header below the minimum length must be rejected");
         let mut lies = udp(b"x");
         lies[25] += 1;
         assert_eq!(parsed(&lies).1, None);

@@ -88,13 +88,13 @@ fn mac_keys() -> MacKeys {
 
 /// The rows of the table under a heading: name to the other cells, without the back-ticks.
 fn table(heading: &str) -> BTreeMap<&'static str, Vec<&'static str>> {
-    let section = DOCUMENT.split_once(&format!("# {heading}\n")).expect("the heading is there").1;
+    let section = DOCUMENT.split_once(&format!("# {heading}\n")).expect("PROTOCOL.md has this heading").1;
     let lines = section.lines().skip_while(|line| !line.starts_with('|'));
     let mut rows = BTreeMap::new();
     for line in lines.take_while(|line| line.starts_with('|')).skip(2) {
         let mut cells = line.trim_matches('|').split('|').map(cell);
         let name = cells.next().unwrap();
-        assert!(rows.insert(name, cells.collect()).is_none(), "{heading}: {name} stands there twice");
+        assert!(rows.insert(name, cells.collect()).is_none(), "{heading}: {name} must appear once");
     }
     rows
 }
@@ -243,7 +243,7 @@ fn documented_labels_match_the_code() {
     let record = member_record();
 
     let table = table("Labels");
-    assert_eq!(table.len(), 36, "each is put to its use below");
+    assert_eq!(table.len(), 36, "this test must check every documented label");
     let label = |name: &str| table[name][1];
     assert_eq!(derived(&SECRET, label("session psk")), network_secret.psk());
     let both = [network_secret.psk(), [6; 32]].concat();
@@ -329,7 +329,10 @@ fn address_record_labels(label: &dyn Fn(&str) -> &'static str) {
     let derived = |name| secret::derive(&SECRET, label(name).as_bytes());
     let text = open(&derived("beacon key"), &address_record.seal(&SealKey::lan(&secret), [7; 12]));
     let length = usize::from(u16::from_le_bytes([text[0], text[1]]));
-    assert!(text[2 + length..].iter().all(|byte| *byte == 0), "only zeros behind an address record");
+    assert!(
+        text[2 + length..].iter().all(|byte| *byte == 0),
+        "the padding after an address record must be zero"
+    );
     let parts: Vec<ByteVec> = cbor::decode(&text[2..2 + length]).unwrap();
     let signed = [label("address record signature").as_bytes(), &network().0, &parts[0]].concat();
     assert_eq!(credential::verify_signature(&address_record.body().node.0, &signed, &parts[1]), Ok(()));
@@ -716,5 +719,5 @@ fn documented_examples_match_the_code() {
     let wrong = code.iter().filter(is_wrong).map(|(name, value)| format!("| {name} | `{value}` |\n"));
     let wrong: String = wrong.collect();
     assert!(wrong.is_empty(), "these rows must be\n{wrong}");
-    assert_eq!(document.len(), code.len(), "a row of nothing");
+    assert_eq!(document.len(), code.len(), "the document must have no extra rows");
 }

@@ -54,7 +54,7 @@ fn not_run(why: &str) {
 }
 
 fn dpkg_deb(arguments: &[&str], package: &Path) -> String {
-    let done = Command::new("dpkg-deb").args(arguments).arg(package).output().expect("it ran before");
+    let done = Command::new("dpkg-deb").args(arguments).arg(package).output().expect("dpkg-deb is installed");
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     String::from_utf8_lossy(&done.stdout).into_owned()
 }
@@ -89,23 +89,29 @@ fn the_package_contains_all_required_files() {
     }
     let contents: String = packages().iter().map(|package| dpkg_deb(&["--contents"], package)).collect();
     assert!(contents.lines().all(|line| line.contains(" root/root ")), "{contents}");
-    assert!(!contents.contains("/etc/"), "nothing is configured:\n{contents}");
-    let docs = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs")).expect("they are there");
-    for name in docs.map(|entry| entry.expect("a folder").file_name().into_string().expect("plain text")) {
-        assert!(contents.contains(&format!("/docs/{name}")), "README points to {name}");
+    assert!(!contents.contains("/etc/"), "the package must not install configuration:\n{contents}");
+    let docs =
+        fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs")).expect("the folder docs exists");
+    for name in docs.map(|entry| {
+        entry.expect("the folder is readable").file_name().into_string().expect("file names are UTF-8")
+    }) {
+        assert!(contents.contains(&format!("/docs/{name}")), "the package must contain {name}");
     }
     for link in include_str!("../../docs/README.md").split("](").skip(1) {
-        let (link, _) = link.split_once(')').expect("the link ends");
+        let (link, _) = link.split_once(')').expect("the link has a closing parenthesis");
         let page = link.strip_prefix("../").map_or_else(|| format!("docs/{link}"), str::to_owned);
         assert!(
             contents.contains(&format!(" ./usr/share/doc/hopmesh/{page}\n")),
-            "the index links to {page}"
+            "the package must contain {page}, which the index links to"
         );
     }
 
     let control = dpkg_deb(&["--field"], &package);
     assert!(control.contains("Package: hopmesh\n"), "{control}");
-    assert!(!control.contains('@') || control.matches('@').count() == 1, "but the maintainer's: {control}");
+    assert!(
+        !control.contains('@') || control.matches('@').count() == 1,
+        "only the maintainer's address may contain an @: {control}"
+    );
 }
 
 #[test]
@@ -114,7 +120,7 @@ fn the_scripts_start_nothing() {
         |package: &PathBuf| package.with_file_name(dpkg_deb(&["--show", "--showformat=${Package}"], package));
     let scripts = |tree: PathBuf| ["postinst", "prerm", "postrm"].map(|name| tree.join("DEBIAN").join(name));
     for script in packages().iter().map(tree).flat_map(scripts) {
-        let text = fs::read_to_string(&script).expect("a script of the package");
+        let text = fs::read_to_string(&script).expect("the package contains the script");
         // A removal needs this socket for a moment, to stop the containers.
         let text = text.replace("systemctl start hopmesh-work-podman.socket", "");
         for word in ["enable", "start ", "hopmesh up", "hopmesh join"] {
@@ -158,7 +164,10 @@ fn the_units_have_a_low_exposure_score() {
     let words = ["security", "--offline=true", "--no-pager", "--threshold=20"];
     let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let entries = |folder: PathBuf| {
-        folder.read_dir().expect("it is there").map(|entry| entry.expect("readable").path())
+        folder
+            .read_dir()
+            .expect("the folder exists")
+            .map(|entry| entry.expect("the folder is readable").path())
     };
     let owners = entries(checkout.join("addons")).filter(|path| path.is_dir()).chain([checkout]);
     let files = owners.flat_map(|owner| entries(owner.join("systemd")));
@@ -216,10 +225,14 @@ fn every_manual_page_renders_without_a_warning() {
     let read = |section| fs::read_dir(manual.join(section)).expect("the package has manual pages");
     let pages = read("man1").chain(read("man8"));
     let arguments = ["--warnings=w", "--local-file", "--troff-device=utf8", "--ditroff"];
-    for page in pages.map(|entry| entry.expect("readable").path()) {
+    for page in pages.map(|entry| entry.expect("the folder is readable").path()) {
         let Some((succeeded, said)) = where_it_is("man", &arguments, &page) else { return };
         let warned = said.lines().find(|line| line.contains("warning") || line.contains("error"));
         assert!(succeeded && warned.is_none(), "{}: {warned:?}", page.display());
-        assert!(said.contains("NAME") || said.contains("tNAME"), "{}: nothing was set", page.display());
+        assert!(
+            said.contains("NAME") || said.contains("tNAME"),
+            "{} must render a NAME section",
+            page.display()
+        );
     }
 }

@@ -130,7 +130,7 @@ mod tests {
             let mut out = Vec::new();
             let global = Global { json: true, ..Global::default() };
             announce(&mut Context::new(global, &mut out), ready).unwrap();
-            assert_eq!(out.iter().filter(|&&byte| byte == b'\n').count(), 1, "one line");
+            assert_eq!(out.iter().filter(|&&byte| byte == b'\n').count(), 1, "the output must be one line");
             serde_json::from_slice::<serde_json::Value>(&out).unwrap()
         };
         let golden = json!({
@@ -153,7 +153,7 @@ mod tests {
         };
         let said = print(&ready());
         for line in ["network    home  id 0011", "addresses  10.7.0.1  fd12::1", "hopmesh1abc"] {
-            assert!(said.lines().any(|said| said == line), "no {line:?} in\n{said}");
+            assert!(said.lines().any(|said| said == line), "the output must contain {line:?}:\n{said}");
         }
         assert!(said.contains('█'), "{said}");
         let said = print(&Ready { invite: None, ..ready() });

@@ -38,7 +38,7 @@ mod tests {
     fn a_code_is_square_and_fits_a_terminal() {
         let lines = lines(&format!("hopmesh1{}", "abcdefghijklmnopqrstuvwxyz234567".repeat(8)));
         let width = lines[0].chars().count();
-        assert!(width <= 80, "{width} columns");
+        assert!(width <= 80, "the code must fit 80 columns, but needs {width}");
         assert_eq!(lines.len(), width.div_ceil(2));
         assert!(lines.iter().all(|line| line.chars().count() == width));
         assert!(lines[0].chars().all(|c| c == '█'), "the quiet zone is light: {}", lines[0]);

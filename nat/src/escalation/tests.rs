@@ -72,7 +72,7 @@ fn easy_attempts_escalate_and_then_back_off() {
     let mut f = Fixture::new(NatProfile::default(), port_restricted());
     assert_eq!(f.attempt(PunchResult::Failed), (0, Strategy::Plain));
     assert_eq!(f.attempt(PunchResult::Failed), (5, Strategy::LowTtl));
-    assert!(f.escalation.is_hard(), "what is unknown may be the hardest");
+    assert!(f.escalation.is_hard(), "an unknown NAT must count as hard");
     let birthday = |ports| Strategy::Birthday { role: Role::Opens, ports };
     assert_eq!(f.attempt(PunchResult::Failed), (5, birthday(1024)));
 
@@ -105,7 +105,7 @@ fn a_change_on_either_side_restarts_escalation_at_a_limited_rate() {
     assert_eq!(
         f.escalation.next_try(),
         Some(f.now + HARD_PAUSES[1]),
-        "the port of a random NAT means nothing"
+        "a new port of a random NAT must not restart the escalation"
     );
     f.ours.public = Candidate::new("198.51.100.1:2".parse().unwrap());
     f.learn();
@@ -169,13 +169,13 @@ fn hard_punch_requests_are_rate_limited() {
     assert_eq!(
         f.escalation.step().unwrap().level,
         EscalationLevel::Guarded,
-        "what has failed is not tried again"
+        "a failed level must not be retried"
     );
     f.over(Step { level: EscalationLevel::Likely, strategy: Strategy::Plain }, PunchResult::Failed);
     assert_eq!(
         f.escalation.step().unwrap().level,
         EscalationLevel::Guarded,
-        "the peer's attempts do not move us back"
+        "the peer's attempts must not lower our level"
     );
 }
 
@@ -204,9 +204,9 @@ fn relayed_traffic_caps_the_backoff_at_one_minute() {
     (0..7).for_each(|_| _ = f.attempt(PunchResult::Failed));
     f.escalation.handle_use();
     assert_eq!(f.attempt(PunchResult::Failed).0, 60);
-    assert_eq!(f.attempt(PunchResult::Failed).0, 3600, "nothing flows any more");
+    assert_eq!(f.attempt(PunchResult::Failed).0, 3600, "the full backoff must apply without traffic");
     let mut f = Fixture::new(port_restricted(), port_restricted());
     f.attempt(PunchResult::Failed);
     f.escalation.handle_use();
-    assert_eq!(f.attempt(PunchResult::Failed).0, 5, "what is due before stays so");
+    assert_eq!(f.attempt(PunchResult::Failed).0, 5, "traffic must not delay an earlier attempt");
 }

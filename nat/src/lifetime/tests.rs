@@ -40,7 +40,7 @@ impl Fixture {
         while self.now < end {
             match self.lifetime.poll_output(self.now) {
                 LifetimeOutput::OpenSocket => {
-                    assert!(!std::mem::replace(&mut self.is_open, true), "two spare sockets");
+                    assert!(!std::mem::replace(&mut self.is_open, true), "only one spare socket may be open");
                     self.last = None;
                 }
                 LifetimeOutput::CloseSocket => assert!(std::mem::take(&mut self.is_open)),
@@ -77,9 +77,9 @@ fn the_keepalive_interval_follows_the_mapping_lifetime() {
         for loses in [u32::MAX, 3, 4] {
             let mut f = Fixture::new(forgets);
             f.loses = loses;
-            assert_eq!(f.interval(), 15, "at first");
+            assert_eq!(f.interval(), 15, "the default interval must apply before a measurement");
             f.run(600);
-            assert_eq!(f.interval(), interval, "a NAT that forgets after {forgets} s");
+            assert_eq!(f.interval(), interval, "mapping lifetime: {forgets} s");
             assert!(!f.is_open, "the spare socket is closed between measurements");
         }
     }

@@ -60,7 +60,7 @@ fn block(sorted: &[u16]) -> Ports {
     for size in [size / 2, size] {
         let begin = u32::from(first) / size * size;
         if u32::from(last) < begin + size {
-            let first = u16::try_from(begin).expect("not above a port").max(1);
+            let first = u16::try_from(begin).expect("the block starts at or below a valid port").max(1);
             return Ports::Block { first, last: u16::try_from(begin + size - 1).unwrap_or(u16::MAX) };
         }
     }

@@ -57,17 +57,17 @@ fn an_address_is_ours_when_observers_in_two_networks_agree() {
     assert_eq!(f.reflexive(), [""; 0]);
     assert_eq!(f.seen.tentative(f.now).len(), 1);
     f.says((Observer::Member(NodeId([2; 32])), address("198.1.9.9:7")), OURS);
-    assert_eq!(f.reflexive(), [""; 0], "the same network");
+    assert_eq!(f.reflexive(), [""; 0], "observers in one network must count once");
     f.says((member(1).0, address("198.77.0.1:7")), OURS);
     f.says((member(1).0, address("198.78.0.1:7")), OURS);
-    assert_eq!(votes(&f.seen.v4, f.now).count(), 2, "one for each witness and network");
+    assert_eq!(votes(&f.seen.v4, f.now).count(), 2, "there must be one vote per observer and network");
     assert_eq!(f.reflexive(), [OURS]);
     let mut f = Fixture::new();
     f.says(member(3), "192.0.2.3:3");
     f.says(member(4), "192.0.2.4:4");
     f.says(member(1), OURS);
     f.says(member(2), OURS);
-    assert_eq!(f.reflexive(), [""; 0], "two of four are no majority");
+    assert_eq!(f.reflexive(), [""; 0], "two of four votes must not be a majority");
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn an_address_stays_while_enough_disagreeing_observers_report_it() {
     }
     f.says(neighbour, "203.0.113.1:5000");
     f.says(member(1), "203.0.113.1:6000");
-    assert_eq!(f.reflexive(), [""; 0], "one alone says it");
+    assert_eq!(f.reflexive(), [""; 0], "a single observer must not confirm an address");
 }
 
 #[test]
@@ -99,10 +99,10 @@ fn the_address_does_not_flap_between_two_groups_of_observers() {
         [1, 2].map(member).into_iter().for_each(|observer| f.says(observer, OURS));
         assert_eq!(f.reflexive(), [if round == 0 { OURS } else { other }]);
         [1, 2].map(neighbour).into_iter().for_each(|observer| f.says(observer, other));
-        assert_eq!(f.reflexive(), [other], "it may have been a change; it is none back");
+        assert_eq!(f.reflexive(), [other], "the address may change once, but must not change back");
     }
     [1, 2].map(neighbour).into_iter().for_each(|observer| f.says(observer, OURS));
-    assert_eq!(f.reflexive(), [OURS], "nobody says the other any more");
+    assert_eq!(f.reflexive(), [OURS], "the address must return once no observer reports the other one");
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn two_ports_of_a_single_member_reveal_the_mapping_behaviour() {
     assert_eq!((f.profile().mapping, f.profile().translates), (Dependence::Unknown, true));
     f.says((observer, other), OURS);
     assert_eq!(f.profile().mapping, Dependence::EndpointIndependent);
-    assert_eq!(f.reflexive(), [""; 0], "nobody else is told of an address that one member alone has seen");
+    assert_eq!(f.reflexive(), [""; 0], "an address with a single observer must not be advertised");
     let mut f = Fixture::new();
     f.says((observer, main), OURS);
     f.says((observer, other), "203.0.113.1:5000");
@@ -198,13 +198,17 @@ fn classifies_the_mapping_behaviour() {
     let mut f = Fixture::new();
     f.says(member(1), OURS);
     f.says(member(2), OURS);
-    assert_eq!(f.profile().mapping, Dependence::Unknown, "two may agree by chance");
+    assert_eq!(
+        f.profile().mapping,
+        Dependence::Unknown,
+        "two observers must not suffice: they may agree by chance"
+    );
     f.says(member(3), OURS);
     let profile = f.profile();
     assert_eq!((profile.mapping, profile.ports), (Dependence::EndpointIndependent, Ports::Preserved));
     assert!(profile.translates);
     let local = f.seen.profile(&[address(OURS)], f.now);
-    assert!(!local.translates, "seen as we are");
+    assert!(!local.translates, "an unchanged address must not count as translated");
 
     let mut f = Fixture::new();
     (1..=3).for_each(|number| f.says(member(number), "203.0.113.1:777"));
@@ -225,7 +229,11 @@ fn classifies_the_mapping_behaviour() {
         f.says((member(1).0, address(&format!("198.1.0.1:{port}"))), "203.0.113.1:5000");
     }
     f.says(member(2), "203.0.113.1:6000");
-    assert_eq!(f.profile().mapping, Dependence::AddressDependent, "one witness on many ports is one");
+    assert_eq!(
+        f.profile().mapping,
+        Dependence::AddressDependent,
+        "one observer on many ports must count once"
+    );
 
     let mut f = Fixture::new();
     (1..=4).for_each(|number| {
@@ -233,7 +241,11 @@ fn classifies_the_mapping_behaviour() {
     });
     assert_eq!(f.profile().mapping, Dependence::AddressAndPortDependent);
     assert_eq!(f.reflexive(), [""; 0]);
-    assert_eq!(f.seen.public(f.now).unwrap().to_string(), "203.0.113.1:11000", "the port seen last");
+    assert_eq!(
+        f.seen.public(f.now).unwrap().to_string(),
+        "203.0.113.1:11000",
+        "the latest observed port must be used"
+    );
 }
 
 #[test]
@@ -264,7 +276,11 @@ fn filtering_classes_follow_from_dial_backs() {
     assert_eq!(filtering(&f), Dependence::AddressDependent);
     f.seen.handle_dial_back(DialBack::OtherAddress, true, f.now);
     f.seen.handle_dial_back(DialBack::OtherAddress, false, f.now);
-    assert_eq!(filtering(&f), Dependence::EndpointIndependent, "the second may be lost");
+    assert_eq!(
+        filtering(&f),
+        Dependence::EndpointIndependent,
+        "a lost second dial-back must not change the class"
+    );
     f.now += DIAL_BACK_LIFE;
     f.seen.handle_dial_back(DialBack::OtherPort, false, f.now);
     assert_eq!(filtering(&f), Dependence::AddressAndPortDependent);
@@ -284,19 +300,19 @@ fn samples_varying_ports_to_distinguish_sequences_from_blocks() {
     };
     (1..=3).for_each(|number| f.says(member(number), &format!("203.0.113.1:{}", sequence())));
     assert_eq!(f.seen.wants_samples(f.now), Some(SAMPLES_FEW));
-    assert_eq!(f.seen.wants_samples(f.now), None, "not twice");
+    assert_eq!(f.seen.wants_samples(f.now), None, "samples must be requested only once");
     f.samples(SAMPLES_FEW, &mut sequence);
     assert_eq!(f.profile().ports, Ports::Sequential { step: 1 });
     assert_eq!(f.seen.predicted(f.now), Some(port));
     assert_eq!(f.seen.wants_samples(f.now), None);
     f.now += SEQUENCE_FRESH;
     (1..=3).for_each(|number| f.says(member(number), &format!("203.0.113.1:{}", 20_000 + u16::from(number))));
-    assert_eq!(f.seen.predicted(f.now), Some(port), "mappings that are used again are not younger");
-    assert_eq!(f.seen.wants_samples(f.now), Some(SAMPLES_FEW), "what came last is old");
+    assert_eq!(f.seen.predicted(f.now), Some(port), "a reused mapping must not change the prediction");
+    assert_eq!(f.seen.wants_samples(f.now), Some(SAMPLES_FEW), "stale samples must be refreshed");
     let mut answers =
         [port + 30, port + 32, port + 31, port + 33, port + 36, port + 37, port + 35, port + 34].into_iter();
     f.samples(SAMPLES_FEW, || answers.next().unwrap());
-    assert_eq!(f.seen.predicted(f.now), Some(port + 37), "answers overtake each other");
+    assert_eq!(f.seen.predicted(f.now), Some(port + 37), "the prediction must tolerate reordered answers");
 
     let mut f = Fixture::new();
     let mut shuffle = wire::SplitMix64::new(3);

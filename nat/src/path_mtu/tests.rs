@@ -101,7 +101,7 @@ fn a_local_change_restores_a_temporarily_reduced_mtu() {
         lab.carries = 1420;
         lab.mtu.handle_local_change(lab.now);
         lab.run(3 * SECOND);
-        assert!(is_wide(lab.mtu.mtu()), "it was {narrow}");
+        assert!(is_wide(lab.mtu.mtu()), "the MTU must recover from {narrow}");
     }
 }
 
@@ -162,14 +162,14 @@ fn does_not_probe_without_traffic_or_a_path() {
     lab.run(LOOK * 20);
     lab.probes.clear();
     lab.run(3600 * SECOND);
-    assert_eq!(lab.probes, [0; 0], "nor again, when it was measured");
+    assert_eq!(lab.probes, [0; 0], "a measured path without traffic must not be probed");
 }
 
 #[test]
 fn a_path_below_the_ipv6_minimum_uses_fragments() {
     let mut lab = Lab::new(MTU_MIN - 1);
     lab.run(SECOND);
-    assert_eq!(lab.mtu.mtu(), SHORTEST, "as soon as the first length is lost");
+    assert_eq!(lab.mtu.mtu(), SHORTEST, "the MTU must drop as soon as the first probe size fails");
     assert_eq!(lab.found(), NARROW);
     lab.probes.clear();
     lab.run(300 * SECOND);
@@ -187,7 +187,7 @@ fn detects_a_larger_mtu_with_infrequent_probes() {
     lab.run(3600 * SECOND);
     let raising = lab.probes.iter().filter(|length| **length > 1440).count();
     assert!(raising <= 6 * MTU_PROBES_MAX as usize, "{raising}");
-    assert!(lab.probes.len() - raising <= 360, "a confirmation each 10 s");
+    assert!(lab.probes.len() - raising <= 360, "there must be at most one confirmation per 10 s");
     lab.carries = 8940;
     lab.run(MTU_RAISE_INTERVAL + 20 * SECOND);
     assert_eq!(lab.mtu.mtu(), measured(8940));

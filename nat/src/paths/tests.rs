@@ -94,7 +94,7 @@ fn a_handshake_sets_and_probes_the_primary_path() {
     let pong = f.paths.handle_pong(token, remote, f.now).unwrap();
     assert_eq!(pong, Pong { round_trip: Duration::from_millis(30), promoted: false });
     assert_eq!(f.paths.round_trip(), Some(Duration::from_millis(30)));
-    assert_eq!(f.paths.handle_pong(token, remote, f.now), None, "an answer counts once");
+    assert_eq!(f.paths.handle_pong(token, remote, f.now), None, "a pong must count only once");
 }
 
 #[test]
@@ -118,7 +118,9 @@ fn a_silent_path_is_lost_after_twelve_more_probes() {
                 assert_eq!(remote, address(1));
                 probes += 1;
             }
-            Output::Suspect => assert_eq!(probes, 1, "told once, at the first probe without an answer"),
+            Output::Suspect => {
+                assert_eq!(probes, 1, "the path must be suspected once, after the first unanswered probe")
+            }
             Output::Lost => break,
             output @ (Output::Wait(..) | Output::Promoted(_)) => panic!("{output:?}"),
         }
@@ -153,12 +155,16 @@ fn a_peer_that_has_moved_is_followed_when_its_old_address_is_silent() {
     let mut f = Fixture::connected();
     f.paths.handle_datagram(address(9), f.now);
     f.paths.handle_datagram(address(9), f.now);
-    assert_eq!(f.paths.primary(), Some(address(1)), "a datagram alone moves nothing");
+    assert_eq!(f.paths.primary(), Some(address(1)), "a datagram alone must not change the primary path");
     assert_eq!(f.probe().1, address(1));
     let (token, remote) = f.probe();
     assert_eq!(remote, address(9));
-    assert!(matches!(f.poll(), Output::Wait(..)), "one challenge for many datagrams");
-    assert_eq!(f.paths.handle_pong(token, address(8), f.now), None, "the answer of another address");
+    assert!(matches!(f.poll(), Output::Wait(..)), "many datagrams must cause only one challenge");
+    assert_eq!(
+        f.paths.handle_pong(token, address(8), f.now),
+        None,
+        "a pong from another address must be ignored"
+    );
     assert!(!f.paths.handle_pong(token, address(9), f.now).unwrap().promoted);
     assert_eq!(f.advance(), (CHALLENGE_MARGIN, Output::Promoted(address(9))));
     assert_eq!(f.paths.primary(), Some(address(9)));
@@ -171,7 +177,11 @@ fn keeps_the_primary_path_if_both_paths_work() {
     let (first, second) = (f.probe(), f.probe());
     f.paths.handle_pong(second.0, second.1, f.now).unwrap();
     f.paths.handle_pong(first.0, first.1, f.now).unwrap();
-    assert_eq!(f.advance().1, Output::Probe(second.0 + 1, address(1)), "the next regular probe");
+    assert_eq!(
+        f.advance().1,
+        Output::Probe(second.0 + 1, address(1)),
+        "the next output must be the regular probe"
+    );
     assert_eq!(f.paths.primary(), Some(address(1)));
 }
 
@@ -184,7 +194,7 @@ fn a_failed_challenger_causes_no_further_probes_while_the_path_is_alive() {
     f.paths.handle_pong(second.0, second.1, f.now).unwrap();
     f.now += CHALLENGE_INTERVAL * 2;
     f.paths.handle_datagram(address(9), f.now);
-    assert!(matches!(f.poll(), Output::Wait(..)), "each side prefers another path, and both work");
+    assert!(matches!(f.poll(), Output::Wait(..)), "no new challenge may start while both paths work");
     f.packets();
     while f.advance().1 != Output::Suspect {}
     f.paths.handle_datagram(address(9), f.now);
@@ -193,7 +203,10 @@ fn a_failed_challenger_causes_no_further_probes_while_the_path_is_alive() {
         Output::Promoted(_) | Output::Suspect | Output::Lost | Output::Wait(..) => None,
     })
     .collect();
-    assert!(probed.contains(&address(9)), "the path owes an answer, and so the other counts again");
+    assert!(
+        probed.contains(&address(9)),
+        "the other address must be probed again once the primary path is overdue"
+    );
 }
 
 #[test]
@@ -203,12 +216,16 @@ fn an_early_poll_postpones_the_next_wakeup() {
     let look = start + PROBE_ACTIVE_INTERVAL;
     assert_eq!(f.poll(), Output::Wait(Some(look), waits));
     f.now = look - LOOK_EARLY - Duration::from_millis(1);
-    assert_eq!(f.poll(), Output::Wait(Some(look), waits), "too early");
+    assert_eq!(f.poll(), Output::Wait(Some(look), waits), "a much earlier poll must not move the deadline");
     f.now = look - LOOK_EARLY;
     assert_eq!(f.poll(), Output::Wait(Some(f.now + LOOK_INTERVAL), waits));
     f.now += LOOK_INTERVAL - LOOK_EARLY;
     f.packets();
-    assert_eq!(f.poll(), Output::Wait(Some(f.now + LOOK_EARLY), waits), "packets flow: as was planned");
+    assert_eq!(
+        f.poll(),
+        Output::Wait(Some(f.now + LOOK_EARLY), waits),
+        "the original deadline must apply while packets flow"
+    );
 }
 
 #[test]
@@ -236,7 +253,7 @@ fn repeated_local_changes_do_not_extend_the_paths_deadline() {
     f.probe();
     f.now += SILENCE_TIMEOUT_MIN / 2;
     f.paths.handle_local_change(f.now);
-    assert_eq!(f.probe().1, address(1), "the peer is told of this one too");
+    assert_eq!(f.probe().1, address(1), "the second change must also cause a probe");
     while f.advance().1 != Output::Suspect {}
     assert_eq!(f.now - start, SILENCE_TIMEOUT_MIN);
 }
@@ -271,16 +288,20 @@ fn prefers_a_direct_path_and_falls_back_to_the_circuit() {
     answer(&mut f, circuit);
     assert_eq!(f.paths.primary(), Some(circuit));
     f.paths.handle_datagram(address(1), f.now);
-    assert!(answer(&mut f, address(1)).promoted, "although the circuit is not silent");
+    assert!(answer(&mut f, address(1)).promoted, "the direct path must replace a working circuit");
     assert_eq!(f.paths.primary(), Some(address(1)));
     f.paths.handle_handshake(circuit, f.now);
-    assert_eq!(f.paths.primary(), Some(address(1)), "a rekey by the slower way changes nothing");
+    assert_eq!(
+        f.paths.primary(),
+        Some(address(1)),
+        "a rekey over the slower path must not change the primary path"
+    );
     let token = f.probe().0;
     f.paths.handle_pong(token, circuit, f.now).unwrap();
     assert_eq!(f.paths.primary(), Some(address(1)));
     f.packets();
     let start = f.now;
-    assert!(answer(&mut f, circuit).promoted, "the straight path is silent");
+    assert!(answer(&mut f, circuit).promoted, "the circuit must replace a silent direct path");
     assert!(f.now - start <= Duration::from_secs(2));
     assert!(f.paths.handle_gone(circuit));
     assert_eq!((f.paths.primary(), f.paths.circuit()), (None, None));
@@ -312,7 +333,7 @@ fn a_receive_only_peer_is_probed_often_and_never_suspected() {
         }
         assert!(!f.paths.is_overdue());
     }
-    assert!((20..=5000 / 150).contains(&probes), "{probes} in 5 s");
+    assert!((20..=5000 / 150).contains(&probes), "{probes} probes in 5 s");
 }
 
 #[test]
@@ -330,7 +351,7 @@ fn a_passive_node_follows_its_peer_to_a_worse_path_when_the_better_one_is_silent
         }
     };
     hears(&mut f, &[circuit, address(1)]);
-    assert_eq!(f.paths.primary(), Some(address(1)), "the peer has only not found it yet");
+    assert_eq!(f.paths.primary(), Some(address(1)), "the better path must stay primary while it answers");
     f.now += CHALLENGE_INTERVAL;
     let start = f.now;
     hears(&mut f, &[circuit]);
@@ -347,7 +368,7 @@ fn a_path_is_probed_once_more_after_traffic_stops() {
     assert!(after <= PROBE_ACTIVE_INTERVAL, "{after:?}");
     let Output::Probe(token, remote) = output else { unreachable!() };
     f.paths.handle_pong(token, remote, f.now);
-    assert_eq!(f.advance().0, PROBE_IDLE_INTERVAL, "and then no more");
+    assert_eq!(f.advance().0, PROBE_IDLE_INTERVAL, "probing must then return to the idle interval");
 }
 
 #[test]

@@ -123,9 +123,9 @@ impl PunchPlan {
         let size = theirs.len();
         let ports = SplitMix64::new(params.seed).some_of(theirs, size);
         let sockets = usize::from(probes).div_ceil(size).min(usize::from(BLOCK_SOCKETS_MAX));
-        self.sockets = u16::try_from(sockets).expect("bounded just now");
+        self.sockets = u16::try_from(sockets).expect("the count is at most BLOCK_SOCKETS_MAX");
         let count = usize::from(probes).min(sockets * size);
-        let count = u32::try_from(count).expect("at most the probes");
+        let count = u32::try_from(count).expect("the count is at most `probes`, a u16");
         let schedule = Schedule::Block(params.first_socket, aim.ip(), ports);
         self.sequences.push(ProbeSequence::paced(schedule, SPRAY_GAP, count, Some(params.start)));
         self.lasts = self.lasts.max(SPRAY_GAP * u32::from(probes));

@@ -26,7 +26,7 @@ impl Schedule {
             Self::Ports(_, ports) | Self::Block(_, _, ports) => ports.len(),
             Self::Sockets(_, count, _) => usize::from(*count),
         };
-        u32::try_from(length).expect("at most 65,536 ports")
+        u32::try_from(length).expect("there are at most 65,536 ports")
     }
 
     fn probe(&self, number: u32) -> (SocketId, SocketAddr) {
@@ -36,7 +36,7 @@ impl Schedule {
             Self::Each(targets) => (SocketId::MAIN, targets[place as usize]),
             Self::Ports(ip, ports) => (SocketId::MAIN, SocketAddr::new(*ip, ports[place as usize])),
             Self::Sockets(first, _, target) => {
-                let place = u16::try_from(place).expect("less than the number of sockets");
+                let place = u16::try_from(place).expect("the index is less than the number of sockets");
                 (later(*first, place), *target)
             }
             Self::Block(first, ip, ports) => {
@@ -75,7 +75,7 @@ pub(crate) struct ProbeSequence {
 impl ProbeSequence {
     /// Probes all targets in [`PACES`] rounds, from `start`.
     pub(crate) fn rounds(targets: Vec<SocketAddr>, start: Instant) -> Self {
-        let rounds = ROUNDS_PER_PACE * u32::try_from(PACES.len()).expect("three");
+        let rounds = ROUNDS_PER_PACE * u32::try_from(PACES.len()).expect("PACES has three entries");
         let schedule = Schedule::Each(targets);
         Self {
             count: schedule.length() * rounds,

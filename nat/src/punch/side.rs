@@ -152,7 +152,7 @@ mod tests {
             ["[2001:db8::2]:7", "203.0.113.1:2", "100.64.0.1:7", "[fd00::1]:7"]
         );
         assert_eq!(targets_beside(&ours, &theirs).len(), 3);
-        assert!(!has_near_way(&ours, &theirs), "only the peer has IPv6");
+        assert!(!has_near_way(&ours, &theirs), "IPv6 must not count if only the peer has it");
     }
 
     #[test]

@@ -245,7 +245,7 @@ fn block_probes(product: u64) -> u16 {
     let quadruple = 4 * product.min(BLOCK_PRODUCT);
     let root = quadruple.isqrt();
     let root = if root * root < quadruple { root + 1 } else { root };
-    u16::try_from(root).expect("the root of 32 million")
+    u16::try_from(root).expect("the square root of 32 million fits in a u16")
 }
 
 fn block_size(ports: &Ports) -> u64 {

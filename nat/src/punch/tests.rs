@@ -95,7 +95,7 @@ fn a_host_with_an_open_input_chain_needs_the_low_ttl() {
         (0..20).filter(meets).count()
     };
     assert_eq!(by(Strategy::LowTtl), 20);
-    assert!(by(Strategy::Plain) < 10, "the model confuses such a NAT");
+    assert!(by(Strategy::Plain) < 10, "plain probes must usually fail against this NAT");
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn every_attempt_ends_within_its_budget_and_closes_its_sockets() {
                 let outcome = world.run_by(strategies);
                 for (side, strategy) in outcome.sides.iter().zip(strategies) {
                     assert_eq!(side.won, None);
-                    assert!(side.open.is_empty(), "{a:?} and {b:?}: {strategy:?} leaves sockets open");
+                    assert!(side.open.is_empty(), "{a:?} and {b:?}: {strategy:?} must close all sockets");
                     let (probes, sockets, seconds) = bounds(strategy);
                     assert!(side.probes <= probes, "{strategy:?}: {} probes", side.probes);
                     assert!(side.opened <= sockets, "{strategy:?}: {} sockets", side.opened);
@@ -223,7 +223,7 @@ fn sprayed_probes_are_paced() {
     world.loses_percent = 100;
     let outcome = world.run(EscalationLevel::Likely);
     let most = outcome.sides[1].most_in_a_second();
-    assert!((200..=401).contains(&most), "{most} in a second");
+    assert!((200..=401).contains(&most), "{most} probes in one second");
 }
 
 #[test]

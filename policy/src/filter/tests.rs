@@ -108,7 +108,7 @@ impl Receiver {
 #[test]
 fn a_udp_reply_needs_a_recent_and_allowed_request() {
     for mut node in Receiver::both(&[("node:us", "node:peer udp/53")]) {
-        assert!(!node.gets(17, 53, 5000, 0), "a source port proves nothing");
+        assert!(!node.gets(17, 53, 5000, 0), "a source port alone must not admit a packet");
         for _ in 0..2 * FLOW_LIFE_INTERVALS {
             node.sends(17, 5000, 53, 0);
             node.filter.age_flows();
@@ -119,7 +119,7 @@ fn a_udp_reply_needs_a_recent_and_allowed_request() {
         (1..FLOW_LIFE_INTERVALS).for_each(|_| node.filter.age_flows());
         assert!(!node.gets(17, 53, 5000, 0));
         node.sends(17, 123, 123, 0);
-        assert!(!node.gets(17, 123, 123, 0), "both sides send to a forbidden port");
+        assert!(!node.gets(17, 123, 123, 0), "a flow between two forbidden ports must be dropped");
         node.sends(17, 5000, 53, 0);
         node.change(&[]);
         assert!(!node.gets(17, 53, 5000, 0));
@@ -140,7 +140,7 @@ fn an_echo_reply_needs_a_request_and_does_not_allow_one() {
 #[test]
 fn a_server_can_answer_but_not_connect_or_scan() {
     for node in Receiver::both(&[("node:us", "node:peer tcp/22")]) {
-        assert!(node.gets(6, 22, CLIENT_PORT, ACK), "a connection from before a restart");
+        assert!(node.gets(6, 22, CLIENT_PORT, ACK), "a connection from before a restart must continue");
         for flags in [SYN, 0, 0x01, 0x29, SYN | RST] {
             assert!(!node.gets(6, 22, CLIENT_PORT, flags), "{flags:#x}");
         }
@@ -171,10 +171,13 @@ fn fragments_and_extension_headers_do_not_hide_ports() {
     let [v4, v6] = Receiver::both(&[("node:peer", "node:us tcp/22")]);
     for node in [&v4, &v6] {
         assert!(node.gets_fragment(node.peer, 0, &open) && !node.gets_fragment(node.peer, 0, &closed));
-        assert!(!node.gets_fragment(node.peer, 0, &open[..8]), "the flags are in the next fragment");
+        assert!(
+            !node.gets_fragment(node.peer, 0, &open[..8]),
+            "a first fragment without the TCP flags must be dropped"
+        );
         assert!(node.gets_fragment(node.peer, 3, &closed) && !node.gets_fragment(node.third, 3, &open));
     }
-    assert!(!v4.gets_fragment(v4.peer, 1, &open), "it would overwrite the flags");
+    assert!(!v4.gets_fragment(v4.peer, 1, &open), "a fragment that overwrites the TCP flags must be dropped");
     let behind_options =
         |header: &[u8]| packet(v6.peer, v6.us, 60, &[&[6, 0, 0, 22, 0, 0, 0, 0], header].concat());
     assert!(v6.accepts(&behind_options(&open)) && !v6.accepts(&behind_options(&closed)));

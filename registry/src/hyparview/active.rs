@@ -57,7 +57,7 @@ impl Active {
 
     /// The view must not be full.
     pub(super) fn insert(&mut self, node: NodeId, age: u8, random: &mut SplitMix64, now: Instant) {
-        debug_assert!(!self.is_full(), "somebody is displaced first");
+        debug_assert!(!self.is_full(), "the caller must evict a neighbour first");
         let deadline = now + random.jitter(CONFIRM_INTERVAL);
         self.0.insert(node, Link { since: now, age, questions: 0, deadline });
     }

@@ -30,7 +30,7 @@ fn outputs(views: &mut HyParView, now: Instant) -> Vec<HyParViewOutput> {
     loop {
         let output = views.poll_output(now);
         if let HyParViewOutput::Wait(at) = output {
-            assert!(at > now, "it would spin");
+            assert!(at > now, "a deadline must be in the future");
             return outputs;
         }
         outputs.push(output);
@@ -151,7 +151,7 @@ fn a_join_is_accepted_and_forwarded() {
     let walks: Vec<_> = (1..=3).map(|n| (node(n), walk.clone())).collect();
     assert_eq!(sent(&mut contact, later), [vec![(node(9), YES)], walks].concat());
     contact.handle_message(node(9), &ViewMessage::Join, later);
-    assert_eq!(sent(&mut contact, later), [(node(9), YES)], "who asks twice is announced once");
+    assert_eq!(sent(&mut contact, later), [(node(9), YES)], "a repeated join must be forwarded only once");
 
     new.handle_message(node(0), &YES, later);
     assert_eq!(outputs(&mut new, later), [HyParViewOutput::Joined(node(0)), HyParViewOutput::NeedPeers]);
@@ -165,7 +165,7 @@ fn a_join_walk_fills_passive_views_and_ends_in_a_connection_attempt() {
     let later = now + Duration::from_secs(3);
     let walk = |ttl| ViewMessage::ForwardJoin { node: node(9), ttl };
     views.handle_message(node(1), &walk(u8::MAX), later);
-    assert_eq!(sent(&mut views, later), [(node(2), walk(WALK_TTL - 1))], "walks are not longer than ours");
+    assert_eq!(sent(&mut views, later), [(node(2), walk(WALK_TTL - 1))], "the TTL of a walk must be capped");
     assert_eq!(views.passive().count(), 0);
     views.handle_message(node(1), &walk(3), later);
     assert_eq!(sent(&mut views, later), [(node(2), walk(2))]);
@@ -178,12 +178,15 @@ fn a_join_walk_fills_passive_views_and_ends_in_a_connection_attempt() {
     views.handle_connected(node(9), later);
     assert_eq!(sent(&mut views, later), [(node(9), LOW)]);
     views.handle_message(node(9), &YES, later);
-    assert!(views.is_active(&node(9)) && views.active().count() == ACTIVE_MAX, "room is made for it");
+    assert!(
+        views.is_active(&node(9)) && views.active().count() == ACTIVE_MAX,
+        "a high-priority request must evict a neighbour"
+    );
     views.handle_message(node(77), &walk(0), later);
     assert_eq!(
         outputs(&mut views, later).last(),
         Some(&HyParViewOutput::Send(node(77), ViewMessage::Disconnect)),
-        "who is no neighbour hands us no walks"
+        "a walk from a non-neighbour must be answered with a disconnect"
     );
 }
 
@@ -205,12 +208,18 @@ fn a_full_view_refuses_low_priority_and_never_drops_its_oldest() {
         };
         assert_eq!(left, told);
         assert_eq!(outputs[2..], [HyParViewOutput::Joined(node(9)), HyParViewOutput::Send(node(9), YES)]);
-        assert!(views.passive().any(|known| known == *left), "it stays known");
+        assert!(
+            views.passive().any(|known| known == *left),
+            "the evicted neighbour must move to the passive view"
+        );
         *dropped.entry(*left).or_insert(0) += 1;
     }
-    assert!(!dropped.contains_key(&node(1)), "the oldest stays");
-    assert!(dropped[&node(5)] > dropped[&node(2)], "the youngest go first: {dropped:?}");
-    assert_eq!(dropped.len(), 4, "but not always");
+    assert!(!dropped.contains_key(&node(1)), "the oldest neighbour must never be evicted");
+    assert!(
+        dropped[&node(5)] > dropped[&node(2)],
+        "younger neighbours must be evicted more often: {dropped:?}"
+    );
+    assert_eq!(dropped.len(), 4, "every neighbour except the oldest must be evicted sometimes");
 }
 
 #[test]
@@ -225,7 +234,11 @@ fn a_silent_node_is_retried_and_then_abandoned() {
         assert_eq!(sent(&mut views, now), [(node(7), ViewMessage::Neighbour { is_high_priority: false })]);
         now += ANSWER_TIMEOUT;
     }
-    assert_eq!(outputs(&mut views, now), [HyParViewOutput::NeedPeers], "there is nobody else to ask");
+    assert_eq!(
+        outputs(&mut views, now),
+        [HyParViewOutput::NeedPeers],
+        "the node must ask for peers when it has no candidates"
+    );
     assert!(!views.is_wanted(&node(7)) && !views.is_active(&node(7)));
 }
 
@@ -252,7 +265,10 @@ fn refusals_increase_the_backoff_and_a_lost_neighbour_resets_it() {
     }
     assert!(pauses[11] > PROMOTION_PAUSE_MAX / 2, "{pauses:?}");
     views.handle_message(node(4), &ViewMessage::Disconnect, now);
-    assert!(outputs(&mut views, now).contains(&HyParViewOutput::Connect(node(7))), "at once");
+    assert!(
+        outputs(&mut views, now).contains(&HyParViewOutput::Connect(node(7))),
+        "the node must reconnect at once"
+    );
 }
 
 #[test]
@@ -289,7 +305,7 @@ fn detects_a_one_sided_neighbour_link() {
         lab.now = lab.drain(node(0)).min(end);
         lab.drain(node(1));
     }
-    assert!(!lab.nodes[&node(0)].is_active(&node(1)), "it asked, and was refused");
+    assert!(!lab.nodes[&node(0)].is_active(&node(1)), "the one-sided link must be dropped");
 }
 
 #[test]
@@ -300,7 +316,7 @@ fn a_silent_neighbour_is_lost_and_replaced() {
     lab.deaf = vec![node(3)];
     lab.run(Duration::from_secs(400));
     let holders = lab.nodes.iter().filter(|(id, v)| **id != node(3) && v.is_active(&node(3))).count();
-    assert_eq!(holders, 0, "nobody keeps a neighbour that says nothing");
+    assert_eq!(holders, 0, "no node may keep a silent neighbour");
     lab.deaf.clear();
     lab.run(PROMOTION_PAUSE_MAX * 2);
     assert_eq!(lab.component(), 12);
@@ -341,7 +357,11 @@ fn a_full_view_periodically_connects_to_a_new_node_to_heal_partitions() {
     (1..=5).for_each(|number| views.handle_message(node(number), &YES, later));
     assert!(outputs(&mut views, later).contains(&HyParViewOutput::NeedPeers));
     views.handle_known(node(9), later);
-    assert_eq!(outputs(&mut views, later), [HyParViewOutput::Connect(node(9))], "although the view is full");
+    assert_eq!(
+        outputs(&mut views, later),
+        [HyParViewOutput::Connect(node(9))],
+        "the node must connect although its view is full"
+    );
     views.handle_connected(node(9), later);
     assert_eq!(sent(&mut views, later), [(node(9), HIGH)]);
     views.handle_message(node(9), &YES, later);
@@ -366,7 +386,7 @@ fn one_neighbour_fills_at_most_a_third_of_the_passive_view() {
         views.handle_message(node(1), &ViewMessage::Shuffle { origin, ttl: 0, sample }, now);
     }
     assert_eq!(views.passive().count(), PER_SOURCE_MAX);
-    assert!(views.passive().any(|known| known >= node(1700)), "its latest word counts");
+    assert!(views.passive().any(|known| known >= node(1700)), "the neighbour's latest samples must be kept");
 }
 
 #[test]
@@ -380,12 +400,12 @@ fn a_shuffle_reply_returns_along_the_path_of_the_request() {
     views.handle_message(node(1), &shuffle(2), later);
     assert_eq!(sent(&mut views, later), [(node(2), shuffle(1))]);
     views.handle_message(node(1), &answer, later);
-    assert_eq!(sent(&mut views, later), [], "it was not asked");
+    assert_eq!(sent(&mut views, later), [], "an unsolicited answer must be ignored");
     views.handle_message(node(2), &answer, later);
     assert_eq!(sent(&mut views, later), [(node(1), answer.clone())]);
     views.handle_message(node(2), &answer, later);
-    assert_eq!(sent(&mut views, later), [], "once");
-    assert_eq!(views.passive().count(), 0, "who passes it on learns nothing");
+    assert_eq!(sent(&mut views, later), [], "an answer must be forwarded only once");
+    assert_eq!(views.passive().count(), 0, "a forwarding node must not add the sample to its view");
 }
 
 #[test]
@@ -416,7 +436,10 @@ fn arbitrary_messages_cause_bounded_output_and_state() {
         views.handle_connected(from, now);
         views.outputs.clear();
         assert!(views.active().count() <= ACTIVE_MAX && views.passive().count() <= PASSIVE_MAX);
-        assert!(views.active().chain(views.passive()).all(|known| known != node(0)), "not of ourselves");
+        assert!(
+            views.active().chain(views.passive()).all(|known| known != node(0)),
+            "a node must not be in its own views"
+        );
         assert!(views.passive().all(|known| !views.is_active(&known)));
         let wanted = || (0..3000).filter(|number| views.is_wanted(&node(*number))).count();
         assert!(round % 500 != 0 || wanted() <= ATTEMPTS_MAX);
@@ -433,7 +456,7 @@ fn joins_are_announced_at_a_bounded_pace() {
     for number in 100..200 {
         views.handle_message(node(number), &ViewMessage::Join, later);
         let sent = sent(&mut views, later);
-        assert!(sent.contains(&(node(number), YES)), "everybody gets in");
+        assert!(sent.contains(&(node(number), YES)), "every join must be accepted");
         walks += sent.iter().filter(|(_, m)| matches!(m, ViewMessage::ForwardJoin { .. })).count();
     }
     assert_eq!(walks, JOINS_AT_ONCE as usize * (ACTIVE_MAX - 1));

@@ -25,7 +25,7 @@ fn outputs(broadcast: &mut Plumtree, now: Instant) -> Vec<PlumtreeOutput> {
     loop {
         let output = broadcast.poll_output(now);
         if let PlumtreeOutput::Wait(at) = output {
-            assert!(at.is_none_or(|at| at > now), "it would spin");
+            assert!(at.is_none_or(|at| at > now), "a deadline must be in the future");
             return outputs;
         }
         outputs.push(output);
@@ -77,7 +77,11 @@ fn a_missing_record_is_requested_from_its_announcers_in_turn() {
     assert!(broadcast.is_eager(&node(2)) && !broadcast.is_eager(&node(3)));
     assert_eq!(outputs(&mut broadcast, now + GRAFT_DELAY * 2), [graft(3)]);
     assert_eq!(outputs(&mut broadcast, now + GRAFT_DELAY * 3), []);
-    assert_eq!(broadcast.poll_output(now + GRAFT_DELAY * 3), PlumtreeOutput::Wait(None), "and is forgotten");
+    assert_eq!(
+        broadcast.poll_output(now + GRAFT_DELAY * 3),
+        PlumtreeOutput::Wait(None),
+        "the missing record must then be forgotten"
+    );
 }
 
 #[test]
@@ -118,7 +122,11 @@ fn a_flood_of_offers_is_bounded() {
     broadcast.handle_message(node(2), &GossipMessage::IHave { have: vec![have(20_000)] }, nothing, now);
     let many = GossipMessage::IHave { have: vec![have(5); OFFER_MAX + 1] };
     broadcast.handle_message(node(2), &many, nothing, now);
-    assert_eq!(broadcast.missing.len(), MISSING_PER_NEIGHBOUR + 1, "who lies leaves room for others");
+    assert_eq!(
+        broadcast.missing.len(),
+        MISSING_PER_NEIGHBOUR + 1,
+        "a flooding neighbour must leave room for others"
+    );
     let asked: BTreeSet<NodeId> = outputs(&mut broadcast, now + GRAFT_DELAY)
         .into_iter()
         .map(|output| {

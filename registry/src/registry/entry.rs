@@ -116,7 +116,7 @@ mod tests {
         let later = of_kind(Kind::Guest, 1, "a", u64::MAX);
         assert!(
             second.outranks(&later) && !later.outranks(&second),
-            "who knows no guests would hold another"
+            "the earlier revision must win, since older nodes cannot store guests"
         );
         assert!(place(1, "web", 1).outranks(&place(2, "web", 9)));
         assert!(

@@ -23,7 +23,7 @@ impl Registry {
     pub fn end_leases(&mut self, now: Instant) -> Vec<Key> {
         let mut ended = vec![];
         while let Some((at, hash)) = self.agenda.first().copied().filter(|(at, _)| *at <= now) {
-            let place = self.entries.get(&hash).expect("what is planned has a place");
+            let place = self.entries.get(&hash).expect("every scheduled expiry has an entry");
             let (key, sequence, is_held) = (place.key(), place.sequence(), place.record().is_some());
             self.remove(hash);
             if is_held {

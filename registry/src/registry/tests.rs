@@ -144,7 +144,7 @@ fn rounds(mut a: Registry, mut b: Registry) -> (usize, Registry) {
         tell(&mut a, &mut b);
         std::mem::swap(&mut a, &mut b);
         rounds += 1;
-        assert!(rounds < 100, "it must end");
+        assert!(rounds < 100, "the exchange must terminate");
     }
     assert_eq!(set(&a), set(&b));
     (rounds, a)
@@ -258,14 +258,18 @@ fn small_registries_send_full_summaries_and_large_ones_only_differences() {
         };
         assert_eq!(entries.len(), count);
         assert!(entries.is_sorted_by(|a, b| a.key < b.key));
-        assert_eq!(registry.compare(0, u64::MAX, &entries, NEWEST), Difference::default(), "nothing differs");
+        assert_eq!(
+            registry.compare(0, u64::MAX, &entries, NEWEST),
+            Difference::default(),
+            "equal registries must have no difference"
+        );
     }
     let registry = filled(many, crowd(2000));
     let Message::Digests { bits: 4, ranges } = registry.summary(Shard::WHOLE, NEWEST).remove(0) else {
-        panic!("too many for one summary")
+        panic!("a large registry must send digests")
     };
     assert_eq!(ranges.iter().fold(0, |digest, range| digest ^ range.digest), registry.digest());
-    assert_eq!(registry.compare_digests(4, &ranges, NEWEST), [], "nothing differs");
+    assert_eq!(registry.compare_digests(4, &ranges, NEWEST), [], "equal registries must have no difference");
     let mut other = ranges.clone();
     other[3].digest ^= 1;
     let answers = registry.compare_digests(4, &other, NEWEST);
@@ -285,13 +289,25 @@ fn small_registries_send_full_summaries_and_large_ones_only_differences() {
 fn malformed_digests_are_harmless() {
     let registry = filled(many, crowd(100));
     let wrong = |prefix| RangeDigest { prefix, digest: 5 };
-    assert_eq!(registry.compare_digests(4, &[wrong(16), wrong(u64::MAX)], NEWEST), [], "no such ranges");
+    assert_eq!(
+        registry.compare_digests(4, &[wrong(16), wrong(u64::MAX)], NEWEST),
+        [],
+        "invalid ranges must be ignored"
+    );
     assert_eq!(registry.compare_digests(255, &[wrong(0)], NEWEST), []);
     assert_eq!(registry.compare_digests(5, &[wrong(0)], NEWEST), []);
-    assert_eq!(registry.compare_digests(4, &vec![wrong(1); DIGESTS_MAX + 1], NEWEST), [], "too many");
+    assert_eq!(
+        registry.compare_digests(4, &vec![wrong(1); DIGESTS_MAX + 1], NEWEST),
+        [],
+        "an oversized list of digests must be ignored"
+    );
     let answers = registry.compare_digests(4, &vec![wrong(1); DIGESTS_MAX], NEWEST);
     assert_eq!(answers.len(), DIGESTS_ANSWERS_MAX);
-    assert_eq!(registry.compare_digests(0, &[wrong(0)], NEWEST).len(), 1, "of everything");
+    assert_eq!(
+        registry.compare_digests(0, &[wrong(0)], NEWEST).len(),
+        1,
+        "a digest of the whole range must be answered"
+    );
     assert!(matches!(
         registry.compare_digests(64, &[wrong(7)], NEWEST)[..],
         [Message::Have { from: 7, to: 7, .. }]
@@ -304,9 +320,13 @@ fn malformed_summaries_are_harmless() {
     let (hash, registry) = (held.key_hash(), filled(quota, [held.clone()]));
     let entry = |key, sequence| HaveEntry { key, sequence };
     let nothing = Difference::default();
-    assert_eq!(registry.compare(u64::MAX, 0, &[entry(hash, 9)], NEWEST), nothing, "upside down");
+    assert_eq!(
+        registry.compare(u64::MAX, 0, &[entry(hash, 9)], NEWEST),
+        nothing,
+        "a reversed range must be ignored"
+    );
     let many = vec![entry(1, 1); HAVE_ENTRIES_MAX + 1];
-    assert_eq!(registry.compare(0, u64::MAX, &many, NEWEST), nothing, "too many entries");
+    assert_eq!(registry.compare(0, u64::MAX, &many, NEWEST), nothing, "an oversized summary must be ignored");
     assert_eq!(
         registry.compare(hash, hash, &[entry(hash, 5), entry(hash.wrapping_add(1), 9)], NEWEST),
         nothing
@@ -314,12 +334,12 @@ fn malformed_summaries_are_harmless() {
     assert_eq!(
         registry.compare(0, u64::MAX, &[entry(hash, 5), entry(hash, 4)], NEWEST),
         nothing,
-        "twice, unsorted"
+        "duplicate and unsorted entries must be ignored"
     );
     let unsorted = [entry(hash, 4), entry(3, 1), entry(2, 1), entry(3, 1)];
     let difference = registry.compare(0, u64::MAX, &unsorted, NEWEST);
     assert_eq!(difference, Difference { newer: vec![held.clone()], wanted: vec![2, 3] });
-    assert_eq!(registry.by_hashes(&[hash, 7, hash]), [&held], "each once");
+    assert_eq!(registry.by_hashes(&[hash, 7, hash]), [&held], "each record must be returned once");
     let behind_too_many = [vec![7; WANT_KEYS_MAX], vec![hash]].concat();
     assert!(registry.by_hashes(&behind_too_many).is_empty());
 }
@@ -329,14 +349,18 @@ fn two_records_with_one_sequence_cause_no_endless_exchange() {
     let (x, y) = (record(Kind::Member, 1, "", 1, b"x"), record(Kind::Member, 1, "", 1, b"y"));
     let (low, high) = if x.bytes() < y.bytes() { (x, y) } else { (y, x) };
     let (mut a, mut b) = (filled(quota, [low.clone()]), filled(quota, [high.clone()]));
-    assert_eq!(a.digest(), b.digest(), "so no summary is sent");
+    assert_eq!(a.digest(), b.digest(), "the digests must be equal, so that no summary is sent");
     let _ = tell(&mut a, &mut b);
-    assert_eq!((set(&a), set(&b)), (vec![low.clone()], vec![high.clone()]), "and one would change nothing");
+    assert_eq!(
+        (set(&a), set(&b)),
+        (vec![low.clone()], vec![high.clone()]),
+        "an exchange must change neither registry"
+    );
     assert_eq!(insert(&mut b, low), Merge::Old);
     assert_eq!(
         insert(&mut a, high),
         Merge::Replaced,
-        "whoever is shown both keeps the higher and passes it on"
+        "a node that receives both records must keep the higher one"
     );
     assert_eq!(set(&a), set(&b));
 }
@@ -346,7 +370,7 @@ fn a_forgotten_record_leaves_no_state() {
     let (gone, kept) = (record(Kind::Member, 1, "", 1, b"x"), record(Kind::Member, 2, "", 1, b"y"));
     let mut registry = filled(quota, [gone.clone(), kept.clone()]);
     assert!(registry.forget(&gone.key()));
-    assert!(!registry.forget(&gone.key()), "there is none any more");
+    assert!(!registry.forget(&gone.key()), "the record must already be gone");
     let without = filled(quota, [kept]);
     assert_eq!((set(&registry), registry.digest()), (set(&without), without.digest()));
     assert_eq!(insert(&mut registry, gone), Merge::New);

@@ -108,22 +108,26 @@ fn the_owner_of_a_name_decides_which_instances_count() {
     let mut stage = Stage::new();
     (2..=4).for_each(|n| assert!(stage.offer(n, None, true)));
     assert_eq!(stage.services.len(), 3);
-    assert_eq!(stage.web(), None, "nobody claims the name");
+    assert_eq!(stage.web(), None, "an unclaimed name must not resolve");
     assert!(stage.claim(3, Sharing::Owner));
     assert!(!stage.claim(3, Sharing::Owner), "a renewal changes nothing");
     assert_eq!(stage.web(), Some((3, vec![3])));
     assert!(stage.claim(3, Sharing::Nodes(vec![node(4)])));
     assert_eq!(stage.web().map(|(_, all)| all.len()), Some(2));
     assert!(stage.claim(2, Sharing::Owner));
-    assert_eq!(stage.web(), Some((2, vec![2])), "the older member holds it");
+    assert_eq!(stage.web(), Some((2, vec![2])), "the older member must own the name");
     if let Some(claims) = stage.members.get_mut(&node(4)) {
         claims.services = vec![name("web")];
     }
-    assert_eq!(stage.web().map(|(owner, all)| (owner, all.len())), Some((2, 2)), "delegated, it may publish");
+    assert_eq!(
+        stage.web().map(|(owner, all)| (owner, all.len())),
+        Some((2, 2)),
+        "a delegated node must be allowed to publish"
+    );
     assert!(stage.claim(4, Sharing::Owner));
-    assert_eq!(stage.web(), Some((4, vec![4])), "and own the name");
+    assert_eq!(stage.web(), Some((4, vec![4])), "a delegated claim must win the name");
     stage.members.remove(&node(4));
-    assert_eq!(stage.web(), Some((2, vec![2])), "while it is a member");
+    assert_eq!(stage.web(), Some((2, vec![2])), "a delegated claim must lapse with the membership");
     assert!(stage.services.handle_end(&key_of_claim(node(2), &name("web"))));
     assert!(!stage.services.handle_end(&key_of_claim(node(2), &name("web"))));
     assert_eq!(stage.web().map(|(owner, _)| owner), Some(3));
@@ -140,27 +144,31 @@ fn an_attested_name_is_not_taken_over_by_an_older_member() {
     stage.make_admin(4);
     stage.claim(3, Sharing::Owner);
     assert_eq!(stage.title(), Some(OwnershipBasis::Claimed));
-    assert!(stage.attest(4, 3) && !stage.attest(4, 3), "said again it changes nothing");
+    assert!(stage.attest(4, 3) && !stage.attest(4, 3), "a repeated attestation must change nothing");
     stage.claim(1, Sharing::Owner);
     assert_eq!(
         (stage.web().map(|(owner, _)| owner), stage.title()),
         (Some(3), Some(OwnershipBasis::Attested))
     );
-    assert!(stage.attest(2, 1), "who is no admin may say it");
-    assert_eq!(stage.web().map(|(owner, _)| owner), Some(3), "and it counts for nothing");
+    assert!(stage.attest(2, 1), "a non-admin's attestation must be stored");
+    assert_eq!(stage.web().map(|(owner, _)| owner), Some(3), "a non-admin's attestation must have no effect");
     stage.make_admin(2);
-    assert_eq!(stage.web().map(|(owner, _)| owner), Some(1), "an older admin has attested the other");
+    assert_eq!(stage.web().map(|(owner, _)| owner), Some(1), "the older admin's attestation must win");
     assert!(stage.services.handle_end(&key_of_attestation(node(2), &name("web"))));
     assert_eq!(stage.web().map(|(owner, _)| owner), Some(3));
     assert!(stage.services.handle_end(&key_of_claim(node(3), &name("web"))));
     assert_eq!(
         (stage.web().map(|(owner, _)| owner), stage.title()),
         (Some(1), Some(OwnershipBasis::Claimed)),
-        "free"
+        "the name must no longer be attested"
     );
     stage.claim(3, Sharing::Owner);
     stage.services.forget_owner(node(4));
-    assert_eq!(stage.web().map(|(owner, _)| owner), Some(1), "nothing of who is no member any more counts");
+    assert_eq!(
+        stage.web().map(|(owner, _)| owner),
+        Some(1),
+        "the records of a former member must have no effect"
+    );
 }
 
 #[test]
@@ -177,7 +185,11 @@ fn a_node_name_takes_precedence_over_a_service_name() {
     let mut twin = stage.members[&node(3)].clone();
     (twin.name, twin.serial) = (name("web"), 5);
     stage.members.insert(node(3), twin);
-    assert_eq!(stage.zone().nodes[&name("web")].node, node(3), "of two the lower serial");
+    assert_eq!(
+        stage.zone().nodes[&name("web")].node,
+        node(3),
+        "the node with the lower serial must get the name"
+    );
     assert_eq!(stage.zone().addresses.len(), 8);
 }
 
@@ -187,18 +199,22 @@ fn the_instance_in_use_comes_first_then_the_nearest_healthy_one() {
     stage.claim(2, Sharing::Members);
     (2..=4).for_each(|n| assert!(stage.offer(n, None, true)));
     stage.is_at(4, 10);
-    assert_eq!(stage.web().unwrap().1[0], 4, "a known way before an unknown one");
+    assert_eq!(stage.web().unwrap().1[0], 4, "an instance with a known round trip must come first");
     stage.is_at(3, 5);
     stage.is_at(2, 20);
-    assert_eq!(stage.web().unwrap().1, [4, 3, 2], "in use, it stays, the others by distance");
+    assert_eq!(
+        stage.web().unwrap().1,
+        [4, 3, 2],
+        "the instance in use must stay first, and the others follow by distance"
+    );
     assert!(stage.offer(4, None, false));
     assert_eq!(stage.web().unwrap().1, [3, 2, 4]);
     assert!(stage.offer(4, None, true));
-    assert_eq!(stage.web().unwrap().1, [3, 4, 2], "there is no reason to go back");
+    assert_eq!(stage.web().unwrap().1, [3, 4, 2], "a recovered instance must not displace the one in use");
     assert!(stage.offer(1, None, true));
     assert_eq!(stage.web().unwrap().1, [3, 1, 4, 2]);
     assert!(stage.services.handle_end(&key_of_service(node(3), &name("web"), None)));
-    assert_eq!(stage.web().unwrap().1, [1, 4, 2], "our own is nearest");
+    assert_eq!(stage.web().unwrap().1, [1, 4, 2], "the local instance must come first");
     stage.round_trips.clear();
     assert_eq!(stage.web().unwrap().1[0], 1);
 }

@@ -20,7 +20,7 @@ fn without_routes_the_seed_picks_an_unpopular_range() {
     let mut chosen = BTreeSet::new();
     for seed in 0..2000 {
         let range = choose_ipv4_range(&[], seed).unwrap();
-        assert_eq!(choose_ipv4_range(&[], seed), Ok(range), "one seed, one answer");
+        assert_eq!(choose_ipv4_range(&[], seed), Ok(range), "the same seed must give the same range");
         assert!(net("10.0.0.0/8").contains(&range) && range.prefix_len() == 16, "{range}");
         for liked in ["10.0.0.0/16", "10.1.0.0/16", "10.8.0.0/16", "10.96.0.0/16", "10.244.0.0/16"] {
             assert_ne!(range, net(liked));

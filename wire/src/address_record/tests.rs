@@ -102,11 +102,11 @@ fn rejects_forged_and_non_canonical_address_records() {
     let open = |bytes: &[u8], last| AddressRecord::open(&key, &NETWORK, &sealed(bytes, last));
     let good = address_record(1);
     assert_eq!(open(&good.bytes, 0), Ok(good.clone()));
-    assert_eq!(open(&good.bytes, 1), Err(AddressRecordError::Malformed), "something hides in the padding");
+    assert_eq!(open(&good.bytes, 1), Err(AddressRecordError::Malformed), "non-zero padding must be rejected");
     assert_eq!(
         open(&[&good.bytes[..], &[0]].concat(), 0),
         Err(AddressRecordError::Malformed),
-        "a trailing byte"
+        "a trailing byte must be rejected"
     );
 
     let sign = |body: &AddressRecordBody, prefix: &[u8]| {
@@ -128,7 +128,7 @@ fn rejects_forged_and_non_canonical_address_records() {
     assert_eq!(
         AddressRecord::open(&key, &NetworkId([8; 16]), &bytes),
         Err(AddressRecordError::Signature),
-        "another network's"
+        "a record of another network must be rejected"
     );
 }
 

@@ -65,7 +65,11 @@ fn chains_of_one_and_two_credentials_verify() {
         let short = chain.encode_without_root();
         assert_eq!(short.len() + 34, bytes.len());
         assert_eq!(Chain::verify_under(&short, chain.root()).as_ref(), Ok(&chain));
-        assert_eq!(Chain::verify_under(&short, &[9; 32]), Err(CredentialError::Signature), "another root");
+        assert_eq!(
+            Chain::verify_under(&short, &[9; 32]),
+            Err(CredentialError::Signature),
+            "another root key must be rejected"
+        );
         assert!(Chain::verify_under(&bytes, chain.root()).is_err());
         assert_eq!(Chain::verify(&bytes, &network.id()), Ok(chain));
     }
@@ -140,7 +144,7 @@ fn an_admin_cannot_bind_another_nodes_id_to_a_noise_key() {
     assert_eq!(
         Chain::verify(&other.encode(), &network.id()),
         Err(CredentialError::KeyBinding),
-        "another network"
+        "a binding for another network must be rejected"
     );
 }
 

@@ -48,9 +48,12 @@ fn responses_cookies_and_enrolments_round_trip() {
     assert_eq!(reply.mark, 4);
     assert!(
         reply.passes(&MacKeys::of_receiver(&secret(1), &NoisePublicKey([9; 32]))),
-        "any member of the network"
+        "the reply must verify for any member of the network"
     );
-    assert!(!reply.passes(&MacKeys::of_receiver(&secret(9), &NoisePublicKey([2; 32]))), "a stranger");
+    assert!(
+        !reply.passes(&MacKeys::of_receiver(&secret(9), &NoisePublicKey([2; 32]))),
+        "the reply must not verify with another network's secret"
+    );
     assert_eq!(Datagram::parse(&write_cookie_reply(&reply)), Some(Datagram::CookieReply(reply)));
 
     for stage in 1..=4 {

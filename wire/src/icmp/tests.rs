@@ -51,13 +51,13 @@ fn verifies(parts: &[&[u8]]) -> bool {
 
 /// Checks the properties that all errors share. Returns type, code, second word and the quoted bytes.
 fn dissect(error: &[u8]) -> (u8, u8, u32, &[u8]) {
-    let packet = Packet::parse(error).expect("an error is a packet");
+    let packet = Packet::parse(error).expect("an ICMP error is a valid packet");
     assert_eq!(packet.length, error.len());
     let icmp = match packet.source {
         IpAddr::V4(_) => {
             assert!(error.len() <= 576, "{} bytes", error.len());
-            assert!(verifies(&[&error[..20]]), "IPv4 header checksum");
-            assert!(verifies(&[&error[20..]]), "ICMP checksum");
+            assert!(verifies(&[&error[..20]]), "the IPv4 header checksum must be valid");
+            assert!(verifies(&[&error[20..]]), "the ICMP checksum must be valid");
             assert_eq!(packet.protocol, 1);
             &error[20..]
         }
@@ -65,7 +65,7 @@ fn dissect(error: &[u8]) -> (u8, u8, u32, &[u8]) {
             assert!(error.len() <= 1280, "{} bytes", error.len());
             let length = u32::try_from(error.len() - 40).unwrap().to_be_bytes();
             let pseudo_header = [&error[8..40], &length[..], &[0, 0, 0, 58]].concat();
-            assert!(verifies(&[&pseudo_header, &error[40..]]), "ICMPv6 checksum");
+            assert!(verifies(&[&pseudo_header, &error[40..]]), "the ICMPv6 checksum must be valid");
             assert_eq!(packet.protocol, 58);
             &error[40..]
         }
@@ -142,9 +142,17 @@ fn icmp_errors_are_never_answered() {
         }
     }
     let bare = ipv4("10.9.0.2", "10.9.0.3", 1, &[]);
-    assert_eq!(unreachable(&bare, ipv4_reporter(), Unreachable::NoRoute), None, "ICMP without a type");
+    assert_eq!(
+        unreachable(&bare, ipv4_reporter(), Unreachable::NoRoute),
+        None,
+        "ICMP without a type must not be answered"
+    );
     let error = unreachable(&ipv4("10.9.0.2", "10.9.0.3", 6, b"data"), ipv4_reporter(), Unreachable::NoRoute);
-    assert_eq!(unreachable(&error.unwrap(), ipv4_reporter(), Unreachable::NoRoute), None, "our own error");
+    assert_eq!(
+        unreachable(&error.unwrap(), ipv4_reporter(), Unreachable::NoRoute),
+        None,
+        "our own error must not be answered"
+    );
 }
 
 #[test]
@@ -175,7 +183,7 @@ fn packets_with_multicast_or_special_addresses_are_never_answered() {
         assert_eq!(unreachable(&from, ipv6_reporter(), Unreachable::NoRoute), None, "from {bad}");
     }
     let to = ipv6("fd09::2", "ff02::fb", 17, b"data");
-    assert_eq!(too_big(&to, ipv6_reporter(), 1280), None, "to a group");
+    assert_eq!(too_big(&to, ipv6_reporter(), 1280), None, "a multicast packet must not be answered");
     let other_family = ipv6("fd09::2", "fd09::3", 17, b"data");
     assert_eq!(unreachable(&other_family, ipv4_reporter(), Unreachable::NoRoute), None);
 }
@@ -203,5 +211,5 @@ fn random_bytes_of_any_length_do_no_harm() {
             }
         }
     }
-    assert!(answered > 1000, "only {answered} were packets");
+    assert!(answered > 1000, "too few inputs were valid packets: {answered}");
 }

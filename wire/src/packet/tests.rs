@@ -63,7 +63,10 @@ fn source_routes_are_detected_at_any_position() {
     for options in [[131, 3, 4, 0], [1, 137, 3, 4], [1, 1, 1, 131]] {
         assert_eq!(Packet::parse(&ipv4(&options, b"")), Err(PacketError::SourceRoute), "{options:?}");
     }
-    assert!(Packet::parse(&ipv4(&[0, 131, 3, 4], b"")).is_ok(), "nothing counts behind the end of options");
+    assert!(
+        Packet::parse(&ipv4(&[0, 131, 3, 4], b"")).is_ok(),
+        "bytes after the end of the options must be ignored"
+    );
     for options in [[7, 0, 0, 0], [7, 1, 0, 0], [7, 5, 4, 0], [1, 1, 1, 7]] {
         assert_eq!(Packet::parse(&ipv4(&options, b"")), Err(PacketError::Options), "{options:?}");
     }
@@ -73,7 +76,11 @@ fn source_routes_are_detected_at_any_position() {
     assert_eq!(Packet::parse(&ipv6(43, &routing)), Err(PacketError::SourceRoute));
     for next in [0, 44, 60] {
         let payload = [before_routing, routing].concat();
-        assert_eq!(Packet::parse(&ipv6(next, &payload)), Err(PacketError::SourceRoute), "behind {next}");
+        assert_eq!(
+            Packet::parse(&ipv6(next, &payload)),
+            Err(PacketError::SourceRoute),
+            "after header {next}"
+        );
     }
     let hidden = Packet::parse(&ipv6(44, &later_fragment_before_routing));
     assert_eq!(hidden, Err(PacketError::SourceRoute));
@@ -99,10 +106,14 @@ fn extension_headers_are_walked_to_the_payload() {
         ipv6(60, &chain)
     };
     assert!(Packet::parse(&chain_of(8)).is_ok());
-    assert_eq!(Packet::parse(&chain_of(9)), Err(PacketError::Options), "too many");
+    assert_eq!(
+        Packet::parse(&chain_of(9)),
+        Err(PacketError::Options),
+        "too many extension headers must be rejected"
+    );
     for (next, kind) in [(60, 17), (51, 17), (0, 17), (60, 59)] {
         let longer_than_the_packet = ipv6(next, &[kind, 2, 0, 0, 0, 0, 0, 0]);
-        assert_eq!(Packet::parse(&longer_than_the_packet), Err(PacketError::Options), "behind {next}");
+        assert_eq!(Packet::parse(&longer_than_the_packet), Err(PacketError::Options), "after header {next}");
     }
 }
 

@@ -276,6 +276,6 @@ mod tests {
                 Everyone(_) => 0,
             })
             .sum();
-        assert_eq!(shares, 10, "more than that cannot be guaranteed");
+        assert_eq!(shares, 10, "the guaranteed shares must add up to ten tenths");
     }
 }

@@ -53,7 +53,11 @@ fn the_longest_member_record_round_trips_and_fits() {
     let read = Record::verify(record.bytes()).unwrap();
     assert_eq!(read, record);
     assert_eq!(read.content(&keys.network), Ok(content));
-    assert_eq!(read.content(&NetworkId([0; 16])), Err(RecordError::Malformed), "of another network");
+    assert_eq!(
+        read.content(&NetworkId([0; 16])),
+        Err(RecordError::Malformed),
+        "a record of another network must be rejected"
+    );
 }
 
 #[test]
@@ -129,7 +133,10 @@ fn epoch_records_need_an_admin_and_a_matching_number_and_the_longest_fits() {
     let content = of(epoch(u32::MAX, nodes.clone()), &keys.admin_chain);
     let record = content.sign(u32::MAX.into(), u64::from(u32::MAX), &keys.admin, None).unwrap();
     assert_eq!(record.content(&keys.network), Ok(content.clone()));
-    assert!(record.bytes().len() + 300 < RECORD_LENGTH_MAX, "a name of 63 bytes is not all that is long");
+    assert!(
+        record.bytes().len() + 300 < RECORD_LENGTH_MAX,
+        "the record must leave room for longer credentials"
+    );
 
     let judge = |content: &Content, sequence, key: &SigningKey| {
         content.sign(sequence, 1, key, None).unwrap().content(&keys.network)

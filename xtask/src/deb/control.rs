@@ -102,6 +102,6 @@ mod tests {
         std::fs::write(folder.join("a/b"), [0; 1025]).unwrap();
         let size = installed_size(&folder).unwrap();
         std::fs::remove_dir_all(&folder).unwrap();
-        assert_eq!(size, 4, "two folders and two units");
+        assert_eq!(size, 4, "the size must be two folders plus two units");
     }
 }

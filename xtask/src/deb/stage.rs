@@ -97,7 +97,7 @@ fn copy(build: &Build, from: &str, to: &str) -> Result<(), Failure> {
 /// Writes a file that all users can read.
 pub(super) fn put(build: &Build, to: &str, content: &[u8]) -> Result<(), Failure> {
     let path = build.tree.join(to);
-    let written = fs::create_dir_all(path.parent().expect("a file lies in a folder"))
+    let written = fs::create_dir_all(path.parent().expect("a file has a parent folder"))
         .and_then(|()| fs::write(&path, content))
         .and_then(|()| fs::set_permissions(&path, Permissions::from_mode(0o644)));
     written.map_err(|error| unusable(&path, &error))

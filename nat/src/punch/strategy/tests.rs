@@ -124,7 +124,7 @@ fn an_unknown_nat_escalates_from_plain_to_birthday() {
     assert_eq!(climb, [Strategy::Plain, Strategy::LowTtl, birthday(1024), birthday(2048)]);
     let port = Side { profile: kind("port"), ..Side::default() };
     let climb = EscalationLevel::ALL.map(|level| strategy_on(level, &port, &theirs));
-    assert_eq!(climb, [Strategy::LowTtl; 4], "what is known is not doubted");
+    assert_eq!(climb, [Strategy::LowTtl; 4], "known NAT types must keep their strategy at all levels");
     let sequence = Side { profile: kind("seq"), ..Side::default() };
     assert_eq!(strategy_on(EscalationLevel::Wide, &sequence, &theirs), birthday(2048));
 }

@@ -38,7 +38,7 @@ fn a_late_poll_causes_only_a_small_burst() {
     let mut punch = Punch::new(&params);
     let late = probes(&mut punch, params.start + Duration::from_secs(2));
     let sprayed = late.iter().filter(|(address, _)| address.is_ipv4()).count();
-    assert_eq!(sprayed, 9, "20 ms at 400 a second, and the one that is due");
+    assert_eq!(sprayed, 9, "the burst must be 20 ms at 400 probes per second, plus the one that is due");
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn openers_have_a_higher_ttl_behind_a_double_nat() {
             (0..100).map(|step| params.start - Duration::from_millis(200) + Duration::from_millis(step));
         steps.flat_map(|now| probes(&mut punch, now)).map(|(_, ttl)| ttl).collect::<Vec<_>>()
     };
-    assert_eq!(openers(&params), [Some(4); 4], "two to each address, before the start");
+    assert_eq!(openers(&params), [Some(4); 4], "each address must get two openers before the start");
     params.is_double = false;
     assert_eq!(openers(&params), [Some(2); 4]);
 }
@@ -94,7 +94,10 @@ fn an_unexpected_port_sends_only_openers_to_a_filtering_nat() {
         [false, true].map(|is_ipv6| to(is_ipv6).filter(|(_, ttl)| ttl.is_none()).count())
     };
     let [ipv4, ipv6] = ttls(&params);
-    assert!(ipv4 == 0 && ipv6 > 10, "{ipv4} and {ipv6}: no NAT is before the IPv6 address");
+    assert!(
+        ipv4 == 0 && ipv6 > 10,
+        "only the IPv6 address, which has no NAT, may get probes: {ipv4} and {ipv6}"
+    );
     for admits in [Dependence::EndpointIndependent, Dependence::AddressDependent] {
         params.theirs.profile.filtering = admits;
         assert!(ttls(&params)[0] > 10);

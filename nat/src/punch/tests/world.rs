@@ -246,7 +246,7 @@ impl Node {
                     for socket in first.0..first.0 + count {
                         assert!(
                             self.open.remove(&SocketId(socket)),
-                            "side {side} closes {socket} that is not open"
+                            "side {side} must not close {socket}, which is not open"
                         );
                     }
                 }
@@ -257,7 +257,7 @@ impl Node {
                     packets.push((socket, address, ttl));
                 }
                 PunchOutput::Wait(until) => {
-                    assert!(until > now, "a wait that is over");
+                    assert!(until > now, "a deadline must be in the future");
                     return (packets, Some(until));
                 }
                 PunchOutput::Over(result) => {
@@ -269,7 +269,7 @@ impl Node {
     }
 
     fn result(&self, start: Instant, peer: &Side) -> Result {
-        let (result, ended) = self.over.expect("a punch ends");
+        let (result, ended) = self.over.expect("every punch must end");
         let won = match result {
             PunchResult::Won { socket, address } => Some((socket, address)),
             PunchResult::Failed => None,

@@ -52,11 +52,15 @@ fn leases_expire_and_do_not_return() {
     assert_eq!(
         registry.compare(0, u64::MAX, &entry(5), NEWEST).wanted,
         [],
-        "who still has it is not asked for it"
+        "an expired lease must not be requested from a peer"
     );
     assert_eq!(registry.compare(0, u64::MAX, &entry(6), NEWEST).wanted, [hash]);
     assert_eq!(registry.next_sequence(&record.key()), 6);
-    assert_eq!(registry.insert(other, Duration::ZERO, end), Merge::Replaced, "what is new counts");
+    assert_eq!(
+        registry.insert(other, Duration::ZERO, end),
+        Merge::Replaced,
+        "a higher sequence must be accepted"
+    );
 }
 
 #[test]
@@ -68,7 +72,7 @@ fn an_ended_lease_is_forgotten_when_no_node_can_still_hold_it() {
     let _ = registry.end_leases(end);
     let _ = registry.end_leases(end + SEQUENCE_LIFE - SECOND);
     assert_eq!(registry.insert(record.clone(), Duration::ZERO, end), Merge::Old);
-    assert_eq!(registry.end_leases(end + SEQUENCE_LIFE), [], "it ended before");
+    assert_eq!(registry.end_leases(end + SEQUENCE_LIFE), [], "a lease must not be reported as expired twice");
     assert_eq!(registry.deadline(), None);
     assert_eq!(registry.next_sequence(&record.key()), 1);
 }
@@ -81,7 +85,7 @@ fn a_peer_cannot_end_a_lease_by_reporting_it_as_expired() {
     assert_eq!(registry.insert(record.clone(), SECOND, now), Merge::New);
     assert_eq!(registry.insert(record.clone(), 60 * SECOND, now), Merge::Over);
     assert_eq!(registry.insert(record.clone(), Duration::ZERO, now), Merge::Same);
-    assert_eq!(registry.age(&record, now), Some(SECOND), "nor does it live longer for being told again");
+    assert_eq!(registry.age(&record, now), Some(SECOND), "receiving a lease again must not extend it");
 }
 
 #[test]
@@ -98,7 +102,11 @@ fn sequences_are_remembered_over_a_restart() {
     }
     assert_eq!((again.len(), again.digest()), (0, 0));
     assert_eq!(again.insert(lease(1, "held", 4, 600, b"x"), Duration::ZERO, now), Merge::Old);
-    assert_eq!(again.insert(held, Duration::ZERO, now), Merge::Replaced, "it may still be true");
+    assert_eq!(
+        again.insert(held, Duration::ZERO, now),
+        Merge::Replaced,
+        "a lease that was valid before the restart must be accepted"
+    );
     assert_eq!(again.insert(ended, Duration::ZERO, now), Merge::Old);
     assert_eq!(again.insert(lease(1, "ended", 8, 60, b"x"), Duration::ZERO, now), Merge::Replaced);
 }
@@ -118,7 +126,7 @@ fn different_expiry_times_cause_no_record_transfer() {
     let wire::control::Message::Have { from, to, entries } =
         late.summary(wire::Shard::WHOLE, NEWEST).remove(0)
     else {
-        panic!("few have one summary")
+        panic!("a small registry must send one full summary")
     };
     assert_eq!(early.compare(from, to, &entries, NEWEST), crate::Difference::default());
     let _ = late.end_leases(now + 60 * SECOND);
@@ -179,7 +187,7 @@ fn a_flooding_member_exhausts_only_its_own_quota() {
     assert!(refused > 5 * OWNER_SERVICES_MAX);
     assert!(
         theirs.iter().all(|record| registry.get(&record.key()) == Some(record)),
-        "nobody else is concerned"
+        "the records of other owners must remain"
     );
     let owner = |n: u8| NodeId(SigningKey::from_bytes(&[n; 32]).verifying_key().to_bytes());
     assert!(!registry.has_room(Kind::Service, owner(1)) && registry.has_room(Kind::Service, owner(2)));
@@ -202,7 +210,7 @@ fn an_application_lease_of_a_day_does_not_return_after_a_shorter_one() {
     let late = now + day - SECOND;
     let _ = registry.end_leases(late);
     assert_eq!(registry.insert(long, late - now, late), Merge::Old);
-    assert_eq!(registry.end_leases(end + day), [], "it ended before");
+    assert_eq!(registry.end_leases(end + day), [], "a lease must not be reported as expired twice");
     assert_eq!((registry.entries.len(), registry.deadline()), (0, None));
 }
 
@@ -213,7 +221,11 @@ fn a_deleted_application_record_stays_deleted_for_400_days() {
     let deleted = of_kind(Kind::AppRecord, 1, "hub/x", 2, APP_RECORD_MEMORY_S, b"");
     let mut registry = Registry::new();
     assert_eq!(registry.insert(put.clone(), Duration::ZERO, now), Merge::New);
-    assert_eq!((registry.deadline(), registry.age(&put, now)), (None, None), "it has no end");
+    assert_eq!(
+        (registry.deadline(), registry.age(&put, now)),
+        (None, None),
+        "a permanent record must not expire"
+    );
     assert_eq!(registry.insert(deleted, Duration::ZERO, now), Merge::Replaced);
     let late = now + memory - SECOND;
     let _ = registry.end_leases(late);
@@ -235,5 +247,9 @@ fn application_records_have_a_quota_of_their_own() {
     assert_eq!(more, Merge::Refused(RefusalReason::OwnerQuota));
     assert_eq!(registry.of_kind(Kind::Service).count(), 1);
     let other = of_kind(Kind::AppRecord, 2, "hub/x", 1, 0, b"x");
-    assert_eq!(registry.insert(other, Duration::ZERO, now), Merge::New, "of another owner");
+    assert_eq!(
+        registry.insert(other, Duration::ZERO, now),
+        Merge::New,
+        "another owner must have its own quota"
+    );
 }

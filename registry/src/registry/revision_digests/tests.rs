@@ -89,7 +89,7 @@ fn a_digest_equals_that_of_a_node_with_that_revision() {
             assert_eq!(
                 of(&new, Revision::new(9).unwrap()),
                 of(&new, Revision::SECOND),
-                "it knows all of ours"
+                "a later revision must get the digest of all our records"
             );
             assert_eq!(new.summary(part, Revision::FIRST), old.summary(part, Revision::FIRST));
         }
@@ -104,7 +104,7 @@ fn records_unknown_to_a_revision_are_neither_sent_nor_missed() {
         for revision in [Revision::FIRST, Revision::SECOND] {
             let mut empty = roomy();
             for round in 0.. {
-                assert!(round < 50, "it must end");
+                assert!(round < 50, "the exchange must terminate");
                 if compare(&mut new, &mut empty, revision) == new.summary(Shard::WHOLE, revision).len() {
                     break;
                 }

@@ -69,7 +69,7 @@ fn compare(a: &mut Registry, b: &mut Registry) -> usize {
         let to_a: Vec<Message> = to_b.drain(..).flat_map(|message| consume(b, message)).collect();
         to_b = to_a.into_iter().flat_map(|message| consume(a, message)).collect();
         count += to_b.len();
-        assert!(count < 10_000, "it must end");
+        assert!(count < 10_000, "the exchange must terminate");
     }
     count
 }
@@ -89,7 +89,7 @@ fn consume(registry: &mut Registry, message: Message) -> Vec<Message> {
     }
     let Message::Record { bytes, .. } = &message else { panic!("{message:?}") };
     let (merge, _) = take(registry, &Record::verify(bytes).unwrap());
-    assert!(merge.is_new(), "{merge:?}: nobody sends what is not lacking");
+    assert!(merge.is_new(), "only missing records may be sent: {merge:?}");
     vec![]
 }
 
@@ -103,7 +103,7 @@ fn agree(a: &mut Registry, b: &mut Registry) {
         compare(a, b);
         compare(b, a);
     }
-    panic!("it must end");
+    panic!("the exchange must terminate");
 }
 
 fn all_in(registry: &Registry, part: Shard) -> Vec<Record> {
@@ -313,7 +313,7 @@ fn a_shard_can_grow_if_its_sibling_is_likely_to_fit() {
     }
     let ended = now() + SEQUENCE_LIFE + SEQUENCE_LIFE + SEQUENCE_LIFE;
     let _ = (registry.end_leases(ended), registry.end_leases(ended));
-    assert_eq!(registry.in_shard(), 0, "memories of ended leases count, until they are forgotten");
+    assert_eq!(registry.in_shard(), 0, "expired leases must no longer count once they are forgotten");
 }
 
 #[test]

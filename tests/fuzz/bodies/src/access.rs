@@ -22,16 +22,16 @@ is = "denied"
 /// The nodes `a`, `b` and `c` at 10.7.0.1 to 10.7.0.3, and at fd07::1 to fd07::3.
 fn inventory() -> Inventory {
     let machine = |(number, name): (u8, &str)| Machine {
-        name: name.parse().expect("a literal"),
+        name: name.parse().expect("the literal is valid"),
         host: None,
         node: NodeId([number; 32]),
         former_name: None,
-        tags: vec![name.parse().expect("a literal")],
+        tags: vec![name.parse().expect("the literal is valid")],
         addresses: vec![[10, 7, 0, number].into(), [0xfd07, 0, 0, 0, 0, 0, 0, u16::from(number)].into()],
         is_exit: name == "b",
         is_admin: name == "a",
     };
-    let subnets = vec!["192.168.9.0/24".parse().expect("a literal")];
+    let subnets = vec!["192.168.9.0/24".parse().expect("the literal is valid")];
     Inventory { machines: (1..).zip(["a", "b", "c"]).map(machine).collect(), subnets, ..Inventory::default() }
 }
 
@@ -60,8 +60,11 @@ pub(crate) fn document(bytes: &[u8]) -> bool {
 /// The cache never changes a verdict, and `c` gets nothing but TCP resets. Returns whether the packet is accepted.
 pub(crate) fn filter(bytes: &[u8]) -> bool {
     let Ok(packet) = Packet::parse(bytes) else { return false };
-    let table =
-        Arc::new(Table::compile(Arc::new(Document::parse(DOCUMENT).expect("a literal")), inventory(), &[]));
+    let table = Arc::new(Table::compile(
+        Arc::new(Document::parse(DOCUMENT).expect("the literal is valid")),
+        inventory(),
+        &[],
+    ));
     let mut random = SplitMix64::new(1);
     let filter = Filter::new(
         table.clone(),
@@ -85,11 +88,12 @@ pub(crate) fn filter(bytes: &[u8]) -> bool {
 pub(crate) fn seeds() -> Vec<crate::corpus::Seed> {
     let address = |machine: usize, family: usize| inventory().machines[machine].addresses[family];
     let segment = |to: usize, family: usize| {
-        let header =
-            wire::icmp::ip_header(address(0, family), address(to, family), 6, 20).expect("one family");
+        let header = wire::icmp::ip_header(address(0, family), address(to, family), 6, 20)
+            .expect("both addresses have the same family");
         [&header[..], &[200, 0, 0, 22], &[0; 8], &[0x50, 0x10], &[0; 6]].concat()
     };
-    let error = wire::icmp::too_big(&segment(1, 1), address(1, 1), 1280).expect("it is no error itself");
+    let error =
+        wire::icmp::too_big(&segment(1, 1), address(1, 1), 1280).expect("the packet is not an ICMP error");
     vec![
         ("policy", "document", DOCUMENT.into()),
         ("policy", "refused-empty-list", DOCUMENT.replace("\"everyone\"", "[]").into()),

@@ -16,7 +16,10 @@ pub(crate) fn key() -> SealKey {
 /// Seals the bytes here, so that the fuzzer also reaches the code behind the seal. The bytes are also tried unsealed,
 /// as an outsider would send them.
 pub(crate) fn address_record(bytes: &[u8]) -> bool {
-    assert!(AddressRecord::open(&key(), &world::network(), bytes).is_err(), "nobody but us has the key");
+    assert!(
+        AddressRecord::open(&key(), &world::network(), bytes).is_err(),
+        "input that was not sealed with our key must not open"
+    );
     let mut accepted = false;
     for (length, is_ask) in [(SEALED_ADDRESS_RECORD_LENGTH, false), (SEALED_ASK_LENGTH, true)] {
         let nonce = [6; 12];
@@ -39,6 +42,9 @@ pub(crate) fn address_record(bytes: &[u8]) -> bool {
 pub(crate) fn bep5(bytes: &[u8]) -> bool {
     let Some(answer) = PingAnswer::parse(bytes) else { return false };
     assert!(answer.observed.socket_address().port() != 0);
-    assert!(bytes.windows(4).any(|part| part == answer.transaction), "what is read was there");
+    assert!(
+        bytes.windows(4).any(|part| part == answer.transaction),
+        "the transaction id must come from the input"
+    );
     true
 }

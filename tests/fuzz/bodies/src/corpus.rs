@@ -80,7 +80,7 @@ pub fn corpus() -> Vec<Seed> {
 
 fn candidates() -> Vec<Candidate> {
     let literals = ["192.0.2.1:41820", "[2001:db8::1]:41820"];
-    literals.iter().filter_map(|text| Candidate::new(text.parse().expect("a literal"))).collect()
+    literals.iter().filter_map(|text| Candidate::new(text.parse().expect("the literal is valid"))).collect()
 }
 
 fn datagrams() -> Vec<Seed> {
@@ -124,11 +124,11 @@ fn address_records() -> Vec<Seed> {
         let node = world::node(&world::member());
         let noise_key = NoisePublicKey([9; 32]);
         let body = AddressRecordBody { node, noise_key, candidates, unix_s: world::NOT_BEFORE_S, stream };
-        let address_record =
-            AddressRecord::sign(&body, &world::network(), &world::member()).expect("within its limits");
+        let address_record = AddressRecord::sign(&body, &world::network(), &world::member())
+            .expect("the record is within its limits");
         let text = address_record::key()
             .open(&address_record.seal(&address_record::key(), [0; 12]))
-            .expect("just sealed");
+            .expect("the record was just sealed");
         let length = 2 + usize::from(u16::from_le_bytes([text[0], text[1]]));
         text[..length].to_vec()
     };
@@ -153,8 +153,9 @@ fn labelled(sealed: Sealed, length: usize) -> Vec<u8> {
 
 fn rich_chain() -> Chain {
     let mut claims = world::claims(&world::member(), 3, false);
-    claims.prefixes = ["192.168.1.0/24", "2001:db8::/32"].map(|p| p.parse().expect("a literal")).to_vec();
-    claims.tags = vec!["web".parse().expect("a literal")];
+    claims.prefixes =
+        ["192.168.1.0/24", "2001:db8::/32"].map(|p| p.parse().expect("the literal is valid")).to_vec();
+    claims.tags = vec!["web".parse().expect("the literal is valid")];
     claims.roles.hop = true;
     world::admin_chain()
         .extend(claims, world::binding(&world::member()), &world::admin())
@@ -165,14 +166,15 @@ fn rich_chain() -> Chain {
 fn claim_set(chain: &Chain) -> Vec<u8> {
     let bytes = chain.encode();
     let start = bytes.windows(5).rposition(|window| window == [0x43, 0xa1, 0x01, 0x27, 0xa0]);
-    let start = start.expect("every credential has that header") + 5;
+    let start = start.expect("every credential has this header") + 5;
     minicbor::decode::<minicbor::bytes::ByteVec>(&bytes[start..]).expect("the payload follows").to_vec()
 }
 
 fn credentials() -> Vec<Seed> {
     let mut rich_admin = world::claims(&world::admin(), 1, true);
-    rich_admin.prefixes = vec!["10.9.0.0/16".parse().expect("a literal")];
-    rich_admin.tags = vec!["web".parse().expect("a literal"), "db".parse().expect("a literal")];
+    rich_admin.prefixes = vec!["10.9.0.0/16".parse().expect("the literal is valid")];
+    rich_admin.tags =
+        vec!["web".parse().expect("the literal is valid"), "db".parse().expect("the literal is valid")];
     let chains = [
         ("admin", world::admin_chain()),
         ("member", world::member_chain()),
@@ -198,8 +200,8 @@ fn signed_records() -> Vec<(&'static str, u8, Record)> {
     let epoch = Content::Epoch { epoch, by: by_the_admin };
     let policy = Content::Policy { chunk: world::policy_chunk(), by: policy_by };
     let offer = |prefix: &str, behind: Option<&str>| AdvertisedRoute {
-        prefix: prefix.parse().expect("a literal"),
-        behind: behind.map(|behind| behind.parse().expect("a literal")),
+        prefix: prefix.parse().expect("the literal is valid"),
+        behind: behind.map(|behind| behind.parse().expect("the literal is valid")),
         is_masqueraded: true,
     };
     let offers = vec![offer("10.50.1.0/24", Some("192.168.1.0/24")), offer("2001:db8::/32", None)];
@@ -218,7 +220,7 @@ fn signed_records() -> Vec<(&'static str, u8, Record)> {
         ("routes", 98 + 4, routes, &member, None),
     ]
     .map(|(name, choice, content, key, root)| {
-        (name, choice, content.sign(1, world::NOT_BEFORE_S, key, root).expect("short enough"))
+        (name, choice, content.sign(1, world::NOT_BEFORE_S, key, root).expect("the content fits in a record"))
     })
     .into_iter()
     .chain(leases())
@@ -227,7 +229,7 @@ fn signed_records() -> Vec<(&'static str, u8, Record)> {
 
 fn leases() -> Vec<(&'static str, u8, Record)> {
     let member = world::member();
-    let (node, name) = (world::node(&member), || "web".parse().expect("a literal"));
+    let (node, name) = (world::node(&member), || "web".parse().expect("the literal is valid"));
     let service = Content::Service {
         node,
         name: name(),
@@ -242,7 +244,7 @@ fn leases() -> Vec<(&'static str, u8, Record)> {
     let withdrawn = Content::Withdrawn { key: wire::record::key_of_claim(node, &name()) };
     let guest = |ipv4| Content::Guest { host: node, name: name(), key: GuestKey([5; 32]), ipv4 };
     let app_record = |is_leased| {
-        let (name, value) = ("web/x".parse().expect("a literal"), b"value".to_vec());
+        let (name, value) = ("web/x".parse().expect("the literal is valid"), b"value".to_vec());
         Content::AppRecord { node, name, value, is_leased }
     };
     [
@@ -264,7 +266,7 @@ fn leases() -> Vec<(&'static str, u8, Record)> {
         );
         let ttl_s = if is_permanent { 0 } else { TTL_S_MAX };
         let lease = Lease { sequence: 1, not_before_s, ttl_s, labels };
-        (name, choice, content.sign_lease(lease, &member).expect("short enough"))
+        (name, choice, content.sign_lease(lease, &member).expect("the content fits in a record"))
     })
     .to_vec()
 }
@@ -301,8 +303,8 @@ fn messages() -> Vec<Seed> {
         ("want", Message::Want { keys: vec![hash, 2] }),
         ("record", Message::Record { bytes: record.bytes().to_vec().into(), age_s: Some(5) }),
         ("close", Message::Close),
-        ("find", Message::Find { nonce: 1, name: "web".parse().expect("a label") }),
-        ("find-app-record", Message::Find { nonce: 1, name: "web/x".parse().expect("a literal") }),
+        ("find", Message::Find { nonce: 1, name: "web".parse().expect("the name is a valid label") }),
+        ("find-app-record", Message::Find { nonce: 1, name: "web/x".parse().expect("the literal is valid") }),
         ("found", Message::Found { nonce: 1, count: Some(1), record: Some(found), age_s: Some(5) }),
         ("found-none", Message::Found { nonce: 1, count: None, record: None, age_s: None }),
     ]
@@ -376,14 +378,15 @@ fn messages_about_paths() -> Vec<Seed> {
         ("observed", Message::Observed { label: 1, addresses: candidates() }),
         ("other-port", Message::OtherPort { port: 5 }),
         ("duplicate", Message::Duplicate),
-        ("rename", Message::Rename { name: "b".parse().expect("a literal") }),
+        ("rename", Message::Rename { name: "b".parse().expect("the literal is valid") }),
     ]
     .map(|(name, message)| ("control", name, cbor::encode(&message)))
     .to_vec()
 }
 
 fn handshakes(observed: Option<Candidate>) -> Vec<Seed> {
-    let revisions = Revisions::new(wire::Revision::FIRST, wire::Revision::FOURTH).expect("in order");
+    let revisions =
+        Revisions::new(wire::Revision::FIRST, wire::Revision::FOURTH).expect("the revisions are in order");
     let initiation = InitiationPayload {
         timestamp: (1 << 42) + 5,
         unix_s: world::NOT_BEFORE_S,
@@ -413,11 +416,11 @@ fn enrolments() -> Vec<Seed> {
     let request = enrolment::Request {
         node: world::node(&world::member()),
         binding: world::binding(&world::member()),
-        name: "laptop".parse().expect("a literal"),
+        name: "laptop".parse().expect("the literal is valid"),
         name_is_firm: true,
     };
     let accepted = enrolment::Answer::Accepted {
-        network_name: "home".parse().expect("a literal"),
+        network_name: "home".parse().expect("the literal is valid"),
         chain: world::member_chain().encode().into(),
         epoch: 1,
         secret: [4; 32].into(),
@@ -439,7 +442,7 @@ fn enrolments() -> Vec<Seed> {
 fn texts() -> Vec<Seed> {
     let invite = |role, addresses| Invite {
         network: world::network(),
-        network_name: "home".parse().expect("a literal"),
+        network_name: "home".parse().expect("the literal is valid"),
         issuer: world::node(&world::admin()),
         id: InviteId([3; 16]),
         secret: [4; 16].into(),
@@ -483,9 +486,9 @@ fn ipv6(next: u8, payload: &[u8]) -> Vec<u8> {
 fn packets() -> Vec<Seed> {
     let fragment = [17, 0, 0, 9, 0, 0, 0, 1];
     let options_then_udp = [17, 0, 1, 4, 0, 0, 0, 0];
-    let reporter = "10.7.0.1".parse().expect("a literal");
-    let error =
-        unreachable(&ipv4(17, &[], &[1; 20]), reporter, Unreachable::NoRoute).expect("UDP is answered");
+    let reporter = "10.7.0.1".parse().expect("the literal is valid");
+    let error = unreachable(&ipv4(17, &[], &[1; 20]), reporter, Unreachable::NoRoute)
+        .expect("a UDP packet gets an ICMP error");
     [
         ("ipv4-udp", ipv4(17, &[], &[1; 20])),
         ("ipv4-options", ipv4(6, &[1, 1, 1, 0], &[1; 20])),
@@ -506,8 +509,8 @@ fn packets() -> Vec<Seed> {
 
 fn states() -> Vec<Seed> {
     let identity = state::identity();
-    let name = |text: &str| text.parse().expect("a literal");
-    let range = "10.7.0.0/16".parse().expect("a literal");
+    let name = |text: &str| text.parse().expect("the literal is valid");
+    let range = "10.7.0.0/16".parse().expect("the literal is valid");
     let network = overlay::found(name("home"), name("a"), range, &identity, world::NOT_BEFORE_S, [5; 32]);
     let invite = IssuedInvite {
         id: InviteId([1; 16]),
@@ -524,13 +527,13 @@ fn states() -> Vec<Seed> {
     };
     let published = PublishedService {
         name: name("web"),
-        version: Some("2".parse().expect("a literal")),
+        version: Some("2".parse().expect("the literal is valid")),
         protocol: Protocol::Tcp,
         port: 80,
         labels: BTreeMap::from([("tier".to_owned(), "a".to_owned())]),
         ttl_s: 60,
         sharing: Sharing::Nodes(vec![identity.node()]),
-        health: "http:/healthz".parse().expect("a check"),
+        health: "http:/healthz".parse().expect("the health check is valid"),
         target: None,
     };
     let claim = leases().swap_remove(1).2;
@@ -543,8 +546,10 @@ fn states() -> Vec<Seed> {
     };
     let contact =
         Contact { node: identity.node(), noise_key: identity.noise_key(), candidates: candidates() };
-    let app_record =
-        OwnAppRecord { name: "web/x".parse().expect("a literal"), value: b"value".to_vec().into() };
+    let app_record = OwnAppRecord {
+        name: "web/x".parse().expect("the literal is valid"),
+        value: b"value".to_vec().into(),
+    };
     let records: Vec<Record> = signed_records().into_iter().map(|(_, _, record)| record).take(2).collect();
     vec![
         ("state", "identity", identity.encode().to_vec()),

@@ -26,11 +26,11 @@ pub(crate) fn claims(payload: &[u8]) -> bool {
             true
         }
         Err(error) => {
-            assert_ne!(error, CredentialError::Signature, "we have signed it ourselves");
+            assert_ne!(error, CredentialError::Signature, "our own signature must verify");
             false
         }
     });
-    assert_ne!(accepted, [true, true], "a member is no admin");
+    assert_ne!(accepted, [true, true], "the claims must not be valid for both a member and an admin");
     accepted.contains(&true)
 }
 
@@ -51,8 +51,11 @@ fn check(chain: &Chain, bytes: &[u8]) {
     let claims = chain.claims();
     assert_eq!(claims.network, world::network());
     assert!(chain.names(&claims.node));
-    assert!(chain.admin().is_some() || claims.roles.admin, "the root signs admins alone");
+    assert!(chain.admin().is_some() || claims.roles.admin, "the root must sign only admins");
     assert!(chain.admin().is_none_or(|admin| admin.roles.admin && !claims.roles.admin));
     assert!(claims.not_before_s < claims.expires_s);
-    assert!(claims.owned_prefixes().iter().all(|prefix| prefix.prefix_len() > 0), "never the default route");
+    assert!(
+        claims.owned_prefixes().iter().all(|prefix| prefix.prefix_len() > 0),
+        "the default route must be rejected"
+    );
 }

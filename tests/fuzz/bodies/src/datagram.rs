@@ -14,7 +14,7 @@ pub(crate) fn datagram(bytes: &[u8]) -> bool {
         parsed,
         Some(Datagram::Data(_) | Datagram::ChecksumOffloaded(_) | Datagram::Fragment(..) | Datagram::Wire(_))
     );
-    assert!(!is_data || Datagram::is_data(bytes), "the fast path sees all data");
+    assert!(!is_data || Datagram::is_data(bytes), "the fast path must recognise every data datagram");
     let Some(parsed) = parsed else { return false };
     let keys =
         |mark: u8| MacKeys::of_receiver(&NetworkSecret::new(mark.into(), [1; 32]), &NoisePublicKey([2; 32]));
@@ -43,14 +43,14 @@ pub(crate) fn datagram(bytes: &[u8]) -> bool {
         }
         Datagram::CookieReply(reply) => assert_eq!(write_cookie_reply(&reply), bytes),
         Datagram::Labelled(labelled) => {
-            let (header, inner) = bytes.split_first_chunk().expect("a label stands before something");
+            let (header, inner) = bytes.split_first_chunk().expect("a label is followed by a datagram");
             let mut written = [0; LABEL_LENGTH];
             write_label(&mut written, labelled.label);
             assert_eq!(header, &written);
             let inner = Datagram::parse(inner);
             assert!(
                 !matches!(inner, Some(Datagram::Labelled(_) | Datagram::Enrolment(_))),
-                "one label at most"
+                "a label must not wrap another label or an enrolment"
             );
         }
         Datagram::Enrolment(message) => {
@@ -60,7 +60,7 @@ pub(crate) fn datagram(bytes: &[u8]) -> bool {
             assert_eq!((message.covered, &message.mac[..]), (covered, mac));
             let length = HEADER_LENGTH + 10 + message.body.len();
             assert_eq!(covered[..length], written[..length]);
-            assert!(covered[length..].iter().all(|byte| *byte == 0), "nothing hides in the padding");
+            assert!(covered[length..].iter().all(|byte| *byte == 0), "the padding must be zero");
             assert!(message.stage != 1 || written.len() == ENROLMENT_FIRST_LENGTH || length > 496);
         }
         Datagram::WireGuard => {

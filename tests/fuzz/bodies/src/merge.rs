@@ -45,7 +45,7 @@ type Flow = (IpAddr, IpAddr, u8, Option<[u8; 4]>);
 pub(crate) fn merge(bytes: &[u8]) -> bool {
     let segment_batch = segment_batch(bytes);
     let joined = [Joins::Nothing, Joins::Tcp, Joins::TcpAndUdp].map(|joins| check(&segment_batch, joins));
-    assert!(!joined[0], "nothing is joined where nothing may be");
+    assert!(!joined[0], "packets must not be coalesced without offloads");
     joined[2]
 }
 
@@ -88,7 +88,7 @@ fn next(last: &[u8]) -> Vec<u8> {
     if transport.kind == TransportKind::Tcp {
         let at = transport.start + 4;
         let sequence = u32::from_be_bytes([0, 1, 2, 3].map(|offset| last[at + offset]));
-        let behind = u32::try_from(last.len() - transport.headers).expect("a packet is short");
+        let behind = u32::try_from(last.len() - transport.headers).expect("a packet's length fits in a u16");
         next[at..at + 4].copy_from_slice(&sequence.wrapping_add(behind).to_be_bytes());
     }
     next
@@ -112,10 +112,10 @@ fn check(segment_batch: &[Given], joins: Joins) -> bool {
     for packet in joined_and_cut(segment_batch, joins) {
         taken.entry(flow(&packet.bytes)).or_default().push(packet);
     }
-    assert!(given.keys().eq(taken.keys()), "flows come and go");
+    assert!(given.keys().eq(taken.keys()), "input and output must have the same flows");
     let mut has_joined = false;
     for (given, taken) in given.values().zip(taken.values()) {
-        assert_eq!(given.len(), taken.len(), "no packet is lost, none comes twice");
+        assert_eq!(given.len(), taken.len(), "no packet may be lost or duplicated");
         for (given, taken) in given.iter().zip(taken) {
             compare(given, taken);
             has_joined |= taken.joined.is_some();
@@ -125,7 +125,7 @@ fn check(segment_batch: &[Given], joins: Joins) -> bool {
 }
 
 fn flow(bytes: &[u8]) -> Flow {
-    let (packet, transport) = parsed(bytes).expect("only packets are here");
+    let (packet, transport) = parsed(bytes).expect("the input contains only valid packets");
     let ports = transport.map(|transport| [0, 1, 2, 3].map(|at| bytes[transport.start + at]));
     (packet.source, packet.destination, packet.protocol, ports)
 }
@@ -138,7 +138,7 @@ fn joined_and_cut(segment_batch: &[Given], joins: Joins) -> Vec<Taken> {
         bytes.extend([0xee; 16]);
         let range = bytes.len()..bytes.len() + given.bytes.len();
         bytes.extend(&given.bytes);
-        let (packet, transport) = parsed(&given.bytes).expect("only packets are here");
+        let (packet, transport) = parsed(&given.bytes).expect("the input contains only valid packets");
         all.push(Opened {
             range,
             packet,
@@ -166,23 +166,23 @@ fn joined_and_cut(segment_batch: &[Given], joins: Joins) -> Vec<Taken> {
 }
 
 fn compare(given: &Given, taken: &Taken) {
-    let (_, transport) = parsed(&given.bytes).expect("only packets are here");
+    let (_, transport) = parsed(&given.bytes).expect("the input contains only valid packets");
     let mut expected = given.bytes.clone();
     let mut told = taken.bytes.clone();
     match (transport, taken.joined) {
         (Some(transport), Some(first)) => {
-            assert!(is_header_right(&expected), "a wrong header is never hidden");
+            assert!(is_header_right(&expected), "coalescing must not hide an invalid header");
             let is_right = given.is_checksum_offloaded || is_transport_right(&expected, &transport);
-            assert!(is_right, "a wrong checksum is never hidden");
+            assert!(is_right, "coalescing must not hide an invalid checksum");
             same_identification(&expected, &mut told, first);
             canonical(&mut expected, &transport);
             canonical(&mut told, &transport);
         }
         (Some(transport), None) if given.is_checksum_offloaded => sum_transport(&mut expected, &transport),
         (_, None) => {}
-        (None, Some(_)) => panic!("only TCP and UDP are joined"),
+        (None, Some(_)) => panic!("only TCP and UDP may be coalesced"),
     }
-    assert!(told == expected, "{told:02x?} was {expected:02x?}");
+    assert!(told == expected, "{told:02x?} must equal {expected:02x?}");
 }
 
 /// If fragmentation is forbidden, the identification has no meaning (RFC 6864). So packets that all have the first

@@ -93,7 +93,7 @@ pub(crate) fn handshake(bytes: &[u8]) -> bool {
             credential::chain(chain);
         }
     }
-    assert!(initiation.is_err() || response.is_err(), "one cannot pass for the other");
+    assert!(initiation.is_err() || response.is_err(), "the input must not parse as both messages");
     initiation.is_ok() || response.is_ok()
 }
 
@@ -110,6 +110,6 @@ pub(crate) fn enrolment(bytes: &[u8]) -> bool {
             credential::chain(chain);
         }
     }
-    assert!(request.is_err() || answer.is_err(), "one cannot pass for the other");
+    assert!(request.is_err() || answer.is_err(), "the input must not parse as both messages");
     request.is_ok() || answer.is_ok()
 }

@@ -18,7 +18,7 @@ pub(crate) fn ones_complement_sum(bytes: &[u8]) -> u16 {
     while sum > 0xffff {
         sum = (sum & 0xffff) + (sum >> 16);
     }
-    u16::try_from(sum).expect("folded to 16 bits")
+    u16::try_from(sum).expect("the sum is folded to 16 bits")
 }
 
 /// Parses a packet and its transport header, if it has one.
@@ -63,7 +63,7 @@ pub(crate) fn pseudo_header(bytes: &[u8], transport: &Transport) -> Vec<u8> {
         TransportKind::Tcp => 6,
         TransportKind::Udp => 17,
     };
-    let length = u32::try_from(bytes.len() - transport.start).expect("a packet is short");
+    let length = u32::try_from(bytes.len() - transport.start).expect("a packet's length fits in a u16");
     [addresses, &length.to_be_bytes(), &[0, 0, 0, protocol]].concat()
 }
 
@@ -89,21 +89,28 @@ pub(crate) fn sum_transport(bytes: &mut [u8], transport: &Transport) {
 /// are in order.
 pub(crate) fn cut(offload: Offload, bytes: &[u8]) -> Vec<Vec<u8>> {
     let Some(checksum) = offload.checksum else {
-        assert_eq!(offload.segments, None, "nothing is cut whose checksums are not made anew");
+        assert_eq!(offload.segments, None, "segmentation must come with checksum offload");
         return vec![bytes.to_vec()];
     };
-    let (packet, transport) = parsed(bytes).expect("what is written is a packet");
-    let transport = transport.expect("a checksum is made for TCP and UDP alone");
+    let (packet, transport) = parsed(bytes).expect("the output is a valid packet");
+    let transport = transport.expect("only TCP and UDP checksums are offloaded");
     assert_eq!((packet.length, checksum), (bytes.len(), transport.partial_checksum()));
     let partial = word(bytes, transport.start + transport.checksum_offset());
-    assert_eq!(partial, ones_complement_sum(&pseudo_header(bytes, &transport)), "the sum begins with this");
+    assert_eq!(
+        partial,
+        ones_complement_sum(&pseudo_header(bytes, &transport)),
+        "the partial checksum must be the sum of the pseudo-header"
+    );
     let payload = &bytes[transport.headers..];
     let size = match offload.segments {
         None => payload.len().max(1),
         Some(segments) => {
             assert_eq!(segments.kind, transport.segment_kind(&packet));
             assert_eq!(usize::from(segments.headers), transport.headers);
-            assert!(payload.len() > usize::from(segments.size), "what is cut is more than one");
+            assert!(
+                payload.len() > usize::from(segments.size),
+                "a superpacket must contain more than one segment"
+            );
             usize::from(segments.size)
         }
     };
@@ -122,21 +129,26 @@ pub(crate) fn cut(offload: Offload, bytes: &[u8]) -> Vec<Vec<u8>> {
 
 /// Changes the headers of a superpacket into those of one of its parts.
 fn number_part(part: &mut [u8], transport: &Transport, number: usize, count: usize, size: usize) {
-    let length = u16::try_from(part.len()).expect("a packet is short");
+    let length = u16::try_from(part.len()).expect("a packet's length fits in a u16");
     let start = transport.start;
     if part[0] >> 4 == 4 {
         put(part, 2, length);
-        let identification = word(part, 4).wrapping_add(u16::try_from(number).expect("few parts"));
+        let identification =
+            word(part, 4).wrapping_add(u16::try_from(number).expect("the number of segments fits in a u16"));
         put(part, 4, identification);
         sum_header(part);
     } else {
         put(part, 4, length - 40);
     }
     match transport.kind {
-        TransportKind::Udp => put(part, start + 4, length - u16::try_from(start).expect("short headers")),
+        TransportKind::Udp => put(
+            part,
+            start + 4,
+            length - u16::try_from(start).expect("the length of the headers fits in a u16"),
+        ),
         TransportKind::Tcp => {
             let sequence = u32::from_be_bytes([4, 5, 6, 7].map(|at| part[start + at]));
-            let behind = u32::try_from(number * size).expect("a superpacket is short");
+            let behind = u32::try_from(number * size).expect("a superpacket's length fits in a u16");
             part[start + 4..start + 8].copy_from_slice(&sequence.wrapping_add(behind).to_be_bytes());
             part[start + 13] &= if number > 0 { !CWR } else { 0xff };
             part[start + 13] &= if number + 1 < count { !(FIN | PSH) } else { 0xff };

@@ -65,7 +65,7 @@ pub(crate) fn content(bytes: &[u8]) -> bool {
         payload: payload.to_vec().into(),
     };
     let Ok(record) = Record::sign(body, &key) else {
-        assert!(payload.len() > RECORD_LENGTH_MAX - 300, "only its length can be wrong");
+        assert!(payload.len() > RECORD_LENGTH_MAX - 300, "signing may only fail for an oversized payload");
         return false;
     };
     let Some(content) = judge(&record) else { return false };
@@ -76,7 +76,7 @@ pub(crate) fn content(bytes: &[u8]) -> bool {
     } else {
         content.sign(1, world::NOT_BEFORE_S, &key, root.as_ref())
     };
-    assert_eq!(again, Ok(record), "what is said has one way to say it");
+    assert_eq!(again, Ok(record), "the content must have exactly one encoding");
     true
 }
 
@@ -102,7 +102,10 @@ fn judge(record: &Record) -> Option<Content> {
         Content::Guest { host, .. } => assert!(*host == owner),
         Content::Routes { node, offers } => {
             assert!(*node == owner && offers.len() <= ROUTE_OFFERS_MAX);
-            assert!(offers.iter().all(|offer| offer.prefix.prefix_len() > 0), "never the default route");
+            assert!(
+                offers.iter().all(|offer| offer.prefix.prefix_len() > 0),
+                "the default route must be rejected"
+            );
         }
         Content::AppRecord { node, name, value, .. } => {
             assert!(*node == owner && name.as_str().len() + value.len() <= APP_RECORD_LENGTH_MAX);

@@ -12,8 +12,8 @@ pub(crate) fn split(bytes: &[u8]) -> bool {
     let Ok(offload) = Offload::parse(header) else { return false };
     let Some((packet, transport)) = parsed(bytes) else { return false };
     let Some(split) = Segmenter::of(offload, packet, bytes) else { return false };
-    let transport = transport.expect("only TCP and UDP are cut");
-    let segments = offload.segments.expect("only what is to be cut is cut");
+    let transport = transport.expect("only TCP and UDP are segmented");
+    let segments = offload.segments.expect("only packets with segmentation offload are segmented");
     assert_eq!(segments.kind, transport.segment_kind(&packet));
     let mut payload: Vec<u8> = Vec::new();
     for number in 0..split.count() {
@@ -27,10 +27,10 @@ pub(crate) fn split(bytes: &[u8]) -> bool {
         } else {
             own.len() == usize::from(segments.size)
         });
-        assert!(!own.is_empty(), "no part is empty");
+        assert!(!own.is_empty(), "no segment may be empty");
         payload.extend(own);
     }
-    assert!(payload == bytes[transport.headers..], "the parts reassemble to what went in");
+    assert!(payload == bytes[transport.headers..], "the segments must reassemble to the input");
     true
 }
 
@@ -43,14 +43,19 @@ fn check_headers(
     behind: usize,
     is_last: bool,
 ) {
-    let (packet, own) = parsed(part).expect("a part is a packet");
-    assert_eq!((packet.length, own), (part.len(), Some(*transport)), "alike but for its length");
-    assert!(is_header_right(part), "the checksum of the header");
+    let (packet, own) = parsed(part).expect("a segment is a valid packet");
+    assert_eq!(
+        (packet.length, own),
+        (part.len(), Some(*transport)),
+        "a segment must have the transport header of the superpacket"
+    );
+    assert!(is_header_right(part), "the header checksum must be valid");
     let mut expected = whole[..transport.headers].to_vec();
     let mut told = part[..transport.headers].to_vec();
     let start = transport.start;
     if part[0] >> 4 == 4 {
-        let identification = word(whole, 4).wrapping_add(u16::try_from(number).expect("64 KiB have no more"));
+        let identification = word(whole, 4)
+            .wrapping_add(u16::try_from(number).expect("the number of segments in 64 KiB fits in a u16"));
         assert_eq!(word(part, 4), identification);
         blank(&mut expected, &mut told, &[2, 4, 10]);
     } else {
@@ -60,7 +65,7 @@ fn check_headers(
         TransportKind::Udp => blank(&mut expected, &mut told, &[start + 4, start + 6]),
         TransportKind::Tcp => {
             let sequence = |bytes: &[u8]| u32::from_be_bytes([4, 5, 6, 7].map(|at| bytes[start + at]));
-            let behind = u32::try_from(behind).expect("a superpacket is short");
+            let behind = u32::try_from(behind).expect("a superpacket's length fits in a u16");
             assert_eq!(sequence(part), sequence(whole).wrapping_add(behind));
             let mut flags = whole[start + 13];
             flags &= if number == 0 { 0xff } else { !CWR };
@@ -70,7 +75,7 @@ fn check_headers(
             blank(&mut expected, &mut told, &[start + 4, start + 6, start + 16]);
         }
     }
-    assert_eq!(told, expected, "and all else is as it was");
+    assert_eq!(told, expected, "all other header fields must be unchanged");
 }
 
 /// Sets 16-bit fields to zero in both headers, to exclude them from the comparison.

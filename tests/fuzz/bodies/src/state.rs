@@ -38,7 +38,7 @@ pub(crate) fn state(bytes: &[u8]) -> bool {
     }
     if let Ok(leases) = decode_leases(bytes) {
         // As with records, leases that do not verify are left out. So the bytes can differ.
-        let again = decode_leases(&encode_leases(&leases)).expect("it was just written");
+        let again = decode_leases(&encode_leases(&leases)).expect("the state was just encoded");
         assert_eq!((again.claims, again.sequences), (leases.claims, leases.sequences));
         accepted = true;
     }

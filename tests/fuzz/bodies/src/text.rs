@@ -6,11 +6,11 @@ pub(crate) fn invite(bytes: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
     let Ok(invite) = text.parse::<Invite>() else { return false };
     let line = invite.to_string();
-    assert!(!line.contains(|c: char| !c.is_ascii_alphanumeric()), "one invite is one word");
+    assert!(!line.contains(|c: char| !c.is_ascii_alphanumeric()), "an invite must be one word");
     let letters = |text: &str| {
         text.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_ascii_lowercase()
     };
-    assert!(letters(text).contains(&line), "what was pasted has it");
+    assert!(letters(text).contains(&line), "the pasted text must contain the invite");
     assert_eq!(line.parse(), Ok(invite));
     true
 }
@@ -42,9 +42,12 @@ pub(crate) fn configuration(bytes: &[u8]) -> bool {
         }
         Err(error) => {
             let message = error.to_string();
-            assert!(!message.contains(char::is_control), "nothing for the terminal in {message:?}");
+            assert!(
+                !message.contains(char::is_control),
+                "the message must not contain control characters: {message:?}"
+            );
             let line = message.strip_prefix("line ").and_then(|rest| rest.split_once(':'));
-            let line: usize = line.and_then(|(line, _)| line.parse().ok()).expect("every refusal has a line");
+            let line: usize = line.and_then(|(line, _)| line.parse().ok()).expect("every error names a line");
             assert!((1..=text.split('\n').count()).contains(&line), "{message}");
             false
         }

@@ -24,7 +24,7 @@ fn names_in(folder: &str) -> BTreeSet<String> {
 /// Runs a fuzz function and reports the input that made it panic.
 fn run(body: Body, what: &str, bytes: &[u8]) {
     let outcome = std::panic::catch_unwind(|| body(bytes));
-    assert!(outcome.is_ok(), "{what} breaks a promise: {bytes:02x?}");
+    assert!(outcome.is_ok(), "{what} violates an invariant: {bytes:02x?}");
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn the_committed_corpus_matches_the_generated_one() {
             std::fs::write(&path, &bytes).unwrap();
         }
         let read = std::fs::read(&path).unwrap_or_else(|e| panic!("{target}/{name}: {e}"));
-        assert!(read == bytes, "{target}/{name} is not what the code writes: write the corpus anew");
+        assert!(read == bytes, "{target}/{name} is outdated: rerun with HOPMESH_WRITE_CORPUS=1");
     }
 }
 
@@ -58,7 +58,7 @@ fn every_body_has_a_target_and_a_corpus() {
     for name in &known {
         assert!(manifest.contains(&format!("name = \"{name}\"\n")), "tests/fuzz/Cargo.toml has no {name}");
         let source = std::fs::read_to_string(fuzz().join(format!("fuzz_targets/{name}.rs"))).unwrap();
-        assert!(source.contains(&format!("body(\"{name}\")")), "{name}.rs runs another body");
+        assert!(source.contains(&format!("body(\"{name}\")")), "{name}.rs must run the body of that name");
     }
 }
 
@@ -113,7 +113,7 @@ fn arbitrary_packet_batches_keep_the_invariants() {
         }
         joined += u32::from(body("merge")(&bytes));
     }
-    assert!(joined > 2000, "{joined} of 4000 were joined: the others show nothing");
+    assert!(joined > 2000, "most batches must be coalesced, but only {joined} of 4000 were");
 }
 
 #[test]

@@ -71,7 +71,7 @@ fn the_longest_records_round_trip_and_fit() {
     }
     let empty = content("hub/x", b"", false);
     let record = empty.sign_lease(lease(0), &key()).unwrap();
-    assert!(!record.is_tombstone(), "an empty value is a value");
+    assert!(!record.is_tombstone(), "an empty value must not be a tombstone");
     assert_eq!((record.content(&NETWORK), record.app_value()), (Ok(empty), &b""[..]));
 }
 
@@ -92,7 +92,10 @@ fn leases_end_within_a_day_and_permanent_records_when_they_are_deleted() {
     for (kind, ttl_s) in [(Kind::AppLease, APP_LEASE_TTL_S_MAX), (Kind::AppRecord, APP_RECORD_MEMORY_S)] {
         let key = key_of_app_record(owner(), &"hub/x".parse().unwrap(), kind == Kind::AppLease);
         assert_eq!(judge(kind, "hub/x", b"", ttl_s), Ok(Content::Withdrawn { key }));
-        assert!(judge(kind, "hub/x", b"", TTL_S_MAX).is_err(), "old copies would outlive it");
+        assert!(
+            judge(kind, "hub/x", b"", TTL_S_MAX).is_err(),
+            "a tombstone must outlive all copies of its record"
+        );
         assert!(judge(kind, "hub", b"", ttl_s).is_err());
     }
 }

@@ -78,12 +78,16 @@ fn an_empty_payload_withdraws() {
         assert!(record.is_tombstone());
         assert_eq!((record.key(), record.content(&NETWORK)), (gone, Ok(content.clone())));
         let short = content.sign_lease(Lease { ttl_s: 60, ..whole }, &key()).unwrap();
-        assert_eq!(short.content(&NETWORK), Err(RecordError::Malformed), "it would go before what it is for");
+        assert_eq!(
+            short.content(&NETWORK),
+            Err(RecordError::Malformed),
+            "a tombstone must not expire before the lease that it withdraws"
+        );
         let labelled = content.sign_lease(lease(TTL_S_MAX), &key()).unwrap();
         assert_eq!(labelled.content(&NETWORK), Err(RecordError::Malformed));
     }
     let member = judge(Body { ttl_s: TTL_S_MAX, ..body(Kind::Member, "", vec![]) });
-    assert_eq!(member, Err(RecordError::Malformed), "other kinds cannot be withdrawn");
+    assert_eq!(member, Err(RecordError::Malformed), "other kinds must not be withdrawable");
 }
 
 #[test]
@@ -112,7 +116,11 @@ fn an_attestation_is_valid_until_it_is_replaced() {
     assert_eq!((record.ttl(), record.content(&NETWORK)), (None, Ok(attestation())));
     assert!(record.body().kind.can_be_withdrawn() && !record.is_tombstone());
     let ends = attestation().sign_lease(Lease { ttl_s: 60, ..whole }, &key()).unwrap();
-    assert_eq!(ends.content(&NETWORK), Err(RecordError::Malformed), "a pause of the admin frees no name");
+    assert_eq!(
+        ends.content(&NETWORK),
+        Err(RecordError::Malformed),
+        "an attestation must not expire while its admin is offline"
+    );
     let labelled = attestation().sign_lease(lease(0), &key()).unwrap();
     assert_eq!(labelled.content(&NETWORK), Err(RecordError::Malformed));
 }
@@ -125,9 +133,9 @@ fn a_guest_is_valid_until_it_is_withdrawn() {
         let whole = Lease { labels: BTreeMap::new(), ..lease(0) };
         let record = guest.sign_lease(whole.clone(), &key()).unwrap();
         assert_eq!((record.ttl(), record.content(&NETWORK)), (None, Ok(guest.clone())));
-        assert!(record.key().position().is_none(), "its address must be known everywhere");
+        assert!(record.key().position().is_none(), "a guest record must be replicated to all nodes");
         let ends = guest.sign_lease(Lease { ttl_s: 60, ..whole }, &key()).unwrap();
-        assert_eq!(ends.content(&NETWORK), Err(RecordError::Malformed), "a phone is away for weeks");
+        assert_eq!(ends.content(&NETWORK), Err(RecordError::Malformed), "a guest record must not have a TTL");
     }
     for short in [crate::cbor::encode(&(1, 2)), vec![0x82, 0x40, 0xf6]] {
         assert!(judge(Body { ttl_s: 0, ..body(Kind::Guest, "phone", short) }).is_err());

@@ -22,7 +22,7 @@ fn tcp(flags: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 fn udp(payload: &[u8]) -> Vec<u8> {
-    let [high, low] = u16::try_from(payload.len() + 8).expect("short").to_be_bytes();
+    let [high, low] = u16::try_from(payload.len() + 8).expect("the length fits in a u16").to_be_bytes();
     [&[0, 7, 0, 80, high, low, 0, 0][..], payload].concat()
 }
 
@@ -51,7 +51,7 @@ fn cut() -> Vec<Seed> {
 
 /// Builds one packet of a train, in the input format of `merge`.
 fn item(flags: u8, bytes: &[u8]) -> Vec<u8> {
-    let length = u16::try_from(bytes.len()).expect("short").to_le_bytes();
+    let length = u16::try_from(bytes.len()).expect("the length fits in a u16").to_le_bytes();
     [&[flags][..], &length, bytes].concat()
 }
 
