@@ -12,7 +12,7 @@ use crate::value;
 pub struct Dns {
     /// Whether the DNS server runs.
     pub enabled: bool,
-    /// The domain below which the network's own domain is.
+    /// The parent domain of the network's domain.
     #[serde(deserialize_with = "value::suffix")]
     pub suffix: String,
     /// Addresses of the DNS server. `None`: port 53 at the mesh addresses and at a loopback address that is specific to

@@ -1,10 +1,10 @@
-//! `example.toml` is held equal to the code: the same keys, in the same order, with the same defaults.
+//! Checks that `example.toml` matches the code: the same keys, in the same order, with the same defaults.
 
 use config::{KEYS, Protocol, Settings, parse};
 
 const EXAMPLE: &str = include_str!("../example.toml");
 
-/// `(table, key, whether it is off)` of every key in the example, in its order.
+/// The table and name of every key in the example, in order, and whether the key is commented out.
 fn keys() -> Vec<(String, String, bool)> {
     let mut table = String::new();
     let mut keys = Vec::new();
@@ -73,7 +73,7 @@ fn commented_out_values_are_valid() {
     assert_eq!(service.to.as_ref().map(ToString::to_string).as_deref(), Some("192.168.1.9:80"));
 }
 
-/// `Default: VALUE.` of each key is what a service has that leaves it out.
+/// The `Default: VALUE.` in each key's comment must match the value of a service that omits the key.
 #[test]
 fn service_defaults_match_the_example() {
     let settings = parse("[[service]]\nname = 'web'\nport = 80\n").unwrap();

@@ -105,7 +105,7 @@ impl Escalation {
         self.begin(now);
     }
 
-    /// Packets to this peer are being relayed, so the next search for a direct path moves closer.
+    /// Packets to this peer are being relayed, so the next search for a direct path starts sooner.
     pub fn handle_use(&mut self) {
         let soon = self.last_easy.map(|last| last + EASY_PAUSE_IN_USE);
         self.next_easy = self.next_easy.map(|next| soon.map_or(next, |soon| next.min(soon)));

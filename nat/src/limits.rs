@@ -46,8 +46,8 @@ pub(crate) const CHALLENGE_RETRY: Duration = Duration::from_millis(100);
 pub(crate) const CHALLENGE_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of challengers within [`CHALLENGE_INTERVAL`]: one address per family, and one circuit from each side.
 pub(crate) const CHALLENGERS_MAX: usize = 4;
-/// A challenger that lost to the primary path is ignored for this long, unless the primary path owes an answer. Regular
-/// probes check the primary path often enough while packets arrive from elsewhere.
+/// A challenger that lost to the primary path is ignored for this long, unless a probe of the primary path is
+/// unanswered. Regular probes check the primary path often enough while packets arrive from elsewhere.
 pub(crate) const WITHSTOOD_LIFE: Duration = Duration::from_secs(60);
 /// Maximum number of outstanding probes per peer, enough for two rounds to all targets. The oldest is dropped first.
 pub(crate) const PROBES_MAX: usize = 24;
@@ -61,8 +61,8 @@ pub(crate) const DIALLED_MAX: usize = 12;
 /// addresses there. If twenty members look for a peer that announced a victim's addresses, the victim receives a
 /// hundred datagrams in the first minute.
 pub(crate) const UNVERIFIED_AT_ONCE: u32 = 3;
-/// The same limit for a node without other peers, which nobody can help to find this one. Two such nodes behind NATs
-/// try each other every 2 s for 30 s.
+/// The same limit for a node without other peers, because no other node can help it find this peer. Two such nodes
+/// behind NATs try each other every 2 s for 30 s.
 pub(crate) const UNVERIFIED_ALONE: u32 = 30;
 /// The first pause. Each further pause is twice as long.
 pub(crate) const UNVERIFIED_PAUSE: Duration = Duration::from_secs(10);

@@ -17,7 +17,7 @@ pub struct Findings {
     pub warnings: Vec<String>,
 }
 
-/// Each of the sources gains or loses the same access to each of the destinations.
+/// A change of access: each source gains or loses the same access to each destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessChange {
     /// Whether the access is gained; otherwise it is lost.
@@ -106,7 +106,7 @@ impl Table {
             let destinations = samples(&destinations, &self.as_destination);
             let pairs = sources.iter().flat_map(|from| destinations.iter().map(move |to| (*from, *to)));
             pairs.filter(|(from, to)| from != to).find_map(|(from, to)| {
-                // The links between programs join all nodes, so they would decide every expectation without ports.
+                // The links between programs connect all nodes, so they would decide every expectation without ports.
                 if ports.is_none()
                     && self.rows(from, to).all(|row| matches!(row.origin, Origin::Links { .. }))
                 {

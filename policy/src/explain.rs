@@ -38,7 +38,7 @@ impl Table {
     /// at least one.
     ///
     /// # Errors
-    /// A sentence if a text matches nothing.
+    /// A message for the user if a text matches nothing.
     pub fn questions(&self, from: &str, to: &str, ports: Option<&Ports>) -> Result<Vec<Question>, String> {
         let sources = self.find(from, None)?.into_iter().map(|(_, party)| party);
         let destinations = self.find(to, ports)?;

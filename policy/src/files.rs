@@ -55,7 +55,7 @@ pub fn guest_tags(files: &PolicyFiles, name: &Name, addresses: &[IpAddr]) -> Vec
     lines.filter_map(|tag| tag.parse().ok()).collect()
 }
 
-/// The files with another text for one of them. An empty text removes the file.
+/// A copy of the files in which one file has a new text. An empty text removes the file.
 #[must_use]
 pub fn with(files: &PolicyFiles, name: &str, text: &str) -> PolicyFiles {
     let mut files = files.clone();

@@ -8,7 +8,7 @@
 //!   cannot open a connection.
 //! * **ICMP errors:** they quote a packet that this side has sent or may send.
 //!
-//! Every packet is judged, so a new policy applies to open connections too. A cache of verdicts makes that cheap.
+//! Every packet is checked, so a new policy applies to open connections too. A cache of verdicts makes that cheap.
 
 mod flow;
 mod flow_table;
@@ -27,7 +27,7 @@ use tracker::Tracker;
 use wire::packet::Packet;
 use wire::packet::protocol::{TCP, UDP};
 
-/// Decides for the packets that arrive at one node.
+/// Filters the packets that arrive at one node.
 pub struct Filter {
     table: Arc<Table>,
     /// The internet behind this node, or behind the exit that it uses.
@@ -50,7 +50,7 @@ impl Filter {
         self.tracker.accepted.contains(packet, bytes) || self.judge(packet, bytes, is_senders)
     }
 
-    /// Notes a packet that this side sends, so that replies to it are accepted.
+    /// Records a packet that this side sends, so that replies to it are accepted.
     #[inline]
     pub fn note_sent(&self, packet: &Packet, bytes: &[u8]) {
         self.tracker.note_sent(packet, bytes, |flow| self.allows(flow));
@@ -112,7 +112,8 @@ impl Filter {
                 && (self.allows(request) || self.may_be_service(request)))
     }
 
-    /// Whether the flow may go to an allowed service whose instances this node does not know. Its receiver knows.
+    /// Whether the flow may go to an allowed service whose instances this node does not know. The receiving node knows
+    /// them, and decides.
     fn may_be_service(&self, flow: &Flow) -> bool {
         [TCP, UDP].contains(&flow.protocol)
             && self.is_machine(flow.destination)

@@ -44,7 +44,7 @@ impl Table {
     /// Decides whether the machines that a text matches may use a resource. Explains the first that may not, if any.
     ///
     /// # Errors
-    /// A sentence if the text matches nothing.
+    /// A message for the user if the text matches nothing.
     pub fn explain_resource(
         &self,
         from: &str,

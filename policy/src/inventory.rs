@@ -68,7 +68,7 @@ pub enum Party {
 }
 
 impl Machine {
-    /// The name for people: `laptop`, or `phone@laptop` for a guest.
+    /// The display name: `laptop`, or `phone@laptop` for a guest.
     #[must_use]
     pub fn label(&self) -> String {
         self.host.as_ref().map_or_else(|| self.name.to_string(), |host| format!("{}@{host}", self.name))
@@ -147,7 +147,7 @@ impl Inventory {
             .filter(move |service| service.node == machine.node && service.guest.as_ref() == guest)
     }
 
-    /// The name of a party for people.
+    /// The display name of a party.
     pub(crate) fn label(&self, party: Party) -> String {
         match party {
             Party::Machine(at) => self.machines[at].label(),

@@ -106,7 +106,7 @@ impl Selector {
 /// Splits a source such as `node:ana uid/1000` into the machines and the local user.
 ///
 /// # Errors
-/// A sentence if anything else follows the machines.
+/// A message for the user if anything else follows the machines.
 pub fn split_user(text: &str) -> Result<(&str, Option<u32>), String> {
     let Some((machines, user)) = text.split_once(' ') else { return Ok((text, None)) };
     match user.trim().strip_prefix("uid/").and_then(|uid| uid.parse().ok()) {

@@ -1,4 +1,4 @@
-//! The compiled policy, which decides for any two parties.
+//! The compiled policy, which decides the access between any two parties.
 //!
 //! Each destination of each rule becomes a *row* with ports. Each party has two bit sets: the rows that name it as a
 //! source, and as a destination. Their intersection gives the rows of a pair (Lakshman and Stiliadis, "High-Speed
@@ -21,8 +21,8 @@ use wire::packet::protocol::{TCP, UDP};
 
 const DNS_PORT: u16 = 53;
 
-/// The answer of the Rego documents for one source and one destination. A machine that is paired with itself stands for
-/// the question about its grants.
+/// The answer of the Rego documents for one source and one destination. The entry that pairs a machine with itself
+/// holds the machine's grants.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegoResult {
     /// The document that defines `data.hopmesh.allow`.

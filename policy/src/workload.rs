@@ -1,7 +1,7 @@
 //! The guests of workloads: replicas are named `NAME-0`, and the members of their etcd `NAME-etcd-0`.
 //!
 //! Any member can add a guest with such a name, so it counts only on a node with the grant `host:NAME`. An etcd has
-//! no passwords, so it accepts only its workload, whatever the document says.
+//! no passwords, so it accepts only its workload, regardless of the rules.
 
 use crate::selector::Selector;
 use crate::table::Origin;

@@ -11,7 +11,7 @@ use wire::record::{Content, Lease};
 use wire::service::{Protocol, Sharing};
 use wire::{Claims, Name, NetworkId, NodeId, NoisePublicKey, Record, Roles};
 
-/// How many records are held already.
+/// Numbers of records that the registry already holds.
 const SIZES: [usize; 3] = [1_000, 10_000, FULL_REPLICATION_MAX / 5 * 4];
 
 fn main() {
@@ -40,7 +40,7 @@ fn sign(content: &Content, sequence: u64, key: &SigningKey) -> Record {
         .expect("the content fits in a record")
 }
 
-/// Instances of owners that use their quota, and claims to their names, with what they say.
+/// Records and their contents: the instances of owners that fill their quota, and the claims to their names.
 fn leases(count: usize, sequence: u64) -> Vec<(Record, Content)> {
     let mut leases = vec![];
     for n in 0..count {
@@ -66,7 +66,7 @@ fn filled(leases: &[(Record, Content)], now: Instant) -> Registry {
     registry
 }
 
-/// A lease is renewed.
+/// Renews a lease.
 #[divan::bench(args = SIZES, sample_count = 20)]
 fn renew(bencher: Bencher, size: usize) {
     let now = beginning();
@@ -79,7 +79,7 @@ fn renew(bencher: Bencher, size: usize) {
     });
 }
 
-/// A member that has its quota publishes one more.
+/// Publishes one more record for a member whose quota is full.
 #[divan::bench(args = SIZES, sample_count = 20)]
 fn refuse(bencher: Bencher, size: usize) {
     let now = beginning();
@@ -93,7 +93,7 @@ fn refuse(bencher: Bencher, size: usize) {
         .bench_local(|| registry.insert(divan::black_box(record.clone()), Duration::ZERO, now));
 }
 
-/// The zone is made of all of them.
+/// Builds the zone from all records.
 #[divan::bench(args = SIZES, sample_count = 10)]
 fn zone(bencher: Bencher, size: usize) {
     let mut services = Services::default();

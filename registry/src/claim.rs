@@ -56,7 +56,7 @@ impl NameClaim {
         Self { node: claims.node, since_s: claims.not_before_s, is_delegated, attested_by: None }
     }
 
-    /// The place of a node that keeps a name without a claim. It may no longer be a member.
+    /// Stands in for a node that keeps a name without a claim. The node need not still be a member.
     pub(crate) fn kept(node: NodeId, is_delegated: bool, admin: &Claims) -> Self {
         Self { node, since_s: 0, is_delegated, attested_by: Some((admin.not_before_s, admin.node)) }
     }

@@ -31,11 +31,12 @@ pub const FULL_REPLICATION_MAX: usize = 100_000;
 /// Maximum number of times that a shard is halved: 1 of 2048 shards allows for 2 million records with 1000 per node.
 /// Digests are stored for ranges down to this size (`KEPT_BITS`).
 pub const DEPTH_MAX: u8 = 11;
-/// Minimum number of members that must hold a half, according to their records, before a node drops it. One of three is
-/// likely to survive random failures, and a query to two nodes cannot be answered by a single liar alone.
+/// Minimum number of members that must hold half of a shard, according to their records, before a node drops that half.
+/// One of three is likely to survive random failures, and a query to two nodes cannot be answered by a single liar
+/// alone.
 pub const HOLDERS_MIN: usize = 3;
-/// A node takes back the other half when it holds less than this many eighths of its maximum. Together, both halves are
-/// then below three quarters.
+/// A node merges its shard with the sibling shard when it holds less than this many eighths of its maximum. Together,
+/// both halves are then below three quarters.
 pub const MERGE_EIGHTHS: usize = 3;
 /// Maximum number of names outside its shard for which a node keeps records: names that it publishes or claims, and
 /// names that local programs look up.
@@ -71,7 +72,7 @@ pub fn quota(kind: Kind) -> Quota {
     let rules = kind.rules();
     let total = match rules.holders {
         Holders::Everyone(total) => total,
-        // A node with too many of them holds a shard.
+        // A node with too many sharded records holds only a shard.
         Holders::Shard(_) => usize::MAX,
     };
     Quota { per_owner: rules.per_owner, total }

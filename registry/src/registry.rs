@@ -71,7 +71,7 @@ impl Merge {
     }
 }
 
-/// The quota that is full of lower keys.
+/// The quota that rejected a record because lower keys already fill it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 pub enum RefusalReason {
     /// The owner's quota.
@@ -183,8 +183,8 @@ impl Registry {
 
     /// Returns the hash of the key that must be removed to make room for a new one, if any.
     ///
-    /// The lowest keys are kept, per owner and per kind, including those of ended leases. A key of the final set is
-    /// therefore never removed on the way there, and a removed key could not have stayed.
+    /// The lowest keys are kept, per owner and per kind, including those of ended leases. The result therefore does not
+    /// depend on the order of arrival: only keys outside the final set are removed.
     fn room_for(&self, key: &Key, hash: u64) -> Result<Option<u64>, RefusalReason> {
         let quota = self.quota_of(key.kind, &key.owner);
         let of_owner = self.owners.get_key_value(&(key.kind, key.owner));

@@ -169,7 +169,8 @@ impl Services {
         })
     }
 
-    /// The workload that has this name. No workload takes a name in the policy from an owner that may not host it.
+    /// The workload that has this name. If the policy mentions the name, an owner that may not host the workload keeps
+    /// it.
     pub fn workload<'b>(
         &self,
         name: &Name,
@@ -181,7 +182,8 @@ impl Services {
         (workload.is_deployed && !is_kept).then_some(workload)
     }
 
-    /// Whether a name belongs to a workload, and is neither delegated to this node nor may it be the host.
+    /// Whether a workload reserves a name against this node: the node has no delegation for it and may not host the
+    /// workload.
     pub fn excludes<'b>(
         &self,
         name: &Name,

@@ -1,18 +1,18 @@
-//! Look-up in the route table: what each packet pays, twice.
+//! Measures lookups in the route table. Each packet needs two.
 
 use divan::{Bencher, black_box, counter::ItemsCount};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use routing::RouteTable;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Addresses asked for in one go; enough that the branch predictor learns nothing by heart.
+/// Number of addresses per iteration; enough that the branch predictor cannot memorize them.
 const QUESTIONS: usize = 1024;
 
 fn main() {
     divan::main();
 }
 
-/// The `i`th address of a network: scattered over a /8, as assignment by several admins leaves them.
+/// The `i`th address of a network: scattered over a /8, as if several admins had assigned the addresses.
 fn ipv4(i: usize) -> Ipv4Addr {
     let scattered = (i as u32).wrapping_mul(0x9e37_79b1) >> 8;
     Ipv4Addr::from(10 << 24 | scattered)
@@ -24,7 +24,7 @@ fn ipv6(i: usize) -> Ipv6Addr {
     Ipv6Addr::from(0xfd07_0707_0707 << 80 | hash)
 }
 
-/// A table of `prefixes` routes, half of each family, as nodes with one address of each have.
+/// A table of `prefixes` routes, half IPv4 and half IPv6, because each node has one address of each family.
 fn table(prefixes: usize) -> RouteTable<usize> {
     let ipv4 = (0..prefixes / 2).map(|i| (IpNet::from(Ipv4Net::from(ipv4(i))), i));
     let ipv6 = (0..prefixes / 2).map(|i| (IpNet::from(Ipv6Net::from(ipv6(i))), i));

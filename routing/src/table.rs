@@ -12,7 +12,8 @@ use std::net::IpAddr;
 pub struct RouteTable<T> {
     ipv4: PrefixMap<Ipv4Net, T>,
     ipv6: PrefixMap<Ipv6Net, T>,
-    /// The routes to single addresses again. Most packets use one, and a binary search is much faster than the trie.
+    /// A copy of the routes to single addresses. Most packets use one, and a binary search is much faster than the
+    /// trie.
     ipv4_hosts: Hosts<u32, T>,
     ipv6_hosts: Hosts<u128, T>,
 }

@@ -32,8 +32,8 @@ pub struct ShardReport {
     /// both nodes' shards, as far as the sender knows them.
     #[n(1)]
     pub scope: Shard,
-    /// The shard that the node knows to be complete, because peers that knew it had the same records. It does not
-    /// include anything that the node has only begun to hold.
+    /// The shard that the node knows to be complete, because peers that knew it had the same records. It excludes
+    /// ranges that the node has not finished fetching.
     #[n(2)]
     pub known: Shard,
 }
@@ -129,8 +129,8 @@ pub enum Message {
         /// The encoded record.
         #[n(0)]
         bytes: ByteVec,
-        /// Of a lease: seconds since it was signed, as far as the sender knows. Forwarding a lease therefore does not
-        /// prolong it.
+        /// For a lease, the seconds since it was signed, as far as the sender knows. Forwarding a lease therefore does
+        /// not prolong it.
         #[n(1)]
         age_s: Option<u32>,
     },

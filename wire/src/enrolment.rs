@@ -149,7 +149,7 @@ pub enum EnrolmentRefusal {
     #[n(7)]
     #[error("this network is full: try again later, or ask one of its admins for an invite")]
     Full,
-    /// The joiner's address prefix holds too many places.
+    /// Too many members have joined from the joiner's address prefix.
     #[n(8)]
     #[error(
         "too many members have joined from addresses near yours: try again in an hour, or ask an admin for an invite"

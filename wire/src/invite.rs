@@ -28,7 +28,7 @@ pub enum InviteRole {
     Public,
 }
 
-/// An invite as the joiner has it. Every reader of the line can join with it, but only one machine in total.
+/// An invite as the joiner receives it. Anyone who reads the line can use it, but it admits only one machine.
 #[derive(Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Invite {
     /// The network.

@@ -1,4 +1,5 @@
-//! Limits on what other machines may make us do. Each user keeps its own numbers, with their reasons, in its `limits.rs`.
+//! Limits on the work that other machines can cause. Each crate keeps its own numbers, with their reasons, in its
+//! `limits.rs`.
 //!
 //! | limit | type |
 //! |---|---|

@@ -47,7 +47,7 @@ pub enum Application {
         /// Its latest credential chain, which may have expired.
         #[n(0)]
         chain: ByteVec,
-        /// Why it asks to be listed, if it does.
+        /// The reason why the member asks to be listed, if any.
         #[n(1)]
         listing: Option<Listing>,
     },

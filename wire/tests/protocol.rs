@@ -1,4 +1,5 @@
-//! `PROTOCOL.md` and the code say the same: every row of its tables is computed here, and every value here has its row.
+//! Checks that `PROTOCOL.md` matches the code: every row of its tables is computed here, and every value here has a
+//! row.
 
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
 
@@ -41,7 +42,7 @@ fn network() -> NetworkId {
     NetworkId::of_root(&root().verifying_key().to_bytes())
 }
 
-/// Of the node in [`chain`].
+/// The key binding of the node in [`chain`].
 fn key_binding() -> KeyBinding {
     KeyBinding::sign(&network(), &NOISE_KEY, &root())
 }
@@ -86,7 +87,7 @@ fn mac_keys() -> MacKeys {
     MacKeys::of_receiver(&NetworkSecret::new(1, SECRET), &NOISE_KEY)
 }
 
-/// The rows of the table under a heading: name to the other cells, without the back-ticks.
+/// The rows of the table under a heading. Maps the first cell to the other cells, without backticks.
 fn table(heading: &str) -> BTreeMap<&'static str, Vec<&'static str>> {
     let section = DOCUMENT.split_once(&format!("# {heading}\n")).expect("PROTOCOL.md has this heading").1;
     let lines = section.lines().skip_while(|line| !line.starts_with('|'));
@@ -232,7 +233,7 @@ fn documented_first_bytes_and_minimum_lengths_match_the_code() {
     assert_eq!(document, code);
 }
 
-/// Each label of the document is put to its use; the outcome must be what the code makes.
+/// Derives a value with each label in the document, and compares it with the result of the code.
 #[test]
 fn documented_labels_match_the_code() {
     let network_secret = NetworkSecret::new(1, SECRET);
@@ -313,7 +314,7 @@ fn position_labels(label: &dyn Fn(&str) -> &'static str) {
     assert_eq!(key.hash(), 1 << 63 | u64::from(position) << (63 - POSITION_BITS) | rest);
 }
 
-/// Opens what was sealed, with a key that was derived by the document.
+/// Opens sealed bytes with a key that was derived as the document describes.
 fn open(key: &[u8], bytes: &[u8]) -> Vec<u8> {
     let key = ring::aead::UnboundKey::new(&ring::aead::CHACHA20_POLY1305, key).unwrap();
     let nonce = ring::aead::Nonce::assume_unique_for_key(bytes[..12].try_into().unwrap());
@@ -407,7 +408,7 @@ fn example_payloads() -> Vec<(&'static str, Vec<u8>)> {
         revisions,
     };
     let refused = |refusal, latest| ResponsePayload::Refused { refusal, unix_s: 100, revisions, latest };
-    // Of a later revision, with a field more than are known.
+    // A payload of a later revision, with one unknown field.
     let mut later = cbor::encode(&initiation);
     later[0] += 1;
     later.push(0xf6);

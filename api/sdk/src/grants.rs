@@ -1,4 +1,4 @@
-//! The cache of grants. It spares the daemon a call for each request, and answers while the daemon restarts.
+//! The cache of grants. It avoids a call to the daemon for each request, and keeps answering while the daemon restarts.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

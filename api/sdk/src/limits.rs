@@ -8,19 +8,20 @@ pub(crate) const RETRY: Duration = Duration::from_millis(250);
 pub(crate) const BIND_RETRY: Duration = Duration::from_secs(10);
 /// Connections that the kernel queues for a listener. All clients of a restarted program return at once.
 pub(crate) const BACKLOG: i32 = 1024;
-/// Lease of the record that announces a program. Renewals are idle traffic, and others dial a dead machine this long.
+/// Lease of the record that announces a program. A shorter lease causes more idle traffic; a longer one keeps peers
+/// dialling a dead machine.
 pub(crate) const PRESENCE_TTL: Duration = Duration::from_secs(1200);
-/// Time for the record of a peer that has already connected. Gossip takes 1.7 s at the 99th percentile.
+/// Time to wait for the record of a peer that has already connected. Gossip takes 1.7 s at the 99th percentile.
 pub(crate) const PRESENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Connections from one other machine. An instance needs one, and more while failed ones time out.
 pub(crate) const PEER_CONNECTIONS_MAX: usize = 8;
-/// Time for the request on a control socket. Commands send it at once.
+/// Time to wait for the request on a control socket. Commands send it at once.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for the reply on a control socket. After it, a command reports a program that hangs.
+/// Time to wait for the reply on a control socket. After that, the command reports that the program hangs.
 pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Bytes of a request from a user who is not an operator.
+/// Maximum length of a request from a user who is not an operator, in bytes.
 pub(crate) const REQUEST_MAX: u32 = 16 << 10;
-/// Bytes of any other message on a control socket: a list of 100,000 names.
+/// Maximum length of any other message on a control socket, in bytes: enough for a list of 100,000 names.
 pub(crate) const MESSAGE_MAX: u32 = 32 << 20;
 /// Connections of one user to a control socket, so that no user can lock the others out.
 pub(crate) const CONTROL_CONNECTIONS_MAX: usize = 256;

@@ -67,7 +67,7 @@ impl Links {
     /// Opens a link that belongs to the caller, who sets the timeout and must poll the connection.
     ///
     /// # Errors
-    /// Those of [`Peers::connect`].
+    /// The errors of [`Peers::connect`].
     pub async fn connect(&self, peer: &Peer) -> Result<(Sender, Connection)> {
         self.options.handshake(self.peers.connect(peer, self.options.port).await?).await
     }

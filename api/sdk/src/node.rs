@@ -78,7 +78,7 @@ impl Node {
         self.client.borrow().is_some()
     }
 
-    /// Waits until the daemon runs, or with `false` until it does not.
+    /// Waits until the daemon is running (`true`) or has stopped (`false`).
     pub async fn await_running(&self, is_running: bool) {
         let is_replaced =
             self.client.clone().wait_for(|client| client.is_some() == is_running).await.is_err();

@@ -70,7 +70,8 @@ impl Peers {
             let put = async { self.node.client()?.records().put(request.clone()).await }.await;
             sleep(RETRY).await;
             if put.is_ok() {
-                // A daemon that restarts forgets its leases, and may get that of our previous instance from its peers.
+                // A daemon that restarts forgets its leases, and may receive the lease of our previous instance from
+                // its peers.
                 let is_lost = |all: &Records| all.get(&own).is_none_or(|found| found.value != request.value);
                 let _due = timeout(PRESENCE_TTL / 2, records.wait_for(is_lost)).await;
             }
@@ -84,7 +85,7 @@ impl Peers {
             timeout(PRESENCE_TIMEOUT, async { self.node.client()?.records().delete(request).await }).await;
     }
 
-    /// The other instances now.
+    /// The other instances that are currently known.
     #[must_use]
     pub fn all(&self) -> BTreeSet<Peer> {
         self.records.borrow().values().filter_map(|record| self.peer(record)).collect()
@@ -150,7 +151,8 @@ impl Peers {
         }
     }
 
-    /// The proofs of the client and the server: the halves of an HMAC-SHA256, so that neither can be sent back.
+    /// The proofs of the client and the server: the halves of an HMAC-SHA256, so that neither proof can be reflected as
+    /// the other.
     fn proofs(&self, peer: &Peer, client: &str, server: &str) -> [u128; 2] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.secret.diffie_hellman(&peer.key.into()).as_bytes());
         let tag = hmac::sign(&key, format!("{client} {server}").as_bytes());

@@ -30,7 +30,7 @@ pub fn run(command: impl Future<Output = Result<()>>) -> ExitCode {
 /// Runs a service until SIGTERM or SIGINT, with a log on standard error. `HOPMESH_LOG` sets the level.
 ///
 /// # Errors
-/// Those of the service.
+/// If the service fails.
 pub async fn serve(service: impl Future<Output = Result<()>>) -> Result<()> {
     let level = std::env::var("HOPMESH_LOG").ok().and_then(|level| level.parse().ok()).unwrap_or(Level::INFO);
     tracing_subscriber::fmt()
@@ -39,7 +39,7 @@ pub async fn serve(service: impl Future<Output = Result<()>>) -> Result<()> {
         .with_target(false)
         .with_writer(io::stderr)
         .init();
-    // A panic would otherwise end only its task, and leave a service that works in part.
+    // A panic would otherwise end only its task, and leave the service only partly working.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);

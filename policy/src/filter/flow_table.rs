@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use wire::packet::protocol::TCP;
 
-/// Number of entries in which a flow can be: one cache line.
+/// Number of entries in a bucket: one cache line.
 const BUCKET_LENGTH: usize = 8;
 /// The low bits of an entry contain its age in intervals, the others the hash of its flow.
 const AGE: u64 = 0xff;
@@ -76,7 +76,7 @@ impl Entries {
 
     /// Adds a flow in place of the oldest in its bucket, or resets its age.
     fn insert(&self, hash: u64) {
-        // Among equally old entries, each flow prefers another one.
+        // Among equally old entries, different flows replace different ones.
         let order = |entry: &&AtomicU64| (entry.load(Relaxed) & AGE, entry.load(Relaxed) ^ hash);
         if let Some(entry) = self.find(hash).or_else(|| self.bucket(hash).iter().max_by_key(order)) {
             entry.store(hash, Relaxed);

@@ -42,7 +42,7 @@ impl InboundFilter {
         self.tracker.accepted.contains(packet, bytes) || self.judge(packet, bytes)
     }
 
-    /// Notes a packet that this machine sends, so that replies to it are accepted.
+    /// Records a packet that this machine sends, so that replies to it are accepted.
     #[inline]
     pub fn note_sent(&self, packet: &Packet, bytes: &[u8]) {
         self.tracker.note_sent(packet, bytes, |flow| self.is_open(flow));

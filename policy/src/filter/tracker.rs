@@ -10,7 +10,7 @@ pub(super) struct Tracker {
     pub(super) flows: Arc<FlowTable>,
     /// Inbound flows that are accepted.
     pub(super) accepted: Verdicts,
-    /// Outbound flows that need no further note in `flows`.
+    /// Outbound flows that need not be recorded in `flows` again.
     noted: Verdicts,
 }
 
@@ -19,7 +19,7 @@ impl Tracker {
         Self { flows, accepted: Verdicts::new(keys), noted: Verdicts::new(keys) }
     }
 
-    /// Notes a packet that this side sends. `allows` tells whether the other side may start a flow.
+    /// Records a packet that this side sends. `allows` tells whether the other side may start a flow.
     #[inline]
     pub(super) fn note_sent(&self, packet: &Packet, bytes: &[u8], allows: impl Fn(&Flow) -> bool) {
         if !self.noted.contains(packet, bytes) {

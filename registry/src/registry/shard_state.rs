@@ -156,7 +156,7 @@ impl Registry {
         self.give_up(Range::of_part(part))
     }
 
-    /// Sets the maximum depth, which must leave enough replicas of every half. A deeper shard is extended at once.
+    /// Sets the maximum depth, which must leave enough replicas of every shard. A deeper shard grows at once.
     pub fn allow_depth(&mut self, deepest: u8) {
         self.shard_state.deepest = deepest.min(DEPTH_MAX);
         if self.shard_state.part.depth() > self.shard_state.deepest {

@@ -61,7 +61,7 @@ impl TokenBucket {
         self.full_at = Some(now + self.time_to_fill(now) + rate.time_for(tokens));
     }
 
-    /// Whether the bucket is as good as a new one, so that a table can forget it.
+    /// Whether the bucket is full, like a new one, so that a table can forget it.
     #[must_use]
     pub fn is_full(&self, now: Instant) -> bool {
         self.time_to_fill(now).is_zero()

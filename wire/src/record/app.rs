@@ -1,4 +1,4 @@
-//! Application records: small facts of programs, which nodes replicate without interpreting them.
+//! Application records: small values that programs publish, and that nodes replicate without interpreting them.
 //!
 //! There are two kinds. A lease expires unless its program renews it; a permanent record stays until it is deleted. They
 //! are separate kinds, because their tombstones have different lifetimes. If a short lease could replace the tombstone of

@@ -111,7 +111,7 @@ pub enum Content {
     },
     /// A WireGuard client behind a member.
     Guest {
-        /// The member behind which the guest is.
+        /// The member that hosts the guest.
         host: NodeId,
         /// The guest's name.
         name: Name,
@@ -128,7 +128,7 @@ pub enum Content {
         /// The advertised routes in ascending order, each prefix once.
         offers: Vec<AdvertisedRoute>,
     },
-    /// A fact of a program.
+    /// An application record.
     AppRecord {
         /// The node on which the program runs. The reader must check that it is a member.
         node: NodeId,
@@ -148,9 +148,9 @@ pub enum Content {
 
 /// Maximum number of links in a link state.
 pub const LINKS_MAX: usize = 64;
-/// Links that a node advertises, although a record has room for [`LINKS_MAX`]: enough that some of them
-/// last. Links to anchors come first, then links that are already advertised, so that the record rarely changes in a
-/// network where every node has hundreds of links.
+/// Links that a node advertises, although a record has room for [`LINKS_MAX`]: enough that some of them stay up. Links
+/// to anchors come first, then links that are already advertised, so that the record rarely changes in a network where
+/// every node has hundreds of links.
 pub const LINKS_ADVERTISED_MAX: usize = 16;
 
 /// A node that the owner reaches without a hop.

@@ -85,10 +85,10 @@ pub enum Kind {
     /// The subnets that a node can route to.
     #[n(11)]
     Routes = 11,
-    /// A fact of a program that is true while the program renews it.
+    /// An application record that is valid while its program renews it.
     #[n(12)]
     AppLease = 12,
-    /// A fact of a program that is true until the program deletes it.
+    /// An application record that is valid until its program deletes it.
     #[n(13)]
     AppRecord = 13,
     /// The versions of the access policy that a node applies.
@@ -176,7 +176,7 @@ pub enum Component {
     Peering,
     /// Names, services, guests and subnets.
     Naming,
-    /// Facts of other programs, which the node only passes on.
+    /// Application records, which the node only replicates.
     Applications,
 }
 

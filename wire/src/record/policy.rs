@@ -11,7 +11,7 @@ use minicbor::{Decode, Encode};
 /// Maximum number of versions in a [`PolicyReport`]: as many as nodes merge.
 pub const REPORTED_VERSIONS_MAX: usize = 16;
 
-/// A node's statement about the access policy that it applies. It is information for people, and grants nothing.
+/// A node's statement about the access policy that it applies. It is only informational, and grants nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct PolicyReport {
     /// The versions that the node applies, latest first: none without a policy, several if it merges them.

@@ -43,7 +43,7 @@ pub(crate) const KUBECTL: Tool = Tool {
 /// A program that the tests need.
 pub(crate) struct Tool {
     name: &'static str,
-    /// Makes it print its version.
+    /// The arguments that make the program print its version.
     version_arguments: &'static [&'static str],
     is_suitable: fn(&[u32]) -> bool,
     source: Source,

@@ -13,7 +13,8 @@ pub(super) const PROGRAM: &str = "compatibility";
 const OLDEST: &str = "3b3775b";
 /// Contains the fingerprint with which these tests last passed.
 const TESTED: &str = "tests/compatibility/tested";
-/// Formats that are not derived: the protocols, the policy language, links, journals and the frame of state files.
+/// Sources of formats without derived encodings: the protocols, the policy language, links, journals and the frame of
+/// state files.
 const HANDWRITTEN: [&str; 7] = [
     "wire/src/",
     "policy/src/",

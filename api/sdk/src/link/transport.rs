@@ -31,9 +31,9 @@ pub struct LinkOptions {
     pub ack_timeout: Duration,
     /// With `None`, an idle link sends nothing, and so does not notice that the other machine is gone.
     pub keepalive: Option<Keepalive>,
-    /// Unread bytes of one request or stream. `None` for hyper's default.
+    /// The receive window of one request or stream, in bytes. `None` for hyper's default.
     pub stream_window: Option<u32>,
-    /// Unread bytes of the whole link. `None` for hyper's default.
+    /// The receive window of the whole link, in bytes. `None` for hyper's default.
     pub connection_window: Option<u32>,
 }
 

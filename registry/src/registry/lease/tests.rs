@@ -175,7 +175,7 @@ fn a_flooding_member_exhausts_only_its_own_quota() {
         let _ = registry.insert(record.clone(), Duration::ZERO, now);
     });
     let before = registry.len();
-    // Signing a million records takes minutes. This number of names, with expiries in between, shows the same.
+    // Signing a million records takes minutes. Fewer names, with expiries in between, show the same effect.
     let mut refused = 0;
     for n in 0..10 * OWNER_SERVICES_MAX {
         let at = now + SECOND * (n as u32 / 500);
@@ -206,7 +206,7 @@ fn an_application_lease_of_a_day_does_not_return_after_a_shorter_one() {
     let _ = registry.insert(short, Duration::ZERO, now);
     let end = now + SECOND * TTL_S_MIN;
     assert_eq!(registry.end_leases(end).len(), 1);
-    // A node that was cut off still has the long one.
+    // A node that was partitioned still has the long lease.
     let late = now + day - SECOND;
     let _ = registry.end_leases(late);
     assert_eq!(registry.insert(long, late - now, late), Merge::Old);

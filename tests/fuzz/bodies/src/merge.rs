@@ -1,7 +1,7 @@
 //! Fuzzes the joining of packets. The joined packets are split again as the kernel would do it. The result must be the
 //! original packets, byte for byte, in the order of each flow.
 //!
-//! An input is a train of packets. In front of each packet are a byte with the flags below and the length of the
+//! An input is a batch of packets. In front of each packet are a byte with the flags below and the length of the
 //! packet. The flags let the test compute checksums, which a fuzzer cannot guess.
 
 use crate::plain::{cut, is_header_right, is_transport_right, parsed, put, sum_header, sum_transport, word};
@@ -130,7 +130,7 @@ fn flow(bytes: &[u8]) -> Flow {
     (packet.source, packet.destination, packet.protocol, ports)
 }
 
-/// Joins the packets of a train and splits the written data again. The result is in the order of writing.
+/// Joins the packets of a batch and splits the written data again. The result is in the order of writing.
 fn joined_and_cut(segment_batch: &[Given], joins: Joins) -> Vec<Taken> {
     let (mut bytes, mut all) = (Vec::new(), Vec::new());
     for given in segment_batch {

@@ -95,7 +95,7 @@ fn arbitrary_packet_batches_keep_the_invariants() {
         let mut bytes = Vec::new();
         for _ in 0..1 + rng(40) {
             if bytes.is_empty() || rng(6) == 0 {
-                // The first packet of a train: flags, length and data.
+                // The first packet of a batch: flags, length and data.
                 let segment_batch = &batches[rng(batches.len())];
                 bytes.extend(
                     &segment_batch

@@ -1,4 +1,4 @@
-//! Superpackets to split, and trains of packets to join.
+//! Superpackets to split, and batches of packets to join.
 
 use super::{Seed, ipv4, ipv6};
 use crate::merge::{CHECKSUM_OFFLOADED, HEADER, NEXT, TRANSPORT};
@@ -49,7 +49,7 @@ fn cut() -> Vec<Seed> {
     .to_vec()
 }
 
-/// Builds one packet of a train, in the input format of `merge`.
+/// Builds one packet of a batch, in the input format of `merge`.
 fn item(flags: u8, bytes: &[u8]) -> Vec<u8> {
     let length = u16::try_from(bytes.len()).expect("the length fits in a u16").to_le_bytes();
     [&[flags][..], &length, bytes].concat()
