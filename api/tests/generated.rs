@@ -74,7 +74,8 @@ fn impl_named(descriptor: &EnumDescriptorProto) -> String {
 #[test]
 fn the_committed_code_matches_the_proto_files() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let (path, generated) = (root.join(GENERATED), generate(root).unwrap());
+    let path = root.join(GENERATED);
+    let generated = generate(root).unwrap();
     if std::env::var_os(UPDATE).is_some() {
         return fs::write(path, generated).unwrap();
     }

@@ -53,10 +53,12 @@ impl Key {
 #[must_use]
 pub fn changes(before: &Settings, after: &Settings) -> Vec<Key> {
     let values = |settings: &Settings| serde_json::to_value(settings).unwrap_or(Value::Null);
-    let (before, after) = (values(before), values(after));
+    let before = values(before);
+    let after = values(after);
     let mut changed: Vec<Key> = Vec::new();
     for key in KEYS {
-        let (table, other) = (&before[key.table], &after[key.table]);
+        let table = &before[key.table];
+        let other = &after[key.table];
         // Arrays of tables are compared as a whole.
         let differs = if table.is_array() { table != other } else { table[key.name] != other[key.name] };
         let is_listed = table.is_array() && changed.iter().any(|listed| listed.table == key.table);

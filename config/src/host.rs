@@ -122,7 +122,8 @@ mod tests {
 
     #[test]
     fn rejects_hosts_and_ports_that_cannot_be_dialled() {
-        let (label, name) = ("a".repeat(64), "a.".repeat(128));
+        let label = "a".repeat(64);
+        let name = "a.".repeat(128);
         for host in [
             "",
             ".",

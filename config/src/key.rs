@@ -108,7 +108,8 @@ pub(crate) fn heading(table: &'static str) -> &'static str {
 pub(crate) fn check(text: &str, document: &DeTable<'_>) -> Result<(), ConfigError> {
     let mut unknown: Vec<(usize, ConfigError)> = Vec::new();
     for (table, value) in document {
-        let (at, name) = (table.span().start, table.get_ref().as_ref());
+        let at = table.span().start;
+        let name = table.get_ref().as_ref();
         let line = error::line(text, at);
         let known = tables().find(|known| *known == name);
         match (known, tables_in(name, value.get_ref())) {
@@ -131,7 +132,8 @@ pub(crate) fn check(text: &str, document: &DeTable<'_>) -> Result<(), ConfigErro
 fn wrong_keys(text: &str, name: &'static str, at: usize, table: &DeTable<'_>) -> Vec<(usize, ConfigError)> {
     let mut wrong = Vec::new();
     for found in table.keys() {
-        let (at, key) = (found.span().start, found.get_ref().as_ref());
+        let at = found.span().start;
+        let key = found.get_ref().as_ref();
         if !keys_of(name).any(|known| known == key) {
             wrong.push((at, unknown_key(error::line(text, at), name, key)));
         }

@@ -188,7 +188,8 @@ impl Paths {
     /// Removes targets that the peer has only announced and that did not answer often enough. The remaining ones are
     /// charged with `times` datagrams.
     pub fn limit_unverified(&mut self, targets: &mut Vec<Remote>, times: u32, is_alone: bool, now: Instant) {
-        let (primary, remembered) = (self.primary(), self.candidates.remembered());
+        let primary = self.primary();
+        let remembered = self.candidates.remembered();
         targets.retain(|remote| match remote.candidate() {
             Some(candidate) if Some(*remote) != primary && !remembered.contains(&candidate) => {
                 self.unverified.take(candidate.socket_address().ip(), times, is_alone, now)

@@ -70,7 +70,10 @@ impl Topology {
         for _ in 0..HOPS_MAX {
             let mut reached = BTreeMap::new();
             for hop in frontier {
-                let (Some(route), true) = (best.get(&hop), self.is_hop(&hop)) else { continue };
+                let Some(route) = best.get(&hop) else { continue };
+                if !self.is_hop(&hop) {
+                    continue;
+                }
                 let penalty =
                     if self.penalties.get(&hop).is_some_and(|until| now < *until) { PENALTY_MS } else { 0 };
                 let base = route.cost_ms + HOP_COST_MS + penalty;

@@ -138,7 +138,8 @@ pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
     for from in &sources {
         let mut of_source = BTreeMap::<(bool, Ports), BTreeSet<usize>>::new();
         for to in &destinations {
-            let (old, new) = (before.ports(from[0], to[0]), after.ports(from[0], to[0]));
+            let old = before.ports(from[0], to[0]);
+            let new = after.ports(from[0], to[0]);
             for change in [(false, old.without(&new)), (true, new.without(&old))] {
                 of_source.entry(change).or_default().extend(to.iter().filter(|to| from[..] != [**to]));
             }

@@ -177,7 +177,8 @@ impl Parser<'_> {
         let expectations = raw.expect.iter().map(|raw| self.section(raw, true));
         let mut sections = rules.chain(expectations).collect::<Result<Vec<_>, _>>()?;
         sections.sort_by_key(|section| section.line);
-        let (default_line, default_span) = (self.line(default.span().start), default.span());
+        let default_line = self.line(default.span().start);
+        let default_span = default.span();
         let document = Document { allows_all, default_line, default_span, sections };
         if document.rules().map(|rule| rule.to.len()).sum::<usize>() > DESTINATIONS_MAX
             || document.expectations().flat_map(Section::pairs).count() > EXPECTATIONS_MAX
@@ -191,7 +192,8 @@ impl Parser<'_> {
     }
 
     fn section(&self, raw: &Spanned<RawSection>, is_expectation: bool) -> Result<Section, DocumentError> {
-        let (start, RawSection { from, to, is }) = (raw.span().start, raw.get_ref());
+        let start = raw.span().start;
+        let RawSection { from, to, is } = raw.get_ref();
         // Merging concurrent changes relies on each section having lines of its own.
         let before = &self.text[..start];
         if !self.text[start..].starts_with("[[") || !before.trim_end_matches([' ', '\t']).ends_with('\n') {

@@ -189,7 +189,10 @@ impl Table {
         }
         let sentence = format!("{} does not match {}", self.label(party), list(selectors, " or "));
         let names_tag = selectors.iter().any(|selector| matches!(selector.without_user(), Selector::Tag(_)));
-        let (Party::Machine(at), true) = (self.parties[party], names_tag) else { return sentence };
+        if !names_tag {
+            return sentence;
+        }
+        let Party::Machine(at) = self.parties[party] else { return sentence };
         match &self.inventory.machines[at].tags[..] {
             [] => format!("{sentence} (it has no tags)"),
             tags => format!("{sentence} (its tags: {})", list(tags, ", ")),
@@ -199,7 +202,8 @@ impl Table {
 
 /// The sentence about the closest rule.
 pub(crate) fn closest(rule: &Section, to: &str, mismatches: &[String]) -> String {
-    let (line, from) = (rule.line, list(&rule.from, ", "));
+    let line = rule.line;
+    let from = list(&rule.from, ", ");
     format!("closest rule: {RULES} line {line} allows {from} → {to}, but {}", mismatches.join(", and "))
 }
 

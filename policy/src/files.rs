@@ -67,7 +67,8 @@ pub fn with(files: &PolicyFiles, name: &str, text: &str) -> PolicyFiles {
 /// Combines two concurrent changes. Also returns the names of files that cannot be merged; for them, `ours` applies.
 #[must_use]
 pub fn merge(base: &PolicyFiles, ours: &PolicyFiles, theirs: &PolicyFiles) -> (PolicyFiles, Vec<String>) {
-    let (mut merged, mut conflicts) = (PolicyFiles::new(), vec![]);
+    let mut merged = PolicyFiles::new();
+    let mut conflicts = vec![];
     for name in names(ours, theirs) {
         let [old, our, their] = [base, ours, theirs].map(|files| text(files, name));
         let text = if our == old {

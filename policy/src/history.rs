@@ -49,7 +49,8 @@ impl History {
     /// The versions that apply, latest first.
     #[must_use]
     pub fn heads(&self) -> Vec<ChunkId> {
-        let (mut heads, mut replaced) = (vec![], BTreeSet::<ChunkId>::new());
+        let mut heads = vec![];
+        let mut replaced = BTreeSet::<ChunkId>::new();
         for version in self.versions() {
             if !replaced.contains(&version.id) {
                 heads.push(version.id);
@@ -70,7 +71,8 @@ impl History {
             |version: Option<&PolicyVersion>| version.and_then(PolicyVersion::files).unwrap_or_default();
         let mut versions = self.latest_first(ids).into_iter().take(HEADS_MAX);
         let Some(latest) = versions.next() else { return Default::default() };
-        let (mut merged, mut conflicts) = (files_of(Some(latest)), vec![]);
+        let mut merged = files_of(Some(latest));
+        let mut conflicts = vec![];
         let mut included = self.ancestors(latest.id);
         for version in versions {
             let ancestors = self.ancestors(version.id);
@@ -89,7 +91,8 @@ impl History {
         let latest = |ids: BTreeSet<ChunkId>| self.latest_first(&ids).first().map(|version| version.id);
         let files_of =
             |id: Option<ChunkId>| id.and_then(|id| self.versions.get(&id)?.files()).unwrap_or_default();
-        let (mut base, mut included) = (PolicyFiles::new(), BTreeSet::new());
+        let mut base = PolicyFiles::new();
+        let mut included = BTreeSet::new();
         for _ in 0..HEADS_MAX {
             let Some(id) = latest(common - &included) else { break };
             let ancestors = self.ancestors(id);
@@ -101,7 +104,8 @@ impl History {
 
     /// A version, and all that it replaces directly or indirectly.
     fn ancestors(&self, id: ChunkId) -> BTreeSet<ChunkId> {
-        let (mut found, mut open) = (BTreeSet::new(), vec![id]);
+        let mut found = BTreeSet::new();
+        let mut open = vec![id];
         while let Some(id) = open.pop() {
             if let Some(version) = self.versions.get(&id).filter(|_| found.insert(id)) {
                 open.extend(&version.header.parents);

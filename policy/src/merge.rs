@@ -34,8 +34,12 @@ impl<'a> Statements<'a> {
 /// document.
 pub(crate) fn merge(base: &str, ours: &str, theirs: &str) -> Option<String> {
     let parse = |text| Document::parse(text).ok();
-    let (old, our, their) = (parse(base)?, parse(ours)?, parse(theirs)?);
-    let (in_base, in_ours, in_theirs) = (Statements::of(&old), Statements::of(&our), Statements::of(&their));
+    let old = parse(base)?;
+    let our = parse(ours)?;
+    let their = parse(theirs)?;
+    let in_base = Statements::of(&old);
+    let in_ours = Statements::of(&our);
+    let in_theirs = Statements::of(&their);
     let allows_all = if our.allows_all == old.allows_all { their.allows_all } else { our.allows_all };
 
     let mut ours = ours.to_owned();
@@ -45,7 +49,8 @@ pub(crate) fn merge(base: &str, ours: &str, theirs: &str) -> Option<String> {
         ports.without(&in_base.ports(it).without(&in_theirs.ports(it)))
     }));
     merged.extend(sections(theirs, &their, |it, ports| {
-        let (base, ours) = (in_base.ports(it), in_ours.ports(it));
+        let base = in_base.ports(it);
+        let ours = in_ours.ports(it);
         let adds_nothing = ports.without(&base).without(&ours).is_empty();
         if adds_nothing { Ports::default() } else { ports.without(&base.without(&ours)) }
     }));
@@ -83,7 +88,8 @@ fn sections<'a>(
 ) -> Vec<String> {
     let lines: Vec<&str> = text.lines().collect();
     let copy = |from: usize, to: usize| lines.iter().take(to).skip(from).map(|line| (*line).to_owned());
-    let (mut result, mut start) = (vec![], document.default_line);
+    let mut result = vec![];
+    let mut start = document.default_line;
     for section in &document.sections {
         let reduce = |(from, to)| Some((from, reduced(to, keep(&subject(section, from, to), ports(to)))?));
         let kept: Vec<(&Selector, String)> = section.pairs().filter_map(reduce).collect();

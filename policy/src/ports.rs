@@ -172,7 +172,8 @@ fn parse_word(word: &str) -> Option<Ports> {
     };
     let range = |text: &str| {
         let (first, last) = text.split_once('-').unwrap_or((text, text));
-        let (first, last): (u16, u16) = (first.parse().ok()?, last.parse().ok()?);
+        let first: u16 = first.parse().ok()?;
+        let last: u16 = last.parse().ok()?;
         let range = Traffic::new(protocol, first).0..Traffic::new(protocol, last).0 + 1;
         (1..=last).contains(&first).then(|| Ports::of(range))
     };

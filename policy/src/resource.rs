@@ -174,7 +174,8 @@ impl Grant {
         if self.action != other.action || self.uid.zip(other.uid).is_some_and(|(one, other)| one != other) {
             return false;
         }
-        let (mut ours, mut theirs) = (self.pattern.split('/'), other.pattern.split('/'));
+        let mut ours = self.pattern.split('/');
+        let mut theirs = other.pattern.split('/');
         loop {
             match (ours.next(), theirs.next()) {
                 (None, None) | (Some(ALL), _) | (_, Some(ALL)) => return true,

@@ -161,7 +161,8 @@ impl Table {
     pub fn with_rego(mut self, results: &RegoResults) -> Self {
         let positions: BTreeMap<Machine, usize> = self.inventory.machines.iter().cloned().zip(0..).collect();
         for ((from, to), result @ RegoResult { document, ports, .. }) in results {
-            let (Some(&from), Some(&to)) = (positions.get(from), positions.get(to)) else { continue };
+            let Some(&from) = positions.get(from) else { continue };
+            let Some(&to) = positions.get(to) else { continue };
             if from == to {
                 self.rego_grants.insert(from, result.clone());
             }

@@ -15,8 +15,8 @@ use wire::NodeId;
 /// whether it is an exit or an admin. The machine at position N has the addresses 10.7.0.N+1 and fd07::N+1.
 pub(crate) fn network(lines: &[&str]) -> Inventory {
     let prefixes = |texts: [&str; 2]| texts.map(|text| text.parse().unwrap()).to_vec();
-    let (subnets, mesh) =
-        (prefixes(["192.168.9.0/24", "fd09:0:0:9::/64"]), prefixes(["10.7.0.0/16", "fd07::/48"]));
+    let subnets = prefixes(["192.168.9.0/24", "fd09:0:0:9::/64"]);
+    let mesh = prefixes(["10.7.0.0/16", "fd07::/48"]);
     let mut inventory = Inventory { subnets, mesh, ..Inventory::default() };
     for (number, line) in (1u8..).zip(lines) {
         let words: Vec<&str> = line.split_whitespace().collect();

@@ -21,7 +21,8 @@ pub(crate) struct Workload {
 impl Table {
     /// Finds the workloads, and lets `work:NAME` match their replicas.
     pub(crate) fn match_workloads(&mut self) -> BTreeMap<Name, Workload> {
-        let (mut workloads, mut grants) = (BTreeMap::<Name, Workload>::new(), BTreeMap::new());
+        let mut workloads = BTreeMap::<Name, Workload>::new();
+        let mut grants = BTreeMap::new();
         for guest in self.matching(&Selector::Guest { name: None, host: None }).to_vec() {
             let machine = &self.inventory.machines[guest];
             let Some((name, is_etcd)) = workload_of(&machine.name) else { continue };

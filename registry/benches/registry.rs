@@ -45,8 +45,10 @@ fn leases(count: usize, sequence: u64) -> Vec<(Record, Content)> {
     let mut leases = vec![];
     for n in 0..count {
         let key = key(n / OWNER_SERVICES_MAX);
-        let (node, name) = (NodeId(key.verifying_key().to_bytes()), name(&format!("service-{n}")));
-        let (version, protocol) = (None, Protocol::Tcp);
+        let node = NodeId(key.verifying_key().to_bytes());
+        let name = name(&format!("service-{n}"));
+        let version = None;
+        let protocol = Protocol::Tcp;
         let service =
             Content::Service { node, name: name.clone(), version, protocol, port: 80, is_healthy: true };
         leases.push((sign(&service, sequence, &key), service));
@@ -84,8 +86,10 @@ fn renew(bencher: Bencher, size: usize) {
 fn refuse(bencher: Bencher, size: usize) {
     let now = beginning();
     let mut registry = filled(&leases(size, 1), now);
-    let (node, protocol) = (NodeId(key(0).verifying_key().to_bytes()), Protocol::Tcp);
-    let (name, version) = (name("zzz"), None);
+    let node = NodeId(key(0).verifying_key().to_bytes());
+    let protocol = Protocol::Tcp;
+    let name = name("zzz");
+    let version = None;
     let content = Content::Service { node, name, version, protocol, port: 80, is_healthy: true };
     let record = sign(&content, 1, &key(0));
     bencher
@@ -102,7 +106,8 @@ fn zone(bencher: Bencher, size: usize) {
     }
     let claims: Vec<Claims> = (0..size.div_ceil(OWNER_SERVICES_MAX)).map(claims).collect();
     let members = claims.iter().map(|claims| (claims.node, claims)).collect();
-    let (network, round_trips) = (name("home"), BTreeMap::new());
+    let network = name("home");
+    let round_trips = BTreeMap::new();
     let around = ZoneInputs {
         network: &network,
         own: claims[0].node,

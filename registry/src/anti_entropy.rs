@@ -77,7 +77,8 @@ impl Registry {
 
     /// [`Message::Have`] for a range, if its entries fit into one message.
     fn have(&self, range: Range, revision: Revision) -> Option<Message> {
-        let (from, to) = (range.first(), range.last());
+        let from = range.first();
+        let to = range.last();
         let records = self.known_in_range(from, to, revision).take(HAVE_ENTRIES_MAX + 1);
         let entries: Vec<HaveEntry> =
             records.map(|(key, record)| HaveEntry { key, sequence: record.body().sequence }).collect();

@@ -112,12 +112,10 @@ mod tests {
 
     #[test]
     fn delegation_beats_age_and_age_beats_ids() {
-        let (old, young, same, named) = (
-            name_claim(9, 1, false),
-            name_claim(1, 2, false),
-            name_claim(8, 1, false),
-            name_claim(5, 9, true),
-        );
+        let old = name_claim(9, 1, false);
+        let young = name_claim(1, 2, false);
+        let same = name_claim(8, 1, false);
+        let named = name_claim(5, 9, true);
         let of = |all: &[NameClaim]| holder(all.iter().copied()).map(|one| one.node.0[0]);
         assert_eq!(of(&[]), None);
         assert_eq!(of(&[young, old]), Some(9));
@@ -132,7 +130,9 @@ mod tests {
             attested_by: Some((since_s, NodeId([id; 32]))),
             ..one
         };
-        let (old, young, named) = (name_claim(9, 1, false), name_claim(1, 2, false), name_claim(5, 9, true));
+        let old = name_claim(9, 1, false);
+        let young = name_claim(1, 2, false);
+        let named = name_claim(5, 9, true);
         let of = |all: &[NameClaim]| holder(all.iter().copied()).map(|one| (one.node.0[0], one.title()));
         assert_eq!(of(&[old, by(young, 7, 7)]), Some((1, OwnershipBasis::Attested)));
         assert_eq!(
@@ -177,7 +177,9 @@ mod tests {
 
     #[test]
     fn other_nodes_publish_only_if_shared_or_delegated() {
-        let (holder, node, delegated) = (NodeId([1; 32]), name_claim(2, 5, false), name_claim(3, 5, true));
+        let holder = NodeId([1; 32]);
+        let node = name_claim(2, 5, false);
+        let delegated = name_claim(3, 5, true);
         assert!(may_publish(&name_claim(1, 1, false), holder, &Sharing::Owner));
         assert!(!may_publish(&node, holder, &Sharing::Owner));
         assert!(may_publish(&delegated, holder, &Sharing::Owner));

@@ -57,7 +57,10 @@ impl Guests {
 
     /// The record of a key has ended. Returns whether this changed anything.
     pub fn handle_end(&mut self, key: &Key) -> bool {
-        let (Kind::Guest, Ok(name)) = (key.kind, key.name.parse::<Name>()) else { return false };
+        if key.kind != Kind::Guest {
+            return false;
+        }
+        let Ok(name) = key.name.parse::<Name>() else { return false };
         let Some(guests) = self.hosts.get_mut(&key.owner) else { return false };
         let was_there = guests.remove(&name).is_some();
         if guests.is_empty() {
@@ -154,7 +157,8 @@ mod tests {
     #[test]
     fn the_older_host_wins_a_guest_name_and_credentials_limit_addresses() {
         let mut guests = Guests::default();
-        let (old, young) = (claims(2, 10, &["10.7.9.0/28", "192.168.1.0/24"]), claims(1, 20, &[]));
+        let old = claims(2, 10, &["10.7.9.0/28", "192.168.1.0/24"]);
+        let young = claims(1, 20, &[]);
         assert!(guests.handle_record(&guest(1, "phone", "10.7.9.3")));
         assert!(guests.handle_record(&guest(2, "phone", "10.7.9.3")));
         assert!(

@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn each_owner_gets_a_burst_and_then_a_steady_rate() {
-        let (mut rate_limiter, now) = (RateLimiter::default(), start());
+        let mut rate_limiter = RateLimiter::default();
+        let now = start();
         let mut taken = |owner, now| (0..10_000).filter(|_| rate_limiter.take(node(owner), now)).count();
         assert_eq!(taken(1, now), GOSSIP_BURST as usize);
         assert_eq!(taken(2, now), GOSSIP_BURST as usize, "another owner must have its own budget");
@@ -78,7 +79,8 @@ mod tests {
 
     #[test]
     fn tracked_owners_are_bounded_and_idle_ones_are_pruned() {
-        let (mut rate_limiter, now) = (RateLimiter::default(), start());
+        let mut rate_limiter = RateLimiter::default();
+        let now = start();
         let most = RATE_LIMIT_OWNERS_MAX as u32;
         assert_eq!((0..most + 5).filter(|n| rate_limiter.take(node(*n), now)).count(), RATE_LIMIT_OWNERS_MAX);
         assert!(rate_limiter.take(node(most), now + RATE_LIMIT_PRUNING));

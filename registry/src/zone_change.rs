@@ -58,7 +58,8 @@ fn service_changes<'a>(old: Option<&'a ZoneService>, new: &'a ZoneService) -> Ve
     if old.is_none_or(|old| old.owner != new.owner) {
         kinds.push(ZoneChangeKind::Owned(new.owner));
     }
-    let (before, after) = (old.map(by_identity).unwrap_or_default(), by_identity(new));
+    let before = old.map(by_identity).unwrap_or_default();
+    let after = by_identity(new);
     let gone = before.iter().filter(|(identity, _)| !after.contains_key(identity));
     kinds.extend(gone.map(|(_, instance)| ZoneChangeKind::Removed(instance)));
     for (identity, instance) in after {
@@ -185,7 +186,8 @@ mod tests {
     fn reports_a_new_owner_and_treats_a_new_version_as_a_new_instance() {
         let before = zone([("web", 1, vec![instance(1, "1")])]);
         let after = zone([("web", 2, vec![instance(1, "2")])]);
-        let (old, new) = (instance(1, "1"), instance(1, "2"));
+        let old = instance(1, "1");
+        let new = instance(1, "2");
         assert_eq!(
             kinds(&changes(&before, &after)),
             [ZoneChangeKind::Owned(node(2)), ZoneChangeKind::Removed(&old), ZoneChangeKind::Added(&new)]

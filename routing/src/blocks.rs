@@ -57,7 +57,8 @@ pub fn allocate_block(range: Ipv4Net, own: &[Ipv4Net], taken: &Taken, most: u32)
 
 /// The highest free block of this length that contains neither the first nor the last address of the range.
 fn highest_free(range: Ipv4Net, length: u8, taken: &Taken) -> Option<Ipv4Net> {
-    let (first, last) = (u32::from(range.network()), u32::from(range.broadcast()));
+    let first = u32::from(range.network());
+    let last = u32::from(range.broadcast());
     let size = 1_u64 << (32 - length);
     let block = |number: u64| {
         let network = u32::try_from(u64::from(first) + number * size).ok()?;
@@ -84,7 +85,9 @@ mod tests {
 
     #[test]
     fn blocks_double_in_size_up_to_the_limit_per_node() {
-        let (range, mut own, mut all) = (net("10.7.0.0/16"), vec![], taken(&["10.7.0.1"], &[]));
+        let range = net("10.7.0.0/16");
+        let mut own = vec![];
+        let mut all = taken(&["10.7.0.1"], &[]);
         while let Some(block) = allocate_block(range, &own, &all, 256) {
             own.push(block);
             all.blocks.push(block);
@@ -104,7 +107,9 @@ mod tests {
             ("10.7.0.0/29", vec!["10.7.0.6/32", "10.7.0.5/32"]),
             ("10.7.0.0/30", vec!["10.7.0.2/32"]),
         ] {
-            let (range, mut own, mut all) = (net(range), vec![], Taken::default());
+            let range = net(range);
+            let mut own = vec![];
+            let mut all = Taken::default();
             while let Some(block) = allocate_block(range, &own, &all, 256) {
                 own.push(block);
                 all.blocks.push(block);

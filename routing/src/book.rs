@@ -205,7 +205,8 @@ mod tests {
             })
             .collect();
         claims.sort_by_key(|(serial, node, _)| (*serial, *node));
-        let (mut owners, mut losers) = (BTreeMap::new(), BTreeSet::new());
+        let mut owners = BTreeMap::new();
+        let mut losers = BTreeSet::new();
         for (_, node, prefix) in claims {
             if *owners.entry(prefix).or_insert(node) != node {
                 losers.insert((prefix, node));
@@ -249,7 +250,8 @@ mod tests {
     fn a_removed_node_leaves_no_state() {
         let mut random = SplitMix64::new(12);
         for _ in 0..200 {
-            let (mut book, mut without) = (AddressBook::new(), AddressBook::new());
+            let mut book = AddressBook::new();
+            let mut without = AddressBook::new();
             for serial in 0..20 {
                 let node = random.below(5);
                 let prefixes: Vec<IpNet> = (0..random.below(4)).map(|_| random_prefix(&mut random)).collect();

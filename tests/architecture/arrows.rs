@@ -218,7 +218,8 @@ fn crossings_of_the_line(graph: &Graph) -> Vec<String> {
         }
         let impure = |to: &str| IMPURE.contains(&to) || to.starts_with("netlink-");
         for (to, by) in graph.reached_from(id) {
-            let (to, by) = (graph.name(to), graph.name(by));
+            let to = graph.name(to);
+            let by = graph.name(by);
             if impure(to) {
                 wrong.push(format!("{} reaches {to} through {by}", package.name));
             }

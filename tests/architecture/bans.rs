@@ -61,7 +61,8 @@ fn differing_settings(above: &toml::Table, below: &toml::Table) -> Vec<String> {
             .map(|(k, v)| (k.clone(), v.clone()))
             .collect()
     };
-    let (above, below) = (others(above), others(below));
+    let above = others(above);
+    let below = others(below);
     if above == below { vec![] } else { vec![format!("clippy.toml has {above:?}, but {PURE} {below:?}")] }
 }
 
@@ -136,7 +137,8 @@ fn pure_sources() -> Vec<PathBuf> {
 
 #[test]
 fn the_clippy_configuration_lists_each_ban_with_a_reason() {
-    let (above, below) = (crate::toml("clippy.toml"), crate::toml(PURE));
+    let above = crate::toml("clippy.toml");
+    let below = crate::toml(PURE);
     assert_none(&wrong_bans(&below));
     assert_none(&differing_settings(&above, &below));
 }

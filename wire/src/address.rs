@@ -131,7 +131,8 @@ mod tests {
     #[test]
     fn mesh_addresses_lie_in_the_networks_prefix_and_differ() {
         let network = NetworkId([7; 16]);
-        let (a, b) = (ipv6_address(&network, &NodeId([1; 32])), ipv6_address(&network, &NodeId([2; 32])));
+        let a = ipv6_address(&network, &NodeId([1; 32]));
+        let b = ipv6_address(&network, &NodeId([2; 32]));
         assert_ne!(a, b);
         assert!(ipv6_prefix(&network).contains(&a));
         assert_ne!(a, ipv6_address(&NetworkId([8; 16]), &NodeId([1; 32])));

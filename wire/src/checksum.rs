@@ -73,7 +73,8 @@ mod tests {
         let bytes: Vec<u8> = (0..3000u32).map(|n| (n * 31 % 251) as u8).collect();
         for length in (0..100).chain([1420, 2999, 3000]) {
             let sum = Sum::default().with(&bytes[..length]);
-            let (folded, plain) = (sum.folded(), plainly(&bytes[..length]));
+            let folded = sum.folded();
+            let plain = plainly(&bytes[..length]);
             assert!(folded == plain || (folded == [255, 255] && plain == [0, 0]), "{length}");
             assert_eq!(sum.checksum(), folded.map(|byte| !byte));
         }
@@ -92,7 +93,8 @@ mod tests {
 
     #[test]
     fn a_pseudo_header_is_addresses_length_and_protocol() {
-        let (a, b) = ("10.1.2.3".parse().unwrap(), "10.4.5.6".parse().unwrap());
+        let a = "10.1.2.3".parse().unwrap();
+        let b = "10.4.5.6".parse().unwrap();
         let plain = plainly(&[10, 1, 2, 3, 10, 4, 5, 6, 0, 17, 1, 44]);
         assert_eq!(Sum::of_pseudo_header(a, b, 17, 300).folded(), plain);
         let c: IpAddr = "fd00::1:2".parse().unwrap();

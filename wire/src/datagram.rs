@@ -404,7 +404,8 @@ fn parse_response(bytes: &[u8]) -> Option<Datagram<'_>> {
     if covered.len() < RESPONSE_HEADER || covered[2] != 0 {
         return None;
     }
-    let (sender, receiver) = (u32_at(bytes, 4)?, u32_at(bytes, 8)?);
+    let sender = u32_at(bytes, 4)?;
+    let receiver = u32_at(bytes, 8)?;
     Some(Datagram::Response(Response { sender, receiver, noise: &covered[RESPONSE_HEADER..], macs }))
 }
 

@@ -68,7 +68,8 @@ pub enum Listing {
 /// The public link of a network, as the member `issuer` prints it.
 #[must_use]
 pub fn link(network: NetworkId, network_name: Name, issuer: NodeId, addresses: Vec<Candidate>) -> Invite {
-    let (secret, role) = (link_secret(&network).into(), InviteRole::Public);
+    let secret = link_secret(&network).into();
+    let role = InviteRole::Public;
     Invite { network, network_name, issuer, id: LINK_ID, secret, expires_s: NEVER_S, role, addresses }
 }
 

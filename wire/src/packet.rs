@@ -123,7 +123,8 @@ impl Packet {
     /// Stands for `length` bytes of unknown content on a virtual wire. It has no addresses and no payload.
     #[must_use]
     pub fn opaque(length: usize) -> Self {
-        let (none, protocol) = (Ipv6Addr::UNSPECIFIED.into(), protocol::NO_NEXT_HEADER);
+        let none = Ipv6Addr::UNSPECIFIED.into();
+        let protocol = protocol::NO_NEXT_HEADER;
         Self {
             source: none,
             destination: none,

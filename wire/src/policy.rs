@@ -101,7 +101,8 @@ impl PolicyVersion {
         author: &Chain,
         key: &SigningKey,
     ) -> Option<Vec<PolicyChunk>> {
-        let (number, files) = (header.number, cbor::encode(files));
+        let number = header.number;
+        let files = cbor::encode(files);
         let compressed = miniz_oxide::deflate::compress_to_vec(&files, COMPRESSION_LEVEL).into();
         let body = VersionBody { header, author: author.encode().into(), compressed };
         let signature = ByteArray::from(key.sign(&body.message()).to_bytes());

@@ -97,7 +97,8 @@ impl RecoveryKey {
         slope: &[u8; 32],
         set: [u8; 4],
     ) -> [Self; SHARES] {
-        let (network, seed) = (network_of(root), Zeroizing::new(root.to_bytes()));
+        let network = network_of(root);
+        let seed = Zeroizing::new(root.to_bytes());
         let mut number = 0;
         holders.map(|holder| {
             number += 1;
@@ -162,7 +163,8 @@ fn join(
         .checked_sub(1)
         .and_then(|at| INVERSES.get(at))
         .ok_or_else(|| RecoveryError::SameShare(first.holder.clone()))?;
-    let (one_weight, other_weight) = (multiply(second.number, inverse), multiply(first.number, inverse));
+    let one_weight = multiply(second.number, inverse);
+    let other_weight = multiply(first.number, inverse);
     let mut seed = Zeroizing::new([0; 32]);
     for (byte, (one, other)) in seed.iter_mut().zip(first_secret.iter().zip(second_secret)) {
         *byte = multiply(*one, one_weight) ^ multiply(*other, other_weight);
@@ -253,7 +255,8 @@ mod tests {
 
     #[test]
     fn any_two_shares_give_the_key_and_one_does_not() {
-        let (all, network) = (shares(1), network_of(&root()));
+        let all = shares(1);
+        let network = network_of(&root());
         for (first, second) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {
             let two = [all[first].clone(), all[second].clone()];
             assert_eq!(RecoveryKey::recover(&two, &network), Ok(root()), "{first} {second}");

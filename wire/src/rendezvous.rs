@@ -126,7 +126,8 @@ mod tests {
 
     #[test]
     fn every_slot_has_keys_of_its_own() {
-        let (a, b) = (NodeId([1; 32]), NodeId([2; 32]));
+        let a = NodeId([1; 32]);
+        let b = NodeId([2; 32]);
         let slots = [
             Slot::of_address_record(&secret(3), 5, &a),
             Slot::of_address_record(&secret(3), 5, &b),

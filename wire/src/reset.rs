@@ -19,7 +19,9 @@ pub fn tcp_reset(offending: &[u8]) -> Option<Vec<u8>> {
     if header[13] & (tcp_flag::ACK | tcp_flag::RST) != tcp_flag::ACK {
         return None;
     }
-    let (source_port, destination_port, acknowledged) = (&header[..2], &header[2..4], &header[8..12]);
+    let source_port = &header[..2];
+    let destination_port = &header[2..4];
+    let acknowledged = &header[8..12];
     let control = [HEADER_WORDS << 4, tcp_flag::RST];
     let segment = [destination_port, source_port, acknowledged, &[0; 4], &control, &[0; 6]].concat();
     let mut bytes = ip_header(packet.destination, packet.source, packet.protocol, segment.len())?;

@@ -117,7 +117,8 @@ impl<'b, C> Decode<'b, C> for Revisions {
         if d.array()? != Some(2) {
             return Err(Error::message("not two revisions"));
         }
-        let (lowest, highest) = (Revision::new(d.u16()?), Revision::new(d.u16()?));
+        let lowest = Revision::new(d.u16()?);
+        let highest = Revision::new(d.u16()?);
         let range = lowest.zip(highest).and_then(|(lowest, highest)| Self::new(lowest, highest));
         range.ok_or_else(|| Error::message("no range of revisions"))
     }
@@ -143,7 +144,8 @@ mod tests {
             ((4, 6), (1, 3), None),
             ((4, 6), (5, 5), Some(5)),
         ] {
-            let (ours, theirs) = (range(ours.0, ours.1), range(theirs.0, theirs.1));
+            let ours = range(ours.0, ours.1);
+            let theirs = range(theirs.0, theirs.1);
             assert_eq!(ours.common(theirs), common.map(Revision), "{ours} and {theirs}");
             assert_eq!(theirs.common(ours), ours.common(theirs));
             let outdated = ours.is_outdated_by(theirs) || theirs.is_outdated_by(ours);

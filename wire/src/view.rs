@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn messages_round_trip_and_the_longest_fits_in_a_datagram() {
-        let (node, sample) = (NodeId([7; 32]), vec![Sampled { node: NodeId([9; 32]), age: 255 }; SAMPLE_MAX]);
+        let node = NodeId([7; 32]);
+        let sample = vec![Sampled { node: NodeId([9; 32]), age: 255 }; SAMPLE_MAX];
         for message in [
             ViewMessage::Join,
             ViewMessage::ForwardJoin { node, ttl: 6 },

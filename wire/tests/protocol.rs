@@ -237,7 +237,8 @@ fn documented_first_bytes_and_minimum_lengths_match_the_code() {
 #[test]
 fn documented_labels_match_the_code() {
     let network_secret = NetworkSecret::new(1, SECRET);
-    let (mac_base_key, node) = (network_secret.mac_base_key(), NodeId(root().verifying_key().to_bytes()));
+    let mac_base_key = network_secret.mac_base_key();
+    let node = NodeId(root().verifying_key().to_bytes());
     let concat = |label: &str, parts: &[&[u8]]| [label.as_bytes(), &parts.concat()].concat();
     let sha256 = |bytes: &[u8]| ring::digest::digest(&ring::digest::SHA256, bytes).as_ref().to_vec();
     let derived = |secret: &[u8], label: &str| secret::derive(secret, label.as_bytes()).to_vec();
@@ -303,7 +304,8 @@ fn position_labels(label: &dyn Fn(&str) -> &'static str) {
         let hash = sha256(parts);
         u16::from_be_bytes([hash.as_ref()[0], hash.as_ref()[1]]) >> (16 - POSITION_BITS)
     };
-    let (node, position) = (NodeId([6; 32]), first_bits(&[label("position of name").as_bytes(), b"web"]));
+    let node = NodeId([6; 32]);
+    let position = first_bits(&[label("position of name").as_bytes(), b"web"]);
     assert_eq!(position, ShardKey::of_name("web").number());
     let of_node = first_bits(&[label("position of node").as_bytes(), &node.0]);
     assert_eq!(of_node, ShardKey::of_node(&node).number());
@@ -326,7 +328,8 @@ fn open(key: &[u8], bytes: &[u8]) -> Vec<u8> {
 }
 
 fn address_record_labels(label: &dyn Fn(&str) -> &'static str) {
-    let (secret, address_record) = (NetworkSecret::new(1, SECRET), address_record(None));
+    let secret = NetworkSecret::new(1, SECRET);
+    let address_record = address_record(None);
     let derived = |name| secret::derive(&SECRET, label(name).as_bytes());
     let text = open(&derived("beacon key"), &address_record.seal(&SealKey::lan(&secret), [7; 12]));
     let length = usize::from(u16::from_le_bytes([text[0], text[1]]));
@@ -338,7 +341,8 @@ fn address_record_labels(label: &dyn Fn(&str) -> &'static str) {
     let signed = [label("address record signature").as_bytes(), &network().0, &parts[0]].concat();
     assert_eq!(credential::verify_signature(&address_record.body().node.0, &signed, &parts[1]), Ok(()));
 
-    let (who_key, nonce) = (derived("ask key"), [8; 12]);
+    let who_key = derived("ask key");
+    let nonce = [8; 12];
     let who = SealKey::who(&secret);
     assert_eq!(open(&who_key, &address_record.seal(&who, [7; 12])), text);
     let answer_key = secret::derive(&who_key, &[label("answer key").as_bytes(), &nonce].concat());
@@ -346,7 +350,8 @@ fn address_record_labels(label: &dyn Fn(&str) -> &'static str) {
 }
 
 fn slot_labels(label: &dyn Fn(&str) -> &'static str) {
-    let (secret, a) = (NetworkSecret::new(1, SECRET), NodeId([1; 32]));
+    let secret = NetworkSecret::new(1, SECRET);
+    let a = NodeId([1; 32]);
     let day = [0x39, 0x30, 0, 0, 0, 0, 0, 0];
     let derived = |secret: &[u8], name: &str, parts: &[&[u8]]| {
         secret::derive(secret, &[label(name).as_bytes(), &parts.concat()].concat())
@@ -373,7 +378,9 @@ fn mac_labels(mac1_label: &str, cookie_label: &str, mac_base_key: &[u8; 32]) {
     let keys = mac_keys();
     let mac1_key = mac::mac(mac_base_key, &[mac1_label.as_bytes(), &NOISE_KEY.0]);
     assert_eq!(mac::mac(&mac1_key, &[b"message"]), keys.mac1(b"message"));
-    let (cookie, nonce, mac1) = ([8; 16], [9; 16], [10; 16]);
+    let cookie = [8; 16];
+    let nonce = [9; 16];
+    let mac1 = [10; 16];
     let key = secret::derive(mac_base_key, &[cookie_label.as_bytes(), &NOISE_KEY.0].concat());
     let key = secret::derive(&key, &nonce);
     let key = ring::aead::UnboundKey::new(&ring::aead::CHACHA20_POLY1305, &key).unwrap();
@@ -483,7 +490,9 @@ fn example_messages_about_paths() -> Vec<(&'static str, Vec<u8>)> {
         public,
         last_port,
     };
-    let (label, route, origin) = (1, vec![NodeId([6; 32])], NodeId([7; 32]));
+    let label = 1;
+    let route = vec![NodeId([6; 32])];
+    let origin = NodeId([7; 32]);
     [
         ("circuit open", Message::CircuitOpen { label, route, origin, passed: vec![] }),
         ("circuit opened", Message::CircuitOpened { label, forward: 2 }),
@@ -511,7 +520,8 @@ fn example_messages_about_paths() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 fn example_messages_about_spread() -> Vec<(&'static str, Vec<u8>)> {
-    let (node, origin) = (NodeId([6; 32]), NodeId([7; 32]));
+    let node = NodeId([6; 32]);
+    let origin = NodeId([7; 32]);
     let sample = vec![Sampled { node, age: 3 }];
     let have = vec![HaveEntry { key: 3, sequence: 4 }];
     let part = Shard::around(ShardKey::of_name("web"), 1);
@@ -590,17 +600,20 @@ fn decrees() -> [(&'static str, Record); 2] {
 /// A service with a label, a claim to its name, an attestation of the claim, a guest, a tombstone of the service, and an
 /// application record of each kind.
 fn leases() -> [(&'static str, Record); 7] {
-    let (node, name) = (NodeId(root().verifying_key().to_bytes()), || "web".parse().unwrap());
+    let node = NodeId(root().verifying_key().to_bytes());
+    let name = || "web".parse().unwrap();
     let version = Some("2".parse().unwrap());
     let key = record::key_of_service(node, &name(), version.as_ref());
     let service =
         Content::Service { node, name: name(), version, protocol: Protocol::Tcp, port: 80, is_healthy: true };
     let claim = Content::Claim { node, name: name(), sharing: Sharing::Nodes(vec![NodeId([6; 32])]) };
     let label = BTreeMap::from([("k".to_owned(), "v".to_owned())]);
-    let (phone, ipv4) = ("phone".parse().unwrap(), Some(Ipv4Addr::new(10, 7, 0, 9)));
+    let phone = "phone".parse().unwrap();
+    let ipv4 = Some(Ipv4Addr::new(10, 7, 0, 9));
     let guest = Content::Guest { host: node, name: phone, key: GuestKey([6; 32]), ipv4 };
     let door = |is_leased| {
-        let (name, value) = ("hub/door".parse().unwrap(), b"open".to_vec());
+        let name = "hub/door".parse().unwrap();
+        let value = b"open".to_vec();
         Content::AppRecord { node, name, value, is_leased }
     };
     [

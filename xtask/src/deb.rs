@@ -59,7 +59,10 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
         let names = all().map(|(name, _)| name).collect::<Vec<_>>().join("] [");
         Failure::Usage(format!("use `deb [{names}] [--profile PROFILE | --binary FILE] [--output FOLDER]`"))
     };
-    let (mut packages, mut profile, mut binary, mut folder) = (vec![], "release", None, None);
+    let mut packages = vec![];
+    let mut profile = "release";
+    let mut binary = None;
+    let mut folder = None;
     let mut words = arguments.iter().map(String::as_str);
     while let Some(word) = words.next() {
         match word {
@@ -82,7 +85,8 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
             None => build_programs(add_on.map_or(NODE_CRATES, |add_on| add_on.crates), profile)?.join(NODE),
         };
         let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let (tree, time) = (folder.join(name), Time::of_last_commit(&checkout)?);
+        let tree = folder.join(name);
+        let time = Time::of_last_commit(&checkout)?;
         Build { name, add_on, checkout, tree, binary, version: env!("CARGO_PKG_VERSION"), time }.pack()?;
     }
     Ok(())

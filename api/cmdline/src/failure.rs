@@ -116,7 +116,8 @@ mod tests {
     use super::*;
 
     fn report(failure: Failure, json: bool) -> (u8, String, String) {
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let code = failure.report(json, &mut out, &mut err);
         (code, String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
     }

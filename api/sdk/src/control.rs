@@ -63,7 +63,8 @@ pub async fn serve<T: DeserializeOwned>(socket: &Socket, answer: impl AsyncFn(T,
             sleep(RETRY).await;
             continue;
         };
-        let (answer, Some(permit)) = (answer.clone(), quota.acquire(caller.uid)) else { continue };
+        let Some(permit) = quota.acquire(caller.uid) else { continue };
+        let answer = answer.clone();
         tokio::task::spawn_local(async move {
             let maximum = if caller.is_operator { MESSAGE_MAX } else { REQUEST_MAX };
             match timeout(REQUEST_TIMEOUT, read(&mut caller.stream, maximum)).await {

@@ -155,7 +155,8 @@ impl Node {
 }
 
 fn apply(records: &mut Records, change: api::WatchRecordsReply) {
-    let (kind, Some(record)) = (change.change(), change.record) else { return };
+    let kind = change.change();
+    let Some(record) = change.record else { return };
     let key = (record.name.clone(), record.owner_id.clone());
     if kind == RecordChangeKind::Removed {
         records.remove(&key);

@@ -50,7 +50,8 @@ fn step(series: &[u16]) -> Option<i16> {
 /// Estimates the block that these ports come from: `k` ports drawn from `n` span `n·(k−1)/(k+1)` on average. Providers
 /// assign blocks whose size is a power of two and whose start is a multiple of it.
 fn block(sorted: &[u16]) -> Ports {
-    let (first, last) = (sorted[0], sorted[sorted.len() - 1]);
+    let first = sorted[0];
+    let last = sorted[sorted.len() - 1];
     let count = u32::try_from(sorted.len()).unwrap_or(u32::MAX);
     let estimate = (u32::from(last - first) + 1) * (count + 1) / (count - 1);
     if estimate > BLOCK_MAX {

@@ -76,7 +76,8 @@ impl Paths {
     fn look(&mut self, traffic: Traffic, now: Instant) -> Output {
         let Some(mut primary) = self.primary else { return Output::Wait(None, WaitReason::NextProbe) };
         let before = std::mem::replace(&mut self.traffic, traffic);
-        let (receives, sends) = (traffic.received != before.received, traffic.sent != before.sent);
+        let receives = traffic.received != before.received;
+        let sends = traffic.sent != before.sent;
         let flowed = std::mem::replace(&mut self.is_flowing, receives || sends);
         self.has_flowed |= self.is_flowing;
         let is_silent = flowed && sends && !receives;

@@ -174,7 +174,8 @@ fn a_peer_that_has_moved_is_followed_when_its_old_address_is_silent() {
 fn keeps_the_primary_path_if_both_paths_work() {
     let mut f = Fixture::connected();
     f.paths.handle_datagram(address(9), f.now);
-    let (first, second) = (f.probe(), f.probe());
+    let first = f.probe();
+    let second = f.probe();
     f.paths.handle_pong(second.0, second.1, f.now).unwrap();
     f.paths.handle_pong(first.0, first.1, f.now).unwrap();
     assert_eq!(
@@ -189,7 +190,8 @@ fn keeps_the_primary_path_if_both_paths_work() {
 fn a_failed_challenger_causes_no_further_probes_while_the_path_is_alive() {
     let mut f = Fixture::connected();
     f.paths.handle_datagram(address(9), f.now);
-    let (first, second) = (f.probe(), f.probe());
+    let first = f.probe();
+    let second = f.probe();
     f.paths.handle_pong(first.0, first.1, f.now).unwrap();
     f.paths.handle_pong(second.0, second.1, f.now).unwrap();
     f.now += CHALLENGE_INTERVAL * 2;
@@ -212,7 +214,8 @@ fn a_failed_challenger_causes_no_further_probes_while_the_path_is_alive() {
 #[test]
 fn an_early_poll_postpones_the_next_wakeup() {
     let mut f = Fixture::connected();
-    let (start, waits) = (f.now, WaitReason::NextProbe);
+    let start = f.now;
+    let waits = WaitReason::NextProbe;
     let look = start + PROBE_ACTIVE_INTERVAL;
     assert_eq!(f.poll(), Output::Wait(Some(look), waits));
     f.now = look - LOOK_EARLY - Duration::from_millis(1);
@@ -232,7 +235,8 @@ fn an_early_poll_postpones_the_next_wakeup() {
 fn an_unresponsive_address_does_not_become_primary() {
     let mut f = Fixture::connected();
     f.paths.handle_datagram(address(9), f.now);
-    let (first, _) = (f.probe(), f.probe());
+    let first = f.probe();
+    f.probe();
     f.paths.handle_pong(first.0, first.1, f.now).unwrap();
     assert_eq!(f.advance().0, PROBE_IDLE_INTERVAL);
     assert_eq!(f.paths.primary(), Some(address(1)));

@@ -167,7 +167,8 @@ fn a_forbidden_flow_ends_although_the_opposite_direction_is_allowed() {
 
 #[test]
 fn fragments_and_extension_headers_do_not_hide_ports() {
-    let (open, closed) = (header(CLIENT_PORT, 22, SYN), header(CLIENT_PORT, 23, SYN));
+    let open = header(CLIENT_PORT, 22, SYN);
+    let closed = header(CLIENT_PORT, 23, SYN);
     let [v4, v6] = Receiver::both(&[("node:peer", "node:us tcp/22")]);
     for node in [&v4, &v6] {
         assert!(node.gets_fragment(node.peer, 0, &open) && !node.gets_fragment(node.peer, 0, &closed));

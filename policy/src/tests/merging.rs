@@ -33,7 +33,8 @@ fn additions_and_removals_of_both_admins_apply() {
 
 #[test]
 fn a_changed_default_survives_a_concurrent_rule() {
-    let (denying, with_rule) = (deny_except(&[]), deny_except(&[("node:a", "*")]));
+    let denying = deny_except(&[]);
+    let with_rule = deny_except(&[("node:a", "*")]);
     let (merged, _) =
         files::merge(&PolicyFiles::new(), &rules(&with_rule.replace("deny", "allow")), &rules(&denying));
     assert_eq!(merged, rules(&with_rule));

@@ -151,8 +151,8 @@ fn filter_and_table_agree_with_the_reference_on_a_million_combinations() {
         let filter = filter_of(table.clone(), internet);
         for round in 0..1000 {
             let [from, to] = [(); 2].map(|()| pick(random, &families[round % 2]));
-            let (protocol, port) =
-                (pick(random, &[6, 6, 17, 17, 1, 47]), pick(random, &[1, 21, 22, 23, 53, 80, 81, 82, 65535]));
+            let protocol = pick(random, &[6, 6, 17, 17, 1, 47]);
+            let port = pick(random, &[1, 21, 22, 23, 53, 80, 81, 82, 65535]);
             let expected = reference.allows(from, to, protocol, port);
             let bytes = request(from, to, protocol, port);
             let is_accepted = filter.accepts(&Packet::parse(&bytes).unwrap(), &bytes, |_| false);

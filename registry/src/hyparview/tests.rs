@@ -248,7 +248,8 @@ fn refusals_increase_the_backoff_and_a_lost_neighbour_resets_it() {
     let mut views = with_neighbours(4, 1, now);
     now += Duration::from_secs(5);
     views.handle_known(node(7), now);
-    let (mut last, mut pauses) = (now, Vec::new());
+    let mut last = now;
+    let mut pauses = Vec::new();
     while pauses.len() < 12 {
         for neighbour in 1..=4 {
             views.handle_message(node(neighbour), &YES, now);
@@ -415,7 +416,8 @@ fn arbitrary_messages_cause_bounded_output_and_state() {
     let mut random = SplitMix64::new(3);
     let mut any = |count: usize| node(random.below(count) as u16);
     for round in 0..20_000 {
-        let (from, about) = (any(40), any(3000));
+        let from = any(40);
+        let about = any(3000);
         let sample = vec![Sampled { node: about, age: 9 }; round % (SAMPLE_MAX + 2)];
         let ttl = (round % 9) as u8;
         let message = match round % 11 {

@@ -111,7 +111,8 @@ mod tests {
             Entry::ended(key, sequence, now)
         };
         let place = |owner, name: &str, sequence| of_kind(Kind::Service, owner, name, sequence);
-        let (first, second) = (place(9, "web", 1), place(1, "web/x7", u64::MAX));
+        let first = place(9, "web", 1);
+        let second = place(1, "web/x7", u64::MAX);
         assert!(first.outranks(&second) && !second.outranks(&first));
         let later = of_kind(Kind::Guest, 1, "a", u64::MAX);
         assert!(

@@ -24,7 +24,9 @@ impl Registry {
         let mut ended = vec![];
         while let Some((at, hash)) = self.agenda.first().copied().filter(|(at, _)| *at <= now) {
             let place = self.entries.get(&hash).expect("every scheduled expiry has an entry");
-            let (key, sequence, is_held) = (place.key(), place.sequence(), place.record().is_some());
+            let key = place.key();
+            let sequence = place.sequence();
+            let is_held = place.record().is_some();
             self.remove(hash);
             if is_held {
                 self.add(hash, Entry::ended(key.clone(), sequence, at));

@@ -143,7 +143,8 @@ impl Registry {
 
     /// Keeps records about a name from now on. Returns `false` if there are too many such names.
     pub fn keep(&mut self, name: &impl AsRef<str>) -> bool {
-        let (kept, name) = (&mut self.shard_state.kept, name.as_ref());
+        let kept = &mut self.shard_state.kept;
+        let name = name.as_ref();
         kept.contains(name) || (kept.len() < NAMES_KEPT_MAX && kept.insert(name.to_owned()))
     }
 

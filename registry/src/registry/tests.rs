@@ -161,8 +161,8 @@ fn crowd(count: u32) -> Vec<Record> {
 
 #[test]
 fn keeps_the_highest_version_of_a_key() {
-    let (first, second) =
-        (record(Kind::Member, 1, "", 1, b"first"), record(Kind::Member, 1, "", 2, b"second"));
+    let first = record(Kind::Member, 1, "", 1, b"first");
+    let second = record(Kind::Member, 1, "", 2, b"second");
     let key = first.key();
     let mut registry = Registry::new();
     assert_eq!(registry.next_sequence(&key), 1);
@@ -216,7 +216,8 @@ fn large_registries_converge_whatever_each_has_missed() {
     let records = crowd(3000);
     for seed in 0..3 {
         let mut rng = SplitMix64::new(seed);
-        let (mine, theirs) = (some_of(&mut rng, &records), some_of(&mut rng, &records));
+        let mine = some_of(&mut rng, &records);
+        let theirs = some_of(&mut rng, &records);
         let all = expected(many, &[mine.clone(), theirs.clone()].concat());
         let (rounds, both) = rounds(filled(many, mine), filled(many, theirs));
         assert_eq!(set(&both), all, "seed {seed}");
@@ -317,7 +318,8 @@ fn malformed_digests_are_harmless() {
 #[test]
 fn malformed_summaries_are_harmless() {
     let held = record(Kind::Member, 1, "", 5, b"");
-    let (hash, registry) = (held.key_hash(), filled(quota, [held.clone()]));
+    let hash = held.key_hash();
+    let registry = filled(quota, [held.clone()]);
     let entry = |key, sequence| HaveEntry { key, sequence };
     let nothing = Difference::default();
     assert_eq!(
@@ -346,9 +348,11 @@ fn malformed_summaries_are_harmless() {
 
 #[test]
 fn two_records_with_one_sequence_cause_no_endless_exchange() {
-    let (x, y) = (record(Kind::Member, 1, "", 1, b"x"), record(Kind::Member, 1, "", 1, b"y"));
+    let x = record(Kind::Member, 1, "", 1, b"x");
+    let y = record(Kind::Member, 1, "", 1, b"y");
     let (low, high) = if x.bytes() < y.bytes() { (x, y) } else { (y, x) };
-    let (mut a, mut b) = (filled(quota, [low.clone()]), filled(quota, [high.clone()]));
+    let mut a = filled(quota, [low.clone()]);
+    let mut b = filled(quota, [high.clone()]);
     assert_eq!(a.digest(), b.digest(), "the digests must be equal, so that no summary is sent");
     let _ = tell(&mut a, &mut b);
     assert_eq!(
@@ -367,7 +371,8 @@ fn two_records_with_one_sequence_cause_no_endless_exchange() {
 
 #[test]
 fn a_forgotten_record_leaves_no_state() {
-    let (gone, kept) = (record(Kind::Member, 1, "", 1, b"x"), record(Kind::Member, 2, "", 1, b"y"));
+    let gone = record(Kind::Member, 1, "", 1, b"x");
+    let kept = record(Kind::Member, 2, "", 1, b"y");
     let mut registry = filled(quota, [gone.clone(), kept.clone()]);
     assert!(registry.forget(&gone.key()));
     assert!(!registry.forget(&gone.key()), "the record must already be gone");

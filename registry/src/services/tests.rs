@@ -77,7 +77,8 @@ impl Stage {
 
     fn offer(&mut self, n: u8, version: Option<&str>, is_healthy: bool) -> bool {
         let version = version.map(|version| version.parse().unwrap());
-        let (node, protocol) = (node(n), Protocol::Tcp);
+        let node = node(n);
+        let protocol = Protocol::Tcp;
         self.say(n, &Content::Service { node, name: name("web"), version, protocol, port: 80, is_healthy })
     }
 
@@ -87,7 +88,8 @@ impl Stage {
 
     fn zone(&mut self) -> Zone {
         let members = self.members.iter().map(|(node, claims)| (*node, claims)).collect();
-        let (network, round_trips) = (name("home"), &self.round_trips);
+        let network = name("home");
+        let round_trips = &self.round_trips;
         let guests = Guests::default();
         let around =
             ZoneInputs { network: &network, own: node(1), members: &members, guests: &guests, round_trips };

@@ -95,7 +95,8 @@ impl Services {
         else {
             return zone;
         };
-        let (mut instances, mut chosen) = (self.instances(name, ownership, around), BTreeMap::new());
+        let mut instances = self.instances(name, ownership, around);
+        let mut chosen = BTreeMap::new();
         self.order(name, &mut instances, &mut chosen);
         zone.services.insert(name.clone(), service(ownership, instances));
         self.chosen.extend(chosen);

@@ -30,7 +30,8 @@ fn address_records_round_trip_and_have_one_length() {
     let key = SealKey::who(&secret());
     for candidates in 0..=ADDRESS_RECORD_CANDIDATES_MAX {
         let address_record = address_record(candidates);
-        let (sealed, ask) = (address_record.seal(&key, [4; 12]), address_record.seal_ask(&key, [4; 12]));
+        let sealed = address_record.seal(&key, [4; 12]);
+        let ask = address_record.seal_ask(&key, [4; 12]);
         assert_eq!((sealed.len(), ask.len()), (SEALED_ADDRESS_RECORD_LENGTH, SEALED_ASK_LENGTH));
         for bytes in [sealed, ask] {
             let opened = AddressRecord::open(&key, &NETWORK, &bytes).unwrap();
@@ -42,7 +43,8 @@ fn address_records_round_trip_and_have_one_length() {
 #[test]
 fn two_sealed_address_records_have_nothing_in_common() {
     let key = SealKey::lan(&secret());
-    let (one, other) = (address_record(3).seal(&key, [4; 12]), address_record(3).seal(&key, [5; 12]));
+    let one = address_record(3).seal(&key, [4; 12]);
+    let other = address_record(3).seal(&key, [5; 12]);
     let same = one.windows(4).filter(|part| other.windows(4).any(|window| window == *part)).count();
     assert_eq!(same, 0);
 }

@@ -35,7 +35,8 @@ fn claims(network: NetworkId, node: &SigningKey, name: &str, ipv4: &str, admin: 
 }
 
 fn network() -> Network {
-    let (root, admin) = (SigningKey::from_bytes(&[1; 32]), SigningKey::from_bytes(&[2; 32]));
+    let root = SigningKey::from_bytes(&[1; 32]);
+    let admin = SigningKey::from_bytes(&[2; 32]);
     let id = NetworkId::of_root(&root.verifying_key().to_bytes());
     let chain = Chain::of_root(claims(id, &admin, "a", "10.7.0.1/16", true), binding(id, &admin), &root);
     Network { root, admin, chain }
@@ -106,8 +107,8 @@ fn every_flipped_bit_and_every_truncation_is_refused() {
 fn authority_comes_from_the_root_alone() {
     let network = network();
     let mallory = SigningKey::from_bytes(&[66; 32]);
-    let (own_admin, bound) =
-        (claims(network.id(), &mallory, "m", "10.7.0.9/16", true), network.bind(&mallory));
+    let own_admin = claims(network.id(), &mallory, "m", "10.7.0.9/16", true);
+    let bound = network.bind(&mallory);
     let by_admin = network.chain.extend(own_admin.clone(), bound, &network.admin);
     assert_eq!(by_admin, Err(CredentialError::Authority));
     let member = network.member();
@@ -127,7 +128,8 @@ fn authority_comes_from_the_root_alone() {
 #[test]
 fn an_admin_cannot_bind_another_nodes_id_to_a_noise_key() {
     let network = network();
-    let (victim, own_key) = (network.member(), NoisePublicKey([66; 32]));
+    let victim = network.member();
+    let own_key = NoisePublicKey([66; 32]);
     let claims = Claims { noise_key: own_key, serial: 8, ..victim.claims().clone() };
     let bindings = [
         victim.binding(),

@@ -42,7 +42,8 @@ fn random_bytes(length: usize, seed: u64) -> Vec<u8> {
 /// Whether the one's complement sum of bytes that include their checksum is all ones, added byte by byte.
 fn verifies(parts: &[&[u8]]) -> bool {
     let bytes = parts.concat();
-    let (mut high, mut low) = (0u64, 0u64);
+    let mut high = 0u64;
+    let mut low = 0u64;
     for (i, byte) in bytes.iter().enumerate() {
         *(if i % 2 == 0 { &mut high } else { &mut low }) += u64::from(*byte);
     }

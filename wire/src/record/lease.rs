@@ -110,7 +110,8 @@ impl Record {
 
     /// Checks that lifetime and labels are valid for this kind.
     pub(super) fn check_lease(&self) -> Result<(), RecordError> {
-        let (ttl_s, has_labels) = (self.body.ttl_s, !self.body.labels.is_empty());
+        let ttl_s = self.body.ttl_s;
+        let has_labels = !self.body.labels.is_empty();
         let fits = match self.body.kind.rules().life {
             Life::Withdrawn(tombstone_s) | Life::Leased(tombstone_s) if self.is_tombstone() => {
                 ttl_s == tombstone_s && !has_labels

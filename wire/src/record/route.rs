@@ -188,7 +188,8 @@ mod tests {
 
     #[test]
     fn advertised_routes_must_be_unique_sorted_and_bounded() {
-        let (low, high) = (offer("10.1.0.0/16", None), offer("10.2.0.0/16", None));
+        let low = offer("10.1.0.0/16", None);
+        let high = offer("10.2.0.0/16", None);
         assert_eq!(judged(vec![low, high]), Ok(2));
         assert_eq!(judged(vec![high, low]), Err(RecordError::Malformed));
         assert_eq!(judged(vec![low, low]), Err(RecordError::Malformed));

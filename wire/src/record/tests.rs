@@ -176,7 +176,8 @@ fn epoch_records_need_an_admin_and_a_matching_number_and_the_longest_fits() {
 #[test]
 fn policy_records_come_from_admins_and_cannot_be_replaced() {
     let keys = keys();
-    let (bytes, next) = (vec![7; CHUNK_LENGTH_MAX].into(), Some(crate::ChunkId([1; 32])));
+    let bytes = vec![7; CHUNK_LENGTH_MAX].into();
+    let next = Some(crate::ChunkId([1; 32]));
     let chunk = PolicyChunk { number: u64::MAX, is_first: true, bytes, next };
     let of =
         |chunk: &PolicyChunk, by: &Chain| Content::Policy { chunk: chunk.clone(), by: Box::new(by.clone()) };

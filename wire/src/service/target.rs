@@ -149,7 +149,8 @@ mod tests {
     #[test]
     fn a_target_that_is_not_a_host_is_rejected() {
         let refused = |text: &str| text.parse::<Target>().unwrap_err();
-        let (label, name) = ("a".repeat(64), "a.".repeat(128));
+        let label = "a".repeat(64);
+        let name = "a.".repeat(128);
         for host in ["", ".", "a..b", "-a", "a-", "a b", "é", "a\0", "1.2.3", "7", "2001:db8::1", "[1.2.3.4]"]
         {
             assert_eq!(refused(&format!("{host}:5")), TargetError::Form, "{host:?}");

@@ -155,7 +155,8 @@ impl World {
     fn play(&mut self, nodes: &mut [Node; 2], begin: Instant) {
         let mut shuffle = wire::SplitMix64::new(self.seed + 77);
         let mut air: BTreeMap<(Instant, u64), Packet> = BTreeMap::new();
-        let (mut now, mut number) = (begin, 0);
+        let mut now = begin;
+        let mut number = 0;
         loop {
             let mut next = None;
             for side in [0, 1] {

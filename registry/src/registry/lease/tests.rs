@@ -36,7 +36,8 @@ fn of_kind(kind: Kind, owner: u8, name: &str, sequence: u64, ttl_s: u32, payload
 
 #[test]
 fn leases_expire_and_do_not_return() {
-    let (now, record) = (start(), lease(1, "web", 5, 60, b"x"));
+    let now = start();
+    let record = lease(1, "web", 5, 60, b"x");
     let mut registry = Registry::new();
     assert_eq!(registry.insert(record.clone(), 20 * SECOND, now), Merge::New);
     assert_eq!(registry.age(&record, now + 5 * SECOND), Some(25 * SECOND));
@@ -47,7 +48,8 @@ fn leases_expire_and_do_not_return() {
     assert_eq!((registry.len(), registry.digest(), registry.get(&record.key())), (0, 0, None));
     assert_eq!(registry.insert(record.clone(), Duration::ZERO, end), Merge::Old);
     assert!(registry.is_old(&record.key(), 5, record.bytes()));
-    let (hash, other) = (record.key_hash(), lease(1, "web", 6, 60, b"x"));
+    let hash = record.key_hash();
+    let other = lease(1, "web", 6, 60, b"x");
     let entry = |sequence| [wire::control::HaveEntry { key: hash, sequence }];
     assert_eq!(
         registry.compare(0, u64::MAX, &entry(5), NEWEST).wanted,
@@ -65,7 +67,8 @@ fn leases_expire_and_do_not_return() {
 
 #[test]
 fn an_ended_lease_is_forgotten_when_no_node_can_still_hold_it() {
-    let (now, record) = (start(), lease(1, "web", 5, 60, b"x"));
+    let now = start();
+    let record = lease(1, "web", 5, 60, b"x");
     let mut registry = Registry::new();
     let _ = registry.insert(record.clone(), Duration::ZERO, now);
     let end = now + 60 * SECOND;
@@ -79,7 +82,8 @@ fn an_ended_lease_is_forgotten_when_no_node_can_still_hold_it() {
 
 #[test]
 fn a_peer_cannot_end_a_lease_by_reporting_it_as_expired() {
-    let (now, record) = (start(), lease(1, "web", 5, 60, b"x"));
+    let now = start();
+    let record = lease(1, "web", 5, 60, b"x");
     let mut registry = Registry::new();
     assert_eq!(registry.insert(record.clone(), 60 * SECOND, now), Merge::Over);
     assert_eq!(registry.insert(record.clone(), SECOND, now), Merge::New);
@@ -90,7 +94,9 @@ fn a_peer_cannot_end_a_lease_by_reporting_it_as_expired() {
 
 #[test]
 fn sequences_are_remembered_over_a_restart() {
-    let (now, held, ended) = (start(), lease(1, "held", 5, 600, b"x"), lease(1, "ended", 7, 60, b"x"));
+    let now = start();
+    let held = lease(1, "held", 5, 600, b"x");
+    let ended = lease(1, "ended", 7, 60, b"x");
     let mut registry = Registry::new();
     for record in [&held, &ended] {
         let _ = registry.insert(record.clone(), Duration::ZERO, now);
@@ -115,8 +121,10 @@ fn sequences_are_remembered_over_a_restart() {
 /// exchange records for ever.
 #[test]
 fn different_expiry_times_cause_no_record_transfer() {
-    let (now, record) = (start(), lease(1, "web", 5, 60, b"x"));
-    let (mut early, mut late) = (Registry::new(), Registry::new());
+    let now = start();
+    let record = lease(1, "web", 5, 60, b"x");
+    let mut early = Registry::new();
+    let mut late = Registry::new();
     let _ = early.insert(record.clone(), 2 * SECOND, now);
     let _ = late.insert(record.clone(), Duration::ZERO, now);
     assert_eq!(early.digest(), late.digest());
@@ -198,9 +206,11 @@ fn a_flooding_member_exhausts_only_its_own_quota() {
 
 #[test]
 fn an_application_lease_of_a_day_does_not_return_after_a_shorter_one() {
-    let (now, day) = (start(), SECOND * APP_LEASE_TTL_S_MAX);
+    let now = start();
+    let day = SECOND * APP_LEASE_TTL_S_MAX;
     let of_app = |sequence, ttl_s| of_kind(Kind::AppLease, 1, "hub/x", sequence, ttl_s, b"x");
-    let (long, short) = (of_app(1, APP_LEASE_TTL_S_MAX), of_app(2, TTL_S_MIN));
+    let long = of_app(1, APP_LEASE_TTL_S_MAX);
+    let short = of_app(2, TTL_S_MIN);
     let mut registry = Registry::new();
     let _ = registry.insert(long.clone(), Duration::ZERO, now);
     let _ = registry.insert(short, Duration::ZERO, now);
@@ -216,7 +226,8 @@ fn an_application_lease_of_a_day_does_not_return_after_a_shorter_one() {
 
 #[test]
 fn a_deleted_application_record_stays_deleted_for_400_days() {
-    let (now, memory) = (start(), SECOND * APP_RECORD_MEMORY_S);
+    let now = start();
+    let memory = SECOND * APP_RECORD_MEMORY_S;
     let put = of_kind(Kind::AppRecord, 1, "hub/x", 1, 0, b"x");
     let deleted = of_kind(Kind::AppRecord, 1, "hub/x", 2, APP_RECORD_MEMORY_S, b"");
     let mut registry = Registry::new();

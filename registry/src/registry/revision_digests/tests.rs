@@ -46,8 +46,10 @@ fn insert(registry: &mut Registry, record: Record) -> Merge {
 /// Two nodes compare their records in a session with this revision until there is nothing left to send. Returns the
 /// number of messages.
 fn compare(a: &mut Registry, b: &mut Registry, revision: Revision) -> usize {
-    let (mut sent, mut messages) = (0, a.summary(Shard::WHOLE, revision));
-    let (mut hearer, mut teller) = (b, a);
+    let mut sent = 0;
+    let mut messages = a.summary(Shard::WHOLE, revision);
+    let mut hearer = b;
+    let mut teller = a;
     while !messages.is_empty() {
         sent += messages.len();
         messages = messages.iter().flat_map(|message| consume(hearer, message, revision)).collect();
@@ -81,7 +83,8 @@ fn consume(registry: &mut Registry, message: &Message, revision: Revision) -> Ve
 #[test]
 fn a_digest_equals_that_of_a_node_with_that_revision() {
     for each in [3, 200] {
-        let (new, old) = (filled(each, Revision::SECOND), filled(each, Revision::FIRST));
+        let new = filled(each, Revision::SECOND);
+        let old = filled(each, Revision::FIRST);
         for part in [Shard::WHOLE, Shard::NOTHING, Shard::around(wire::ShardKey::of_name("x"), 2)] {
             let of = |registry: &Registry, revision| registry.digest_in(part, revision);
             assert_eq!(of(&new, Revision::FIRST), of(&old, Revision::FIRST));
@@ -100,7 +103,8 @@ fn a_digest_equals_that_of_a_node_with_that_revision() {
 #[test]
 fn records_unknown_to_a_revision_are_neither_sent_nor_missed() {
     for each in [3, 200] {
-        let (mut new, mut old) = (filled(each, Revision::SECOND), filled(each, Revision::FIRST));
+        let mut new = filled(each, Revision::SECOND);
+        let mut old = filled(each, Revision::FIRST);
         for revision in [Revision::FIRST, Revision::SECOND] {
             let mut empty = roomy();
             for round in 0.. {

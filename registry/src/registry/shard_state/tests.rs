@@ -33,7 +33,8 @@ fn claim(owner: u8, n: usize, sequence: u64) -> Record {
 }
 
 fn service(owner: u8, n: usize) -> Record {
-    let (node, name) = (node(owner), name(n));
+    let node = node(owner);
+    let name = name(n);
     let protocol = Protocol::Tcp;
     let content = Content::Service { node, name, version: None, protocol, port: 80, is_healthy: true };
     sign(&content, owner, 1)
@@ -162,7 +163,8 @@ fn own_and_pinned_records_are_never_evicted() {
     assert!(registry.part().depth() >= 2);
     assert!(own.iter().all(|record| registry.get(&record.key()).is_some()));
     assert!(registry.get(&records[7].key()).is_some() && registry.takes(&kept));
-    let (beside, in_shard) = (registry.len() - all_in(&registry, registry.part()).len(), registry.in_shard());
+    let beside = registry.len() - all_in(&registry, registry.part()).len();
+    let in_shard = registry.in_shard();
     assert!(in_shard <= 50 && (8..=21).contains(&beside), "{in_shard} {beside}");
     // Records outside the shard are not compared.
     let common = registry.part();
@@ -190,11 +192,13 @@ fn nodes_compare_only_the_overlap_of_their_shards() {
     let (first, second) = records.split_at(250);
     for depths in [(0, 0), (0, 2), (2, 0), (1, 1), (1, 3), (3, 1), (4, 4)] {
         for owners in [(1, 2), (1, 3), (2, 3), (4, 5)] {
-            let (mut a, mut b) = (of_node(owners.0, 1000, first), of_node(owners.1, 1000, second));
+            let mut a = of_node(owners.0, 1000, first);
+            let mut b = of_node(owners.1, 1000, second);
             let _ = (a.split_to(depths.0), b.split_to(depths.1));
             let member = |owner| {
                 let payload = vec![].into();
-                let (kind, name) = (Kind::Member, String::new());
+                let kind = Kind::Member;
+                let name = String::new();
                 let labels = BTreeMap::new();
                 let owner_id = node(owner);
                 let body = wire::record::Body {
@@ -224,7 +228,8 @@ fn nodes_compare_only_the_overlap_of_their_shards() {
 #[test]
 fn a_node_neither_sends_nor_requests_records_outside_its_shard() {
     let records = claims(200);
-    let (mut narrow, whole) = (of_node(1, 1000, &records[..100]), of_node(2, 1000, &records));
+    let mut narrow = of_node(1, 1000, &records[..100]);
+    let whole = of_node(2, 1000, &records);
     let _ = narrow.split_to(2);
     // A node that does not know the other's shard yet sends a summary of everything.
     for message in whole.summary(Shard::WHOLE, NEWEST) {

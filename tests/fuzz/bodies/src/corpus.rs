@@ -186,7 +186,9 @@ fn credentials() -> Vec<Seed> {
 }
 
 fn signed_records() -> Vec<(&'static str, u8, Record)> {
-    let (root, admin, member) = (world::root(), world::admin(), world::member());
+    let root = world::root();
+    let admin = world::admin();
+    let member = world::member();
     let revocation = |node, chain: Chain, by_root| Content::Revocation { node, by: Box::new(chain), by_root };
     let of_member = Content::Member { chain: world::member_chain(), candidates: candidates() };
     let of_admin = Content::Member { chain: world::admin_chain(), candidates: vec![] };
@@ -195,7 +197,8 @@ fn signed_records() -> Vec<(&'static str, u8, Record)> {
     let leaving = revocation(world::node(&member), world::member_chain(), false);
     let reissue = Content::Reissue { chain: rich_chain() };
     let link_state = Content::LinkState { node: world::node(&member), state: link_state() };
-    let (by_the_admin, policy_by) = (Box::new(world::admin_chain()), Box::new(world::admin_chain()));
+    let by_the_admin = Box::new(world::admin_chain());
+    let policy_by = Box::new(world::admin_chain());
     let epoch = Epoch { number: 1, commitment: Commitment([1; 32]), nodes: vec![], revocations: 2 };
     let epoch = Content::Epoch { epoch, by: by_the_admin };
     let policy = Content::Policy { chunk: world::policy_chunk(), by: policy_by };
@@ -229,7 +232,8 @@ fn signed_records() -> Vec<(&'static str, u8, Record)> {
 
 fn leases() -> Vec<(&'static str, u8, Record)> {
     let member = world::member();
-    let (node, name) = (world::node(&member), || "web".parse().expect("the literal is valid"));
+    let node = world::node(&member);
+    let name = || "web".parse().expect("the literal is valid");
     let service = Content::Service {
         node,
         name: name(),
@@ -244,7 +248,8 @@ fn leases() -> Vec<(&'static str, u8, Record)> {
     let withdrawn = Content::Withdrawn { key: wire::record::key_of_claim(node, &name()) };
     let guest = |ipv4| Content::Guest { host: node, name: name(), key: GuestKey([5; 32]), ipv4 };
     let app_record = |is_leased| {
-        let (name, value) = ("web/x".parse().expect("the literal is valid"), b"value".to_vec());
+        let name = "web/x".parse().expect("the literal is valid");
+        let value = b"value".to_vec();
         Content::AppRecord { node, name, value, is_leased }
     };
     [
@@ -259,7 +264,8 @@ fn leases() -> Vec<(&'static str, u8, Record)> {
         ("app-record", 67 + 4 + 24, app_record(false)),
     ]
     .map(|(name, choice, content)| {
-        let (not_before_s, labels) = (world::NOT_BEFORE_S, BTreeMap::new());
+        let not_before_s = world::NOT_BEFORE_S;
+        let labels = BTreeMap::new();
         let is_permanent = matches!(
             content,
             Content::Attestation { .. } | Content::Guest { .. } | Content::AppRecord { is_leased: false, .. }
@@ -290,7 +296,8 @@ fn messages() -> Vec<Seed> {
     let record = signed_records().swap_remove(0).2;
     let hash = record.key_hash();
     let entries = vec![HaveEntry { key: hash, sequence: 3 }];
-    let (observed, found) = (candidates().pop(), record.bytes().to_vec().into());
+    let observed = candidates().pop();
+    let found = record.bytes().to_vec().into();
     let part = Shard::around(ShardKey::of_name("web"), 3);
     let share = ShardReport { part, scope: Shard::NOTHING, known: part };
     let control = [
@@ -314,7 +321,8 @@ fn messages() -> Vec<Seed> {
 }
 
 fn messages_about_spread() -> Vec<Seed> {
-    let (node, origin) = (world::node(&world::member()), world::node(&world::admin()));
+    let node = world::node(&world::member());
+    let origin = world::node(&world::admin());
     let sample = vec![Sampled { node, age: 255 }];
     let have = vec![HaveEntry { key: u64::MAX, sequence: 3 }];
     let ranges = vec![RangeDigest { prefix: 0, digest: 1 }, RangeDigest { prefix: 15, digest: u64::MAX }];
@@ -346,7 +354,8 @@ fn messages_about_paths() -> Vec<Seed> {
         filtering: Dependence::EndpointIndependent,
         ports: Ports::Block { first: 1024, last: 2047 },
     };
-    let (nonce, last_port) = (7, Some(1025));
+    let nonce = 7;
+    let last_port = Some(1025);
     let call = |is_answer, public| Message::PunchRequest {
         nonce,
         is_answer,

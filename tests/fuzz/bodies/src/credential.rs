@@ -16,7 +16,8 @@ pub(crate) fn chain(bytes: &[u8]) -> bool {
 /// reaches the code behind the signature check.
 pub(crate) fn claims(payload: &[u8]) -> bool {
     let parts = |chain: Chain| cbor::decode::<Vec<ByteVec>>(&chain.encode()).expect("a chain is a list");
-    let (mut as_member, mut as_admin) = (parts(world::member_chain()), parts(world::admin_chain()));
+    let mut as_member = parts(world::member_chain());
+    let mut as_admin = parts(world::admin_chain());
     as_member[2] = sign(payload, &world::admin()).into();
     as_admin[1] = sign(payload, &world::root()).into();
     let [as_member, as_admin] = [as_member, as_admin].map(|parts| cbor::encode(&parts));

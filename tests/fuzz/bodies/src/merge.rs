@@ -132,7 +132,8 @@ fn flow(bytes: &[u8]) -> Flow {
 
 /// Joins the packets of a batch and splits the written data again. The result is in the order of writing.
 fn joined_and_cut(segment_batch: &[Given], joins: Joins) -> Vec<Taken> {
-    let (mut bytes, mut all) = (Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut all = Vec::new();
     for given in segment_batch {
         // In a batch, there are tags and headers between two packets.
         bytes.extend([0xee; 16]);

@@ -25,7 +25,9 @@ fn lease(ttl_s: u32) -> Lease {
 
 /// The result of reading a record that any member could sign.
 fn judge(kind: Kind, name: &str, payload: &[u8], ttl_s: u32) -> Result<Content, RecordError> {
-    let (name, labels, payload) = (name.to_owned(), BTreeMap::new(), payload.to_vec().into());
+    let name = name.to_owned();
+    let labels = BTreeMap::new();
+    let payload = payload.to_vec().into();
     let body = Body { kind, owner: owner(), name, sequence: 1, not_before_s: 1, ttl_s, labels, payload };
     Record::sign(body, &key())?.content(&NETWORK)
 }

@@ -39,8 +39,10 @@ fn lease(ttl_s: u32) -> Lease {
 }
 
 fn body(kind: Kind, name: &str, payload: Vec<u8>) -> Body {
-    let (owner, name) = (owner(), name.to_owned());
-    let (labels, payload) = (BTreeMap::new(), payload.into());
+    let owner = owner();
+    let name = name.to_owned();
+    let labels = BTreeMap::new();
+    let payload = payload.into();
     Body { kind, owner, name, sequence: 1, not_before_s: 1, ttl_s: 60, labels, payload }
 }
 
@@ -70,7 +72,8 @@ fn services_and_claims_round_trip_and_fit() {
 #[test]
 fn an_empty_payload_withdraws() {
     let web = "web".parse().unwrap();
-    let (claim, attestation) = (key_of_claim(owner(), &web), key_of_attestation(owner(), &web));
+    let claim = key_of_claim(owner(), &web);
+    let attestation = key_of_attestation(owner(), &web);
     for gone in [key_of_service(owner(), &web, None), claim, attestation] {
         let content = Content::Withdrawn { key: gone.clone() };
         let whole = Lease { labels: BTreeMap::new(), ..lease(TTL_S_MAX) };
@@ -127,7 +130,9 @@ fn an_attestation_is_valid_until_it_is_replaced() {
 
 #[test]
 fn a_guest_is_valid_until_it_is_withdrawn() {
-    let (host, name, guest_key) = (owner(), "phone".parse().unwrap(), GuestKey([3; 32]));
+    let host = owner();
+    let name = "phone".parse().unwrap();
+    let guest_key = GuestKey([3; 32]);
     for ipv4 in [None, Some(Ipv4Addr::new(10, 7, 0, 9))] {
         let guest = Content::Guest { host, name: Name::clone(&name), key: guest_key, ipv4 };
         let whole = Lease { labels: BTreeMap::new(), ..lease(0) };
