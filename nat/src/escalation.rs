@@ -71,10 +71,11 @@ struct Fingerprint {
 impl Fingerprint {
     fn new(side: &Side) -> Self {
         // Behind a NAT that assigns a port per destination, the port changes all the time and means nothing.
-        let is_steady = matches!(side.profile.mapping, Dependence::Unknown | Dependence::EndpointIndependent);
+        let has_stable_port =
+            matches!(side.profile.mapping, Dependence::Unknown | Dependence::EndpointIndependent);
         let address = |candidate: &wire::Candidate| {
             let address = candidate.socket_address();
-            if is_steady { address } else { SocketAddr::new(address.ip(), 0) }
+            if has_stable_port { address } else { SocketAddr::new(address.ip(), 0) }
         };
         let mut addresses: Vec<_> = side.public.iter().chain(&side.candidates).map(address).collect();
         addresses.sort_unstable();

@@ -7,16 +7,16 @@ pub const PROBE_ACTIVE_INTERVAL: Duration = Duration::from_millis(700);
 /// How often the traffic counters of an active path are checked. If we still send but no longer receive, the path is
 /// probed at once. Together with [`SILENCE_TIMEOUT_MIN`], this detects a silent failure of a path in use within half a
 /// second.
-pub(crate) const LOOK_ACTIVE: Duration = Duration::from_millis(150);
+pub(crate) const TRAFFIC_CHECK_ACTIVE: Duration = Duration::from_millis(150);
 /// Margin for the answer to such a probe, on top of twice the last round trip.
 pub(crate) const SILENCE_MARGIN: Duration = Duration::from_millis(100);
 /// Minimum timeout of such a probe. If other traffic arrives meanwhile, the path was only slow.
 pub(crate) const SILENCE_TIMEOUT_MIN: Duration = Duration::from_millis(200);
 /// How often an idle path is checked for new traffic: once it is in use, a failure must be detected quickly.
-pub(crate) const LOOK_INTERVAL: Duration = Duration::from_millis(1500);
+pub(crate) const TRAFFIC_CHECK_IDLE: Duration = Duration::from_millis(1500);
 /// A node that is awake anyway does a check of an idle path up to this much early. The checks of many idle peers then
 /// coincide, and the machine can sleep in between.
-pub const LOOK_EARLY: Duration = Duration::from_millis(600);
+pub const TRAFFIC_CHECK_SLACK: Duration = Duration::from_millis(600);
 /// Probe interval for an idle path: Linux drops an idle UDP mapping after 30 s.
 pub const PROBE_IDLE_INTERVAL: Duration = Duration::from_secs(25);
 /// Maximum time to wait for an answer; longer than any round trip on earth, satellites included.
@@ -48,7 +48,7 @@ pub(crate) const CHALLENGE_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) const CHALLENGERS_MAX: usize = 4;
 /// A challenger that lost to the primary path is ignored for this long, unless a probe of the primary path is
 /// unanswered. Regular probes check the primary path often enough while packets arrive from elsewhere.
-pub(crate) const WITHSTOOD_LIFE: Duration = Duration::from_secs(60);
+pub(crate) const FAILED_CHALLENGER_PAUSE: Duration = Duration::from_secs(60);
 /// Maximum number of outstanding probes per peer, enough for two rounds to all targets. The oldest is dropped first.
 pub(crate) const PROBES_MAX: usize = 24;
 /// Maximum number of remembered addresses at which a peer was reached.
@@ -60,10 +60,10 @@ pub(crate) const DIALLED_MAX: usize = 12;
 /// Datagrams sent to an unverified network before the first pause: an initiation, and its repetition to some of the
 /// addresses there. If twenty members look for a peer that announced a victim's addresses, the victim receives a
 /// hundred datagrams in the first minute.
-pub(crate) const UNVERIFIED_AT_ONCE: u32 = 3;
+pub(crate) const UNVERIFIED_BURST: u32 = 3;
 /// The same limit for a node without other peers, because no other node can help it find this peer. Two such nodes
 /// behind NATs try each other every 2 s for 30 s.
-pub(crate) const UNVERIFIED_ALONE: u32 = 30;
+pub(crate) const UNVERIFIED_BURST_ISOLATED: u32 = 30;
 /// The first pause. Each further pause is twice as long.
 pub(crate) const UNVERIFIED_PAUSE: Duration = Duration::from_secs(10);
 /// Datagrams after the first pause, the last one some hours later. After that, the peer has to connect to us.

@@ -158,7 +158,7 @@ impl Observations {
     #[must_use]
     pub fn predicted(&self, now: Instant) -> Option<u16> {
         let family = self.profiled(now);
-        let ip = believed_ip(family, now)?;
+        let ip = likely_public_ip(family, now)?;
         let Ports::Sequential { step } = self.ports(family, now) else { return None };
         let latest = self.latest(family, ip, now)?;
         // Answers within one round of samples may have been reordered.
@@ -175,7 +175,7 @@ impl Observations {
     pub fn profile(&self, local: &[SocketAddr], now: Instant) -> NatProfile {
         let family = self.profiled(now);
         let is_ours = |ip| local.iter().any(|local| local.ip().to_canonical() == ip);
-        let translates = believed_ip(family, now).is_some_and(|ip| !is_ours(ip));
+        let translates = likely_public_ip(family, now).is_some_and(|ip| !is_ours(ip));
         let mapping = mapping(family, now);
         let ports = match mapping {
             Dependence::Unknown => Ports::Unknown,
@@ -236,7 +236,7 @@ impl Observations {
     }
 
     fn ports(&self, family: &Family, now: Instant) -> Ports {
-        let Some(ip) = believed_ip(family, now) else { return Ports::Unknown };
+        let Some(ip) = likely_public_ip(family, now) else { return Ports::Unknown };
         let ports = |list| -> Vec<u16> {
             live(list, now)
                 .map(Observation::address)
@@ -322,7 +322,7 @@ fn only_observer(family: &Family, now: Instant) -> Option<&Observation> {
 }
 
 /// The address that the majority sees, or the only observer if there is just one.
-fn believed_ip(family: &Family, now: Instant) -> Option<IpAddr> {
+fn likely_public_ip(family: &Family, now: Instant) -> Option<IpAddr> {
     agreed_ip(family, now).or_else(|| Some(only_observer(family, now)?.address().ip()))
 }
 

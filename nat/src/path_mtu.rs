@@ -64,7 +64,7 @@ pub struct Measured {
 
 /// State of the path, as the caller passes it to [`PathMtu::poll`].
 #[derive(Debug, Clone, Copy)]
-pub struct Look {
+pub struct PathSnapshot {
     /// The primary path; `None` if there is none, or if it is a stream, where datagram length does not matter.
     pub path: Option<Measured>,
     /// Traffic counters.
@@ -158,7 +158,7 @@ impl PathMtu {
     }
 
     /// Returns the next probe to send. Call it until it returns `None`.
-    pub fn poll(&mut self, look: &Look, now: Instant) -> Option<SizeProbe> {
+    pub fn poll(&mut self, look: &PathSnapshot, now: Instant) -> Option<SizeProbe> {
         if look.path != self.path {
             // Measurements of the previous path do not apply to this one.
             self.path = look.path;
@@ -168,13 +168,13 @@ impl PathMtu {
         let (sends, is_silent) = self.note_traffic(look.traffic, now);
         match self.state {
             MtuState::Unknown if sends => {
-                self.go_on(Range::new(path.overhead, self.ceiling), self.mtu(), now)
+                self.continue_search(Range::new(path.overhead, self.ceiling), self.mtu(), now)
             }
             MtuState::Unknown => return None,
             MtuState::Searching { .. } => {}
             MtuState::Settled { trial: Some(_), .. } => {}
             MtuState::Settled { mtu, raise, .. } if sends && now >= raise => {
-                self.go_on(Range::above(mtu, path.overhead, self.ceiling), mtu, now);
+                self.continue_search(Range::above(mtu, path.overhead, self.ceiling), mtu, now);
             }
             MtuState::Settled { trial: None, .. } if sends => {
                 self.confirm(if is_silent { MTU_CONFIRM_SILENT } else { MTU_CONFIRM_INTERVAL }, now);
@@ -188,7 +188,7 @@ impl PathMtu {
     pub fn handle_answer(&mut self, token: u64, now: Instant) {
         match self.state {
             MtuState::Searching { range, trial, meanwhile } if trial.probe.token == token => {
-                self.go_on(range.fits(trial.probe.length), meanwhile, now);
+                self.continue_search(range.fits(trial.probe.length), meanwhile, now);
             }
             MtuState::Settled { mtu, raise, trial: Some(trial), .. } if trial.probe.token == token => {
                 self.state = MtuState::Settled { mtu, confirmed: now, raise, trial: None };
@@ -243,7 +243,7 @@ impl PathMtu {
     }
 
     /// Sends the next probe of the current trial if it is due, or gives up its length.
-    fn try_on(&mut self, look: &Look, now: Instant) -> Option<SizeProbe> {
+    fn try_on(&mut self, look: &PathSnapshot, now: Instant) -> Option<SizeProbe> {
         let timeout = look.round_trip.map_or(MTU_PROBE_TIMEOUT_MAX, |usual| usual * 2 + MTU_PROBE_MARGIN);
         loop {
             let (MtuState::Searching { trial, .. } | MtuState::Settled { trial: Some(trial), .. }) =
@@ -274,19 +274,23 @@ impl PathMtu {
         let shortest = Mtu { length: MTU_MIN, is_measured: false, is_narrow: true };
         match self.state {
             MtuState::Searching { range, meanwhile, .. } => {
-                let is_above = meanwhile.is_measured || range.has_fitting();
-                self.go_on(range.too_long(length), if is_above { meanwhile } else { shortest }, now);
+                let is_above = meanwhile.is_measured || range.has_working_length();
+                self.continue_search(
+                    range.too_long(length),
+                    if is_above { meanwhile } else { shortest },
+                    now,
+                );
             }
             MtuState::Settled { .. } => {
                 let Some(path) = self.path else { return };
                 let range = Range::new(path.overhead, self.ceiling).too_long(length);
-                self.go_on(range, shortest, now);
+                self.continue_search(range, shortest, now);
             }
             MtuState::Unknown => {}
         }
     }
 
-    fn go_on(&mut self, range: Range, meanwhile: Mtu, now: Instant) {
+    fn continue_search(&mut self, range: Range, meanwhile: Mtu, now: Instant) {
         match range.next() {
             Step::Try(length) => {
                 let trial = self.trial(length, now);

@@ -18,7 +18,9 @@ mod poll;
 mod primary;
 
 use crate::candidates::{Candidates, Source};
-use crate::limits::{CHALLENGE_TIME, LOOK_ACTIVE, PROBE_ACTIVE_INTERVAL, PROBE_IDLE_INTERVAL, PROBES_MAX};
+use crate::limits::{
+    CHALLENGE_TIME, PROBE_ACTIVE_INTERVAL, PROBE_IDLE_INTERVAL, PROBES_MAX, TRAFFIC_CHECK_ACTIVE,
+};
 use crate::unverified::UnverifiedAddressBudget;
 use crate::{Remote, SocketId};
 use challenge::Challenge;
@@ -85,7 +87,7 @@ pub struct Paths {
     challengers: Vec<(Remote, Instant)>,
     /// Challengers that lost to the primary path, and when. If each side prefers a different one of two working paths,
     /// the probes of one challenge would otherwise cause the next for ever.
-    withstood: VecDeque<(Remote, Instant)>,
+    failed_challengers: VecDeque<(Remote, Instant)>,
     /// A circuit to the peer, either in use or as a fallback.
     circuit: Option<Remote>,
     /// A TCP stream that may lead to the peer.
@@ -116,7 +118,7 @@ impl Paths {
             probes: VecDeque::new(),
             challenge: None,
             challengers: vec![],
-            withstood: VecDeque::new(),
+            failed_challengers: VecDeque::new(),
             circuit: None,
             stream: None,
             queue: VecDeque::new(),
@@ -240,7 +242,7 @@ impl Paths {
     }
 
     /// The peer has opened a circuit or a stream to us, which works in both directions.
-    fn note_made(&mut self, remote: Remote) {
+    fn record_incoming_path(&mut self, remote: Remote) {
         match remote {
             Remote::Circuit(_) => _ = self.circuit.get_or_insert(remote),
             Remote::Stream(_) => _ = self.stream.get_or_insert(remote),
@@ -283,7 +285,7 @@ impl Paths {
     /// A handshake succeeded on this path. It is probed at once, and becomes primary unless a path of higher rank
     /// works.
     pub fn handle_handshake(&mut self, remote: Remote, now: Instant) {
-        self.note_made(remote);
+        self.record_incoming_path(remote);
         if self.primary.is_some_and(|primary| primary.remote.rank() > remote.rank()) && !self.is_overdue() {
             self.queue.push_back(remote);
             return;
@@ -339,10 +341,10 @@ impl Paths {
         let last_probe = self.primary.map_or(now, |primary| primary.last_probe);
         let same = self.primary.filter(|primary| primary.remote == remote);
         if same.is_none() {
-            self.withstood.clear();
+            self.failed_challengers.clear();
         }
         let answers = same.map(|primary| primary.answers).unwrap_or_default();
-        let look = if self.is_flowing { LOOK_ACTIVE } else { PROBE_ACTIVE_INTERVAL };
+        let look = if self.is_flowing { TRAFFIC_CHECK_ACTIVE } else { PROBE_ACTIVE_INTERVAL };
         let liveness = Liveness::Alive { next: now + look };
         self.primary = Some(Primary { remote, round_trip, liveness, last_probe, answers });
         // An address reached from a spare socket is no use to the main one.

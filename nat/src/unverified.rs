@@ -5,8 +5,8 @@
 //! Addresses at which the peer was reached are not limited.
 
 use crate::limits::{
-    UNVERIFIED_ALONE, UNVERIFIED_AT_ONCE, UNVERIFIED_NETWORKS_MAX, UNVERIFIED_PAUSE, UNVERIFIED_RENEW_AFTER,
-    UNVERIFIED_TRIES_MAX,
+    UNVERIFIED_BURST, UNVERIFIED_BURST_ISOLATED, UNVERIFIED_NETWORKS_MAX, UNVERIFIED_PAUSE,
+    UNVERIFIED_RENEW_AFTER, UNVERIFIED_TRIES_MAX,
 };
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -33,7 +33,7 @@ impl UnverifiedAddressBudget {
     /// peers has a higher limit, because no other node can help it find the peer.
     pub(crate) fn take(&mut self, ip: IpAddr, datagrams: u32, is_alone: bool, now: Instant) -> bool {
         let network = BlockSize::SITE.block_of(ip);
-        let at_once = if is_alone { UNVERIFIED_ALONE } else { UNVERIFIED_AT_ONCE };
+        let at_once = if is_alone { UNVERIFIED_BURST_ISOLATED } else { UNVERIFIED_BURST };
         let Some(asked) = self.asked.iter_mut().find(|asked| asked.network == network) else {
             self.asked.truncate(UNVERIFIED_NETWORKS_MAX - 1);
             self.asked.push_front(Asked { network, datagrams, last: now });
@@ -87,7 +87,7 @@ mod tests {
         let all = minutes(&mut UnverifiedAddressBudget::default(), false, 24 * 60);
         assert_eq!(all[0], 5);
         assert!(all[1..].iter().all(|count| *count <= 1));
-        assert_eq!(all.iter().sum::<usize>() as u32, UNVERIFIED_AT_ONCE + UNVERIFIED_TRIES_MAX);
+        assert_eq!(all.iter().sum::<usize>() as u32, UNVERIFIED_BURST + UNVERIFIED_TRIES_MAX);
         assert_eq!(all[12 * 60..].iter().sum::<usize>(), 0);
         assert!(minutes(&mut UnverifiedAddressBudget::default(), true, 1)[0] <= 40);
     }

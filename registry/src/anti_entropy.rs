@@ -41,8 +41,8 @@ impl Registry {
     pub fn summary(&self, common: Shard, revision: Revision) -> Vec<Message> {
         let ranges = match common {
             Shard::WHOLE => vec![Range::ALL],
-            Shard::NOTHING => vec![Range::EVERYBODYS],
-            _ => vec![Range::EVERYBODYS, Range::of_part(common)],
+            Shard::NOTHING => vec![Range::UNSHARDED],
+            _ => vec![Range::UNSHARDED, Range::of_part(common)],
         };
         let message = |range: Range| {
             self.have(range, revision).unwrap_or_else(|| self.digests(&range.steps(), revision))
@@ -97,7 +97,7 @@ impl Registry {
     fn is_comparable(&self, range: Range) -> bool {
         let part = self.part();
         part == Shard::WHOLE
-            || range.is_within(Range::EVERYBODYS)
+            || range.is_within(Range::UNSHARDED)
             || (part != Shard::NOTHING && range.is_within(Range::of_part(part)))
     }
 

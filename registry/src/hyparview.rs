@@ -112,7 +112,7 @@ impl HyParView {
         if node == self.own || self.active.contains(&node) {
             return;
         }
-        self.end_want(now);
+        self.resume_search(now);
         self.passive.insert_known(node, &mut self.random);
         if self.mixing.take(&mut self.random, now) {
             self.attempt(node, Purpose::Mix, now);
@@ -129,7 +129,7 @@ impl HyParView {
 
     /// A session with a node exists, whichever side initiated it.
     pub fn handle_connected(&mut self, node: NodeId, now: Instant) {
-        self.end_want(now);
+        self.resume_search(now);
         self.lost.retain(|entry| entry.node != node);
         if let Some(purpose) = self.attempts.connecting(&node) {
             let question = self.question(purpose);
@@ -227,8 +227,8 @@ impl HyParView {
     }
 
     /// A new contact exists: if there were no candidates until now, search again at once.
-    fn end_want(&mut self, now: Instant) {
-        if self.is_wanting() {
+    fn resume_search(&mut self, now: Instant) {
+        if self.needs_peers() {
             self.search.hasten(now);
         }
     }

@@ -40,10 +40,10 @@ pub const HOLDERS_MIN: usize = 3;
 pub const MERGE_EIGHTHS: usize = 3;
 /// Maximum number of names outside its shard for which a node keeps records: names that it publishes or claims, and
 /// names that local programs look up.
-pub const NAMES_KEPT_MAX: usize = 2048;
+pub const PINNED_NAMES_MAX: usize = 2048;
 /// Maximum number of records outside the shard, except for a node's own. This limits the memory that a publisher with a
 /// hundred thousand instances under one popular name can fill on other nodes.
-pub const BESIDE_MAX: usize = 8192;
+pub const OUTSIDE_SHARD_MAX: usize = 8192;
 /// Maximum number of attestations that an admin signs for the claims of one member, so that no member uses up the
 /// admin's quota ([`wire::record::OWNER_ATTESTATIONS_MAX`]). It allows 64 members with this many names, and far more
 /// with the few names of a normal machine.
@@ -161,12 +161,12 @@ pub(crate) const MIX_INTERVAL_MIN: Duration = Duration::from_secs(60);
 /// Growth of the interval after each attempt. An attempt replaces about three links, which all nodes must learn.
 pub(crate) const MIX_INTERVAL_FACTOR: u32 = 8;
 /// How long to wait for the caller to supply a member for such an attempt.
-pub(crate) const MIX_RECALL_TIME: Duration = Duration::from_secs(1);
+pub(crate) const MIX_CANDIDATE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum average interval between announced joins.
 pub(crate) const JOIN_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum burst of announced joins. This limits the cost of a member that joins again and again. Nodes that are not
 /// announced become known through shuffles.
-pub(crate) const JOINS_AT_ONCE: u32 = 20;
+pub(crate) const JOIN_BURST: u32 = 20;
 
 /// Maximum burst of new records per owner that a node forwards: enough for a machine with the maximum number of
 /// services to publish all of them after a start.
@@ -180,7 +180,7 @@ pub const RATE_LIMIT_OWNERS_MAX: usize = KIND_RECORDS_MAX;
 pub(crate) const RATE_LIMIT_PRUNING: Duration = Duration::from_secs(60);
 
 /// Delay before new records are announced to lazy neighbours, so that one datagram lists many records.
-pub(crate) const OFFER_DELAY: Duration = Duration::from_millis(100);
+pub(crate) const ANNOUNCE_DELAY: Duration = Duration::from_millis(100);
 /// How long to wait for an announced record before requesting it. This is longer than delivery along the tree takes,
 /// even if the announcement took a shortcut.
 pub(crate) const GRAFT_DELAY: Duration = Duration::from_millis(500);

@@ -14,7 +14,7 @@
 //! This module stores only announced records that have not arrived; the registry knows all others. Anti-entropy finds
 //! records that are lost nevertheless.
 
-use crate::limits::{GRAFT_DELAY, MISSING_PER_NEIGHBOUR, OFFER_DELAY};
+use crate::limits::{ANNOUNCE_DELAY, GRAFT_DELAY, MISSING_PER_NEIGHBOUR};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 use wire::NodeId;
@@ -90,7 +90,7 @@ impl Plumtree {
         self.outputs.extend(records);
         if !lazy.is_empty() {
             self.offers.push((have, from));
-            self.offer_at.get_or_insert(now + OFFER_DELAY);
+            self.offer_at.get_or_insert(now + ANNOUNCE_DELAY);
             if self.offers.len() >= OFFER_MAX {
                 self.offer();
             }
@@ -98,7 +98,7 @@ impl Plumtree {
     }
 
     /// A new record was received, but is not forwarded. Nodes that lack it find it through anti-entropy.
-    pub fn handle_kept(&mut self, have: &HaveEntry) {
+    pub fn handle_unforwarded(&mut self, have: &HaveEntry) {
         self.found(have);
     }
 

@@ -19,7 +19,7 @@ impl Range {
     pub(crate) const ALL: Self = Self { bits: 0, prefix: 0 };
 
     /// Records that every node replicates.
-    pub(crate) const EVERYBODYS: Self = Self { bits: 1, prefix: 0 };
+    pub(crate) const UNSHARDED: Self = Self { bits: 1, prefix: 0 };
 
     /// The sharded records of a shard, which must not be empty.
     pub(crate) fn of_part(part: Shard) -> Self {
@@ -107,10 +107,10 @@ mod tests {
         let steps: Vec<u64> = part.steps().into_iter().map(|step| step.prefix).collect();
         assert_eq!(steps, [0b1100, 0b1101, 0b1110, 0b1111]);
         assert!(part.steps().iter().all(|step| step.bits == 4 && step.is_within(part)));
-        assert_eq!(Range::EVERYBODYS.steps().len(), 8);
+        assert_eq!(Range::UNSHARDED.steps().len(), 8);
         assert!(Range::ALL.steps().into_iter().eq(Range::ALL.parts()));
         assert!(part.is_within(Range::ALL) && !Range::ALL.is_within(part));
-        assert!(!part.is_within(Range::EVERYBODYS));
+        assert!(!part.is_within(Range::UNSHARDED));
         assert_eq!(Range::of_part(Shard::WHOLE), Range { bits: 1, prefix: 1 });
     }
 

@@ -142,7 +142,7 @@ impl Registry {
             self.add(hash, place);
             return Merge::Replaced;
         }
-        if !self.is_in_shard(hash) && !self.shard_state.has_room_beside(&place.key(), self.sharded()) {
+        if !self.is_in_shard(hash) && !self.shard_state.has_room_outside_shard(&place.key(), self.sharded()) {
             return Merge::OtherShard;
         }
         let room = self.room_for(&place.key(), hash);
@@ -317,8 +317,8 @@ impl Registry {
     pub fn digest_in(&self, part: Shard, revision: Revision) -> u64 {
         match part {
             Shard::WHOLE => self.revision_digests.digest(revision),
-            Shard::NOTHING => self.digest_of(Range::EVERYBODYS, revision),
-            _ => self.digest_of(Range::EVERYBODYS, revision) ^ self.digest_of(Range::of_part(part), revision),
+            Shard::NOTHING => self.digest_of(Range::UNSHARDED, revision),
+            _ => self.digest_of(Range::UNSHARDED, revision) ^ self.digest_of(Range::of_part(part), revision),
         }
     }
 

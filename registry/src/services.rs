@@ -240,7 +240,7 @@ impl Services {
     }
 
     /// Whether nodes other than the owner have valid instances under a name.
-    pub fn others_under<'a, 'b>(
+    pub fn has_other_publishers<'a, 'b>(
         &'a self,
         name: &Name,
         ownership: Ownership<'a>,

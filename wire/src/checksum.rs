@@ -61,7 +61,7 @@ impl Sum {
 mod tests {
     use super::*;
 
-    fn plainly(bytes: &[u8]) -> [u8; 2] {
+    fn naive_sum(bytes: &[u8]) -> [u8; 2] {
         let words =
             bytes.chunks(2).map(|word| u32::from(word[0]) << 8 | u32::from(*word.get(1).unwrap_or(&0)));
         let sum = words.fold(0u32, |sum, word| (sum + word) % 0xffff);
@@ -74,7 +74,7 @@ mod tests {
         for length in (0..100).chain([1420, 2999, 3000]) {
             let sum = Sum::default().with(&bytes[..length]);
             let folded = sum.folded();
-            let plain = plainly(&bytes[..length]);
+            let plain = naive_sum(&bytes[..length]);
             assert!(folded == plain || (folded == [255, 255] && plain == [0, 0]), "{length}");
             assert_eq!(sum.checksum(), folded.map(|byte| !byte));
         }
@@ -95,11 +95,11 @@ mod tests {
     fn a_pseudo_header_is_addresses_length_and_protocol() {
         let a = "10.1.2.3".parse().unwrap();
         let b = "10.4.5.6".parse().unwrap();
-        let plain = plainly(&[10, 1, 2, 3, 10, 4, 5, 6, 0, 17, 1, 44]);
+        let plain = naive_sum(&[10, 1, 2, 3, 10, 4, 5, 6, 0, 17, 1, 44]);
         assert_eq!(Sum::of_pseudo_header(a, b, 17, 300).folded(), plain);
         let c: IpAddr = "fd00::1:2".parse().unwrap();
         let IpAddr::V6(octets) = c else { panic!() };
-        let plain = plainly(&[&octets.octets()[..], &octets.octets(), &[0, 6, 1, 44]].concat());
+        let plain = naive_sum(&[&octets.octets()[..], &octets.octets(), &[0, 6, 1, 44]].concat());
         assert_eq!(Sum::of_pseudo_header(c, c, 6, 300).folded(), plain);
     }
 }

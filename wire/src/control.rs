@@ -371,7 +371,7 @@ impl Message {
     /// [`MESSAGE_LENGTH_MAX`]; others are rejected without parsing.
     #[must_use]
     pub fn has_length(bytes: &[u8]) -> bool {
-        bytes.len() <= MESSAGE_LENGTH_MAX || bytes.starts_with(&MEASURE_BEGINNING)
+        bytes.len() <= MESSAGE_LENGTH_MAX || bytes.starts_with(&MEASURE_PREFIX)
     }
 
     /// Encodes a [`Message::Measure`] with `length` bytes, but at least [`MEASURE_LENGTH_MIN`]. It probes whether a
@@ -385,7 +385,7 @@ impl Message {
 }
 
 /// The start of an encoded [`Message::Measure`]: an array of two elements, and the number of the message.
-const MEASURE_BEGINNING: [u8; 2] = [0x82, 20];
+const MEASURE_PREFIX: [u8; 2] = [0x82, 20];
 
 /// Minimum length of a [`Message::measure`]. From this length on, the CBOR length of the padding always takes two
 /// bytes.

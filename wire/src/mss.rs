@@ -25,9 +25,9 @@ pub fn is_syn(packet: &Packet, bytes: &[u8]) -> bool {
 /// Reduces the segment size in the SYN at the start of `bytes`, so that packets have at most `mtu` bytes. Returns
 /// whether it was larger.
 ///
-/// `is_summed` states that the packet has a complete checksum, which is then updated (RFC 1624). Otherwise the checksum
+/// `has_checksum` means that the checksum is complete; it is then updated (RFC 1624). Otherwise the checksum
 /// field is unused or holds only the sum of the pseudo-header, neither of which depends on the segment size.
-pub fn clamp_mss(packet: &Packet, bytes: &mut [u8], mtu: u16, is_summed: bool) -> bool {
+pub fn clamp_mss(packet: &Packet, bytes: &mut [u8], mtu: u16, has_checksum: bool) -> bool {
     let Some(transport) = Transport::of(packet, bytes).filter(|t| t.kind == TransportKind::Tcp) else {
         return false;
     };
@@ -41,7 +41,7 @@ pub fn clamp_mss(packet: &Packet, bytes: &mut [u8], mtu: u16, is_summed: bool) -
     }
     let after = most.to_be_bytes();
     header[at..at + 2].copy_from_slice(&after);
-    if is_summed {
+    if has_checksum {
         // The checksum adds 16-bit words from the start of the header. At an odd offset, the value spans two words with
         // its bytes swapped.
         let word = |[high, low]: [u8; 2]| if at.is_multiple_of(2) { [high, low] } else { [low, high] };

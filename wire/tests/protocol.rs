@@ -519,7 +519,7 @@ fn example_messages_about_paths() -> Vec<(&'static str, Vec<u8>)> {
     .to_vec()
 }
 
-fn example_messages_about_spread() -> Vec<(&'static str, Vec<u8>)> {
+fn example_replication_messages() -> Vec<(&'static str, Vec<u8>)> {
     let node = NodeId([6; 32]);
     let origin = NodeId([7; 32]);
     let sample = vec![Sampled { node, age: 3 }];
@@ -580,7 +580,7 @@ fn routes_record() -> Record {
 }
 
 /// An epoch and a policy.
-fn decrees() -> [(&'static str, Record); 2] {
+fn admin_records() -> [(&'static str, Record); 2] {
     let secret = NetworkSecret::new(2, SECRET);
     let epoch = record::Epoch {
         number: 2,
@@ -697,7 +697,7 @@ fn documented_examples_match_the_code() {
         example_payloads(),
         example_messages(),
         example_messages_about_paths(),
-        example_messages_about_spread(),
+        example_replication_messages(),
     ]
     .concat()
     .iter()
@@ -725,7 +725,7 @@ fn documented_examples_match_the_code() {
         ("address record, sealed for the LAN", hex(&address_record(None).seal(&lan, [6; 12]))),
         ("address record with stream port 443", hex(&address_record(Some(443)).seal(&lan, [6; 12]))),
     ]);
-    code.extend(decrees().iter().map(|(name, record)| (*name, hex(record.bytes()))));
+    code.extend(admin_records().iter().map(|(name, record)| (*name, hex(record.bytes()))));
     code.extend(leases().iter().map(|(name, record)| (*name, hex(record.bytes()))));
     let document = table("Examples");
     let is_wrong =

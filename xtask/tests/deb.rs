@@ -135,7 +135,7 @@ fn the_scripts_start_nothing() {
 
 /// Runs a program and returns whether it succeeded, and its output. Returns `None` and prints a message if it is not
 /// installed.
-fn where_it_is(program: &str, arguments: &[&str], path: &Path) -> Option<(bool, String)> {
+fn run_if_installed(program: &str, arguments: &[&str], path: &Path) -> Option<(bool, String)> {
     let Ok(done) = Command::new(program).args(arguments).arg(path).env("LC_ALL", "C.UTF-8").output() else {
         not_run(&format!("there is no {program}"));
         return None;
@@ -148,7 +148,8 @@ fn where_it_is(program: &str, arguments: &[&str], path: &Path) -> Option<(bool, 
 fn lintian_finds_no_error() {
     for package in packages() {
         // CI runs as root, which lintian rejects by default.
-        let Some((_, said)) = where_it_is("lintian", &["--allow-root", "--no-tag-display-limit"], package)
+        let Some((_, said)) =
+            run_if_installed("lintian", &["--allow-root", "--no-tag-display-limit"], package)
         else {
             return;
         };
@@ -182,7 +183,7 @@ fn the_units_have_a_low_exposure_score() {
             && !need_root.iter().any(|unit| file.ends_with(unit))
     };
     for unit in files.filter(is_confined) {
-        if let Some((succeeded, said)) = where_it_is("systemd-analyze", &words, &unit) {
+        if let Some((succeeded, said)) = run_if_installed("systemd-analyze", &words, &unit) {
             assert!(succeeded, "{said}");
         }
     }
@@ -212,7 +213,9 @@ fn each_shell_takes_its_completions() {
             "join\t",
         ),
     ] {
-        let Some((succeeded, said)) = where_it_is(shell, &arguments, &share.join(file)) else { continue };
+        let Some((succeeded, said)) = run_if_installed(shell, &arguments, &share.join(file)) else {
+            continue;
+        };
         assert!(succeeded && said.contains(expected), "{shell}: {said}");
         assert!(!said.to_lowercase().contains("error"), "{shell}: {said}");
     }
@@ -226,7 +229,7 @@ fn every_manual_page_renders_without_a_warning() {
     let pages = read("man1").chain(read("man8"));
     let arguments = ["--warnings=w", "--local-file", "--troff-device=utf8", "--ditroff"];
     for page in pages.map(|entry| entry.expect("the folder is readable").path()) {
-        let Some((succeeded, said)) = where_it_is("man", &arguments, &page) else { return };
+        let Some((succeeded, said)) = run_if_installed("man", &arguments, &page) else { return };
         let warned = said.lines().find(|line| line.contains("warning") || line.contains("error"));
         assert!(succeeded && warned.is_none(), "{}: {warned:?}", page.display());
         assert!(

@@ -34,12 +34,12 @@ impl Failure {
         match self {
             Self::AlreadyReported => FAILED,
             Self::Exited(status) => status,
-            Self::Failed(message) => complain(&message, "", FAILED, json, out, err),
-            Self::Usage(message) => complain(&message, "", USAGE, json, out, err),
+            Self::Failed(message) => print_error(&message, "", FAILED, json, out, err),
+            Self::Usage(message) => print_error(&message, "", USAGE, json, out, err),
             // In `status | head -1`, the reader closes the pipe because it has all it needs.
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => 0,
             Self::Output(error) => {
-                complain(&format!("cannot write the output: {error}"), "", FAILED, json, out, err)
+                print_error(&format!("cannot write the output: {error}"), "", FAILED, json, out, err)
             }
             Self::Parser(error) => report_parser(&error, json, out, err),
         }
@@ -48,7 +48,14 @@ impl Failure {
 
 /// Prints `hopmesh: MESSAGE` to standard error, and an object to standard output if JSON was requested. Write errors
 /// are ignored, because there is no other place to report them.
-fn complain(message: &str, more: &str, code: u8, json: bool, out: &mut dyn Write, err: &mut dyn Write) -> u8 {
+fn print_error(
+    message: &str,
+    more: &str,
+    code: u8,
+    json: bool,
+    out: &mut dyn Write,
+    err: &mut dyn Write,
+) -> u8 {
     let message = clean(message);
     let _lost = write!(err, "{}hopmesh: {message}\n{more}", journal::error_prefix());
     if json {
@@ -72,7 +79,7 @@ fn report_parser(error: &clap::Error, json: bool, out: &mut dyn Write, err: &mut
     let (message, more) = rendered.split_once("\n\n").unwrap_or((&rendered, ""));
     let message = message.strip_prefix("error: ").unwrap_or(message);
     let message = message.lines().map(str::trim).collect::<Vec<_>>().join(" ");
-    complain(&message, more, USAGE, json, out, err)
+    print_error(&message, more, USAGE, json, out, err)
 }
 
 impl From<clap::Error> for Failure {

@@ -24,7 +24,7 @@ impl Fixture {
         Self { seen: Observations::new(), now }
     }
 
-    fn says(&mut self, (observer, asked): (Observer, SocketAddr), observed: &str) {
+    fn observe(&mut self, (observer, asked): (Observer, SocketAddr), observed: &str) {
         self.seen.insert(observer, asked, SocketId::MAIN, address(observed), self.now);
         self.now += Duration::from_millis(1);
     }
@@ -53,38 +53,38 @@ impl Fixture {
 #[test]
 fn an_address_is_ours_when_observers_in_two_networks_agree() {
     let mut f = Fixture::new();
-    f.says(member(1), OURS);
+    f.observe(member(1), OURS);
     assert_eq!(f.reflexive(), [""; 0]);
     assert_eq!(f.seen.tentative(f.now).len(), 1);
-    f.says((Observer::Member(NodeId([2; 32])), address("198.1.9.9:7")), OURS);
+    f.observe((Observer::Member(NodeId([2; 32])), address("198.1.9.9:7")), OURS);
     assert_eq!(f.reflexive(), [""; 0], "observers in one network must count once");
-    f.says((member(1).0, address("198.77.0.1:7")), OURS);
-    f.says((member(1).0, address("198.78.0.1:7")), OURS);
+    f.observe((member(1).0, address("198.77.0.1:7")), OURS);
+    f.observe((member(1).0, address("198.78.0.1:7")), OURS);
     assert_eq!(votes(&f.seen.v4, f.now).count(), 2, "there must be one vote per observer and network");
     assert_eq!(f.reflexive(), [OURS]);
     let mut f = Fixture::new();
-    f.says(member(3), "192.0.2.3:3");
-    f.says(member(4), "192.0.2.4:4");
-    f.says(member(1), OURS);
-    f.says(member(2), OURS);
+    f.observe(member(3), "192.0.2.3:3");
+    f.observe(member(4), "192.0.2.4:4");
+    f.observe(member(1), OURS);
+    f.observe(member(2), OURS);
     assert_eq!(f.reflexive(), [""; 0], "two of four votes must not be a majority");
 }
 
 #[test]
 fn an_address_stays_while_enough_disagreeing_observers_report_it() {
     let mut f = Fixture::new();
-    f.says(member(1), OURS);
-    f.says(member(2), OURS);
+    f.observe(member(1), OURS);
+    f.observe(member(2), OURS);
     // Another observer in the same network sees a different mapping, and both keep reporting.
     let neighbour = (Observer::Member(NodeId([3; 32])), address("198.1.9.9:7"));
     for _ in 0..3 {
-        f.says(neighbour, "203.0.113.1:5000");
+        f.observe(neighbour, "203.0.113.1:5000");
         assert_eq!(f.reflexive(), [OURS]);
-        f.says(member(1), OURS);
+        f.observe(member(1), OURS);
         assert_eq!(f.reflexive(), [OURS]);
     }
-    f.says(neighbour, "203.0.113.1:5000");
-    f.says(member(1), "203.0.113.1:6000");
+    f.observe(neighbour, "203.0.113.1:5000");
+    f.observe(member(1), "203.0.113.1:6000");
     assert_eq!(f.reflexive(), [""; 0], "a single observer must not confirm an address");
 }
 
@@ -96,12 +96,12 @@ fn the_address_does_not_flap_between_two_groups_of_observers() {
         |number: u8| (Observer::Member(NodeId([10 + number; 32])), address(&format!("198.{number}.9.9:7")));
     // There are two observers in each of two networks: only the latest observation per network counts.
     for round in 0..3 {
-        [1, 2].map(member).into_iter().for_each(|observer| f.says(observer, OURS));
+        [1, 2].map(member).into_iter().for_each(|observer| f.observe(observer, OURS));
         assert_eq!(f.reflexive(), [if round == 0 { OURS } else { other }]);
-        [1, 2].map(neighbour).into_iter().for_each(|observer| f.says(observer, other));
+        [1, 2].map(neighbour).into_iter().for_each(|observer| f.observe(observer, other));
         assert_eq!(f.reflexive(), [other], "the address may change once, but must not change back");
     }
-    [1, 2].map(neighbour).into_iter().for_each(|observer| f.says(observer, OURS));
+    [1, 2].map(neighbour).into_iter().for_each(|observer| f.observe(observer, OURS));
     assert_eq!(f.reflexive(), [OURS], "the address must return once no observer reports the other one");
 }
 
@@ -109,19 +109,19 @@ fn the_address_does_not_flap_between_two_groups_of_observers() {
 fn no_single_member_sets_our_address_or_class() {
     let mut f = Fixture::new();
     for port in 1..=60 {
-        f.says((member(9).0, address(&format!("198.{port}.0.1:7"))), "192.0.2.66:6666");
+        f.observe((member(9).0, address(&format!("198.{port}.0.1:7"))), "192.0.2.66:6666");
     }
     assert_eq!(f.reflexive(), [""; 0]);
     assert_eq!(f.profile().mapping, Dependence::Unknown);
-    f.says(member(101), OURS);
-    f.says(member(102), OURS);
-    f.says(member(103), OURS);
-    f.says(member(9), "192.0.2.66:6666");
+    f.observe(member(101), OURS);
+    f.observe(member(102), OURS);
+    f.observe(member(103), OURS);
+    f.observe(member(9), "192.0.2.66:6666");
     assert_eq!(f.reflexive(), [OURS]);
 
     let mut f = Fixture::new();
-    (1..=3).for_each(|number| f.says(member(number), OURS));
-    f.says(member(4), "192.0.2.66:6666");
+    (1..=3).for_each(|number| f.observe(member(number), OURS));
+    f.observe(member(4), "192.0.2.66:6666");
     assert_eq!(f.profile().mapping, Dependence::EndpointIndependent);
     assert!(f.profile().translates);
 }
@@ -131,27 +131,27 @@ fn two_ports_of_a_single_member_reveal_the_mapping_behaviour() {
     let (observer, main) = member(1);
     let other = SocketAddr::new(main.ip(), main.port() + 1);
     let mut f = Fixture::new();
-    f.says((observer, main), OURS);
+    f.observe((observer, main), OURS);
     assert_eq!((f.profile().mapping, f.profile().translates), (Dependence::Unknown, true));
-    f.says((observer, other), OURS);
+    f.observe((observer, other), OURS);
     assert_eq!(f.profile().mapping, Dependence::EndpointIndependent);
     assert_eq!(f.reflexive(), [""; 0], "an address with a single observer must not be advertised");
     let mut f = Fixture::new();
-    f.says((observer, main), OURS);
-    f.says((observer, other), "203.0.113.1:5000");
+    f.observe((observer, main), OURS);
+    f.observe((observer, other), "203.0.113.1:5000");
     assert_eq!(f.profile().mapping, Dependence::AddressAndPortDependent);
     assert_eq!(f.seen.wants_samples(f.now), Some(SAMPLES_FEW));
     // Further observers count as soon as they report.
-    (2..=4).for_each(|number| f.says(member(number), OURS));
+    (2..=4).for_each(|number| f.observe(member(number), OURS));
     assert_eq!(f.profile().mapping, Dependence::EndpointIndependent);
 }
 
 #[test]
 fn a_new_address_wins_as_soon_as_the_anchors_see_it() {
     let mut f = Fixture::new();
-    (1..=20).for_each(|number| f.says(member(number), OURS));
+    (1..=20).for_each(|number| f.observe(member(number), OURS));
     let new = "203.0.113.99:4000";
-    (1..=3).for_each(|number| f.says(member(number), new));
+    (1..=3).for_each(|number| f.observe(member(number), new));
     assert_eq!(f.reflexive(), [new]);
 }
 
@@ -159,14 +159,14 @@ fn a_new_address_wins_as_soon_as_the_anchors_see_it() {
 fn observations_are_bounded_and_expire() {
     let mut f = Fixture::new();
     for number in 0..200 {
-        f.says(member(number), OURS);
+        f.observe(member(number), OURS);
     }
     assert_eq!(f.seen.v4.main.len(), OBSERVATIONS_MAX);
     assert_eq!(f.reflexive(), [OURS]);
     f.now += OBSERVATION_LIFE;
     assert_eq!(f.reflexive(), [""; 0]);
     assert_eq!(f.profile(), NatProfile::default());
-    f.says(member(1), OURS);
+    f.observe(member(1), OURS);
     assert_eq!(f.seen.v4.main.len(), 1);
     f.seen.handle_local_change();
     assert!(f.seen.tentative(f.now).is_empty());
@@ -176,7 +176,7 @@ fn observations_are_bounded_and_expire() {
 fn ignores_invalid_observed_addresses() {
     let mut f = Fixture::new();
     for nonsense in ["0.0.0.0:5", "203.0.113.1:0", "224.0.0.1:5", "[2001:db8::1]:5"] {
-        f.says(member(1), nonsense);
+        f.observe(member(1), nonsense);
     }
     assert!(f.seen.tentative(f.now).is_empty());
 }
@@ -186,24 +186,24 @@ fn reports_reflexive_addresses_of_both_families() {
     let mut f = Fixture::new();
     for network in ["2001:db8", "2001:db9"] {
         let asked = address(&format!("[{network}::1]:7"));
-        f.says((Observer::Server(asked), asked), "[2001:db8:5::1]:7");
+        f.observe((Observer::Server(asked), asked), "[2001:db8:5::1]:7");
     }
-    f.says(member(1), OURS);
-    f.says(member(2), OURS);
+    f.observe(member(1), OURS);
+    f.observe(member(2), OURS);
     assert_eq!(f.reflexive(), ["[2001:db8:5::1]:7", OURS]);
 }
 
 #[test]
 fn classifies_the_mapping_behaviour() {
     let mut f = Fixture::new();
-    f.says(member(1), OURS);
-    f.says(member(2), OURS);
+    f.observe(member(1), OURS);
+    f.observe(member(2), OURS);
     assert_eq!(
         f.profile().mapping,
         Dependence::Unknown,
         "two observers must not suffice: they may agree by chance"
     );
-    f.says(member(3), OURS);
+    f.observe(member(3), OURS);
     let profile = f.profile();
     assert_eq!((profile.mapping, profile.ports), (Dependence::EndpointIndependent, Ports::Preserved));
     assert!(profile.translates);
@@ -211,7 +211,7 @@ fn classifies_the_mapping_behaviour() {
     assert!(!local.translates, "an unchanged address must not count as translated");
 
     let mut f = Fixture::new();
-    (1..=3).for_each(|number| f.says(member(number), "203.0.113.1:777"));
+    (1..=3).for_each(|number| f.observe(member(number), "203.0.113.1:777"));
     assert_eq!(f.profile().ports, Ports::Fixed);
 
     let mut f = Fixture::new();
@@ -219,16 +219,16 @@ fn classifies_the_mapping_behaviour() {
         for port in [7, 8] {
             let (observer, mut asked) = member(number);
             asked.set_port(port);
-            f.says((observer, asked), &format!("203.0.113.1:{}", 5000 + 77 * u16::from(number)));
+            f.observe((observer, asked), &format!("203.0.113.1:{}", 5000 + 77 * u16::from(number)));
         }
     }
     assert_eq!(f.profile().mapping, Dependence::AddressDependent);
 
     let mut f = Fixture::new();
     for port in 7..10 {
-        f.says((member(1).0, address(&format!("198.1.0.1:{port}"))), "203.0.113.1:5000");
+        f.observe((member(1).0, address(&format!("198.1.0.1:{port}"))), "203.0.113.1:5000");
     }
-    f.says(member(2), "203.0.113.1:6000");
+    f.observe(member(2), "203.0.113.1:6000");
     assert_eq!(
         f.profile().mapping,
         Dependence::AddressDependent,
@@ -237,7 +237,7 @@ fn classifies_the_mapping_behaviour() {
 
     let mut f = Fixture::new();
     (1..=4).for_each(|number| {
-        f.says(member(number), &format!("203.0.113.1:{}", 9000 + 500 * u16::from(number)))
+        f.observe(member(number), &format!("203.0.113.1:{}", 9000 + 500 * u16::from(number)))
     });
     assert_eq!(f.profile().mapping, Dependence::AddressAndPortDependent);
     assert_eq!(f.reflexive(), [""; 0]);
@@ -253,10 +253,10 @@ fn observers_on_our_lan_do_not_affect_the_nat_profile() {
     let mut f = Fixture::new();
     for host in 10..20 {
         let asked = address(&format!("192.168.1.{host}:7"));
-        f.says((Observer::Member(NodeId([host; 32])), asked), "192.168.1.2:4000");
+        f.observe((Observer::Member(NodeId([host; 32])), asked), "192.168.1.2:4000");
     }
     for number in 1..=3 {
-        f.says(member(number), &format!("203.0.113.1:{}", 9000 + 500 * u16::from(number)));
+        f.observe(member(number), &format!("203.0.113.1:{}", 9000 + 500 * u16::from(number)));
     }
     let profile = f.profile();
     assert!(profile.translates);
@@ -289,7 +289,7 @@ fn filtering_classes_follow_from_dial_backs() {
 #[test]
 fn samples_varying_ports_to_distinguish_sequences_from_blocks() {
     let mut f = Fixture::new();
-    (1..=3).for_each(|number| f.says(member(number), OURS));
+    (1..=3).for_each(|number| f.observe(member(number), OURS));
     assert_eq!(f.seen.wants_samples(f.now), None);
 
     let mut f = Fixture::new();
@@ -298,7 +298,7 @@ fn samples_varying_ports_to_distinguish_sequences_from_blocks() {
         port += 1;
         port
     };
-    (1..=3).for_each(|number| f.says(member(number), &format!("203.0.113.1:{}", sequence())));
+    (1..=3).for_each(|number| f.observe(member(number), &format!("203.0.113.1:{}", sequence())));
     assert_eq!(f.seen.wants_samples(f.now), Some(SAMPLES_FEW));
     assert_eq!(f.seen.wants_samples(f.now), None, "samples must be requested only once");
     f.samples(SAMPLES_FEW, &mut sequence);
@@ -306,7 +306,8 @@ fn samples_varying_ports_to_distinguish_sequences_from_blocks() {
     assert_eq!(f.seen.predicted(f.now), Some(port));
     assert_eq!(f.seen.wants_samples(f.now), None);
     f.now += SEQUENCE_FRESH;
-    (1..=3).for_each(|number| f.says(member(number), &format!("203.0.113.1:{}", 20_000 + u16::from(number))));
+    (1..=3)
+        .for_each(|number| f.observe(member(number), &format!("203.0.113.1:{}", 20_000 + u16::from(number))));
     assert_eq!(f.seen.predicted(f.now), Some(port), "a reused mapping must not change the prediction");
     assert_eq!(f.seen.wants_samples(f.now), Some(SAMPLES_FEW), "stale samples must be refreshed");
     let mut answers =
@@ -317,7 +318,7 @@ fn samples_varying_ports_to_distinguish_sequences_from_blocks() {
     let mut f = Fixture::new();
     let mut shuffle = wire::SplitMix64::new(3);
     let mut block = || 10_240 + u16::try_from(shuffle.below(512)).unwrap();
-    (1..=3).for_each(|number| f.says(member(number), &format!("203.0.113.1:{}", block())));
+    (1..=3).for_each(|number| f.observe(member(number), &format!("203.0.113.1:{}", block())));
     assert_eq!(f.seen.wants_samples(f.now), Some(SAMPLES_FEW));
     f.samples(SAMPLES_FEW, &mut block);
     assert_eq!(f.seen.wants_samples(f.now), Some(SAMPLES_MANY));

@@ -4,8 +4,8 @@ use super::{MTU_MIN, Mtu};
 use crate::limits::MTU_STEP;
 
 /// MTUs of common networks: PPPoE, Ethernet, jumbo frames, and the maximum length of an IP packet.
-const USUAL: [u16; 4] = [1492, 1500, 9000, 65_535];
-/// Index in [`USUAL`] of the one that is tried first.
+const COMMON_MTUS: [u16; 4] = [1492, 1500, 9000, 65_535];
+/// Index in [`COMMON_MTUS`] of the one that is tried first.
 const ETHERNET: usize = 1;
 
 /// The search range: the longest length that fits, the shortest that does not, and the upper limit.
@@ -31,7 +31,7 @@ impl Range {
     /// Starts without any measurement.
     pub(super) fn new(overhead: u16, ceiling: u16) -> Self {
         let range = Self { fits: None, too_long: None, overhead, ceiling, first: 0 };
-        Self { first: range.usual(USUAL[ETHERNET]), ..range }
+        Self { first: range.usual(COMMON_MTUS[ETHERNET]), ..range }
     }
 
     /// Starts from an earlier result that may have grown. The first probe is only slightly longer, so an unchanged MTU
@@ -45,7 +45,7 @@ impl Range {
         Self { fits: Some(mtu.length), first, ..range }
     }
 
-    pub(super) fn has_fitting(&self) -> bool {
+    pub(super) fn has_working_length(&self) -> bool {
         self.fits.is_some()
     }
 
@@ -70,7 +70,7 @@ impl Range {
             let is_left = self.too_long.is_none_or(|too_long| MTU_MIN < too_long);
             return if is_left { Step::Try(MTU_MIN) } else { Step::Found(None) };
         };
-        let mut usual = USUAL.into_iter().map(|mtu| self.usual(mtu)).filter(|length| *length > fits);
+        let mut usual = COMMON_MTUS.into_iter().map(|mtu| self.usual(mtu)).filter(|length| *length > fits);
         let next = match self.too_long {
             None => usual.next(),
             Some(too_long) if too_long - fits <= MTU_STEP => None,

@@ -50,7 +50,8 @@ impl Lab {
         self.traffic.sent += u64::from(self.sends);
         self.traffic.received += u64::from(self.hears);
         let round_trip = Some(Duration::from_millis(20));
-        let look = Look { path: self.path, traffic: self.traffic, round_trip, is_overdue: self.is_overdue };
+        let look =
+            PathSnapshot { path: self.path, traffic: self.traffic, round_trip, is_overdue: self.is_overdue };
         while let Some(probe) = self.mtu.poll(&look, self.now) {
             self.probes.push(probe.length);
             if probe.length > self.interface {

@@ -1,7 +1,9 @@
 //! Challenges: when the peer sends from another address, both paths are probed to find out whether it has moved.
 
 use super::{Paths, WaitReason};
-use crate::limits::{CHALLENGE_INTERVAL, CHALLENGE_RETRY, CHALLENGE_TIME, CHALLENGERS_MAX, WITHSTOOD_LIFE};
+use crate::limits::{
+    CHALLENGE_INTERVAL, CHALLENGE_RETRY, CHALLENGE_TIME, CHALLENGERS_MAX, FAILED_CHALLENGER_PAUSE,
+};
 use crate::remote::Remote;
 use std::time::{Duration, Instant};
 
@@ -28,14 +30,14 @@ pub(super) enum ChallengeOutcome {
 impl Paths {
     /// An authenticated datagram arrived on this path.
     pub fn handle_datagram(&mut self, remote: Remote, now: Instant) {
-        self.note_made(remote);
+        self.record_incoming_path(remote);
         if self.primary() == Some(remote) {
             return;
         }
         // If both sides use paths of different rank, one side has not found the better path yet, or has lost it. Probes
         // will show which.
         let differs = self.primary.is_some_and(|primary| primary.remote.rank() != remote.rank());
-        if !differs && !self.is_overdue() && self.has_withstood(remote, now) {
+        if !differs && !self.is_overdue() && self.has_lost_challenge(remote, now) {
             return;
         }
         if let Some(challenge) = &mut self.challenge
@@ -58,15 +60,15 @@ impl Paths {
         self.queue.extend(self.primary().into_iter().chain([remote]));
     }
 
-    fn has_withstood(&self, remote: Remote, now: Instant) -> bool {
-        let lately = |since: Instant| now.saturating_duration_since(since) < WITHSTOOD_LIFE;
-        self.withstood.iter().any(|(challenger, since)| *challenger == remote && lately(*since))
+    fn has_lost_challenge(&self, remote: Remote, now: Instant) -> bool {
+        let lately = |since: Instant| now.saturating_duration_since(since) < FAILED_CHALLENGER_PAUSE;
+        self.failed_challengers.iter().any(|(challenger, since)| *challenger == remote && lately(*since))
     }
 
-    fn note_withstood(&mut self, remote: Remote, now: Instant) {
-        self.withstood.retain(|(challenger, _)| *challenger != remote);
-        self.withstood.truncate(CHALLENGERS_MAX - 1);
-        self.withstood.push_front((remote, now));
+    fn record_lost_challenge(&mut self, remote: Remote, now: Instant) {
+        self.failed_challengers.retain(|(challenger, _)| *challenger != remote);
+        self.failed_challengers.truncate(CHALLENGERS_MAX - 1);
+        self.failed_challengers.push_front((remote, now));
     }
 
     /// The primary path or another one has answered a probe with this round trip.
@@ -85,14 +87,14 @@ impl Paths {
         if is_primary {
             challenge.outcome = ChallengeOutcome::Withstood;
             let challenger = challenge.remote;
-            self.note_withstood(challenger, now);
+            self.record_lost_challenge(challenger, now);
         } else if challenge.remote == remote {
             challenge.outcome = ChallengeOutcome::Answered(round_trip);
         }
     }
 
     /// Ends a challenge that the challenger has won, and returns the new primary path.
-    pub(super) fn judge_challenge(&mut self, now: Instant) -> Option<Remote> {
+    pub(super) fn finish_challenge(&mut self, now: Instant) -> Option<Remote> {
         let challenge = self.challenge?;
         let ChallengeOutcome::Answered(round_trip) = challenge.outcome else { return None };
         if now < self.challenge_end(&challenge) || self.primary() == Some(challenge.remote) {

@@ -2,8 +2,8 @@
 
 use super::{Liveness, Output, Paths, RetryUrgency, Traffic, WaitReason};
 use crate::limits::{
-    LOOK_ACTIVE, LOOK_EARLY, LOOK_INTERVAL, PROBE_ACTIVE_INTERVAL, PROBE_ALL_EVERY, PROBE_IDLE_PAUSE,
-    PROBE_TIMEOUT, PROBE_TRIES,
+    PROBE_ACTIVE_INTERVAL, PROBE_ALL_EVERY, PROBE_IDLE_PAUSE, PROBE_TIMEOUT, PROBE_TRIES,
+    TRAFFIC_CHECK_ACTIVE, TRAFFIC_CHECK_IDLE, TRAFFIC_CHECK_SLACK,
 };
 use crate::remote::Remote;
 use std::time::Instant;
@@ -23,8 +23,8 @@ impl Paths {
     }
 
     /// Whether a check that is due soon can be done now, because nothing has been sent or received.
-    fn looks_early(&self, next: Instant, traffic: Traffic, now: Instant) -> bool {
-        let is_soon = next.saturating_duration_since(now) <= LOOK_EARLY;
+    fn can_check_early(&self, next: Instant, traffic: Traffic, now: Instant) -> bool {
+        let is_soon = next.saturating_duration_since(now) <= TRAFFIC_CHECK_SLACK;
         is_soon && !self.has_flowed && !self.is_flowing && self.traffic == traffic
     }
 
@@ -36,15 +36,15 @@ impl Paths {
         if let Some(remote) = self.queue.pop_front() {
             return self.probe(remote, now);
         }
-        if let Some(remote) = self.judge_challenge(now) {
+        if let Some(remote) = self.finish_challenge(now) {
             return Output::Promoted(remote);
         }
         let Some(mut primary) = self.primary else { return Output::Wait(None, WaitReason::NextProbe) };
         match primary.liveness {
             Liveness::Alive { next } if now < next => {
-                let is_early = self.looks_early(next, traffic, now);
+                let is_early = self.can_check_early(next, traffic, now);
                 let due = primary.last_probe + self.idle_interval;
-                let next = if is_early { due.min(now + LOOK_INTERVAL).max(next) } else { next };
+                let next = if is_early { due.min(now + TRAFFIC_CHECK_IDLE).max(next) } else { next };
                 self.wait_for(Liveness::Alive { next }, next, WaitReason::NextProbe)
             }
             Liveness::Alive { .. } => self.look(traffic, now),
@@ -97,9 +97,9 @@ impl Paths {
             return self.probe(primary.remote, now);
         }
         let next = match (self.is_flowing, self.has_flowed) {
-            (true, _) => now + LOOK_ACTIVE,
+            (true, _) => now + TRAFFIC_CHECK_ACTIVE,
             (false, true) => active_due,
-            (false, false) => now + LOOK_INTERVAL,
+            (false, false) => now + TRAFFIC_CHECK_IDLE,
         };
         let next = next.min(idle_due);
         self.wait_for(Liveness::Alive { next }, next, WaitReason::NextProbe)

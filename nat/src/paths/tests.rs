@@ -44,7 +44,7 @@ impl Fixture {
 
     /// Sends a packet to the peer every 10 ms for `duration`. While `hears`, the peer answers each packet and each
     /// probe. Returns the first output other than a wait or a regular probe, and the time until then.
-    fn talk(&mut self, duration: Duration, hears: bool) -> Option<(Duration, Output)> {
+    fn send_traffic(&mut self, duration: Duration, hears: bool) -> Option<(Duration, Output)> {
         let start = self.now;
         while self.now < start + duration {
             self.now += Duration::from_millis(10);
@@ -218,15 +218,15 @@ fn an_early_poll_postpones_the_next_wakeup() {
     let waits = WaitReason::NextProbe;
     let look = start + PROBE_ACTIVE_INTERVAL;
     assert_eq!(f.poll(), Output::Wait(Some(look), waits));
-    f.now = look - LOOK_EARLY - Duration::from_millis(1);
+    f.now = look - TRAFFIC_CHECK_SLACK - Duration::from_millis(1);
     assert_eq!(f.poll(), Output::Wait(Some(look), waits), "a much earlier poll must not move the deadline");
-    f.now = look - LOOK_EARLY;
-    assert_eq!(f.poll(), Output::Wait(Some(f.now + LOOK_INTERVAL), waits));
-    f.now += LOOK_INTERVAL - LOOK_EARLY;
+    f.now = look - TRAFFIC_CHECK_SLACK;
+    assert_eq!(f.poll(), Output::Wait(Some(f.now + TRAFFIC_CHECK_IDLE), waits));
+    f.now += TRAFFIC_CHECK_IDLE - TRAFFIC_CHECK_SLACK;
     f.packets();
     assert_eq!(
         f.poll(),
-        Output::Wait(Some(f.now + LOOK_EARLY), waits),
+        Output::Wait(Some(f.now + TRAFFIC_CHECK_SLACK), waits),
         "the original deadline must apply while packets flow"
     );
 }
@@ -315,10 +315,10 @@ fn prefers_a_direct_path_and_falls_back_to_the_circuit() {
 fn a_path_in_use_that_falls_silent_is_suspected_after_half_a_second() {
     let mut f = Fixture::connected();
     for more_ms in 0..15 {
-        assert_eq!(f.talk(Duration::from_millis(1500 + more_ms * 10), true), None);
-        let (after, output) = f.talk(Duration::from_secs(2), false).unwrap();
+        assert_eq!(f.send_traffic(Duration::from_millis(1500 + more_ms * 10), true), None);
+        let (after, output) = f.send_traffic(Duration::from_secs(2), false).unwrap();
         assert_eq!(output, Output::Suspect);
-        assert!(after <= LOOK_ACTIVE * 2 + SILENCE_TIMEOUT_MIN, "{after:?}");
+        assert!(after <= TRAFFIC_CHECK_ACTIVE * 2 + SILENCE_TIMEOUT_MIN, "{after:?}");
         assert!(after > SILENCE_TIMEOUT_MIN);
         f.paths.handle_handshake(address(1), f.now);
     }
@@ -344,7 +344,7 @@ fn a_receive_only_peer_is_probed_often_and_never_suspected() {
 fn a_passive_node_follows_its_peer_to_a_worse_path_when_the_better_one_is_silent() {
     let circuit = Remote::Circuit(5);
     let mut f = Fixture::connected();
-    assert_eq!(f.talk(Duration::from_secs(2), true), None);
+    assert_eq!(f.send_traffic(Duration::from_secs(2), true), None);
     f.now += Duration::from_millis(500);
     let hears = |f: &mut Fixture, of: &[Remote]| {
         f.paths.handle_datagram(circuit, f.now);
@@ -366,7 +366,7 @@ fn a_passive_node_follows_its_peer_to_a_worse_path_when_the_better_one_is_silent
 #[test]
 fn a_path_is_probed_once_more_after_traffic_stops() {
     let mut f = Fixture::connected();
-    assert_eq!(f.talk(Duration::from_secs(2), true), None);
+    assert_eq!(f.send_traffic(Duration::from_secs(2), true), None);
     let (after, output) = f.advance();
     assert!(matches!(output, Output::Probe(_, remote) if remote == address(1)));
     assert!(after <= PROBE_ACTIVE_INTERVAL, "{after:?}");
@@ -395,7 +395,7 @@ fn outbound_traffic_shortens_the_timeout_of_an_idle_path() {
 #[test]
 fn a_merely_slow_path_keeps_the_usual_timeout() {
     let mut f = Fixture::connected();
-    assert_eq!(f.talk(Duration::from_secs(2), true), None);
+    assert_eq!(f.send_traffic(Duration::from_secs(2), true), None);
     let asked = loop {
         f.now += Duration::from_millis(10);
         f.traffic.sent += 1;

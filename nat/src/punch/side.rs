@@ -69,7 +69,7 @@ pub fn same_nat(ours: &Side, theirs: &Side) -> bool {
 }
 
 /// Whether a path exists that does not depend on the NATs: a common LAN, or IPv6.
-pub(crate) fn has_near_way(ours: &Side, theirs: &Side) -> bool {
+pub(crate) fn has_lan_or_ipv6_path(ours: &Side, theirs: &Side) -> bool {
     same_nat(ours, theirs) || (ours.has_ipv6() && theirs.has_ipv6())
 }
 
@@ -152,7 +152,7 @@ mod tests {
             ["[2001:db8::2]:7", "203.0.113.1:2", "100.64.0.1:7", "[fd00::1]:7"]
         );
         assert_eq!(targets_beside(&ours, &theirs).len(), 3);
-        assert!(!has_near_way(&ours, &theirs), "IPv6 must not count if only the peer has it");
+        assert!(!has_lan_or_ipv6_path(&ours, &theirs), "IPv6 must not count if only the peer has it");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Each side calls the same function with the profiles swapped and gets the matching half. The result must therefore
 //! depend only on information that both sides have.
 
-use super::side::{Side, has_near_way};
+use super::side::{Side, has_lan_or_ipv6_path};
 use crate::limits::{
     BIRTHDAY_PORTS, BIRTHDAY_PORTS_WIDE, BLOCK_PRODUCT, BLOCK_PRODUCT_WEAK, PORT_MIN, SEQUENCE_SOCKETS,
 };
@@ -99,7 +99,7 @@ impl fmt::Display for Reason {
 /// The strategy for two profiles. Unknown properties are assumed to be the most favourable.
 #[must_use]
 pub fn strategy(ours: &NatProfile, theirs: &NatProfile) -> Strategy {
-    match (is_steady(ours), is_steady(theirs)) {
+    match (has_stable_port(ours), has_stable_port(theirs)) {
         (true, true) if admits_peer(ours) || admits_peer(theirs) => Strategy::Plain,
         (true, true) => Strategy::LowTtl,
         (false, true) => find_one(ours, theirs, Role::Opens),
@@ -149,9 +149,9 @@ pub fn strategy_on(level: EscalationLevel, ours: &Side, theirs: &Side) -> Strate
         hard => hard,
     };
     match level {
-        EscalationLevel::Likely if has_near_way(ours, theirs) && !is_easy(likely) => Strategy::Plain,
+        EscalationLevel::Likely if has_lan_or_ipv6_path(ours, theirs) && !is_easy(likely) => Strategy::Plain,
         EscalationLevel::Likely => likely,
-        EscalationLevel::Opened if has_near_way(ours, theirs) || is_easy(likely) => Strategy::LowTtl,
+        EscalationLevel::Opened if has_lan_or_ipv6_path(ours, theirs) || is_easy(likely) => Strategy::LowTtl,
         EscalationLevel::Opened => likely,
         EscalationLevel::Guarded => guarded(),
         EscalationLevel::Wide => widen(guarded(), ours, theirs),
@@ -162,11 +162,11 @@ pub fn strategy_on(level: EscalationLevel, ours: &Side, theirs: &Side) -> Strate
 /// been seen to accept unknown ports.
 pub(crate) fn is_refused(ours: &NatProfile, theirs: &NatProfile) -> bool {
     let is_open = matches!(theirs.filtering, Dependence::EndpointIndependent | Dependence::AddressDependent);
-    !is_steady(ours) && !is_open
+    !has_stable_port(ours) && !is_open
 }
 
 /// Whether all remote endpoints see the same port.
-fn is_steady(profile: &NatProfile) -> bool {
+fn has_stable_port(profile: &NatProfile) -> bool {
     matches!(profile.mapping, Dependence::Unknown | Dependence::EndpointIndependent)
 }
 
@@ -181,7 +181,7 @@ fn admits_unsolicited(profile: &NatProfile) -> bool {
 }
 
 /// Whether the NAT uses one port per remote address and accepts all packets from that address.
-fn goes_by_address(profile: &NatProfile) -> bool {
+fn is_address_dependent(profile: &NatProfile) -> bool {
     profile.mapping == Dependence::AddressDependent && profile.filtering == Dependence::AddressDependent
 }
 
@@ -203,7 +203,7 @@ fn find_both(ours: &NatProfile, theirs: &NatProfile) -> Strategy {
     if admits_unsolicited(ours) || admits_unsolicited(theirs) {
         return Strategy::Plain;
     }
-    match (goes_by_address(ours), goes_by_address(theirs)) {
+    match (is_address_dependent(ours), is_address_dependent(theirs)) {
         // The port from which the other side sends does not matter.
         (true, false) => return birthday(ours, Role::Opens, BIRTHDAY_PORTS),
         (false, true) => return birthday(theirs, Role::Sprays, BIRTHDAY_PORTS),

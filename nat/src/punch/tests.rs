@@ -37,7 +37,7 @@ fn strategy(a: Kind, b: Kind) -> Strategy {
 
 /// How many attempts succeed, out of this number of seeds.
 fn successes(a: Kind, b: Kind, seeds: u64) -> u64 {
-    (0..seeds).filter(|seed| meet(a, b, *seed).have_met()).count() as u64
+    (0..seeds).filter(|seed| meet(a, b, *seed).is_connected()).count() as u64
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn a_host_with_an_open_input_chain_needs_the_low_ttl() {
         let meets = |seed: &u64| {
             let mut world = World::new([Kind::LinuxOpenInput; 2], *seed);
             world.skew_ms = 100;
-            world.run_by([strategy; 2]).have_met()
+            world.run_by([strategy; 2]).is_connected()
         };
         (0..20).filter(meets).count()
     };
@@ -112,7 +112,7 @@ fn punching_tolerates_loss_and_clock_skew() {
             let meets = |seed: &u64| {
                 let mut world = World::new([a, b], *seed);
                 (world.loses_percent, world.skew_ms) = (20, skew);
-                world.run(EscalationLevel::Likely).have_met()
+                world.run(EscalationLevel::Likely).is_connected()
             };
             let met = (0..40).filter(meets).count();
             assert!(met >= 36, "{a:?} and {b:?}, {skew} ms: {met} of 40");
@@ -126,7 +126,7 @@ fn port_prediction_tolerates_other_traffic_through_the_nat() {
         let meets = |seed: &u64| {
             let mut world = World::new([a, b], *seed);
             world.others = 12;
-            world.run(EscalationLevel::Likely).have_met()
+            world.run(EscalationLevel::Likely).is_connected()
         };
         assert_eq!((0..20).filter(meets).count(), 20, "{a:?} and {b:?}");
     }
@@ -137,7 +137,7 @@ fn a_sequence_does_not_probe_before_the_peer_has_started() {
     let meets = |seed: &u64| {
         let mut world = World::new([Kind::Sequential, Kind::LinuxOpenInput], *seed);
         (world.others, world.skew_ms) = (12, 100);
-        world.run(EscalationLevel::Likely).have_met()
+        world.run(EscalationLevel::Likely).is_connected()
     };
     assert_eq!((0..20).filter(meets).count(), 20);
 }
@@ -195,7 +195,7 @@ fn the_winning_socket_stays_and_all_others_are_closed() {
     for seed in 0..20 {
         let outcome = meet(Kind::Random, Kind::PortRestricted, seed);
         let [opener, sprayer] = &outcome.sides;
-        if outcome.have_met() {
+        if outcome.is_connected() {
             let (socket, address) = opener.won.unwrap();
             assert_eq!(opener.open.iter().copied().collect::<Vec<_>>(), [socket]);
             assert!(sprayer.open.is_empty());
@@ -238,11 +238,11 @@ fn an_unknown_nat_is_traversed_at_a_higher_level() {
     let mut world = World::new([Kind::Random, Kind::PortRestricted], 0);
     world.known = [NatProfile::default(), Kind::PortRestricted.profile()];
     assert_eq!(world.known[0].mapping, Dependence::Unknown);
-    assert!(!world.run(EscalationLevel::Likely).have_met());
+    assert!(!world.run(EscalationLevel::Likely).is_connected());
     let meets = |seed: &u64| {
         let mut world = World::new([Kind::Random, Kind::PortRestricted], *seed);
         world.known[0] = NatProfile::default();
-        world.run(EscalationLevel::Guarded).have_met()
+        world.run(EscalationLevel::Guarded).is_connected()
     };
     assert!((0..20).filter(meets).count() >= 18);
 }

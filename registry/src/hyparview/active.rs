@@ -21,7 +21,7 @@ pub(super) struct Link {
 
 /// The next action for a link without recent confirmation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Doubt {
+pub(super) enum LinkCheck {
     Ask(NodeId),
     GiveUp(NodeId),
 }
@@ -88,15 +88,15 @@ impl Active {
     }
 
     /// The links that need a request now, or have failed.
-    pub(super) fn doubts(&mut self, now: Instant) -> Vec<Doubt> {
+    pub(super) fn due_checks(&mut self, now: Instant) -> Vec<LinkCheck> {
         let due = self.0.iter_mut().filter(|(_, link)| link.deadline <= now);
         due.map(|(node, link)| {
             if link.questions >= ANSWER_TRIES {
-                return Doubt::GiveUp(*node);
+                return LinkCheck::GiveUp(*node);
             }
             link.questions += 1;
             link.deadline = now + ANSWER_TIMEOUT;
-            Doubt::Ask(*node)
+            LinkCheck::Ask(*node)
         })
         .collect()
     }

@@ -105,7 +105,7 @@ impl HyParView {
 
     /// Adds a node to the passive view after we have had a session with it.
     pub(super) fn meet(&mut self, node: NodeId, age: u8, since: Instant) {
-        if node != self.own && !self.active.contains(&node) && !self.passive.note_met(&node, since) {
+        if node != self.own && !self.active.contains(&node) && !self.passive.record_session(&node, since) {
             self.passive.insert(Entry::met(node, age, since), &[], &mut self.random);
         }
     }

@@ -1,7 +1,7 @@
 //! Intervals of our own attempts.
 
 use crate::limits::{
-    MIX_INTERVAL, MIX_INTERVAL_FACTOR, MIX_INTERVAL_MIN, MIX_RECALL_TIME, PROMOTION_PAUSE,
+    MIX_CANDIDATE_TIMEOUT, MIX_INTERVAL, MIX_INTERVAL_FACTOR, MIX_INTERVAL_MIN, PROMOTION_PAUSE,
     PROMOTION_PAUSE_FEW, PROMOTION_PAUSE_MAX, START_DELAY,
 };
 use std::time::{Duration, Instant};
@@ -80,7 +80,7 @@ impl Mixing {
             return Some(Mix::Passive);
         }
         self.is_recalling = true;
-        self.next = now + MIX_RECALL_TIME;
+        self.next = now + MIX_CANDIDATE_TIMEOUT;
         Some(Mix::NeedPeers)
     }
 

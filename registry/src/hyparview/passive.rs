@@ -35,7 +35,7 @@ impl Entry {
 
     /// Sort key, ascending. Members that we have met rank above reported ones, then earlier contacts above later ones,
     /// then older nodes above younger ones.
-    fn worth(&self) -> (Option<Reverse<Instant>>, u8) {
+    fn rank(&self) -> (Option<Reverse<Instant>>, u8) {
         (self.met.map(Reverse), self.age)
     }
 }
@@ -66,7 +66,7 @@ impl Passive {
     }
 
     /// There is a session with a node. Returns whether the node is in this view.
-    pub(super) fn note_met(&mut self, node: &NodeId, now: Instant) -> bool {
+    pub(super) fn record_session(&mut self, node: &NodeId, now: Instant) -> bool {
         let Some(at) = self.position(node) else { return false };
         let entry = &mut self.entries[at];
         *entry = Entry::met(entry.node, entry.age, entry.met.unwrap_or(now));
@@ -84,7 +84,7 @@ impl Passive {
             self.entries.push(Entry::known(node));
         } else if random.below(self.known) < PASSIVE_MAX {
             let is_known = |entry: &Entry| entry.met.is_none() && entry.source.is_none();
-            if let Some(at) = self.one_where(is_known, random) {
+            if let Some(at) = self.random_matching(is_known, random) {
                 self.entries[at] = Entry::known(node);
             }
         }
@@ -102,10 +102,10 @@ impl Passive {
         }
         let is_of_source = |held: &Entry| entry.source.is_some() && held.source == entry.source;
         let victim = if self.entries.iter().filter(|held| is_of_source(held)).count() >= PER_SOURCE_MAX {
-            self.one_where(is_of_source, random)
+            self.random_matching(is_of_source, random)
         } else if self.len() >= PASSIVE_MAX {
             let was_given = |held: &Entry| held.met.is_none() && given.contains(&held.node);
-            self.one_where(was_given, random).or_else(|| self.least_worthy(random))
+            self.random_matching(was_given, random).or_else(|| self.lowest_ranking(random))
         } else {
             None
         };
@@ -115,15 +115,15 @@ impl Passive {
         }
     }
 
-    fn one_where(&self, is_meant: impl Fn(&Entry) -> bool, random: &mut SplitMix64) -> Option<usize> {
-        let meant: Vec<usize> = (0..self.len()).filter(|at| is_meant(&self.entries[*at])).collect();
-        random.one_of(&meant)
+    fn random_matching(&self, is_match: impl Fn(&Entry) -> bool, random: &mut SplitMix64) -> Option<usize> {
+        let matching: Vec<usize> = (0..self.len()).filter(|at| is_match(&self.entries[*at])).collect();
+        random.one_of(&matching)
     }
 
     /// The lowest-ranking of some random entries. Members that we met long ago are rarely dropped.
-    fn least_worthy(&self, random: &mut SplitMix64) -> Option<usize> {
+    fn lowest_ranking(&self, random: &mut SplitMix64) -> Option<usize> {
         let drawn = random.some_of((0..self.len()).collect(), DISPLACEMENT_DRAWS);
-        drawn.into_iter().min_by_key(|at| self.entries[*at].worth())
+        drawn.into_iter().min_by_key(|at| self.entries[*at].rank())
     }
 
     /// The higher-ranking of two random entries that are not excluded.
@@ -133,6 +133,6 @@ impl Passive {
         random: &mut SplitMix64,
     ) -> Option<NodeId> {
         let free = self.entries.iter().filter(|entry| !excluded(&entry.node)).collect();
-        random.some_of(free, 2).into_iter().max_by_key(|entry| entry.worth()).map(|entry| entry.node)
+        random.some_of(free, 2).into_iter().max_by_key(|entry| entry.rank()).map(|entry| entry.node)
     }
 }

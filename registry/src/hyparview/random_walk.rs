@@ -6,7 +6,7 @@ use super::HyParView;
 use super::attempts::Purpose;
 use super::passive::Entry;
 use crate::limits::{
-    JOIN_INTERVAL, JOINS_AT_ONCE, SAMPLE_ACTIVE, SAMPLE_PASSIVE, SHUFFLE_INTERVAL, SHUFFLE_INTERVAL_MIN,
+    JOIN_BURST, JOIN_INTERVAL, SAMPLE_ACTIVE, SAMPLE_PASSIVE, SHUFFLE_INTERVAL, SHUFFLE_INTERVAL_MIN,
     TRAILS_MAX, WALK_TTL, WALK_TTL_PASSIVE,
 };
 use std::collections::VecDeque;
@@ -69,7 +69,7 @@ impl Shuffles {
 impl HyParView {
     /// Announces a new node to all neighbours.
     pub(super) fn forward_join(&mut self, node: NodeId, now: Instant) {
-        if !self.announcements.take(Rate::every(JOIN_INTERVAL, JOINS_AT_ONCE), 1, now) {
+        if !self.announcements.take(Rate::every(JOIN_INTERVAL, JOIN_BURST), 1, now) {
             return;
         }
         let others: Vec<NodeId> = self.active.nodes().filter(|other| *other != node).collect();
@@ -84,7 +84,7 @@ impl HyParView {
         }
         let ttl = ttl.min(WALK_TTL);
         if ttl == WALK_TTL_PASSIVE {
-            self.hear(node, 0, from, &[]);
+            self.add_reported(node, 0, from, &[]);
         }
         match self.step(&[from, node]) {
             Some(next) if ttl > 0 => self.send(next, ViewMessage::ForwardJoin { node, ttl: ttl - 1 }),
@@ -120,7 +120,7 @@ impl HyParView {
                 let answer = self.sample(sample.len());
                 let given: Vec<NodeId> = answer.iter().map(|sampled| sampled.node).collect();
                 self.send(from, ViewMessage::ShuffleAnswer { origin, sample: answer });
-                self.hear_all(from, sample, &given);
+                self.add_sample(from, sample, &given);
             }
         }
     }
@@ -131,7 +131,7 @@ impl HyParView {
         }
         if origin == self.own {
             if let Some(given) = self.shuffles.given.take() {
-                self.hear_all(from, sample, &given);
+                self.add_sample(from, sample, &given);
             }
         } else if let Some(next) = self.shuffles.follow(&origin, &from)
             && self.active.contains(&next)
@@ -152,15 +152,15 @@ impl HyParView {
         self.random.some_of(all, count)
     }
 
-    fn hear_all(&mut self, source: NodeId, sample: &[Sampled], given: &[NodeId]) {
+    fn add_sample(&mut self, source: NodeId, sample: &[Sampled], given: &[NodeId]) {
         for sampled in sample {
-            self.hear(sampled.node, sampled.age, source, given);
+            self.add_reported(sampled.node, sampled.age, source, given);
         }
     }
 
     /// Attributes a reported member to the neighbour that sent the message, because the claimed origin of a walk is not
     /// authenticated.
-    fn hear(&mut self, node: NodeId, age: u8, source: NodeId, given: &[NodeId]) {
+    fn add_reported(&mut self, node: NodeId, age: u8, source: NodeId, given: &[NodeId]) {
         if node != self.own && !self.active.contains(&node) {
             self.passive.insert(Entry::learned(node, age, source), given, &mut self.random);
         }

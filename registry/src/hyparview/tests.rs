@@ -1,7 +1,7 @@
 use super::*;
 use crate::limits::{
-    ACTIVE_ENOUGH, ACTIVE_MAX, ANSWER_TIMEOUT, ANSWER_TRIES, ATTEMPTS_MAX, CONFIRM_INTERVAL, JOINS_AT_ONCE,
-    MIX_INTERVAL, MIX_RECALL_TIME, PASSIVE_MAX, PER_SOURCE_MAX, PROMOTION_PAUSE_MAX, SHUFFLE_INTERVAL,
+    ACTIVE_ENOUGH, ACTIVE_MAX, ANSWER_TIMEOUT, ANSWER_TRIES, ATTEMPTS_MAX, CONFIRM_INTERVAL, JOIN_BURST,
+    MIX_CANDIDATE_TIMEOUT, MIX_INTERVAL, PASSIVE_MAX, PER_SOURCE_MAX, PROMOTION_PAUSE_MAX, SHUFFLE_INTERVAL,
     START_DELAY, WALK_TTL,
 };
 use std::collections::BTreeMap;
@@ -58,7 +58,7 @@ struct Lab {
     now: Instant,
     nodes: BTreeMap<NodeId, HyParView>,
     /// Running nodes whose outgoing messages are lost.
-    deaf: Vec<NodeId>,
+    muted: Vec<NodeId>,
 }
 
 impl Lab {
@@ -72,7 +72,7 @@ impl Lab {
             }
             nodes.insert(node(number), views);
         }
-        Self { now, nodes, deaf: vec![] }
+        Self { now, nodes, muted: vec![] }
     }
 
     fn run(&mut self, time: Duration) {
@@ -100,7 +100,7 @@ impl Lab {
                     self.nodes.get_mut(&id).unwrap().handle_connected(to, now);
                 }
                 HyParViewOutput::Connect(to) => self.nodes.get_mut(&id).unwrap().handle_unreachable(&to, now),
-                HyParViewOutput::Send(to, message) if !self.deaf.contains(&id) => {
+                HyParViewOutput::Send(to, message) if !self.muted.contains(&id) => {
                     if let Some(views) = self.nodes.get_mut(&to) {
                         views.handle_message(id, &message, now);
                     }
@@ -314,11 +314,11 @@ fn a_silent_neighbour_is_lost_and_replaced() {
     let mut lab = Lab::new(12);
     lab.run(Duration::from_secs(60));
     assert!(lab.is_symmetric());
-    lab.deaf = vec![node(3)];
+    lab.muted = vec![node(3)];
     lab.run(Duration::from_secs(400));
     let holders = lab.nodes.iter().filter(|(id, v)| **id != node(3) && v.is_active(&node(3))).count();
     assert_eq!(holders, 0, "no node may keep a silent neighbour");
-    lab.deaf.clear();
+    lab.muted.clear();
     lab.run(PROMOTION_PAUSE_MAX * 2);
     assert_eq!(lab.component(), 12);
 }
@@ -373,7 +373,7 @@ fn a_full_view_periodically_connects_to_a_new_node_to_heal_partitions() {
     let members: Vec<NodeId> = views.active().collect();
     members.iter().for_each(|member| views.handle_message(*member, &YES, later));
     assert!(outputs(&mut views, later).contains(&HyParViewOutput::NeedPeers));
-    let outputs = outputs(&mut views, later + MIX_RECALL_TIME);
+    let outputs = outputs(&mut views, later + MIX_CANDIDATE_TIMEOUT);
     assert!(matches!(outputs[..], [HyParViewOutput::Connect(_)]), "{outputs:?}");
 }
 
@@ -461,7 +461,7 @@ fn joins_are_announced_at_a_bounded_pace() {
         assert!(sent.contains(&(node(number), YES)), "every join must be accepted");
         walks += sent.iter().filter(|(_, m)| matches!(m, ViewMessage::ForwardJoin { .. })).count();
     }
-    assert_eq!(walks, JOINS_AT_ONCE as usize * (ACTIVE_MAX - 1));
+    assert_eq!(walks, JOIN_BURST as usize * (ACTIVE_MAX - 1));
 }
 
 #[test]

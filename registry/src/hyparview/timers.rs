@@ -1,6 +1,6 @@
 //! Timers: repeated requests, searches, sample exchanges and mixing.
 
-use super::active::Doubt;
+use super::active::LinkCheck;
 use super::attempts::{Due, Purpose};
 use super::pace::Mix;
 use super::{HyParView, HyParViewOutput};
@@ -24,10 +24,10 @@ impl HyParView {
                 Due::GiveUp(node) => self.handle_unreachable(&node, now),
             }
         }
-        for doubt in self.active.doubts(now) {
-            match doubt {
-                Doubt::Ask(node) => self.send(node, ViewMessage::Neighbour { is_high_priority: false }),
-                Doubt::GiveUp(node) => self.handle_unreachable(&node, now),
+        for check in self.active.due_checks(now) {
+            match check {
+                LinkCheck::Ask(node) => self.send(node, ViewMessage::Neighbour { is_high_priority: false }),
+                LinkCheck::GiveUp(node) => self.handle_unreachable(&node, now),
             }
         }
         if self.search.next() <= now {
@@ -62,7 +62,7 @@ impl HyParView {
                 self.attempt(node, Purpose::Promotion, now);
             }
         }
-        if self.is_wanting() {
+        if self.needs_peers() {
             // Try again at growing intervals, in case other nodes or our own connection have recovered.
             self.search.slow_down(false, &mut self.random, now);
             self.outputs.push_back(HyParViewOutput::NeedPeers);
@@ -82,13 +82,13 @@ impl HyParView {
     }
 
     /// Whether there are few neighbours, no candidates, and no pending attempts.
-    pub(super) fn is_wanting(&self) -> bool {
+    pub(super) fn needs_peers(&self) -> bool {
         self.active.len() < ACTIVE_ENOUGH && self.attempts.is_empty() && self.passive.len() == 0
     }
 
     fn deadline(&self) -> Instant {
         let has_candidate = self.passive.iter().any(|entry| !self.attempts.contains(&entry.node));
-        let search = self.wants_more() && (has_candidate || self.is_wanting());
+        let search = self.wants_more() && (has_candidate || self.needs_peers());
         let search = search.then(|| self.search.next());
         let mix = (!self.active.is_empty()).then(|| self.mixing.next());
         let others = [self.attempts.deadline(), self.active.deadline(), search, mix];

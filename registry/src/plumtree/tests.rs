@@ -46,7 +46,7 @@ fn new_records_go_to_eager_neighbours_and_are_announced_to_the_others() {
         assert_eq!(outputs(&mut broadcast, now), [PlumtreeOutput::SendRecord(node(2), have(key))]);
     }
     let offer = GossipMessage::IHave { have: vec![have(7), have(8)] };
-    let later = now + OFFER_DELAY;
+    let later = now + ANNOUNCE_DELAY;
     assert_eq!(outputs(&mut broadcast, later), [PlumtreeOutput::Send(node(3), offer)]);
     assert_eq!(broadcast.poll_output(later), PlumtreeOutput::Wait(None));
 }
@@ -96,7 +96,7 @@ fn a_record_that_arrives_in_time_is_not_requested() {
     broadcast.handle_new_record(have(7), Some(node(1)), now);
     broadcast.handle_duplicate(&have(8), node(1));
     broadcast.handle_neighbour_left(&node(3));
-    outputs(&mut broadcast, now + OFFER_DELAY);
+    outputs(&mut broadcast, now + ANNOUNCE_DELAY);
     assert_eq!(outputs(&mut broadcast, now + GRAFT_DELAY), []);
 }
 
@@ -147,7 +147,7 @@ fn a_burst_of_records_is_announced_in_datagrams_that_fit() {
     broadcast.handle_message(node(1), &GossipMessage::Prune, nothing, now);
     let mut offered = 0;
     (0..150).for_each(|key| broadcast.handle_new_record(have(key), None, now));
-    for output in outputs(&mut broadcast, now + OFFER_DELAY) {
+    for output in outputs(&mut broadcast, now + ANNOUNCE_DELAY) {
         let PlumtreeOutput::Send(_, GossipMessage::IHave { have }) = output else { panic!("{output:?}") };
         assert!(have.len() <= OFFER_MAX);
         offered += have.len();

@@ -9,7 +9,7 @@
 //! Records that leave the shard have not ended, so their sequences are not remembered; other nodes hold them.
 
 use super::{Entry, RefusalReason, Registry};
-use crate::limits::{BESIDE_MAX, DEPTH_MAX, MERGE_EIGHTHS, NAMES_KEPT_MAX, tenths};
+use crate::limits::{DEPTH_MAX, MERGE_EIGHTHS, OUTSIDE_SHARD_MAX, PINNED_NAMES_MAX, tenths};
 use crate::range::Range;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::record::Key;
@@ -54,8 +54,8 @@ impl ShardState {
 
     /// Whether there is room for a new record outside the shard. `of_these_kinds` is the number of all entries of
     /// sharded kinds.
-    pub(crate) fn has_room_beside(&self, key: &Key, of_these_kinds: usize) -> bool {
-        key.owner == self.own || of_these_kinds - self.total() < BESIDE_MAX
+    pub(crate) fn has_room_outside_shard(&self, key: &Key, of_these_kinds: usize) -> bool {
+        key.owner == self.own || of_these_kinds - self.total() < OUTSIDE_SHARD_MAX
     }
 
     pub(crate) fn count(&mut self, kind: Kind, hash: u64) {
@@ -106,7 +106,7 @@ impl Registry {
 
     /// Whether the shard exceeds its maximum size.
     #[must_use]
-    pub fn is_too_much(&self) -> bool {
+    pub fn is_over_capacity(&self) -> bool {
         self.shard_state.total() > self.shard_state.max
     }
 
@@ -145,7 +145,7 @@ impl Registry {
     pub fn keep(&mut self, name: &impl AsRef<str>) -> bool {
         let kept = &mut self.shard_state.kept;
         let name = name.as_ref();
-        kept.contains(name) || (kept.len() < NAMES_KEPT_MAX && kept.insert(name.to_owned()))
+        kept.contains(name) || (kept.len() < PINNED_NAMES_MAX && kept.insert(name.to_owned()))
     }
 
     /// No longer keeps records about a name that is outside the shard. Returns the removed keys.
@@ -189,7 +189,7 @@ impl Registry {
 
     /// Whether the shard is small enough to add its other half.
     #[must_use]
-    pub fn is_roomy(&self) -> bool {
+    pub fn can_grow(&self) -> bool {
         self.part().depth() > 0 && self.shard_state.total() < self.shard_state.max / 8 * MERGE_EIGHTHS
     }
 

@@ -123,7 +123,7 @@ fn consume(registry: &mut Registry, message: Message) -> Vec<Message> {
 
 /// One round: A sends its summary to B, and both answer until there is nothing left to send. Returns the number of
 /// datagrams.
-fn tell(a: &mut Registry, b: &mut Registry) -> usize {
+fn sync_once(a: &mut Registry, b: &mut Registry) -> usize {
     let mut sent = 0;
     let mut to_b = a.summary(Shard::WHOLE, NEWEST);
     while !to_b.is_empty() {
@@ -141,7 +141,7 @@ fn tell(a: &mut Registry, b: &mut Registry) -> usize {
 fn rounds(mut a: Registry, mut b: Registry) -> (usize, Registry) {
     let mut rounds = 0;
     while a.digest() != b.digest() {
-        tell(&mut a, &mut b);
+        sync_once(&mut a, &mut b);
         std::mem::swap(&mut a, &mut b);
         rounds += 1;
         assert!(rounds < 100, "the exchange must terminate");
@@ -155,7 +155,7 @@ fn many(_: Kind) -> Quota {
 }
 
 /// `count` records of one owner.
-fn crowd(count: u32) -> Vec<Record> {
+fn many_records(count: u32) -> Vec<Record> {
     (0..count).map(|n| record(Kind::Revocation, 1, &n.to_string(), 1, b"")).collect()
 }
 
@@ -213,7 +213,7 @@ fn two_registries_converge_by_exchanging_summaries() {
 
 #[test]
 fn large_registries_converge_whatever_each_has_missed() {
-    let records = crowd(3000);
+    let records = many_records(3000);
     for seed in 0..3 {
         let mut rng = SplitMix64::new(seed);
         let mine = some_of(&mut rng, &records);
@@ -227,7 +227,7 @@ fn large_registries_converge_whatever_each_has_missed() {
 
 #[test]
 fn an_empty_registry_catches_up_in_bounded_steps() {
-    let records = crowd(3000);
+    let records = many_records(3000);
     let (rounds, both) = rounds(Registry::with_quota(many), filled(many, records.clone()));
     assert_eq!(both.len(), records.len());
     assert!(rounds <= 12, "{rounds}");
@@ -236,22 +236,22 @@ fn an_empty_registry_catches_up_in_bounded_steps() {
 #[test]
 fn one_difference_among_many_is_found_in_a_few_datagrams() {
     // Enough records to need three steps, as a hundred thousand do.
-    let mut a = filled(many, crowd(20_000));
+    let mut a = filled(many, many_records(20_000));
     let mut b = a.clone();
     let newer = record(Kind::Revocation, 1, "77", 2, b"");
     let _ = insert(&mut b, newer.clone());
-    let sent = tell(&mut a, &mut b);
+    let sent = sync_once(&mut a, &mut b);
     assert_eq!((a.get(&newer.key()), a.digest()), (Some(&newer), b.digest()));
     assert!(sent <= 6, "{sent}");
     let _ = insert(&mut a, record(Kind::Revocation, 1, "new", 1, b""));
-    assert!(tell(&mut a, &mut b) <= 6);
+    assert!(sync_once(&mut a, &mut b) <= 6);
     assert_eq!(a.digest(), b.digest());
 }
 
 #[test]
 fn small_registries_send_full_summaries_and_large_ones_only_differences() {
     for count in [0, 1, HAVE_ENTRIES_MAX] {
-        let registry = filled(many, crowd(count as u32));
+        let registry = filled(many, many_records(count as u32));
         let Message::Have { from: 0, to: u64::MAX, entries } =
             registry.summary(Shard::WHOLE, NEWEST).remove(0)
         else {
@@ -265,7 +265,7 @@ fn small_registries_send_full_summaries_and_large_ones_only_differences() {
             "equal registries must have no difference"
         );
     }
-    let registry = filled(many, crowd(2000));
+    let registry = filled(many, many_records(2000));
     let Message::Digests { bits: 4, ranges } = registry.summary(Shard::WHOLE, NEWEST).remove(0) else {
         panic!("a large registry must send digests")
     };
@@ -288,7 +288,7 @@ fn small_registries_send_full_summaries_and_large_ones_only_differences() {
 
 #[test]
 fn malformed_digests_are_harmless() {
-    let registry = filled(many, crowd(100));
+    let registry = filled(many, many_records(100));
     let wrong = |prefix| RangeDigest { prefix, digest: 5 };
     assert_eq!(
         registry.compare_digests(4, &[wrong(16), wrong(u64::MAX)], NEWEST),
@@ -354,7 +354,7 @@ fn two_records_with_one_sequence_cause_no_endless_exchange() {
     let mut a = filled(quota, [low.clone()]);
     let mut b = filled(quota, [high.clone()]);
     assert_eq!(a.digest(), b.digest(), "the digests must be equal, so that no summary is sent");
-    let _ = tell(&mut a, &mut b);
+    let _ = sync_once(&mut a, &mut b);
     assert_eq!(
         (set(&a), set(&b)),
         (vec![low.clone()], vec![high.clone()]),

@@ -133,12 +133,12 @@ impl Claims {
     /// admin can issue a credential that takes a name or address from another admin.
     #[must_use]
     pub fn precedence(&self) -> u64 {
-        const OF_MEMBERS: u64 = 1 << 63;
-        const OF_PUBLIC: u64 = 3 << 62;
+        const MEMBER_RANK: u64 = 1 << 63;
+        const PUBLIC_RANK: u64 = 3 << 62;
         if self.roles.is_public() {
-            return self.serial | OF_PUBLIC;
+            return self.serial | PUBLIC_RANK;
         }
-        if self.roles.admin { self.serial & !OF_MEMBERS } else { self.serial | OF_MEMBERS }
+        if self.roles.admin { self.serial & !MEMBER_RANK } else { self.serial | MEMBER_RANK }
     }
 
     /// When the node's first credential was issued, in seconds since 1970. The serial contains this time.

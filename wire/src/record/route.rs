@@ -145,7 +145,7 @@ mod tests {
         AdvertisedRoute { prefix: parse(prefix), behind: behind.map(parse), is_masqueraded: true }
     }
 
-    fn judged(offers: Vec<AdvertisedRoute>) -> Result<usize, RecordError> {
+    fn validated(offers: Vec<AdvertisedRoute>) -> Result<usize, RecordError> {
         let bytes = cbor::encode(&RoutesPayload { offers });
         cbor::decode::<RoutesPayload>(&bytes)?.offers().map(|offers| offers.len())
     }
@@ -173,7 +173,7 @@ mod tests {
             offer("10.50.1.0/24", Some("0.0.0.0/24")),
         ] {
             assert!(!bad.is_valid(), "{bad:?}");
-            assert_eq!(judged(vec![bad]), Err(RecordError::Malformed), "{bad:?}");
+            assert_eq!(validated(vec![bad]), Err(RecordError::Malformed), "{bad:?}");
         }
     }
 
@@ -182,7 +182,7 @@ mod tests {
         let exit = ["0.0.0.0/0", "::/0"].map(|default| AdvertisedRoute::exit(default.parse().unwrap()));
         assert!(exit.iter().all(|offer| offer.is_exit() && offer.is_valid()));
         let offers = vec![exit[0], offer("192.168.9.0/24", None), exit[1]];
-        assert_eq!(judged(offers), Ok(3));
+        assert_eq!(validated(offers), Ok(3));
         assert!(!offer("192.168.9.0/24", None).is_exit());
     }
 
@@ -190,11 +190,11 @@ mod tests {
     fn advertised_routes_must_be_unique_sorted_and_bounded() {
         let low = offer("10.1.0.0/16", None);
         let high = offer("10.2.0.0/16", None);
-        assert_eq!(judged(vec![low, high]), Ok(2));
-        assert_eq!(judged(vec![high, low]), Err(RecordError::Malformed));
-        assert_eq!(judged(vec![low, low]), Err(RecordError::Malformed));
+        assert_eq!(validated(vec![low, high]), Ok(2));
+        assert_eq!(validated(vec![high, low]), Err(RecordError::Malformed));
+        assert_eq!(validated(vec![low, low]), Err(RecordError::Malformed));
         let many = (0..=ROUTE_OFFERS_MAX).map(|n| offer(&format!("10.{n}.0.0/16"), None));
-        assert_eq!(judged(many.clone().skip(1).collect()), Ok(ROUTE_OFFERS_MAX));
-        assert_eq!(judged(many.collect()), Err(RecordError::Malformed));
+        assert_eq!(validated(many.clone().skip(1).collect()), Ok(ROUTE_OFFERS_MAX));
+        assert_eq!(validated(many.collect()), Err(RecordError::Malformed));
     }
 }

@@ -138,17 +138,17 @@ fn epoch_records_need_an_admin_and_a_matching_number_and_the_longest_fits() {
         "the record must leave room for longer credentials"
     );
 
-    let judge = |content: &Content, sequence, key: &SigningKey| {
+    let validate = |content: &Content, sequence, key: &SigningKey| {
         content.sign(sequence, 1, key, None).unwrap().content(&keys.network)
     };
     let by_member = of(epoch(2, vec![]), &keys.member_chain);
-    assert_eq!(judge(&by_member, 2, &keys.member), Err(RecordError::Authority));
+    assert_eq!(validate(&by_member, 2, &keys.member), Err(RecordError::Authority));
     let in_its_name = of(epoch(2, vec![]), &keys.admin_chain);
-    assert_eq!(judge(&in_its_name, 2, &keys.member), Err(RecordError::Authority));
-    assert_eq!(judge(&in_its_name, 0, &keys.admin), Err(RecordError::Malformed), "epochs count from 1");
-    assert_eq!(judge(&in_its_name, 1 << 32, &keys.admin), Err(RecordError::Malformed));
+    assert_eq!(validate(&in_its_name, 2, &keys.member), Err(RecordError::Authority));
+    assert_eq!(validate(&in_its_name, 0, &keys.admin), Err(RecordError::Malformed), "epochs count from 1");
+    assert_eq!(validate(&in_its_name, 1 << 32, &keys.admin), Err(RecordError::Malformed));
     assert!(
-        matches!(judge(&in_its_name, 3, &keys.admin), Ok(Content::Epoch { epoch, .. }) if epoch.number == 3)
+        matches!(validate(&in_its_name, 3, &keys.admin), Ok(Content::Epoch { epoch, .. }) if epoch.number == 3)
     );
     let mut unsorted = nodes.clone();
     unsorted.reverse();
@@ -156,7 +156,7 @@ fn epoch_records_need_an_admin_and_a_matching_number_and_the_longest_fits() {
     let many = (0..=EPOCH_NODES_MAX as u8).map(|n| NodeId([n; 32])).collect();
     for nodes in [unsorted, twice, many] {
         let content = of(epoch(2, nodes), &keys.admin_chain);
-        assert_eq!(judge(&content, 2, &keys.admin), Err(RecordError::Malformed));
+        assert_eq!(validate(&content, 2, &keys.admin), Err(RecordError::Malformed));
     }
     // The record is named after its commitment, so two epochs that were started independently are two records.
     let Body { kind, owner, sequence, payload, .. } = record.body().clone();

@@ -59,7 +59,7 @@ pub(super) fn all(build: &Build) -> Result<(), Failure> {
     let changelog = format!("usr/share/doc/{}/changelog", build.name);
     put(build, &changelog, build.template("changelog")?.replace("@DATE@", &build.time.words).as_bytes())?;
     compress(&build.tree.join(changelog))?;
-    directories_for_all(&build.tree)
+    make_folders_readable(&build.tree)
 }
 
 fn node_files(build: &Build) -> Result<(), Failure> {
@@ -130,13 +130,13 @@ fn compress(path: &Path) -> Result<(), Failure> {
 }
 
 /// Makes all folders readable, regardless of the umask.
-fn directories_for_all(folder: &Path) -> Result<(), Failure> {
+fn make_folders_readable(folder: &Path) -> Result<(), Failure> {
     let os = |error| unusable(folder, &error);
     fs::set_permissions(folder, Permissions::from_mode(0o755)).map_err(os)?;
     for entry in fs::read_dir(folder).map_err(os)? {
         let path = entry.map_err(os)?.path();
         if path.is_dir() {
-            directories_for_all(&path)?;
+            make_folders_readable(&path)?;
         }
     }
     Ok(())

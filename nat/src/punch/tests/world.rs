@@ -20,7 +20,7 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    pub(crate) fn have_met(&self) -> bool {
+    pub(crate) fn is_connected(&self) -> bool {
         self.sides.iter().all(|side| side.won.is_some())
     }
 }

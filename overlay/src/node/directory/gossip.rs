@@ -83,7 +83,7 @@ impl Directory {
 
     /// Notes a new record that is not forwarded.
     pub(super) fn keep(&mut self, have: &HaveEntry, now: Instant) {
-        self.gossip.broadcast.handle_kept(have);
+        self.gossip.broadcast.handle_unforwarded(have);
         self.gossip.next = Some(now);
     }
 

@@ -183,7 +183,7 @@ impl Directory {
 
     /// Switches to a smaller shard if the current one is full.
     pub(super) fn fit(&mut self, context: &Context<'_>, now: Instant) {
-        if !self.registry.is_full() && !self.registry.is_too_much() {
+        if !self.registry.is_full() && !self.registry.is_over_capacity() {
             return;
         }
         if self.shares.counted.is_none_or(|at| now >= at + SHARD_COUNT_PAUSE) {
@@ -251,7 +251,7 @@ impl Directory {
     /// Adds the other half to our shard after there has been room for it for a while.
     fn merge_if_room(&mut self, now: Instant) {
         let part = self.registry.part();
-        if !self.registry.is_roomy() || self.shares.known != part {
+        if !self.registry.can_grow() || self.shares.known != part {
             self.shares.roomy = None;
             return;
         }

@@ -203,7 +203,8 @@ impl Naming {
     }
 
     fn others_publish_under(&self, name: &Name, around: NamingContext<'_>) -> bool {
-        let others = |ownership| self.services.others_under(name, ownership, |node| around.credentials(node));
+        let others =
+            |ownership| self.services.has_other_publishers(name, ownership, |node| around.credentials(node));
         self.ownership(name, around.members).is_some_and(others)
     }
 

@@ -9,7 +9,7 @@ use super::transport::Transport;
 use crate::limits::INTERFACE_MTU_KEPT;
 use crate::node::Output;
 use crate::peer::Peer;
-use nat::{Look, MTU_ASSUMED, Measured, PathMtu, Remote};
+use nat::{MTU_ASSUMED, Measured, PathMtu, PathSnapshot, Remote};
 use std::net::SocketAddr;
 use std::time::Instant;
 use wire::NodeId;
@@ -87,9 +87,9 @@ fn change_mtu<R>(
     Some(result)
 }
 
-fn look_of(peer: &Peer, transport: &Transport) -> Look {
+fn look_of(peer: &Peer, transport: &Transport) -> PathSnapshot {
     let path = peer.sessions.current().and_then(|_| peer.paths.primary());
-    Look {
+    PathSnapshot {
         path: path.and_then(|remote| Some(Measured { remote, overhead: overhead_of(remote, transport)? })),
         traffic: peer.shared.traffic(),
         round_trip: peer.paths.round_trip(),

@@ -19,7 +19,7 @@ use crate::node::{Output, Params, WaitReason};
 
 use crate::random::Random;
 use crate::tables::{Routes, Tables};
-use nat::{LOOK_EARLY, Remote, Side};
+use nat::{Remote, Side, TRAFFIC_CHECK_SLACK};
 use std::sync::Arc;
 use std::time::Instant;
 use wire::control::Message;
@@ -429,7 +429,7 @@ impl Peering {
                 self.connections.handle_timeout(&self.vwires, reachability, topology, context, now)
             }
             Step::Peers => {
-                let due = context.transport.peers.take_due(LOOK_EARLY, now);
+                let due = context.transport.peers.take_due(TRAFFIC_CHECK_SLACK, now);
                 self.steps.do_next(due.into_iter().map(Step::Sessions));
             }
             Step::Sessions(node) => {

@@ -25,13 +25,13 @@ fn record(kind: Kind, number: usize) -> Record {
     Record::sign(body, &key).unwrap()
 }
 
-fn roomy() -> Registry {
+fn with_large_quota() -> Registry {
     Registry::with_quota(|_| Quota { per_owner: 1000, total: 1000 })
 }
 
 /// `each` records of every kind that a revision knows.
 fn filled(each: usize, revision: Revision) -> Registry {
-    let mut registry = roomy();
+    let mut registry = with_large_quota();
     for kind in KINDS.into_iter().filter(|kind| kind.revision() <= revision) {
         (0..each).for_each(|number| assert_eq!(insert(&mut registry, record(kind, number)), Merge::New));
     }
@@ -48,18 +48,18 @@ fn insert(registry: &mut Registry, record: Record) -> Merge {
 fn compare(a: &mut Registry, b: &mut Registry, revision: Revision) -> usize {
     let mut sent = 0;
     let mut messages = a.summary(Shard::WHOLE, revision);
-    let mut hearer = b;
-    let mut teller = a;
+    let mut receiver = b;
+    let mut sender = a;
     while !messages.is_empty() {
         sent += messages.len();
-        messages = messages.iter().flat_map(|message| consume(hearer, message, revision)).collect();
-        std::mem::swap(&mut hearer, &mut teller);
+        messages = messages.iter().flat_map(|message| consume(receiver, message, revision)).collect();
+        std::mem::swap(&mut receiver, &mut sender);
     }
     sent
 }
 
 fn consume(registry: &mut Registry, message: &Message, revision: Revision) -> Vec<Message> {
-    let tell = |record: &Record| {
+    let to_message = |record: &Record| {
         assert!(record.body().kind.revision() <= revision, "{:?}", record.body().kind);
         Message::Record { bytes: record.bytes().to_vec().into(), age_s: None }
     };
@@ -67,13 +67,13 @@ fn consume(registry: &mut Registry, message: &Message, revision: Revision) -> Ve
         return registry.compare_digests(*bits, ranges, revision);
     }
     if let Message::Want { keys } = message {
-        return registry.by_hashes(keys).into_iter().map(tell).collect();
+        return registry.by_hashes(keys).into_iter().map(to_message).collect();
     }
     if let Message::Have { from, to, entries } = message {
         let difference = registry.compare(*from, *to, entries, revision);
         let want = Message::Want { keys: difference.wanted.clone() };
         let want = (!difference.wanted.is_empty()).then_some(want);
-        return difference.newer.iter().map(tell).chain(want).collect();
+        return difference.newer.iter().map(to_message).chain(want).collect();
     }
     let Message::Record { bytes, .. } = message else { panic!("{message:?}") };
     insert(registry, Record::verify(bytes).unwrap());
@@ -106,7 +106,7 @@ fn records_unknown_to_a_revision_are_neither_sent_nor_missed() {
         let mut new = filled(each, Revision::SECOND);
         let mut old = filled(each, Revision::FIRST);
         for revision in [Revision::FIRST, Revision::SECOND] {
-            let mut empty = roomy();
+            let mut empty = with_large_quota();
             for round in 0.. {
                 assert!(round < 50, "the exchange must terminate");
                 if compare(&mut new, &mut empty, revision) == new.summary(Shard::WHOLE, revision).len() {

@@ -180,10 +180,10 @@ fn own_and_pinned_records_are_never_evicted() {
 #[test]
 fn pinned_names_are_bounded() {
     let mut registry = Registry::of_node(node(1), 10);
-    assert!((0..NAMES_KEPT_MAX).all(|n| registry.keep(&name(n))));
-    assert!(registry.keep(&name(0)) && !registry.keep(&name(NAMES_KEPT_MAX)));
+    assert!((0..PINNED_NAMES_MAX).all(|n| registry.keep(&name(n))));
+    assert!(registry.keep(&name(0)) && !registry.keep(&name(PINNED_NAMES_MAX)));
     registry.release(&name(0));
-    assert!(registry.keep(&name(NAMES_KEPT_MAX)));
+    assert!(registry.keep(&name(PINNED_NAMES_MAX)));
 }
 
 #[test]
@@ -303,7 +303,7 @@ fn a_shard_grows_when_replicas_are_too_few() {
     assert!(registry.part().depth() >= 2);
     registry.allow_depth(1);
     assert_eq!(registry.part(), Shard::around(registry.position(), 1));
-    assert!(registry.split().is_empty() && !registry.is_roomy());
+    assert!(registry.split().is_empty() && !registry.can_grow());
 }
 
 #[test]
@@ -313,7 +313,7 @@ fn a_shard_can_grow_if_its_sibling_is_likely_to_fit() {
     let in_shard: Vec<Record> =
         claims(200).into_iter().filter(|record| registry.is_in_shard(record.key_hash())).collect();
     for (n, record) in in_shard.iter().enumerate() {
-        assert_eq!(registry.is_roomy(), n < 36, "{n}");
+        assert_eq!(registry.can_grow(), n < 36, "{n}");
         let _ = take(&mut registry, record);
     }
     let ended = now() + SEQUENCE_LIFE + SEQUENCE_LIFE + SEQUENCE_LIFE;

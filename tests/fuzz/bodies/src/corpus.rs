@@ -316,11 +316,11 @@ fn messages() -> Vec<Seed> {
         ("found-none", Message::Found { nonce: 1, count: None, record: None, age_s: None }),
     ]
     .map(|(name, message)| ("control", name, cbor::encode(&message)));
-    [control.to_vec(), messages_about_paths(), messages_about_spread(), handshakes(observed), enrolments()]
+    [control.to_vec(), messages_about_paths(), replication_messages(), handshakes(observed), enrolments()]
         .concat()
 }
 
-fn messages_about_spread() -> Vec<Seed> {
+fn replication_messages() -> Vec<Seed> {
     let node = world::node(&world::member());
     let origin = world::node(&world::admin());
     let sample = vec![Sampled { node, age: 255 }];

@@ -109,7 +109,7 @@ fn check(segment_batch: &[Given], joins: Joins) -> bool {
         given.entry(flow(&packet.bytes)).or_default().push(packet);
     }
     let mut taken: BTreeMap<Flow, Vec<Taken>> = BTreeMap::new();
-    for packet in joined_and_cut(segment_batch, joins) {
+    for packet in coalesce_and_segment(segment_batch, joins) {
         taken.entry(flow(&packet.bytes)).or_default().push(packet);
     }
     assert!(given.keys().eq(taken.keys()), "input and output must have the same flows");
@@ -131,7 +131,7 @@ fn flow(bytes: &[u8]) -> Flow {
 }
 
 /// Joins the packets of a batch and splits the written data again. The result is in the order of writing.
-fn joined_and_cut(segment_batch: &[Given], joins: Joins) -> Vec<Taken> {
+fn coalesce_and_segment(segment_batch: &[Given], joins: Joins) -> Vec<Taken> {
     let mut bytes = Vec::new();
     let mut all = Vec::new();
     for given in segment_batch {
@@ -169,29 +169,29 @@ fn joined_and_cut(segment_batch: &[Given], joins: Joins) -> Vec<Taken> {
 fn compare(given: &Given, taken: &Taken) {
     let (_, transport) = parsed(&given.bytes).expect("the input contains only valid packets");
     let mut expected = given.bytes.clone();
-    let mut told = taken.bytes.clone();
+    let mut actual = taken.bytes.clone();
     match (transport, taken.joined) {
         (Some(transport), Some(first)) => {
             assert!(is_header_right(&expected), "coalescing must not hide an invalid header");
             let is_right = given.is_checksum_offloaded || is_transport_right(&expected, &transport);
             assert!(is_right, "coalescing must not hide an invalid checksum");
-            same_identification(&expected, &mut told, first);
+            same_identification(&expected, &mut actual, first);
             canonical(&mut expected, &transport);
-            canonical(&mut told, &transport);
+            canonical(&mut actual, &transport);
         }
         (Some(transport), None) if given.is_checksum_offloaded => sum_transport(&mut expected, &transport),
         (_, None) => {}
         (None, Some(_)) => panic!("only TCP and UDP may be coalesced"),
     }
-    assert!(told == expected, "{told:02x?} must equal {expected:02x?}");
+    assert!(actual == expected, "{actual:02x?} must equal {expected:02x?}");
 }
 
 /// If fragmentation is forbidden, the identification has no meaning (RFC 6864). So packets that all have the first
 /// one's identification are equal to packets with increasing ones.
-fn same_identification(expected: &[u8], told: &mut [u8], first: u16) {
+fn same_identification(expected: &[u8], actual: &mut [u8], first: u16) {
     const DONT_FRAGMENT: u8 = 0x40;
     if expected[0] >> 4 == 4 && expected[6] & DONT_FRAGMENT != 0 && word(expected, 4) == first {
-        put(told, 4, first);
+        put(actual, 4, first);
     }
 }
 

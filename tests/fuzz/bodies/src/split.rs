@@ -51,18 +51,18 @@ fn check_headers(
     );
     assert!(is_header_right(part), "the header checksum must be valid");
     let mut expected = whole[..transport.headers].to_vec();
-    let mut told = part[..transport.headers].to_vec();
+    let mut actual = part[..transport.headers].to_vec();
     let start = transport.start;
     if part[0] >> 4 == 4 {
         let identification = word(whole, 4)
             .wrapping_add(u16::try_from(number).expect("the number of segments in 64 KiB fits in a u16"));
         assert_eq!(word(part, 4), identification);
-        blank(&mut expected, &mut told, &[2, 4, 10]);
+        blank(&mut expected, &mut actual, &[2, 4, 10]);
     } else {
-        blank(&mut expected, &mut told, &[4]);
+        blank(&mut expected, &mut actual, &[4]);
     }
     match transport.kind {
-        TransportKind::Udp => blank(&mut expected, &mut told, &[start + 4, start + 6]),
+        TransportKind::Udp => blank(&mut expected, &mut actual, &[start + 4, start + 6]),
         TransportKind::Tcp => {
             let sequence = |bytes: &[u8]| u32::from_be_bytes([4, 5, 6, 7].map(|at| bytes[start + at]));
             let behind = u32::try_from(behind).expect("a superpacket's length fits in a u16");
@@ -71,11 +71,11 @@ fn check_headers(
             flags &= if number == 0 { 0xff } else { !CWR };
             flags &= if is_last { 0xff } else { !(FIN | PSH) };
             assert_eq!(part[start + 13], flags);
-            (expected[start + 13], told[start + 13]) = (0, 0);
-            blank(&mut expected, &mut told, &[start + 4, start + 6, start + 16]);
+            (expected[start + 13], actual[start + 13]) = (0, 0);
+            blank(&mut expected, &mut actual, &[start + 4, start + 6, start + 16]);
         }
     }
-    assert_eq!(told, expected, "all other header fields must be unchanged");
+    assert_eq!(actual, expected, "all other header fields must be unchanged");
 }
 
 /// Sets 16-bit fields to zero in both headers, to exclude them from the comparison.

@@ -24,7 +24,7 @@ fn lease(ttl_s: u32) -> Lease {
 }
 
 /// The result of reading a record that any member could sign.
-fn judge(kind: Kind, name: &str, payload: &[u8], ttl_s: u32) -> Result<Content, RecordError> {
+fn validate(kind: Kind, name: &str, payload: &[u8], ttl_s: u32) -> Result<Content, RecordError> {
     let name = name.to_owned();
     let labels = BTreeMap::new();
     let payload = payload.to_vec().into();
@@ -67,8 +67,9 @@ fn the_longest_records_round_trip_and_fit() {
             assert_eq!((record.content(&NETWORK), record.app_value()), (Ok(whole), &value[..]));
             assert_eq!(record.key(), key_of_app_record(owner(), &name.parse().unwrap(), is_leased));
             let longer = content(&name, &[value, vec![1]].concat(), is_leased);
-            let judged = longer.sign_lease(lease(ttl_s), &key()).and_then(|record| record.content(&NETWORK));
-            assert_eq!(judged, Err(RecordError::Malformed));
+            let validated =
+                longer.sign_lease(lease(ttl_s), &key()).and_then(|record| record.content(&NETWORK));
+            assert_eq!(validated, Err(RecordError::Malformed));
         }
     }
     let empty = content("hub/x", b"", false);
@@ -89,16 +90,16 @@ fn leases_end_within_a_day_and_permanent_records_when_they_are_deleted() {
         (Kind::AppRecord, 0, true),
         (Kind::AppRecord, TTL_S_MAX, false),
     ] {
-        assert_eq!(judge(kind, "hub/x", &value, ttl_s).is_ok(), fits, "{kind:?} {ttl_s}");
+        assert_eq!(validate(kind, "hub/x", &value, ttl_s).is_ok(), fits, "{kind:?} {ttl_s}");
     }
     for (kind, ttl_s) in [(Kind::AppLease, APP_LEASE_TTL_S_MAX), (Kind::AppRecord, APP_RECORD_MEMORY_S)] {
         let key = key_of_app_record(owner(), &"hub/x".parse().unwrap(), kind == Kind::AppLease);
-        assert_eq!(judge(kind, "hub/x", b"", ttl_s), Ok(Content::Withdrawn { key }));
+        assert_eq!(validate(kind, "hub/x", b"", ttl_s), Ok(Content::Withdrawn { key }));
         assert!(
-            judge(kind, "hub/x", b"", TTL_S_MAX).is_err(),
+            validate(kind, "hub/x", b"", TTL_S_MAX).is_err(),
             "a tombstone must outlive all copies of its record"
         );
-        assert!(judge(kind, "hub", b"", ttl_s).is_err());
+        assert!(validate(kind, "hub", b"", ttl_s).is_err());
     }
 }
 
@@ -106,11 +107,15 @@ fn leases_end_within_a_day_and_permanent_records_when_they_are_deleted() {
 fn malformed_records_from_other_nodes_are_rejected() {
     let value = encode_value(b"x");
     for name in ["", "hub", "Hub/x", "hub/", "hub/a b", "hub/\0", "../x", "hub/ä", &"x/".repeat(80)] {
-        assert_eq!(judge(Kind::AppRecord, name, &value, 0), Err(RecordError::Malformed), "{name:?}");
+        assert_eq!(validate(Kind::AppRecord, name, &value, 0), Err(RecordError::Malformed), "{name:?}");
     }
     // Text, two values, a length in too many bytes, a length without bytes.
     for payload in [&[0x61, b'x'][..], &[0x41, 1, 0x41, 1], &[0x58, 1, 1], &[0x42, 1], &[0xff]] {
-        assert_eq!(judge(Kind::AppRecord, "hub/x", payload, 0), Err(RecordError::Malformed), "{payload:?}");
+        assert_eq!(
+            validate(Kind::AppRecord, "hub/x", payload, 0),
+            Err(RecordError::Malformed),
+            "{payload:?}"
+        );
     }
     let labels = BTreeMap::from([("tier".to_owned(), "a".to_owned())]);
     let labelled = content("hub/x", b"x", true).sign_lease(Lease { labels, ..lease(60) }, &key()).unwrap();

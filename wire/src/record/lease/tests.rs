@@ -46,7 +46,7 @@ fn body(kind: Kind, name: &str, payload: Vec<u8>) -> Body {
     Body { kind, owner, name, sequence: 1, not_before_s: 1, ttl_s: 60, labels, payload }
 }
 
-fn judge(body: Body) -> Result<Content, RecordError> {
+fn validate(body: Body) -> Result<Content, RecordError> {
     Record::sign(body, &key()).and_then(|record| record.content(&NETWORK))
 }
 
@@ -89,7 +89,7 @@ fn an_empty_payload_withdraws() {
         let labelled = content.sign_lease(lease(TTL_S_MAX), &key()).unwrap();
         assert_eq!(labelled.content(&NETWORK), Err(RecordError::Malformed));
     }
-    let member = judge(Body { ttl_s: TTL_S_MAX, ..body(Kind::Member, "", vec![]) });
+    let member = validate(Body { ttl_s: TTL_S_MAX, ..body(Kind::Member, "", vec![]) });
     assert_eq!(member, Err(RecordError::Malformed), "other kinds must not be withdrawable");
 }
 
@@ -108,8 +108,8 @@ fn ttls_are_bounded_and_only_leases_have_one() {
         is_ipv4_only: false,
     });
     let plain = Body { ttl_s: 0, ..body(Kind::LinkState, "", payload) };
-    assert!(judge(plain.clone()).is_ok());
-    assert_eq!(judge(Body { ttl_s: 60, ..plain }), Err(RecordError::Malformed));
+    assert!(validate(plain.clone()).is_ok());
+    assert_eq!(validate(Body { ttl_s: 60, ..plain }), Err(RecordError::Malformed));
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn a_guest_is_valid_until_it_is_withdrawn() {
         assert_eq!(ends.content(&NETWORK), Err(RecordError::Malformed), "a guest record must not have a TTL");
     }
     for short in [crate::cbor::encode(&(1, 2)), vec![0x82, 0x40, 0xf6]] {
-        assert!(judge(Body { ttl_s: 0, ..body(Kind::Guest, "phone", short) }).is_err());
+        assert!(validate(Body { ttl_s: 0, ..body(Kind::Guest, "phone", short) }).is_err());
     }
     let gone = Content::Withdrawn { key: key_of_guest(host, &name) };
     let record = gone.sign_lease(Lease { labels: BTreeMap::new(), ..lease(TTL_S_MAX) }, &key());
@@ -165,22 +165,22 @@ fn names_of_leases_have_one_spelling() {
         ("wpad", false),
         ("../x", false),
     ] {
-        assert_eq!(judge(body(Kind::Service, name, payload())).is_ok(), fits, "{name:?}");
+        assert_eq!(validate(body(Kind::Service, name, payload())).is_ok(), fits, "{name:?}");
     }
     let payload = crate::cbor::encode(&ClaimPayload::of(&Sharing::Owner));
-    assert!(judge(body(Kind::Claim, "web", payload.clone())).is_ok());
-    assert!(judge(body(Kind::Claim, "web/2", payload)).is_err(), "a name is claimed for all versions");
+    assert!(validate(body(Kind::Claim, "web", payload.clone())).is_ok());
+    assert!(validate(body(Kind::Claim, "web/2", payload)).is_err(), "a name is claimed for all versions");
     let payload = crate::cbor::encode(&AttestationPayload { node: owner() });
     for (name, fits) in [("web", true), ("web/2", false), ("Web", false), ("", false)] {
         let body = Body { ttl_s: 0, ..body(Kind::Attestation, name, payload.clone()) };
-        assert_eq!(judge(body).is_ok(), fits, "{name:?}");
+        assert_eq!(validate(body).is_ok(), fits, "{name:?}");
     }
 }
 
 #[test]
 fn an_inconsistent_lease_is_rejected() {
     let refused = |kind, payload| {
-        assert_eq!(judge(body(kind, "web", payload)), Err(RecordError::Malformed));
+        assert_eq!(validate(body(kind, "web", payload)), Err(RecordError::Malformed));
     };
     refused(
         Kind::Service,

@@ -56,15 +56,15 @@ fn item(flags: u8, bytes: &[u8]) -> Vec<u8> {
 }
 
 fn joined() -> Vec<Seed> {
-    const RIGHT: u8 = HEADER | TRANSPORT;
+    const VALID_CHECKSUMS: u8 = HEADER | TRANSPORT;
     let first = ipv4(6, &[], &tcp(ACK, &[3; 20]));
-    let next = item(NEXT | RIGHT, &[]);
+    let next = item(NEXT | VALID_CHECKSUMS, &[]);
     let unsummed = item(NEXT | HEADER | CHECKSUM_OFFLOADED, &[]);
-    let last = item(NEXT | RIGHT, &[FLAGS_AT, PSH]);
-    let other_port = item(NEXT | RIGHT, &[21, 1]);
-    let begin = item(RIGHT, &first);
-    let datagram = item(RIGHT, &ipv4(17, &[], &udp(&[4; 12])));
-    let six = item(RIGHT, &ipv6(6, &tcp(ACK, &[5; 9])));
+    let last = item(NEXT | VALID_CHECKSUMS, &[FLAGS_AT, PSH]);
+    let other_port = item(NEXT | VALID_CHECKSUMS, &[21, 1]);
+    let begin = item(VALID_CHECKSUMS, &first);
+    let datagram = item(VALID_CHECKSUMS, &ipv4(17, &[], &udp(&[4; 12])));
+    let six = item(VALID_CHECKSUMS, &ipv6(6, &tcp(ACK, &[5; 9])));
     [
         ("tcp4", [&begin[..], &next, &next, &last, &next].concat()),
         ("tcp4-unsummed", [&begin[..], &unsummed, &next, &unsummed].concat()),
@@ -74,7 +74,7 @@ fn joined() -> Vec<Seed> {
         ("many", [&begin[..], &next.repeat(70)].concat()),
         ("refused-alone", begin.clone()),
         ("refused-wrong-checksum", [&begin[..], &item(NEXT | HEADER, &[60, 1])].concat()),
-        ("refused-acknowledgements", [item(RIGHT, &ipv4(6, &[], &tcp(ACK, &[]))), next].concat()),
+        ("refused-acknowledgements", [item(VALID_CHECKSUMS, &ipv4(6, &[], &tcp(ACK, &[]))), next].concat()),
     ]
     .map(|(name, bytes)| ("merge", name, bytes))
     .to_vec()
