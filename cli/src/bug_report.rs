@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_is_sections_and_masked_as_a_whole() {
+    fn the_report_has_sections_and_is_masked_as_a_whole() {
         let redactor = Redactor::new(["seed.example.org".to_owned()], ["10.77.0.0/16".parse().unwrap()]);
         let sections = vec![
             ("status", "remote 203.0.113.5:41641 of 10.77.0.2\nlink 52:54:00:12:34:56\x1b[2J".to_owned()),

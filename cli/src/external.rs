@@ -49,7 +49,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn programs_of_the_right_name_are_commands() {
+    fn executables_with_the_hopmesh_prefix_are_subcommands() {
         let [first, second] = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         for (folder, name, mode) in [
             (&first, "hopmesh-notes", 0o644),

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_key_is_told_with_its_time() {
+    fn lists_applied_keys_and_keys_that_need_a_restart() {
         let mut reply = api::ReloadReply::default();
         assert_eq!(sentences(&reply), ["the configuration has not changed"]);
         reply.applied = vec!["log.level".to_owned(), "service".to_owned()];

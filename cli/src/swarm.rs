@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_swarm_is_measured_in_part_and_jitter_is_not_printed() {
+    fn measures_only_part_of_a_large_swarm_and_ignores_jitter() {
         let mut members = Members { own_id: "990".to_owned(), ..Members::default() };
         for id in 0..1000 {
             let instance = Some(Instance { id: format!("{id:03}"), ..Instance::default() });

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_short() {
+    fn numbers_are_formatted_compactly() {
         let ms = [0.0, 0.084, 0.8, 12.44, 180.4].map(milliseconds);
         assert_eq!(ms, ["0.00 ms", "0.08 ms", "0.8 ms", "12.4 ms", "180 ms"]);
         let shares = [0, 15, 20, 1000].map(per_mille);

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn times_to_live_are_those_of_leases() {
+    fn a_ttl_must_be_within_the_limits_of_a_lease() {
         assert_eq!(ttl("60s"), Ok(Duration::from_secs(60)));
         assert_eq!(ttl("1h"), Ok(Duration::from_secs(3600)));
         for text in ["0s", "4s", "61m", "60", "99999999999999999999d"] {
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_put_for_seconds_or_a_duration() {
+    fn a_record_lifetime_is_seconds_or_a_duration() {
         for (text, parsed) in [("60", 60), ("60s", 60), ("10m", 600), ("0", 0), ("7d", 604_800)] {
             assert_eq!(seconds(text), Ok(parsed), "{text}");
         }
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_are_pairs_whose_value_may_have_anything() {
+    fn labels_are_key_value_pairs_with_any_value() {
         assert_eq!(pair("zone=eu"), Ok(("zone".to_owned(), "eu".to_owned())));
         assert_eq!(pair("k=a=b"), Ok(("k".to_owned(), "a=b".to_owned())));
         assert_eq!(pair("k="), Ok(("k".to_owned(), String::new())));

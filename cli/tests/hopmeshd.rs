@@ -80,7 +80,7 @@ fn the_daemon_changes_the_state_of_a_stopped_node() {
 }
 
 #[test]
-fn an_error_of_the_daemon_is_passed_on_once() {
+fn an_error_of_the_daemon_is_printed_once() {
     let done = Installation::with_daemon("echo object; echo message >&2; exit 1").run(&["leave", "--json"]);
     assert_eq!((done.code, done.out.as_str(), done.err.as_str()), (Some(1), "object\n", "message\n"));
 }

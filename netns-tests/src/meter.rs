@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_works_is_seen_to() {
+    fn measures_cpu_time_and_memory_of_a_process() {
         let own = std::process::id();
         let block = vec![1u8; 32 << 20];
         let before = cpu_seconds_exact(own);

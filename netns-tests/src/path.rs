@@ -84,7 +84,7 @@ mod tests {
     use super::{PathKind, read};
 
     #[test]
-    fn reads_what_nodes_say_of_paths() {
+    fn parses_the_paths_that_nodes_report() {
         let direct = serde_json::json!({"kind": "direct", "remote": "192.0.2.1:5", "rtt_ms": 1.5});
         assert_eq!(read(&direct), PathKind::Direct("192.0.2.1:5".parse().unwrap()));
         let via = serde_json::json!({"kind": "via", "hops": ["b", "c"]});

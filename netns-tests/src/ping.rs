@@ -169,7 +169,7 @@ mod tests {
     use super::Ping;
 
     #[test]
-    fn reads_what_ping_prints() {
+    fn parses_the_output_of_ping() {
         let text = "PING 10.0.0.1 (10.0.0.1) 56(84) bytes of data.\n\
                     64 bytes from 10.0.0.1: icmp_seq=1 ttl=64 time=0.042 ms\n\
                     From 10.0.0.2 icmp_seq=2 Destination Host Unreachable\n\n\
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_what_was_lost_and_for_how_long() {
+    fn finds_lost_pings_and_the_longest_gap() {
         let text = "[10.5] 64 bytes from 10.0.0.1: icmp_seq=1 ttl=64 time=0.042 ms\n\
                     [10.75] 64 bytes from 10.0.0.1: icmp_seq=2 ttl=64 time=0.042 ms\n\
                     [12.75] 64 bytes from 10.0.0.1: icmp_seq=4 ttl=64 time=0.042 ms\n\

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_worst_is_told_and_all_of_its_kind() {
+    fn worst_merges_all_outcomes_of_the_highest_severity() {
         let well = || Outcome::ok("well");
         assert_eq!(Outcome::worst(vec![], well), well());
         let found = vec![

@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_looked_up_at_once_then_late_and_failures_ever_later() {
+    fn names_resolve_at_once_then_periodically_and_failures_back_off() {
         let start = clock::now();
         let at = |s: u64| start + Duration::from_secs(s);
         let mut schedule = Schedule::new(2, start);
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_the_network_makes_all_due_also_what_is_under_way() {
+    fn a_network_change_repeats_all_lookups_including_running_ones() {
         let start = clock::now();
         let mut schedule = Schedule::new(3, start);
         schedule.take_due(start);
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn addresses_and_names_resolve_and_the_others_do_not_hold_them_up() {
+    async fn unresolvable_names_do_not_delay_other_seeds() {
         let seeds = ["192.0.2.1:5", "good.example:6", "bad.example:7", "empty.example:8", "[2001:db8::1]:9"];
         let seeds = seeds.map(|seed| seed.parse().unwrap()).to_vec();
         let mut seeds = Seeds::with_lookup(seeds, |host| {

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_and_the_mesh_may_ask() {
+    fn only_loopback_and_mesh_addresses_may_query() {
         let may = |source: &str| domain("internal").unwrap().may_ask(source.parse().unwrap());
         assert!(may("127.0.0.1") && may("::1") && may("10.77.15.255") && may("fd77::9"));
         assert!(!may("10.77.16.0") && !may("192.168.1.1") && !may("fe80::1") && !may("fd77:0:1::1"));

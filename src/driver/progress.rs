@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn each_step_is_told_once() {
+    fn each_step_is_reported_once() {
         let (a, b) = (address("192.0.2.1:7"), address("192.0.2.2:7"));
         let mut told = vec![];
         let mut report = |step: &Progress| told.push(step.to_string());
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn every_step_has_its_line() {
+    fn every_step_has_a_message() {
         for (step, line) in [
             (Progress::Creating { network: "home".to_owned() }, "creating the network home"),
             (Progress::LookingForPeers { known: 1 }, "connecting to the last known peer …"),

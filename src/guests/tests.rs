@@ -202,7 +202,7 @@ fn packets_go_both_ways_and_each_guest_has_its_own_tunnel() {
 }
 
 #[test]
-fn a_guest_that_moves_is_followed_by_what_it_authenticates_only() {
+fn only_authenticated_packets_change_a_guests_address() {
     let mut phone = Client::new(1, host_public_key());
     let mut host = Host::with(&[&phone]);
     host.connect(&mut phone, &packet(b"here"));
@@ -284,7 +284,7 @@ fn unknown_clients_get_no_answer_and_a_flood_requires_cookies() {
 }
 
 #[test]
-fn a_flood_from_one_place_costs_a_counter_and_nobody_else_a_cookie() {
+fn a_flood_from_one_address_is_counted_and_requires_no_cookies_from_others() {
     let (mut phone, mut stranger) = (Client::new(1, host_public_key()), Client::new(7, host_public_key()));
     let mut host = Host::with(&[&phone]);
     let initiation = stranger.say(&[]);
@@ -318,7 +318,7 @@ fn a_packet_for_a_guest_without_a_session_waits_for_it() {
 }
 
 #[test]
-fn two_hundred_guests_come_at_once() {
+fn two_hundred_guests_connect_at_once() {
     let mut clients: Vec<Client> = (0..200).map(|number| Client::new(number, host_public_key())).collect();
     let mut host = Host::with(&clients.iter().collect::<Vec<_>>());
     for number in 0..200 {
@@ -335,7 +335,7 @@ fn two_hundred_guests_come_at_once() {
 }
 
 #[test]
-fn after_a_restart_the_host_begins_where_its_guests_were() {
+fn after_a_restart_the_host_initiates_to_the_last_known_addresses() {
     let mut phone = Client::new(1, host_public_key());
     let places = {
         let mut host = Host::with(&[&phone]);
@@ -377,7 +377,7 @@ fn a_hosts_lost_initiation_is_retransmitted() {
 }
 
 #[test]
-fn a_second_later_all_is_permitted_again() {
+fn handshake_limits_reset_after_a_second() {
     let mut phone = Client::new(1, host_public_key());
     let mut host = Host::with(&[&phone]);
     // The MAC is for another host's key, so the message uses the budget of its address but does not count as load.

@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn two_failures_in_a_row_make_ill_and_one_success_well() {
+    fn two_consecutive_failures_mean_unhealthy_and_one_success_healthy() {
         assert_eq!(verdicts(&[true, false, true, false, true]), [true; 5]);
         assert_eq!(verdicts(&[true, false, false, false, true]), [true, true, false, false, true]);
         assert_eq!(verdicts(&[false, true, false, false]), [false, true, true, false]);

@@ -75,7 +75,7 @@ async fn http(answer: &'static [u8]) -> Result<(), CheckFailure> {
 }
 
 #[tokio::test]
-async fn a_good_status_is_from_200_to_399() {
+async fn a_status_from_200_to_399_is_healthy() {
     for good in [&b"HTTP/1.1 200 OK\r\n\r\n"[..], b"HTTP/1.0 204 \r\nA: b\r\n\r\n", b"HTTP/1.1 399 x\r\n\r\n"]
     {
         assert!(http(good).await.is_ok(), "{good:?}");
@@ -99,7 +99,7 @@ async fn an_endless_answer_is_not_read_to_its_end() {
 }
 
 #[tokio::test]
-async fn the_request_is_one_that_servers_understand() {
+async fn the_check_sends_a_valid_http_request() {
     let (address, mut requests) = serve(b"HTTP/1.1 200 OK\r\n\r\n").await;
     at(&"http:/up?x=1".parse().unwrap(), &[address]).await.unwrap();
     let request = requests.recv().await.unwrap();
@@ -185,7 +185,7 @@ async fn another_port_and_a_new_publication_are_checked_at_once() {
 }
 
 #[tokio::test]
-async fn of_what_is_passed_on_the_target_is_checked() {
+async fn a_proxied_service_is_checked_at_its_target() {
     let (server, address) = listener().await;
     let (closed, refused) = listener().await;
     drop(closed);
@@ -203,7 +203,7 @@ async fn of_what_is_passed_on_the_target_is_checked() {
 }
 
 #[tokio::test]
-async fn a_target_is_asked_by_its_own_name() {
+async fn the_host_header_names_the_target() {
     let (address, mut requests) = serve(b"HTTP/1.1 200 OK\r\n\r\n").await;
     let target = format!("localhost:{}", address.port());
     let place = CheckTarget::Target(target.parse().unwrap());

@@ -104,7 +104,7 @@ fn is_reset(stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn connections_of_either_family_go_to_the_target_and_end_one_side_at_a_time() {
+fn connections_of_both_families_reach_the_target_and_can_half_close() {
     let ((listener, address), port) = (target(), free_port());
     let mut proxied_services = proxied_services();
     proxied_services.open(&service("printer", Protocol::Tcp, port, address), &[MESH, MESH_V6]).unwrap();
@@ -159,7 +159,7 @@ fn a_withdrawn_service_closes_its_connections_and_releases_its_port() {
 }
 
 #[test]
-fn another_target_and_other_addresses_are_followed() {
+fn changes_of_target_and_addresses_take_effect() {
     let ((first, to_first), (second, to_second), port) = (target(), target(), free_port());
     let mut proxied_services = proxied_services();
     proxied_services.open(&service("printer", Protocol::Tcp, port, to_first), &[MESH]).unwrap();
@@ -177,7 +177,7 @@ fn another_target_and_other_addresses_are_followed() {
 }
 
 #[test]
-fn one_source_has_so_many_connections_and_others_have_theirs() {
+fn the_connection_limit_of_one_source_does_not_affect_others() {
     let ((listener, address), port) = (target(), free_port());
     let mut proxied_services = proxied_services();
     proxied_services.open(&service("printer", Protocol::Tcp, port, address), &[MESH]).unwrap();
@@ -195,7 +195,7 @@ fn one_source_has_so_many_connections_and_others_have_theirs() {
 }
 
 #[test]
-fn each_client_has_its_answers_and_nobody_else_speaks_to_it() {
+fn each_udp_client_gets_only_its_own_replies_from_the_target() {
     let (printer, port) = (udp("127.0.0.1:0"), free_port());
     let mut proxied_services = proxied_services();
     let syslog = service("syslog", Protocol::Udp, port, printer.local_addr().unwrap());
@@ -266,7 +266,7 @@ fn a_source_with_too_many_ports_gives_up_its_oldest() {
 }
 
 #[test]
-fn a_port_that_is_taken_is_refused_with_what_to_do_and_tried_again() {
+fn a_port_in_use_is_reported_with_a_remedy_and_retried() {
     let ((listener, address), taken) = (target(), TcpListener::bind((MESH, 0)).unwrap());
     let port = taken.local_addr().unwrap().port();
     let mut proxied_services = proxied_services();
@@ -293,7 +293,7 @@ fn a_port_that_is_taken_is_refused_with_what_to_do_and_tried_again() {
 }
 
 #[test]
-fn nodes_are_no_targets_by_whatever_name() {
+fn a_mesh_node_is_refused_as_target_by_address_or_name() {
     let mut proxied_services = proxied_services();
     let own = [MESH, MESH_V6, IpAddr::from([127, 0, 0, 1])];
     for target in ["127.0.0.9:80", "127.0.0.2:80", "[::1]:80", "[::ffff:127.0.0.9]:80"] {

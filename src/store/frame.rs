@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_a_later_version_is_called_so() {
+    fn a_file_of_a_later_version_is_reported_as_such() {
         let later = |digit| [&b"HOPMESH"[..], &[digit], b"whatever comes then"].concat();
         assert_eq!(open(FILE, &later(b'2')), Err(Damage::Later));
         assert_eq!(open(FILE, &later(b'9')), Err(Damage::Later));
@@ -161,14 +161,14 @@ mod tests {
     }
 
     #[test]
-    fn bytes_behind_the_end_are_noticed() {
+    fn trailing_bytes_are_detected() {
         let mut frame = framed(b"content");
         frame.push(0);
         assert_eq!(open(FILE, &frame), Err(Damage::Trailing));
     }
 
     #[test]
-    fn another_file_is_not_taken_for_this_one() {
+    fn a_frame_of_another_file_is_rejected() {
         let frame = framed(b"content");
         for other in ["peers", "identitz", "identity-2", "identit"] {
             let other = StateFile::rebuildable(Box::leak(other.to_owned().into_boxed_str()));

@@ -89,7 +89,7 @@ mod tests {
     const CONTACTS: StateFile = StateFile::rebuildable("contacts");
 
     #[test]
-    fn each_kind_of_file_is_told_while_a_daemon_has_the_directory() {
+    fn classifies_each_file_while_a_daemon_holds_the_directory() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("state");
         let directory = StateDirectory::open(&path).unwrap();

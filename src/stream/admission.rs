@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn one_address_and_one_64_have_sixteen_places() {
+    fn one_address_or_ipv6_prefix_gets_sixteen_connections() {
         for (one, same, other) in [
             ("192.0.2.1", "::ffff:192.0.2.1", "192.0.2.2"),
             ("2001:db8::1", "2001:db8::ffff:2:3:4", "2001:db8:0:1::1"),
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_256_places_in_all() {
+    fn accepts_at_most_256_connections() {
         let (mut ledger, mut now) = (Ledger::default(), clock::now());
         let mut permits = vec![];
         for i in 0..=255 {
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn dialled_ones_have_places_of_their_own() {
+    fn dialled_connections_have_a_separate_limit() {
         let ledger = Ledger::default();
         let mut permits: Vec<_> = (0..DIALLED_MAX).map(|_| ledger.dial().unwrap()).collect();
         assert!(ledger.dial().is_none());
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn many_that_come_too_fast_are_refused_and_few_are_remembered() {
+    fn the_total_accept_rate_and_the_tracked_prefixes_are_limited() {
         let (mut ledger, mut now) = (Ledger::default(), clock::now());
         let mut accepted = 0;
         for i in 0..20_000_u32 {

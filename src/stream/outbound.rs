@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_in_use_are_not_given_again_when_they_wrap() {
+    fn stream_numbers_in_use_are_skipped_after_wrapping() {
         let outbound = Arc::new(Outbound::default());
         let (first, second) = (outbound.register(), outbound.register());
         assert_eq!((first.number, second.number), (1, 2));

@@ -155,7 +155,7 @@ async fn a_slow_request_is_disconnected() {
 }
 
 #[tokio::test]
-async fn garbage_is_refused_and_nobody_hears_of_it() {
+async fn garbage_is_refused_without_an_event() {
     let (mut there, address) = server(Timing::default());
     for garbage in [vec![0xff; 3000], vec![b'\n'; 10_000], b"GET /other HTTP/1.1\r\n\r\n".to_vec()] {
         let mut stream = TcpStream::connect(address).await.unwrap();
@@ -169,7 +169,7 @@ async fn garbage_is_refused_and_nobody_hears_of_it() {
 }
 
 #[tokio::test]
-async fn one_address_has_sixteen_streams_and_a_node_dials_sixteen() {
+async fn accepts_sixteen_streams_per_address_and_dials_at_most_sixteen() {
     let (mut there, address) = server(Timing::default());
     let here = Streams::new(None);
     let numbers: Vec<_> = (0..16).map(|_| here.dial(address).unwrap()).collect();
@@ -217,7 +217,7 @@ async fn a_datagram_may_come_in_parts_and_pings_are_answered_between_them() {
 }
 
 #[tokio::test]
-async fn both_ends_ask_whether_the_other_is_there() {
+async fn both_ends_send_keepalive_pings() {
     let (mut there, address) = server(Timing { ping: SHORT, ..Timing::default() });
     let (mut stream, _) = stranger(&mut there, address).await;
     let mut ping = [1; 2];
@@ -261,7 +261,7 @@ async fn a_stream_that_is_not_read_is_closed() {
 }
 
 #[tokio::test]
-async fn closing_is_silent_here_and_told_there() {
+async fn closing_raises_an_event_only_at_the_other_end() {
     let ((mut there, theirs), (mut here, ours)) = pair().await;
     here.close(ours);
     here.close(ours);
@@ -274,7 +274,7 @@ async fn closing_is_silent_here_and_told_there() {
 }
 
 #[tokio::test]
-async fn all_ends_with_the_owner() {
+async fn dropping_the_owner_closes_all_streams_and_the_port() {
     let ((there, _), (mut here, ours)) = pair().await;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, there.port().unwrap()));
     let mut half_way = TcpStream::connect(address).await.unwrap();
@@ -288,7 +288,7 @@ async fn all_ends_with_the_owner() {
 }
 
 #[tokio::test]
-async fn a_dial_that_comes_to_nothing_says_why() {
+async fn a_failed_dial_reports_its_reason() {
     let mut here = Streams::with_timing(None, Timing { dial: SHORT, ..Timing::default() });
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -314,7 +314,7 @@ async fn a_dial_that_comes_to_nothing_says_why() {
 }
 
 #[tokio::test]
-async fn a_dial_can_be_called_off() {
+async fn a_dial_can_be_cancelled() {
     let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let mut here = Streams::new(None);
     let number = here.dial(silent.local_addr().unwrap()).unwrap();
@@ -324,7 +324,7 @@ async fn a_dial_can_be_called_off() {
 }
 
 #[tokio::test]
-async fn a_taken_port_is_left_to_its_owner_and_0_is_none() {
+async fn a_port_in_use_falls_back_to_another_and_port_0_disables_listening() {
     let web_server = TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).await.unwrap();
     let taken = web_server.local_addr().unwrap().port();
     let server = StreamServer::on_port(taken, 0).unwrap();

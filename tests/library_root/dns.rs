@@ -63,7 +63,7 @@ fn programs_of_the_machine_find_names() {
 }
 
 #[test]
-fn a_mesh_address_may_come_after_the_server() {
+fn a_mesh_address_may_be_assigned_after_the_server_starts() {
     alone(|| {
         ip("link set lo up");
         let dns = serve([V4.into(), V6.into()]);

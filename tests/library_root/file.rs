@@ -10,7 +10,7 @@ use crate::machine::{OURS, OURS_ON_LOOPBACK, THEIRS, alone, look_up, plan, put_r
 use crate::server::{OUR_ANSWER, Server, THEIR_ANSWER};
 
 #[test]
-fn the_c_library_goes_on_where_ours_refuses_or_is_gone() {
+fn libc_falls_back_when_our_server_refuses_or_is_down() {
     alone(&[], |_| async {
         let found = format!("nameserver {THEIRS}\noptions timeout:30\n");
         put_resolv_conf(&found);

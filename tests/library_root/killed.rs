@@ -95,13 +95,13 @@ fn die_before(call: &str, n: u32, test: &str, root: &Path) -> ExitStatus {
 }
 
 #[test]
-fn a_bare_file_always_names_the_host_s_servers() {
+fn a_plain_file_always_keeps_the_hosts_servers() {
     if let Some(root) = std::env::var_os(ROOT) {
         return come_and_go(root.as_ref());
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (mut undone, mut with_ours) = (0, 0);
-    let mut deaths = Deaths::new("killed::a_bare_file_always_names_the_host_s_servers", CALLS);
+    let mut deaths = Deaths::new("killed::a_plain_file_always_keeps_the_hosts_servers", CALLS);
     loop {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path();
@@ -127,7 +127,7 @@ fn a_bare_file_always_names_the_host_s_servers() {
 }
 
 #[test]
-fn resolvconf_always_names_the_host_s_server() {
+fn resolvconf_always_keeps_the_hosts_server() {
     if let Some(root) = std::env::var_os(ROOT) {
         return come_and_go(root.as_ref());
     }
@@ -137,7 +137,7 @@ fn resolvconf_always_names_the_host_s_server() {
         let found = resolv_conf();
         let (mut undone, mut with_ours) = (0, 0);
         let calls = CALLS.into_iter().chain(CALLS_BESIDES);
-        let mut deaths = Deaths::new("killed::resolvconf_always_names_the_host_s_server", calls);
+        let mut deaths = Deaths::new("killed::resolvconf_always_keeps_the_hosts_server", calls);
         while let Some(death) = deaths.die("/".as_ref()) {
             assert!(resolv_conf().contains(&format!("nameserver {THEIRS}\n")), "{death}: {}", resolv_conf());
             with_ours += u32::from(resolv_conf().contains(OURS));
@@ -152,7 +152,7 @@ fn resolvconf_always_names_the_host_s_server() {
 }
 
 #[test]
-fn network_manager_always_asks_the_host_s_server() {
+fn network_manager_always_keeps_the_hosts_server() {
     if let Some(root) = std::env::var_os(ROOT) {
         return come_and_go(root.as_ref());
     }
@@ -165,7 +165,7 @@ fn network_manager_always_asks_the_host_s_server() {
         let (mut undone, mut with_ours) = (0, 0);
         // NetworkManager restarts dnsmasq after each kill, so test only system calls that change something.
         let calls = ["fsync", "rename", "unlink", "sendmsg,sendto"];
-        let mut deaths = Deaths::new("killed::network_manager_always_asks_the_host_s_server", calls);
+        let mut deaths = Deaths::new("killed::network_manager_always_keeps_the_hosts_server", calls);
         while let Some(death) = deaths.die("/".as_ref()) {
             with_ours += u32::from(Path::new(OUR_FILE).exists());
             await_answer("www.example.org", THEIR_ANSWER);

@@ -63,7 +63,7 @@ pub(crate) fn await_answer(name: &str, answer: &str) {
 }
 
 #[test]
-fn dnsmasq_asks_us_for_names_of_the_mesh_and_nobody_else() {
+fn dnsmasq_sends_mesh_names_only_to_our_server() {
     alone(&PACKAGES, |netlink| async move {
         let tun = join_mesh(&netlink).await;
         let (ours, theirs) = (Server::ours(OURS), Server::theirs(THEIRS));
@@ -92,7 +92,7 @@ fn dnsmasq_asks_us_for_names_of_the_mesh_and_nobody_else() {
 }
 
 #[test]
-fn dnsmasq_asks_us_for_all_names_while_there_is_an_exit() {
+fn dnsmasq_sends_all_names_to_our_server_while_an_exit_is_used() {
     alone(&PACKAGES, |netlink| async move {
         let tun = join_mesh(&netlink).await;
         let (ours, theirs) = (Server::of_all_names(OURS), Server::theirs(THEIRS));

@@ -72,7 +72,7 @@ async fn ours_goes_first_and_goes() {
 }
 
 #[test]
-fn debian_s_resolvconf_puts_ours_first() {
+fn debian_resolvconf_lists_our_server_first() {
     alone(&["resolvconf"], |_| async {
         start_debian();
         ours_goes_first_and_goes().await;
@@ -80,7 +80,7 @@ fn debian_s_resolvconf_puts_ours_first() {
 }
 
 #[test]
-fn openresolv_puts_ours_first() {
+fn openresolv_lists_our_server_first() {
     alone(&["openresolv"], |_| async {
         start_openresolv();
         ours_goes_first_and_goes().await;

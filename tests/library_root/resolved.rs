@@ -58,7 +58,7 @@ fn assert_as_found(theirs: &Server) {
 }
 
 #[test]
-fn names_of_the_mesh_are_asked_of_us_and_no_others() {
+fn only_mesh_names_are_sent_to_our_server() {
     alone(&["systemd-resolved"], |netlink| async move {
         let (_bus, _resolved, theirs) = start().await;
         let tun = join_mesh(&netlink).await;
@@ -90,7 +90,7 @@ fn names_of_the_mesh_are_asked_of_us_and_no_others() {
 }
 
 #[test]
-fn all_names_are_asked_of_us_while_there_is_an_exit() {
+fn all_names_are_sent_to_our_server_while_an_exit_is_used() {
     alone(&["systemd-resolved"], |netlink| async move {
         let (_bus, _resolved, theirs) = start().await;
         let tun = join_mesh(&netlink).await;
@@ -118,7 +118,7 @@ fn all_names_are_asked_of_us_while_there_is_an_exit() {
 
 /// `resolvectl service` does not browse by itself. It queries PTR, SRV and TXT records as RFC 6763 defines.
 #[test]
-fn services_are_found_by_the_host_s_own_client_of_dns_sd() {
+fn the_hosts_dns_sd_client_finds_services() {
     alone(&["systemd-resolved"], |netlink| async move {
         let (_bus, _resolved, theirs) = start().await;
         let tun = join_mesh(&netlink).await;
@@ -150,7 +150,7 @@ fn services_are_found_by_the_host_s_own_client_of_dns_sd() {
 }
 
 #[test]
-fn the_host_s_wishes_for_other_servers_do_not_bind_ours() {
+fn global_dnssec_and_tls_settings_do_not_apply_to_our_link() {
     alone(&["systemd-resolved"], |netlink| async move {
         let settings = "[Resolve]\nDNSSEC=yes\nDNSOverTLS=yes\n";
         std::fs::write("/etc/systemd/resolved.conf", settings).unwrap();
@@ -167,7 +167,7 @@ fn the_host_s_wishes_for_other_servers_do_not_bind_ours() {
 }
 
 #[test]
-fn a_link_that_ends_takes_everything_along() {
+fn removing_the_link_removes_its_dns_settings() {
     alone(&["systemd-resolved"], |netlink| async move {
         let (_bus, _resolved, theirs) = start().await;
         let tun = join_mesh(&netlink).await;
@@ -228,7 +228,7 @@ async fn wait_to_be_killed() {
 }
 
 #[test]
-fn a_resolver_that_programs_pass_by_is_named() {
+fn a_bypassed_or_stopped_resolver_is_reported() {
     alone(&["systemd-resolved"], |_| async {
         let (_bus, resolved, _theirs) = start().await;
         link_resolv_conf("../run/systemd/resolve/resolv.conf");

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_before_our_own_files_fails_and_an_unkept_one_warns() {
+    fn a_clock_behind_the_state_files_fails_and_an_unsynchronized_one_warns() {
         let judged = |now_s, written_s, kept| judge(&facts(now_s, written_s, kept));
         assert_eq!(judged(DAY, DAY - 5, Some(true)).word(), "ok");
         assert_eq!(judged(DAY - 3600, DAY, Some(true)).word(), "ok", "within the tolerance");
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_of_peers_tell_which_one_is_wrong() {
+    fn peer_clocks_show_which_clock_is_wrong() {
         let said = |outcome: &Outcome| format!("{}: {}", outcome.word(), outcome.reason());
         assert_eq!(said(&beside(&[])), "ok: synchronized by a time service; no peer has reported its time");
         assert_eq!(

@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn a_daemon_that_is_down_fails_and_one_that_may_not_be_asked_does_not() {
+    fn a_stopped_daemon_fails_the_check_but_denied_access_does_not() {
         assert_eq!(judge(&up(&[]), "home", "hopmesh"), Outcome::ok("running, version 0.1.0"));
         let down = judge(&Reached::Down, "lab", "hopmesh --network lab");
         assert!(down.rank() == 3 && down.to_do().unwrap().contains("`hopmesh --network lab up`"), "{down:?}");

@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dht_that_is_off_is_nobodys_fault_and_a_silent_one_is_told() {
+    fn a_disabled_dht_passes_and_an_unreachable_one_warns() {
         let dht =
             |enabled, bootstrapped, nodes| api::Dht { enabled, bootstrapped, nodes, last_published_s: None };
         assert_eq!(judge(Some(&dht(true, true, 120))).word(), "ok");

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_broken_link_is_named() {
+    fn names_the_step_of_resolution_that_fails() {
         let unknown = || Err("Name or service not known".to_owned());
         let no_dns = Trouble { reason: "nsswitch.conf has no DNS".to_owned(), to_do: String::new() };
         assert_eq!(judge(&healthy()).word(), "ok");

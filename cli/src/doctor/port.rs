@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn the_port_is_read_from_what_the_daemon_says() {
+    fn the_port_is_parsed_from_the_daemons_status() {
         let status = |listen: &str| api::StatusReply { listen: vec![listen.to_owned()], ..<_>::default() };
         assert_eq!(listened(&status("[::]:41641")), Some(41641));
         assert_eq!(listened(&status("nowhere")), None);

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn skew_between_command_daemon_and_unit_is_told() {
+    fn reports_version_skew_between_command_daemon_and_unit() {
         let facts = |daemon: &str, is_replaced, unit: &str| Facts {
             ours: "0.2.0",
             daemon: Some(daemon.to_owned()),

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_what_wg_quick_reads() {
+    fn the_configuration_has_the_format_of_wg_quick() {
         let (reply, secret) = (reply(), [3; 32]);
         let configuration = Configuration::new(&reply, Some(&secret));
         assert!(configuration.is_whole());

@@ -29,7 +29,7 @@ const AROUND: [&str; 10] = [
 ];
 
 #[test]
-fn secrets_never_survive() {
+fn secrets_are_always_masked() {
     let mut numbers = SplitMix64::new(1);
     for _ in 0..500 {
         let key: [u8; 32] = bytes(&mut numbers);
@@ -55,7 +55,7 @@ fn secrets_never_survive() {
 }
 
 #[test]
-fn public_addresses_never_survive_and_private_ones_do() {
+fn public_addresses_are_masked_and_private_ones_are_not() {
     let mut numbers = SplitMix64::new(2);
     let redactor = redactor();
     for _ in 0..500 {
@@ -103,7 +103,7 @@ fn public_addresses_never_survive_and_private_ones_do() {
 }
 
 #[test]
-fn one_thing_has_one_mask() {
+fn all_spellings_of_a_value_get_the_same_mask() {
     let text = "203.0.113.5:1 ::ffff:203.0.113.5 198.51.100.1 [2001:db8::1]:5 2001:DB8:0::1 203.0.113.5";
     assert_eq!(
         redactor().mask(text),

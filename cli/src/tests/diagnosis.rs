@@ -164,7 +164,7 @@ fn why_as_json() {
 }
 
 #[test]
-fn netcheck_says_first_what_is_wrong() {
+fn netcheck_prints_problems_first() {
     let golden = "\
 ! The NAT is hard: do something.
 
@@ -185,7 +185,7 @@ keepalive     every 25 s
 }
 
 #[test]
-fn netcheck_says_what_is_not_known() {
+fn netcheck_marks_unknown_values() {
     let daemon = FakeDaemon::new().on(|_: api::NetcheckRequest| Ok(api::NetcheckReply::default()));
     let golden = "\
 No problems found.
@@ -211,7 +211,7 @@ keepalive     not known yet
 }
 
 #[test]
-fn an_anchor_says_so_and_a_dht_says_how_far_it_is() {
+fn netcheck_shows_the_anchor_role_and_the_dht_state() {
     let said = |reply: api::NetcheckReply| {
         FakeDaemon::new().on(move |_: api::NetcheckRequest| Ok(reply.clone())).run(&["netcheck"]).out
     };
@@ -234,7 +234,7 @@ fn an_anchor_says_so_and_a_dht_says_how_far_it_is() {
 }
 
 #[test]
-fn why_says_the_reason_and_what_to_do_before_the_facts() {
+fn why_prints_reason_and_advice_before_the_details() {
     let golden = "\
 b: via c (RTT 12.4 ms, loss 0 %)
 
@@ -255,7 +255,7 @@ plain     30         150 ms    no answer  1 min 10 s ago
 }
 
 #[test]
-fn a_direct_path_needs_no_reason_and_a_silent_node_has_no_figures() {
+fn why_omits_the_reason_for_a_direct_path_and_figures_for_a_silent_node() {
     let said = |reply: api::WhyReply| {
         FakeDaemon::new().on(move |_: api::WhyRequest| Ok(reply.clone())).run(&["why", "b"]).out
     };

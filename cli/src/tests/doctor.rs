@@ -61,7 +61,7 @@ fn said(findings: Vec<Finding>) -> String {
 }
 
 #[test]
-fn a_healthy_machine_is_a_list_that_fits_a_screen() {
+fn the_report_of_a_healthy_machine_fits_a_screen() {
     let golden = "\
 No problems found.
 
@@ -83,7 +83,7 @@ ok  version       daemon and command are both 0.1.0; peers' versions are unknown
 }
 
 #[test]
-fn the_worst_stands_first_with_what_to_do() {
+fn the_worst_finding_comes_first_with_its_remedy() {
     let golden = "\
 1 failed, 1 warning; 1 of 12 could not be checked.
 
@@ -126,7 +126,7 @@ ok       TUN       /dev/net/tun can be opened
 }
 
 #[test]
-fn headlines_count() {
+fn the_headline_counts_failures_and_warnings() {
     let two = || Outcome::Warning(trouble("a", "b"));
     let three = || Outcome::Failed(trouble("a", "b"));
     for (changes, golden) in [
@@ -142,7 +142,7 @@ fn headlines_count() {
 }
 
 #[test]
-fn programs_read_counts_and_checks_in_their_order() {
+fn json_has_the_counts_and_the_checks_in_order() {
     let json = findings_json(&faulty());
     let ok =
         |check: &str, seen: &str| json!({ "check": check, "outcome": "ok", "reason": seen, "to_do": null });
@@ -172,7 +172,7 @@ fn programs_read_counts_and_checks_in_their_order() {
 }
 
 #[test]
-fn the_command_looks_at_a_real_machine_and_fails_with_what_failed() {
+fn doctor_checks_the_real_machine_and_fails_if_a_check_fails() {
     let nobody = tempfile::tempdir().unwrap();
     let state = nobody.path().join("state");
     let done = hopmesh(&["--network", "lab", "--state-dir", state.to_str().unwrap(), "doctor", "--json"]);
@@ -207,7 +207,7 @@ fn the_daemons_problems_are_included() {
 }
 
 #[test]
-fn a_bug_report_is_sections_without_public_addresses() {
+fn a_bug_report_has_sections_and_no_public_addresses() {
     let daemon = complaining();
     let (path, config) = (daemon.directory().join("report.txt"), daemon.directory().join("hopmesh.toml"));
     fs::write(&config, "[addresses]\nseeds = [\"seed.example.org:41820\", \"198.51.100.7:41820\"]\n")
@@ -258,7 +258,7 @@ fn a_bug_report_is_sections_without_public_addresses() {
 }
 
 #[test]
-fn a_bug_report_says_what_is_missing() {
+fn a_bug_report_names_its_missing_parts() {
     let nobody = tempfile::tempdir().unwrap();
     let (state, path) = (nobody.path().join("state"), nobody.path().join("report.txt"));
     let done =

@@ -24,7 +24,7 @@ fn exits() -> api::ListExitsReply {
 }
 
 #[test]
-fn exits_have_a_line_each() {
+fn exit_list_prints_one_line_per_exit() {
     let daemon = FakeDaemon::new().on(|_: api::ListExitsRequest| Ok(exits()));
     let golden = "\
 EXIT         FAMILIES   STATE            HERE
@@ -50,7 +50,7 @@ office       IPv4       reachable        -
 }
 
 #[test]
-fn an_exit_is_used_or_none_is() {
+fn exit_use_selects_an_exit_or_none() {
     let daemon = FakeDaemon::new().on(|api::SelectExitRequest { node, allow_lan }| {
         let (node, id) = node.map_or_else(Default::default, |node| (node, "b0b1".to_owned()));
         Ok(api::SelectExitReply { node, id, allow_lan })
@@ -68,7 +68,7 @@ fn an_exit_is_used_or_none_is() {
 }
 
 #[test]
-fn none_is_used_without_a_daemon_too() {
+fn exit_use_none_works_without_a_daemon() {
     let parent = tempfile::tempdir().unwrap();
     let state = parent.path().join("never-there");
     let words = ["--state-dir", state.to_str().unwrap(), "exit", "use"];
@@ -81,7 +81,7 @@ fn none_is_used_without_a_daemon_too() {
 }
 
 #[test]
-fn arguments_become_these_requests() {
+fn exit_arguments_reach_the_daemon() {
     for (word, withdraw) in [("offer", false), ("withdraw", true)] {
         assert_sends::<_, api::OfferExitReply>(&["exit", word], api::OfferExitRequest { withdraw });
     }

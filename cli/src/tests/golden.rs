@@ -146,7 +146,7 @@ fn invite_assign_revoke_down_leave() {
 }
 
 #[test]
-fn ping_counts_what_came_back() {
+fn ping_counts_replies() {
     let mut sent = 0;
     let daemon = FakeDaemon::new().on(move |request: api::PingRequest| {
         assert_eq!(request.node, "10.7.0.2");
@@ -172,7 +172,7 @@ fn ping_counts_what_came_back() {
 }
 
 #[test]
-fn ping_of_the_silent_and_of_the_unknown_fails() {
+fn ping_fails_for_silent_and_unknown_nodes() {
     let done = silent().run(&["ping", "b", "-c", "1", "--json"]);
     assert_eq!((done.code, done.err.as_str()), (1, ""));
     assert_eq!(done.json(), json!({ "node": "b", "sent": 1, "received": 0, "replies": [] }));

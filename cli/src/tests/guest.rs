@@ -57,7 +57,7 @@ fn daemon() -> (FakeDaemon, mpsc::Receiver<api::AddGuestRequest>) {
 }
 
 #[test]
-fn a_guest_sends_everything_by_its_host_when_that_is_wished() {
+fn a_guest_can_route_all_traffic_through_its_host() {
     let daemon = FakeDaemon::new().on(|guest: api::AddGuestRequest| {
         assert_eq!(guest.full_tunnel, guest.name == "full");
         Ok(added(guest.public_key))
@@ -67,7 +67,7 @@ fn a_guest_sends_everything_by_its_host_when_that_is_wished() {
 }
 
 #[test]
-fn a_key_is_made_here_and_its_secret_half_is_printed_once() {
+fn generates_a_key_pair_and_prints_the_private_key_once() {
     let (daemon, asked) = daemon();
     let done = daemon.run(&["guest", "add", "Phone"]);
     assert_eq!((done.code, done.err.as_str()), (0, ""));
@@ -88,7 +88,7 @@ fn a_key_is_made_here_and_its_secret_half_is_printed_once() {
 }
 
 #[test]
-fn a_key_that_is_given_has_its_secret_half_elsewhere() {
+fn no_private_key_is_printed_for_a_given_public_key() {
     let (daemon, asked) = daemon();
     let key = BASE64.encode(&[5; 32]);
     let done = daemon.run(&["guest", "add", "phone", "--public-key", &key, "--address", "10.7.0.9"]);
@@ -104,7 +104,7 @@ fn a_key_that_is_given_has_its_secret_half_elsewhere() {
 }
 
 #[test]
-fn programs_get_the_configuration_in_one_piece() {
+fn json_has_the_whole_configuration_in_one_field() {
     let (daemon, _asked) = daemon();
     let json = daemon.run(&["guest", "add", "phone", "--json"]).json();
     assert_eq!(json["guest"]["addresses"], json!(["10.7.255.224", "fd12::9"]));
@@ -113,7 +113,7 @@ fn programs_get_the_configuration_in_one_piece() {
 }
 
 #[test]
-fn guests_are_listed_and_stand_behind_their_hosts_among_the_peers() {
+fn guests_are_listed_and_follow_their_hosts_in_peers() {
     let guests = || vec![phone(), others()];
     let daemon = FakeDaemon::new()
         .on(move |_: api::ListGuestsRequest| Ok(api::ListGuestsReply { guests: guests() }))
@@ -144,7 +144,7 @@ fn guests_are_listed_and_stand_behind_their_hosts_among_the_peers() {
 }
 
 #[test]
-fn a_guest_is_removed_or_it_is_said_where_it_is() {
+fn guest_remove_succeeds_or_names_the_guests_host() {
     let daemon = FakeDaemon::new().on(|api::RemoveGuestRequest { name }| match name.as_str() {
         "phone" => Ok(api::RemoveGuestReply { name }),
         _ => Err(Status::not_found("tablet is a guest of nas: remove it there")),

@@ -35,7 +35,7 @@ fn daemon() -> FakeDaemon {
 }
 
 #[test]
-fn whois_shows_what_is_known_of_a_machine() {
+fn whois_shows_the_identity_of_a_machine() {
     let daemon = daemon();
     for (address, golden) in [
         ("10.7.0.1", "node   a (this machine)\nid     a0a1\nroles  admin\n"),
@@ -54,7 +54,7 @@ fn whois_shows_what_is_known_of_a_machine() {
 }
 
 #[test]
-fn programs_can_tell_a_guest_from_its_host() {
+fn json_distinguishes_a_guest_from_its_host() {
     let daemon = daemon();
     let node = json!({
         "node": "b", "id": "b0b1", "roles": ["member", "hop"], "tags": ["web"], "services": ["db", "mail"],

@@ -83,7 +83,7 @@ fn growing_at(directory: tempfile::TempDir) -> FakeDaemon {
 }
 
 #[test]
-fn a_pipe_is_told_each_change_once_one_block_after_another() {
+fn a_pipe_gets_one_block_per_change() {
     let daemon = growing();
     let mut watching = Watching::new(daemon.directory(), Screen::Pipe, false);
     watching.read_until("d     10.7.0.4  revoked", 3);
@@ -99,7 +99,7 @@ fn a_pipe_is_told_each_change_once_one_block_after_another() {
 }
 
 #[test]
-fn a_terminal_is_cleared_before_each() {
+fn a_terminal_is_cleared_before_each_update() {
     let daemon = growing();
     let mut watching = Watching::new(daemon.directory(), Screen::Terminal, false);
     watching.read_until("\x1b[H\x1b[2J! UDP is blocked", 2);
@@ -107,7 +107,7 @@ fn a_terminal_is_cleared_before_each() {
 }
 
 #[test]
-fn programs_get_a_line_each() {
+fn json_has_one_line_per_update() {
     let daemon = growing();
     let mut watching = Watching::new(daemon.directory(), Screen::Terminal, true);
     watching.read_until("\n", 2);
@@ -118,7 +118,7 @@ fn programs_get_a_line_each() {
 }
 
 #[test]
-fn it_outlives_the_daemon() {
+fn watching_survives_a_restart_of_the_daemon() {
     let first = growing();
     let mut watching = Watching::new(first.directory(), Screen::Pipe, false);
     watching.read_until("network    home", 1);

@@ -7,7 +7,7 @@ use super::golden::{admin, pong, silent};
 use super::{FakeDaemon, hopmesh, status};
 
 #[test]
-fn status_says_first_what_is_wrong() {
+fn status_prints_problems_first() {
     let daemon = FakeDaemon::new().on(|_: api::StatusRequest| Ok(status()));
     let done = daemon.run(&["status"]);
     assert_eq!((done.code, done.err.as_str()), (0, ""));
@@ -62,7 +62,7 @@ fn ordinary() -> api::StatusReply {
 }
 
 #[test]
-fn an_ordinary_network_is_seen_whole_on_one_screen() {
+fn the_status_of_an_ordinary_network_fits_one_screen() {
     let golden = "\
 network    home  10.7.0.0/16  fd12:3456:789a::/48  id 0011223344  epoch 3
 node       a  admin  id a0a1a2a3a4
@@ -118,7 +118,7 @@ network    home  10.7.0.0/16  fd12:3456:789a::/48  id 0011223344  epoch 3
 }
 
 #[test]
-fn a_status_fits_a_screen_whatever_the_network() {
+fn the_status_of_any_network_fits_a_screen() {
     let mut reply = status();
     reply.guests = vec![api::Guest::default(); 50];
     reply.peers = vec![reply.peers[0].clone(); 500];
@@ -157,7 +157,7 @@ d     d0d1        revoked    none                      -       -      -     0 B 
 }
 
 #[test]
-fn names_cannot_command_the_terminal() {
+fn names_cannot_inject_terminal_escapes() {
     let daemon = FakeDaemon::new().on(|_: api::StatusRequest| {
         let mut reply = status();
         reply.peers[0].name = "evil\x1b]0;owned\x07\nb".to_owned();
@@ -176,7 +176,7 @@ fn names_cannot_command_the_terminal() {
 }
 
 #[test]
-fn ping_prints_a_line_a_reply_and_a_summary() {
+fn ping_prints_one_line_per_reply_and_a_summary() {
     let mut sent = 0;
     let daemon = FakeDaemon::new().on(move |_: api::PingRequest| {
         sent += 1;

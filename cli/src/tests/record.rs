@@ -48,7 +48,7 @@ fn daemon(records: Vec<api::Record>, is_complete: bool) -> FakeDaemon {
 }
 
 #[test]
-fn list_is_a_table_with_the_beginning_of_each_value() {
+fn list_prints_a_table_with_truncated_values() {
     let done = daemon(records(), true).run(&["record", "list"]);
     let golden = "\
 NAME        OWNER  EXPIRES    VALUE
@@ -61,7 +61,7 @@ notes/poem  a      -          one two one two one two one two one two one two on
 }
 
 #[test]
-fn list_says_what_to_do_when_there_is_nothing_or_only_a_part() {
+fn list_gives_advice_when_it_is_empty_or_incomplete() {
     let out = daemon(records(), true).run(&["record", "list", "other"]).out;
     assert!(out.starts_with("no records yet: `hopmesh --state-dir "), "{out}");
     let done = daemon(records(), false).run(&["record", "list", "notes"]);
@@ -78,7 +78,7 @@ fn json_of(name: &str, owner: &str, value: Value, value_base64: &str, expires_s:
 }
 
 #[test]
-fn programs_get_each_value_as_bytes_and_texts_as_text_too() {
+fn json_has_each_value_as_bytes_and_as_text_if_valid() {
     let daemon = daemon(records()[..3].to_vec(), true);
     let [open, closed, key] = [
         json_of("notes/door", "a", json!("open\n"), "b3Blbgo=", json!(null)),
@@ -130,7 +130,7 @@ fn arguments_of_put_and_delete_reach_the_daemon() {
 }
 
 #[test]
-fn put_and_delete_say_that_they_are_done() {
+fn put_and_delete_print_a_confirmation() {
     let daemon = FakeDaemon::new()
         .on(|_: api::PutRecordRequest| Ok(api::PutRecordReply {}))
         .on(|_: api::DeleteRecordRequest| Ok(api::DeleteRecordReply {}));
@@ -161,7 +161,7 @@ fn changing() -> FakeDaemon {
 }
 
 #[test]
-fn watch_prints_what_there_is_and_then_each_change() {
+fn watch_prints_existing_records_and_then_each_change() {
     let done = changing().run(&["record", "watch"]);
     let golden = "\
 + notes/door of a: open

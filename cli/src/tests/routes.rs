@@ -45,7 +45,7 @@ fn advertised(request: api::AdvertiseRouteRequest) -> api::AdvertiseRouteReply {
 }
 
 #[test]
-fn routes_are_told_and_decided_about() {
+fn route_commands_print_their_results() {
     let id = || "b0b1".to_owned();
     let daemon = FakeDaemon::new()
         .on(|_: api::ListRoutesRequest| Ok(routes()))
@@ -87,7 +87,7 @@ fn routes_are_told_and_decided_about() {
 }
 
 #[test]
-fn routes_have_a_line_for_each_router() {
+fn route_list_prints_one_line_per_router() {
     let daemon = FakeDaemon::new().on(|_: api::ListRoutesRequest| Ok(routes()));
     let golden = "\
 PREFIX          ROUTER  ADVERTISED  APPROVED  MODE                             HERE

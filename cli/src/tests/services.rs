@@ -59,7 +59,7 @@ fn json_of(name: &str, number: u8, version: &str, rtt_ms: Value) -> Value {
 }
 
 #[test]
-fn services_is_a_table_of_names_and_versions() {
+fn services_prints_a_table_of_names_and_versions() {
     let daemon = daemon(services());
     let golden = "\
 NAME  VERSION  HEALTHY  OWNER          NEAREST        ON  RTT
@@ -97,7 +97,7 @@ fn only_our_own_instance_has_a_target() {
 }
 
 #[test]
-fn services_says_when_it_knows_only_a_part() {
+fn services_warns_when_the_list_is_incomplete() {
     let part = |shards| daemon(api::ListServicesReply { shards, ..services() });
     let done = part(4).run(&["services"]);
     let last = "this node stores 1/4 of the services, and recently requested ones; `hopmesh resolve NAME` also queries other nodes\n";
@@ -116,7 +116,7 @@ fn an_owner_that_no_admin_has_confirmed_is_marked() {
 }
 
 #[test]
-fn no_services_is_an_invitation_to_publish_one() {
+fn an_empty_list_suggests_publishing_a_service() {
     let out = daemon(api::ListServicesReply { services: vec![], shards: 1 }).run(&["services"]).out;
     assert!(out.starts_with("no services yet: publish one with `hopmesh --state-dir "), "{out}");
     assert!(out.ends_with(" publish NAME --port P`\n"), "{out}");
@@ -157,7 +157,7 @@ fn arguments_of_resolve_reach_the_daemon() {
 }
 
 #[test]
-fn resolve_says_why_there_is_nothing() {
+fn resolve_explains_an_empty_result() {
     let sentence = "db has no instances: its owner only reserves the name";
     let daemon = FakeDaemon::new()
         .on(move |_: api::ResolveRequest| Err::<(), _>(Status::failed_precondition(sentence)));
@@ -194,7 +194,7 @@ fn change(kind: ChangeKind, service: &str, instance: Option<api::Instance>) -> a
 }
 
 #[test]
-fn watch_prints_what_there_is_and_then_each_change() {
+fn watch_prints_existing_instances_and_then_each_change() {
     let ill = |instance| api::Instance { is_healthy: false, ..instance };
     let web = |kind, instance| change(kind, "web", Some(instance));
     let done = changing(vec![
@@ -229,7 +229,7 @@ fn watch_prints_what_there_is_and_then_each_change() {
 }
 
 #[test]
-fn watch_for_programs_is_a_line_of_json_for_each_change() {
+fn watch_prints_one_json_line_per_change() {
     let added = change(ChangeKind::Added, "web", Some(instance("a", 1, "1", Some(0.0))));
     let released = change(ChangeKind::Released, "db", None);
     let present = change(ChangeKind::Present, "", None);
@@ -262,7 +262,7 @@ fn watch_asks_for_one_name_or_for_all() {
 }
 
 #[test]
-fn publish_says_where_and_unpublish_that_it_is_gone() {
+fn publish_prints_the_address_and_unpublish_confirms() {
     let daemon = FakeDaemon::new()
         .on(|api::PublishRequest { name, version, to, .. }| {
             let addresses = vec!["10.7.0.1:80".to_owned(), "[fd12::1]:80".to_owned()];

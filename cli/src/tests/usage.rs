@@ -82,7 +82,7 @@ fn parse(arguments: &[&str]) -> Cli {
 }
 
 #[test]
-fn the_parser_is_sound_and_knows_these_commands_and_no_others() {
+fn the_parser_is_valid_and_has_exactly_the_expected_commands() {
     Cli::command().debug_assert();
     let known: Vec<_> =
         Cli::command().get_subcommands().map(|command| command.get_name().to_owned()).collect();
@@ -90,7 +90,7 @@ fn the_parser_is_sound_and_knows_these_commands_and_no_others() {
 }
 
 #[test]
-fn global_arguments_stand_before_and_after_every_command() {
+fn global_arguments_work_before_and_after_every_command() {
     let globals = ["--network", "Lab", "--state-dir", "/tmp/x", "--config", "c.toml", "--json"];
     for words in COMMANDS {
         for arguments in [[&globals, words].concat(), [words, &globals].concat()] {
@@ -106,7 +106,7 @@ fn global_arguments_stand_before_and_after_every_command() {
 }
 
 #[test]
-fn every_command_helps_with_an_example() {
+fn the_help_of_every_command_has_an_example() {
     for words in COMMANDS {
         let done = hopmesh(&[words[0], "--help"]);
         assert_eq!((done.code, done.err.as_str()), (0, ""), "{words:?}");
@@ -190,7 +190,7 @@ const MISTAKES: &[&[&str]] = &[
 ];
 
 #[test]
-fn mistakes_in_the_arguments_end_with_2() {
+fn usage_errors_exit_with_code_2() {
     for arguments in MISTAKES {
         let done = hopmesh(arguments);
         assert_eq!((done.code, done.out.as_str()), (2, ""), "{arguments:?}: {done:?}");
@@ -205,7 +205,7 @@ fn mistakes_in_the_arguments_end_with_2() {
 }
 
 #[test]
-fn no_daemon_is_a_clear_failure_of_every_command_that_needs_one() {
+fn commands_that_need_a_daemon_fail_clearly_without_one() {
     let directory = tempfile::tempdir().unwrap();
     let state_dir = directory.path().to_str().unwrap();
     for words in COMMANDS {
@@ -308,7 +308,7 @@ fn other_arguments_reach_the_daemon() {
 }
 
 #[test]
-fn there_are_four_pings_unless_told_otherwise() {
+fn ping_sends_four_requests_by_default() {
     let (sender, asked) = mpsc::channel();
     let daemon = FakeDaemon::new().on(move |request: api::PingRequest| {
         sender.send(request).unwrap();

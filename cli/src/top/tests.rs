@@ -56,7 +56,7 @@ fn names(model: &Model) -> Vec<&str> {
 }
 
 #[test]
-fn a_screen_of_24_lines_of_80() {
+fn renders_an_80_by_24_screen() {
     let (model, _) = shown();
     let lines = picture(&model, 80, 24);
     let golden = "\
@@ -74,7 +74,7 @@ d          revoked                   -      -      0 B      0 B       0        0
 }
 
 #[test]
-fn wide_screens_show_whole_paths_and_narrow_ones_what_matters_most() {
+fn narrow_screens_show_only_the_most_important_columns() {
     let (model, _) = shown();
     assert!(picture(&model, 120, 24)[5].starts_with("b          direct 203.0.113.5:41641  "));
     for (width, heading) in [
@@ -96,7 +96,7 @@ fn wide_screens_show_whole_paths_and_narrow_ones_what_matters_most() {
 }
 
 #[test]
-fn before_the_first_answer_and_while_the_daemon_is_away_it_says_so() {
+fn shows_a_notice_before_the_first_reply_and_while_the_daemon_is_down() {
     let mut model = Model::new();
     assert_eq!(picture(&model, 40, 10)[0], "connecting to the daemon …");
     let (full, now) = shown();
@@ -112,7 +112,7 @@ fn before_the_first_answer_and_while_the_daemon_is_away_it_says_so() {
 }
 
 #[test]
-fn counters_that_fall_and_looks_without_time_between_give_no_rate() {
+fn decreasing_counters_and_simultaneous_samples_give_no_rate() {
     let [before, after] = two_looks();
     let (mut model, now) = (Model::new(), clock::now());
     model.handle_answer(Ok(after.clone()), now);
@@ -123,7 +123,7 @@ fn counters_that_fall_and_looks_without_time_between_give_no_rate() {
 }
 
 #[test]
-fn left_and_right_choose_the_order_and_r_turns_it() {
+fn left_and_right_select_the_sort_column_and_r_reverses_it() {
     let (mut model, _) = shown();
     assert_eq!(names(&model), ["b", "c", "d"]);
     press(&mut model, KeyCode::Char('r'));

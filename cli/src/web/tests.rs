@@ -189,7 +189,7 @@ impl HttpResponse {
 }
 
 #[test]
-fn the_token_opens_the_page_once_and_the_cookie_from_then_on() {
+fn the_token_works_once_and_the_cookie_afterwards() {
     let daemon = daemon();
     let site = Site::new(daemon.directory());
     assert_eq!(site.get("/", "").status, 403);
@@ -213,7 +213,7 @@ fn the_token_opens_the_page_once_and_the_cookie_from_then_on() {
 }
 
 #[test]
-fn every_answer_forbids_what_the_page_does_not_need() {
+fn every_response_has_restrictive_security_headers() {
     let daemon = daemon();
     let site = Site::new(daemon.directory());
     let cookie = site.open();
@@ -276,7 +276,7 @@ fn oversized_and_malformed_requests_are_rejected_without_harm() {
 }
 
 #[test]
-fn so_many_connections_that_say_nothing_are_borne_and_cut_off() {
+fn idle_connections_are_closed_and_do_not_block_requests() {
     let daemon = daemon();
     let site = Site::new(daemon.directory());
     let cookie = site.open();
@@ -288,7 +288,7 @@ fn so_many_connections_that_say_nothing_are_borne_and_cut_off() {
 }
 
 #[test]
-fn the_page_says_when_the_daemon_is_away_and_goes_on_when_it_is_back() {
+fn the_page_reports_a_stopped_daemon_and_recovers_when_it_returns() {
     let daemon = daemon();
     let site = Site::new(daemon.directory());
     let cookie = site.open();

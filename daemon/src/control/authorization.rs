@@ -141,7 +141,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn only_root_the_daemons_user_and_the_group_pass() {
+    fn only_root_the_daemons_user_and_the_group_are_authorized() {
         let (daemon, hopmesh) = (500, Some(990));
         for (uid, groups, expected) in [
             (0, &[0][..], Some(Rights::Owner)),

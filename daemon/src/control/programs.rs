@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_may_do_what_the_files_for_its_names_say() {
+    fn a_user_gets_the_permissions_of_the_files_for_its_names() {
         let hub = "user = \"hub\"\nallow = [\"whois\", \"watch\"]\n";
         let more = "user = \"hub\"\nallow = [\"services\"]\nnamespaces = [\"hub\"]\n";
         let folders = folders([&[], &[("hub.toml", hub), ("more.toml", more), ("hub.toml.orig", "user")]]);

@@ -99,7 +99,7 @@ async fn ask(client: api::Client) -> Result<api::WhoIsReply, Status> {
 }
 
 #[tokio::test]
-async fn a_request_that_is_too_long_is_refused_and_the_next_one_is_not() {
+async fn an_oversized_request_is_refused_and_the_next_one_is_served() {
     let mut house = House::new();
     let huge = api::WhoIsRequest { address: "x".repeat(1 << 20) };
     assert!(house.client().await.identity().who_is(huge).await.is_err());
@@ -109,7 +109,7 @@ async fn a_request_that_is_too_long_is_refused_and_the_next_one_is_not() {
 }
 
 #[tokio::test]
-async fn at_shutdown_the_answer_under_way_still_leaves() {
+async fn a_pending_reply_is_still_sent_at_shutdown() {
     let mut house = House::new();
     let (client, idle) = (house.client().await, house.client().await);
     let path = house.path();
@@ -186,7 +186,7 @@ async fn a_program_may_call_what_its_file_permits_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_stream_whose_reader_goes_leaves_nothing_behind() {
+async fn a_stream_is_freed_when_its_reader_disconnects() {
     let alive = Arc::new(());
     let held = alive.clone();
     let answer = move |_: &Caller, _: Request<Body>| -> GrpcFuture {

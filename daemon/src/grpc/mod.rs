@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_method_that_is_named_here_exists() {
+    fn each_access_level_covers_the_expected_methods() {
         let generated = include_str!("../../../api/src/generated/hopmesh.v1.rs");
         let is_path = |text: &&str| text.starts_with("/hopmesh.v1.");
         let paths: std::collections::BTreeSet<&str> = generated.split('"').filter(is_path).collect();

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_a_short_text_without_control_characters() {
+    fn a_node_argument_is_short_and_has_no_control_characters() {
         assert_eq!(parse_node("b".to_owned()).unwrap(), "b");
         for text in ["", "a\x1b[2J", &"x".repeat(256)] {
             assert!(parse_node(text.to_owned()).is_err(), "{text:?}");

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn families_are_as_prometheus_reads_them() {
+    fn families_use_the_prometheus_text_format() {
         let mut exposition = Exposition::default();
         exposition.single("a_total", MetricType::Counter, "All of a.", 7);
         let mut family = exposition.family("b_seconds", MetricType::Gauge, "How long.");

@@ -144,7 +144,7 @@ fn scraped(text: &str) -> Scrape {
 }
 
 #[test]
-fn everything_is_told_as_it_is() {
+fn each_series_has_the_expected_value() {
     let scrape = scraped(&text(2));
     for (series, value) in [
         ("hopmesh_start_time_seconds", 1_700_000_000.0),
@@ -189,7 +189,7 @@ fn every_reason_of_a_drop_has_a_series_from_the_start() {
 }
 
 #[test]
-fn peers_beyond_the_most_are_those_with_the_least_traffic() {
+fn only_the_busiest_peers_get_their_own_series() {
     let scrape = scraped(&text(PEERS_MAX as u64 + 5));
     let of_peers = |number: usize| {
         let series = format!("hopmesh_peer_received_bytes_total{{peer=\"peer-{number}\"}}");
@@ -206,7 +206,7 @@ fn names_in(query: &str) -> Vec<&str> {
 }
 
 #[test]
-fn the_dashboard_asks_for_what_there_is() {
+fn the_dashboard_queries_only_existing_metrics() {
     let dashboard: serde_json::Value =
         serde_json::from_str(include_str!("../../../docs/reference/grafana/hopmesh.json")).unwrap();
     let scrape = scraped(&text(2));
@@ -252,7 +252,7 @@ async fn ask(address: SocketAddr, request: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_scrape_over_http_is_the_same_text() {
+async fn a_scrape_over_http_returns_the_same_text() {
     let (address, _running) = exporter().await;
     let said = ask(address, &format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\n\r\n")).await;
     assert!(said.starts_with("HTTP/1.1 200"), "{said}");
@@ -283,7 +283,7 @@ async fn misdirected_requests_get_no_metrics() {
 }
 
 #[tokio::test]
-async fn a_port_that_is_taken_is_named() {
+async fn a_port_in_use_is_reported() {
     let (address, _running) = exporter().await;
     let error = Listener::bind(address).await.unwrap_err().to_string();
     assert!(error.contains(&address.to_string()) && error.contains("[metrics]"), "{error}");

@@ -63,7 +63,7 @@ fn ids_and_numbers_are_unique_and_ends_are_limited() {
 }
 
 #[test]
-fn a_new_policy_closes_and_refuses_the_wires_that_it_forbids() {
+fn a_new_policy_closes_and_refuses_the_vwires_that_it_forbids() {
     let (mut wires, mut node, now) = (wires(), node(), clock::now());
     for (id, number) in [("db", 1), ("lan", 2)] {
         wires.open(terms(&node, id, number, None), &mut node, now).unwrap();

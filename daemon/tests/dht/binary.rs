@@ -40,7 +40,7 @@ impl Drop for DhtNode {
 }
 
 #[tokio::test]
-async fn one_node_makes_a_dht_and_a_second_keeps_it_alive() {
+async fn one_node_forms_a_dht_and_a_second_keeps_it_alive() {
     let first = DhtNode::start(&[]);
     let (ours, seen) = ping(&first.address);
     assert_eq!(seen, ours);
@@ -58,7 +58,7 @@ async fn one_node_makes_a_dht_and_a_second_keeps_it_alive() {
 }
 
 #[test]
-fn a_taken_port_is_a_failure_with_a_sentence() {
+fn a_port_in_use_fails_with_a_message() {
     let first = DhtNode::start(&[]);
     let mut command = Command::new(env!("CARGO_BIN_EXE_hopmeshd"));
     command.args(["dht-node", "--listen", &first.address]).stderr(Stdio::piped());

@@ -95,7 +95,7 @@ async fn libtorrent_finds_what_we_store_among_all_nodes() {
 }
 
 #[tokio::test]
-async fn through_one_libtorrent_we_come_to_the_next() {
+async fn a_client_discovers_a_second_libtorrent_node_through_the_first() {
     let first = Libtorrent::start();
     let mut second = Libtorrent::start();
     second.command(&format!("node {}", first.address.replace(':', " ")));
@@ -133,7 +133,7 @@ async fn libtorrent_keeps_what_we_store_and_announce() {
 }
 
 #[tokio::test]
-async fn libtorrent_tells_a_socket_where_it_is() {
+async fn libtorrent_reports_the_observed_address_of_a_socket() {
     let libtorrent = Libtorrent::start();
     let (ours, seen) = ping(&libtorrent.address);
     assert_eq!(seen, ours);

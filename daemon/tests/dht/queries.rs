@@ -33,7 +33,7 @@ async fn one_client_finds_the_value_of_another_and_the_newer_value_wins() {
 }
 
 #[tokio::test]
-async fn values_that_no_node_would_take_are_refused_here() {
+async fn invalid_values_are_refused_locally() {
     let network = network();
     let mut a = client(&network.bootstrap[..1]);
     let seed = *slot(3).seed();
@@ -92,7 +92,7 @@ async fn a_client_reports_that_it_has_joined_and_which_nodes_can_observe_its_add
 }
 
 #[tokio::test]
-async fn an_island_answers_at_once_and_is_entered_when_the_first_node_comes() {
+async fn an_isolated_client_answers_at_once_and_joins_when_a_node_appears() {
     // No process listens on this port. The socket only reserves it for a later node.
     let reserved = UdpSocket::bind("127.0.0.1:0").unwrap();
     let entry = reserved.local_addr().unwrap();
@@ -108,7 +108,7 @@ async fn an_island_answers_at_once_and_is_entered_when_the_first_node_comes() {
 }
 
 #[tokio::test]
-async fn too_many_commands_are_refused_and_all_others_end() {
+async fn excess_commands_are_refused_and_accepted_ones_complete() {
     let network = network();
     let mut a = client(&network.bootstrap[..1]);
     let get = |n: usize| DhtRequest::Get { seed: [n as u8; 32] };

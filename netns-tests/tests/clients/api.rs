@@ -18,7 +18,7 @@ const GENERATE: &str = r#"cd "$0" && exec "$1" -m grpc_tools.protoc -I api/proto
 const LEASE: Duration = Duration::from_secs(10);
 
 #[test]
-fn the_python_client_in_the_documentation_works_as_it_stands() {
+fn the_python_client_in_the_documentation_works_unchanged() {
     let python = python().expect("the packages can be installed").display().to_string();
     let code = PAGE.split_once("```python\n").and_then(|(_, rest)| rest.split_once("```"));
     let (code, _) = code.expect("the page has a client");
@@ -123,7 +123,7 @@ fn a_record_is_on_all_machines_until_it_expires_or_is_deleted() {
 }
 
 #[test]
-fn a_value_that_is_no_text_arrives_unchanged() {
+fn a_binary_value_arrives_unchanged() {
     let lab = Lab::new();
     let (a, _, b, _) = lab.pair();
     let _ = a.launch(&[], &["record", "put", "notes/key"], Some(&[0, 255, b'\n'])).done(DEADLINE).ok();

@@ -14,7 +14,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const PEER: &str = include_str!("../../clients/webmesh-peer.mjs");
 
 #[test]
-fn five_messages_stay_five_on_three_machines_at_a_round_trip_of_600_ms() {
+fn five_messages_arrive_exactly_once_at_a_round_trip_of_600_ms() {
     let internet = Internet::new();
     let machines = ["a", "b", "c"]
         .map(|name| internet.public_on(name, Underlay::V4, Some(&LinkConditions::delay_ms(0))));

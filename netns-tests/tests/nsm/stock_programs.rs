@@ -195,7 +195,7 @@ fn stock_programs_recover_from_the_death_of_each_process_and_nothing_remains() {
 }
 
 #[test]
-fn wrong_identities_and_tokens_have_no_sufficient_privileges() {
+fn wrong_identities_and_tokens_are_denied() {
     behind_nats(|a, b| {
         let (_endpoint, client) = (b.endpoint(&[]), a.client(&[PATIENT]));
         client.await_log("successfully connected", 1);

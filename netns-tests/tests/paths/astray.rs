@@ -28,7 +28,7 @@ fn stays_by_hop(a: &Machine, b: &Up) {
 
 /// As with k3s and Docker Swarm, each end has an address inside the mesh, which it advertises to the other as its own.
 #[test]
-fn a_vxlan_over_the_mesh_carries_no_mesh() {
+fn the_mesh_does_not_use_a_vxlan_that_runs_over_it() {
     let internet = Internet::new();
     let ([a, _between, b], ups) = apart(&internet);
     for (machine, own, other, host) in [(&a, &ups[0], &ups[1], 1), (&b, &ups[1], &ups[0], 2)] {

@@ -79,7 +79,7 @@ fn either_end_survives_kill_9_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn both_machines_reboot() {
+fn the_network_recovers_after_both_machines_reboot() {
     let lab = Lab::new();
     let (a, founder, b, joiner) = lab.pair();
     a.kill();
@@ -138,7 +138,7 @@ fn roams(mover: &Machine, other: &Machine, traffic: netns_tests::Process) {
 }
 
 #[test]
-fn a_cable_is_pulled_and_put_back() {
+fn traffic_resumes_after_a_cable_is_pulled_and_put_back() {
     let lab = Lab::new();
     let (a, founder, b, joiner) = lab.pair();
     b.unplug();

@@ -35,7 +35,7 @@ fn strangers(internet: &Internet, anchor: &Machine) -> ([Router; 2], [Machine; 2
 }
 
 #[test]
-fn a_line_of_four_in_which_only_neighbours_reach_each_other() {
+fn a_line_of_four_connects_through_hops() {
     let internet = Internet::new();
     let line = internet.anchors(["a", "b", "c", "d"]);
     let addresses = line.each_ref().map(|machine| {

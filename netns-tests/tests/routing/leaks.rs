@@ -176,7 +176,7 @@ fn a_full_tunnel_of_another_vpn_takes_neither_members_nor_subnets() {
 }
 
 #[test]
-fn the_node_stays_before_a_vpn_that_reconnects_often() {
+fn the_nodes_rule_keeps_priority_over_a_vpn_that_reconnects_often() {
     let lab = Lab::new();
     let a = lab.machine("a");
     a.up();

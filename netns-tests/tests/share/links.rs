@@ -35,7 +35,7 @@ fn await_reset(mut stream: TcpStream) {
 }
 
 #[test]
-fn stop_ends_live_connections_and_the_owner_sees_who_was_there() {
+fn stop_ends_live_connections_and_the_owner_sees_the_visitors() {
     let internet = Internet::new();
     let (owner, friend, _echo) = machines(&internet);
     let mut agent = Share::start(&owner, &[], &[]);

@@ -35,7 +35,7 @@ open('/root/listening', 'w')
 server.serve_forever()"#;
 
 #[test]
-fn programs_of_the_machine() {
+fn host_programs_run_as_confined_pods() {
     with_machine(|ada| {
         hostile_fields_are_refused(ada);
         a_pod_works_and_is_confined(ada, None);
@@ -54,7 +54,7 @@ fn programs_of_the_machine() {
 }
 
 #[test]
-fn images() {
+fn container_images_run_as_confined_pods() {
     with_machine(|ada| {
         ada.shell(IMAGE);
         a_pod_works_and_is_confined(ada, Some("localhost/box"));

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_network_has_a_table_above_those_of_the_kernel() {
+    fn each_network_has_a_table_number_above_the_reserved_ones() {
         let of = |first: u8| table_number(&NetworkId([first; 16]));
         assert_ne!(of(1), of(2));
         assert!(of(0) > 255 && of(255) > 255);

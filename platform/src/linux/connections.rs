@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_caller_with_too_many_loses_its_oldest_idle_one() {
+    async fn a_caller_over_its_limit_loses_its_oldest_idle_connection() {
         let mut server = server();
         server.accept("abaa");
         assert!(server.closed().await.is_empty());
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn where_there_is_no_room_left_the_caller_with_the_most_makes_some() {
+    async fn a_full_server_closes_a_connection_of_the_caller_with_the_most() {
         let mut server = server();
         server.accept("baaacd");
         assert!(server.closed().await.is_empty());

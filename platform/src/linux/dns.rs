@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_may_come_later() {
+    fn binds_an_address_that_is_not_assigned_yet() {
         // TEST-NET-1: no machine has this address.
         let (udp, tcp) = bind("192.0.2.1:0".parse().unwrap()).unwrap();
         assert_eq!(udp.local_addr().unwrap(), tcp.local_addr().unwrap());
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_is_taken_for_either_is_refused_with_what_to_do() {
+    fn a_port_in_use_for_udp_or_tcp_is_reported_with_a_remedy() {
         let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
         let address = udp.local_addr().unwrap();
         let error = bind(address).unwrap_err();

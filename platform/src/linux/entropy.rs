@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_seeds_are_alike() {
+    fn seeds_are_unique() {
         assert_ne!(seed(), seed());
     }
 

@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_token_comes_back_as_itself() {
+    fn tokens_round_trip() {
         let sockets = [0, 1, 2, 301, u16::MAX].map(SocketId);
         let udp = sockets.into_iter().flat_map(|id| [Family::V4, Family::V6].map(|f| Token::Udp(id, f)));
         for token in [Token::Device, Token::Wake, Token::Vwires].into_iter().chain(udp) {

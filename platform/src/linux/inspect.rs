@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_is_read() {
+    fn reads_information_about_the_own_process() {
         let own = std::process::id();
         assert!(capabilities(own).is_some());
         assert_eq!(executable(own), std::env::current_exe().ok());
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kernel_says_how_the_clock_is() {
+    fn reads_the_clock_state_from_the_kernel() {
         assert!(is_clock_synchronised().is_some());
     }
 }

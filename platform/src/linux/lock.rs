@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_no_longer_in_the_directory_is_told_from_its_successor() {
+    fn an_unlinked_lock_file_is_distinguished_from_its_replacement() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(LOCK_FILE);
         let held = File::create(&path).unwrap();
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn no_directory_is_a_clear_error() {
+    fn a_missing_directory_is_a_clear_error() {
         let directory = tempfile::tempdir().unwrap();
         let error = StateLock::acquire(&directory.path().join("absent")).unwrap_err();
         assert!(matches!(error, LockError::Os { .. }), "{error}");

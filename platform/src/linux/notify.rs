@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_life_is_told_on_a_socket_with_a_path() {
+    fn sends_ready_watchdog_and_stopping_to_a_path_socket() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("notify");
         let manager = UnixDatagram::bind(&path).unwrap();
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn an_abstract_socket_and_no_watchdog_do_as_well() {
+    fn works_with_an_abstract_socket_and_without_a_watchdog() {
         let name = format!("hopmesh-notify-test-{}", std::process::id());
         let manager =
             UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name.as_bytes()).unwrap()).unwrap();
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manager_that_reads_nothing_does_not_hold_us_up() {
+    fn a_manager_that_does_not_read_does_not_block_the_sender() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("notify");
         let _deaf = UnixDatagram::bind(&path).unwrap();
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watchdog_is_for_the_process_that_it_names() {
+    fn the_watchdog_applies_only_to_the_named_process() {
         assert_eq!(watchdog(Some("30000000"), None, 7), Some(WATCHDOG));
         assert_eq!(watchdog(Some("30000000"), Some("7"), 7), Some(WATCHDOG));
         for (microseconds, pid) in

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_is_asked() {
+    fn reads_the_hostname_of_this_machine() {
         let raw = std::fs::read_to_string(HOSTNAME).unwrap();
         assert_eq!(hostname(), label(&raw));
     }

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_may_come_later_and_a_port_is_taken_once() {
+    fn binds_an_unassigned_address_and_rejects_a_port_in_use() {
         // TEST-NET-1: no machine has this address.
         let address = listen("192.0.2.1:0".parse().unwrap(), None).unwrap().local_addr().unwrap();
         assert_ne!(address.port(), 0);

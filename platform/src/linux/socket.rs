@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn leaves_the_mode_of_a_directory_that_is_there() {
+    async fn keeps_the_mode_of_an_existing_directory() {
         let root = tempfile::tempdir().unwrap();
         fs::set_permissions(root.path(), Permissions::from_mode(0o700)).unwrap();
         let _socket = Socket::bind(&root.path().join("control.sock")).unwrap();
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_successors_socket_survives_our_end() {
+    async fn dropping_the_listener_keeps_the_socket_of_a_successor() {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("control.sock");
         let first = Socket::bind(&path).unwrap();

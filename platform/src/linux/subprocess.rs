@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_program_is_fed_and_how_it_fails_is_heard() {
+    async fn a_program_gets_its_input_and_its_failure_is_reported() {
         assert_eq!(feed("sh", &["-c", "read word; test $word = eaten"], "eaten\n").await, Ok(()));
         let failed = feed("sh", &["-c", "cat >&2; exit 3"], "no such thing\n").await;
         assert_eq!(failed.unwrap_err(), "sh failed: no such thing");
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_hangs_is_ended() {
+    fn a_program_that_hangs_is_killed() {
         let hung = run_within("sleep", &["600"], Duration::from_millis(50));
         assert!(hung.unwrap_err().contains("did not exit"));
     }

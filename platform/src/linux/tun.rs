@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_the_kernel_would_refuse_or_fill_in_are_refused_first() {
+    fn invalid_and_template_names_are_rejected_early() {
         for name in
             ["", "a-name-of-16-chr", ".", "..", "a b", "a/b", "a:b", "hm%d", "a\tb", "a\0b", "é\u{a0}"]
         {
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_have_names() {
+    fn kernel_errors_map_to_specific_errors() {
         let of = |errno: Errno| refusal(errno.into(), "hm-x");
         assert!(matches!(of(Errno::PERM), TunError::NotPermitted));
         assert!(matches!(of(Errno::BUSY), TunError::NameInUse { .. }));

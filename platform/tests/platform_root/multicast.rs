@@ -56,7 +56,7 @@ async fn hear_all(multicast: &mut Multicast, ends: &[Interface], wanted: &[(&str
 }
 
 #[test]
-fn a_beacon_is_heard_on_the_other_end_in_both_families_by_every_program() {
+fn every_program_receives_a_beacon_in_both_families() {
     alone_with_netlink(async |netlink| {
         cable();
         let ends = ends(&netlink).await;
@@ -118,7 +118,7 @@ fn interfaces_come_go_and_get_addresses_late() {
 }
 
 #[test]
-fn tunnels_and_loopback_are_no_lan() {
+fn tunnels_and_loopback_are_not_lan_interfaces() {
     alone_with_netlink(async |netlink| {
         ip("tuntap add mode tun name tun7");
         ip("tuntap add mode tap name tap7");

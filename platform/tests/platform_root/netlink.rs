@@ -60,7 +60,7 @@ fn a_route_of_another_interface_is_not_taken_over() {
 }
 
 #[test]
-fn an_address_that_changes_takes_the_old_one_along_and_keeps_the_routes() {
+fn replacing_an_address_removes_the_old_one_and_keeps_the_routes() {
     alone_with_netlink(|netlink| async move {
         add_interface("hm-a");
         let routes = prefixes(["10.90.0.0/16", "fd90::/48"]);
@@ -85,7 +85,7 @@ fn an_address_that_changes_takes_the_old_one_along_and_keeps_the_routes() {
 }
 
 #[test]
-fn routes_are_there_at_every_moment_of_a_change() {
+fn routes_exist_throughout_a_change() {
     alone_with_netlink(|netlink| async move {
         add_interface("hm-a");
         let _ = netlink.configure("hm-a", &prefixes(["10.77.0.1/16"]), &[], 1340, true).await.unwrap();
@@ -113,7 +113,7 @@ fn where_ipv6_is_switched_off_ipv4_works() {
 }
 
 #[test]
-fn routes_are_all_that_a_network_could_clash_with() {
+fn routes_lists_every_prefix_that_could_conflict_with_a_network() {
     alone_with_netlink(|netlink| async move {
         add_interface("eth7");
         ip("address add 192.168.5.7/24 dev eth7");
@@ -165,7 +165,7 @@ fn local_addresses_are_those_that_others_can_dial() {
 }
 
 #[test]
-fn an_address_on_trial_is_not_dialable() {
+fn a_tentative_address_is_not_dialable() {
     alone_with_netlink(|netlink| async move {
         // The other end stays down, so duplicate address detection cannot start.
         ip("link add eth7 type veth peer name eth8");
@@ -217,7 +217,7 @@ async fn is_told(changes: &mut Box<dyn NetworkChanges>) -> bool {
 }
 
 #[test]
-fn changes_of_any_kind_are_told_once() {
+fn each_kind_of_change_is_reported_once() {
     alone_with_netlink(|netlink| async move {
         let mut changes = netlink.changes().unwrap();
         // Start with loopback, because other interfaces cause additional notifications for several seconds.
@@ -239,7 +239,7 @@ fn changes_of_any_kind_are_told_once() {
 }
 
 #[test]
-fn a_burst_of_changes_is_told_once() {
+fn a_burst_of_changes_is_reported_once() {
     alone_with_netlink(|netlink| async move {
         let mut changes = netlink.changes().unwrap();
         for n in 1..50 {
@@ -251,7 +251,7 @@ fn a_burst_of_changes_is_told_once() {
 }
 
 #[test]
-fn a_wait_given_up_loses_no_change() {
+fn a_cancelled_wait_loses_no_change() {
     alone_with_netlink(|netlink| async move {
         let mut changes = netlink.changes().unwrap();
         add_interface("eth7");
@@ -288,7 +288,7 @@ fn is_unreachable(to: &str) -> bool {
 }
 
 #[test]
-fn a_table_keeps_packets_back_when_its_interface_goes_and_until_it_is_removed() {
+fn a_table_blocks_packets_without_its_interface_until_it_is_removed() {
     const TABLE: u32 = 4_800_001;
     alone_with_netlink(|netlink| async move {
         ip("link set lo up");
@@ -436,7 +436,7 @@ fn unmarked_packets_are_diverted_to_a_table_until_the_diversion_ends() {
 }
 
 #[test]
-fn without_the_right_the_answer_is_sudo() {
+fn missing_privileges_suggest_sudo() {
     alone_with_netlink(|_| async move {
         add_interface("hm-a");
         give_up(CapabilitySet::NET_ADMIN);

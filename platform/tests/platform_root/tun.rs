@@ -42,7 +42,7 @@ fn send(tun: &Tun, packet: &[u8]) -> std::io::Result<usize> {
 }
 
 #[test]
-fn another_queue_has_a_part_of_the_flows() {
+fn flows_are_spread_over_the_queues() {
     alone_with_netlink(|netlink| async move {
         let first = Tun::create("hm-test", Queues::Several).unwrap();
         let second = first.another_queue().unwrap();
@@ -137,7 +137,7 @@ fn superpackets_cross_both_ways() {
 }
 
 #[test]
-fn a_name_in_use_is_left_alone_whatever_has_it() {
+fn an_existing_interface_of_any_kind_is_left_alone() {
     alone(|| {
         add_interface("eth7");
         ip("tuntap add mode tun name hm-persist");
@@ -154,7 +154,7 @@ fn a_name_in_use_is_left_alone_whatever_has_it() {
 }
 
 #[test]
-fn an_interface_removed_under_us_is_an_error_and_no_hang() {
+fn a_removed_interface_gives_an_error_instead_of_hanging() {
     alone(|| {
         let tun = Tun::create("hm-gone", Queues::One).unwrap();
         let (udp, wake) = (Udp::bind(0).unwrap(), Wake::new().unwrap());
@@ -169,7 +169,7 @@ fn an_interface_removed_under_us_is_an_error_and_no_hang() {
 }
 
 #[test]
-fn without_the_right_the_answer_is_sudo() {
+fn missing_privileges_suggest_sudo() {
     alone(|| {
         give_up(CapabilitySet::NET_ADMIN);
         let error = Tun::create("hm-denied", Queues::One).unwrap_err();
@@ -179,7 +179,7 @@ fn without_the_right_the_answer_is_sudo() {
 }
 
 #[test]
-fn without_the_device_the_answer_is_modprobe_and_none_is_made() {
+fn a_missing_device_suggests_modprobe_and_is_not_created() {
     alone(|| {
         mount("tmpfs", "/dev/net", "tmpfs", MountFlags::empty(), None).unwrap();
         let error = Tun::create("hm-nodev", Queues::One).unwrap_err();

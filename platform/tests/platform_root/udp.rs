@@ -8,7 +8,7 @@ use crate::interfaces::{add_interface, give_up};
 use crate::namespace::{alone, ip};
 
 #[test]
-fn buffers_are_as_large_as_asked_for_whatever_the_limit() {
+fn buffers_get_the_requested_size_despite_the_system_limit() {
     alone(|| {
         let udp = Udp::bind(0).unwrap();
         for fd in udp.descriptors() {
@@ -21,7 +21,7 @@ fn buffers_are_as_large_as_asked_for_whatever_the_limit() {
 }
 
 #[test]
-fn no_route_is_an_ordinary_result() {
+fn a_missing_route_is_an_ordinary_send_error() {
     alone(|| {
         let udp = Udp::bind(0).unwrap();
         let error = udp.send("198.51.100.1:9".parse().unwrap(), b"x").unwrap_err();
@@ -47,7 +47,7 @@ fn a_datagram_larger_than_the_interface_goes_in_fragments() {
 }
 
 #[test]
-fn a_privileged_port_needs_the_right_to_it() {
+fn a_privileged_port_needs_the_capability() {
     alone(|| {
         Udp::bind(500).unwrap();
         give_up(CapabilitySet::NET_BIND_SERVICE);

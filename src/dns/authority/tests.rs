@@ -87,7 +87,7 @@ fn an_ordinal_names_one_replica_and_never_another() {
 }
 
 #[test]
-fn a_guest_has_its_addresses_and_hides_nothing() {
+fn a_guest_resolves_to_its_addresses_and_shadows_no_other_name() {
     assert_eq!(found("phone", RecordType::A), ["30 10.77.0.9"]);
     assert_eq!(found("phone", RecordType::AAAA), ["30 fd77::9"]);
     assert_eq!(found("phone.server", RecordType::A), ["30 10.77.0.10"], "the other one, by its host");
@@ -109,7 +109,7 @@ fn a_service_has_the_addresses_of_its_healthy_instances_nearest_first() {
 }
 
 #[test]
-fn a_service_without_a_healthy_instance_is_there_without_data() {
+fn a_service_without_a_healthy_instance_gets_nodata() {
     for service in ["idle", "sick", "sick.nas", "nas.sick", "any.idle", "_idle._tcp", "_sick._tcp"] {
         for kind in [RecordType::A, RecordType::AAAA, RecordType::SRV, RecordType::TXT] {
             assert_eq!(negative(&ask(service, kind)), "NODATA", "{service} {kind}");
@@ -118,7 +118,7 @@ fn a_service_without_a_healthy_instance_is_there_without_data() {
 }
 
 #[test]
-fn a_service_says_where_it_listens_with_the_addresses_that_go_with_it() {
+fn srv_answers_have_ports_and_additional_addresses() {
     let srv = ["11 0 0 80 laptop.home.internal.", "11 1 0 8080 server.home.internal."];
     for name in ["web", "_web._tcp"] {
         assert_eq!(found(name, RecordType::SRV), srv);
@@ -133,7 +133,7 @@ fn a_service_says_where_it_listens_with_the_addresses_that_go_with_it() {
 }
 
 #[test]
-fn a_service_says_its_version_and_labels() {
+fn txt_answers_have_version_and_labels() {
     assert_eq!(found("web", RecordType::TXT).len(), 2);
     let RData::TXT(text) = &ask("web", RecordType::TXT).answers[0].data else { panic!("no TXT") };
     let strings: Vec<&[u8]> = text.txt_data.iter().map(|string| &**string).collect();
@@ -164,7 +164,7 @@ fn versions_are_labels_with_hyphens_for_dots() {
 }
 
 #[test]
-fn host_names_below_a_service_are_the_service() {
+fn host_names_below_a_service_resolve_to_the_service() {
     for name in ["www.web", "shop.example.web", "vault.web", "laptop.wiki", "xn--bcher-kva.web"] {
         assert!(!found(name, RecordType::A).is_empty(), "{name}");
     }
@@ -209,7 +209,7 @@ fn browsed_names_resolve() {
 }
 
 #[test]
-fn names_between_are_there_without_data() {
+fn empty_non_terminals_get_nodata() {
     for name in ["_tcp", "_udp", "_dns-sd._udp"] {
         assert_eq!(negative(&ask(name, RecordType::PTR)), "NODATA", "{name}");
     }
@@ -220,7 +220,7 @@ fn names_between_are_there_without_data() {
 }
 
 #[test]
-fn the_domain_says_whose_it_is() {
+fn the_zones_have_soa_and_ns_records() {
     let world = authority(world::home());
     for zone in ["home.internal", "77.10.in-addr.arpa"] {
         let soa = ask_of(&world, zone, RecordType::SOA);
@@ -260,7 +260,7 @@ fn mesh_addresses_have_names() {
 }
 
 #[test]
-fn names_of_others_are_refused() {
+fn names_outside_the_zones_are_refused() {
     let world = authority(world::home());
     for name in
         ["example.com", "internal", "laptop.work.internal", "laptophome.internal", "home.internal.example"]

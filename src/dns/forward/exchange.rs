@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_has_the_id_and_the_question_that_was_asked() {
+    fn an_answer_must_match_the_id_and_question_of_the_query() {
         let asked = b"\x12\x34\x01\0\0\x01\0\0\0\0\0\0\x01a\x03org\0\0\x41\0\x01".to_vec();
         let end = asked.len();
         let mut good = asked.clone();

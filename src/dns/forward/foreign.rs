@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn inner_names_stay_and_others_leave() {
+    fn only_non_local_names_may_be_forwarded() {
         let leaves = |text: &str| may_leave(&Name::from_ascii(text).unwrap(), false);
         for outer in
             ["example.org.", "www.example.org.", "internal.example.", "9.1.168.192.in-addr.arpa.", "a.lan."]

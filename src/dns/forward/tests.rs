@@ -187,7 +187,7 @@ fn a_silent_or_failing_upstream_falls_back_to_the_next() {
 }
 
 #[test]
-fn inner_names_stay_and_ours_are_answered_here() {
+fn local_and_mesh_names_are_answered_without_forwarding() {
     let upstream = upstream();
     let (dns, server, _) = server(&[&upstream], PATIENCE);
     let guest = client(GUEST, server);
@@ -238,7 +238,7 @@ fn clients_need_explicit_permission_and_this_machine_never_has_it() {
 }
 
 #[test]
-fn by_tcp_it_is_asked_by_tcp() {
+fn a_tcp_query_is_forwarded_over_tcp() {
     let upstream = upstream();
     let listener = TcpListener::bind(upstream.local_addr().unwrap()).unwrap();
     // On a listener, the read timeout applies to `accept`.
@@ -279,7 +279,7 @@ fn by_tcp_it_is_asked_by_tcp() {
 }
 
 #[test]
-fn one_source_has_so_many_questions_on_their_way() {
+fn pending_queries_per_source_are_limited() {
     let upstream = upstream();
     let (dns, server, forwarding) = server(&[&upstream], PATIENCE);
     forwarding.permit(&["127.0.0.5/32".parse().unwrap(), "127.0.0.6/32".parse().unwrap()]);

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hosts_servers_are_read_again_after_a_while_and_ours_are_none() {
+    fn upstreams_are_reloaded_periodically_and_exclude_our_addresses() {
         let own = BTreeSet::from(["10.77.0.1".parse().unwrap()]);
         let mut upstreams = Upstreams::default();
         let mut at = |servers: &[&str], now| {

@@ -65,7 +65,7 @@ fn header(flags: u16, counts: [u16; 4]) -> Vec<u8> {
 const LAPTOP: &[u8] = b"\x06laptop\x04home\x08internal\0\0\x01\0\x01";
 
 #[test]
-fn an_answer_repeats_the_question_to_the_letter() {
+fn an_answer_repeats_the_question_exactly() {
     let request = question("LaPtOp.hOmE.iNtErNaL", RecordType::A, None).to_vec().unwrap();
     let (bytes, message) = answer(&request, Transport::Udp).unwrap();
     assert_eq!(bytes[HEADER_LENGTH..request.len()], request[HEADER_LENGTH..]);
@@ -97,7 +97,7 @@ fn other_opcodes_are_not_implemented() {
 }
 
 #[test]
-fn a_message_has_one_question_and_no_records_but_additional_ones() {
+fn invalid_section_counts_get_formerr() {
     for counts in [[0, 0, 0, 0], [2, 0, 0, 0], [1, 1, 0, 0], [1, 0, 1, 0], [1, 0, 0, 1], [u16::MAX; 4]] {
         let request = [header(0, counts), LAPTOP.to_vec(), LAPTOP.to_vec()].concat();
         let (bytes, message) = answer(&request, Transport::Udp).unwrap();
@@ -112,7 +112,7 @@ fn a_message_has_one_question_and_no_records_but_additional_ones() {
 }
 
 #[test]
-fn a_question_that_points_elsewhere_makes_no_sense() {
+fn a_compressed_or_malformed_question_name_gets_formerr() {
     for name in
         [&b"\xc0\x0c"[..], b"\xc0\x04", b"\x01a\xc0\x0c", b"\xff\xff", b"\x40a\0", b"\x3fa\0", b"\x01", b""]
     {
@@ -141,7 +141,7 @@ fn edns_is_answered_with_edns() {
 }
 
 #[test]
-fn an_answer_over_udp_is_cut_at_what_was_offered() {
+fn a_udp_answer_is_truncated_at_the_advertised_size() {
     for (payload_max, limit) in
         [(None, 512), (Some(512), 512), (Some(700), 700), (Some(1232), 1232), (Some(65_535), 1232)]
     {

@@ -50,7 +50,7 @@ fn service(id: u16, name: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_question_waits_for_what_others_say_while_others_are_answered() {
+fn a_pending_lookup_does_not_block_other_queries() {
     let (served, mut asked) = served();
     let (waiting, other) = (served.udp(), served.udp());
     waiting.send(&service(1, b"far")).unwrap();
@@ -65,7 +65,7 @@ fn a_question_waits_for_what_others_say_while_others_are_answered() {
 }
 
 #[test]
-fn over_tcp_a_question_waits_as_well() {
+fn a_tcp_query_also_waits_for_the_lookup() {
     let (served, mut asked) = served();
     let mut stream = served.tcp();
     say(&mut stream, &service(1, b"far"));
@@ -74,7 +74,7 @@ fn over_tcp_a_question_waits_as_well() {
 }
 
 #[test]
-fn nxdomain_is_what_others_have_said_and_not_what_nobody_has() {
+fn a_negative_lookup_gives_nxdomain_and_a_failed_one_servfail() {
     let (served, mut asked) = served();
     let udp = served.udp();
     udp.send(&service(1, b"nowhere")).unwrap();
@@ -127,7 +127,7 @@ fn names_that_depend_on_a_service_look_up_that_service() {
 }
 
 #[test]
-fn questions_that_wait_are_bounded() {
+fn pending_queries_are_limited() {
     let (served, mut asked) = served();
     let udp = served.udp();
     for id in 0..300 {

@@ -34,7 +34,7 @@ fn a_browser_finds_every_instance_from_the_domain_alone() {
 }
 
 #[test]
-fn a_browser_gets_the_rest_in_the_same_answer() {
+fn a_ptr_answer_includes_srv_txt_and_address_records() {
     let served = Served::new();
     let printed = served.dig("+noall +additional _http._tcp.home.internal PTR");
     // Three instances on two nodes.

@@ -58,7 +58,7 @@ const LABELS: [&[u8]; 50] = [
 ];
 
 #[test]
-fn two_hundred_evil_names_find_nothing() {
+fn hostile_names_get_no_records() {
     let served = Served::new();
     let (socket, mut stream) = (served.udp(), served.tcp());
     let mut asked = 0;
@@ -87,7 +87,7 @@ fn two_hundred_evil_names_find_nothing() {
 }
 
 #[test]
-fn long_names_and_long_chains_are_names_like_others() {
+fn names_of_maximum_length_and_depth_are_handled_normally() {
     let served = Served::new();
     let socket = served.udp();
     let longest = [b'x'; 63];
@@ -104,7 +104,7 @@ fn long_names_and_long_chains_are_names_like_others() {
 }
 
 #[test]
-fn names_that_are_none_are_told_so() {
+fn malformed_names_get_formerr() {
     let served = Served::new();
     let socket = served.udp();
     let too_long = [&[64][..], &[b'x'; 64], b"\0"].concat();

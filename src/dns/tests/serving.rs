@@ -19,7 +19,7 @@ fn a_connection_carries_many_questions() {
 }
 
 #[test]
-fn a_connection_that_is_silent_or_makes_no_sense_is_closed() {
+fn an_idle_or_malformed_connection_is_closed() {
     let served = Served::new();
     let mut silent = served.tcp();
     for nonsense in [&b"\0\x03abc"[..], b"\xff\xff", b"\0\0"] {
@@ -55,7 +55,7 @@ fn connections_per_source_are_limited() {
 }
 
 #[test]
-fn a_port_that_is_taken_is_a_problem_and_not_the_end() {
+fn a_port_in_use_is_reported_and_not_fatal() {
     let mut served = Served::new();
     let other = UdpSocket::bind("127.0.0.1:0").unwrap();
     let taken = other.local_addr().unwrap();
@@ -96,7 +96,7 @@ fn addresses_change_without_interrupting_those_that_stay() {
 }
 
 #[test]
-fn the_end_frees_the_port() {
+fn stopping_the_server_frees_the_port() {
     let served = Served::new();
     let address = served.address;
     served.dns.shutdown();

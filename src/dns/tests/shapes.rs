@@ -20,7 +20,7 @@ fn names_are_found_over_udp_and_tcp_with_and_without_edns() {
 }
 
 #[test]
-fn negative_answers_say_how_long_they_may_be_kept() {
+fn negative_answers_have_a_ttl() {
     let served = Served::new();
     for (asked, status) in [
         ("nobody.home.internal A", "NXDOMAIN"),
@@ -58,7 +58,7 @@ fn foreign_names_are_refused() {
 }
 
 #[test]
-fn odd_questions_are_understood() {
+fn unusual_opcodes_and_edns_options_are_handled() {
     let served = Served::new();
     assert!(served.dig("+opcode=NOTIFY laptop.home.internal A").contains("status: NOTIMP"));
     assert!(served.dig("+opcode=UPDATE home.internal SOA").contains("status: NOTIMP"));
@@ -79,7 +79,7 @@ fn the_case_of_the_question_is_kept() {
 }
 
 #[test]
-fn an_answer_that_does_not_fit_is_cut_and_whole_over_tcp() {
+fn a_long_answer_is_truncated_over_udp_and_complete_over_tcp() {
     let served = Served::new();
     let mut zone = world::home();
     world::add_service(&mut zone, "many", (0..25).map(|port| world::instance("server", 1000 + port)));
@@ -97,7 +97,7 @@ fn an_answer_that_does_not_fit_is_cut_and_whole_over_tcp() {
 }
 
 #[test]
-fn a_zone_that_changes_is_answered_from_at_once() {
+fn zone_changes_take_effect_at_once() {
     let served = Served::new();
     assert!(served.found("new.home.internal A").is_empty());
     let mut zone = world::home();

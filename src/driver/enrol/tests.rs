@@ -167,7 +167,7 @@ fn a_joiner_reports_the_contacted_and_the_answering_nodes() {
 }
 
 #[test]
-fn an_invite_without_addresses_says_what_to_do() {
+fn an_invite_without_addresses_fails_with_a_remedy() {
     let issuer = Issuer::new();
     let mut invite = issuer.invite.clone();
     invite.addresses.clear();

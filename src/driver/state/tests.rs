@@ -37,7 +37,7 @@ fn put(path: &Path, bytes: &[u8]) {
 }
 
 #[test]
-fn a_file_cut_at_any_length_is_done_without_or_named() {
+fn a_truncated_file_is_skipped_or_reported() {
     let folder = tempfile::tempdir().unwrap();
     let directory = StateDirectory::open(&folder.path().join("state")).unwrap();
     member(&directory);
@@ -77,7 +77,7 @@ fn a_file_cut_at_any_length_is_done_without_or_named() {
 }
 
 #[test]
-fn a_few_nodes_of_the_dht_are_there_again_after_a_restart() {
+fn some_dht_nodes_are_remembered_across_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let directory = StateDirectory::open(&folder.path().join("state")).unwrap();
     assert_eq!(load_dht(&directory), []);

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_router_cannot_talk_for_ever() {
+    fn a_routers_error_text_is_truncated() {
         let RouterResponse::Refused(words) = RouterResponse::refused("x".repeat(10_000)) else {
             panic!("it refused")
         };
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_behind_another_nat_are_known() {
+    fn detects_addresses_behind_another_nat() {
         for (ip, public) in [
             ("10.0.0.1", false),
             ("172.16.0.1", false),

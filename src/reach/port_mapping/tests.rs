@@ -130,7 +130,7 @@ async fn closed(actor: PortMapping, router: &Router) -> Asked {
 }
 
 #[tokio::test]
-async fn a_mapping_is_asked_for_renewed_and_given_back() {
+async fn a_mapping_is_requested_renewed_and_released() {
     let router = Router::new().await;
     let mut actor = router.actor(4, &[Protocol::NatPmp]);
     let (asked, from) = router.asked([203, 0, 113, 9]).await;
@@ -170,7 +170,7 @@ async fn the_protocols_are_tried_in_order() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_told_in_the_routers_words() {
+async fn a_refusal_includes_the_routers_reason() {
     let router = Router::new().await;
     let mut actor = router.actor(7200, &[Protocol::NatPmp]);
     let (_, from) = router.asked([203, 0, 113, 9]).await;
@@ -187,7 +187,7 @@ async fn a_refusal_is_told_in_the_routers_words() {
 }
 
 #[tokio::test]
-async fn a_router_without_an_address_or_with_a_life_of_nothing_gives_nothing() {
+async fn mapping_fails_without_an_external_address_or_with_a_zero_lifetime() {
     let router = Router::new().await;
     let mut actor = router.actor(7200, &[Protocol::NatPmp]);
     let (_, from) = router.asked([203, 0, 113, 9]).await;
@@ -208,7 +208,7 @@ async fn a_router_without_an_address_or_with_a_life_of_nothing_gives_nothing() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_silence() {
+async fn a_missing_router_is_reported_as_silent() {
     let router = Router::new().await;
     let network = router.network;
     drop(router);
@@ -246,7 +246,7 @@ async fn a_mapping_that_is_not_renewed_is_lost_and_requested_again() {
 }
 
 #[tokio::test]
-async fn another_gateway_is_asked_at_once() {
+async fn a_new_gateway_gets_a_request_at_once() {
     let (router, other) = (Router::new().await, Router::new().await);
     let mut actor = router.actor(7200, &[Protocol::NatPmp]);
     let (_, from) = router.asked([203, 0, 113, 9]).await;
@@ -265,7 +265,7 @@ async fn another_gateway_is_asked_at_once() {
 }
 
 #[tokio::test]
-async fn an_answer_that_comes_while_closing_is_given_back() {
+async fn a_mapping_granted_during_shutdown_is_released() {
     let router = Router::new().await;
     let actor = router.actor(7200, &[Protocol::NatPmp]);
     let (_, from) = router.asked([203, 0, 113, 9]).await;

@@ -32,7 +32,7 @@ fn asked(datagram: &[u8], from: &str) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn a_request_says_no_more_than_the_name_of_this_software() {
+fn a_request_contains_only_the_software_name() {
     assert_eq!(request(*b"transaction!"), padded(&header(0)));
     assert!(looks_like_stun(&request([0; 12])));
     assert_eq!(request([0; 12])[HEADER_LENGTH + 4..], b"hopmesh ".repeat(14));
@@ -55,7 +55,7 @@ fn no_answer_exceeds_half_of_its_request() {
 }
 
 #[test]
-fn an_answer_is_the_address_and_nothing_else() {
+fn a_response_contains_only_the_address() {
     let expected = [
         &[1, 1, 0, 12, 0x21, 0x12, 0xa4, 0x42][..],
         b"transaction!",
@@ -103,7 +103,7 @@ fn unknown_required_attributes_get_error_420() {
 }
 
 #[test]
-fn nor_does_an_error() {
+fn no_error_response_exceeds_half_of_its_request() {
     for number in 1..=132_u16 {
         let attributes: Vec<u8> =
             (0..number).flat_map(|n| [0x70 + n.to_be_bytes()[0], n.to_be_bytes()[1], 0, 0]).collect();
@@ -114,7 +114,7 @@ fn nor_does_an_error() {
 }
 
 #[test]
-fn whatever_else_is_silence() {
+fn invalid_requests_get_no_response() {
     let plain = request(*b"transaction!");
     let change = |at: usize, to: u8| {
         let mut bytes = plain.clone();
@@ -148,7 +148,7 @@ fn whatever_else_is_silence() {
 }
 
 #[test]
-fn a_spent_budget_is_silence() {
+fn no_response_is_sent_when_the_budget_is_spent() {
     let now = Instant::now();
     let mut budget = budget();
     let from = "192.0.2.1:9".parse().unwrap();
@@ -163,7 +163,7 @@ fn a_spent_budget_is_silence() {
 }
 
 #[test]
-fn a_response_that_names_nowhere_is_none() {
+fn a_response_with_an_unspecified_address_or_port_is_rejected() {
     // Port 0, and the unspecified address.
     for attribute in [
         [0, 0x20, 0, 8, 0, 1, 0x21, 0x12, 0xe1, 0x12, 0xa6, 0x43],
@@ -176,7 +176,7 @@ fn a_response_that_names_nowhere_is_none() {
 }
 
 #[test]
-fn no_bytes_can_do_harm() {
+fn arbitrary_bytes_cause_no_panic() {
     // Everything that an attacker controls: types, lengths and values of attributes, including all known types.
     let mut random = [0; 512];
     for round in 0..20_000_usize {

@@ -45,7 +45,7 @@ fn answered(question: &[u8], seen: SocketAddr, now: Instant) -> Vec<u8> {
 }
 
 #[test]
-fn without_servers_nothing_is_ever_asked() {
+fn no_request_is_sent_without_servers() {
     let now = Instant::now();
     let mut client = StunClient::new(&[], now);
     client.handle_network_change(now);
@@ -53,7 +53,7 @@ fn without_servers_nothing_is_ever_asked() {
 }
 
 #[test]
-fn a_server_is_asked_in_both_families_and_again_after_the_interval() {
+fn a_server_is_queried_in_both_families_and_again_after_the_interval() {
     let start = Instant::now();
     let known = addresses(["192.0.2.1:3478", "192.0.2.2:3478", "[2001:db8::1]:3478"]);
     let (mut client, questions) = asked(start, &known);
@@ -73,7 +73,7 @@ fn a_server_is_asked_in_both_families_and_again_after_the_interval() {
 }
 
 #[test]
-fn silence_is_asked_twice_more_and_then_told() {
+fn a_silent_server_is_retried_twice_and_then_reported() {
     let start = Instant::now();
     let (mut client, questions) = asked(start, &addresses(["192.0.2.1:3478"]));
     for n in 1..=2 {
@@ -103,7 +103,7 @@ fn one_family_is_enough() {
 }
 
 #[test]
-fn only_the_answer_to_the_question_counts() {
+fn only_a_response_that_matches_the_request_is_accepted() {
     let start = Instant::now();
     let (mut client, questions) = asked(start, &addresses(["192.0.2.1:3478"]));
     let (to, bytes) = &questions[0];
@@ -124,7 +124,7 @@ fn only_the_answer_to_the_question_counts() {
 }
 
 #[test]
-fn a_name_without_address_is_told_and_tried_again() {
+fn an_unresolved_name_is_reported_and_retried() {
     let start = Instant::now();
     let mut client = client(start);
     let _ = outputs(&mut client, start);
@@ -136,7 +136,7 @@ fn a_name_without_address_is_told_and_tried_again() {
 }
 
 #[test]
-fn a_change_of_the_network_asks_at_once() {
+fn a_network_change_triggers_a_request_at_once() {
     let start = Instant::now();
     let (mut client, questions) = asked(start, &addresses(["192.0.2.1:3478"]));
     let seen = "203.0.113.9:41".parse().unwrap();

@@ -54,7 +54,7 @@ fn directories_are_0700_and_files_0600() {
 }
 
 #[test]
-fn a_file_cut_at_any_byte_is_corrupt_and_stays_as_it_is() {
+fn a_file_truncated_at_any_byte_is_corrupt_and_left_unchanged() {
     let (_parent, path) = temporary();
     let directory = StateDirectory::open(&path).unwrap();
     directory.write(IDENTITY, b"thirty-two bytes of a secret key").unwrap();
@@ -104,7 +104,7 @@ fn files_swapped_or_grown_are_corrupt() {
 }
 
 #[test]
-fn a_corrupt_file_says_what_to_do() {
+fn the_error_for_a_corrupt_file_has_a_remedy() {
     let (_parent, path) = temporary();
     let directory = StateDirectory::open(&path).unwrap();
     for (file, advice) in [(IDENTITY, "restore it from a backup"), (PEERS, "move it away")] {
@@ -145,7 +145,7 @@ fn leftovers_of_an_interrupted_write_are_removed_and_foreign_files_kept() {
 }
 
 #[test]
-fn the_second_to_open_it_is_told_of_the_first() {
+fn a_second_open_fails_and_names_the_first_process() {
     let (_parent, path) = temporary();
     let _first = StateDirectory::open(&path).unwrap();
     let error = StateDirectory::open(&path).unwrap_err();
@@ -154,7 +154,7 @@ fn the_second_to_open_it_is_told_of_the_first() {
 }
 
 #[test]
-fn a_path_below_a_file_or_of_a_file_is_no_directory() {
+fn a_path_that_is_or_lies_below_a_file_is_rejected() {
     let parent = tempfile::tempdir().unwrap();
     let file = parent.path().join("file");
     fs::write(&file, b"").unwrap();
@@ -165,7 +165,7 @@ fn a_path_below_a_file_or_of_a_file_is_no_directory() {
 }
 
 #[test]
-fn others_are_kept_out_of_an_empty_directory_and_of_no_other() {
+fn loose_permissions_are_tightened_only_on_an_empty_directory() {
     let parent = tempfile::tempdir().unwrap();
     let path = parent.path().join("state");
     let open_up = || fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
@@ -206,7 +206,7 @@ fn a_write_that_fails_keeps_the_old_content_and_leaves_nothing() {
 }
 
 #[test]
-fn a_directory_of_a_later_version_is_refused_by_name_and_stays_as_it_is() {
+fn a_directory_of_a_later_version_is_refused_and_left_unchanged() {
     let (_parent, path) = temporary();
     let directory = StateDirectory::open(&path).unwrap();
     directory.write(IDENTITY, b"key").unwrap();
@@ -224,7 +224,7 @@ fn a_directory_of_a_later_version_is_refused_by_name_and_stays_as_it_is() {
 }
 
 #[test]
-fn a_file_grown_beyond_all_bounds_is_not_read_into_memory() {
+fn an_oversized_file_is_not_read_into_memory() {
     let (_parent, path) = temporary();
     let directory = StateDirectory::open(&path).unwrap();
     directory.write(PEERS, b"content").unwrap();
@@ -235,7 +235,7 @@ fn a_file_grown_beyond_all_bounds_is_not_read_into_memory() {
 }
 
 #[test]
-fn wiping_removes_all_of_ours_and_nothing_else() {
+fn wiping_removes_only_our_files() {
     let (parent, path) = temporary();
     let directory = StateDirectory::open(&path).unwrap();
     directory.write(IDENTITY, b"key").unwrap();
@@ -275,7 +275,7 @@ fn the_directory_may_be_a_link_to_one() {
 }
 
 #[test]
-fn root_takes_over_what_a_services_user_has_left_unless_it_is_in_use() {
+fn root_takes_over_the_directory_of_a_service_user_unless_it_is_in_use() {
     const NOBODY: u32 = 65_534;
     let (_parent, path) = temporary();
     let directory = StateDirectory::open(&path).unwrap();

@@ -11,7 +11,7 @@ fn remote() -> SocketAddr {
 }
 
 #[test]
-fn our_request_is_one_and_gets_the_proof_of_the_standard() {
+fn our_request_is_accepted_with_the_standard_accept_key() {
     let request = request(remote(), KEY);
     assert!(request.contains("\r\nHost: [2001:db8::1]:443\r\n"), "{request}");
     let verdict = judge(request.as_bytes());
@@ -30,7 +30,7 @@ fn a_request_rewritten_by_a_proxy_is_accepted() {
 }
 
 #[test]
-fn another_path_or_no_http_at_all_is_not_found() {
+fn another_path_or_a_non_http_request_gets_404() {
     let right = request(remote(), KEY);
     for (from, to) in
         [("/hopmesh ", "/ "), ("/hopmesh ", "/hopmesh/ "), ("/hopmesh ", "/hopmesh?x "), ("HTTP/1.1", "HTTP")]
@@ -45,7 +45,7 @@ fn another_path_or_no_http_at_all_is_not_found() {
 }
 
 #[test]
-fn everything_else_on_the_path_must_be_an_upgrade() {
+fn a_request_for_our_path_must_be_a_valid_upgrade() {
     let right = request(remote(), KEY);
     for (from, to) in [
         ("GET", "POST"),
@@ -67,7 +67,7 @@ fn everything_else_on_the_path_must_be_an_upgrade() {
 }
 
 #[test]
-fn an_answer_that_is_not_a_nodes_is_none() {
+fn a_response_that_is_not_from_a_node_is_rejected() {
     let right = response(&Verdict::Switch(PROOF.to_owned()));
     for (from, to) in [
         ("101", "200"),
@@ -119,7 +119,7 @@ async fn a_head_may_come_in_pieces_and_with_the_first_datagram() {
 }
 
 #[tokio::test]
-async fn refusals_are_said_at_once_and_briefly() {
+async fn refusals_are_immediate_and_short() {
     let wrong_path = request(remote(), KEY).replacen("/hopmesh", "/", 1);
     let wrong_protocol = request(remote(), KEY).replacen("Protocol: hopmesh", "Protocol: x", 1);
     let long = format!("GET /hopmesh HTTP/1.1\r\nX: {}", "x".repeat(HEAD_LENGTH_MAX));
@@ -139,7 +139,7 @@ async fn refusals_are_said_at_once_and_briefly() {
 }
 
 #[tokio::test]
-async fn a_head_that_breaks_off_gets_nothing() {
+async fn an_incomplete_head_gets_no_response() {
     let (result, said) = answered(b"GET /hopmesh HTTP/1.1\r\n", 7).await;
     assert!(matches!(result, Err(UpgradeError::Io(_))));
     assert_eq!(said, "");

@@ -42,7 +42,7 @@ impl House {
 const HERE: (&str, &str) = ("host", "127.0.0.1:8080");
 
 #[test]
-fn the_token_is_long_and_opens_once() {
+fn the_token_is_long_and_works_once() {
     let mut house = House::new();
     assert_eq!(house.token.len(), 64);
     assert_ne!(house.token, House::new().token);
@@ -66,7 +66,7 @@ fn a_request_rejected_for_another_reason_does_not_consume_the_token() {
 }
 
 #[test]
-fn the_cookie_opens_all_that_there_is_and_nothing_opens_without() {
+fn every_resource_requires_the_cookie() {
     let mut house = House::opened();
     for (path, resource) in [
         ("/", Resource::Page),
@@ -94,7 +94,7 @@ fn the_cookie_opens_all_that_there_is_and_nothing_opens_without() {
 }
 
 #[test]
-fn only_our_own_names_are_meant() {
+fn only_loopback_host_headers_are_accepted() {
     let mut house = House::opened();
     for host in ["127.0.0.1:8080", "localhost:8080", "LOCALHOST:8080"] {
         assert_eq!(house.ask_known("/", &[("host", host)]), Ok(Resource::Page));
@@ -116,7 +116,7 @@ fn only_our_own_names_are_meant() {
 }
 
 #[test]
-fn other_pages_get_nothing_though_the_browser_sends_the_cookie() {
+fn cross_origin_requests_are_rejected_despite_the_cookie() {
     let mut house = House::opened();
     let fine =
         [("origin", "http://127.0.0.1:8080"), ("sec-fetch-site", "same-origin"), ("sec-fetch-site", "none")];

@@ -40,7 +40,7 @@ fn asked_by(origin: &str, home: &Path) -> BTreeSet<String> {
 }
 
 #[test]
-fn a_browser_shows_everything_and_asks_nobody_else() {
+fn a_browser_renders_the_page_without_external_requests() {
     let Some(browser) = browser() else { return };
     let daemon = daemon();
     let site = Site::new(daemon.directory());

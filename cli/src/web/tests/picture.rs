@@ -17,7 +17,7 @@ fn reach(state: &Value) -> Vec<Value> {
 }
 
 #[test]
-fn each_pair_says_how_and_why_not_directly() {
+fn each_pair_shows_its_path_and_why_it_is_not_direct() {
     let whys = [why("c0c1")];
     let state = state(&house(), &mesh(), &whys);
     let names: Vec<_> = state["nodes"].as_array().unwrap().iter().map(|node| node["name"].clone()).collect();
@@ -39,7 +39,7 @@ fn each_pair_says_how_and_why_not_directly() {
 }
 
 #[test]
-fn others_reach_each_other_over_hops_that_carry_and_not_over_others() {
+fn paths_between_other_nodes_use_only_nodes_that_relay() {
     let mut mesh = mesh();
     let e = api::MeshNode {
         name: "e".to_owned(),
@@ -67,7 +67,7 @@ fn an_idle_peer_is_not_unreachable() {
 }
 
 #[test]
-fn a_large_network_is_cut_to_what_can_be_looked_at_and_says_so() {
+fn a_large_network_is_truncated_with_a_notice() {
     let mut house = house();
     let other =
         |n: usize| api::Peer { name: format!("p{n:03}"), id: format!("p{n:03}"), ..house.peers[3].clone() };
@@ -87,7 +87,7 @@ fn a_large_network_is_cut_to_what_can_be_looked_at_and_says_so() {
 }
 
 #[test]
-fn a_daemon_that_says_nothing_makes_an_empty_picture() {
+fn empty_replies_give_an_empty_picture() {
     let state = state(&<_>::default(), &<_>::default(), &[]);
     assert_eq!((&state["nodes"], &state["reach"]), (&json!([]), &json!([])));
 }

@@ -40,7 +40,7 @@ fn a_client_watches_a_prefix_or_a_name() {
 }
 
 #[test]
-fn a_record_has_its_owner_and_the_time_that_is_left() {
+fn a_record_has_its_owner_and_remaining_lifetime() {
     let held = snapshot(1, &[("hub/door", "open", None), ("hub/lease", "", Some(60))]);
     let [door, lease] = held.with_prefix("") else { panic!("{held:?}") };
     let expected = api::Record {
@@ -58,7 +58,7 @@ fn a_record_has_its_owner_and_the_time_that_is_left() {
 }
 
 #[test]
-fn one_name_is_found_with_its_records_or_not_at_all() {
+fn get_returns_the_records_of_a_name_or_not_found() {
     let held = snapshot(1, &[("hub/door", "open", None), ("hub/door/lock", "", None)]);
     let found = with_name(&held, &name("hub/door")).unwrap();
     assert_eq!(found.records.len(), 1);
@@ -82,7 +82,7 @@ fn a_long_list_comes_in_several_messages_and_an_empty_one_in_one() {
 }
 
 #[test]
-fn only_differences_are_changes() {
+fn unchanged_records_are_not_reported_as_changes() {
     let before = snapshot(
         1,
         &[("hub/a", "x", None), ("hub/b", "x", None), ("hub/c", "x", Some(60)), ("hub/d", "x", None)],
@@ -133,7 +133,7 @@ fn line(change: Result<api::WatchRecordsReply, Status>) -> String {
 }
 
 #[tokio::test]
-async fn a_client_is_told_what_there_is_and_then_each_change() {
+async fn a_watcher_gets_existing_records_and_then_each_change() {
     let before = snapshot(1, &[("hub/a", "x", None), ("hub/b", "x", None), ("work/a", "x", None)]);
     let after = snapshot(1, &[("hub/b", "y", None), ("hub/c", "x", None)]);
     for (selection, expected) in [
@@ -165,7 +165,7 @@ async fn a_client_is_told_what_there_is_and_then_each_change() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_is_told_to_watch_again() {
+async fn a_slow_watcher_is_asked_to_watch_again() {
     let (_sender, snapshots) = watch::channel(snapshot(1, &[("hub/a", "", None), ("hub/b", "", None)]));
     let watcher = watcher(snapshots, Selection::Prefix(String::new()), Duration::ZERO);
     let (replies, _unread) = mpsc::channel(1);

@@ -128,7 +128,7 @@ fn resolve_returns_the_matching_instances_best_first() {
 }
 
 #[test]
-fn resolve_says_which_kind_of_nothing_there_is() {
+fn resolve_distinguishes_the_reasons_for_an_empty_result() {
     let mut sick = zone();
     let web = sick.services.get_mut(&name("web")).unwrap();
     web.instances.iter_mut().for_each(|instance| instance.is_healthy = false);
@@ -206,7 +206,7 @@ fn changing() -> Watching {
 }
 
 #[tokio::test]
-async fn a_watcher_is_told_what_there_is_and_then_each_change() {
+async fn a_watcher_gets_existing_instances_and_then_each_change() {
     assert_eq!(
         told(changing(), None).await,
         [
@@ -242,7 +242,7 @@ async fn a_slow_watcher_is_notified() {
 }
 
 #[tokio::test]
-async fn a_watcher_that_goes_leaves_nothing_behind() {
+async fn a_watcher_is_freed_when_it_disconnects() {
     let (sender, zones) = broadcast::channel(ZONES_MAX);
     let mut stream = watch::stream(Watching { zone: Arc::new(zone()), zones }, None, ended());
     assert!(stream.next().await.unwrap().is_ok());
@@ -259,7 +259,7 @@ async fn a_malformed_name_is_not_watched() {
 }
 
 #[test]
-fn requests_to_publish_become_publications() {
+fn publish_requests_become_published_services() {
     let plain = api::PublishRequest { name: "Web".to_owned(), port: 80, ..api::PublishRequest::default() };
     let usual = PublishedService {
         name: name("web"),

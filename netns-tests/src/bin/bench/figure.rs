@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ratio_is_of_the_same_rounds_and_the_middle_of_them() {
+    fn a_ratio_is_the_median_over_paired_rounds() {
         let (mut ours, mut theirs) = (Samples::default(), Samples::default());
         for (round, value) in [(0, 2.0), (1, 12.0), (2, 9.0), (4, 100.0)] {
             ours.add(round, &vec![(Figure::Tcp, value)]);

@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ratios_are_of_our_guests_to_boringtuns() {
+    fn ratios_compare_our_guests_with_boringtun() {
         let sample = |rate| ([rate, 1.0, 1.0, 0.5, 0.5], 0.02);
         let samples = [vec![sample(2.0), sample(4.0)], vec![sample(1.0), sample(4.0)]];
         let text = table(["theirs", "ours"], &samples, &Arguments::parse(&[]).unwrap());

@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ratios_are_of_the_hop_to_the_plain_forwarder() {
+    fn ratios_compare_the_hop_with_the_plain_forwarder() {
         let sample = |gbit_s, middle_s_gb| Sample { gbit_s, middle_s_gb, all_s_gb: 4.0, foreign: 0.02 };
         let samples = [vec![sample(2.0, 1.0), sample(4.0, 1.0)], vec![sample(1.0, 1.5), sample(4.0, 0.5)]];
         let arguments = Arguments::parse(&[]).unwrap();

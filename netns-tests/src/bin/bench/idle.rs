@@ -91,14 +91,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ninth_figure_of_an_interface_is_what_it_sent() {
+    fn parses_the_sent_bytes_of_an_interface() {
         let text = "Inter-|   Receive\n    lo: 1 2 3 4 5 6 7 8 9 10\n  eth0:11 12 13 14 15 16 17 18 19 20\n";
         assert_eq!(sent_by(text, "eth0"), Some(19));
         assert_eq!(sent_by(text, "eth1"), None);
     }
 
     #[test]
-    fn the_busiest_node_and_minute_are_told() {
+    fn the_table_shows_the_busiest_node_and_minute() {
         let text = table(&[vec![100.0, 300.0], vec![0.0, 200.0]]);
         assert!(text.contains("| 2 | 2 | 150 | 250 | 200 |"), "{text}");
     }

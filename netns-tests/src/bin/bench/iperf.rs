@@ -81,7 +81,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn reads_what_iperf3_tells() {
+    fn parses_the_output_of_iperf3() {
         let end = json!({"sum_received": {"bits_per_second": 2.5e9, "bytes": 1e9}});
         assert_eq!(Stream::read(&end), Some(Stream { gbit_s: 2.5, bytes: 1e9 }));
         let end = json!({"sum": {"packets": 1000, "lost_packets": 250, "seconds": 2.0}});

@@ -48,7 +48,7 @@ mod tests {
     use crate::figure::Figure;
 
     #[test]
-    fn a_line_says_what_and_how_much() {
+    fn a_json_line_has_the_figure_and_its_value() {
         let told = line(1, "hopmesh", "ping", &vec![(Figure::PingP50, 80.5)]);
         assert_eq!(told["figures"]["ping p50, µs"], 80.5);
         assert_eq!(

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_what_the_kernel_tells() {
+    fn parses_the_counters_of_the_kernel() {
         let stat = "cpu  100 1 20 5000 300 4 7 2 50 50\ncpu0 9 9 9 9 9 9 9 9 9 9\n";
         assert_eq!(machine_ticks(stat), 134.0);
         let worker = "12 (kworker/0:1 x)) S 2 0 0 0 -1 69238880 0 0 0 0 11 22 33 44 20 0 1";
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn own_work_is_not_foreign() {
+    fn own_cpu_time_is_not_counted_as_foreign_load() {
         let meter = Meter::begin(&[]);
         let mut sum = 1u64;
         // This loop ends on any machine, because it waits for its own CPU time.

@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_stands_between_the_marks_is_replaced() {
+    fn only_text_between_the_marks_is_replaced() {
         let page =
             "# Page\n<!-- a: begin -->\nold\n<!-- a: end -->\nrest\n<!-- b: begin -->\n<!-- b: end -->\n";
         let new = replaced(page, "a", "new\n").unwrap();

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_load_of_others_is_the_mean_of_what_was_watched() {
+    fn foreign_load_is_the_mean_of_the_measures_that_report_it() {
         let figures = |foreign| vec![(Figure::Tcp, 9.0), (Figure::Foreign, foreign)];
         let all = [("tcp", figures(1.0)), ("ping", figures(4.0)), ("idle", vec![(Figure::IdleCpu, 7.0)])];
         assert_eq!((mean_foreign(&all), mean_foreign(&all[2..])), (Some(2.5), None));

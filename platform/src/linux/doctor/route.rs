@@ -201,14 +201,14 @@ mod tests {
     }
 
     #[test]
-    fn a_route_that_is_gone_is_missed() {
+    fn a_missing_route_is_reported() {
         let outcome = judge(&parse("").unwrap(), &[], &["fd12::/48".parse().unwrap()], "hm-home");
         assert!(outcome.word() == "failed" && outcome.reason().contains("fd12::/48"), "{outcome:?}");
         assert!(parse::<Route>("no JSON").is_err());
     }
 
     #[test]
-    fn a_rule_that_is_gone_is_missed() {
+    fn a_missing_rule_is_reported() {
         let routes = r#"[{"dst":"10.77.0.0/16","dev":"hm-home","table":"1212","scope":"link","flags":[]},
             {"type":"unreachable","dst":"10.77.0.0/16","table":"1212","metric":4294967295,"flags":[]}]"#;
         let judged = |rules: &str| {

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_obstacle_has_its_cure() {
+    fn each_obstacle_has_a_remedy() {
         assert_eq!(judge(None).word(), "ok");
         for (errno, word, cure) in [
             (Errno::NOENT, "failed", "modprobe"),

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subnet_that_knows_no_way_back_answers_only() {
+    fn a_masqueraded_subnet_can_only_send_replies() {
         let rules = ruleset(&plan(&[("192.168.9.0/24", None, true)]), &[Switch::V4]);
         let expected = r#"table inet hopmesh-home
 delete table inet hopmesh-home
@@ -266,7 +266,7 @@ table inet hopmesh-home {
     }
 
     #[test]
-    fn a_machine_that_serves_nothing_judges_only_what_is_for_its_mesh_addresses() {
+    fn a_machine_without_subnets_filters_only_packets_for_its_mesh_addresses() {
         let rules = ruleset(&plan(&[]), &[]);
         assert_eq!((rules.matches("chain").count(), rules.matches("drop").count()), (1, 2), "{rules}");
         let marked = ruleset(&ForwardingPlan { marked_port: Some(41820), ..plan(&[]) }, &[Switch::Marks]);
@@ -279,7 +279,7 @@ table inet hopmesh-home {
     }
 
     #[test]
-    fn questions_for_names_go_to_our_port_and_those_of_others_do_not() {
+    fn only_dns_queries_of_allowed_clients_are_redirected_to_our_port() {
         let door = |asked: &str| PortRedirect { asked: asked.parse().unwrap(), port: 4053 };
         let port_redirects = ["10.77.0.1:53", "127.77.1.2:53"].map(door).to_vec();
         let rules = ruleset(
@@ -300,7 +300,7 @@ table inet hopmesh-home {
     }
 
     #[test]
-    fn an_exit_masquerades_all_but_subnets_that_know_the_way_back() {
+    fn an_exit_masquerades_everything_except_subnets_with_a_return_route() {
         let offers = [("0.0.0.0/0", None, true), ("192.168.9.0/24", None, false), ("::/0", None, true)];
         let rules = ruleset(&plan(&offers), &[]);
         let place = |line: &str| rules.find(line).unwrap_or_else(|| panic!("no {line:?} in\n{rules}"));

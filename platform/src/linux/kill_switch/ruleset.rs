@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_passes_but_the_mesh_and_what_keeps_addresses() {
+    fn only_mesh_traffic_and_address_configuration_pass() {
         let expected = r#"table inet hopmesh-home-exit
 delete table inet hopmesh-home-exit
 table inet hopmesh-home-exit {
@@ -118,7 +118,7 @@ table inet hopmesh-home-exit {
     }
 
     #[test]
-    fn before_there_is_an_interface_nothing_passes_into_it() {
+    fn no_rule_accepts_the_interface_before_it_exists() {
         let rules = ruleset(&KillSwitch { interface: None, ..plan(None) });
         assert_eq!(rules.matches("oifname { \"lo\" } accept").count(), 2, "{rules}");
         assert!(!rules.contains("iifname") && !rules.contains("hm-home\""), "{rules}");
@@ -126,7 +126,7 @@ table inet hopmesh-home-exit {
     }
 
     #[test]
-    fn local_networks_pass_when_they_may_but_not_their_name_servers() {
+    fn allowed_local_networks_pass_except_their_name_servers() {
         let rules = ruleset(&plan(Some(&["192.168.1.0/24", "fd09::/64"])));
         let names = rules.find("th dport { 53, 853 } drop").unwrap();
         let v4 = rules.find("ip daddr { 192.168.1.0/24, 224.0.0.0/24, 255.255.255.255 } accept").unwrap();

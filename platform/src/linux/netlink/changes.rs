@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn routes_of_others_do_not_matter() {
+    fn route_changes_of_other_programs_are_ignored() {
         let notice = |prefix: (Ipv4Addr, u8), router: Option<Ipv4Addr>| {
             let builder = RouteMessageBuilder::<IpAddr>::new().destination_prefix(prefix.0.into(), prefix.1);
             let builder = builder.unwrap().output_interface(2);

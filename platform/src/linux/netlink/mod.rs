@@ -273,7 +273,7 @@ mod tests {
     use crate::underlay::Underlay;
 
     #[test]
-    fn only_prefixes_a_network_could_take_count() {
+    fn only_prefixes_that_a_network_could_use_are_considered() {
         for (prefix, counts) in [
             ("0.0.0.0/0", false),
             ("::/0", false),
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_interface_that_is_not_there_is_named() {
+    async fn a_missing_interface_is_named_in_the_error() {
         let netlink = Netlink::open().unwrap();
         let error = netlink.index("no-such-device").await.unwrap_err();
         assert_eq!(error.to_string(), "there is no interface named no-such-device");

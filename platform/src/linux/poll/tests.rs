@@ -36,7 +36,7 @@ fn another_thread_ends_the_wait() {
 }
 
 #[test]
-fn each_socket_is_told_apart() {
+fn each_ready_socket_is_reported_separately() {
     let (udp, wake) = (Udp::bind(0).unwrap(), Wake::new().unwrap());
     let mut poll = Poll::new(None, &udp, &wake).unwrap();
     let mut buffers = ReceiveBuffers::new();
@@ -70,14 +70,14 @@ fn an_unread_socket_is_reported_again() {
 }
 
 #[test]
-fn a_wait_ends_when_its_time_is_over() {
+fn a_wait_ends_at_its_timeout() {
     let (udp, wake) = (Udp::bind(0).unwrap(), Wake::new().unwrap());
     let mut poll = Poll::new(None, &udp, &wake).unwrap();
     assert_eq!(poll.wait(Some(Duration::from_millis(5))).unwrap(), Ready::default());
 }
 
 #[test]
-fn of_256_spares_exactly_the_ready_ones_are_named() {
+fn reports_exactly_the_ready_sockets_among_256_spares() {
     let (udp, wake) = (Udp::bind(0).unwrap(), Wake::new().unwrap());
     let mut poll = Poll::new(None, &udp, &wake).unwrap();
     let mut buffers = ReceiveBuffers::new();

@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lines_of_a_node_that_was_root_go_without_a_journal() {
+    async fn restore_removes_lines_written_as_root_without_a_journal() {
         let root = tempfile::tempdir().unwrap();
         let resolv_conf = root.path().join("etc/resolv.conf");
         std::fs::create_dir(root.path().join("etc")).unwrap();
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_is_done_for_what_is_no_request() {
+    async fn invalid_requests_are_rejected_and_change_nothing() {
         let root = tempfile::tempdir().unwrap();
         let mut requests = vec![vec![], b"{".to_vec(), b"null".to_vec()];
         for interface in ["", ".", "..", "../etc", "hm home", "hm\nhome", "hm-0123456789abc"] {
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn there_are_no_more_journals_than_networks() {
+    async fn the_number_of_networks_is_limited() {
         let root = tempfile::tempdir().unwrap();
         (0..HELPER_INTERFACES_MAX)
             .for_each(|n| std::fs::create_dir_all(root.path().join(format!("state/hm{n}"))).unwrap());

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_journal_is_named_once() {
+    fn a_damaged_journal_is_reported_once() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("state");
         let state = PlainJournal::open(&path).unwrap();

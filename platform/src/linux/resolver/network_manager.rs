@@ -105,7 +105,7 @@ mod tests {
     use crate::host::Zone;
 
     #[test]
-    fn dnsmasq_is_told_the_zones_and_no_default() {
+    fn dnsmasq_gets_the_zones_and_no_default_server() {
         let plan = ResolverPlan {
             interface: "hm0".into(),
             index: 7,

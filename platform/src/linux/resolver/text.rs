@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn our_server_is_first_and_the_rest_is_as_it_was() {
+    fn our_server_comes_first_and_the_rest_is_unchanged() {
         let text = "search lan\nnameserver 192.0.2.1\noptions edns0 trust-ad\n";
         let edited = put(text, "hm0");
         assert!(edited.ends_with(text), "{edited}");
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn ours_is_never_the_only_one() {
+    fn our_server_is_never_the_only_one() {
         for text in ["", "search lan\n", "# nameserver 192.0.2.1\n", "nameserver\n"] {
             assert_eq!(insert(text.as_bytes(), "hm0", SERVER), Err(InsertError::NoOtherServer), "{text:?}");
         }
@@ -185,14 +185,14 @@ mod tests {
     }
 
     #[test]
-    fn servers_that_are_asked_in_turn_are_refused() {
+    fn the_rotate_option_is_refused() {
         let text = b"nameserver 192.0.2.1\noptions edns0 rotate\n";
         assert_eq!(insert(text, "hm0", SERVER), Err(InsertError::Rotates));
         assert!(insert(b"nameserver 192.0.2.1\n#options rotate\n", "hm0", SERVER).is_ok());
     }
 
     #[test]
-    fn a_mark_takes_nothing_but_a_server_along() {
+    fn removing_a_mark_removes_only_a_following_nameserver_line() {
         let edited = put("nameserver 192.0.2.1\n", "hm0").replace("nameserver 127.0.0.77\n", "search lan\n");
         assert_eq!(remove(edited.as_bytes(), "hm0"), b"search lan\nnameserver 192.0.2.1\n");
     }

@@ -70,7 +70,7 @@ impl Machine {
 }
 
 #[test]
-fn a_unit_is_enabled_then_started_and_stays_so() {
+fn a_unit_is_enabled_and_then_started() {
     let machine = Machine::new();
     let systemd = Systemd::at(machine.root());
     assert!(systemd.has_booted() && !systemd.has_unit());
@@ -172,7 +172,7 @@ fn files_installed_by_others_are_left_alone() {
 }
 
 #[test]
-fn a_binary_that_others_can_replace_is_no_service() {
+fn a_binary_that_others_can_replace_is_not_installed_as_a_service() {
     assert!(check_binary(Path::new("/bin/sh")).is_ok());
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("hopmesh");

@@ -119,7 +119,7 @@ fn batches_known_to_be_too_long_are_reported() {
 }
 
 #[test]
-fn segments_come_as_the_datagrams_they_are() {
+fn segments_arrive_as_separate_datagrams() {
     let (a, b) = (Udp::bind(0).unwrap(), Udp::bind(0).unwrap());
     // For the second size, 64 segments are more bytes than one system call can send.
     for (family, size) in [(Family::V4, 400), (Family::V6, 400), (Family::V4, 1400), (Family::V6, 1400)] {
@@ -134,7 +134,7 @@ fn segments_come_as_the_datagrams_they_are() {
 }
 
 #[test]
-fn segments_go_again_one_by_one_where_segmentation_is_refused() {
+fn segments_are_resent_individually_if_segmentation_is_refused() {
     let (segments_max, mut sent) = (Cell::new(64), Vec::new());
     let refuse_batches = |batch: &[u8]| {
         if batch.len() > 100 {
@@ -163,7 +163,7 @@ fn an_error_that_is_not_about_segmentation_ends_the_batches() {
 }
 
 #[test]
-fn an_address_that_cannot_be_does_not_cost_us_segmentation() {
+fn an_invalid_destination_does_not_disable_segmentation() {
     let udp = Udp::bind(0).unwrap();
     let before = (udp.main.v4.segments_max(), udp.main.v6.as_ref().unwrap().segments_max());
     for remote in
@@ -188,7 +188,7 @@ fn an_address_that_cannot_be_does_not_cost_us_segmentation() {
 }
 
 #[test]
-fn nobody_at_the_other_end_is_an_ordinary_result() {
+fn sending_to_a_closed_port_leaves_the_socket_usable() {
     let udp = Udp::bind(0).unwrap();
     let closed = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap();
     for _ in 0..3 {
@@ -233,7 +233,7 @@ fn two_threads_send_at_once() {
 }
 
 #[test]
-fn the_test_port_is_the_next_one_or_any_other() {
+fn the_test_port_is_the_next_port_if_that_is_free() {
     // Another program may use the next port. Then try again.
     let a = loop {
         let a = Udp::bind(0).unwrap();
@@ -353,7 +353,7 @@ fn observe(socket: &UdpSocket) -> (Vec<u8>, i32) {
 }
 
 #[test]
-fn a_time_to_live_is_one_datagrams_own() {
+fn a_ttl_applies_to_one_datagram_only() {
     let udp = Udp::bind(0).unwrap();
     udp.open_spare(SPARE_FIRST).unwrap();
     for family in [Family::V4, Family::V6] {
@@ -379,7 +379,7 @@ fn a_time_to_live_is_one_datagrams_own() {
 }
 
 #[test]
-fn data_of_another_thread_keeps_its_time_to_live() {
+fn a_ttl_does_not_affect_datagrams_of_another_thread() {
     // Enough iterations to interrupt one of the threads at any point.
     const OPENERS: usize = 20_000;
     let udp = Udp::bind(0).unwrap();
@@ -422,7 +422,7 @@ fn came(udp: &Udp, lane: Option<&Lane>) -> Vec<(u16, u8)> {
 }
 
 #[test]
-fn lanes_share_out_remotes_and_keep_what_each_sends_in_order() {
+fn lanes_divide_the_remotes_and_keep_each_remote_in_order() {
     let udp = Udp::bind(0).unwrap();
     let lanes = [None, Some(udp.open_lane().unwrap()), Some(udp.open_lane().unwrap())];
     let remotes: Vec<Udp> = (0..40).map(|_| Udp::bind(0).unwrap()).collect();

@@ -25,7 +25,7 @@ fn damage(random: &mut SplitMix64, bytes: &mut Vec<u8>) {
 }
 
 #[test]
-fn any_bytes_get_an_answer_that_can_be_read_or_none() {
+fn random_bytes_get_a_valid_answer_or_none() {
     let authority = authority();
     let mut random = SplitMix64::new(0x5eed);
     let names = ["laptop", "web", "_http._tcp", "wordy", "v1-4.web", "_services._dns-sd._udp"];

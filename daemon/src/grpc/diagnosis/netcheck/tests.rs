@@ -46,7 +46,7 @@ fn view() -> Netcheck {
 }
 
 #[test]
-fn every_part_finds_its_field() {
+fn the_netcheck_reply_has_all_fields_of_the_view() {
     let reachability = Reachability {
         port_mapping: mapped(),
         dht: Some(DhtView {
@@ -121,7 +121,7 @@ fn problems_are_reported_with_solutions() {
 }
 
 #[test]
-fn a_port_mapping_has_its_words() {
+fn each_port_mapping_state_has_a_summary() {
     use api::PortMappingState::{Failed, Off, Requesting, Unspecified};
     let failed = PortMappingView::Failed { why: "no router answers".to_owned() };
     for (view, state, words) in [
@@ -137,7 +137,7 @@ fn a_port_mapping_has_its_words() {
 }
 
 #[test]
-fn a_why_keeps_what_was_tried() {
+fn the_why_reply_includes_the_attempts() {
     let second = Duration::from_secs(1);
     let view = Why {
         node: NodeId([2; 32]),
@@ -178,7 +178,7 @@ fn a_why_keeps_what_was_tried() {
 }
 
 #[test]
-fn every_path_has_its_kind() {
+fn each_path_converts_to_its_kind() {
     use api::PathKind::{Direct, None as Nowhere, Stream, Via};
     let direct = |remote| PathView::Direct { remote };
     let reachability =

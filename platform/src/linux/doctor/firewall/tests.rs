@@ -43,7 +43,7 @@ fn with(asked: &str, verdict: &str) -> String {
 }
 
 #[test]
-fn no_rules_drop_nothing() {
+fn an_empty_ruleset_passes() {
     assert_eq!(judge_text(r#"{"nftables":[]}"#).word(), "ok");
     assert_eq!(judged("inet", "input", "accept", &[]).word(), "ok");
     assert!(Ruleset::parse("no JSON").is_err() && Ruleset::parse("{}").is_err());
@@ -78,7 +78,7 @@ fn a_rule_on_our_port_is_named() {
 }
 
 #[test]
-fn a_policy_that_drops_is_told_unless_all_is_let_in() {
+fn a_drop_policy_is_reported_unless_rules_accept_all_our_traffic() {
     let all = judged("inet", "input", "drop", &[]);
     assert!(all.word() == "failed" && all.reason().contains("the policy of chain input"), "{all:?}");
     let stateful = judged("inet", "input", "drop", &[ESTABLISHED]);
@@ -105,7 +105,7 @@ fn an_unknown_match_does_not_count_against_a_rule() {
 }
 
 #[test]
-fn jumps_are_followed_and_end() {
+fn jumps_are_followed_and_loops_terminate() {
     assert_eq!(judged("inet", "input", "drop", &[r#"{"jump":{"target":"more"}}"#]).word(), "ok");
     let round = judged("inet", "input", "drop", &[r#"{"jump":{"target":"input"}}"#]);
     assert_eq!(round.word(), "ok", "nothing is known of such rules");
@@ -114,7 +114,7 @@ fn jumps_are_followed_and_end() {
 }
 
 #[test]
-fn the_interface_of_the_mesh_is_told_from_others() {
+fn interface_matches_distinguish_the_mesh_from_other_interfaces() {
     let on = |name: &str| MESH.replace("hm-home", name).replace("accept", "drop");
     assert!(judged("inet", "input", "accept", &[&on("hm-home")]).reason().contains("hm-home"));
     assert_eq!(judged("inet", "input", "accept", &[&on("hm-*")]).word(), "failed");
@@ -124,20 +124,20 @@ fn the_interface_of_the_mesh_is_told_from_others() {
 }
 
 #[test]
-fn the_older_iptables_is_not_judged() {
+fn legacy_iptables_is_not_evaluated() {
     let outcome = judge(&Facts { legacy: vec!["filter".to_owned()], ..facts(None) }, &Ruleset::default());
     assert!(outcome.word() == "skipped" && outcome.reason().contains("iptables-legacy"), "{outcome:?}");
 }
 
 #[test]
-fn a_header_that_we_do_not_have_is_not_matched_by_its_absence() {
+fn a_negated_match_on_an_absent_header_does_not_match() {
     let ssh = r#"{"match":{"op":"!=","left":{"payload":{"protocol":"tcp","field":"dport"}},"right":22}}"#;
     let rules = [&with(ssh, "accept"), r#"{"drop":null}"#];
     assert_eq!(judged("inet", "input", "accept", &rules).word(), "failed");
 }
 
 #[test]
-fn nobody_comes_back_from_goto() {
+fn goto_does_not_return_to_the_calling_chain() {
     let ruleset = |way: &str| {
         format!(
             r#"{{"nftables":[

@@ -63,7 +63,7 @@ fn plan(interface: &str) -> ResolverPlan {
 }
 
 #[tokio::test]
-async fn ours_goes_first_and_goes_without_a_trace() {
+async fn our_server_is_inserted_first_and_removed_without_a_trace() {
     let mut machine = Machine::new(FOUND).await;
     fs::set_permissions(machine.path(), Permissions::from_mode(0o640)).unwrap();
     machine.apply().await.unwrap();
@@ -80,7 +80,7 @@ async fn ours_goes_first_and_goes_without_a_trace() {
 }
 
 #[tokio::test]
-async fn applying_twice_is_applying_once() {
+async fn applying_is_idempotent() {
     let mut machine = Machine::new(FOUND).await;
     machine.apply().await.unwrap();
     let once = machine.text();
@@ -115,7 +115,7 @@ async fn a_file_rewritten_by_another_program_is_kept() {
 }
 
 #[tokio::test]
-async fn a_link_in_its_place_is_left_alone() {
+async fn a_symlink_that_replaced_the_file_is_left_alone() {
     let mut machine = Machine::new(FOUND).await;
     machine.apply().await.unwrap();
     let text = machine.text();
@@ -130,7 +130,7 @@ async fn a_link_in_its_place_is_left_alone() {
 }
 
 #[tokio::test]
-async fn where_ours_would_be_alone_nothing_changes() {
+async fn a_file_without_another_server_is_not_changed() {
     let mut machine = Machine::new("search lan\n").await;
     let error = machine.apply().await.unwrap_err();
     assert!(matches!(error, ResolverError::NoOtherServer { .. }), "{error}");
@@ -157,7 +157,7 @@ async fn two_networks_share_the_file_and_a_third_does_not() {
 }
 
 #[tokio::test]
-async fn a_file_beyond_reason_is_left_alone() {
+async fn an_oversized_file_is_left_alone() {
     let text = format!("{FOUND}{}", "# padding\n".repeat(FILE_SIZE_MAX / 10));
     let mut machine = Machine::new(&text).await;
     let error = machine.apply().await.unwrap_err();
