@@ -80,7 +80,8 @@ impl Ping {
 
     /// Sends one ping. Returns `None` if there is no response in time.
     fn once(&self, daemon: &mut Daemon) -> Result<Option<PingReply>, Failure> {
-        let timeout_ms = u32::try_from(PING_TIMEOUT.as_millis()).expect("a few seconds are few milliseconds");
+        let timeout_ms =
+            u32::try_from(PING_TIMEOUT.as_millis()).expect("PING_TIMEOUT in milliseconds fits 32 bits");
         let request = PingRequest { node: self.node.clone(), timeout_ms };
         match daemon.ask(PING_TIMEOUT + PING_GRACE, async |client| client.diagnosis().ping(request).await) {
             Ok(reply) => Ok(Some(reply)),

@@ -148,7 +148,7 @@ mod tests {
         }
         queue.close();
         while queue.recv().await.is_some() {}
-        assert_eq!(of_root.await.unwrap(), Code::Unavailable, "it was in the queue");
+        assert_eq!(of_root.await.unwrap(), Code::Unavailable, "root's request must have been queued");
         drop(asked);
     }
 }

@@ -119,8 +119,11 @@ impl Booted {
     /// # Panics
     /// If the system is not running.
     pub fn power_off(&self) {
-        let init = self.leader().and_then(|pid| Pid::from_raw(pid.parse().ok()?)).expect("the system runs");
-        kill_process(init, Signal::KILL).expect("the process is ours");
+        let init = self
+            .leader()
+            .and_then(|pid| Pid::from_raw(pid.parse().ok()?))
+            .expect("the system must be running");
+        kill_process(init, Signal::KILL).expect("the test must be able to kill init");
         wait_until("the system is off", BOOT, || self.leader().is_none().then_some(()));
     }
 
@@ -167,7 +170,7 @@ impl Booted {
     /// If the system is not running.
     #[must_use]
     pub fn path(&self, inside: &str) -> PathBuf {
-        format!("/proc/{}/root/{inside}", self.leader().expect("the system runs")).into()
+        format!("/proc/{}/root/{inside}", self.leader().expect("the system must be running")).into()
     }
 
     /// The process ID of the system's init, a grandchild of this process. `None` between two boots.

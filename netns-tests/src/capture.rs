@@ -30,7 +30,7 @@ impl Machine {
     pub fn capture(&self, filter: &str) -> Capture<'_> {
         let path = self.folder().join("capture.pcap");
         let filter = format!("({filter}) or udp port {END_PORT}");
-        let text = path.to_str().expect("a lab's folder is plain text");
+        let text = path.to_str().expect("the path must be UTF-8");
         let words = ["tcpdump", "-i", "eth0", "-Z", "root", "-U", "--immediate-mode", "-w", text, &filter];
         let process = self.start(&words);
         let listening = |said: &str| said.contains("listening on").then_some(());
@@ -57,7 +57,7 @@ impl Capture<'_> {
         });
         self.process.signal(Signal::INT);
         let _said = self.process.done(Duration::from_secs(20)).ok();
-        fs::read(&self.path).expect("tcpdump wrote it")
+        fs::read(&self.path).expect("tcpdump must have written the file")
     }
 }
 
@@ -67,7 +67,7 @@ pub fn captured_udp(pcap: &[u8]) -> Vec<Vec<u8>> {
     let mut found = Vec::new();
     let mut rest = pcap.get(24..).unwrap_or_default();
     while let Some((header, after)) = rest.split_at_checked(16) {
-        let size = u32::from_ne_bytes(header[8..12].try_into().expect("four bytes")) as usize;
+        let size = u32::from_ne_bytes(header[8..12].try_into().expect("the slice has four bytes")) as usize;
         let Some((frame, after)) = after.split_at_checked(size) else { break };
         found.extend(udp_payload(frame).filter(|payload| *payload != END).map(<[u8]>::to_vec));
         rest = after;

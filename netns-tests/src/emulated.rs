@@ -75,8 +75,9 @@ impl Emulated {
         let address = machine.underlay4().expect("the machine has IPv4");
         machine.ip("address flush dev eth0\ntuntap add tap0 mode tap\nlink add br0 up type bridge");
         machine.ip("link set eth0 master br0\nlink set tap0 up master br0");
-        let listener = UnixListener::bind(machine.folder().join("shell")).expect("the folder is ours");
-        listener.set_nonblocking(true).expect("the socket is ours");
+        let listener =
+            UnixListener::bind(machine.folder().join("shell")).expect("the test's folder must be writable");
+        listener.set_nonblocking(true).expect("the socket must accept the option");
         Self { machine, tree, address, listener }
     }
 
@@ -92,7 +93,7 @@ impl Emulated {
         let qemu = self.machine.start(&["env", "-C", &folder, "sh", "-c", QEMU, &tree, &address]);
         let accepted = wait_for(EMULATED_DEADLINE, || self.listener.accept().ok());
         let (stream, _) = accepted.unwrap_or_else(|| panic!("QEMU does not start: {}", qemu.stderr()));
-        stream.set_read_timeout(Some(EMULATED_DEADLINE)).expect("the socket is ours");
+        stream.set_read_timeout(Some(EMULATED_DEADLINE)).expect("the socket must accept the option");
         let shell = BufReader::new(stream);
         let running = Running { qemu: qemu.into(), shell: shell.into() };
         let _ = running.read_result("mounting the disk").unwrap_or_else(|| running.fail("the boot")).ok();

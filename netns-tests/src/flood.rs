@@ -37,7 +37,7 @@ impl Machine {
         });
         let sent = captured_udp(&capture.stop());
         let begun = sent.into_iter().find(|datagram| datagram.first() == Some(&INITIATION));
-        begun.expect("who has just started has to begin")
+        begun.expect("the capture must contain an initiation")
     }
 
     /// Starts to send `datagram` to `target` with the given rate.
@@ -47,7 +47,7 @@ impl Machine {
     #[must_use]
     pub fn flood(&self, target: SocketAddr, datagram: Vec<u8>, per_second: u32) -> Flood {
         // A socket remains in the namespace in which it was opened.
-        let socket = self.enter(|| UdpSocket::bind("0.0.0.0:0").expect("any port"));
+        let socket = self.enter(|| UdpSocket::bind("0.0.0.0:0").expect("binding a free port must succeed"));
         let is_over = Arc::new(AtomicBool::new(false));
         let until = is_over.clone();
         let sender = std::thread::spawn(move || {
@@ -76,7 +76,7 @@ impl Flood {
     #[must_use]
     pub fn end(mut self) -> f64 {
         self.is_over.store(true, Relaxed);
-        self.sender.take().expect("it is taken only here").join().expect("sending does not fail")
+        self.sender.take().expect("only this method takes the sender").join().expect("sending does not fail")
     }
 }
 

@@ -54,7 +54,7 @@ fn updated(sum: u16, old: u16, new: u16) -> u16 {
     let total = u32::from(!sum) + u32::from(!old) + u32::from(new);
     let total = (total & 0xffff) + (total >> 16);
     let total = (total & 0xffff) + (total >> 16);
-    match !(u16::try_from(total).expect("folded twice")) {
+    match !(u16::try_from(total).expect("a sum that was folded twice fits 16 bits")) {
         0 => u16::MAX,
         sum => sum,
     }

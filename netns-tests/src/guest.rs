@@ -99,6 +99,7 @@ fn values(configuration: &str, key: &str) -> Vec<String> {
 /// Writes a file that only its owner can read. wg-quick warns about other modes.
 fn write_secret(path: &Path, text: &str) {
     use std::os::unix::fs::PermissionsExt;
-    fs::write(path, text).expect("the folder is ours");
-    fs::set_permissions(path, fs::Permissions::from_mode(0o600)).expect("the file is ours");
+    fs::write(path, text).expect("the test's folder must be writable");
+    fs::set_permissions(path, fs::Permissions::from_mode(0o600))
+        .expect("the test must be able to set the permissions");
 }

@@ -54,7 +54,8 @@ impl Router {
         namespace.nft(CHAINS);
         let path = |name: &str| namespace.ground().folder.join(format!("{}.{name}", namespace.name()));
         let (configuration, pid) = (path("conf"), path("pid"));
-        fs::write(&configuration, [CONFIGURATION, keys].concat()).expect("the folder is ours");
+        fs::write(&configuration, [CONFIGURATION, keys].concat())
+            .expect("the test's folder must be writable");
         let words = ["ip", "netns", "exec", namespace.name(), "miniupnpd", "-d", "-f"].map(OsString::from);
         let words = [&words[..], &[configuration.into(), "-P".into(), pid.into()]].concat();
         let daemon = Process::start(&words, None);

@@ -103,7 +103,7 @@ fn dht_node(machine: &Machine, entries: &[String]) -> Process {
 
 fn libtorrent(machine: &Machine, own: usize, all: &[String]) -> Process {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("dht_node.py");
-    let script = script.to_str().expect("a plain path");
+    let script = script.to_str().expect("the path must be UTF-8");
     // Use Debian's Python, which has the package. PATH may contain another one.
     let mut words = vec!["/usr/bin/python3", script, &all[own]];
     let others = all.iter().enumerate().filter(|(number, _)| *number != own);

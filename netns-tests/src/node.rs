@@ -125,7 +125,7 @@ impl Machine {
     /// If the file cannot be written.
     pub fn configure_resolver(&self, toml: &str) {
         let path = self.folder.join("hopmesh.toml");
-        fs::write(&path, toml).expect("the folder is ours");
+        fs::write(&path, toml).expect("the test's folder must be writable");
         *self.config.borrow_mut() = Some(path);
     }
 

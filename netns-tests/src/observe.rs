@@ -111,14 +111,18 @@ impl Outside {
     fn ports(&self, machine: &Machine, mapping_is: Dependence) -> Ports {
         let sockets: Vec<UdpSocket> = (2..2 + SOCKETS).map(|n| machine.udp_on(FIRST_PORT + n)).collect();
         let seen: Vec<u16> = sockets.iter().map(|socket| mapping(socket, &self.near).port()).collect();
-        let own = sockets.iter().map(|socket| socket.local_addr().expect("bound").port());
+        let own =
+            sockets.iter().map(|socket| socket.local_addr().expect("the socket has a local address").port());
         if own.eq(seen.iter().copied()) {
             return Ports::Preserved;
         }
         if seen.windows(2).all(|pair| pair[0].checked_add(1) == Some(pair[1])) {
             return Ports::Sequential;
         }
-        let (low, high) = (seen.iter().min().expect("some"), seen.iter().max().expect("some"));
+        let (low, high) = (
+            seen.iter().min().expect("at least one port was observed"),
+            seen.iter().max().expect("at least one port was observed"),
+        );
         match (high - low).checked_next_power_of_two() {
             Some(size) if size <= LARGEST_BLOCK && mapping_is == Dependence::AddressAndPort => {
                 Ports::Block(size)
@@ -144,9 +148,10 @@ impl Machine {
     /// If the port is in use.
     #[must_use]
     pub fn udp_on(&self, port: u16) -> UdpSocket {
-        let address = self.underlay4().expect("measured over IPv4");
-        let socket = self.enter(|| UdpSocket::bind((address, port)).expect("a free port"));
-        socket.set_read_timeout(Some(ARRIVES)).expect("not zero");
+        let address = self.underlay4().expect("the machine must have an IPv4 address");
+        let socket =
+            self.enter(|| UdpSocket::bind((address, port)).expect("binding a free port must succeed"));
+        socket.set_read_timeout(Some(ARRIVES)).expect("the timeout is not zero");
         socket
     }
 }
@@ -157,8 +162,10 @@ impl Machine {
 /// If the datagram does not arrive.
 #[must_use]
 pub fn mapping(inside: &UdpSocket, outside: &UdpSocket) -> SocketAddr {
-    let mark = inside.local_addr().expect("bound").to_string();
-    inside.send_to(mark.as_bytes(), outside.local_addr().expect("bound")).expect("there is a route");
+    let mark = inside.local_addr().expect("the socket has a local address").to_string();
+    inside
+        .send_to(mark.as_bytes(), outside.local_addr().expect("the socket has a local address"))
+        .expect("the destination must be routable");
     let mut buffer = [0; 64];
     loop {
         match outside.recv_from(&mut buffer) {
@@ -176,8 +183,8 @@ pub fn mapping(inside: &UdpSocket, outside: &UdpSocket) -> SocketAddr {
 /// If the datagram from `known` does not arrive.
 #[must_use]
 pub fn gets_in(stranger: &UdpSocket, known: &UdpSocket, mapped: SocketAddr, inside: &UdpSocket) -> bool {
-    stranger.send_to(b"stranger", mapped).expect("there is a route");
-    known.send_to(b"known", mapped).expect("there is a route");
+    stranger.send_to(b"stranger", mapped).expect("the destination must be routable");
+    known.send_to(b"known", mapped).expect("the destination must be routable");
     let heard = heard_until(inside, b"known");
     heard.iter().any(|datagram| datagram == b"stranger")
 }
@@ -199,11 +206,11 @@ pub fn heard_until(socket: &UdpSocket, last: &[u8]) -> Vec<Vec<u8>> {
         }
         heard.push(buffer[..size].to_vec());
     }
-    socket.set_read_timeout(Some(STRAGGLES)).expect("not zero");
+    socket.set_read_timeout(Some(STRAGGLES)).expect("the timeout is not zero");
     while let Some(datagram) = hears(socket) {
         heard.push(datagram);
     }
-    socket.set_read_timeout(Some(ARRIVES)).expect("not zero");
+    socket.set_read_timeout(Some(ARRIVES)).expect("the timeout is not zero");
     heard
 }
 

@@ -27,9 +27,9 @@ impl OwnClock {
     /// If the file cannot be written.
     pub fn set(&self, offset: &str) {
         let new = self.0.with_extension("new");
-        fs::write(&new, format!("{offset}\n")).expect("the folder is ours");
+        fs::write(&new, format!("{offset}\n")).expect("the test's folder must be writable");
         // Readers must never see an incomplete file.
-        fs::rename(&new, &self.0).expect("the folder is ours");
+        fs::rename(&new, &self.0).expect("the test's folder must be writable");
     }
 
     /// The command prefix that runs its arguments with this clock.

@@ -33,11 +33,11 @@ impl OwnDht {
             }
             let process = machine.launch(&[], &words, None);
             let said = process.wait_stdout(DEADLINE, |text| text.contains("listen").then_some(()));
-            said.expect("a DHT node says where it listens");
+            said.expect("the DHT node must print its address");
             entry.get_or_insert(listen);
             nodes.push((machine, process));
         }
-        Self { nodes, entry: entry.expect("there are three") }
+        Self { nodes, entry: entry.expect("at least one DHT node was started") }
     }
 
     /// A configuration that uses this DHT, and no other way of discovery.

@@ -20,8 +20,8 @@ impl OwnEtc {
     #[must_use]
     pub fn new(machine: &Machine, resolv_conf: &str) -> Self {
         let folder = machine.folder().join("etc");
-        fs::create_dir(&folder).expect("the folder is ours");
-        fs::write(folder.join("resolv.conf"), resolv_conf).expect("the folder is ours");
+        fs::create_dir(&folder).expect("the test's folder must be writable");
+        fs::write(folder.join("resolv.conf"), resolv_conf).expect("the test's folder must be writable");
         fs::copy("/etc/nsswitch.conf", folder.join("nsswitch.conf")).expect("every Debian has one");
         machine.configure_resolver("");
         Self(folder)
@@ -33,7 +33,7 @@ impl OwnEtc {
     /// If the path of the temporary folder is not valid UTF-8.
     #[must_use]
     pub fn wrap(&self) -> [&str; 7] {
-        let folder = self.0.to_str().expect("a lab's folder is plain text");
+        let folder = self.0.to_str().expect("the path must be UTF-8");
         ["unshare", "--mount", "--propagation=private", "sh", "-c", SCRIPT, folder]
     }
 
@@ -43,6 +43,6 @@ impl OwnEtc {
     /// If the file is missing.
     #[must_use]
     pub fn resolv_conf(&self) -> String {
-        fs::read_to_string(self.0.join("resolv.conf")).expect("it was made")
+        fs::read_to_string(self.0.join("resolv.conf")).expect("the file must be readable")
     }
 }

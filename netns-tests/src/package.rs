@@ -54,11 +54,11 @@ pub fn only_the_user_is_left(machine: &Booted, before: &[String], user: &str) {
     for ((line, before), after) in HOST.iter().zip(before).zip(&snapshot(machine)) {
         let left: Vec<&str> = after.lines().filter(|line| !before.lines().any(|l| l == *line)).collect();
         let lost: Vec<&str> = before.lines().filter(|line| !after.lines().any(|l| l == *line)).collect();
-        assert!(lost.is_empty(), "`{line}` has lost {lost:?}");
+        assert!(lost.is_empty(), "`{line}` must not lose {lost:?}");
         // The user and the group remain, so that their IDs are not reused (docs/guide/service.md).
         assert!(
             left.iter().all(|line| line.starts_with(&format!("{user}:x:"))),
-            "`{line}` has kept {left:?}"
+            "`{line}` must not keep {left:?}"
         );
     }
 }

@@ -149,7 +149,7 @@ pub fn resumed_after_s(from: &Machine, to: IpAddr, happens: impl FnOnce()) -> f6
     let back_s = now_s();
     answered(&|text| replies(text).answered_after_s(back_s).is_some());
     let ping = stop_ping(running);
-    ping.answered_after_s(back_s).expect("there was one")
+    ping.answered_after_s(back_s).expect("a ping must have been answered")
 }
 
 /// Parses the output of a running `ping`.

@@ -120,7 +120,7 @@ impl Namespace {
 
     /// Runs `work` in a thread that has entered this namespace.
     pub(crate) fn enter<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
-        let namespace = File::open(format!("/run/netns/{}", self.name)).expect("made by new");
+        let namespace = File::open(format!("/run/netns/{}", self.name)).expect("`new` created the namespace");
         std::thread::scope(|scope| {
             let inside = scope.spawn(move || {
                 use std::os::fd::AsFd;

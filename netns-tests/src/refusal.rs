@@ -25,7 +25,7 @@ impl Machine {
 pub fn refused(done: Done, words: &[&str]) -> Done {
     let Done { what, code, stdout, stderr } = &done;
     let all = format!("{what}\nexit code {code:?}\n{stdout}\n{stderr}");
-    assert!(!stderr.contains("panicked"), "the command panicked: {all}");
+    assert!(!stderr.contains("panicked"), "the command must not panic: {all}");
     match code {
         Some(1) => {
             assert!(

@@ -163,6 +163,6 @@ impl Echo {
             scope.spawn(move || stream.write_all(data).expect("the service reads"));
             stream.read_exact(&mut returned).expect("the service answers");
         });
-        assert!(returned == data, "the data was changed");
+        assert!(returned == data, "the data must return unchanged");
     }
 }

@@ -141,7 +141,7 @@ impl Drop for Wire {
 fn tap(name: &str) -> SyncDevice {
     let device = DeviceBuilder::new().name(name).layer(Layer::L2).inherit_enable_state().build_sync();
     let device = device.unwrap_or_else(|error| panic!("cannot create the TAP device {name}: {error}"));
-    device.set_nonblocking(true).expect("an open descriptor");
+    device.set_nonblocking(true).expect("the device must accept non-blocking mode");
     device
 }
 

@@ -88,8 +88,8 @@ impl Work {
                 None if index == 0 => "up".to_owned(),
                 None => {
                     let reply: Value =
-                        machines[0].shell("hopmesh invite --json").parse().expect("it is JSON");
-                    format!("join {}", reply["invite"].as_str().expect("it has an invite"))
+                        machines[0].shell("hopmesh invite --json").parse().expect("the output must be JSON");
+                    format!("join {}", reply["invite"].as_str().expect("the reply must have an invite"))
                 }
             };
             machine.shell(&format!("hopmesh {command} --node-name $(hostname)"));

@@ -98,8 +98,8 @@ mod tests {
             (0..2 * REQUEST_LIMITS.per_block).filter(|_| budget.allows(a, now)).count() as u32,
             REQUEST_LIMITS.per_block
         );
-        assert!(budget.allows(b, now), "another one's is untouched");
-        assert!(!budget.clone().allows(a, now), "a clone counts with the original");
+        assert!(budget.allows(b, now), "another address must keep its budget");
+        assert!(!budget.clone().allows(a, now), "a clone must share the budget");
         assert!(!budget.allows(a, now + WINDOW - Duration::from_nanos(1)));
         assert!(budget.allows(a, now + WINDOW));
     }

@@ -183,7 +183,11 @@ mod tests {
         let at = |s: u64| start + Duration::from_secs(s);
         let mut schedule = Schedule::new(2, start);
         assert_eq!(schedule.take_due(start), [0, 1]);
-        assert_eq!((schedule.take_due(at(9999)), schedule.next_due()), (vec![], None), "both are under way");
+        assert_eq!(
+            (schedule.take_due(at(9999)), schedule.next_due()),
+            (vec![], None),
+            "running lookups must not be due"
+        );
         schedule.resolved(0, start);
         schedule.failed(1, start);
         assert_eq!(schedule.next_due(), Some(at(2)));
@@ -213,7 +217,7 @@ mod tests {
         assert_eq!(schedule.take_due(start), [0]);
         schedule.resolved(1, start);
         schedule.failed(2, start);
-        assert_eq!(schedule.take_due(start), [1, 2], "their answers were of before");
+        assert_eq!(schedule.take_due(start), [1, 2], "lookups that began before the change must be repeated");
         schedule.resolved(1, start);
         assert_eq!(schedule.take_due(start), [0; 0]);
     }
@@ -247,6 +251,6 @@ mod tests {
             ]
         );
         seeds.refresh();
-        assert!(!seeds.next().await.addresses.is_empty(), "after a change all are told again");
+        assert!(!seeds.next().await.addresses.is_empty(), "all seeds must be reported again after a change");
     }
 }

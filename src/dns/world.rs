@@ -59,7 +59,7 @@ pub(crate) fn add_service(zone: &mut Zone, service: &str, instances: impl IntoIt
 
 /// A healthy instance on one of the nodes, without version or labels.
 pub(crate) fn instance(node: &str, port: u16) -> Instance {
-    let (_, number) = NODES.into_iter().find(|(known, _)| *known == node).expect("a node of the world");
+    let (_, number) = NODES.into_iter().find(|(known, _)| *known == node).expect("the node must be in NODES");
     let (v4, v6) = addresses(number.into());
     Instance {
         node: NodeId([number; 32]),
@@ -104,5 +104,5 @@ fn addresses(number: u16) -> (Ipv4Addr, Ipv6Addr) {
 }
 
 fn name(text: &str) -> wire::Name {
-    text.parse().expect("a label")
+    text.parse().expect("the name must be a DNS label")
 }

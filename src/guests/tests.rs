@@ -120,7 +120,7 @@ impl Host {
 
     /// The next message that the thread sends.
     fn answer(&self) -> (Remote, Vec<u8>) {
-        self.by_thread.recv_timeout(PATIENCE).expect("it sends something")
+        self.by_thread.recv_timeout(PATIENCE).expect("the handshake thread must send a message")
     }
 
     /// Sends initiations without a cookie until the host responds.
@@ -214,13 +214,17 @@ fn only_authenticated_packets_change_a_guests_address() {
     let message = phone.say(&packet(b"moved"));
     assert_eq!(host.hear(&message, elsewhere), Some((0, packet(b"moved"))));
     assert_eq!(host.guests.state(0).remote, Some(elsewhere));
-    assert_eq!(host.hear(&message, home), None, "a replay moves nothing");
+    assert_eq!(host.hear(&message, home), None, "a replay must be dropped");
     assert_eq!((host.guests.state(0).remote, host.refused()), (Some(elsewhere), 2));
     // An attacker who intercepts an initiation can send it from another address before the original arrives.
     let initiation = begin(&mut phone);
     assert_eq!(host.hear(&initiation, home), None);
     assert_eq!(host.answer().0, home);
-    assert_eq!(host.guests.state(0).remote, Some(elsewhere), "a handshake that begins moves nothing");
+    assert_eq!(
+        host.guests.state(0).remote,
+        Some(elsewhere),
+        "an initiation must not change the guest's address"
+    );
     // The address from before a restart is ignored once the guest has sent something.
     let mut begun = 0;
     host.guests.at(0).unwrap().begin(home, &mut [0; QUEUED_LENGTH_MAX], &mut |_, _| begun += 1);
@@ -269,7 +273,7 @@ fn unknown_clients_get_no_answer_and_a_flood_requires_cookies() {
         host.hear(&initiation, froms.next().unwrap());
         cookies += host.sent.drain(..).filter(|(_, reply)| reply.len() == 64).count();
     }
-    assert_eq!(host.by_thread.try_iter().count(), 0, "the thread has answered nothing of it");
+    assert_eq!(host.by_thread.try_iter().count(), 0, "the handshake thread must not have answered");
     // A guest that returns its cookie gets a session.
     let mut initiation = phone.say(&packet(b"me"));
     assert_eq!(host.hear(&initiation, phone.address), None);
@@ -278,7 +282,7 @@ fn unknown_clients_get_no_answer_and_a_flood_requires_cookies() {
         let mut room = [0; QUEUED_LENGTH_MAX];
         initiation = sent(phone.tunnel.format_handshake_initiation(&mut room, true));
         assert_eq!(host.hear(&initiation, phone.address), None);
-        assert!(host.sent.is_empty(), "it is not asked again");
+        assert!(host.sent.is_empty(), "no further cookie may be required");
     }
     assert_eq!(host.by_thread.recv().unwrap().0, phone.address);
 }
@@ -289,10 +293,10 @@ fn a_flood_from_one_address_is_counted_and_requires_no_cookies_from_others() {
     let mut host = Host::with(&[&phone]);
     let initiation = stranger.say(&[]);
     (0..10_000).for_each(|_| drop(host.hear(&initiation, stranger.address)));
-    assert!(host.sent.is_empty(), "no cookie either");
+    assert!(host.sent.is_empty(), "a flood from one address must not get a cookie reply");
     assert!(host.refused() > 9_000, "{}", host.refused());
     assert_eq!(host.hear(&phone.say(&packet(b"me")), phone.address), None);
-    assert!(host.sent.is_empty(), "not even under a flood from elsewhere");
+    assert!(host.sent.is_empty(), "a flood from another address must not require a cookie");
     assert_eq!(host.by_thread.recv().unwrap().0, phone.address);
 }
 
@@ -350,7 +354,7 @@ fn after_a_restart_the_host_initiates_to_the_last_known_addresses() {
     let (_, response) = phone.hear(&initiation);
     assert!(host.hear(&response.unwrap(), phone.address).is_none());
     let said = [host.answer(), host.answer()].map(|(_, message)| phone.hear(&message).0);
-    assert_eq!(said, [vec![], packet(b"waits")], "a keepalive, and what had waited");
+    assert_eq!(said, [vec![], packet(b"waits")], "expected a keepalive and then the staged packet");
     let message = phone.say(&packet(b"again"));
     assert_eq!(host.hear(&message, phone.address), Some((0, packet(b"again"))));
     host.say(0, &packet(b"me too"));

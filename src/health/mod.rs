@@ -136,7 +136,7 @@ impl Checker {
     /// Returns the next verdict. Cancel-safe.
     pub async fn next(&mut self) -> Verdict {
         loop {
-            let (number, verdict) = self.verdicts.recv().await.expect("a sender is kept beside the receiver");
+            let (number, verdict) = self.verdicts.recv().await.expect("`self` also holds a sender");
             if self.running.get(&verdict.identity).is_some_and(|running| running.number == number) {
                 return verdict;
             }

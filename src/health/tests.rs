@@ -195,7 +195,11 @@ async fn a_proxied_service_is_checked_at_its_target() {
     });
     let mut checker = Checker::every(QUICK, reach());
     checker.keep([&here].into_iter(), |_| LOCAL.into());
-    assert_eq!(checker.next().await, verdict("printer", false), "whoever listens at our own port");
+    assert_eq!(
+        checker.next().await,
+        verdict("printer", false),
+        "the target must be checked, not the published port"
+    );
     checker.keep([&there].into_iter(), |_| LOCAL.into());
     while !checker.next().await.is_healthy {}
     drop(server);

@@ -52,16 +52,16 @@ mod tests {
         assert!(
             proxied_services[0].take_within(&node, a).is_none()
                 && proxied_services[1].take_within(&node, a).is_none(),
-            "of a source"
+            "the limit per source must apply"
         );
         let third = proxied_services[0].take_within(&node, b).unwrap();
-        assert!(proxied_services[0].take_within(&node, c).is_none(), "of a service");
+        assert!(proxied_services[0].take_within(&node, c).is_none(), "the limit per service must apply");
         let _fourth = proxied_services[1].take_within(&node, c).unwrap();
-        assert!(proxied_services[1].take_within(&node, d).is_none(), "of a node");
+        assert!(proxied_services[1].take_within(&node, d).is_none(), "the limit per node must apply");
         assert_eq!((node.taken(), proxied_services[0].taken(), proxied_services[1].taken()), (4, 3, 1));
         drop(third);
         assert!(proxied_services[1].take_within(&node, d).is_some());
         drop(first);
-        assert!(proxied_services[0].take_within(&node, a).is_some(), "a place is given back");
+        assert!(proxied_services[0].take_within(&node, a).is_some(), "a dropped permit must free its slot");
     }
 }

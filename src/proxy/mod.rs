@@ -191,7 +191,8 @@ impl ServiceProxy {
             Some(thread) => thread,
             none => none.insert(Thread::start().map_err(ProxyError::Thread)?),
         };
-        let proxied = self.running.get_mut(&identity).expect("it was there, or was made just now");
+        let proxied =
+            self.running.get_mut(&identity).expect("the entry was inserted above if it was missing");
         proxied.listen(thread, addresses, &self.interfaces)
     }
 

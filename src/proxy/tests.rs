@@ -115,12 +115,12 @@ fn connections_of_both_families_reach_the_target_and_can_half_close() {
         let mut printer = accept(&listener);
         let mut asked = Vec::new();
         printer.read_to_end(&mut asked).unwrap();
-        assert_eq!(asked, b"question", "the end of one side is passed on");
+        assert_eq!(asked, b"question", "a half-close must be forwarded");
         printer.write_all(&vec![7; 1 << 20]).unwrap();
         drop(printer);
         let mut answer = Vec::new();
         client.read_to_end(&mut answer).unwrap();
-        assert_eq!(answer.len(), 1 << 20, "while the other goes on to its end");
+        assert_eq!(answer.len(), 1 << 20, "the other direction must deliver all its data");
     }
     until("places are given back", || proxied_services.taken() == (0, 0));
     assert_eq!(proxied_services.counted(), Counted { passed: 2, ..Counted::default() });
@@ -166,12 +166,12 @@ fn changes_of_target_and_addresses_take_effect() {
     let (mut before, mut there) = (connect(MESH, port), accept(&first));
     talk(&mut before, &mut there);
     proxied_services.open(&service("printer", Protocol::Tcp, port, to_second), &[MESH]).unwrap();
-    assert!(is_reset(&mut before), "nobody stays with the old one");
+    assert!(is_reset(&mut before), "connections to the old target must be reset");
     let (mut client, mut there) = (connect(MESH, port), accept(&second));
     talk(&mut client, &mut there);
     let moved = IpAddr::from([127, 0, 0, 3]);
     proxied_services.keep([&service("printer", Protocol::Tcp, port, to_second)].into_iter(), &[moved]);
-    assert!(is_reset(&mut client) && is_reset(&mut there), "the old address is nobody's any more");
+    assert!(is_reset(&mut client) && is_reset(&mut there), "connections at the old address must be reset");
     until("nobody listens there", || TcpStream::connect((MESH, port)).is_err());
     let (_client, _there) = (connect(moved, port), accept(&second));
 }
@@ -213,10 +213,10 @@ fn each_udp_client_gets_only_its_own_replies_from_the_target() {
     for (client, from) in clients.iter().map(|(client, _)| client).zip(&seen).rev() {
         stranger.send_to(b"forged", from).unwrap();
         printer.send_to(&from.port().to_be_bytes(), from).unwrap();
-        assert_eq!(hear(client).0, from.port().to_be_bytes(), "the target alone answers, each client");
+        assert_eq!(hear(client).0, from.port().to_be_bytes(), "each client must get only the target's reply");
     }
     clients[0].0.send_to(b"again", (MESH, port)).unwrap();
-    assert_eq!(hear(&printer), (b"again".to_vec(), seen[0]), "the same socket as before");
+    assert_eq!(hear(&printer), (b"again".to_vec(), seen[0]), "the client must keep its upstream socket");
     assert_eq!(proxied_services.taken(), (0, 3));
     proxied_services.keep([].into_iter(), &[MESH, MESH_V6]);
     until("clients are forgotten", || proxied_services.taken() == (0, 0));
@@ -233,7 +233,7 @@ fn idle_clients_expire_and_a_closed_port_is_not_fatal() {
     let (_, first) = hear(&printer);
     until("it is forgotten", || proxied_services.taken() == (0, 0));
     client.send_to(b"two", (MESH, port)).unwrap();
-    assert_ne!(hear(&printer).1, first, "it begins anew");
+    assert_ne!(hear(&printer).1, first, "an expired client must get a new socket");
     drop(printer);
     client.send_to(b"into the void", (MESH, port)).unwrap();
     let again = UdpSocket::bind(address).unwrap();
@@ -260,9 +260,9 @@ fn a_source_with_too_many_ports_gives_up_its_oldest() {
         (counted, ASSOCIATIONS_PER_SOURCE_MAX)
     );
     clients[1].send_to(b"x", (MESH, port)).unwrap();
-    assert_eq!(hear(&printer).1, seen[1], "the second is still there");
+    assert_eq!(hear(&printer).1, seen[1], "the second client must keep its socket");
     clients[0].send_to(b"x", (MESH, port)).unwrap();
-    assert_ne!(hear(&printer).1, seen[0], "the first has begun anew");
+    assert_ne!(hear(&printer).1, seen[0], "the oldest client must get a new socket");
 }
 
 #[test]
@@ -286,7 +286,7 @@ fn a_port_in_use_is_reported_with_a_remedy_and_retried() {
     let other = service("other", Protocol::Tcp, port, address);
     assert!(
         matches!(proxied_services.open(&other, &[MESH]), Err(ProxyError::InUse { .. })),
-        "nor to another of ours"
+        "a port of another of our services must be refused too"
     );
     let beside = service("beside", Protocol::Udp, port, address);
     proxied_services.open(&beside, &[MESH]).expect("UDP is another matter");

@@ -75,7 +75,8 @@ impl Table {
             self.proxied.common.counters.refused();
             return;
         }
-        let association = self.known.get_mut(&client).expect("it was there, or was made just now");
+        let association =
+            self.known.get_mut(&client).expect("the entry was inserted above if it was missing");
         association.used = Instant::now();
         let length = u32::try_from(datagram.len()).expect("a datagram has less than 64 KiB");
         if let Ok(share) = self.proxied.common.waiting.clone().try_acquire_many_owned(length) {

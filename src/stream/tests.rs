@@ -15,7 +15,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const SHORT: Duration = Duration::from_millis(100);
 
 async fn next(streams: &mut Streams) -> StreamEvent {
-    timeout(PATIENCE, streams.next_event()).await.expect("something happens")
+    timeout(PATIENCE, streams.next_event()).await.expect("an event must arrive in time")
 }
 
 fn server(timing: Timing) -> (Streams, SocketAddr) {
@@ -230,7 +230,7 @@ async fn both_ends_send_keepalive_pings() {
     let (mut stream, _) = listener.accept().await.unwrap();
     upgrade::answer(&mut stream).await.unwrap();
     timeout(PATIENCE, stream.read_exact(&mut ping)).await.unwrap().unwrap();
-    assert_eq!(ping, [0x89, 0x80], "a client's are masked");
+    assert_eq!(ping, [0x89, 0x80], "a client's pings must be masked");
 }
 
 #[tokio::test]

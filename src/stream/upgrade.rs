@@ -95,7 +95,7 @@ where
         if left == 0 {
             return Ok(None);
         }
-        let left = u64::try_from(left).expect("a small number");
+        let left = u64::try_from(left).expect("the remaining length fits 64 bits");
         if (&mut *stream).take(left).read_buf(&mut head).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

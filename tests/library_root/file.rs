@@ -23,9 +23,9 @@ fn libc_falls_back_when_our_server_refuses_or_is_down() {
         resolver.apply(&plan(7, &[OURS, OURS_ON_LOOPBACK]), &state).await.unwrap();
 
         assert_eq!(look_up("a.home.internal").as_deref(), Some(OUR_ANSWER));
-        assert_eq!(theirs.asked(), [""; 0], "names of the mesh got out");
+        assert_eq!(theirs.asked(), [""; 0], "mesh names must not reach other servers");
         assert_eq!(look_up("www.example.org").as_deref(), Some(THEIR_ANSWER));
-        assert!(ours.asked().contains(&"www.example.org".to_owned()), "ours was not asked first");
+        assert!(ours.asked().contains(&"www.example.org".to_owned()), "our server must be queried first");
 
         // After a kill -9, no process listens, and the kernel reports this immediately.
         drop(ours);

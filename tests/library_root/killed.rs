@@ -64,7 +64,7 @@ impl Deaths {
     fn die(&mut self, root: &Path) -> Option<String> {
         let call = *self.calls.last()?;
         let death = format!("death before {call} {}", self.n);
-        assert!(self.n < DEATHS_MAX, "{death}: it never comes to an end");
+        assert!(self.n < DEATHS_MAX, "{death}: the run must eventually complete");
         let status = die_before(call, self.n, self.test, root);
         let is_killed = status.signal() == Some(SIGKILL) || status.code() == Some(128 + SIGKILL);
         assert!(is_killed || status.success(), "{death}: {status}");
@@ -111,9 +111,12 @@ fn a_plain_file_always_keeps_the_hosts_servers() {
 
         let Some(death) = deaths.die(root) else { break };
         let text = fs::read_to_string(&path).unwrap();
-        assert!(text.ends_with(FOUND), "{death} took something away: {text}");
+        assert!(text.ends_with(FOUND), "{death} must not remove the original lines: {text}");
         let ours = text.strip_suffix(FOUND).unwrap();
-        assert!(ours.is_empty() || ours.ends_with("\nnameserver 127.0.0.77\n"), "{death} left half: {text}");
+        assert!(
+            ours.is_empty() || ours.ends_with("\nnameserver 127.0.0.77\n"),
+            "{death} must not leave a partial change: {text}"
+        );
         with_ours += u32::from(!ours.is_empty());
 
         let (host, state) = (host(root), state(root));
@@ -121,9 +124,12 @@ fn a_plain_file_always_keeps_the_hosts_servers() {
         assert_eq!(fs::read_to_string(&path).unwrap(), FOUND, "{death}");
         let left: Vec<_> = fs::read_dir(root.join("etc")).unwrap().map(|e| e.unwrap().file_name()).collect();
         assert_eq!(left, ["resolv.conf"], "{death}");
-        assert!(!runtime.block_on(restore(&host, &state)).unwrap(), "{death} was undone twice");
+        assert!(!runtime.block_on(restore(&host, &state)).unwrap(), "{death} must be undone only once");
     }
-    assert!(with_ours > 0 && undone > with_ours, "{undone} deaths were undone, {with_ours} with our lines");
+    assert!(
+        with_ours > 0 && undone > with_ours,
+        "too few kills were tested: {undone} undone, {with_ours} with our lines"
+    );
 }
 
 #[test]
@@ -146,7 +152,7 @@ fn resolvconf_always_keeps_the_hosts_server() {
         }
         assert!(
             with_ours > 0 && undone > with_ours,
-            "{undone} deaths were undone, {with_ours} with our record"
+            "too few kills were tested: {undone} undone, {with_ours} with our record"
         );
     });
 }
@@ -175,7 +181,7 @@ fn network_manager_always_keeps_the_hosts_server() {
         await_answer("www.example.org", THEIR_ANSWER);
         assert!(
             with_ours > 0 && undone > with_ours,
-            "{undone} deaths were undone, {with_ours} with our file"
+            "too few kills were tested: {undone} undone, {with_ours} with our file"
         );
     });
 }

@@ -77,10 +77,10 @@ fn dnsmasq_sends_mesh_names_only_to_our_server() {
         await_answer("a.home.internal", OUR_ANSWER);
         theirs.asked();
         assert_eq!(look_up("b.home.internal").as_deref(), Some(OUR_ANSWER));
-        assert_eq!(theirs.asked(), [""; 0], "names of the mesh got out");
+        assert_eq!(theirs.asked(), [""; 0], "mesh names must not reach other servers");
         ours.asked();
         assert_eq!(look_up("mail.example.org").as_deref(), Some(THEIR_ANSWER));
-        assert_eq!(ours.asked(), [""; 0], "names of others were asked of us");
+        assert_eq!(ours.asked(), [""; 0], "other names must not reach our server");
 
         // Simulate the next start after a kill -9.
         drop(resolver);

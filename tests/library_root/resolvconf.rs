@@ -97,9 +97,9 @@ fn names_are_resolved_by_either_server() {
         let mut resolver = Resolver::detect(System::default()).await;
         resolver.apply(&plan(7, &[OURS]), &state).await.unwrap();
         assert_eq!(look_up("a.home.internal").as_deref(), Some(OUR_ANSWER));
-        assert_eq!(theirs.asked(), [""; 0], "names of the mesh got out");
+        assert_eq!(theirs.asked(), [""; 0], "mesh names must not reach other servers");
         assert_eq!(look_up("www.example.org").as_deref(), Some(THEIR_ANSWER));
-        assert!(ours.asked().contains(&"www.example.org".to_owned()), "ours was not asked first");
+        assert!(ours.asked().contains(&"www.example.org".to_owned()), "our server must be queried first");
     });
 }
 
@@ -115,7 +115,10 @@ fn a_resolver_on_the_machine_keeps_its_place() {
             let error = resolver.apply(&plan(7, &[OURS]), &state).await.unwrap_err();
             assert!(matches!(error, ResolverError::NotFirst { .. }), "{package}: {error}");
             assert_eq!(resolv_conf(), found, "{package}");
-            assert!(!restore(&System::default(), &state).await.unwrap(), "{package}: it was taken back");
+            assert!(
+                !restore(&System::default(), &state).await.unwrap(),
+                "{package}: nothing must be left to restore"
+            );
         });
     }
 }

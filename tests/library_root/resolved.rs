@@ -68,20 +68,26 @@ fn only_mesh_names_are_sent_to_our_server() {
             resolver.apply(&plan(tun.index(), &[address]), &state).await.unwrap();
             assert!(resolver.describe().contains("home.internal are resolved by systemd-resolved"));
             let domains = run("resolvectl", &format!("domain {INTERFACE}"));
-            assert!(domains.ends_with(": ~home.internal ~77.10.in-addr.arpa\n"), "only routed: {domains}");
+            assert!(
+                domains.ends_with(": ~home.internal ~77.10.in-addr.arpa\n"),
+                "the domains must be routing-only: {domains}"
+            );
             theirs.asked();
 
             assert!(query("a.home.internal").contains(OUR_ANSWER));
             assert_eq!(look_up("b.home.internal").as_deref(), Some(OUR_ANSWER));
-            assert!(query(OUR_ANSWER).contains("a.home.internal"), "the reverse zone");
-            assert_eq!(theirs.asked(), [""; 0], "names of the mesh got out");
+            assert!(query(OUR_ANSWER).contains("a.home.internal"), "the reverse zone must resolve");
+            assert_eq!(theirs.asked(), [""; 0], "mesh names must not reach other servers");
             let asked = ours.asked();
             assert!(asked.contains(&"9.0.77.10.in-addr.arpa".to_owned()), "{asked:?}");
 
             assert!(query("www.example.org").contains(THEIR_ANSWER));
             assert_eq!(look_up("mail.example.org").as_deref(), Some(THEIR_ANSWER));
-            assert!(query("10.78.0.1").contains("host.lan"), "the address of another network");
-            assert_eq!(ours.asked(), [""; 0], "names of others were asked of us");
+            assert!(
+                query("10.78.0.1").contains("host.lan"),
+                "addresses of other networks must resolve through their server"
+            );
+            assert_eq!(ours.asked(), [""; 0], "other names must not reach our server");
 
             resolver.revert(&state).await.unwrap();
             assert_as_found(&theirs);
@@ -108,7 +114,7 @@ fn all_names_are_sent_to_our_server_while_an_exit_is_used() {
         assert_eq!(look_up("mail.example.org").as_deref(), Some(OUR_ANSWER));
         assert!(query("a.home.internal").contains(OUR_ANSWER));
         assert!(ours.asked().contains(&"mail.example.org".to_owned()));
-        assert_eq!(theirs.asked(), [""; 0], "a name got out beside the exit");
+        assert_eq!(theirs.asked(), [""; 0], "no query may bypass the exit");
         resolver.apply(&usual, &state).await.unwrap();
         assert!(query("www.example.org").contains(THEIR_ANSWER));
         resolver.revert(&state).await.unwrap();
@@ -136,7 +142,7 @@ fn the_hosts_dns_sd_client_finds_services() {
         assert!(all.contains("laptop.home.internal:80") && all.contains("10.77.0.1"), "{all}");
         assert!(
             all.contains("server.home.internal:8080") && !all.contains("nas"),
-            "healthy ones only: {all}"
+            "only healthy instances may be listed: {all}"
         );
         let output = Command::new("resolvectl")
             .args(["service", "--legend=no", "web 2 on laptop", "_http._tcp", "home.internal"])
@@ -144,8 +150,11 @@ fn the_hosts_dns_sd_client_finds_services() {
             .unwrap();
         let one = String::from_utf8(output.stdout).unwrap();
         assert!(output.status.success() && one.contains("laptop.home.internal:80"), "{one}");
-        assert!(one.contains("path=/") && one.contains("version=2"), "its labels: {one}");
-        assert_eq!(theirs.asked(), [""; 0], "services of the mesh were asked of others");
+        assert!(
+            one.contains("path=/") && one.contains("version=2"),
+            "the instance must have its labels: {one}"
+        );
+        assert_eq!(theirs.asked(), [""; 0], "mesh services must not be queried at other servers");
     });
 }
 
@@ -210,12 +219,15 @@ fn kill_9_leaves_nothing() {
             .spawn()
             .unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        assert!(lines.any(|line| line.unwrap().contains("applied")), "it ended before it had begun");
+        assert!(
+            lines.any(|line| line.unwrap().contains("applied")),
+            "the child must apply the plan before it ends"
+        );
         assert_eq!(look_up("b.home.internal").as_deref(), Some(OUR_ANSWER));
         child.kill().unwrap();
         child.wait().unwrap();
         assert_as_found(&theirs);
-        assert!(!restore(&System::default(), &state()).await.unwrap(), "there was something to undo");
+        assert!(!restore(&System::default(), &state()).await.unwrap(), "nothing must be left to restore");
     });
 }
 

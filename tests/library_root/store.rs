@@ -31,7 +31,7 @@ fn a_full_disk_keeps_the_old_content() {
         assert!(matches!(error, StoreError::Full { .. }), "{error}");
         assert!(error.to_string().contains("no space is left"), "{error}");
         assert_eq!(directory.read(PEERS).unwrap().unwrap().as_slice(), [1; 10_000]);
-        assert_eq!(fs::read_dir(path).unwrap().count(), 2, "a half-written file was left");
+        assert_eq!(fs::read_dir(path).unwrap().count(), 2, "no partial file may be left");
         directory.write(PEERS, &[3; 20_000]).unwrap();
         assert_eq!(directory.read(PEERS).unwrap().unwrap().as_slice(), [3; 20_000]);
     });

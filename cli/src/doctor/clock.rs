@@ -139,14 +139,18 @@ mod tests {
     fn a_clock_behind_the_state_files_fails_and_an_unsynchronized_one_warns() {
         let judged = |now_s, written_s, kept| judge(&facts(now_s, written_s, kept));
         assert_eq!(judged(DAY, DAY - 5, Some(true)).word(), "ok");
-        assert_eq!(judged(DAY - 3600, DAY, Some(true)).word(), "ok", "within the tolerance");
+        assert_eq!(
+            judged(DAY - 3600, DAY, Some(true)).word(),
+            "ok",
+            "a difference within the tolerance must pass"
+        );
         assert_eq!(judged(DAY - 3601, DAY, Some(true)).word(), "failed");
         assert_eq!(judged(DAY, 0, Some(false)).word(), "warning");
         assert_eq!(judged(DAY, 0, None).word(), "skipped");
         let flat = judged(0, DAY, Some(false));
         assert!(
             flat.word() == "failed" && flat.reason().contains("56 years"),
-            "a machine without a battery: {flat:?}"
+            "a clock that was reset to 1970 must fail: {flat:?}"
         );
     }
 
@@ -173,6 +177,6 @@ mod tests {
         let ours = beside(&[("b", 7200), ("c", 7210), ("d", 0)]);
         assert_eq!(said(&ours), "failed: the clock is 2 hours behind those of 2 of 3 peers");
         let apart = beside(&[("b", 7200), ("c", -7200), ("d", 0)]);
-        assert_eq!(apart.word(), "warning", "they do not agree: {apart:?}");
+        assert_eq!(apart.word(), "warning", "peers that disagree must only cause a warning: {apart:?}");
     }
 }

@@ -99,7 +99,11 @@ mod tests {
             daemon,
         };
         assert_eq!(judge(&facts(2, &[(7, "hopmesh")], Some(7))).word(), "ok");
-        assert_eq!(judge(&facts(2, &[], Some(7))).word(), "ok", "a user who sees no processes");
+        assert_eq!(
+            judge(&facts(2, &[], Some(7))).word(),
+            "ok",
+            "the check must pass for a user who cannot see processes"
+        );
         let shared = judge(&facts(3, &[(7, "hopmesh"), (8, "nc")], Some(7)));
         assert_eq!((shared.word(), shared.reason().contains("nc (process 8)")), ("warning", true));
         assert_eq!(judge(&facts(0, &[], Some(7))).word(), "failed");

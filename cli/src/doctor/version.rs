@@ -108,7 +108,11 @@ mod tests {
             peers: vec![],
         };
         let bin = "/usr/bin/hopmeshd";
-        assert_eq!(judge(&facts("0.2.0", false, "/usr/bin/hopmesh")).word(), "ok", "an earlier unit");
+        assert_eq!(
+            judge(&facts("0.2.0", false, "/usr/bin/hopmesh")).word(),
+            "ok",
+            "the unit of an earlier version must pass"
+        );
         assert_eq!(judge(&facts("0.2.0", false, bin)).word(), "ok");
         assert_eq!(judge(&Facts { ours: "0.2.0", ..Facts::default() }).word(), "ok");
         assert!(judge(&facts("0.1.0", false, bin)).reason().contains("0.1.0"));

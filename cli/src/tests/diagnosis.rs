@@ -300,7 +300,7 @@ fn peers_show_hops_and_streams() {
         (stream, " stream (TCP) 203.0.113.5:443  12.4 ms "),
     ] {
         for out in shown(path) {
-            assert!(out.contains(words), "no {words:?} in\n{out}");
+            assert!(out.contains(words), "expected {words:?} in\n{out}");
         }
     }
 }

@@ -176,7 +176,7 @@ fn doctor_checks_the_real_machine_and_fails_if_a_check_fails() {
     let nobody = tempfile::tempdir().unwrap();
     let state = nobody.path().join("state");
     let done = hopmesh(&["--network", "lab", "--state-dir", state.to_str().unwrap(), "doctor", "--json"]);
-    assert_eq!((done.code, done.err.as_str()), (1, ""), "without a daemon something failed");
+    assert_eq!((done.code, done.err.as_str()), (1, ""), "a check must fail without a daemon");
     let said = done.json();
     let checks: Vec<&str> =
         said["checks"].as_array().unwrap().iter().map(|check| check["check"].as_str().unwrap()).collect();
@@ -263,7 +263,7 @@ fn a_bug_report_names_its_missing_parts() {
     let (state, path) = (nobody.path().join("state"), nobody.path().join("report.txt"));
     let done =
         hopmesh(&["--state-dir", state.to_str().unwrap(), "bug-report", "--output", path.to_str().unwrap()]);
-    assert_eq!((done.code, done.err.as_str()), (0, ""), "nothing of it needs a daemon");
+    assert_eq!((done.code, done.err.as_str()), (0, ""), "the report must not need a daemon");
     let report = fs::read_to_string(&path).unwrap();
     assert!(report.contains("== status and peers ==\nthe daemon is not running\n"), "{report}");
     assert!(!report.contains("== netcheck =="), "{report}");

@@ -134,12 +134,12 @@ impl FakeDaemon {
 
     /// The directory of its socket.
     pub(crate) fn directory(&self) -> &Path {
-        self.directory.as_ref().expect("it is given away by `stop` alone").path()
+        self.directory.as_ref().expect("only `stop` takes the directory").path()
     }
 
     /// Stops the daemon and returns its directory for another one.
     pub(crate) fn stop(mut self) -> tempfile::TempDir {
-        self.directory.take().expect("it is given away here alone")
+        self.directory.take().expect("only `stop` takes the directory")
     }
 
     /// Runs `hopmesh` with these arguments against this daemon.

@@ -78,13 +78,18 @@ fn generates_a_key_pair_and_prints_the_private_key_once() {
     assert_eq!(
         PublicKey::from(&StaticSecret::from(secret)).to_bytes(),
         *request.public_key,
-        "it belongs to the key"
+        "the private key must match the public key"
     );
     let code: Vec<&str> = done.out.lines().filter(|line| line.contains('█')).collect();
     assert!(code.len() > 20 && code.iter().all(|line| line.starts_with("# ")), "{}", done.out);
-    assert!(code.iter().all(|line| line.chars().count() <= 80), "it fits a terminal");
+    assert!(code.iter().all(|line| line.chars().count() <= 80), "the QR code must fit a terminal");
     let other = daemon.run(&["guest", "add", "phone"]);
-    assert_ne!(asked.recv().unwrap().public_key, request.public_key, "each has its own: {}", other.out);
+    assert_ne!(
+        asked.recv().unwrap().public_key,
+        request.public_key,
+        "each guest must get its own key: {}",
+        other.out
+    );
 }
 
 #[test]
@@ -95,7 +100,7 @@ fn no_private_key_is_printed_for_a_given_public_key() {
     let request = asked.recv().unwrap();
     assert_eq!((request.public_key, request.address), (vec![5; 32], Some("10.7.0.9".to_owned())));
     assert!(done.out.contains("\n# PrivateKey = the private key of this guest\n"), "{}", done.out);
-    assert!(!done.out.contains('█'), "there is nothing to scan");
+    assert!(!done.out.contains('█'), "an incomplete configuration must not have a QR code");
     for wrong in ["x", "BQUFBQ==", &BASE64.encode(&[5; 33])] {
         let done = hopmesh(&["guest", "add", "phone", "--public-key", wrong]);
         assert_eq!(done.code, 2);

@@ -55,7 +55,7 @@ impl Watching {
             let more = self.pipe.recv_timeout(PATIENCE);
             let more = more.unwrap_or_else(|_| panic!("no {count} {words:?} in\n{}", self.heard));
             self.heard += std::str::from_utf8(&more).unwrap();
-            assert!(self.heard.len() < HEARD_MAX, "no {count} {words:?} in all of\n{}", self.heard);
+            assert!(self.heard.len() < HEARD_MAX, "expected {count} times {words:?} in\n{}", self.heard);
         }
     }
 
@@ -93,7 +93,7 @@ fn a_pipe_gets_one_block_per_change() {
     assert_eq!(
         said.matches("-       -\n\n! UDP is blocked").count(),
         2,
-        "an empty line between blocks:\n{said}"
+        "an empty line must separate the blocks:\n{said}"
     );
     assert!(!said.contains('\x1b'), "{said}");
 }

@@ -125,14 +125,14 @@ fn the_status_of_any_network_fits_a_screen() {
     reply.problems = vec!["something: do something".to_owned(); 50];
     reply.drops = (0..50).map(|n| (format!("reason {n}"), n)).collect();
     let lines = status_lines(&reply, &[], "hopmesh");
-    assert!(lines.len() < 24, "{} lines", lines.len());
+    assert!(lines.len() < 24, "the status must fit a screen, but has {} lines", lines.len());
     let shown = lines.join("\n");
     for words in [
         "! and 46 more: `hopmesh status --json` shows all",
         "and 499 more: `hopmesh peers`",
         "49 reason 49, ",
     ] {
-        assert!(shown.contains(words), "no {words:?} in\n{shown}");
+        assert!(shown.contains(words), "expected {words:?} in\n{shown}");
     }
     // An empty reply from the daemon must not cause an error.
     assert!(!status_lines(&api::StatusReply::default(), &[], "").is_empty());

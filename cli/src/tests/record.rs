@@ -202,6 +202,10 @@ fn watch_asks_for_one_name_for_a_namespace_or_for_all() {
             sender.send(request).unwrap();
             Vec::<Result<api::WatchRecordsReply, _>>::new()
         });
-        assert_eq!((daemon.run(words).code, asked.recv().unwrap()), (1, wanted), "a watch has no good end");
+        assert_eq!(
+            (daemon.run(words).code, asked.recv().unwrap()),
+            (1, wanted),
+            "a watch that ends must fail"
+        );
     }
 }

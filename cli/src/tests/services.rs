@@ -257,7 +257,7 @@ fn watch_asks_for_one_name_or_for_all() {
             vec![Ok(change(ChangeKind::Present, "", None))]
         });
         let done = daemon.run(words);
-        assert_eq!((done.code, asked.recv().unwrap().as_deref()), (1, name), "a watch has no good end");
+        assert_eq!((done.code, asked.recv().unwrap().as_deref()), (1, name), "a watch that ends must fail");
     }
 }
 

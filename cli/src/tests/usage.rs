@@ -196,7 +196,7 @@ fn usage_errors_exit_with_code_2() {
         assert_eq!((done.code, done.out.as_str()), (2, ""), "{arguments:?}: {done:?}");
         assert!(!done.err.is_empty());
     }
-    assert!(hopmesh(&["stauts"]).err.contains("status"), "suggests a similar command");
+    assert!(hopmesh(&["stauts"]).err.contains("status"), "a typo must suggest a similar command");
     let done = hopmesh(&["invite", "--expires", "1w", "--json"]);
     let first = done.err.lines().next().unwrap();
     assert!(first.starts_with("hopmesh: invalid value '1w' for '--expires <TIME>'"), "{first}");

@@ -132,19 +132,19 @@ fn left_and_right_select_the_sort_column_and_r_reverses_it() {
     assert_eq!(
         (names(&model), model.is_descending),
         (vec!["b", "c", "d"], false),
-        "who is not reached comes last"
+        "unreachable peers must come last"
     );
     press(&mut model, KeyCode::Right);
     assert_eq!(
         (names(&model), model.is_descending),
         (vec!["c", "b", "d"], true),
-        "by round trip, largest first"
+        "the largest round trip must come first"
     );
     assert!(picture(&model, 80, 24)[4].contains("RTT▼"));
     for _ in 0..3 {
         press(&mut model, KeyCode::Left);
     }
-    assert!(picture(&model, 80, 24)[4].ends_with("PKT OUT▼"), "the columns are a ring");
+    assert!(picture(&model, 80, 24)[4].ends_with("PKT OUT▼"), "the column selection must wrap around");
     assert_eq!(names(&model), ["b", "c", "d"]);
 }
 

@@ -225,7 +225,7 @@ fn every_response_has_restrictive_security_headers() {
         assert!(policy.starts_with("default-src 'none'; ") && !policy.contains("unsafe"), "{policy}");
         let sources: Vec<_> =
             policy.split([' ', ';']).filter(|word| word.contains([':', '*', '/'])).collect();
-        assert!(sources.is_empty(), "{sources:?} may be loaded from");
+        assert!(sources.is_empty(), "the page must not load from {sources:?}");
         for (name, value) in
             [("cache-control", "no-store"), ("x-content-type-options", "nosniff"), ("connection", "close")]
         {
@@ -283,7 +283,7 @@ fn idle_connections_are_closed_and_do_not_block_requests() {
     let silent: Vec<_> = (0..20).map(|_| TcpStream::connect(("127.0.0.1", site.port)).unwrap()).collect();
     let mut first = &silent[0];
     first.set_read_timeout(Some(PATIENCE)).unwrap();
-    assert_eq!(first.read(&mut [0; 1]).unwrap(), 0, "cut off without a word");
+    assert_eq!(first.read(&mut [0; 1]).unwrap(), 0, "an idle connection must be closed without a response");
     assert_eq!(site.get("/", &cookie).status, 200);
 }
 

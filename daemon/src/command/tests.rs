@@ -54,7 +54,7 @@ fn a_configuration_that_is_missing_or_wrong_is_a_failure() {
         done.err.starts_with(&format!("hopmesh: in configuration {}: line 2", path.display())),
         "{done:?}"
     );
-    assert!(!state_dir.exists(), "nothing was touched");
+    assert!(!state_dir.exists(), "the state directory must not be created");
 }
 
 #[test]

@@ -155,7 +155,11 @@ pub(super) mod tests {
         ] {
             assert_eq!(rights(uid, groups, daemon, hopmesh), expected, "{uid} {groups:?}");
         }
-        assert_eq!(rights(1000, &[0, 0], daemon, None), None, "no group, no members");
+        assert_eq!(
+            rights(1000, &[0, 0], daemon, None),
+            None,
+            "without a group, no user may get the rights of its members"
+        );
     }
 
     #[test]

@@ -121,7 +121,7 @@ async fn a_pending_reply_is_still_sent_at_shutdown() {
     reply.send(api::WhoIsReply::default()).unwrap();
     assert!(call.await.unwrap().is_ok());
     house.server.await.unwrap();
-    assert!(ask(idle).await.is_err(), "no call outlives the server");
+    assert!(ask(idle).await.is_err(), "calls must fail after the server has stopped");
 }
 
 async fn wait_gone(path: &Path) {
@@ -142,7 +142,7 @@ async fn idle_connections_never_keep_a_new_one_waiting() {
         idle.push(client);
     }
     asked.send(api::WhoIsReply::default()).unwrap();
-    assert!(busy.await.unwrap().is_ok(), "a connection that waits for an answer is not idle");
+    assert!(busy.await.unwrap().is_ok(), "a connection with a pending call must not count as idle");
 }
 
 /// Serves one connection of this caller, and returns its client.
@@ -202,7 +202,11 @@ async fn a_stream_is_freed_when_its_reader_disconnects() {
     let (client, _running) = connected(owner(), answer).await;
     let mut changes = client.services().watch(api::WatchRequest::default()).await.unwrap().into_inner();
     assert!(changes.message().await.unwrap().is_some());
-    assert_eq!(Arc::strong_count(&alive), 3, "the test, the service and the stream");
+    assert_eq!(
+        Arc::strong_count(&alive),
+        3,
+        "the test, the service and the stream must each hold a reference"
+    );
     drop(changes);
     while Arc::strong_count(&alive) > 2 {
         tokio::task::yield_now().await;

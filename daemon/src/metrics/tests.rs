@@ -126,18 +126,26 @@ fn scraped(text: &str) -> Scrape {
             helped = name.to_owned();
         } else if let Some(kind) = line.strip_prefix("# TYPE ") {
             let (name, kind) = kind.split_once(' ').unwrap();
-            assert_eq!(name, helped, "help stands before the type");
+            assert_eq!(name, helped, "HELP must precede TYPE");
             assert_eq!(kind == "counter", name.ends_with("_total"), "{line}");
             assert!(["counter", "gauge"].contains(&kind) && name.starts_with("hopmesh_"), "{line}");
-            assert_eq!(scrape.families.insert(name.to_owned(), kind.to_owned()), None, "{name} comes twice");
+            assert_eq!(
+                scrape.families.insert(name.to_owned(), kind.to_owned()),
+                None,
+                "{name} must appear only once"
+            );
             current = name.to_owned();
         } else {
             let (series, value) = line.rsplit_once(' ').unwrap();
             let name = series.split('{').next().unwrap();
-            assert_eq!(name, current, "samples stand under their family: {line}");
+            assert_eq!(name, current, "a sample must follow its family: {line}");
             let value: f64 = value.parse().unwrap();
             assert!(value.is_finite());
-            assert_eq!(scrape.samples.insert(series.to_owned(), value), None, "{series} comes twice");
+            assert_eq!(
+                scrape.samples.insert(series.to_owned(), value),
+                None,
+                "{series} must appear only once"
+            );
         }
     }
     scrape
@@ -221,13 +229,17 @@ fn the_dashboard_queries_only_existing_metrics() {
             for name in names {
                 let kind = scrape.families.get(name).unwrap_or_else(|| panic!("nobody exports {name}"));
                 let is_rate = query.contains("rate(") || query.contains("increase(");
-                assert_eq!(is_rate, kind == "counter", "counters are asked for their rate: {query}");
+                assert_eq!(
+                    is_rate,
+                    kind == "counter",
+                    "exactly the counters must be queried by rate: {query}"
+                );
                 asked.insert(name.to_owned());
             }
         }
     }
     for important in ["hopmesh_drops_total", "hopmesh_paths", "hopmesh_problems", "hopmesh_peers"] {
-        assert!(asked.contains(important), "{important} is nowhere");
+        assert!(asked.contains(important), "the dashboard must query {important}");
     }
 }
 

@@ -119,7 +119,7 @@ async fn run_child(batch: &Batch) -> std::io::Result<Vec<Line>> {
     command.arg("eval-rego").env_clear().kill_on_drop(true);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     let exchange = async {
-        let mut input = child.stdin.take().expect("it is a pipe");
+        let mut input = child.stdin.take().expect("stdin was configured as a pipe");
         input.write_all(&serde_json::to_vec(batch)?).await?;
         drop(input);
         child.wait_with_output().await

@@ -89,7 +89,7 @@ async fn libtorrent_finds_what_we_store_among_all_nodes() {
     let value: Vec<u8> = (0..=255).collect();
     assert!(
         put(&mut a, *slot().seed(), &value, 1_800_000_000).await > 10,
-        "the crate's nodes take it as well"
+        "the nodes of `mainline` must accept the value too"
     );
     assert_eq!(second.get(&slot().public_key()), (1_800_000_000, value));
 }
@@ -112,10 +112,10 @@ async fn libtorrent_keeps_what_we_store_and_announce() {
     let entry = [libtorrent.address.clone()];
     let (mut a, mut b) = (client(&entry), client(&entry));
     let seed = *slot().seed();
-    assert_eq!(put(&mut a, seed, b"one", 1).await, 1, "it is the only node");
+    assert_eq!(put(&mut a, seed, b"one", 1).await, 1, "the only node must store the value");
     assert_eq!(put(&mut b, seed, b"two", 2).await, 1);
     assert_eq!(get(&mut a, seed).await, [(2, b"two".to_vec())]);
-    assert_eq!(put(&mut a, seed, b"one", 1).await, 0, "it refuses what is older");
+    assert_eq!(put(&mut a, seed, b"one", 1).await, 0, "the node must refuse a value that is not newer");
 
     let info_hash = rendezvous(&NetworkSecret::new(1, [7; 32]), 1);
     a.command(overlay::DhtRequest::Announce { info_hash, port: 41_820 }).unwrap();

@@ -34,7 +34,7 @@ pub(crate) async fn until<T>(dht: &mut Dht, mut wanted: impl FnMut(&Event) -> Op
             }
         }
     };
-    tokio::time::timeout(PATIENCE, found).await.expect("the event comes")
+    tokio::time::timeout(PATIENCE, found).await.expect("the event must arrive in time")
 }
 
 /// Stores a value and returns the number of nodes that accepted it.

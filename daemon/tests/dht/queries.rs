@@ -19,17 +19,17 @@ async fn one_client_finds_the_value_of_another_and_the_newer_value_wins() {
     let network = network();
     let (mut a, mut b) = (client(&network.bootstrap[..2]), client(&network.bootstrap[18..]));
     let seed = *slot(1).seed();
-    assert_eq!(get(&mut b, seed).await, [], "nothing is there yet");
-    assert!(put(&mut a, seed, b"first", 100).await > 10, "most nodes have it");
+    assert_eq!(get(&mut b, seed).await, [], "the slot must start empty");
+    assert!(put(&mut a, seed, b"first", 100).await > 10, "most nodes must store the value");
     assert_eq!(get(&mut b, seed).await, [(100, b"first".to_vec())]);
-    assert!(put(&mut a, seed, b"first", 100).await > 10, "it is put again before the nodes forget it");
+    assert!(put(&mut a, seed, b"first", 100).await > 10, "the same value must be accepted again");
     let longest = vec![0xff; VALUE_LENGTH_MAX];
-    assert!(put(&mut b, seed, &longest, 101).await > 10, "who has the seed may write");
+    assert!(put(&mut b, seed, &longest, 101).await > 10, "any client with the seed must be able to write");
     let values = get(&mut a, seed).await;
     assert_eq!(values.last(), Some(&(101, longest)));
-    assert_eq!(put(&mut a, seed, b"old", 99).await, 0, "the nodes keep what is newer");
+    assert_eq!(put(&mut a, seed, b"old", 99).await, 0, "the nodes must keep the newer value");
     assert_eq!(get(&mut b, seed).await.last().unwrap().0, 101);
-    assert_eq!(get(&mut b, *slot(2).seed()).await, [], "another day is another key");
+    assert_eq!(get(&mut b, *slot(2).seed()).await, [], "another day must have another key");
 }
 
 #[tokio::test]
@@ -38,7 +38,11 @@ async fn invalid_values_are_refused_locally() {
     let mut a = client(&network.bootstrap[..1]);
     let seed = *slot(3).seed();
     assert_eq!(put(&mut a, seed, &vec![0; VALUE_LENGTH_MAX + 1], 1).await, 0);
-    assert_eq!(put(&mut a, seed, b"x", u64::MAX).await, 0, "BEP 44 counts to 2^63");
+    assert_eq!(
+        put(&mut a, seed, b"x", u64::MAX).await,
+        0,
+        "a sequence number beyond BEP 44's 2^63 must be refused"
+    );
     assert_eq!(get(&mut a, seed).await, []);
 }
 
@@ -54,7 +58,10 @@ async fn members_that_announce_themselves_are_found_while_others_announce() {
     let mut found = BTreeSet::new();
     let told = until(&mut a, |event| match event {
         Event::Peers { info_hash: of, addresses } if *of == info_hash => {
-            assert!(addresses.iter().all(|address| found.insert(*address)), "each is told once");
+            assert!(
+                addresses.iter().all(|address| found.insert(*address)),
+                "each address must be reported once"
+            );
             None
         }
         Event::Ended(Ended::Announce { announced, .. }) => {
@@ -71,7 +78,7 @@ async fn members_that_announce_themselves_are_found_while_others_announce() {
         _ => None,
     });
     let addresses: Vec<String> = addresses.await.iter().map(ToString::to_string).collect();
-    assert_eq!(addresses, ["127.0.0.1:41820"], "the address is what the nodes see, the port what was said");
+    assert_eq!(addresses, ["127.0.0.1:41820"], "expected the observed address with the announced port");
 }
 
 #[tokio::test]
@@ -88,7 +95,7 @@ async fn a_client_reports_that_it_has_joined_and_which_nodes_can_observe_its_add
     assert_eq!(seen, ours);
     a.command(DhtRequest::Refresh).unwrap();
     let seed = *slot(4).seed();
-    assert!(put(&mut a, seed, b"x", 1).await > 10, "with a new socket all goes on");
+    assert!(put(&mut a, seed, b"x", 1).await > 10, "the client must work with a new socket");
 }
 
 #[tokio::test]
@@ -113,7 +120,7 @@ async fn excess_commands_are_refused_and_accepted_ones_complete() {
     let mut a = client(&network.bootstrap[..1]);
     let get = |n: usize| DhtRequest::Get { seed: [n as u8; 32] };
     let taken = (0..2 * COMMANDS_MAX).filter(|n| a.command(get(*n)).is_ok()).count();
-    assert_eq!(taken, COMMANDS_MAX, "nobody has taken any yet");
+    assert_eq!(taken, COMMANDS_MAX, "the queue must accept exactly its capacity");
     let mut ended = BTreeSet::new();
     until(&mut a, |event| {
         if let Event::Ended(Ended::Get { seed, .. }) = event {

@@ -53,8 +53,8 @@ impl Hostile {
     /// If the invite is invalid, or if the issuer does not accept it within 30 s.
     #[must_use]
     pub fn join(invite: &str, name: &str, socket: UdpSocket) -> Self {
-        let invite: Invite = invite.trim().parse().expect("an invite that a node has printed");
-        let name = name.parse().expect("a DNS label");
+        let invite: Invite = invite.trim().parse().expect("the invite must be valid");
+        let name = name.parse().expect("the name must be a DNS label");
         let identity = Identity::generate(entropy());
         let joiner = Joiner::new(invite, identity.clone(), name, false, entropy(), Instant::now());
         let (network, contacts, request) = enrol(joiner, &socket);
@@ -87,8 +87,9 @@ impl Hostile {
     /// # Panics
     /// If the record is too long for a datagram.
     pub fn publish(&mut self, content: &Content, sequence: u64) {
-        let record =
-            content.sign(sequence, unix_s(), &self.identity.signing, None).expect("it fits a datagram");
+        let record = content
+            .sign(sequence, unix_s(), &self.identity.signing, None)
+            .expect("the record must fit a datagram");
         let message = Message::Record { bytes: record.bytes().to_vec().into(), age_s: None };
         for peer in self.peers() {
             self.send(peer.addresses[0], &message);
@@ -219,8 +220,8 @@ fn record_in(input: &SlowInput) -> Option<Record> {
 /// # Panics
 /// If the invite is invalid.
 pub fn begin_enrolment(invite: &str, socket: &UdpSocket) -> usize {
-    let invite: Invite = invite.trim().parse().expect("an invite that a node has printed");
-    let name = "nobody".parse().expect("a DNS label");
+    let invite: Invite = invite.trim().parse().expect("the invite must be valid");
+    let name = "nobody".parse().expect("the name must be a DNS label");
     let mut joiner =
         Joiner::new(invite, Identity::generate(entropy()), name, false, entropy(), Instant::now());
     loop {
@@ -241,7 +242,7 @@ fn enrol(mut joiner: Joiner, socket: &UdpSocket) -> (Network, Vec<Contact>, Vec<
     loop {
         match joiner.poll_output(Instant::now()) {
             JoinOutput::Transmit { remote, bytes } | JoinOutput::Ping { remote, bytes } => {
-                let address = remote.address().expect("there are no streams here");
+                let address = remote.address().expect("the remote must be a UDP address");
                 // The invite may contain addresses of both families, and the socket supports only one.
                 let _sent = socket.send_to(&bytes, address);
                 last = bytes;
@@ -261,7 +262,7 @@ fn enrol(mut joiner: Joiner, socket: &UdpSocket) -> (Network, Vec<Contact>, Vec<
 /// Receives the next datagram; `None` at the deadline.
 fn receive(socket: &UdpSocket, deadline: Instant) -> Option<(Remote, Vec<u8>)> {
     let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-    socket.set_read_timeout(Some(left)).expect("a timeout that is not zero");
+    socket.set_read_timeout(Some(left)).expect("the timeout is not zero");
     let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
     let (length, from) = socket.recv_from(&mut buffer).ok()?;
     buffer.truncate(length);
@@ -302,5 +303,5 @@ fn entropy() -> [u8; 32] {
 /// The wall clock in seconds since 1970.
 #[must_use]
 pub fn unix_s() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock after 1970").as_secs()
+    SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock must be after 1970").as_secs()
 }

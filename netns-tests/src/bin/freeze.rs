@@ -56,7 +56,8 @@ fn main() {
     founder.json(&["publish", "chess", "--port", "3000"]);
     facts["nodes"]["founder"] = describe(&open);
     facts["open_link"] = json!(open.invite);
-    facts["nodes"]["stranger"] = describe(&stranger.join(open.invite.as_ref().expect("it has a link")));
+    facts["nodes"]["stranger"] =
+        describe(&stranger.join(open.invite.as_ref().expect("an open network must have a link")));
     stranger.await_ping(open.v4.into(), DEADLINE);
 
     freeze_host(&internet, &Path::new(&folder).join("host"));
@@ -69,8 +70,10 @@ fn main() {
     for machine in [admin, member, gateway, laptop, revoked, friend, founder, stranger] {
         copy(&machine.state_dir(), &Path::new(&folder).join(machine.name()));
     }
-    facts["unix_s"] = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs().into();
-    fs::write(Path::new(&folder).join("facts.json"), format!("{facts:#}\n")).expect("the folder is ours");
+    facts["unix_s"] =
+        SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock must be after 1970").as_secs().into();
+    fs::write(Path::new(&folder).join("facts.json"), format!("{facts:#}\n"))
+        .expect("the test's folder must be writable");
 }
 
 /// Creates the private network, with a service, a record, two versions of the policy and a revocation.
@@ -110,7 +113,7 @@ fn route(admin: &Machine, gateway: &Machine, laptop: &Machine) {
 /// Returns the guest's configuration.
 fn add_guest(gateway: &Machine, phone: &Machine) -> Value {
     let configuration = gateway.json(&["guest", "add", phone.name()])["configuration"].take();
-    let guest = Guest::up(phone, configuration.as_str().expect("it is text"));
+    let guest = Guest::up(phone, configuration.as_str().expect("the configuration must be a string"));
     wait_until("the guest has a session", DEADLINE, || {
         let _denied = phone.run(&["ping", "-c1", "-W0.2", &guest.dns[0].to_string()]);
         guest.last_handshake()
@@ -138,7 +141,7 @@ fn fill_nsm(member: &Machine, facts: &mut Value) {
         AddOn::start(member, &[], &words)
     });
     let listed = clients[1].run(&["ip", "-json", "-4", "address", "show", "scope", "global"]).ok();
-    let listed: Value = listed.parse().expect("it is JSON");
+    let listed: Value = listed.parse().expect("the output must be JSON");
     let mut interfaces = listed.as_array().into_iter().flatten();
     facts["db_address"] = json!(interfaces.find_map(|interface| interface["addr_info"][0]["local"].as_str()));
 }
@@ -163,7 +166,7 @@ fn fill_share(member: &Machine, friend: &Machine, facts: &mut Value) {
         "cd {folder}; echo {} {DOMAIN} >hosts
         openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test \
             -addext subjectAltName=DNS:{DOMAIN} -out chain.pem -keyout key.pem",
-        member.underlay4().expect("it has IPv4")
+        member.underlay4().expect("the machine must have an IPv4 address")
     );
     let _ = member.run(&["sh", "-ec", &script]).ok();
     let mount = format!(r#"mount --bind {folder}/hosts /etc/hosts; exec "$0" "$@""#);
@@ -215,7 +218,7 @@ fn retry(machine: &Machine, arguments: &[&str]) -> Value {
 
 /// Copies the regular files below a folder, except those that only describe running processes.
 fn copy(from: &Path, to: &Path) {
-    fs::create_dir(to).expect("the folder is ours");
+    fs::create_dir(to).expect("the test's folder must be writable");
     for entry in fs::read_dir(from).expect("the machine has state").flatten() {
         let path = entry.path();
         if ["lock", "hopmesh-wire"].iter().any(|end| path.to_string_lossy().ends_with(end)) {
@@ -224,7 +227,7 @@ fn copy(from: &Path, to: &Path) {
         if path.is_dir() {
             copy(&path, &to.join(entry.file_name()));
         } else if path.is_file() {
-            fs::copy(&path, to.join(entry.file_name())).expect("the folder is ours");
+            fs::copy(&path, to.join(entry.file_name())).expect("the test's folder must be writable");
         }
     }
 }

@@ -84,8 +84,8 @@ fn network(lab: &Lab, nodes: usize) -> (Vec<Machine>, Vec<UdpSocket>) {
 
 fn resolver(machine: &Machine, address: Ipv4Addr) -> UdpSocket {
     let socket = machine.enter(|| UdpSocket::bind((address, 0)).expect("a mesh address can be bound"));
-    socket.connect(SocketAddr::from((address, 53))).expect("an address of its own is reachable");
-    socket.set_read_timeout(Some(ASK_AGAIN)).expect("not zero");
+    socket.connect(SocketAddr::from((address, 53))).expect("the node's own address must be reachable");
+    socket.set_read_timeout(Some(ASK_AGAIN)).expect("the timeout is not zero");
     socket
 }
 
@@ -97,7 +97,7 @@ fn spread(publisher: &Machine, resolvers: &[UdpSocket], name: &str) -> Vec<f64> 
         let asking: Vec<_> =
             resolvers.iter().map(|resolver| scope.spawn(|| answered(resolver, &question))).collect();
         publisher.json(&["publish", name, "--port", "80"]);
-        let ends = asking.into_iter().map(|asks| asks.join().expect("it answers in time"));
+        let ends = asking.into_iter().map(|asks| asks.join().expect("the query thread must not panic"));
         ends.map(|end| end.duration_since(begun).as_secs_f64()).collect()
     })
 }

@@ -88,13 +88,13 @@ fn a_record_is_on_all_machines_until_it_expires_or_is_deleted() {
     c.join(&a.invite(&[]));
     let watch = c.launch(&[], &["record", "watch", "notes"], None);
     let present = |text: &str| text.contains("\"present\"").then_some(());
-    watch.wait_stdout(DEADLINE, present).expect("an empty list is complete at once");
+    watch.wait_stdout(DEADLINE, present).expect("the watch must report an empty list at once");
 
     let _ = a.json(&["record", "put", "notes/door", "open"]);
     assert_eq!(
         values(&a, "notes/door"),
         [("a".to_owned(), "open".to_owned())],
-        "its own machine has it at once"
+        "the writing machine must have the record at once"
     );
     let seen = wait_for_change(&watch, 0, "added", "a", "open");
     await_values(&b, "notes/door", &[("a", "open")]);

@@ -25,7 +25,7 @@ fn pair(lab: &Lab) -> (Machine, Up, Machine, Up) {
 /// because queries to the real one would time out in the lab.
 fn examined(machine: &Machine) -> (Value, Done) {
     let resolv_conf = machine.folder().join("resolv.conf");
-    fs::write(&resolv_conf, "nameserver 127.0.0.1\n").expect("the folder is ours");
+    fs::write(&resolv_conf, "nameserver 127.0.0.1\n").expect("the test's folder must be writable");
     let wrap = with_mount(&format!("mount --bind {} /etc/resolv.conf", resolv_conf.display()));
     let done = machine.launch(&wrap.each_ref().map(String::as_str), &["doctor"], None).done(DEADLINE);
     let said = serde_json::from_str(&done.stdout).unwrap_or_else(|error| panic!("{error}: {done:?}"));
@@ -38,7 +38,7 @@ fn faults(said: &Value) -> Vec<(String, String)> {
     let is_fault = |check: &&Value| {
         matches!(check["outcome"].as_str(), Some("failed" | "warning")) && check["check"] != "clock"
     };
-    let text = |value: &Value| value.as_str().expect("text").to_owned();
+    let text = |value: &Value| value.as_str().expect("the field must be a string").to_owned();
     checks.iter().filter(is_fault).map(|check| (text(&check["check"]), text(&check["reason"]))).collect()
 }
 
@@ -49,7 +49,7 @@ fn names(machine: &Machine, check: &str, words: &[&str]) {
     let faults = faults(&said);
     let found =
         faults.iter().find(|(name, reason)| name == check && words.iter().all(|word| reason.contains(word)));
-    assert!(found.is_some(), "no {check} with {words:?} in {said:#}");
+    assert!(found.is_some(), "expected {check} with {words:?} in {said:#}");
 }
 
 /// Checks that `doctor` reports no fault.
@@ -79,8 +79,8 @@ fn the_doctor_reports_each_fault_and_none_on_a_healthy_pair() {
     nft("delete table inet mine");
     is_healthy(&a);
 
-    let range = a.status()["network"]["ipv4_range"].as_str().expect("text").to_owned();
-    let part = range.split('/').next().expect("a prefix").to_owned() + "/24";
+    let range = a.status()["network"]["ipv4_range"].as_str().expect("the field must be a string").to_owned();
+    let part = range.split('/').next().expect("`split` yields at least one part").to_owned() + "/24";
     a.ip(&format!("link add lan0 type bridge\nlink set lan0 up\nroute add {part} dev lan0"));
     names(&a, "routes", &[&part, "lan0"]);
     a.ip("link del lan0");
@@ -88,10 +88,13 @@ fn the_doctor_reports_each_fault_and_none_on_a_healthy_pair() {
 
     a.ip(&format!("link set {} mtu 1300", up.interface));
     names(&a, "MTU", &["1300", &up.interface]);
-    let mtu = a.status()["interface"]["mtu"].as_u64().expect("a number");
+    let mtu = a.status()["interface"]["mtu"].as_u64().expect("the field must be a number");
     a.ip(&format!("link set {} mtu {mtu}", up.interface));
 
-    let mode = |mode| fs::set_permissions(a.state_dir(), Permissions::from_mode(mode)).expect("it is ours");
+    let mode = |mode| {
+        fs::set_permissions(a.state_dir(), Permissions::from_mode(mode))
+            .expect("the test must be able to set the permissions")
+    };
     mode(0o755);
     names(&a, "state", &["0755"]);
     mode(0o700);
@@ -107,23 +110,23 @@ fn a_bug_report_contains_no_key_and_no_invite() {
     let (a, up, _b, _) = pair(&lab);
     let invite = a.invite(&[]);
     let path = a.folder().join("report.txt");
-    let target = path.to_str().expect("plain text");
+    let target = path.to_str().expect("the path must be UTF-8");
     let _said = a.hopmesh(&["bug-report", "--output", target]).ok();
-    let report = fs::read_to_string(&path).expect("it was written");
-    assert_eq!(fs::metadata(&path).expect("it was written").permissions().mode() & 0o777, 0o600);
+    let report = fs::read_to_string(&path).expect("the file must be readable");
+    assert_eq!(fs::metadata(&path).expect("the file must be readable").permissions().mode() & 0o777, 0o600);
     a.refused(&["bug-report", "--output", target], &["already exists"]);
-    assert_eq!(fs::read_to_string(&path).expect("it is as it was"), report);
+    assert_eq!(fs::read_to_string(&path).expect("the file must be readable"), report);
 
     for heading in
         ["version", "doctor", "status and peers", "netcheck", "configuration", "addresses", "routes"]
     {
-        assert!(report.contains(&format!("== {heading} ==")), "no {heading} in {report}");
+        assert!(report.contains(&format!("== {heading} ==")), "expected {heading} in {report}");
     }
-    assert!(report.contains(&up.v4.to_string()), "mesh addresses stay");
+    assert!(report.contains(&up.v4.to_string()), "mesh addresses must not be masked");
     assert!(!report.contains(&invite) && !report.contains("hopmesh1"), "{report}");
     let lower = report.to_ascii_lowercase();
     for file in ["identity.state", "network.state", "invites.state"] {
-        let bytes = fs::read(a.state_dir().join(file)).expect("a founder has it");
+        let bytes = fs::read(a.state_dir().join(file)).expect("a founder must have this file");
         // Each key has at least 16 bytes, so it contains at least one of these windows completely.
         for window in bytes.windows(12) {
             let hex: String = window.iter().map(|byte| format!("{byte:02x}")).collect();

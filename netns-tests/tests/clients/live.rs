@@ -33,7 +33,8 @@ sys.exit(code)
 /// Starts `top` and waits until it shows the peer b.
 fn top(machine: &Machine) -> Process {
     let (binary, state_dir) = (hopmesh(), machine.state_dir());
-    let [binary, state_dir] = [&binary, &state_dir].map(|path| path.to_str().expect("a plain path"));
+    let [binary, state_dir] =
+        [&binary, &state_dir].map(|path| path.to_str().expect("the path must be UTF-8"));
     let words = ["python3", "-c", TERMINAL, binary, "--state-dir", state_dir, "top", "--interval-ms", "100"];
     let process = machine.start(&words);
     let drawn = |text: &str| (text.contains("\x1b[?1049h") && text.contains("direct")).then_some(());
@@ -61,14 +62,14 @@ fn top_restores_the_terminal() {
     // 30 columns have no room for numbers.
     let small =
         |text: &str| text.rsplit_once("PATH").is_some_and(|(_, after)| !after.contains("RTT")).then_some(());
-    by_signal.wait_stdout(DEADLINE, small).expect("it is drawn anew");
+    by_signal.wait_stdout(DEADLINE, small).expect("the screen must be redrawn");
     by_signal.signal(Signal::TERM);
     assert_restored(by_signal);
     let state_dir = a.state_dir();
     let no_terminal = a.run(&[
-        hopmesh().to_str().expect("a plain path"),
+        hopmesh().to_str().expect("the path must be UTF-8"),
         "--state-dir",
-        state_dir.to_str().expect("a plain path"),
+        state_dir.to_str().expect("the path must be UTF-8"),
         "top",
     ]);
     assert_eq!(no_terminal.code, Some(2));
@@ -84,10 +85,11 @@ fn a_watched_status_survives_the_daemon_and_ends_with_control_c() {
     watch.wait_stdout(DEADLINE, connected).expect("the status comes at once");
     a.stop();
     let gone = |text: &str| text.contains("is not running: waiting for it").then_some(text.len());
-    let length = watch.wait_stdout(DEADLINE, gone).expect("it says that the daemon has gone");
+    let length =
+        watch.wait_stdout(DEADLINE, gone).expect("the watch must report that the daemon has stopped");
     let _up = a.up();
     let back = |text: &str| text[length..].contains("\"connected\"").then_some(());
-    watch.wait_stdout(DEADLINE, back).expect("it goes on");
+    watch.wait_stdout(DEADLINE, back).expect("the watch must resume");
     watch.signal(Signal::INT);
     let done = watch.done(DEADLINE);
     assert_eq!((done.code, done.stderr.as_str()), (Some(0), ""));
@@ -98,11 +100,13 @@ fn the_web_page_needs_its_token_and_is_local() {
     let lab = Lab::new();
     let (a, _, b, _) = lab.pair();
     let mut web = a.launch(&[], &["web"], None);
-    let line = web.wait_stdout(DEADLINE, |text| text.lines().next().map(str::to_owned)).expect("an address");
+    let line = web
+        .wait_stdout(DEADLINE, |text| text.lines().next().map(str::to_owned))
+        .expect("the command must print its address");
     let said: Value = serde_json::from_str(&line).expect("one line of JSON");
-    let url = said["url"].as_str().expect("an address");
-    let (site, _) = url.split_once("/?token=").expect("with a token");
-    let jar = a.folder().join("cookies").to_str().expect("a plain path").to_owned();
+    let url = said["url"].as_str().expect("the reply must have a URL");
+    let (site, _) = url.split_once("/?token=").expect("the URL must have a token");
+    let jar = a.folder().join("cookies").to_str().expect("the path must be UTF-8").to_owned();
     let page = a.run(&["curl", "-sSLf", "-c", &jar, url]).ok();
     assert!(page.contains("<title>Hopmesh</title>"), "{page}");
     let state = format!("{site}/state.json");
@@ -116,13 +120,13 @@ fn the_web_page_needs_its_token_and_is_local() {
         let done = a.run(&[&["curl", "-sSf"], &refused[..]].concat());
         assert_eq!(done.code, Some(22), "{refused:?}: {done:?}");
     }
-    let port = site.rsplit_once(':').expect("a port").1;
+    let port = site.rsplit_once(':').expect("the URL must have a port").1;
     for address in a.underlay() {
-        let elsewhere = std::net::SocketAddr::new(address, port.parse().expect("a number"));
+        let elsewhere = std::net::SocketAddr::new(address, port.parse().expect("the port must be a number"));
         assert_eq!(
             b.run(&["curl", "-sS", &format!("http://{elsewhere}/")]).code,
             Some(7),
-            "nobody listens there"
+            "the page must not be reachable from another machine"
         );
     }
     web.signal(Signal::INT);

@@ -37,14 +37,18 @@ fn judged(machine: &Machine, clock: &OwnClock) -> Value {
     let done = hopmesh(machine, clock, &["doctor"]);
     let said: Value = serde_json::from_str(&done.stdout).unwrap_or_else(|error| panic!("{error}: {done:?}"));
     let checks = said["checks"].as_array().expect("`doctor --json` has `checks`");
-    checks.iter().find(|check| check["check"] == "clock").expect("it is always made").clone()
+    checks
+        .iter()
+        .find(|check| check["check"] == "clock")
+        .expect("the report must have the clock check")
+        .clone()
 }
 
 /// Waits until the sessions have been rekeyed `times` times.
 fn rekeys(a: &Machine, times: u32) {
     let (mut seen, mut age) = (0, f64::MAX);
     wait_until("keys have changed", DEADLINE, || {
-        let now = peer(&a.status(), "b")["last_handshake_s"].as_f64().expect("a session is there");
+        let now = peer(&a.status(), "b")["last_handshake_s"].as_f64().expect("the peer must have a session");
         seen += u32::from(now < age && age < f64::MAX);
         age = now;
         (seen >= times).then_some(())
@@ -63,7 +67,7 @@ fn clock_changes_of_an_hour_lose_no_packet() {
         rekeys(&a, 2);
     }
     for ping in running.map(stop_ping) {
-        assert!(ping.sent > 100, "only {} pings", ping.sent);
+        assert!(ping.sent > 100, "too few pings were sent: {}", ping.sent);
         assert_eq!(ping.lost(), [0; 0], "{:?} {:?}", a.status()["drops"], b.status()["drops"]);
     }
     assert_eq!([problems(&a), problems(&b)], ["[]", "[]"]);
@@ -90,7 +94,12 @@ fn a_clock_50_years_back_is_reported_and_ends_no_session() {
     clock.set("+0");
     rekeys(&a, 3);
     let ping = stop_ping(running);
-    assert!(ping.sent > 100 && ping.lost().is_empty(), "{:?} of {}", ping.lost(), ping.sent);
+    assert!(
+        ping.sent > 100 && ping.lost().is_empty(),
+        "no ping may be lost, but lost {:?} of {}",
+        ping.lost(),
+        ping.sent
+    );
     wait_until("the problems are gone", DEADLINE, || {
         (problems(&a) == "[]" && problems(&b) == "[]").then_some(())
     });
@@ -141,8 +150,9 @@ fn a_policy_from_a_fast_clock_applies_and_can_be_replaced() {
     let (a, clock, _, b, joined) = pair(&lab);
     let set = |default: &str| {
         let file = a.folder().join("access.toml");
-        std::fs::write(&file, format!("default = {default:?}\n")).expect("the folder is ours");
-        let signed = a.json(&["policy", "set", file.to_str().expect("plain text")]);
+        std::fs::write(&file, format!("default = {default:?}\n"))
+            .expect("the test's folder must be writable");
+        let signed = a.json(&["policy", "set", file.to_str().expect("the path must be UTF-8")]);
         let current = |name| json!({ "name": name, "state": "current", "versions": [signed["version"]] });
         wait_until("both machines apply the version", DEADLINE, || {
             (a.json(&["policy", "status"])["machines"] == json!([current("a"), current("b")])).then_some(())

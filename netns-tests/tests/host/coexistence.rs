@@ -14,7 +14,7 @@ const PUT_BACK: Duration = Duration::from_secs(10);
 /// A simulated public DNS server on another machine.
 fn name_server(machine: &Machine) -> Process {
     let server = machine.start(&["python3", "-u", "-c", RESOLVER]);
-    server.wait_stdout(DEADLINE, |text| text.contains("ready").then_some(())).expect("it starts");
+    server.wait_stdout(DEADLINE, |text| text.contains("ready").then_some(())).expect("the server must start");
     server
 }
 
@@ -34,7 +34,7 @@ fn a_web_server_that_is_started_later_gets_its_port() {
     }
     assert!(
         a.enter(|| TcpListener::bind(("0.0.0.0", up.port)).is_err()),
-        "streams are taken at the UDP port's number"
+        "the node must listen for streams on its UDP port number"
     );
 }
 
@@ -45,7 +45,7 @@ fn programs_that_query_only_the_first_server_resolve_every_name() {
     let _server = name_server(&isp);
     let etc = OwnEtc::new(&a, &format!("nameserver {}\n", isp.underlay4().expect("IPv4")));
     a.adopt(a.launch(&etc.wrap(), &["up", "--node-name", "a"], None));
-    let own = a.status()["node"]["addresses"][0].as_str().expect("an address").to_owned();
+    let own = a.status()["node"]["addresses"][0].as_str().expect("the node must have an address").to_owned();
     for (name, address) in
         [("example.org", "203.0.113.7"), ("intranet.internal", "203.0.113.7"), ("a.home.internal", &own)]
     {
@@ -83,7 +83,7 @@ fn the_machines_own_dns_server_gets_port_53_in_any_start_order() {
         let (own, underlay) = (up.v4.to_string(), a.underlay4().expect("IPv4").to_string());
         let after = (!is_first).then(dnsmasq);
         b.join(&a.invite(&[]));
-        let mut server = before.or(after).expect("one of them");
+        let mut server = before.or(after).expect("the server was started before or after the node");
         for transport in ["+notcp", "+tcp"] {
             wait_until(&format!("dnsmasq {mode} answers {transport}"), DEADLINE, || {
                 assert!(server.runs(), "{}", server.stderr());
@@ -96,7 +96,7 @@ fn the_machines_own_dns_server_gets_port_53_in_any_start_order() {
             assert_eq!(
                 answers(&b, &own, "printer.lan", "+notcp"),
                 "192.0.2.9",
-                "members reach it through the mesh"
+                "members must reach the machine's DNS server through the mesh"
             );
         }
         assert_eq!(a.status()["problems"], serde_json::json!([]));
@@ -108,7 +108,7 @@ fn the_dns_server_works_without_nftables() {
     let lab = Lab::new();
     let a = lab.machine("a");
     a.adopt(a.launch(&["env", "PATH=/nowhere"], &["up", "--node-name", "a"], None));
-    let own = a.status()["node"]["addresses"][0].as_str().expect("an address").to_owned();
+    let own = a.status()["node"]["addresses"][0].as_str().expect("the node must have an address").to_owned();
     let said = a.run(&["dig", "+short", "+time=1", "+tries=1", &format!("@{own}"), "a.home.internal"]).stdout;
     assert_eq!(said.trim(), own);
 }
@@ -126,11 +126,11 @@ fn names_resolve_as_soon_as_a_machine_is_up() {
     };
     a.adopt(a.launch(&etc[0].wrap(), &["up", "--node-name", "a"], None));
     let own = asked(&a, &etc[0], "a.home.internal");
-    assert!(own.is_some(), "its own name");
+    assert!(own.is_some(), "the machine's own name must resolve");
     let invite = a.invite(&[]);
     b.adopt(b.launch(&etc[1].wrap(), &["join", &invite, "--node-name", "b"], None));
-    assert_eq!(asked(&b, &etc[1], "a.home.internal"), own, "the founder's");
-    assert!(asked(&b, &etc[1], "b.home.internal").is_some(), "its own name");
+    assert_eq!(asked(&b, &etc[1], "a.home.internal"), own, "the founder's name must resolve");
+    assert!(asked(&b, &etc[1], "b.home.internal").is_some(), "the machine's own name must resolve");
 }
 
 #[test]
@@ -143,11 +143,11 @@ fn names_resolve_again_after_a_dhcp_client_has_overwritten_resolv_conf() {
     let new = "domain example.org\nnameserver 192.0.2.54\n";
     for way in ["in place", "by a rename"] {
         if way == "in place" {
-            std::fs::write(&path, new).expect("the folder is ours");
+            std::fs::write(&path, new).expect("the test's folder must be writable");
         } else {
             let beside = path.with_extension("dhclient-new");
-            std::fs::write(&beside, new).expect("the folder is ours");
-            std::fs::rename(&beside, &path).expect("the folder is ours");
+            std::fs::write(&beside, new).expect("the test's folder must be writable");
+            std::fs::rename(&beside, &path).expect("the test's folder must be writable");
         }
         wait_until(&format!("our server is first again after a write {way}"), PUT_BACK, || {
             etc.resolv_conf().contains("hopmesh").then_some(())
@@ -155,7 +155,7 @@ fn names_resolve_again_after_a_dhcp_client_has_overwritten_resolv_conf() {
         assert!(etc.resolv_conf().ends_with(new), "{}", etc.resolv_conf());
     }
     a.stop();
-    assert_eq!(etc.resolv_conf(), new, "what the other program has written stays");
+    assert_eq!(etc.resolv_conf(), new, "the other program's resolv.conf must be kept");
 }
 
 #[test]
@@ -165,14 +165,14 @@ fn a_mounted_resolv_conf_is_written_in_place() {
     let a = lab.machine("a");
     let etc = OwnEtc::new(&a, BEFORE);
     let mounted = a.folder().join("mounted");
-    std::fs::write(&mounted, BEFORE).expect("the folder is ours");
+    std::fs::write(&mounted, BEFORE).expect("the test's folder must be writable");
     let mount = format!("mount --bind {} /etc/resolv.conf && exec \"$@\"", mounted.display());
     let wrap = [&etc.wrap()[..], &["sh", "-c", &mount, "sh"]].concat();
     a.adopt(a.launch(&wrap, &["up", "--node-name", "a"], None));
-    let text = std::fs::read_to_string(&mounted).expect("it is there");
+    let text = std::fs::read_to_string(&mounted).expect("the file must be readable");
     assert!(text.contains("hopmesh") && text.ends_with(BEFORE), "{text}");
     a.stop();
-    assert_eq!(std::fs::read_to_string(&mounted).expect("it is there"), BEFORE);
+    assert_eq!(std::fs::read_to_string(&mounted).expect("the file must be readable"), BEFORE);
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn a_program_that_keeps_undoing_our_settings_is_reported_and_not_fought() {
     let path = a.folder().join("etc/resolv.conf");
     let problem = wait_until("status names the conflict", DEADLINE, || {
         if etc.resolv_conf().contains("hopmesh") {
-            std::fs::write(&path, "nameserver 192.0.2.54\n").expect("the folder is ours");
+            std::fs::write(&path, "nameserver 192.0.2.54\n").expect("the test's folder must be writable");
         }
         let problems = a.status()["problems"].to_string();
         problems.contains("keeps changing").then_some(problems)
@@ -246,7 +246,7 @@ fn an_invite_lists_internet_addresses_before_container_networks() {
             "link add br-{n} type bridge\naddr add 172.{}.0.1/16 dev br-{n}\nlink set br-{n} up",
             17 + n
         )
-        .expect("a String");
+        .expect("writing to a String does not fail");
     }
     // The uplink has the highest interface index, like that of a modem.
     server.ip(&format!("{bridges}link set eth0 down\nlink set eth0 up"));
@@ -268,15 +268,19 @@ fn a_node_replies_from_the_address_that_received_the_request() {
         "table inet fw {{\nchain out {{\ntype filter hook output priority 0\noifname eth0 ip saddr {first} drop\noifname eth0 meta nfproto ipv6 drop\n}}\n}}\n"
     );
     let file = server.folder().join("fw.nft");
-    std::fs::write(&file, rules).expect("the folder is ours");
-    let _ = server.run(&["nft", "-f", file.to_str().expect("plain text")]).ok();
+    std::fs::write(&file, rules).expect("the test's folder must be writable");
+    let _ = server.run(&["nft", "-f", file.to_str().expect("the path must be UTF-8")]).ok();
     server.configure(&format!(
         "[listen]\nport = 41820\n[addresses]\nadvertise = ['{second}:41820']\n[stream]\nenabled = false\n"
     ));
     server.up();
     let joined = far.join(&server.invite(&[]));
     far.await_ping(
-        server.status()["node"]["addresses"][0].as_str().expect("text").parse().expect("an address"),
+        server.status()["node"]["addresses"][0]
+            .as_str()
+            .expect("the node must have an address")
+            .parse()
+            .expect("the text must be an IP address"),
         DEADLINE,
     );
     let remote = peer(&far.status(), "server")["path"]["remote"].to_string();
@@ -314,7 +318,7 @@ fn route_changes_of_other_programs_cost_almost_no_cpu_time() {
     let mut routes = String::new();
     for n in 0..ROUTES {
         writeln!(routes, "route add {}.{}.{}.0/24 via {router}", 20 + (n >> 16), n >> 8 & 255, n & 255)
-            .expect("a String");
+            .expect("writing to a String does not fail");
     }
     let pid = a.pid();
     let memory_kib = peak_rss_kib(pid);
@@ -332,7 +336,7 @@ fn route_changes_of_other_programs_cost_almost_no_cpu_time() {
         std::thread::sleep(Duration::from_millis(100));
     }
     let share = (cpu_seconds_exact(pid) - before) / began.elapsed().as_secs_f64();
-    assert!(share < 0.05, "{share} of a core while routes of others change");
+    assert!(share < 0.05, "foreign route changes must be cheap, but used {share} of a core");
     let grown_kib = peak_rss_kib(pid).saturating_sub(memory_kib);
-    assert!(grown_kib < 8000, "the routes of others took {grown_kib} KiB");
+    assert!(grown_kib < 8000, "foreign routes must use little memory, but took {grown_kib} KiB");
 }

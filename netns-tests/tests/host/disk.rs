@@ -27,7 +27,7 @@ fn files(machine: &Machine, disk: &OwnDisk) -> String {
 }
 
 fn invite(machine: &Machine, disk: &OwnDisk) -> String {
-    said(machine, disk, &["invite"])["invite"].as_str().expect("text").to_owned()
+    said(machine, disk, &["invite"])["invite"].as_str().expect("the reply must have an invite").to_owned()
 }
 
 /// A way to make writes fail, and the expected error message.
@@ -67,13 +67,18 @@ fn carries_on(fault: &Fault) {
             && fault.words.iter().all(|word| problems.contains(word)),
         "{problems}"
     );
-    assert_eq!(files(&a, &disk), before, "what is there is as it was");
+    assert_eq!(files(&a, &disk), before, "the existing files must be unchanged");
     (fault.mend)(&disk, &a);
     wait_until("everything is saved", DEADLINE, || {
         (said(&a, &disk, &["status"])["problems"] == json!([])).then_some(())
     });
     let ping = stop_ping(running);
-    assert!(ping.sent > 100 && ping.lost().is_empty(), "{:?} of {}", ping.lost(), ping.sent);
+    assert!(
+        ping.sent > 100 && ping.lost().is_empty(),
+        "no ping may be lost, but lost {:?} of {}",
+        ping.lost(),
+        ping.sent
+    );
     let third = c.join(&earlier);
     a.must_ping(third.v4.into());
 
@@ -84,11 +89,11 @@ fn carries_on(fault: &Fault) {
     assert_eq!((&again.id, again.addresses()), (&up.id, up.addresses()));
     a.await_ping(joined.v4.into(), DEADLINE);
     refused(hopmesh(&a, &disk, &["invite"]), &fault.words);
-    assert_eq!(files(&a, &disk), before, "what is there is as it was");
+    assert_eq!(files(&a, &disk), before, "the existing files must be unchanged");
     let published_services = said(&a, &disk, &["services"]).to_string();
     assert!(
         published_services.contains("web"),
-        "it was done, and was written as soon as that was possible: {published_services}"
+        "the service must be saved once the disk is writable: {published_services}"
     );
 }
 
@@ -153,7 +158,7 @@ fn starts_anyway(make: &str, mend: &str, restart: fn(&Machine, &OwnDisk) -> Up) 
     wait_until("b has the revocation", DEADLINE, || knows_revocation().then_some(()));
     a.stop();
     restart(&b, &disk);
-    assert!(knows_revocation(), "the restart has lost the revocation");
+    assert!(knows_revocation(), "the revocation must survive the restart");
 
     shell(&b, &disk, mend);
     wait_until("b has caught up", 3 * DEADLINE, || {
@@ -163,7 +168,7 @@ fn starts_anyway(make: &str, mend: &str, restart: fn(&Machine, &OwnDisk) -> Up) 
     let resolv_conf = shell(&b, &disk, "cat /etc/resolv.conf");
     assert!(resolv_conf.contains("nameserver 127.") && resolv_conf.contains("192.0.2.53"), "{resolv_conf}");
     reboots(&b, &disk);
-    assert!(knows_revocation(), "the revocation was not saved");
+    assert!(knows_revocation(), "the revocation must be saved");
 }
 
 #[test]
@@ -204,7 +209,7 @@ fn the_owner_opens_the_kill_switch_on_a_read_only_disk() {
     assert!(is_open());
     for _ in 0..2 {
         restarts(&b, &disk);
-        assert!(is_open(), "a restart of the node has closed it");
+        assert!(is_open(), "the kill switch must stay open after a restart");
     }
 }
 
@@ -254,12 +259,12 @@ fn files_of_a_later_version_are_refused_and_not_changed() {
         let mut later = whole.clone();
         // The version is the last of the first eight bytes.
         later[7] = b'2';
-        fs::write(&path, &later).expect("root may");
-        let entries = || fs::read_dir(a.state_dir()).expect("it is there").count();
+        fs::write(&path, &later).expect("the file must be writable");
+        let entries = || fs::read_dir(a.state_dir()).expect("the state directory must be readable").count();
         let before = entries();
         a.refused(&["up"], &[name, "later version of hopmesh"]);
-        assert_eq!((fs::read(&path).expect("it is there"), entries()), (later, before));
-        fs::write(&path, whole).expect("root may");
+        assert_eq!((fs::read(&path).expect("the file must be readable"), entries()), (later, before));
+        fs::write(&path, whole).expect("the file must be writable");
     }
     assert_eq!(a.up().id, up.id);
 }

@@ -46,7 +46,7 @@ mod long {
                 let shown = admin.json("policy show")["documents"].to_string();
                 let round =
                     shown.split("# round ").nth(1).and_then(|rest| rest.split('.').next()?.parse().ok());
-                assert!(round >= Some(*confirmed), "the policy of round {confirmed} is lost: {shown}");
+                assert!(round >= Some(*confirmed), "the policy of round {confirmed} must survive: {shown}");
             }
             let files = admin.shell("ls /disk/state");
             assert!(!files.contains("corrupt"), "{files}");
@@ -115,7 +115,7 @@ mod long {
         let mut run = joiner.launch(&[], &["join", invite, "--node-name", name], None);
         let membership = joiner.state_dir().join("network.state");
         wait_until("the join has ended", EMULATED_DEADLINE, || {
-            assert!(run.runs(), "a confirmed invite does not work: {}", run.stderr());
+            assert!(run.runs(), "a confirmed invite must work: {}", run.stderr());
             (membership.exists() || !admin.has_power()).then_some(())
         });
         drop(run);
@@ -135,7 +135,11 @@ mod long {
         drop(admin);
         for round in 0..=cuts {
             let admin = trial.computer.boot();
-            assert_eq!(admin.shell("cat /disk/control 2>/dev/null; true"), "", "the first cut was not real");
+            assert_eq!(
+                admin.shell("cat /disk/control 2>/dev/null; true"),
+                "",
+                "the first power cut must lose unsynced data"
+            );
             assert_eq!(admin.run_node("up").id, founded.id);
             trial.check(&admin);
             // Every other cut follows the confirmation, which finds a missing sync. The others interrupt the writes.
@@ -148,7 +152,7 @@ mod long {
             }
             println!("cut {}: {} changes were interrupted so far", round + 1, trial.interrupted);
         }
-        assert!(trial.interrupted > 0, "no cut interrupted a change: {:?}", trial.confirmed);
+        assert!(trial.interrupted > 0, "at least one cut must interrupt a change: {:?}", trial.confirmed);
     }
 
     /// Waits until a ping from the computer is answered.

@@ -20,7 +20,7 @@ fn reload(machine: &Machine) -> Value {
 
 fn services(machine: &Machine) -> Vec<String> {
     let services = machine.json(&["services"])["services"].clone();
-    let names = services.as_array().expect("a list").iter();
+    let names = services.as_array().expect("the field must be a list").iter();
     names.filter_map(|service| Some(service["name"].as_str()?.to_owned())).collect()
 }
 
@@ -39,10 +39,10 @@ fn a_running_node_reloads_its_configuration_without_interruption() {
     let told = reload(&a);
     assert_eq!(told["applied"], json!(["log.level", "metrics.listen", "service"]));
     assert_eq!((&told["at_start"], &told["at_joining"]), (&json!(["listen.port"]), &json!(["node.name"])));
-    let text = scraped(&a).expect("it is given now");
+    let text = scraped(&a).expect("the metrics must be served after the reload");
     assert!(text.contains("hopmesh_peer_sent_bytes_total{peer=\"b\"}"), "{text}");
     let printed = a.json(&["metrics"])["text"].clone();
-    assert_eq!(printed.as_str().expect("a text").lines().count(), text.lines().count());
+    assert_eq!(printed.as_str().expect("the field must be a string").lines().count(), text.lines().count());
     wait_until("b knows the service", DEADLINE, || services(&b).contains(&"web".to_owned()).then_some(()));
     let problems = a.status()["problems"].to_string();
     assert!(problems.contains("listen.port"), "{problems}");

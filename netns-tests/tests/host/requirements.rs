@@ -104,8 +104,11 @@ fn an_unwritable_state_directory_is_reported() {
 /// All regular files below a folder.
 fn files(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).expect("a state directory").map(|entry| entry.expect("readable")) {
-        let kind = entry.file_type().expect("known");
+    for entry in fs::read_dir(folder)
+        .expect("the state directory must be readable")
+        .map(|entry| entry.expect("the state directory must be readable"))
+    {
+        let kind = entry.file_type().expect("the file type must be readable");
         if kind.is_dir() {
             found.extend(files(&entry.path()));
         } else if kind.is_file() {
@@ -145,27 +148,31 @@ fn damaged(whole: &[u8]) -> Vec<Vec<u8>> {
 
 /// Restores the content and the mode of a file, because the node may have moved a damaged one.
 fn restore(path: &Path, bytes: &[u8]) {
-    fs::write(path, bytes).expect("root may");
-    fs::set_permissions(path, fs::Permissions::from_mode(0o600)).expect("just written");
+    fs::write(path, bytes).expect("the file must be writable");
+    fs::set_permissions(path, fs::Permissions::from_mode(0o600))
+        .expect("the test must be able to set the permissions");
 }
 
 /// Damages each state file in turn. The node must either name the damaged file, or start with its old identity.
 fn survives_damage(node: &Machine, id: &str) {
     for path in files(&node.state_dir()) {
-        let whole = fs::read(&path).expect("listed just now");
-        let name = path.file_name().and_then(|name| name.to_str()).expect("plain names");
+        let whole = fs::read(&path).expect("the file must be readable");
+        let name = path.file_name().and_then(|name| name.to_str()).expect("the file name must be UTF-8");
         for (kind, bad) in damaged(&whole).into_iter().enumerate() {
             let all: Vec<_> = files(&node.state_dir())
                 .into_iter()
-                .map(|p| (fs::read(&p).expect("listed just now"), p))
+                .map(|p| (fs::read(&p).expect("the file must be readable"), p))
                 .collect();
-            fs::write(&path, &bad).expect("root may");
+            fs::write(&path, &bad).expect("the file must be writable");
             let run = node.launch(&[], &["up"], None);
             let up =
                 run.wait_stdout(DEADLINE, |text| text.contains("\"addresses\"").then(|| text.to_owned()));
             match up {
                 Some(text) => {
-                    assert!(text.contains(id), "{name}, damage {kind}: it came up as another: {text}");
+                    assert!(
+                        text.contains(id),
+                        "{name}, damage {kind}: the node must keep its identity: {text}"
+                    );
                     drop(run);
                 }
                 None => drop(refused(run.done(DEADLINE), &[name])),
@@ -317,7 +324,7 @@ fn usage_errors_and_failures_have_different_exit_codes() {
     assert_eq!(help.code, Some(0));
     for command in "up invite join down leave status peers ping assign revoke version completions".split(' ')
     {
-        assert!(help.stdout.contains(command), "no {command} in {}", help.stdout);
+        assert!(help.stdout.contains(command), "expected {command} in {}", help.stdout);
         let said = a.hopmesh(&[command, "--help"]).ok();
         assert!(said.to_lowercase().contains("example"), "`{command} --help` has no example:\n{said}");
     }

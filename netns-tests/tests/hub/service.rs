@@ -96,7 +96,7 @@ fn another_program_cannot_act_as_its_machines_hub() {
     let _hubs = Hub::linked([&a, &b]);
     let mut link = b.enter(|| TcpStream::connect((up.v4, 7883))).unwrap();
     link.set_read_timeout(Some(DEADLINE)).and_then(|()| link.write_all(&[0; 16])).unwrap();
-    assert_eq!(link.read(&mut [0]).unwrap(), 0, "the hub has answered a false proof");
+    assert_eq!(link.read(&mut [0]).unwrap(), 0, "the hub must not answer a false proof");
 }
 
 #[test]

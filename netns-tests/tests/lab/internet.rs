@@ -102,7 +102,7 @@ fn a_low_ttl_opens_the_nats_on_this_side_only() {
             // If the router reports that the TTL has expired, the next call returns the error.
             let _told = inside.send_to(b"opener", outside.far.local_addr().unwrap());
             outside.far.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
-            assert_eq!(hears(&outside.far), None, "an opener with TTL {ttl} arrived");
+            assert_eq!(hears(&outside.far), None, "an opener with TTL {ttl} must not arrive");
             let in_by = netns_tests::gets_in(&outside.far, &outside.near, mapped, &inside);
             assert_eq!(in_by, opened, "{} with TTL {ttl}", machine.name());
         }
@@ -167,9 +167,11 @@ fn routers_live_as_long_as_the_machines_behind_them() {
 fn received(from: &Machine, to: &Machine, sent: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let (outbox, inbox) = (from.udp(), to.udp());
     for datagram in sent {
-        outbox.send_to(datagram, inbox.local_addr().expect("bound")).expect("there is a route");
+        outbox
+            .send_to(datagram, inbox.local_addr().expect("the socket has a local address"))
+            .expect("the destination must be routable");
     }
-    inbox.set_read_timeout(Some(Duration::from_millis(500))).expect("not zero");
+    inbox.set_read_timeout(Some(Duration::from_millis(500))).expect("the timeout is not zero");
     std::iter::from_fn(|| hears(&inbox)).collect()
 }
 
@@ -202,7 +204,7 @@ fn faults_affect_only_the_selected_datagrams() {
     with(Fault { altered: 1.0, ..meant.clone() });
     let many: Vec<Vec<u8>> = (30..60).map(|size| vec![7; size]).collect();
     let heard = received(&near, &far, &many);
-    assert_eq!(heard.len(), many.len(), "the checksum was made right, or these would be dropped");
+    assert_eq!(heard.len(), many.len(), "the altered datagrams must have valid checksums and arrive");
     for (heard, sent) in heard.iter().zip(&many) {
         assert_eq!(heard.len(), sent.len());
         assert_eq!(heard.iter().zip(sent).filter(|(a, b)| a != b).count(), 1);

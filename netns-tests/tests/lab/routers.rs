@@ -56,7 +56,7 @@ fn every_nat_kind_behaves_like_its_name() {
         assert_eq!(seen.address, address, "{}", kind.name());
     }
     let named: Vec<NatKind> = TABLE.into_iter().map(|row| row.0).chain([NatKind::UdpBlocked]).collect();
-    assert_eq!(named, NatKind::ALL, "every kind is tested, the last by a test of its own");
+    assert_eq!(named, NatKind::ALL, "every kind must be tested; the last has its own test");
 }
 
 #[test]
@@ -128,11 +128,11 @@ fn the_stricter_of_two_nats_decides() {
 /// Whether two sockets can communicate if both send to the other's mapping.
 fn meet(sockets: [&UdpSocket; 2], mapped: [SocketAddr; 2]) -> bool {
     for _ in 0..2 {
-        sockets[0].send_to(b"hello", mapped[1]).expect("there is a route");
-        sockets[1].send_to(b"hello", mapped[0]).expect("there is a route");
+        sockets[0].send_to(b"hello", mapped[1]).expect("the destination must be routable");
+        sockets[1].send_to(b"hello", mapped[0]).expect("the destination must be routable");
     }
     sockets.map(|socket| {
-        socket.set_read_timeout(Some(Duration::from_millis(300))).expect("not zero");
+        socket.set_read_timeout(Some(Duration::from_millis(300))).expect("the timeout is not zero");
         hears(socket).is_some()
     }) == [true; 2]
 }

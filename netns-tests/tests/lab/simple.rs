@@ -19,7 +19,7 @@ fn machines_reach_each_other_also_after_roaming() {
         a.must_ping(to);
     }
     for to in before {
-        assert_eq!(ping(&a, to, 1).received, 0, "{to} was given up");
+        assert_eq!(ping(&a, to, 1).received, 0, "the old address {to} must not answer");
     }
     hashed_transfer(&a, &b, b.underlay6().unwrap().into(), 1_000_000);
     let told = iperf_tcp(&a, &b, b.underlay4().unwrap().into(), &["-n", "1M"]);
@@ -66,7 +66,7 @@ fn a_lab_leaves_nothing_behind_even_after_a_panic() {
         panic!("on purpose");
     }));
     assert!(result.is_err());
-    assert!(!Path::new("/run/netns").join(&namespace).exists(), "{namespace} is left");
-    assert!(!Path::new(&folder).exists(), "{folder} is left");
-    assert!(!Path::new(&format!("/proc/{pid}")).exists(), "process {pid} is left");
+    assert!(!Path::new("/run/netns").join(&namespace).exists(), "{namespace} must be removed");
+    assert!(!Path::new(&folder).exists(), "{folder} must be removed");
+    assert!(!Path::new(&format!("/proc/{pid}")).exists(), "process {pid} must have ended");
 }

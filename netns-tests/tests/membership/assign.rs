@@ -13,10 +13,11 @@ fn near(up: &Up, last: u8) -> Ipv4Addr {
 /// The first and the last address of the range.
 fn ends(node: &Machine) -> [Ipv4Addr; 2] {
     let status = node.status();
-    let text = status["network"]["ipv4_range"].as_str().expect("a range");
+    let text = status["network"]["ipv4_range"].as_str().expect("the status must have the IPv4 range");
     let (base, length) = text.split_once('/').expect("ADDRESS/LENGTH");
-    let base = u32::from(base.parse::<Ipv4Addr>().expect("an address"));
-    let hosts = u32::MAX.checked_shr(length.parse().expect("a length")).unwrap_or(0);
+    let base = u32::from(base.parse::<Ipv4Addr>().expect("the text must be an IP address"));
+    let hosts =
+        u32::MAX.checked_shr(length.parse().expect("the prefix length must be a number")).unwrap_or(0);
     [base, base | hosts].map(Ipv4Addr::from)
 }
 
@@ -48,7 +49,7 @@ fn an_assigned_address_is_known_to_all_and_permanent() {
     is_moved(&a, &b, wanted, joiner.v6.into());
     c.must_ping(wanted.into());
     for from in [&a, &c] {
-        assert_eq!(ping(from, joiner.v4.into(), 1).received, 0, "the old address is nobody's");
+        assert_eq!(ping(from, joiner.v4.into(), 1).received, 0, "the old address must not answer");
     }
     for node in [&b, &a] {
         node.kill();

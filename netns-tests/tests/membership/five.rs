@@ -55,7 +55,7 @@ fn all_members_can_communicate_without_the_founder() {
     let mut addresses: Vec<_> = nodes.iter().flat_map(|(_, up)| up.addresses()).collect();
     addresses.sort();
     addresses.dedup();
-    assert_eq!(addresses.len(), 10, "no address is given twice: {addresses:?}");
+    assert_eq!(addresses.len(), 10, "all addresses must be unique: {addresses:?}");
     for (machine, _) in &nodes {
         let what = format!("{} knows all others", machine.name());
         wait_until(&what, DEADLINE, || {
@@ -80,5 +80,9 @@ fn all_members_can_communicate_without_the_founder() {
     wait_until("the killed founder counts as offline", Duration::from_secs(60), || {
         (peer(&nodes[0].0.status(), "one")["state"] != "connected").then_some(())
     });
-    assert_eq!(status["problems"], serde_json::json!([]), "one node away is no problem of another");
+    assert_eq!(
+        status["problems"],
+        serde_json::json!([]),
+        "an absent node must not be a problem for the others"
+    );
 }

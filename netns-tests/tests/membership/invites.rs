@@ -65,11 +65,12 @@ fn an_expired_invite_is_refused() {
     let (a, b) = (lab.machine("a"), lab.machine("b"));
     a.up();
     let made = a.json(&["invite", "--expires", "1s"]);
-    let expires = UNIX_EPOCH + Duration::from_secs(made["expires_unix"].as_u64().expect("a number"));
+    let expires =
+        UNIX_EPOCH + Duration::from_secs(made["expires_unix"].as_u64().expect("the field must be a number"));
     wait_until("the invite has expired", Duration::from_secs(5), || {
         (SystemTime::now() > expires + Duration::from_secs(1)).then_some(())
     });
-    b.refused(&["join", made["invite"].as_str().expect("text")], &["expired"]);
+    b.refused(&["join", made["invite"].as_str().expect("the reply must have an invite")], &["expired"]);
     for span in ["0s", "-1h", "soon", "1", "99999999999999999999h"] {
         a.refused(&["invite", &format!("--expires={span}")], &["expires|duration|time"]);
     }
@@ -124,15 +125,25 @@ fn only_one_of_two_simultaneous_joins_succeeds() {
         let runs = [start(&b, &names[0]), start(&c, &names[1])];
         let is_up = |text: &str| text.contains("\"addresses\"").then_some(());
         let up = [0, 1].map(|i| runs[i].wait_stdout(DEADLINE, is_up).is_some());
-        assert!(up[0] != up[1], "round {round}: {up:?} got in: {} {}", runs[0].stderr(), runs[1].stderr());
+        assert!(
+            up[0] != up[1],
+            "round {round}: exactly one machine must join, got {up:?}: {} {}",
+            runs[0].stderr(),
+            runs[1].stderr()
+        );
         for (i, run) in runs.into_iter().enumerate() {
             if !up[i] {
                 refused(run.done(DEADLINE), &["used"]);
             }
         }
         let status = a.status();
-        let known =
-            |name: &str| status["peers"].as_array().expect("a list").iter().any(|peer| peer["name"] == name);
+        let known = |name: &str| {
+            status["peers"]
+                .as_array()
+                .expect("the field must be a list")
+                .iter()
+                .any(|peer| peer["name"] == name)
+        };
         assert_eq!([known(&names[0]), known(&names[1])], up, "round {round}");
         // The loser can join with another invite.
         let (loser, name) = if up[0] { (&c, &names[1]) } else { (&b, &names[0]) };
@@ -187,7 +198,9 @@ fn an_invite_grants_its_name_address_and_role() {
     let invite = a.invite(&["--node-name", "guest-room", "--address", &text, "--role", "admin"]);
     let joined = b.run_node(&["join", &invite]);
     assert_eq!((joined.name.as_str(), joined.v4), ("guest-room", wanted));
-    assert!(b.status()["node"]["roles"].as_array().expect("a list").contains(&"admin".into()));
+    assert!(
+        b.status()["node"]["roles"].as_array().expect("the field must be a list").contains(&"admin".into())
+    );
     a.must_ping(wanted.into());
     // An admin that joined with an invite can invite others.
     let c = lab.machine("c");

@@ -10,7 +10,7 @@ const AT_ONCE: Duration = Duration::from_secs(5);
 
 /// Copies the state of a node that is not running.
 fn copy(from: &std::path::Path, to: &std::path::Path, machine: &Machine) {
-    let text = |path: &std::path::Path| path.to_str().expect("plain text").to_owned();
+    let text = |path: &std::path::Path| path.to_str().expect("the path must be UTF-8").to_owned();
     let _ = machine.run(&["rm", "-rf", &text(to)]).ok();
     let _ = machine.run(&["cp", "-a", &text(from), &text(to)]).ok();
 }
@@ -22,8 +22,8 @@ fn a_machine_restored_from_a_backup_reconnects_at_once() {
     // Other nodes cannot dial it, as behind a NAT, so it must connect by itself.
     let rules = "table inet closed {\nchain input {\ntype filter hook input priority 0\niifname eth0 ct state new udp dport 1024-65535 drop\n}\n}\n";
     let file = b.folder().join("closed.nft");
-    std::fs::write(&file, rules).expect("the folder is ours");
-    let _ = b.run(&["nft", "-f", file.to_str().expect("plain text")]).ok();
+    std::fs::write(&file, rules).expect("the test's folder must be writable");
+    let _ = b.run(&["nft", "-f", file.to_str().expect("the path must be UTF-8")]).ok();
     b.stop();
     let backup = b.folder().join("backup");
     copy(&b.state_dir(), &backup, &b);
@@ -71,7 +71,7 @@ fn a_machine_is_renamed_and_its_old_name_keeps_working() {
     assert_eq!((&renamed["node"], &renamed["former_name"]), (&"desk".into(), &"b".into()));
     assert_eq!(b.status()["node"]["name"], "desk");
     wait_until("a knows the new name", DEADLINE, || {
-        let names = a.status()["peers"].as_array().expect("peers").clone();
+        let names = a.status()["peers"].as_array().expect("the field must be a list").clone();
         names.iter().any(|peer| peer["name"] == "desk").then_some(())
     });
     for name in ["desk", "b", "desk.home.internal", "b.home.internal"] {
@@ -85,5 +85,5 @@ fn a_machine_is_renamed_and_its_old_name_keeps_working() {
     assert_ne!(refused.code, Some(0), "{refused:?}");
     assert_eq!(b.stop().code, Some(0));
     assert_eq!(b.run_node(&["up"]).v4, joined.v4);
-    assert_eq!(b.status()["node"]["name"], "desk", "also after a restart");
+    assert_eq!(b.status()["node"]["name"], "desk", "the new name must survive a restart");
 }

@@ -20,7 +20,7 @@ fn hostile(machine: &Machine, issuer: &Machine, words: &[&str], count: usize) ->
 }
 
 fn socket_on(machine: &Machine) -> UdpSocket {
-    machine.enter(|| UdpSocket::bind("0.0.0.0:41820").expect("nothing else runs there"))
+    machine.enter(|| UdpSocket::bind("0.0.0.0:41820").expect("the port must be free"))
 }
 
 fn epoch(on: &Machine) -> u64 {
@@ -40,7 +40,7 @@ fn an_admin_cannot_replace_the_credentials_of_the_founder() {
     let chain = own.extend(claims, real.binding(), &key).expect("an admin signs members");
     admin.publish(&Content::Reissue { chain }, 1);
     admin.run(SPREAD);
-    assert!(founder.invite(&[]).starts_with("hopmesh1"), "the founder is still an admin");
+    assert!(founder.invite(&[]).starts_with("hopmesh1"), "the founder must still be an admin");
     member.must_ping(up.v4.into());
 }
 
@@ -105,7 +105,7 @@ fn a_member_cannot_direct_traffic_of_the_mesh_at_a_victim() {
     drop(member);
     wait_until("a minute has passed", MINUTE * 2, || (begun.elapsed() > MINUTE).then_some(()));
     let aimed = captured_udp(&wire.stop()).len();
-    assert!(aimed <= AIMED_MAX, "{aimed} datagrams to a machine that is no member");
+    assert!(aimed <= AIMED_MAX, "too many datagrams were sent to a non-member: {aimed}");
 }
 
 #[test]
@@ -139,14 +139,21 @@ fn an_enrolment_reflects_less_than_it_receives() {
     let request = hostile(&lab.machine("x"), &founder, &[], 1).request;
     let invite = founder.invite(&[]);
     let socket = socket_on(&lab.machine("y"));
-    socket.set_read_timeout(Some(SPREAD)).expect("a timeout that is not zero");
+    socket.set_read_timeout(Some(SPREAD)).expect("the timeout is not zero");
     let received = || -> usize { std::iter::from_fn(|| socket.recv(&mut [0; 2048]).ok()).sum() };
     let begun = hostile::begin_enrolment(&invite, &socket);
     let answered = received();
-    assert!(begun > 0 && answered * 2 <= begun, "{answered} bytes for the first {begun}");
+    assert!(
+        begun > 0 && answered * 2 <= begun,
+        "replies must be at most half the size: {answered} bytes for the first {begun}"
+    );
     // Replay a captured request, as an attacker would with the address of a victim.
     let to = (founder.underlay4().expect("a lab has IPv4"), up.port);
-    socket.send_to(&request, to).expect("there is a route");
+    socket.send_to(&request, to).expect("the destination must be routable");
     let answered = received();
-    assert!(answered * 2 <= request.len(), "{answered} bytes for a request of {}", request.len());
+    assert!(
+        answered * 2 <= request.len(),
+        "replies must be at most half the size: {answered} bytes for a request of {}",
+        request.len()
+    );
 }

@@ -58,19 +58,24 @@ fn a_network_survives_the_destruction_of_its_founder() {
         wait_until(&what, TOLD, || (peer(&other.everybody(), "c")["state"] == "revoked").then_some(()));
     }
     d.must_ping(
-        b.status()["node"]["addresses"][0].as_str().expect("it has addresses").parse().expect("an address"),
+        b.status()["node"]["addresses"][0]
+            .as_str()
+            .expect("the node must have an address")
+            .parse()
+            .expect("the text must be an IP address"),
     );
 }
 
 /// Copies the state of a node, like an attacker with access to its disk.
 fn steal(from: &Machine, to: &Machine) {
-    fs::create_dir(to.state_dir()).expect("the folder is ours");
-    fs::set_permissions(to.state_dir(), Permissions::from_mode(0o700)).expect("the directory is ours");
-    for entry in fs::read_dir(from.state_dir()).expect("a node has state") {
-        let path = entry.expect("it can be listed").path();
+    fs::create_dir(to.state_dir()).expect("the test's folder must be writable");
+    fs::set_permissions(to.state_dir(), Permissions::from_mode(0o700))
+        .expect("the test must be able to set the permissions");
+    for entry in fs::read_dir(from.state_dir()).expect("the state directory must be readable") {
+        let path = entry.expect("the state directory must be readable").path();
         if path.extension().is_some_and(|extension| extension == "state") {
             fs::copy(&path, to.state_dir().join(path.file_name().expect("a file has a name")))
-                .expect("it is readable");
+                .expect("the file must be readable");
         }
     }
 }
@@ -103,7 +108,7 @@ fn rotate(machine: &Machine, before: &Up, invite: Option<&str>, others: [&Machin
         };
         assert!(
             flow.wait_stdout(DEADLINE, again).is_some(),
-            "the ping that was under way goes on: {}",
+            "the running ping must resume: {}",
             flow.stdout()
         );
     }
@@ -124,7 +129,7 @@ fn new_keys_keep_name_and_addresses_and_old_keys_are_refused() {
     let mut old = thief.launch(&[], &["up"], None);
     let up = old.wait_stdout(DEADLINE, |text| text.contains("\"addresses\"").then_some(()));
     assert!(up.is_some() && old.runs());
-    assert_eq!(ping(&thief, third.v4.into(), 5).received, 0, "the old keys were taken");
+    assert_eq!(ping(&thief, third.v4.into(), 5).received, 0, "the old keys must be refused");
     wait_until("the thief is told that its keys were revoked", DEADLINE, || {
         thief.status()["problems"].to_string().contains("revoked").then_some(())
     });

@@ -43,7 +43,7 @@ fn a_revoked_node_is_excluded_within_seconds_and_cannot_return() {
         assert!(flow.wait_stdout(OUT, flowing).is_some(), "no traffic: {}", flow.stdout());
     }
     let (start, since) = (Instant::now(), SystemTime::now().duration_since(UNIX_EPOCH));
-    let revoked_s = since.expect("after 1970").as_secs_f64();
+    let revoked_s = since.expect("the clock must be after 1970").as_secs_f64();
     assert_eq!(a.json(&["revoke", "b"])["ok"], true);
     for other in [&a, &c] {
         let what = format!("{} has b as revoked", other.name());
@@ -52,7 +52,7 @@ fn a_revoked_node_is_excluded_within_seconds_and_cannot_return() {
         });
     }
     for from in [&a, &c] {
-        assert_eq!(ping(from, second.v4.into(), 1).received, 0, "{} still reaches b", from.name());
+        assert_eq!(ping(from, second.v4.into(), 1).received, 0, "{} must no longer reach b", from.name());
     }
     is_told(&b);
     // Wait for twice the permitted time. `ping` does not count packets that its own kernel has rejected.
@@ -60,8 +60,12 @@ fn a_revoked_node_is_excluded_within_seconds_and_cannot_return() {
         (start.elapsed() > OUT * 2).then_some(())
     });
     for flow in flows {
-        let last = stop_ping(flow).at_s.last().copied().expect("there was traffic");
-        assert!(last < revoked_s + OUT.as_secs_f64(), "b was answered {} s after", last - revoked_s);
+        let last = stop_ping(flow).at_s.last().copied().expect("the flow must have had replies");
+        assert!(
+            last < revoked_s + OUT.as_secs_f64(),
+            "b must be excluded in time, but got a reply after {} s",
+            last - revoked_s
+        );
     }
     a.must_ping(third.v4.into());
     cannot_return(&a, &b, &c, founder.v4.into());
@@ -73,7 +77,7 @@ fn cannot_return(a: &Machine, b: &Machine, c: &Machine, to: IpAddr) {
     let mut again = b.launch(&[], &["up"], None);
     let up = again.wait_stdout(DEADLINE, |text| text.contains("\"addresses\"").then_some(()));
     if up.is_some() {
-        assert_eq!(ping(b, to, 8).received, 0, "a revoked node returned");
+        assert_eq!(ping(b, to, 8).received, 0, "a revoked node must not return");
         assert!(again.runs());
         let problems = b.status()["problems"].to_string();
         assert!(problems.contains("revoked"), "{problems}");

@@ -49,7 +49,8 @@ fn idle_connections_of_a_user_do_not_block_root() {
     let up = a.up();
     let socket = a.state_dir().join("control.sock");
     // Every user can connect, as in /run/hopmesh.
-    fs::set_permissions(a.state_dir(), Permissions::from_mode(0o755)).expect("it is ours");
+    fs::set_permissions(a.state_dir(), Permissions::from_mode(0o755))
+        .expect("the test must be able to set the permissions");
     let socket = socket.display().to_string();
     let hold = [&as_nobody()[..], &["perl", "-MSocket", "-e", HOLD, &socket, "100"]].concat();
     let holder = a.start(&hold);
@@ -75,7 +76,7 @@ fn post_quantum_sessions_lose_no_ping() {
     });
     let (mut rekeys, mut age) = (0, f64::MAX);
     wait_until("keys have changed several times", DEADLINE, || {
-        let now = peer(&a.status(), "b")["last_handshake_s"].as_f64().expect("a session is there");
+        let now = peer(&a.status(), "b")["last_handshake_s"].as_f64().expect("the peer must have a session");
         rekeys += u32::from(now < age && age < f64::MAX);
         age = now;
         (rekeys >= 4).then_some(())

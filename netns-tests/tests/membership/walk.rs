@@ -40,7 +40,7 @@ fn two_machines_form_a_network() {
     }
     for machine in [&a, &b] {
         let said = machine.stop();
-        assert!(!said.stderr.contains(&invite[8..]), "an invite is a secret, not for logs: {}", said.stderr);
+        assert!(!said.stderr.contains(&invite[8..]), "the invite must not be logged: {}", said.stderr);
         let links = machine.run(&["ip", "-o", "link", "show"]).ok();
         assert!(!links.contains("hm-home"), "{links}");
     }
@@ -75,7 +75,7 @@ fn a_status_has_every_documented_field() {
     assert_eq!(listen, &[format!("0.0.0.0:{}", joiner.port), format!("[::]:{}", joiner.port)]);
     assert!(status["uptime_s"].is_u64(), "{status}");
     assert!(status["drops"].is_object(), "{status}");
-    assert_eq!(status["problems"], serde_json::json!([]), "a healthy node has no problems");
+    assert_eq!(status["problems"], serde_json::json!([]), "a healthy node must have no problems");
     peer_has_every_field(&status, &founder, &a);
     assert_eq!(b.json(&["peers"])["peers"].as_array().unwrap().len(), 1);
     let peers = b.json(&["peers"]);
@@ -88,15 +88,18 @@ fn peer_has_every_field(status: &Value, founder: &Up, a: &Machine) {
     assert_eq!(found["addresses"], serde_json::json!([founder.v4.to_string(), founder.v6.to_string()]));
     assert_eq!(found["state"], "connected");
     assert_eq!(found["path"]["kind"], "direct");
-    let remote: std::net::SocketAddr =
-        found["path"]["remote"].as_str().expect("a path").parse().expect("IP:PORT");
+    let remote: std::net::SocketAddr = found["path"]["remote"]
+        .as_str()
+        .expect("the path must have a remote address")
+        .parse()
+        .expect("IP:PORT");
     assert!(a.underlay().contains(&remote.ip()), "{remote} is not an address of a");
     assert_eq!(remote.port(), founder.port);
     assert!(found["path"]["rtt_ms"].as_f64().is_none_or(|rtt| rtt < 1000.0), "{found}");
     // The node has received and answered at least three pings of 84 bytes.
-    assert!(found["rx_bytes"].as_u64().expect("a number") >= 84, "{found}");
-    assert!(found["tx_bytes"].as_u64().expect("a number") >= 84, "{found}");
-    assert!(found["last_handshake_s"].as_f64().expect("a handshake was") < 60.0, "{found}");
+    assert!(found["rx_bytes"].as_u64().expect("the field must be a number") >= 84, "{found}");
+    assert!(found["tx_bytes"].as_u64().expect("the field must be a number") >= 84, "{found}");
+    assert!(found["last_handshake_s"].as_f64().expect("the peer must have a session") < 60.0, "{found}");
 }
 
 #[test]
@@ -109,7 +112,7 @@ fn output_without_json_has_the_same_content() {
     let said = |args: &[&str]| a.run(&[&[binary.as_str(), "--state-dir", &state], args].concat()).ok();
     let status = said(&["status"]);
     for word in ["home", "a", &founder.v4.to_string(), &founder.v6.to_string(), "hm-home", "b", "direct"] {
-        assert!(status.contains(word), "no {word} in\n{status}");
+        assert!(status.contains(word), "expected {word} in\n{status}");
     }
     assert!(said(&["peers"]).contains(&joiner.v4.to_string()));
     assert!(said(&["ping", "b", "-c", "1"]).contains("direct"));
@@ -125,7 +128,7 @@ fn a_gigabyte_is_transferred_through_the_mesh() {
     // iperf3 counts received bytes until the sender reports that it has finished, when some bytes are still in transit.
     assert!(sum("sum_sent") >= 1 << 30 && sum("sum_received") >= 1_000_000_000, "{}", told["end"]);
     let counted = peer(&b.status(), "a")["rx_bytes"].as_u64().unwrap();
-    assert!(counted >= 1_000_000_000, "status counts {counted} bytes");
+    assert!(counted >= 1_000_000_000, "status must count the whole transfer, but has {counted} bytes");
 }
 
 #[test]
@@ -149,7 +152,7 @@ fn a_path_narrower_than_the_mesh_stalls_no_connection() {
 
 /// How often each worker thread of a daemon has been scheduled, by thread name.
 fn runs_of_workers(daemon: u32) -> Vec<(String, u64)> {
-    let threads = std::fs::read_dir(format!("/proc/{daemon}/task")).expect("it runs");
+    let threads = std::fs::read_dir(format!("/proc/{daemon}/task")).expect("the daemon must be running");
     let runs = threads.flatten().map(|thread| {
         let read = |file| std::fs::read_to_string(thread.path().join(file)).unwrap_or_default();
         let runs = read("schedstat").split_whitespace().last().and_then(|count| count.parse().ok());
@@ -180,11 +183,11 @@ fn several_workers_share_the_flows_without_loss() {
         let outbox = a.enter(|| UdpSocket::bind("0.0.0.0:0").unwrap());
         outbox.send_to(&[flow], address).unwrap();
         let mut buffer = [0; 8];
-        assert_eq!(inbox.recv(&mut buffer).expect("it comes"), 1);
+        assert_eq!(inbox.recv(&mut buffer).expect("a datagram must arrive"), 1);
         assert_eq!(buffer[0], flow);
     }
     for ((name, runs), (_, before)) in runs_of_workers(a.pid()).iter().zip(&before) {
-        assert!(*runs > before + 5, "{name} has read no flow of 64: {before} to {runs}");
+        assert!(*runs > before + 5, "{name} must handle some of the 64 flows: {before} to {runs}");
     }
     hashed_transfer(&a, &b, joiner.v4.into(), 60_000_000);
     hashed_transfer(&b, &a, founder.v6.into(), 60_000_000);
@@ -212,7 +215,10 @@ fn packets_of_every_size_pass() {
             outbox.send_to(&sent, address).unwrap();
             let received =
                 inbox.recv(&mut buffer).unwrap_or_else(|error| panic!("{size} to {target}: {error}"));
-            assert!(buffer[..received] == sent, "{size} bytes to {target} came as {received} others");
+            assert!(
+                buffer[..received] == sent,
+                "{size} bytes to {target} must arrive unchanged, got {received} bytes"
+            );
         }
     }
 }
@@ -238,15 +244,18 @@ fn traffic_on_the_wire_is_encrypted() {
     let carried = captured_udp(&seen);
     assert!(
         carried.iter().any(|datagram| datagram.len() > MARK.len() * 20),
-        "the capture missed the datagrams"
+        "the capture must contain the datagrams"
     );
-    assert!(!holds(&seen, MARK), "plain text on the wire");
+    assert!(!holds(&seen, MARK), "the wire must not carry plain text");
     for secret in founder.addresses() {
         let inside = match secret {
             IpAddr::V4(address) => address.octets().to_vec(),
             IpAddr::V6(address) => address.octets().to_vec(),
         };
-        assert!(!carried.iter().any(|datagram| holds(datagram, &inside)), "{secret} on the wire");
+        assert!(
+            !carried.iter().any(|datagram| holds(datagram, &inside)),
+            "{secret} must not be visible on the wire"
+        );
     }
     // Check the search itself: it must find the same bytes when they are sent without encryption.
     let control = b.capture("udp port 9");
@@ -283,7 +292,7 @@ fn a_machine_is_in_two_networks_at_once() {
     let lab = Lab::new();
     let (a, _founder, b, joiner) = lab.pair();
     let (office_a, _a) = a.run_node_in("office", &["up"]);
-    let invite = office_a.invite.clone().expect("a new network");
+    let invite = office_a.invite.clone().expect("a new network must print an invite");
     let (office_b, _b) = b.run_node_in("office", &["join", &invite]);
     assert_eq!((office_a.interface.as_str(), office_b.interface.as_str()), ("hm-office", "hm-office"));
     a.must_ping(office_b.v4.into());
@@ -347,6 +356,6 @@ fn down_stops_a_node_and_up_brings_it_back() {
     assert_eq!(b.ended(Duration::from_secs(10)).code, Some(0));
     let again = b.up();
     assert_eq!((again.id, again.v4, again.v6), (joiner.id, joiner.v4, joiner.v6));
-    assert_eq!(again.invite, None, "only a new network comes with an invite");
+    assert_eq!(again.invite, None, "only a new network may print an invite");
     a.must_ping(again.v4.into());
 }

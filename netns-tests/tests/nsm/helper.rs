@@ -19,7 +19,7 @@ while devices:
 "#;
 
 fn start(machine: &Machine) -> AddOn<'_> {
-    std::fs::create_dir(machine.state_dir()).expect("the folder is ours");
+    std::fs::create_dir(machine.state_dir()).expect("the test's folder must be writable");
     AddOn::start(machine, &["unshare", "--net"], &["wire-helper"])
 }
 

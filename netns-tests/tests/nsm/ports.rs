@@ -36,7 +36,7 @@ while True:
 "#;
 
 fn ip(text: &str) -> IpAddr {
-    text.parse().expect("an address")
+    text.parse().expect("the text must be an IP address")
 }
 
 fn until(what: &str, mut is_true: impl FnMut() -> bool) {
@@ -175,7 +175,7 @@ fn a_packet_waits_for_the_session_of_a_restarted_node_and_down_leaves_nothing() 
         assert_eq!(inbox.recv(&mut [0; 100]).unwrap(), 5);
         transfers(client, server);
         client.await_ping(at_a.v4.into(), DEADLINE);
-        assert_eq!(addresses(), before, "the devices are the same");
+        assert_eq!(addresses(), before, "the devices must keep their addresses");
         assert_eq!(b.hopmesh(&["down"]).code, Some(0));
         until("devices and guest are gone", || {
             addresses().is_empty() && a.status()["guests"] == serde_json::json!([])

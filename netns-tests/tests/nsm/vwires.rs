@@ -15,11 +15,14 @@ struct Agent(Value);
 
 impl Agent {
     fn text(&self, key: &str) -> &str {
-        self.0[key].as_str().expect("a text")
+        self.0[key].as_str().expect("the field must be a string")
     }
 
     fn address(&self, index: usize) -> IpAddr {
-        ip(self.0["addresses"][index].as_str().and_then(|text| text.split('/').next()).expect("an address"))
+        ip(self.0["addresses"][index]
+            .as_str()
+            .and_then(|text| text.split('/').next())
+            .expect("the node must have an address"))
     }
 
     fn runs(&self) -> bool {
@@ -40,7 +43,7 @@ impl Drop for Agent {
 }
 
 fn ip(text: &str) -> IpAddr {
-    text.parse().expect("an address")
+    text.parse().expect("the text must be an IP address")
 }
 
 fn words(line: &str) -> Vec<&str> {

@@ -24,7 +24,10 @@ fn packages(folder: &Path) -> [PathBuf; 2] {
         && dpkg-deb --root-owner-group -Zgzip -z1 --build "$3/tree" "$2" && rm -r "$3/tree""#;
     let mut rename = Command::new("sh");
     let renamed = rename.args(["-c", script, "sh"]).args([&first, &later]).arg(folder).output();
-    assert!(renamed.is_ok_and(|output| output.status.success()), "dpkg-deb changes a version");
+    assert!(
+        renamed.is_ok_and(|output| output.status.success()),
+        "dpkg-deb must repack the package with another version"
+    );
     [first, later]
 }
 
@@ -72,7 +75,7 @@ fn two_machines_work_unattended_after_installation() {
     let invite = invite(ada);
     let _ = bob.run(&["hopmesh", "join", &invite, "--node-name", "bob"]).ok();
     std::fs::write(net_b.folder().join("page"), "here").expect("the lab's folder is ours");
-    let folder = net_b.folder().to_str().expect("a lab's folder is plain text").to_owned();
+    let folder = net_b.folder().to_str().expect("the path must be UTF-8").to_owned();
     let server = net_b.start(&["python3", "-m", "http.server", "8080", "--directory", &folder]);
     let _ = bob.shell("hopmesh publish web --port 8080");
     reaches(ada, "publishing", DEADLINE);
@@ -100,7 +103,9 @@ fn the_service_runs_an_open_network() {
     install(&ada, "hopmesh.deb");
     let printed = ada.shell("hopmesh up --network garden --open");
     assert!(printed.contains("does not expire") && printed.contains("hopmesh@garden"), "{printed}");
-    stranger.join(printed.lines().find(|line| line.starts_with("hopmesh1")).expect("a link"));
+    stranger.join(
+        printed.lines().find(|line| line.starts_with("hopmesh1")).expect("the output must contain a link"),
+    );
 }
 
 #[test]
@@ -130,7 +135,9 @@ fn the_hub_is_installed_runs_and_is_purged() {
     let _command = ada
         .spawn(&["runuser", "-u", "nobody", "--", "hopmesh", "topic", "subscribe", "garden/#"])
         .inspect(|command| {
-            command.wait_stdout(DEADLINE, |text| text.find("21.5")).expect("it has subscribed");
+            command
+                .wait_stdout(DEADLINE, |text| text.find("21.5"))
+                .expect("the subscriber must receive the message");
         });
     ada.shell("apt-get purge --yes hopmesh-hub && systemctl stop hopmesh@home");
     only_the_user_is_left(&ada, &before, "hopmesh-hub");
@@ -200,7 +207,7 @@ fn other_services_of_a_home_server_keep_working() {
         assert_eq!(status(&server)["problems"], serde_json::json!([]), "{when}");
     }
     let _ = server.shell("hopmesh down");
-    assert_eq!(server.shell("cat /etc/resolv.conf"), before, "the resolver is as it was");
+    assert_eq!(server.shell("cat /etc/resolv.conf"), before, "resolv.conf must be unchanged");
 }
 
 /// Checks that a node can also enable forwarding when it runs as a service. The final snapshot shows whether the
@@ -240,10 +247,10 @@ fn only_the_user_or_the_package_opens_the_kill_switch(ada: &Booted, bob: &mut Bo
     let _ = use_exit(bob);
     assert!(
         is_closed(bob) && bob.shell("resolvectl domain hm-home").contains(" ~.\n"),
-        "all names by the exit"
+        "all names must be resolved through the exit"
     );
     let _ = bob.shell("systemctl stop hopmesh@home");
-    assert!(is_closed(bob), "the service is stopped");
+    assert!(is_closed(bob), "the kill switch must stay closed while the service is stopped");
     let _ = bob.shell("hopmesh exit use none");
     assert!(!is_closed(bob));
     let _ = bob.shell("systemctl start hopmesh@home");
@@ -269,8 +276,11 @@ fn it_is_closed_before_there_is_a_network(bob: &mut Booted) {
     let _ = bob.shell("truncate --size 10 /var/lib/hopmesh/home/exit.state");
     bob.reboot();
     let seen = bob.shell("cat /run/witness");
-    assert!(seen.contains("chain output") && seen.contains("drop"), "before the network: {seen}");
-    assert!(!seen.contains("hm-home\""), "that was before the node: {seen}");
+    assert!(
+        seen.contains("chain output") && seen.contains("drop"),
+        "the kill switch must be closed before the network starts: {seen}"
+    );
+    assert!(!seen.contains("hm-home\""), "the snapshot must precede the start of the node: {seen}");
     let _ = bob.shell("systemctl disable --quiet witness && rm /etc/systemd/system/witness.service");
 }
 
@@ -279,7 +289,7 @@ fn installing_starts_nothing(machine: &Booted, before: &[String]) {
     let after = snapshot(machine);
     for ((line, before), after) in HOST.iter().zip(before).zip(&after) {
         if !line.contains("passwd") && !line.starts_with("find") {
-            assert_eq!(before, after, "`{line}` has changed by installing");
+            assert_eq!(before, after, "the installation must not change `{line}`");
         }
     }
 }
@@ -309,9 +319,12 @@ fn it_comes_back(ada: &Booted, bob: &mut Booted) {
     ] {
         let _ = bob.shell(line);
         // The host must resolve its own names regardless of the node's state.
-        assert!(bob.run(&["getent", "hosts", "localhost"]).code == Some(0), "after {event}");
+        assert!(
+            bob.run(&["getent", "hosts", "localhost"]).code == Some(0),
+            "names must resolve after {event}"
+        );
         println!("reached again {:.2?} after {event}", reaches(ada, event, BACK));
-        assert_eq!(id(bob), before, "the same node after {event}");
+        assert_eq!(id(bob), before, "the node must keep its identity after {event}");
     }
     bob.reboot();
     reaches(ada, "a boot", DEADLINE);
@@ -320,20 +333,26 @@ fn it_comes_back(ada: &Booted, bob: &mut Booted) {
 /// Kills the node at random moments. It must return quickly with the same identity, and the host must always resolve
 /// its own names.
 fn it_survives_being_killed(ada: &Booted, bob: &Booted) {
-    let kills = std::env::var("HOPMESH_KILLS").ok().map_or(KILLS, |kills| kills.parse().expect("a number"));
+    let kills = std::env::var("HOPMESH_KILLS")
+        .ok()
+        .map_or(KILLS, |kills| kills.parse().expect("HOPMESH_KILLS must be a number"));
     let (before, mut rng, mut slowest) = (id(bob), SplitMix64::new(7), Duration::ZERO);
     for kill in 1..=kills {
         std::thread::sleep(Duration::from_millis(rng.below(LIFE_MAX_MS) as u64));
         // If the unit is waiting for its next start, there is no process to kill.
         let _nobody = bob.run(&["systemctl", "kill", "--signal=KILL", "hopmesh@home"]);
-        assert_eq!(bob.run(&["getent", "hosts", "localhost"]).code, Some(0), "kill {kill}");
+        assert_eq!(
+            bob.run(&["getent", "hosts", "localhost"]).code,
+            Some(0),
+            "names must resolve after kill {kill}"
+        );
         let killed = Instant::now();
         wait_until(&format!("the node is back after kill {kill}"), BACK, || {
             (bob.run(&["hopmesh", "status", "--json"]).code == Some(0)).then_some(())
         });
         slowest = slowest.max(killed.elapsed());
     }
-    assert_eq!(id(bob), before, "the same node");
+    assert_eq!(id(bob), before, "the node must keep its identity");
     reaches(ada, "so many kills", BACK);
     println!("{kills} kills, back after {slowest:.1?} at most");
 }

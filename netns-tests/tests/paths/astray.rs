@@ -22,7 +22,11 @@ fn stays_by_hop(a: &Machine, b: &Up) {
     let pings = a.ping_on(b.v4.into(), 50);
     std::thread::sleep(TRIED);
     let pings = stop_ping(pings);
-    assert!(pings.received > 100 && pings.lost().is_empty(), "lost {:?}", pings.lost());
+    assert!(
+        pings.received > 100 && pings.lost().is_empty(),
+        "no ping may be lost, but lost {:?}",
+        pings.lost()
+    );
     await_path(a, "b", Duration::ZERO, PathKind::is_via);
 }
 
@@ -52,7 +56,7 @@ fn two_networks_of_the_same_machines_do_not_use_each_other_as_underlay() {
     let invite = || {
         let said = between.launch_in("office", &["invite"]).done(DEADLINE).ok();
         let said: serde_json::Value = serde_json::from_str(&said).expect("`--json` gives JSON");
-        said["invite"].as_str().expect("an invite").to_owned()
+        said["invite"].as_str().expect("the reply must have an invite").to_owned()
     };
     let _a = a.run_node_in("office", &["join", &invite(), "--node-name", "a"]);
     let (office_b, _b) = b.run_node_in("office", &["join", &invite(), "--node-name", "b"]);
@@ -60,7 +64,11 @@ fn two_networks_of_the_same_machines_do_not_use_each_other_as_underlay() {
     let other = a.ping_on(office_b.v4.into(), 50);
     stays_by_hop(a, &ups[1]);
     let other = stop_ping(other);
-    assert!(other.received > 100 && other.lost().is_empty(), "lost {:?}", other.lost());
+    assert!(
+        other.received > 100 && other.lost().is_empty(),
+        "no ping may be lost, but lost {:?}",
+        other.lost()
+    );
 }
 
 /// A hotel's network that uses the same range as the mesh, and whose router leads to the internet.

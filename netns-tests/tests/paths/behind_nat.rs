@@ -28,7 +28,11 @@ fn await_keepalive(machine: &Machine) {
         if told.is_some_and(|s| s <= SHORTEST_S) {
             return;
         }
-        assert!(start.elapsed() < MEASURED, "{} keeps mappings alive every {told:?} s", machine.name());
+        assert!(
+            start.elapsed() < MEASURED,
+            "the keepalive interval of {} must adapt in time, but is {told:?} s",
+            machine.name()
+        );
         std::thread::sleep(Duration::from_millis(500));
     }
 }
@@ -86,7 +90,7 @@ fn two_homes_with_the_same_range_connect_behind_one_carrier() {
         let carrier = internet.home(Plan::new(kind).carrier().wire(LinkConditions::delay_ms(10)));
         let homes = [carrier.home(NatKind::PortRestricted), carrier.home(NatKind::PortRestricted)];
         let (a, b) = (homes[0].machine("a"), homes[1].machine("b"));
-        assert_eq!(a.underlay(), b.underlay(), "each is at home where the other seems to be");
+        assert_eq!(a.underlay(), b.underlay(), "both machines must have the same private address");
         let [up, joined] = join(&anchor, [&a, &b]);
         a.must_ping(joined.v4.into());
         b.must_ping(up.v4.into());
@@ -123,7 +127,10 @@ fn survives(
     far.0.must_ping(up.v4.into());
     let told = stop_ping(running);
     let (gap_s, away_s) = (told.longest_gap_s(), away.as_secs_f64());
-    assert!(gap_s <= away_s + resumed_s, "stood still for {gap_s} s, the router for {away_s} s");
+    assert!(
+        gap_s <= away_s + resumed_s,
+        "traffic stalled for {gap_s} s, but the router was down for only {away_s} s"
+    );
 }
 
 /// The events: a router loses its state, or gets another address.
@@ -168,7 +175,11 @@ fn a_machine_moves_from_one_home_to_another() {
     }
     // Twice the usual time, because reconnecting the cable also takes time.
     let told = stop_ping(running);
-    assert!(told.longest_gap_s() <= 2.0 * RESUMED_S, "stood still for {} s", told.longest_gap_s());
+    assert!(
+        told.longest_gap_s() <= 2.0 * RESUMED_S,
+        "traffic must resume in time, but stalled for {} s",
+        told.longest_gap_s()
+    );
 }
 
 mod long {
@@ -195,7 +206,7 @@ mod long {
             let text = ping(from, up.v4.into(), 3);
             assert!(
                 text.received >= 3 && text.lost().is_empty(),
-                "{} does not reach a: {}",
+                "{} must reach a: {}",
                 from.name(),
                 text.text
             );

@@ -25,7 +25,7 @@ fn crashed_host(machine: &Machine) -> String {
         .split_inclusive('\n')
         .map(str::to_owned)
         .partition(|line| line.contains("unreachable") || line.starts_with("30000:"));
-    assert!(!kept.is_empty(), "nothing holds packets for the mesh back");
+    assert!(!kept.is_empty(), "packets for the mesh must still be blocked");
     other.concat()
 }
 
@@ -35,7 +35,7 @@ fn comes_back(node: &Machine, before: &Up, other: &Machine, reached: &Up) {
     assert_eq!(
         (&again.id, again.addresses()),
         (&before.id, before.addresses()),
-        "identity and addresses stay"
+        "the node must keep its identity and addresses"
     );
     let start = Instant::now();
     for address in before.addresses() {
@@ -64,7 +64,10 @@ fn either_end_survives_kill_9_and_leaves_nothing_behind() {
     let founder = a.up();
     let joiner = b.join(&a.invite(&[]));
     a.must_ping(joiner.v4.into());
-    assert!(host(&b).contains("hm-home"), "the comparison below would see it");
+    assert!(
+        host(&b).contains("hm-home"),
+        "the snapshot must show the interface, or the comparison below proves nothing"
+    );
     for _ in 0..3 {
         b.kill();
         assert_eq!(crashed_host(&b), clean[1]);
@@ -170,29 +173,37 @@ fn rekeys_under_load_lose_no_packet() {
         .collect();
     let (mut rekeys, mut age, start) = (0, 0.0, Instant::now());
     wait_until("keys have changed five times", Duration::from_secs(30), || {
-        let now = peer(&b.status(), "a")["last_handshake_s"].as_f64().expect("a session is there");
+        let now = peer(&b.status(), "a")["last_handshake_s"].as_f64().expect("the peer must have a session");
         rekeys += u32::from(now < age);
         age = now;
         (rekeys >= 5).then_some(())
     });
     let took = start.elapsed();
-    assert!(took > Duration::from_secs(7), "five changes after {took:?}: that is no interval of 2 s");
+    assert!(
+        took > Duration::from_secs(7),
+        "five rekeys at an interval of 2 s must take longer than {took:?}"
+    );
     for result in running.into_iter().map(stop_ping) {
         assert!(result.sent > 500, "only {} pings in {took:?}", result.sent);
         let counted = [&a, &b].map(|machine| machine.status()["drops"].clone());
-        assert_eq!(result.lost(), [0; 0], "pings were lost; drops are {counted:?}");
+        assert_eq!(result.lost(), [0; 0], "no ping may be lost; drops are {counted:?}");
     }
     // 10 Mbit/s with 1200 bytes are a thousand packets per second, during two more rekeys.
     let told = iperf_udp(&a, &b, joiner.v4.into(), &["-b", "10M", "-l", "1200", "-t", "5", "-w", "1M"]);
     let sum = &told["end"]["sum"];
-    assert!(sum["packets"].as_u64().expect("a number") > 4000, "{sum}");
+    assert!(sum["packets"].as_u64().expect("the field must be a number") > 4000, "{sum}");
     assert_eq!(sum["lost_packets"], 0, "{sum}");
     // At eight thousand packets per second, kernel buffers may overflow on a busy machine. But no datagram may arrive
     // at a node that does not know its session.
     let _told = iperf_udp(&a, &b, joiner.v4.into(), &["-b", "40M", "-l", "600", "-t", "9", "-w", "4M"]);
     for machine in [&a, &b] {
         let drops = machine.status()["drops"].clone();
-        assert_eq!(drops["no_session"].as_u64().unwrap_or(0), 0, "{} drops {drops}", machine.name());
+        assert_eq!(
+            drops["no_session"].as_u64().unwrap_or(0),
+            0,
+            "{} must drop nothing for lack of a session: {drops}",
+            machine.name()
+        );
     }
 }
 
@@ -202,8 +213,8 @@ const BULK_BYTES: &str = "HOPMESH_BULK_BYTES";
 
 #[test]
 fn bulk_data_arrives_intact_during_rekeys() {
-    let size =
-        std::env::var(BULK_BYTES).map_or(200_000_000, |bytes| bytes.parse().expect("a number of bytes"));
+    let size = std::env::var(BULK_BYTES)
+        .map_or(200_000_000, |bytes| bytes.parse().expect("the variable must be a number of bytes"));
     let lab = Lab::new();
     let (a, b) = (lab.machine("a"), lab.machine("b"));
     [&a, &b].into_iter().for_each(|machine| machine.configure("[session]\nrekey_after_s = 2\n"));
@@ -214,6 +225,11 @@ fn bulk_data_arrives_intact_during_rekeys() {
     hashed_transfer(&b, &a, founder.v6.into(), size);
     for machine in [&a, &b] {
         let drops = machine.status()["drops"].clone();
-        assert_eq!(drops["no_session"].as_u64().unwrap_or(0), 0, "{} drops {drops}", machine.name());
+        assert_eq!(
+            drops["no_session"].as_u64().unwrap_or(0),
+            0,
+            "{} must drop nothing for lack of a session: {drops}",
+            machine.name()
+        );
     }
 }

@@ -40,7 +40,11 @@ fn a_line_of_four_connects_through_hops() {
     let line = internet.anchors(["a", "b", "c", "d"]);
     let addresses = line.each_ref().map(|machine| {
         let status = machine.status();
-        status["node"]["addresses"][0].as_str().expect("an address").parse().expect("an address")
+        status["node"]["addresses"][0]
+            .as_str()
+            .expect("the node must have an address")
+            .parse()
+            .expect("the text must be an IP address")
     });
     // The last node has just joined. Wait until all know each other before cutting connections.
     for from in &line {
@@ -96,12 +100,19 @@ fn a_failed_hop_is_replaced() {
             assert!(found.is_some(), "no answers: {}", running.stdout());
         };
         answers(50);
-        let dead = anchors.iter().find(|anchor| anchor.name() == used).expect("one of them");
+        let dead = anchors
+            .iter()
+            .find(|anchor| anchor.name() == used)
+            .expect("the hop in use must be one of the anchors");
         way(&internet, dead, &routers[1]);
         answers(150);
         await_path(&a, "b", FOUND, |path| path.is_via() && *path != via(&[&used]));
         let told = stop_ping(running);
-        assert!(told.longest_gap_s() <= REPLACED_S, "stood still for {} s", told.longest_gap_s());
+        assert!(
+            told.longest_gap_s() <= REPLACED_S,
+            "traffic must resume in time, but stalled for {} s",
+            told.longest_gap_s()
+        );
     }
 }
 
@@ -138,7 +149,11 @@ fn a_malicious_hop_is_detected_or_harmless() {
     with(Fault { dropped: 1.0, ..meant });
     await_path(&a, "b", FOUND, |path| *path == via(&["honest"]));
     let told = stop_ping(running);
-    assert!(told.longest_gap_s() <= REPLACED_S, "stood still for {} s", told.longest_gap_s());
+    assert!(
+        told.longest_gap_s() <= REPLACED_S,
+        "traffic must resume in time, but stalled for {} s",
+        told.longest_gap_s()
+    );
 }
 
 #[test]
@@ -164,7 +179,7 @@ fn a_greedy_pair_does_not_starve_others() {
     let flowing = |text: &str| text.contains("sec").then_some(());
     assert!(flood.wait_stdout(FOUND, flowing).is_some(), "{}{}", flood.stdout(), flood.stderr());
     let calm = ping(&a, joined.v4.into(), 40);
-    assert!(calm.received >= 40 && calm.lost().len() <= 4, "a and b lose what they say: {}", calm.text);
+    assert!(calm.received >= 40 && calm.lost().len() <= 4, "a and b must lose few pings: {}", calm.text);
     hashed_transfer(&a, &b, joined.v4.into(), 1_000_000);
 }
 

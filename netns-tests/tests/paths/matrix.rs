@@ -142,7 +142,7 @@ struct Outcome {
 fn cells() -> Vec<Cell> {
     let mut cells = Vec::new();
     for (i, row) in TABLE.iter().enumerate() {
-        assert_eq!(row.len(), KINDS.len() - i, "the table is one half of a square");
+        assert_eq!(row.len(), KINDS.len() - i, "the table must be triangular");
         for (j, letter) in row.iter().enumerate() {
             cells.push(Cell { kinds: [KINDS[i], KINDS[i + j]], letter: *letter });
         }
@@ -171,7 +171,7 @@ fn meet(letter: Letter, [a, b]: &[Machine; 2], [_, joined]: &[Up; 2]) -> Outcome
     let start = Instant::now();
     let pings = a.ping_on(joined.v4.into(), 50);
     let answered = pings.wait_stdout(AT_FIRST, |text| text.contains("bytes from").then_some(()));
-    assert!(answered.is_some(), "no way from a to b at all: {}", pings.stdout());
+    assert!(answered.is_some(), "a must reach b on some path: {}", pings.stdout());
     let first_ping = start.elapsed();
     let (paths, direct) = loop {
         let paths = [path_kind(a, "b"), path_kind(b, "a")];
@@ -197,7 +197,7 @@ fn every_pair_finds_the_path_that_its_nats_allow() {
         None => ALWAYS.contains(&(cell.kinds[0], cell.kinds[1])),
     };
     let cells: Vec<Cell> = cells().into_iter().filter(chosen).collect();
-    assert!(!cells.is_empty(), "HOPMESH_MATRIX is `full` or a kind of NAT");
+    assert!(!cells.is_empty(), "HOPMESH_MATRIX must be `full` or a kind of NAT");
     let todo: Vec<Cell> = (0..repeats).flat_map(|_| cells.iter().copied()).collect();
 
     let done = Mutex::new(Vec::new());
@@ -211,12 +211,12 @@ fn every_pair_finds_the_path_that_its_nats_allow() {
                     if missed && cell.letter.is_drawn() && wish.is_none() {
                         outcome = draw(cell);
                     }
-                    done.lock().expect("nothing panics here").push((cell, outcome));
+                    done.lock().expect("no thread panics while it holds the lock").push((cell, outcome));
                 }
             });
         }
     });
-    let done = done.into_inner().expect("nothing panics there");
+    let done = done.into_inner().expect("no thread panics while it holds the lock");
     assert_eq!(done.len(), todo.len());
     if full {
         println!("{}", rates(&done));
@@ -226,7 +226,12 @@ fn every_pair_finds_the_path_that_its_nats_allow() {
     });
     let failed: Vec<String> = failed.map(|(cell, outcome)| sentence(*cell, outcome.as_ref())).collect();
     let all = done.len();
-    assert!(failed.is_empty(), "{} of {all} runs went otherwise:\n{}", failed.len(), failed.join("\n"));
+    assert!(
+        failed.is_empty(),
+        "{} of {all} runs found an unexpected path:\n{}",
+        failed.len(),
+        failed.join("\n")
+    );
 }
 
 /// The result of a pair as text.

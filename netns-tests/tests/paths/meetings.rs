@@ -39,7 +39,7 @@ fn a_machine_joins_with_an_invite_from_behind_a_nat() {
     await_path(&joiner, "issuer", Duration::from_secs(60), PathKind::is_direct);
     issuer.must_ping(joined.v6.into());
     let said = issuer.stop().stderr;
-    assert!(said.contains("enrolled node=joiner"), "somebody else has enrolled it: {said}");
+    assert!(said.contains("enrolled node=joiner"), "the issuer must have enrolled the joiner: {said}");
 }
 
 /// Hole punching cannot connect these two NATs. One of them supports port mapping.

@@ -44,11 +44,11 @@ fn transfers(a: (&Machine, &Up), b: (&Machine, &Up)) {
 
 /// Sends datagrams that are longer than any path MTU, so that the kernel must fragment them.
 fn long_datagrams(from: &Machine, to: &Machine, target: IpAddr) {
-    let inbox = to.enter(|| UdpSocket::bind((target, 0)).expect("a mesh address"));
-    inbox.set_read_timeout(Some(Duration::from_millis(500))).expect("not zero");
-    let address = inbox.local_addr().expect("bound");
+    let inbox = to.enter(|| UdpSocket::bind((target, 0)).expect("binding the mesh address must succeed"));
+    inbox.set_read_timeout(Some(Duration::from_millis(500))).expect("the timeout is not zero");
+    let address = inbox.local_addr().expect("the socket has a local address");
     let any = if target.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-    let outbox = from.enter(|| UdpSocket::bind(any).expect("any port"));
+    let outbox = from.enter(|| UdpSocket::bind(any).expect("binding a free port must succeed"));
     for size in [1000, 1380, 1420, 3000, 9000, 30_000] {
         let sent: Vec<u8> = (0..size).map(|i| (i % 251) as u8).collect();
         let mut buffer = vec![0; 65_536];

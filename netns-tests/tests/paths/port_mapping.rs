@@ -40,7 +40,10 @@ fn is_kept_and_given_back(protocol: Protocol) {
     for _ in 0..3 {
         let renewed = house.mapped(&mut actor);
         assert_eq!(renewed.external, to);
-        assert!(renewed.expires > before.expires, "{renewed:?} after {before:?}");
+        assert!(
+            renewed.expires > before.expires,
+            "the renewal must extend the mapping: {renewed:?} after {before:?}"
+        );
         before = renewed;
     }
     house.expect_open(to);
@@ -90,7 +93,7 @@ fn a_router_with_only_upnp_is_found_after_the_other_protocols() {
     assert_eq!((found.gateway, found.local), (GATEWAY, HOME));
     let mut actor = {
         let _runtime = house.runtime.enter();
-        PortMapping::start(Params::new(PORT.try_into().expect("not 0")))
+        PortMapping::start(Params::new(PORT.try_into().expect("PORT is not zero")))
     };
     actor.set_network(Some(GatewayLink { gateway: found.gateway, local: found.local }));
     let report = house.result(&mut actor);
@@ -151,7 +154,7 @@ fn a_port_in_use_is_replaced_by_another() {
         assert_ne!(external.port(), PORT, "{protocol:?}");
         house.expect_open(external);
         house.close(actor);
-        assert_eq!(house.mapped_ports(), 1, "{protocol:?}: the neighbour keeps his");
+        assert_eq!(house.mapped_ports(), 1, "{protocol:?}: the neighbour must keep its mapping");
         house.close(neighbour);
     }
 }

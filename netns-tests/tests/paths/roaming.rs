@@ -74,8 +74,11 @@ fn an_open_machine_gets_another_address() {
         internet.home(Plan::new(NatKind::PortRestricted).wire(LinkConditions::delay_ms(10))).machine("other");
     let joined = other.join(&anchor.invite(&[]));
     let up = open.status();
-    let own: std::net::IpAddr =
-        up["node"]["addresses"][0].as_str().expect("it has addresses").parse().expect("an address");
+    let own: std::net::IpAddr = up["node"]["addresses"][0]
+        .as_str()
+        .expect("the node must have an address")
+        .parse()
+        .expect("the text must be an IP address");
     for (from, to, target) in [(&open, "other", joined.v4.into()), (&other, "open", own)] {
         from.await_ping(target, FOUND);
         await_path(from, to, FOUND, PathKind::is_direct);

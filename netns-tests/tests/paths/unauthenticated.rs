@@ -37,9 +37,13 @@ fn an_unassigned_address_is_unreachable_at_once() {
             );
             let error = from.enter(|| {
                 TcpStream::connect_timeout(&SocketAddr::new(target, 80), Duration::from_secs(5))
-                    .expect_err("nobody listens there")
+                    .expect_err("the connection must fail")
             });
-            assert_ne!(error.kind(), std::io::ErrorKind::TimedOut, "TCP got no error from {target}");
+            assert_ne!(
+                error.kind(),
+                std::io::ErrorKind::TimedOut,
+                "TCP to {target} must fail instead of timing out"
+            );
         }
     }
     // The same must apply to other destinations whose route leads into the mesh.
@@ -68,7 +72,7 @@ fn packets_with_a_spoofed_inner_source_are_dropped() {
         b.ip(&format!("addr add {source}/{length} dev hm-home {flags}"));
         let before = drops(&a.status()) + drops(&b.status());
         let arrived = receives(&b, &a, source, honest, target);
-        assert_eq!(arrived, [[0_u8; 0]; 0], "{source} got through");
+        assert_eq!(arrived, [[0_u8; 0]; 0], "packets from {source} must be dropped");
         let counted = drops(&a.status()) + drops(&b.status()) - before;
         assert!(counted >= 10, "only {counted} of 10 spoofed packets were counted");
         b.ip(&format!("addr del {source}/{length} dev hm-home"));
@@ -80,7 +84,7 @@ fn packets_with_a_spoofed_inner_source_are_dropped() {
 fn pour(from: &Machine, target: SocketAddr, datagrams: impl Iterator<Item = Vec<u8>> + Send) -> usize {
     let any = if target.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     from.enter(|| {
-        let socket = UdpSocket::bind(any).expect("any port");
+        let socket = UdpSocket::bind(any).expect("binding a free port must succeed");
         let mut burst = 0;
         datagrams
             .inspect(|datagram| {
@@ -127,13 +131,13 @@ fn garbage_of_every_length_is_dropped_and_counted() {
     unharmed(&a, pid, memory);
     let counted = drops(&a.status()) - before;
     assert!(counted > poured as u64 / 2, "{poured} were sent and {counted} counted as dropped");
-    assert_eq!(stop_ping(steady).lost(), [0; 0], "members do not notice");
+    assert_eq!(stop_ping(steady).lost(), [0; 0], "members must lose no ping");
     a.must_ping(joiner.v6.into());
 }
 
 /// Checks that the node is still the same process, answers, and has not grown.
 fn unharmed(node: &Machine, pid: u32, memory_kib: u64) {
-    assert!(node.runs() && node.pid() == pid, "{} has died", node.name());
+    assert!(node.runs() && node.pid() == pid, "{} must keep running", node.name());
     assert!(node.status()["uptime_s"].is_u64());
     let grown = rss_kib(pid).saturating_sub(memory_kib);
     assert!(grown < GROWTH_KIB, "{} has grown by {grown} KiB", node.name());
@@ -195,7 +199,7 @@ fn replayed_datagrams_are_harmless() {
         unharmed(node, pid, memory);
         assert!(drops(&node.status()) - dropped > 1000, "{} counted too few drops", node.name());
     }
-    assert_eq!(stop_ping(steady).lost(), [0; 0], "members do not notice");
+    assert_eq!(stop_ping(steady).lost(), [0; 0], "members must lose no ping");
     // Datagrams that were replayed from another address must not have changed any path.
     for (from, to) in [(&a, &b), (&b, &a)] {
         let status = from.status();
@@ -221,7 +225,7 @@ fn replayed_from_its_own_address(
     b.enter(|| {
         let socket = UdpSocket::bind(("0.0.0.0", port)).expect("b gave it up");
         for datagram in &captured {
-            socket.send_to(datagram, target).expect("a takes what comes");
+            socket.send_to(datagram, target).expect("the destination must be routable");
         }
     });
     b.up();
@@ -240,7 +244,7 @@ fn sessions_made(machine: &Machine) -> u64 {
         let (outcome, count) = outcome.split_once("\"} ")?;
         ["initiated", "answered"].contains(&outcome).then(|| count.parse().ok())?
     };
-    metrics["text"].as_str().expect("text").lines().filter_map(count).sum()
+    metrics["text"].as_str().expect("the field must be a string").lines().filter_map(count).sum()
 }
 
 #[test]
@@ -261,7 +265,10 @@ fn a_replayed_initiation_does_not_block_rekeys_and_new_sessions() {
     c.await_ping(founder.v4.into(), DEADLINE);
     drop(flood);
     let lost = stop_ping(steady).lost();
-    assert!(lost.len() <= 5, "a flood may fill the receive buffer, and no more: {lost:?}");
+    assert!(lost.len() <= 5, "the flood may cost only a few pings: {lost:?}");
     let dropped = a.status()["drops"]["handshake"].as_u64();
-    assert!(dropped.is_some_and(|copies| copies > 10_000), "the copies pass the gate: {dropped:?}");
+    assert!(
+        dropped.is_some_and(|copies| copies > 10_000),
+        "the copies must pass the mac1 check: {dropped:?}"
+    );
 }

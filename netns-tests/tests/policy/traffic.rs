@@ -360,7 +360,11 @@ fn a_program_follows_the_grants_of_a_machine() {
     a.json(&["publish", "unrelated", "--port", "80"]);
     a.json(&["tag", "b", "blue"]);
     shows(&by_id, &format!("{address} wire:#@0"));
-    assert_eq!(by_id.stdout().lines().count(), before.lines().count() + 1, "one message for one change");
+    assert_eq!(
+        by_id.stdout().lines().count(),
+        before.lines().count() + 1,
+        "one change must cause one message"
+    );
     assert_eq!(["b uid/0", "b"].map(|from| can(&a, from, "wire:db")["is_allowed"] == true), [true, false]);
     assert_eq!(probe(&a, address.into(), &["tcp/7883"]), [false]);
 

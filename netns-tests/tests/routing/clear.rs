@@ -23,10 +23,10 @@ fn in_the_open<'a>(machine: &'a Machine, up: &Up) -> Capture<'a> {
 /// Checks that a capture contains only its end marker.
 fn is_empty(capture: Capture<'_>, machine: &Machine) {
     let path = machine.folder().join("open.pcap");
-    fs::write(&path, capture.stop()).expect("the folder is ours");
-    let read = ["tcpdump", "-n", "-r", path.to_str().expect("plain text"), "not udp port 4"];
+    fs::write(&path, capture.stop()).expect("the test's folder must be writable");
+    let read = ["tcpdump", "-n", "-r", path.to_str().expect("the path must be UTF-8"), "not udp port 4"];
     let leaks = machine.run(&read).stdout;
-    assert!(leaks.is_empty(), "this left in the open:\n{leaks}");
+    assert!(leaks.is_empty(), "these packets must not leave unencrypted:\n{leaks}");
 }
 
 /// Sends some packets to each address and ignores the replies.
@@ -119,7 +119,7 @@ fn announcements_of_a_member_do_not_divert_packets_for_a_subnet() {
     router.json(&["route", "advertise", subnet]);
     let state = |on: &Machine| -> Value {
         let listed = on.json(&["route", "list"]);
-        let routes = listed["routes"].as_array().expect("a list has routes").clone();
+        let routes = listed["routes"].as_array().expect("the field must be a list").clone();
         routes.into_iter().find(|route| route["prefix"] == subnet).unwrap_or_default()["state"].clone()
     };
     wait_until("the admin has received the offer", DEADLINE, || (!state(&founder).is_null()).then_some(()));
@@ -146,8 +146,8 @@ fn announcements_of_a_member_do_not_divert_packets_for_a_subnet() {
 /// Whether `from` can connect to a service at `address` and receive data.
 fn reaches(from: &Machine, listener: &TcpListener, address: SocketAddr) -> bool {
     let Ok(mut stream) = from.enter(|| TcpStream::connect_timeout(&address, PATIENCE)) else { return false };
-    let (mut accepted, _) = listener.accept().expect("it is connected");
-    accepted.write_all(b"word").expect("it is connected");
+    let (mut accepted, _) = listener.accept().expect("the client must connect");
+    accepted.write_all(b"word").expect("the write must succeed");
     drop(accepted);
     let mut said = String::new();
     stream.read_to_string(&mut said).is_ok() && said == "word"
@@ -166,11 +166,13 @@ fn neighbours_cannot_reach_services_at_a_mesh_address() {
     stranger.must_ping(underlay[1]);
     let is_closed = |how: &str| {
         for address in up.addresses() {
-            let listener = b.enter(|| TcpListener::bind((address, 0)).expect("its own address"));
-            let target = listener.local_addr().expect("bound");
-            assert!(reaches(&a, &listener, target), "a member reaches {target}, {how}");
-            assert!(reaches(&b, &listener, target), "the machine itself reaches {target}, {how}");
-            assert!(!reaches(&stranger, &listener, target), "a stranger reaches {target}, {how}");
+            let listener = b.enter(|| {
+                TcpListener::bind((address, 0)).expect("binding the machine's own address must succeed")
+            });
+            let target = listener.local_addr().expect("the socket has a local address");
+            assert!(reaches(&a, &listener, target), "a member must reach {target}, {how}");
+            assert!(reaches(&b, &listener, target), "the machine itself must reach {target}, {how}");
+            assert!(!reaches(&stranger, &listener, target), "a stranger must not reach {target}, {how}");
         }
     };
     is_closed("at first");

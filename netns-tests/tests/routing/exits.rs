@@ -57,9 +57,15 @@ struct Site<'a> {
 
 impl<'a> Site<'a> {
     fn new(machine: &'a Machine) -> Self {
-        let listen = |ip: IpAddr| machine.enter(|| TcpListener::bind((ip, 80)).expect("its own address"));
+        let listen = |ip: IpAddr| {
+            machine.enter(|| {
+                TcpListener::bind((ip, 80)).expect("binding the machine's own address must succeed")
+            })
+        };
         let listeners: Vec<_> = machine.underlay().into_iter().map(listen).collect();
-        listeners.iter().for_each(|listener| listener.set_nonblocking(true).expect("a listener"));
+        listeners
+            .iter()
+            .for_each(|listener| listener.set_nonblocking(true).expect("the socket must accept the option"));
         Self { machine, listeners }
     }
 
@@ -76,11 +82,11 @@ impl<'a> Site<'a> {
 
 fn sees(from: &Machine, site: SocketAddr, listener: &TcpListener) -> Option<IpAddr> {
     let mut stream = from.enter(|| TcpStream::connect_timeout(&site, PATIENCE)).ok()?;
-    let own = stream.local_addr().expect("connected");
+    let own = stream.local_addr().expect("the socket has a local address");
     stream.write_all(format!("{own}\n").as_bytes()).ok()?;
     wait_until("the site has accepted the connection", PATIENCE, || {
         let (mut accepted, peer) = listener.accept().ok()?;
-        accepted.set_read_timeout(Some(PATIENCE)).expect("not zero");
+        accepted.set_read_timeout(Some(PATIENCE)).expect("the timeout is not zero");
         let mut said = [0; 64];
         // The client may have abandoned an earlier connection while there was no path.
         let size = accepted.read(&mut said).unwrap_or(0);
@@ -108,9 +114,9 @@ fn ground() -> Fixture {
     let public = |name: &str| internet.public_on(name, Underlay::Dual, None);
     let [resolver, site] = ["resolver", "site"].map(public);
     let asked = resolver.start(&["python3", "-u", "-c", RESOLVER]);
-    asked.wait_stdout(DEADLINE, |text| text.contains("ready").then_some(())).expect("it answers");
+    asked.wait_stdout(DEADLINE, |text| text.contains("ready").then_some(())).expect("the server must start");
     let exits = ["e", "f"].map(public);
-    let address = resolver.underlay4().expect("it has IPv4");
+    let address = resolver.underlay4().expect("the machine must have an IPv4 address");
     let home = internet.home(Plan::new(NatKind::PortRestricted).ipv6(Ipv6::Firewall));
     let user = home.machine("u");
     // Strict reverse path filtering, as in some distributions: packets must arrive on the interface through which
@@ -178,11 +184,25 @@ fn nothing_in(capture: Capture<'_>, user: &Machine, open: impl FnOnce()) {
     let opened_s = UNIX_EPOCH.elapsed().expect("the clock is set").as_secs_f64();
     open();
     let path = user.folder().join("leaks.pcap");
-    fs::write(&path, capture.stop()).expect("the folder is ours");
-    let read = ["tcpdump", "-tt", "-n", "-e", "-r", path.to_str().expect("plain text"), "not udp port 4"];
+    fs::write(&path, capture.stop()).expect("the test's folder must be writable");
+    let read = [
+        "tcpdump",
+        "-tt",
+        "-n",
+        "-e",
+        "-r",
+        path.to_str().expect("the path must be UTF-8"),
+        "not udp port 4",
+    ];
     let packets = user.run(&read).ok();
-    let first_s = packets.split_whitespace().next().map(|time| time.parse::<f64>().expect("a timestamp"));
-    assert!(first_s.is_none_or(|first_s| first_s > opened_s), "this left beside the exit:\n{packets}");
+    let first_s = packets
+        .split_whitespace()
+        .next()
+        .map(|time| time.parse::<f64>().expect("the line must start with a timestamp"));
+    assert!(
+        first_s.is_none_or(|first_s| first_s > opened_s),
+        "these packets must not bypass the exit:\n{packets}"
+    );
 }
 
 /// Makes all machines exits, and waits until the user knows them.
@@ -242,22 +262,22 @@ fn no_traffic_bypasses_the_exit_whatever_happens() {
     let sites: Vec<String> = ground.site.underlay().iter().map(ToString::to_string).collect();
     let mut flood = user.start(&["python3", "-u", "-c", FLOOD, &servers.join(","), &sites.join(",")]);
     ground.await_way(&site, &Fixture::by(first));
-    assert!(ground.resolves("www.example.org"), "names are resolved by the exit");
+    assert!(ground.resolves("www.example.org"), "names must resolve through the exit");
     assert_eq!(exit_of(&user.status()), ("e", "reachable"));
     others_throw_rules_away(user, first);
     ground.await_way(&site, &Fixture::by(first));
 
     user.kill();
-    assert_eq!(site.sees(user), [None, None], "the node is dead");
+    assert_eq!(site.sees(user), [None, None], "nothing may leak after the node is killed");
     assert!(!ground.resolves("dead.example.org"));
     user.json(&["restore-host"]);
-    assert_eq!(site.sees(user), [None, None], "the host is as it was, but for the guard");
+    assert_eq!(site.sees(user), [None, None], "nothing may leak while only the kill switch remains");
     ground.start();
     ground.await_way(&site, &Fixture::by(first));
 
     first.unplug();
     wait_until("the exit is lost", DEADLINE, || (exit_of(&user.status()).1 == "unreachable").then_some(()));
-    assert_eq!(site.sees(user), [None, None], "the exit is lost");
+    assert_eq!(site.sees(user), [None, None], "nothing may leak after the exit is lost");
     let problems = user.status()["problems"].to_string();
     assert!(problems.contains("uses the exit e, which does not answer"), "{problems}");
     user.json(&["exit", "use", "f"]);
@@ -267,26 +287,29 @@ fn no_traffic_bypasses_the_exit_whatever_happens() {
     wait_until("the exit is withdrawn", DEADLINE, || {
         (exit_of(&user.status()).1 == "not-an-exit").then_some(())
     });
-    assert_eq!(site.sees(user), [None, None], "the exit is withdrawn");
+    assert_eq!(site.sees(user), [None, None], "nothing may leak after the exit is withdrawn");
 
     user.json(&["down"]);
-    assert_eq!(site.sees(user), [None, None], "the node is down");
+    assert_eq!(site.sees(user), [None, None], "nothing may leak while the node is down");
     let asked = flood.wait_stdout(Duration::from_secs(120), |said| {
         let count: u64 = said.lines().last()?.parse().ok()?;
         (count >= QUESTIONS).then_some(count)
     });
-    assert!(asked.is_some(), "so many questions were not asked: {}", flood.stderr());
+    assert!(asked.is_some(), "too few queries were sent: {}", flood.stderr());
     flood.signal(Signal::TERM);
     let _ended = flood.done(DEADLINE);
     nothing_in(capture, user, || _ = user.json(&["exit", "use", "none"]));
-    assert_eq!(site.sees(user), direct, "and now as before");
+    assert_eq!(site.sees(user), direct, "traffic must be direct again");
     let told = ground.asked.stdout();
-    assert!(told.contains("www.example.org") && told.contains("again.example.org"), "the resolver was asked");
+    assert!(
+        told.contains("www.example.org") && told.contains("again.example.org"),
+        "the resolver must receive both queries"
+    );
     assert!(!told.contains("dead.example.org"));
-    assert!(user.host_snapshot() == ground.found[1], "the user is as it was found");
+    assert!(user.host_snapshot() == ground.found[1], "the user's host must be restored");
     first.plug();
     first.json(&["down"]);
-    assert!(first.host_snapshot() == ground.found[0], "the exit is as it was found");
+    assert!(first.host_snapshot() == ground.found[0], "the exit's host must be restored");
 }
 
 #[test]
@@ -307,7 +330,7 @@ fn a_guest_uses_its_host_or_the_hosts_exit_for_all_traffic() {
         let name = format!("phone-of-{}", host.name());
         let phone = home.machine(&name);
         let added = host.json(&["guest", "add", &name, "--full-tunnel"]);
-        let configuration = added["configuration"].as_str().expect("it is text");
+        let configuration = added["configuration"].as_str().expect("the configuration must be a string");
         assert!(configuration.contains("\nAllowedIPs = 0.0.0.0/0, ::/0\n"), "{configuration}");
         let capture = phone.capture("tcp or port 53");
         let guest = Guest::up(&phone, configuration);
@@ -321,7 +344,7 @@ fn a_guest_uses_its_host_or_the_hosts_exit_for_all_traffic() {
             &format!("@{}", guest.dns[0]),
             &format!("{name}.example.org"),
         ]);
-        assert_eq!(asked.stdout.trim(), "203.0.113.7", "of {}", host.name());
+        assert_eq!(asked.stdout.trim(), "203.0.113.7", "wrong answer from {}", host.name());
         assert!(ground.asked.stdout().contains(&name));
         nothing_in(capture, &phone, || ());
     }
@@ -347,11 +370,13 @@ fn an_exit_shares_its_rate_between_users_and_not_connections() {
     assert!(taken["applied"].to_string().contains("exit.max_rate"), "{taken}");
     // Add the typical delay of a site: TCP cannot send less than two segments per round trip.
     let mirror = ground.internet.public_on("mirror", Underlay::V4, Some(&LinkConditions::delay_ms(15)));
-    let address = mirror.underlay4().expect("it has IPv4").to_string();
+    let address = mirror.underlay4().expect("the machine must have an IPv4 address").to_string();
     let servers =
         ["5201", "5202"].map(|port| mirror.start(&["iperf3", "-s", "-1", "--forceflush", "-p", port]));
     servers.iter().for_each(|server| {
-        server.wait_stdout(DEADLINE, |said| said.contains("listening").then_some(())).expect("it listens");
+        server
+            .wait_stdout(DEADLINE, |said| said.contains("listening").then_some(()))
+            .expect("the server must start");
     });
     // Downloads: eight connections compete with one.
     let words = |port, count| {
@@ -361,13 +386,14 @@ fn an_exit_shares_its_rate_between_users_and_not_connections() {
     let runs = [(user, words("5201", "8")), (other, words("5202", "1"))];
     let runs = runs.map(|(machine, words)| machine.start(&words.each_ref().map(String::as_str)));
     let rates = runs.map(|run| {
-        let told: Value = serde_json::from_str(&run.done(DEADLINE).ok()).expect("it is JSON");
-        told["end"]["sum_received"]["bits_per_second"].as_f64().expect("it arrived") / 1e6
+        let told: Value = serde_json::from_str(&run.done(DEADLINE).ok()).expect("the output must be JSON");
+        told["end"]["sum_received"]["bits_per_second"].as_f64().expect("iperf3 must report the received rate")
+            / 1e6
     });
     println!("{rates:.1?} Mbit/s");
     let total = rates[0] + rates[1];
     assert!(total < RATE_MBIT * 1.2 && total > RATE_MBIT * 0.5, "{rates:?} Mbit/s");
-    assert!(rates[1] > total * 0.3, "by connections it would be a ninth: {rates:?} Mbit/s");
+    assert!(rates[1] > total * 0.3, "the rate must be shared by user, not by connection: {rates:?} Mbit/s");
     assert!(exit.status()["drops"]["exit_budget"].as_u64().is_some_and(|count| count > 0));
 }
 
@@ -382,7 +408,7 @@ fn after_a_reboot(ground: &Fixture) {
     assert!(user.run(&["nft", "list", "tables"]).stdout.contains("inet hopmesh-home-exit"));
     let path = user.folder().join("capture.pcap");
     for carrier in ["dst host 203.0.113.7", "udp dst port 41819"] {
-        let read = ["tcpdump", "-n", "-r", path.to_str().expect("plain text"), carrier];
+        let read = ["tcpdump", "-n", "-r", path.to_str().expect("the path must be UTF-8"), carrier];
         wait_until(carrier, DEADLINE, || (!user.run(&read).stdout.is_empty()).then_some(()));
     }
     drop(capture);
@@ -427,7 +453,7 @@ fn allowed_local_networks_stay_reachable_except_their_name_servers() {
     let office = exit.run(&["ip", "addr", "add", "192.168.77.1/24", "dev", "lo"]);
     assert_eq!(office.code, Some(0));
     let inside = user.run(&["ping", "-c", "1", "-W", "1", "192.168.77.1"]);
-    assert_ne!(inside.code, Some(0), "an exit opens its office: {}", inside.stdout);
+    assert_ne!(inside.code, Some(0), "an exit must not give access to its local network: {}", inside.stdout);
     nothing_in(capture, user, || _ = user.json(&["exit", "use", "none"]));
     assert_eq!(page.sees(user)[0], user.underlay4().map(IpAddr::V4));
 }

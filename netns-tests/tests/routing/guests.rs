@@ -55,9 +55,9 @@ fn guests_behind_nats_join_through_a_member_and_can_be_removed() {
     let internet = Internet::new();
     let resolver = internet.public("resolver");
     let asked = resolver.start(&["python3", "-u", "-c", RESOLVER]);
-    asked.wait_stdout(DEADLINE, |text| text.contains("ready").then_some(())).expect("it answers");
+    asked.wait_stdout(DEADLINE, |text| text.contains("ready").then_some(())).expect("the server must start");
     let founder = internet.public("nas");
-    let address = resolver.underlay4().expect("it has IPv4");
+    let address = resolver.underlay4().expect("the machine must have an IPv4 address");
     let etc = OwnEtc::new(&founder, &format!("nameserver {address}\n"));
     let up = founder.adopt(founder.launch(&etc.wrap(), &["up", "--node-name", "nas"], None));
     // This node is not an admin, so an admin must assign the addresses of its guests.
@@ -78,7 +78,7 @@ fn guests_behind_nats_join_through_a_member_and_can_be_removed() {
         reaches(&host, *to, TOLD);
         reaches(&bag, *to, TOLD);
     }
-    assert_eq!(tablet.addresses[0].to_string(), sibling(up.v4), "the address that was wished for");
+    assert_eq!(tablet.addresses[0].to_string(), sibling(up.v4), "the guest must get the requested address");
     for name in ["phone.home.internal", "phone.host.home.internal"] {
         assert_eq!(look_up(&phone, name, "A"), phone.addresses[0].to_string(), "{name}");
         assert_eq!(look_up(&tablet, name, "AAAA"), phone.addresses[1].to_string(), "{name}");
@@ -87,7 +87,10 @@ fn guests_behind_nats_join_through_a_member_and_can_be_removed() {
     assert_eq!(look_up(&tablet, "www.example.org", "A"), "203.0.113.7");
     assert_eq!(look_up(&tablet, "nobody.home.internal", "A"), "");
     let told = asked.stdout();
-    assert!(told.contains("www.example.org") && !told.contains("internal"), "the resolver was asked {told}");
+    assert!(
+        told.contains("www.example.org") && !told.contains("internal"),
+        "the resolver must receive only external names: {told}"
+    );
     let reverse = tablet.machine().run(&[
         "dig",
         "+short",
@@ -102,9 +105,9 @@ fn guests_behind_nats_join_through_a_member_and_can_be_removed() {
     }
 
     let listed = founder.json(&["peers"]);
-    assert_eq!(guest(&listed, "phone").expect("it stands behind its host")["host"], "host");
+    assert_eq!(guest(&listed, "phone").expect("`peers` must list the guest")["host"], "host");
     let own = host.json(&["guest", "list"]);
-    let tunnel = guest(&own, "phone").expect("its host knows it");
+    let tunnel = guest(&own, "phone").expect("the host must list its guest");
     assert!(tunnel["last_handshake_s"].is_number() && tunnel["rx_bytes"].as_u64() > Some(1000), "{own}");
 
     // The guest's NAT gets another address. The next packet informs the host.
@@ -119,7 +122,7 @@ fn guests_behind_nats_join_through_a_member_and_can_be_removed() {
     reaches(&pocket, joined.v4.into(), FOLLOWED);
 
     let _ = host.json(&["guest", "remove", "phone"]);
-    assert!(!answers(&pocket, joined.v4.into()), "at once");
+    assert!(!answers(&pocket, joined.v4.into()), "a removed guest must be unreachable at once");
     wait_until("no member knows the guest", TOLD, || {
         guest(&founder.json(&["guest", "list"]), "phone").is_none().then_some(())
     });
@@ -171,8 +174,11 @@ fn guest_traffic_is_encrypted_on_every_wire() {
             let wires = [&device, &host, &other].map(|machine| machine.capture("ip or ip6"));
             let _said = from.run(&["ping", "-c", "3", "-i", "0.2", "-p", &pattern, &to.to_string()]).ok();
             for wire in wires.map(netns_tests::Capture::stop) {
-                assert!(wire.len() > 3 * SAID.len(), "something has crossed");
-                assert!(!wire.windows(SAID.len()).any(|window| window == SAID), "of a ping to {to}");
+                assert!(wire.len() > 3 * SAID.len(), "the capture must contain the traffic");
+                assert!(
+                    !wire.windows(SAID.len()).any(|window| window == SAID),
+                    "a ping to {to} must be encrypted"
+                );
             }
         }
     }
@@ -199,11 +205,14 @@ fn a_flood_of_valid_initiations_does_not_disturb_members_and_guests() {
     reaches(&device, joined.v4.into(), DEADLINE);
     let sent = captured_udp(&capture.stop());
     // The replayed MAC is valid. Only a cookie would prove that the sender does not own its source address.
-    let initiation = sent.into_iter().find(|datagram| datagram.starts_with(&[1, 0, 0, 0])).expect("it began");
+    let initiation = sent
+        .into_iter()
+        .find(|datagram| datagram.starts_with(&[1, 0, 0, 0]))
+        .expect("the capture must contain an initiation");
     let (pid, memory) = (host.pid(), rss_kib(host.pid()));
     let (members, guests) = (other.ping_on(up.v4.into(), 50), other.ping_on(phone.addresses[0], 50));
     let target = SocketAddr::new(host.underlay()[0], up.port);
-    let socket = stranger.enter(|| UdpSocket::bind("0.0.0.0:0").expect("any port"));
+    let socket = stranger.enter(|| UdpSocket::bind("0.0.0.0:0").expect("binding a free port must succeed"));
     std::thread::scope(|scope| {
         scope.spawn(|| {
             let (burst, pause) = (FLOOD_PER_S / 500, Duration::from_millis(2));
@@ -224,8 +233,8 @@ fn a_flood_of_valid_initiations_does_not_disturb_members_and_guests() {
     }
     assert!(host.runs() && host.pid() == pid);
     let grown = rss_kib(pid).saturating_sub(memory);
-    assert!(grown < GROWTH_KIB, "grown by {grown} KiB");
+    assert!(grown < GROWTH_KIB, "memory must stay bounded, but grew by {grown} KiB");
     let counted = host.status()["drops"]["guest"].as_u64().unwrap_or(0);
-    assert!(counted > 100, "replays were counted: {counted}");
+    assert!(counted > 100, "replays must be counted, but the count is {counted}");
     reaches(&device, up.v6.into(), FOLLOWED);
 }

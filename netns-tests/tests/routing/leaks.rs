@@ -10,7 +10,9 @@ use rustix::process::Signal;
 fn sends(machine: &Machine, to: impl Into<SocketAddr>) -> bool {
     let to = to.into();
     let any = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-    machine.enter(|| UdpSocket::bind(any).expect("any port").send_to(b"secret", to).is_ok())
+    machine.enter(|| {
+        UdpSocket::bind(any).expect("binding a free port must succeed").send_to(b"secret", to).is_ok()
+    })
 }
 
 fn shell(machine: &Machine, line: &str) -> String {
@@ -59,12 +61,12 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
     user.kill();
     shell(&user, &arp);
     shell(&user, "nft flush ruleset");
-    assert_eq!(leaks(), 0, "after a crash and a flush");
+    assert_eq!(leaks(), 0, "nothing may leak after a crash and a flush");
     assert!(sends(&user, (printer, 631)) && !sends(&user, (printer, 53)));
     user.up();
     user.stop();
     shell(&user, "nft flush ruleset");
-    assert_eq!(leaks(), 0, "after a stop and a flush");
+    assert_eq!(leaks(), 0, "nothing may leak after a stop and a flush");
     // A DHCP client must still be able to set a route.
     user.ip("route add 198.18.0.0/24 via 192.168.5.1\nroute del 198.18.0.0/24");
 
@@ -75,9 +77,9 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
         assert_eq!(leaks(), 2);
         fs::write(&file, &intact[..length]).unwrap();
         assert_eq!(user.json(&["close-exit"])["closed"], true);
-        assert_eq!(leaks(), 0, "at boot, with {length} bytes");
+        assert_eq!(leaks(), 0, "nothing may leak at boot with a file of {length} bytes");
         remove_blocking_routes(&user);
-        assert_eq!(leaks(), 0, "the nftables rules suffice");
+        assert_eq!(leaks(), 0, "the nftables rules alone must prevent leaks");
     }
 
     // The node starts, so that its owner can reach the machine and choose again.
@@ -94,7 +96,7 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
         fs::write(user.state_dir().join(name), "").unwrap();
     }
     assert_eq!(user.hopmesh(&["up"]).code, Some(1));
-    assert_eq!(leaks(), 0, "the node has not started");
+    assert_eq!(leaks(), 0, "nothing may leak before the node starts");
     user.json(&["exit", "use", "none"]);
     assert_eq!((leaks(), file.exists()), (2, false));
     assert_eq!(shell(&user, "ip rule; ip -6 rule; nft list ruleset"), rules);
@@ -104,8 +106,9 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
 fn other_vpn(provider: &Machine) -> [String; 2] {
     let keys = || shell(provider, "key=$(wg genkey); echo $key; echo $key | wg pubkey");
     let (server, client) = (keys(), keys());
-    let [server, client] = [&server, &client].map(|keys| keys.trim().split_once('\n').expect("two keys"));
-    let endpoint = provider.underlay4().expect("it has IPv4");
+    let [server, client] =
+        [&server, &client].map(|keys| keys.trim().split_once('\n').expect("the output must have two keys"));
+    let endpoint = provider.underlay4().expect("the machine must have an IPv4 address");
     let interface = |key: &str, host: u8| {
         format!(
             "[Interface]\nPrivateKey = {key}\nAddress = 100.99.0.{host}/24\nMTU = 1420\nListenPort = 51820\n"
@@ -123,7 +126,7 @@ fn other_vpn(provider: &Machine) -> [String; 2] {
 
 fn routes_check(machine: &Machine) -> String {
     let report: serde_json::Value = serde_json::from_str(&machine.hopmesh(&["doctor"]).stdout).expect("JSON");
-    let mut checks = report["checks"].as_array().expect("a list of checks").iter();
+    let mut checks = report["checks"].as_array().expect("the field must be a list").iter();
     checks.find(|check| check["check"] == "routes").expect("the check of routes").to_string()
 }
 
@@ -172,7 +175,7 @@ fn a_full_tunnel_of_another_vpn_takes_neither_members_nor_subnets() {
     router.json(&["exit", "offer"]);
     use_exit(&laptop, &["r"]);
     works();
-    laptop.await_ping(provider.underlay4().expect("it has IPv4").into(), DEADLINE);
+    laptop.await_ping(provider.underlay4().expect("the machine must have an IPv4 address").into(), DEADLINE);
 }
 
 #[test]

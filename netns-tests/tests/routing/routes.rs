@@ -13,7 +13,7 @@ const OFFICE6: &str = "fd09:0:0:9::/64";
 /// The entry for a prefix in a node's list of routes.
 fn route(on: &Machine, prefix: &str) -> Value {
     let listed = on.json(&["route", "list"]);
-    let routes = listed["routes"].as_array().expect("a list has routes");
+    let routes = listed["routes"].as_array().expect("the field must be a list");
     routes.iter().find(|route| route["prefix"] == prefix).cloned().unwrap_or(Value::Null)
 }
 
@@ -83,7 +83,11 @@ fn an_office_is_reachable_and_every_machine_is_restored() {
     assert!(member.json(&["route", "list"])["routes"].as_array().is_some_and(Vec::is_empty));
     router.json(&["route", "advertise", OFFICE]);
     await_state(&member, OFFICE, "pending-approval");
-    assert_eq!(router.run(&["cat", "/proc/sys/net/ipv4/ip_forward"]).ok(), "0\n", "nothing is forwarded yet");
+    assert_eq!(
+        router.run(&["cat", "/proc/sys/net/ipv4/ip_forward"]).ok(),
+        "0\n",
+        "forwarding must still be off"
+    );
     serve(&founder, &router, &[(OFFICE, &[OFFICE]), (OFFICE6, &[OFFICE6])]);
     let refused = await_state(&founder, OFFICE, "rejected");
     assert!(refused["reason"].as_str().is_some_and(|why| why.contains("routes.accept")), "{refused}");
@@ -98,7 +102,7 @@ fn an_office_is_reachable_and_every_machine_is_restored() {
     let wire = capture.stop();
     assert!(
         !wire.windows(SECRET.len()).any(|window| window == SECRET),
-        "a page crossed the wire in the open"
+        "the page must not cross the wire unencrypted"
     );
 
     // The office has a smaller MTU than the mesh. The router's kernel reports it, and senders must accept the report.
@@ -120,7 +124,7 @@ fn an_office_is_reachable_and_every_machine_is_restored() {
     printer.ip(&format!("route add 192.0.2.0/24 via {inside}"));
     let beyond = founder.underlay4().expect("IPv4").to_string();
     let stray = printer.run(&["ping", "-n", "-c", "2", "-i", "0.2", "-W", "1", &beyond]);
-    assert_ne!(stray.code, Some(0), "the router forwards what nobody asked for: {}", stray.stdout);
+    assert_ne!(stray.code, Some(0), "the router must not forward unsolicited traffic: {}", stray.stdout);
 
     left_as_found(&founder, &router, &member, &printer, &found);
 }
@@ -131,15 +135,17 @@ const SECRET: &[u8] = b"printed for nobody else's eyes";
 /// Sends a page from a member to the printer through the address `target`, and checks that it arrives.
 fn printed(printer: &Machine, member: &Machine, target: IpAddr, page: &[u8]) {
     let own = addresses(printer)[usize::from(target.is_ipv6())];
-    let listener = printer.enter(|| TcpListener::bind((own, 0)).expect("its own address"));
-    let port = listener.local_addr().expect("bound").port();
-    let mut sender =
-        member.enter(|| TcpStream::connect_timeout(&(target, port).into(), DEADLINE).expect("a way"));
-    sender.write_all(page).expect("just connected");
+    let listener = printer
+        .enter(|| TcpListener::bind((own, 0)).expect("binding the machine's own address must succeed"));
+    let port = listener.local_addr().expect("the socket has a local address").port();
+    let mut sender = member.enter(|| {
+        TcpStream::connect_timeout(&(target, port).into(), DEADLINE).expect("the target must be reachable")
+    });
+    sender.write_all(page).expect("the write must succeed");
     drop(sender);
     let mut received = vec![];
-    let (mut stream, _) = listener.accept().expect("it connects");
-    stream.read_to_end(&mut received).expect("it ends");
+    let (mut stream, _) = listener.accept().expect("the client must connect");
+    stream.read_to_end(&mut received).expect("the stream must end cleanly");
     assert_eq!(received, page);
 }
 
@@ -153,7 +159,7 @@ fn left_as_found(
     let [address, _] = addresses(printer);
     let is_left = |machine: &Machine, found: &str, how: &str| {
         let now = machine.host_snapshot();
-        assert_eq!(difference(found, &now), "", "{} is not as it was found, {how}", machine.name());
+        assert_eq!(difference(found, &now), "", "{} must be restored, {how}", machine.name());
     };
     router.stop();
     member.stop();
@@ -167,7 +173,11 @@ fn left_as_found(
     member.must_ping(address);
     router.kill();
     member.kill();
-    assert_ne!(router.host_snapshot(), found[0], "kill -9 leaves what the test is about");
+    assert_ne!(
+        router.host_snapshot(),
+        found[0],
+        "kill -9 must leave changes behind, or the test proves nothing"
+    );
     for machine in [router, member] {
         assert_eq!(machine.json(&["restore-host"])["restored"], true);
         assert_eq!(machine.json(&["restore-host"])["restored"], false);
@@ -269,25 +279,27 @@ fn a_download_continues_when_its_router_is_killed() {
     printer.ip(&format!("route add {} via {back}", network_of(&up)));
     let [address, _] = addresses(&printer);
     member.must_ping(address);
-    let listener = printer.enter(|| TcpListener::bind((address, 0)).expect("its own address"));
-    let target = listener.local_addr().expect("bound");
+    let listener = printer
+        .enter(|| TcpListener::bind((address, 0)).expect("binding the machine's own address must succeed"));
+    let target = listener.local_addr().expect("the socket has a local address");
     let sender = std::thread::spawn(move || send_slowly(&listener));
-    let mut stream = member.enter(|| TcpStream::connect_timeout(&target, DEADLINE).expect("a way"));
-    stream.set_read_timeout(Some(DEADLINE)).expect("not zero");
+    let mut stream =
+        member.enter(|| TcpStream::connect_timeout(&target, DEADLINE).expect("the target must be reachable"));
+    stream.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero");
     let mut block = vec![0; 1 << 16];
     let mut received = 0;
     while received < SLOW_SIZE / 4 {
-        received += stream.read(&mut block).expect("it goes on");
+        received += stream.read(&mut block).expect("the transfer must continue");
     }
     used.kill();
     loop {
-        match stream.read(&mut block).expect("it goes on without its router") {
+        match stream.read(&mut block).expect("the transfer must continue after its router is killed") {
             0 => break,
             size => received += size,
         }
     }
     assert_eq!(received, SLOW_SIZE);
-    sender.join().expect("it has sent everything");
+    sender.join().expect("the sender must finish");
     assert_eq!(route(&member, OFFICE)["via"], other.name());
 }
 
@@ -296,10 +308,10 @@ const SLOW_SIZE: usize = 4_000_000;
 
 /// Sends data slowly enough for an event to happen during the transfer.
 fn send_slowly(listener: &TcpListener) {
-    let (mut stream, _) = listener.accept().expect("it connects");
-    stream.set_write_timeout(Some(DEADLINE)).expect("not zero");
+    let (mut stream, _) = listener.accept().expect("the client must connect");
+    stream.set_write_timeout(Some(DEADLINE)).expect("the timeout is not zero");
     for _ in 0..40 {
-        stream.write_all(&[7; SLOW_SIZE / 40]).expect("it goes on");
+        stream.write_all(&[7; SLOW_SIZE / 40]).expect("the transfer must continue");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -307,7 +319,7 @@ fn send_slowly(listener: &TcpListener) {
 fn router_address(router: &Machine) -> Ipv4Addr {
     let told = router.run(&["ip", "-4", "-o", "addr", "show", "dev", "eth1"]).ok();
     let address = told.split_whitespace().find_map(|word| word.split_once('/')?.0.parse().ok());
-    address.expect("it is plugged into the office")
+    address.expect("the machine must have an address in the office")
 }
 
 fn network_of(up: &Up) -> String {
@@ -334,7 +346,7 @@ fn two_offices_with_the_same_subnet_are_both_reachable() {
         (router, printer, known_as, office)
     });
     let [north, south] = &offices;
-    assert_eq!(addresses(&north.1)[0], addresses(&south.1)[0], "the printers have one address");
+    assert_eq!(addresses(&north.1)[0], addresses(&south.1)[0], "both printers must have the same address");
     for (router, printer, known_as, _) in &offices {
         let IpAddr::V4(own) = addresses(printer)[0] else { panic!("IPv4 comes first") };
         let prefix: Vec<u8> = known_as.split('.').filter_map(|part| part.parse().ok()).collect();
@@ -349,23 +361,32 @@ fn two_offices_with_the_same_subnet_are_both_reachable() {
     // Names distinguish the printers, too, because each router publishes its own printer.
     for (router, printer, known_as, _) in &offices {
         let own = addresses(printer)[0];
-        let listener = printer.enter(|| TcpListener::bind((own, 0)).expect("its own address"));
-        let port = listener.local_addr().expect("bound").port().to_string();
+        let listener = printer
+            .enter(|| TcpListener::bind((own, 0)).expect("binding the machine's own address must succeed"));
+        let port = listener.local_addr().expect("the socket has a local address").port().to_string();
         router.json(&["publish", printer.name(), "--port", &port, "--to", &format!("{own}:{port}")]);
         let resolved = wait_until("the printer's name is known", DEADLINE, || {
             let done = member.hopmesh(&["resolve", printer.name()]);
-            (done.code == Some(0)).then(|| serde_json::from_str::<Value>(&done.stdout).expect("it is JSON"))
+            (done.code == Some(0))
+                .then(|| serde_json::from_str::<Value>(&done.stdout).expect("the output must be JSON"))
         });
-        let mesh: IpAddr =
-            resolved["instances"][0]["addresses"][0].as_str().expect("it has one").parse().unwrap();
-        let mut sender =
-            member.enter(|| TcpStream::connect((mesh, port.parse().unwrap())).expect("it is passed on"));
-        sender.write_all(known_as.as_bytes()).expect("just connected");
+        let mesh: IpAddr = resolved["instances"][0]["addresses"][0]
+            .as_str()
+            .expect("the instance must have an address")
+            .parse()
+            .unwrap();
+        let mut sender = member.enter(|| {
+            TcpStream::connect((mesh, port.parse().unwrap())).expect("the proxy must accept the connection")
+        });
+        sender.write_all(known_as.as_bytes()).expect("the write must succeed");
         drop(sender);
         // Health checks connect without sending data.
         let received = listener.incoming().find_map(|stream| {
             let mut page = String::new();
-            stream.expect("it connects").read_to_string(&mut page).expect("it ends");
+            stream
+                .expect("the client must connect")
+                .read_to_string(&mut page)
+                .expect("the stream must end cleanly");
             Some(page).filter(|page| !page.is_empty())
         });
         assert_eq!(received.as_deref(), Some(*known_as));

@@ -25,7 +25,7 @@ fn three(lab: &Lab) -> [(Machine, Up); 3] {
 fn resolve(machine: &Machine, arguments: &[&str]) -> Option<Vec<Value>> {
     let done = machine.hopmesh(&[&["resolve"], arguments].concat());
     let answer: Value = serde_json::from_str(&done.stdout).expect("JSON, whatever the end");
-    (done.code == Some(0)).then(|| answer["instances"].as_array().expect("a list").clone())
+    (done.code == Some(0)).then(|| answer["instances"].as_array().expect("the field must be a list").clone())
 }
 
 /// Waits until `machine` finds `count` instances.
@@ -45,7 +45,9 @@ fn error_of(machine: &Machine, arguments: &[&str]) -> String {
 /// Starts a web server on all addresses of a machine, and waits until it answers.
 fn serve(machine: &Machine, port: &str) -> Process {
     let server = machine.start(&["python3", "-u", "-m", "http.server", port, "--bind", "0.0.0.0"]);
-    server.wait_stdout(DEADLINE, |text| text.contains("Serving HTTP").then_some(())).expect("it serves");
+    server
+        .wait_stdout(DEADLINE, |text| text.contains("Serving HTTP").then_some(()))
+        .expect("the server must start");
     server
 }
 
@@ -61,7 +63,7 @@ fn told(watch: &Process, change: &str, node: &str, healthy: bool, patience: Dura
         value["change"] == change && instance["node"] == node && instance["is_healthy"] == healthy
     };
     let found = watch.wait_stdout(patience, |text| changes(text).iter().any(wanted).then_some(()));
-    assert!(found.is_some(), "no {change} of {node}, healthy {healthy}, in\n{}", watch.stdout());
+    assert!(found.is_some(), "expected {change} of {node}, healthy {healthy}, in\n{}", watch.stdout());
 }
 
 #[test]
@@ -70,7 +72,7 @@ fn a_published_service_is_found_on_all_machines() {
     let [(a, at_a), (b, at_b), (c, _)] = three(&lab);
     let watch = c.launch(&[], &["watch", "web"], None);
     let present = |text: &str| text.contains("\"present\"").then_some(());
-    watch.wait_stdout(DEADLINE, present).expect("an empty network is told at once");
+    watch.wait_stdout(DEADLINE, present).expect("the watch must report an empty list at once");
 
     let said = a.json(&["publish", "web", "--port", "8080", "--label", "zone=eu", "--allow-publisher", "b"]);
     assert_eq!(said["addresses"][0], format!("{}:8080", at_a.v4));
@@ -83,7 +85,10 @@ fn a_published_service_is_found_on_all_machines() {
     });
     told(&watch, "added", "b", true, DEADLINE);
     let found = await_instances(&c, &["web"], 2, DEADLINE);
-    let nodes: Vec<_> = found.iter().map(|instance| instance["node"].as_str().expect("a name")).collect();
+    let nodes: Vec<_> = found
+        .iter()
+        .map(|instance| instance["node"].as_str().expect("the instance must name its node"))
+        .collect();
     assert!(nodes.contains(&"a") && nodes.contains(&"b"), "{nodes:?}");
     let [only] = &await_instances(&c, &["web", "--label", "zone=eu"], 1, DEADLINE)[..] else {
         unreachable!()
@@ -93,7 +98,11 @@ fn a_published_service_is_found_on_all_machines() {
     let [only] = &await_instances(&c, &["web", "--version", "2"], 1, DEADLINE)[..] else { unreachable!() };
     assert_eq!(only["addresses"][1], at_b.v6.to_string());
     let [nearest, _] = &await_instances(&b, &["web", "--nearest"], 2, DEADLINE)[..] else { unreachable!() };
-    assert_eq!((&nearest["node"], &nearest["rtt_ms"]), (&"b".into(), &0.0.into()), "oneself is nearest");
+    assert_eq!(
+        (&nearest["node"], &nearest["rtt_ms"]),
+        (&"b".into(), &0.0.into()),
+        "the local instance must be the nearest"
+    );
 
     let services = c.json(&["services"]);
     assert_eq!(services["services"][0]["owner"], "a");
@@ -107,7 +116,10 @@ fn a_published_service_is_found_on_all_machines() {
     });
     await_instances(&b, &["mail"], 1, DEADLINE);
     let refusal = error_of(&b, &["publish", "mail", "--port", "25"]);
-    assert!(refusal.contains("mail belongs to c: "), "what is delegated is nobody else's: {refusal}");
+    assert!(
+        refusal.contains("mail belongs to c: "),
+        "a delegated name must be refused to other nodes: {refusal}"
+    );
     let _ = c.json(&["unpublish", "mail"]);
     let refusal = error_of(&c, &["publish", "web", "--port", "1"]);
     assert!(refusal.contains("web belongs to a: "), "{refusal}");
@@ -119,7 +131,7 @@ fn a_published_service_is_found_on_all_machines() {
     assert_eq!(a.json(&["unpublish", "web"])["withdrawn"], 1);
     told(&watch, "removed", "a", true, DEADLINE);
     let [left] = &await_instances(&c, &["web"], 1, DEADLINE)[..] else { unreachable!() };
-    assert_eq!(left["node"], "b", "who shares a name stays");
+    assert_eq!(left["node"], "b", "the other publisher of the name must remain");
 }
 
 #[test]
@@ -134,7 +146,7 @@ fn an_instance_leaves_dns_while_its_health_check_fails() {
     await_instances(&b, &["web"], 1, DEADLINE);
     assert!(
         server.stderr().contains("GET / HTTP/1.1\" 200"),
-        "a name leads to what was seen well: {}",
+        "the name must lead to the healthy instance: {}",
         server.stderr()
     );
     wait_until("a 404 makes the instance unhealthy", DEADLINE, || {
@@ -147,7 +159,11 @@ fn an_instance_leaves_dns_while_its_health_check_fails() {
     let took = stopped.elapsed();
     wait_until("b knows it as well", DEADLINE, || resolve(&b, &["web"]).is_none().then_some(()));
     eprintln!("unhealthy everywhere after {took:?}");
-    assert_eq!(resolve(&b, &["plain"]).map(|found| found.len()), Some(1), "another's health is its own");
+    assert_eq!(
+        resolve(&b, &["plain"]).map(|found| found.len()),
+        Some(1),
+        "another service must stay healthy"
+    );
 
     let _again = serve(&a, "8080");
     await_instances(&c, &["web"], 1, UNHEALTHY);
@@ -166,7 +182,7 @@ fn services_expire_after_a_crash_and_survive_a_restart() {
     let patience = Duration::from_secs(10) + DEADLINE;
     wait_until("the instance has expired", patience, || resolve(&b, &["web"]).is_none().then_some(()));
     eprintln!("forgotten after {:?} with a time to live of 10 s", killed.elapsed());
-    assert!(error_of(&b, &["resolve", "web"]).contains("web has no instances"), "its name stays");
+    assert!(error_of(&b, &["resolve", "web"]).contains("web has no instances"), "the name must still exist");
 
     let _ = a.up();
     await_instances(&b, &["web"], 1, DEADLINE);

@@ -25,8 +25,12 @@ fn machines_and_services_have_names() {
     }
     let names = &a.status()["dns"];
     assert_eq!(names["domain"], "home.internal");
-    let listen: Vec<&str> =
-        names["listen"].as_array().expect("a list").iter().filter_map(|text| text.as_str()).collect();
+    let listen: Vec<&str> = names["listen"]
+        .as_array()
+        .expect("the field must be a list")
+        .iter()
+        .filter_map(|text| text.as_str())
+        .collect();
     let loopback = listen.iter().find_map(|text| text.strip_prefix("127.")?.strip_suffix(":53"));
     let loopback = format!("127.{}", loopback.expect("a loopback address of the network's own"));
     assert_eq!(dig(&a, &loopback, "b.home.internal", "A"), [joined.v4.to_string()]);
@@ -63,7 +67,7 @@ fn the_hosts_resolver_is_configured_and_restored() {
 
     a.adopt(a.launch(&wrap, &["up", "--node-name", "a"], None));
     assert!(resolv().contains("nameserver 127.77."), "{}", resolv());
-    assert!(resolv().ends_with(BEFORE), "who was asked before is asked still: {}", resolv());
+    assert!(resolv().ends_with(BEFORE), "the previous servers must remain: {}", resolv());
     let host = a.status()["dns"]["host_resolver"].as_str().map(str::to_owned);
     assert!(
         host.as_deref().is_some_and(|host| host.contains("are resolved by /etc/resolv.conf")),
@@ -74,7 +78,7 @@ fn the_hosts_resolver_is_configured_and_restored() {
 
     a.adopt(a.launch(&wrap, &["up", "--node-name", "a"], None));
     a.kill();
-    assert_ne!(resolv(), BEFORE, "nobody was there to undo it");
+    assert_ne!(resolv(), BEFORE, "the killed node's change must still be there");
     let _ = a.launch(&wrap, &["restore-host"], None).done(DEADLINE).ok();
     assert_eq!(resolv(), BEFORE);
 }

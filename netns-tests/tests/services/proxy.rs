@@ -19,7 +19,7 @@ const AGENT: u16 = 1161;
 /// A printer with only IPv4. It reads a complete page before it answers, and echoes datagrams.
 fn printer(lab: &Lab) -> (Machine, Ipv4Addr) {
     let printer = lab.machine_on("printer", Underlay::V4);
-    let own = printer.underlay4().expect("it has IPv4");
+    let own = printer.underlay4().expect("the machine must have an IPv4 address");
     let (pages, agent) = printer.enter(|| {
         let pages = TcpListener::bind((own, PRINTS)).expect("the port is free");
         (pages, UdpSocket::bind((own, AGENT)).expect("the port is free"))
@@ -98,7 +98,10 @@ fn dig(machine: &Machine, server: Ipv4Addr, name: &str, kind: &str) -> Vec<IpAdd
 
 /// Checks that a machine on the local network gets no answer, even if it has a route to the mesh addresses.
 fn nothing_is_open_to_the_office(office: &Machine, a: &Machine, up: &Up) {
-    let (v4, v6) = (a.underlay4().expect("it has both"), a.underlay6().expect("it has both"));
+    let (v4, v6) = (
+        a.underlay4().expect("the machine must have an IPv4 address"),
+        a.underlay6().expect("the machine must have an IPv6 address"),
+    );
     office.ip(&format!("route add {} via {v4}\nroute add {} via {v6}", up.v4, up.v6));
     office.must_ping(v4.into());
     office.must_ping(v6.into());
@@ -139,11 +142,15 @@ fn a_proxied_printer_has_a_name_that_only_members_can_use() {
     assert_eq!(addresses, up.addresses());
     for from in [&b, &a] {
         for place in at(&up, PORT) {
-            assert_eq!(prints(from, place).expect("it prints"), "printed a page", "{place}");
+            assert_eq!(
+                prints(from, place).expect("the printer must be reachable"),
+                "printed a page",
+                "{place}"
+            );
         }
     }
-    assert!(resolved(&b, "scanner").is_none(), "what was never seen well is nowhere");
-    let error = prints(&b, at(&up, 6566)[0]).expect_err("nobody listens there");
+    assert!(resolved(&b, "scanner").is_none(), "a service that was never healthy must not resolve");
+    let error = prints(&b, at(&up, 6566)[0]).expect_err("the connection must fail");
     assert!(matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe), "{error}");
 
     let instance = |of: &Machine| of.json(&["services"])["services"][0]["instances"][0].clone();
@@ -161,7 +168,7 @@ fn a_proxied_printer_has_a_name_that_only_members_can_use() {
     let up = a.up();
     b.must_ping(up.v4.into());
     for place in at(&up, SNMP) {
-        assert_eq!(echo(&b, place).expect("it answers"), b"toner?", "{place}");
+        assert_eq!(echo(&b, place).expect("the UDP service must answer"), b"toner?", "{place}");
     }
     nothing_is_open_to_the_office(&lab.machine("office"), &a, &up);
     let [x, y, z, _] = up.v4.octets();
@@ -169,14 +176,20 @@ fn a_proxied_printer_has_a_name_that_only_members_can_use() {
     let _ = a.json(&["assign", "a", &moved.v4.to_string()]);
     wait_until("it prints at its new address", DEADLINE, || prints(&b, at(&moved, PORT)[0]).ok());
 
-    let mut open = connect(&b, at(&moved, PORT)[1]).expect("it is still there");
-    open.set_read_timeout(Some(Duration::from_millis(10))).expect("not zero");
-    assert_eq!(open.read(&mut [0]).expect_err("no page, no word").kind(), ErrorKind::WouldBlock);
-    open.set_read_timeout(Some(DEADLINE)).expect("not zero");
+    let mut open = connect(&b, at(&moved, PORT)[1]).expect("the service must still be reachable");
+    open.set_read_timeout(Some(Duration::from_millis(10))).expect("the timeout is not zero");
+    assert_eq!(
+        open.read(&mut [0]).expect_err("the idle connection must have no data").kind(),
+        ErrorKind::WouldBlock
+    );
+    open.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero");
     let _ = a.json(&["unpublish", "printer"]);
-    assert_eq!(open.read(&mut [0]).expect_err("it is cut off").kind(), ErrorKind::ConnectionReset);
+    assert_eq!(
+        open.read(&mut [0]).expect_err("the connection must be closed").kind(),
+        ErrorKind::ConnectionReset
+    );
     for place in at(&moved, PORT) {
-        let error = connect(&b, place).expect_err("nobody listens any more");
+        let error = connect(&b, place).expect_err("the port must be closed after `unpublish`");
         assert_eq!(error.kind(), ErrorKind::ConnectionRefused, "{place}");
     }
     drop(printer);

@@ -67,7 +67,7 @@ fn await_round(client: &Process, what: &str, after: usize, fits: impl Fn(&Round)
 /// Starts nginx on port 80 of a node's mesh addresses and waits until it listens. It is a single process, which ends
 /// with the test.
 fn nginx(machine: &Machine, up: &Up) -> Process {
-    let folder = machine.folder().to_str().expect("a lab's folder is plain text");
+    let folder = machine.folder().to_str().expect("the path must be UTF-8");
     let temporary: String = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
         .map(|kind| format!("{kind}_temp_path {folder}/{kind};\n"))
         .concat();
@@ -78,7 +78,7 @@ fn nginx(machine: &Machine, up: &Up) -> Process {
         server {{ listen {v4}:80; listen [{v6}]:80; location / {{ return 200 \"{name}\\n\"; }} }}\n}}\n"
     );
     let path = format!("{folder}/nginx.conf");
-    fs::write(&path, conf).expect("the folder is ours");
+    fs::write(&path, conf).expect("the test's folder must be writable");
     let nginx = machine.start(&["nginx", "-p", folder, "-c", &path]);
     let listens = |text: &str| text.contains("event method").then_some(());
     assert!(nginx.wait_stderr(DEADLINE, listens).is_some(), "nginx does not start: {}", nginx.stderr());
@@ -160,7 +160,7 @@ fn check(rounds: &[Round], undetected: &[(Ipv4Addr, Range<usize>)]) {
     }
     for (who, when) in undetected {
         let failed = rounds[when.clone()].iter().any(|round| round.answers.get(who) == Some(&false));
-        assert!(failed, "{who} was stopped, and the client did not notice: {undetected:?}");
+        assert!(failed, "the client must notice that {who} was stopped: {undetected:?}");
     }
     eprintln!("{} rounds, stopped and not yet detected in {undetected:?}", rounds.len());
 }

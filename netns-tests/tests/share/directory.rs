@@ -11,7 +11,7 @@ const PUBLIC: [&str; 7] = ["web", "--port", "8000", "--public", TITLE, "--topic"
 
 fn find(machine: &Machine, nodes: &[String], options: &[&str]) -> Vec<Value> {
     let found = machine.json(&[&["find", "chess", "--bootstrap", &nodes.join(",")], options].concat());
-    found["entries"].as_array().expect("a list").clone()
+    found["entries"].as_array().expect("the field must be a list").clone()
 }
 
 fn list(machine: &Machine, nodes: &[String]) -> Vec<Value> {
@@ -19,7 +19,7 @@ fn list(machine: &Machine, nodes: &[String]) -> Vec<Value> {
 }
 
 fn text<'a>(entry: &'a Value, field: &str) -> &'a str {
-    entry[field].as_str().expect("a string")
+    entry[field].as_str().expect("the field must be a string")
 }
 
 /// Uses the service of an entry, and returns the warnings.
@@ -57,7 +57,7 @@ fn a_second_claimant_is_a_separate_entry_with_a_warning() {
         (latencies.len() == 2 && both[1]["key"] == original["key"] && latencies[1] >= 200.0).then_some(both)
     });
     assert_eq!([&both[0]["title"], &both[0]["trust"], &both[1]["trust"]], [TITLE, "changed", "known"]);
-    assert!(second.list()[0]["visits"][0].is_null(), "a measurement is not a visit");
+    assert!(second.list()[0]["visits"][0].is_null(), "a measurement must not count as a visit");
     assert!(open(&reader, &nodes, &both[0]).contains("another key"));
 
     // Neither the visit to the claimant nor the end of the original moves the title.

@@ -26,7 +26,7 @@ impl Example<'_> {
         let (dht, homes) = (internet.mainline(), [(); 2].map(|()| internet.home(NatKind::PortRestricted)));
         let (owner, visitor) = (&homes[0].machine("owner"), &homes[1].machine("visitor"));
         owner.up();
-        fs::write(owner.folder().join("index.html"), CONTENT).expect("the folder is ours");
+        fs::write(owner.folder().join("index.html"), CONTENT).expect("the test's folder must be writable");
         let nodes = dht.entries(Implementation::Ours);
         let _agent = Share::start(owner, &nodes, &[]);
         test(Example { owner, visitor, bootstrap: nodes.join(","), running: vec![] });

@@ -51,7 +51,7 @@ fn a_browser_needs_the_link_and_loses_its_connections_when_the_link_ends() {
     await_output(&download, "first");
     let start = Instant::now();
     let _ = (owner.share("stop web").ok(), socket.done(DEADLINE));
-    assert_ne!(download.done(DEADLINE).code, Some(0), "a part must not look like the whole");
+    assert_ne!(download.done(DEADLINE).code, Some(0), "a truncated download must fail");
     println!("the stop took {:?}", start.elapsed());
     ana.sees(ROOT, ENDED);
 
@@ -73,7 +73,7 @@ fn check_requests(browser: &Browser<'_>) {
     browser.sees(&format!("{ROOT} -X CONNECT"), "does not forward");
 
     let large: String = (0..500_000).map(|number| number.to_string()).collect();
-    fs::write(browser.machine.folder().join("large"), &large).expect("the folder is ours");
+    fs::write(browser.machine.folder().join("large"), &large).expect("the test's folder must be writable");
     assert!(browser.sees(&format!("{ROOT} --data-binary @large"), "POST").ends_with(&large));
     let pages =
         browser.sees(&format!("--parallel --parallel-immediate --parallel-max 50 '{ROOT}[1-200]'"), "");
@@ -134,7 +134,10 @@ fn a_stranger_with_many_connections_does_not_block_browsers() {
     vps.up();
     let owner = Member::start(&vps);
     let port = (address(&vps), 443);
-    assert!(stranger.enter(|| TcpStream::connect(port)).is_err(), "there is no certificate yet");
+    assert!(
+        stranger.enter(|| TcpStream::connect(port)).is_err(),
+        "the port must be closed without a certificate"
+    );
     let _running = (owner.dns(address(&vps)), owner.serve("8080"), owner.install(DOMAIN, 0).ok());
     let url = owner.url(WEB);
     let script = format!(
@@ -185,7 +188,10 @@ fn each_obstacle_to_https_is_explained() {
         &format!("points to {}, but vps has the address {}", address(&admin), address(&vps)),
     );
     drop(wrong);
-    assert!(laptop.json(&["share", "list"])["shares"][0].is_null(), "a failure shares nothing");
+    assert!(
+        laptop.json(&["share", "list"])["shares"][0].is_null(),
+        "a failed command must not create a share"
+    );
 
     let _running = (owner.dns(address(&vps)), owner.serve("8080"));
     Browser { machine: &admin, gateway: &vps, jar: "ana" }.clicks(&owner.url(&named), "port 8080");

@@ -198,7 +198,7 @@ fn a_visitor_that_scans_finds_nothing_but_the_service() {
     assert!(private.iter().all(|echo| echo.process.stdout() == "listening\n"));
     assert!(
         echo.process.wait_stdout(DEADLINE, |text| text.find("127.88.")).is_some(),
-        "it has no mesh identity"
+        "a visitor must not have a mesh identity"
     );
     assert_eq!(owner.status()["peers"].as_array().unwrap().len(), 1);
 

@@ -68,7 +68,7 @@ fn mistakes_are_explained(machine: &Booted) {
 
 fn submit(laptop: &Booted) {
     prints(laptop, "hopmesh work list | grep -c gpu=yes", "3");
-    std::fs::write(laptop.path("root/postgres.toml"), DATABASE).expect("the tree is ours");
+    std::fs::write(laptop.path("root/postgres.toml"), DATABASE).expect("the test's folder must be writable");
     laptop.shell("cd; hopmesh work run db --exclusive --volume /srv/db --memory 1G ./postgres.toml");
     laptop.shell(r#"hopmesh work on jobs --grace 5 -- /bin/sh -c 'echo "took $(cat) on $HOPMESH_NODE"; sleep infinity'"#);
     laptop.shell(&format!("hopmesh work run web --replicas 2 {WEB}"));
@@ -76,11 +76,11 @@ fn submit(laptop: &Booted) {
 
 fn replicas_have_names_logs_and_commands(desk: &Booted) {
     for replica in ready(desk, "web", 2) {
-        let address = replica["addresses"][0].as_str().expect("it has an address");
+        let address = replica["addresses"][0].as_str().expect("the replica must have an address");
         prints(desk, &format!("getent ahostsv4 {}.web.home.internal", replica["ordinal"]), address);
     }
     prints(desk, &format!("{CURL} web.home.internal:8080"), "200");
-    let log = desk.spawn(&["hopmesh", "work", "logs", "web", "-f"]).expect("it is on");
+    let log = desk.spawn(&["hopmesh", "work", "logs", "web", "-f"]).expect("the machine must be running");
     for name in ["0.web", "1.web"] {
         prints(desk, &format!("{CURL} {name}.home.internal:8080/{name}"), "404");
         let is_logged = |line: &str| line.starts_with(name) && line.contains(&format!("GET /{name}"));
@@ -123,7 +123,7 @@ fn why_names_each_obstacle(desk: &Booted) {
 
 fn an_exit_gives_replicas_the_internet(public: &Machine, desk: &Booted, host: &Booted) {
     let _site = public.start(&["python3", "-m", "http.server", "80"]);
-    let fetch = format!("{CURL} {}", public.underlay4().expect("it has IPv4"));
+    let fetch = format!("{CURL} {}", public.underlay4().expect("the machine must have an IPv4 address"));
     prints(host, &fetch, "200");
     assert_eq!(desk.shell(&format!("hopmesh work exec 0.web -- {fetch} || true")), "000");
     host.shell("hopmesh exit offer");
@@ -176,11 +176,13 @@ fn a_lost_machine_is_replaced_and_its_job_repeated(desk: &Booted, victim: &Boote
 }
 
 fn the_policy_limits_deployment_and_traffic(admin: &Machine, desk: &Booted, host: &Booted) {
-    let (_, section) =
-        include_str!("../../../addons/work/README.md").split_once("## Access").expect("it has this section");
-    let policy = section.split("```").nth(1).expect("it has an example").trim_start_matches("toml");
+    let (_, section) = include_str!("../../../addons/work/README.md")
+        .split_once("## Access")
+        .expect("the README must have the section Access");
+    let policy =
+        section.split("```").nth(1).expect("the section must have an example").trim_start_matches("toml");
     let file = admin.folder().join("access.toml");
-    std::fs::write(&file, policy).expect("the folder is ours");
+    std::fs::write(&file, policy).expect("the test's folder must be writable");
     for (machine, tag) in [("desk", "ops"), ("a", "server"), ("b", "server"), ("c", "server")] {
         let _ = admin.hopmesh(&["tag", machine, tag]).ok();
     }
@@ -213,8 +215,8 @@ fn name(machine: &Booted) -> String {
 }
 
 fn replicas(machine: &Booted) -> Vec<Value> {
-    let list: Value = machine.shell("hopmesh work list --json").parse().expect("it is JSON");
-    list["replicas"].as_array().cloned().expect("it has replicas")
+    let list: Value = machine.shell("hopmesh work list --json").parse().expect("the output must be JSON");
+    list["replicas"].as_array().cloned().expect("the list must have replicas")
 }
 
 /// Waits until a workload has exactly `count` replicas, and all are ready.

@@ -219,7 +219,7 @@ mod long {
         let rows = expect(&all, "the leader answers", || query(&all[0], "select n from numbers"));
         let rows = BTreeSet::from_iter(rows.lines());
         let lost = Vec::from_iter(writes.iter().filter(|write| !rows.contains(write.0.as_str())));
-        assert!(lost.is_empty(), "lost {lost:?}");
+        assert!(lost.is_empty(), "no acknowledged write may be lost: {lost:?}");
         println!("{} acknowledged writes", writes.len());
         // A shutdown would wait for PostgreSQL.
         all.iter().for_each(Booted::power_off);

@@ -212,9 +212,9 @@ fn put(machine: &Machine, name: &str, value: &Value) {
 
 fn heads(machine: &Machine) -> Value {
     fs::read_to_string(machine.state_dir().join("work/heads.json"))
-        .expect("it exists")
+        .expect("the file must be readable")
         .parse()
-        .expect("it is JSON")
+        .expect("the file must be JSON")
 }
 
 fn await_output(machine: &Machine, line: &str, text: &str) {
@@ -241,9 +241,11 @@ fn await_names(machine: &Machine, part: &str, names: &[&str]) {
 
 fn create(machine: &Machine, path: &str, object: &Value) {
     let reply = machine.json(&["work", "kubeconfig"]);
-    let configuration = reply["kubeconfig"].as_str().expect("it is text");
-    let server =
-        configuration.split_whitespace().find(|word| word.starts_with("http")).expect("it has a URL");
+    let configuration = reply["kubeconfig"].as_str().expect("the configuration must be a string");
+    let server = configuration
+        .split_whitespace()
+        .find(|word| word.starts_with("http"))
+        .expect("the configuration must have a URL");
     let (body, url) = (object.to_string(), format!("{server}/{path}"));
     let _ = machine.run(&["curl", "--noproxy", "*", "--fail-with-body", "--json", &body, &url]).ok();
 }
@@ -263,5 +265,5 @@ fn forge_workload(machine: &Machine, manifest: &str) {
     heads[0][1]["generation"] = 2.into();
     heads[0][2] = heads[0][1].clone();
     heads[0][3] = true.into();
-    fs::write(index, heads.to_string()).expect("the folder is ours");
+    fs::write(index, heads.to_string()).expect("the test's folder must be writable");
 }

@@ -148,7 +148,7 @@ fn a_pod_works_and_is_confined(ada: &Booted, image: Option<&str>) {
         sh("echo $SECRET; cat /etc/app/key /run/secrets/key; exit 3"),
         ("hunter2 $HOME %h\nkeykey".into(), 3)
     );
-    assert!(sh("/etc/app/key").0.contains("key: not found"), "a file can be a script");
+    assert!(sh("/etc/app/key").0.contains("key: not found"), "an imported file must be runnable as a script");
     assert_eq!(sh("cat /etc/resolv.conf").0, "nameserver 10.9.0.53\nsearch home.internal\n");
     assert!(!ada.shell("systemctl show 'hopmesh*' 'libpod*'").contains("hunter2"));
     assert_ne!(ada.shell(&format!("stat -c %u /proc/{pid}")), "0\n");
@@ -189,7 +189,11 @@ fn a_pod_works_and_is_confined(ada: &Booted, image: Option<&str>) {
         let status = &call(ada, json!("list")).unwrap().0[0];
         (status["restarts"] == 1 && status["is_running"] == true).then_some(())
     });
-    assert_ne!(sh("dd if=/dev/zero of=/dev/null bs=200M count=1").1, 0, "the limit is 128 MiB");
+    assert_ne!(
+        sh("dd if=/dev/zero of=/dev/null bs=200M count=1").1,
+        0,
+        "the memory limit of 128 MiB must apply"
+    );
 
     act(ada, "web-0", json!("remove_volumes")).unwrap_err();
     act(ada, "web-0", json!("stop")).unwrap();

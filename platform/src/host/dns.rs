@@ -143,7 +143,7 @@ mod tests {
             ("fd12:3456:789a::/48", "a.9.8.7.6.5.4.3.2.1.d.f.ip6.arpa"),
             ("0.0.0.0/0", "in-addr.arpa"),
         ] {
-            assert_eq!(reverse(prefix), [zone], "of {prefix}");
+            assert_eq!(reverse(prefix), [zone], "wrong zone for {prefix}");
         }
     }
 

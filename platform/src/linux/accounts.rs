@@ -79,10 +79,10 @@ mod tests {
         assert_eq!(accounts.group_id("hopmesh"), Some(990));
         assert_eq!(accounts.group_id("hop"), None);
         assert_eq!(accounts.group_id("bad"), None);
-        assert_eq!(accounts.groups_of(1000), [990, 991], "both names of the user count");
+        assert_eq!(accounts.groups_of(1000), [990, 991], "both names of the user must count");
         assert_eq!(accounts.names_of(1000), ["ada", "ada2"]);
         assert_eq!(accounts.groups_of(1001), [991]);
-        assert!(accounts.groups_of(1002).is_empty(), "an empty name is no member of groups with no members");
+        assert!(accounts.groups_of(1002).is_empty(), "an empty name must not match groups without members");
         assert!(accounts.groups_of(4242).is_empty());
         assert!(Accounts::default().groups_of(0).is_empty());
     }

@@ -53,9 +53,12 @@ mod tests {
     fn the_two_wall_clocks_agree_and_the_monotonic_one_never_goes_back() {
         let before = now();
         let (ms, s) = (unix_ms(), unix_s());
-        assert!(s >= ms / 1000 && s - ms / 1000 <= 1, "{ms} ms and {s} s");
-        assert!(s > 1_700_000_000, "the machine's clock stands at {s}");
+        assert!(s >= ms / 1000 && s - ms / 1000 <= 1, "the clocks must agree: {ms} ms and {s} s");
+        assert!(s > 1_700_000_000, "the machine's clock must be set, but shows {s}");
         assert!(now() >= before);
-        assert!(suspended() <= suspended() + Duration::from_millis(1), "it only grows");
+        assert!(
+            suspended() <= suspended() + Duration::from_millis(1),
+            "the suspended time must not decrease"
+        );
     }
 }

@@ -123,13 +123,13 @@ mod tests {
         assert!(server.closed().await.is_empty());
         let call = server.served[0].1.begin();
         server.accept("a");
-        assert_eq!(server.closed().await, [2], "the first is in use, the second another caller's");
+        assert_eq!(server.closed().await, [2], "only the caller's oldest idle connection may be closed");
         drop(call);
         server.accept("a");
         assert_eq!(server.closed().await, [0, 2]);
         let calls: Vec<_> = server.served.iter().map(|(_, calls)| calls.begin()).collect();
         server.accept("a");
-        assert_eq!(server.closed().await, [0, 2, 3], "where all are in use, the oldest");
+        assert_eq!(server.closed().await, [0, 2, 3], "the oldest connection must be closed if all are busy");
         drop(calls);
     }
 
@@ -143,6 +143,6 @@ mod tests {
         server.served[0].0.abort();
         server.closed().await;
         server.accept("f");
-        assert_eq!(server.closed().await, [0, 1], "one that has ended takes no room");
+        assert_eq!(server.closed().await, [0, 1], "a finished connection must not count");
     }
 }

@@ -167,7 +167,7 @@ mod tests {
         assert_eq!(nobody.interval(), None);
         nobody.ready("up");
         nobody.stopping();
-        assert!(Notifier::new(&[b'x'; 200], None).is_err(), "longer than a socket's path can be");
+        assert!(Notifier::new(&[b'x'; 200], None).is_err(), "an overlong socket path must be rejected");
     }
 
     #[test]

@@ -104,7 +104,7 @@ mod tests {
             (".", None),
             ("___", None),
         ] {
-            assert_eq!(label(hostname).as_deref(), expected, "of {hostname:?}");
+            assert_eq!(label(hostname).as_deref(), expected, "wrong label for {hostname:?}");
         }
     }
 

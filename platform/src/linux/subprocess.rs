@@ -49,7 +49,7 @@ pub async fn feed(program: &str, arguments: &[&str], input: &str) -> Result<(), 
     let spawned = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
     let mut child = spawned.map_err(|error| not_run(program, &error))?;
     let ended = tokio::time::timeout(TIME_MAX, async {
-        let mut stdin = child.stdin.take().expect("it was asked for");
+        let mut stdin = child.stdin.take().expect("stdin was configured as a pipe");
         // A program that does not read its input may have ended already. Only its exit status matters.
         let _ = stdin.write_all(input.as_bytes()).await;
         drop(stdin);

@@ -226,11 +226,11 @@ mod tests {
         {
             assert!(
                 matches!(Tun::create(name, Queues::One), Err(TunError::BadName { .. })),
-                "{name:?} was taken"
+                "{name:?} must be refused"
             );
         }
         for name in ["hm-home", "a-name-of-15-ch", "x", "hm.1"] {
-            assert!(is_name(name), "{name:?} was refused");
+            assert!(is_name(name), "{name:?} must be accepted");
         }
     }
 

@@ -30,8 +30,9 @@ fn cable() {
 
 async fn hear(multicast: &mut Multicast) -> (ReceivedBeacon, Vec<u8>) {
     let mut buffer = [0; 2048];
-    let heard =
-        tokio::time::timeout(PATIENCE, multicast.receive(&mut buffer)).await.expect("a datagram comes");
+    let heard = tokio::time::timeout(PATIENCE, multicast.receive(&mut buffer))
+        .await
+        .expect("a datagram must arrive in time");
     (heard, buffer[..heard.length].to_vec())
 }
 
@@ -63,7 +64,7 @@ fn every_program_receives_a_beacon_in_both_families() {
         let [mut a, mut b] = [Multicast::new(), Multicast::new()];
         assert!(a.join(&ends).is_empty() && b.join(&ends).is_empty());
         assert_eq!(a.interfaces().count(), 2);
-        assert_eq!(a.send(b"beacon"), 4, "two ends, two families");
+        assert_eq!(a.send(b"beacon"), 4, "expected one datagram per interface and family");
         let across = [
             ("eth7", "192.168.5.8"),
             ("eth7", "fe80::8"),
@@ -91,7 +92,11 @@ fn a_datagram_stays_on_its_interface() {
             assert!(from == "192.168.5.7" || from == "fe80::7", "{from}");
         }
         assert!(one.join(&[]).is_empty());
-        assert_eq!((one.send(b"beacon"), one.interfaces().count()), (0, 0), "it has left");
+        assert_eq!(
+            (one.send(b"beacon"), one.interfaces().count()),
+            (0, 0),
+            "the socket must have left the interface"
+        );
     });
 }
 
@@ -100,7 +105,7 @@ fn interfaces_come_go_and_get_addresses_late() {
     alone_with_netlink(async |netlink| {
         add_interface("eth7");
         let mut multicast = Multicast::new();
-        assert_eq!(netlink.lan_interfaces().await.unwrap().len(), 1, "eth7 is down");
+        assert_eq!(netlink.lan_interfaces().await.unwrap().len(), 1, "eth7 is down and must not be listed");
         ip("link set eth7 up");
         let before = ends(&netlink).await;
         let _no_address_yet = multicast.join(&before);
@@ -108,7 +113,7 @@ fn interfaces_come_go_and_get_addresses_late() {
         assert_eq!(netlink.lan_interfaces().await.unwrap(), []);
         assert!(multicast.join(&[]).is_empty());
         let gone = multicast.join(&before);
-        assert_eq!(gone.len(), 2, "of interfaces that are not there, each is told");
+        assert_eq!(gone.len(), 2, "each missing interface must be reported");
         cable();
         let after = ends(&netlink).await;
         assert!(multicast.join(&after).is_empty());

@@ -171,7 +171,7 @@ fn a_tentative_address_is_not_dialable() {
         ip("link add eth7 type veth peer name eth8");
         ip("link set eth7 up");
         ip("address add fd05::7/64 dev eth7");
-        assert!(ip("-o -6 address show eth7").contains("tentative"), "the trial did not last");
+        assert!(ip("-o -6 address show eth7").contains("tentative"), "the address must still be tentative");
         assert!(netlink.local_addresses("hm-a").await.unwrap().is_empty());
     });
 }
@@ -233,7 +233,7 @@ fn each_kind_of_change_is_reported_once() {
             "link del eth7",
         ] {
             ip(change);
-            assert!(is_told(&mut changes).await, "not told of `ip {change}`");
+            assert!(is_told(&mut changes).await, "`ip {change}` must be reported");
         }
     });
 }
@@ -246,7 +246,7 @@ fn a_burst_of_changes_is_reported_once() {
             ip(&format!("address add 192.168.5.{n}/24 dev lo"));
         }
         assert!(is_told(&mut changes).await);
-        assert!(timeout(SILENCE, changes.next()).await.is_err(), "told twice of one burst");
+        assert!(timeout(SILENCE, changes.next()).await.is_err(), "a burst must be reported only once");
     });
 }
 
@@ -257,7 +257,7 @@ fn a_cancelled_wait_loses_no_change() {
         add_interface("eth7");
         assert!(
             timeout(Duration::from_millis(20), changes.next()).await.is_err(),
-            "the gathering was not under way"
+            "the wait must still be collecting changes"
         );
         assert!(is_told(&mut changes).await);
     });
@@ -272,7 +272,7 @@ fn repeatedly_cancelled_waits_lose_no_notification() {
         for _ in 0..200 {
             is_told |= timeout(Duration::from_millis(20), changes.next()).await.is_ok();
         }
-        assert!(is_told, "each time the gathering began anew");
+        assert!(is_told, "cancelled waits must not delay the notification for ever");
     });
 }
 
@@ -303,7 +303,7 @@ fn a_table_blocks_packets_without_its_interface_until_it_is_removed() {
         let mesh = prefixes(["10.77.0.0/16", "fd77::/48"]);
         let own = prefixes(["10.77.0.1/16", "fd77::1/48"]);
         assert!(netlink.configure("hm-a", &own, &[], 1400, true).await.is_ok());
-        assert!(!ip("route show").contains("dev hm-a"), "the main table has no route to the mesh");
+        assert!(!ip("route show").contains("dev hm-a"), "the main table must have no route to the mesh");
         let content = Table {
             blocked: prefixes(["192.168.9.0/24"]).to_vec(),
             beside: prefixes(["192.168.9.128/25"]).to_vec(),
@@ -410,19 +410,25 @@ fn unmarked_packets_are_diverted_to_a_table_until_the_diversion_ends() {
             assert!(ip(&format!("route get {to}")).contains("dev hm-a"), "{to}");
         }
         assert!(ip("-6 route get fd09::5").contains("dev hm-a"));
-        assert!(ip("route get 192.0.2.200 mark 7").contains("dev eth7"), "what is marked goes its own way");
+        assert!(
+            ip("route get 192.0.2.200 mark 7").contains("dev eth7"),
+            "marked packets must not be diverted"
+        );
         assert!(!netlink.reached_beside("hm-a").await.unwrap().routes.contains(&office[0]));
         assert!(netlink.reached_beside("eth7").await.unwrap().routes.contains(&office[0]));
         netlink.fill_table(TABLE, "hm-a", &through(&office[..1])).await.unwrap();
-        assert!(ip("route get 192.0.2.200").contains("dev eth7"), "the other routes have gone");
-        assert!(ip("route get 192.168.9.5").contains("dev hm-a"), "and this has stayed");
+        assert!(ip("route get 192.0.2.200").contains("dev eth7"), "the other routes must be removed");
+        assert!(ip("route get 192.168.9.5").contains("dev hm-a"), "this route must remain");
         let everything = prefixes(["0.0.0.0/0", "::/0"]);
         let beside = Table { beside: prefixes(["192.0.2.0/24"]).to_vec(), ..through(&everything) };
         for _ in 0..2 {
             netlink.fill_table(TABLE, "hm-a", &beside).await.unwrap();
             assert!(ip("route get 11.1.1.1").contains("dev hm-a"));
             assert!(ip("-6 route get 2a00::1").contains("dev hm-a"));
-            assert!(ip("route get 192.0.2.200").contains("dev eth7"), "but for what is beside");
+            assert!(
+                ip("route get 192.0.2.200").contains("dev eth7"),
+                "excepted prefixes must not be diverted"
+            );
         }
         netlink.fill_table(TABLE, "hm-a", &through(&everything)).await.unwrap();
         assert!(ip("route get 192.0.2.200").contains("dev hm-a"));

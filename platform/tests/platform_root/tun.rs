@@ -63,7 +63,7 @@ fn flows_are_spread_over_the_queues() {
     });
     alone(|| {
         let only = Tun::create("hm-test", Queues::One).unwrap();
-        assert!(only.another_queue().is_err(), "it was made for one");
+        assert!(only.another_queue().is_err(), "a single-queue device must refuse another queue");
     });
 }
 
@@ -101,7 +101,7 @@ fn packets_cross_both_ways_and_nothing_is_sent_unasked() {
         assert_eq!((&buffer[..length], from), (b"inbound".as_slice(), (them, 7).into()));
 
         assert!(send(&tun, b"").is_err());
-        assert!(send(&tun, &[0xff; 100]).is_err(), "what is no IP packet was taken");
+        assert!(send(&tun, &[0xff; 100]).is_err(), "data that is not an IP packet must be rejected");
     });
 }
 
@@ -109,7 +109,7 @@ fn packets_cross_both_ways_and_nothing_is_sent_unasked() {
 fn superpackets_cross_both_ways() {
     alone_with_netlink(|netlink| async move {
         let tun = Tun::create("hm-test", Queues::One).unwrap();
-        assert_eq!(tun.offloads(), Offloads::TcpAndUdp, "this kernel has them all");
+        assert_eq!(tun.offloads(), Offloads::TcpAndUdp, "the kernel must support all offloads");
         let addresses = ["10.77.0.1/24".parse().unwrap()];
         let routes = ["10.77.0.0/24".parse().unwrap()];
         let _applied = netlink.configure("hm-test", &addresses, &routes, 1380, true).await.unwrap();
@@ -149,7 +149,7 @@ fn an_existing_interface_of_any_kind_is_left_alone() {
         }
         assert_eq!(ip("-d link show"), before);
         drop(first);
-        Tun::create("hm-first", Queues::One).expect("a TUN goes with its process and leaves its name");
+        Tun::create("hm-first", Queues::One).expect("the name must be free after the device is dropped");
     });
 }
 

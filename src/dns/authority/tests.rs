@@ -90,10 +90,22 @@ fn an_ordinal_names_one_replica_and_never_another() {
 fn a_guest_resolves_to_its_addresses_and_shadows_no_other_name() {
     assert_eq!(found("phone", RecordType::A), ["30 10.77.0.9"]);
     assert_eq!(found("phone", RecordType::AAAA), ["30 fd77::9"]);
-    assert_eq!(found("phone.server", RecordType::A), ["30 10.77.0.10"], "the other one, by its host");
+    assert_eq!(
+        found("phone.server", RecordType::A),
+        ["30 10.77.0.10"],
+        "the other guest must resolve under its host's name"
+    );
     assert_eq!(found("phone.nas", RecordType::A), ["30 10.77.0.9"]);
-    assert_eq!(found("web", RecordType::A), ["11 10.77.0.1", "11 10.77.0.2"], "a service hides it");
-    assert_eq!(negative(&ask("web.nas", RecordType::A)), "NODATA", "also there: the instance is not well");
+    assert_eq!(
+        found("web", RecordType::A),
+        ["11 10.77.0.1", "11 10.77.0.2"],
+        "a service must shadow a guest of the same name"
+    );
+    assert_eq!(
+        negative(&ask("web.nas", RecordType::A)),
+        "NODATA",
+        "an unhealthy instance must still shadow the guest"
+    );
     assert_eq!(found("new", RecordType::AAAA), ["30 fd77::63"]);
     assert_eq!(negative(&ask("new", RecordType::A)), "NODATA");
     assert_eq!(negative(&ask("phone", RecordType::SRV)), "NODATA");

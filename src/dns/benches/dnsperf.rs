@@ -43,10 +43,11 @@ fn main() {
     }
     let zone = zone();
     let (v4, v6) = world::RANGES;
-    let ranges = (v4.parse().expect("a range"), v6.parse().expect("a range"));
-    let domain = Domain::new(&zone.network, "internal", ranges.0, ranges.1).expect("a domain");
-    let address = "127.0.0.1:0".parse().expect("an address");
-    let dns = Dns::start(Arc::new(ArcSwap::from_pointee(zone)), domain, [address]).expect("a server");
+    let ranges = (v4.parse().expect("the range is valid"), v6.parse().expect("the range is valid"));
+    let domain = Domain::new(&zone.network, "internal", ranges.0, ranges.1).expect("the domain is valid");
+    let address = "127.0.0.1:0".parse().expect("the literal is a valid address");
+    let dns =
+        Dns::start(Arc::new(ArcSwap::from_pointee(zone)), domain, [address]).expect("the server must start");
     let port = dns.addresses()[0].port();
     println!(
         "{:<28} {:>10} {:>14} {:>9} {:>9} {:>9}",
@@ -64,8 +65,8 @@ fn main() {
 
 /// A thread that answers every question with itself; its port.
 fn mirror() -> u16 {
-    let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
-    let port = socket.local_addr().expect("an address").port();
+    let socket = UdpSocket::bind("127.0.0.1:0").expect("binding a free port must succeed");
+    let port = socket.local_addr().expect("the socket has a local address").port();
     let turn_around = move || {
         let mut bytes = [0; 512];
         while let Ok((length, from)) = socket.recv_from(&mut bytes) {
@@ -73,7 +74,7 @@ fn mirror() -> u16 {
             let _unsent = socket.send_to(&bytes[..length], from);
         }
     };
-    std::thread::Builder::new().name(MIRROR.to_owned()).spawn(turn_around).expect("a thread");
+    std::thread::Builder::new().name(MIRROR.to_owned()).spawn(turn_around).expect("the thread must start");
     port
 }
 
@@ -107,23 +108,26 @@ fn questions() -> [(&'static str, String); 4] {
 }
 
 fn measure(what: &str, questions: &str, port: u16, thread: &str) {
-    let mut file = tempfile::NamedTempFile::new().expect("a file");
-    file.write_all(questions.as_bytes()).expect("questions");
-    let (path, port) = (file.path().to_str().expect("a plain path"), port.to_string());
+    let mut file = tempfile::NamedTempFile::new().expect("the temporary file must open");
+    file.write_all(questions.as_bytes()).expect("the queries must be written");
+    let (path, port) = (file.path().to_str().expect("the path must be UTF-8"), port.to_string());
     // Into a file: nobody competes for a core to read along.
     let dnsperf = |cores: &str, more: &[&str]| {
-        let report = tempfile::NamedTempFile::new().expect("a file");
+        let report = tempfile::NamedTempFile::new().expect("the temporary file must open");
         let mut command = Command::new("taskset");
         command.args(["-c", cores, "dnsperf", "-W", "-s", "127.0.0.1", "-p", &port]);
         command.args(["-d", path, "-l", SECONDS, "-c", "4", "-T", "1"]).args(more);
-        let output = command.stdout(report.reopen().expect("a file"));
-        assert!(output.status().expect("dnsperf").success(), "dnsperf has failed");
-        fs::read_to_string(report.path()).expect("a report")
+        let output = command.stdout(report.reopen().expect("the temporary file must open"));
+        assert!(output.status().expect("dnsperf must be installed").success(), "dnsperf must succeed");
+        fs::read_to_string(report.path()).expect("the report must be readable")
     };
     let task = task(thread);
-    let number = task.file_name().and_then(|name| name.to_str()).expect("a number");
+    let number = task.file_name().and_then(|name| name.to_str()).expect("the thread ID must be UTF-8");
     let pinned = Command::new("taskset").args(["-p", "-c", CORES[0], number]).output();
-    assert!(pinned.expect("taskset").status.success(), "the server has no core of its own");
+    assert!(
+        pinned.expect("taskset must be installed").status.success(),
+        "taskset must pin the server to its own core"
+    );
     let before = seconds_of(&task);
     let full = dnsperf(CORES[1], &["-q", "100"]);
     let spent = seconds_of(&task) - before;
@@ -151,18 +155,19 @@ fn latencies(report: &str) -> Vec<u32> {
 /// The folder of a thread of ours.
 fn task(name: &str) -> PathBuf {
     let find = || {
-        let mut threads = fs::read_dir("/proc/self/task").expect("procfs").filter_map(Result::ok);
+        let mut threads =
+            fs::read_dir("/proc/self/task").expect("procfs must be readable").filter_map(Result::ok);
         let has_name =
             |path: &Path| fs::read_to_string(path.join("comm")).is_ok_and(|comm| comm.trim() == name);
         threads.find_map(|thread| Some(thread.path()).filter(|path| has_name(path)))
     };
     // A thread gets its name when it first runs.
-    std::iter::repeat_with(find).flatten().next().expect("it runs")
+    std::iter::repeat_with(find).flatten().next().expect("the search repeats until it finds the thread")
 }
 
 /// Processor time of a thread, in seconds.
 fn seconds_of(task: &Path) -> f64 {
-    let schedule = fs::read_to_string(task.join("schedstat")).expect("schedstat");
+    let schedule = fs::read_to_string(task.join("schedstat")).expect("procfs must be readable");
     let nanoseconds = schedule.split_whitespace().next().and_then(|first| first.parse::<f64>().ok());
-    nanoseconds.expect("a number") / 1e9
+    nanoseconds.expect("schedstat must start with a number") / 1e9
 }

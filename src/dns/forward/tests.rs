@@ -90,7 +90,7 @@ fn a_guests_query_is_forwarded_unchanged_except_for_its_id() {
         let asked = question(7, "www.Example.org");
         guest.send(&asked).unwrap();
         let (heard, from) = hear(&upstream);
-        assert_eq!(heard[2..], asked[2..], "options and case too");
+        assert_eq!(heard[2..], asked[2..], "options and case must be preserved");
         let said = answer(&heard, NXDOMAIN);
         upstream.send_to(&said, from).unwrap();
         let (got, _) = hear(&guest);
@@ -98,9 +98,9 @@ fn a_guests_query_is_forwarded_unchanged_except_for_its_id() {
         seen.insert((heard[..2].to_vec(), from.port()));
     }
     let ids: BTreeSet<_> = seen.iter().map(|(id, _)| id).collect();
-    assert!(ids.len() > 15, "ids are of chance: {ids:?}");
+    assert!(ids.len() > 15, "IDs must be random: {ids:?}");
     let ports: BTreeSet<_> = seen.iter().map(|(_, port)| port).collect();
-    assert!(ports.len() > 5, "and so are ports: {ports:?}");
+    assert!(ports.len() > 5, "ports must be random: {ports:?}");
     assert_eq!(counted(&dns), (20, 20, 0, 0, 0));
 }
 
@@ -111,7 +111,11 @@ fn all_questions_go_to_the_exit_while_there_is_one() {
     let (guest, own, other) =
         (client(GUEST, server), client("127.0.0.1:0", server), client("127.0.0.9:0", server));
     own.send(&question(1, "example.org")).unwrap();
-    assert_eq!(code(&hear(&own).0), REFUSED, "this machine's own resolver may ask us");
+    assert_eq!(
+        code(&hear(&own).0),
+        REFUSED,
+        "queries of this machine must be refused, because they could loop"
+    );
     forwarding.lead(Some(vec![exit.local_addr().unwrap()]));
     // Every loopback address is this machine.
     for asker in [&guest, &own, &other] {
@@ -121,10 +125,14 @@ fn all_questions_go_to_the_exit_while_there_is_one() {
         assert_eq!(code(&hear(asker).0), NXDOMAIN);
     }
     own.send(&question(3, "printer.local")).unwrap();
-    assert_eq!(code(&hear(&own).0), NXDOMAIN, "what is inside stays inside");
+    assert_eq!(code(&hear(&own).0), NXDOMAIN, "local names must not be forwarded");
     forwarding.lead(Some(vec![]));
     own.send(&question(4, "example.org")).unwrap();
-    assert_eq!(code(&hear(&own).0), SERVFAIL, "an exit without an address is no reason to ask another");
+    assert_eq!(
+        code(&hear(&own).0),
+        SERVFAIL,
+        "an exit without an address must not cause a fallback to another server"
+    );
     forwarding.lead(None);
     own.send(&question(5, "example.org")).unwrap();
     assert_eq!(code(&hear(&own).0), REFUSED);
@@ -158,7 +166,7 @@ fn invalid_upstream_responses_are_ignored() {
     for _ in 0..crate::dns::limits::INVALID_ANSWERS_MAX {
         upstream.send_to(&wrong_id, from).unwrap();
     }
-    assert_eq!(code(&hear(&guest).0), SERVFAIL, "who guesses gets no further");
+    assert_eq!(code(&hear(&guest).0), SERVFAIL, "guessed responses must not be accepted");
 }
 
 #[test]
@@ -209,7 +217,7 @@ fn local_and_mesh_names_are_answered_without_forwarding() {
     guest.send(&question(2, "1.0.168.192.in-addr.arpa")).unwrap();
     let (heard, from) = hear(&upstream);
     upstream.send_to(&answer(&heard, 0), from).unwrap();
-    assert_eq!(hear(&guest).0[1], 2, "the office's own names are the office's to answer");
+    assert_eq!(hear(&guest).0[1], 2, "the office's names must be answered by its server");
 }
 
 #[test]
@@ -226,8 +234,8 @@ fn clients_need_explicit_permission_and_this_machine_never_has_it() {
         let prefixes: Vec<IpNet> = everybody.iter().map(|prefix| prefix.parse().unwrap()).collect();
         forwarding.permit(&prefixes);
         assert_eq!(*forwarding.permitted(), prefixes);
-        assert!(refused("127.0.0.1:0"), "where we answer ourselves: {everybody:?}");
-        assert!(refused(GUEST), "loopback is meant where it is named: {everybody:?}");
+        assert!(refused("127.0.0.1:0"), "queries from our own address must be refused: {everybody:?}");
+        assert!(refused(GUEST), "loopback clients must be refused unless they are listed: {everybody:?}");
     }
     assert_eq!(counted(&dns).0, 0);
     let permits = |source: &str| forwarding.is_permitted(source.parse().unwrap());
@@ -288,7 +296,7 @@ fn pending_queries_per_source_are_limited() {
         guest.send(&question(u16::try_from(id).unwrap(), "example.org")).unwrap();
     }
     let (got, _) = hear(&guest);
-    assert_eq!(code(&got), SERVFAIL, "one too many");
+    assert_eq!(code(&got), SERVFAIL, "a query over the limit must fail");
     other.send(&question(1, "example.org")).unwrap();
     let mut answered = BTreeSet::new();
     for _ in 0..=FORWARDS_PER_SOURCE_MAX {
@@ -304,5 +312,5 @@ fn pending_queries_per_source_are_limited() {
     guest.send(&question(2, "example.org")).unwrap();
     let (heard, from) = hear(&upstream);
     upstream.send_to(&answer(&heard, 0), from).unwrap();
-    assert_eq!(code(&hear(&guest).0), 0, "a place is given back");
+    assert_eq!(code(&hear(&guest).0), 0, "a finished query must free its slot");
 }

@@ -40,7 +40,7 @@ impl Upstreams {
         if !self.read.as_ref().is_some_and(|(at, _)| is_fresh(at)) {
             self.read = Some((now, read()));
         }
-        let (_, servers) = self.read.as_ref().expect("it was read just now, or before");
+        let (_, servers) = self.read.as_ref().expect("the list was read above if it was missing");
         let is_node = |address: &IpAddr| matches!(address, IpAddr::V4(v4) if NODES.contains(v4));
         let others = servers.iter().filter(|address| !own.contains(address) && !is_node(address));
         others.take(UPSTREAMS_MAX).map(|address| SocketAddr::new(*address, PORT)).collect()
@@ -60,9 +60,9 @@ mod tests {
             upstreams.at(read, &own, now).iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         let began = clock::now();
-        assert!(at(&[], began).is_empty(), "the host has no servers");
+        assert!(at(&[], began).is_empty(), "a host without servers must give an empty list");
         let servers = ["127.77.3.4", "10.77.0.1", "127.0.0.53", "2001:db8::1"];
-        assert!(at(&servers, began).is_empty(), "the list was read just now");
+        assert!(at(&servers, began).is_empty(), "the list must not be read again yet");
         let later = began + READ_INTERVAL;
         assert_eq!(at(&servers, later), ["127.0.0.53:53", "[2001:db8::1]:53"]);
         let servers = ["192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"];

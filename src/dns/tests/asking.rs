@@ -56,8 +56,12 @@ fn a_pending_lookup_does_not_block_other_queries() {
     waiting.send(&service(1, b"far")).unwrap();
     let first = asked.blocking_recv().unwrap();
     assert_eq!(first.name.as_str(), "far");
-    assert_eq!(outcome(&ask(&other, &laptop(2))), (0, 1), "it is answered meanwhile");
-    assert_eq!(outcome(&ask(&other, &service(3, b"web"))), (0, 2), "and what is in the zone");
+    assert_eq!(outcome(&ask(&other, &laptop(2))), (0, 1), "other queries must be answered meanwhile");
+    assert_eq!(
+        outcome(&ask(&other, &service(3, b"web"))),
+        (0, 2),
+        "services in the zone must be answered meanwhile"
+    );
     first.reply.send(found("far")).unwrap();
     let mut answer = [0; 1232];
     let length = waiting.recv(&mut answer).unwrap();

@@ -196,6 +196,6 @@ fn a_joiner_does_not_block_other_tasks_of_its_runtime() {
         });
         silent.set_nonblocking(true).unwrap();
         tokio::net::UdpSocket::from_std(silent).unwrap().readable().await.unwrap();
-        assert!(!joining.is_finished(), "the joiner kept the thread until it gave up");
+        assert!(!joining.is_finished(), "the joiner must yield to other tasks");
     });
 }

@@ -64,8 +64,8 @@ fn a_truncated_file_is_skipped_or_reported() {
                 Err(error) => {
                     let said = error.to_string();
                     assert!(said.contains(&path.display().to_string()), "{length}: {said}");
-                    assert!(said.contains("backup"), "it says what to do: {said}");
-                    assert_eq!(fs::read(&path).unwrap(), whole[..length], "nothing is lost");
+                    assert!(said.contains("backup"), "the error must name the remedy: {said}");
+                    assert_eq!(fs::read(&path).unwrap(), whole[..length], "the damaged file must be kept");
                 }
             }
             assert!(path != LISTEN.path_in(directory.path()) || port.is_none());
@@ -106,19 +106,19 @@ fn the_state_of_version_0_1_is_read() {
     let claims = loaded.network.chain.claims();
     assert_eq!((loaded.network.name.as_str(), claims.name.as_str()), ("home", "a"));
     assert_eq!(claims.node, loaded.identity.node());
-    assert!(loaded.network.root.is_some(), "a founder's");
+    assert!(loaded.network.root.is_some(), "a founder's state must have the root key");
     let counts = [loaded.invites.len(), loaded.records.len(), loaded.contacts.len()];
-    assert_eq!(counts, [1, 3, 1], "invites, records, contacts");
+    assert_eq!(counts, [1, 3, 1], "unexpected counts of invites, records and contacts");
     assert_eq!(
         (loaded.published_services.len(), loaded.leases.claims.len()),
         (1, 2),
-        "a claim and its attestation"
+        "expected a claim and its attestation"
     );
     assert_eq!(load_port(&directory), Some(41_820));
     assert_eq!(load_dht(&directory), ["192.0.2.1:6881".parse().unwrap()]);
     let left = fs::read_dir(directory.path()).unwrap().filter_map(Result::ok).map(|entry| entry.file_name());
     let aside: Vec<_> = left.filter(|name| name.to_string_lossy().contains("corrupt")).collect();
-    assert!(aside.is_empty(), "nothing was set aside: {aside:?}");
+    assert!(aside.is_empty(), "no file may be set aside: {aside:?}");
 }
 
 #[test]

@@ -22,7 +22,7 @@ impl Host for StuckClosed {
         _: &'a HostState,
         journal: &'a dyn Journal,
     ) -> BoxFuture<'a, Result<(), HostError>> {
-        assert!(journal.read("exit").unwrap().is_some(), "the choice is saved before the host changes");
+        assert!(journal.read("exit").unwrap().is_some(), "the choice must be saved before the host changes");
         Box::pin(async { Ok(()) })
     }
     fn changed(&mut self) -> BoxFuture<'_, ()> {
@@ -119,7 +119,7 @@ async fn an_exit_gets_all_traffic_except_that_for_local_networks() {
     assert_eq!(routing.table.through, everything());
     assert_eq!(routing.table.beside, [lan, gateway]);
     assert_eq!(routing.underlay_port, Some(41820));
-    assert_eq!(desired.exit.kill_switch(None).unwrap().lan, None, "nothing passes at boot");
+    assert_eq!(desired.exit.kill_switch(None).unwrap().lan, None, "local networks must be blocked at boot");
 }
 
 #[tokio::test]

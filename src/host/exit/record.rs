@@ -103,7 +103,7 @@ mod tests {
         assert!(!exists(&path));
         state.write(EXIT, b"").unwrap();
         assert!(!exists(&path), "a directory that cannot be opened must not close the kill switch");
-        assert_eq!(read(&state), Saved::Open, "older versions wrote this");
+        assert_eq!(read(&state), Saved::Open, "the format of older versions must be readable");
         assert!(!file.exists());
     }
 }

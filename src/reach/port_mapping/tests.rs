@@ -88,7 +88,7 @@ impl Router {
 }
 
 async fn event(actor: &mut PortMapping) -> Event {
-    timeout(PATIENCE, actor.next_event()).await.expect("there is an event")
+    timeout(PATIENCE, actor.next_event()).await.expect("an event must arrive in time")
 }
 
 /// The next event that is not a report.
@@ -146,7 +146,10 @@ async fn a_mapping_is_requested_renewed_and_released() {
     // The renewal requests the assigned port, but accepts another one.
     let (asked, from) = router.asked([203, 0, 113, 9]).await;
     assert_eq!(asked.external, 5000);
-    assert!(Instant::now() >= before + Duration::from_secs(2), "renewed before half its life");
+    assert!(
+        Instant::now() >= before + Duration::from_secs(2),
+        "the mapping must not be renewed before half its lifetime"
+    );
     router.give(from, 5001, 7200).await;
     let second = mapped(&mut actor).await;
     assert_eq!(second.external.port(), 5001);
@@ -240,7 +243,7 @@ async fn a_mapping_that_is_not_renewed_is_lost_and_requested_again() {
     });
     assert_eq!(lost.0, Event::Lost);
     let (asked, from) = router.asked([203, 0, 113, 9]).await;
-    assert_eq!(asked.external, PORT, "a new beginning");
+    assert_eq!(asked.external, PORT, "a new request must ask for the original port");
     router.give(from, 5002, 7200).await;
     assert_eq!(mapped(&mut actor).await.external.port(), 5002);
 }

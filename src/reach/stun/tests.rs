@@ -75,7 +75,11 @@ fn the_client_parses_the_servers_response() {
         assert_eq!(bytes.len(), if from.starts_with('[') { 44 } else { 32 });
         assert_eq!(parse_response(&bytes, [7; 12]), Some(from.parse().unwrap()));
         assert_eq!(response_transaction(&bytes), Some([7; 12]));
-        assert_eq!(parse_response(&bytes, [8; 12]), None, "an answer to another question");
+        assert_eq!(
+            parse_response(&bytes, [8; 12]),
+            None,
+            "a response to another transaction must be rejected"
+        );
     }
 }
 
@@ -99,7 +103,7 @@ fn unknown_required_attributes_get_error_420() {
     .concat();
     let told = asked(&padded(&change), "192.0.2.1:9").unwrap();
     assert_eq!(told, expected);
-    assert_eq!(parse_response(&told, *b"transaction!"), None, "an error is no address");
+    assert_eq!(parse_response(&told, *b"transaction!"), None, "an error response must not yield an address");
 }
 
 #[test]

@@ -109,18 +109,24 @@ fn only_a_response_that_matches_the_request_is_accepted() {
     let (to, bytes) = &questions[0];
     let seen = "203.0.113.9:41".parse().unwrap();
     let good = answered(bytes, seen, start);
-    assert!(!client.handle_datagram("192.0.2.2:3478".parse().unwrap(), &good), "from elsewhere");
-    assert!(!client.handle_datagram(*to, &answered(&stun::request([0; 12]), seen, start)), "a guess");
-    assert!(!client.handle_datagram(*to, bytes), "the question itself");
+    assert!(
+        !client.handle_datagram("192.0.2.2:3478".parse().unwrap(), &good),
+        "a response from another address must be ignored"
+    );
+    assert!(
+        !client.handle_datagram(*to, &answered(&stun::request([0; 12]), seen, start)),
+        "a guessed transaction ID must be ignored"
+    );
+    assert!(!client.handle_datagram(*to, bytes), "a reflected request must be ignored");
     assert_eq!(outputs(&mut client, start).0, []);
     let mut error = good.clone();
     error[1] = 0x11;
-    assert!(client.handle_datagram(*to, &error), "an error is for us, but no address");
+    assert!(client.handle_datagram(*to, &error), "an error response must be consumed");
     assert_eq!(outputs(&mut client, start).0, []);
     // A dual-stack socket reports IPv4 addresses in this form.
     assert!(client.handle_datagram("[::ffff:192.0.2.1]:3478".parse().unwrap(), &good));
     assert_eq!(outputs(&mut client, start).0, [Output::Observed { server: *to, observed: seen }]);
-    assert!(!client.handle_datagram(*to, &good), "twice");
+    assert!(!client.handle_datagram(*to, &good), "a duplicate response must be ignored");
 }
 
 #[test]

@@ -67,7 +67,7 @@ fn a_file_truncated_at_any_byte_is_corrupt_and_left_unchanged() {
             matches!(error, StoreError::Corrupt { damage: Damage::Truncated, .. }),
             "at {length}: {error}"
         );
-        assert_eq!(fs::read(&file).unwrap(), whole[..length], "reading changed the file");
+        assert_eq!(fs::read(&file).unwrap(), whole[..length], "reading must not change the file");
     }
     fs::write(&file, &whole).unwrap();
     assert!(directory.read(IDENTITY).unwrap().is_some());
@@ -177,7 +177,7 @@ fn loose_permissions_are_tightened_only_on_an_empty_directory() {
     let error = StateDirectory::open(&path).unwrap_err();
     assert!(matches!(error, StoreError::TooOpen { mode: 0o755, .. }), "{error}");
     assert!(error.to_string().contains(&format!("chmod 700 {}", path.display())), "{error}");
-    assert_eq!(mode(&path), 0o755, "a directory in use was changed");
+    assert_eq!(mode(&path), 0o755, "the mode of a directory in use must not change");
 }
 
 #[test]
@@ -281,8 +281,8 @@ fn root_takes_over_the_directory_of_a_service_user_unless_it_is_in_use() {
     let directory = StateDirectory::open(&path).unwrap();
     directory.write(IDENTITY, b"key").unwrap();
     if effective_uid() != ROOT {
-        assert!(std::env::var_os("CI").is_none(), "only root can try this");
-        StateDirectory::take_over(&path).expect("who is not root does nothing");
+        assert!(std::env::var_os("CI").is_none(), "CI must run this test as root");
+        StateDirectory::take_over(&path).expect("without root, `take_over` must do nothing");
         return;
     }
     let target = path.parent().unwrap().join("target");
@@ -299,6 +299,6 @@ fn root_takes_over_the_directory_of_a_service_user_unless_it_is_in_use() {
     let directory = StateDirectory::open(&path).unwrap();
     assert_eq!(directory.read(IDENTITY).unwrap().unwrap().as_slice(), b"key");
     assert_eq!(fs::metadata(path.join("identity.state")).unwrap().uid(), ROOT);
-    assert_eq!(fs::metadata(&target).unwrap().uid(), NOBODY, "links are not followed");
+    assert_eq!(fs::metadata(&target).unwrap().uid(), NOBODY, "symlinks must not be followed");
     StateDirectory::take_over(&path.join("missing")).unwrap();
 }

@@ -51,7 +51,7 @@ fn the_cookie_alone_changes_nothing() {
     }
     let digits = key.trim().split_once(' ').unwrap().1;
     for path in ["/", "/page.js", "/page.css", "/state.json", "/action", &site.token] {
-        assert!(!format!("{:?}", site.get(path, &cookie)).contains(digits), "{path} reveals the key");
+        assert!(!format!("{:?}", site.get(path, &cookie)).contains(digits), "{path} must not reveal the key");
     }
     let both = cookie + &key;
     let get = site.get("/action", &both);

@@ -52,7 +52,11 @@ fn the_token_is_long_and_works_once() {
     }
     assert_eq!(house.ask("GET", &path, &[HERE]), Ok(Resource::Cookie));
     assert_eq!(house.ask("GET", &path, &[HERE]), Err(AuthError::Used));
-    assert_eq!(house.ask_known(&path, &[HERE]), Err(AuthError::Used), "not even for who has the cookie");
+    assert_eq!(
+        house.ask_known(&path, &[HERE]),
+        Err(AuthError::Used),
+        "a used token must be rejected even with the cookie"
+    );
 }
 
 #[test]
@@ -60,7 +64,7 @@ fn a_request_rejected_for_another_reason_does_not_consume_the_token() {
     let mut house = House::new();
     let path = format!("/?token={}", house.token);
     assert_eq!(house.ask("GET", &path, &[("host", "evil.example:8080")]), Err(AuthError::Host));
-    assert_eq!(house.ask("HEAD", &path, &[HERE]), Err(AuthError::Method), "a preview");
+    assert_eq!(house.ask("HEAD", &path, &[HERE]), Err(AuthError::Method), "a link preview must be rejected");
     assert_eq!(house.ask("GET", &path, &[HERE, ("origin", "http://evil.example")]), Err(AuthError::Origin));
     assert_eq!(house.ask("GET", &path, &[HERE]), Ok(Resource::Cookie));
 }
@@ -87,7 +91,11 @@ fn every_resource_requires_the_cookie() {
     }
     assert_eq!(house.ask_known("/", &[HERE, ("cookie", "theme=dark; hopmesh-80=1")]), Ok(Resource::Page));
     assert_eq!(house.ask_known("/../etc/passwd", &[HERE]), Err(AuthError::Path));
-    assert_eq!(house.ask("GET", "/nothing", &[HERE]), Err(AuthError::Cookie), "strangers learn no names");
+    assert_eq!(
+        house.ask("GET", "/nothing", &[HERE]),
+        Err(AuthError::Cookie),
+        "an unauthorized request must not learn which paths exist"
+    );
     let cookie = house.auth.cookie();
     assert!(cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict"), "{cookie}");
     assert!(!cookie.contains(&house.token));

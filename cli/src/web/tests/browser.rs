@@ -24,7 +24,7 @@ fn browse(browser: &str, home: &Path, url: &str) -> String {
         .arg(url)
         .env("HOME", home)
         .output()
-        .expect("it said its version a moment ago");
+        .expect("the browser must start");
     let errors = String::from_utf8_lossy(&done.stderr);
     assert!(done.status.success(), "{errors}");
     String::from_utf8(done.stdout).unwrap()
@@ -59,9 +59,9 @@ fn a_browser_renders_the_page_without_external_requests() {
         ">e (offline)</text>",
         "<polyline points=",
     ] {
-        assert!(page.contains(words), "no {words} in\n{page}");
+        assert!(page.contains(words), "expected {words} in\n{page}");
     }
-    assert!(page.contains("<span id=\"age\" class=\"\"></span>"), "it is up to date:\n{page}");
+    assert!(page.contains("<span id=\"age\" class=\"\"></span>"), "the page must be up to date:\n{page}");
     let here = format!("http://127.0.0.1:{}", site.port);
     let asked = asked_by(&here, home.path());
     let files = ["/page.css", "/page.js", "/state.json"].map(|file| format!("{here}{file}"));

@@ -181,7 +181,11 @@ impl Page {
         let deadline = clock::now() + DEADLINE;
         let script = json!({ "expression": format!("Boolean({condition})") });
         while self.exchange("Runtime.evaluate", script.clone())["result"]["result"]["value"] != true {
-            assert!(clock::now() < deadline, "{condition} in {}", self.evaluate("document.body.innerText"));
+            assert!(
+                clock::now() < deadline,
+                "timed out waiting for {condition} in {}",
+                self.evaluate("document.body.innerText")
+            );
             std::thread::sleep(POLL_INTERVAL);
         }
     }

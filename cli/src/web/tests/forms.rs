@@ -36,7 +36,7 @@ fn an_admin_invites_a_machine_and_adds_a_phone() {
     });
     let daemon = daemon().on(invite).on(add);
     let Some(mut page) = Page::open(&daemon) else { return };
-    assert_eq!(page.evaluate("location.search + location.hash"), "", "the URL keeps no secret");
+    assert_eq!(page.evaluate("location.search + location.hash"), "", "the URL must not keep the secret");
 
     page.fill("#invite [name=name]", "nas");
     page.fill("#invite [name=tags]", "db, eu");
@@ -50,7 +50,7 @@ fn an_admin_invites_a_machine_and_adds_a_phone() {
     assert_eq!(page.evaluate(SECRET), line);
     assert_eq!(page.evaluate(QR_CODE), json!(qr::modules(&line.to_ascii_uppercase())));
     page.close_dialog();
-    assert_eq!(page.evaluate("document.activeElement.name"), "tags", "the focus returns");
+    assert_eq!(page.evaluate("document.activeElement.name"), "tags", "the focus must return to the field");
 
     page.fill("#guest [name=name]", "phone");
     page.fill("#guest [name=full_tunnel]", " ");

@@ -21,7 +21,11 @@ fn labels_overlap_neither_lines_nor_nodes_nor_each_other() {
         }
     }
     let moved = "drawFullMesh(3, 1); document.querySelector('#map text').setAttribute('y', 30); overlaps()";
-    assert_eq!(page.evaluate(moved), json!(["label 0 touches a line"]), "the test notices an overlap");
+    assert_eq!(
+        page.evaluate(moved),
+        json!(["label 0 touches a line"]),
+        "the test must be able to detect an overlap"
+    );
     page.evaluate("paused = true; drawFullMesh(17, 6)");
     page.screenshot("map-17");
 }

@@ -21,7 +21,7 @@ fn each_pair_shows_its_path_and_why_it_is_not_direct() {
     let whys = [why("c0c1")];
     let state = state(&house(), &mesh(), &whys);
     let names: Vec<_> = state["nodes"].as_array().unwrap().iter().map(|node| node["name"].clone()).collect();
-    assert_eq!(names, ["a", "b", "c", "e"], "who was revoked is on no map");
+    assert_eq!(names, ["a", "b", "c", "e"], "a revoked node must not be on the map");
     assert_eq!(
         reach(&state),
         [
@@ -80,7 +80,7 @@ fn a_large_network_is_truncated_with_a_notice() {
     assert_eq!(state["pairs_left_out"], pairs - PAIRS_MAX);
     assert_eq!(state["reach"].as_array().unwrap().len(), NODES_MAX - 1 + PAIRS_MAX);
     let names = |at: usize| state["nodes"][at]["name"].clone();
-    assert_eq!([names(0), names(1), names(2)], ["a", "b", "c"], "whom one is connected with comes first");
+    assert_eq!([names(0), names(1), names(2)], ["a", "b", "c"], "connected peers must come first");
     // In a large network, two nodes without an advertised link may still be able to reach each other.
     let unknown = reach(&state).into_iter().find(|pair| pair[0] == "b" && pair[1] == "e").unwrap();
     assert_eq!(unknown[2], "unknown");

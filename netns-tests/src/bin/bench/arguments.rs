@@ -48,7 +48,7 @@ impl Offload {
     }
 
     pub(crate) fn name(self) -> &'static str {
-        Self::ALL.iter().find(|(_, offload)| *offload == self).expect("all are listed").0
+        Self::ALL.iter().find(|(_, offload)| *offload == self).expect("ALL lists every variant").0
     }
 
     /// The arguments for `ethtool -K`; empty if nothing must be changed.

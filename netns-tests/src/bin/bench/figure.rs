@@ -50,7 +50,7 @@ impl Figure {
 
     /// The title in the table.
     pub(crate) fn name(self) -> &'static str {
-        Self::ALL.iter().find(|(figure, ..)| *figure == self).expect("all are listed").1
+        Self::ALL.iter().find(|(figure, ..)| *figure == self).expect("ALL lists every variant").1
     }
 }
 

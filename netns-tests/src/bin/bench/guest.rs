@@ -112,7 +112,7 @@ fn theirs(machines: &[Machine; 3]) -> Line<'_> {
         public(&own),
         host.underlay4().expect("a lab has IPv4"),
     );
-    let target = INSIDE[0].parse().expect("a literal");
+    let target = INSIDE[0].parse().expect("the literal is a valid address");
     line("boringtun-cli", machines, &configuration, target, PORT, process.pid(), Some(process))
 }
 
@@ -130,7 +130,10 @@ fn line<'a>(
     let guest = Guest::up(device, configuration);
     device.await_ping(target, PATIENCE);
     let sent = captured_udp(&capture.stop());
-    let initiation = sent.into_iter().find(|datagram| datagram.starts_with(&[1, 0, 0, 0])).expect("it began");
+    let initiation = sent
+        .into_iter()
+        .find(|datagram| datagram.starts_with(&[1, 0, 0, 0]))
+        .expect("the capture must contain an initiation");
     let listen_address = SocketAddr::new(host.underlay4().expect("a lab has IPv4").into(), port);
     Line { name, device, host, stranger, target, daemon, listen_address, initiation, _kept: (guest, process) }
 }

@@ -105,7 +105,7 @@ pub(crate) struct Tunnel {
 impl Tunnel {
     /// A tunnel whose daemons use the addresses [`INSIDE`].
     fn of(running: Vec<Process>) -> Self {
-        let targets = INSIDE.map(|address| address.parse().expect("a literal"));
+        let targets = INSIDE.map(|address| address.parse().expect("the literal is a valid address"));
         Self { targets, daemons: running.iter().map(Process::pid).collect(), running }
     }
 }

@@ -35,7 +35,7 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
 }
 
 fn change(machines: &[Machine], rules: usize) -> f64 {
-    let (admin, others) = machines.split_first().expect("there are several");
+    let (admin, others) = machines.split_first().expect("there must be at least one machine");
     let set = |text: &str| {
         drop(admin.launch(&[], &["policy", "set", "-"], Some(text.as_bytes())).done(DEADLINE).ok())
     };
@@ -68,7 +68,10 @@ fn connect(from: &Machine, to: &Machine) -> (TcpStream, TcpListener) {
 }
 
 fn await_reset(mut stream: &TcpStream, began: Instant) {
-    stream.set_nodelay(true).and_then(|()| stream.set_read_timeout(Some(INTERVAL))).expect("it is open");
+    stream
+        .set_nodelay(true)
+        .and_then(|()| stream.set_read_timeout(Some(INTERVAL)))
+        .expect("the socket must accept the option");
     while stream.write(&[0]).is_ok() {
         let _timeout_or_reset = stream.read(&mut [0]);
         assert!(began.elapsed() < DEADLINE, "the connection was not reset");

@@ -81,7 +81,7 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
 fn mosquitto(machine: &Machine, settings: &str) -> Process {
     let path = machine.folder().join("mosquitto.conf");
     let common = "user root\nallow_anonymous true\nmax_inflight_messages 1000";
-    std::fs::write(&path, format!("{common}\n{settings}")).expect("the folder is ours");
+    std::fs::write(&path, format!("{common}\n{settings}")).expect("the test's folder must be writable");
     let process = machine.start(&["mosquitto", "-c", &path.to_string_lossy()]);
     let running = process.wait_stderr(DEADLINE, |log| log.find(" running"));
     assert!(running.is_some(), "this needs the Debian package mosquitto: {}", process.stderr());
@@ -165,7 +165,10 @@ impl Client {
         let stream = wait_until("the broker listens", DEADLINE, || {
             machine.enter(|| TcpStream::connect((Ipv4Addr::LOCALHOST, port))).ok()
         });
-        stream.set_nodelay(true).and_then(|()| stream.set_read_timeout(Some(DEADLINE))).expect("it is open");
+        stream
+            .set_nodelay(true)
+            .and_then(|()| stream.set_read_timeout(Some(DEADLINE)))
+            .expect("the socket must accept the option");
         let mut client = Self { stream: BufReader::with_capacity(1 << 16, stream), queued: vec![] };
         // A clean session, without keepalive or client ID.
         client.queue(CONNECT, &[b"\0\x04MQTT\x04\x02\0\0\0\0"]);
@@ -179,7 +182,7 @@ impl Client {
     }
 
     fn flush(&mut self) {
-        self.stream.get_mut().write_all(&self.queued).expect("the broker reads");
+        self.stream.get_mut().write_all(&self.queued).expect("the write to the broker must succeed");
         self.queued.clear();
     }
 

@@ -102,6 +102,6 @@ fn scale(machine: &Booted, count: usize) -> f64 {
 
 fn list(machine: &Booted, part: &str) -> Vec<Value> {
     sleep(POLL);
-    let all: Value = machine.shell("hopmesh work list --json").parse().expect("it is JSON");
+    let all: Value = machine.shell("hopmesh work list --json").parse().expect("the output must be JSON");
     all[part].as_array().cloned().expect("the list has this part")
 }

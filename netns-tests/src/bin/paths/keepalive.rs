@@ -81,8 +81,8 @@ fn lonely<const N: usize>(internet: &Internet, peers: [&str; N]) -> (Vec<Machine
         }}"
     );
     let path = node.folder().join("idle.nft");
-    std::fs::write(&path, rules).expect("the folder is ours");
-    let _said = node.run(&["nft", "-f", path.to_str().expect("a plain path")]).ok();
+    std::fs::write(&path, rules).expect("the test's folder must be writable");
+    let _said = node.run(&["nft", "-f", path.to_str().expect("the path must be UTF-8")]).ok();
     (peers, node, up)
 }
 
@@ -92,8 +92,8 @@ fn count(node: &Machine) -> Count {
         let told: serde_json::Value = serde_json::from_str(&told).expect("nft -j prints JSON");
         let counter =
             told["nftables"].as_array().and_then(|all| all.iter().find_map(|one| one.get("counter")));
-        let counter = counter.expect("it was made").clone();
-        ["bytes", "packets"].map(|key| counter[key].as_f64().expect("a number"))
+        let counter = counter.expect("the nftables counter must exist").clone();
+        ["bytes", "packets"].map(|key| counter[key].as_f64().expect("the field must be a number"))
     };
     let [out, into] = [counter("out"), counter("in")];
     Count { bytes: [out[0], into[0]], packets: [out[1], into[1]] }

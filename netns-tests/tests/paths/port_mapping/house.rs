@@ -97,7 +97,7 @@ impl House {
         home.ip(&format!("addr add {HOME}/24 dev eth0\nlink set eth0 up\nroute add default via {GATEWAY}"));
         let _set = router.run(&["sysctl", "-q", "-w", "net.ipv4.ip_forward=1"]).ok();
         let rules = file(&router, "rules.nft", RULES);
-        let _set = router.run(&["nft", "-f", rules.to_str().expect("a plain path")]).ok();
+        let _set = router.run(&["nft", "-f", rules.to_str().expect("the path must be UTF-8")]).ok();
         let namespace = File::open(format!("/run/netns/{}", home.namespace())).unwrap();
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
@@ -111,7 +111,8 @@ impl House {
         let configuration =
             file(&self.router, "miniupnpd.conf", &(CONFIGURATION.to_owned() + &parts.concat()));
         let pid = self.router.folder().join("miniupnpd.pid");
-        let [configuration, pid] = [&configuration, &pid].map(|path| path.to_str().expect("a plain path"));
+        let [configuration, pid] =
+            [&configuration, &pid].map(|path| path.to_str().expect("the path must be UTF-8"));
         let daemon = self.router.start(&["miniupnpd", "-d", "-f", configuration, "-P", pid]);
         for line in ["HTTP listening on port", "Listening for NAT-PMP/PCP traffic"] {
             let speaks = line.starts_with("HTTP") || parts.contains(&ALL_PROTOCOLS);
@@ -122,7 +123,7 @@ impl House {
     }
 
     pub(crate) fn actor(&self, lease_s: u64, protocols: &[Protocol], local: Ipv4Addr) -> PortMapping {
-        let port = PORT.try_into().expect("not 0");
+        let port = PORT.try_into().expect("PORT is not zero");
         let lease = Duration::from_secs(lease_s);
         let _runtime = self.runtime.enter();
         let actor = PortMapping::start(Params { port, lease, protocols: protocols.to_vec() });
@@ -176,7 +177,7 @@ impl House {
     /// The next datagram that the data socket receives, and its source address.
     pub(crate) fn heard(&self) -> (String, SocketAddr) {
         let mut bytes = [0; 100];
-        let (length, from) = self.socket.recv_from(&mut bytes).expect("something arrives");
+        let (length, from) = self.socket.recv_from(&mut bytes).expect("a datagram must arrive");
         (String::from_utf8_lossy(&bytes[..length]).into_owned(), from)
     }
 
@@ -187,14 +188,15 @@ impl House {
 
     /// Checks that a datagram to `to` does not arrive: the reply to a later request arrives first.
     pub(crate) fn expect_closed(&self, to: SocketAddr) {
-        let friend = SocketAddr::from((self.outside.underlay4().expect("it has one"), 7));
+        let friend =
+            SocketAddr::from((self.outside.underlay4().expect("the machine must have an IPv4 address"), 7));
         let echo = self.outside.enter(|| UdpSocket::bind(friend).unwrap());
         echo.set_read_timeout(Some(PATIENCE)).unwrap();
         self.knock(to, "closed?");
         self.socket.send_to(b"echo", friend).unwrap();
         let mut bytes = [0; 100];
-        let (length, from) = echo.recv_from(&mut bytes).expect("what we send goes out");
-        assert_ne!(from.port(), PORT, "the NAT keeps ports: the test proves less than it says");
+        let (length, from) = echo.recv_from(&mut bytes).expect("the outbound datagram must arrive");
+        assert_ne!(from.port(), PORT, "the NAT must change the port, or the test proves nothing");
         echo.send_to(&bytes[..length], from).unwrap();
         assert_eq!(self.heard(), ("echo".to_owned(), friend));
     }

@@ -106,7 +106,7 @@ impl Browser<'_> {
     #[track_caller]
     pub(crate) fn sees(&self, arguments: &str, text: &str) -> String {
         let page = self.start(arguments).done(DEADLINE).ok();
-        assert!(page.contains(text), "no {text:?} in {page}");
+        assert!(page.contains(text), "expected {text:?} in {page}");
         page
     }
 
@@ -118,9 +118,12 @@ impl Browser<'_> {
 
     /// The gateway's cookie as a header.
     pub(crate) fn cookie(&self) -> String {
-        let jar = fs::read_to_string(self.machine.folder().join(self.jar)).expect("curl has run");
-        let (_, value) =
-            jar.lines().find_map(|line| line.split_once("__Host-hopmesh\t")).expect("it has clicked");
+        let jar = fs::read_to_string(self.machine.folder().join(self.jar))
+            .expect("curl must have written the cookie jar");
+        let (_, value) = jar
+            .lines()
+            .find_map(|line| line.split_once("__Host-hopmesh\t"))
+            .expect("the browser must have the cookie");
         format!("Cookie: __Host-hopmesh={value}")
     }
 
@@ -139,7 +142,7 @@ impl Browser<'_> {
 }
 
 pub(crate) fn address(machine: &Machine) -> Ipv4Addr {
-    machine.underlay4().expect("it has IPv4")
+    machine.underlay4().expect("the machine must have an IPv4 address")
 }
 
 /// Starts a script in the folder of a machine.
@@ -150,5 +153,5 @@ pub(crate) fn shell(machine: &Machine, script: &str) -> Process {
 #[track_caller]
 pub(crate) fn await_output(process: &Process, text: &str) {
     let found = process.wait_stdout(DEADLINE, |output| output.find(text));
-    assert!(found.is_some(), "no {text:?} in {}{}", process.stdout(), process.stderr());
+    assert!(found.is_some(), "expected {text:?} in {}{}", process.stdout(), process.stderr());
 }

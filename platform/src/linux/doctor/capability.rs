@@ -36,8 +36,8 @@ mod tests {
 
     #[test]
     fn missing_capabilities_are_named() {
-        assert_eq!(judge(Some(0x1ff_ffff_ffff)).word(), "ok", "root");
-        assert_eq!(judge(Some(0x1400)).word(), "ok", "the unit");
+        assert_eq!(judge(Some(0x1ff_ffff_ffff)).word(), "ok", "root's capabilities must suffice");
+        assert_eq!(judge(Some(0x1400)).word(), "ok", "the unit's capabilities must suffice");
         assert_eq!(judge(Some(0x1000)).word(), "warning");
         assert!(judge(Some(0)).reason().contains("CAP_NET_ADMIN"));
         assert_eq!(judge(Some(0x400)).word(), "failed");

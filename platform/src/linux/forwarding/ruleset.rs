@@ -274,7 +274,7 @@ table inet hopmesh-home {
             "fib daddr type local udp dport 41820 meta mark set 0x484d",
             "meta mark 0x484d ct mark set 0x484d",
         ] {
-            assert!(marked.lines().any(|written| written.trim() == line), "no {line:?} in\n{marked}");
+            assert!(marked.lines().any(|written| written.trim() == line), "expected {line:?} in\n{marked}");
         }
     }
 
@@ -324,7 +324,7 @@ table inet hopmesh-home {
             "iifname \"hm-home\" dnat ip prefix to ip daddr map { 10.50.1.0/24 : 192.168.1.0/24 }",
             "oifname \"hm-home\" snat ip prefix to ip saddr map { 192.168.1.0/24 : 10.50.1.0/24 }",
         ] {
-            assert!(rules.lines().any(|written| written.trim() == line), "no {line:?} in\n{rules}");
+            assert!(rules.lines().any(|written| written.trim() == line), "expected {line:?} in\n{rules}");
         }
         assert!(!rules.contains("masquerade") && !rules.contains("nfproto"), "{rules}");
     }

@@ -121,8 +121,14 @@ mod tests {
         };
         let (net, router) = (Ipv4Addr::new(198, 18, 7, 0), Ipv4Addr::new(192, 0, 2, 2));
         assert!(is_route_of_others(&notice((net, 24), Some(router))));
-        assert!(!is_route_of_others(&notice((net, 24), None)), "a network of ours");
-        assert!(!is_route_of_others(&notice((Ipv4Addr::UNSPECIFIED, 0), Some(router))), "the way out");
+        assert!(
+            !is_route_of_others(&notice((net, 24), None)),
+            "a route to a directly connected network must matter"
+        );
+        assert!(
+            !is_route_of_others(&notice((Ipv4Addr::UNSPECIFIED, 0), Some(router))),
+            "a default route must matter"
+        );
         assert!(!is_route_of_others(b"something else"));
     }
 }

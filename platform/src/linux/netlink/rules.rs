@@ -213,7 +213,7 @@ mod tests {
         assert_eq!(among(0, &[unmarked(32_765, 51_820)]), Some(MESH));
         let narrow = rule(5210, RuleAction::ToTable, &[RuleAttribute::FwMark(0x80000)]);
         assert_eq!(among(0, &[narrow, lookup(5270, 52)]), Some(5269));
-        assert_eq!(among(0, &[unmarked(100, MARK)]), None, "another network of ours is no rival");
+        assert_eq!(among(0, &[unmarked(100, MARK)]), None, "the rule of another mesh must not be overtaken");
         assert_eq!(among(100, &[lookup(50, 9), lookup(100, 10)]), Some(100));
     }
 }

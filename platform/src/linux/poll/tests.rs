@@ -94,7 +94,11 @@ fn reports_exactly_the_ready_sockets_among_256_spares() {
         while named.len() < expected.len() {
             named = poll.wait(Some(PATIENCE)).unwrap().sockets.to_vec();
             named.sort_by_key(|(id, _)| *id);
-            assert!(since.elapsed() < PATIENCE, "no more than {} are named at once", named.len());
+            assert!(
+                since.elapsed() < PATIENCE,
+                "all spares must be reported at once, but only {} were",
+                named.len()
+            );
             assert!(!named.is_empty() && named.iter().all(|one| expected.contains(one)), "{named:?}");
         }
         assert_eq!(named, expected);

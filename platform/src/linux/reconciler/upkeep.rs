@@ -92,7 +92,10 @@ mod tests {
             upkeep.note_put_back(Part::Routes, now);
             now += CONTEST_TIME / 4;
         }
-        assert!(upkeep.is_kept(Part::Routes, now) && upkeep.problems(now).is_empty(), "now and then");
+        assert!(
+            upkeep.is_kept(Part::Routes, now) && upkeep.problems(now).is_empty(),
+            "occasional repairs must not cause a pause"
+        );
         for _ in 0..=PUT_BACK_MAX {
             upkeep.note_put_back(Part::Resolver, now);
         }

@@ -235,7 +235,7 @@ mod tests {
         assert_eq!(
             read_dir(root.path().join("state")).unwrap().count(),
             0,
-            "a journal is there while it has something"
+            "an empty journal must be removed"
         );
 
         std::fs::write(&resolv_conf, "").unwrap();

@@ -80,7 +80,7 @@ async fn output(program: PathBuf, arguments: &[&str], input: &str) -> std::io::R
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn()?;
-    let mut stdin = child.stdin.take().expect("it was asked for");
+    let mut stdin = child.stdin.take().expect("stdin was configured as a pipe");
     // The program may exit without reading its input. Only its exit status matters.
     let _ = stdin.write_all(input.as_bytes()).await;
     drop(stdin);

@@ -128,7 +128,7 @@ impl Systemd {
 
     /// Sorted names of the networks whose units start at boot.
     fn enabled(&self) -> Vec<String> {
-        let (before, behind) = UNIT.split_once('.').expect("a template has a kind");
+        let (before, behind) = UNIT.split_once('.').expect("the unit's name has a suffix");
         let network = |name: String| {
             let rest = name.strip_prefix(before)?.strip_suffix(behind)?.strip_suffix('.')?;
             (!rest.is_empty()).then(|| rest.to_owned())

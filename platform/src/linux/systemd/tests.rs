@@ -100,7 +100,7 @@ fn a_unit_that_does_not_come_up_is_not_left_enabled() {
     assert_eq!(
         machine.calls().last().unwrap(),
         "systemctl start hopmesh@home.service",
-        "it was enabled before"
+        "an enabled unit must only be started"
     );
 }
 
@@ -128,7 +128,11 @@ fn uninstalling_removes_only_the_installed_files() {
             "systemctl daemon-reload"
         ]
     );
-    assert_eq!(install(machine.root(), Path::new(BINARY)).unwrap(), installed, "again, as after an upgrade");
+    assert_eq!(
+        install(machine.root(), Path::new(BINARY)).unwrap(),
+        installed,
+        "a second installation must give the same result"
+    );
 
     let wanted = machine.root().join(super::WANTED_AT_BOOT);
     for name in ["hopmesh@lab.service", "hopmesh@my-net.service", "other.service"] {

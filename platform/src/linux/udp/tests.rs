@@ -29,7 +29,7 @@ fn collect(udp: &Udp, family: Family, count: usize) -> Vec<(SocketAddr, Vec<u8>)
     let mut datagrams = Vec::new();
     while datagrams.len() < count {
         let ready = poll.wait(Some(PATIENCE)).unwrap();
-        assert!(!ready.sockets.is_empty(), "{} of {count} datagrams came", datagrams.len());
+        assert!(!ready.sockets.is_empty(), "only {} of {count} datagrams arrived", datagrams.len());
         udp.receive(SocketId::MAIN, family, &mut buffers, |remote, bytes| {
             datagrams.push((remote, bytes.to_vec()))
         })
@@ -83,7 +83,7 @@ fn datagrams_of_extreme_lengths_survive() {
             let bytes: Vec<u8> = (0..length).map(|i| (i % 251) as u8).collect();
             stranger.send_to(&bytes, loopback(&b, family)).unwrap();
             let received = collect(&b, family, 1).remove(0).1;
-            assert!(received == bytes, "{length} bytes came as {}", received.len());
+            assert!(received == bytes, "{length} bytes must arrive unchanged, got {} bytes", received.len());
         }
         a.send(loopback(&b, family), &[7; 65_488]).unwrap();
         assert_eq!(collect(&b, family, 1)[0].1.len(), 65_488);
@@ -430,19 +430,26 @@ fn lanes_divide_the_remotes_and_keep_each_remote_in_order() {
         remotes.iter().for_each(|remote| remote.send(loopback(&udp, Family::V4), &[number]).unwrap());
     }
     let came = lanes.each_ref().map(|lane| came(&udp, lane.as_ref()));
-    assert!(came.iter().all(|came| !came.is_empty()), "40 remotes leave no lane of three empty");
+    assert!(
+        came.iter().all(|came| !came.is_empty()),
+        "each of the three lanes must get some of the 40 remotes"
+    );
     for remote in &remotes {
         let of_remote =
             came.each_ref().map(|came| came.iter().filter(|(port, _)| *port == remote.port()).count());
-        assert_eq!(of_remote.iter().max(), Some(&5), "one lane has all: {of_remote:?}");
+        assert_eq!(
+            of_remote.iter().max(),
+            Some(&5),
+            "one lane must get all datagrams of a remote: {of_remote:?}"
+        );
         let numbers = came.iter().flatten().filter(|(port, _)| *port == remote.port());
         assert!(numbers.map(|(_, number)| *number).eq(0..5));
     }
     assert!(
         matches!(Udp::bind(udp.port()), Err(BindError::PortInUse { .. })),
-        "nobody else comes in between"
+        "another socket must not be able to bind the port"
     );
     drop(lanes);
     remotes[0].send(loopback(&udp, Family::V4), &[9]).unwrap();
-    assert_eq!(self::came(&udp, None).len(), 1, "the first lane takes over what others leave");
+    assert_eq!(self::came(&udp, None).len(), 1, "the first lane must take over from closed lanes");
 }

@@ -91,7 +91,7 @@ fn the_netcheck_reply_has_all_fields_of_the_view() {
     );
     assert_eq!(reply.dht.map(|dht| (dht.nodes, dht.last_published_s)), Some((120, Some(60.0))));
     assert_eq!((reply.lan, reply.keepalive_s), (Some(api::Lan { beacons: 3 }), Some(25.0)));
-    assert_eq!(reply.problems, Vec::<String>::new(), "a mapped port makes up for the NAT");
+    assert_eq!(reply.problems, Vec::<String>::new(), "a mapped port must compensate for the NAT");
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn problems_are_reported_with_solutions() {
         [(Reach::Works, "uses TCP"), (Reach::Blocked, "Neither"), (Reach::Unknown, "blocks UDP: allow")]
     {
         let blocked = said(&Netcheck { udp: Reach::Blocked, tcp, ..view() }, &none);
-        assert!(blocked[0].contains(words), "the worst first: {blocked:?}");
+        assert!(blocked[0].contains(words), "the worst problem must come first: {blocked:?}");
     }
     let unplugged = said(&Netcheck::default(), &none);
     assert!(unplugged.len() == 1 && unplugged[0].contains("no address"), "{unplugged:?}");
@@ -117,7 +117,7 @@ fn problems_are_reported_with_solutions() {
     };
     assert!(said(&view(), &silent)[1].contains("DHT does not answer"));
     let off = Reachability { dht: Some(DhtView::default()), ..Reachability::default() };
-    assert_eq!(said(&view(), &off), hard, "what is off is not wrong");
+    assert_eq!(said(&view(), &off), hard, "a disabled feature must not count as a problem");
 }
 
 #[test]

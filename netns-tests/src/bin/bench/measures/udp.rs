@@ -95,7 +95,7 @@ mod tests {
             let found = found(capacity, overloaded).unwrap();
             assert!(found <= capacity && found > capacity / 1.06, "{capacity} {overloaded}: {found}");
         }
-        assert_eq!(found(300_000.0, 0.0), Some(200_000.0), "a flood that arrives is the best there is");
+        assert_eq!(found(300_000.0, 0.0), Some(200_000.0), "a flood without loss must give the highest rate");
         assert_eq!(found(1.0, 0.0), None);
     }
 

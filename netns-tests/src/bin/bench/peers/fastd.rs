@@ -31,7 +31,7 @@ fn up(machines: &[Machine; 2], mtu: Option<u16>) -> Tunnel {
         let (own, other) = (&machines[i], underlay(&machines[1 - i]));
         let path = own.folder().join("fastd.conf");
         let text = configuration(&keys[i].secret, &keys[1 - i].public, &other, mtu.unwrap_or(MTU));
-        fs::write(&path, text).expect("the folder is ours");
+        fs::write(&path, text).expect("the test's folder must be writable");
         start(own, &["fastd", "--config", &path.display().to_string()])
     });
     let tunnel = Tunnel::of(running.collect());

@@ -34,7 +34,7 @@ fn up(machines: &[Machine; 2], mtu: Option<u16>) -> Tunnel {
             "firewall": {"outbound": everything, "inbound": everything},
         });
         let path = format!("{own}.yml");
-        fs::write(&path, format!("{configuration:#}")).expect("the folder is ours");
+        fs::write(&path, format!("{configuration:#}")).expect("the test's folder must be writable");
         start(&machines[i], &["nebula", "-config", &path])
     });
     let tunnel = Tunnel::of(running.collect());

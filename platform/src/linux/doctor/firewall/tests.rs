@@ -72,7 +72,11 @@ fn a_rule_on_our_port_is_named() {
     assert_eq!(judged("ip", "input", "accept", &[&with(&range, "drop")]).word(), "failed");
     let set = PORT_IN.replace("41641", r#"{"set":[53,41641]}"#);
     assert_eq!(judged("ip", "input", "accept", &[&with(&set, "drop")]).word(), "failed");
-    assert_eq!(judged("ip6", "input", "accept", &[&with(&set, "drop")]).word(), "warning", "there is IPv4");
+    assert_eq!(
+        judged("ip6", "input", "accept", &[&with(&set, "drop")]).word(),
+        "warning",
+        "an IPv6 rule must leave IPv4 usable"
+    );
     let source = PORT_IN.replace("dport", "sport");
     assert_eq!(judged("ip", "output", "accept", &[&with(&source, "drop")]).word(), "failed");
 }
@@ -95,22 +99,30 @@ fn an_unknown_match_does_not_count_against_a_rule() {
     let from =
         r#"{"match":{"op":"==","left":{"payload":{"protocol":"ip","field":"saddr"}},"right":"192.0.2.1"}}"#;
     assert_eq!(judged("ip", "input", "accept", &[&with(from, "drop")]).word(), "ok");
-    assert_eq!(judged("ip", "input", "drop", &[&with(from, "accept")]).word(), "ok", "it may let us in");
+    assert_eq!(
+        judged("ip", "input", "drop", &[&with(from, "accept")]).word(),
+        "ok",
+        "a rule that may accept our traffic must count as accepting"
+    );
     let limited = r#"{"limit":{"rate":10,"burst":5,"per":"second"}}"#;
     assert_eq!(judged("inet", "input", "accept", &[&with(limited, "drop")]).word(), "ok");
     let map = r#"{"vmap":{"key":{"ct":{"key":"state"}},"data":"@states"}}"#;
     assert_eq!(judged("inet", "input", "drop", &[map]).word(), "ok");
     let tcp = r#"{"match":{"op":"!=","left":{"payload":{"protocol":"tcp","field":"dport"}},"right":22}}"#;
-    assert_eq!(judged("inet", "input", "accept", &[&with(tcp, "drop")]).word(), "ok", "TCP alone");
+    assert_eq!(
+        judged("inet", "input", "accept", &[&with(tcp, "drop")]).word(),
+        "ok",
+        "a rule for TCP must not match our traffic"
+    );
 }
 
 #[test]
 fn jumps_are_followed_and_loops_terminate() {
     assert_eq!(judged("inet", "input", "drop", &[r#"{"jump":{"target":"more"}}"#]).word(), "ok");
     let round = judged("inet", "input", "drop", &[r#"{"jump":{"target":"input"}}"#]);
-    assert_eq!(round.word(), "ok", "nothing is known of such rules");
+    assert_eq!(round.word(), "ok", "a loop of jumps must not be reported");
     let late = judged("inet", "input", "accept", &[&with(PORT_IN, "drop"), r#"{"goto":{"target":"more"}}"#]);
-    assert_eq!(late.word(), "failed", "the drop comes first");
+    assert_eq!(late.word(), "failed", "the earlier drop must decide");
 }
 
 #[test]
@@ -176,7 +188,14 @@ fn a_router_is_warned_of_a_policy_that_drops_forwarded_packets() {
     let back = docker("hopmesh-home", MESH);
     assert!(back.word() == "failed" && back.reason().contains("from eth0 to hm-home"), "{back:?}");
     let answers = docker("hopmesh-home", &MESH.replace("iifname", "oifname"));
-    assert!(answers.reason().contains("from hm-home"), "the other way is asked as well: {answers:?}");
+    assert!(
+        answers.reason().contains("from hm-home"),
+        "the reverse direction must be checked too: {answers:?}"
+    );
     assert_eq!(docker("hopmesh-home", r#"{"accept":null}"#).word(), "ok");
-    assert_eq!(docker("hopmesh-lab", nothing).word(), "ok", "it is not a router for this network");
+    assert_eq!(
+        docker("hopmesh-lab", nothing).word(),
+        "ok",
+        "a machine that does not route for this network must pass"
+    );
 }

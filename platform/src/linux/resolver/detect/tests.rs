@@ -19,7 +19,7 @@ async fn kind(files: &[(&str, &str)]) -> ResolverKind {
     let before = tree(root.path());
     let host = System { root: root.path().to_owned(), bus: "unix:path=/nonexistent".into() };
     let kind = detect(&host).await;
-    assert_eq!(tree(root.path()), before, "looking has changed something");
+    assert_eq!(tree(root.path()), before, "detection must not change any file");
     kind
 }
 

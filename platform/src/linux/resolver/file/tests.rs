@@ -68,7 +68,7 @@ async fn our_server_is_inserted_first_and_removed_without_a_trace() {
     fs::set_permissions(machine.path(), Permissions::from_mode(0o640)).unwrap();
     machine.apply().await.unwrap();
     let servers: Vec<_> = machine.host.servers().iter().map(IpAddr::to_string).collect();
-    assert_eq!(servers, ["127.0.0.77", "192.0.2.1", "192.0.2.2"], "loopback is preferred");
+    assert_eq!(servers, ["127.0.0.77", "192.0.2.1", "192.0.2.2"], "the loopback address must be preferred");
     assert!(machine.text().ends_with(FOUND));
     assert_eq!(fs::metadata(machine.path()).unwrap().mode() & 0o7777, 0o640);
     assert!(machine.resolver.is_in_effect());
@@ -76,7 +76,11 @@ async fn our_server_is_inserted_first_and_removed_without_a_trace() {
     machine.revert().await;
     assert_eq!(machine.text(), FOUND);
     assert_eq!(fs::metadata(machine.path()).unwrap().mode() & 0o7777, 0o640);
-    assert_eq!(fs::read_dir(machine.directory.path().join("etc")).unwrap().count(), 1, "something was left");
+    assert_eq!(
+        fs::read_dir(machine.directory.path().join("etc")).unwrap().count(),
+        1,
+        "no extra file may be left"
+    );
 }
 
 #[tokio::test]
@@ -126,7 +130,7 @@ async fn a_symlink_that_replaced_the_file_is_left_alone() {
     assert_eq!(machine.text(), text);
     assert!(machine.path().is_symlink());
     fs::remove_file(machine.path()).unwrap();
-    assert!(!restore(&machine.host, &machine.state).await.unwrap(), "the journal was not cleared");
+    assert!(!restore(&machine.host, &machine.state).await.unwrap(), "the journal must have been cleared");
 }
 
 #[tokio::test]
