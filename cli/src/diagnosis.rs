@@ -201,7 +201,8 @@ fn why_lines(reply: &WhyReply) -> Vec<String> {
 
 /// Example: `b: via c (RTT 12.4 ms, loss 0 %)`.
 fn headline(reply: &WhyReply) -> String {
-    let (node, way) = (&reply.node, path(reply.path.as_ref()));
+    let node = &reply.node;
+    let way = path(reply.path.as_ref());
     if matches!(kind(reply), PathKind::None | PathKind::Unspecified) {
         return format!("{node}: no path");
     }

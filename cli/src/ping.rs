@@ -93,13 +93,15 @@ impl Ping {
 
 fn reply_line(sequence: u32, reply: &PingReply) -> String {
     let PingReply { node, address, .. } = reply;
-    let (path, time) = (path(reply.path.as_ref()), milliseconds(reply.rtt_ms));
+    let path = path(reply.path.as_ref());
+    let time = milliseconds(reply.rtt_ms);
     format!("from {node} {address}: sequence {sequence}, {path}, {time}")
 }
 
 impl PingStats {
     fn summary(&self) -> String {
-        let (sent, received) = (self.sent, self.replies.len());
+        let sent = self.sent;
+        let received = self.replies.len();
         let counts = format!("{sent} sent, {received} received");
         let times = || self.replies.iter().map(|(_, reply)| reply.rtt_ms);
         let (Some(least), Some(most)) = (times().reduce(f64::min), times().reduce(f64::max)) else {

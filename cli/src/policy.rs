@@ -243,7 +243,8 @@ pub(super) fn effect_lines(effect: &api::PolicyEffect) -> Vec<String> {
 /// Example: `Access lost from b, c to nas: tcp/22`.
 fn access_change(change: &api::AccessChange) -> String {
     let verb = if change.is_gained { "gained" } else { "lost" };
-    let (sources, destinations) = (change.sources.join(", "), change.destinations.join(", "));
+    let sources = change.sources.join(", ");
+    let destinations = change.destinations.join(", ");
     let colon = if change.ports.is_empty() { "" } else { ": " };
     format!("Access {verb} from {sources} to {destinations}{colon}{}", change.ports)
 }

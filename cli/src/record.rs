@@ -174,7 +174,8 @@ impl List {
             api::ListRecordsRequest { prefix: self.namespace.as_deref().map_or_else(String::new, prefix) };
         let mut daemon = Daemon::reach(context)?;
         let mut parts = daemon.ask(ANSWER_TIMEOUT, async |client| client.records().list(request).await)?;
-        let (mut records, mut is_complete) = (vec![], true);
+        let mut records = vec![];
+        let mut is_complete = true;
         while let Some(part) = daemon.next(&mut parts)? {
             records.extend(part.records);
             is_complete &= part.is_complete;

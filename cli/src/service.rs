@@ -192,6 +192,8 @@ fn described(service: &str, instance: &Instance) -> String {
     let version = instance.version.as_ref().map_or_else(String::new, |version| format!(" {version}"));
     let health = if instance.is_healthy { "healthy" } else { "unhealthy" };
     let labels = instance.labels.iter().map(|(key, value)| format!(", {key}={value}")).collect::<String>();
-    let (node, at, protocol) = (&instance.node, socket(instance), instance.protocol().name());
+    let node = &instance.node;
+    let at = socket(instance);
+    let protocol = instance.protocol().name();
     format!("{service}{version} on {node} at {at} {protocol}, {health}{labels}")
 }

@@ -76,7 +76,8 @@ async fn follow(
     client: &Client,
     context: &mut Context<'_>,
 ) -> Result<(), Failure> {
-    let (mut pings, mut earliest) = (JoinSet::new(), Instant::now());
+    let mut pings = JoinSet::new();
+    let mut earliest = Instant::now();
     let ended = || Failure::Failed("the daemon ended the stream: run the command again".to_owned());
     loop {
         let lines = tokio::select! {

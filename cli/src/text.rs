@@ -61,7 +61,8 @@ pub(super) fn bytes(count: u64) -> String {
     if count < 1000 {
         return format!("{count} B");
     }
-    let (mut figure, mut unit) = (count as f64 / 1000.0, "kB");
+    let mut figure = count as f64 / 1000.0;
+    let mut unit = "kB";
     for larger in ["MB", "GB", "TB", "PB", "EB"] {
         if figure < 999.95 {
             break;

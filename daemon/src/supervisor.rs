@@ -45,9 +45,10 @@ impl Supervisor {
 fn state(view: &View) -> String {
     let is_connected = |peer: &&overlay::PeerView| peer.state == PeerState::Connected;
     let is_member = |peer: &&overlay::PeerView| peer.state != PeerState::Revoked;
-    let (connected, known) =
-        (view.peers.iter().filter(is_connected).count(), view.peers.iter().filter(is_member).count());
-    let (own, network) = (&view.own, &view.network_name);
+    let connected = view.peers.iter().filter(is_connected).count();
+    let known = view.peers.iter().filter(is_member).count();
+    let own = &view.own;
+    let network = &view.network_name;
     let problems = if view.problems.is_empty() { "" } else { "; see `hopmesh status`" };
     format!(
         "{} in {network}, {}, connected to {connected} of {known} peers{problems}",

@@ -16,8 +16,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     let (Some(port), Some(address)) = (arguments.next(), arguments.next()) else {
         return Err("Usage: forwarder PORT ADDRESS".into());
     };
-    let (udp, founder) = (Udp::bind(port.parse()?)?, address.parse()?);
-    let (wake, mut buffers) = (Wake::new()?, ReceiveBuffers::new());
+    let udp = Udp::bind(port.parse()?)?;
+    let founder = address.parse()?;
+    let wake = Wake::new()?;
+    let mut buffers = ReceiveBuffers::new();
     let mut poll = Poll::new(None, &udp, &wake)?;
     println!("forwards to {founder}");
     let mut other = None;

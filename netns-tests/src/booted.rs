@@ -62,7 +62,8 @@ impl Booted {
 
     /// Starts to boot from layers, the top one first. The machine ends with the calling thread.
     pub(crate) fn launch(machine: &Machine, layers: &[&Path], has_controllers: bool) -> Self {
-        let (tree, etc) = (machine.folder().join("root"), machine.folder().join("root.upper/etc"));
+        let tree = machine.folder().join("root");
+        let etc = machine.folder().join("root.upper/etc");
         let named = fs::create_dir_all(&etc).and_then(|()| fs::write(etc.join("hostname"), machine.name()));
         named.expect("the lab's folder is ours");
         let layers = std::env::join_paths(layers).expect("the paths have no colon");

@@ -51,7 +51,8 @@ impl Machine {
         let is_over = Arc::new(AtomicBool::new(false));
         let until = is_over.clone();
         let sender = std::thread::spawn(move || {
-            let (begun, mut sent) = (Instant::now(), 0.0);
+            let begun = Instant::now();
+            let mut sent = 0.0;
             while !until.load(Relaxed) {
                 let due = begun.elapsed().as_secs_f64() * f64::from(per_second);
                 while sent < due && !until.load(Relaxed) {

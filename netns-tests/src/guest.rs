@@ -81,7 +81,8 @@ impl<'a> Guest<'a> {
 
 /// Routes all traffic of one IP version through the tunnel, except the tunnel's own datagrams, like wg-quick(8).
 fn lead_all(machine: &Machine, interface: &str, family: &str) {
-    let (mark, table) = ("51820", "51820");
+    let mark = "51820";
+    let table = "51820";
     let commands = format!(
         "wg set {interface} fwmark {mark} && ip {family} route add default dev {interface} table {table} \
         && ip {family} rule add not fwmark {mark} table {table} && ip {family} rule add table main suppress_prefixlength 0"

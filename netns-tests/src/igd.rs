@@ -53,7 +53,8 @@ impl Router {
         let namespace = self.namespace();
         namespace.nft(CHAINS);
         let path = |name: &str| namespace.ground().folder.join(format!("{}.{name}", namespace.name()));
-        let (configuration, pid) = (path("conf"), path("pid"));
+        let configuration = path("conf");
+        let pid = path("pid");
         fs::write(&configuration, [CONFIGURATION, keys].concat())
             .expect("the test's folder must be writable");
         let words = ["ip", "netns", "exec", namespace.name(), "miniupnpd", "-d", "-f"].map(OsString::from);

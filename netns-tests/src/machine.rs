@@ -131,7 +131,8 @@ impl Machine {
     /// The current addresses of `eth0`, IPv4 first.
     #[must_use]
     pub fn underlay(&self) -> Vec<IpAddr> {
-        let (v4, v6) = (self.underlay4().map(IpAddr::from), self.underlay6().map(IpAddr::from));
+        let v4 = self.underlay4().map(IpAddr::from);
+        let v6 = self.underlay6().map(IpAddr::from);
         v4.into_iter().chain(v6).collect()
     }
 

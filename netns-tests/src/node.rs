@@ -73,7 +73,8 @@ impl Lab {
     /// Creates the machines a and b in one network, and waits until they can ping each other over IPv4 and IPv6.
     #[must_use]
     pub fn pair(&self) -> (Machine, Up, Machine, Up) {
-        let (a, b) = (self.machine("a"), self.machine("b"));
+        let a = self.machine("a");
+        let b = self.machine("b");
         let up = a.up();
         let joined = b.join(&a.invite(&[]));
         a.must_ping(joined.v4.into());

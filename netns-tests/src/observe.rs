@@ -81,7 +81,8 @@ impl Outside {
     pub fn observe(&self, machine: &Machine) -> Observed {
         let [one, other] = [0, 1].map(|n| machine.udp_on(FIRST_PORT + n));
         let (mapping, address) = self.mapping(&one);
-        let (filtering, ports) = (self.filtering(&other), self.ports(machine, mapping));
+        let filtering = self.filtering(&other);
+        let ports = self.ports(machine, mapping);
         Observed { mapping, filtering, ports, address }
     }
 
@@ -119,10 +120,8 @@ impl Outside {
         if seen.windows(2).all(|pair| pair[0].checked_add(1) == Some(pair[1])) {
             return Ports::Sequential;
         }
-        let (low, high) = (
-            seen.iter().min().expect("at least one port was observed"),
-            seen.iter().max().expect("at least one port was observed"),
-        );
+        let low = seen.iter().min().expect("at least one port was observed");
+        let high = seen.iter().max().expect("at least one port was observed");
         match (high - low).checked_next_power_of_two() {
             Some(size) if size <= LARGEST_BLOCK && mapping_is == Dependence::AddressAndPort => {
                 Ports::Block(size)

@@ -48,9 +48,11 @@ impl Office {
     /// If the office has no IPv6.
     pub fn plug(&self, machine: &Machine) -> (Ipv4Addr, Ipv6Addr) {
         let Segment { v4, v6, namespace, .. } = &*self.segment;
-        let (port, number) = (namespace.new_port(), self.segment.new_host());
+        let port = namespace.new_port();
+        let number = self.segment.new_host();
         let v6 = v6.expect("every office has IPv6");
-        let (own4, own6) = (v4.host(number), v6.host(number));
+        let own4 = v4.host(number);
+        let own6 = v6.host(number);
         machine.ip(&format!(
             "link add eth1 type veth peer name {port} netns {}\nlink set eth1 up\naddr add {own4}/{} dev eth1\n\
             addr add {own6}/{} dev eth1 nodad\n",

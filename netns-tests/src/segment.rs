@@ -74,7 +74,8 @@ impl Segment {
             lines += &format!("addr add {}/{} dev {bridge} nodad\n", v6.router, v6.bits);
         }
         namespace.ip(&lines);
-        let (bridge, namespace) = (bridge.to_owned(), Arc::clone(namespace));
+        let bridge = bridge.to_owned();
+        let namespace = Arc::clone(namespace);
         Self { bridge, v4, v6, hosts: AtomicU32::new(1), namespace, _uplink: None }
     }
 

@@ -116,7 +116,8 @@ mod tests {
     use super::*;
 
     fn domain(suffix: &str) -> Result<Domain, DomainError> {
-        let (v4, v6) = ("10.77.0.0/20".parse().unwrap(), "fd77::/48".parse().unwrap());
+        let v4 = "10.77.0.0/20".parse().unwrap();
+        let v6 = "fd77::/48".parse().unwrap();
         Domain::new(&"home".parse().unwrap(), suffix, v4, v6)
     }
 

@@ -82,7 +82,8 @@ pub(super) fn respond_nowhere(request: &[u8], answer: &mut Vec<u8>) -> Option<Re
 fn respond_empty(request: &[u8], code: ResponseCode, answer: &mut Vec<u8>) -> Option<ResponseSummary> {
     let request = parse(request)?.ok()?;
     let metadata = response(&request.metadata, code);
-    let (empty, edns) = (Answer::empty(code), request.edns.as_ref().map(|_| own_edns(code)));
+    let empty = Answer::empty(code);
+    let edns = request.edns.as_ref().map(|_| own_edns(code));
     encode(metadata, Some(&request.question), &empty, edns.as_ref(), UDP_ANSWER_LENGTH_MIN, answer).ok()
 }
 

@@ -135,10 +135,12 @@ impl Dns {
         forwarding: Forwarding,
     ) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_io().enable_time().build()?;
-        let (domain, counters) = (Arc::new(domain), Default::default());
+        let domain = Arc::new(domain);
+        let counters = Default::default();
         let shared = Arc::new(Shared { domain, zone, lookups, forwarding, counters });
         let (listening, to_thread) = watch::channel(Listening::new());
-        let (handle, of_thread) = (runtime.handle().clone(), shared.clone());
+        let handle = runtime.handle().clone();
+        let of_thread = shared.clone();
         let thread = std::thread::Builder::new().name("dns".to_owned());
         let thread = thread.spawn(move || server::run(&runtime, of_thread, to_thread))?;
         let mut dns = Self { listening, problems: vec![], shared, runtime: handle, thread };
@@ -169,7 +171,8 @@ impl Dns {
         let _entered = self.runtime.enter();
         let register = || {
             let bound = udp.local_addr()?;
-            let (udp, tcp) = (UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?);
+            let udp = UdpSocket::from_std(udp)?;
+            let tcp = TcpListener::from_std(tcp)?;
             let asked = if is_led { address } else { bound };
             Ok((asked, Arc::new(Sockets { port: bound.port(), udp, tcp })))
         };

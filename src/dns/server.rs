@@ -83,7 +83,8 @@ fn open_and_close(
         stays
     });
     for (address, sockets) in listening {
-        let (server, sockets) = (server.clone(), sockets.clone());
+        let server = server.clone();
+        let sockets = sockets.clone();
         open.entry(*address).or_insert_with(|| tasks.spawn_local(serve(server, sockets)));
     }
 }

@@ -135,7 +135,8 @@ mod tests {
 
     #[test]
     fn each_step_is_reported_once() {
-        let (a, b) = (address("192.0.2.1:7"), address("192.0.2.2:7"));
+        let a = address("192.0.2.1:7");
+        let b = address("192.0.2.2:7");
         let mut told = vec![];
         let mut report = |step: &Progress| told.push(step.to_string());
         let start = clock::now();

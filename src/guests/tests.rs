@@ -100,7 +100,8 @@ impl Host {
 
     /// Establishes a session, with a cookie if one is required. Returns the position and packet that the host receives.
     fn connect(&mut self, client: &mut Client, packet: &[u8]) -> Option<(u32, Vec<u8>)> {
-        let (mut initiation, mut room) = (client.say(packet), [0; QUEUED_LENGTH_MAX]);
+        let mut initiation = client.say(packet);
+        let mut room = [0; QUEUED_LENGTH_MAX];
         let response = loop {
             assert!(self.hear(&initiation, client.address).is_none());
             let reply = match self.sent.pop_front() {
@@ -185,7 +186,8 @@ fn host_public_key() -> GuestKey {
 
 #[test]
 fn packets_go_both_ways_and_each_guest_has_its_own_tunnel() {
-    let (mut phone, mut tablet) = (Client::new(1, host_public_key()), Client::new(2, host_public_key()));
+    let mut phone = Client::new(1, host_public_key());
+    let mut tablet = Client::new(2, host_public_key());
     let mut host = Host::with(&[&phone, &tablet]);
     assert_eq!(host.guests.public_key(), host_public_key());
     for (number, client) in [(0, &mut phone), (1, &mut tablet)] {
@@ -206,7 +208,8 @@ fn only_authenticated_packets_change_a_guests_address() {
     let mut phone = Client::new(1, host_public_key());
     let mut host = Host::with(&[&phone]);
     host.connect(&mut phone, &packet(b"here"));
-    let (home, elsewhere) = (phone.address, Remote::udp(SocketAddr::from(([203, 0, 113, 1], 9))));
+    let home = phone.address;
+    let elsewhere = Remote::udp(SocketAddr::from(([203, 0, 113, 1], 9)));
     let mut forged = phone.say(&packet(b"forged"));
     *forged.last_mut().unwrap() ^= 1;
     assert_eq!(host.hear(&forged, elsewhere), None);
@@ -233,7 +236,8 @@ fn only_authenticated_packets_change_a_guests_address() {
 
 #[test]
 fn removing_a_guest_keeps_the_sessions_of_the_others() {
-    let (mut phone, mut tablet) = (Client::new(1, host_public_key()), Client::new(2, host_public_key()));
+    let mut phone = Client::new(1, host_public_key());
+    let mut tablet = Client::new(2, host_public_key());
     let mut host = Host::with(&[&phone, &tablet]);
     host.connect(&mut phone, &packet(b"x"));
     host.connect(&mut tablet, &packet(b"x"));
@@ -258,7 +262,8 @@ fn removing_a_guest_keeps_the_sessions_of_the_others() {
 
 #[test]
 fn unknown_clients_get_no_answer_and_a_flood_requires_cookies() {
-    let (mut phone, mut stranger) = (Client::new(1, host_public_key()), Client::new(7, host_public_key()));
+    let mut phone = Client::new(1, host_public_key());
+    let mut stranger = Client::new(7, host_public_key());
     let mut host = Host::with(&[&phone]);
     // It knows the host's key, but is not a guest.
     let initiation = stranger.say(&[]);
@@ -268,7 +273,8 @@ fn unknown_clients_get_no_answer_and_a_flood_requires_cookies() {
     for bytes in [lost.say(&[]), vec![1, 0, 0, 0], vec![4; 40], initiation[..147].to_vec()] {
         assert_eq!(host.hear(&bytes, stranger.address), None);
     }
-    let (mut cookies, mut froms) = (0, addresses());
+    let mut cookies = 0;
+    let mut froms = addresses();
     while cookies < 10 {
         host.hear(&initiation, froms.next().unwrap());
         cookies += host.sent.drain(..).filter(|(_, reply)| reply.len() == 64).count();
@@ -289,7 +295,8 @@ fn unknown_clients_get_no_answer_and_a_flood_requires_cookies() {
 
 #[test]
 fn a_flood_from_one_address_is_counted_and_requires_no_cookies_from_others() {
-    let (mut phone, mut stranger) = (Client::new(1, host_public_key()), Client::new(7, host_public_key()));
+    let mut phone = Client::new(1, host_public_key());
+    let mut stranger = Client::new(7, host_public_key());
     let mut host = Host::with(&[&phone]);
     let initiation = stranger.say(&[]);
     (0..10_000).for_each(|_| drop(host.hear(&initiation, stranger.address)));
@@ -375,7 +382,8 @@ fn a_hosts_lost_initiation_is_retransmitted() {
     let phone = Client::new(1, host_public_key());
     let place = (phone.key(), phone.address.candidate().unwrap());
     let host = Host::which_remembers(&[&phone], vec![place]);
-    let (first, again) = (host.answer(), host.answer());
+    let first = host.answer();
+    let again = host.answer();
     assert_eq!([first.0, again.0], [phone.address; 2]);
     assert_eq!([first.1.len(), again.1.len()], [148; 2]);
 }
@@ -388,7 +396,8 @@ fn handshake_limits_reset_after_a_second() {
     let foreign = Client::new(7, GuestKey([4; 32])).say(&[]);
     (0..1000).for_each(|_| drop(host.hear(&foreign, phone.address)));
     host.await_answer(&mut phone, "its address has no budget any more");
-    let (stranger, mut froms) = (Client::new(7, host_public_key()).say(&[]), addresses());
+    let stranger = Client::new(7, host_public_key()).say(&[]);
+    let mut froms = addresses();
     while host.sent.is_empty() {
         host.hear(&stranger, froms.next().unwrap());
     }

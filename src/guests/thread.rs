@@ -59,7 +59,8 @@ struct Keeper<S> {
 
 impl<S: FnMut(Remote, &[u8])> Keeper<S> {
     fn run(mut self, queued_handshakes: &Receiver<GuestThreadMessage>) {
-        let (mut next_tick, mut next_second) = (clock::now(), clock::now());
+        let mut next_tick = clock::now();
+        let mut next_second = clock::now();
         loop {
             let now = clock::now();
             if now >= next_second {

@@ -206,7 +206,8 @@ impl CheckTask {
         let result = check(&self.health, &self.at, &self.reach).await;
         drop(slot);
         let is_healthy = judge.judge(result.is_ok());
-        let (service, check) = (&self.identity.0, &self.health);
+        let service = &self.identity.0;
+        let check = &self.health;
         match result {
             _ if reported.replace(is_healthy) == Some(is_healthy) => {}
             Err(error) if !is_healthy => tracing::warn!(

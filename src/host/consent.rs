@@ -112,7 +112,8 @@ mod tests {
 
     #[test]
     fn a_network_cannot_take_the_routing_table_of_another() {
-        let (network, issuer) = (NetworkId([7; 16]), wire::NodeId([1; 32]));
+        let network = NetworkId([7; 16]);
+        let issuer = wire::NodeId([1; 32]);
         let link = wire::open::link(network, "garden".parse().unwrap(), issuer, vec![]);
         let beside = |address: &str| {
             let reached = Reached { mesh_addresses: vec![address.parse().unwrap()], ..Reached::default() };

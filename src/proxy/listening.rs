@@ -119,7 +119,8 @@ enum Served {
 impl ProxiedService {
     pub(super) fn new(protocol: Protocol, port: u16, target: Target, common: Arc<Common>) -> Self {
         let counters = Arc::<Counters>::default();
-        let (to, counted) = (target.clone(), counters.clone());
+        let to = target.clone();
+        let counted = counters.clone();
         let served = match protocol {
             Protocol::Tcp => Served::Tcp(Arc::new(Connections {
                 target: to,

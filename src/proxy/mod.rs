@@ -178,7 +178,8 @@ impl ServiceProxy {
         };
         self.common.reach.set_own(addresses);
         self.common.reach.check(target)?;
-        let (protocol, port) = (published.protocol, published.port);
+        let protocol = published.protocol;
+        let port = published.port;
         if !self.running.get(&identity).is_some_and(|proxied| proxied.is_for(protocol, port, target)) {
             self.running.remove(&identity);
             if self.running.len() >= PROXIED_SERVICES_MAX {

@@ -73,7 +73,8 @@ async fn copy(mut client: ResetOnDrop, mut target: ResetOnDrop) {
         // These options are only optimizations.
         let _refused = prepare(stream);
     }
-    let (near, far) = (&mut client.stream, &mut target.stream);
+    let near = &mut client.stream;
+    let far = &mut target.stream;
     let copied = copy_bidirectional_with_sizes(near, far, CHUNK_LENGTH, CHUNK_LENGTH).await;
     client.is_over = copied.is_ok();
     target.is_over = copied.is_ok();

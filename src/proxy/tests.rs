@@ -20,7 +20,8 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// A dialer in a network of one node, which is called `b` and has the address 127.0.0.9.
 fn reach() -> UpstreamDialer {
     let mut zone = Zone::empty("home".parse().unwrap(), NodeId([1; 32]));
-    let (name, v4): (Name, _) = ("b".parse().unwrap(), [127, 0, 0, 9].into());
+    let name: Name = "b".parse().unwrap();
+    let v4 = [127, 0, 0, 9].into();
     zone.nodes.insert(name.clone(), ZoneNode { node: NodeId([2; 32]), v4, v6: Ipv6Addr::UNSPECIFIED });
     let guest = IpAddr::from([127, 0, 0, 10]);
     zone.addresses.extend([(IpAddr::V4(v4), name.clone()), (guest, name)]);
@@ -105,7 +106,8 @@ fn is_reset(stream: &mut TcpStream) -> bool {
 
 #[test]
 fn connections_of_both_families_reach_the_target_and_can_half_close() {
-    let ((listener, address), port) = (target(), free_port());
+    let (listener, address) = target();
+    let port = free_port();
     let mut proxied_services = proxied_services();
     proxied_services.open(&service("printer", Protocol::Tcp, port, address), &[MESH, MESH_V6]).unwrap();
     for mesh in [MESH, MESH_V6] {
@@ -128,7 +130,8 @@ fn connections_of_both_families_reach_the_target_and_can_half_close() {
 
 #[test]
 fn a_connection_that_cannot_be_proxied_fails_at_once() {
-    let ((listener, address), port) = (target(), free_port());
+    let (listener, address) = target();
+    let port = free_port();
     drop(listener);
     let mut proxied_services = proxied_services();
     proxied_services.open(&service("printer", Protocol::Tcp, port, address), &[MESH]).unwrap();
@@ -138,11 +141,13 @@ fn a_connection_that_cannot_be_proxied_fails_at_once() {
 
 #[test]
 fn a_withdrawn_service_closes_its_connections_and_releases_its_port() {
-    let ((listener, address), port) = (target(), free_port());
+    let (listener, address) = target();
+    let port = free_port();
     let mut proxied_services = proxied_services();
     let printer = service("printer", Protocol::Tcp, port, address);
     proxied_services.keep([&printer].into_iter(), &[MESH]);
-    let (mut client, mut there) = (connect(MESH, port), accept(&listener));
+    let mut client = connect(MESH, port);
+    let mut there = accept(&listener);
     talk(&mut client, &mut there);
     // Connections of an unchanged service are not interrupted.
     proxied_services.keep([&printer].into_iter(), &[MESH]);
@@ -160,25 +165,31 @@ fn a_withdrawn_service_closes_its_connections_and_releases_its_port() {
 
 #[test]
 fn changes_of_target_and_addresses_take_effect() {
-    let ((first, to_first), (second, to_second), port) = (target(), target(), free_port());
+    let (first, to_first) = target();
+    let (second, to_second) = target();
+    let port = free_port();
     let mut proxied_services = proxied_services();
     proxied_services.open(&service("printer", Protocol::Tcp, port, to_first), &[MESH]).unwrap();
-    let (mut before, mut there) = (connect(MESH, port), accept(&first));
+    let mut before = connect(MESH, port);
+    let mut there = accept(&first);
     talk(&mut before, &mut there);
     proxied_services.open(&service("printer", Protocol::Tcp, port, to_second), &[MESH]).unwrap();
     assert!(is_reset(&mut before), "connections to the old target must be reset");
-    let (mut client, mut there) = (connect(MESH, port), accept(&second));
+    let mut client = connect(MESH, port);
+    let mut there = accept(&second);
     talk(&mut client, &mut there);
     let moved = IpAddr::from([127, 0, 0, 3]);
     proxied_services.keep([&service("printer", Protocol::Tcp, port, to_second)].into_iter(), &[moved]);
     assert!(is_reset(&mut client) && is_reset(&mut there), "connections at the old address must be reset");
     until("nobody listens there", || TcpStream::connect((MESH, port)).is_err());
-    let (_client, _there) = (connect(moved, port), accept(&second));
+    let _client = connect(moved, port);
+    let _there = accept(&second);
 }
 
 #[test]
 fn the_connection_limit_of_one_source_does_not_affect_others() {
-    let ((listener, address), port) = (target(), free_port());
+    let (listener, address) = target();
+    let port = free_port();
     let mut proxied_services = proxied_services();
     proxied_services.open(&service("printer", Protocol::Tcp, port, address), &[MESH]).unwrap();
     let mut open: Vec<_> =
@@ -191,12 +202,14 @@ fn the_connection_limit_of_one_source_does_not_affect_others() {
     let _another = accept(&listener);
     open.pop();
     until("a place is given back", || proxied_services.taken().0 == CONNECTIONS_PER_SOURCE_MAX);
-    let (_client, _there) = (connect(MESH, port), accept(&listener));
+    let _client = connect(MESH, port);
+    let _there = accept(&listener);
 }
 
 #[test]
 fn each_udp_client_gets_only_its_own_replies_from_the_target() {
-    let (printer, port) = (udp("127.0.0.1:0"), free_port());
+    let printer = udp("127.0.0.1:0");
+    let port = free_port();
     let mut proxied_services = proxied_services();
     let syslog = service("syslog", Protocol::Udp, port, printer.local_addr().unwrap());
     proxied_services.open(&syslog, &[MESH, MESH_V6]).unwrap();
@@ -224,7 +237,8 @@ fn each_udp_client_gets_only_its_own_replies_from_the_target() {
 
 #[test]
 fn idle_clients_expire_and_a_closed_port_is_not_fatal() {
-    let (printer, port) = (udp("127.0.0.1:0"), free_port());
+    let printer = udp("127.0.0.1:0");
+    let port = free_port();
     let address = printer.local_addr().unwrap();
     let mut proxied_services = ServiceProxy::by(vec![None], reach(), Duration::from_millis(100));
     proxied_services.open(&service("syslog", Protocol::Udp, port, address), &[MESH]).unwrap();
@@ -244,7 +258,8 @@ fn idle_clients_expire_and_a_closed_port_is_not_fatal() {
 
 #[test]
 fn a_source_with_too_many_ports_gives_up_its_oldest() {
-    let (printer, port) = (udp("127.0.0.1:0"), free_port());
+    let printer = udp("127.0.0.1:0");
+    let port = free_port();
     let mut proxied_services = proxied_services();
     let target = printer.local_addr().unwrap();
     proxied_services.open(&service("syslog", Protocol::Udp, port, target), &[MESH]).unwrap();
@@ -267,7 +282,8 @@ fn a_source_with_too_many_ports_gives_up_its_oldest() {
 
 #[test]
 fn a_port_in_use_is_reported_with_a_remedy_and_retried() {
-    let ((listener, address), taken) = (target(), TcpListener::bind((MESH, 0)).unwrap());
+    let (listener, address) = target();
+    let taken = TcpListener::bind((MESH, 0)).unwrap();
     let port = taken.local_addr().unwrap().port();
     let mut proxied_services = proxied_services();
     let printer = service("printer", Protocol::Tcp, port, address);
@@ -282,7 +298,8 @@ fn a_port_in_use_is_reported_with_a_remedy_and_retried() {
     drop(taken);
     proxied_services.keep([&printer].into_iter(), &[MESH]);
     assert!(proxied_services.is_open(&identity));
-    let (_client, _there) = (connect(MESH, port), accept(&listener));
+    let _client = connect(MESH, port);
+    let _there = accept(&listener);
     let other = service("other", Protocol::Tcp, port, address);
     assert!(
         matches!(proxied_services.open(&other, &[MESH]), Err(ProxyError::InUse { .. })),
@@ -311,13 +328,16 @@ fn a_mesh_node_is_refused_as_target_by_address_or_name() {
 
 #[test]
 fn names_are_resolved_for_each_connection() {
-    let ((listener, address), port) = (target(), free_port());
+    let (listener, address) = target();
+    let port = free_port();
     let mut proxied_services = proxied_services();
     let named = format!("localhost:{}", address.port());
     proxied_services.open(&service("printer", Protocol::Tcp, port, &named), &[MESH]).unwrap();
-    let (_client, _there) = (connect(MESH, port), accept(&listener));
+    let _client = connect(MESH, port);
+    let _there = accept(&listener);
     // Listens on both address families, because the resolver may prefer either.
-    let (v4, v6) = (UdpSocket::bind(address).unwrap(), UdpSocket::bind((MESH_V6, address.port())));
+    let v4 = UdpSocket::bind(address).unwrap();
+    let v6 = UdpSocket::bind((MESH_V6, address.port()));
     proxied_services.open(&service("syslog", Protocol::Udp, port, &named), &[MESH]).unwrap();
     let client = udp("127.0.0.1:0");
     // The second datagram arrives while the name is being resolved.

@@ -51,7 +51,8 @@ struct Table {
 
 /// Forwards the datagrams of one socket, forever. Dropping the future drops its clients.
 pub(super) async fn serve(socket: Arc<UdpSocket>, proxied: Arc<Associations>, presence: Presence) {
-    let (known, tasks) = (BTreeMap::new(), JoinSet::new());
+    let known = BTreeMap::new();
+    let tasks = JoinSet::new();
     let mut table = Table { socket: socket.clone(), proxied, presence, known, tasks, made: 0 };
     let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
     loop {
@@ -99,7 +100,8 @@ impl Table {
         self.made += 1;
         let client_of =
             Client { address: client, socket: self.socket.clone(), proxied: self.proxied.clone() };
-        let (presence, forwarding) = (self.presence.clone(), client_of.forward_traffic(datagrams));
+        let presence = self.presence.clone();
+        let forwarding = client_of.forward_traffic(datagrams);
         let task = self.tasks.spawn(async move {
             let _here = presence;
             forwarding.await;

@@ -163,7 +163,8 @@ impl Server {
             ServerState::Asking { questions, answered, next_round } => {
                 questions.retain_mut(|question| question.advance(outputs, now));
                 if questions.is_empty() {
-                    let (answered, next_round) = (*answered, *next_round);
+                    let answered = *answered;
+                    let next_round = *next_round;
                     if !answered {
                         outputs.push_back(Output::Silent { server: self.name.clone(), unresolved: false });
                         // Its address may have changed.

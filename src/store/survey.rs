@@ -97,7 +97,8 @@ mod tests {
             directory.write(file, b"content").unwrap();
         }
         let name = |text: &str| text.to_owned();
-        let (records, contacts) = (name("records.state"), name("contacts.state"));
+        let records = name("records.state");
+        let contacts = name("contacts.state");
         let whole = [(contacts.clone(), Found::Whole), (records.clone(), Found::Whole)];
         fs::write(path.join("note.txt"), "not ours").unwrap();
         assert_eq!(survey(&path).unwrap(), whole);

@@ -101,7 +101,8 @@ mod tests {
             ("192.0.2.1", "::ffff:192.0.2.1", "192.0.2.2"),
             ("2001:db8::1", "2001:db8::ffff:2:3:4", "2001:db8:0:1::1"),
         ] {
-            let (mut ledger, now) = (Ledger::default(), clock::now());
+            let mut ledger = Ledger::default();
+            let now = clock::now();
             let mut permits: Vec<_> = (0..16).map(|_| ledger.accept(ip(one), now).unwrap()).collect();
             assert_eq!(ledger.accept(ip(same), now).err(), Some(AdmissionError::PrefixFull));
             let _other = ledger.accept(ip(other), now).unwrap();
@@ -113,7 +114,8 @@ mod tests {
 
     #[test]
     fn accepts_at_most_256_connections() {
-        let (mut ledger, mut now) = (Ledger::default(), clock::now());
+        let mut ledger = Ledger::default();
+        let mut now = clock::now();
         let mut permits = vec![];
         for i in 0..=255 {
             now += PAUSE;
@@ -137,7 +139,8 @@ mod tests {
 
     #[test]
     fn only_the_source_that_reconnects_too_fast_is_rejected() {
-        let (mut ledger, mut now) = (Ledger::default(), clock::now());
+        let mut ledger = Ledger::default();
+        let mut now = clock::now();
         let mut come_and_go = |from: &str, now| ledger.accept(ip(from), now).map(drop);
         for _ in 0..PREFIX_BURST {
             come_and_go("192.0.2.1", now).unwrap();
@@ -151,7 +154,8 @@ mod tests {
 
     #[test]
     fn the_total_accept_rate_and_the_tracked_prefixes_are_limited() {
-        let (mut ledger, mut now) = (Ledger::default(), clock::now());
+        let mut ledger = Ledger::default();
+        let mut now = clock::now();
         let mut accepted = 0;
         for i in 0..20_000_u32 {
             match ledger.accept(IpAddr::V4(i.into()), now) {

@@ -108,7 +108,8 @@ async fn carry(
     mut registered: Registered,
     websocket: WebSocketStream<TcpStream>,
 ) {
-    let (number, stop) = (registered.number, registered.stop());
+    let number = registered.number;
+    let stop = registered.stop();
     let (mut sink, mut source) = websocket.split();
     let reason = tokio::select! {
         reason = read(shared, number, &mut source) => reason,

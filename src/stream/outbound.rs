@@ -216,7 +216,8 @@ mod tests {
     #[test]
     fn stream_numbers_in_use_are_skipped_after_wrapping() {
         let outbound = Arc::new(Outbound::default());
-        let (first, second) = (outbound.register(), outbound.register());
+        let first = outbound.register();
+        let second = outbound.register();
         assert_eq!((first.number, second.number), (1, 2));
         outbound.last_number.store(u32::MAX - 1, Relaxed);
         assert_eq!(outbound.register().number, u32::MAX);

@@ -152,7 +152,8 @@ impl<D: Device> Worker<D> {
     pub(super) fn write_merged(&self, coalescer: &mut Coalescer, bytes: &mut [u8]) {
         coalescer.finish(bytes);
         for written in coalescer.written() {
-            let (offload, parts) = (written.offload(), written.parts().map(|range| &bytes[range]));
+            let offload = written.offload();
+            let parts = written.parts().map(|range| &bytes[range]);
             match written.port() {
                 Port::Host => self.write(offload, parts),
                 port @ (Port::Guest(_) | Port::Wire(_)) => self.write_vwire(port, offload, parts),

@@ -39,7 +39,8 @@ pub(super) struct Load {
 impl Load {
     /// Starts the next round. Returns whether to wait for [`PAUSE`] first.
     pub(super) fn finish_round(&mut self) -> bool {
-        let (is_saturated, is_answered) = (self.is_saturated(), self.received_bytes > 0);
+        let is_saturated = self.is_saturated();
+        let is_answered = self.received_bytes > 0;
         let is_burst = self.unanswered >= STREAM_PACKETS;
         let unanswered = if is_burst || is_answered { 0 } else { self.unanswered };
         *self = Self { unanswered, is_busy: is_burst || is_saturated, ..Self::default() };
@@ -65,7 +66,8 @@ pub(super) struct Priority {
 impl Priority {
     pub(super) fn set(is_realtime: bool) -> Self {
         priority::set_realtime(is_realtime);
-        let (since, cpu_before) = (clock::now(), clock::thread_cpu());
+        let since = clock::now();
+        let cpu_before = clock::thread_cpu();
         Self { is_realtime, since, cpu_before, rounds: 0, saturated_rounds: 0, other_datagrams: 0 }
     }
 

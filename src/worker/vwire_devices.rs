@@ -158,7 +158,8 @@ impl Devices {
         counters: Arc<Counters>,
     ) -> Arc<Attached> {
         let worker = AtomicUsize::new(port as usize % self.workers.load(Relaxed));
-        let (device, reading) = (Arc::new(device), Mutex::new(Reading::Paused));
+        let device = Arc::new(device);
+        let reading = Mutex::new(Reading::Paused);
         let attached = Arc::new(Attached { port, target, device, counters, worker, reading });
         self.store(&attached, Some(&attached));
         attached

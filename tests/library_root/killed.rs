@@ -39,7 +39,8 @@ fn state(root: &Path) -> StateDirectory {
 fn come_and_go(root: &Path) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let (mut resolver, state) = (Resolver::detect(host(root)).await, state(root));
+        let mut resolver = Resolver::detect(host(root)).await;
+        let state = state(root);
         assert!(!matches!(resolver.kind(), ResolverKind::Nothing(_)), "{}", resolver.describe());
         resolver.apply(&plan(7, &[OURS, OURS_ON_LOOPBACK]), &state).await.unwrap();
         resolver.revert(&state).await.unwrap();
@@ -100,7 +101,8 @@ fn a_plain_file_always_keeps_the_hosts_servers() {
         return come_and_go(root.as_ref());
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let (mut undone, mut with_ours) = (0, 0);
+    let mut undone = 0;
+    let mut with_ours = 0;
     let mut deaths = Deaths::new("killed::a_plain_file_always_keeps_the_hosts_servers", CALLS);
     loop {
         let directory = tempfile::tempdir().unwrap();
@@ -119,7 +121,8 @@ fn a_plain_file_always_keeps_the_hosts_servers() {
         );
         with_ours += u32::from(!ours.is_empty());
 
-        let (host, state) = (host(root), state(root));
+        let host = host(root);
+        let state = state(root);
         undone += u32::from(runtime.block_on(restore(&host, &state)).unwrap());
         assert_eq!(fs::read_to_string(&path).unwrap(), FOUND, "{death}");
         let left: Vec<_> = fs::read_dir(root.join("etc")).unwrap().map(|e| e.unwrap().file_name()).collect();
@@ -141,7 +144,8 @@ fn resolvconf_always_keeps_the_hosts_server() {
         start_debian();
         let resolv_conf = || fs::read_to_string("/etc/resolv.conf").unwrap();
         let found = resolv_conf();
-        let (mut undone, mut with_ours) = (0, 0);
+        let mut undone = 0;
+        let mut with_ours = 0;
         let calls = CALLS.into_iter().chain(CALLS_BESIDES);
         let mut deaths = Deaths::new("killed::resolvconf_always_keeps_the_hosts_server", calls);
         while let Some(death) = deaths.die("/".as_ref()) {
@@ -168,7 +172,8 @@ fn network_manager_always_keeps_the_hosts_server() {
         await_answer("www.example.org", THEIR_ANSWER);
         let directory = Path::new(OUR_FILE).parent().unwrap();
         let _ = fs::create_dir_all(directory);
-        let (mut undone, mut with_ours) = (0, 0);
+        let mut undone = 0;
+        let mut with_ours = 0;
         // NetworkManager restarts dnsmasq after each kill, so test only system calls that change something.
         let calls = ["fsync", "rename", "unlink", "sendmsg,sendto"];
         let mut deaths = Deaths::new("killed::network_manager_always_keeps_the_hosts_server", calls);

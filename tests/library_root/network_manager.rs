@@ -66,7 +66,8 @@ pub(crate) fn await_answer(name: &str, answer: &str) {
 fn dnsmasq_sends_mesh_names_only_to_our_server() {
     alone(&PACKAGES, |netlink| async move {
         let tun = join_mesh(&netlink).await;
-        let (ours, theirs) = (Server::ours(OURS), Server::theirs(THEIRS));
+        let ours = Server::ours(OURS);
+        let theirs = Server::theirs(THEIRS);
         let _daemons = start_network_manager("dnsmasq").await;
         await_answer("www.example.org", THEIR_ANSWER);
         let host = System::default();
@@ -95,7 +96,8 @@ fn dnsmasq_sends_mesh_names_only_to_our_server() {
 fn dnsmasq_sends_all_names_to_our_server_while_an_exit_is_used() {
     alone(&PACKAGES, |netlink| async move {
         let tun = join_mesh(&netlink).await;
-        let (ours, theirs) = (Server::of_all_names(OURS), Server::theirs(THEIRS));
+        let ours = Server::of_all_names(OURS);
+        let theirs = Server::theirs(THEIRS);
         let _daemons = start_network_manager("dnsmasq").await;
         await_answer("mail.example.org", THEIR_ANSWER);
         // The kill switch blocks queries to the local network's own server.

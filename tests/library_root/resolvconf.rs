@@ -92,7 +92,8 @@ fn names_are_resolved_by_either_server() {
     alone(&["openresolv"], |netlink| async move {
         start_openresolv();
         let _tun = crate::machine::join_mesh(&netlink).await;
-        let (ours, theirs) = (Server::ours(OURS), Server::theirs(THEIRS));
+        let ours = Server::ours(OURS);
+        let theirs = Server::theirs(THEIRS);
         let state = StateDirectory::open("/run/state".as_ref()).unwrap();
         let mut resolver = Resolver::detect(System::default()).await;
         resolver.apply(&plan(7, &[OURS]), &state).await.unwrap();

@@ -62,7 +62,8 @@ fn only_mesh_names_are_sent_to_our_server() {
     alone(&["systemd-resolved"], |netlink| async move {
         let (_bus, _resolved, theirs) = start().await;
         let tun = join_mesh(&netlink).await;
-        let (mut resolver, state) = (detect().await, state());
+        let mut resolver = detect().await;
+        let state = state();
         for address in [OURS, OURS_ON_LOOPBACK] {
             let ours = Server::ours(address);
             resolver.apply(&plan(tun.index(), &[address]), &state).await.unwrap();
@@ -100,7 +101,8 @@ fn all_names_are_sent_to_our_server_while_an_exit_is_used() {
     alone(&["systemd-resolved"], |netlink| async move {
         let (_bus, _resolved, theirs) = start().await;
         let tun = join_mesh(&netlink).await;
-        let (mut resolver, state) = (detect().await, state());
+        let mut resolver = detect().await;
+        let state = state();
         let ours = Server::of_all_names(OURS);
         let usual = plan(tun.index(), &[OURS]);
         resolver.apply(&ResolverPlan { is_everything: true, ..usual.clone() }, &state).await.unwrap();
@@ -180,7 +182,8 @@ fn removing_the_link_removes_its_dns_settings() {
     alone(&["systemd-resolved"], |netlink| async move {
         let (_bus, _resolved, theirs) = start().await;
         let tun = join_mesh(&netlink).await;
-        let (mut resolver, state) = (detect().await, state());
+        let mut resolver = detect().await;
+        let state = state();
         let _ours = Server::ours(OURS_ON_LOOPBACK);
         resolver.apply(&plan(tun.index(), &[OURS_ON_LOOPBACK]), &state).await.unwrap();
         assert_eq!(look_up("b.home.internal").as_deref(), Some(OUR_ANSWER));

@@ -41,7 +41,8 @@ impl Server {
     fn start(address: &str, answer: impl Fn(&str) -> Option<&'static str> + Send + 'static) -> Self {
         let socket = UdpSocket::bind((address, 53)).unwrap();
         let asked = Arc::new(Mutex::new(Vec::new()));
-        let (ears, memory) = (socket.try_clone().unwrap(), asked.clone());
+        let ears = socket.try_clone().unwrap();
+        let memory = asked.clone();
         let serve = move || {
             let mut buffer = [0; 1500];
             loop {

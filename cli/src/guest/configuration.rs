@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn the_configuration_has_the_format_of_wg_quick() {
-        let (reply, secret) = (reply(), [3; 32]);
+        let reply = reply();
+        let secret = [3; 32];
         let configuration = Configuration::new(&reply, Some(&secret));
         assert!(configuration.is_whole());
         let expected = "[Interface]\n\

@@ -25,7 +25,8 @@ pub(super) enum Piece<'a> {
 /// Splits `text` into pieces. Together they contain the whole text.
 pub(super) fn pieces<'a>(text: &'a str, hosts: &[String]) -> Vec<Piece<'a>> {
     let mut pieces = Vec::new();
-    let (mut plain_from, mut at) = (0, 0);
+    let mut plain_from = 0;
+    let mut at = 0;
     while at < text.len() {
         match find(text, at, hosts) {
             Some((piece, length)) => {
@@ -109,7 +110,8 @@ fn ipv4(rest: &str, before: Option<u8>) -> Option<(IpAddr, usize)> {
     if before.is_some_and(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    let (mut octets, mut at) = ([0; 4], 0);
+    let mut octets = [0; 4];
+    let mut at = 0;
     for (number, octet) in octets.iter_mut().enumerate() {
         if number > 0 {
             (rest.as_bytes().get(at) == Some(&b'.')).then(|| at += 1)?;

@@ -141,7 +141,8 @@ fn why_as_json() {
         json!({ "summary": words, "translates": translates, "mapping": mapping, "filtering": filtering,
                 "ports": ports, "port_step": null, "port_first": first, "port_last": last })
     };
-    let (apdm, adm) = ("address-and-port-dependent", "address-dependent");
+    let apdm = "address-and-port-dependent";
+    let adm = "address-dependent";
     assert_eq!(
         done.json(),
         json!({

@@ -209,10 +209,12 @@ fn the_daemons_problems_are_included() {
 #[test]
 fn a_bug_report_has_sections_and_no_public_addresses() {
     let daemon = complaining();
-    let (path, config) = (daemon.directory().join("report.txt"), daemon.directory().join("hopmesh.toml"));
+    let path = daemon.directory().join("report.txt");
+    let config = daemon.directory().join("hopmesh.toml");
     fs::write(&config, "[addresses]\nseeds = [\"seed.example.org:41820\", \"198.51.100.7:41820\"]\n")
         .unwrap();
-    let (target, config) = (path.to_str().unwrap(), config.to_str().unwrap());
+    let target = path.to_str().unwrap();
+    let config = config.to_str().unwrap();
     let done = daemon.run(&["--config", config, "bug-report", "--output", target]);
     assert_eq!((done.code, done.err.as_str()), (0, ""));
     assert_eq!(done.out, format!("wrote {target}: read it before you send it\n"));
@@ -260,7 +262,8 @@ fn a_bug_report_has_sections_and_no_public_addresses() {
 #[test]
 fn a_bug_report_names_its_missing_parts() {
     let nobody = tempfile::tempdir().unwrap();
-    let (state, path) = (nobody.path().join("state"), nobody.path().join("report.txt"));
+    let state = nobody.path().join("state");
+    let path = nobody.path().join("report.txt");
     let done =
         hopmesh(&["--state-dir", state.to_str().unwrap(), "bug-report", "--output", path.to_str().unwrap()]);
     assert_eq!((done.code, done.err.as_str()), (0, ""), "the report must not need a daemon");

@@ -37,7 +37,8 @@ impl Done {
 
 /// Runs `hopmesh` with these arguments.
 fn hopmesh(arguments: &[&str]) -> Done {
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let arguments = ["hopmesh"].iter().chain(arguments).map(Into::into);
     let code = super::run(arguments, &mut out, &mut err);
     Done { code, out: String::from_utf8(out).unwrap(), err: String::from_utf8(err).unwrap() }

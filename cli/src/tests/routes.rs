@@ -103,7 +103,8 @@ PREFIX          ROUTER  ADVERTISED  APPROVED  MODE                             H
 
 #[test]
 fn route_arguments_reach_the_daemon() {
-    let (node, prefix) = (|| "b".to_owned(), || "10.9.0.0/16".to_owned());
+    let node = || "b".to_owned();
+    let prefix = || "10.9.0.0/16".to_owned();
     let offer = api::AdvertiseRouteRequest { prefix: prefix(), behind: None, no_snat: false };
     let known_as = api::AdvertiseRouteRequest {
         prefix: prefix(),

@@ -184,7 +184,8 @@ impl Model {
 
     /// Sorts the rows and limits the scroll position, so that at least one row remains visible.
     fn arrange(&mut self) {
-        let (column, is_descending) = (self.sort, self.is_descending);
+        let column = self.sort;
+        let is_descending = self.is_descending;
         self.rows.sort_by(|a, b| {
             let order = compare(column, a, b);
             let order = if is_descending { order.reverse() } else { order };

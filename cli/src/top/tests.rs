@@ -40,7 +40,8 @@ fn two_looks() -> [StatusReply; 2] {
 }
 
 fn shown() -> (Model, Instant) {
-    let (mut model, begin) = (Model::new(), clock::now());
+    let mut model = Model::new();
+    let begin = clock::now();
     let [before, after] = two_looks();
     model.handle_answer(Ok(before), begin);
     model.handle_answer(Ok(after), begin + 2 * SECOND);
@@ -114,7 +115,8 @@ fn shows_a_notice_before_the_first_reply_and_while_the_daemon_is_down() {
 #[test]
 fn decreasing_counters_and_simultaneous_samples_give_no_rate() {
     let [before, after] = two_looks();
-    let (mut model, now) = (Model::new(), clock::now());
+    let mut model = Model::new();
+    let now = clock::now();
     model.handle_answer(Ok(after.clone()), now);
     model.handle_answer(Ok(before), now + SECOND);
     assert_eq!(model.rows.iter().map(|row| row.rates.is_some()).collect::<Vec<_>>(), [false, true, true]);

@@ -24,7 +24,8 @@ pub(super) fn invite(reply: &api::InviteReply) -> Value {
 }
 
 pub(super) fn guest(configuration: &Configuration<'_>) -> Value {
-    let (text, remarks) = (configuration.text(), configuration.remarks());
+    let text = configuration.text();
+    let remarks = configuration.remarks();
     let (advice, code) = if configuration.is_whole() {
         ("Scan this code with the WireGuard app.", qr::modules(&text))
     } else {

@@ -142,7 +142,8 @@ pub(super) mod tests {
 
     #[test]
     fn only_root_the_daemons_user_and_the_group_are_authorized() {
-        let (daemon, hopmesh) = (500, Some(990));
+        let daemon = 500;
+        let hopmesh = Some(990);
         for (uid, groups, expected) in [
             (0, &[0][..], Some(Rights::Owner)),
             (500, &[500], Some(Rights::Owner)),

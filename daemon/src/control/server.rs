@@ -64,7 +64,8 @@ pub async fn serve(
 ) {
     let daemon_uid = platform::process::effective_uid();
     let room = || Connections::new(CONNECTIONS_PER_USER_MAX, CONNECTIONS_MAX);
-    let (mut of_root, mut of_users) = (room(), room());
+    let mut of_root = room();
+    let mut of_users = room();
     let (closing, closed) = watch::channel(());
     let mut conversations = JoinSet::new();
     let mut shutdown = pin!(shutdown);
@@ -74,7 +75,8 @@ pub async fn serve(
             stream = accept(&socket) => {
                 let caller = Caller::of(&stream, daemon_uid);
                 let connections = if caller.is_root() { &mut of_root } else { &mut of_users };
-                let (user, calls) = (caller.uid, Calls::default());
+                let user = caller.uid;
+                let calls = Calls::default();
                 let task = converse(stream, caller, access, answer.clone(), closed.clone(), calls.clone());
                 connections.add(user, conversations.spawn(task), calls);
             }

@@ -111,7 +111,8 @@ async fn an_oversized_request_is_refused_and_the_next_one_is_served() {
 #[tokio::test]
 async fn a_pending_reply_is_still_sent_at_shutdown() {
     let mut house = House::new();
-    let (client, idle) = (house.client().await, house.client().await);
+    let client = house.client().await;
+    let idle = house.client().await;
     let path = house.path();
     let call = tokio::spawn(ask(client));
     let reply = house.calls.recv().await.unwrap();

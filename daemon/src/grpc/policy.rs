@@ -32,7 +32,8 @@ impl api::policy_server::Policy for ControlThread {
         &self,
         call: Request<api::GetPolicyRequest>,
     ) -> Result<Response<api::GetPolicyReply>, Status> {
-        let (policy, id) = (self.policy().await?, call.into_inner().version);
+        let policy = self.policy().await?;
+        let id = call.into_inner().version;
         let files =
             if id.is_empty() { current_files(&policy)?.clone() } else { files_of(&policy.history, &id)? };
         let documents = files::with(&files::rego(&files), RULES, files::rules(&files));
@@ -88,9 +89,11 @@ impl api::policy_server::Policy for ControlThread {
         }
         let api::AllowedRequest { source, destination, port } = call.into_inner();
         let ports = parse_port(&port).map_err(invalid)?;
-        let (from, to) = (self.full_name(source).await?, self.full_name(destination).await?);
+        let from = self.full_name(source).await?;
+        let to = self.full_name(destination).await?;
         let policy = self.policy().await?;
-        let (files, document) = (current_files(&policy)?, policy.document.clone());
+        let files = current_files(&policy)?;
+        let document = policy.document.clone();
         let service = to.strip_prefix("service:").unwrap_or(&to).parse().ok();
         let inventory = self.inventory(document.services().cloned().chain(service).collect()).await?;
         let table = compute(|| Table::compile(document, inventory, &[])).await?;
@@ -121,7 +124,8 @@ impl api::policy_server::Policy for ControlThread {
 
     async fn tag(&self, call: Request<api::TagRequest>) -> Result<Response<api::TagReply>, Status> {
         let api::TagRequest { machine, tags } = call.into_inner();
-        let (machine, tags) = (parse_node(machine)?, parse_tags(&tags)?);
+        let machine = parse_node(machine)?;
+        let tags = parse_tags(&tags)?;
         let texts = tags.iter().map(ToString::to_string).collect();
         let machine = self.change(move |node, now| node.tag(&machine, tags, now)).await?;
         Ok(Response::new(api::TagReply { machine, tags: texts }))

@@ -109,7 +109,8 @@ mod tests {
             let behind = behind.map(str::to_owned);
             parse_offer(&api::AdvertiseRouteRequest { prefix: prefix.to_owned(), behind, no_snat: true })
         };
-        let (prefix, behind) = ("10.50.1.0/24", "192.168.1.0/24");
+        let prefix = "10.50.1.0/24";
+        let behind = "192.168.1.0/24";
         let expected = AdvertisedRoute {
             prefix: prefix.parse().unwrap(),
             behind: behind.parse().ok(),

@@ -63,7 +63,8 @@ impl api::wires_server::Wires for VwireService {
         &self,
         call: Request<api::RenewWiresRequest>,
     ) -> Result<Response<api::RenewWiresReply>, Status> {
-        let (mut unknown, caller) = (call.into_inner().ids, self.caller);
+        let mut unknown = call.into_inner().ids;
+        let caller = self.caller;
         let renewed = self.thread.with_daemon(move |daemon| {
             let now = clock::now();
             unknown.retain(|id| !daemon.vwires.renew(id, caller, now));
@@ -76,7 +77,8 @@ impl api::wires_server::Wires for VwireService {
         &self,
         call: Request<api::CloseWireRequest>,
     ) -> Result<Response<api::CloseWireReply>, Status> {
-        let (id, caller) = (call.into_inner().id, self.caller);
+        let id = call.into_inner().id;
+        let caller = self.caller;
         let closing = self.thread.with_daemon(move |daemon| {
             let Ok(port) = daemon.vwires.port_of(&id, caller) else { return Ok(None) };
             let closed = daemon.vwires.device_closed(port);
@@ -92,7 +94,8 @@ impl api::wires_server::Wires for VwireService {
     type ListStream = BoxStream<'static, Result<api::Wire, Status>>;
 
     async fn list(&self, call: Request<api::ListWiresRequest>) -> Result<Response<Self::ListStream>, Status> {
-        let (id, caller) = (call.into_inner().id, self.caller);
+        let id = call.into_inner().id;
+        let caller = self.caller;
         let wires = self.thread.with_daemon(move |daemon| Ok(daemon.vwires.list(&id, caller))).await?;
         Ok(Response::new(Box::pin(iter(wires.into_iter().map(Ok)))))
     }

@@ -64,7 +64,8 @@ pub(crate) async fn serve<F>(
 {
     let hosts: Arc<[String]> = hosts(listener.address).into();
     let answer = move |request: Parts, _body| {
-        let (hosts, scrape) = (hosts.clone(), scrape.clone());
+        let hosts = hosts.clone();
+        let scrape = scrape.clone();
         async move {
             let mut answer = match refusal(&request, &hosts) {
                 None => scraped(scrape().await),

@@ -80,7 +80,9 @@ fn peer(view: &View, number: u64) -> PeerView {
 
 /// The metrics of a node with this number of peers.
 fn text(peers: u64) -> String {
-    let (node, drops, mut events) = (node(), Drops::default(), EventCounters::default());
+    let node = node();
+    let drops = Drops::default();
+    let mut events = EventCounters::default();
     let mut view = node.view(clock::now());
     view.peers = (0..peers).map(|number| peer(&view, number)).collect();
     drops.count(DropReason::BadMac1);
@@ -118,7 +120,8 @@ struct Scrape {
 /// Parses the text and panics if it violates the format.
 fn scraped(text: &str) -> Scrape {
     let mut scrape = Scrape::default();
-    let (mut helped, mut current) = (String::new(), String::new());
+    let mut helped = String::new();
+    let mut current = String::new();
     for line in text.lines() {
         if let Some(help) = line.strip_prefix("# HELP ") {
             let (name, words) = help.split_once(' ').unwrap();

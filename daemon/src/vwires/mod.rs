@@ -128,7 +128,8 @@ impl Vwires {
         for attached in std::mem::take(&mut self.ends).into_values().filter_map(|end| end.attached) {
             self.devices.remove(&attached);
         }
-        let (store, mut closing) = (std::mem::take(&mut self.store), std::mem::take(&mut self.closing));
+        let store = std::mem::take(&mut self.store);
+        let mut closing = std::mem::take(&mut self.closing);
         closing.spawn_blocking(move || store.close(shutdown == Shutdown::Restart));
         let _the_exit_closes_the_rest = tokio::time::timeout(SHUTDOWN_WAIT, closing.join_all()).await;
     }

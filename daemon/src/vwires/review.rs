@@ -75,7 +75,9 @@ impl Vwires {
     }
 
     fn review_paths(&mut self, node: &mut Node) {
-        let (mut gone, mut changed, mut visible) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        let mut gone = BTreeSet::new();
+        let mut changed = BTreeSet::new();
+        let mut visible = BTreeSet::new();
         let shown = |path: &WirePath| (path.name.clone(), path.mtu(false));
         for (id, peer) in &mut self.known.peers {
             match node.wire_path(id) {

@@ -83,7 +83,9 @@ impl Terms {
             Role::Endpoint(peer, number) => (WireRole::Endpoint, peer.to_string(), number),
             Role::Guest(_) => (WireRole::Guest, String::new(), 0),
         };
-        let (id, service, Self { is_ethernet, lease_s, .. }) = (self.id.clone(), self.service.clone(), self);
+        let id = self.id.clone();
+        let service = self.service.clone();
+        let Self { is_ethernet, lease_s, .. } = self;
         api::OpenWireRequest {
             id,
             role: role.into(),

@@ -31,7 +31,9 @@ fn ids(wires: &Vwires, caller: Owner) -> Vec<String> {
 
 #[test]
 fn only_the_owner_sees_and_renews_a_lease() {
-    let (mut wires, mut node, now) = (wires(), node(), clock::now());
+    let mut wires = wires();
+    let mut node = node();
+    let now = clock::now();
     let at = |seconds| now + Duration::from_secs(seconds);
     for (id, user) in [("a", 1), ("b", 2)] {
         wires.open(terms(&node, id, user, Some(user)), &mut node, now).unwrap();
@@ -49,7 +51,8 @@ fn only_the_owner_sees_and_renews_a_lease() {
 
 #[test]
 fn ids_and_numbers_are_unique_and_ends_are_limited() {
-    let (mut wires, mut node) = (wires(), node());
+    let mut wires = wires();
+    let mut node = node();
     let mut open = |id: &str, number| {
         wires.open(terms(&node, id, number, None), &mut node, clock::now()).err().map(|error| error.code())
     };
@@ -64,7 +67,9 @@ fn ids_and_numbers_are_unique_and_ends_are_limited() {
 
 #[test]
 fn a_new_policy_closes_and_refuses_the_vwires_that_it_forbids() {
-    let (mut wires, mut node, now) = (wires(), node(), clock::now());
+    let mut wires = wires();
+    let mut node = node();
+    let now = clock::now();
     for (id, number) in [("db", 1), ("lan", 2)] {
         wires.open(terms(&node, id, number, None), &mut node, now).unwrap();
     }

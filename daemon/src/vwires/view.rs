@@ -23,7 +23,9 @@ impl Vwires {
     pub(crate) fn groups(&self) -> Vec<api::WireGroup> {
         let mut groups = BTreeMap::new();
         for end in self.ends.values() {
-            let (service, role, peer) = (&end.terms.service, end.terms.role.name(), self.peer_name(end));
+            let service = &end.terms.service;
+            let role = end.terms.role.name();
+            let peer = self.peer_name(end);
             let group = groups.entry((service, role, peer)).or_insert_with(|| api::WireGroup {
                 service: service.clone(),
                 role: role.to_owned(),

@@ -25,7 +25,8 @@ impl Libtorrent {
         let mut python = Command::new("/usr/bin/python3");
         python.arg(script).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = python.spawn().expect("python3 is installed");
-        let (commands, answers) = (process.stdin.take(), BufReader::new(process.stdout.take().unwrap()));
+        let commands = process.stdin.take();
+        let answers = BufReader::new(process.stdout.take().unwrap());
         let mut node = Self { process, commands, answers, address: String::new() };
         let port = node.answer("listening ");
         node.address = format!("127.0.0.1:{port}");
@@ -110,7 +111,8 @@ async fn a_client_discovers_a_second_libtorrent_node_through_the_first() {
 async fn libtorrent_keeps_what_we_store_and_announce() {
     let libtorrent = Libtorrent::start();
     let entry = [libtorrent.address.clone()];
-    let (mut a, mut b) = (client(&entry), client(&entry));
+    let mut a = client(&entry);
+    let mut b = client(&entry);
     let seed = *slot().seed();
     assert_eq!(put(&mut a, seed, b"one", 1).await, 1, "the only node must store the value");
     assert_eq!(put(&mut b, seed, b"two", 2).await, 1);

@@ -17,7 +17,8 @@ fn slot(day: u64) -> Slot {
 #[tokio::test]
 async fn one_client_finds_the_value_of_another_and_the_newer_value_wins() {
     let network = network();
-    let (mut a, mut b) = (client(&network.bootstrap[..2]), client(&network.bootstrap[18..]));
+    let mut a = client(&network.bootstrap[..2]);
+    let mut b = client(&network.bootstrap[18..]);
     let seed = *slot(1).seed();
     assert_eq!(get(&mut b, seed).await, [], "the slot must start empty");
     assert!(put(&mut a, seed, b"first", 100).await > 10, "most nodes must store the value");
@@ -49,7 +50,8 @@ async fn invalid_values_are_refused_locally() {
 #[tokio::test]
 async fn members_that_announce_themselves_are_found_while_others_announce() {
     let network = network();
-    let (mut a, mut b) = (client(&network.bootstrap[..1]), client(&network.bootstrap[5..6]));
+    let mut a = client(&network.bootstrap[..1]);
+    let mut b = client(&network.bootstrap[5..6]);
     let info_hash = rendezvous(&NetworkSecret::new(1, [7; 32]), 1);
     // Run them at the same time, because the crate's lookups can reuse the query of an announcement with the same hash.
     a.command(DhtRequest::Announce { info_hash, port: 41_820 }).unwrap();

@@ -33,7 +33,8 @@ fn main() -> ExitCode {
     };
     let lab = Lab::new();
     let (machines, resolvers) = network(&lab, nodes);
-    let (mut each, mut all) = (Vec::new(), Vec::new());
+    let mut each = Vec::new();
+    let mut all = Vec::new();
     for number in 1..=services {
         let name = format!("service-{number}");
         let seconds = spread(&machines[0], &resolvers, &name);
@@ -50,7 +51,8 @@ fn main() -> ExitCode {
 }
 
 fn read(arguments: &[String]) -> Option<(usize, usize)> {
-    let (mut nodes, mut services) = (20, 30);
+    let mut nodes = 20;
+    let mut services = 30;
     for pair in arguments.chunks(2) {
         match pair {
             [name, value] if name == "--nodes" => nodes = value.parse().ok().filter(|n| *n > 0)?,

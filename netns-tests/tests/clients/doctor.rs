@@ -11,7 +11,8 @@ const CONFIGURATION: &str = "[dht]\nenabled = false\n\n[dns]\n";
 
 /// Two connected nodes with DNS and without a DHT.
 fn pair(lab: &Lab) -> (Machine, Up, Machine, Up) {
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     a.configure(CONFIGURATION);
     b.configure(CONFIGURATION);
     let up = a.up();

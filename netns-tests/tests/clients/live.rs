@@ -32,7 +32,8 @@ sys.exit(code)
 
 /// Starts `top` and waits until it shows the peer b.
 fn top(machine: &Machine) -> Process {
-    let (binary, state_dir) = (hopmesh(), machine.state_dir());
+    let binary = hopmesh();
+    let state_dir = machine.state_dir();
     let [binary, state_dir] =
         [&binary, &state_dir].map(|path| path.to_str().expect("the path must be UTF-8"));
     let words = ["python3", "-c", TERMINAL, binary, "--state-dir", state_dir, "top", "--interval-ms", "100"];

@@ -8,7 +8,8 @@ const CONFIGURATION: &str = "[session]\nrekey_after_s = 2\n\n[dht]\nenabled = fa
 
 /// A machine with an adjustable clock, which is the founder, and one with a correct clock.
 fn pair(lab: &Lab) -> (Machine, OwnClock, Up, Machine, Up) {
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     [&a, &b].into_iter().for_each(|machine| machine.configure(CONFIGURATION));
     let clock = OwnClock::new(&a);
     let up = starts(&a, &clock);
@@ -46,7 +47,8 @@ fn judged(machine: &Machine, clock: &OwnClock) -> Value {
 
 /// Waits until the sessions have been rekeyed `times` times.
 fn rekeys(a: &Machine, times: u32) {
-    let (mut seen, mut age) = (0, f64::MAX);
+    let mut seen = 0;
+    let mut age = f64::MAX;
     wait_until("keys have changed", DEADLINE, || {
         let now = peer(&a.status(), "b")["last_handshake_s"].as_f64().expect("the peer must have a session");
         seen += u32::from(now < age && age < f64::MAX);

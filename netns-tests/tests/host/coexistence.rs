@@ -41,7 +41,8 @@ fn a_web_server_that_is_started_later_gets_its_port() {
 #[test]
 fn programs_that_query_only_the_first_server_resolve_every_name() {
     let lab = Lab::new();
-    let (a, isp) = (lab.machine("a"), lab.machine("isp"));
+    let a = lab.machine("a");
+    let isp = lab.machine("isp");
     let _server = name_server(&isp);
     let etc = OwnEtc::new(&a, &format!("nameserver {}\n", isp.underlay4().expect("IPv4")));
     a.adopt(a.launch(&etc.wrap(), &["up", "--node-name", "a"], None));
@@ -65,7 +66,8 @@ fn the_machines_own_dns_server_gets_port_53_in_any_start_order() {
         [(true, "--bind-dynamic"), (false, "--bind-interfaces"), (false, PLAIN), (true, PLAIN)]
     {
         let lab = Lab::new();
-        let (a, b) = (lab.machine("a"), lab.machine("b"));
+        let a = lab.machine("a");
+        let b = lab.machine("b");
         let dnsmasq = || {
             let rest =
                 ["--conf-file=/dev/null", "--no-hosts", "--no-resolv", "--address=/printer.lan/192.0.2.9"];
@@ -80,7 +82,8 @@ fn the_machines_own_dns_server_gets_port_53_in_any_start_order() {
         };
         let before = is_first.then(dnsmasq);
         let up = a.up();
-        let (own, underlay) = (up.v4.to_string(), a.underlay4().expect("IPv4").to_string());
+        let own = up.v4.to_string();
+        let underlay = a.underlay4().expect("IPv4").to_string();
         let after = (!is_first).then(dnsmasq);
         b.join(&a.invite(&[]));
         let mut server = before.or(after).expect("the server was started before or after the node");
@@ -116,7 +119,8 @@ fn the_dns_server_works_without_nftables() {
 #[test]
 fn names_resolve_as_soon_as_a_machine_is_up() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     // Allow only one attempt, because a second one would hide that the first failed.
     let before = "nameserver 192.0.2.53\noptions attempts:1\n";
     let etc = [&a, &b].map(|machine| OwnEtc::new(machine, before));
@@ -213,7 +217,8 @@ fn a_program_that_keeps_undoing_our_settings_is_reported_and_not_fought() {
 #[test]
 fn dns_omits_ipv6_addresses_that_a_machine_does_not_have() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     for scope in ["all", "default"] {
         let _ = b.run(&["sysctl", "-w", &format!("net.ipv6.conf.{scope}.disable_ipv6=1")]).ok();
     }
@@ -236,7 +241,8 @@ fn dns_omits_ipv6_addresses_that_a_machine_does_not_have() {
 #[test]
 fn an_invite_lists_internet_addresses_before_container_networks() {
     let lab = Lab::new();
-    let (server, far) = (lab.machine("server"), lab.machine("far"));
+    let server = lab.machine("server");
+    let far = lab.machine("far");
     // This subnet is out of reach of beacons.
     far.roam();
     let mut bridges = String::new();
@@ -259,9 +265,11 @@ fn an_invite_lists_internet_addresses_before_container_networks() {
 #[test]
 fn a_node_replies_from_the_address_that_received_the_request() {
     let lab = Lab::new();
-    let (server, far) = (lab.machine("server"), lab.machine("far"));
+    let server = lab.machine("server");
+    let far = lab.machine("far");
     far.roam();
-    let (first, second) = (server.underlay4().expect("IPv4"), Ipv4Addr::new(192, 0, 2, 200));
+    let first = server.underlay4().expect("IPv4");
+    let second = Ipv4Addr::new(192, 0, 2, 200);
     server.ip(&format!("addr add {second}/24 dev eth0"));
     // The firewall accepts traffic for the second address, and drops everything that leaves from the first.
     let rules = format!(
@@ -330,7 +338,8 @@ fn route_changes_of_other_programs_cost_almost_no_cpu_time() {
         std::thread::sleep(Duration::from_secs(1));
         (cpu_seconds_exact(pid) - before < 0.01).then_some(())
     });
-    let (before, began) = (cpu_seconds_exact(pid), std::time::Instant::now());
+    let before = cpu_seconds_exact(pid);
+    let began = std::time::Instant::now();
     for n in 0..50 {
         a.ip(&format!("route replace 198.18.{n}.0/24 via {router}"));
         std::thread::sleep(Duration::from_millis(100));

@@ -46,7 +46,9 @@ const LOCKED: Fault =
 /// The disk of a founder fails while the node is running and at its next start.
 fn carries_on(fault: &Fault) {
     let lab = Lab::new();
-    let (a, b, c) = (lab.machine("a"), lab.machine("b"), lab.machine("c"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
+    let c = lab.machine("c");
     let disk = OwnDisk::new(&a);
     let up = starts(&a, &disk, &["up"]);
     let joined = b.join(&invite(&a, &disk));
@@ -131,7 +133,9 @@ fn problems(machine: &Machine, disk: &OwnDisk) -> String {
 /// revocation that arrives then survives `restart`.
 fn starts_anyway(make: &str, mend: &str, restart: fn(&Machine, &OwnDisk) -> Up) {
     let lab = Lab::new();
-    let (a, b, c) = (lab.machine("a"), lab.machine("b"), lab.machine("c"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
+    let c = lab.machine("c");
     let disk = OwnDisk::new(&b);
     shell(&b, &disk, "mkdir etc; echo nameserver 192.0.2.53 >etc/resolv.conf; mount --bind etc /etc");
     b.configure_resolver("");
@@ -189,7 +193,8 @@ fn a_node_starts_on_a_read_only_disk_and_catches_up() {
 #[test]
 fn the_owner_opens_the_kill_switch_on_a_read_only_disk() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     let disk = OwnDisk::new(&b);
     a.up();
     a.json(&["exit", "offer"]);
@@ -236,7 +241,8 @@ fn new_keys_survive_a_disk_that_fills_during_their_rotation() {
 #[test]
 fn a_join_without_disk_space_does_not_use_the_invite() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     let disk = OwnDisk::new(&b);
     a.up();
     let invite = a.invite(&[]);

@@ -20,7 +20,8 @@ fn realtime_threads(machine: &Machine) -> Vec<String> {
 #[test]
 fn a_worker_has_real_time_priority_except_under_heavy_load() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     a.configure("[interface]\nworkers = 1\n");
     b.configure("[interface]\nrealtime = false\n");
     a.up();
@@ -42,7 +43,8 @@ fn a_worker_has_real_time_priority_except_under_heavy_load() {
 #[test]
 fn a_stranger_gets_little_real_time_priority() {
     let lab = Lab::new();
-    let (node, stranger) = (lab.machine("node"), lab.machine("stranger"));
+    let node = lab.machine("node");
+    let stranger = lab.machine("stranger");
     node.configure("[interface]\nworkers = 1\n[listen]\nport = 4000\n");
     node.up();
     wait_until("the worker has its priority", DEADLINE, || realtime_threads(&node).pop());

@@ -185,7 +185,8 @@ fn survives_damage(node: &Machine, id: &str) {
 #[test]
 fn damaged_state_of_a_founder_is_reported_and_its_identity_kept() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     let founder = a.up();
     let joiner = b.join(&a.invite(&[]));
     let _open = a.invite(&[]);
@@ -199,7 +200,8 @@ fn damaged_state_of_a_founder_is_reported_and_its_identity_kept() {
 #[test]
 fn damaged_state_of_a_member_is_reported_and_its_identity_kept() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     let founder = a.up();
     let joiner = b.join(&a.invite(&[]));
     b.must_ping(founder.v4.into());

@@ -182,7 +182,8 @@ fn bundle(machine: &Machine, script: &str) -> String {
 
 /// The reason for which the hub refuses a WebSocket.
 fn refusal(machine: &Machine, url: &str, origin: &str) -> String {
-    let (url, origin) = (url.replace("ws:", "http:"), format!("Origin: {origin}"));
+    let url = url.replace("ws:", "http:");
+    let origin = format!("Origin: {origin}");
     let key = "Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==";
     let headers = ["Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13", key, &origin];
     let curl =

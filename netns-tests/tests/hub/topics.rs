@@ -48,7 +48,8 @@ fn allow(admin: &Machine, other: &Machine, rules: &[(&str, &[&str])]) {
 
 #[test]
 fn mosquitto_and_mqtt_js_reach_another_machine() {
-    let (modules, lab) = (npm().unwrap().join("node_modules"), Lab::new());
+    let modules = npm().unwrap().join("node_modules");
+    let lab = Lab::new();
     let (a, _, b, up) = lab.pair();
     let _hubs = Hub::linked([&a, &b]);
     for (from, to) in [("311", "5"), ("5", "311")] {

@@ -39,7 +39,9 @@ fn public_machines_have_separate_networks_and_reach_each_other() {
 #[test]
 fn pulled_cables_and_cut_routes_carry_nothing_until_restored() {
     let internet = Internet::new();
-    let (a, b, c) = (internet.public("a"), internet.public("b"), internet.public("c"));
+    let a = internet.public("a");
+    let b = internet.public("b");
+    let c = internet.public("c");
     let home = internet.home(NatKind::PortRestricted);
     let inside = home.machine("inside");
     internet.cut(&a, &b);
@@ -75,7 +77,8 @@ fn in_a_line_only_neighbours_reach_each_other() {
 #[test]
 fn a_machine_moved_to_another_home_gets_its_addresses() {
     let internet = Internet::new();
-    let (one, other) = (internet.public("one"), internet.public("other"));
+    let one = internet.public("one");
+    let other = internet.public("other");
     let outside = Outside::new(&one, &other);
     let homes = [NatKind::FullCone, NatKind::SymRandom].map(|kind| internet.home(kind));
     let machine = homes[0].machine("a");
@@ -88,7 +91,8 @@ fn a_machine_moved_to_another_home_gets_its_addresses() {
 #[test]
 fn a_low_ttl_opens_the_nats_on_this_side_only() {
     let internet = Internet::new();
-    let (one, other) = (internet.public("one"), internet.public("other"));
+    let one = internet.public("one");
+    let other = internet.public("other");
     let outside = Outside::new(&one, &other);
     let carrier = internet.home(Plan::new(NatKind::PortRestricted).carrier());
     let single = internet.home(NatKind::PortRestricted).machine("single");
@@ -165,7 +169,8 @@ fn routers_live_as_long_as_the_machines_behind_them() {
 
 /// Sends datagrams to a new socket of `to`, and returns those that arrive, in order, until none are in transit.
 fn received(from: &Machine, to: &Machine, sent: &[Vec<u8>]) -> Vec<Vec<u8>> {
-    let (outbox, inbox) = (from.udp(), to.udp());
+    let outbox = from.udp();
+    let inbox = to.udp();
     for datagram in sent {
         outbox
             .send_to(datagram, inbox.local_addr().expect("the socket has a local address"))

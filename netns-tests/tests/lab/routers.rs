@@ -114,7 +114,8 @@ fn the_stricter_of_two_nats_decides() {
             let name = format!("{}-{}", home.name(), carrier.name());
             let machine = router.home(home).machine(&name);
             let seen = outside.observe(&machine);
-            let (inner, outer) = (row(home), row(carrier));
+            let inner = row(home);
+            let outer = row(carrier);
             assert_eq!(
                 (seen.mapping, seen.filtering),
                 (inner.1.max(outer.1), inner.2.max(outer.2)),
@@ -242,7 +243,8 @@ fn only_web_traffic_passes_where_udp_is_blocked() {
     let server = internet.public("server");
     let address = server.underlay4().unwrap();
     let machine = internet.home(NatKind::UdpBlocked).machine("a");
-    let (name_server, other) = (server.udp_on(53), server.udp());
+    let name_server = server.udp_on(53);
+    let other = server.udp();
     let inside = machine.udp();
     inside.send_to(b"blocked", other.local_addr().unwrap()).unwrap();
     let _got_out = mapping(&inside, &name_server);
@@ -269,7 +271,8 @@ fn ipv6_homes_keep_addresses_and_filter_as_configured() {
         socket.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
         socket
     };
-    let (known, unknown) = (bind(&public), bind(&stranger));
+    let known = bind(&public);
+    let unknown = bind(&stranger);
     for (name, ipv6, expected) in [("guarded", Ipv6::Firewall, false), ("open", Ipv6::Open, true)] {
         let router = internet.home(Plan::new(NatKind::SymRandom).ipv6(ipv6));
         let machine = router.machine(name);

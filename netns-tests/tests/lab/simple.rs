@@ -9,7 +9,8 @@ use netns_tests::{Lab, Underlay, captured_udp, hashed_transfer, iperf_tcp, ping}
 #[test]
 fn machines_reach_each_other_also_after_roaming() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     let before = b.underlay();
     for &to in &before {
         a.must_ping(to);
@@ -29,7 +30,8 @@ fn machines_reach_each_other_also_after_roaming() {
 #[test]
 fn a_machine_with_one_ip_family_has_no_other() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine_on("a", Underlay::V4), lab.machine_on("b", Underlay::V6));
+    let a = lab.machine_on("a", Underlay::V4);
+    let b = lab.machine_on("b", Underlay::V6);
     assert_eq!((a.underlay6(), b.underlay4()), (None, None));
     let routes = b.run(&["ip", "-4", "route", "show", "dev", "eth0"]).ok();
     assert_eq!(routes, "");
@@ -38,7 +40,8 @@ fn a_machine_with_one_ip_family_has_no_other() {
 #[test]
 fn a_capture_sees_datagrams() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     let inbox = b.enter(|| UdpSocket::bind("[::]:7").unwrap());
     let capture = a.capture("udp port 7");
     for to in b.underlay() {
@@ -54,7 +57,9 @@ fn a_capture_sees_datagrams() {
 
 #[test]
 fn a_lab_leaves_nothing_behind_even_after_a_panic() {
-    let (mut namespace, mut folder, mut pid) = (String::new(), String::new(), 0);
+    let mut namespace = String::new();
+    let mut folder = String::new();
+    let mut pid = 0;
     let result = catch_unwind(AssertUnwindSafe(|| {
         let lab = Lab::new();
         let a = lab.machine("a");

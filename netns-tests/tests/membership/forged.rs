@@ -12,7 +12,9 @@ const CHECKSUM: usize = 4;
 
 /// Decodes an invite and returns its content without the checksum.
 fn content(invite: &str) -> Vec<u8> {
-    let (mut bits, mut count, mut bytes) = (0_u32, 0, Vec::new());
+    let mut bits = 0_u32;
+    let mut count = 0;
+    let mut bytes = Vec::new();
     for letter in
         invite.strip_prefix(PREFIX).expect("an invite must start with the documented prefix").bytes()
     {
@@ -31,7 +33,9 @@ fn content(invite: &str) -> Vec<u8> {
 /// Encodes an invite with this content and a valid checksum.
 fn forge(content: &[u8]) -> String {
     let sum = digest(&SHA256, content);
-    let (mut bits, mut count, mut text) = (0_u32, 0, PREFIX.to_owned());
+    let mut bits = 0_u32;
+    let mut count = 0;
+    let mut text = PREFIX.to_owned();
     for byte in content.iter().chain(&sum.as_ref()[..CHECKSUM]) {
         bits = bits << 8 | u32::from(*byte);
         count += 8;
@@ -70,7 +74,8 @@ fn the_forging_code_creates_the_same_invites_as_hopmesh() {
 #[test]
 fn a_forged_role_does_not_create_an_admin() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     a.up();
     let (invite, _, place) = made(&a, "1h");
     let mut altered = content(&invite);
@@ -89,7 +94,8 @@ fn a_forged_role_does_not_create_an_admin() {
 #[test]
 fn a_forged_expiry_does_not_extend_an_invite() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     a.up();
     let (invite, expires, place) = made(&a, "1s");
     let over = UNIX_EPOCH + Duration::from_secs(expires + 1);
@@ -103,7 +109,8 @@ fn a_forged_expiry_does_not_extend_an_invite() {
 #[test]
 fn no_altered_invite_grants_more_than_the_original() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     let founder = a.up();
     let invite = a.invite(&["--node-name", "b"]);
     let honest = content(&invite);

@@ -22,7 +22,8 @@ fn text_that_is_not_an_invite_is_refused() {
 #[test]
 fn a_damaged_invite_is_refused_and_the_original_still_works() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     let founder = a.up();
     let invite = a.invite(&[]);
     for end in 0..invite.len() {
@@ -43,7 +44,9 @@ fn a_damaged_invite_is_refused_and_the_original_still_works() {
 #[test]
 fn an_invite_works_once() {
     let lab = Lab::new();
-    let (a, b, c) = (lab.machine("a"), lab.machine("b"), lab.machine("c"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
+    let c = lab.machine("c");
     let founder = a.up();
     let invite = a.invite(&[]);
     let joiner = b.join(&invite);
@@ -62,7 +65,8 @@ fn an_invite_works_once() {
 #[test]
 fn an_expired_invite_is_refused() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     a.up();
     let made = a.json(&["invite", "--expires", "1s"]);
     let expires =
@@ -79,7 +83,8 @@ fn an_expired_invite_is_refused() {
 #[test]
 fn an_invite_of_another_network_is_refused() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     let first = a.up();
     let old = a.invite(&[]);
     a.stop();
@@ -101,7 +106,8 @@ fn an_invite_of_another_network_is_refused() {
 #[test]
 fn an_unreachable_issuer_is_reported() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     a.up();
     let invite = a.invite(&[]);
     a.stop();
@@ -114,7 +120,9 @@ fn an_unreachable_issuer_is_reported() {
 #[test]
 fn only_one_of_two_simultaneous_joins_succeeds() {
     let lab = Lab::new();
-    let (a, b, c) = (lab.machine("a"), lab.machine("b"), lab.machine("c"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
+    let c = lab.machine("c");
     let founder = a.up();
     for round in 0..5 {
         let invite = a.invite(&[]);
@@ -159,7 +167,8 @@ fn only_one_of_two_simultaneous_joins_succeeds() {
 #[test]
 fn a_name_must_be_a_free_dns_label() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     let long = "a".repeat(64);
     let bad =
         ["", "-a", "a-", "a b", "a_b", "a.b", "é", "a/b", "..", "localhost", &long, "a\n", "\u{1b}[31m"];
@@ -189,7 +198,8 @@ fn printable(done: &Done) {
 #[test]
 fn an_invite_grants_its_name_address_and_role() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     let founder = a.up();
     let mut wanted = founder.v4.octets();
     wanted[3] = if wanted[3] == 77 { 78 } else { 77 };

@@ -36,7 +36,8 @@ fn an_admin_cannot_replace_the_credentials_of_the_founder() {
     let mut claims = real.claims().clone();
     claims.roles.admin = false;
     claims.serial += 1 << 20;
-    let (own, key) = (admin.network.chain.clone(), admin.identity.signing.clone());
+    let own = admin.network.chain.clone();
+    let key = admin.identity.signing.clone();
     let chain = own.extend(claims, real.binding(), &key).expect("an admin signs members");
     admin.publish(&Content::Reissue { chain }, 1);
     admin.run(SPREAD);
@@ -73,7 +74,8 @@ fn an_admin_cannot_take_the_traffic_of_another_node() {
     let mut claims = real.claims().clone();
     claims.noise_key = admin.identity.noise_key();
     claims.serial += 1 << 20;
-    let (own, key) = (admin.network.chain.clone(), admin.identity.signing.clone());
+    let own = admin.network.chain.clone();
+    let key = admin.identity.signing.clone();
     let chain = own.extend(claims, real.binding(), &key).expect("the claims themselves are a member's");
     admin.publish(&Content::Reissue { chain }, 1);
     admin.run(SPREAD);
@@ -116,7 +118,8 @@ fn a_used_invite_does_not_block_other_joins() {
     let used = founder.invite(&[]);
     member.join(&used);
     let attacker = lab.machine("x");
-    let (socket, is_over) = (socket_on(&attacker), AtomicBool::new(false));
+    let socket = socket_on(&attacker);
+    let is_over = AtomicBool::new(false);
     let end = Instant::now() + DEADLINE * 2;
     std::thread::scope(|scope| {
         scope.spawn(|| {

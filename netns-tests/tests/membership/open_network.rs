@@ -38,7 +38,8 @@ fn strangers_join_with_one_link_and_reach_only_published_ports() {
     let [a, b, c, d] = ["a", "b", "c", "d"].map(|name| lab.machine(name));
     let (founder, link) = found(&a);
     a.json(&["publish", "chess", "--port", "3000", "--allow-publisher", "any"]);
-    let (host, player) = (b.join(&link), c.join(&link));
+    let host = b.join(&link);
+    let player = c.join(&link);
     let _servers = [serve(&a, &founder), serve(&b, &host), serve(&c, &player)];
     await_open(&b, &founder, "tcp/3000");
     assert!(
@@ -86,7 +87,9 @@ fn an_old_link_leads_through_the_dht_and_two_nats_to_a_later_admin() {
     let internet = Internet::new();
     let dht = OwnDht::new(&internet);
     let homes = [(); 2].map(|()| internet.home(NatKind::PortRestricted));
-    let (a, b, c) = (internet.public("a"), homes[0].machine("b"), homes[1].machine("c"));
+    let a = internet.public("a");
+    let b = homes[0].machine("b");
+    let c = homes[1].machine("c");
     [&a, &b, &c].iter().for_each(|machine| machine.configure(&dht.toml()));
     let (_, link) = found(&a);
     let admin = b.join(&a.invite(&["--role", "admin"]));

@@ -26,7 +26,10 @@ fn recover(machine: &Machine, lines: &[String]) -> netns_tests::Done {
 #[test]
 fn a_network_survives_the_destruction_of_its_founder() {
     let lab = Lab::new();
-    let (a, b, c, d) = (lab.machine("a"), lab.machine("b"), lab.machine("c"), lab.machine("d"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
+    let c = lab.machine("c");
+    let d = lab.machine("d");
     a.up();
     b.join(&a.invite(&[]));
     let third = c.join(&a.invite(&["--role", "admin"]));
@@ -117,7 +120,10 @@ fn rotate(machine: &Machine, before: &Up, invite: Option<&str>, others: [&Machin
 #[test]
 fn new_keys_keep_name_and_addresses_and_old_keys_are_refused() {
     let lab = Lab::new();
-    let (a, b, c, thief) = (lab.machine("a"), lab.machine("b"), lab.machine("c"), lab.machine("thief"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
+    let c = lab.machine("c");
+    let thief = lab.machine("thief");
     let founder = a.up();
     let second = b.join(&a.invite(&[]));
     let third = c.join(&a.invite(&[]));

@@ -9,7 +9,9 @@ use netns_tests::{DEADLINE, Lab, Machine, Up, peer, ping, stop_ping, wait_until}
 const OUT: Duration = Duration::from_secs(5);
 
 fn three(lab: &Lab) -> [(Machine, Up); 3] {
-    let (a, b, c) = (lab.machine("a"), lab.machine("b"), lab.machine("c"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
+    let c = lab.machine("c");
     let founder = a.up();
     let second = b.join(&a.invite(&[]));
     let third = c.join(&a.invite(&[]));
@@ -42,7 +44,8 @@ fn a_revoked_node_is_excluded_within_seconds_and_cannot_return() {
         let flowing = |text: &str| text.contains("icmp_seq=5").then_some(());
         assert!(flow.wait_stdout(OUT, flowing).is_some(), "no traffic: {}", flow.stdout());
     }
-    let (start, since) = (Instant::now(), SystemTime::now().duration_since(UNIX_EPOCH));
+    let start = Instant::now();
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let revoked_s = since.expect("the clock must be after 1970").as_secs_f64();
     assert_eq!(a.json(&["revoke", "b"])["ok"], true);
     for other in [&a, &c] {

@@ -23,7 +23,9 @@ sleep 3600;"#;
 #[test]
 fn no_process_argument_contains_the_invite() {
     let lab = Lab::new();
-    let (a, b, c) = (lab.machine("a"), lab.machine("b"), lab.machine("c"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
+    let c = lab.machine("c");
     a.up();
     let invite = a.invite(&[]);
     b.join(&invite);
@@ -62,7 +64,8 @@ fn idle_connections_of_a_user_do_not_block_root() {
 #[test]
 fn post_quantum_sessions_lose_no_ping() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     // Each rekey starts with an exchange of ML-KEM keys.
     a.configure("[session]\nrekey_after_s = 2\n");
     b.configure("[session]\nrekey_after_s = 2\n");
@@ -74,7 +77,8 @@ fn post_quantum_sessions_lose_no_ping() {
     wait_until("both ends report a post-quantum session", DEADLINE, || {
         (is_secret(&a, "b") && is_secret(&b, "a")).then_some(())
     });
-    let (mut rekeys, mut age) = (0, f64::MAX);
+    let mut rekeys = 0;
+    let mut age = f64::MAX;
     wait_until("keys have changed several times", DEADLINE, || {
         let now = peer(&a.status(), "b")["last_handshake_s"].as_f64().expect("the peer must have a session");
         rekeys += u32::from(now < age && age < f64::MAX);

@@ -11,7 +11,8 @@ use serde_json::Value;
 #[test]
 fn two_machines_form_a_network() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     let founder = a.up();
     // When `up` creates a network, it prints an invite, so that the next command already runs on the other machine.
     let invite = founder.invite.clone().expect("`up` of a new network prints an invite");
@@ -334,10 +335,12 @@ fn an_idle_node_uses_almost_no_cpu_time() {
 #[test]
 fn a_node_keeps_running_when_nobody_reads_its_output() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     // The reader of the output exits after the first line, as with `hopmesh up | head -1`.
     let script = "$1 --state-dir $2 --json up --node-name a 2>&1 | head -n 1";
-    let (binary, state) = (netns_tests::hopmesh().display().to_string(), a.state_dir().display().to_string());
+    let binary = netns_tests::hopmesh().display().to_string();
+    let state = a.state_dir().display().to_string();
     let _running = a.start(&["sh", "-c", script, "sh", &binary, &state]);
     wait_until("a is up", DEADLINE, || (a.hopmesh(&["status"]).code == Some(0)).then_some(()));
     let joined = b.join(&a.invite(&[]));

@@ -49,7 +49,8 @@ fn path(machine: &Machine) -> String {
 fn a_device_follows_its_plan_and_ends_with_its_descriptor_or_its_namespace() {
     let lab = Lab::new();
     let host = lab.machine("a");
-    let (_helper, container) = (start(&host), host.container("c"));
+    let _helper = start(&host);
+    let container = host.container("c");
     let state =
         || container.run(&["sh", "-c", "ip address; ip route; ip -6 route; ip neighbour; ip rule"]).ok();
     let before = state();

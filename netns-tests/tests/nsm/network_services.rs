@@ -61,7 +61,8 @@ fn a_user_keeps_its_identity_and_limits_in_another_network() {
     let user = "[[allow]]\nfrom = 'node:a uid/65534'\nto = 'offer:granted'";
     std::fs::write(&policy, format!("default = 'deny'\n{rules}\n{user}\n")).unwrap();
     a.json(&["policy", "set", policy.to_str().unwrap()]);
-    let (_home, _office) = (Nsm::start(&a), a.run_node_in("office", &["up", "--node-name", "a"]));
+    let _home = Nsm::start(&a);
+    let _office = a.run_node_in("office", &["up", "--node-name", "a"]);
     let programs = [a.launch_in("office", &["wire-helper"]), a.launch_in("office", &["nsm", "run"])];
     for program in &programs {
         assert!(program.wait_stderr(DEADLINE, |log| log.find(" is ready")).is_some(), "{}", program.stderr());
@@ -72,7 +73,9 @@ fn a_user_keeps_its_identity_and_limits_in_another_network() {
 #[test]
 fn both_ends_vanish_with_the_other_machine_and_return_with_it() {
     let (a, _, b, _) = Lab::new().pair();
-    let (_managers, client, server) = ([&a, &b].map(Nsm::start), a.container("c"), b.container("s"));
+    let _managers = [&a, &b].map(Nsm::start);
+    let client = a.container("c");
+    let server = b.container("s");
     let _offer = agent(&b, &server, "offer db --addresses 10.9.0.0/24");
     wait_until("a has the offer", DEADLINE, || {
         (a.json(&["nsm", "status"])["endpoints"][0]["node"] == "b").then_some(())
@@ -92,7 +95,9 @@ mod long {
     #[test]
     fn a_thousand_wires_open_and_end_with_their_process() {
         let (a, _, b, _) = Lab::new().pair();
-        let (_managers, client, server) = ([&a, &b].map(Nsm::start), a.container("c"), b.container("s"));
+        let _managers = [&a, &b].map(Nsm::start);
+        let client = a.container("c");
+        let server = b.container("s");
         let _offer = agent(&b, &server, "offer db --addresses 10.9.0.0/20");
         run("thousand", [(&a.state_dir(), &client), (&b.state_dir(), &server)]);
         await_no_wires([&client, &server]);

@@ -13,9 +13,11 @@ const ECHO: &str = "systemd-run --collect --unit echo -p NetworkNamespacePath=/r
 #[test]
 fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
     let lab = Lab::new();
-    let (server, net) = (lab.machine("server"), lab.machine("ada"));
+    let server = lab.machine("server");
+    let net = lab.machine("ada");
     server.up();
-    let (_manager, database) = (Nsm::start(&server), server.container("db"));
+    let _manager = Nsm::start(&server);
+    let database = server.container("db");
     let offer = [
         "wire",
         "offer",

@@ -56,8 +56,9 @@ fn agent(on: &Machine, inside: &Machine, line: &str) -> Process {
 
 /// Runs a test with a client on `from` and a server on `to`, which an IP wire and an Ethernet wire connect.
 fn wired(from: &Machine, to: &Machine, test: impl FnOnce(&Machine, &Machine)) {
-    let (_managers, client, server) =
-        ([from, to].map(Nsm::start), from.container("client"), to.container("server"));
+    let _managers = [from, to].map(Nsm::start);
+    let client = from.container("client");
+    let server = to.container("server");
     server.ip(
         "link add br0 up type bridge\naddress add 10.8.0.1/24 dev br0\naddress add fd08::1/64 dev br0 nodad",
     );
@@ -97,7 +98,8 @@ fn wires_follow_a_relayed_path_that_becomes_narrow() {
 #[test]
 fn wires_work_without_udp() {
     let internet = Internet::new();
-    let ([a], b) = (internet.anchors(["a"]), internet.home(NatKind::UdpBlocked).machine("b"));
+    let [a] = internet.anchors(["a"]);
+    let b = internet.home(NatKind::UdpBlocked).machine("b");
     b.join(&a.invite(&[]));
     wired(&b, &a, transfers);
 }
@@ -135,7 +137,8 @@ fn wires_keep_offload_and_nothing_is_readable_on_the_underlay() {
 #[test]
 fn a_guest_on_a_wire_has_a_name_and_only_its_own_addresses_until_it_ends() {
     let (a, at_a, b, at_b) = Lab::new().pair();
-    let (_manager, web) = (Nsm::start(&b), b.container("web"));
+    let _manager = Nsm::start(&b);
+    let web = b.container("web");
     let _agent = agent(&b, &web, "connect mesh --label name=web --interface mesh");
     let address = wait_until("a knows the guest", DEADLINE, || {
         a.status()["guests"][0]["addresses"][1].as_str().map(ip)

@@ -29,7 +29,8 @@ fn behind_nats(test: impl FnOnce(Side<'_>, Side<'_>)) {
     let internet = Internet::new();
     let routers = [NatKind::PortRestricted, NatKind::PortRestrictedX].map(|kind| internet.home(kind));
     let [anchor] = internet.anchors(["anchor"]);
-    let (a, b) = (routers[0].machine("a"), routers[1].machine("b"));
+    let a = routers[0].machine("a");
+    let b = routers[1].machine("b");
     a.join(&anchor.invite(&[]));
     a.await_ping(b.join(&anchor.invite(&[])).v4.into(), DEADLINE);
     test(Side::new(&a), Side::new(&b));
@@ -130,7 +131,8 @@ fn await_wires(after: &str, a: &Side<'_>, b: &Side<'_>, count: usize) {
 #[test]
 fn stock_programs_connect_refresh_close_and_expire() {
     behind_nats(|a, b| {
-        let (mut endpoint, short) = (b.endpoint(&[]), [PATIENT, "NSM_MAX_TOKEN_LIFETIME=8s"]);
+        let mut endpoint = b.endpoint(&[]);
+        let short = [PATIENT, "NSM_MAX_TOKEN_LIFETIME=8s"];
         let mut client = a.client(&short);
         await_wires("the request", &a, &b, 1);
         let interfaces = [a.interfaces(), b.interfaces()];
@@ -161,7 +163,8 @@ fn stock_programs_connect_refresh_close_and_expire() {
 fn stock_programs_recover_from_the_death_of_each_process_and_nothing_remains() {
     behind_nats(|a, b| {
         let idle = [a.descriptors(), b.descriptors()];
-        let (mut endpoint, mut client) = (b.endpoint(&["NSM_PAYLOAD=IP"]), a.client(&[]));
+        let mut endpoint = b.endpoint(&["NSM_PAYLOAD=IP"]);
+        let mut client = a.client(&[]);
         await_wires("the request", &a, &b, 1);
         client.stop(Signal::KILL);
         await_wires("the client's death", &a, &b, 0);
@@ -197,7 +200,8 @@ fn stock_programs_recover_from_the_death_of_each_process_and_nothing_remains() {
 #[test]
 fn wrong_identities_and_tokens_are_denied() {
     behind_nats(|a, b| {
-        let (_endpoint, client) = (b.endpoint(&[]), a.client(&[PATIENT]));
+        let _endpoint = b.endpoint(&[]);
+        let client = a.client(&[PATIENT]);
         client.await_log("successfully connected", 1);
         let foreign = format!("FOREIGN_SOCKET={}", b.nsm.spiffe_socket.display());
         drop(a.start("identities", &[&foreign]).done(DEADLINE).ok());

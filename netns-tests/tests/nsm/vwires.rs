@@ -93,7 +93,9 @@ fn reaches(from: &Machine, arguments: &str) -> bool {
 #[test]
 fn wires_are_listed_watched_and_closed_and_end_with_their_namespace() {
     let (a, _, b, _) = Lab::new().pair();
-    let (_managers, server, client) = ([&a, &b].map(Nsm::start), a.container("s"), b.container("c"));
+    let _managers = [&a, &b].map(Nsm::start);
+    let server = a.container("s");
+    let client = b.container("c");
     assert!(refusal(&b, &client, "db").contains("db"));
     server.ip("address add 172.20.0.1/32 dev lo");
     let db = offer(
@@ -137,7 +139,9 @@ fn wires_are_listed_watched_and_closed_and_end_with_their_namespace() {
 #[test]
 fn a_wire_outlives_the_managers_and_heals_with_its_address() {
     let (a, _, b, _) = Lab::new().pair();
-    let (mut managers, server, client) = ([&a, &b].map(Nsm::start), a.container("s"), b.container("c"));
+    let mut managers = [&a, &b].map(Nsm::start);
+    let server = a.container("s");
+    let client = b.container("c");
     let line = format!("wire offer db --foreground --addresses 10.9.0.0/24 --netns {}", server.namespace());
     let mut db = AddOn::start(&a, &[], &words(&line));
     let [first, kept] = ["first", "kept"].map(|name| connect(&b, &client, &format!("db --interface {name}")));
@@ -166,9 +170,11 @@ fn a_wire_outlives_the_managers_and_heals_with_its_address() {
 #[test]
 fn wires_with_the_addresses_of_the_mesh_stay_apart() {
     let (a, up, b, _) = Lab::new().pair();
-    let (_managers, address) = ([&a, &b].map(Nsm::start), IpAddr::from(up.v4));
+    let _managers = [&a, &b].map(Nsm::start);
+    let address = IpAddr::from(up.v4);
     let [red, blue] = [("red", ""), ("blue", "--ethernet")].map(|(name, payload)| {
-        let (server, client) = (a.container(name), b.container(&format!("{name}c")));
+        let server = a.container(name);
+        let client = b.container(&format!("{name}c"));
         let agents = [
             offer(&a, &server, &format!("{name} {payload} --addresses {address}/31")),
             connect(&b, &client, name),
@@ -178,7 +184,8 @@ fn wires_with_the_addresses_of_the_mesh_stay_apart() {
     });
     let udp = |on: &Machine, port| on.enter(|| UdpSocket::bind(("0.0.0.0", port)).unwrap());
     let flows = [(&red.0, &red.1), (&blue.0, &blue.1), (&b, &a)];
-    let (inboxes, underlay) = (flows.map(|(_, to)| udp(to, 4000)), a.capture("udp"));
+    let inboxes = flows.map(|(_, to)| udp(to, 4000));
+    let underlay = a.capture("udp");
     for (from, to) in flows {
         hashed_transfer(from, to, address, 100_000);
         udp(from, 0).send_to(format!("secret of {}", to.name()).as_bytes(), (address, 4000)).unwrap();
@@ -196,9 +203,11 @@ fn wires_with_the_addresses_of_the_mesh_stay_apart() {
 #[test]
 fn a_bridge_puts_a_client_on_the_lan() {
     let lab = Lab::new();
-    let ((a, _, b, _), office) = (lab.pair(), lab.office("office", [192, 168, 7]));
-    let (_managers, printer, client) =
-        ([&a, &b].map(Nsm::start), office.machine("printer"), b.container("c"));
+    let (a, _, b, _) = lab.pair();
+    let office = lab.office("office", [192, 168, 7]);
+    let _managers = [&a, &b].map(Nsm::start);
+    let printer = office.machine("printer");
+    let client = b.container("c");
     assert!(
         a.hopmesh(&words("wire offer lan --bridge eth0 --foreground")).stderr.contains("there is no bridge")
     );
@@ -217,10 +226,12 @@ fn an_exit_leads_only_to_the_internet_and_leaves_nothing() {
     let internet = Internet::new();
     let [a, b, site] = ["a", "b", "site"].map(|name| internet.public_on(name, Underlay::Dual, None));
     let mesh = [a.up(), b.join(&a.invite(&[]))].map(|up| IpAddr::from(up.v4));
-    let (_managers, [client, other]) = ([&a, &b].map(Nsm::start), ["c", "d"].map(|name| b.container(name)));
+    let _managers = [&a, &b].map(Nsm::start);
+    let [client, other] = ["c", "d"].map(|name| b.container(name));
     a.must_ping(mesh[1]);
     let _dns = site.start(&words("dnsmasq -k -C /dev/null --pid-file --no-resolv --address=/#/203.0.113.9"));
-    let (etc, before) = (OwnEtc::new(&a, &format!("nameserver {}\n", site.underlay()[0])), snapshot(&a));
+    let etc = OwnEtc::new(&a, &format!("nameserver {}\n", site.underlay()[0]));
+    let before = snapshot(&a);
     let exit = Agent(
         a.launch(&etc.wrap(), &words("wire offer web --exit"), None).done(DEADLINE).ok().parse().unwrap(),
     );
@@ -260,8 +271,11 @@ fn an_exit_leads_only_to_the_internet_and_leaves_nothing() {
 #[test]
 fn a_vl3_network_has_names_and_stable_addresses() {
     let (a, _, b, _) = Lab::new().pair();
-    let (_managers, db, web) = ([&a, &b].map(Nsm::start), a.container("db"), b.container("web"));
-    let (lab, file) = (Agent(wire(&a, "offer lab --vl3")), b.folder().join("resolv.conf"));
+    let _managers = [&a, &b].map(Nsm::start);
+    let db = a.container("db");
+    let web = b.container("web");
+    let lab = Agent(wire(&a, "offer lab --vl3"));
+    let file = b.folder().join("resolv.conf");
     fs::write(&file, "before\n").unwrap();
     let first = connect(&a, &db, "lab --label name=db");
     let second = connect(&b, &web, &format!("lab --resolv-conf {}", file.display()));
@@ -288,7 +302,8 @@ fn a_vl3_network_has_names_and_stable_addresses() {
 #[test]
 fn a_chain_cannot_be_skipped_and_fails_closed() {
     let (a, _, b, _) = Lab::new().pair();
-    let (_managers, client) = ([&a, &b].map(Nsm::start), b.container("c"));
+    let _managers = [&a, &b].map(Nsm::start);
+    let client = b.container("c");
     let [server, filter, capture] = [a.container("s"), b.container("filter"), a.container("capture")];
     for (service, payload, family) in [("db", "", "inet"), ("lan", "--ethernet", "bridge")] {
         let chain =
@@ -297,10 +312,11 @@ fn a_chain_cannot_be_skipped_and_fails_closed() {
         let hop = |on, inside: &Machine| {
             offer(on, inside, &format!("{service} --pass-through --label app={}", inside.name()))
         };
-        let (before, _filter) = (capture.run(&["ip", "rule"]).ok(), hop(&b, &filter));
+        let before = capture.run(&["ip", "rule"]).ok();
+        let _filter = hop(&b, &filter);
         refusal(&a, &client, service);
-        let (second, _client) =
-            (hop(&a, &capture), connect(&b, &client, &format!("{service} --label hop=last")));
+        let second = hop(&a, &capture);
+        let _client = connect(&b, &client, &format!("{service} --label hop=last"));
         refusal(&b, &client, &format!("{service} --label app=capture"));
         let dump = capture.start(&words("tcpdump --immediate-mode -lni any icmp"));
         until("the capture sees packets", || {
@@ -333,7 +349,9 @@ fn a_chain_cannot_be_skipped_and_fails_closed() {
 fn a_podman_container_has_its_wire_until_it_stops() {
     let a = Lab::new().machine("a");
     a.up();
-    let (_manager, server, folder) = (Nsm::start(&a), a.container("s"), a.folder().display());
+    let _manager = Nsm::start(&a);
+    let server = a.container("s");
+    let folder = a.folder().display();
     let _db = offer(&a, &server, "db --addresses 10.9.0.0/24");
     fs::create_dir(a.folder().join("root")).unwrap();
     fs::copy("/bin/busybox", a.folder().join("root/busybox")).unwrap();
@@ -365,7 +383,9 @@ fn a_podman_container_has_its_wire_until_it_stops() {
 #[test]
 fn the_policy_decides_who_connects_and_offers() {
     let (a, _, b, _) = Lab::new().pair();
-    let (_managers, server, client) = ([&a, &b].map(Nsm::start), a.container("s"), b.container("c"));
+    let _managers = [&a, &b].map(Nsm::start);
+    let server = a.container("s");
+    let client = b.container("c");
     let allow = |service: &str| {
         let path = a.folder().join("policy.toml");
         let rules = format!(

@@ -19,7 +19,8 @@ const LIFE_MAX_MS: usize = 1600;
 
 /// Two packages with the binary under test, the second with a later version number.
 fn packages(folder: &Path) -> [PathBuf; 2] {
-    let (first, later) = (build("hopmesh"), folder.join("later.deb"));
+    let first = build("hopmesh");
+    let later = folder.join("later.deb");
     let script = r#"dpkg-deb --raw-extract "$1" "$3/tree" && sed -i 's/^Version: .*/&+later/' "$3/tree/DEBIAN/control" \
         && dpkg-deb --root-owner-group -Zgzip -z1 --build "$3/tree" "$2" && rm -r "$3/tree""#;
     let mut rename = Command::new("sh");
@@ -59,7 +60,8 @@ fn invite(machine: &Booted) -> String {
 #[test]
 fn two_machines_work_unattended_after_installation() {
     let lab = Lab::new();
-    let (net_a, net_b) = (lab.machine("ada"), lab.machine("bob"));
+    let net_a = lab.machine("ada");
+    let net_b = lab.machine("bob");
     let files = packages(net_a.folder());
     let mut machines = [&net_a, &net_b].map(Booted::start);
     let before = machines.each_ref().map(snapshot);
@@ -97,7 +99,8 @@ fn two_machines_work_unattended_after_installation() {
 #[test]
 fn the_service_runs_an_open_network() {
     let lab = Lab::new();
-    let (net, stranger) = (lab.machine("ada"), lab.machine("bob"));
+    let net = lab.machine("ada");
+    let stranger = lab.machine("bob");
     let ada = Booted::start(&net);
     ada.put(&build("hopmesh"), "root/hopmesh.deb");
     install(&ada, "hopmesh.deb");
@@ -173,7 +176,8 @@ const HOME_SERVER: &str = "systemctl disable --quiet --now systemd-resolved && r
 #[test]
 fn other_services_of_a_home_server_keep_working() {
     let lab = Lab::new();
-    let (net_server, net_laptop) = (lab.machine("server"), lab.machine("laptop"));
+    let net_server = lab.machine("server");
+    let net_laptop = lab.machine("laptop");
     let files = packages(net_server.folder());
     let [mut server, laptop] = [&net_server, &net_laptop].map(Booted::start);
     let _ = server.shell(HOME_SERVER);
@@ -336,7 +340,9 @@ fn it_survives_being_killed(ada: &Booted, bob: &Booted) {
     let kills = std::env::var("HOPMESH_KILLS")
         .ok()
         .map_or(KILLS, |kills| kills.parse().expect("HOPMESH_KILLS must be a number"));
-    let (before, mut rng, mut slowest) = (id(bob), SplitMix64::new(7), Duration::ZERO);
+    let before = id(bob);
+    let mut rng = SplitMix64::new(7);
+    let mut slowest = Duration::ZERO;
     for kill in 1..=kills {
         std::thread::sleep(Duration::from_millis(rng.below(LIFE_MAX_MS) as u64));
         // If the unit is waiting for its next start, there is no process to kill.

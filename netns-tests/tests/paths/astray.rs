@@ -75,8 +75,10 @@ fn two_networks_of_the_same_machines_do_not_use_each_other_as_underlay() {
 #[test]
 fn a_local_network_with_mesh_addresses_stays_reachable_and_members_in_it_connect() {
     let lab = Lab::new();
-    let (founder, laptop, phone, hotel) =
-        (lab.machine("founder"), lab.machine("laptop"), lab.machine("phone"), lab.machine("hotel"));
+    let founder = lab.machine("founder");
+    let laptop = lab.machine("laptop");
+    let phone = lab.machine("phone");
+    let hotel = lab.machine("hotel");
     founder.configure("[network]\nipv4_range = '10.77.0.0/16'\n");
     founder.up();
     let ups = [&laptop, &phone].map(|machine| machine.join(&founder.invite(&[])));

@@ -73,7 +73,8 @@ fn two_machines_in_one_home_connect_locally() {
     let internet = Internet::new();
     let [anchor] = internet.anchors(["anchor"]);
     let router = home(&internet, NatKind::PortRestricted);
-    let (a, b) = (router.machine("a"), router.machine("b"));
+    let a = router.machine("a");
+    let b = router.machine("b");
     let [up, joined] = join(&anchor, [&a, &b]);
     a.must_ping(joined.v4.into());
     b.must_ping(up.v4.into());
@@ -89,7 +90,8 @@ fn two_homes_with_the_same_range_connect_behind_one_carrier() {
         let [anchor] = internet.anchors(["anchor"]);
         let carrier = internet.home(Plan::new(kind).carrier().wire(LinkConditions::delay_ms(10)));
         let homes = [carrier.home(NatKind::PortRestricted), carrier.home(NatKind::PortRestricted)];
-        let (a, b) = (homes[0].machine("a"), homes[1].machine("b"));
+        let a = homes[0].machine("a");
+        let b = homes[1].machine("b");
         assert_eq!(a.underlay(), b.underlay(), "both machines must have the same private address");
         let [up, joined] = join(&anchor, [&a, &b]);
         a.must_ping(joined.v4.into());
@@ -126,7 +128,8 @@ fn survives(
     }
     far.0.must_ping(up.v4.into());
     let told = stop_ping(running);
-    let (gap_s, away_s) = (told.longest_gap_s(), away.as_secs_f64());
+    let gap_s = told.longest_gap_s();
+    let away_s = away.as_secs_f64();
     assert!(
         gap_s <= away_s + resumed_s,
         "traffic stalled for {gap_s} s, but the router was down for only {away_s} s"
@@ -165,7 +168,8 @@ fn a_machine_moves_from_one_home_to_another() {
     let [anchor] = internet.anchors(["anchor"]);
     let kinds = [NatKind::PortRestricted, NatKind::FullCone, NatKind::SymRandom];
     let routers = kinds.map(|kind| home(&internet, kind));
-    let (a, b) = (routers[0].machine("a"), routers[1].machine("b"));
+    let a = routers[0].machine("a");
+    let b = routers[1].machine("b");
     let [_, joined] = join(&anchor, [&a, &b]);
     let running = pings(&a, joined.v4);
     for next in [2, 0] {
@@ -193,7 +197,8 @@ mod long {
         for router in &routers {
             router.set_lifetime_s(5);
         }
-        let (a, b) = (routers[0].machine("a"), routers[1].machine("b"));
+        let a = routers[0].machine("a");
+        let b = routers[1].machine("b");
         let [up, joined] = join(&anchor, [&a, &b]);
         a.must_ping(joined.v4.into());
         await_path(&a, "b", FOUND, PathKind::is_direct);

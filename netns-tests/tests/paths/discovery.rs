@@ -49,7 +49,8 @@ fn network<'a>(machines: &[&'a Machine], toml: &str) -> Vec<(&'a Machine, Up)> {
 #[test]
 fn nodes_with_stale_addresses_find_each_other_through_beacons() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     network(&[&a, &b], LAN_ONLY);
     a.stop();
     b.stop();
@@ -84,7 +85,8 @@ fn all_nodes_rebooted_at_once_with_new_addresses_form_their_network_again() {
 #[test]
 fn a_machine_on_the_same_lan_joins_although_the_addresses_of_the_invite_are_dead() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     a.configure(LAN_ONLY);
     b.configure(LAN_ONLY);
     a.up();
@@ -118,7 +120,8 @@ fn nodes_with_stale_addresses_find_each_other_through_another_dht_implementation
 fn find_each_other_by(implementation: Implementation) {
     let internet = Internet::new();
     let dht = internet.mainline();
-    let (a, b) = (internet.public("a"), internet.public("b"));
+    let a = internet.public("a");
+    let b = internet.public("b");
     network(&[&a, &b], &dht_only(&dht, implementation));
     a.stop();
     b.stop();
@@ -139,7 +142,8 @@ fn find_each_other_by(implementation: Implementation) {
 fn two_nodes_behind_nats_connect_with_only_a_dht() {
     let internet = Internet::new();
     let dht = internet.mainline();
-    let (a, b) = (internet.public("a"), internet.public("b"));
+    let a = internet.public("a");
+    let b = internet.public("b");
     network(&[&a, &b], &dht_only(&dht, Implementation::Ours));
     a.stop();
     b.stop();
@@ -157,7 +161,8 @@ fn two_nodes_behind_nats_connect_with_only_a_dht() {
 fn the_dht_is_joined_again_when_the_first_bootstrap_nodes_are_gone() {
     let internet = Internet::new();
     let mut dht = OwnDht::new(&internet);
-    let (a, b) = (internet.public("a"), internet.public("b"));
+    let a = internet.public("a");
+    let b = internet.public("b");
     network(&[&a, &b], &dht.toml());
     for machine in [&a, &b] {
         let what = format!("{} knows all nodes of the DHT", machine.name());

@@ -59,7 +59,8 @@ fn either_end_restarts_without_a_new_invite() {
 #[test]
 fn either_end_survives_kill_9_and_leaves_nothing_behind() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     let clean = [host(&a), host(&b)];
     let founder = a.up();
     let joiner = b.join(&a.invite(&[]));
@@ -158,7 +159,8 @@ fn traffic_resumes_after_a_cable_is_pulled_and_put_back() {
 #[test]
 fn rekeys_under_load_lose_no_packet() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     for machine in [&a, &b] {
         machine.configure("[session]\nrekey_after_s = 2\n");
     }
@@ -171,7 +173,9 @@ fn rekeys_under_load_lose_no_packet() {
         .into_iter()
         .flat_map(|(from, to)| to.addresses().map(|address| from.ping_on(address, 10)))
         .collect();
-    let (mut rekeys, mut age, start) = (0, 0.0, Instant::now());
+    let mut rekeys = 0;
+    let mut age = 0.0;
+    let start = Instant::now();
     wait_until("keys have changed five times", Duration::from_secs(30), || {
         let now = peer(&b.status(), "a")["last_handshake_s"].as_f64().expect("the peer must have a session");
         rekeys += u32::from(now < age);
@@ -216,7 +220,8 @@ fn bulk_data_arrives_intact_during_rekeys() {
     let size = std::env::var(BULK_BYTES)
         .map_or(200_000_000, |bytes| bytes.parse().expect("the variable must be a number of bytes"));
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     [&a, &b].into_iter().for_each(|machine| machine.configure("[session]\nrekey_after_s = 2\n"));
     let founder = a.up();
     let joiner = b.join(&a.invite(&[]));

@@ -23,7 +23,8 @@ fn a_machine_joins_with_an_invite_from_behind_a_nat() {
     let internet = Internet::new();
     let [founder, anchor] = internet.anchors(["founder", "anchor"]);
     let routers = [NatKind::PortRestricted, NatKind::PortRestrictedX].map(|kind| home(&internet, kind));
-    let (issuer, joiner) = (routers[0].machine("issuer"), routers[1].machine("joiner"));
+    let issuer = routers[0].machine("issuer");
+    let joiner = routers[1].machine("joiner");
     let up = issuer.join(&founder.invite(&["--role", "admin"]));
     for known in [&founder, &anchor] {
         await_path(&issuer, known.name(), FOUND, PathKind::is_direct);
@@ -49,7 +50,8 @@ fn a_mapped_port_makes_a_path_direct_where_hole_punching_fails() {
         let internet = Internet::new();
         let [anchor] = internet.anchors(["anchor"]);
         let routers = [home(&internet, NatKind::SymRandom), home(&internet, NatKind::SymRandom)];
-        let (a, b) = (routers[0].machine("a"), routers[1].machine("b"));
+        let a = routers[0].machine("a");
+        let b = routers[1].machine("b");
         let _daemon = routers[0].map_ports(asked);
         let up = a.join(&anchor.invite(&[]));
         let external = wait_until("the router has mapped a port", MAPPED, || {
@@ -73,7 +75,8 @@ fn two_homes_with_ipv6_firewalls_connect_over_ipv6() {
     anchor.up();
     let plan = Plan::new(NatKind::SymRandom).ipv6(Ipv6::Firewall);
     let routers = [home(&internet, plan.clone()), home(&internet, plan)];
-    let (a, b) = (routers[0].machine("a"), routers[1].machine("b"));
+    let a = routers[0].machine("a");
+    let b = routers[1].machine("b");
     let ups = [&a, &b].map(|machine| machine.join(&anchor.invite(&[])));
     a.must_ping(ups[1].v4.into());
     let to = |machine: &Machine, path: &PathKind| match path {

@@ -66,7 +66,8 @@ fn long_datagrams(from: &Machine, to: &Machine, target: IpAddr) {
 fn is_told(from: &Machine, to: IpAddr, mtu: u64) {
     let headers = if to.is_ipv4() { 28 } else { 48 };
     let ping = |length: u64| {
-        let (size, to) = ((length - headers).to_string(), to.to_string());
+        let size = (length - headers).to_string();
+        let to = to.to_string();
         from.run(&["ping", "-n", "-M", "do", "-c", "2", "-i", "0.2", "-W", "1", "-s", &size, &to])
     };
     let fits = ping(mtu);
@@ -161,7 +162,8 @@ fn a_circuit_has_the_mtu_of_its_narrowest_part() {
             let address = |at: usize| status["node"]["addresses"][at].as_str()?.parse::<IpAddr>().ok();
             [address(0).expect("IPv4"), address(1).expect("IPv6")]
         };
-        let (at_a, at_c) = (up(&a), up(&c));
+        let at_a = up(&a);
+        let at_c = up(&c);
         a.await_ping(at_c[0], FOUND);
         await_path(&a, "c", FOUND, PathKind::is_via);
         wait_until("the circuit is measured", FOUND, || {

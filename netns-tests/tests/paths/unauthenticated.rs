@@ -110,7 +110,9 @@ fn garbage_of_every_length_is_dropped_and_counted() {
     let lab = Lab::new();
     let (a, founder, b, joiner) = lab.pair();
     let stranger = lab.machine("stranger");
-    let (pid, memory, before) = (a.pid(), rss_kib(a.pid()), drops(&a.status()));
+    let pid = a.pid();
+    let memory = rss_kib(a.pid());
+    let before = drops(&a.status());
     let steady = b.ping_on(founder.v4.into(), 100);
     let mut poured = 0;
     for target in a.underlay() {
@@ -169,7 +171,9 @@ fn assorted(datagrams: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
 #[test]
 fn replayed_datagrams_are_harmless() {
     let lab = Lab::new();
-    let (a, b, stranger) = (lab.machine("a"), lab.machine("b"), lab.machine("stranger"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
+    let stranger = lab.machine("stranger");
     let founder = a.up();
     // Capture an enrolment, handshakes in both directions, data, and a shutdown.
     let capture = a.capture("udp");

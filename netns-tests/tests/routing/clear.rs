@@ -39,7 +39,8 @@ fn send_to(machine: &Machine, addresses: &[IpAddr]) {
 #[test]
 fn packets_for_members_are_encrypted_or_not_sent() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     let found = b.host_snapshot();
     let peer = a.up();
     let own = b.join(&a.invite(&[]));
@@ -48,10 +49,12 @@ fn packets_for_members_are_encrypted_or_not_sent() {
     let capture = in_the_open(&b, &own);
 
     // A DHCP server or a router advertisement offers more specific routes.
-    let ([n1, n2, n3, _], [s1, s2, s3, s4, ..]) = (peer.v4.octets(), peer.v6.segments());
-    let (half4, half6) =
-        (format!("{n1}.{n2}.{}.0/17", n3 & 128), format!("{s1:x}:{s2:x}:{s3:x}:{s4:x}::/64"));
-    let (router4, router6) = ("192.0.2.254", "2001:db8::fe");
+    let [n1, n2, n3, _] = peer.v4.octets();
+    let [s1, s2, s3, s4, ..] = peer.v6.segments();
+    let half4 = format!("{n1}.{n2}.{}.0/17", n3 & 128);
+    let half6 = format!("{s1:x}:{s2:x}:{s3:x}:{s4:x}::/64");
+    let router4 = "192.0.2.254";
+    let router6 = "2001:db8::fe";
     b.ip(&format!(
         "route add {half4} via {router4}\nroute add {}/32 via {router4}\n\
         route add {half6} via {router6}\nroute add {}/128 via {router6}",

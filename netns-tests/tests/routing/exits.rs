@@ -461,7 +461,9 @@ fn allowed_local_networks_stay_reachable_except_their_name_servers() {
 #[test]
 fn a_machine_with_a_wrong_clock_reaches_the_internet_through_its_exit() {
     let ground = ground();
-    let (user, exit, site) = (&ground.user, &ground.exits[0], Site::new(&ground.site));
+    let user = &ground.user;
+    let exit = &ground.exits[0];
+    let site = Site::new(&ground.site);
     let words = ["join", &exit.invite(&[]), "--node-name", "u"];
     user.adopt(user.launch(&ground.etc.wrap(), &words, None));
     offered(user, &ground.exits[..1]);

@@ -64,7 +64,8 @@ fn guests_behind_nats_join_through_a_member_and_can_be_removed() {
     let host = internet.public("host");
     let joined = host.join(&founder.invite(&[]));
     let routers = [NatKind::PortRestricted, NatKind::SymRandom].map(|kind| home(&internet, kind));
-    let (pocket, bag) = (routers[0].machine("pocket"), routers[1].machine("bag"));
+    let pocket = routers[0].machine("pocket");
+    let bag = routers[1].machine("bag");
     let configuration = add(&host, &["phone"]);
     let phone = Guest::up(&pocket, &configuration);
     let tablet = Guest::up(&bag, &add(&founder, &["tablet", "--address", &sibling(up.v4)]));
@@ -199,7 +200,8 @@ fn a_flood_of_valid_initiations_does_not_disturb_members_and_guests() {
     let lab = Lab::new();
     let (host, up, other, joined) = lab.pair();
     let [device, later, stranger] = ["device", "later", "stranger"].map(|name| lab.machine(name));
-    let (configuration, second) = (add(&host, &["phone"]), add(&host, &["tablet"]));
+    let configuration = add(&host, &["phone"]);
+    let second = add(&host, &["tablet"]);
     let capture = device.capture("udp");
     let phone = Guest::up(&device, &configuration);
     reaches(&device, joined.v4.into(), DEADLINE);
@@ -209,13 +211,16 @@ fn a_flood_of_valid_initiations_does_not_disturb_members_and_guests() {
         .into_iter()
         .find(|datagram| datagram.starts_with(&[1, 0, 0, 0]))
         .expect("the capture must contain an initiation");
-    let (pid, memory) = (host.pid(), rss_kib(host.pid()));
-    let (members, guests) = (other.ping_on(up.v4.into(), 50), other.ping_on(phone.addresses[0], 50));
+    let pid = host.pid();
+    let memory = rss_kib(host.pid());
+    let members = other.ping_on(up.v4.into(), 50);
+    let guests = other.ping_on(phone.addresses[0], 50);
     let target = SocketAddr::new(host.underlay()[0], up.port);
     let socket = stranger.enter(|| UdpSocket::bind("0.0.0.0:0").expect("binding a free port must succeed"));
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            let (burst, pause) = (FLOOD_PER_S / 500, Duration::from_millis(2));
+            let burst = FLOOD_PER_S / 500;
+            let pause = Duration::from_millis(2);
             for _ in 0..FLOOD_S * 500 {
                 (0..burst).for_each(|_| drop(socket.send_to(&initiation, target)));
                 std::thread::sleep(pause);

@@ -105,7 +105,8 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
 /// The configurations of a provider and of its client, which sends everything through the tunnel.
 fn other_vpn(provider: &Machine) -> [String; 2] {
     let keys = || shell(provider, "key=$(wg genkey); echo $key; echo $key | wg pubkey");
-    let (server, client) = (keys(), keys());
+    let server = keys();
+    let client = keys();
     let [server, client] =
         [&server, &client].map(|keys| keys.trim().split_once('\n').expect("the output must have two keys"));
     let endpoint = provider.underlay4().expect("the machine must have an IPv4 address");

@@ -233,7 +233,8 @@ fn conflicting_subnets_are_refused_and_shown_and_never_misroute_packets() {
     let far = lab.machine("far");
     far.roam();
     let beyond = far.join(&founder.invite(&[]));
-    let (peer, whole) = (far.underlay4().expect("IPv4"), "198.51.100.0/24");
+    let peer = far.underlay4().expect("IPv4");
+    let whole = "198.51.100.0/24";
     wait_until("the peer answers", DEADLINE, || {
         (netns_tests::peer(&member.status(), "far")["state"] == "connected").then_some(())
     });
@@ -334,7 +335,8 @@ fn two_offices_with_the_same_subnet_are_both_reachable() {
     member.join(&founder.invite(&[]));
     let subnet = "192.168.1.0/24";
     let offices = [("north", "10.50.1.0/24"), ("south", "10.50.2.0/24")].map(|(name, known_as)| {
-        let (office, router) = (lab.office(name, [192, 168, 1]), lab.machine(&format!("r{name}")));
+        let office = lab.office(name, [192, 168, 1]);
+        let router = lab.machine(&format!("r{name}"));
         let printer = office.machine(&format!("p{name}"));
         let (inside, _) = office.plug(&router);
         if name == "south" {

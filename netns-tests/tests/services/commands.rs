@@ -194,7 +194,8 @@ fn services_expire_after_a_crash_and_survive_a_restart() {
 #[test]
 fn services_in_the_configuration_are_published_until_removed() {
     let lab = Lab::new();
-    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let a = lab.machine("a");
+    let b = lab.machine("b");
     a.configure(
         "[[service]]\nname = 'web'\nport = 8080\nversion = '2'\nlabels = { zone = 'eu' }\nwith = ['b']\n",
     );

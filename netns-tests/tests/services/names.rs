@@ -63,7 +63,8 @@ fn the_hosts_resolver_is_configured_and_restored() {
     let lab = Lab::new();
     let a = lab.machine("a");
     let etc = OwnEtc::new(&a, BEFORE);
-    let (wrap, resolv) = (etc.wrap(), || etc.resolv_conf());
+    let wrap = etc.wrap();
+    let resolv = || etc.resolv_conf();
 
     a.adopt(a.launch(&wrap, &["up", "--node-name", "a"], None));
     assert!(resolv().contains("nameserver 127.77."), "{}", resolv());

@@ -98,10 +98,8 @@ fn dig(machine: &Machine, server: Ipv4Addr, name: &str, kind: &str) -> Vec<IpAdd
 
 /// Checks that a machine on the local network gets no answer, even if it has a route to the mesh addresses.
 fn nothing_is_open_to_the_office(office: &Machine, a: &Machine, up: &Up) {
-    let (v4, v6) = (
-        a.underlay4().expect("the machine must have an IPv4 address"),
-        a.underlay6().expect("the machine must have an IPv6 address"),
-    );
+    let v4 = a.underlay4().expect("the machine must have an IPv4 address");
+    let v6 = a.underlay6().expect("the machine must have an IPv6 address");
     office.ip(&format!("route add {} via {v4}\nroute add {} via {v6}", up.v4, up.v6));
     office.must_ping(v4.into());
     office.must_ping(v6.into());
@@ -142,11 +140,8 @@ fn a_proxied_printer_has_a_name_that_only_members_can_use() {
     assert_eq!(addresses, up.addresses());
     for from in [&b, &a] {
         for place in at(&up, PORT) {
-            assert_eq!(
-                prints(from, place).expect("the printer must be reachable"),
-                "printed a page",
-                "{place}"
-            );
+            let page = prints(from, place).expect("the printer must be reachable");
+            assert_eq!(page, "printed a page", "{place}");
         }
     }
     assert!(resolved(&b, "scanner").is_none(), "a service that was never healthy must not resolve");
@@ -178,16 +173,12 @@ fn a_proxied_printer_has_a_name_that_only_members_can_use() {
 
     let mut open = connect(&b, at(&moved, PORT)[1]).expect("the service must still be reachable");
     open.set_read_timeout(Some(Duration::from_millis(10))).expect("the timeout is not zero");
-    assert_eq!(
-        open.read(&mut [0]).expect_err("the idle connection must have no data").kind(),
-        ErrorKind::WouldBlock
-    );
+    let error = open.read(&mut [0]).expect_err("the idle connection must have no data");
+    assert_eq!(error.kind(), ErrorKind::WouldBlock);
     open.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero");
     let _ = a.json(&["unpublish", "printer"]);
-    assert_eq!(
-        open.read(&mut [0]).expect_err("the connection must be closed").kind(),
-        ErrorKind::ConnectionReset
-    );
+    let error = open.read(&mut [0]).expect_err("the connection must be closed");
+    assert_eq!(error.kind(), ErrorKind::ConnectionReset);
     for place in at(&moved, PORT) {
         let error = connect(&b, place).expect_err("the port must be closed after `unpublish`");
         assert_eq!(error.kind(), ErrorKind::ConnectionRefused, "{place}");

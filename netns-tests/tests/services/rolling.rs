@@ -71,7 +71,9 @@ fn nginx(machine: &Machine, up: &Up) -> Process {
     let temporary: String = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
         .map(|kind| format!("{kind}_temp_path {folder}/{kind};\n"))
         .concat();
-    let (v4, v6, name) = (up.v4, up.v6, machine.name());
+    let v4 = up.v4;
+    let v6 = up.v6;
+    let name = machine.name();
     let conf = format!(
         "daemon off;\nmaster_process off;\npid {folder}/nginx.pid;\nerror_log stderr notice;\nevents {{}}\n\
         http {{\naccess_log off;\n{temporary}\

@@ -37,7 +37,9 @@ fn a_second_claimant_is_a_separate_entry_with_a_warning() {
     let nodes = dht.entries(Implementation::Ours);
     let homes = [100, 1, 1]
         .map(|ms| internet.home(Plan::new(NatKind::PortRestricted).wire(LinkConditions::delay_ms(ms))));
-    let (far, near, reader) = (homes[0].machine("far"), homes[1].machine("near"), homes[2].machine("reader"));
+    let far = homes[0].machine("far");
+    let near = homes[1].machine("near");
+    let reader = homes[2].machine("reader");
     let [(_echo, first), (_other, second)] = [&far, &near].map(|owner| {
         owner.up();
         (Echo::start(owner, 8000), Share::start(owner, &nodes, &[]))
@@ -63,7 +65,8 @@ fn a_second_claimant_is_a_separate_entry_with_a_warning() {
     // Neither the visit to the claimant nor the end of the original moves the title.
     far.json(&["share", "stop", "web"]);
     wait_until("the entry is withdrawn", DEADLINE, || (list(&reader, &nodes).len() == 1).then_some(()));
-    let (program, state) = (hopmesh().display().to_string(), reader.state_dir().display().to_string());
+    let program = hopmesh().display().to_string();
+    let state = reader.state_dir().display().to_string();
     let shown =
         reader.run(&[&program, "--state-dir", &state, "find", "chess", "--bootstrap", &nodes.join(",")]).ok();
     eprintln!("{shown}");

@@ -23,8 +23,10 @@ struct Example<'m> {
 impl Example<'_> {
     fn with(test: impl FnOnce(Example<'_>)) {
         let internet = Internet::new();
-        let (dht, homes) = (internet.mainline(), [(); 2].map(|()| internet.home(NatKind::PortRestricted)));
-        let (owner, visitor) = (&homes[0].machine("owner"), &homes[1].machine("visitor"));
+        let dht = internet.mainline();
+        let homes = [(); 2].map(|()| internet.home(NatKind::PortRestricted));
+        let owner = &homes[0].machine("owner");
+        let visitor = &homes[1].machine("visitor");
         owner.up();
         fs::write(owner.folder().join("index.html"), CONTENT).expect("the test's folder must be writable");
         let nodes = dht.entries(Implementation::Ours);
@@ -36,7 +38,8 @@ impl Example<'_> {
     fn follow(&mut self, heading: &str) -> String {
         let block =
             PAGE.split_once(&format!("## {heading}\n")).and_then(|(_, rest)| rest.split("```").nth(1));
-        let (mut machine, mut output) = (self.owner, String::new());
+        let mut machine = self.owner;
+        let mut output = String::new();
         for line in block.expect("the page has this example").lines().skip(1) {
             let link = output.split_whitespace().rfind(|word| word.starts_with("hopshare1"));
             let line = line.replace("LINK", link.unwrap_or_default());
@@ -86,7 +89,8 @@ fn the_example_runs_a_game_server() {
     Example::with(|mut example| {
         let _game = Echo::start(example.owner, 30000);
         example.follow("Run a game server");
-        let (player, mut reply) = (example.visitor.enter(|| UdpSocket::bind("127.0.0.1:0")).unwrap(), [0; 4]);
+        let player = example.visitor.enter(|| UdpSocket::bind("127.0.0.1:0")).unwrap();
+        let mut reply = [0; 4];
         player.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
         wait_until("the game answers", DEADLINE, || {
             player.send_to(b"move", "127.0.0.1:30000").and_then(|_| player.recv(&mut reply)).ok()
@@ -107,9 +111,11 @@ fn the_example_publishes_a_forum() {
 #[test]
 fn the_package_serves_a_visitor_without_a_node_and_then_an_owner() {
     let internet = Internet::new();
-    let (server, net) = (internet.public("server"), internet.public("ada"));
+    let server = internet.public("server");
+    let net = internet.public("ada");
     server.up();
-    let (_echo, agent) = (Echo::start(&server, 7), Share::start(&server, &[], &[]));
+    let _echo = Echo::start(&server, 7);
+    let agent = Share::start(&server, &[], &[]);
     let ada = Booted::start(&net);
     for package in ["hopmesh", "hopmesh-share"] {
         ada.put(&build(package), &format!("root/{package}.deb"));
@@ -126,7 +132,8 @@ fn the_package_serves_a_visitor_without_a_node_and_then_an_owner() {
     prints("exec 3<>/dev/tcp/127.0.0.1/7000 && echo hello >&3 && head -n 1 <&3", "hello");
 
     // The files are where certbot would have put them.
-    let (folder, address) = ("/etc/letsencrypt/live/example.org", net.underlay4().unwrap());
+    let folder = "/etc/letsencrypt/live/example.org";
+    let address = net.underlay4().unwrap();
     let sign =
         "req -x509 -newkey ed25519 -nodes -subj /CN=test -addext subjectAltName=DNS:example.org -keyout -";
     let pem = server.run(&["sh", "-c", &format!("openssl {sign}")]).ok();

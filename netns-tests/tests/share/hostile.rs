@@ -62,21 +62,24 @@ fn a_link_names_a_members_gateway_only_if_no_admin_has_one() {
 #[test]
 fn a_stopped_link_no_longer_locates_the_owner() {
     let internet = Internet::new();
-    let ([anchor], friend) = (internet.anchors(["anchor"]), internet.public("friend"));
+    let [anchor] = internet.anchors(["anchor"]);
+    let friend = internet.public("friend");
     let home = internet.home(NatKind::PortRestricted);
     let owner = home.machine("owner");
     let _gateway = Share::start(&anchor, &[], &[]);
     owner.join(&anchor.invite(&[]));
     await_gateway(&owner, &anchor);
     let agent = Share::start(&owner, &[], &[]);
-    let (_other, link) = (agent.create(&["other", "--port", "8000"]), agent.create(&WEB));
+    let _other = agent.create(&["other", "--port", "8000"]);
+    let link = agent.create(&WEB);
     let id = decode(&friend, &link)[48..56].to_vec();
     // Hello, then a Call within a Forward, as in addons/share/PROTOCOL.md. The Pong ends with the owner's address.
     let locate = || {
         let socket = friend.enter(|| UdpSocket::bind("0.0.0.0:0")).unwrap();
         socket.connect((anchor.underlay4().unwrap(), 7890)).unwrap();
         socket.set_read_timeout(Some(DEADLINE)).unwrap();
-        let (message, mut answer) = (|kind| [&[kind][..], &id, &[0; 34]].concat(), [0; 86]);
+        let message = |kind| [&[kind][..], &id, &[0; 34]].concat();
+        let mut answer = [0; 86];
         socket.send(&message(5)).and_then(|_| socket.recv(&mut answer)).unwrap();
         socket.send(&[&[9], &answer[1..43], &message(2)].concat()).unwrap();
         assert_eq!(socket.recv(&mut answer).unwrap(), answer.len());
@@ -107,7 +110,8 @@ fn the_agent_follows_a_node_that_has_disabled_the_dht() {
 fn root_does_not_follow_a_symlink_of_the_agents_user() {
     let internet = Internet::new();
     let machine = internet.public("gateway");
-    let (link, target) = (machine.state_dir().join("share"), machine.folder().join("of-root"));
+    let link = machine.state_dir().join("share");
+    let target = machine.folder().join("of-root");
     [&machine.state_dir(), &target].into_iter().try_for_each(std::fs::create_dir_all).unwrap();
     std::os::unix::fs::symlink(&target, &link).unwrap();
     std::os::unix::fs::lchown(&link, Some(65_534), Some(65_534)).unwrap();

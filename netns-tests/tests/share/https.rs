@@ -17,12 +17,14 @@ const ENDED: &str = "has ended";
 #[test]
 fn a_browser_needs_the_link_and_loses_its_connections_when_the_link_ends() {
     let internet = Internet::new();
-    let (vps, cafe, home) =
-        (internet.public("vps"), internet.public("cafe"), internet.home(NatKind::PortRestricted));
+    let vps = internet.public("vps");
+    let cafe = internet.public("cafe");
+    let home = internet.home(NatKind::PortRestricted);
     let laptop = home.machine("laptop");
     vps.up();
     laptop.join(&vps.invite(&[]));
-    let (mut gateway, mut owner) = (Member::start(&vps), Member::start(&laptop));
+    let mut gateway = Member::start(&vps);
+    let mut owner = Member::start(&laptop);
     let _running = (owner.dns(address(&vps)), owner.serve("8080"), gateway.install(DOMAIN, 0).ok());
     let url = owner.url(&format!("{WEB} --uses 1"));
     let [ana, ben] = ["ana", "ben"].map(|jar| Browser { machine: &cafe, gateway: &vps, jar });
@@ -47,7 +49,8 @@ fn a_browser_needs_the_link_and_loses_its_connections_when_the_link_ends() {
     }
     ben.sees(ROOT, "used up");
 
-    let (socket, download) = (ana.websocket(), ana.start(&format!("{ROOT}stream")));
+    let socket = ana.websocket();
+    let download = ana.start(&format!("{ROOT}stream"));
     await_output(&download, "first");
     let start = Instant::now();
     let _ = (owner.share("stop web").ok(), socket.done(DEADLINE));
@@ -83,7 +86,8 @@ fn check_requests(browser: &Browser<'_>) {
 #[test]
 fn shares_at_one_domain_do_not_get_each_others_cookies() {
     let internet = Internet::new();
-    let (vps, cafe) = (internet.public("vps"), internet.public("cafe"));
+    let vps = internet.public("vps");
+    let cafe = internet.public("cafe");
     vps.up();
     let owner = Member::start(&vps);
     let _running =
@@ -102,7 +106,8 @@ fn shares_at_one_domain_do_not_get_each_others_cookies() {
     wait_until("the old links have a problem", DEADLINE, || {
         owner.share("list").stdout.find("create a new link")
     });
-    let ([first, second], ben) = (share(), Browser { jar: "ben", ..ana });
+    let [first, second] = share();
+    let ben = Browser { jar: "ben", ..ana };
     let [first_origin, second_origin] = [&first, &second].map(|url| url.split_once("/.hopmesh").unwrap().0);
     ben.clicks(&first, "port 1");
     ben.sees(&format!("{second_origin} -H '{}'", ben.cookie()), ENDED);
@@ -119,7 +124,8 @@ fn chromium_opens_two_links_with_one_click_each() {
     let _running =
         (owner.dns(address(&vps)), owner.serve("1"), owner.serve("2"), owner.install(DOMAIN, 0).ok());
     let [first, second] = [1, 2].map(|port| owner.url(&format!("web --port {port} --uses 1 --https")));
-    let (script, profile) = (include_str!("https/chromium.mjs"), vps.folder().join("profile"));
+    let script = include_str!("https/chromium.mjs");
+    let profile = vps.folder().join("profile");
     vps.await_stable_addresses();
     let browser =
         vps.start(&["node", "--input-type=module", "-e", script, profile.to_str().unwrap(), &first, &second]);
@@ -156,8 +162,9 @@ fn a_stranger_with_many_connections_does_not_block_browsers() {
 #[test]
 fn each_obstacle_to_https_is_explained() {
     let internet = Internet::new();
-    let (admin, vps, home) =
-        (internet.public("admin"), internet.public("vps"), internet.home(NatKind::PortRestricted));
+    let admin = internet.public("admin");
+    let vps = internet.public("vps");
+    let home = internet.home(NatKind::PortRestricted);
     let laptop = home.machine("laptop");
     admin.up();
     vps.join(&admin.invite(&[]));
@@ -168,7 +175,8 @@ fn each_obstacle_to_https_is_explained() {
         let _ = admin.json(&["policy", "set", "--yes", file.to_str().unwrap()]);
     };
     set_policy("");
-    let (owner, named) = (Member::start(&laptop), format!("{WEB} {DOMAIN}"));
+    let owner = Member::start(&laptop);
+    let named = format!("{WEB} {DOMAIN}");
     owner.explains(&format!("{WEB} --udp"), "cannot use a UDP service");
     owner.explains(WEB, "need a member that has a public address");
     owner.explains(&format!("certificate {DOMAIN}"), "this machine has no public address");

@@ -39,7 +39,8 @@ fn stop_ends_live_connections_and_the_owner_sees_the_visitors() {
     let internet = Internet::new();
     let (owner, friend, _echo) = machines(&internet);
     let mut agent = Share::start(&owner, &[], &[]);
-    let (link, other) = (agent.create(&WEB), agent.create(&["other", "--port", "8000"]));
+    let link = agent.create(&WEB);
+    let other = agent.create(&["other", "--port", "8000"]);
     let [visitor, unaffected] = [&link, &other].map(|link| Visitor::open(&friend, link, &[]));
     let stream = visitor.must_echo();
     let visit = agent.list()[0]["visits"][0].take();
@@ -103,7 +104,8 @@ fn the_owner_enforces_the_expiry() {
     let agent = Share::start(&owner, &[], &[]);
     let link = agent.create(&[&WEB[..], &["--for", "6s"]].concat());
     let [visitor, mut frozen] = [(); 2].map(|()| Visitor::open(&friend, &link, &[]));
-    let (stream, _held) = (visitor.must_echo(), frozen.must_echo());
+    let stream = visitor.must_echo();
+    let _held = frozen.must_echo();
     // This visitor does not leave by itself.
     frozen.process.signal(Signal::STOP);
     let expiry =
@@ -172,8 +174,8 @@ fn a_visitor_that_scans_finds_nothing_but_the_service() {
     let internet = Internet::new();
     let [owner, member, friend] = ["alexandra", "bartholomew", "friend"].map(|name| internet.public(name));
     let mesh = [owner.up(), member.join(&owner.invite(&[]))];
-    let (echo, private) =
-        (Echo::start(&owner, 8000), [&owner, &member].map(|machine| Echo::start(machine, 8001)));
+    let echo = Echo::start(&owner, 8000);
+    let private = [&owner, &member].map(|machine| Echo::start(machine, 8001));
     owner.json(&["publish", "photographs", "--port", "8000"]);
     member.json(&["publish", "accounts", "--port", "8001"]);
     let agent = Share::start(&owner, &[], &[]);
@@ -183,7 +185,8 @@ fn a_visitor_that_scans_finds_nothing_but_the_service() {
     wait_until("the new node has claimed its name", DEADLINE, || {
         (owner.hopmesh(&["resolve", "photographs"]).code == Some(0)).then_some(())
     });
-    let (link, capture) = (agent.create(&["photographs"]), friend.capture("udp"));
+    let link = agent.create(&["photographs"]);
+    let capture = friend.capture("udp");
     let routes = friend.run(&["ip", "route"]).ok();
     let visitor = Visitor::open(&friend, &link, &[]);
 
@@ -223,7 +226,8 @@ fn a_proxied_service_carries_many_and_half_closed_connections() {
     Echo::check(&visitor.must_echo(), &(0..1_000_000).flat_map(u32::to_be_bytes).collect::<Vec<_>>());
     // More than a visitor may have at a time.
     for _ in 0..150 {
-        let (mut stream, mut rest) = (visitor.must_echo(), String::new());
+        let mut stream = visitor.must_echo();
+        let mut rest = String::new();
         stream.write_all(b"last").and_then(|()| stream.shutdown(Shutdown::Write)).unwrap();
         stream.read_to_string(&mut rest).unwrap();
         assert_eq!(rest, "last");
@@ -261,7 +265,8 @@ fn a_terminal_shows_a_qr_code_that_fits_its_width() {
     let owner = internet.public("owner");
     owner.up();
     let _agent = Share::start(&owner, &[], &[]);
-    let (program, state) = (hopmesh().display().to_string(), owner.state_dir().display().to_string());
+    let program = hopmesh().display().to_string();
+    let state = owner.state_dir().display().to_string();
     let terminal = ["/usr/bin/python3", "-c", "import pty, sys; pty.spawn(sys.argv[1:])"];
     let text = owner.run(&[&terminal[..], &[&program, "--state-dir", &state, "share"], &WEB].concat()).ok();
     eprintln!("{text}");

@@ -22,7 +22,8 @@ fn fifty_visitors(internet: &Internet, kind: NatKind, agent: &Share<'_>) {
     let homes: Vec<_> = (0..10).map(|_| internet.home(kind)).collect();
     let machines: Vec<_> =
         (0..).zip(&homes).map(|(number, home)| home.machine(&format!("v{number}"))).collect();
-    let (link, start) = (agent.create(&WEB), Instant::now());
+    let link = agent.create(&WEB);
+    let start = Instant::now();
     let launched: Vec<_> =
         machines.iter().cycle().take(50).map(|at| (at, Visitor::launch(at, &link, &[]))).collect();
     let visitors: Vec<_> = launched.into_iter().map(|(at, process)| Visitor::adopt(at, process)).collect();
@@ -50,7 +51,8 @@ fn the_dht_connects_two_homes_without_a_public_member() {
         let [(_home, owner), (_other, friend)] =
             ["owner", "friend"].map(|name| behind(&internet, kind, &format!("{name}{}", entry as u8)));
         owner.up();
-        let (_echo, agent) = (Echo::start(&owner, 8000), Share::start(&owner, &dht.entries(entry), &[]));
+        let _echo = Echo::start(&owner, 8000);
+        let agent = Share::start(&owner, &dht.entries(entry), &[]);
         let start = Instant::now();
         let link = agent.create(&WEB);
         eprintln!("a link of {} characters took {:?}", link.len(), start.elapsed());
@@ -75,8 +77,8 @@ fn a_link_and_its_connections_follow_the_owner_to_another_address() {
     let [(home, owner), (_other, friend)] =
         ["owner", "friend"].map(|name| behind(&internet, NatKind::PortRestricted, name));
     owner.up();
-    let (_echo, mut agent) =
-        (Echo::start(&owner, 8000), Share::start(&owner, &dht.entries(Implementation::Ours), &[]));
+    let _echo = Echo::start(&owner, 8000);
+    let mut agent = Share::start(&owner, &dht.entries(Implementation::Ours), &[]);
     let link = agent.create(&WEB);
     let visitor = Visitor::open(&friend, &link, &[]);
     let stream = visitor.must_echo();
@@ -98,7 +100,8 @@ fn a_gateway_relays_between_symmetric_nats_until_it_is_switched_off() {
         ["owner", "friend"].map(|name| behind(&internet, NatKind::SymRandom, name));
     let gateway = Share::start(&anchor, &[], &[]);
     let (_echo, agent) = join(&owner, &anchor);
-    let (link, capture) = (agent.create(&WEB), anchor.capture("udp port 7890"));
+    let link = agent.create(&WEB);
+    let capture = anchor.capture("udp port 7890");
     let start = Instant::now();
     let visitor = Visitor::open(&friend, &link, &[]);
     let stream = visitor.must_echo();
@@ -141,7 +144,8 @@ fn visitors_in_the_owners_home_need_no_internet() {
     let home = internet.home(NatKind::PortRestricted);
     let [owner, friend] = ["owner", "friend"].map(|name| home.machine(name));
     owner.up();
-    let (_echo, agent) = (Echo::start(&owner, 8000), Share::start(&owner, &[], &[]));
+    let _echo = Echo::start(&owner, 8000);
+    let agent = Share::start(&owner, &[], &[]);
     let link = agent.create(&WEB);
     for machine in [&friend, &owner] {
         Visitor::open(machine, &link, &[]).must_echo();

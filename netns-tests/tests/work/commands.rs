@@ -22,7 +22,8 @@ files."/etc/db.sh" = 'touch /srv/db/data && echo "$ROLE at $ETCD_ENDPOINTS" && e
 #[test]
 fn workloads_outlive_their_submitter_and_their_machines() {
     let internet = Internet::new();
-    let (admin, homes) = (internet.public("admin"), NAMES.map(|_| internet.home(NatKind::PortRestricted)));
+    let admin = internet.public("admin");
+    let homes = NAMES.map(|_| internet.home(NatKind::PortRestricted));
     admin.up();
     let networks: [_; 5] = std::array::from_fn(|index| homes[index].machine(NAMES[index]));
     let machines = Work::boot(networks.each_ref(), &["hopmesh", "hopmesh-hub", "hopmesh-work"]);

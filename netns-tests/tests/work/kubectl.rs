@@ -22,8 +22,10 @@ fn kubectl_prints_the_recorded_output() {
     let booted = Work::start(machines.each_ref());
     Work::each(&booted, |machine| install(machine, &folder));
 
-    let (path, is_update) = (folder.join("transcript.txt"), std::env::var_os("UPDATE").is_some());
-    let (recorded, mut transcript) = (fs::read_to_string(&path).unwrap(), String::new());
+    let path = folder.join("transcript.txt");
+    let is_update = std::env::var_os("UPDATE").is_some();
+    let recorded = fs::read_to_string(&path).unwrap();
+    let mut transcript = String::new();
     let mut lines = recorded.split_inclusive('\n').peekable();
     while let Some(line) = lines.next() {
         transcript += line;

@@ -55,10 +55,8 @@ fn a_host_receives_only_the_secrets_that_an_authorized_workload_imports() {
             json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "data": {"K": value}});
         create(&a, "api/v1/namespaces/default/secrets", &secret);
     }
-    let (main, labels) = (
-        json!({"name": "web", "image": "/bin/true", "envFrom": [{"secretRef": {"name": "mine"}}]}),
-        json!({"app": "web"}),
-    );
+    let main = json!({"name": "web", "image": "/bin/true", "envFrom": [{"secretRef": {"name": "mine"}}]});
+    let labels = json!({"app": "web"});
     let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [main]}});
     let spec = json!({"selector": {"matchLabels": labels}, "template": template});
     let web =
@@ -178,7 +176,8 @@ fn a_host_without_its_grant_keeps_its_volumes_and_gains_no_slot() {
     let mut agent = agent(&a);
     await_output(&a, "work run db --replicas 2 --volume /srv/db -- /bin/true", "copies");
     let claim = |ordinal: u32| {
-        let (uid, needs) = (&heads(&a)[0][1]["uid"], json!({"memory_bytes": 1, "millicpus": 1}));
+        let uid = &heads(&a)[0][1]["uid"];
+        let needs = json!({"memory_bytes": 1, "millicpus": 1});
         let slot = json!({"workload": "db", "ordinal": ordinal, "uid": uid, "revision": 0, "needs": needs,
             "state": "ready", "is_leaving": false});
         put(
@@ -246,7 +245,8 @@ fn create(machine: &Machine, path: &str, object: &Value) {
         .split_whitespace()
         .find(|word| word.starts_with("http"))
         .expect("the configuration must have a URL");
-    let (body, url) = (object.to_string(), format!("{server}/{path}"));
+    let body = object.to_string();
+    let url = format!("{server}/{path}");
     let _ = machine.run(&["curl", "--noproxy", "*", "--fail-with-body", "--json", &body, &url]).ok();
 }
 

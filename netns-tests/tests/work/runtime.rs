@@ -89,7 +89,8 @@ fn an_upgrade_keeps_the_pods_and_a_purge_keeps_only_volumes() {
     assert!(
         call(ada, json!({"check": [container(Some("nginx"), IDLE)]})).unwrap_err().contains("need podman")
     );
-    let (began, pods) = (Instant::now(), 20);
+    let began = Instant::now();
+    let pods = 20;
     std::thread::scope(|scope| {
         for n in 0..pods {
             scope.spawn(move || start(ada, &format!("db-{n}"), container(None, IDLE), None).unwrap());
@@ -220,7 +221,8 @@ fn streams_work(ada: &Booted) {
     let logs = |follow, tail: Option<u32>| {
         act(ada, "web-0", json!({"attach": {"Logs": {"follow": follow, "tail": tail}}})).unwrap()
     };
-    let (mut followed, mut text) = (logs(true, None), vec![]);
+    let mut followed = logs(true, None);
+    let mut text = vec![];
     while !text.ends_with(b"three\n") {
         text.extend(frame(&mut followed).1);
     }

@@ -50,7 +50,10 @@ struct Group<'a> {
 fn groups(text: &str) -> impl Iterator<Item = Group<'_>> {
     text.lines().filter_map(|line| {
         let mut fields = line.split(':');
-        let (name, _, id, members) = (fields.next()?, fields.next()?, fields.next()?, fields.next()?);
+        let name = fields.next()?;
+        let _password = fields.next()?;
+        let id = fields.next()?;
+        let members = fields.next()?;
         Some(Group { name, id: id.parse().ok()?, members })
     })
 }
@@ -59,7 +62,9 @@ fn groups(text: &str) -> impl Iterator<Item = Group<'_>> {
 fn user_names(text: &str, uid: u32) -> impl Iterator<Item = &str> {
     text.lines().filter_map(move |line| {
         let mut fields = line.split(':');
-        let (name, _, id) = (fields.next()?, fields.next()?, fields.next()?);
+        let name = fields.next()?;
+        let _password = fields.next()?;
+        let id = fields.next()?;
         (!name.is_empty() && id.parse() == Ok(uid)).then_some(name)
     })
 }

@@ -52,7 +52,8 @@ mod tests {
     #[test]
     fn the_two_wall_clocks_agree_and_the_monotonic_one_never_goes_back() {
         let before = now();
-        let (ms, s) = (unix_ms(), unix_s());
+        let ms = unix_ms();
+        let s = unix_s();
         assert!(s >= ms / 1000 && s - ms / 1000 <= 1, "the clocks must agree: {ms} ms and {s} s");
         assert!(s > 1_700_000_000, "the machine's clock must be set, but shows {s}");
         assert!(now() >= before);

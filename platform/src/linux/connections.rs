@@ -99,7 +99,8 @@ mod tests {
     impl Server {
         fn accept(&mut self, callers: &str) {
             for caller in callers.chars() {
-                let (task, calls) = (tokio::spawn(std::future::pending()), Calls::default());
+                let task = tokio::spawn(std::future::pending());
+                let calls = Calls::default();
                 self.connections.add(caller, task.abort_handle(), calls.clone());
                 self.served.push((task, calls));
             }

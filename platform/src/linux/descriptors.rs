@@ -116,8 +116,8 @@ impl DescriptorStream {
         let (Some(descriptor), Some(byte)) = (outbound.front(), bytes.get(..1)) else {
             return Ok(rustix::net::send(&self.stream, bytes, SendFlags::NOSIGNAL)?);
         };
-        let (rights, mut space) =
-            ([descriptor.as_fd()], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
+        let rights = [descriptor.as_fd()];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);
         control.push(SendAncillaryMessage::ScmRights(&rights));
         let sent =
@@ -178,7 +178,8 @@ mod tests {
     #[tokio::test]
     async fn descriptors_arrive_by_number_and_only_the_latest_are_kept() {
         let (near, far) = UnixStream::pair().unwrap();
-        let (mut near, mut far) = (DescriptorStream::new(near, 0), DescriptorStream::new(far, 2));
+        let mut near = DescriptorStream::new(near, 0);
+        let mut far = DescriptorStream::new(far, 2);
         for length in 0..3 {
             let file = tempfile::tempfile().unwrap();
             file.set_len(length).unwrap();

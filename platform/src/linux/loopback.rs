@@ -103,7 +103,8 @@ pub fn hosts(address: SocketAddr) -> [String; 2] {
 pub fn is_meant(request: &Parts, hosts: &[String]) -> bool {
     let is_ours = |host: &str| hosts.iter().any(|ours| ours.eq_ignore_ascii_case(host));
     let mut named = request.headers.get_all(header::HOST).iter();
-    let (host, another) = (named.next().and_then(|host| host.to_str().ok()), named.next());
+    let host = named.next().and_then(|host| host.to_str().ok());
+    let another = named.next();
     // The request line may contain a host too.
     let also = request.uri.authority().is_none_or(|authority| is_ours(authority.as_str()));
     also && another.is_none() && host.is_some_and(is_ours)

@@ -99,7 +99,8 @@ impl<'a> Poll<'a> {
     }
 
     fn on(epoll: &'a Epoll, device: Option<Readiness<'a>>, wake: &'a Wake) -> io::Result<Self> {
-        let (events, sockets) = (Events::with_room_for(EVENTS_MAX), Vec::with_capacity(EVENTS_MAX));
+        let events = Events::with_room_for(EVENTS_MAX);
+        let sockets = Vec::with_capacity(EVENTS_MAX);
         let poll = Self { device, epoll, wake, events, sockets };
         poll.epoll.add(&wake.event, Token::Wake)?;
         if let Some(Readiness(device)) = device {
@@ -121,7 +122,8 @@ impl<'a> Poll<'a> {
     /// # Errors
     /// Any error of the kernel. A signal is not an error: it ends the wait with nothing ready.
     pub fn wait(&mut self, timeout: Option<Duration>) -> io::Result<Ready<'_>> {
-        let (mut ready, sockets) = (Ready::default(), &mut self.sockets);
+        let mut ready = Ready::default();
+        let sockets = &mut self.sockets;
         sockets.clear();
         self.epoll.wait(&mut self.events, timeout, |token| match token {
             Token::Device => ready.device = true,

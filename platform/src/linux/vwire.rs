@@ -56,7 +56,8 @@ impl VwireDevice {
         }
         rustix::io::ioctl_fionbio(&descriptor, true)?;
         let name = request[..IFNAMSIZ].split(|byte| *byte == 0).next().unwrap_or_default();
-        let (name, is_ethernet) = (String::from_utf8_lossy(name).into_owned(), flags & IFF_TAP != 0);
+        let name = String::from_utf8_lossy(name).into_owned();
+        let is_ethernet = flags & IFF_TAP != 0;
         Ok(Self { descriptor: Some(descriptor), name, is_ethernet, open: watch::Sender::new(()) })
     }
 

@@ -73,7 +73,8 @@ fn replacing_an_address_removes_the_old_one_and_keeps_the_routes() {
         for new in [["10.77.0.2/16", "fd77::2/48"], ["10.79.0.1/16", "fd79::1/48"]] {
             let applied = netlink.replace_addresses("hm-a", &prefixes(new), &routes).await.unwrap();
             assert!(applied.ipv6);
-            let (addresses, routes) = (ip("-o address show hm-a"), ip("route show") + &ip("-6 route show"));
+            let addresses = ip("-o address show hm-a");
+            let routes = ip("route show") + &ip("-6 route show");
             assert_eq!(addresses.lines().count(), 2, "{addresses}");
             assert!(new.iter().all(|address| addresses.contains(address)), "{addresses}");
             assert!(

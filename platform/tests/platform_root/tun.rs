@@ -49,7 +49,8 @@ fn flows_are_spread_over_the_queues() {
         let addresses = ["10.77.0.1/24".parse().unwrap()];
         let routes = ["10.77.0.0/24".parse().unwrap()];
         let _applied = netlink.configure("hm-test", &addresses, &routes, 1380, true).await.unwrap();
-        let (us, them) = (Ipv4Addr::new(10, 77, 0, 1), Ipv4Addr::new(10, 77, 0, 2));
+        let us = Ipv4Addr::new(10, 77, 0, 1);
+        let them = Ipv4Addr::new(10, 77, 0, 2);
         for _ in 0..32 {
             UdpSocket::bind((us, 0)).unwrap().send_to(b"flow", (them, 7)).unwrap();
         }
@@ -78,8 +79,10 @@ fn packets_cross_both_ways_and_nothing_is_sent_unasked() {
         let applied = netlink.configure("hm-test", &addresses, &routes, 1380, true).await.unwrap();
         assert!(applied.ipv6);
 
-        let (udp, wake) = (Udp::bind(0).unwrap(), Wake::new().unwrap());
-        let (us, them) = (Ipv4Addr::new(10, 77, 0, 1), Ipv4Addr::new(10, 77, 0, 2));
+        let udp = Udp::bind(0).unwrap();
+        let wake = Wake::new().unwrap();
+        let us = Ipv4Addr::new(10, 77, 0, 1);
+        let them = Ipv4Addr::new(10, 77, 0, 2);
         let program = UdpSocket::bind((us, 0)).unwrap();
         program.set_read_timeout(PATIENCE).unwrap();
         let port = program.local_addr().unwrap().port();
@@ -113,7 +116,8 @@ fn superpackets_cross_both_ways() {
         let addresses = ["10.77.0.1/24".parse().unwrap()];
         let routes = ["10.77.0.0/24".parse().unwrap()];
         let _applied = netlink.configure("hm-test", &addresses, &routes, 1380, true).await.unwrap();
-        let (us, them) = (Ipv4Addr::new(10, 77, 0, 1), Ipv4Addr::new(10, 77, 0, 2));
+        let us = Ipv4Addr::new(10, 77, 0, 1);
+        let them = Ipv4Addr::new(10, 77, 0, 2);
         let program = UdpSocket::bind((us, 0)).unwrap();
         program.set_read_timeout(PATIENCE).unwrap();
         let port = program.local_addr().unwrap().port();
@@ -157,7 +161,8 @@ fn an_existing_interface_of_any_kind_is_left_alone() {
 fn a_removed_interface_gives_an_error_instead_of_hanging() {
     alone(|| {
         let tun = Tun::create("hm-gone", Queues::One).unwrap();
-        let (udp, wake) = (Udp::bind(0).unwrap(), Wake::new().unwrap());
+        let udp = Udp::bind(0).unwrap();
+        let wake = Wake::new().unwrap();
         let mut poll = Poll::new(Some(tun.readiness()), &udp, &wake).unwrap();
         assert_eq!(poll.wait(Some(Duration::ZERO)).unwrap(), Ready::default());
         ip("link del hm-gone");

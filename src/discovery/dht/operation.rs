@@ -54,7 +54,8 @@ impl Operations {
         node: &AsyncDht,
         command: DhtRequest,
     ) {
-        let (operations, node) = (self.clone(), node.clone());
+        let operations = self.clone();
+        let node = node.clone();
         running.spawn(async move {
             let carried_out = operations.carry_out(&node, &command);
             if tokio::time::timeout(OPERATION_TIMEOUT, carried_out).await.is_ok() {

@@ -42,7 +42,8 @@ struct Usable {
 impl Authority {
     /// Answers a question. The records repeat the name in the case of the query.
     pub(in crate::dns) fn answer(&self, question: &Query) -> Answer {
-        let (owner, wanted) = (&question.name, Wanted::from(question.query_type));
+        let owner = &question.name;
+        let wanted = Wanted::from(question.query_type);
         let is_answered = question.query_class == DNSClass::IN && wanted != Wanted::Transfer;
         let Some(LocalName { apex, meaning }) = self.place(owner).filter(|_| is_answered) else {
             return Answer::empty(ResponseCode::Refused);
@@ -182,7 +183,9 @@ impl Authority {
     fn soa(&self) -> RData {
         let apex = self.domain.apex();
         let person = below("hostmaster", apex).unwrap_or_else(|| apex.clone());
-        let (refresh, retry, expire) = (SOA_REFRESH_S, SOA_RETRY_S, SOA_EXPIRE_S);
+        let refresh = SOA_REFRESH_S;
+        let retry = SOA_RETRY_S;
+        let expire = SOA_EXPIRE_S;
         let serial = self.zone.serial;
         RData::SOA(SOA::new(self.server.clone(), person, serial, refresh, retry, expire, NEGATIVE_TTL_S))
     }

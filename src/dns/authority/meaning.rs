@@ -80,7 +80,8 @@ impl Authority {
     }
 
     fn is_guest(&self, label: &str, node: &str) -> bool {
-        let (guest, node) = (label.parse::<wire::Name>(), node.parse::<wire::Name>());
+        let guest = label.parse::<wire::Name>();
+        let node = node.parse::<wire::Name>();
         guest.is_ok_and(|guest| node.is_ok_and(|node| self.zone.guest(&guest, Some(&node)).is_some()))
     }
 
@@ -146,7 +147,8 @@ impl Authority {
     /// Looks up a reverse name in our ranges. Returns `None` for any other name.
     fn reverse(&self, labels: &[&str], name: &Name) -> Option<LocalName<'_>> {
         let reverse = Reverse::parse(labels)?;
-        let (bits, apex_bits) = (reverse.bits, self.domain.reverse_bits(reverse.address.is_ipv6()));
+        let bits = reverse.bits;
+        let apex_bits = self.domain.reverse_bits(reverse.address.is_ipv6());
         if bits < apex_bits || !self.domain.contains(reverse.address) {
             return None;
         }
@@ -219,6 +221,7 @@ fn lower_case(name: &Name) -> Option<Vec<String>> {
 
 /// Whether a name is `parent` or below it.
 fn ends_in(name: &Name, parent: &Name) -> bool {
-    let (mut labels, mut parent) = (name.iter().rev(), parent.iter().rev());
+    let mut labels = name.iter().rev();
+    let mut parent = parent.iter().rev();
     parent.all(|label| labels.next().is_some_and(|own| own.eq_ignore_ascii_case(label)))
 }

@@ -14,7 +14,8 @@ use crate::dns::limits::{BROWSED_MAX, INSTANCES_MAX, TXT_LENGTH_MAX};
 use crate::dns::world::{self, RANGES};
 
 fn authority(zone: Zone) -> Authority {
-    let (v4, v6) = (RANGES.0.parse().unwrap(), RANGES.1.parse().unwrap());
+    let v4 = RANGES.0.parse().unwrap();
+    let v6 = RANGES.1.parse().unwrap();
     let domain = Domain::new(&zone.network, "internal", v4, v6).unwrap();
     Authority::new(Arc::new(domain), Arc::new(zone))
 }
@@ -355,7 +356,8 @@ fn answers_are_bounded() {
 #[test]
 fn long_names_are_left_out_where_they_do_not_fit() {
     let mut zone = world::home();
-    let (long, node) = ("s".repeat(63), "n".repeat(63));
+    let long = "s".repeat(63);
+    let node = "n".repeat(63);
     let far = Instance { node_name: node.parse().unwrap(), ..world::instance("nas", 1) };
     world::add_service(&mut zone, &long, [far.clone()]);
     world::add_service(&mut zone, &"t".repeat(60), [far]);

@@ -110,7 +110,8 @@ fn questions() -> [(&'static str, String); 4] {
 fn measure(what: &str, questions: &str, port: u16, thread: &str) {
     let mut file = tempfile::NamedTempFile::new().expect("the temporary file must open");
     file.write_all(questions.as_bytes()).expect("the queries must be written");
-    let (path, port) = (file.path().to_str().expect("the path must be UTF-8"), port.to_string());
+    let path = file.path().to_str().expect("the path must be UTF-8");
+    let port = port.to_string();
     // Into a file: nobody competes for a core to read along.
     let dnsperf = |cores: &str, more: &[&str]| {
         let report = tempfile::NamedTempFile::new().expect("the temporary file must open");
@@ -131,11 +132,14 @@ fn measure(what: &str, questions: &str, port: u16, thread: &str) {
     let before = seconds_of(&task);
     let full = dnsperf(CORES[1], &["-q", "100"]);
     let spent = seconds_of(&task) - before;
-    let (answers, rate) = (figure(&full, "Queries completed:"), figure(&full, "Queries per second:"));
+    let answers = figure(&full, "Queries completed:");
+    let rate = figure(&full, "Queries per second:");
     let mut latencies = latencies(&dnsperf(ALL_CORES, &["-q", OUTSTANDING, "-Q", RATE, "-v"]));
     latencies.sort_unstable();
     let at = |percent: usize| latencies.get(latencies.len() * percent / 100).copied().unwrap_or(0);
-    let (median, p99, lost) = (at(50), at(99), figure(&full, "Queries lost:"));
+    let median = at(50);
+    let p99 = at(99);
+    let lost = figure(&full, "Queries lost:");
     println!("{what:<28} {rate:>10.0} {:>14.0} {median:>9} {p99:>9} {lost:>9}", answers / spent);
 }
 

@@ -106,10 +106,12 @@ fn a_guests_query_is_forwarded_unchanged_except_for_its_id() {
 
 #[test]
 fn all_questions_go_to_the_exit_while_there_is_one() {
-    let (host, exit) = (upstream(), upstream());
+    let host = upstream();
+    let exit = upstream();
     let (dns, server, forwarding) = server(&[&host], PATIENCE);
-    let (guest, own, other) =
-        (client(GUEST, server), client("127.0.0.1:0", server), client("127.0.0.9:0", server));
+    let guest = client(GUEST, server);
+    let own = client("127.0.0.1:0", server);
+    let other = client("127.0.0.9:0", server);
     own.send(&question(1, "example.org")).unwrap();
     assert_eq!(
         code(&hear(&own).0),
@@ -145,7 +147,8 @@ fn all_questions_go_to_the_exit_while_there_is_one() {
 
 #[test]
 fn invalid_upstream_responses_are_ignored() {
-    let (upstream, other) = (upstream(), upstream());
+    let other = upstream();
+    let upstream = upstream();
     let (dns, server, _) = server(&[&upstream], PATIENCE);
     let guest = client(GUEST, server);
     guest.send(&question(7, "example.org")).unwrap();
@@ -171,7 +174,9 @@ fn invalid_upstream_responses_are_ignored() {
 
 #[test]
 fn a_silent_or_failing_upstream_falls_back_to_the_next() {
-    let (silent, unwilling, good) = (upstream(), upstream(), upstream());
+    let silent = upstream();
+    let unwilling = upstream();
+    let good = upstream();
     let (dns, server, _) = server(&[&silent, &unwilling, &good], Duration::from_millis(100));
     let guest = client(GUEST, server);
     guest.send(&question(7, "example.org")).unwrap();
@@ -291,7 +296,8 @@ fn pending_queries_per_source_are_limited() {
     let upstream = upstream();
     let (dns, server, forwarding) = server(&[&upstream], PATIENCE);
     forwarding.permit(&["127.0.0.5/32".parse().unwrap(), "127.0.0.6/32".parse().unwrap()]);
-    let (guest, other) = (client(GUEST, server), client("127.0.0.6:0", server));
+    let guest = client(GUEST, server);
+    let other = client("127.0.0.6:0", server);
     for id in 0..=FORWARDS_PER_SOURCE_MAX {
         guest.send(&question(u16::try_from(id).unwrap(), "example.org")).unwrap();
     }

@@ -31,7 +31,8 @@ pub(super) async fn serve(server: &Rc<Server>, listener: &TcpListener) {
 
 /// Answers queries until the client is idle, disconnects, or sends a query that gets no response.
 async fn converse(server: Rc<Server>, mut stream: TcpStream, source: IpAddr, _permit: Permit) {
-    let (mut question, mut answer) = (Vec::new(), Vec::new());
+    let mut question = Vec::new();
+    let mut answer = Vec::new();
     while let Ok(Ok(())) = timeout(TCP_IDLE, receive(&mut stream, &mut question)).await {
         let is_answered = match server.respond(source, Transport::Tcp, &question, &mut answer) {
             Response::Answer => true,

@@ -52,7 +52,8 @@ fn service(id: u16, name: &[u8]) -> Vec<u8> {
 #[test]
 fn a_pending_lookup_does_not_block_other_queries() {
     let (served, mut asked) = served();
-    let (waiting, other) = (served.udp(), served.udp());
+    let waiting = served.udp();
+    let other = served.udp();
     waiting.send(&service(1, b"far")).unwrap();
     let first = asked.blocking_recv().unwrap();
     assert_eq!(first.name.as_str(), "far");

@@ -60,7 +60,8 @@ const LABELS: [&[u8]; 50] = [
 #[test]
 fn hostile_names_get_no_records() {
     let served = Served::new();
-    let (socket, mut stream) = (served.udp(), served.tcp());
+    let socket = served.udp();
+    let mut stream = served.tcp();
     let mut asked = 0;
     for label in LABELS {
         let below: [&[&[u8]]; 4] = [

@@ -10,7 +10,8 @@ use super::*;
 /// Writes every state file to the directory.
 fn member(directory: &StateDirectory) {
     let identity = Identity::generate([1; 32]);
-    let (range, name) = ("10.7.0.0/24".parse().unwrap(), |name: &str| name.parse().unwrap());
+    let range = "10.7.0.0/24".parse().unwrap();
+    let name = |name: &str| name.parse().unwrap();
     let network = overlay::found(name("home"), name("a"), range, &identity, 1_700_000_000, [2; 32]);
     let put = |file, bytes: &[u8]| write(directory, file, bytes).unwrap();
     put(state::StateFile::Identity, &identity.encode());
@@ -22,7 +23,8 @@ fn member(directory: &StateDirectory) {
     put(state::StateFile::Guests, &state::encode_guests(&vec![]));
     put(state::StateFile::AppRecords, &state::encode_app_records(&vec![]));
     put(state::StateFile::Leases, &state::encode_leases(&Leases::default()));
-    let (prefix, behind) = ("10.50.1.0/24".parse().unwrap(), "192.168.1.0/24".parse().ok());
+    let prefix = "10.50.1.0/24".parse().unwrap();
+    let behind = "192.168.1.0/24".parse().ok();
     save_offers(directory, &vec![AdvertisedRoute { prefix, behind, is_masqueraded: true }]).unwrap();
     let place = Candidate::new("192.0.2.9:51820".parse().unwrap()).unwrap();
     save_places(directory, &vec![(GuestKey([1; 32]), place)]).unwrap();
@@ -58,7 +60,8 @@ fn a_truncated_file_is_skipped_or_reported() {
         let whole = fs::read(&path).unwrap();
         for length in 0..whole.len() {
             put(&path, &whole[..length]);
-            let (port, dht) = (load_port(&directory), load_dht(&directory));
+            let port = load_port(&directory);
+            let dht = load_dht(&directory);
             match load(&directory) {
                 Ok(loaded) => assert!(loaded.is_some(), "{} of {length} bytes", path.display()),
                 Err(error) => {

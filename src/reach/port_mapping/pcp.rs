@@ -30,7 +30,8 @@ impl PcpLease {
             timeout_config: Some(patience()),
         };
         // The nonce authenticates the renewal. The address asks the router to keep the external address.
-        let (nonce, address) = (before.map(|lease| lease.nonce), before.map(|lease| lease.external.ip()));
+        let nonce = before.map(|lease| lease.nonce);
+        let address = before.map(|lease| lease.external.ip());
         let mapping = pcp::port_mapping(base, nonce, address, options).await.map_err(|e| answer(&e))?;
         let PortMappingType::Pcp { nonce, external_ip: IpAddr::V4(ip), .. } = mapping.mapping_type() else {
             return Err(RouterResponse::refused("the router's external address is not IPv4"));

@@ -250,7 +250,8 @@ async fn a_mapping_that_is_not_renewed_is_lost_and_requested_again() {
 
 #[tokio::test]
 async fn a_new_gateway_gets_a_request_at_once() {
-    let (router, other) = (Router::new().await, Router::new().await);
+    let router = Router::new().await;
+    let other = Router::new().await;
     let mut actor = router.actor(7200, &[Protocol::NatPmp]);
     let (_, from) = router.asked([203, 0, 113, 9]).await;
     router.give(from, 5000, 7200).await;

@@ -256,7 +256,8 @@ fn wiping_removes_only_our_files() {
 #[test]
 fn erasing_overwrites_the_bytes_on_the_disk() {
     let parent = tempfile::tempdir().unwrap();
-    let (file, other_name) = (parent.path().join("file"), parent.path().join("other-name"));
+    let file = parent.path().join("file");
+    let other_name = parent.path().join("other-name");
     fs::write(&file, b"secret").unwrap();
     fs::hard_link(&file, &other_name).unwrap();
     erase(&file).unwrap();

@@ -209,7 +209,8 @@ impl Page {
     }
 
     fn press_with(&mut self, key: Key, modifiers: u8) {
-        let (name, text) = (format!("{key:?}"), if key == Key::Enter { "\r" } else { "" });
+        let name = format!("{key:?}");
+        let text = if key == Key::Enter { "\r" } else { "" };
         self.strike(
             json!({ "key": name, "text": text, "windowsVirtualKeyCode": key as u8, "modifiers": modifiers }),
         );

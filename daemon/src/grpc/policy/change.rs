@@ -32,7 +32,8 @@ impl ControlThread {
         let current = policy.files.clone().unwrap_or_default();
         let files = apply(&change, &current).await?;
         let documents = [policy.document.clone(), Arc::new(parse(files::rules(&files))?)];
-        let (new_files, new_rules) = (files.clone(), documents[1].clone());
+        let new_files = files.clone();
+        let new_rules = documents[1].clone();
         let old_nodes = self
             .run(move |driver| Ok(driver.node.policy_warnings(&new_files, &new_rules, clock::now())))
             .await?;
@@ -46,8 +47,8 @@ impl ControlThread {
         let is_partial = after.inventory().machines.len().pow(2) > REGO_PAIRS_MAX
             && files::rego(&files) != files::rego(&current);
         let pairs = rego_pairs(&after);
-        let (before, after) =
-            (with_rego(before, &current, pairs.clone()).await, with_rego(after, &files, pairs).await);
+        let before = with_rego(before, &current, pairs.clone()).await;
+        let after = with_rego(after, &files, pairs).await;
         let mut effect = compute(move || effect(&before, &after)).await?;
         let parents = policy.history.heads();
         effect.is_unchanged = files == *current && parents.len() <= 1 && !policy.is_outdated;

@@ -26,7 +26,8 @@ impl ControlThread {
                 "{text:?} is not a node or guest of this network: `hopmesh peers` and `hopmesh guest list` list them"
             ))
         })?;
-        let (machine, files) = (&table.inventory().machines[at], policy.files.unwrap_or_default());
+        let machine = &table.inventory().machines[at];
+        let files = policy.files.unwrap_or_default();
         let grants =
             if files::may_grant(&files) && !policy.document.allows_all() && !table.has_rego_grants(at) {
                 // The node is still evaluating Rego. A partial answer would make the caller disconnect its clients.
@@ -53,8 +54,10 @@ impl ControlThread {
         let resource: Resource = request.destination.parse().map_err(invalid)?;
         let (source, uid) = policy::split_user(&request.source).map_err(invalid)?;
         let from = self.full_name(source.to_owned()).await?;
-        let (policy, inventory) = (self.policy().await?, self.inventory([].into()).await?);
-        let (files, document) = (current_files(&policy)?, policy.document.clone());
+        let policy = self.policy().await?;
+        let inventory = self.inventory([].into()).await?;
+        let files = current_files(&policy)?;
+        let document = policy.document.clone();
         let table = compute(|| Table::compile(document, inventory, &[])).await?;
         let table = with_rego(table, files, [].into()).await;
         let explanation = compute(move || table.explain_resource(&from, uid, &resource)).await?;

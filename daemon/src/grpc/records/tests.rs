@@ -28,7 +28,8 @@ fn name(text: &str) -> AppRecordName {
 #[test]
 fn a_client_watches_a_prefix_or_a_name() {
     let request = |prefix: &str, name: Option<&str>| {
-        let (prefix, name) = (prefix.to_owned(), name.map(str::to_owned));
+        let prefix = prefix.to_owned();
+        let name = name.map(str::to_owned);
         Selection::parse(api::WatchRecordsRequest { prefix, name })
     };
     assert_eq!(request("hub/", None).unwrap(), Selection::Prefix("hub/".to_owned()));

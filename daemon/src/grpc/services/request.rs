@@ -14,7 +14,8 @@ const TTL_S_DEFAULT: u32 = 60;
 
 /// The service, and the nodes that may also publish under its name, which are not looked up yet.
 pub(super) fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<String>), Status> {
-    let (protocol, sharing) = (protocol(request.protocol()), sharing(&request)?);
+    let protocol = protocol(request.protocol());
+    let sharing = sharing(&request)?;
     let nodes = request.sharing_nodes.into_iter().map(parse_node).collect::<Result<_, _>>()?;
     let port = u16::try_from(request.port).ok().filter(|port| *port != 0);
     let target: Option<Target> = request.to.as_deref().map(str::parse).transpose().map_err(invalid)?;
@@ -52,7 +53,8 @@ fn protocol(protocol: api::Protocol) -> Protocol {
 }
 
 fn sharing(request: &api::PublishRequest) -> Result<Sharing, Status> {
-    let (sharing, named) = (request.sharing(), request.sharing_nodes.len());
+    let sharing = request.sharing();
+    let named = request.sharing_nodes.len();
     match sharing {
         api::Sharing::Nodes if (1..=SHARED_NODES_MAX).contains(&named) => Ok(Sharing::Nodes(vec![])),
         api::Sharing::Nodes => Err(invalid(format!(

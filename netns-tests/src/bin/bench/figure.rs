@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn a_ratio_is_the_median_over_paired_rounds() {
-        let (mut ours, mut theirs) = (Samples::default(), Samples::default());
+        let mut ours = Samples::default();
+        let mut theirs = Samples::default();
         for (round, value) in [(0, 2.0), (1, 12.0), (2, 9.0), (4, 100.0)] {
             ours.add(round, &vec![(Figure::Tcp, value)]);
         }

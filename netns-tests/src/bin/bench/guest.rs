@@ -91,7 +91,8 @@ fn theirs(machines: &[Machine; 3]) -> Line<'_> {
     let key = || host.run(&["wg", "genkey"]).ok().trim().to_owned();
     let public =
         |key: &str| host.run(&["sh", "-c", &format!("echo {key} | wg pubkey")]).ok().trim().to_owned();
-    let (own, other) = (key(), key());
+    let own = key();
+    let other = key();
     let device = format!("bt{}", std::process::id());
     let words = ["env", "WG_SUDO=1", "boringtun-cli", "-f", "--disable-drop-privileges", &device];
     let process = host.start(&[&CLEAN[..], &words].concat());

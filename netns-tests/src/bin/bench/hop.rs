@@ -87,7 +87,8 @@ fn circuit() -> Line {
     }
     let target = joined.v4.into();
     a.await_ping(target, PATIENCE);
-    let (middle, daemons) = (hop.pid(), vec![a.pid(), hop.pid(), b.pid()]);
+    let middle = hop.pid();
+    let daemons = vec![a.pid(), hop.pid(), b.pid()];
     Line { name: "Hopmesh hop", a, b, target, middle, daemons, _kept: (internet, hop, None) }
 }
 
@@ -95,7 +96,8 @@ fn circuit() -> Line {
 fn plain(forwarder: &std::path::Path) -> Line {
     let (internet, [a, hop, b]) = machines();
     let address = |machine: &Machine| -> Ipv4Addr { machine.underlay4().expect("public machines have IPv4") };
-    let (port, founder) = (PORT.to_string(), format!("{}:{PORT}", address(&a)));
+    let port = PORT.to_string();
+    let founder = format!("{}:{PORT}", address(&a));
     let program = forwarder.display().to_string();
     let process = hop.start(&[&CLEAN[..], &[&program, &port, &founder]].concat());
     let ready = process.wait_stdout(PATIENCE, |said| said.contains("forwards").then_some(()));
@@ -109,7 +111,8 @@ fn plain(forwarder: &std::path::Path) -> Line {
     for (from, to) in [(&a, "b"), (&b, "a")] {
         await_path(from, to, PATIENCE, |path| path.is_direct());
     }
-    let (middle, daemons) = (process.pid(), vec![a.pid(), process.pid(), b.pid()]);
+    let middle = process.pid();
+    let daemons = vec![a.pid(), process.pid(), b.pid()];
     Line { name: "plain forwarder", a, b, target, middle, daemons, _kept: (internet, hop, Some(process)) }
 }
 

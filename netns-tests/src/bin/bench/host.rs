@@ -32,7 +32,8 @@ pub(crate) fn describe(arguments: &Arguments, columns: &[(&Peer, &Samples)]) -> 
 pub(crate) fn machine() -> String {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let model = model(&read("/proc/cpuinfo"));
-    let (kernel, debian) = (read("/proc/sys/kernel/osrelease"), read("/etc/debian_version"));
+    let kernel = read("/proc/sys/kernel/osrelease");
+    let debian = read("/etc/debian_version");
     format!(
         "{cores} cores of {model}, Linux {}, Debian {}, Hopmesh {}, {}.",
         kernel.trim(),

@@ -26,7 +26,8 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
     let mut begun = Instant::now();
     for number in 1..=arguments.minutes {
         std::thread::sleep(MINUTE.saturating_sub(begun.elapsed()));
-        let (now, seconds) = (sent(&machines), begun.elapsed().as_secs_f64());
+        let now = sent(&machines);
+        let seconds = begun.elapsed().as_secs_f64();
         begun = Instant::now();
         let minute: Minute =
             now.iter().zip(&before).map(|(now, before)| (now - before) as f64 / seconds).collect();

@@ -66,7 +66,8 @@ impl Datagrams {
     /// Returns `None` if the summary is missing.
     pub(crate) fn read(end: &Value) -> Option<Self> {
         let sum = &end["sum"];
-        let (packets, lost) = (sum["packets"].as_f64()?, sum["lost_packets"].as_f64()?);
+        let packets = sum["packets"].as_f64()?;
+        let lost = sum["lost_packets"].as_f64()?;
         let seconds = sum["seconds"].as_f64().filter(|seconds| *seconds > 0.0)?;
         // Duplicate and late packets can make the number of lost packets negative.
         let arrived = (packets - lost).clamp(0.0, packets);

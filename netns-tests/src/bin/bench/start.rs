@@ -24,7 +24,8 @@ type Row = (&'static str, Vec<f64>);
 /// Measures each command `rounds` times, in turn.
 pub(crate) fn measure(rounds: usize, writes: bool) -> Result<(), String> {
     let lab = Lab::new();
-    let (node, empty) = (member(&lab), lab.machine("empty"));
+    let node = member(&lab);
+    let empty = lab.machine("empty");
     let hopmesh = netns_tests::hopmesh().into_os_string();
     let mut rows: Vec<Row> = [
         "`true`",
@@ -50,7 +51,8 @@ pub(crate) fn measure(rounds: usize, writes: bool) -> Result<(), String> {
 
 /// A node with stored state: keys, a peer, records and a service.
 fn member(lab: &Lab) -> Machine {
-    let (node, other) = (lab.machine("node"), lab.machine("other"));
+    let node = lab.machine("node");
+    let other = lab.machine("other");
     [&node, &other].into_iter().for_each(|machine| machine.configure(CONFIGURATION));
     let up = node.up();
     other.join(&node.invite(&[]));

@@ -38,7 +38,9 @@ mod tests {
 
     #[test]
     fn the_table_has_a_row_per_figure_and_a_column_per_peer() {
-        let (mut ours, mut theirs, none) = (Samples::default(), Samples::default(), Samples::default());
+        let mut ours = Samples::default();
+        let mut theirs = Samples::default();
+        let none = Samples::default();
         ours.add(0, &vec![(Figure::Tcp, 5.0), (Figure::PingP50, 100.0), (Figure::Foreign, 1.0)]);
         theirs.add(0, &vec![(Figure::Tcp, 2.0), (Figure::Foreign, 2.0)]);
         let [hopmesh, fastd, veth] = ["hopmesh", "fastd", "veth"].map(|name| named(name).unwrap());

@@ -116,7 +116,9 @@ impl Flow {
         let latencies: Vec<f64> =
             (0..LATENCY_SAMPLES).take_while(|_| Instant::now() < until).map(one).collect();
         let cpu = || pids.map(cpu_seconds_exact).iter().sum::<f64>();
-        let (began, cpu_before, mut count) = (Instant::now(), cpu(), f64::from(BURST));
+        let began = Instant::now();
+        let cpu_before = cpu();
+        let mut count = f64::from(BURST);
         self.send(BURST);
         while began.elapsed() < duration {
             self.send(BURST);

@@ -22,14 +22,16 @@ const SERVICES: [(&str, &[&str], [u8; 4]); 2] = [
 pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
     let lab = Lab::new();
     let (a, up, b, _) = lab.pair();
-    let (managers, server, client) = ([&a, &b].map(Nsm::start), a.container("s"), b.container("c"));
+    let managers = [&a, &b].map(Nsm::start);
+    let server = a.container("s");
+    let client = b.container("c");
     let seconds = arguments.seconds.to_string();
     let gbit_s = |from, to, address: IpAddr| {
         let report = iperf_tcp(from, to, address, &["--time", &seconds]);
         report["end"]["sum_received"]["bits_per_second"].as_f64().expect("iperf3 reports a rate") / 1e9
     };
-    let (mut text, mut agents) =
-        ("| payload | TCP, Gbit/s | of the mesh in the same round |\n|---|---|---|\n".to_owned(), vec![]);
+    let mut text = "| payload | TCP, Gbit/s | of the mesh in the same round |\n|---|---|---|\n".to_owned();
+    let mut agents = vec![];
     for (service, options, endpoint) in SERVICES {
         agents.push(agent(&a, &server, &[&["offer", service], options].concat()));
         agents.push(agent(&b, &client, &["connect", service]));
@@ -46,7 +48,8 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
     let times: Vec<f64> = (0..WIRES).map(open).collect();
     client.must_ping(SERVICES[0].2.into());
     let [node, manager] = [b.pid(), managers[1].manager.process.pid()].map(|pid| rss_kib(pid) / 1024);
-    let (p50, p99) = (median(&times), quantile(&times, 0.99));
+    let p50 = median(&times);
+    let p99 = quantile(&times, 0.99);
     text += &format!(
         "\n{WIRES} wires, one after another: `hopmesh wire connect` took {p50:.0} ms at p50 and {p99:.0} ms at p99, including its own start.\n"
     );

@@ -30,11 +30,14 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
     let [first, others @ ..] = &mut Work::start(networks.each_ref());
     first.shell("hopmesh work run idle --replicas 0 --grace 0 -- /bin/sleep infinity");
     scale(first, FEW);
-    let (mut text, mut times) = (format!("| | result |\n|---|---|\n{}", idle_cost(first)), vec![]);
+    let mut text = format!("| | result |\n|---|---|\n{}", idle_cost(first));
+    let mut times = vec![];
     for (_, index) in (0..arguments.rounds).zip((0..others.len()).cycle()) {
         times.extend(replace(first, &mut others[index], NAMES[index + 1]));
     }
-    let (count, p50, p99) = (times.len(), median(&times), quantile(&times, 0.99));
+    let count = times.len();
+    let p50 = median(&times);
+    let p99 = quantile(&times, 0.99);
     text += &format!(
         "| replacement after the loss of a machine, {count} replicas | p50 {p50:.1} s, p99 {p99:.1} s |\n"
     );
@@ -56,7 +59,8 @@ fn idle_cost(machine: &Booted) -> String {
     sleep(IDLE);
     let rows = before.map(|(name, unit, before)| {
         let after = sample(unit);
-        let (percent, mib) = ((after[0] - before[0]) / 1e7 / IDLE.as_secs_f64(), after[1] / 1024.0);
+        let percent = (after[0] - before[0]) / 1e7 / IDLE.as_secs_f64();
+        let mib = after[1] / 1024.0;
         format!(
             "| idle {name}, with {FEW} replicas in the network | {percent:.3} % of a core, {mib:.1} MiB |\n"
         )
@@ -71,7 +75,8 @@ fn replace(observer: &Booted, victim: &mut Booted, name: &str) -> Vec<f64> {
         .filter(|one| one["node"] == name)
         .map(|one| one["ordinal"].clone())
         .collect();
-    let (began, mut times) = (Instant::now(), BTreeMap::new());
+    let began = Instant::now();
+    let mut times = BTreeMap::new();
     victim.power_off();
     wait_until("the replicas are replaced", PATIENCE, || {
         for one in list(observer, "replicas") {

@@ -61,7 +61,8 @@ pub(crate) fn measure(runs: usize) {
 fn scene(kind: NatKind) -> Scene {
     let internet = Internet::new();
     let [anchor] = internet.anchors(["anchor"]);
-    let (router, other) = (home(&internet, kind), home(&internet, NatKind::PortRestrictedX));
+    let router = home(&internet, kind);
+    let other = home(&internet, NatKind::PortRestrictedX);
     let machine = router.machine("a");
     let _up = machine.join(&anchor.invite(&[]));
     let peers = [internet.public("public"), other.machine("athome")].map(|peer| {

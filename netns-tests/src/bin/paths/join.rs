@@ -69,7 +69,8 @@ fn open() -> f64 {
 fn behind(kind: NatKind) -> f64 {
     let internet = Internet::new();
     let anchors = anchors(&internet);
-    let (member, joiner) = (home(&internet, kind).machine("member"), home(&internet, kind).machine("joiner"));
+    let member = home(&internet, kind).machine("member");
+    let joiner = home(&internet, kind).machine("joiner");
     let target = member.join(&anchors[0].invite(&[])).v4;
     settle(&member, &anchors);
     join(&joiner, &anchors[0].invite(&[]), target.into())
@@ -79,7 +80,8 @@ fn vouched() -> f64 {
     let internet = Internet::new();
     let anchors = anchors(&internet);
     let kind = NatKind::PortRestricted;
-    let (issuer, joiner) = (home(&internet, kind).machine("issuer"), home(&internet, kind).machine("joiner"));
+    let issuer = home(&internet, kind).machine("issuer");
+    let joiner = home(&internet, kind).machine("joiner");
     let target = issuer.join(&anchors[0].invite(&["--role", "admin"])).v4;
     settle(&issuer, &anchors);
     join(&joiner, &issuer.invite(&[]), target.into())
@@ -94,7 +96,8 @@ fn udp_blocked() -> f64 {
 
 fn lan(is_dead: bool) -> f64 {
     let lab = Lab::new();
-    let (founder, joiner) = (lab.machine("founder"), lab.machine("joiner"));
+    let founder = lab.machine("founder");
+    let joiner = lab.machine("joiner");
     let target = founder.up().v4;
     let invite = founder.invite(&[]);
     if is_dead {

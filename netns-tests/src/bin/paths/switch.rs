@@ -26,7 +26,8 @@ pub(crate) fn measure(runs: usize) {
     println!("|---|---|---|---|---|---|---|");
     for kinds in [[NatKind::Open; 2], [NatKind::PortRestricted; 2]] {
         let pair = pair(kinds);
-        let (mut to_direct, mut to_hop) = (Vec::new(), Vec::new());
+        let mut to_direct = Vec::new();
+        let mut to_hop = Vec::new();
         for _ in 0..runs {
             to_direct.push(pair.change(false));
             to_hop.push(pair.change(true));
@@ -93,6 +94,7 @@ fn row(name: &str, pings: &[Ping]) {
     let lost: Vec<usize> = pings.iter().map(|ping| ping.lost().len()).collect();
     let sent: u32 = pings.iter().map(|ping| ping.sent).sum();
     let gaps: Vec<f64> = pings.iter().map(|ping| ping.longest_gap_s() * 1000.0).collect();
-    let (all, most) = (lost.iter().sum::<usize>(), lost.iter().max().expect("at least one run"));
+    let all = lost.iter().sum::<usize>();
+    let most = lost.iter().max().expect("at least one run");
     println!("| {name} | {} | {sent} | {all} | {most} | {} |", pings.len(), p50_p95(&gaps, 0));
 }

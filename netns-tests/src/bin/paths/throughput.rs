@@ -32,8 +32,8 @@ pub(crate) fn measure(runs: usize) {
     };
     let direct = middle(&samples[0], |sample| sample.mbit_s);
     for (name, samples) in NAMES.iter().zip(&samples) {
-        let (mbit_s, cpu_s_gb) =
-            (middle(samples, |sample| sample.mbit_s), middle(samples, |sample| sample.cpu_s_gb));
+        let mbit_s = middle(samples, |sample| sample.mbit_s);
+        let cpu_s_gb = middle(samples, |sample| sample.cpu_s_gb);
         println!("| {name} | {mbit_s:.0} | {:.2} | {cpu_s_gb:.1} |", mbit_s / direct);
     }
 }

@@ -30,9 +30,11 @@ const RENEW: &str = "unshare --mount sh -ec 'mount --bind etc /etc; /etc/bin/cer
 #[test]
 fn certbot_gets_the_certificate_and_its_renewals_reach_the_agent() {
     let internet = Internet::new();
-    let (vps, cafe) = (internet.public("vps"), internet.public("cafe"));
+    let vps = internet.public("vps");
+    let cafe = internet.public("cafe");
     vps.up();
-    let (mut owner, command) = (Member::start(&vps), format!("certificate {DOMAIN}"));
+    let mut owner = Member::start(&vps);
+    let command = format!("certificate {DOMAIN}");
     owner.explains(&command, "was not found in the DNS");
     owner.sign(DOMAIN, 0);
     let _running = (owner.dns(address(&vps)), owner.serve("8080"), shell(&vps, AUTHORITY));
@@ -41,8 +43,8 @@ fn certbot_gets_the_certificate_and_its_renewals_reach_the_agent() {
     });
 
     let _ = owner.share(&command).ok();
-    let (url, ana) =
-        (owner.url("web --port 8080 --https"), Browser { machine: &cafe, gateway: &vps, jar: "ana" });
+    let url = owner.url("web --port 8080 --https");
+    let ana = Browser { machine: &cafe, gateway: &vps, jar: "ana" };
     ana.clicks(&url, "port 8080");
     let serial = || {
         let script =
@@ -53,8 +55,10 @@ fn certbot_gets_the_certificate_and_its_renewals_reach_the_agent() {
     };
     let renew = || shell(&vps, RENEW).done(3 * DEADLINE).ok();
 
-    let (first, mut socket) = (serial(), ana.websocket());
-    let (log, second) = (renew(), serial());
+    let first = serial();
+    let mut socket = ana.websocket();
+    let log = renew();
+    let second = serial();
     assert_ne!(first, second, "{log}");
     assert!(socket.runs());
 

@@ -97,7 +97,9 @@ pub(crate) struct Browser<'m> {
 
 impl Browser<'_> {
     pub(crate) fn start(&self, arguments: &str) -> Process {
-        let (jar, folder, address) = (self.jar, self.gateway.folder().display(), address(self.gateway));
+        let jar = self.jar;
+        let folder = self.gateway.folder().display();
+        let address = address(self.gateway);
         let options = format!("--noproxy '*' --connect-to ::{address}: --cacert {folder}/etc/trusted.pem");
         shell(self.machine, &format!("exec curl -sSNL -b {jar} -c {jar} {options} {arguments}"))
     }
@@ -129,7 +131,8 @@ impl Browser<'_> {
 
     /// Opens a WebSocket, and checks both directions.
     pub(crate) fn websocket(&self) -> Process {
-        let (cookie, address) = (self.cookie(), address(self.gateway));
+        let cookie = self.cookie();
+        let address = address(self.gateway);
         let head = format!(
             r"GET / HTTP/1.1\r\nHost: {DOMAIN}\r\n{cookie}\r\nConnection: Upgrade\r\nUpgrade: websocket"
         );

@@ -84,7 +84,8 @@ fn judge(facts: &Facts, ruleset: &Ruleset) -> Outcome {
 }
 
 fn judge_udp<'a>(packet: &dyn Fn(bool) -> Packet<'a>, ruleset: &Ruleset, port: u16) -> Option<Outcome> {
-    let (first, later) = (packet(true), packet(false));
+    let first = packet(true);
+    let later = packet(false);
     // IPv4 still works without IPv6, so a problem with IPv6 is only a warning.
     let severity = if first.family == Family::V4 { Outcome::failed } else { Outcome::warning };
     match (first.direction, ruleset.fate(&first), ruleset.fate(&later)) {
@@ -116,7 +117,8 @@ fn judge_mesh<'a>(
     ruleset: &Ruleset,
     interface: &str,
 ) -> Option<Outcome> {
-    let (first, later) = (packet(true), packet(false));
+    let first = packet(true);
+    let later = packet(false);
     let word = first.family.word();
     let accept = |key| format!("remove it, or add this rule before it: `{key} \"{interface}\" accept`");
     match (first.direction, ruleset.fate(&first), ruleset.fate(&later)) {

@@ -212,7 +212,8 @@ mod tests {
         let routes = r#"[{"dst":"10.77.0.0/16","dev":"hm-home","table":"1212","scope":"link","flags":[]},
             {"type":"unreachable","dst":"10.77.0.0/16","table":"1212","metric":4294967295,"flags":[]}]"#;
         let judged = |rules: &str| {
-            let (routes, rules) = (parse(routes).unwrap(), parse(rules).unwrap());
+            let routes = parse(routes).unwrap();
+            let rules = parse(rules).unwrap();
             judge(&routes, &rules, &["10.77.0.0/16".parse().unwrap()], "hm-home")
         };
         let ours = r#"{"priority":30000,"not":null,"src":"all","fwmark":"0x484d","table":"1212"}"#;

@@ -42,7 +42,8 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch]) -> String {
 fn arrive(text: &mut String, plan: &ForwardingPlan) {
     text.push_str("\tchain arriving {\n\t\ttype filter hook prerouting priority mangle; policy accept;\n");
     for address in &plan.own {
-        let (word, mesh) = (family_word(&IpNet::from(*address)), &plan.interface);
+        let word = family_word(&IpNet::from(*address));
+        let mesh = &plan.interface;
         let _ = writeln!(text, "\t\tiifname != {{ \"lo\", \"{mesh}\" }} {word} daddr {address} drop");
     }
     let Some(port) = plan.marked_port else { return text.push_str("\t}\n") };
@@ -89,7 +90,9 @@ fn answer_names(text: &mut String, plan: &ForwardingPlan) {
     text.push_str("\tchain asked {\n\t\ttype filter hook input priority security + 10; policy accept;\n");
     skip_other_ports(text, "dport", plan.port_redirects.iter().map(|redirect| redirect.asked.port()));
     for PortRedirect { asked, port } in &plan.port_redirects {
-        let (word, ip, asked_port) = (family_word(&IpNet::from(asked.ip())), asked.ip(), asked.port());
+        let word = family_word(&IpNet::from(asked.ip()));
+        let ip = asked.ip();
+        let asked_port = asked.port();
         let askers =
             plan.askers.iter().filter(|asker| asker.addr().is_ipv4() == ip.is_ipv4() && !ip.is_loopback());
         let from_mesh = askers.map(|asker| format!("iifname \"{}\" {word} saddr {asker}", plan.interface));
@@ -105,7 +108,9 @@ fn answer_names(text: &mut String, plan: &ForwardingPlan) {
     text.push_str("\t}\n\tchain answered {\n\t\ttype filter hook output priority raw; policy accept;\n");
     skip_other_ports(text, "sport", plan.port_redirects.iter().map(|redirect| redirect.port));
     for PortRedirect { asked, port } in &plan.port_redirects {
-        let (word, ip, asked_port) = (family_word(&IpNet::from(asked.ip())), asked.ip(), asked.port());
+        let word = family_word(&IpNet::from(asked.ip()));
+        let ip = asked.ip();
+        let asked_port = asked.port();
         for transport in ["udp", "tcp"] {
             let _ = writeln!(
                 text,
@@ -130,7 +135,8 @@ fn forward(text: &mut String, plan: &ForwardingPlan, off: &[Switch]) {
     let accept = format!("meta mark set {MARK:#x} accept");
     text.push_str("\tchain forward {\n\t\ttype filter hook forward priority filter; policy accept;\n");
     for offer in subnets(plan).chain(exits(plan)) {
-        let (word, subnet) = (family_word(&offer.prefix), offer.subnet());
+        let word = family_word(&offer.prefix);
+        let subnet = offer.subnet();
         let _ = writeln!(text, "\t\tiifname \"{mesh}\" oifname != \"{mesh}\" {word} daddr {subnet} {accept}");
         // Without masquerading, the subnet has a route to the mesh and may open connections. Its replies may also take
         // another router than the requests did.
@@ -166,7 +172,8 @@ fn translate(text: &mut String, plan: &ForwardingPlan) {
         "\t}\n\tchain postrouting {\n\t\ttype nat hook postrouting priority srcnat; policy accept;\n",
     );
     for offer in subnets(plan).chain(exits(plan)) {
-        let (word, subnet) = (family_word(&offer.prefix), offer.subnet());
+        let word = family_word(&offer.prefix);
+        let subnet = offer.subnet();
         let verdict = match offer.is_masqueraded {
             true => "masquerade",
             // Exempt it from the masquerading of an exit, whose prefix may contain it.

@@ -70,7 +70,8 @@ impl Changes {
         let settled = *self.settled.get_or_insert_with(|| Instant::now() + SETTLE);
         tokio::time::sleep_until(settled).await;
         self.settled = None;
-        let (mut buffer, mut matters) = ([0; NOTICE_LENGTH_MAX], false);
+        let mut buffer = [0; NOTICE_LENGTH_MAX];
+        let mut matters = false;
         for _ in 0..NOTICES_MAX {
             let notice = readable
                 .try_io(|socket| recv(socket, &mut buffer, RecvFlags::empty()).map_err(io::Error::from));
@@ -119,7 +120,8 @@ mod tests {
             message.serialize(&mut bytes);
             bytes
         };
-        let (net, router) = (Ipv4Addr::new(198, 18, 7, 0), Ipv4Addr::new(192, 0, 2, 2));
+        let net = Ipv4Addr::new(198, 18, 7, 0);
+        let router = Ipv4Addr::new(192, 0, 2, 2);
         assert!(is_route_of_others(&notice((net, 24), Some(router))));
         assert!(
             !is_route_of_others(&notice((net, 24), None)),

@@ -45,7 +45,10 @@ fn default_route(message: &RouteMessage) -> Option<Route> {
     if !is_default {
         return None;
     }
-    let (mut metric, mut interface, mut gateway, mut preferred) = (0, None, None, None);
+    let mut metric = 0;
+    let mut interface = None;
+    let mut gateway = None;
+    let mut preferred = None;
     for attribute in &message.attributes {
         if let RouteAttribute::Priority(value) = attribute {
             metric = *value;

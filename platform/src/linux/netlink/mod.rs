@@ -117,7 +117,8 @@ impl Netlink {
         let up: BTreeMap<u32, bool> =
             links.iter().filter(is_wanted).map(|link| (link.header.index, has_neighbours(link))).collect();
         let outward = addresses_to_internet();
-        let (mut addresses, mut firsts) = (Vec::<LocalAddress>::new(), BTreeSet::new());
+        let mut addresses = Vec::<LocalAddress>::new();
+        let mut firsts = BTreeSet::new();
         for message in self.dump_addresses().await?.iter().filter(|message| is_dialable(message)) {
             let (Some(has_neighbours), Some(ip)) = (up.get(&message.header.index), address_of(message))
             else {

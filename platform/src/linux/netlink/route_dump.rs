@@ -37,7 +37,8 @@ impl GatewayRoute {
     /// Reads a netlink message. `None` for all other messages and routes.
     pub(super) fn read(message: &[u8]) -> Option<Self> {
         let (headers, mut attributes) = message.split_first_chunk::<HEADERS_LENGTH>()?;
-        let (prefix_length, table) = (headers[17], headers[20]);
+        let prefix_length = headers[17];
+        let table = headers[20];
         if prefix_length == 0
             || !matches!(u16::from_ne_bytes([headers[4], headers[5]]), NEW_ROUTE | DELETED_ROUTE)
         {
@@ -78,7 +79,8 @@ pub(super) fn dump(socket: &OwnedFd, request: RouteMessage) -> io::Result<Vec<Ro
     let mut request = NetlinkMessage::from(RouteNetlinkMessage::GetRoute(request));
     request.header.flags = NLM_F_REQUEST | NLM_F_DUMP;
     request.finalize();
-    let (mut buffer, mut routes) = (vec![0; DATAGRAM_LENGTH_MAX], vec![]);
+    let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
+    let mut routes = vec![];
     // An earlier dump may have failed halfway.
     while recv(socket, &mut buffer[..], RecvFlags::DONTWAIT).is_ok() {}
     request.serialize(&mut buffer[..request.buffer_len()]);

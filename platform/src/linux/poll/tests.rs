@@ -16,7 +16,8 @@ fn loopback(udp: &Udp, socket: SocketId) -> std::net::SocketAddr {
 
 #[test]
 fn a_wake_before_the_wait_is_not_lost_and_counts_once() {
-    let (udp, wake) = (Udp::bind(0).unwrap(), Wake::new().unwrap());
+    let udp = Udp::bind(0).unwrap();
+    let wake = Wake::new().unwrap();
     let mut poll = Poll::new(None, &udp, &wake).unwrap();
     wake.wake();
     wake.wake();
@@ -26,7 +27,8 @@ fn a_wake_before_the_wait_is_not_lost_and_counts_once() {
 
 #[test]
 fn another_thread_ends_the_wait() {
-    let (udp, wake) = (Udp::bind(0).unwrap(), Arc::new(Wake::new().unwrap()));
+    let udp = Udp::bind(0).unwrap();
+    let wake = Arc::new(Wake::new().unwrap());
     let other = std::thread::spawn({
         let wake = Arc::clone(&wake);
         move || wake.wake()
@@ -37,7 +39,8 @@ fn another_thread_ends_the_wait() {
 
 #[test]
 fn each_ready_socket_is_reported_separately() {
-    let (udp, wake) = (Udp::bind(0).unwrap(), Wake::new().unwrap());
+    let udp = Udp::bind(0).unwrap();
+    let wake = Wake::new().unwrap();
     let mut poll = Poll::new(None, &udp, &wake).unwrap();
     let mut buffers = ReceiveBuffers::new();
     udp.send((Ipv4Addr::LOCALHOST, udp.port()).into(), b"x").unwrap();
@@ -61,7 +64,8 @@ fn each_ready_socket_is_reported_separately() {
 
 #[test]
 fn an_unread_socket_is_reported_again() {
-    let (udp, wake) = (Udp::bind(0).unwrap(), Wake::new().unwrap());
+    let udp = Udp::bind(0).unwrap();
+    let wake = Wake::new().unwrap();
     let mut poll = Poll::new(None, &udp, &wake).unwrap();
     udp.send((Ipv4Addr::LOCALHOST, udp.port()).into(), b"x").unwrap();
     for _ in 0..3 {
@@ -71,14 +75,16 @@ fn an_unread_socket_is_reported_again() {
 
 #[test]
 fn a_wait_ends_at_its_timeout() {
-    let (udp, wake) = (Udp::bind(0).unwrap(), Wake::new().unwrap());
+    let udp = Udp::bind(0).unwrap();
+    let wake = Wake::new().unwrap();
     let mut poll = Poll::new(None, &udp, &wake).unwrap();
     assert_eq!(poll.wait(Some(Duration::from_millis(5))).unwrap(), Ready::default());
 }
 
 #[test]
 fn reports_exactly_the_ready_sockets_among_256_spares() {
-    let (udp, wake) = (Udp::bind(0).unwrap(), Wake::new().unwrap());
+    let udp = Udp::bind(0).unwrap();
+    let wake = Wake::new().unwrap();
     let mut poll = Poll::new(None, &udp, &wake).unwrap();
     let mut buffers = ReceiveBuffers::new();
     let spares: Vec<SocketId> = (0..256).map(|i| SocketId(SPARE_FIRST.0 + i)).collect();
@@ -89,7 +95,8 @@ fn reports_exactly_the_ready_sockets_among_256_spares() {
     for wanted in [&some, &spares] {
         wanted.iter().for_each(|&id| udp.send(loopback(&udp, id), &id.0.to_be_bytes()).unwrap());
         let expected: Vec<_> = wanted.iter().map(|&id| (id, Family::V4)).collect();
-        let (mut named, since) = (vec![], clock::now());
+        let mut named = vec![];
+        let since = clock::now();
         // Loopback may deliver after `send` has returned. Then the sockets are reported one after the other.
         while named.len() < expected.len() {
             named = poll.wait(Some(PATIENCE)).unwrap().sockets.to_vec();
@@ -114,7 +121,8 @@ fn reports_exactly_the_ready_sockets_among_256_spares() {
 
 #[test]
 fn a_spare_that_is_opened_during_the_wait_ends_it() {
-    let (udp, wake) = (Udp::bind(0).unwrap(), Wake::new().unwrap());
+    let udp = Udp::bind(0).unwrap();
+    let wake = Wake::new().unwrap();
     let mut poll = Poll::new(None, &udp, &wake).unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -128,7 +136,8 @@ fn a_spare_that_is_opened_during_the_wait_ends_it() {
 
 #[test]
 fn a_closed_spare_is_not_waited_for() {
-    let (udp, wake) = (Udp::bind(0).unwrap(), Wake::new().unwrap());
+    let udp = Udp::bind(0).unwrap();
+    let wake = Wake::new().unwrap();
     let mut poll = Poll::new(None, &udp, &wake).unwrap();
     udp.open_spare(SPARE_FIRST).unwrap();
     udp.send(loopback(&udp, SPARE_FIRST), b"x").unwrap();

@@ -59,7 +59,8 @@ impl ReceiveBuffers {
     /// The segment batch at this position in the latest batch.
     #[must_use]
     pub fn segment_batch(&self, position: usize) -> ReceivedSegments {
-        let (begin, meta) = (position * RECEIVE_SIZE, &self.meta[position]);
+        let begin = position * RECEIVE_SIZE;
+        let meta = &self.meta[position];
         let range = begin..begin + meta.len.min(RECEIVE_SIZE);
         ReceivedSegments { remote: canonical(meta.addr), range, stride: meta.stride.max(1) }
     }

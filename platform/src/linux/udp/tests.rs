@@ -40,7 +40,8 @@ fn collect(udp: &Udp, family: Family, count: usize) -> Vec<(SocketAddr, Vec<u8>)
 
 #[test]
 fn both_families_share_a_port_and_carry_datagrams() {
-    let (a, b) = (Udp::bind(0).unwrap(), Udp::bind(0).unwrap());
+    let a = Udp::bind(0).unwrap();
+    let b = Udp::bind(0).unwrap();
     let port = a.port();
     assert_eq!(
         a.local_addresses(),
@@ -72,7 +73,8 @@ fn a_port_in_use_is_named_in_either_family() {
 
 #[test]
 fn datagrams_of_extreme_lengths_survive() {
-    let (a, b) = (Udp::bind(0).unwrap(), Udp::bind(0).unwrap());
+    let a = Udp::bind(0).unwrap();
+    let b = Udp::bind(0).unwrap();
     // An ordinary socket, which fragments. Ours would reject datagrams that are longer than the MTU of loopback.
     let unauthorized = [
         (Family::V4, UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap(), 65_507),
@@ -94,7 +96,8 @@ fn datagrams_of_extreme_lengths_survive() {
 
 #[test]
 fn an_unfragmentable_datagram_above_the_interface_mtu_is_rejected_without_a_trace() {
-    let (a, b) = (Udp::bind(0).unwrap(), Udp::bind(0).unwrap());
+    let a = Udp::bind(0).unwrap();
+    let b = Udp::bind(0).unwrap();
     for family in [Family::V4, Family::V6] {
         let to = loopback(&b, family);
         let headers = if family == Family::V4 { 28 } else { 48 };
@@ -120,7 +123,8 @@ fn batches_known_to_be_too_long_are_reported() {
 
 #[test]
 fn segments_arrive_as_separate_datagrams() {
-    let (a, b) = (Udp::bind(0).unwrap(), Udp::bind(0).unwrap());
+    let a = Udp::bind(0).unwrap();
+    let b = Udp::bind(0).unwrap();
     // For the second size, 64 segments are more bytes than one system call can send.
     for (family, size) in [(Family::V4, 400), (Family::V6, 400), (Family::V4, 1400), (Family::V6, 1400)] {
         let bytes: Vec<u8> = (0..150 * size + 17).map(|i| (i % 253) as u8).collect();
@@ -135,7 +139,8 @@ fn segments_arrive_as_separate_datagrams() {
 
 #[test]
 fn segments_are_resent_individually_if_segmentation_is_refused() {
-    let (segments_max, mut sent) = (Cell::new(64), Vec::new());
+    let segments_max = Cell::new(64);
+    let mut sent = Vec::new();
     let refuse_batches = |batch: &[u8]| {
         if batch.len() > 100 {
             segments_max.set(1);
@@ -200,7 +205,8 @@ fn sending_to_a_closed_port_leaves_the_socket_usable() {
 
 #[test]
 fn a_mapped_address_goes_out_and_comes_back_as_ipv4() {
-    let (a, b) = (Udp::bind(0).unwrap(), Udp::bind(0).unwrap());
+    let a = Udp::bind(0).unwrap();
+    let b = Udp::bind(0).unwrap();
     let mapped = SocketAddr::from((Ipv4Addr::LOCALHOST.to_ipv6_mapped(), b.port()));
     a.send(mapped, b"x").unwrap();
     assert_eq!(collect(&b, Family::V4, 1)[0].0, loopback(&a, Family::V4));
@@ -220,7 +226,8 @@ fn an_empty_socket_gives_no_datagrams() {
 
 #[test]
 fn two_threads_send_at_once() {
-    let (a, b) = (Arc::new(Udp::bind(0).unwrap()), Udp::bind(0).unwrap());
+    let a = Arc::new(Udp::bind(0).unwrap());
+    let b = Udp::bind(0).unwrap();
     let remote = loopback(&b, Family::V4);
     let threads = [1u8, 2].map(|id| {
         let a = Arc::clone(&a);
@@ -268,8 +275,10 @@ fn collect_on(udp: &Udp, socket: SocketId, family: Family) -> Vec<(SocketAddr, V
 
 #[test]
 fn a_spare_sends_and_receives_on_a_port_of_its_own() {
-    let (a, b) = (Udp::bind(0).unwrap(), Udp::bind(0).unwrap());
-    let (here, there) = (SPARE_FIRST, SocketId(77));
+    let a = Udp::bind(0).unwrap();
+    let b = Udp::bind(0).unwrap();
+    let here = SPARE_FIRST;
+    let there = SocketId(77);
     a.open_spare(here).unwrap();
     b.open_spare(there).unwrap();
     let address = |udp: &Udp, id| SocketAddr::from((Ipv4Addr::LOCALHOST, udp.port_of(id).unwrap()));
@@ -337,7 +346,8 @@ fn observer(family: Family) -> UdpSocket {
 /// The content and the TTL of the next datagram.
 fn observe(socket: &UdpSocket) -> (Vec<u8>, i32) {
     use nix::sys::socket::{ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg};
-    let (mut bytes, mut control) = ([0; 64], nix::cmsg_space!(i32));
+    let mut bytes = [0; 64];
+    let mut control = nix::cmsg_space!(i32);
     let mut parts = [IoSliceMut::new(&mut bytes)];
     let received =
         recvmsg::<SockaddrStorage>(socket.as_raw_fd(), &mut parts, Some(&mut control), MsgFlags::empty())
@@ -383,8 +393,10 @@ fn a_ttl_does_not_affect_datagrams_of_another_thread() {
     // Enough iterations to interrupt one of the threads at any point.
     const OPENERS: usize = 20_000;
     let udp = Udp::bind(0).unwrap();
-    let (stranger, far) = (observer(Family::V4), UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap());
-    let (to, openers_to) = (stranger.local_addr().unwrap(), far.local_addr().unwrap());
+    let stranger = observer(Family::V4);
+    let far = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let to = stranger.local_addr().unwrap();
+    let openers_to = far.local_addr().unwrap();
     udp.send(to, b"usual").unwrap();
     let (_, usual) = observe(&stranger);
     std::thread::scope(|scope| {

@@ -32,7 +32,8 @@ fn random_bytes_get_a_valid_answer_or_none() {
     let kinds =
         [RecordType::A, RecordType::SRV, RecordType::PTR, RecordType::TXT, RecordType::ANY, RecordType::SOA];
     let mut answers = Vec::new();
-    let (mut accepted, mut refused) = (0, 0);
+    let mut accepted = 0;
+    let mut refused = 0;
     for round in 0..ROUNDS {
         let name = format!("{}.home.internal", names[random.below(names.len())]);
         let payload_max = [None, Some(600), Some(4096)][random.below(3)];

@@ -50,7 +50,8 @@ fn search(flood: Datagrams, steps: usize, mut send: impl FnMut(f64) -> Datagrams
     if flood.loss <= LOSS_MAX {
         return Some(flood.delivered_pps);
     }
-    let (mut low, mut high) = (flood.delivered_pps.max(1000.0) / 2.0, flood.offered_pps);
+    let mut low = flood.delivered_pps.max(1000.0) / 2.0;
+    let mut high = flood.offered_pps;
     let mut best: Option<f64> = None;
     for _ in 0..steps {
         let pps = (low * high).sqrt();

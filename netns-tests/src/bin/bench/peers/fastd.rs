@@ -28,7 +28,8 @@ fn up(machines: &[Machine; 2], mtu: Option<u16>) -> Tunnel {
         keys(&said).expect("fastd prints a secret and a public key")
     });
     let running = (0..2).map(|i| {
-        let (own, other) = (&machines[i], underlay(&machines[1 - i]));
+        let own = &machines[i];
+        let other = underlay(&machines[1 - i]);
         let path = own.folder().join("fastd.conf");
         let text = configuration(&keys[i].secret, &keys[1 - i].public, &other, mtu.unwrap_or(MTU));
         fs::write(&path, text).expect("the test's folder must be writable");

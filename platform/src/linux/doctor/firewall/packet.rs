@@ -67,7 +67,8 @@ impl Family {
 
 /// Evaluates the nftables match `asked` for `packet`.
 pub(super) fn answer(asked: &Value, packet: &Packet<'_>) -> MatchResult {
-    let (left, right) = (&asked["left"], &asked["right"]);
+    let left = &asked["left"];
+    let right = &asked["right"];
     let is = match text_of(asked, "op") {
         "==" | "in" => one_of(left, right, packet),
         "!=" => match one_of(left, right, packet) {
@@ -83,7 +84,8 @@ pub(super) fn answer(asked: &Value, packet: &Packet<'_>) -> MatchResult {
 
 /// Whether the packet lacks the header that the match refers to.
 fn is_foreign(left: &Value, packet: &Packet<'_>) -> bool {
-    let (carries, family) = (packet.carries, packet.family);
+    let carries = packet.carries;
+    let family = packet.family;
     match text_of(&left["payload"], "protocol") {
         "sctp" | "dccp" => true,
         "tcp" => carries != Carried::Tcp,

@@ -78,7 +78,8 @@ impl Ruleset {
         let items = json["nftables"].as_array().ok_or("cannot parse the output of nft")?;
         let mut chains: Vec<Chain> = items.iter().filter_map(|item| chain(item.get("chain")?)).collect();
         for rule in items.iter().filter_map(|item| item.get("rule")) {
-            let (table, name) = (table(rule), text_of(rule, "chain"));
+            let table = table(rule);
+            let name = text_of(rule, "chain");
             let chain = chains.iter_mut().find(|chain| chain.table == table && chain.name == name);
             if let (Some(chain), Some(statements)) = (chain, rule["expr"].as_array()) {
                 chain.rules.push((rule["handle"].as_u64().unwrap_or(0), statements.clone()));

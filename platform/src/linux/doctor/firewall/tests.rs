@@ -50,7 +50,8 @@ fn an_empty_ruleset_passes() {
 }
 
 fn facts(underlay: Option<&str>) -> Facts {
-    let (network, interface) = ("home".to_owned(), "hm-home".to_owned());
+    let network = "home".to_owned();
+    let interface = "hm-home".to_owned();
     Facts { network, port: 1, interface, underlay: underlay.map(str::to_owned), legacy: vec![] }
 }
 
