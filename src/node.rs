@@ -1,4 +1,4 @@
-//! The front door: a builder, and the handle of a running node.
+//! The entry point of the library: a builder, and the handle of a running node.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use wire::{Invite, Name};
 use crate::driver::{Driver, Event, Interface, Launch, Opened, Pong, Shutdown, StartParams};
 use crate::error::{CallError, CallErrorKind};
 
-/// Commands that can wait for a node. Further callers wait for a place.
+/// Capacity of the node's command queue. Further callers wait until there is room.
 const COMMANDS_MAX: usize = 64;
 
 /// Describes a node before it starts.

@@ -32,7 +32,7 @@ const STATUS_PROXIED_MAX: usize = 2;
 const STATUS_DROPS_MAX: usize = 4;
 /// Interval of `status --watch`, in milliseconds. People cannot read faster.
 const WATCH_INTERVAL_MS: u64 = 1000;
-/// Characters shown of a node ID. They are enough to distinguish the nodes of any network that people read through.
+/// Number of characters shown of a node ID: enough to distinguish the nodes in any list that a person would read.
 const ID_SHOWN: usize = 10;
 
 /// Show the state of this node on one screen, problems first

@@ -36,14 +36,14 @@ struct Listed {
     shares: Vec<Share>,
 }
 
-/// The shares that have not ended. There are none while no agent answers, because it also serves the visitors.
+/// The shares that have not ended. The list is empty if the agent does not respond, because no visitor is served then.
 pub(super) fn open(context: &Context<'_>) -> Vec<Share> {
     let listed = ask(context, &["list"]).and_then(|text| serde_json::from_str::<Listed>(&text).ok());
     listed.into_iter().flat_map(|listed| listed.shares).filter(|share| share.state == "open").collect()
 }
 
-/// Ends all shares, and disconnects their visitors. An agent that misses this admits nobody without the node, and ends
-/// the shares itself when it meets another node.
+/// Ends all shares and disconnects their visitors. If the agent misses this request, it still admits no visitor while
+/// there is no node, and ends the shares when it connects to a new node.
 pub(super) fn stop_all(context: &Context<'_>) {
     for share in open(context) {
         let _ended_later = ask(context, &["stop", &share.id]);

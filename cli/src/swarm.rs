@@ -15,7 +15,7 @@ use super::failure::Failure;
 use super::service::change_line;
 use super::{text, value};
 
-/// Nodes that are measured. Each ping needs a session, so a large swarm must not connect everyone with everyone.
+/// Maximum number of nodes to measure. Each ping needs a session, and a large swarm must not become a full mesh.
 const MEASURED_MAX: usize = 64;
 /// Minimum time between two pings. With the timeout, this uses at most half of the daemon's simultaneous pings.
 const PING_SPACING: Duration = Duration::from_millis(100);

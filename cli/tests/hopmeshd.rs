@@ -31,7 +31,8 @@ impl Installation {
 
     fn with_daemon(script: &str) -> Self {
         let installation = Self::without_daemon();
-        // Another process writes the file: the kernel does not execute one that a child of ours has open for writing.
+        // A separate process writes the file, because the kernel refuses to execute a file that one of our children has
+        // open for writing.
         let mut write = Command::new("sh");
         write.args(["-c", r#"printf '#!/bin/sh\n%s\n' "$0" >hopmeshd && chmod +x hopmeshd"#, script]);
         assert!(write.current_dir(installation.0.path()).status().unwrap().success());

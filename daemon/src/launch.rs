@@ -128,7 +128,7 @@ async fn start(params: &LaunchParams, on_progress: &mut dyn FnMut(&Progress)) ->
         settings: params.settings.clone(),
     };
     let opened = Opened::open(params, system_host(), Interface::tun).await?;
-    // Before an invite is used, because this can fail too.
+    // Do this before the invite is used, because it can fail too.
     let socket = paths.bind()?;
     let member = opened.become_member(on_progress).await?;
     Ok(Started { member, socket, socket_path: paths.socket })

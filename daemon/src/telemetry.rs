@@ -27,7 +27,7 @@ enum Endpoint {
         address: SocketAddr,
         _stop: oneshot::Sender<()>,
     },
-    /// The sentence says why.
+    /// The endpoint could not be opened, for this reason.
     Failed(String),
 }
 

@@ -1,6 +1,6 @@
-//! The plain forwarder beside which a hop is measured (`netns-tests/bench hop`): `forwarder PORT ADDRESS` passes on whatever comes
-//! from ADDRESS to the last other sender, and everything else to ADDRESS. The sockets, the batches and the loop are the daemon's;
-//! a hop's other work is missing.
+//! A plain forwarder, the baseline of `netns-tests/bench hop`. `forwarder PORT ADDRESS` sends datagrams from ADDRESS to
+//! the most recent other sender, and all others to ADDRESS. It uses the daemon's sockets, batches and loop, but does
+//! none of a hop's other work.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -32,7 +32,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 fn drain(udp: &Udp, founder: SocketAddr, other: &mut Option<SocketAddr>, buffers: &mut ReceiveBuffers) {
     for _ in 0..BATCHES_MAX {
-        // An error is the echo of something that was sent before.
+        // An error only reports the failure of an earlier send.
         let batches = udp.receive_batch(SocketId::MAIN, Family::V4, buffers).unwrap_or(0);
         if batches == 0 {
             return;

@@ -20,7 +20,8 @@ const COMMAND: Duration = Duration::from_secs(120);
 const APART: &str = r#"for top in /sys/fs/cgroup /sys/fs/cgroup/systemd /sys/fs/cgroup/unified; do
     [ ! -e "$top/cgroup.procs" ] || { mkdir -p "$top/$0" && echo $$ > "$top/$0/cgroup.procs"; } || exit 1
 done; exec "$@""#;
-/// The same for the controllers of cgroups v1. The new groups lie in the current ones, whose limits still apply.
+/// Like the script above, for the controllers of cgroups v1. The new groups are nested in the current ones, whose
+/// limits still apply.
 const CONTROLLERS: &str = r#"grep '^[0-9]*:[a-z_,]\+:' /proc/self/cgroup | while IFS=: read -r _ top own; do
     cd "/sys/fs/cgroup/$top$own" && mkdir -p "$0"
     [ "$top" != cpuset ] || cp cpuset.cpus cpuset.mems "$0"
@@ -29,7 +30,8 @@ done; exec "$@""#;
 /// Removes those control groups.
 const APART_NO_MORE: &str =
     r#"find /sys/fs/cgroup -depth -type d '(' -name "$0" -o -path "*/$0/*" ')' -delete"#;
-/// Runs its arguments with the layers `$1` at `$0`. Copies them where the file system cannot carry an overlay.
+/// Runs its arguments with the layers `$1` mounted at `$0`. Copies the layers if the file system does not support
+/// overlays.
 const LAYERED: &str = r#"mkdir -p "$0" "$0.work"
 [ -e "$0/usr" ] || mount -t overlay -o "lowerdir=$1,upperdir=$0.upper,workdir=$0.work" root "$0" ||
     echo "$0.upper:$1" | tr : '\n' | tac | xargs -I{} cp --archive {}/. "$0"

@@ -22,7 +22,7 @@ pub struct Machine {
     pub(crate) name: String,
     pub(crate) folder: PathBuf,
     pub(crate) config: RefCell<Option<PathBuf>>,
-    /// The words that start `hopmesh`, if it is not just the binary under test.
+    /// The command that starts `hopmesh`, if it is not just the binary under test.
     pub(crate) command: RefCell<Option<Vec<OsString>>>,
     pub(crate) daemon: RefCell<Option<Process>>,
     pub(crate) logs: RefCell<String>,

@@ -11,7 +11,7 @@ use crate::{Booted, Machine, package, wait_until};
 
 /// Time until an agent answers, on a busy machine.
 const READY: Duration = Duration::from_secs(90);
-/// Without it, only the admin deploys and hosts.
+/// The access policy. Without it, only the admin may deploy and host.
 const POLICY: &str = "default = 'allow'\n[[allow]]\nfrom = 'node:*'\nto = ['deploy:*', 'host:*']\n";
 /// Does the work of the maintainer scripts, and permits settings in network namespaces.
 const SETUP: &str = "systemd-sysusers; systemd-tmpfiles --create --prefix=/run --prefix=/var/lib

@@ -95,7 +95,8 @@ pub struct Reached {
     /// Networks in which the machine has an address, or which it reaches through a tunnel. A DHCP server can add
     /// routes, but none of these.
     pub attached: Vec<IpNet>,
-    /// Prefixes that a mesh holds, even without a usable route, each after the number of its table. That may be ours.
+    /// Prefixes that a mesh holds, even without a usable route, each with the number of its table. This includes our
+    /// own table.
     pub held: Vec<(u32, IpNet)>,
     /// Those of them that belong to no mesh, and the address of the default gateway.
     pub local: Vec<IpNet>,

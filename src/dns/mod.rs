@@ -122,7 +122,7 @@ impl Dns {
         Self::start_with_lookups(zone, domain, addresses, nobody, Forwarding::default())
     }
 
-    /// Like [`Dns::start`], but sends an [`LookupRequest`] for services that the zone does not know, and forwards other names
+    /// Like [`Dns::start`], but sends a [`LookupRequest`] for services that the zone does not know, and forwards other names
     /// according to `forwarding`.
     ///
     /// # Errors

@@ -175,7 +175,8 @@ impl Discovery {
         }
     }
 
-    /// The problem that the DHT does not answer while no peer is connected: the Node has no other way to find peers.
+    /// Reports a problem if the DHT does not answer while no peer is connected, because the Node then has no other way
+    /// to find peers.
     pub(super) fn dht_problem(&self, view: &View) -> Option<String> {
         let is_connected = |peer: &PeerView| peer.state == PeerState::Connected;
         let is_alone = !view.peers.is_empty() && !view.peers.iter().any(is_connected);

@@ -25,7 +25,7 @@ use rendezvous::Rendezvous;
 /// Minimum sleep, so that a deadline that has just passed does not cause a busy loop.
 const SLEEP_MIN: Duration = Duration::from_millis(1);
 
-/// Interval at which the sockets for the LAN are read. They cannot end a wait.
+/// Polling interval of the LAN sockets, which cannot wake the loop.
 const LAN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The ways to reach the issuer.

@@ -17,12 +17,12 @@ use crate::health::Verdict;
 use crate::worker::ToNode;
 
 /// How often the Node gets the wall-clock time, in addition to every command. Only credentials and invites depend on
-/// it, and the Node should notice a corrected clock before the user wonders.
+/// it, and a corrected clock should take effect before the user notices a delay.
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of further worker messages that are handled before the Node's outputs are carried out.
 const SLOW_BATCH: usize = 64;
 
-/// Something that has happened, for [`Driver::handle`](super::Driver::handle).
+/// An input for [`Driver::handle`](super::Driver::handle).
 pub struct Input(pub(super) InputKind);
 
 pub(super) enum InputKind {
@@ -41,10 +41,10 @@ pub(super) enum InputKind {
     Deadline,
 }
 
-/// News for the owner of a driver.
+/// An event for the owner of a driver.
 #[derive(Debug)]
 pub enum Event {
-    /// The node knows the network's names, or no other member has replied within two seconds. Comes once.
+    /// The node knows the network's names, or no other member has replied within two seconds. Emitted once.
     Ready,
     /// The state of the Node has changed. The driver has logged it.
     Node(overlay::Event),

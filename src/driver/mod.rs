@@ -226,7 +226,7 @@ impl Driver {
         }
     }
 
-    /// Does what is due at regular intervals.
+    /// Runs the periodic tasks.
     async fn handle_wall_clock(&mut self) {
         self.read_wall_clock();
         if self.lifecycle.detect_suspension() {
@@ -479,7 +479,7 @@ impl Driver {
     /// Notifies the peers, and undoes the changes to the machine, except for those that must outlast a restart.
     pub async fn close(mut self, shutdown: Shutdown) -> Closed {
         if shutdown != Shutdown::Restart {
-            // While sessions exist, so that the names of guests disappear on other nodes.
+            // Do this while sessions still exist, so that the names of guests disappear on other nodes.
             self.node.begin_close(clock::now());
         }
         self.drain_outputs();

@@ -122,7 +122,7 @@ impl<D: Device> Opened<D> {
     ) -> Result<Self> {
         let invite = params.invite();
         check_invite(&params, invite)?;
-        // This comes first, because any later step may fail. They all meet and report the same errors.
+        // This comes first, because any later step may fail. Those steps report the same errors themselves.
         let _reported_later = host::close_exit(&mut *host, &params.state_dir).await;
         let directory = open_directory(&params.state_dir, &mut *host).await?;
         let loaded = state::load(&directory)?;

@@ -206,7 +206,6 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
     }))
 }
 
-/// Reads the routes that this machine advertises.
 /// The name of the network, if the membership can be read. Changes no file.
 pub(crate) fn load_network_name(directory: &StateDirectory) -> Option<String> {
     let identity = load_identity(directory).ok()??;
@@ -214,6 +213,7 @@ pub(crate) fn load_network_name(directory: &StateDirectory) -> Option<String> {
     Some(Network::decode(&bytes, &identity).ok()?.name.to_string())
 }
 
+/// Reads the routes that this machine advertises.
 fn load_offers(directory: &StateDirectory) -> Result<Vec<AdvertisedRoute>> {
     let Some(bytes) = directory.read(OFFERS)? else { return Ok(vec![]) };
     let offers: Vec<AdvertisedRoute> =

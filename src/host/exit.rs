@@ -1,4 +1,4 @@
-//! The exit that this machine uses: the user's choice, and the kill switch that it calls for.
+//! The exit that this machine uses: the user's choice, and the kill switch that it requires.
 //!
 //! ```text
 //! exit chosen:  save it ──▶ turn on the kill switch ──▶ default routes into the mesh ──▶ DNS through the exit

@@ -37,7 +37,7 @@ impl<D: Device> Worker<D> {
         self.send_packet(tables, from, Offload::NONE, packet, sending);
     }
 
-    /// Does what remains to be done for a packet after [`outbound`].
+    /// Finishes the processing of a packet after [`outbound`].
     fn conclude(
         &self,
         tables: &Tables,

@@ -16,7 +16,7 @@ use platform::vwire::{DeviceSet, VwireDevice};
 /// `FileDescriptorStoreMax` in `hopmesh@.service`.
 pub const ENDS_MAX: usize = 8192;
 
-/// Where the packets of a device go.
+/// The destination of a device's packets.
 #[derive(Debug, Clone, Copy)]
 pub enum Target {
     /// To an end on another node.
@@ -93,7 +93,8 @@ impl Attached {
 
 /// All devices.
 pub struct Devices {
-    /// By the slot of their port, and guests again after these. Most nodes never allocate it.
+    /// Indexed by the slot of their port; the entries of guests follow in a second range. Most nodes never allocate
+    /// this table.
     slots: OnceLock<Box<[ArcSwapOption<Attached>]>>,
     /// One for each worker.
     sets: Vec<DeviceSet>,

@@ -1,4 +1,4 @@
-//! Gives the checks of the operating system their facts about the daemon.
+//! Passes facts about the daemon to the checks that depend on the operating system.
 
 use ipnet::IpNet;
 use platform::doctor;

@@ -183,7 +183,7 @@ fn ping_fails_for_silent_and_unknown_nodes() {
     assert_eq!(done.json(), json!({ "error": "no node is called b" }));
 }
 
-/// A daemon that carries out what an admin wants.
+/// A daemon that accepts an admin's commands.
 pub(super) fn admin() -> FakeDaemon {
     let id = || "b0".to_owned();
     FakeDaemon::new()

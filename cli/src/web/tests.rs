@@ -78,7 +78,7 @@ fn why(node: &str) -> api::WhyReply {
     }
 }
 
-/// A daemon with the calls that the page needs, which only look.
+/// A daemon that implements the read-only calls of the page.
 fn daemon() -> FakeDaemon {
     daemon_at(tempfile::tempdir().unwrap())
 }

@@ -39,11 +39,12 @@ const CONNECTIONS_MAX: usize = 128;
 const CALLS_MAX: u32 = 16;
 /// Maximum size of a request, in bytes. The largest valid request contains a few names.
 const REQUEST_MAX: usize = 16 * 1024;
-/// The same for methods that only operators may call. An edited policy comes with its previous text.
+/// Maximum size of a request that only operators may send, in bytes. An edited policy includes its previous text.
 const OPERATOR_REQUEST_MAX: usize = 2 * wire::policy::FILES_LENGTH_MAX + REQUEST_MAX;
-/// The same for wires: one request can renew all of them.
+/// Maximum size of a request about wires, in bytes: one request can renew all of them.
 const WIRES_REQUEST_MAX: usize = 1 << 20;
-/// Descriptors of a connection that wait for their calls. A client sends them before the calls get their turn.
+/// Maximum number of descriptors per connection that wait for their calls. A client sends them before the calls are
+/// served.
 const DESCRIPTORS_MAX: usize = 1024;
 /// The only callers whose descriptors are kept.
 const WIRES: Access = Access::Program(Permission::Wires);

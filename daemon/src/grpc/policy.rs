@@ -137,7 +137,7 @@ impl ControlThread {
         self.run(|driver| Ok(driver.node.policy().clone())).await
     }
 
-    /// The inventory with all known services, and these. Those of other shards are looked up.
+    /// The inventory with all known services and the given ones. Services of other shards are looked up.
     async fn inventory(&self, services: BTreeSet<Name>) -> Result<Inventory, Status> {
         let (mut inventory, zone) =
             self.run(|driver| Ok((driver.node.inventory(), driver.node.zone()))).await?;

@@ -353,7 +353,7 @@ impl Watcher {
     }
 }
 
-/// The end of a watch whose client has disconnected, so nobody receives it.
+/// The final status of a watch whose client has disconnected. It is never delivered.
 fn gone() -> Status {
     Status::cancelled("the client has disconnected")
 }

@@ -36,14 +36,14 @@ use tonic::Status;
 
 /// All ends on this node.
 pub(crate) struct Vwires {
-    /// By the slot of their port.
+    /// The ends, indexed by the slot of their port.
     ends: BTreeMap<usize, End>,
     /// The port of each ID.
     ports: BTreeMap<String, u32>,
     /// The port of each guest, by the guest's position.
     guests: BTreeMap<u32, u32>,
     last_port: u32,
-    /// No lease ends earlier.
+    /// A lower bound for the next expiry of a lease.
     next_expiry: Option<Instant>,
     known: Known,
     devices: Arc<Devices>,
@@ -102,7 +102,7 @@ impl Vwires {
         self.ends.len()
     }
 
-    /// When a lease may end.
+    /// The earliest time at which a lease may expire.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.next_expiry
     }

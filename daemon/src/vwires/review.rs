@@ -60,7 +60,7 @@ impl Vwires {
         self.known.is_old && !self.guests.is_empty()
     }
 
-    /// Call it when the Node has no more outputs. Closing an end causes further ones.
+    /// Must be called after the Node's outputs are drained. Closing an end produces further outputs.
     pub(crate) fn review(&mut self, node: &mut Node, now: Instant) {
         if std::mem::take(&mut self.known.is_old) && !self.known.peers.is_empty() {
             self.review_paths(node);

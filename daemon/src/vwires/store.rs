@@ -16,7 +16,7 @@ use platform::vwire::VwireDevice;
 /// The name of the file with the terms.
 const STATE: &str = "wires";
 
-/// It starts with the first device, and does nothing without a service manager.
+/// The store starts with the first device, and does nothing without a service manager.
 #[derive(Default)]
 pub(super) struct Store(Option<(DescriptorStore, Arc<MemoryFile>)>);
 

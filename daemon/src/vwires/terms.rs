@@ -41,7 +41,7 @@ pub(super) enum Role {
     Client(#[n(0)] NodeId, #[n(1)] u32),
     #[n(1)]
     Endpoint(#[n(0)] NodeId, #[n(1)] u32),
-    /// Its key is random, and only determines its IPv6 address.
+    /// A guest. Its key is random, and only determines its IPv6 address.
     #[n(2)]
     Guest(#[n(0)] Guest),
 }

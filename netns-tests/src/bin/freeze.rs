@@ -89,7 +89,7 @@ fn enrol(admin: &Machine, others: [&Machine; 4], facts: &mut Value) {
     member.json(&["record", "put", "notes/door", "open"]);
     retry(admin, &["resolve", "git"]);
     retry(admin, &["tag", laptop.name(), "staff"]);
-    // It does not learn of its revocation, like a stolen machine.
+    // This machine does not learn of its revocation, like a stolen one.
     revoked.stop();
     admin.json(&["revoke", revoked.name()]);
     wait_until("the member knows of the revocation", DEADLINE, || {

@@ -65,7 +65,7 @@ fn clock_changes_of_an_hour_lose_no_packet() {
     // The second change is a jump of two hours.
     for offset in ["+1h", "-1h", "+0"] {
         clock.set(offset);
-        // The change itself causes the first one.
+        // The clock change itself causes the first rekey.
         rekeys(&a, 2);
     }
     for ping in running.map(stop_ping) {

@@ -227,7 +227,7 @@ fn new_keys_survive_a_disk_that_fills_during_their_rotation() {
     wait_until("the node has written its files", DEADLINE, || {
         shell(&a, &disk, "ls").contains("records.state").then_some(())
     });
-    // There is room for the file with the new keys, but not for the writes that put them to use.
+    // The disk has room for the file with the new keys, but not for the writes that activate them.
     shell(&a, &disk, "! cat /dev/zero >filler; truncate -s -4096 filler");
     let _ = hopmesh(&a, &disk, &["rotate-key"]).ok();
     let new = reboots(&a, &disk);

@@ -10,7 +10,7 @@ mod long {
 
     /// The number of power cuts, unless `HOPMESH_POWER_CUTS` gives another.
     const CUTS: u32 = 100;
-    /// Interval between two looks at the disk. A state file is written in a few milliseconds.
+    /// Interval between checks of the disk. A state file is written in a few milliseconds.
     const LOOK_AGAIN: Duration = Duration::from_micros(200);
 
     /// Everything that a command has reported as done.
@@ -191,7 +191,7 @@ mod long {
         let mut setup = vec!["modprobe wireguard".to_owned(), "ip link add wg0 type wireguard".to_owned()];
         let mut routes = vec![];
         let mut addresses = vec![];
-        // As wg-quick does it, which needs bash.
+        // Configure the tunnel by hand, because wg-quick needs bash.
         for line in added["configuration"].as_str().unwrap().lines().filter(|line| !line.starts_with('#')) {
             let (key, value) = line.split_once(" = ").unwrap_or_default();
             match key {

@@ -74,7 +74,8 @@ fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
         "systemctl stop db-wire && rm /run/systemd/system/db-wire.service && systemctl start hopmesh@home",
     );
 
-    // No unit knows these agents. That of the exit has an interface and rules on the host, and forwards there.
+    // These agents run outside any unit. The exit's agent has an interface and rules on the host, and enables
+    // forwarding there.
     ada.shell("mount -o remount,bind,rw /proc/sys");
     for command in ["offer internet --exit", "connect db --netns app --interface db"] {
         wait_until(command, DEADLINE, || {

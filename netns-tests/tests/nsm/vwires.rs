@@ -120,7 +120,7 @@ fn wires_are_listed_watched_and_closed_and_end_with_their_namespace() {
 
     wire(&b, "close db0");
     wire(&b, &format!("close {}", wires[1].text("id")));
-    // Without its file, the agent is like another user's: the manager closes its wire.
+    // Without its file, the agent is treated like another user's, so the manager closes its wire.
     let agents = fs::read_dir(b.state_dir().join("hopmesh-wire")).unwrap().next().unwrap().unwrap().path();
     fs::remove_file(agents.join(format!("{}.agent", wires[2].0["pid"]))).unwrap();
     wire(&b, "close db2");

@@ -276,7 +276,7 @@ const WITNESS: &str = "[Unit]\nDefaultDependencies=no\nAfter=network-pre.target\
 fn it_is_closed_before_there_is_a_network(bob: &mut Booted) {
     let _ = bob.shell(&format!("printf '{WITNESS}' > /etc/systemd/system/witness.service"));
     let _ = bob.shell("systemctl enable --quiet witness && systemctl stop hopmesh@home && nft flush ruleset");
-    // Even damage must not keep it open.
+    // A damaged state file must not leave the kill switch open.
     let _ = bob.shell("truncate --size 10 /var/lib/hopmesh/home/exit.state");
     bob.reboot();
     let seen = bob.shell("cat /run/witness");

@@ -1,4 +1,4 @@
-//! Nothing opens when a file is damaged, when the node is dead, or when another VPN starts.
+//! Traffic must not leak when a file is damaged, when the node is dead, or when another VPN starts.
 
 use std::fs;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -52,7 +52,7 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
     exit.json(&["exit", "offer"]);
     user.join(&exit.invite(&[]));
 
-    // The kernel makes this check for ARP requests. If it fails, the router loses the way to this machine.
+    // The kernel makes this check for ARP requests. If it fails, the router can no longer reach this machine.
     shell(&user, "echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter");
     let router = shell(&user, "ip route show default | cut -d ' ' -f 3");
     let arp = format!("ip route get {} from {} iif eth0", user.underlay4().unwrap(), router.trim());
@@ -161,7 +161,7 @@ fn a_full_tunnel_of_another_vpn_takes_neither_members_nor_subnets() {
     works();
     laptop.await_ping([100, 99, 0, 1].into(), DEADLINE);
 
-    // The other order.
+    // Repeat the test in the opposite order.
     laptop.stop();
     laptop.up();
     works();
@@ -172,7 +172,7 @@ fn a_full_tunnel_of_another_vpn_takes_neither_members_nor_subnets() {
     assert!(!sends(&laptop, (nas, 9)));
     laptop.ip("rule del pref 5");
 
-    // With an exit, neither tunnel may carry the other in a circle.
+    // With an exit, the two tunnels must not form a routing loop.
     router.json(&["exit", "offer"]);
     use_exit(&laptop, &["r"]);
     works();

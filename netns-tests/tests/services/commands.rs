@@ -77,7 +77,7 @@ fn a_published_service_is_found_on_all_machines() {
     let said = a.json(&["publish", "web", "--port", "8080", "--label", "zone=eu", "--allow-publisher", "b"]);
     assert_eq!(said["addresses"][0], format!("{}:8080", at_a.v4));
     told(&watch, "added", "a", true, DEADLINE);
-    // If b had not heard of the service yet, it would claim the name for itself.
+    // If b had not received the service's record yet, it would claim the name for itself.
     await_instances(&b, &["web"], 1, DEADLINE);
     wait_until("b may publish under the name", DEADLINE, || {
         let done = b.hopmesh(&["publish", "web", "--port", "8081", "--version", "2"]);

@@ -62,7 +62,7 @@ fn a_second_claimant_is_a_separate_entry_with_a_warning() {
     assert!(second.list()[0]["visits"][0].is_null(), "a measurement must not count as a visit");
     assert!(open(&reader, &nodes, &both[0]).contains("another key"));
 
-    // Neither the visit to the claimant nor the end of the original moves the title.
+    // Neither a visit to the claimant nor the end of the original share transfers the title.
     far.json(&["share", "stop", "web"]);
     wait_until("the entry is withdrawn", DEADLINE, || (list(&reader, &nodes).len() == 1).then_some(()));
     let program = hopmesh().display().to_string();

@@ -29,7 +29,7 @@ fn a_browser_needs_the_link_and_loses_its_connections_when_the_link_ends() {
     let url = owner.url(&format!("{WEB} --uses 1"));
     let [ana, ben] = ["ana", "ben"].map(|jar| Browser { machine: &cafe, gateway: &vps, jar });
 
-    // Previews, other sites and guesses use nothing up.
+    // Link previews, other sites and guessed links do not consume any uses.
     ben.sees(&url, "<button");
     ben.clicks(&format!("{url} -H 'Sec-Fetch-Site: cross-site'"), "<button");
     ben.clicks(&url[..url.len() - 1], ENDED);

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 const NAMES: [&str; 4] = ["ada", "bob", "cyd", "dan"];
 const PATIENCE: Duration = Duration::from_secs(180);
-/// Each look starts processes, which compete with the machines for the processor.
+/// Interval between checks. Each starts processes, which compete with the machines for the CPU.
 const POLL: Duration = Duration::from_millis(500);
 const AGENT: &str = "hopmesh-work@home.service";
 /// Logs the time of its start and the current time. All machines have the same clock.

@@ -48,7 +48,7 @@ impl Host for Unmanaged {
     }
 
     fn close_kill_switch<'a>(&'a mut self, _: &'a KillSwitch) -> BoxFuture<'a, Result<(), HostError>> {
-        // Success would tell the user that traffic outside the mesh is blocked.
+        // This must fail, because success would tell the user that traffic outside the mesh is blocked.
         let refusal =
             "this node does not manage its machine, so it has no kill switch: use an exit with hopmeshd";
         Box::pin(ready(Err(HostError::KillSwitch(refusal.into()))))

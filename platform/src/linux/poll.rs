@@ -1,5 +1,4 @@
-//! The wait of a worker: until its device or a UDP socket is readable, a [`Wake`] is triggered, or a timeout has
-//! passed.
+//! Lets a worker wait until its device or a UDP socket is readable, a [`Wake`] is triggered, or a timeout has passed.
 //!
 //! [`Udp`] maintains the set of its sockets, because another thread opens and closes spare ones. A [`Poll`] adds the
 //! device and the wake to that set. Each round takes one system call, whose cost depends on the number of ready

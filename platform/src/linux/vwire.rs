@@ -164,7 +164,7 @@ impl DeviceSet {
 
     /// Reports a device as `token` when it is deleted and, unless it `is_paused`, while it has packets.
     pub fn add(&self, device: &VwireDevice, token: u32, is_paused: bool) -> io::Result<()> {
-        // A device never has priority data, but its deletion wakes only those who wait for some kind of input.
+        // A device never has priority data, but its deletion only wakes threads that poll for some kind of input.
         let flags = if is_paused { EventFlags::PRI } else { EventFlags::IN };
         Ok(epoll::add(&self.0, device, EventData::new_u64(token.into()), flags)?)
     }

@@ -1,8 +1,8 @@
-//! How many questions the DNS server answers, and how fast, with `dnsperf` as the judge: figures for docs/guide/dns.md.
+//! Measures the throughput and latency of the DNS server with `dnsperf`, for docs/guide/dns.md.
 //!
-//! `cargo bench -p hopmesh --bench dns`. The rate counts what one core would answer: answers by the processor time of the
-//! server's thread, because dnsperf and the server share the machine. The server has one core, dnsperf's two threads another. What
-//! a loop does that turns every question around without a look at it is measured as well: that much is dnsperf and the kernel.
+//! Run it with `cargo bench -p hopmesh --bench dns`. dnsperf and the server share the machine, so the rate is the
+//! number of responses divided by the CPU time of the server's thread. The server has one core, and dnsperf's two
+//! threads have another. An echo loop is measured as a baseline: it shows the overhead of dnsperf and the kernel.
 
 #[path = "../world.rs"]
 mod world;
@@ -17,23 +17,23 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use hopmesh::dns::{Dns, Domain};
 
-/// Nodes of the zone, and services with eight instances each.
+/// Number of nodes in the zone.
 const NODES: u16 = 1000;
-/// See [`NODES`].
+/// Number of services in the zone, with eight instances each.
 const SERVICES: u16 = 200;
 /// How long each run takes, in seconds.
 const SECONDS: &str = "5";
-/// Name of the thread that turns questions around.
+/// Name of the thread that echoes queries.
 const MIRROR: &str = "mirror";
 /// Cores of the server and of dnsperf.
 const CORES: [&str; 2] = ["0", "1"];
-/// Where dnsperf runs while latency is measured: its two threads would wait for each other on one core.
+/// The cores of dnsperf while latency is measured. On one core, its two threads would wait for each other.
 const ALL_CORES: &str = "0,1";
-/// A rate at which latency is measured: what is required of one core.
+/// The query rate for the latency measurement: the rate that one core must sustain.
 const RATE: &str = "50000";
 
-/// Questions that may be under way then. With the usual 100 dnsperf makes up for its own pauses by bursts that wait for each
-/// other, which the 99th percentile shows, also of the loop that turns questions around.
+/// Maximum number of outstanding queries at that rate. With the default of 100, dnsperf follows its own pauses with
+/// bursts, which raise the 99th percentile even for the echo loop.
 const OUTSTANDING: &str = "20";
 
 fn main() {
@@ -63,7 +63,7 @@ fn main() {
     dns.shutdown();
 }
 
-/// A thread that answers every question with itself; its port.
+/// Starts a thread that echoes every query, and returns its port.
 fn mirror() -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("binding a free port must succeed");
     let port = socket.local_addr().expect("the socket has a local address").port();
@@ -78,7 +78,7 @@ fn mirror() -> u16 {
     port
 }
 
-/// The world with many more nodes and services.
+/// The test zone, with many more nodes and services.
 fn zone() -> overlay::Zone {
     let mut zone = world::home();
     for at in 0..NODES {
@@ -112,7 +112,7 @@ fn measure(what: &str, questions: &str, port: u16, thread: &str) {
     file.write_all(questions.as_bytes()).expect("the queries must be written");
     let path = file.path().to_str().expect("the path must be UTF-8");
     let port = port.to_string();
-    // Into a file: nobody competes for a core to read along.
+    // Write the report to a file, so that no reader competes for a core.
     let dnsperf = |cores: &str, more: &[&str]| {
         let report = tempfile::NamedTempFile::new().expect("the temporary file must open");
         let mut command = Command::new("taskset");
@@ -143,20 +143,20 @@ fn measure(what: &str, questions: &str, port: u16, thread: &str) {
     println!("{what:<28} {rate:>10.0} {:>14.0} {median:>9} {p99:>9} {lost:>9}", answers / spent);
 }
 
-/// The number behind a word of dnsperf's report.
+/// The number that follows a label in dnsperf's report.
 fn figure(report: &str, word: &str) -> f64 {
     let line = report.lines().find_map(|line| line.trim().strip_prefix(word)).unwrap_or_default();
     line.split_whitespace().next().and_then(|number| number.parse().ok()).unwrap_or(f64::NAN)
 }
 
-/// Latencies in microseconds, out of lines like `> NOERROR node-1.home.internal A 0.000123`.
+/// Latencies in microseconds, parsed from lines like `> NOERROR node-1.home.internal A 0.000123`.
 fn latencies(report: &str) -> Vec<u32> {
     let answers = report.lines().filter(|line| line.starts_with("> "));
     let seconds = answers.filter_map(|line| line.split_whitespace().last()?.parse::<f64>().ok());
     seconds.map(|seconds| (seconds * 1e6) as u32).collect()
 }
 
-/// The folder of a thread of ours.
+/// The procfs directory of one of our threads.
 fn task(name: &str) -> PathBuf {
     let find = || {
         let mut threads =

@@ -7,8 +7,9 @@ use wire::NodeId;
 
 use crate::store::{StateDirectory, StateFile, StoreError};
 
-/// Precious: the choice cannot be recovered from elsewhere, and without it, a reboot would open the kill switch. Absent if
-/// no exit is chosen, so that no damage can close the kill switch then. Older versions left an empty content instead.
+/// The file is precious: the choice cannot be recovered from elsewhere, and without it, a reboot would open the kill
+/// switch. The file is absent if no exit is chosen, so that damage cannot close the kill switch in that case. Older
+/// versions left it empty instead.
 const EXIT: StateFile = StateFile::precious("exit");
 
 /// The user's choice.

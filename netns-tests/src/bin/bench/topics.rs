@@ -13,7 +13,8 @@ use crate::arguments::Arguments;
 use crate::{host, page};
 
 const HUB_PORT: u16 = 1883;
-/// Ports, and `set_tcp_nodelay`. One setting has the lower latency and the other the higher throughput; the better counts.
+/// The brokers' ports, each with its `set_tcp_nodelay` setting. One setting gives lower latency and the other higher
+/// throughput; the better result is reported.
 const MOSQUITTO: [(u16, bool); 2] = [(1884, true), (1885, false)];
 const PAYLOAD: [u8; 64] = [0; 64];
 /// Messages in one write. Two bursts are under way at a time, which is below both brokers' queue limits.

@@ -11,7 +11,7 @@ use crate::arguments::Arguments;
 use crate::{host, page};
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
-/// Replicas while machines fail: two on each.
+/// Number of replicas in the failure measurement: two on each machine.
 const FEW: usize = 10;
 const MANY: usize = 100;
 /// Duration of the idle measurement: six renewals.

@@ -1,7 +1,7 @@
 //! The kill switch, in two layers: an nftables table, and a routing table that rejects everything.
 //!
-//! It holds when a firewall flushes the one, or a network manager the other, while no node could restore it. Both stay
-//! when the node ends for any reason. Only [`open`] and a reboot remove them.
+//! The kill switch still holds if a firewall flushes the first layer, or a network manager the second, while no node is
+//! running to restore it. Both layers stay when the node ends for any reason. Only [`open`] and a reboot remove them.
 
 mod ruleset;
 

@@ -53,8 +53,8 @@ impl Table {
         own.chain(self.mesh.iter().map(|prefix| (Way::Nowhere, MAIN, prefix.trunc()))).collect()
     }
 
-    /// Whether we added this route to the main table for the mesh. If its prefix has become another network's since, only
-    /// our own fallbacks (`backed`) tell it from the route of another mesh.
+    /// Whether we added this route to the main table for the mesh. If another network has since taken its prefix, only
+    /// our own fallbacks (`backed`) distinguish it from that network's route.
     fn has_put(&self, route: &RouteMessage, backed: &[IpNet]) -> bool {
         let is_ours = |p: IpNet| self.mesh.contains(&p) || (self.beside.contains(&p) && backed.contains(&p));
         is_last_in_main(route) && prefix_of(route).is_some_and(is_ours)
@@ -68,7 +68,8 @@ impl Netlink {
     /// # Errors
     /// [`NetlinkError`].
     pub async fn block(&self, table: u32, mark: u32, beside: &[IpNet]) -> Result<bool, NetlinkError> {
-        // A route, and not a rule that rejects: the kernel skips it when it checks the gateway of a new route.
+        // Use a route instead of a rejecting rule, because the kernel skips a route when it checks the gateway of a new
+        // one.
         let content = Table { blocked: everything().into(), beside: beside.to_vec(), ..Table::default() };
         let is_filled = self.fill(table, NO_INTERFACE, &content).await?;
         Ok(self.set_blocking_rules(table, mark).await? | is_filled)

@@ -32,13 +32,13 @@ const NETWORK_LENGTH_MIN: [u8; 2] = [8, 16];
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Standing {
     Own,
-    /// No mesh, with neighbours.
+    /// An interface that belongs to no mesh and has neighbours.
     Lan,
-    /// No mesh, without neighbours.
+    /// An interface that belongs to no mesh and has no neighbours.
     Tunnel,
-    /// A mesh that keeps what it has.
+    /// Another mesh, which keeps its addresses and routes in a conflict.
     Mesh,
-    /// A mesh that gives way to ours.
+    /// Another mesh, which yields to ours in a conflict.
     YieldingMesh,
 }
 

@@ -46,7 +46,8 @@ impl Netlink {
     }
 
     /// Replaces the rules for `table` with the result of `wanted`, which gets all rules of one address family. Returns
-    /// whether they were missing. Rules that only move were not: the node would give up on a VPN that reconnects often.
+    /// whether they were missing. A rule that only changes its priority does not count as missing, or the node would
+    /// pause its repairs when another VPN reconnects often.
     pub(super) async fn set_rules(
         &self,
         table: u32,

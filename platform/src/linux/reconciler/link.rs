@@ -16,7 +16,7 @@ pub(super) struct Link {
     /// The MTU that it has, in bytes.
     mtu: u32,
     is_ipv4_only: bool,
-    /// Why it lacks an address.
+    /// Why the interface lacks an address.
     problem: Option<String>,
     forwarding: Forwarding,
 }

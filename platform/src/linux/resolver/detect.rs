@@ -41,7 +41,7 @@ pub enum ResolverKind {
     Resolvconf,
     /// The C library, with a resolv.conf that no program manages.
     File,
-    /// In a way that we do not change.
+    /// The host uses a method that we do not change.
     Nothing(Obstacle),
 }
 

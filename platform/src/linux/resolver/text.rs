@@ -41,7 +41,7 @@ pub(super) fn insert(text: &[u8], interface: &str, server: IpAddr) -> Result<Vec
     if lines(text).any(rotates) {
         return Err(InsertError::Rotates);
     }
-    // One more of ours, and at least one other server.
+    // The limit must leave room for our server and at least one ordinary server.
     if ours + 2 > SERVERS_MAX {
         return Err(InsertError::TooManyNetworks);
     }
