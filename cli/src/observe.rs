@@ -23,7 +23,7 @@ const SCREEN_COLUMNS: usize = 80;
 const PROBLEM_LINES_MAX: usize = 8;
 /// Lines in addition to problems and summary: two empty lines, the table headings, one peer, and the number of further
 /// peers.
-const BESIDE_LINES: usize = 5;
+const RESERVED_LINES: usize = 5;
 /// Minimum number of characters shown of a path, even on a narrow screen.
 const PATH_SHOWN_MIN: usize = 12;
 /// Maximum number of proxied services that `status` shows, so that they fit on one line.
@@ -105,7 +105,7 @@ fn ask(context: &Context<'_>, former_members: bool) -> Result<StatusReply, Failu
 /// The output of `status`. `program` is the command for the same network, for hints at omitted details.
 pub(super) fn status_lines(reply: &StatusReply, shares: &[Share], program: &str) -> Vec<String> {
     let summary = summary(reply, shares);
-    let room = SCREEN_LINES.saturating_sub(summary.len() + BESIDE_LINES).min(PROBLEM_LINES_MAX);
+    let room = SCREEN_LINES.saturating_sub(summary.len() + RESERVED_LINES).min(PROBLEM_LINES_MAX);
     let mut lines = problem_lines(&reply.problems, room, program);
     if !lines.is_empty() {
         lines.push(String::new());
@@ -173,7 +173,7 @@ fn summary(reply: &StatusReply, shares: &[Share]) -> Vec<String> {
     }
     row("up", format!("{}  version {}", text::duration(Duration::from_secs(reply.uptime_s)), reply.version));
     if !reply.proxied_services.is_empty() {
-        row("proxied", passed_on(&reply.proxied_services));
+        row("proxied", proxied_summary(&reply.proxied_services));
     }
     if !shares.is_empty() {
         row("shared", format!("{}: open to anyone with a link", shares::names(shares)));
@@ -192,7 +192,7 @@ fn summary(reply: &StatusReply, shares: &[Share]) -> Vec<String> {
 }
 
 /// Example: `printer to 192.168.1.9:631, 2 more; 5 connections, 7 refused`.
-fn passed_on(proxied_services: &[api::ProxiedService]) -> String {
+fn proxied_summary(proxied_services: &[api::ProxiedService]) -> String {
     let one = |proxied: &api::ProxiedService| {
         let version = proxied.version.as_ref().map_or_else(String::new, |version| format!(" {version}"));
         format!("{}{version} to {}", proxied.name, proxied.to)
@@ -306,7 +306,7 @@ fn narrow_peer_table(peers: &[&Peer], path_length_max: usize) -> Vec<String> {
     let mut table = Table::with_headings(["NAME", "ADDRESS", "STATE", "PATH", "RTT", "LOSS"]);
     for peer in peers {
         let address = peer.addresses.first().cloned().unwrap_or_default();
-        let (path, rtt, loss) = travel(peer.path.as_ref());
+        let (path, rtt, loss) = path_cells(peer.path.as_ref());
         let path = text::shorten(&path, path_length_max);
         table.row([peer.name.clone(), address, state(peer), path, rtt, loss]);
     }
@@ -331,7 +331,7 @@ fn peer_table(peers: &[&Peer]) -> Vec<String> {
     ];
     let mut table = Table::with_headings(headings);
     for peer in peers {
-        let (path, rtt, loss) = travel(peer.path.as_ref());
+        let (path, rtt, loss) = path_cells(peer.path.as_ref());
         let handshake = peer.last_handshake_s.and_then(|s| Duration::try_from_secs_f64(s).ok());
         table.row([
             peer.name.clone(),
@@ -371,7 +371,7 @@ pub(super) fn path(path: Option<&api::Path>) -> String {
 }
 
 /// Path, round-trip time and loss, as table cells.
-fn travel(api_path: Option<&api::Path>) -> (String, String, String) {
+fn path_cells(api_path: Option<&api::Path>) -> (String, String, String) {
     let rtt = api_path.and_then(|path| path.rtt_ms).map_or("-".to_owned(), text::milliseconds);
     let loss = api_path.and_then(|path| path.loss_per_mille).map_or("-".to_owned(), text::per_mille);
     (path(api_path), rtt, loss)

@@ -15,7 +15,7 @@ use platform::clock;
 /// The daemon waits for the admin's node for up to 20 s.
 const ROTATE_TIMEOUT: Duration = Duration::from_secs(40);
 /// Interval between checks whether the node is running again.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Replace this machine's keys; its name and addresses stay the same
 #[derive(Debug, Args)]
@@ -74,7 +74,7 @@ fn await_node(context: &Context<'_>, pause: &Daemon, id: &str) -> Result<String,
         if let Some(node) = status.filter(|node| node.id == id) {
             return Ok(node.name);
         }
-        pause.pause(LOOK_INTERVAL);
+        pause.pause(POLL_INTERVAL);
     }
     let up = context.command_line("up");
     Err(Failure::Failed(format!(

@@ -60,7 +60,7 @@ fn watch(runtime: &Runtime, line: Line, every: Duration) -> Result<(), Failure> 
         let (sender, mut answers) = mpsc::channel(1);
         tokio::spawn(ask(line, every, sender));
         let mut model = Model::new();
-        let mut terminal = Taken::take()?;
+        let mut terminal = TerminalGuard::take()?;
         loop {
             terminal.draw(&model)?;
             tokio::select! {
@@ -98,9 +98,9 @@ async fn ask(mut line: Line, every: Duration, answers: mpsc::Sender<Result<Statu
 }
 
 /// The terminal while `top` uses it. Dropping it restores the terminal, even after a panic.
-struct Taken(DefaultTerminal);
+struct TerminalGuard(DefaultTerminal);
 
-impl Taken {
+impl TerminalGuard {
     fn take() -> Result<Self, Failure> {
         let terminal = ratatui::try_init().map_err(|error| {
             ratatui::restore();
@@ -114,7 +114,7 @@ impl Taken {
     }
 }
 
-impl Drop for Taken {
+impl Drop for TerminalGuard {
     fn drop(&mut self) {
         ratatui::restore();
     }

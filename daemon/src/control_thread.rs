@@ -12,14 +12,14 @@ use platform::clock;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
-use crate::grpc::error::{going_down, status};
+use crate::grpc::error::{shutting_down, status};
 use crate::main_loop::Daemon;
 
 /// Jobs that can wait for the control thread. Further ones are rejected immediately, so that callers cannot exhaust the
 /// daemon's memory.
 pub(crate) const REQUESTS_MAX: usize = 64;
 /// One in this many places in the control thread's queue is reserved for root, so that other users cannot lock root out.
-const ROOT_PLACES_PART: usize = 8;
+const ROOT_RESERVE_DIVISOR: usize = 8;
 
 /// Work for the control thread.
 pub(crate) type Job = Box<dyn FnOnce(&mut Daemon) + Send>;
@@ -39,7 +39,7 @@ pub(crate) struct ControlThread {
 impl ControlThread {
     /// `jobs` should have a capacity of [`REQUESTS_MAX`].
     pub(crate) fn new(jobs: mpsc::Sender<Job>, is_root: bool) -> Self {
-        let kept_free = if is_root { 0 } else { jobs.max_capacity() / ROOT_PLACES_PART };
+        let kept_free = if is_root { 0 } else { jobs.max_capacity() / ROOT_RESERVE_DIVISOR };
         Self { jobs, kept_free }
     }
 
@@ -70,7 +70,7 @@ impl ControlThread {
         start: impl FnOnce(&mut Driver) -> Result<Pending<T>, CallError> + Send + 'static,
     ) -> Result<T, Status> {
         let pending = self.run(|driver| start(driver).map_err(status)).await?;
-        pending.await.map_err(|_| going_down())?.map_err(status)
+        pending.await.map_err(|_| shutting_down())?.map_err(status)
     }
 
     /// Runs `work` with all parts of the daemon, and returns its result.
@@ -95,9 +95,9 @@ impl ControlThread {
         let job: Job = Box::new(|daemon| work(daemon, answer));
         self.jobs.try_send(job).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => busy(),
-            mpsc::error::TrySendError::Closed(_) => going_down(),
+            mpsc::error::TrySendError::Closed(_) => shutting_down(),
         })?;
-        result.await.map_err(|_| going_down())?
+        result.await.map_err(|_| shutting_down())?
     }
 }
 
@@ -135,7 +135,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_queue_that_users_have_filled_still_takes_requests_of_root() {
-        const OF_ROOT: usize = REQUESTS_MAX / ROOT_PLACES_PART;
+        const OF_ROOT: usize = REQUESTS_MAX / ROOT_RESERVE_DIVISOR;
         let (jobs, mut queue) = mpsc::channel(REQUESTS_MAX);
         let asked: Vec<_> = (0..REQUESTS_MAX).map(|_| call(&jobs, false)).collect();
         while queue.len() < REQUESTS_MAX - OF_ROOT {

@@ -24,4 +24,4 @@ mod vwires;
 
 pub use hopmesh::driver::Progress;
 pub use launch::{Launch, LaunchParams, Source, prepare, run};
-pub use ready::{FIRST_INVITE_LIFE, Ready};
+pub use ready::{FIRST_INVITE_LIFETIME, Ready};

@@ -167,7 +167,7 @@ impl Daemon {
                 match event {
                     Event::Ready => self.must_announce = true,
                     Event::Node(event) => self.telemetry.count(&event),
-                    Event::Tables => self.vwires.outdate(),
+                    Event::Tables => self.vwires.invalidate(),
                     Event::DeviceGone(port) => self.vwires.handle_device_gone(port, &mut self.driver.node),
                     Event::Ended(shutdown) => return self.end(shutdown, None),
                 }

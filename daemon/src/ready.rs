@@ -40,7 +40,7 @@ pub struct Ready {
 }
 
 /// Validity of the first invite to a new network.
-pub const FIRST_INVITE_LIFE: Duration = Duration::from_secs(3600);
+pub const FIRST_INVITE_LIFETIME: Duration = Duration::from_secs(3600);
 
 impl Ready {
     /// Describes the node. If it has just created its network (`is_new`), also creates the first invite.
@@ -50,7 +50,7 @@ impl Ready {
             name: None,
             address: None,
             role: InviteRole::Member,
-            life: FIRST_INVITE_LIFE,
+            life: FIRST_INVITE_LIFETIME,
             services: vec![],
             replaces: None,
             tags: vec![],

@@ -17,7 +17,7 @@ const BOOT: Duration = Duration::from_secs(60);
 const COMMAND: Duration = Duration::from_secs(120);
 /// Runs its arguments in the separate control group `$0`, with cgroups v1 or v2. Two systemds in one group would stop
 /// each other's units.
-const APART: &str = r#"for top in /sys/fs/cgroup /sys/fs/cgroup/systemd /sys/fs/cgroup/unified; do
+const IN_OWN_CGROUP: &str = r#"for top in /sys/fs/cgroup /sys/fs/cgroup/systemd /sys/fs/cgroup/unified; do
     [ ! -e "$top/cgroup.procs" ] || { mkdir -p "$top/$0" && echo $$ > "$top/$0/cgroup.procs"; } || exit 1
 done; exec "$@""#;
 /// Like the script above, for the controllers of cgroups v1. The new groups are nested in the current ones, whose
@@ -28,7 +28,7 @@ const CONTROLLERS: &str = r#"grep '^[0-9]*:[a-z_,]\+:' /proc/self/cgroup | while
     echo $$ > "$0/cgroup.procs"
 done; exec "$@""#;
 /// Removes those control groups.
-const APART_NO_MORE: &str =
+const REMOVE_CGROUPS: &str =
     r#"find /sys/fs/cgroup -depth -type d '(' -name "$0" -o -path "*/$0/*" ')' -delete"#;
 /// Runs its arguments with the layers `$1` mounted at `$0`. Copies the layers if the file system does not support
 /// overlays.
@@ -73,7 +73,7 @@ impl Booted {
         let words = [
             "sh".to_owned(),
             "-c".to_owned(),
-            APART.to_owned(),
+            IN_OWN_CGROUP.to_owned(),
             machine.namespace().to_owned(),
             "systemd-nspawn".to_owned(),
             "--quiet".to_owned(),
@@ -209,6 +209,6 @@ impl Drop for Booted {
         }
         self.process.signal(Signal::TERM);
         let _ended = crate::wait_for(BOOT, || (!self.process.runs()).then_some(()));
-        let _removed = Command::new("sh").args(["-c", APART_NO_MORE, &self.group]).status();
+        let _removed = Command::new("sh").args(["-c", REMOVE_CGROUPS, &self.group]).status();
     }
 }

@@ -94,7 +94,7 @@ pub use wire::{Fault, LinkConditions, Wire, WireCounters};
 pub use work::Work;
 
 /// Polling interval for conditions outside this process.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Calls `look` until it returns a value, and returns that value.
 ///
@@ -112,6 +112,6 @@ pub fn wait_for<T>(patience: Duration, mut look: impl FnMut() -> Option<T>) -> O
         if found.is_some() || start.elapsed() >= patience {
             return found;
         }
-        std::thread::sleep(LOOK_AGAIN);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use crate::Machine;
 
 /// Timeout after which a datagram is regarded as dropped, also on a busy machine.
-const ARRIVES: Duration = Duration::from_secs(5);
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time by which an earlier datagram on another path can arrive after the last one.
-const STRAGGLES: Duration = Duration::from_millis(50);
+const REORDER_WAIT: Duration = Duration::from_millis(50);
 /// Number of new sockets whose ports are compared. With a block of ports, the highest and lowest are then more than
 /// half a block apart.
 const SOCKETS: u16 = 24;
@@ -150,7 +150,7 @@ impl Machine {
         let address = self.underlay4().expect("the machine must have an IPv4 address");
         let socket =
             self.enter(|| UdpSocket::bind((address, port)).expect("binding a free port must succeed"));
-        socket.set_read_timeout(Some(ARRIVES)).expect("the timeout is not zero");
+        socket.set_read_timeout(Some(ARRIVAL_TIMEOUT)).expect("the timeout is not zero");
         socket
     }
 }
@@ -205,11 +205,11 @@ pub fn heard_until(socket: &UdpSocket, last: &[u8]) -> Vec<Vec<u8>> {
         }
         heard.push(buffer[..size].to_vec());
     }
-    socket.set_read_timeout(Some(STRAGGLES)).expect("the timeout is not zero");
+    socket.set_read_timeout(Some(REORDER_WAIT)).expect("the timeout is not zero");
     while let Some(datagram) = hears(socket) {
         heard.push(datagram);
     }
-    socket.set_read_timeout(Some(ARRIVES)).expect("the timeout is not zero");
+    socket.set_read_timeout(Some(ARRIVAL_TIMEOUT)).expect("the timeout is not zero");
     heard
 }
 

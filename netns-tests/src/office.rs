@@ -18,7 +18,7 @@ pub struct Office {
 }
 
 /// Lines of the snapshot that change by themselves and must be ignored.
-const RESTLESS: [&str; 4] = ["expires", "anycast", "multicast", "fe80::"];
+const VOLATILE_LINES: [&str; 4] = ["expires", "anycast", "multicast", "fe80::"];
 
 impl Lab {
     /// Creates an office with the IPv4 subnet `net`.0/24 and an IPv6 subnet with the same number.
@@ -82,7 +82,7 @@ impl Machine {
             &["nft", "list", "ruleset"],
         ];
         let said = commands.map(|command| self.run(command).ok()).concat();
-        let kept = said.lines().filter(|line| !RESTLESS.iter().any(|word| line.contains(word)));
+        let kept = said.lines().filter(|line| !VOLATILE_LINES.iter().any(|word| line.contains(word)));
         let switches = "grep -rs . /proc/sys/net/ipv4/ip_forward /proc/sys/net/ipv4/conf /proc/sys/net/ipv6/conf \
             | grep -v stable_secret | sort";
         format!("{}\n{}", kept.collect::<Vec<_>>().join("\n"), self.run(&["sh", "-c", switches]).ok())

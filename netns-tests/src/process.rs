@@ -13,7 +13,7 @@ const REAP: Duration = Duration::from_secs(5);
 
 /// The output that a process has written to one stream so far.
 #[derive(Clone, Default)]
-struct Heard(Arc<Shared>);
+struct CapturedOutput(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
@@ -22,7 +22,7 @@ struct Shared {
     more: Condvar,
 }
 
-impl Heard {
+impl CapturedOutput {
     fn listen(mut stream: impl Read + Send + 'static) -> Self {
         let heard = Self::default();
         let writer = heard.clone();
@@ -92,8 +92,8 @@ impl Done {
 pub struct Process {
     what: String,
     child: Child,
-    stdout: Heard,
-    stderr: Heard,
+    stdout: CapturedOutput,
+    stderr: CapturedOutput,
 }
 
 impl Process {
@@ -118,8 +118,8 @@ impl Process {
             // A process may reject its arguments and exit before it has read everything.
             let _gone_is_fine = stdin.write_all(input);
         }
-        let stdout = Heard::listen(child.stdout.take().expect("asked for a pipe above"));
-        let stderr = Heard::listen(child.stderr.take().expect("asked for a pipe above"));
+        let stdout = CapturedOutput::listen(child.stdout.take().expect("asked for a pipe above"));
+        let stderr = CapturedOutput::listen(child.stderr.take().expect("asked for a pipe above"));
         Self { what, child, stdout, stderr }
     }
 

@@ -34,7 +34,7 @@ const OPERATIONS_MAX: usize = 16;
 /// Number of DHT nodes to remember for the next bootstrap.
 const CONTACTS_MAX: usize = 8;
 /// Age at which our DHT node is replaced: just before the 15 minutes after which it would start to serve.
-const LIFE: Duration = Duration::from_secs(14 * 60);
+const NODE_AGE_MAX: Duration = Duration::from_secs(14 * 60);
 /// Timeout of a request to one DHT node: most respond within 200 ms, and unreachable ones delay the whole query.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(750);
 /// How long to try to bootstrap before the network counts as cut off. The crate sends four requests per second
@@ -44,8 +44,8 @@ const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_MIN: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(300);
 /// Interval of checks whether the DHT is bootstrapped, and afterwards how many nodes are known.
-const LOOK_EARLY: Duration = Duration::from_millis(250);
-const LOOK_LATE: Duration = Duration::from_secs(30);
+const BOOTSTRAP_POLL_INTERVAL: Duration = Duration::from_millis(250);
+const STATE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Settings of the client.
 #[derive(Debug, Clone)]
@@ -120,7 +120,7 @@ struct Actor {
 
 /// Why a DHT node is replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum GivenUp {
+enum RestartReason {
     /// It is too old, or the machine's network has changed. Start a new one immediately.
     Renewed,
     /// It cannot bootstrap. Start a new one after a delay.
@@ -135,12 +135,12 @@ impl Actor {
         loop {
             let given_up = match self.enter().await {
                 Some((node, polling)) => self.serve(node, polling).await,
-                None => GivenUp::CutOff,
+                None => RestartReason::CutOff,
             };
             match given_up {
-                GivenUp::Stopped => return,
-                GivenUp::Renewed => pause = RETRY_MIN,
-                GivenUp::CutOff => {
+                RestartReason::Stopped => return,
+                RestartReason::Renewed => pause = RETRY_MIN,
+                RestartReason::CutOff => {
                     self.report(State::default());
                     if !self.wait(pause).await {
                         return;
@@ -181,41 +181,41 @@ impl Actor {
     }
 
     /// Executes commands until the DHT node must be replaced. Running operations continue with the old one.
-    async fn serve(&mut self, node: AsyncDht, polling: Option<Polling>) -> GivenUp {
+    async fn serve(&mut self, node: AsyncDht, polling: Option<Polling>) -> RestartReason {
         let born = Instant::now();
         let mut entered = false;
-        let mut look = born + LOOK_EARLY;
+        let mut look = born + BOOTSTRAP_POLL_INTERVAL;
         loop {
             if let Some(polling) = &polling {
                 let _only_slower = polling.set_idle(entered && self.running.is_empty());
             }
             tokio::select! {
                 command = self.commands.recv(), if self.running.len() < OPERATIONS_MAX => match command {
-                    None => return GivenUp::Stopped,
-                    Some(DhtRequest::Refresh) => return GivenUp::Renewed,
+                    None => return RestartReason::Stopped,
+                    Some(DhtRequest::Refresh) => return RestartReason::Renewed,
                     Some(command) => self.operations.spawn(&mut self.running, &node, command),
                 },
                 Some(outcome) = self.running.join_next() => match outcome {
                     Ok(OperationOutcome::Done) => {}
-                    Ok(OperationOutcome::Looked(of, state)) if of == born => {
+                    Ok(OperationOutcome::Polled(of, state)) if of == born => {
                         entered |= state.bootstrapped;
                         // A new DHT node has no contacts at first. Do not report that as a change.
                         if entered {
                             self.report(state);
                         }
                     }
-                    Ok(OperationOutcome::Looked(_, _)) => {}
+                    Ok(OperationOutcome::Polled(_, _)) => {}
                     // A query hangs or the crate has panicked. Replace the DHT node.
-                    Ok(OperationOutcome::TimedOut) | Err(_) => return GivenUp::Renewed,
+                    Ok(OperationOutcome::TimedOut) | Err(_) => return RestartReason::Renewed,
                 },
                 () = sleep_until(look) => {
                     if !entered && born.elapsed() > ENTRY_TIMEOUT {
-                        return GivenUp::CutOff;
+                        return RestartReason::CutOff;
                     }
-                    look = Instant::now() + if entered { LOOK_LATE } else { LOOK_EARLY };
+                    look = Instant::now() + if entered { STATE_POLL_INTERVAL } else { BOOTSTRAP_POLL_INTERVAL };
                     self.operations.look(&mut self.running, &node, born);
                 },
-                () = sleep_until(born + LIFE) => return GivenUp::Renewed,
+                () = sleep_until(born + NODE_AGE_MAX) => return RestartReason::Renewed,
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Seeds: configured hosts at which members may be reachable.
 //!
-//! A resolved name is resolved again after [`AGAIN_AFTER`], since home addresses change. After a failure, the next
+//! A resolved name is resolved again after [`RESOLVE_INTERVAL`], since home addresses change. After a failure, the next
 //! attempt follows with exponential backoff. The schedule is pure; the host's resolver does the lookups.
 
 use std::future::Future;
@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use platform::clock;
 
 /// How long a result is used: a changed home address is found within this time.
-pub const AGAIN_AFTER: Duration = Duration::from_secs(600);
+pub const RESOLVE_INTERVAL: Duration = Duration::from_secs(600);
 /// Shortest and longest delay after a failure.
 pub const RETRY_MIN: Duration = Duration::from_secs(2);
 /// See [`RETRY_MIN`].
@@ -152,7 +152,7 @@ impl Schedule {
     }
 
     fn resolved(&mut self, index: usize, now: Instant) {
-        let after = if self.0[index].stale { Duration::ZERO } else { AGAIN_AFTER };
+        let after = if self.0[index].stale { Duration::ZERO } else { RESOLVE_INTERVAL };
         self.0[index] = Seed { due: Some(now + after), pause: RETRY_MIN, stale: false };
     }
 
@@ -204,7 +204,7 @@ mod tests {
         assert_eq!(pauses, [4, 8, 16, 32, 64, 128, 256, 300, 300]);
         assert_eq!(schedule.take_due(now), [1]);
         schedule.resolved(1, now);
-        assert_eq!(schedule.0[1].due, Some(now + AGAIN_AFTER));
+        assert_eq!(schedule.0[1].due, Some(now + RESOLVE_INTERVAL));
     }
 
     #[test]

@@ -16,8 +16,8 @@
 //!
 //! * While the host sends us queries for all names ([`Forwarding::serve_host`]), they are forwarded. If another server
 //!   on this machine sends such a query back to us, we refuse it.
-//! * While an exit is in use ([`Forwarding::lead`]), all forwarded queries go to the exit, including this machine's
-//!   own. The exit uses its host's resolvers, which do not use us.
+//! * While an exit is in use ([`Forwarding::set_exit_servers`]), all forwarded queries go to the exit, including
+//!   this machine's own. The exit uses its host's resolvers, which do not use us.
 //!
 //! Neither our own addresses nor the loopback addresses of other networks' nodes on this machine are used as upstreams.
 //!
@@ -48,7 +48,7 @@ use ipnet::IpNet;
 use super::counters::Counters;
 use super::limits::UPSTREAM_TIMEOUT;
 use super::message::Transport;
-use exchange::{Question, exchange, says_no};
+use exchange::{Question, exchange, is_upstream_failure};
 use upstreams::Upstreams;
 
 pub(super) use foreign::{Foreign, foreign};
@@ -107,7 +107,7 @@ impl Forwarding {
 
     /// Forwards all queries to the exit's DNS servers at these addresses, including this machine's own. `None` ends
     /// this.
-    pub fn lead(&self, exit: Option<Vec<SocketAddr>>) {
+    pub fn set_exit_servers(&self, exit: Option<Vec<SocketAddr>>) {
         self.0.exit.store(exit.map(Arc::new));
     }
 
@@ -136,8 +136,8 @@ impl Forwarding {
             prefix.contains(&source) && (!source.is_loopback() || prefix.network().is_loopback())
         };
         let is_own = self.0.own.load().contains(&source);
-        let is_led = self.is_host(source) && self.0.exit.load().is_some();
-        is_led || self.is_served_host(source) || (self.0.permitted.load().iter().any(holds) && !is_own)
+        let uses_exit = self.is_host(source) && self.0.exit.load().is_some();
+        uses_exit || self.is_served_host(source) || (self.0.permitted.load().iter().any(holds) && !is_own)
     }
 }
 
@@ -154,27 +154,27 @@ pub(super) struct Forwarder {
     forwarding: Forwarding,
     upstreams: RefCell<Upstreams>,
     /// Questions that we have sent to another server on this machine and that are not answered yet.
-    asked_here: RefCell<BTreeSet<Vec<u8>>>,
+    sent_locally: RefCell<BTreeSet<Vec<u8>>>,
 }
 
 /// Marks a question as sent to another server on this machine. Dropping it removes the mark.
-struct AskedHere<'a>(&'a Forwarder, Vec<u8>);
+struct LoopGuard<'a>(&'a Forwarder, Vec<u8>);
 
-impl Drop for AskedHere<'_> {
+impl Drop for LoopGuard<'_> {
     fn drop(&mut self) {
-        self.0.asked_here.borrow_mut().remove(&self.1);
+        self.0.sent_locally.borrow_mut().remove(&self.1);
     }
 }
 
 impl Forwarder {
     pub(super) fn new(forwarding: Forwarding) -> Self {
-        Self { forwarding, upstreams: RefCell::default(), asked_here: RefCell::default() }
+        Self { forwarding, upstreams: RefCell::default(), sent_locally: RefCell::default() }
     }
 
     /// Whether we have just sent this question to another server on this machine, which now sends it back to us. `end`
     /// is the end of the question section.
-    pub(super) fn comes_back(&self, question: &[u8], end: usize) -> bool {
-        self.asked_here.borrow().contains(&key_of(question, end))
+    pub(super) fn is_forwarding_loop(&self, question: &[u8], end: usize) -> bool {
+        self.sent_locally.borrow().contains(&key_of(question, end))
     }
 
     /// Forwards `question`, whose question section ends at `end`, and writes the response into `answer`. Tries the
@@ -199,12 +199,12 @@ impl Forwarder {
         for upstream in upstreams {
             let _asked_here = upstream.ip().is_loopback().then(|| {
                 let key = key_of(question.bytes, end);
-                self.asked_here.borrow_mut().insert(key.clone());
-                AskedHere(self, key)
+                self.sent_locally.borrow_mut().insert(key.clone());
+                LoopGuard(self, key)
             });
             let asked = tokio::time::timeout(*timeout, exchange(upstream, transport, &question, counters));
             match asked.await {
-                Ok(Ok(response)) if !says_no(&response) => {
+                Ok(Ok(response)) if !is_upstream_failure(&response) => {
                     *answer = response;
                     counters.forward_answered();
                     return true;

@@ -69,13 +69,13 @@ pub(super) fn respond(
 }
 
 /// Writes a SERVFAIL response into `answer`. Returns `None` if the request gets no response.
-pub(super) fn respond_unable(request: &[u8], answer: &mut Vec<u8>) -> Option<ResponseSummary> {
+pub(super) fn respond_servfail(request: &[u8], answer: &mut Vec<u8>) -> Option<ResponseSummary> {
     respond_empty(request, ResponseCode::ServFail, answer)
 }
 
 /// Writes an NXDOMAIN response into `answer`, without an SOA record, so that resolvers do not cache it (RFC 2308
 /// section 5). Returns `None` if the request gets no response.
-pub(super) fn respond_nowhere(request: &[u8], answer: &mut Vec<u8>) -> Option<ResponseSummary> {
+pub(super) fn respond_nxdomain(request: &[u8], answer: &mut Vec<u8>) -> Option<ResponseSummary> {
     respond_empty(request, ResponseCode::NXDomain, answer)
 }
 

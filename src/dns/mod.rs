@@ -149,15 +149,15 @@ impl Dns {
     }
 
     /// Replaces the set of addresses. Addresses that stay are served without interruption; addresses that could not be
-    /// bound are tried again. With `is_led`, the server binds other ports instead, and queries must be redirected as
-    /// listed in [`Dns::port_redirects`].
-    pub fn rebind(&mut self, addresses: impl IntoIterator<Item = SocketAddr>, is_led: bool) {
+    /// bound are tried again. With `is_redirected`, the server binds other ports instead, and queries must be
+    /// redirected as listed in [`Dns::port_redirects`].
+    pub fn rebind(&mut self, addresses: impl IntoIterator<Item = SocketAddr>, is_redirected: bool) {
         self.problems.clear();
         let mut listening = Listening::new();
         for address in addresses.into_iter().collect::<BTreeSet<_>>() {
-            let stays = |sockets: &&Arc<Sockets>| (sockets.port != address.port()) == is_led;
+            let stays = |sockets: &&Arc<Sockets>| (sockets.port != address.port()) == is_redirected;
             let kept = self.listening.borrow().get(&address).filter(stays).cloned();
-            match kept.map_or_else(|| self.open(address, is_led), |sockets| Ok((address, sockets))) {
+            match kept.map_or_else(|| self.open(address, is_redirected), |sockets| Ok((address, sockets))) {
                 Ok((address, sockets)) => drop(listening.insert(address, sockets)),
                 Err(problem) => self.problems.push(problem),
             }
@@ -166,14 +166,18 @@ impl Dns {
         self.listening.send_replace(listening);
     }
 
-    fn open(&self, address: SocketAddr, is_led: bool) -> Result<(SocketAddr, Arc<Sockets>), DnsBindError> {
-        let (udp, tcp) = if is_led { bind_privileged(address.ip()) } else { bind(address) }?;
+    fn open(
+        &self,
+        address: SocketAddr,
+        is_redirected: bool,
+    ) -> Result<(SocketAddr, Arc<Sockets>), DnsBindError> {
+        let (udp, tcp) = if is_redirected { bind_privileged(address.ip()) } else { bind(address) }?;
         let _entered = self.runtime.enter();
         let register = || {
             let bound = udp.local_addr()?;
             let udp = UdpSocket::from_std(udp)?;
             let tcp = TcpListener::from_std(tcp)?;
-            let asked = if is_led { address } else { bound };
+            let asked = if is_redirected { address } else { bound };
             Ok((asked, Arc::new(Sockets { port: bound.port(), udp, tcp })))
         };
         register().map_err(|error| DnsBindError::Os { address, error })

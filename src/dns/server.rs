@@ -26,7 +26,7 @@ use super::limits::{
     FORWARDS_MAX, FORWARDS_PER_SOURCE_MAX, LOOKUP_TIMEOUT, LOOKUPS_MAX, TCP_CONNECTIONS_MAX,
     TCP_CONNECTIONS_PER_SOURCE,
 };
-use super::message::{ResponseSummary, Transport, respond, respond_nowhere, respond_unable, unknown};
+use super::message::{ResponseSummary, Transport, respond, respond_nxdomain, respond_servfail, unknown};
 
 /// The addresses and their sockets. The map is replaced as a whole, so that a change never waits for the thread.
 pub(super) type Listening = BTreeMap<SocketAddr, Arc<Sockets>>;
@@ -169,11 +169,11 @@ impl Server {
         }
         let is_host = self.shared.forwarding.is_served_host(source);
         match is_permitted.then(|| foreign(request, &authority, is_host)).flatten() {
-            Some(Foreign::Passes(end)) if is_host && self.forwarder.comes_back(request, end) => {
+            Some(Foreign::Passes(end)) if is_host && self.forwarder.is_forwarding_loop(request, end) => {
                 self.counted(respond(request, transport, &authority, answer))
             }
             Some(Foreign::Passes(end)) => Response::Later(Later::Foreign(end, self.forwards.acquire(source))),
-            Some(Foreign::Stays) => self.counted(respond_nowhere(request, answer)),
+            Some(Foreign::Stays) => self.counted(respond_nxdomain(request, answer)),
             None => self.counted(respond(request, transport, &authority, answer)),
         }
     }
@@ -204,11 +204,11 @@ impl Server {
             Later::Unknown(name) => self.respond_known(name, transport, request, answer).await,
             Later::Foreign(_, None) => {
                 counters.forward_refused();
-                self.count(respond_unable(request, answer))
+                self.count(respond_servfail(request, answer))
             }
             Later::Foreign(end, Some(_permit)) => {
                 self.forwarder.forward(request, end, transport, counters, answer).await
-                    || self.count(respond_unable(request, answer))
+                    || self.count(respond_servfail(request, answer))
             }
         }
     }
@@ -234,7 +234,7 @@ impl Server {
                 let authority = Authority::new(self.shared.domain.clone(), zone);
                 respond(request, transport, &authority, answer)
             }
-            None => respond_unable(request, answer),
+            None => respond_servfail(request, answer),
         };
         self.count(outcome)
     }

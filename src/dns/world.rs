@@ -24,14 +24,14 @@ pub(crate) fn home() -> Zone {
     let web = [
         labelled(instance("laptop", 80), &[("type", "http"), ("path", "/")], "2"),
         labelled(instance("server", 8080), &[("type", "http")], "1.4"),
-        sick(labelled(instance("nas", 80), &[("type", "http")], "1.5-rc1")),
+        unhealthy(labelled(instance("nas", 80), &[("type", "http")], "1.5-rc1")),
     ];
     add_service(&mut zone, "web", web);
     let wiki = labelled(instance("server", 8081), &[("type", "HTTP")], "1");
     add_service(&mut zone, "wiki", [Instance { version: None, ..wiki }]);
     add_service(&mut zone, "syslog", [Instance { protocol: Protocol::Udp, ..instance("server", 514) }]);
     add_service(&mut zone, "printer", [instance("nas", 631)]);
-    add_service(&mut zone, "sick", [sick(instance("nas", 99))]);
+    add_service(&mut zone, "sick", [unhealthy(instance("nas", 99))]);
     add_service(&mut zone, "idle", []);
     add_guest(&mut zone, "phone", "nas", Some(9));
     add_guest(&mut zone, "phone", "server", Some(10));
@@ -94,7 +94,7 @@ fn labelled(instance: Instance, labels: &[(&str, &str)], version: &str) -> Insta
     Instance { labels: labels.collect(), version: version.parse().ok(), ..instance }
 }
 
-fn sick(instance: Instance) -> Instance {
+fn unhealthy(instance: Instance) -> Instance {
     Instance { is_healthy: false, ..instance }
 }
 

@@ -18,7 +18,7 @@ use platform::multicast::{Multicast, ReceivedBeacon};
 use platform::underlay::{Interface, Underlay};
 
 /// Buffer size: the longest valid datagram plus one byte, so that a longer one is not mistaken for a valid one.
-const DATAGRAM_ROOM: usize = wire::datagram::SLOW_LENGTH_MAX + 1;
+const RECEIVE_BUFFER_SIZE: usize = wire::datagram::SLOW_LENGTH_MAX + 1;
 
 /// Minimum time between two writes of DHT contacts, unless there are more of them than before.
 const CONTACTS_INTERVAL: Duration = Duration::from_secs(600);
@@ -65,7 +65,7 @@ impl Discovery {
             lan: settings.lan.enabled.then(Multicast::new),
             seeds: Seeds::new(settings.addresses.seeds.clone()),
             dht,
-            buffer: vec![0; DATAGRAM_ROOM].into(),
+            buffer: vec![0; RECEIVE_BUFFER_SIZE].into(),
             state: DhtState::default(),
             kept: (contacts, None),
             interfaces: vec![],

@@ -2,7 +2,7 @@
 
 mod rendezvous;
 
-pub(super) use rendezvous::DhtWay;
+pub(super) use rendezvous::DhtParams;
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use wire::{Invite, Name};
 
 use super::progress::{Progress, Steps};
 use crate::stream::{StreamEvent, Streams};
-use platform::multicast::Asker;
+use platform::multicast::MulticastClient;
 use platform::udp::{Family, ReceiveBuffers, SocketId, TEST, Udp};
 use platform::{clock, entropy};
 use rendezvous::Rendezvous;
@@ -29,15 +29,15 @@ const SLEEP_MIN: Duration = Duration::from_millis(1);
 const LAN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The ways to reach the issuer.
-pub(super) struct Ways<'a> {
+pub(super) struct Transports<'a> {
     /// The node's UDP sockets.
     pub(super) udp: &'a Udp,
     /// Multicast on the machine's local networks.
-    pub(super) lan: &'a Asker,
+    pub(super) lan: &'a MulticastClient,
     /// Whether to try TCP if the issuer does not answer over UDP.
     pub(super) tcp: bool,
     /// The DHT, if it may be used.
-    pub(super) dht: Option<DhtWay>,
+    pub(super) dht: Option<DhtParams>,
 }
 
 /// The result of a successful enrolment.
@@ -57,7 +57,7 @@ pub(super) struct Joined {
 /// two minutes if a rendezvous record was published in the DHT. Tries TCP and the DHT if there is no answer over UDP
 /// for a while.
 pub(super) async fn enrol(
-    Ways { udp, lan, tcp, dht }: Ways<'_>,
+    Transports { udp, lan, tcp, dht }: Transports<'_>,
     invite: Invite,
     identity: Identity,
     name: Name,
@@ -129,7 +129,7 @@ pub(super) async fn enrol(
 async fn wait(
     joiner: &mut Joiner,
     udp: &Udp,
-    lan: &Asker,
+    lan: &MulticastClient,
     tcp: &mut Tcp,
     rendezvous: &mut Rendezvous,
     mut deadline: Instant,
@@ -167,7 +167,7 @@ fn receive_udp(joiner: &mut Joiner, udp: &Udp, socket: SocketId, buffers: &mut R
 }
 
 /// Passes the answers from the LAN to the joiner.
-fn receive_lan(joiner: &mut Joiner, lan: &Asker) {
+fn receive_lan(joiner: &mut Joiner, lan: &MulticastClient) {
     let mut buffer = [0; wire::datagram::SLOW_LENGTH_MAX];
     while let Some((length, from)) = lan.receive(&mut buffer) {
         joiner.handle_datagram(&buffer[..length], from.into(), clock::now());

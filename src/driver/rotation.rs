@@ -12,13 +12,13 @@ use std::sync::Arc;
 
 use anyhow::{Result, anyhow};
 use overlay::{Identity, JoinError, Node};
-use platform::multicast::Asker;
+use platform::multicast::MulticastClient;
 use platform::underlay::Underlay;
 use platform::{clock, entropy};
 use tokio::sync::oneshot;
 use wire::{Invite, Name, NodeId};
 
-use super::enrol::{self, Joined, Ways};
+use super::enrol::{self, Joined, Transports};
 use super::state::{self, Rotation};
 use crate::error::{CallError, CallErrorKind, Pending, ReplySender};
 use crate::store::StateDirectory;
@@ -182,8 +182,8 @@ async fn ask(
     tcp: bool,
 ) -> Result<Joined> {
     let udp = underlay.bind(0)?;
-    let ways = Ways { udp: &udp, lan: &Asker::default(), tcp, dht: None };
-    enrol::enrol(ways, invite, identity, name, false, |_| {}).await
+    let transports = Transports { udp: &udp, lan: &MulticastClient::default(), tcp, dht: None };
+    enrol::enrol(transports, invite, identity, name, false, |_| {}).await
 }
 
 fn unwritten(error: impl std::fmt::Display) -> CallError {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use wire::{Admission, Invite, Name};
 
 use super::discovery::dht_settings;
-use super::enrol::{DhtWay, Joined, Ways};
+use super::enrol::{DhtParams, Joined, Transports};
 use super::state::{self, Loaded};
 use super::{Progress, enrol};
 use crate::host::{self, GuardedHost, consent};
@@ -20,7 +20,7 @@ use crate::store::StateDirectory;
 use crate::worker;
 use platform::device::Device;
 use platform::host::Host;
-use platform::multicast::Asker;
+use platform::multicast::MulticastClient;
 use platform::tun::{NAME_LENGTH_MAX, Queues, Tun};
 use platform::udp::{BindError, Udp};
 use platform::underlay::{Reached, Underlay};
@@ -157,17 +157,19 @@ impl<D: Device> Opened<D> {
             (None, Some(invite)) => {
                 let reached = underlay.reached_beside(&name).await?;
                 let lan = match params.settings.lan.enabled {
-                    true => Asker::new(&underlay.lan_interfaces().await?),
-                    false => Asker::default(),
+                    true => MulticastClient::new(&underlay.lan_interfaces().await?),
+                    false => MulticastClient::default(),
                 };
                 let local = underlay.local_addresses(&name).await?;
                 let local = local.into_iter().map(|address| address.ip).collect();
                 let may_move = params.settings.listen.port == 0;
                 let dht = dht_settings(&params.settings, state::load_dht(&directory));
                 let dht =
-                    dht.map(|settings| DhtWay { settings, underlay: underlay.clone(), local, may_move });
-                let ways = Ways { udp: &udp, lan: &lan, tcp: params.settings.stream.enabled, dht };
-                let (loaded, sockets) = join(&directory, &params, invite, ways, reached, on_progress).await?;
+                    dht.map(|settings| DhtParams { settings, underlay: underlay.clone(), local, may_move });
+                let transports =
+                    Transports { udp: &udp, lan: &lan, tcp: params.settings.stream.enabled, dht };
+                let (loaded, sockets) =
+                    join(&directory, &params, invite, transports, reached, on_progress).await?;
                 if let Some(sockets) = sockets {
                     state::save_port(&directory, sockets.port());
                     udp = sockets;
@@ -342,7 +344,7 @@ async fn join(
     directory: &StateDirectory,
     params: &StartParams,
     invite: Invite,
-    ways: Ways<'_>,
+    transports: Transports<'_>,
     reached: Reached,
     on_progress: impl FnMut(&Progress),
 ) -> Result<(Loaded, Option<Udp>)> {
@@ -351,7 +353,7 @@ async fn join(
     let identity = identity_of(directory)?;
     tracing::info!(network = %invite.network_name, "joining");
     let Joined { network, contacts, sockets, by_tcp } =
-        enrol::enrol(ways, invite, identity.clone(), name, is_firm, on_progress)
+        enrol::enrol(transports, invite, identity.clone(), name, is_firm, on_progress)
             .await
             .context("cannot join")?;
     consent::check_range(network.chain.claims(), reached, &params.settings)?;

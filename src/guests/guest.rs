@@ -55,7 +55,7 @@ impl Guest {
     }
 
     /// Processes a handshake message. Returns whether it was valid for this guest.
-    pub(super) fn shake_hands(
+    pub(super) fn process_handshake(
         &self,
         message: &[u8],
         remote: Remote,

@@ -109,17 +109,17 @@ impl<S: FnMut(Remote, &[u8])> Keeper<S> {
     fn take(&mut self, message: &[u8], remote: Remote) {
         let is_within = self.budget > 0;
         self.budget = self.budget.saturating_sub(1);
-        let guest = if is_within { self.whose(message) } else { None };
+        let guest = if is_within { self.guest_of(message) } else { None };
         let ip = remote.address().map(|address| address.ip());
         let is_taken =
-            guest.is_some_and(|g| g.shake_hands(message, remote, ip, &mut self.room, &mut self.send));
+            guest.is_some_and(|g| g.process_handshake(message, remote, ip, &mut self.room, &mut self.send));
         if !is_taken {
             self.guests.drops.count(DropReason::Guest);
         }
     }
 
     /// The guest that sent an initiation, or whose handshake the message continues.
-    fn whose(&self, message: &[u8]) -> Option<Arc<Guest>> {
+    fn guest_of(&self, message: &[u8]) -> Option<Arc<Guest>> {
         let handshake_limiter = &self.guests.handshake_limiter;
         match Tunn::parse_incoming_packet(message).ok()? {
             Packet::HandshakeInit(initiation) => {

@@ -5,7 +5,7 @@ use super::limits::FAILURES_MAX;
 /// The check history of one instance.
 #[derive(Debug, Default)]
 pub(super) struct Judge {
-    was_well: bool,
+    was_healthy: bool,
     failures: u32,
 }
 
@@ -15,14 +15,14 @@ impl Judge {
     /// needed.
     pub(super) fn judge(&mut self, passed: bool) -> bool {
         if passed {
-            *self = Self { was_well: true, failures: 0 };
+            *self = Self { was_healthy: true, failures: 0 };
             return true;
         }
         self.failures = self.failures.saturating_add(1);
         if self.failures >= FAILURES_MAX {
-            self.was_well = false;
+            self.was_healthy = false;
         }
-        self.was_well
+        self.was_healthy
     }
 }
 

@@ -211,7 +211,7 @@ impl HostManager {
     /// Sends DNS queries for all names to the exit, at its current addresses.
     pub(crate) fn refresh_exit_servers(&self, node: &Node) {
         if let Some(choice) = self.desired.exit.choice() {
-            self.desired.names.forwarding.lead(Some(dns_servers_of(&choice.node, node)));
+            self.desired.names.forwarding.set_exit_servers(Some(dns_servers_of(&choice.node, node)));
         }
     }
 
@@ -298,7 +298,7 @@ impl HostManager {
             let state = self.desired.state();
             self.desired.exit.close(choice, state, &mut *self.host, directory).await?;
         } else {
-            self.desired.names.forwarding.lead(None);
+            self.desired.names.forwarding.set_exit_servers(None);
             self.desired.names.resolves_all_names = false;
             self.reconcile(node, directory).await;
         }

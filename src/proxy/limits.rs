@@ -42,7 +42,7 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// Addresses tried for one name.
 pub(super) const ADDRESSES_MAX: usize = 4;
 /// Delay after a socket error, for example when the process has run out of file descriptors.
-pub(super) const SOCKET_AGAIN: Duration = Duration::from_millis(200);
+pub(super) const SOCKET_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long to wait for a closing socket if its port is needed again: its thread closes it within a millisecond unless
 /// the machine is busy.
-pub(super) const CLOSING_PATIENCE: Duration = Duration::from_millis(500);
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);

@@ -17,7 +17,7 @@ use wire::service::Protocol;
 use super::connection_limit::ConnectionLimit;
 use super::counters::Counters;
 use super::limits::{
-    ASSOCIATIONS_PER_SERVICE_MAX, CLOSING_PATIENCE, CONNECTIONS_PER_SERVICE_MAX, RESOLVING_MAX,
+    ASSOCIATIONS_PER_SERVICE_MAX, CLOSE_TIMEOUT, CONNECTIONS_PER_SERVICE_MAX, RESOLVING_MAX,
 };
 use super::tcp::{self, Connections};
 use super::udp::{self, Associations};
@@ -59,7 +59,7 @@ impl Thread {
             outcome => return outcome,
         };
         for closing in closing {
-            let _closed_or_late = closing.recv_timeout(CLOSING_PATIENCE);
+            let _closed_or_late = closing.recv_timeout(CLOSE_TIMEOUT);
         }
         open()
     }

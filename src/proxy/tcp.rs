@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 use super::connection_limit::{ConnectionLimit, Permit};
-use super::limits::{CHUNK_LENGTH, SOCKET_AGAIN};
+use super::limits::{CHUNK_LENGTH, SOCKET_RETRY_DELAY};
 use super::{Common, counters::Counters};
 use platform::proxy::{prepare, reset_when_closed};
 
@@ -33,7 +33,7 @@ pub(super) async fn serve(listener: Arc<TcpListener>, proxied: Arc<Connections>)
                     Some(permit) => drop(connections.spawn(forward_traffic(stream, permit, proxied.clone()))),
                     None => reset_when_closed(&stream),
                 },
-                Err(_) => tokio::time::sleep(SOCKET_AGAIN).await,
+                Err(_) => tokio::time::sleep(SOCKET_RETRY_DELAY).await,
             },
             Some(_) = connections.join_next() => {}
         }

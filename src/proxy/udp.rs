@@ -13,7 +13,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout_at};
 
 use super::connection_limit::{ConnectionLimit, Permit};
-use super::limits::{BATCH, DATAGRAM_LENGTH_MAX, SOCKET_AGAIN, WAITING_MAX};
+use super::limits::{BATCH, DATAGRAM_LENGTH_MAX, SOCKET_RETRY_DELAY, WAITING_MAX};
 use super::{Common, Presence, counters::Counters};
 
 /// State that the UDP clients of one proxied service share.
@@ -59,7 +59,7 @@ pub(super) async fn serve(socket: Arc<UdpSocket>, proxied: Arc<Associations>, pr
         tokio::select! {
             received = socket.recv_from(&mut buffer) => match received {
                 Ok((length, client)) => table.take(client, &buffer[..length]),
-                Err(_) => tokio::time::sleep(SOCKET_AGAIN).await,
+                Err(_) => tokio::time::sleep(SOCKET_RETRY_DELAY).await,
             },
             Some(ended) = table.tasks.join_next() => if let Ok((client, number)) = ended {
                 table.forget(client, number);
@@ -157,8 +157,8 @@ impl Client {
         loop {
             let receive = async {
                 tokio::select! {
-                    datagram = datagrams.recv() => self.outwards(&target, datagram).await,
-                    readable = target.readable() => readable.is_ok() && self.inwards(&target).await,
+                    datagram = datagrams.recv() => self.send_to_target(&target, datagram).await,
+                    readable = target.readable() => readable.is_ok() && self.send_to_client(&target).await,
                 }
             };
             if !timeout_at(Instant::now() + common.idle, receive).await.unwrap_or(false) {
@@ -168,7 +168,7 @@ impl Client {
     }
 
     /// Sends a datagram to the target. Returns `false` if the association was removed.
-    async fn outwards(&self, target: &UdpSocket, datagram: Option<Waiting>) -> bool {
+    async fn send_to_target(&self, target: &UdpSocket, datagram: Option<Waiting>) -> bool {
         let Some((datagram, _share)) = datagram else { return false };
         let is_refused = |sent: &io::Result<usize>| {
             sent.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
@@ -182,7 +182,7 @@ impl Client {
     }
 
     /// Sends the target's responses to the client. Returns `false` if the socket failed.
-    async fn inwards(&self, target: &UdpSocket) -> bool {
+    async fn send_to_client(&self, target: &UdpSocket) -> bool {
         let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
         for _ in 0..BATCH {
             match target.try_recv(&mut buffer) {

@@ -15,7 +15,7 @@ pub(super) const RENEW_AFTER_MAX: Duration = Duration::from_secs(15 * 60);
 /// Earliest time to renew a mapping, however short its lifetime is.
 pub(super) const RENEW_AFTER_MIN: Duration = Duration::from_secs(2);
 /// Longest delay after a failed renewal. It is shorter for mappings with a short lifetime.
-pub(super) const RENEW_AGAIN: Duration = Duration::from_secs(30);
+pub(super) const RENEW_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Consecutive failed renewals until a mapping counts as lost: a single failure may be a lost packet.
 pub(super) const RENEW_FAILURES_MAX: u32 = 3;
 /// Delay after the first failure to get a mapping. It doubles with each further failure.
@@ -39,7 +39,7 @@ pub(super) const CLOSE_WAIT: Duration = Duration::from_secs(2);
 /// Queued events for the driver. If the queue is full, the actor waits.
 pub(super) const EVENTS_MAX: usize = 16;
 /// Maximum length of a router's error message that we repeat, in characters.
-pub(super) const WORDS_LENGTH_MAX: usize = 120;
+pub(super) const ERROR_TEXT_LENGTH_MAX: usize = 120;
 
 /// Maximum length of a Binding request, in bytes: 576, IPv4's minimum reassembly size, less the headers (RFC 8489
 /// section 6.1). No legitimate request is longer.
@@ -59,8 +59,8 @@ pub const STUN_RETRANSMIT: Duration = Duration::from_millis(500);
 /// Retransmissions of a request. After the last one, the server counts as silent until the next interval.
 pub const STUN_RETRANSMISSIONS_MAX: u8 = 2;
 /// How long the resolved addresses of a server are used.
-pub const STUN_NAME_LIFE: Duration = Duration::from_secs(3600);
+pub const STUN_NAME_TTL: Duration = Duration::from_secs(3600);
 /// Addresses per server: one of each family is enough.
 pub(super) const STUN_ADDRESSES_MAX: usize = 2;
 /// Timeout for resolving the name of a server: the host's resolvers give up after about 5 s each.
-pub(super) const LOOK_UP_WAIT: Duration = Duration::from_secs(10);
+pub(super) const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -2,14 +2,14 @@
 
 use std::net::SocketAddr;
 
-use super::limits::LOOK_UP_WAIT;
+use super::limits::RESOLVE_TIMEOUT;
 
 /// The addresses of `name`, which has the form `host:port`. Empty if it has none or the resolver does not respond in
 /// time.
 ///
 /// The lookup runs on a thread of the runtime, and may continue there after a timeout.
 pub async fn resolve(name: &str) -> Vec<SocketAddr> {
-    match tokio::time::timeout(LOOK_UP_WAIT, tokio::net::lookup_host(name)).await {
+    match tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(name)).await {
         Ok(Ok(addresses)) => addresses.collect(),
         Ok(Err(_)) | Err(_) => Vec::new(),
     }

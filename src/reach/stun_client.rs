@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use super::limits::{
-    STUN_ADDRESSES_MAX, STUN_INTERVAL, STUN_NAME_LIFE, STUN_RETRANSMISSIONS_MAX, STUN_RETRANSMIT,
+    STUN_ADDRESSES_MAX, STUN_INTERVAL, STUN_NAME_TTL, STUN_RETRANSMISSIONS_MAX, STUN_RETRANSMIT,
 };
 use super::stun;
 use platform::entropy;
@@ -106,7 +106,7 @@ impl StunClient {
                 server.state = ServerState::Idle(now + STUN_INTERVAL);
             } else {
                 // If the resolver failed, keep using the old addresses.
-                server.fresh_until = now + STUN_NAME_LIFE;
+                server.fresh_until = now + STUN_NAME_TTL;
                 server.ask(&mut self.outputs, now);
             }
         }

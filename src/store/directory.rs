@@ -57,7 +57,7 @@ impl StateDirectory {
         let metadata = fs::metadata(path).map_err(|error| StoreError::new(path, error))?;
         check_owner(path, &metadata)?;
         if is_open_to_others(&metadata) {
-            keep_others_out(path, &metadata)?;
+            restrict_to_owner(path, &metadata)?;
         }
         let lock = StateLock::acquire(path).map_err(|error| StoreError::of_lock(path, error))?;
         let directory = Self { path: path.to_owned(), _lock: lock };
@@ -255,7 +255,7 @@ fn check_owner(path: &Path, metadata: &fs::Metadata) -> Result<(), StoreError> {
 }
 
 /// Restricts an empty directory to its owner. A directory with files may be in use by others, so it is rejected instead.
-fn keep_others_out(path: &Path, metadata: &fs::Metadata) -> Result<(), StoreError> {
+fn restrict_to_owner(path: &Path, metadata: &fs::Metadata) -> Result<(), StoreError> {
     let os = |error| StoreError::new(path, error);
     if fs::read_dir(path).map_err(os)?.next().is_some() {
         return Err(too_open(path, metadata, Precaution::Directory));

@@ -14,7 +14,7 @@ use super::{CONTENT_SIZE_MAX, StateFile};
 
 const MAGIC: &[u8; 8] = b"HOPMESH1";
 /// Prefix of the files of all versions. The digit of the version follows.
-const MAGIC_OF_ALL: &[u8; 7] = b"HOPMESH";
+const MAGIC_PREFIX: &[u8; 7] = b"HOPMESH";
 /// Size of the prefix that identifies the version, in bytes.
 pub(super) const BEGINNING_SIZE: usize = MAGIC.len();
 const DIGEST_SIZE: usize = 32;
@@ -100,7 +100,7 @@ fn digest(front: &[u8], content: &[u8]) -> [u8; DIGEST_SIZE] {
 
 /// Whether a frame starts with the magic number of a later version.
 pub(super) fn is_later(frame: &[u8]) -> bool {
-    let digit = frame.strip_prefix(MAGIC_OF_ALL).and_then(<[u8]>::first);
+    let digit = frame.strip_prefix(MAGIC_PREFIX).and_then(<[u8]>::first);
     digit.is_some_and(|digit| (b'2'..=b'9').contains(digit))
 }
 

@@ -23,7 +23,7 @@ struct Forwarded {
 
 impl Forwarded {
     /// Whether this datagram can be sent in the same system call.
-    fn goes_on(&self, to: Remote, datagram: &Range<usize>) -> bool {
+    fn can_append(&self, to: Remote, datagram: &Range<usize>) -> bool {
         self.to == to
             && self.range.end == datagram.start
             && datagram.len() <= self.segment
@@ -57,7 +57,7 @@ impl<D: Device> Worker<D> {
         for datagram in segment_batch.datagrams() {
             let to = self.take_datagram(tables, datagram.clone(), remote, buffers);
             if let (Some(some), Some(to)) = (&mut forwarded, to)
-                && some.goes_on(to, &datagram)
+                && some.can_append(to, &datagram)
             {
                 some.range.end = datagram.end;
                 continue;

@@ -57,7 +57,7 @@ const READS_MAX: usize = 64;
 /// Maximum number of bytes in a round from the device, from sockets, and from wires. Beyond it, each input gets one read.
 const READ_BYTES_MAX: usize = 256 << 10;
 /// Usual number of datagrams in a batch. Buffers grow if there are more.
-const BATCH_USUAL: usize = SEGMENT_BATCHES_MAX * RUN_MAX;
+const BATCH_CAPACITY: usize = SEGMENT_BATCHES_MAX * RUN_MAX;
 
 /// A message from a worker to the Node.
 #[derive(Debug)]
@@ -245,7 +245,7 @@ impl Buffers {
         Self {
             packet: vec![0; OFFLOAD_LENGTH + PACKET_LENGTH_MAX].into_boxed_slice(),
             received: ReceiveBuffers::new(),
-            coalescer: Coalescer::with_room_for(BATCH_USUAL, joins),
+            coalescer: Coalescer::with_room_for(BATCH_CAPACITY, joins),
             sending: Sending { batches: SegmentBatches::new(), guest: Scratch::default() },
             load: Load::default(),
         }

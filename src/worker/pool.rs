@@ -12,12 +12,12 @@ use platform::device::Device;
 
 /// Maximum number of workers if the configuration does not set one. A mesh of laptops gains nothing from more, and
 /// each worker needs its own buffers.
-const USUAL_MAX: usize = 4;
+const DEFAULT_WORKERS_MAX: usize = 4;
 
 /// The number of workers to start.
 pub(crate) fn count(configured: Option<NonZeroUsize>) -> NonZeroUsize {
     let cores = || available_parallelism().map_or(1, NonZeroUsize::get);
-    configured.or_else(|| NonZeroUsize::new(cores().min(USUAL_MAX))).unwrap_or(NonZeroUsize::MIN)
+    configured.or_else(|| NonZeroUsize::new(cores().min(DEFAULT_WORKERS_MAX))).unwrap_or(NonZeroUsize::MIN)
 }
 
 /// All workers.

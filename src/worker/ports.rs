@@ -27,7 +27,7 @@ impl<D: Device> Worker<D> {
     ) {
         let mut send = |segment_batch: &SegmentBatch| self.send_segment_batch(segment_batch);
         let outcome = outbound(tables, from, offload, packet, &mut sending.batches, &mut send);
-        self.conclude(tables, outcome, offload, packet, sending);
+        self.finish_outbound(tables, outcome, offload, packet, sending);
     }
 
     /// Sends a packet from the port behind which its source is.
@@ -38,7 +38,7 @@ impl<D: Device> Worker<D> {
     }
 
     /// Finishes the processing of a packet after [`outbound`].
-    fn conclude(
+    fn finish_outbound(
         &self,
         tables: &Tables,
         outcome: Outbound,
@@ -89,7 +89,7 @@ impl<D: Device> Worker<D> {
             self.shared.guests.send(guest, packet, scratch, &mut send);
         });
         if let Err(outcome) = sealed {
-            self.conclude(tables, outcome, offload, packet, sending);
+            self.finish_outbound(tables, outcome, offload, packet, sending);
         }
     }
 
@@ -141,7 +141,7 @@ impl<D: Device> Worker<D> {
         packet.copy_from_slice(scratch.opened(length));
         let outcome = outbound(tables, Port::Guest(guest), Offload::NONE, packet, batches, &mut send_batch);
         if outcome != Outbound::Deliver(Port::Host) {
-            self.conclude(tables, outcome, Offload::NONE, packet, sending);
+            self.finish_outbound(tables, outcome, Offload::NONE, packet, sending);
         } else if let Some(opened) = Opened::at(range, bytes, Port::Host) {
             coalescer.push(&opened, bytes);
         }

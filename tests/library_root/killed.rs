@@ -36,7 +36,7 @@ fn state(root: &Path) -> StateDirectory {
 }
 
 /// The complete life of a run, which the tests interrupt at different points.
-fn come_and_go(root: &Path) {
+fn apply_and_revert(root: &Path) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let mut resolver = Resolver::detect(host(root)).await;
@@ -98,7 +98,7 @@ fn die_before(call: &str, n: u32, test: &str, root: &Path) -> ExitStatus {
 #[test]
 fn a_plain_file_always_keeps_the_hosts_servers() {
     if let Some(root) = std::env::var_os(ROOT) {
-        return come_and_go(root.as_ref());
+        return apply_and_revert(root.as_ref());
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let mut undone = 0;
@@ -138,7 +138,7 @@ fn a_plain_file_always_keeps_the_hosts_servers() {
 #[test]
 fn resolvconf_always_keeps_the_hosts_server() {
     if let Some(root) = std::env::var_os(ROOT) {
-        return come_and_go(root.as_ref());
+        return apply_and_revert(root.as_ref());
     }
     alone(&["resolvconf"], |_| async {
         start_debian();
@@ -164,7 +164,7 @@ fn resolvconf_always_keeps_the_hosts_server() {
 #[test]
 fn network_manager_always_keeps_the_hosts_server() {
     if let Some(root) = std::env::var_os(ROOT) {
-        return come_and_go(root.as_ref());
+        return apply_and_revert(root.as_ref());
     }
     alone(&PACKAGES, |_| async {
         let _theirs = Server::theirs(THEIRS);

@@ -42,7 +42,7 @@ fn servers() -> Vec<String> {
     resolv_conf().lines().filter_map(|line| Some(line.strip_prefix("nameserver ")?.to_owned())).collect()
 }
 
-async fn ours_goes_first_and_goes() {
+async fn check_apply_and_revert() {
     let found = resolv_conf();
     assert_eq!(servers(), [THEIRS]);
     let host = System::default();
@@ -75,7 +75,7 @@ async fn ours_goes_first_and_goes() {
 fn debian_resolvconf_lists_our_server_first() {
     alone(&["resolvconf"], |_| async {
         start_debian();
-        ours_goes_first_and_goes().await;
+        check_apply_and_revert().await;
     });
 }
 
@@ -83,7 +83,7 @@ fn debian_resolvconf_lists_our_server_first() {
 fn openresolv_lists_our_server_first() {
     alone(&["openresolv"], |_| async {
         start_openresolv();
-        ours_goes_first_and_goes().await;
+        check_apply_and_revert().await;
     });
 }
 

@@ -21,7 +21,7 @@ pub(super) fn firewall(around: &Inputs) -> Outcome {
         Ok(answers) => &answers.status,
         Err(outcome) => return outcome,
     };
-    let Some(port) = port::listened(status) else {
+    let Some(port) = port::listening_port(status) else {
         return Outcome::skipped("the daemon does not report its port");
     };
     let network = status.network.clone().unwrap_or_default().name;

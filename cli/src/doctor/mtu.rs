@@ -8,10 +8,10 @@ use platform::doctor::{self, advice};
 use platform::inspect;
 
 /// The minimum MTU for mesh packets on every path, in bytes.
-const LEAST: u32 = MTU_MIN as u32;
+const MESH_MTU_MIN: u32 = MTU_MIN as u32;
 /// Minimum MTU of the underlay interface, in bytes, without IP fragmentation: the smallest mesh MTU, our header and
 /// tag, and the headers of UDP and IPv4.
-const UNDERLAY_LEAST: u32 = LEAST + OVERHEAD as u32 + 8 + 20;
+const UNDERLAY_MTU_MIN: u32 = MESH_MTU_MIN + OVERHEAD as u32 + 8 + 20;
 
 /// Facts about MTUs, in bytes.
 #[derive(Debug, Default)]
@@ -61,16 +61,16 @@ fn judge(facts: &Facts) -> Outcome {
         )),
         Some(_) => {}
     }
-    if let Some(widest) = widest.filter(|widest| *widest >= LEAST && widest < wanted) {
+    if let Some(widest) = widest.filter(|widest| *widest >= MESH_MTU_MIN && widest < wanted) {
         found.push(Outcome::warning(
             format!("{interface} has an MTU of {wanted}, but no path supports more than {widest}"),
             "if this lasts for more than ten minutes, remove `[interface] mtu` from the configuration",
         ));
     }
-    if let Some((name, mtu)) = underlay.as_ref().filter(|(_, mtu)| *mtu < UNDERLAY_LEAST) {
+    if let Some((name, mtu)) = underlay.as_ref().filter(|(_, mtu)| *mtu < UNDERLAY_MTU_MIN) {
         found.push(Outcome::warning(
             format!("{name} has an MTU of {mtu}, so datagrams are fragmented, which is slow"),
-            format!("increase it to at least {UNDERLAY_LEAST}, if that network supports this"),
+            format!("increase it to at least {UNDERLAY_MTU_MIN}, if that network supports this"),
         ));
     }
     Outcome::worst(found, || match widest {

@@ -34,7 +34,7 @@ pub(super) fn check(around: &Inputs) -> Outcome {
 /// The port on which the daemon listens, or else the port in the configuration.
 fn port(around: &Inputs) -> Result<u16, Outcome> {
     if let Reached::Up(answers) = &around.reached
-        && let Some(port) = listened(&answers.status)
+        && let Some(port) = listening_port(&answers.status)
     {
         return Ok(port);
     }
@@ -51,7 +51,7 @@ fn port(around: &Inputs) -> Result<u16, Outcome> {
 }
 
 /// The UDP port in the daemon's status.
-pub(super) fn listened(status: &api::StatusReply) -> Option<u16> {
+pub(super) fn listening_port(status: &api::StatusReply) -> Option<u16> {
     status.listen.first()?.rsplit_once(':')?.1.parse().ok()
 }
 
@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn the_port_is_parsed_from_the_daemons_status() {
         let status = |listen: &str| api::StatusReply { listen: vec![listen.to_owned()], ..<_>::default() };
-        assert_eq!(listened(&status("[::]:41641")), Some(41641));
-        assert_eq!(listened(&status("nowhere")), None);
+        assert_eq!(listening_port(&status("[::]:41641")), Some(41641));
+        assert_eq!(listening_port(&status("nowhere")), None);
     }
 }

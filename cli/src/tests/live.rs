@@ -13,7 +13,7 @@ use super::{FakeDaemon, status};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Maximum number of bytes to read before the test fails because the expected text is missing.
-const HEARD_MAX: usize = 100_000;
+const OUTPUT_LENGTH_MAX: usize = 100_000;
 
 /// The writing end of the command's output.
 struct Pipe(mpsc::Sender<Vec<u8>>);
@@ -55,7 +55,11 @@ impl Watching {
             let more = self.pipe.recv_timeout(PATIENCE);
             let more = more.unwrap_or_else(|_| panic!("no {count} {words:?} in\n{}", self.heard));
             self.heard += std::str::from_utf8(&more).unwrap();
-            assert!(self.heard.len() < HEARD_MAX, "expected {count} times {words:?} in\n{}", self.heard);
+            assert!(
+                self.heard.len() < OUTPUT_LENGTH_MAX,
+                "expected {count} times {words:?} in\n{}",
+                self.heard
+            );
         }
     }
 

@@ -11,7 +11,7 @@ use super::model::{Column, Model, Rates, Row};
 use crate::text;
 
 /// Columns by priority, with their minimum width in characters.
-const ROOM: [(Column, u16); 8] = [
+const COLUMN_WIDTHS: [(Column, u16); 8] = [
     (Column::Name, 10),
     (Column::Path, 12),
     (Column::BytesIn, 8),
@@ -22,13 +22,13 @@ const ROOM: [(Column, u16); 8] = [
     (Column::PacketsOut, 8),
 ];
 /// Minimum terminal height for showing more than the list.
-const ROOMY_HEIGHT: u16 = 8;
+const FULL_LAYOUT_HEIGHT_MIN: u16 = 8;
 const KEYS: &str = "q quit   ← → sort column   r reverse order   ↑ ↓ scroll";
 
 /// Draws the complete screen.
 pub(super) fn draw(frame: &mut Frame<'_>, model: &Model) {
     let area = frame.area();
-    if area.height < ROOMY_HEIGHT {
+    if area.height < FULL_LAYOUT_HEIGHT_MIN {
         return draw_list(frame, model, area);
     }
     let above = above(model);
@@ -100,7 +100,7 @@ fn draw_list(frame: &mut Frame<'_>, model: &Model, area: Rect) {
 fn columns(room: u16) -> Vec<Column> {
     let mut left = room;
     let mut columns = vec![];
-    for (column, width) in ROOM {
+    for (column, width) in COLUMN_WIDTHS {
         let needed = width + u16::from(!columns.is_empty());
         // The first column is always shown, even if names are cut off.
         if needed > left && !columns.is_empty() {
@@ -114,7 +114,7 @@ fn columns(room: u16) -> Vec<Column> {
 }
 
 fn width(column: Column) -> u16 {
-    ROOM.iter().find(|(other, _)| *other == column).map_or(0, |(_, width)| *width)
+    COLUMN_WIDTHS.iter().find(|(other, _)| *other == column).map_or(0, |(_, width)| *width)
 }
 
 fn heading_of(column: Column) -> &'static str {

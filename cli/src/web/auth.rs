@@ -16,7 +16,7 @@ use hyper::http::request::Parts;
 use subtle::ConstantTimeEq;
 
 use platform::entropy;
-use platform::loopback::{hosts, is_meant};
+use platform::loopback::{has_allowed_host, hosts};
 
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 /// The header that carries the key.
@@ -141,7 +141,7 @@ impl Auth {
 
     /// Authorizes a request. A valid token can be used only once.
     pub(super) fn judge(&mut self, request: &Parts) -> Result<Resource, AuthError> {
-        if !is_meant(request, &self.hosts) {
+        if !has_allowed_host(request, &self.hosts) {
             return Err(AuthError::Host);
         }
         self.check_origin(request)?;
@@ -150,7 +150,7 @@ impl Auth {
         }
         let query = request.uri.query().unwrap_or_default();
         if let ("/", Some(token)) = (request.uri.path(), query.strip_prefix("token=")) {
-            return self.use_up(token);
+            return self.consume_token(token);
         }
         if !self.has_cookie(request) {
             return Err(AuthError::Cookie);
@@ -178,7 +178,7 @@ impl Auth {
         if all(&ORIGIN, &is_ours) && all(&FETCH_SITE, &is_here) { Ok(()) } else { Err(AuthError::Origin) }
     }
 
-    fn use_up(&mut self, token: &str) -> Result<Resource, AuthError> {
+    fn consume_token(&mut self, token: &str) -> Result<Resource, AuthError> {
         let Some(ours) = &self.token else { return Err(AuthError::Used) };
         if !ours.is(token) {
             return Err(AuthError::Token);

@@ -10,12 +10,12 @@ use crate::client::Line;
 use platform::clock;
 
 /// How long a response is cached, so that further open pages do not cause more requests to the daemon.
-const STATE_LIFE: Duration = Duration::from_millis(500);
+const STATE_CACHE_TTL: Duration = Duration::from_millis(500);
 /// Maximum number of peers for which the daemon explains the path. Nobody reads more, and each explanation examines all
 /// peers.
 pub(super) const WHY_MAX: usize = 16;
 
-/// Queries the daemon and caches the result for [`STATE_LIFE`].
+/// Queries the daemon and caches the result for [`STATE_CACHE_TTL`].
 pub(super) struct Gatherer {
     line: Line,
     latest: Option<(Instant, Bytes)>,
@@ -29,7 +29,7 @@ impl Gatherer {
     /// The state as JSON. The error is a message for the user.
     pub(super) async fn state(&mut self) -> Result<Bytes, String> {
         if let Some((at, state)) = &self.latest
-            && clock::now() < *at + STATE_LIFE
+            && clock::now() < *at + STATE_CACHE_TTL
         {
             return Ok(state.clone());
         }
@@ -52,7 +52,7 @@ impl Gatherer {
         let routes =
             line.ask(|client| async move { client.routes().list(api::ListRoutesRequest {}).await }).await?;
         let mut whys: Vec<WhyReply> = vec![];
-        for node in questionable(&status) {
+        for node in indirect_peers(&status) {
             let request = api::WhyRequest { node };
             // The peer may have been removed in the meantime, so ignore errors.
             whys.extend(line.ask(|client| async move { client.diagnosis().why(request).await }).await);
@@ -63,7 +63,7 @@ impl Gatherer {
 }
 
 /// The IDs of peers that are needed but have no direct path.
-fn questionable(status: &StatusReply) -> Vec<String> {
+fn indirect_peers(status: &StatusReply) -> Vec<String> {
     let is_direct = |peer: &Peer| peer.path.as_ref().is_some_and(|path| path.kind() == PathKind::Direct);
     let is_wanted = |peer: &&Peer| !matches!(peer.state(), PeerState::Revoked | PeerState::Idle);
     let peers = status.peers.iter().filter(is_wanted).filter(|peer| !is_direct(peer));

@@ -17,14 +17,14 @@ pub(super) const NODES_MAX: usize = 40;
 pub(super) const PAIRS_MAX: usize = 300;
 /// In networks of up to this many nodes, all nodes keep sessions with each other and advertise all their links. A link
 /// that is not advertised does not exist there.
-const TELLING_ALL_MAX: usize = LINKS_ADVERTISED_MAX + 1;
+const FULL_MESH_NODES_MAX: usize = LINKS_ADVERTISED_MAX + 1;
 
 /// All data for the page.
 #[derive(Debug, Serialize)]
 pub(super) struct Picture<'a> {
     status: &'a StatusReply,
     routes: &'a [api::Route],
-    nodes: Vec<Spot<'a>>,
+    nodes: Vec<MapNode<'a>>,
     /// Number of members that are not on the map.
     left_out: usize,
     reach: Vec<PairPath<'a>>,
@@ -37,7 +37,7 @@ pub(super) struct Picture<'a> {
 
 /// A node on the map.
 #[derive(Debug, Serialize)]
-struct Spot<'a> {
+struct MapNode<'a> {
     name: &'a str,
     id: &'a str,
     is_own: bool,
@@ -73,7 +73,7 @@ impl<'a> Picture<'a> {
         routes: &'a [api::Route],
         whys: &'a [WhyReply],
     ) -> Self {
-        let nodes = spots(status, mesh);
+        let nodes = map_nodes(status, mesh);
         let known = status.peers.iter().filter(|peer| peer.state() != PeerState::Revoked).count() + 1;
         let shown: BTreeSet<&str> = nodes.iter().map(|node| node.id).collect();
         let own = status.node.as_ref();
@@ -81,8 +81,8 @@ impl<'a> Picture<'a> {
             let peers = status.peers.iter().filter(|peer| shown.contains(peer.id.as_str()));
             peers.map(|peer| own_reach(own, peer, whys)).collect()
         });
-        let links = Links::new(mesh, known > TELLING_ALL_MAX);
-        let others: Vec<&Spot<'a>> = nodes.iter().filter(|node| !node.is_own).collect();
+        let links = Links::new(mesh, known > FULL_MESH_NODES_MAX);
+        let others: Vec<&MapNode<'a>> = nodes.iter().filter(|node| !node.is_own).collect();
         let pairs = others
             .iter()
             .enumerate()
@@ -105,27 +105,31 @@ impl<'a> Picture<'a> {
 }
 
 /// This node, followed by the peers on the map, sorted by name.
-fn spots<'a>(status: &'a StatusReply, mesh: &'a MeshReply) -> Vec<Spot<'a>> {
-    let told: BTreeMap<&str, &'a MeshNode> = mesh.nodes.iter().map(|node| (node.id.as_str(), node)).collect();
-    let spot = |name: &'a str, id: &'a str, is_own: bool, state: &'static str| {
-        let told = told.get(id);
-        Spot {
+fn map_nodes<'a>(status: &'a StatusReply, mesh: &'a MeshReply) -> Vec<MapNode<'a>> {
+    let advertised: BTreeMap<&str, &'a MeshNode> =
+        mesh.nodes.iter().map(|node| (node.id.as_str(), node)).collect();
+    let map_node = |name: &'a str, id: &'a str, is_own: bool, state: &'static str| {
+        let advertised = advertised.get(id);
+        MapNode {
             name,
             id,
             is_own,
             state,
-            is_anchor: told.is_some_and(|node| node.is_anchor),
-            nat: told.and_then(|node| node.nat.as_ref()).map(|nat| nat.summary.as_str()),
+            is_anchor: advertised.is_some_and(|node| node.is_anchor),
+            nat: advertised.and_then(|node| node.nat.as_ref()).map(|nat| nat.summary.as_str()),
         }
     };
     let peers = status.peers.iter().filter(|peer| peer.state() != PeerState::Revoked);
-    let mut peers: Vec<(PeerState, Spot<'a>)> =
-        peers.map(|peer| (peer.state(), spot(&peer.name, &peer.id, false, peer.state().name()))).collect();
-    peers.sort_by_key(|(state, spot)| (*state != PeerState::Connected, !spot.is_anchor, spot.name, spot.id));
+    let mut peers: Vec<(PeerState, MapNode<'a>)> = peers
+        .map(|peer| (peer.state(), map_node(&peer.name, &peer.id, false, peer.state().name())))
+        .collect();
+    peers.sort_by_key(|(state, map_node)| {
+        (*state != PeerState::Connected, !map_node.is_anchor, map_node.name, map_node.id)
+    });
     peers.truncate(NODES_MAX - 1);
-    let mut peers: Vec<Spot<'a>> = peers.into_iter().map(|(_, spot)| spot).collect();
-    peers.sort_by_key(|spot| (spot.name, spot.id));
-    let own = status.node.iter().map(|node| spot(&node.name, &node.id, true, "this node"));
+    let mut peers: Vec<MapNode<'a>> = peers.into_iter().map(|(_, map_node)| map_node).collect();
+    peers.sort_by_key(|map_node| (map_node.name, map_node.id));
+    let own = status.node.iter().map(|node| map_node(&node.name, &node.id, true, "this node"));
     own.chain(peers).collect()
 }
 
@@ -168,8 +172,8 @@ impl<'a> Links<'a> {
     }
 
     /// The path between two other nodes, according to the links that they advertise.
-    fn reach(&self, from: &Spot<'a>, to: &Spot<'a>) -> PairPath<'a> {
-        let [a, b] = [from, to].map(|spot| self.nodes.get(spot.id).copied());
+    fn reach(&self, from: &MapNode<'a>, to: &MapNode<'a>) -> PairPath<'a> {
+        let [a, b] = [from, to].map(|map_node| self.nodes.get(map_node.id).copied());
         let link = a.and_then(|a| a.links.iter().find(|link| link.id == to.id));
         let plain = |kind, way: &str, why: String| PairPath {
             from: from.name,

@@ -33,7 +33,7 @@ pub(super) const BODY_MAX: usize = 1024 * 1024;
 
 /// Headers of every response. They prevent the page from loading external resources, from being embedded, and from
 /// being cached.
-const ALWAYS: [(HeaderName, &str); 8] = [
+const SECURITY_HEADERS: [(HeaderName, &str); 8] = [
     (
         header::CONTENT_SECURITY_POLICY,
         "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; base-uri 'none'; \
@@ -86,7 +86,7 @@ async fn answer(shared: &Shared, request: &Parts, body: Incoming) -> HttpRespons
         Ok(Resource::Action) => act(shared, body).await,
         Err(refusal) => refused(refusal, request),
     };
-    for (name, value) in ALWAYS {
+    for (name, value) in SECURITY_HEADERS {
         answer.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     answer

@@ -12,7 +12,7 @@ use platform::private::Ownership;
 use platform::process::effective_uid;
 
 /// Minimum free space, in bytes. The largest state files need a few MB.
-const FREE_SPACE_LEAST: u64 = 64 << 20;
+const FREE_SPACE_MIN: u64 = 64 << 20;
 
 /// Facts about the state directory.
 #[derive(Debug)]
@@ -83,7 +83,7 @@ fn judge(facts: &Facts) -> Outcome {
             format!("stop the daemon, run `chown -R {user} {path}`, and start it again"),
         ));
     }
-    if let Some(free) = free.filter(|free| *free < FREE_SPACE_LEAST) {
+    if let Some(free) = free.filter(|free| *free < FREE_SPACE_MIN) {
         found.push(Outcome::warning(
             format!("only {} MB are free on the disk of {path}", free / 1_000_000),
             "free some space; otherwise, a restart loses new changes",

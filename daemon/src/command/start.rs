@@ -9,7 +9,7 @@ use cmdline::arguments::{JoinArguments, UpArguments};
 use cmdline::configuration::ConfigFile;
 use cmdline::ready::{self, Prepared};
 use cmdline::{Context, Failure};
-use daemon::{FIRST_INVITE_LIFE, Launch, LaunchParams, Progress, Ready, Source};
+use daemon::{FIRST_INVITE_LIFETIME, Launch, LaunchParams, Progress, Ready, Source};
 use hopmesh::driver;
 use hopmesh::store::StateDirectory;
 use platform::private::Ownership;
@@ -51,7 +51,8 @@ impl Start {
         let network = network_of(context, &launch)?;
         context.select_network(&network);
         let is_new = !driver::is_member(&context.paths.state_dir);
-        let first_invite_s = (is_new && matches!(launch, Launch::Up)).then_some(FIRST_INVITE_LIFE.as_secs());
+        let first_invite_s =
+            (is_new && matches!(launch, Launch::Up)).then_some(FIRST_INVITE_LIFETIME.as_secs());
         if is_new {
             // If this machine was a member before, the directory still belongs to the service's user.
             StateDirectory::take_over(&context.paths.state_dir).map_err(anyhow::Error::from)?;
@@ -63,7 +64,7 @@ impl Start {
                 context.command_line("leave")
             )));
         } else if !Systemd::at(Path::new("/")).is_active(&network) {
-            make_way(&context.paths.state_dir)?;
+            clean_up_foreground_run(&context.paths.state_dir)?;
         }
         context.print_json(&Prepared { network, first_invite_s })
     }
@@ -117,7 +118,7 @@ fn network_of(context: &Context<'_>, launch: &Launch) -> Result<String, Failure>
 
 /// Fails if root runs this node in the foreground. If such a node was killed, undoes its changes to the host, because
 /// the service has no permission to do so.
-fn make_way(state_dir: &Path) -> Result<(), Failure> {
+fn clean_up_foreground_run(state_dir: &Path) -> Result<(), Failure> {
     if state_dir.metadata().is_ok_and(|metadata| Ownership::of(&metadata).owner == 0) {
         daemon::offline::restore_host(state_dir, true)?;
     }

@@ -78,7 +78,7 @@ pub async fn serve(
                 let connections = if caller.is_root() { &mut of_root } else { &mut of_users };
                 let user = caller.uid;
                 let calls = Calls::default();
-                let task = converse(stream, caller, access, answer.clone(), closed.clone(), calls.clone());
+                let task = serve_connection(stream, caller, access, answer.clone(), closed.clone(), calls.clone());
                 connections.add(user, conversations.spawn(task), calls);
             }
             Some(_) = conversations.join_next() => {}
@@ -106,7 +106,7 @@ async fn accept(socket: &Socket) -> Connection {
 
 /// Serves one connection until the client closes it. After the sender of `closed` is dropped, completes the pending
 /// calls and closes the connection.
-pub(super) async fn converse(
+pub(super) async fn serve_connection(
     stream: Connection,
     caller: Caller,
     access: fn(&str) -> Access,

@@ -16,7 +16,7 @@ use tonic::codegen::Service as _;
 use tonic::{Code, Status};
 
 use super::authorization::tests::{owner, user};
-use super::server::{CONNECTIONS_PER_USER_MAX, converse};
+use super::server::{CONNECTIONS_PER_USER_MAX, serve_connection};
 use super::*;
 use platform::connections::Calls;
 
@@ -56,14 +56,14 @@ fn access(path: &str) -> Access {
 }
 
 /// A server whose socket is in a temporary directory.
-struct House {
+struct TestServer {
     directory: tempfile::TempDir,
     calls: mpsc::UnboundedReceiver<oneshot::Sender<api::WhoIsReply>>,
     shutdown: Option<oneshot::Sender<()>>,
     server: JoinHandle<()>,
 }
 
-impl House {
+impl TestServer {
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let socket = Socket::bind(&directory.path().join("control.sock")).unwrap();
@@ -100,7 +100,7 @@ async fn ask(client: api::Client) -> Result<api::WhoIsReply, Status> {
 
 #[tokio::test]
 async fn an_oversized_request_is_refused_and_the_next_one_is_served() {
-    let mut house = House::new();
+    let mut house = TestServer::new();
     let huge = api::WhoIsRequest { address: "x".repeat(1 << 20) };
     assert!(house.client().await.identity().who_is(huge).await.is_err());
     assert!(house.calls.try_recv().is_err());
@@ -110,7 +110,7 @@ async fn an_oversized_request_is_refused_and_the_next_one_is_served() {
 
 #[tokio::test]
 async fn a_pending_reply_is_still_sent_at_shutdown() {
-    let mut house = House::new();
+    let mut house = TestServer::new();
     let client = house.client().await;
     let idle = house.client().await;
     let path = house.path();
@@ -133,7 +133,7 @@ async fn wait_gone(path: &Path) {
 
 #[tokio::test]
 async fn idle_connections_never_keep_a_new_one_waiting() {
-    let mut house = House::new();
+    let mut house = TestServer::new();
     let busy = tokio::spawn(ask(house.client().await));
     let asked = house.calls.recv().await.unwrap();
     let mut idle = Vec::new();
@@ -157,7 +157,7 @@ async fn connected(
     let (closing, closed) = watch::channel(());
     tokio::spawn(async move {
         let (stream, _) = listener.accept().await.unwrap();
-        converse(stream.into(), caller, access, answer, closed, Calls::default()).await;
+        serve_connection(stream.into(), caller, access, answer, closed, Calls::default()).await;
     });
     (api::connect(&path).await.unwrap(), closing)
 }

@@ -24,7 +24,7 @@ pub(crate) fn invalid(message: impl ToString) -> Status {
     Status::invalid_argument(message.to_string())
 }
 
-pub(crate) fn going_down() -> Status {
+pub(crate) fn shutting_down() -> Status {
     Status::unavailable("the daemon is shutting down")
 }
 

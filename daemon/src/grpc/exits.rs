@@ -4,7 +4,7 @@ use overlay::{ExitState, ExitView, Node};
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
-use super::error::{going_down, status};
+use super::error::{shutting_down, status};
 use super::parse::parse_node;
 use crate::control_thread::ControlThread;
 use hopmesh::driver::Report;
@@ -39,7 +39,7 @@ impl api::exits_server::Exits for ControlThread {
                     .map_err(status)
             })
             .await?;
-        outcome.await.map_err(|_| going_down())?.map_err(status)?;
+        outcome.await.map_err(|_| shutting_down())?.map_err(status)?;
         let reply = selected.map(|exit| api::SelectExitReply {
             node: exit.name.to_string(),
             id: exit.node.to_string(),

@@ -22,7 +22,7 @@ use tokio::time::{interval, timeout};
 use tonic::{Code, Request, Response, Status};
 use wire::record::AppRecordName;
 
-use super::error::{going_down, invalid, status};
+use super::error::{invalid, shutting_down, status};
 use crate::control::Caller;
 use crate::control_thread::ControlThread;
 use hopmesh::driver::Driver;
@@ -41,7 +41,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const FIND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which a watch looks its name up again. The Node keeps the records of a name for 30 s after each lookup
 /// (`overlay::limits::FOUND_KEPT`).
-const FIND_AGAIN: Duration = Duration::from_secs(10);
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The latest snapshot, and all later ones. The channel closes when the daemon stops.
 type Snapshots = watch::Receiver<Arc<AppRecords>>;
@@ -144,7 +144,7 @@ impl ControlThread {
     async fn read_records(&self) -> Result<Snapshots, Status> {
         let (mut snapshots, is_current) = self.run(|driver| subscribe(driver)).await?;
         if !is_current {
-            snapshots.changed().await.map_err(|_| going_down())?;
+            snapshots.changed().await.map_err(|_| shutting_down())?;
         }
         Ok(snapshots)
     }
@@ -157,7 +157,7 @@ impl ControlThread {
         let found = snapshots.wait_for(|snapshot| snapshot.is_complete_for(name));
         match timeout(FIND_TIMEOUT, found).await {
             Ok(Ok(_)) => {}
-            Ok(Err(_)) => return Err(going_down()),
+            Ok(Err(_)) => return Err(shutting_down()),
             Err(_) => {
                 let message = format!(
                     "other machines hold the records called {name}, and none of them answers: try again in a moment"
@@ -289,7 +289,7 @@ impl Watcher {
             }
             let end = match ended.await {
                 Ok(Err(end)) => end,
-                Err(_) => going_down(),
+                Err(_) => shutting_down(),
             };
             Some((Err(end), None))
         }))
@@ -297,14 +297,14 @@ impl Watcher {
 
     /// Sends the current records and then every change. Returns the reason why the watch ends.
     async fn run(mut self, replies: mpsc::Sender<api::WatchRecordsReply>) -> Result<Infallible, Status> {
-        let mut again = interval(FIND_AGAIN);
+        let mut again = interval(LOOKUP_INTERVAL);
         let mut before = self.snapshots.borrow_and_update().clone();
         self.send(changes(&[], self.selection.of(&before)), &replies).await?;
         let present = api::WatchRecordsReply { change: RecordChangeKind::Present.into(), record: None };
         self.send_one(present, &replies).await?;
         loop {
             tokio::select! {
-                changed = self.snapshots.changed() => changed.map_err(|_| going_down())?,
+                changed = self.snapshots.changed() => changed.map_err(|_| shutting_down())?,
                 _ = again.tick() => {
                     self.find_again(&before).await;
                     continue;

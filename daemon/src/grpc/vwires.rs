@@ -7,7 +7,7 @@ use futures_util::stream::{BoxStream, iter, unfold};
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Response, Status};
 
-use super::error::going_down;
+use super::error::shutting_down;
 use super::guests::ADDRESS_TIMEOUT;
 use crate::control::Caller;
 use crate::control_thread::ControlThread;
@@ -168,6 +168,6 @@ async fn adopt(descriptors: Option<&api::Descriptors>, number: u64) -> Result<Vw
         ))
     })?;
     let adopted =
-        tokio::task::spawn_blocking(|| VwireDevice::adopt(descriptor)).await.map_err(|_| going_down())?;
+        tokio::task::spawn_blocking(|| VwireDevice::adopt(descriptor)).await.map_err(|_| shutting_down())?;
     adopted.map_err(|error| Status::invalid_argument(format!("a wire cannot use this descriptor: {error}")))
 }

@@ -14,7 +14,7 @@ use hyper::{Method, StatusCode};
 use tokio::net::TcpListener;
 
 use super::exposition::CONTENT_TYPE;
-use platform::loopback::{self, HttpResponse, hosts, is_meant, text, with_status};
+use platform::loopback::{self, HttpResponse, has_allowed_host, hosts, text, with_status};
 
 const PLAIN: &str = "text/plain; charset=utf-8";
 
@@ -81,7 +81,7 @@ pub(crate) async fn serve<F>(
 /// The error response for an invalid request; `None` if the request is valid.
 fn refusal(request: &Parts, hosts: &[String]) -> Option<HttpResponse> {
     let refused = |status, sentence: &'static str| Some(with_status(status, text(PLAIN, sentence.into())));
-    if !is_meant(request, hosts) {
+    if !has_allowed_host(request, hosts) {
         return refused(StatusCode::MISDIRECTED_REQUEST, "This server does not accept this host name.\n");
     }
     if request.method != Method::GET {

@@ -27,7 +27,7 @@ pub(crate) struct ProxyCounts {
 
 /// Counters of wires.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct WireCounts {
+pub(crate) struct VwireCounts {
     /// Open ends.
     pub(crate) ends: usize,
     /// Bytes written to their devices since the start.
@@ -54,7 +54,7 @@ pub(crate) struct Observed<'a> {
     /// Counters of proxied services.
     pub(crate) proxied_services: ProxyCounts,
     /// Counters of wires.
-    pub(crate) wires: WireCounts,
+    pub(crate) wires: VwireCounts,
     /// Services with a name in the network.
     pub(crate) services: usize,
     /// Problems that `hopmesh status` reports.
@@ -119,7 +119,7 @@ fn node(out: &mut Exposition, observed: &Observed<'_>) {
     );
 }
 
-fn wires(out: &mut Exposition, counts: WireCounts) {
+fn wires(out: &mut Exposition, counts: VwireCounts) {
     out.single("hopmesh_wires", MetricType::Gauge, "Open ends of wires on this node.", counts.ends);
     let help = "Bytes that left or entered wires on this node.";
     let mut bytes = out.family("hopmesh_wire_bytes_total", MetricType::Counter, help);

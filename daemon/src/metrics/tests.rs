@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use wire::Name;
 
 use super::node::PEERS_MAX;
-use super::{EventCounters, Listener, Observed, ProxyCounts, WireCounts, render, serve};
+use super::{EventCounters, Listener, Observed, ProxyCounts, VwireCounts, render, serve};
 use hopmesh::dns::Counted;
 use platform::clock;
 
@@ -102,7 +102,7 @@ fn text(peers: u64) -> String {
             connections: 9,
             counted: hopmesh::proxy::Counted { passed: 40, refused: 7, unreached: 1 },
         },
-        wires: WireCounts { ends: 2, rx_bytes: 70, tx_bytes: 80 },
+        wires: VwireCounts { ends: 2, rx_bytes: 70, tx_bytes: 80 },
         services: 3,
         problems: 1,
         mtu: 1420,

@@ -22,7 +22,7 @@ use overlay::{GuestRequest, Node};
 use tokio::task::JoinSet;
 
 use crate::grpc::error::{invalid, status};
-use crate::metrics::WireCounts;
+use crate::metrics::VwireCounts;
 use hopmesh::driver::Shutdown;
 use hopmesh::driver::vwire_devices::{Attached, Counters, Devices, ENDS_MAX, Target, slot_of};
 use limits::SHUTDOWN_WAIT;
@@ -50,7 +50,7 @@ pub(crate) struct Vwires {
     store: Store,
     watches: Vec<view::Watch>,
     /// The traffic of closed ends.
-    closed: WireCounts,
+    closed: VwireCounts,
     /// Waits for the devices that close at the shutdown.
     closing: JoinSet<()>,
 }
@@ -78,7 +78,7 @@ impl Vwires {
             devices,
             store: Store::default(),
             watches: vec![],
-            closed: WireCounts::default(),
+            closed: VwireCounts::default(),
             closing: JoinSet::new(),
         }
     }

@@ -51,7 +51,7 @@ impl Known {
 
 impl Vwires {
     /// Notes that the workers have new tables.
-    pub(crate) fn outdate(&mut self) {
+    pub(crate) fn invalidate(&mut self) {
         self.known.is_old = true;
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::*;
 use crate::metrics::tests::node;
 
-fn wires() -> Vwires {
+fn vwires() -> Vwires {
     Vwires::new(Arc::new(Devices::new(1).unwrap()))
 }
 
@@ -25,36 +25,36 @@ fn terms(node: &Node, id: &str, number: u32, owner: Owner) -> Terms {
     terms
 }
 
-fn ids(wires: &Vwires, caller: Owner) -> Vec<String> {
-    wires.list("", caller).into_iter().map(|wire| wire.request.unwrap().id).collect()
+fn ids(vwires: &Vwires, caller: Owner) -> Vec<String> {
+    vwires.list("", caller).into_iter().map(|vwire| vwire.request.unwrap().id).collect()
 }
 
 #[test]
 fn only_the_owner_sees_and_renews_a_lease() {
-    let mut wires = wires();
+    let mut vwires = vwires();
     let mut node = node();
     let now = clock::now();
     let at = |seconds| now + Duration::from_secs(seconds);
     for (id, user) in [("a", 1), ("b", 2)] {
-        wires.open(terms(&node, id, user, Some(user)), &mut node, now).unwrap();
+        vwires.open(terms(&node, id, user, Some(user)), &mut node, now).unwrap();
     }
-    assert_eq!([ids(&wires, None).concat(), ids(&wires, Some(1)).concat()], ["ab", "a"]);
-    let mut watch = wires.watch(Some(1)).unwrap();
-    assert_eq!(["a", "b"].map(|id| wires.renew(id, Some(1), at(5))), [true, false]);
-    wires.review(&mut node, at(10));
-    assert_eq!((ids(&wires, None).concat(), wires.deadline()), ("a".to_owned(), Some(at(15))));
-    wires.review(&mut node, at(15));
+    assert_eq!([ids(&vwires, None).concat(), ids(&vwires, Some(1)).concat()], ["ab", "a"]);
+    let mut watch = vwires.watch(Some(1)).unwrap();
+    assert_eq!(["a", "b"].map(|id| vwires.renew(id, Some(1), at(5))), [true, false]);
+    vwires.review(&mut node, at(10));
+    assert_eq!((ids(&vwires, None).concat(), vwires.deadline()), ("a".to_owned(), Some(at(15))));
+    vwires.review(&mut node, at(15));
     let changes: Vec<_> = std::iter::from_fn(|| watch.try_recv().ok()).map(|it| it.closed.clone()).collect();
     assert_eq!(changes, [None, None, Some("its lease has expired".to_owned())]);
-    assert_eq!(wires.deadline(), None);
+    assert_eq!(vwires.deadline(), None);
 }
 
 #[test]
 fn ids_and_numbers_are_unique_and_ends_are_limited() {
-    let mut wires = wires();
+    let mut vwires = vwires();
     let mut node = node();
     let mut open = |id: &str, number| {
-        wires.open(terms(&node, id, number, None), &mut node, clock::now()).err().map(|error| error.code())
+        vwires.open(terms(&node, id, number, None), &mut node, clock::now()).err().map(|error| error.code())
     };
     assert_eq!(open("a", 0), None);
     assert_eq!([open("a", 1), open("b", 0)], [Some(tonic::Code::AlreadyExists); 2]);
@@ -67,19 +67,19 @@ fn ids_and_numbers_are_unique_and_ends_are_limited() {
 
 #[test]
 fn a_new_policy_closes_and_refuses_the_vwires_that_it_forbids() {
-    let mut wires = wires();
+    let mut vwires = vwires();
     let mut node = node();
     let now = clock::now();
     for (id, number) in [("db", 1), ("lan", 2)] {
-        wires.open(terms(&node, id, number, None), &mut node, now).unwrap();
+        vwires.open(terms(&node, id, number, None), &mut node, now).unwrap();
     }
     let rules = "default = 'deny'\n[[allow]]\nfrom = 'node:a'\nto = ['wire:*', 'offer:db']\n";
     node.set_policy(&[(policy::files::RULES.to_owned(), rules.to_owned())].into(), vec![], now).unwrap();
     let _published = node.snapshot();
-    wires.outdate();
-    wires.review(&mut node, now);
-    assert_eq!(ids(&wires, None), ["db"]);
-    let refusal = wires.open(terms(&node, "lan", 2, None), &mut node, now).unwrap_err();
+    vwires.invalidate();
+    vwires.review(&mut node, now);
+    assert_eq!(ids(&vwires, None), ["db"]);
+    let refusal = vwires.open(terms(&node, "lan", 2, None), &mut node, now).unwrap_err();
     assert!(
         refusal.code() == tonic::Code::PermissionDenied && refusal.message().contains("offer:lan to a"),
         "{refusal:?}"

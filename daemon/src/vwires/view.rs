@@ -10,7 +10,7 @@ use super::limits::{CHANGES_MAX, WATCHES_MAX};
 use super::terms::Owner;
 use super::{End, Target, Vwires, unknown};
 use crate::grpc::GuestNetwork;
-use crate::metrics::WireCounts;
+use crate::metrics::VwireCounts;
 use tonic::Status;
 
 /// A caller's subscription.
@@ -39,8 +39,8 @@ impl Vwires {
         groups.into_values().collect()
     }
 
-    pub(crate) fn counts(&self) -> WireCounts {
-        self.ends.values().fold(self.closed, |sum, end| WireCounts {
+    pub(crate) fn counts(&self) -> VwireCounts {
+        self.ends.values().fold(self.closed, |sum, end| VwireCounts {
             ends: sum.ends + 1,
             rx_bytes: sum.rx_bytes + end.counters.rx.bytes(),
             tx_bytes: sum.tx_bytes + end.counters.tx.bytes(),
@@ -64,8 +64,8 @@ impl Vwires {
             return Err(Status::resource_exhausted(message));
         }
         let (changes, receiver) = mpsc::channel(CHANGES_MAX);
-        for wire in self.list("", caller).into_iter().map(Some).chain([None]) {
-            let _has_room = changes.try_send(Arc::new(api::WireChange { wire, closed: None }));
+        for vwire in self.list("", caller).into_iter().map(Some).chain([None]) {
+            let _has_room = changes.try_send(Arc::new(api::WireChange { wire: vwire, closed: None }));
         }
         self.watches.push(Watch { caller, changes });
         Ok(receiver)

@@ -17,7 +17,7 @@ Usage: bench names [--nodes N] [--services N]
   --services N  number of services that the first node publishes, one after the other (30)
 ";
 /// Interval between queries to a node that does not answer yet, which is also the error of the results.
-const ASK_AGAIN: Duration = Duration::from_millis(20);
+const QUERY_INTERVAL: Duration = Duration::from_millis(20);
 /// Timeout for all preparations, and for a name that does not propagate.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The header of a DNS query (RFC 1035): an ID, no recursion, one question.
@@ -87,7 +87,7 @@ fn network(lab: &Lab, nodes: usize) -> (Vec<Machine>, Vec<UdpSocket>) {
 fn resolver(machine: &Machine, address: Ipv4Addr) -> UdpSocket {
     let socket = machine.enter(|| UdpSocket::bind((address, 0)).expect("a mesh address can be bound"));
     socket.connect(SocketAddr::from((address, 53))).expect("the node's own address must be reachable");
-    socket.set_read_timeout(Some(ASK_AGAIN)).expect("the timeout is not zero");
+    socket.set_read_timeout(Some(QUERY_INTERVAL)).expect("the timeout is not zero");
     socket
 }
 
@@ -117,7 +117,7 @@ fn answered(resolver: &UdpSocket, question: &[u8]) -> Instant {
             Ok(size) if reply[12..size].starts_with(&question[12..]) && reply[6..8] != [0, 0] => {
                 return Instant::now();
             }
-            Ok(_) => std::thread::sleep(ASK_AGAIN.saturating_sub(asked.elapsed())),
+            Ok(_) => std::thread::sleep(QUERY_INTERVAL.saturating_sub(asked.elapsed())),
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {}
             Err(error) => panic!("DNS is served at a node's own address: {error}"),
         }

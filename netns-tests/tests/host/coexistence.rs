@@ -9,7 +9,7 @@ use netns_tests::{
 };
 
 /// Within this time, the node must restore settings that another program has changed.
-const PUT_BACK: Duration = Duration::from_secs(10);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A simulated public DNS server on another machine.
 fn name_server(machine: &Machine) -> Process {
@@ -153,7 +153,7 @@ fn names_resolve_again_after_a_dhcp_client_has_overwritten_resolv_conf() {
             std::fs::write(&beside, new).expect("the test's folder must be writable");
             std::fs::rename(&beside, &path).expect("the test's folder must be writable");
         }
-        wait_until(&format!("our server is first again after a write {way}"), PUT_BACK, || {
+        wait_until(&format!("our server is first again after a write {way}"), REPAIR_TIMEOUT, || {
             etc.resolv_conf().contains("hopmesh").then_some(())
         });
         assert!(etc.resolv_conf().ends_with(new), "{}", etc.resolv_conf());
@@ -191,7 +191,7 @@ fn a_subnet_router_keeps_forwarding_when_another_program_turns_it_off() {
     let forwards = || b.run(&["sysctl", "-n", "net.ipv4.ip_forward"]).ok().trim() == "1";
     wait_until("b forwards", DEADLINE, || forwards().then_some(()));
     let _ = b.run(&["sysctl", "-w", "net.ipv4.ip_forward=0"]).ok();
-    wait_until("b forwards again", PUT_BACK, || forwards().then_some(()));
+    wait_until("b forwards again", REPAIR_TIMEOUT, || forwards().then_some(()));
 }
 
 #[test]

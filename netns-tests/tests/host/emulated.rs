@@ -11,7 +11,7 @@ mod long {
     /// The number of power cuts, unless `HOPMESH_POWER_CUTS` gives another.
     const CUTS: u32 = 100;
     /// Interval between checks of the disk. A state file is written in a few milliseconds.
-    const LOOK_AGAIN: Duration = Duration::from_micros(200);
+    const POLL_INTERVAL: Duration = Duration::from_micros(200);
 
     /// Everything that a command has reported as done.
     #[derive(Debug, Default)]
@@ -66,7 +66,7 @@ mod long {
                 scope.spawn(|| {
                     let mut seen = BTreeSet::from([last_write()]);
                     while seen.len() <= writes as usize && !has_ended.load(Ordering::Relaxed) {
-                        std::thread::sleep(LOOK_AGAIN);
+                        std::thread::sleep(POLL_INTERVAL);
                         seen.insert(last_write());
                     }
                     admin.cut_power();

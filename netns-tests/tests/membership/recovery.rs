@@ -8,7 +8,7 @@ use std::time::Duration;
 use netns_tests::{DEADLINE, Lab, Machine, Up, peer, ping, wait_until};
 
 /// A revocation must reach all nodes within this time.
-const TOLD: Duration = Duration::from_secs(5);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The lines that `recovery create` prints.
 fn create(machine: &Machine, args: &[&str]) -> Vec<String> {
@@ -58,7 +58,9 @@ fn a_network_survives_the_destruction_of_its_founder() {
     assert_eq!(b.json(&["revoke", "c"])["ok"], true);
     for other in [&b, &d] {
         let what = format!("{} has c as revoked", other.name());
-        wait_until(&what, TOLD, || (peer(&other.everybody(), "c")["state"] == "revoked").then_some(()));
+        wait_until(&what, PROPAGATION_TIMEOUT, || {
+            (peer(&other.everybody(), "c")["state"] == "revoked").then_some(())
+        });
     }
     d.must_ping(
         b.status()["node"]["addresses"][0]
@@ -102,7 +104,9 @@ fn rotate(machine: &Machine, before: &Up, invite: Option<&str>, others: [&Machin
             let peers = status["peers"].as_array().expect("a status has peers");
             peers.iter().any(|peer| peer["id"] == before.id && peer["state"] == "revoked")
         };
-        wait_until("the old id is revoked", TOLD, || revoked(&other.everybody()).then_some(()));
+        wait_until("the old id is revoked", PROPAGATION_TIMEOUT, || {
+            revoked(&other.everybody()).then_some(())
+        });
     }
     for flow in flows {
         let answered = flow.stdout().lines().filter(|line| line.contains("icmp_seq")).count();

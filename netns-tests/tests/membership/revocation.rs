@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use netns_tests::{DEADLINE, Lab, Machine, Up, peer, ping, stop_ping, wait_until};
 
 /// The last packet of a revoked node must arrive within this time.
-const OUT: Duration = Duration::from_secs(5);
+const EXCLUSION_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn three(lab: &Lab) -> [(Machine, Up); 3] {
     let a = lab.machine("a");
@@ -23,8 +23,8 @@ fn three(lab: &Lab) -> [(Machine, Up); 3] {
 
 /// Checks that the daemon of a revoked node reports the revocation: in its status, or in its last message if it has
 /// ended.
-fn is_told(b: &Machine) {
-    let told = wait_until("b reports that it was revoked", OUT, || {
+fn assert_reports_revocation(b: &Machine) {
+    let told = wait_until("b reports that it was revoked", EXCLUSION_TIMEOUT, || {
         if b.runs() {
             let problems = b.status()["problems"].to_string();
             problems.contains("revoked").then_some(problems)
@@ -42,7 +42,7 @@ fn a_revoked_node_is_excluded_within_seconds_and_cannot_return() {
     let flows = [b.ping_on(founder.v4.into(), 50), b.ping_on(third.v6.into(), 50)];
     for flow in &flows {
         let flowing = |text: &str| text.contains("icmp_seq=5").then_some(());
-        assert!(flow.wait_stdout(OUT, flowing).is_some(), "no traffic: {}", flow.stdout());
+        assert!(flow.wait_stdout(EXCLUSION_TIMEOUT, flowing).is_some(), "no traffic: {}", flow.stdout());
     }
     let start = Instant::now();
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -50,22 +50,22 @@ fn a_revoked_node_is_excluded_within_seconds_and_cannot_return() {
     assert_eq!(a.json(&["revoke", "b"])["ok"], true);
     for other in [&a, &c] {
         let what = format!("{} has b as revoked", other.name());
-        wait_until(&what, OUT.saturating_sub(start.elapsed()), || {
+        wait_until(&what, EXCLUSION_TIMEOUT.saturating_sub(start.elapsed()), || {
             (peer(&other.everybody(), "b")["state"] == "revoked").then_some(())
         });
     }
     for from in [&a, &c] {
         assert_eq!(ping(from, second.v4.into(), 1).received, 0, "{} must no longer reach b", from.name());
     }
-    is_told(&b);
+    assert_reports_revocation(&b);
     // Wait for twice the permitted time. `ping` does not count packets that its own kernel has rejected.
-    wait_until("the node has been silent for long enough", OUT * 3, || {
-        (start.elapsed() > OUT * 2).then_some(())
+    wait_until("the node has been silent for long enough", EXCLUSION_TIMEOUT * 3, || {
+        (start.elapsed() > EXCLUSION_TIMEOUT * 2).then_some(())
     });
     for flow in flows {
         let last = stop_ping(flow).at_s.last().copied().expect("the flow must have had replies");
         assert!(
-            last < revoked_s + OUT.as_secs_f64(),
+            last < revoked_s + EXCLUSION_TIMEOUT.as_secs_f64(),
             "b must be excluded in time, but got a reply after {} s",
             last - revoked_s
         );
@@ -100,7 +100,7 @@ fn nodes_that_were_away_learn_of_a_revocation() {
     a.json(&["revoke", "b"]);
     c.up();
     a.must_ping(third.v4.into());
-    wait_until("c knows that b was revoked", OUT, || {
+    wait_until("c knows that b was revoked", EXCLUSION_TIMEOUT, || {
         (peer(&c.everybody(), "b")["state"] == "revoked").then_some(())
     });
     assert_eq!(ping(&c, second.v4.into(), 1).received, 0);
@@ -132,14 +132,16 @@ fn all_others_get_a_new_secret_even_after_being_down() {
     assert_eq!(a.json(&["revoke", "b"])["ok"], true);
     for other in [&a, &c] {
         let what = format!("{} is in the second epoch", other.name());
-        wait_until(&what, OUT.saturating_sub(start.elapsed()), || (epoch(other) == Some(2)).then_some(()));
+        wait_until(&what, EXCLUSION_TIMEOUT.saturating_sub(start.elapsed()), || {
+            (epoch(other) == Some(2)).then_some(())
+        });
     }
     // The revoked node was offline and does not know of its revocation. It must be notified, but must not receive the
     // new secret.
     b.up();
-    is_told(&b);
+    assert_reports_revocation(&b);
     d.up();
-    wait_until("d is in the second epoch", OUT, || (epoch(&d) == Some(2)).then_some(()));
+    wait_until("d is in the second epoch", EXCLUSION_TIMEOUT, || (epoch(&d) == Some(2)).then_some(()));
     d.must_ping(third.v4.into());
     // The revoked node can no longer decrypt the beacons of d.
     wait_until("b receives data that it cannot decrypt", DEADLINE, || {
@@ -162,7 +164,7 @@ fn a_revoked_machine_can_join_again_as_another_node() {
     let lab = Lab::new();
     let [(a, founder), (b, second), _c] = three(&lab);
     a.json(&["revoke", "b"]);
-    is_told(&b);
+    assert_reports_revocation(&b);
     b.kill();
     let left = b.hopmesh(&["leave", "--force"]);
     assert!(matches!(left.code, Some(0 | 1)), "{left:?}");

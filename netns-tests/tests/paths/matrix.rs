@@ -68,7 +68,7 @@ const TABLE: [&[Letter]; 9] = [
 ];
 
 /// The pairs that always run.
-const ALWAYS: [(NatKind, NatKind); 12] = [
+const DEFAULT_PAIRS: [(NatKind, NatKind); 12] = [
     (Open, Open),
     (Open, SymRandom),
     (Firewall, PortRestricted),
@@ -106,7 +106,7 @@ impl Letter {
     }
 
     /// Whether success depends on random ports. About two in a hundred attempts fail, and more on a busy machine.
-    fn is_drawn(self) -> bool {
+    fn depends_on_chance(self) -> bool {
         matches!(self, B | K)
     }
 
@@ -194,7 +194,7 @@ fn every_pair_finds_the_path_that_its_nats_allow() {
     let repeats = wish.as_ref().and_then(|_| number("HOPMESH_MATRIX_REPEATS")).unwrap_or(1);
     let chosen = |cell: &Cell| match &wish {
         Some(wish) => full || cell.kinds.iter().any(|kind| kind.name() == wish),
-        None => ALWAYS.contains(&(cell.kinds[0], cell.kinds[1])),
+        None => DEFAULT_PAIRS.contains(&(cell.kinds[0], cell.kinds[1])),
     };
     let cells: Vec<Cell> = cells().into_iter().filter(chosen).collect();
     assert!(!cells.is_empty(), "HOPMESH_MATRIX must be `full` or a kind of NAT");
@@ -208,7 +208,7 @@ fn every_pair_finds_the_path_that_its_nats_allow() {
                 while let Some(&cell) = todo.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let mut outcome = draw(cell);
                     let missed = outcome.as_ref().is_some_and(|outcome| outcome.direct.is_none());
-                    if missed && cell.letter.is_drawn() && wish.is_none() {
+                    if missed && cell.letter.depends_on_chance() && wish.is_none() {
                         outcome = draw(cell);
                     }
                     done.lock().expect("no thread panics while it holds the lock").push((cell, outcome));

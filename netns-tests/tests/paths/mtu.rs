@@ -63,7 +63,7 @@ fn long_datagrams(from: &Machine, to: &Machine, target: IpAddr) {
 
 /// Checks that the kernel's `ping` may send packets of this length without fragmentation, and learns the MTU if they
 /// are longer.
-fn is_told(from: &Machine, to: IpAddr, mtu: u64) {
+fn assert_kernel_learns_mtu(from: &Machine, to: IpAddr, mtu: u64) {
     let headers = if to.is_ipv4() { 28 } else { 48 };
     let ping = |length: u64| {
         let size = (length - headers).to_string();
@@ -98,7 +98,7 @@ fn the_interface_uses_the_mtu_of_the_cable() {
             (taken == found.max(1420)).then_some(())
         });
         for address in joined.addresses() {
-            is_told(&a, address, found);
+            assert_kernel_learns_mtu(&a, address, found);
             long_datagrams(&a, &b, address);
         }
         transfers((&a, &up), (&b, &joined));
@@ -117,7 +117,7 @@ fn swallows(underlay: Underlay, network: u16) {
     let found = await_mtu(&a, &joined, network.into());
     transfers((&a, &up), (&b, &joined));
     for address in joined.addresses() {
-        is_told(&a, address, found);
+        assert_kernel_learns_mtu(&a, address, found);
         long_datagrams(&a, &b, address);
     }
 }

@@ -23,7 +23,7 @@ use platform::underlay::Underlay;
 use house::{ADDRESS, ALL_PROTOCOLS, ALLOW, DENY, GATEWAY, HOME, House, OUTSIDE, PATIENCE, PORT, SHORT_S};
 
 /// Tests the complete life of a mapping.
-fn is_kept_and_given_back(protocol: Protocol) {
+fn assert_renewed_and_released(protocol: Protocol) {
     let mut house = House::new();
     house.serve(&[ADDRESS, ALL_PROTOCOLS, ALLOW]);
     let to = SocketAddr::from((OUTSIDE, PORT));
@@ -56,17 +56,17 @@ fn is_kept_and_given_back(protocol: Protocol) {
 
 #[test]
 fn a_port_mapped_with_pcp_is_renewed_and_released() {
-    is_kept_and_given_back(Protocol::Pcp);
+    assert_renewed_and_released(Protocol::Pcp);
 }
 
 #[test]
 fn a_port_mapped_with_nat_pmp_is_renewed_and_released() {
-    is_kept_and_given_back(Protocol::NatPmp);
+    assert_renewed_and_released(Protocol::NatPmp);
 }
 
 #[test]
 fn a_port_mapped_with_upnp_is_renewed_and_released() {
-    is_kept_and_given_back(Protocol::Upnp);
+    assert_renewed_and_released(Protocol::Upnp);
 }
 
 #[test]

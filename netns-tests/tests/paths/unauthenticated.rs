@@ -15,7 +15,7 @@ const FIRST_BYTES: [u8; 12] = [0xa1, 0xa2, 0xa3, 0xa4, 0xa5, 0xa6, 0, 1, 2, 3, 4
 const LONGEST: usize = 65_507;
 
 /// Unused addresses of the mesh.
-fn nobodys(up: &Up) -> [IpAddr; 2] {
+fn unused_addresses(up: &Up) -> [IpAddr; 2] {
     let [a, b, c, d] = up.v4.octets();
     let v6 = u128::from(up.v6) ^ 0xffff;
     [Ipv4Addr::new(a, b, c, if d == 231 { 232 } else { 231 }).into(), Ipv6Addr::from(v6).into()]
@@ -26,7 +26,7 @@ fn an_unassigned_address_is_unreachable_at_once() {
     let lab = Lab::new();
     let (a, founder, b, _joiner) = lab.pair();
     for from in [&a, &b] {
-        for target in nobodys(&founder) {
+        for target in unused_addresses(&founder) {
             let result = ping(from, target, 1);
             assert_eq!(result.received, 0);
             assert!(
@@ -59,7 +59,7 @@ fn packets_with_a_spoofed_inner_source_are_dropped() {
     let c = lab.machine("c");
     let third = c.join(&a.invite(&[]));
     c.must_ping(joiner.v4.into());
-    let [alien4, alien6] = nobodys(&founder);
+    let [alien4, alien6] = unused_addresses(&founder);
     // An unused address, an address outside the mesh, and the address of another member.
     let sources = [alien4, alien6, "203.0.113.7".parse().unwrap(), "2001:db8:77::7".parse().unwrap()];
     for source in sources.into_iter().chain(third.addresses()) {
@@ -130,7 +130,7 @@ fn garbage_of_every_length_is_dropped_and_counted() {
         poured += pour(&stranger, SocketAddr::new(target, founder.port), rubbish);
     }
     assert!(poured > 8000);
-    unharmed(&a, pid, memory);
+    assert_unharmed(&a, pid, memory);
     let counted = drops(&a.status()) - before;
     assert!(counted > poured as u64 / 2, "{poured} were sent and {counted} counted as dropped");
     assert_eq!(stop_ping(steady).lost(), [0; 0], "members must lose no ping");
@@ -138,7 +138,7 @@ fn garbage_of_every_length_is_dropped_and_counted() {
 }
 
 /// Checks that the node is still the same process, answers, and has not grown.
-fn unharmed(node: &Machine, pid: u32, memory_kib: u64) {
+fn assert_unharmed(node: &Machine, pid: u32, memory_kib: u64) {
     assert!(node.runs() && node.pid() == pid, "{} must keep running", node.name());
     assert!(node.status()["uptime_s"].is_u64());
     let grown = rss_kib(pid).saturating_sub(memory_kib);
@@ -200,7 +200,7 @@ fn replayed_datagrams_are_harmless() {
         }
     }
     for ((node, _), (pid, memory, dropped)) in nodes.into_iter().zip(before) {
-        unharmed(node, pid, memory);
+        assert_unharmed(node, pid, memory);
         assert!(drops(&node.status()) - dropped > 1000, "{} counted too few drops", node.name());
     }
     assert_eq!(stop_ping(steady).lost(), [0; 0], "members must lose no ping");

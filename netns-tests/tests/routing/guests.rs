@@ -11,10 +11,10 @@ use netns_tests::{
 use serde_json::Value;
 
 /// All nodes must know a new guest within this time after its host has announced it.
-const TOLD: Duration = Duration::from_secs(5);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// A guest must be reachable within this time after a change of address. It sends a keepalive every 25 s, and its next
 /// packet reveals the new address.
-const FOLLOWED: Duration = Duration::from_secs(5);
+const ROAMING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Number of bytes in each direction. TCP segments of the mesh are longer than the tunnel's MTU, so they must be split.
 const BULK: usize = 8 << 20;
@@ -75,9 +75,9 @@ fn guests_behind_nats_join_through_a_member_and_can_be_removed() {
         reaches(&bag, to, DEADLINE);
     }
     for to in &phone.addresses {
-        reaches(&founder, *to, TOLD);
-        reaches(&host, *to, TOLD);
-        reaches(&bag, *to, TOLD);
+        reaches(&founder, *to, PROPAGATION_TIMEOUT);
+        reaches(&host, *to, PROPAGATION_TIMEOUT);
+        reaches(&bag, *to, PROPAGATION_TIMEOUT);
     }
     assert_eq!(tablet.addresses[0].to_string(), sibling(up.v4), "the guest must get the requested address");
     for name in ["phone.home.internal", "phone.host.home.internal"] {
@@ -113,23 +113,23 @@ fn guests_behind_nats_join_through_a_member_and_can_be_removed() {
 
     // The guest's NAT gets another address. The next packet informs the host.
     routers[0].renumber();
-    reaches(&pocket, up.v4.into(), FOLLOWED);
-    reaches(&founder, phone.addresses[0], FOLLOWED);
+    reaches(&pocket, up.v4.into(), ROAMING_TIMEOUT);
+    reaches(&founder, phone.addresses[0], ROAMING_TIMEOUT);
 
     // The restarted host contacts its guest at the last known address, because the guest does not notice the restart.
     host.stop();
     host.run_node(&["up"]);
-    reaches(&founder, phone.addresses[0], FOLLOWED);
-    reaches(&pocket, joined.v4.into(), FOLLOWED);
+    reaches(&founder, phone.addresses[0], ROAMING_TIMEOUT);
+    reaches(&pocket, joined.v4.into(), ROAMING_TIMEOUT);
 
     let _ = host.json(&["guest", "remove", "phone"]);
     assert!(!answers(&pocket, joined.v4.into()), "a removed guest must be unreachable at once");
-    wait_until("no member knows the guest", TOLD, || {
+    wait_until("no member knows the guest", PROPAGATION_TIMEOUT, || {
         guest(&founder.json(&["guest", "list"]), "phone").is_none().then_some(())
     });
     assert_eq!(look_up(&tablet, "phone.home.internal", "A"), "");
     assert!(!answers(&founder, phone.addresses[0]));
-    reaches(&bag, up.v4.into(), FOLLOWED);
+    reaches(&bag, up.v4.into(), ROAMING_TIMEOUT);
 }
 
 /// An unused address in the same range.
@@ -160,7 +160,7 @@ fn a_guest_is_reachable_behind_every_nat_that_allows_outgoing_udp() {
 }
 
 /// The repeated payload of the pings.
-const SAID: &[u8; 16] = b"not in the open!";
+const PING_PAYLOAD: &[u8; 16] = b"not in the open!";
 
 #[test]
 fn guest_traffic_is_encrypted_on_every_wire() {
@@ -168,16 +168,16 @@ fn guest_traffic_is_encrypted_on_every_wire() {
     let (host, _, other, joined) = lab.pair();
     let device = lab.machine("device");
     let phone = Guest::up(&device, &add(&host, &["phone"]));
-    let pattern: String = SAID.iter().map(|byte| format!("{byte:02x}")).collect();
+    let pattern: String = PING_PAYLOAD.iter().map(|byte| format!("{byte:02x}")).collect();
     for (from, to) in [(&device, joined.addresses().to_vec()), (&other, phone.addresses.clone())] {
         for to in to {
             reaches(from, to, DEADLINE);
             let wires = [&device, &host, &other].map(|machine| machine.capture("ip or ip6"));
             let _said = from.run(&["ping", "-c", "3", "-i", "0.2", "-p", &pattern, &to.to_string()]).ok();
             for wire in wires.map(netns_tests::Capture::stop) {
-                assert!(wire.len() > 3 * SAID.len(), "the capture must contain the traffic");
+                assert!(wire.len() > 3 * PING_PAYLOAD.len(), "the capture must contain the traffic");
                 assert!(
-                    !wire.windows(SAID.len()).any(|window| window == SAID),
+                    !wire.windows(PING_PAYLOAD.len()).any(|window| window == PING_PAYLOAD),
                     "a ping to {to} must be encrypted"
                 );
             }
@@ -241,5 +241,5 @@ fn a_flood_of_valid_initiations_does_not_disturb_members_and_guests() {
     assert!(grown < GROWTH_KIB, "memory must stay bounded, but grew by {grown} KiB");
     let counted = host.status()["drops"]["guest"].as_u64().unwrap_or(0);
     assert!(counted > 100, "replays must be counted, but the count is {counted}");
-    reaches(&device, up.v6.into(), FOLLOWED);
+    reaches(&device, up.v6.into(), ROAMING_TIMEOUT);
 }

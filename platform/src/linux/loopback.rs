@@ -1,7 +1,7 @@
 //! A minimal HTTP/1.1 server on a loopback port. It serves one request per connection, and everything is bounded.
 //!
 //! Every program on this machine can reach such a port. So can every web site in a local browser, if it resolves its
-//! own name to 127.0.0.1 (DNS rebinding). Handlers must therefore check each request with [`is_meant`].
+//! own name to 127.0.0.1 (DNS rebinding). Handlers must therefore check each request with [`has_allowed_host`].
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -57,7 +57,7 @@ pub async fn serve<F>(
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) => {
                     let calls = Calls::default();
-                    let task = tasks.spawn(converse(stream, answer.clone(), calls.clone()));
+                    let task = tasks.spawn(serve_connection(stream, answer.clone(), calls.clone()));
                     connections.add((), task, calls);
                 }
                 Err(_) => time::sleep(ACCEPT_PAUSE).await,
@@ -67,7 +67,7 @@ pub async fn serve<F>(
     }
 }
 
-async fn converse<F: Future<Output = HttpResponse>>(
+async fn serve_connection<F: Future<Output = HttpResponse>>(
     stream: TcpStream,
     answer: impl Fn(Parts, Incoming) -> F,
     calls: Calls,
@@ -100,7 +100,7 @@ pub fn hosts(address: SocketAddr) -> [String; 2] {
 
 /// Whether a request names exactly one host, and that host is one of `hosts`. Checks the request line as well.
 #[must_use]
-pub fn is_meant(request: &Parts, hosts: &[String]) -> bool {
+pub fn has_allowed_host(request: &Parts, hosts: &[String]) -> bool {
     let is_ours = |host: &str| hosts.iter().any(|ours| ours.eq_ignore_ascii_case(host));
     let mut named = request.headers.get_all(header::HOST).iter();
     let host = named.next().and_then(|host| host.to_str().ok());

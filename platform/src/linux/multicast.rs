@@ -138,9 +138,9 @@ impl Multicast {
 /// Sends requests to the group and receives unicast answers. It has its own sockets, because those of [`Multicast`]
 /// receive only datagrams to the group.
 #[derive(Debug, Default)]
-pub struct Asker(Vec<(std::net::UdpSocket, SocketAddr)>);
+pub struct MulticastClient(Vec<(std::net::UdpSocket, SocketAddr)>);
 
-impl Asker {
+impl MulticastClient {
     /// Opens sockets on these interfaces, up to [`INTERFACES_MAX`]. Skips those that fail.
     #[must_use]
     pub fn new(interfaces: &[Interface]) -> Self {
@@ -150,7 +150,7 @@ impl Asker {
                 (SocketAddr::from((GROUP_V4, PORT)), Ipv4Addr::UNSPECIFIED.into()),
                 (v6, Ipv6Addr::UNSPECIFIED.into()),
             ]
-            .map(|(group, any)| open_asker(interface, group, any).map(|socket| (socket, group)))
+            .map(|(group, any)| open_client(interface, group, any).map(|socket| (socket, group)))
         };
         Self(interfaces.iter().take(INTERFACES_MAX).flat_map(open).filter_map(io::Result::ok).collect())
     }
@@ -173,7 +173,7 @@ impl Asker {
     }
 }
 
-fn open_asker(interface: &Interface, group: SocketAddr, any: IpAddr) -> io::Result<std::net::UdpSocket> {
+fn open_client(interface: &Interface, group: SocketAddr, any: IpAddr) -> io::Result<std::net::UdpSocket> {
     let socket = Socket::new(Domain::for_address(group), Type::DGRAM, Some(Protocol::UDP))?;
     mark(&socket)?;
     socket.set_nonblocking(true)?;

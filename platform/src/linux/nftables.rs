@@ -23,7 +23,7 @@ pub(super) async fn apply(rules: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// A sentence for the user.
-pub(super) async fn put_back(table: &str, rules: &str) -> Result<bool, String> {
+pub(super) async fn reapply_if_missing(table: &str, rules: &str) -> Result<bool, String> {
     let is_there = subprocess::feed("nft", &["list", "table", "inet", table], "").await.is_ok();
     if is_there { Ok(false) } else { apply(rules).await.map(|()| true) }
 }

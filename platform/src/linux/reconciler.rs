@@ -94,7 +94,7 @@ impl Host for Reconciler {
                             "another program changed {}: restored the original state",
                             part.name()
                         );
-                        self.upkeep.note_put_back(*part, clock::now());
+                        self.upkeep.record_repair(*part, clock::now());
                     }
                     Err(error) => tracing::error!("cannot restore {}: {error}", part.name()),
                 }

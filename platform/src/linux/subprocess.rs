@@ -19,9 +19,9 @@ const OUTPUT_SIZE_MAX: u64 = 8 << 20;
 /// Includes the directories of administrative programs, which the `PATH` of an ordinary user lacks.
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 /// Maximum length of a program's error message in our own errors, in characters.
-const WORDS_LENGTH_MAX: usize = 200;
+const ERROR_TEXT_LENGTH_MAX: usize = 200;
 /// Polling interval while the program is running.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Runs `program` and returns its standard output. Blocks the thread.
 ///
@@ -59,7 +59,7 @@ pub async fn feed(program: &str, arguments: &[&str], input: &str) -> Result<(), 
         Ok(Ok(output)) if output.status.success() => Ok(()),
         Ok(Ok(output)) => {
             let complaint = String::from_utf8_lossy(&output.stderr).into_owned();
-            Err(format!("{program} failed: {}", first_words(&complaint, WORDS_LENGTH_MAX)))
+            Err(format!("{program} failed: {}", first_error_line(&complaint, ERROR_TEXT_LENGTH_MAX)))
         }
         Ok(Err(error)) => Err(not_run(program, &error)),
         Err(_) => Err(format!("{program} did not exit within {} s", TIME_MAX.as_secs())),
@@ -91,7 +91,7 @@ fn run_within(
     let status = loop {
         match child.try_wait() {
             Ok(Some(status)) => break status,
-            Ok(None) if clock::now() < deadline => thread::sleep(LOOK_EVERY),
+            Ok(None) if clock::now() < deadline => thread::sleep(POLL_INTERVAL),
             Ok(None) | Err(_) => {
                 let _gone_already = child.kill();
                 let _reaped = child.wait();
@@ -104,12 +104,15 @@ fn run_within(
     if status.success() {
         return text(stdout_text).ok_or_else(|| format!("{program} printed nothing"));
     }
-    Err(format!("{program} failed: {}", first_words(&text(complaint).unwrap_or_default(), WORDS_LENGTH_MAX)))
+    Err(format!(
+        "{program} failed: {}",
+        first_error_line(&text(complaint).unwrap_or_default(), ERROR_TEXT_LENGTH_MAX)
+    ))
 }
 
 /// The first non-empty line of a program's error output, truncated to `length_max` characters.
 #[must_use]
-pub fn first_words(complaint: &str, length_max: usize) -> String {
+pub fn first_error_line(complaint: &str, length_max: usize) -> String {
     let first = complaint.lines().find(|line| !line.trim().is_empty()).unwrap_or("it gave no reason");
     first.trim().chars().take(length_max).collect()
 }

@@ -18,7 +18,7 @@ pub(crate) fn alone_with_netlink<F: Future>(body: impl FnOnce(Netlink) -> F + Se
 }
 
 /// Removes `capability` from the calling thread.
-pub(crate) fn give_up(capability: CapabilitySet) {
+pub(crate) fn drop_capability(capability: CapabilitySet) {
     let mut sets = capabilities(None).unwrap();
     sets.effective.remove(capability);
     set_capabilities(None, sets).unwrap();

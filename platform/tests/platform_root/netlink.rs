@@ -10,7 +10,7 @@ use platform::underlay::{DefaultGateway, NetworkChanges, Underlay};
 use rustix::thread::CapabilitySet;
 use tokio::time::timeout;
 
-use crate::interfaces::{add_interface, alone_with_netlink, give_up};
+use crate::interfaces::{add_interface, alone_with_netlink, drop_capability};
 use crate::namespace::ip;
 
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -213,7 +213,7 @@ fn the_default_gateway_is_that_of_the_best_route() {
     });
 }
 
-async fn is_told(changes: &mut Box<dyn NetworkChanges>) -> bool {
+async fn is_notified(changes: &mut Box<dyn NetworkChanges>) -> bool {
     timeout(PATIENCE, changes.next()).await.is_ok_and(|told| told.is_ok())
 }
 
@@ -234,7 +234,7 @@ fn each_kind_of_change_is_reported_once() {
             "link del eth7",
         ] {
             ip(change);
-            assert!(is_told(&mut changes).await, "`ip {change}` must be reported");
+            assert!(is_notified(&mut changes).await, "`ip {change}` must be reported");
         }
     });
 }
@@ -246,7 +246,7 @@ fn a_burst_of_changes_is_reported_once() {
         for n in 1..50 {
             ip(&format!("address add 192.168.5.{n}/24 dev lo"));
         }
-        assert!(is_told(&mut changes).await);
+        assert!(is_notified(&mut changes).await);
         assert!(timeout(SILENCE, changes.next()).await.is_err(), "a burst must be reported only once");
     });
 }
@@ -260,7 +260,7 @@ fn a_cancelled_wait_loses_no_change() {
             timeout(Duration::from_millis(20), changes.next()).await.is_err(),
             "the wait must still be collecting changes"
         );
-        assert!(is_told(&mut changes).await);
+        assert!(is_notified(&mut changes).await);
     });
 }
 
@@ -269,11 +269,11 @@ fn repeatedly_cancelled_waits_lose_no_notification() {
     alone_with_netlink(|netlink| async move {
         let mut changes = netlink.changes().unwrap();
         add_interface("eth7");
-        let mut is_told = false;
+        let mut is_notified = false;
         for _ in 0..200 {
-            is_told |= timeout(Duration::from_millis(20), changes.next()).await.is_ok();
+            is_notified |= timeout(Duration::from_millis(20), changes.next()).await.is_ok();
         }
-        assert!(is_told, "cancelled waits must not delay the notification for ever");
+        assert!(is_notified, "cancelled waits must not delay the notification for ever");
     });
 }
 
@@ -446,7 +446,7 @@ fn unmarked_packets_are_diverted_to_a_table_until_the_diversion_ends() {
 fn missing_privileges_suggest_sudo() {
     alone_with_netlink(|_| async move {
         add_interface("hm-a");
-        give_up(CapabilitySet::NET_ADMIN);
+        drop_capability(CapabilitySet::NET_ADMIN);
         let netlink = Netlink::open().unwrap();
         let error = netlink.configure("hm-a", &[], &[], 1340, true).await.unwrap_err();
         assert!(matches!(error, NetlinkError::NotPermitted { .. }), "{error}");

@@ -11,7 +11,7 @@ use rustix::mount::{MountFlags, mount};
 use rustix::thread::CapabilitySet;
 use wire::offload::{OFFLOAD_LENGTH, Offload, PartialChecksum, SegmentKind, Segments};
 
-use crate::interfaces::{add_interface, alone_with_netlink, give_up};
+use crate::interfaces::{add_interface, alone_with_netlink, drop_capability};
 use crate::namespace::{alone, ip};
 
 const PATIENCE: Option<Duration> = Some(Duration::from_secs(5));
@@ -176,7 +176,7 @@ fn a_removed_interface_gives_an_error_instead_of_hanging() {
 #[test]
 fn missing_privileges_suggest_sudo() {
     alone(|| {
-        give_up(CapabilitySet::NET_ADMIN);
+        drop_capability(CapabilitySet::NET_ADMIN);
         let error = Tun::create("hm-denied", Queues::One).unwrap_err();
         assert!(matches!(error, TunError::NotPermitted), "{error}");
         assert!(error.to_string().contains("CAP_NET_ADMIN"), "{error}");

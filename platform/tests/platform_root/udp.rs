@@ -4,7 +4,7 @@ use platform::udp::{BindError, Udp};
 use rustix::net::sockopt::{socket_recv_buffer_size, socket_send_buffer_size};
 use rustix::thread::CapabilitySet;
 
-use crate::interfaces::{add_interface, give_up};
+use crate::interfaces::{add_interface, drop_capability};
 use crate::namespace::{alone, ip};
 
 #[test]
@@ -15,7 +15,7 @@ fn buffers_get_the_requested_size_despite_the_system_limit() {
             assert!(socket_recv_buffer_size(fd).unwrap() >= 4 << 20);
             assert!(socket_send_buffer_size(fd).unwrap() >= 4 << 20);
         }
-        give_up(CapabilitySet::NET_ADMIN);
+        drop_capability(CapabilitySet::NET_ADMIN);
         Udp::bind(0).expect("smaller buffers will do without the right to large ones");
     });
 }
@@ -50,7 +50,7 @@ fn a_datagram_larger_than_the_interface_goes_in_fragments() {
 fn a_privileged_port_needs_the_capability() {
     alone(|| {
         Udp::bind(500).unwrap();
-        give_up(CapabilitySet::NET_BIND_SERVICE);
+        drop_capability(CapabilitySet::NET_BIND_SERVICE);
         let error = Udp::bind(500).unwrap_err();
         assert!(matches!(error, BindError::NotPermitted { port: 500 }), "{error}");
     });

@@ -29,7 +29,7 @@ pub(super) enum OperationOutcome {
     /// All its events have been sent.
     Done,
     /// The state of the DHT, as seen by the DHT node that was started at this time.
-    Looked(Instant, State),
+    Polled(Instant, State),
     /// The operation timed out.
     TimedOut,
 }
@@ -71,7 +71,7 @@ impl Operations {
         let node = node.clone();
         running.spawn(async move {
             match tokio::time::timeout(OPERATION_TIMEOUT, look(&node)).await {
-                Ok(state) => OperationOutcome::Looked(born, state),
+                Ok(state) => OperationOutcome::Polled(born, state),
                 Err(_) => OperationOutcome::TimedOut,
             }
         });

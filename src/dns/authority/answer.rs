@@ -68,9 +68,12 @@ impl Authority {
             (Meaning::Node(node), _) => {
                 Answer::of(address(owner, NODE_TTL_S, self.usable(&node.node, node.v4, node.v6), wanted))
             }
-            (Meaning::Guest(guest), _) => {
-                Answer::of(address(owner, NODE_TTL_S, self.not_ceded(guest.v4, Some(guest.v6)), wanted))
-            }
+            (Meaning::Guest(guest), _) => Answer::of(address(
+                owner,
+                NODE_TTL_S,
+                self.usable_addresses(guest.v4, Some(guest.v6)),
+                wanted,
+            )),
             (Meaning::Instances(instances), _) => self.instances(instances, owner, wanted),
             (Meaning::ServiceType(offers), Wanted::Ptr) => self.browse(offers, owner),
             (Meaning::ServiceType(offers), Wanted::Srv) => {
@@ -101,10 +104,10 @@ impl Authority {
 
     /// The addresses at which programs can reach a member.
     fn usable(&self, node: &NodeId, v4: Ipv4Addr, v6: Ipv6Addr) -> Usable {
-        self.not_ceded(Some(v4), self.zone.usable_ipv6(node, v6))
+        self.usable_addresses(Some(v4), self.zone.usable_ipv6(node, v6))
     }
 
-    fn not_ceded(&self, v4: Option<Ipv4Addr>, v6: Option<Ipv6Addr>) -> Usable {
+    fn usable_addresses(&self, v4: Option<Ipv4Addr>, v6: Option<Ipv6Addr>) -> Usable {
         Usable {
             v4: v4.filter(|v4| !self.domain.is_ceded((*v4).into())),
             v6: v6.filter(|v6| !self.domain.is_ceded((*v6).into())),

@@ -20,7 +20,7 @@ pub(super) enum Meaning<'a> {
     /// The name does not exist, and nor does any name below it (RFC 8020).
     Nothing,
     /// The name has no records, but names below it may exist (an empty non-terminal).
-    Hollow,
+    EmptyNonTerminal,
     /// The apex of a zone.
     Apex,
     /// A node.
@@ -93,7 +93,7 @@ impl Authority {
     fn meaning(&self, labels: &[&str]) -> Meaning<'_> {
         match labels {
             [] => Meaning::Apex,
-            ["_tcp" | "_udp"] | ["_dns-sd", "_udp"] => Meaning::Hollow,
+            ["_tcp" | "_udp"] | ["_dns-sd", "_udp"] => Meaning::EmptyNonTerminal,
             ["_services", "_dns-sd", "_udp"] => Meaning::Kinds,
             ["b" | "lb", "_dns-sd", "_udp"] => Meaning::BrowsingDomain,
             [kind, protocol @ ("_tcp" | "_udp")] => {
@@ -161,7 +161,7 @@ impl Authority {
             _ if bits == apex_bits => Meaning::Apex,
             None => Meaning::Nothing,
             Some((_, node)) if reverse.is_whole() => Meaning::Address(node),
-            Some(_) => Meaning::Hollow,
+            Some(_) => Meaning::EmptyNonTerminal,
         };
         Some(LocalName { apex, meaning })
     }
@@ -177,9 +177,9 @@ fn below_service<'a>(service: &'a ZoneService, hosts: &[&str], nearest: &str) ->
     }
     // The version of a replica is its ordinal, and a missing replica must not resolve to another one.
     if nearest.parse::<u32>().is_ok() && service.instances.iter().any(|instance| instance.guest().is_some()) {
-        let is_meant =
+        let is_requested =
             |instance: &Instance| instance.version.as_ref().is_some_and(|it| it.as_str() == nearest);
-        return selected(service, is_meant).unwrap_or(Meaning::Nothing);
+        return selected(service, is_requested).unwrap_or(Meaning::Nothing);
     }
     selected(service, |instance| instance.node_name.as_str() == nearest)
         .or_else(|| selected(service, |instance| version_label(instance).as_deref() == Some(nearest)))

@@ -16,7 +16,7 @@ pub(in crate::dns) enum Foreign {
 
 /// Top-level labels that other resolvers cannot resolve: this machine (RFC 6761), the local link (RFC 6762), private
 /// networks (`internal` is reserved for them), `invalid` (RFC 6761), and names outside DNS (RFC 7686, RFC 9476).
-const STAYING: [&[u8]; 6] = [b"localhost", b"local", b"internal", b"invalid", b"onion", b"alt"];
+const LOCAL_TLDS: [&[u8]; 6] = [b"localhost", b"local", b"internal", b"invalid", b"onion", b"alt"];
 
 /// Whether `request` asks for a name outside our domain, and whether it may be forwarded. Returns `None` if the name is
 /// ours, or if the query is of a kind that we never answer.
@@ -41,7 +41,7 @@ pub(in crate::dns) fn foreign(request: &[u8], authority: &Authority, is_host: bo
 
 fn may_leave(name: &Name, is_key: bool) -> bool {
     let Some(last) = name.iter().next_back() else { return true };
-    let stays = STAYING.iter().any(|staying| last.eq_ignore_ascii_case(staying));
+    let stays = LOCAL_TLDS.iter().any(|staying| last.eq_ignore_ascii_case(staying));
     !stays && (name.iter().len() > 1 || is_key)
 }
 

@@ -118,7 +118,7 @@ fn all_questions_go_to_the_exit_while_there_is_one() {
         REFUSED,
         "queries of this machine must be refused, because they could loop"
     );
-    forwarding.lead(Some(vec![exit.local_addr().unwrap()]));
+    forwarding.set_exit_servers(Some(vec![exit.local_addr().unwrap()]));
     // Every loopback address is this machine.
     for asker in [&guest, &own, &other] {
         asker.send(&question(2, "example.org")).unwrap();
@@ -128,14 +128,14 @@ fn all_questions_go_to_the_exit_while_there_is_one() {
     }
     own.send(&question(3, "printer.local")).unwrap();
     assert_eq!(code(&hear(&own).0), NXDOMAIN, "local names must not be forwarded");
-    forwarding.lead(Some(vec![]));
+    forwarding.set_exit_servers(Some(vec![]));
     own.send(&question(4, "example.org")).unwrap();
     assert_eq!(
         code(&hear(&own).0),
         SERVFAIL,
         "an exit without an address must not cause a fallback to another server"
     );
-    forwarding.lead(None);
+    forwarding.set_exit_servers(None);
     own.send(&question(5, "example.org")).unwrap();
     assert_eq!(code(&hear(&own).0), REFUSED);
     guest.send(&question(6, "example.org")).unwrap();

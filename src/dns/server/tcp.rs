@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::{Permit, Response, Server};
-use crate::dns::limits::{QUESTION_LENGTH_MAX, SOCKET_AGAIN, TCP_IDLE};
+use crate::dns::limits::{QUESTION_LENGTH_MAX, SOCKET_RETRY_DELAY, TCP_IDLE};
 use crate::dns::message::Transport;
 
 /// Accepts connections on one socket, forever. Dropping the future closes them.
@@ -20,9 +20,9 @@ pub(super) async fn serve(server: &Rc<Server>, listener: &TcpListener) {
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((stream, source)) => if let Some(permit) = server.admit(source.ip()) {
-                    connections.spawn_local(converse(server.clone(), stream, source.ip(), permit));
+                    connections.spawn_local(serve_connection(server.clone(), stream, source.ip(), permit));
                 },
-                Err(_) => tokio::time::sleep(SOCKET_AGAIN).await,
+                Err(_) => tokio::time::sleep(SOCKET_RETRY_DELAY).await,
             },
             Some(_) = connections.join_next() => {}
         }
@@ -30,7 +30,7 @@ pub(super) async fn serve(server: &Rc<Server>, listener: &TcpListener) {
 }
 
 /// Answers queries until the client is idle, disconnects, or sends a query that gets no response.
-async fn converse(server: Rc<Server>, mut stream: TcpStream, source: IpAddr, _permit: Permit) {
+async fn serve_connection(server: Rc<Server>, mut stream: TcpStream, source: IpAddr, _permit: Permit) {
     let mut question = Vec::new();
     let mut answer = Vec::new();
     while let Ok(Ok(())) = timeout(TCP_IDLE, receive(&mut stream, &mut question)).await {

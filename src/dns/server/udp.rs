@@ -9,7 +9,7 @@ use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
 use super::{Later, Response, Server, Sockets};
-use crate::dns::limits::{QUESTION_LENGTH_MAX, SOCKET_AGAIN, UDP_ANSWER_LENGTH_MAX, UDP_BATCH};
+use crate::dns::limits::{QUESTION_LENGTH_MAX, SOCKET_RETRY_DELAY, UDP_ANSWER_LENGTH_MAX, UDP_BATCH};
 use crate::dns::message::Transport;
 
 /// Serves one socket, forever. Queries are answered immediately, without a task or a timer, unless the response depends
@@ -33,7 +33,7 @@ pub(super) async fn serve(server: &Rc<Server>, sockets: &Arc<Sockets>) {
         });
         match drained {
             Ok(()) => tokio::task::yield_now().await,
-            Err(_) => tokio::time::sleep(SOCKET_AGAIN).await,
+            Err(_) => tokio::time::sleep(SOCKET_RETRY_DELAY).await,
         }
     }
 }

@@ -23,7 +23,7 @@ use platform::underlay::Underlay;
 const FRESH: SocketId = SocketId(2);
 
 /// The parameters of enrolment via the DHT.
-pub(in crate::driver) struct DhtWay {
+pub(in crate::driver) struct DhtParams {
     /// Settings of the DHT client.
     pub(in crate::driver) settings: dht::Settings,
     /// Opens the new sockets.
@@ -36,7 +36,7 @@ pub(in crate::driver) struct DhtWay {
 
 /// The state of enrolment via the DHT.
 pub(super) struct Rendezvous {
-    way: Option<DhtWay>,
+    way: Option<DhtParams>,
     begin_at: Instant,
     running: Option<Running>,
 }
@@ -47,7 +47,7 @@ struct Running {
 }
 
 impl Rendezvous {
-    pub(super) fn new(way: Option<DhtWay>, begin_at: Instant) -> Self {
+    pub(super) fn new(way: Option<DhtParams>, begin_at: Instant) -> Self {
         Self { way, begin_at, running: None }
     }
 
@@ -106,7 +106,7 @@ impl Rendezvous {
     }
 }
 
-fn begin(way: DhtWay, joiner: &mut Joiner, udp: &Udp) -> Running {
+fn begin(way: DhtParams, joiner: &mut Joiner, udp: &Udp) -> Running {
     let fresh = way.may_move.then(|| way.underlay.bind(0).ok()).flatten();
     let (socket, port) = match &fresh {
         Some(fresh) => (FRESH, fresh.port()),

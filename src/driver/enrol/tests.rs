@@ -147,12 +147,13 @@ fn a_joiner_reports_the_contacted_and_the_answering_nodes() {
     invite.addresses.insert(0, Candidate::new(deaf.local_addr().unwrap()).unwrap());
     let udp = Udp::bind(0).unwrap();
     let mut told = vec![];
-    let ways = Ways { udp: &udp, lan: &Asker::default(), tcp: false, dht: None };
+    let transports = Transports { udp: &udp, lan: &MulticastClient::default(), tcp: false, dht: None };
     let identity = Identity::generate([7; 32]);
-    let Joined { network, contacts, .. } = block_on(enrol(ways, invite, identity, name("b"), true, |step| {
-        told.push(step.clone());
-    }))
-    .unwrap();
+    let Joined { network, contacts, .. } =
+        block_on(enrol(transports, invite, identity, name("b"), true, |step| {
+            told.push(step.clone());
+        }))
+        .unwrap();
     assert_eq!((network.name, contacts[0].node), (name("home"), issuer.invite.issuer));
     // A busy machine may be slow enough to report this.
     told.retain(|step| !matches!(step, Progress::StillWaiting { .. }));
@@ -174,8 +175,8 @@ fn an_invite_without_addresses_fails_with_a_remedy() {
     let udp = Udp::bind(0).unwrap();
     let mut told = 0;
     let identity = Identity::generate([7; 32]);
-    let ways = Ways { udp: &udp, lan: &Asker::default(), tcp: false, dht: None };
-    let Err(error) = block_on(enrol(ways, invite, identity, name("b"), true, |_| told += 1)) else {
+    let transports = Transports { udp: &udp, lan: &MulticastClient::default(), tcp: false, dht: None };
+    let Err(error) = block_on(enrol(transports, invite, identity, name("b"), true, |_| told += 1)) else {
         panic!("joined by nobody")
     };
     assert!(error.to_string().contains("contains no address"), "{error}");
@@ -191,8 +192,9 @@ fn a_joiner_does_not_block_other_tasks_of_its_runtime() {
     block_on(async {
         let joining = tokio::spawn(async {
             let udp = Udp::bind(0).unwrap();
-            let ways = Ways { udp: &udp, lan: &Asker::default(), tcp: false, dht: None };
-            enrol(ways, invite, Identity::generate([7; 32]), name("b"), true, |_| {}).await.is_ok()
+            let transports =
+                Transports { udp: &udp, lan: &MulticastClient::default(), tcp: false, dht: None };
+            enrol(transports, invite, Identity::generate([7; 32]), name("b"), true, |_| {}).await.is_ok()
         });
         silent.set_nonblocking(true).unwrap();
         tokio::net::UdpSocket::from_std(silent).unwrap().readable().await.unwrap();

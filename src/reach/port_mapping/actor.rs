@@ -14,7 +14,7 @@ use super::report::{MappingOutcome, Report, RouterResponse};
 use super::router::{self, Given, Question, sleep_until};
 use super::{Event, GatewayLink, Mapping, Params, Protocol};
 use crate::reach::limits::{
-    CLOSE_WAIT, RECHECK_AFTER_MIN, RENEW_AFTER_MAX, RENEW_AFTER_MIN, RENEW_AGAIN, RENEW_FAILURES_MAX,
+    CLOSE_WAIT, RECHECK_AFTER_MIN, RENEW_AFTER_MAX, RENEW_AFTER_MIN, RENEW_FAILURES_MAX, RENEW_RETRY_DELAY,
     RETRY_FIRST, RETRY_MAX,
 };
 use platform::clock;
@@ -30,7 +30,7 @@ enum ActorState {
 }
 
 /// Why [`Actor::wait`] returned.
-enum Woken {
+enum WakeReason {
     Deadline,
     GatewayLink,
     End,
@@ -66,17 +66,17 @@ pub(super) async fn run(
     };
     loop {
         match actor.wait().await {
-            Woken::GatewayLink => actor.take_network().await,
-            Woken::Deadline => {
+            WakeReason::GatewayLink => actor.take_network().await,
+            WakeReason::Deadline => {
                 if actor.ask_or_renew().await.is_break() {
                     break;
                 }
             }
-            Woken::End => break,
+            WakeReason::End => break,
         }
     }
     if let ActorState::Mapped { given, mapping, .. } = actor.state {
-        match timeout(CLOSE_WAIT, router::give_back(given.lease)).await {
+        match timeout(CLOSE_WAIT, router::release(given.lease)).await {
             Ok(Ok(())) => tracing::info!("the router removed the mapping of {}", mapping.external),
             Ok(Err(answer)) => {
                 tracing::debug!("cannot remove the mapping of {}: {answer:?}", mapping.external)
@@ -87,7 +87,7 @@ pub(super) async fn run(
 }
 
 impl Actor {
-    async fn wait(&mut self) -> Woken {
+    async fn wait(&mut self) -> WakeReason {
         let deadline = match &self.state {
             ActorState::NoGateway => None,
             ActorState::Idle { ask, .. } => Some(*ask),
@@ -95,9 +95,9 @@ impl Actor {
         };
         tokio::select! {
             biased;
-            _ = &mut self.closed => Woken::End,
-            changed = self.networks.changed() => if changed.is_ok() { Woken::GatewayLink } else { Woken::End },
-            () = sleep_until(deadline) => Woken::Deadline,
+            _ = &mut self.closed => WakeReason::End,
+            changed = self.networks.changed() => if changed.is_ok() { WakeReason::GatewayLink } else { WakeReason::End },
+            () = sleep_until(deadline) => WakeReason::Deadline,
         }
     }
 
@@ -149,17 +149,17 @@ impl Actor {
             tokio::pin!(asking);
             tokio::select! {
                 biased;
-                came = &mut asking => RequestEnd::Came(came),
+                completed = &mut asking => RequestEnd::Completed(completed),
                 // The next wait handles the change. If the router has already created a mapping, it expires.
                 () = another(&mut self.networks, network) => RequestEnd::GatewayLink,
                 _ = &mut self.closed => RequestEnd::Closed(timeout(CLOSE_WAIT, &mut asking).await.ok()),
             }
         };
         match end {
-            RequestEnd::Came(came) => self.take_result(came).await,
+            RequestEnd::Completed(completed) => self.take_result(completed).await,
             RequestEnd::GatewayLink => {}
-            RequestEnd::Closed(came) => {
-                if let Some(given) = came.and_then(|came| came.result.ok()) {
+            RequestEnd::Closed(completed) => {
+                if let Some(given) = completed.and_then(|completed| completed.result.ok()) {
                     let mapping = given.mapping();
                     self.state = ActorState::Mapped {
                         given: Box::new(given),
@@ -174,10 +174,10 @@ impl Actor {
         ControlFlow::Continue(())
     }
 
-    async fn take_result(&mut self, came: Came) {
-        match (came.result, &mut self.state) {
+    async fn take_result(&mut self, completed: RequestResult) {
+        match (completed.result, &mut self.state) {
             (Ok(given), _) => {
-                self.answers = came.answers;
+                self.answers = completed.answers;
                 self.take_mapping(given).await;
             }
             (Err(answer), ActorState::Mapped { given, mapping, renew, failures }) => {
@@ -188,14 +188,14 @@ impl Actor {
                     self.lose(&format!("the router did not renew it ({answer:?})")).await;
                 } else {
                     let share = given.life.unwrap_or(RENEW_AFTER_MAX) / 8;
-                    *renew = now + share.clamp(RENEW_AFTER_MIN, RENEW_AGAIN);
+                    *renew = now + share.clamp(RENEW_AFTER_MIN, RENEW_RETRY_DELAY);
                 }
             }
             (Err(_), ActorState::Idle { ask, retry }) => {
                 *ask = clock::now() + *retry;
                 *retry = (*retry * 2).min(RETRY_MAX);
                 let next_try = *ask;
-                self.answers = came.answers;
+                self.answers = completed.answers;
                 self.report(MappingOutcome::Failed { next_try }).await;
             }
             (Err(_), ActorState::NoGateway) => {}
@@ -233,35 +233,35 @@ impl Actor {
 
 /// How a request ended.
 enum RequestEnd {
-    Came(Came),
+    Completed(RequestResult),
     GatewayLink,
     /// The actor was closed. Contains the result if it arrived in time.
-    Closed(Option<Came>),
+    Closed(Option<RequestResult>),
 }
 
 /// The result of a request.
-struct Came {
+struct RequestResult {
     result: Result<Given, RouterResponse>,
     answers: Vec<(Protocol, RouterResponse)>,
 }
 
 /// Renews the mapping, or tries the protocols in order until one succeeds.
-async fn attempt(protocols: &[Protocol], question: Question, state: &ActorState) -> Came {
+async fn attempt(protocols: &[Protocol], question: Question, state: &ActorState) -> RequestResult {
     if let ActorState::Mapped { given, mapping, .. } = state {
         let result = router::renew(question, &given.lease).await;
-        return Came { result, answers: vec![(mapping.protocol, RouterResponse::Given)] };
+        return RequestResult { result, answers: vec![(mapping.protocol, RouterResponse::Given)] };
     }
     let mut answers = Vec::new();
     for protocol in protocols {
         match router::ask(question, *protocol).await {
             Ok(given) => {
                 answers.push((*protocol, RouterResponse::Given));
-                return Came { result: Ok(given), answers };
+                return RequestResult { result: Ok(given), answers };
             }
             Err(answer) => answers.push((*protocol, answer)),
         }
     }
-    Came { result: Err(RouterResponse::Silent), answers }
+    RequestResult { result: Err(RouterResponse::Silent), answers }
 }
 
 /// Waits until the network changes, and leaves the change marked as unseen in `networks`.

@@ -35,7 +35,7 @@ impl NatPmpLease {
         Ok(Given { lease: Lease::NatPmp(Self { mapping }), external, life })
     }
 
-    pub(super) async fn give_back(self) -> Result<(), RouterResponse> {
+    pub(super) async fn release(self) -> Result<(), RouterResponse> {
         self.mapping.try_drop().await.map_err(|(failure, _)| RouterResponse::refused(failure))
     }
 }

@@ -44,7 +44,7 @@ impl PcpLease {
         Ok(Given { lease: Lease::Pcp(Self { mapping, nonce, external }), external, life })
     }
 
-    pub(super) async fn give_back(self) -> Result<(), RouterResponse> {
+    pub(super) async fn release(self) -> Result<(), RouterResponse> {
         self.mapping.try_drop().await.map_err(|(failure, _)| RouterResponse::refused(failure))
     }
 }

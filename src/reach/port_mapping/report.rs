@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Instant;
 
 use super::{GatewayLink, Mapping, Protocol};
-use crate::reach::limits::WORDS_LENGTH_MAX;
+use crate::reach::limits::ERROR_TEXT_LENGTH_MAX;
 
 /// The status that `netcheck` shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl RouterResponse {
     /// A rejection. The message is shortened and stripped of control characters, because it may come from the router.
     pub(super) fn refused(words: impl fmt::Display) -> Self {
         let words = words.to_string();
-        Self::Refused(words.chars().filter(|c| !c.is_control()).take(WORDS_LENGTH_MAX).collect())
+        Self::Refused(words.chars().filter(|c| !c.is_control()).take(ERROR_TEXT_LENGTH_MAX).collect())
     }
 }
 
@@ -139,7 +139,7 @@ mod tests {
         let RouterResponse::Refused(words) = RouterResponse::refused("x".repeat(10_000)) else {
             panic!("it refused")
         };
-        assert_eq!(words.len(), WORDS_LENGTH_MAX);
+        assert_eq!(words.len(), ERROR_TEXT_LENGTH_MAX);
     }
 
     #[test]

@@ -77,11 +77,11 @@ pub(super) async fn renew(question: Question, lease: &Lease) -> Result<Given, Ro
 }
 
 /// Releases a mapping. If this fails, the mapping expires.
-pub(super) async fn give_back(lease: Lease) -> Result<(), RouterResponse> {
+pub(super) async fn release(lease: Lease) -> Result<(), RouterResponse> {
     match lease {
-        Lease::Pcp(lease) => lease.give_back().await,
-        Lease::NatPmp(lease) => lease.give_back().await,
-        Lease::Upnp(lease) => lease.give_back().await,
+        Lease::Pcp(lease) => lease.release().await,
+        Lease::NatPmp(lease) => lease.release().await,
+        Lease::Upnp(lease) => lease.release().await,
     }
 }
 

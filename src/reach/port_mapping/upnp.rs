@@ -25,7 +25,7 @@ const SSDP_GROUP: Ipv4Addr = Ipv4Addr::new(239, 255, 255, 250);
 /// The description of the mapping in the router's user interface.
 const DESCRIPTION: &str = "hopmesh";
 /// The lease duration of a permanent mapping, the only kind that some routers support.
-const FOR_EVER: u32 = 0;
+const PERMANENT_LEASE: u32 = 0;
 /// Error codes of routers that only support permanent mappings: invalid arguments, action failed.
 const NO_LEASES: [u16; 2] = [402, 501];
 
@@ -39,14 +39,14 @@ pub(super) struct UpnpLease {
 impl UpnpLease {
     pub(super) async fn ask(question: Question) -> Result<Given, RouterResponse> {
         let gateway = find(question.network).await?;
-        patiently(map(gateway, question, question.port)).await
+        with_timeout(map(gateway, question, question.port)).await
     }
 
     pub(super) async fn renew(&self, question: Question) -> Result<Given, RouterResponse> {
-        patiently(map(self.gateway.clone(), question, self.external_port)).await
+        with_timeout(map(self.gateway.clone(), question, self.external_port)).await
     }
 
-    pub(super) async fn give_back(self) -> Result<(), RouterResponse> {
+    pub(super) async fn release(self) -> Result<(), RouterResponse> {
         let port = self.external_port.get();
         self.gateway.remove_port(PortMappingProtocol::UDP, port).await.map_err(RouterResponse::refused)
     }
@@ -78,7 +78,7 @@ async fn find(network: GatewayLink) -> Result<Gateway<Tokio>, RouterResponse> {
 }
 
 /// Limits the time of a request. A timeout counts as no response.
-async fn patiently(
+async fn with_timeout(
     asking: impl Future<Output = Result<Given, RouterResponse>>,
 ) -> Result<Given, RouterResponse> {
     timeout(UPNP_WAIT, asking).await.unwrap_or(Err(RouterResponse::Silent))
@@ -87,7 +87,7 @@ async fn patiently(
 async fn map(
     gateway: Gateway<Tokio>,
     question: Question,
-    wished: NonZeroU16,
+    requested: NonZeroU16,
 ) -> Result<Given, RouterResponse> {
     let IpAddr::V4(ip) = gateway.get_external_ip().await.map_err(RouterResponse::refused)? else {
         return Err(RouterResponse::refused("the router's external address is not IPv4"));
@@ -97,24 +97,26 @@ async fn map(
     }
     let local = SocketAddr::from(SocketAddrV4::new(question.network.local, question.port.get()));
     let lease_s = question.lease_s();
-    let (port, lease_s) = match map_port(&gateway, local, wished, lease_s).await {
-        Err(UpnpError::OnlyForEver) => (map_port(&gateway, local, wished, FOR_EVER).await, FOR_EVER),
+    let (port, lease_s) = match map_port(&gateway, local, requested, lease_s).await {
+        Err(UpnpError::OnlyPermanent) => {
+            (map_port(&gateway, local, requested, PERMANENT_LEASE).await, PERMANENT_LEASE)
+        }
         other => (other, lease_s),
     };
     let external_port = port.map_err(|refusal| match refusal {
-        UpnpError::OnlyForEver => {
+        UpnpError::OnlyPermanent => {
             RouterResponse::refused("the router offers neither temporary nor permanent mappings")
         }
         UpnpError::Other(answer) => answer,
     })?;
     let external = SocketAddr::from((ip, external_port.get()));
-    let life = (lease_s != FOR_EVER).then(|| Duration::from_secs(lease_s.into()));
+    let life = (lease_s != PERMANENT_LEASE).then(|| Duration::from_secs(lease_s.into()));
     Ok(Given { lease: Lease::Upnp(UpnpLease { gateway, external_port }), external, life })
 }
 
 /// Why a router does not map a port.
 enum UpnpError {
-    OnlyForEver,
+    OnlyPermanent,
     Other(RouterResponse),
 }
 
@@ -122,25 +124,25 @@ enum UpnpError {
 async fn map_port(
     gateway: &Gateway<Tokio>,
     local: SocketAddr,
-    wished: NonZeroU16,
+    requested: NonZeroU16,
     lease_s: u32,
 ) -> Result<NonZeroU16, UpnpError> {
     let udp = PortMappingProtocol::UDP;
-    match gateway.add_port(udp, wished.get(), local, lease_s, DESCRIPTION).await {
-        Ok(()) => return Ok(wished),
+    match gateway.add_port(udp, requested.get(), local, lease_s, DESCRIPTION).await {
+        Ok(()) => return Ok(requested),
         Err(AddPortError::PortInUse | AddPortError::SamePortValuesRequired) => {}
-        Err(AddPortError::OnlyPermanentLeasesSupported) => return Err(UpnpError::OnlyForEver),
+        Err(AddPortError::OnlyPermanentLeasesSupported) => return Err(UpnpError::OnlyPermanent),
         Err(AddPortError::RequestError(RequestError::ErrorCode(code, _)))
-            if lease_s != FOR_EVER && NO_LEASES.contains(&code) =>
+            if lease_s != PERMANENT_LEASE && NO_LEASES.contains(&code) =>
         {
-            return Err(UpnpError::OnlyForEver);
+            return Err(UpnpError::OnlyPermanent);
         }
         Err(error) => return Err(UpnpError::Other(RouterResponse::refused(error))),
     }
     match gateway.add_any_port(udp, local, lease_s, DESCRIPTION).await {
         Ok(port) => NonZeroU16::new(port)
             .ok_or_else(|| UpnpError::Other(RouterResponse::refused("the router mapped port 0"))),
-        Err(AddAnyPortError::OnlyPermanentLeasesSupported) => Err(UpnpError::OnlyForEver),
+        Err(AddAnyPortError::OnlyPermanentLeasesSupported) => Err(UpnpError::OnlyPermanent),
         Err(error) => Err(UpnpError::Other(RouterResponse::refused(error))),
     }
 }

@@ -4,12 +4,12 @@ use hyper::Request;
 
 use super::super::auth::{Auth, AuthError, Resource};
 
-struct House {
+struct Fixture {
     auth: Auth,
     token: String,
 }
 
-impl House {
+impl Fixture {
     fn new() -> Self {
         let (auth, url) = Auth::new("127.0.0.1:8080".parse().unwrap());
         let token = url.strip_prefix("http://127.0.0.1:8080/?token=").unwrap().to_owned();
@@ -17,10 +17,10 @@ impl House {
     }
 
     fn opened() -> Self {
-        let mut house = Self::new();
-        let path = format!("/?token={}", house.token);
-        assert_eq!(house.ask("GET", &path, &[("host", "127.0.0.1:8080")]), Ok(Resource::Cookie));
-        house
+        let mut fixture = Self::new();
+        let path = format!("/?token={}", fixture.token);
+        assert_eq!(fixture.ask("GET", &path, &[("host", "127.0.0.1:8080")]), Ok(Resource::Cookie));
+        fixture
     }
 
     fn ask(&mut self, method: &str, path: &str, headers: &[(&str, &str)]) -> Result<Resource, AuthError> {
@@ -43,17 +43,21 @@ const HERE: (&str, &str) = ("host", "127.0.0.1:8080");
 
 #[test]
 fn the_token_is_long_and_works_once() {
-    let mut house = House::new();
-    assert_eq!(house.token.len(), 64);
-    assert_ne!(house.token, House::new().token);
-    let path = format!("/?token={}", house.token);
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.token.len(), 64);
+    assert_ne!(fixture.token, Fixture::new().token);
+    let path = format!("/?token={}", fixture.token);
     for wrong in ["", "0", &path[9..], &format!("{}0", &path[8..]), &"0".repeat(64)] {
-        assert_eq!(house.ask("GET", &format!("/?token={wrong}"), &[HERE]), Err(AuthError::Token), "{wrong}");
+        assert_eq!(
+            fixture.ask("GET", &format!("/?token={wrong}"), &[HERE]),
+            Err(AuthError::Token),
+            "{wrong}"
+        );
     }
-    assert_eq!(house.ask("GET", &path, &[HERE]), Ok(Resource::Cookie));
-    assert_eq!(house.ask("GET", &path, &[HERE]), Err(AuthError::Used));
+    assert_eq!(fixture.ask("GET", &path, &[HERE]), Ok(Resource::Cookie));
+    assert_eq!(fixture.ask("GET", &path, &[HERE]), Err(AuthError::Used));
     assert_eq!(
-        house.ask_known(&path, &[HERE]),
+        fixture.ask_known(&path, &[HERE]),
         Err(AuthError::Used),
         "a used token must be rejected even with the cookie"
     );
@@ -61,17 +65,21 @@ fn the_token_is_long_and_works_once() {
 
 #[test]
 fn a_request_rejected_for_another_reason_does_not_consume_the_token() {
-    let mut house = House::new();
-    let path = format!("/?token={}", house.token);
-    assert_eq!(house.ask("GET", &path, &[("host", "evil.example:8080")]), Err(AuthError::Host));
-    assert_eq!(house.ask("HEAD", &path, &[HERE]), Err(AuthError::Method), "a link preview must be rejected");
-    assert_eq!(house.ask("GET", &path, &[HERE, ("origin", "http://evil.example")]), Err(AuthError::Origin));
-    assert_eq!(house.ask("GET", &path, &[HERE]), Ok(Resource::Cookie));
+    let mut fixture = Fixture::new();
+    let path = format!("/?token={}", fixture.token);
+    assert_eq!(fixture.ask("GET", &path, &[("host", "evil.example:8080")]), Err(AuthError::Host));
+    assert_eq!(
+        fixture.ask("HEAD", &path, &[HERE]),
+        Err(AuthError::Method),
+        "a link preview must be rejected"
+    );
+    assert_eq!(fixture.ask("GET", &path, &[HERE, ("origin", "http://evil.example")]), Err(AuthError::Origin));
+    assert_eq!(fixture.ask("GET", &path, &[HERE]), Ok(Resource::Cookie));
 }
 
 #[test]
 fn every_resource_requires_the_cookie() {
-    let mut house = House::opened();
+    let mut fixture = Fixture::opened();
     for (path, resource) in [
         ("/", Resource::Page),
         ("/page.css", Resource::Style),
@@ -79,33 +87,33 @@ fn every_resource_requires_the_cookie() {
         ("/state.json", Resource::State),
         ("/state.json?x", Resource::State),
     ] {
-        assert_eq!(house.ask_known(path, &[HERE]), Ok(resource));
-        assert_eq!(house.ask("GET", path, &[HERE]), Err(AuthError::Cookie));
+        assert_eq!(fixture.ask_known(path, &[HERE]), Ok(resource));
+        assert_eq!(fixture.ask("GET", path, &[HERE]), Err(AuthError::Cookie));
         for cookie in ["hopmesh-8080=", "hopmesh-8080=0123", "hopmesh-8081=x; a=b", "hopmesh-8080"] {
             assert_eq!(
-                house.ask("GET", path, &[HERE, ("cookie", cookie)]),
+                fixture.ask("GET", path, &[HERE, ("cookie", cookie)]),
                 Err(AuthError::Cookie),
                 "{cookie}"
             );
         }
     }
-    assert_eq!(house.ask_known("/", &[HERE, ("cookie", "theme=dark; hopmesh-80=1")]), Ok(Resource::Page));
-    assert_eq!(house.ask_known("/../etc/passwd", &[HERE]), Err(AuthError::Path));
+    assert_eq!(fixture.ask_known("/", &[HERE, ("cookie", "theme=dark; hopmesh-80=1")]), Ok(Resource::Page));
+    assert_eq!(fixture.ask_known("/../etc/passwd", &[HERE]), Err(AuthError::Path));
     assert_eq!(
-        house.ask("GET", "/nothing", &[HERE]),
+        fixture.ask("GET", "/nothing", &[HERE]),
         Err(AuthError::Cookie),
         "an unauthorized request must not learn which paths exist"
     );
-    let cookie = house.auth.cookie();
+    let cookie = fixture.auth.cookie();
     assert!(cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict"), "{cookie}");
-    assert!(!cookie.contains(&house.token));
+    assert!(!cookie.contains(&fixture.token));
 }
 
 #[test]
 fn only_loopback_host_headers_are_accepted() {
-    let mut house = House::opened();
+    let mut fixture = Fixture::opened();
     for host in ["127.0.0.1:8080", "localhost:8080", "LOCALHOST:8080"] {
-        assert_eq!(house.ask_known("/", &[("host", host)]), Ok(Resource::Page));
+        assert_eq!(fixture.ask_known("/", &[("host", host)]), Ok(Resource::Page));
     }
     for host in [
         "127.0.0.1",
@@ -115,21 +123,21 @@ fn only_loopback_host_headers_are_accepted() {
         "localhost:8080.evil.example",
         "",
     ] {
-        assert_eq!(house.ask_known("/", &[("host", host)]), Err(AuthError::Host), "{host}");
+        assert_eq!(fixture.ask_known("/", &[("host", host)]), Err(AuthError::Host), "{host}");
     }
-    assert_eq!(house.ask_known("/", &[]), Err(AuthError::Host));
-    assert_eq!(house.ask_known("/", &[HERE, ("host", "evil.example")]), Err(AuthError::Host));
-    assert_eq!(house.ask_known("http://evil.example/", &[HERE]), Err(AuthError::Host));
-    assert_eq!(house.ask_known("http://127.0.0.1:8080/", &[HERE]), Ok(Resource::Page));
+    assert_eq!(fixture.ask_known("/", &[]), Err(AuthError::Host));
+    assert_eq!(fixture.ask_known("/", &[HERE, ("host", "evil.example")]), Err(AuthError::Host));
+    assert_eq!(fixture.ask_known("http://evil.example/", &[HERE]), Err(AuthError::Host));
+    assert_eq!(fixture.ask_known("http://127.0.0.1:8080/", &[HERE]), Ok(Resource::Page));
 }
 
 #[test]
 fn cross_origin_requests_are_rejected_despite_the_cookie() {
-    let mut house = House::opened();
+    let mut fixture = Fixture::opened();
     let fine =
         [("origin", "http://127.0.0.1:8080"), ("sec-fetch-site", "same-origin"), ("sec-fetch-site", "none")];
     for header in fine {
-        assert_eq!(house.ask_known("/state.json", &[HERE, header]), Ok(Resource::State), "{header:?}");
+        assert_eq!(fixture.ask_known("/state.json", &[HERE, header]), Ok(Resource::State), "{header:?}");
     }
     for header in [
         ("origin", "null"),
@@ -139,14 +147,14 @@ fn cross_origin_requests_are_rejected_despite_the_cookie() {
         ("sec-fetch-site", "cross-site"),
         ("sec-fetch-site", "same-site"),
     ] {
-        assert_eq!(house.ask_known("/state.json", &[HERE, header]), Err(AuthError::Origin), "{header:?}");
+        assert_eq!(fixture.ask_known("/state.json", &[HERE, header]), Err(AuthError::Origin), "{header:?}");
     }
 }
 
 #[test]
 fn the_page_itself_accepts_only_get() {
-    let mut house = House::opened();
+    let mut fixture = Fixture::opened();
     for method in ["POST", "PUT", "DELETE", "OPTIONS", "CONNECT", "HEAD", "BREW"] {
-        assert_eq!(house.ask(method, "/", &[HERE]), Err(AuthError::Method), "{method}");
+        assert_eq!(fixture.ask(method, "/", &[HERE]), Err(AuthError::Method), "{method}");
     }
 }

@@ -9,7 +9,7 @@ use tonic::Status;
 
 use super::{compute, current_files, reply, with_rego};
 use crate::control_thread::ControlThread;
-use crate::grpc::error::{going_down, invalid};
+use crate::grpc::error::{invalid, shutting_down};
 
 /// The notifications for one caller.
 pub(super) type Changes = BoxStream<'static, Result<api::WatchPolicyReply, Status>>;
@@ -78,7 +78,7 @@ pub(super) fn changes(mut tables: watch::Receiver<Option<Arc<Table>>>) -> Change
         let mut tables = tables?;
         Some(match tables.changed().await {
             Ok(()) => (Ok(api::WatchPolicyReply {}), Some(tables)),
-            Err(_) => (Err(going_down()), None),
+            Err(_) => (Err(shutting_down()), None),
         })
     }))
 }

@@ -18,7 +18,7 @@ use wire::{Name, NodeId, ShardKey};
 
 use super::zone::{instance, names_of};
 use crate::control_thread::ControlThread;
-use crate::grpc::error::going_down;
+use crate::grpc::error::shutting_down;
 
 /// The stream of changes for one caller.
 pub(super) type Changes = Pin<Box<dyn Stream<Item = Result<api::WatchReply, Status>> + Send>>;
@@ -38,7 +38,7 @@ pub(super) fn stream(watching: Watching, name: Option<Name>, thread: ControlThre
     let nothing = Zone::empty(zone.network.clone(), zone.own);
     let mut queued: VecDeque<_> = replies(&nothing, &zone, name.as_ref()).into();
     queued.push_back(reply(api::ChangeKind::Present, String::new()));
-    let again = tokio::time::interval(ASK_AGAIN);
+    let again = tokio::time::interval(LOOKUP_INTERVAL);
     let watcher = Watcher { zone, zones, name, queued, thread, again };
     Box::pin(unfold(Some(watcher), |watcher| async {
         let mut watcher = watcher?;
@@ -64,7 +64,7 @@ struct Watcher {
 
 /// The Node keeps a looked-up name for 30 s (`overlay::limits::FOUND_KEPT`). Looking it up more often keeps it in the
 /// zone.
-const ASK_AGAIN: Duration = Duration::from_secs(10);
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Watcher {
     /// Looks the name up again. The result arrives with the next zones.
@@ -89,7 +89,7 @@ impl Watcher {
                 }
             };
             let next = next.map_err(|error| match error {
-                RecvError::Closed => going_down(),
+                RecvError::Closed => shutting_down(),
                 RecvError::Lagged(_) => Status::resource_exhausted(
                     "changes were read too slowly, and some were lost: start the watch again",
                 ),

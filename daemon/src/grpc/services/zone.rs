@@ -103,7 +103,7 @@ impl Query {
         };
         let mut wanted: Vec<&Instance> = service.healthy().filter(|instance| self.wants(instance)).collect();
         if wanted.is_empty() {
-            return Err(Status::failed_precondition(self.why_none(service)));
+            return Err(Status::failed_precondition(self.explain_no_match(service)));
         }
         if self.nearest {
             // The sort is stable: instances without a measurement keep their order at the end.
@@ -119,7 +119,7 @@ impl Query {
             && self.labels.iter().all(has)
     }
 
-    fn why_none(&self, service: &ZoneService) -> String {
+    fn explain_no_match(&self, service: &ZoneService) -> String {
         let name = &self.name;
         let matching = service.instances.iter().filter(|instance| self.wants(instance)).count();
         match (service.instances.len(), matching) {

@@ -14,7 +14,7 @@ use crate::{host, page};
 /// Longer than anything that is measured.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Polling interval for the interface, which is also the error of the results.
-const LOOK_AGAIN: Duration = Duration::from_micros(500);
+const POLL_INTERVAL: Duration = Duration::from_micros(500);
 /// Disables discovery outside the lab.
 const CONFIGURATION: &str = "[dht]\nenabled = false\n[port_mapping]\nenabled = false\n";
 
@@ -90,7 +90,7 @@ fn interface(machine: &Machine, words: &[&str], name: &str) -> f64 {
     let took = machine.enter(|| {
         while !has_interface(name) {
             assert!(begun.elapsed() < PATIENCE, "{name} was not created");
-            std::thread::sleep(LOOK_AGAIN);
+            std::thread::sleep(POLL_INTERVAL);
         }
         milliseconds(begun)
     });

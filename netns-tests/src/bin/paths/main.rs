@@ -23,8 +23,8 @@ Usage: bench paths [--runs N] [WHAT...]
   WHAT      any of join, switch, event, throughput, keepalive (all)
 ";
 /// A benchmark: its name, its default number of runs, and its function.
-type What = (&'static str, usize, fn(usize));
-const ALL: [What; 5] = [
+type Benchmark = (&'static str, usize, fn(usize));
+const ALL: [Benchmark; 5] = [
     ("join", 10, join::measure),
     ("switch", 5, switch::measure),
     ("event", 5, event::measure),

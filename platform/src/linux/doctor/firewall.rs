@@ -9,7 +9,7 @@ mod packet;
 mod ruleset;
 
 use packet::{Carried, Direction, Family, Packet};
-use ruleset::{Fate, Ruleset};
+use ruleset::{HookResult, Ruleset};
 
 use super::default_interface;
 use crate::linux::{inspect, subprocess};
@@ -88,12 +88,12 @@ fn judge_udp<'a>(packet: &dyn Fn(bool) -> Packet<'a>, ruleset: &Ruleset, port: u
     let later = packet(false);
     // IPv4 still works without IPv6, so a problem with IPv6 is only a warning.
     let severity = if first.family == Family::V4 { Outcome::failed } else { Outcome::warning };
-    match (first.direction, ruleset.fate(&first), ruleset.fate(&later)) {
-        (Direction::Input, _, Fate::Dropped(rule)) => Some(severity(
+    match (first.direction, ruleset.evaluate(&first), ruleset.evaluate(&later)) {
+        (Direction::Input, _, HookResult::Dropped(rule)) => Some(severity(
             format!("{rule} drops packets to UDP port {port} ({})", first.family.word()),
             format!("remove it, or add this rule before it: `udp dport {port} accept`"),
         )),
-        (Direction::Input, Fate::Dropped(rule), _) => Some(Outcome::warning(
+        (Direction::Input, HookResult::Dropped(rule), _) => Some(Outcome::warning(
             format!(
                 "{rule} drops packets that others send first to UDP port {port} ({})",
                 first.family.word()
@@ -102,13 +102,13 @@ fn judge_udp<'a>(packet: &dyn Fn(bool) -> Packet<'a>, ruleset: &Ruleset, port: u
                 "add this rule before it: `udp dport {port} accept`; until then, others reach this machine only after it has sent to them"
             ),
         )),
-        (Direction::Output, Fate::Dropped(rule), _) | (Direction::Output, _, Fate::Dropped(rule)) => {
-            Some(severity(
-                format!("{rule} drops packets from UDP port {port} ({})", first.family.word()),
-                format!("remove it, or add this rule before it: `udp sport {port} accept`"),
-            ))
-        }
-        (Direction::Forward, _, _) | (_, Fate::Passed | Fate::Unknown, Fate::Passed | Fate::Unknown) => None,
+        (Direction::Output, HookResult::Dropped(rule), _)
+        | (Direction::Output, _, HookResult::Dropped(rule)) => Some(severity(
+            format!("{rule} drops packets from UDP port {port} ({})", first.family.word()),
+            format!("remove it, or add this rule before it: `udp sport {port} accept`"),
+        )),
+        (Direction::Forward, _, _)
+        | (_, HookResult::Passed | HookResult::Unknown, HookResult::Passed | HookResult::Unknown) => None,
     }
 }
 
@@ -121,24 +121,24 @@ fn judge_mesh<'a>(
     let later = packet(false);
     let word = first.family.word();
     let accept = |key| format!("remove it, or add this rule before it: `{key} \"{interface}\" accept`");
-    match (first.direction, ruleset.fate(&first), ruleset.fate(&later)) {
-        (Direction::Input, _, Fate::Dropped(rule)) => Some(Outcome::failed(
+    match (first.direction, ruleset.evaluate(&first), ruleset.evaluate(&later)) {
+        (Direction::Input, _, HookResult::Dropped(rule)) => Some(Outcome::failed(
             format!("{rule} drops pings that arrive on {interface} ({word}), and the replies to our own"),
             accept("iifname"),
         )),
-        (Direction::Input, Fate::Dropped(rule), _) => Some(Outcome::warning(
+        (Direction::Input, HookResult::Dropped(rule), _) => Some(Outcome::warning(
             format!(
                 "{rule} drops pings from other nodes on {interface} ({word}), and possibly all connections that they open"
             ),
             accept("iifname"),
         )),
-        (Direction::Output, Fate::Dropped(rule), _) | (Direction::Output, _, Fate::Dropped(rule)) => {
-            Some(Outcome::failed(
-                format!("{rule} drops pings that leave through {interface} ({word})"),
-                accept("oifname"),
-            ))
-        }
-        (Direction::Forward, _, _) | (_, Fate::Passed | Fate::Unknown, Fate::Passed | Fate::Unknown) => None,
+        (Direction::Output, HookResult::Dropped(rule), _)
+        | (Direction::Output, _, HookResult::Dropped(rule)) => Some(Outcome::failed(
+            format!("{rule} drops pings that leave through {interface} ({word})"),
+            accept("oifname"),
+        )),
+        (Direction::Forward, _, _)
+        | (_, HookResult::Passed | HookResult::Unknown, HookResult::Passed | HookResult::Unknown) => None,
     }
 }
 
@@ -156,9 +156,9 @@ fn judge_forwarding(family: Family, ruleset: &Ruleset, mesh: &str, underlay: &st
     let back = Packet { arrives: Some(underlay), leaves: Some(mesh), is_new: false, ..there };
     let dropped =
         [(there, mesh, underlay), (back, underlay, mesh)].into_iter().find_map(|(packet, from, to)| {
-            match ruleset.fate(&packet) {
-                Fate::Dropped(rule) => Some((rule, from, to)),
-                Fate::Passed | Fate::Unknown => None,
+            match ruleset.evaluate(&packet) {
+                HookResult::Dropped(rule) => Some((rule, from, to)),
+                HookResult::Passed | HookResult::Unknown => None,
             }
         });
     let (rule, from, to) = dropped?;

@@ -99,13 +99,13 @@ impl Forwarding {
         }
         // Restore a switch as soon as it is no longer needed, even if other subnets remain.
         if Switch::ALL.iter().any(|s| self.undo.has(*s) && plan.switches().all(|needed| needed != *s)) {
-            set_back(&mut self.undo)?;
+            restore_switches(&mut self.undo)?;
         }
         if let Err(error) = self.change(&plan, state).await {
             self.applied = None;
             // Changes that cannot be undone now remain in the journal. Return the first error, because it explains
             // more.
-            if let Err(second) = set_back(&mut self.undo) {
+            if let Err(second) = restore_switches(&mut self.undo) {
                 tracing::warn!("{second}");
             }
             let bare = ForwardingPlan { served: vec![], marked_port: None, ..plan };
@@ -152,7 +152,7 @@ impl Forwarding {
     /// [`ForwardingError`]; the next change of any nftables rules is an opportunity to retry.
     pub async fn hold_rules(&self) -> Result<bool, ForwardingError> {
         let Some(plan) = &self.applied else { return Ok(false) };
-        nftables::put_back(&plan.table(), &self.rules(plan)).await.map_err(ForwardingError::Nft)
+        nftables::reapply_if_missing(&plan.table(), &self.rules(plan)).await.map_err(ForwardingError::Nft)
     }
 
     /// Turns forwarding on again if another program has turned it off. Returns whether this was necessary.
@@ -229,7 +229,7 @@ pub async fn restore_rules(state: &dyn Journal) -> Result<bool, ForwardingError>
 
 /// Turns forwarding off before removing the rules that restrict it.
 async fn undo_forwarding(undo: &mut Undo) -> Result<(), ForwardingError> {
-    set_back(undo)?;
+    restore_switches(undo)?;
     if let Some(table) = &undo.rules {
         nftables::apply(&nftables::removal(table)).await.map_err(ForwardingError::Nft)?;
         undo.rules = None;
@@ -238,7 +238,7 @@ async fn undo_forwarding(undo: &mut Undo) -> Result<(), ForwardingError> {
 }
 
 /// Restores the kernel's switches.
-fn set_back(undo: &mut Undo) -> Result<(), ForwardingError> {
+fn restore_switches(undo: &mut Undo) -> Result<(), ForwardingError> {
     while let Some((path, before)) = undo.switches.last() {
         switch::set(Path::new(path), before)?;
         undo.switches.pop();

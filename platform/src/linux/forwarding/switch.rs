@@ -71,7 +71,7 @@ impl Switch {
         let change = |path: PathBuf| Ok((path.display().to_string(), read(&path)?));
         let mut changes: Vec<PathBuf> = match self {
             Self::V4 => with_one(IPV4_INTERFACES, "forwarding").chain([IPV4_REDIRECTS.into()]).collect(),
-            Self::V6 => with_one(IPV6_INTERFACES, "forwarding").chain(taking_advertisements()).collect(),
+            Self::V6 => with_one(IPV6_INTERFACES, "forwarding").chain(accept_ra_files()).collect(),
             Self::Marks => vec![],
         };
         changes.push(self.path().into());
@@ -81,14 +81,14 @@ impl Switch {
     /// Turns it on.
     pub(super) fn turn_on(self) -> Result<(), ForwardingError> {
         if self == Self::V6 {
-            taking_advertisements().try_for_each(|path| set(&path, "2"))?;
+            accept_ra_files().try_for_each(|path| set(&path, "2"))?;
         }
         set(Path::new(self.path()), "1")
     }
 }
 
 /// The files for interfaces that accept router advertisements only while they do not forward.
-fn taking_advertisements() -> impl Iterator<Item = PathBuf> {
+fn accept_ra_files() -> impl Iterator<Item = PathBuf> {
     with_one(IPV6_INTERFACES, "accept_ra")
 }
 

@@ -32,7 +32,7 @@ pub(super) async fn set_rules(plan: &KillSwitch) -> Result<(), KillSwitchError> 
 
 /// Sets the nftables rules if they are missing. Returns whether they were.
 pub(super) async fn hold_rules(plan: &KillSwitch) -> Result<bool, KillSwitchError> {
-    nftables::put_back(&plan.name, &ruleset::ruleset(plan)).await.map_err(KillSwitchError::Nft)
+    nftables::reapply_if_missing(&plan.name, &ruleset::ruleset(plan)).await.map_err(KillSwitchError::Nft)
 }
 
 /// Sets the routes, which reject everything except the prefixes in `beside`. Returns whether any was missing.

@@ -30,14 +30,14 @@ const NO_INTERFACE: u32 = 0;
 
 /// The effect of a route in our table. Routes are added in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Way {
+enum RouteAction {
     Nowhere,
     Beside,
     Through,
 }
 
 /// A route: its effect, the number of its table, and its prefix.
-type Entry = (Way, u32, IpNet);
+type Entry = (RouteAction, u32, IpNet);
 
 impl Table {
     /// The routes that belong in our table, which has this number, and in the main table.
@@ -46,16 +46,16 @@ impl Table {
         // Default routes need no fallback: the kill switch has a table of its own.
         let backed = through().filter(|prefix| prefix.prefix_len() > 0).chain(&self.blocked);
         let own = backed
-            .map(|prefix| (Way::Nowhere, prefix))
-            .chain(self.beside.iter().map(|prefix| (Way::Beside, prefix)))
-            .chain(through().map(|prefix| (Way::Through, prefix)))
+            .map(|prefix| (RouteAction::Nowhere, prefix))
+            .chain(self.beside.iter().map(|prefix| (RouteAction::Beside, prefix)))
+            .chain(through().map(|prefix| (RouteAction::Through, prefix)))
             .map(|(way, prefix)| (way, number, prefix.trunc()));
-        own.chain(self.mesh.iter().map(|prefix| (Way::Nowhere, MAIN, prefix.trunc()))).collect()
+        own.chain(self.mesh.iter().map(|prefix| (RouteAction::Nowhere, MAIN, prefix.trunc()))).collect()
     }
 
     /// Whether we added this route to the main table for the mesh. If another network has since taken its prefix, only
     /// our own fallbacks (`backed`) distinguish it from that network's route.
-    fn has_put(&self, route: &RouteMessage, backed: &[IpNet]) -> bool {
+    fn is_own_route(&self, route: &RouteMessage, backed: &[IpNet]) -> bool {
         let is_ours = |p: IpNet| self.mesh.contains(&p) || (self.beside.contains(&p) && backed.contains(&p));
         is_last_in_main(route) && prefix_of(route).is_some_and(is_ours)
     }
@@ -115,10 +115,10 @@ impl Netlink {
         let backed: Vec<IpNet> = routes.iter().filter(is_fallback).filter_map(prefix_of).collect();
         for route in routes {
             let table = table_of(&route);
-            if is_cached(&route) || (table != number && !content.has_put(&route, &backed)) {
+            if is_cached(&route) || (table != number && !content.is_own_route(&route, &backed)) {
                 continue;
             }
-            let entry = way_of(&route, index).zip(prefix_of(&route));
+            let entry = action_of(&route, index).zip(prefix_of(&route));
             if !entry.is_some_and(|(way, prefix)| missing.remove(&(way, table, prefix))) {
                 stale.push(route);
             }
@@ -126,7 +126,8 @@ impl Netlink {
         let mut is_changed = false;
         // Add the fallbacks first. While a prefix has no other route, its packets are rejected instead of leaving
         // unencrypted.
-        let (first, then): (Vec<_>, Vec<_>) = missing.into_iter().partition(|(way, ..)| *way == Way::Nowhere);
+        let (first, then): (Vec<_>, Vec<_>) =
+            missing.into_iter().partition(|(way, ..)| *way == RouteAction::Nowhere);
         for entry in first {
             is_changed |= self.add_route(index, entry).await?;
         }
@@ -150,9 +151,11 @@ impl Netlink {
             .table_id(table);
         let scope = if prefix.addr().is_ipv4() { RouteScope::Link } else { RouteScope::Universe };
         let route = match way {
-            Way::Nowhere => builder.kind(RouteType::Unreachable).scope(RouteScope::Universe).priority(LAST),
-            Way::Beside => builder.kind(RouteType::Throw).scope(RouteScope::Universe),
-            Way::Through => builder.output_interface(interface).scope(scope),
+            RouteAction::Nowhere => {
+                builder.kind(RouteType::Unreachable).scope(RouteScope::Universe).priority(LAST)
+            }
+            RouteAction::Beside => builder.kind(RouteType::Throw).scope(RouteScope::Universe),
+            RouteAction::Through => builder.output_interface(interface).scope(scope),
         };
         match self.handle.route().add(route.build()).execute().await {
             Ok(()) => Ok(true),
@@ -173,10 +176,10 @@ impl Netlink {
     }
 }
 
-fn way_of(route: &RouteMessage, interface: u32) -> Option<Way> {
-    let ways = [(RouteType::Unreachable, Way::Nowhere), (RouteType::Throw, Way::Beside)];
+fn action_of(route: &RouteMessage, interface: u32) -> Option<RouteAction> {
+    let ways = [(RouteType::Unreachable, RouteAction::Nowhere), (RouteType::Throw, RouteAction::Beside)];
     if route.header.kind == RouteType::Unicast {
-        return (output_of(route) == Some(interface)).then_some(Way::Through);
+        return (output_of(route) == Some(interface)).then_some(RouteAction::Through);
     }
     ways.into_iter().find(|(kind, _)| *kind == route.header.kind).map(|(_, way)| way)
 }

@@ -30,7 +30,7 @@ const NETWORK_LENGTH_MIN: [u8; 2] = [8, 16];
 
 /// How the addresses and routes of an interface count for a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Standing {
+enum InterfaceRole {
     Own,
     /// An interface that belongs to no mesh and has neighbours.
     Lan,
@@ -60,7 +60,7 @@ impl Netlink {
         let own = links.iter().find(|link| name_of(link) == Some(interface));
         let standing_of = |index: Option<u32>| {
             let link = links.iter().find(|link| Some(link.header.index) == index);
-            link.map_or(Standing::Lan, |link| standing(link, own))
+            link.map_or(InterfaceRole::Lan, |link| interface_role(link, own))
         };
         let mut reached = Reached::default();
         let routes: Vec<RouteMessage> = self.dump_routes()?.into_iter().filter(|it| !is_cached(it)).collect();
@@ -77,7 +77,7 @@ impl Netlink {
             }
         }
         let counts_not = |route: &&RouteMessage| {
-            matches!(standing_of(output_of(route)), Standing::Own | Standing::YieldingMesh)
+            matches!(standing_of(output_of(route)), InterfaceRole::Own | InterfaceRole::YieldingMesh)
         };
         let ignored = routes.iter().filter(counts_not).map(table_of).collect();
         reached.held = held(&routes, &ignored);
@@ -89,30 +89,30 @@ impl Netlink {
 }
 
 impl Reached {
-    fn add_route(&mut self, prefix: IpNet, standing: Standing) {
-        if standing != Standing::Own {
+    fn add_route(&mut self, prefix: IpNet, interface_role: InterfaceRole) {
+        if interface_role != InterfaceRole::Own {
             self.routes.push(prefix);
         }
         if prefix.prefix_len() < NETWORK_LENGTH_MIN[usize::from(prefix.addr().is_ipv6())] {
             return;
         }
-        match standing {
-            Standing::Own | Standing::YieldingMesh => {}
-            Standing::Lan => self.routed.push(prefix),
-            Standing::Tunnel => self.add_local(prefix),
-            Standing::Mesh => self.attached.push(prefix),
+        match interface_role {
+            InterfaceRole::Own | InterfaceRole::YieldingMesh => {}
+            InterfaceRole::Lan => self.routed.push(prefix),
+            InterfaceRole::Tunnel => self.add_local(prefix),
+            InterfaceRole::Mesh => self.attached.push(prefix),
         }
     }
 
-    fn add_address(&mut self, address: IpAddr, prefix: IpNet, standing: Standing) {
-        match standing {
-            Standing::Own => return self.own_addresses.push(address),
-            Standing::Lan | Standing::Tunnel => self.add_local(prefix),
-            Standing::Mesh => {
+    fn add_address(&mut self, address: IpAddr, prefix: IpNet, interface_role: InterfaceRole) {
+        match interface_role {
+            InterfaceRole::Own => return self.own_addresses.push(address),
+            InterfaceRole::Lan | InterfaceRole::Tunnel => self.add_local(prefix),
+            InterfaceRole::Mesh => {
                 self.attached.push(prefix);
                 self.mesh_addresses.push(address);
             }
-            Standing::YieldingMesh => self.mesh_addresses.push(address),
+            InterfaceRole::YieldingMesh => self.mesh_addresses.push(address),
         }
         self.routes.push(prefix);
     }
@@ -151,17 +151,17 @@ fn held(routes: &[RouteMessage], ignored_tables: &BTreeSet<u32>) -> Vec<(u32, Ip
     of_kind(RouteType::Unreachable).filter(is_whole).collect()
 }
 
-fn standing(link: &LinkMessage, own: Option<&LinkMessage>) -> Standing {
+fn interface_role(link: &LinkMessage, own: Option<&LinkMessage>) -> InterfaceRole {
     let is_later_public_member =
         |own: &LinkMessage| has_alias(own, PUBLIC_ALIAS) && link.header.index < own.header.index;
     if own.is_some_and(|own| own.header.index == link.header.index) {
-        Standing::Own
+        InterfaceRole::Own
     } else if !is_mesh(link) {
-        if has_neighbours(link) { Standing::Lan } else { Standing::Tunnel }
+        if has_neighbours(link) { InterfaceRole::Lan } else { InterfaceRole::Tunnel }
     } else if !has_alias(link, PUBLIC_ALIAS) || own.is_some_and(is_later_public_member) {
-        Standing::Mesh
+        InterfaceRole::Mesh
     } else {
-        Standing::YieldingMesh
+        InterfaceRole::YieldingMesh
     }
 }
 

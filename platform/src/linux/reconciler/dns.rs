@@ -104,7 +104,7 @@ impl HostDns {
     }
 
     pub(super) fn sends_all_queries(&self) -> bool {
-        self.managed.as_ref().is_some_and(|(resolver, _)| resolver.kind().asks_everything())
+        self.managed.as_ref().is_some_and(|(resolver, _)| resolver.kind().sends_all_to_first_server())
     }
 
     pub(super) fn describe(&self) -> Option<String> {

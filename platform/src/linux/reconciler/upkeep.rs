@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 /// If a part was restored more often than this...
-const PUT_BACK_MAX: usize = 8;
+const REPAIRS_MAX: usize = 8;
 /// ...within this time, the other program wins...
-const CONTEST_TIME: Duration = Duration::from_secs(60);
+const REPAIR_WINDOW: Duration = Duration::from_secs(60);
 /// ...and the node leaves the part alone for this long.
-const CONTEST_PAUSE: Duration = Duration::from_secs(600);
+const REPAIR_PAUSE: Duration = Duration::from_secs(600);
 
 /// A part of the machine's configuration that the node maintains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,29 +40,29 @@ impl Part {
 
 /// The recent restorations of each part.
 #[derive(Debug, Default)]
-pub(super) struct Upkeep(BTreeMap<Part, Contest>);
+pub(super) struct Upkeep(BTreeMap<Part, RepairHistory>);
 
 #[derive(Debug, Default)]
-struct Contest {
+struct RepairHistory {
     /// The times of recent restorations.
-    put_back: VecDeque<Instant>,
+    repairs: VecDeque<Instant>,
     /// The end of the pause, if there is one.
-    lost_until: Option<Instant>,
+    paused_until: Option<Instant>,
 }
 
 impl Upkeep {
     /// Whether the node maintains this part at the moment.
     pub(super) fn is_kept(&self, part: Part, now: Instant) -> bool {
-        self.0.get(&part).and_then(|contest| contest.lost_until).is_none_or(|until| now >= until)
+        self.0.get(&part).and_then(|history| history.paused_until).is_none_or(|until| now >= until)
     }
 
     /// Records that a part was restored. Starts a pause if this happened too often.
-    pub(super) fn note_put_back(&mut self, part: Part, now: Instant) {
-        let contest = self.0.entry(part).or_default();
-        contest.put_back.retain(|at| now < *at + CONTEST_TIME);
-        contest.put_back.push_back(now);
-        if contest.put_back.len() > PUT_BACK_MAX {
-            *contest = Contest { put_back: VecDeque::new(), lost_until: Some(now + CONTEST_PAUSE) };
+    pub(super) fn record_repair(&mut self, part: Part, now: Instant) {
+        let history = self.0.entry(part).or_default();
+        history.repairs.retain(|at| now < *at + REPAIR_WINDOW);
+        history.repairs.push_back(now);
+        if history.repairs.len() > REPAIRS_MAX {
+            *history = RepairHistory { repairs: VecDeque::new(), paused_until: Some(now + REPAIR_PAUSE) };
         }
     }
 
@@ -89,19 +89,19 @@ mod tests {
         let mut upkeep = Upkeep::default();
         let mut now = clock::now();
         for _ in 0..100 {
-            upkeep.note_put_back(Part::Routes, now);
-            now += CONTEST_TIME / 4;
+            upkeep.record_repair(Part::Routes, now);
+            now += REPAIR_WINDOW / 4;
         }
         assert!(
             upkeep.is_kept(Part::Routes, now) && upkeep.problems(now).is_empty(),
             "occasional repairs must not cause a pause"
         );
-        for _ in 0..=PUT_BACK_MAX {
-            upkeep.note_put_back(Part::Resolver, now);
+        for _ in 0..=REPAIRS_MAX {
+            upkeep.record_repair(Part::Resolver, now);
         }
         assert!(!upkeep.is_kept(Part::Resolver, now) && upkeep.is_kept(Part::Routes, now));
         assert!(upkeep.problems(now)[0].contains("DNS"));
-        now += CONTEST_PAUSE;
+        now += REPAIR_PAUSE;
         assert!(upkeep.is_kept(Part::Resolver, now) && upkeep.problems(now).is_empty());
     }
 }

@@ -48,7 +48,7 @@ pub enum ResolverKind {
 impl ResolverKind {
     /// Whether the host sends queries for all names to the first server that it knows.
     #[must_use]
-    pub fn asks_everything(&self) -> bool {
+    pub fn sends_all_to_first_server(&self) -> bool {
         matches!(self, Self::Resolvconf | Self::File)
     }
 }

@@ -139,7 +139,7 @@ async fn carry_out(
     let os = |source| ResolverError::File { path: states.to_owned(), source };
     // Held until the end. If two networks edited a file at the same time, one could restore lines that the other has
     // just removed.
-    let _turn = take_turn(states).map_err(os)?;
+    let _turn = lock_exclusively(states).map_err(os)?;
     let path = states.join(&interface);
     let outcome = match request {
         Request::Apply(plan) => {
@@ -156,7 +156,7 @@ async fn carry_out(
     outcome
 }
 
-fn take_turn(states: &Path) -> io::Result<File> {
+fn lock_exclusively(states: &Path) -> io::Result<File> {
     DirBuilder::new().recursive(true).mode(0o700).create(states)?;
     let directory = File::open(states)?;
     flock(&directory, FlockOperation::LockExclusive)?;

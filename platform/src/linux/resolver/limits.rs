@@ -16,7 +16,7 @@ pub(super) const HELPER_INTERFACES_MAX: usize = 16;
 /// bytes.
 pub(super) const HELPER_MESSAGE_LENGTH_MAX: u64 = 64 << 10;
 /// Maximum length of another program's error output that we repeat, in characters.
-pub(super) const WORDS_LENGTH_MAX: usize = 120;
+pub(super) const ERROR_TEXT_LENGTH_MAX: usize = 120;
 /// Maximum size of a resolv.conf that we edit, in bytes: real ones have a few hundred.
 pub(super) const FILE_SIZE_MAX: usize = 64 << 10;
 /// Number of servers in resolv.conf that the C library uses (`MAXNS` in resolv.h). It ignores the rest.

@@ -13,10 +13,10 @@ use tokio::time::timeout;
 
 use super::error::ResolverError;
 use super::journal::{self, Undo};
-use super::limits::{PROGRAM_WAIT, WORDS_LENGTH_MAX};
+use super::limits::{ERROR_TEXT_LENGTH_MAX, PROGRAM_WAIT};
 use super::system::System;
 use crate::host::{Journal, ResolverPlan};
-use crate::linux::subprocess::first_words;
+use crate::linux::subprocess::first_error_line;
 
 /// Prefix of our records' names.
 const RECORD: &str = "vpn.";
@@ -69,7 +69,7 @@ async fn run(program: &Path, arguments: &[&str], input: &str) -> Result<(), Reso
     if output.status.success() {
         return Ok(());
     }
-    Err(failed(first_words(&String::from_utf8_lossy(&output.stderr), WORDS_LENGTH_MAX)))
+    Err(failed(first_error_line(&String::from_utf8_lossy(&output.stderr), ERROR_TEXT_LENGTH_MAX)))
 }
 
 async fn output(program: PathBuf, arguments: &[&str], input: &str) -> std::io::Result<Output> {

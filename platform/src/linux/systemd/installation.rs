@@ -22,7 +22,7 @@ const PACKAGED_DAEMON: &str = "=/usr/bin/hopmeshd ";
 /// Permission bits that let other users write.
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 /// Permission bit that lets all users enter a directory or execute a file.
-const PASSABLE: u32 = 0o001;
+const EXECUTABLE_BY_OTHERS: u32 = 0o001;
 /// The units that turn on the kill switch at boot, on machines that use an exit.
 const KILL_SWITCHES: &str = "hopmesh-killswitch@*.service";
 /// The socket through which nodes change the host's resolver. It is stopped last, because nodes restore the resolver
@@ -185,7 +185,7 @@ pub fn check_binary(binary: &Path) -> Result<(), InstallError> {
         if metadata.uid() != 0 || metadata.mode() & WRITABLE_BY_OTHERS != 0 {
             return refused(place, "can be changed by users other than root, who could replace the program");
         }
-        if metadata.mode() & PASSABLE == 0 {
+        if metadata.mode() & EXECUTABLE_BY_OTHERS == 0 {
             return refused(place, "is not accessible to the service's user");
         }
     }

@@ -12,7 +12,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::linux::subprocess::first_words;
+use crate::linux::subprocess::first_error_line;
 
 pub use installation::{InstallError, check_binary, install, uninstall};
 
@@ -26,7 +26,7 @@ const WANTED_AT_BOOT: &str = "etc/systemd/system/multi-user.target.wants";
 /// This directory exists if systemd booted the machine (sd_booted(3)).
 const BOOTED: &str = "run/systemd/system";
 /// Maximum length of a program's error message in our own errors, in characters.
-const WORDS_LENGTH_MAX: usize = 200;
+const ERROR_TEXT_LENGTH_MAX: usize = 200;
 /// The directories that contain the systemd programs.
 const PROGRAM_FOLDERS: [&str; 2] = ["usr/bin", "bin"];
 /// systemd sets this variable for commands that run after a service (systemd.exec(5)).
@@ -156,7 +156,7 @@ impl Systemd {
         if output.status.success() {
             return Ok(());
         }
-        let stderr = first_words(&String::from_utf8_lossy(&output.stderr), WORDS_LENGTH_MAX);
+        let stderr = first_error_line(&String::from_utf8_lossy(&output.stderr), ERROR_TEXT_LENGTH_MAX);
         Err(SystemdError::Refused { command: format!("{program} {}", arguments.join(" ")), stderr })
     }
 }

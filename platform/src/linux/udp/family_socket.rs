@@ -12,7 +12,7 @@ use rustix::net::sockopt::{set_socket_recv_buffer_size_force, set_socket_send_bu
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::BindError;
-use super::fragmenting::{self, Fragmenting, Turn};
+use super::fragmenting::{self, Fragmenting, OptionLock};
 use super::remote::canonical;
 use crate::linux::mark::mark;
 
@@ -105,7 +105,7 @@ pub(super) struct FamilySocket {
     state: ArcSwap<UdpSocketState>,
     /// Whether the kernel supports segmentation.
     has_segmentation: bool,
-    turn: Turn,
+    turn: OptionLock,
 }
 
 impl FamilySocket {
@@ -133,7 +133,7 @@ impl FamilySocket {
             local,
             state: ArcSwap::from_pointee(state),
             has_segmentation,
-            turn: Turn::default(),
+            turn: OptionLock::default(),
         })
     }
 

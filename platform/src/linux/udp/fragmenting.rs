@@ -29,9 +29,9 @@ pub(super) enum Fragmenting {
 
 /// Serialises changes to a socket's options.
 #[derive(Debug, Default)]
-pub(super) struct Turn(Mutex<()>);
+pub(super) struct OptionLock(Mutex<()>);
 
-impl Turn {
+impl OptionLock {
     /// Calls `act` while the socket has this treatment, then restores the default.
     pub(super) fn with<T>(
         &self,

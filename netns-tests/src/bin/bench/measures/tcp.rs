@@ -5,7 +5,7 @@ use crate::figure::{Figure, Figures};
 use crate::iperf::{Iperf, Stream};
 
 /// Use the same congestion control on every kernel.
-const ALWAYS: [&str; 2] = ["-C", "cubic"];
+const CONGESTION_CONTROL: [&str; 2] = ["-C", "cubic"];
 
 /// One stream, and the CPU time per gigabyte.
 pub(super) fn forward(subject: &Subject<'_>) -> Figures {
@@ -31,6 +31,8 @@ pub(super) fn four(subject: &Subject<'_>) -> Figures {
 
 fn run(subject: &Subject<'_>, args: &[&str]) -> Stream {
     let [a, b] = subject.machines;
-    let end = Iperf::start(a, b, subject.tunnel.targets[1], subject.seconds, &[&ALWAYS, args].concat()).end();
+    let end =
+        Iperf::start(a, b, subject.tunnel.targets[1], subject.seconds, &[&CONGESTION_CONTROL, args].concat())
+            .end();
     Stream::read(&end).expect("iperf3 tells what arrived")
 }

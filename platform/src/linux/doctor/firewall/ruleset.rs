@@ -15,7 +15,7 @@ const HARMLESS: [&str; 5] = ["counter", "log", "comment", "mangle", "notrack"];
 
 /// The result for a packet on its hook.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum HookResult {
     Passed,
     Dropped(RuleLocation),
     /// The result depends on unknown properties of the packet.
@@ -96,7 +96,7 @@ impl Ruleset {
     }
 
     /// Evaluates all base chains of the packet's hook. The packet is dropped if any of them drops it.
-    pub(super) fn fate(&self, packet: &Packet<'_>) -> Fate {
+    pub(super) fn evaluate(&self, packet: &Packet<'_>) -> HookResult {
         let hook = match packet.direction {
             Direction::Input => "input",
             Direction::Output => "output",
@@ -106,19 +106,19 @@ impl Ruleset {
             chain.hook.as_deref() == Some(hook)
                 && (chain.family == "inet" || chain.family == packet.family.table())
         };
-        let mut fate = Fate::Passed;
+        let mut result = HookResult::Passed;
         let mut walk = Walk { ruleset: self, packet, steps: 0 };
         for chain in self.chains.iter().filter(sees) {
             match walk.follow(chain, 0) {
-                Verdict::Drop(place) => return Fate::Dropped(place),
-                Verdict::Unknown => fate = Fate::Unknown,
+                Verdict::Drop(place) => return HookResult::Dropped(place),
+                Verdict::Unknown => result = HookResult::Unknown,
                 Verdict::Continue | Verdict::Return if chain.drops_by_policy => {
-                    return Fate::Dropped(chain.place(None));
+                    return HookResult::Dropped(chain.place(None));
                 }
                 Verdict::Accept | Verdict::Continue | Verdict::Return => {}
             }
         }
-        fate
+        result
     }
 }
 
