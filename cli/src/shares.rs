@@ -19,7 +19,17 @@ pub(super) struct Share {
     id: String,
     name: String,
     #[serde(skip_serializing)]
-    state: String,
+    state: ShareState,
+}
+
+/// Whether a share still admits visitors.
+#[derive(Debug, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+enum ShareState {
+    Open,
+    /// Any other state that the agent reports.
+    #[serde(other)]
+    Ended,
 }
 
 /// The output of `status --json`: the state of the node, and the shares.
@@ -39,7 +49,11 @@ struct Listed {
 /// The shares that have not ended. The list is empty if the agent does not respond, because no visitor is served then.
 pub(super) fn open(context: &Context<'_>) -> Vec<Share> {
     let listed = ask(context, &["list"]).and_then(|text| serde_json::from_str::<Listed>(&text).ok());
-    listed.into_iter().flat_map(|listed| listed.shares).filter(|share| share.state == "open").collect()
+    listed
+        .into_iter()
+        .flat_map(|listed| listed.shares)
+        .filter(|share| share.state == ShareState::Open)
+        .collect()
 }
 
 /// Ends all shares and disconnects their visitors. If the agent misses this request, it still admits no visitor while

@@ -33,7 +33,7 @@ impl Doctor {
         } else {
             context.print_lines(lines(findings.clone()))?;
         }
-        if count(&findings, "failed") > 0 { Err(Failure::AlreadyReported) } else { Ok(()) }
+        if Counts::of(&findings).failed > 0 { Err(Failure::AlreadyReported) } else { Ok(()) }
     }
 }
 
@@ -69,8 +69,27 @@ fn reach(context: &Context<'_>) -> Result<Reached, Failure> {
     })
 }
 
-fn count(findings: &[Finding], word: &str) -> usize {
-    findings.iter().filter(|finding| finding.outcome.word() == word).count()
+/// The numbers of checks that did not pass.
+#[derive(Default)]
+struct Counts {
+    failed: usize,
+    warnings: usize,
+    skipped: usize,
+}
+
+impl Counts {
+    fn of(findings: &[Finding]) -> Self {
+        let mut counts = Self::default();
+        for finding in findings {
+            match finding.outcome {
+                Outcome::Ok(_) => {}
+                Outcome::Skipped(_) => counts.skipped += 1,
+                Outcome::Warning(_) => counts.warnings += 1,
+                Outcome::Failed(_) => counts.failed += 1,
+            }
+        }
+        counts
+    }
 }
 
 /// The JSON output of `doctor`. Its field names must not change.
@@ -83,10 +102,11 @@ pub(crate) fn findings_json(findings: &[Finding]) -> serde_json::Value {
             "to_do": outcome.to_do(),
         })
     };
+    let counts = Counts::of(findings);
     json!({
-        "failed": count(findings, "failed"),
-        "warnings": count(findings, "warning"),
-        "skipped": count(findings, "skipped"),
+        "failed": counts.failed,
+        "warnings": counts.warnings,
+        "skipped": counts.skipped,
         "checks": findings.iter().map(check).collect::<Vec<_>>(),
     })
 }
@@ -110,7 +130,7 @@ pub(crate) fn lines(mut findings: Vec<Finding>) -> Vec<String> {
 }
 
 fn headline(findings: &[Finding]) -> String {
-    let [failed, warnings, skipped] = ["failed", "warning", "skipped"].map(|word| count(findings, word));
+    let Counts { failed, warnings, skipped } = Counts::of(findings);
     let unseen = if skipped > 0 {
         format!("; {skipped} of {} could not be checked", findings.len())
     } else {
@@ -133,7 +153,11 @@ type Row = (String, String, String);
 fn rows(findings: &[Finding]) -> Vec<Row> {
     let mut rows = Vec::new();
     let mut skipped: Vec<(&str, Vec<&str>)> = Vec::new();
+    let mut first_passed = None;
     for Finding { check, outcome } in findings {
+        if matches!(outcome, Outcome::Ok(_)) && first_passed.is_none() {
+            first_passed = Some(rows.len());
+        }
         let row = |what: &str, text: &str| (outcome.word().to_owned(), what.to_owned(), text.to_owned());
         match outcome {
             Outcome::Skipped(why) => match skipped.iter_mut().find(|(known, _)| known == why) {
@@ -148,7 +172,7 @@ fn rows(findings: &[Finding]) -> Vec<Row> {
             rows.push((String::new(), "to do".to_owned(), to_do.to_owned()));
         }
     }
-    let place = rows.iter().position(|(word, ..)| word == "ok").unwrap_or(rows.len());
+    let place = first_passed.unwrap_or(rows.len());
     let skipped = skipped.into_iter().map(|(why, checks)| {
         let (what, text) = match &checks[..] {
             [check] => ((*check).to_owned(), why.to_owned()),

@@ -145,8 +145,8 @@ fn names_resolve_again_after_a_dhcp_client_has_overwritten_resolv_conf() {
     a.adopt(a.launch(&etc.wrap(), &["up", "--node-name", "a"], None));
     let path = a.folder().join("etc/resolv.conf");
     let new = "domain example.org\nnameserver 192.0.2.54\n";
-    for way in ["in place", "by a rename"] {
-        if way == "in place" {
+    for (way, is_in_place) in [("in place", true), ("by a rename", false)] {
+        if is_in_place {
             std::fs::write(&path, new).expect("the test's folder must be writable");
         } else {
             let beside = path.with_extension("dhclient-new");

@@ -189,8 +189,8 @@ fn other_services_of_a_home_server_keep_working() {
     let _ = server.shell("hopmesh up --node-name server");
     let invite = invite(&server);
     let _ = laptop.run(&["hopmesh", "join", &invite, "--node-name", "laptop"]).ok();
-    for when in ["at first", "after a reboot"] {
-        if when != "at first" {
+    for (when, must_reboot) in [("at first", false), ("after a reboot", true)] {
+        if must_reboot {
             server.reboot();
         }
         for (machine, line, answer) in [
