@@ -55,8 +55,9 @@ fn carries_on(fault: &Fault) {
     a.must_ping(joined.v4.into());
     let earlier = invite(&a, &disk);
     let running = a.ping_on(joined.v4.into(), 20);
-    let before = files(&a, &disk);
     (fault.make)(&disk, &a);
+    // Not earlier: the node saves the records of the new member a moment after it has joined.
+    let before = files(&a, &disk);
 
     for args in [&["invite"][..], &["publish", "web", "--port", "80"], &["delegate", "b", "mail"]] {
         refused(hopmesh(&a, &disk, args), &fault.words);
