@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use anyhow::{Context, Result};
 use hopmesh::driver::{self, Interface, Member, Opened, Progress, Shutdown, StartParams};
-use platform::descriptor_store::{self, Inherited};
+use platform::descriptor_store;
 use platform::paths::Paths;
 use platform::socket::Socket;
 use platform::tun::Tun;
@@ -88,7 +88,7 @@ pub fn run(
         // Use a new runtime each time, so that tasks of the previous run end with it.
         let shutdown = block_on(async {
             let started = start(&params, on_progress).await?;
-            let inherited = std::mem::replace(&mut inherited, Inherited::new());
+            let inherited = std::mem::take(&mut inherited);
             main_loop::run(started, params.source.clone(), inherited, on_ready.take()).await
         })?;
         if shutdown != Shutdown::NewKeys {

@@ -156,7 +156,7 @@ impl Vwires {
                 return Err(Status::failed_precondition(message));
             }
             let Some(verdict) = node.check_wire(&end, &terms.service) else { return Ok(None) };
-            verdict.map_err(|why| Status::permission_denied(why))?;
+            verdict.map_err(Status::permission_denied)?;
         }
         let mut next = (1..=ENDS_MAX as u32).map(|step| self.last_port.wrapping_add(step));
         let port = next.find(|port| !self.ends.contains_key(&slot_of(*port))).ok_or_else(|| {
