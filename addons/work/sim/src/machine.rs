@@ -130,7 +130,7 @@ impl Machine {
         if plan.slots != self.own.slots {
             Rc::make_mut(&mut self.own).slots = plan.slots;
             self.renewal_ms = now_ms;
-            self.writes = self.writes + 1;
+            self.writes += 1;
         }
     }
 }
