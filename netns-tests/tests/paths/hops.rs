@@ -92,7 +92,9 @@ fn a_failed_hop_is_replaced() {
         let anchors = internet.anchors(["x", "y", "z"]);
         let (routers, [a, _b], [_, joined]) = strangers(&internet, &anchors[0]);
         a.await_ping(joined.v4.into(), FOUND);
-        let used = hop(&await_path(&a, "b", FOUND, PathKind::is_via));
+        // The first circuit can have two hops, while `b` is still connecting to the anchors.
+        let is_one_hop = |path: &PathKind| matches!(path, PathKind::Via(hops) if hops.len() == 1);
+        let used = hop(&await_path(&a, "b", FOUND, is_one_hop));
         let running = a.ping_on(joined.v4.into(), 20);
         let answers = |count| {
             let enough = |text: &str| (text.matches("bytes from").count() >= count).then_some(());
