@@ -47,7 +47,7 @@ fn verifies(parts: &[&[u8]]) -> bool {
     for (i, byte) in bytes.iter().enumerate() {
         *(if i % 2 == 0 { &mut high } else { &mut low }) += u64::from(*byte);
     }
-    (high * 256 + low) % 0xffff == 0 && high + low > 0
+    (high * 256 + low).is_multiple_of(0xffff) && high + low > 0
 }
 
 /// Checks the properties that all errors share. Returns type, code, second word and the quoted bytes.
