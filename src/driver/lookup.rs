@@ -10,7 +10,7 @@ use wire::Name;
 use crate::dns::{LOOKUPS_MAX, LookupRequest};
 use crate::error::{CallError, CallErrorKind, Pending, ReplySender};
 
-/// The requests that wait, at most [`LOOKUPS_MAX`].
+/// The requests that wait, at most `LOOKUPS_MAX`.
 #[derive(Default)]
 pub struct Lookups(Vec<(Name, Waiter)>);
 
