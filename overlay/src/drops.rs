@@ -92,7 +92,7 @@ reasons! {
     /// A packet for a guest that is offline.
     GuestOffline = "guest_offline",
     /// A packet for a wire that has no end here for its sender, or whose end has no device.
-    NoWire = "no_wire",
+    NoVwire = "no_wire",
     /// The operating system did not accept a datagram or a packet.
     SendError = "send_error",
 }

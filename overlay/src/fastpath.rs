@@ -18,7 +18,7 @@ mod inbound;
 mod outbound;
 mod segment_batch;
 mod segmenter;
-mod virtual_wire;
+mod vwire;
 
 pub use coalescer::{Coalescer, Joins, Written};
 pub use guest::{GUEST_MTU, for_guest, sum};
@@ -26,7 +26,7 @@ pub use inbound::inbound;
 pub use outbound::{complete, outbound, whole_packets};
 pub use segment_batch::{SegmentBatch, SegmentBatches};
 pub use segmenter::Segmenter;
-pub use virtual_wire::outbound_wire;
+pub use vwire::outbound_vwire;
 pub use wire::offload::RUN_MAX;
 
 use crate::drops::DropReason;

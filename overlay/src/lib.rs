@@ -33,7 +33,7 @@ mod service;
 pub mod session;
 pub mod state;
 mod tables;
-mod wires;
+mod vwire;
 
 pub use app_record::{AppRecord, AppRecords, OwnAppRecord};
 pub use drops::{DropReason, Drops};
@@ -62,8 +62,8 @@ pub use secrets::Secrets;
 pub use sent::{Counter, Handshakes, TrafficStats};
 pub use service::PublishedService;
 pub use tables::{ByFamily, PeerRow, PeerShared, Port, Routes, Tables};
+pub use vwire::{VwireEnd, VwirePath};
 pub use wire::service::Sharing;
 pub use wire::service::{
     HealthCheck, HealthCheckError, Host, HttpPath, Target, TargetError, machine_address,
 };
-pub use wires::{WireEnd, WirePath};

@@ -48,7 +48,7 @@ pub const OFFLINE_AFTER: Duration = Duration::from_secs(10);
 pub const HANDSHAKE_LIFE: Duration = Duration::from_secs(5);
 
 /// MTU of a wire whose ends are both on this node, in bytes: that of Ethernet, which the networks behind it expect.
-pub const LOCAL_WIRE_MTU: u16 = 1500;
+pub const LOCAL_VWIRE_MTU: u16 = 1500;
 
 /// A packet waits this long for a session; then its sender receives an ICMP "host unreachable".
 pub const STAGED_LIFE: Duration = Duration::from_secs(3);

@@ -27,7 +27,7 @@
 //! what must survive a restart.
 //!
 //! The public functions are in `underlay` (addresses, packets and ways to find peers), `administration` (members, invites
-//! and keys), `services` (services, guests and routes), `wires` and `programs` (application records and lookups); `command`
+//! and keys), `services` (services, guests and routes), `vwires` and `programs` (application records and lookups); `command`
 //! contains the errors of commands. `view`, `mesh`, `problem`, `diagnosis` and `whois` describe the state to people, and
 //! change nothing.
 
@@ -62,8 +62,8 @@ mod snapshot;
 mod timers;
 mod underlay;
 mod view;
+mod vwires;
 mod whois;
-mod wires;
 
 pub use access::{PolicyView, RegoRequest, add_service};
 pub(crate) use clock::ClockReading;

@@ -94,7 +94,7 @@ pub(crate) fn kind_of_datagram(bytes: &[u8]) -> &'static str {
             Datagram::Data(_)
             | Datagram::ChecksumOffloaded(_)
             | Datagram::Fragment(..)
-            | Datagram::Wire(_)
+            | Datagram::Vwire(_)
             | Datagram::Control(_)
             | Datagram::Labelled(_)
             | Datagram::WireGuard,

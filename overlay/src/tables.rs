@@ -8,7 +8,7 @@ use crate::forwarding::{ExitShare, Labels};
 use crate::handshake_limiter::HandshakeLimiter;
 use crate::mac1_keys::Mac1Keys;
 use crate::session::{PlaintextKind, Session};
-use crate::wires::{WireEnds, WireRoute};
+use crate::vwire::{VwireEnds, VwireRoute};
 use ipnet::IpNet;
 use nat::{Mtu, Remote};
 use policy::{Filter, InboundFilter};
@@ -81,7 +81,7 @@ pub struct PeerRow {
     /// The access policy; `None` if the peer may send everything.
     pub filter: Option<Arc<Filter>>,
     /// Our ends of the wires to the peer.
-    pub(crate) wires: Option<WireEnds>,
+    pub(crate) vwires: Option<VwireEnds>,
 }
 
 /// A place on this machine where packets enter and leave the mesh.
@@ -91,8 +91,8 @@ pub enum Port {
     Host,
     /// The tunnel or device of the guest at this position.
     Guest(u32),
-    /// The device of a wire, by the number from [`crate::Node::open_wire`]. No address is behind it.
-    Wire(u32),
+    /// The device of a wire, by the number from [`crate::Node::open_vwire`]. No address is behind it.
+    Vwire(u32),
 }
 
 /// One value for IPv4 and one for IPv6.
@@ -203,7 +203,7 @@ pub struct Tables {
     pub(crate) sessions: Vec<Option<Arc<Session>>>,
     pub(crate) labels: Labels,
     /// The nodes to which we have wires.
-    pub(crate) wires: BTreeMap<NodeId, WireRoute>,
+    pub(crate) vwires: BTreeMap<NodeId, VwireRoute>,
     /// The access policy between our own ports; `None` if everything is allowed.
     pub(crate) local_filter: Option<Arc<Filter>>,
     /// The owner's filter for packets of peers; `None` if everything is open.

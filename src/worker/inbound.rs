@@ -156,7 +156,7 @@ impl<D: Device> Worker<D> {
             let parts = written.parts().map(|range| &bytes[range]);
             match written.port() {
                 Port::Host => self.write(offload, parts),
-                port @ (Port::Guest(_) | Port::Wire(_)) => self.write_vwire(port, offload, parts),
+                port @ (Port::Guest(_) | Port::Vwire(_)) => self.write_vwire(port, offload, parts),
             }
         }
         coalescer.clear();

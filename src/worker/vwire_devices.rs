@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use arc_swap::ArcSwapOption;
-use overlay::{Port, WireEnd};
+use overlay::{Port, VwireEnd};
 use wire::record::GUESTS_MAX;
 
 use platform::vwire::{DeviceSet, VwireDevice};
@@ -20,9 +20,9 @@ pub const ENDS_MAX: usize = 8192;
 #[derive(Debug, Clone, Copy)]
 pub enum Target {
     /// To an end on another node.
-    Remote(WireEnd),
+    Remote(VwireEnd),
     /// To another end on this node.
-    Local(WireEnd),
+    Local(VwireEnd),
     /// Into the mesh, as the guest at this position.
     Guest(u32),
 }
@@ -135,7 +135,9 @@ impl Devices {
         match port {
             Port::Host => None,
             Port::Guest(guest) => slots.get(ENDS_MAX + guest as usize)?.load().as_deref().map(work),
-            Port::Wire(port) => slots[slot_of(port)].load().as_deref().filter(|it| it.port == port).map(work),
+            Port::Vwire(port) => {
+                slots[slot_of(port)].load().as_deref().filter(|it| it.port == port).map(work)
+            }
         }
     }
 

@@ -2,8 +2,8 @@
 
 use std::iter::once;
 
-use overlay::fastpath::{Outbound, SegmentBatch, outbound_wire};
-use overlay::{DropReason, Port, Tables, WireEnd};
+use overlay::fastpath::{Outbound, SegmentBatch, outbound_vwire};
+use overlay::{DropReason, Port, Tables, VwireEnd};
 use wire::offload::{OFFLOAD_LENGTH, Offload};
 
 use super::vwire_devices::{Attached, Target};
@@ -18,7 +18,7 @@ impl<D: Device> Worker<D> {
         let tables = self.shared.tables.load();
         buffers.load.read_bytes = 0;
         for port in ready {
-            self.shared.devices.with(Port::Wire(port), |from| self.drain_vwire(&tables, from, buffers));
+            self.shared.devices.with(Port::Vwire(port), |from| self.drain_vwire(&tables, from, buffers));
         }
     }
 
@@ -54,19 +54,19 @@ impl<D: Device> Worker<D> {
     fn send_frame(
         &self,
         tables: &Tables,
-        (port, end): (u32, &WireEnd),
+        (port, end): (u32, &VwireEnd),
         offload: Offload,
         frame: &mut [u8],
         sending: &mut Sending,
     ) {
         let mut send = |batch: &SegmentBatch| self.send_segment_batch(batch);
-        match outbound_wire(tables, end, offload, frame, &mut sending.batches, &mut send) {
+        match outbound_vwire(tables, end, offload, frame, &mut sending.batches, &mut send) {
             Outbound::Sealed => {}
             Outbound::Deliver(to) => self.write_vwire(to, offload, once(&*frame)),
             Outbound::TooBig(mtu) => {
                 self.shared.drops.count(DropReason::TooBig);
                 if let Some(report) = wire::frame::too_big(frame, end.is_ethernet, mtu) {
-                    self.write_vwire(Port::Wire(port), Offload::NONE, once(&report[..]));
+                    self.write_vwire(Port::Vwire(port), Offload::NONE, once(&report[..]));
                 }
             }
             Outbound::Stage(_) => self.shared.drops.count(DropReason::PeerOffline),
@@ -90,7 +90,7 @@ impl<D: Device> Worker<D> {
         match written {
             Some(Ok(())) => {}
             Some(Err(_)) => self.shared.drops.count(DropReason::SendError),
-            None => self.shared.drops.count(DropReason::NoWire),
+            None => self.shared.drops.count(DropReason::NoVwire),
         }
     }
 }

@@ -4,12 +4,12 @@
 //! are little-endian. The fast path parses `Data`; all other types go to the Node.
 
 mod address_record;
-mod virtual_wire;
+mod vwire;
 
 pub use address_record::{
     ADDRESS_RECORD_LENGTH, ASK_LENGTH, AddressRecordMessage, AddressRecordStage, write_address_record,
 };
-pub use virtual_wire::{WireAddress, WireForm, WireHeader};
+pub use vwire::{VwireAddress, VwireForm, VwireHeader};
 
 use crate::mac::{COOKIE_NONCE_LENGTH, Cookie, MAC_LENGTH, MacKeys, SEALED_COOKIE_LENGTH};
 use crate::{InviteId, mac};
@@ -81,7 +81,7 @@ pub enum Datagram<'a> {
     /// One half of a sealed inner packet.
     Fragment(Sealed, Fragment),
     /// A sealed packet or frame of a virtual wire, or half of one.
-    Wire(WireHeader),
+    Vwire(VwireHeader),
     /// A sealed control message.
     Control(Sealed),
     /// A message of an enrolment.
@@ -290,7 +290,7 @@ impl<'a> Datagram<'a> {
             kind::DATA | kind::CHECKSUM_OFFLOADED | kind::FIRST_HALF | kind::SECOND_HALF
                 if rest.first() != Some(&0) =>
             {
-                return WireHeader::parse(bytes).map(Self::Wire);
+                return VwireHeader::parse(bytes).map(Self::Vwire);
             }
             kind::DATA => return Sealed::parse(bytes).map(Self::Data),
             kind::CHECKSUM_OFFLOADED => return Sealed::parse(bytes).map(Self::ChecksumOffloaded),

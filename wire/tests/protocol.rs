@@ -189,8 +189,8 @@ fn documented_constants_match_the_code() {
 #[test]
 fn documented_first_bytes_and_minimum_lengths_match_the_code() {
     let sealed = Sealed { receiver: 1, counter: 2 };
-    let to = datagram::WireAddress::new(0x0102_0304, false).unwrap();
-    let wire = datagram::WireHeader { sealed, to, is_ethernet: false, form: datagram::WireForm::Whole };
+    let to = datagram::VwireAddress::new(0x0102_0304, false).unwrap();
+    let wire = datagram::VwireHeader { sealed, to, is_ethernet: false, form: datagram::VwireForm::Whole };
     let with_tag = |header: [u8; 16]| [&header[..], &[0; datagram::TAG_LENGTH]].concat();
     let reply = CookieReply { mark: 1, receiver: 1, nonce: [0; 16], sealed: [0; 32], mac: [0; 16] };
     let enrolment = |stage| datagram::write_enrolment(stage, &INVITE, 1, b"", &[0; 32]);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use overlay::{Node, WirePath};
+use overlay::{Node, VwirePath};
 use wire::NodeId;
 
 use super::terms::Role;
@@ -25,7 +25,7 @@ pub(super) struct Known {
 struct Peer {
     ends: usize,
     /// `None` until the Node knows the peer, which can take a moment after a crash.
-    path: Option<WirePath>,
+    path: Option<VwirePath>,
 }
 
 impl Known {
@@ -39,7 +39,7 @@ impl Known {
         }
     }
 
-    pub(super) fn path(&self, end: &End) -> Option<&WirePath> {
+    pub(super) fn path(&self, end: &End) -> Option<&VwirePath> {
         self.peers.get(&end.terms.end()?.peer)?.path.as_ref()
     }
 
@@ -78,9 +78,9 @@ impl Vwires {
         let mut gone = BTreeSet::new();
         let mut changed = BTreeSet::new();
         let mut visible = BTreeSet::new();
-        let shown = |path: &WirePath| (path.name.clone(), path.mtu(false));
+        let shown = |path: &VwirePath| (path.name.clone(), path.mtu(false));
         for (id, peer) in &mut self.known.peers {
-            match node.wire_path(id) {
+            match node.vwire_path(id) {
                 path if path == peer.path => {}
                 None => _ = gone.insert(*id),
                 Some(path) => {
@@ -107,7 +107,7 @@ impl Vwires {
         let denied = self.ends.values().filter_map(|End { port, terms, .. }| {
             let end = terms.end()?;
             let verdict = verdicts.entry((end.peer, end.address.is_endpoint(), &terms.service));
-            Some((*port, verdict.or_insert_with(|| node.check_wire(&end, &terms.service)).clone()?.err()?))
+            Some((*port, verdict.or_insert_with(|| node.check_vwire(&end, &terms.service)).clone()?.err()?))
         });
         for (port, why) in denied.collect::<Vec<_>>() {
             self.close(port, &why, node);

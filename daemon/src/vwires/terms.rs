@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use api::WireRole;
 use minicbor::{Decode, Encode};
-use overlay::{Guest, WireEnd};
-use wire::datagram::WireAddress;
+use overlay::{Guest, VwireEnd};
+use wire::datagram::VwireAddress;
 use wire::{GuestKey, NodeId};
 
 use super::limits::{ID_LENGTH_MAX, LEASE_S_MAX, SERVICE_LENGTH_MAX};
@@ -98,10 +98,10 @@ impl Terms {
     }
 
     /// `None` for a guest, and for an invalid number.
-    pub(super) fn end(&self) -> Option<WireEnd> {
+    pub(super) fn end(&self) -> Option<VwireEnd> {
         let (Role::Client(peer, number) | Role::Endpoint(peer, number)) = self.role else { return None };
-        let address = WireAddress::new(number, matches!(self.role, Role::Endpoint(..)))?;
-        Some(WireEnd { peer, address, is_ethernet: self.is_ethernet })
+        let address = VwireAddress::new(number, matches!(self.role, Role::Endpoint(..)))?;
+        Some(VwireEnd { peer, address, is_ethernet: self.is_ethernet })
     }
 
     pub(super) fn lease(&self) -> Duration {

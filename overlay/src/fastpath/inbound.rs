@@ -1,6 +1,6 @@
 //! From the network to a port: datagrams become packets.
 
-use super::virtual_wire::inbound_wire;
+use super::vwire::inbound_vwire;
 use super::{Inbound, Opened, SlowInput};
 use crate::drops::DropReason;
 use crate::forwarding::Label;
@@ -32,8 +32,8 @@ pub fn inbound(tables: &Tables, datagram: &mut [u8], remote: Remote) -> Inbound 
         Some(Datagram::Data(sealed)) => inbound_data(tables, sealed, false, datagram, remote),
         Some(Datagram::ChecksumOffloaded(sealed)) => inbound_data(tables, sealed, true, datagram, remote),
         Some(Datagram::Fragment(sealed, half)) => inbound_half(tables, sealed, half, datagram, remote),
-        Some(Datagram::Wire(header)) => {
-            inbound_wire(tables, header, datagram, remote).unwrap_or_else(Inbound::Drop)
+        Some(Datagram::Vwire(header)) => {
+            inbound_vwire(tables, header, datagram, remote).unwrap_or_else(Inbound::Drop)
         }
         Some(Datagram::Control(sealed)) => inbound_control(tables, sealed, datagram, remote),
         Some(Datagram::Labelled(labelled)) => inbound_labelled(tables, labelled, datagram),

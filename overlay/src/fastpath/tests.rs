@@ -1,6 +1,6 @@
 mod guest;
 mod mtu;
-mod virtual_wire;
+mod vwire;
 
 use super::*;
 use crate::node::tests::lab::{Flight, Lab, packet};

@@ -184,7 +184,7 @@ impl Node {
                 Datagram::Data(_)
                 | Datagram::ChecksumOffloaded(_)
                 | Datagram::Fragment(..)
-                | Datagram::Wire(_)
+                | Datagram::Vwire(_)
                 | Datagram::Control(_)
                 | Datagram::Labelled(_)
                 | Datagram::WireGuard,

@@ -83,11 +83,11 @@ fn sealed_headers_round_trip() {
 #[test]
 fn the_header_of_a_wire_has_the_documented_layout() {
     let sealed = Sealed { receiver: 9, counter: (1 << 45) + 7 };
-    let to = WireAddress::new(0x0102_0304, true).unwrap();
-    let header = WireHeader { sealed, to, is_ethernet: true, form: WireForm::ChecksumOffloaded };
+    let to = VwireAddress::new(0x0102_0304, true).unwrap();
+    let header = VwireHeader { sealed, to, is_ethernet: true, form: VwireForm::ChecksumOffloaded };
     assert_eq!(header.encode(), [0xa9, 2, 4, 3, 9, 0, 0, 0, 7, 0, 0, 0, 0, 0x20, 2, 0x81]);
-    assert_eq!(Datagram::parse(&[header.encode(), [0; 16]].concat()), Some(Datagram::Wire(header)));
-    assert_eq!(WireAddress::new(1 << 31, false), None);
+    assert_eq!(Datagram::parse(&[header.encode(), [0; 16]].concat()), Some(Datagram::Vwire(header)));
+    assert_eq!(VwireAddress::new(1 << 31, false), None);
 }
 
 #[test]

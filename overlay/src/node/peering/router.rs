@@ -71,7 +71,7 @@ impl Peering {
             routes,
             local_filter: None,
             inbound_filter: None,
-            wires: self.vwires.routes(own.claims().node, &transport.peers),
+            vwires: self.vwires.routes(own.claims().node, &transport.peers),
             peers,
             sessions: self.sessions.indices().sessions(),
             labels: transport.circuits.labels(),

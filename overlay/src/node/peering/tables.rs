@@ -21,7 +21,7 @@ pub(super) fn peer_rows(vwires: &Vwires, transport: &Transport) -> Vec<Option<Pe
             mtu: peer.path_mtu.mtu(),
             shared: peer.shared.clone(),
             filter: None,
-            wires: vwires.ends_with(&peer.node).cloned(),
+            vwires: vwires.ends_with(&peer.node).cloned(),
         })
     };
     transport.peers.positions().iter().map(row).collect()

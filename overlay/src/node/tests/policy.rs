@@ -306,14 +306,15 @@ fn a_rename_during_a_partition_does_not_bring_a_tag_back() {
 #[test]
 fn a_wire_needs_both_grants_and_is_undecided_while_rego_runs() {
     let mut lab = Lab::with(&["b"]);
-    let address = wire::datagram::WireAddress::new(1, false).unwrap();
-    let end = crate::WireEnd { peer: lab.id(1), address, is_ethernet: false };
-    let check = |lab: &Lab, end, service| lab.machines[0].node.check_wire(&end, service).map(|it| it.is_ok());
+    let address = wire::datagram::VwireAddress::new(1, false).unwrap();
+    let end = crate::VwireEnd { peer: lab.id(1), address, is_ethernet: false };
+    let check =
+        |lab: &Lab, end, service| lab.machines[0].node.check_vwire(&end, service).map(|it| it.is_ok());
     assert_eq!(check(&lab, end, "lan"), Some(true));
     let rules = "[[allow]]\nfrom = 'node:a'\nto = 'wire:*'\n[[allow]]\nfrom = 'node:b'\nto = 'offer:db'\n";
     publish(&mut lab, 0, &(only(&[]) + rules)).unwrap();
     assert_eq!(["db", "lan"].map(|service| check(&lab, end, service)), [Some(true), Some(false)]);
-    assert_eq!(check(&lab, crate::WireEnd { address: address.opposite(), ..end }, "db"), Some(false));
+    assert_eq!(check(&lab, crate::VwireEnd { address: address.opposite(), ..end }, "db"), Some(false));
     publish_file(&mut lab, 0, "x.rego", "grants").unwrap();
     assert_eq!(["db", "lan"].map(|service| check(&lab, end, service)), [Some(true), None]);
     let grants = vec![policy::Grant { action: "offer", pattern: "lan".to_owned(), uid: None }];

@@ -12,7 +12,9 @@ pub(crate) fn datagram(bytes: &[u8]) -> bool {
     let parsed = Datagram::parse(bytes);
     let is_data = matches!(
         parsed,
-        Some(Datagram::Data(_) | Datagram::ChecksumOffloaded(_) | Datagram::Fragment(..) | Datagram::Wire(_))
+        Some(
+            Datagram::Data(_) | Datagram::ChecksumOffloaded(_) | Datagram::Fragment(..) | Datagram::Vwire(_)
+        )
     );
     assert!(!is_data || Datagram::is_data(bytes), "the fast path must recognise every data datagram");
     let Some(parsed) = parsed else { return false };
@@ -24,7 +26,7 @@ pub(crate) fn datagram(bytes: &[u8]) -> bool {
             check_sealed(bytes, sealed, sealed.checksum_offloaded_header())
         }
         Datagram::Fragment(sealed, half) => check_sealed(bytes, sealed, sealed.fragment_header(half)),
-        Datagram::Wire(header) => {
+        Datagram::Vwire(header) => {
             let (written, frame) = bytes.split_at(HEADER_LENGTH);
             assert_eq!(header.encode(), written);
             let _any = wire::frame::too_big(frame, header.is_ethernet, 1280);

@@ -36,7 +36,7 @@ impl Lab {
             }
             Outbound::Stage(position) => machine.node.handle_packet(*position, packet.to_vec(), now),
             Outbound::Deliver(Port::Guest(guest)) => machine.for_guests.push((*guest, packet.to_vec())),
-            Outbound::Deliver(Port::Wire(_)) => panic!("no address is behind a wire"),
+            Outbound::Deliver(Port::Vwire(_)) => panic!("no address is behind a wire"),
             Outbound::Deliver(Port::Host) => machine.tun.push(packet.to_vec()),
             Outbound::Unreachable(reason, drop) => {
                 machine.node.drops().count(*drop);
@@ -87,7 +87,7 @@ impl Lab {
                     let packet = bytes[opened.range].to_vec();
                     match opened.port {
                         Port::Guest(guest) => machine.for_guests.push((guest, packet)),
-                        Port::Wire(_) => panic!("this lab has no devices for wires"),
+                        Port::Vwire(_) => panic!("this lab has no devices for wires"),
                         Port::Host => machine.tun.push(packet),
                     }
                     slow_input

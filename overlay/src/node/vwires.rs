@@ -2,15 +2,15 @@
 
 use super::Node;
 use super::peering::vwire;
-use crate::wires::{WireEnd, WirePath};
+use crate::vwire::{VwireEnd, VwirePath};
 use policy::files;
 use std::time::Instant;
 use wire::NodeId;
 
 impl Node {
-    /// Opens an end, whose packets leave through [`crate::Port::Wire`] with this number, and keeps a session with its
+    /// Opens an end, whose packets leave through [`crate::Port::Vwire`] with this number, and keeps a session with its
     /// peer. Returns false if its address is in use with that peer.
-    pub fn open_wire(&mut self, end: &WireEnd, port: u32, now: Instant) -> bool {
+    pub fn open_vwire(&mut self, end: &VwireEnd, port: u32, now: Instant) -> bool {
         self.tables.outdate();
         if self.peering.vwires.ends_with(&end.peer).is_none() {
             self.peering.connections.handle_change(now);
@@ -20,14 +20,14 @@ impl Node {
     }
 
     /// Closes an end.
-    pub fn close_wire(&mut self, end: &WireEnd) {
+    pub fn close_vwire(&mut self, end: &VwireEnd) {
         self.tables.outdate();
         self.peering.vwires.close(end);
     }
 
     /// The path of wires to a node. `None` unless both nodes are members.
     #[must_use]
-    pub fn wire_path(&self, peer: &NodeId) -> Option<WirePath> {
+    pub fn vwire_path(&self, peer: &NodeId) -> Option<VwirePath> {
         let claims = self.membership.members().credentials(peer).filter(|_| !self.membership.is_revoked())?;
         vwire::path(peer, claims.name.clone(), self.identity.node(), &self.transport)
     }
@@ -35,7 +35,7 @@ impl Node {
     /// Whether the access policy allows a wire. `None` while the policy, the peer's credential or an answer of a Rego
     /// document is missing. The error is a sentence for the user.
     #[must_use]
-    pub fn check_wire(&self, end: &WireEnd, service: &str) -> Option<Result<(), String>> {
+    pub fn check_vwire(&self, end: &VwireEnd, service: &str) -> Option<Result<(), String>> {
         let own = self.identity.node();
         let (client, endpoint) = if end.address.is_endpoint() { (end.peer, own) } else { (own, end.peer) };
         let mut verdict = Some(Ok(()));

@@ -2,11 +2,11 @@
 
 use super::mtu::{partial, size_of, syn};
 use super::*;
-use crate::WireEnd;
+use crate::VwireEnd;
 use nat::Mtu;
-use wire::datagram::{OVERHEAD, WireAddress};
+use wire::datagram::{OVERHEAD, VwireAddress};
 
-const NO_WIRE: Inbound = Inbound::Drop(DropReason::NoWire);
+const NO_VWIRE: Inbound = Inbound::Drop(DropReason::NoVwire);
 
 /// Three machines. The endpoints are on machine 1, each with its wire's number as its port.
 struct Wired {
@@ -21,18 +21,18 @@ impl Wired {
         Self { lab, mtu: Mtu { length: 1300, is_measured: true, is_narrow: false } }
     }
 
-    fn open(&mut self, at: usize, end: WireEnd, port: u32) -> WireEnd {
-        assert!(self.lab.command(at, |node, now| node.open_wire(&end, port, now)));
+    fn open(&mut self, at: usize, end: VwireEnd, port: u32) -> VwireEnd {
+        assert!(self.lab.command(at, |node, now| node.open_vwire(&end, port, now)));
         end
     }
 
     /// Opens a wire from a machine, and returns the client's end.
-    fn wire(&mut self, from: usize, number: u32, is_ethernet: bool) -> WireEnd {
-        let address = WireAddress::new(number, true).unwrap();
-        self.open(1, WireEnd { peer: self.lab.id(from), address, is_ethernet }, number);
+    fn wire(&mut self, from: usize, number: u32, is_ethernet: bool) -> VwireEnd {
+        let address = VwireAddress::new(number, true).unwrap();
+        self.open(1, VwireEnd { peer: self.lab.id(from), address, is_ethernet }, number);
         self.open(
             from,
-            WireEnd { peer: self.lab.id(1), address: address.opposite(), is_ethernet },
+            VwireEnd { peer: self.lab.id(1), address: address.opposite(), is_ethernet },
             100 + number,
         )
     }
@@ -43,12 +43,12 @@ impl Wired {
         tables
     }
 
-    fn send(&self, at: usize, end: &WireEnd, offload: Offload, frame: &[u8]) -> (Outbound, Vec<Vec<u8>>) {
+    fn send(&self, at: usize, end: &VwireEnd, offload: Offload, frame: &[u8]) -> (Outbound, Vec<Vec<u8>>) {
         let mut batches = SegmentBatches::new();
         let mut sent = vec![];
         let mut send = |batch: &SegmentBatch| sent.extend(batch.datagrams().map(<[u8]>::to_vec));
         let outcome =
-            outbound_wire(&self.tables(at), end, offload, &mut frame.to_vec(), &mut batches, &mut send);
+            outbound_vwire(&self.tables(at), end, offload, &mut frame.to_vec(), &mut batches, &mut send);
         batches.flush(&mut send);
         assert!(sent.iter().all(|datagram| datagram.len() <= usize::from(self.mtu.whole()) + OVERHEAD));
         (outcome, sent)
@@ -80,7 +80,7 @@ impl Wired {
         coalescer.written().map(|it| (it.port(), it.offload(), frame(it))).collect()
     }
 
-    fn cross(&self, end: &WireEnd, offload: Offload, frame: &[u8]) -> Vec<(Port, Offload, Vec<u8>)> {
+    fn cross(&self, end: &VwireEnd, offload: Offload, frame: &[u8]) -> Vec<(Port, Offload, Vec<u8>)> {
         self.written(self.send(0, end, offload, frame).1)
     }
 }
@@ -106,12 +106,12 @@ fn any_frame_is_delivered_only_to_the_other_end_of_its_wire() {
         for frame in [&of_mesh, &multicast, &padded, &vec![9], &vec![9; 1514]] {
             assert_eq!(
                 wired.cross(&end, Offload::NONE, frame),
-                [(Port::Wire(number), Offload::NONE, frame.clone())]
+                [(Port::Vwire(number), Offload::NONE, frame.clone())]
             );
         }
     }
     let local = wired.wire(1, 4, false);
-    assert_eq!(wired.send(1, &local, Offload::NONE, &of_mesh), (Outbound::Deliver(Port::Wire(4)), vec![]));
+    assert_eq!(wired.send(1, &local, Offload::NONE, &of_mesh), (Outbound::Deliver(Port::Vwire(4)), vec![]));
 }
 
 #[test]
@@ -121,12 +121,12 @@ fn a_member_reaches_only_the_ends_that_were_opened_for_it() {
     wired.wire(2, 2, false);
     let verdict = |wired: &Wired, at, end| wired.receive(&mut wired.send(at, &end, Offload::NONE, b"x").1[0]);
     assert!(matches!(verdict(&wired, 0, end), Inbound::Packet(..)));
-    assert_eq!(verdict(&wired, 2, end), NO_WIRE);
-    assert_eq!(verdict(&wired, 0, WireEnd { address: end.address.opposite(), ..end }), NO_WIRE);
-    assert_eq!(verdict(&wired, 0, WireEnd { is_ethernet: true, ..end }), NO_WIRE);
-    let endpoint = WireEnd { peer: wired.lab.id(0), address: end.address.opposite(), ..end };
-    wired.lab.command(1, |node, _| node.close_wire(&endpoint));
-    assert_eq!(verdict(&wired, 0, end), NO_WIRE);
+    assert_eq!(verdict(&wired, 2, end), NO_VWIRE);
+    assert_eq!(verdict(&wired, 0, VwireEnd { address: end.address.opposite(), ..end }), NO_VWIRE);
+    assert_eq!(verdict(&wired, 0, VwireEnd { is_ethernet: true, ..end }), NO_VWIRE);
+    let endpoint = VwireEnd { peer: wired.lab.id(0), address: end.address.opposite(), ..end };
+    wired.lab.command(1, |node, _| node.close_vwire(&endpoint));
+    assert_eq!(verdict(&wired, 0, end), NO_VWIRE);
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn superpackets_are_split_for_the_path_and_joined_again() {
         let end = wired.wire(0, number, !link.is_empty());
         let (offload, frame) = superpacket(&link, 20_000, 1440);
         let (fitted, _) = superpacket(&link, 20_000, 1240 - link.len() as u16);
-        assert_eq!(wired.cross(&end, offload, &frame), [(Port::Wire(number), fitted, frame)]);
+        assert_eq!(wired.cross(&end, offload, &frame), [(Port::Vwire(number), fitted, frame)]);
     }
 }
 

@@ -11,9 +11,9 @@ const ENDPOINT: u32 = 1 << 31;
 
 /// Identifies one end among the wires between two nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct WireAddress(u32);
+pub struct VwireAddress(u32);
 
-impl WireAddress {
+impl VwireAddress {
     /// `None` unless the number is below 2^31.
     #[must_use]
     pub fn new(number: u32, is_endpoint: bool) -> Option<Self> {
@@ -35,7 +35,7 @@ impl WireAddress {
 
 /// The content of a wire's datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WireForm {
+pub enum VwireForm {
     /// A packet or frame.
     Whole,
     /// One without a valid TCP or UDP checksum.
@@ -46,32 +46,32 @@ pub enum WireForm {
 
 /// The header of a wire's datagram. The cipher authenticates all of it. Since [`crate::Revision::FOURTH`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct WireHeader {
+pub struct VwireHeader {
     /// The session, and a counter below 2^48.
     pub sealed: Sealed,
     /// The receiving end.
-    pub to: WireAddress,
+    pub to: VwireAddress,
     /// Whether the wire carries Ethernet frames, and not IP packets.
     pub is_ethernet: bool,
     /// The content.
-    pub form: WireForm,
+    pub form: VwireForm,
 }
 
-impl WireHeader {
+impl VwireHeader {
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
         let bytes = bytes.first_chunk::<OVERHEAD>().filter(|bytes| matches!(bytes[1], IP | ETHERNET))?;
         let form = match bytes[0] {
-            kind::DATA => WireForm::Whole,
-            kind::CHECKSUM_OFFLOADED => WireForm::ChecksumOffloaded,
-            kind::FIRST_HALF => WireForm::Half(Fragment::First),
-            kind::SECOND_HALF => WireForm::Half(Fragment::Second),
+            kind::DATA => VwireForm::Whole,
+            kind::CHECKSUM_OFFLOADED => VwireForm::ChecksumOffloaded,
+            kind::FIRST_HALF => VwireForm::Half(Fragment::First),
+            kind::SECOND_HALF => VwireForm::Half(Fragment::Second),
             _ => return None,
         };
         let mut counter = [0; 8];
         counter[..6].copy_from_slice(&bytes[8..14]);
         Some(Self {
             sealed: Sealed { receiver: u32_at(bytes, 4)?, counter: u64::from_le_bytes(counter) },
-            to: WireAddress(u32::from_le_bytes([bytes[2], bytes[3], bytes[14], bytes[15]])),
+            to: VwireAddress(u32::from_le_bytes([bytes[2], bytes[3], bytes[14], bytes[15]])),
             is_ethernet: bytes[1] == ETHERNET,
             form,
         })
@@ -81,9 +81,9 @@ impl WireHeader {
     #[must_use]
     pub fn encode(&self) -> [u8; HEADER_LENGTH] {
         let mut header = match self.form {
-            WireForm::Whole => self.sealed.data_header(),
-            WireForm::ChecksumOffloaded => self.sealed.checksum_offloaded_header(),
-            WireForm::Half(half) => self.sealed.fragment_header(half),
+            VwireForm::Whole => self.sealed.data_header(),
+            VwireForm::ChecksumOffloaded => self.sealed.checksum_offloaded_header(),
+            VwireForm::Half(half) => self.sealed.fragment_header(half),
         };
         header[1] = if self.is_ethernet { ETHERNET } else { IP };
         [header[2], header[3], header[14], header[15]] = self.to.0.to_le_bytes();

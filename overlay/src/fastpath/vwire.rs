@@ -10,11 +10,11 @@ use super::{Inbound, Opened, Outbound, SegmentBatch, SegmentBatches, sum};
 use crate::drops::DropReason;
 use crate::session::PlaintextKind;
 use crate::tables::{PeerRow, Port, Tables};
-use crate::wires::{WireEnd, WireRoute};
+use crate::vwire::{VwireEnd, VwireRoute};
 use nat::{Mtu, Remote};
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
-use wire::datagram::{Fragment, HEADER_LENGTH, OVERHEAD, Sealed, WHOLE_LENGTH_MIN, WireForm, WireHeader};
+use wire::datagram::{Fragment, HEADER_LENGTH, OVERHEAD, Sealed, VwireForm, VwireHeader, WHOLE_LENGTH_MIN};
 use wire::frame::ip_packet;
 use wire::mss::{clamp_mss, is_syn};
 use wire::offload::Offload;
@@ -26,23 +26,23 @@ const HALVED_MAX: usize = 2 * WHOLE_LENGTH_MIN;
 const OFFLINE: Outbound = Outbound::Drop(DropReason::PeerOffline);
 
 /// Like [`super::outbound()`], for a packet or frame from the device of a wire. Nothing is staged: the caller leaves frames
-/// in the device until [`crate::WirePath::is_ready`].
-pub fn outbound_wire(
+/// in the device until [`crate::VwirePath::is_ready`].
+pub fn outbound_vwire(
     tables: &Tables,
-    from: &WireEnd,
+    from: &VwireEnd,
     offload: Offload,
     frame: &mut [u8],
     batches: &mut SegmentBatches,
     send: &mut impl FnMut(&SegmentBatch),
 ) -> Outbound {
-    let no_wire = Outbound::Drop(DropReason::NoWire);
-    match tables.wires.get(&from.peer) {
-        None => no_wire,
-        Some(WireRoute::Local(ends)) => {
+    let no_vwire = Outbound::Drop(DropReason::NoVwire);
+    match tables.vwires.get(&from.peer) {
+        None => no_vwire,
+        Some(VwireRoute::Local(ends)) => {
             let port = ends.port(from.address.opposite(), from.is_ethernet);
-            port.map_or(no_wire, |port| Outbound::Deliver(Port::Wire(port)))
+            port.map_or(no_vwire, |port| Outbound::Deliver(Port::Vwire(port)))
         }
-        Some(WireRoute::Peer(position)) => {
+        Some(VwireRoute::Peer(position)) => {
             let Some(way) = tables.peer(*position).and_then(Way::to) else { return OFFLINE };
             Sealer { way, from, batches, send }.frame(offload, frame).err().unwrap_or(Outbound::Sealed)
         }
@@ -52,7 +52,7 @@ pub fn outbound_wire(
 /// Encrypts the frames of one end.
 struct Sealer<'a> {
     way: Way<'a>,
-    from: &'a WireEnd,
+    from: &'a VwireEnd,
     batches: &'a mut SegmentBatches,
     send: &'a mut dyn FnMut(&SegmentBatch),
 }
@@ -71,16 +71,16 @@ impl Sealer<'_> {
         match fit(offload, parsed, packet, room)? {
             Form::Whole(kind) => {
                 let form =
-                    if kind == PlaintextKind::Data { WireForm::Whole } else { WireForm::ChecksumOffloaded };
+                    if kind == PlaintextKind::Data { VwireForm::Whole } else { VwireForm::ChecksumOffloaded };
                 self.pieces(form, link, 1, |_| packet.len(), |_, into| into.copy_from_slice(packet))
             }
             Form::Segments(split) => {
                 let write = |number, into: &mut [u8]| split.write(number, packet, into);
-                self.pieces(WireForm::ChecksumOffloaded, link, split.count(), |at| split.length(at), write)
+                self.pieces(VwireForm::ChecksumOffloaded, link, split.count(), |at| split.length(at), write)
             }
             Form::Fragments(fragments) => {
                 let write = |number, into: &mut [u8]| fragments.write(number, packet, into);
-                self.pieces(WireForm::Whole, link, fragments.count(), |at| fragments.length(at), write)
+                self.pieces(VwireForm::Whole, link, fragments.count(), |at| fragments.length(at), write)
             }
         }
     }
@@ -94,13 +94,13 @@ impl Sealer<'_> {
             return Err(Outbound::Drop(DropReason::TooBig));
         }
         complete(offload, frame);
-        self.pieces(WireForm::Whole, &[], 1, |_| frame.len(), |_, into| into.copy_from_slice(frame))
+        self.pieces(VwireForm::Whole, &[], 1, |_| frame.len(), |_, into| into.copy_from_slice(frame))
     }
 
     /// Encrypts `count` packets, each behind a copy of `link`. The first is the longest.
     fn pieces(
         &mut self,
-        form: WireForm,
+        form: VwireForm,
         link: &[u8],
         count: usize,
         length: impl Fn(usize) -> usize,
@@ -120,7 +120,7 @@ impl Sealer<'_> {
             if step == 2 && (whole + 1..=HALVED_MAX).contains(&length) {
                 let frame = &mut [0; HALVED_MAX][..length];
                 write(frame);
-                if form == WireForm::ChecksumOffloaded {
+                if form == VwireForm::ChecksumOffloaded {
                     sum(&mut frame[link.len()..]);
                 }
                 self.halves(counter, frame)?;
@@ -140,14 +140,14 @@ impl Sealer<'_> {
         for (counter, half, bytes) in
             [(counter, Fragment::First, first), (counter + 1, Fragment::Second, last)]
         {
-            self.datagram(WireForm::Half(half), counter, bytes.len(), |into| into.copy_from_slice(bytes))?;
+            self.datagram(VwireForm::Half(half), counter, bytes.len(), |into| into.copy_from_slice(bytes))?;
         }
         Ok(())
     }
 
     fn datagram(
         &mut self,
-        form: WireForm,
+        form: VwireForm,
         counter: u64,
         length: usize,
         write: impl FnOnce(&mut [u8]),
@@ -155,8 +155,12 @@ impl Sealer<'_> {
         let slot = self.batches.slot(self.way.to, length + OVERHEAD, &mut self.send).ok_or(MALFORMED)?;
         write(&mut slot[HEADER_LENGTH..][..length]);
         let sealed = Sealed { receiver: self.way.session.remote_index, counter };
-        let header =
-            WireHeader { sealed, to: self.from.address.opposite(), is_ethernet: self.from.is_ethernet, form };
+        let header = VwireHeader {
+            sealed,
+            to: self.from.address.opposite(),
+            is_ethernet: self.from.is_ethernet,
+            form,
+        };
         self.way.session.seal_with_header(counter, header.encode(), slot).map_err(|_| OFFLINE)
     }
 }
@@ -169,16 +173,16 @@ fn room(mtu: Mtu, link: usize) -> Room {
 
 /// Decrypts a wire's datagram in place. A peer reaches only the ends that were opened for it.
 #[inline(never)]
-pub(super) fn inbound_wire(
+pub(super) fn inbound_vwire(
     tables: &Tables,
-    header: WireHeader,
+    header: VwireHeader,
     datagram: &mut [u8],
     remote: Remote,
 ) -> Result<Inbound, DropReason> {
     let (sender, range) = open(tables, header.sealed, datagram)?;
-    let port = sender.peer.wires.as_ref().and_then(|ends| ends.port(header.to, header.is_ethernet));
-    let port = port.ok_or(DropReason::NoWire)?;
-    let WireForm::Half(half) = header.form else {
+    let port = sender.peer.vwires.as_ref().and_then(|ends| ends.port(header.to, header.is_ethernet));
+    let port = port.ok_or(DropReason::NoVwire)?;
+    let VwireForm::Half(half) = header.form else {
         return Ok(Inbound::Packet(
             admit(sender.peer, header, port, datagram, range)?,
             notice(sender, remote),
@@ -199,12 +203,12 @@ pub(super) fn inbound_wire(
 #[inline]
 fn admit(
     peer: &PeerRow,
-    header: WireHeader,
+    header: VwireHeader,
     port: u32,
     buffer: &mut [u8],
     frame: Range<usize>,
 ) -> Result<Opened, DropReason> {
-    let is_checksum_offloaded = header.form == WireForm::ChecksumOffloaded;
+    let is_checksum_offloaded = header.form == VwireForm::ChecksumOffloaded;
     let (link, packet) = ip_packet(&buffer[frame.clone()], header.is_ethernet)
         .unwrap_or_else(|| (0, Packet::opaque(frame.len())));
     let range = frame.start + link..frame.end;
@@ -218,5 +222,5 @@ fn admit(
     }
     peer.shared.rx_bytes.fetch_add(frame.len() as u64, Relaxed);
     peer.shared.rx_packets.fetch_add(1, Relaxed);
-    Ok(Opened { range, packet, transport, is_checksum_offloaded, port: Port::Wire(port), link: link as u8 })
+    Ok(Opened { range, packet, transport, is_checksum_offloaded, port: Port::Vwire(port), link: link as u8 })
 }

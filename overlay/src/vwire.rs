@@ -2,24 +2,24 @@
 
 use nat::MTU_MIN;
 use std::sync::Arc;
-use wire::datagram::WireAddress;
+use wire::datagram::VwireAddress;
 use wire::frame::ETHERNET_LENGTH;
 use wire::{Name, NodeId};
 
 /// One end of a wire on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct WireEnd {
+pub struct VwireEnd {
     /// The node of the other end, which may be this one.
     pub peer: NodeId,
     /// The address of this end.
-    pub address: WireAddress,
+    pub address: VwireAddress,
     /// Whether it carries Ethernet frames, and not IP packets.
     pub is_ethernet: bool,
 }
 
 /// The path of all wires to one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WirePath {
+pub struct VwirePath {
     /// The name of that node.
     pub name: Name,
     /// Whether packets can be sent now.
@@ -30,36 +30,36 @@ pub struct WirePath {
     pub(crate) mtu: Option<u16>,
 }
 
-impl WirePath {
+impl VwirePath {
     /// The MTU for a device, in bytes. It always suffices for IPv6.
     #[must_use]
     pub fn mtu(&self, is_ethernet: bool) -> u16 {
         let link = if is_ethernet { ETHERNET_LENGTH as u16 } else { 0 };
-        self.mtu.map_or(crate::limits::LOCAL_WIRE_MTU, |mtu| mtu.saturating_sub(link).max(MTU_MIN))
+        self.mtu.map_or(crate::limits::LOCAL_VWIRE_MTU, |mtu| mtu.saturating_sub(link).max(MTU_MIN))
     }
 }
 
 /// Our ends of the wires to one node, sorted by address. Snapshots share them; a change copies 12 bytes for each.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct WireEnds(Arc<Vec<Entry>>);
+pub(crate) struct VwireEnds(Arc<Vec<Entry>>);
 
 #[derive(Debug, Clone, Copy)]
 struct Entry {
-    address: WireAddress,
+    address: VwireAddress,
     is_ethernet: bool,
     port: u32,
 }
 
-impl WireEnds {
+impl VwireEnds {
     /// Returns false if the address is in use.
-    pub(crate) fn insert(&mut self, end: &WireEnd, port: u32) -> bool {
+    pub(crate) fn insert(&mut self, end: &VwireEnd, port: u32) -> bool {
         let Err(at) = self.search(end.address) else { return false };
         Arc::make_mut(&mut self.0)
             .insert(at, Entry { address: end.address, is_ethernet: end.is_ethernet, port });
         true
     }
 
-    pub(crate) fn remove(&mut self, address: WireAddress) {
+    pub(crate) fn remove(&mut self, address: VwireAddress) {
         if let Ok(at) = self.search(address) {
             Arc::make_mut(&mut self.0).remove(at);
         }
@@ -70,21 +70,21 @@ impl WireEnds {
     }
 
     /// The port of the end with this address and payload.
-    pub(crate) fn port(&self, address: WireAddress, is_ethernet: bool) -> Option<u32> {
+    pub(crate) fn port(&self, address: VwireAddress, is_ethernet: bool) -> Option<u32> {
         let entry = self.0[self.search(address).ok()?];
         (entry.is_ethernet == is_ethernet).then_some(entry.port)
     }
 
-    fn search(&self, address: WireAddress) -> Result<usize, usize> {
+    fn search(&self, address: VwireAddress) -> Result<usize, usize> {
         self.0.binary_search_by_key(&address, |entry| entry.address)
     }
 }
 
 /// Where the wires to a node lead.
 #[derive(Debug, Clone)]
-pub(crate) enum WireRoute {
+pub(crate) enum VwireRoute {
     /// To these ends on this node.
-    Local(WireEnds),
+    Local(VwireEnds),
     /// To the peer at this position.
     Peer(usize),
 }
