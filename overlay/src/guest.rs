@@ -4,7 +4,7 @@
 use minicbor::{Decode, Encode};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use wire::{GuestKey, Name, NodeId};
+use wire::{GuestKey, Name};
 
 /// Guests of a node by their position, which never changes while a guest exists.
 pub type HostedGuests = BTreeMap<u32, HostedGuest>;
@@ -55,19 +55,4 @@ pub struct HostedGuest {
     pub v6: Ipv6Addr,
     /// Whether it ends with this node. Such a guest is a virtual wire, and has a device instead of a tunnel.
     pub is_transient: bool,
-}
-
-/// A guest of any member, as it is displayed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GuestView {
-    /// Its name.
-    pub name: Name,
-    /// The member that hosts it.
-    pub host: NodeId,
-    /// That member's name.
-    pub host_name: Name,
-    /// Its mesh addresses.
-    pub addresses: Vec<IpAddr>,
-    /// Its public key.
-    pub key: GuestKey,
 }

@@ -260,20 +260,10 @@ impl Joiner {
     }
 
     /// The first contacts of the new member. The issuer gets all addresses of the invite that belong to no other member.
-    fn contacts(
-        &self,
-        issuer: NoisePublicKey,
-        members: Vec<enrolment::Contact>,
-        remote: Remote,
-    ) -> Vec<Contact> {
-        let members = members.into_iter().filter(|member| member.node != self.invite.issuer);
-        let mut members: Vec<Contact> = members
-            .take(enrolment::CONTACTS_MAX)
-            .map(|enrolment::Contact { node, noise_key, mut candidates }| {
-                candidates.truncate(enrolment::CONTACT_CANDIDATES_MAX);
-                Contact { node, noise_key, candidates }
-            })
-            .collect();
+    fn contacts(&self, issuer: NoisePublicKey, mut members: Vec<Contact>, remote: Remote) -> Vec<Contact> {
+        members.retain(|member| member.node != self.invite.issuer);
+        members.truncate(enrolment::CONTACTS_MAX);
+        members.iter_mut().for_each(|member| member.candidates.truncate(enrolment::CONTACT_CANDIDATES_MAX));
         let asked = remote.candidate().into_iter().chain(self.invite.addresses.iter().copied());
         let belongs_to_member = |c: &Candidate| members.iter().any(|member| member.candidates.contains(c));
         let mut candidates: Vec<Candidate> = asked.filter(|c| !belongs_to_member(c)).collect();

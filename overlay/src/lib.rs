@@ -37,7 +37,7 @@ mod vwire;
 
 pub use app_record::{AppRecord, AppRecords, OwnAppRecord};
 pub use drops::{DropReason, Drops};
-pub use guest::{Guest, GuestRequest, GuestView, HostedGuest, HostedGuests};
+pub use guest::{Guest, GuestRequest, HostedGuest, HostedGuests};
 pub use identity::Identity;
 pub use joiner::{JoinError, JoinOutput, Joiner, RendezvousParams};
 pub use members::{found, found_open};

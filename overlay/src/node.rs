@@ -22,8 +22,8 @@
 //! The modules beside them connect the components. `sessions` drives peering, `replication` the directory, `credentials`
 //! membership, `names` naming, and `policies` and `policy_reports` access. `open` does the upkeep of an open network, and
 //! `inbound` keeps the owner's filter.
-//! `control` passes on messages of peers, and `changes` new records. `timers` finds the
-//! next deadline, `clock` agrees on the date with peers, `snapshot` builds the workers' tables, and `files` writes
+//! `control` passes on messages of peers, and `changes` new records. `clock`
+//! agrees on the date with peers, `snapshot` builds the workers' tables, and `files` writes
 //! what must survive a restart.
 //!
 //! The public functions are in `underlay` (addresses, packets and ways to find peers), `administration` (members, invites
@@ -59,7 +59,6 @@ mod reservations;
 mod services;
 mod sessions;
 mod snapshot;
-mod timers;
 mod underlay;
 mod view;
 mod vwires;
@@ -232,7 +231,10 @@ impl Node {
         self.announce(now);
         self.enter_naming(|naming, around| naming.publish_guest_records(around), now);
         self.with_directory(|directory, context| directory.publish_app_records(context, now), now);
-        self.make_first_zone(now);
+        let known = self.directory.known_part();
+        let unix_s = self.unix_s(now);
+        // Callers may read the zone before the first poll. The next one is due without a pause.
+        self.enter_naming(|naming, around| naming.make_zone(around, known, unix_s), now);
         self.run_access(now);
         self.report_policy(now);
         self.start_open_network(now);
@@ -319,12 +321,45 @@ impl Node {
             self.run_timers(now);
         }
     }
+
+    /// Does everything that is due. It is called at every poll, so each part must cost little if nothing is due.
+    ///
+    /// Changes of members and neighbours decide which sessions are needed, and names depend on all of them.
+    fn run_timers(&mut self, now: Instant) {
+        self.with_membership(|membership, context| membership.handle_timeout(context, now), now);
+        self.call_directory(|directory, context, random| directory.handle_timeout(context, random, now), now);
+        self.run_peering(now);
+        self.run_naming(now);
+        self.run_access(now);
+        self.inbound.age_flows(now);
+        self.write_files(now, now);
+    }
+
+    /// The earliest deadline and its reason.
+    fn next_deadline(&mut self, now: Instant) -> (Instant, WaitReason) {
+        let deadlines = [
+            self.membership.deadline(),
+            self.directory.deadline(),
+            self.with_peering(|peering, context| peering.deadline(context, now), now),
+            self.naming.deadline(),
+            self.access.deadline(),
+            self.inbound.filter.as_ref().map(|_| (self.inbound.next_aging, WaitReason::Policy)),
+            due(self.files.due.values().min().copied(), WaitReason::Persist),
+        ];
+        let next = deadlines.into_iter().flatten().min_by_key(|(at, _)| *at);
+        next.expect("the review of credentials is always due at some time")
+    }
 }
 
 /// An empty zone. Its serial starts at the current time in seconds, so that it also grows across restarts.
 fn first_zone(params: &Params) -> Zone {
     let zone = Zone::empty(params.network.name.clone(), params.identity.node());
     Zone { serial: params.unix_s as u32, ..zone }
+}
+
+/// A deadline with its reason.
+fn due(at: Option<Instant>, reason: WaitReason) -> Option<(Instant, WaitReason)> {
+    at.map(|at| (at, reason))
 }
 
 #[cfg(test)]

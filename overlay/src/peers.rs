@@ -7,7 +7,7 @@
 use crate::limits::{ANCHORS_KEPT, UNUSED_SESSION_LIFE};
 use crate::node::WaitReason;
 use crate::peer::{Connection, Peer};
-use crate::state::{Contact, encode_contacts};
+use crate::state::{self, Contact};
 use nat::{Remote, Topology};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -175,7 +175,7 @@ impl Peers {
             candidates: peer.paths.candidates.remembered().to_vec(),
         };
         let contacts = self.values().map(contact).filter(|contact| !contact.candidates.is_empty());
-        encode_contacts(&contacts.collect())
+        state::encode(&contacts.collect::<Vec<_>>())
     }
 
     /// Starts new handshakes with all wanted peers.

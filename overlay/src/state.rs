@@ -7,10 +7,8 @@
 
 mod lease;
 
-pub use lease::{
-    Leases, decode_app_records, decode_guests, decode_leases, decode_services, encode_app_records,
-    encode_guests, encode_leases, encode_services,
-};
+pub use lease::{Leases, decode_leases, encode_leases};
+pub use wire::enrolment::Contact;
 
 use crate::identity::Identity;
 use crate::secrets::{PreviousSecret, Secrets};
@@ -20,7 +18,7 @@ use minicbor::{Decode, Encode};
 use std::net::Ipv4Addr;
 use wire::cbor::{self, CborError};
 use wire::invite::InviteRole;
-use wire::{Candidate, Chain, InviteId, Name, NetworkId, NetworkSecret, NodeId, NoisePublicKey, Record};
+use wire::{Chain, InviteId, Name, NetworkId, NetworkSecret, NodeId, Record};
 use zeroize::Zeroizing;
 
 /// The state files of a node.
@@ -62,12 +60,6 @@ impl StateFile {
             Self::AppRecords => "app-records",
         }
     }
-
-    /// Whether the contents can be received again from other nodes, so that a damaged file may be set aside.
-    #[must_use]
-    pub fn can_be_learnt_again(self) -> bool {
-        matches!(self, Self::Records | Self::Contacts | Self::Leases)
-    }
 }
 
 /// Why a complete file is not valid state.
@@ -88,6 +80,20 @@ impl From<CborError> for StateError {
     fn from(_: CborError) -> Self {
         Self::Malformed
     }
+}
+
+/// Encodes a file that needs no conversion: a list of invites, contacts, services, guests or application records.
+#[must_use]
+pub fn encode(value: &impl Encode<()>) -> Zeroizing<Vec<u8>> {
+    Zeroizing::new(cbor::encode(value))
+}
+
+/// Decodes a list that [`encode`] has written.
+///
+/// # Errors
+/// [`StateError::Malformed`].
+pub fn decode<T: Encode<()> + for<'b> Decode<'b, ()>>(bytes: &[u8]) -> Result<Vec<T>, StateError> {
+    Ok(cbor::decode(bytes)?)
 }
 
 #[derive(Encode, Decode)]
@@ -112,7 +118,7 @@ impl Identity {
             starts: self.starts,
             kept_guest_key: self.kept_guest_key.as_ref().map(|key| key.to_bytes().into()),
         };
-        Zeroizing::new(cbor::encode(&form))
+        encode(&form)
     }
 
     /// Decodes [`StateFile::Identity`].
@@ -167,9 +173,10 @@ struct NetworkForm {
     secret: ByteArray<32>,
     #[n(5)]
     root: Option<ByteArray<32>>,
-    /// The latest first. `None` before the first revocation, and in files of versions without epochs.
+    /// Epoch, secret and `until_s` of previous secrets, the latest first. `None` before the first revocation, and in files
+    /// of versions without epochs.
     #[n(6)]
-    earlier: Option<Vec<EarlierForm>>,
+    earlier: Option<Vec<(u32, ByteArray<32>, u64)>>,
     /// `Some(true)` or `None`.
     #[n(7)]
     has_root_copy: Option<bool>,
@@ -177,27 +184,6 @@ struct NetworkForm {
     replaces: Option<NodeId>,
     #[n(9)]
     policy_number: Option<u64>,
-}
-
-#[derive(Encode, Decode)]
-struct EarlierForm {
-    #[n(0)]
-    epoch: u32,
-    #[n(1)]
-    secret: ByteArray<32>,
-    #[n(2)]
-    until_s: u64,
-}
-
-impl EarlierForm {
-    fn of(earlier: &PreviousSecret) -> Self {
-        let PreviousSecret { secret, until_s } = earlier;
-        Self { epoch: secret.epoch(), secret: (*secret.bytes()).into(), until_s: *until_s }
-    }
-
-    fn earlier(self) -> PreviousSecret {
-        PreviousSecret { secret: NetworkSecret::new(self.epoch, self.secret.into()), until_s: self.until_s }
-    }
 }
 
 impl Network {
@@ -211,6 +197,7 @@ impl Network {
     #[must_use]
     pub fn encode(&self) -> Zeroizing<Vec<u8>> {
         let earlier = self.secrets.earlier();
+        let stored = |it: &PreviousSecret| (it.secret.epoch(), (*it.secret.bytes()).into(), it.until_s);
         let form = NetworkForm {
             name: self.name.clone(),
             id: self.id(),
@@ -218,12 +205,12 @@ impl Network {
             epoch: self.secrets.current().epoch(),
             secret: (*self.secrets.current().bytes()).into(),
             root: self.root.as_ref().map(|root| root.to_bytes().into()),
-            earlier: (!earlier.is_empty()).then(|| earlier.iter().map(EarlierForm::of).collect()),
+            earlier: (!earlier.is_empty()).then(|| earlier.iter().map(stored).collect()),
             has_root_copy: self.has_root_copy.then_some(true),
             replaces: self.replaces,
             policy_number: self.policy_number,
         };
-        Zeroizing::new(cbor::encode(&form))
+        encode(&form)
     }
 
     /// Decodes [`StateFile::Network`] of the node with this identity.
@@ -245,7 +232,11 @@ impl Network {
             return Err(StateError::Credential);
         }
         let current = NetworkSecret::new(form.epoch, form.secret.into());
-        let earlier = form.earlier.unwrap_or_default().into_iter().map(EarlierForm::earlier).collect();
+        let previous = |(epoch, secret, until_s): (u32, ByteArray<32>, u64)| PreviousSecret {
+            secret: NetworkSecret::new(epoch, secret.into()),
+            until_s,
+        };
+        let earlier = form.earlier.unwrap_or_default().into_iter().map(previous).collect();
         Ok(Self {
             name: form.name,
             chain,
@@ -311,25 +302,11 @@ impl IssuedInvite {
     }
 }
 
-/// Encodes [`StateFile::Invites`].
-#[must_use]
-pub fn encode_invites(invites: &Vec<IssuedInvite>) -> Zeroizing<Vec<u8>> {
-    Zeroizing::new(cbor::encode(invites))
-}
-
-/// Decodes [`StateFile::Invites`].
-///
-/// # Errors
-/// [`StateError::Malformed`].
-pub fn decode_invites(bytes: &[u8]) -> Result<Vec<IssuedInvite>, StateError> {
-    Ok(cbor::decode(bytes)?)
-}
-
 /// Encodes [`StateFile::Records`].
 #[must_use]
 pub fn encode_records<'a>(records: impl Iterator<Item = &'a Record>) -> Zeroizing<Vec<u8>> {
     let list: Vec<ByteVec> = records.map(|record| record.bytes().to_vec().into()).collect();
-    Zeroizing::new(cbor::encode(&list))
+    encode(&list)
 }
 
 /// Decodes [`StateFile::Records`]. Records that do not verify are skipped.
@@ -341,38 +318,11 @@ pub fn decode_records(bytes: &[u8]) -> Result<Vec<Record>, StateError> {
     Ok(list.iter().filter_map(|bytes| Record::verify(bytes).ok()).collect())
 }
 
-/// A peer and the addresses where it was reached.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Contact {
-    /// The peer.
-    #[n(0)]
-    pub node: NodeId,
-    /// Its Noise key.
-    #[n(1)]
-    pub noise_key: NoisePublicKey,
-    /// Addresses where it was reached, the latest first.
-    #[n(2)]
-    pub candidates: Vec<Candidate>,
-}
-
-/// Encodes [`StateFile::Contacts`].
-#[must_use]
-pub fn encode_contacts(contacts: &Vec<Contact>) -> Zeroizing<Vec<u8>> {
-    Zeroizing::new(cbor::encode(contacts))
-}
-
-/// Decodes [`StateFile::Contacts`].
-///
-/// # Errors
-/// [`StateError::Malformed`].
-pub fn decode_contacts(bytes: &[u8]) -> Result<Vec<Contact>, StateError> {
-    Ok(cbor::decode(bytes)?)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::members::found;
+    use wire::NoisePublicKey;
 
     fn network() -> (Identity, Network) {
         let identity = Identity::generate([1; 32]);
@@ -433,11 +383,11 @@ mod tests {
             replaces: None,
             tags: None,
         };
-        let read = decode_invites(&encode_invites(&vec![invite.clone()])).unwrap();
+        let read = decode::<IssuedInvite>(&encode(&vec![invite.clone()])).unwrap();
         assert_eq!(read[0].address(), Some(Ipv4Addr::new(10, 7, 0, 9)));
         assert_eq!(read[0].used_by, invite.used_by);
         let contact =
             Contact { node: NodeId([1; 32]), noise_key: NoisePublicKey([2; 32]), candidates: vec![] };
-        assert_eq!(decode_contacts(&encode_contacts(&vec![contact.clone()])), Ok(vec![contact]));
+        assert_eq!(decode::<Contact>(&encode(&vec![contact.clone()])), Ok(vec![contact]));
     }
 }

@@ -4,7 +4,7 @@
 //! at each query, against the current credentials.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use wire::address::guest_ipv6_address;
 use wire::record::{Content, Key};
 use wire::{Claims, GuestKey, Kind, Name, NodeId};
@@ -33,6 +33,14 @@ pub struct ZoneGuest {
     pub v4: Option<Ipv4Addr>,
     /// Its IPv6 mesh address.
     pub v6: Ipv6Addr,
+}
+
+impl ZoneGuest {
+    /// Its mesh addresses, IPv4 first.
+    #[must_use]
+    pub fn addresses(&self) -> Vec<IpAddr> {
+        self.v4.map(IpAddr::V4).into_iter().chain([IpAddr::V6(self.v6)]).collect()
+    }
 }
 
 /// The guests of each host.

@@ -360,10 +360,7 @@ async fn join(
     // Otherwise, this would look like an upgrade, and the prefixes in the new credentials would be accepted.
     state::save_inherited(directory, &[]);
     state::write(directory, StateFile::Network, &network.encode())?;
-    directory.write_or_defer(
-        state::store_file(StateFile::Contacts),
-        &overlay::state::encode_contacts(&contacts),
-    )?;
+    directory.write_or_defer(state::store_file(StateFile::Contacts), &overlay::state::encode(&contacts))?;
     Ok((Loaded { by_tcp, ..fresh(identity, network, contacts) }, sockets))
 }
 

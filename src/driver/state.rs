@@ -103,7 +103,10 @@ fn take_new_keys(directory: &StateDirectory) -> Result<()> {
     let saved = directory.read(store_file(state::StateFile::Network)).ok().flatten();
     if !has_keys || saved.is_none_or(|saved| Network::decode(&saved, &next).is_err()) {
         // If the old keys were stolen, so were the invites.
-        directory.write_or_defer(store_file(state::StateFile::Invites), &state::encode_invites(&vec![]))?;
+        directory.write_or_defer(
+            store_file(state::StateFile::Invites),
+            &state::encode(&Vec::<IssuedInvite>::new()),
+        )?;
         directory.write_or_defer(store_file(state::StateFile::Identity), &identity)?;
         directory.write_or_defer(store_file(state::StateFile::Network), &network)?;
     }
@@ -168,27 +171,25 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
         }
     };
     let invites = match directory.read(store_file(state::StateFile::Invites))? {
-        Some(bytes) => state::decode_invites(&bytes).map_err(|e| unreadable(directory, "invites", e))?,
+        Some(bytes) => state::decode(&bytes).map_err(|e| unreadable(directory, "invites", e))?,
         None => vec![],
     };
     let published_services = match directory.read(store_file(state::StateFile::Services))? {
-        Some(bytes) => state::decode_services(&bytes).map_err(|e| unreadable(directory, "services", e))?,
+        Some(bytes) => state::decode(&bytes).map_err(|e| unreadable(directory, "services", e))?,
         None => vec![],
     };
     let guests = match directory.read(store_file(state::StateFile::Guests))? {
-        Some(bytes) => state::decode_guests(&bytes).map_err(|e| unreadable(directory, "guests", e))?,
+        Some(bytes) => state::decode(&bytes).map_err(|e| unreadable(directory, "guests", e))?,
         None => vec![],
     };
     let app_records = match directory.read(store_file(state::StateFile::AppRecords))? {
-        Some(bytes) => {
-            state::decode_app_records(&bytes).map_err(|e| unreadable(directory, "app-records", e))?
-        }
+        Some(bytes) => state::decode(&bytes).map_err(|e| unreadable(directory, "app-records", e))?,
         None => vec![],
     };
     let leases = load_rebuildable(directory, state::StateFile::Leases, state::decode_leases)?;
     directory.resume_reserve(store_file(state::StateFile::Records));
     let records = load_rebuildable(directory, state::StateFile::Records, state::decode_records)?;
-    let contacts = load_rebuildable(directory, state::StateFile::Contacts, state::decode_contacts)?;
+    let contacts = load_rebuildable(directory, state::StateFile::Contacts, state::decode)?;
     let offers = load_offers(directory)?;
     let by_tcp = false;
     Ok(Some(Loaded {

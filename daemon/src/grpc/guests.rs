@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use overlay::fastpath::GUEST_MTU;
-use overlay::{GuestRequest, GuestView, HostedGuest, PortMappingView, RouteState, RouteView};
+use overlay::{GuestRequest, HostedGuest, PortMappingView, RouteState, RouteView, ZoneGuest};
 use tonic::{Request, Response, Status};
 use wire::Name;
 
@@ -147,13 +147,13 @@ fn add(driver: &mut Driver, request: GuestRequest, is_full: bool) -> Result<(), 
 pub(super) fn guests(driver: &Driver) -> Vec<api::Guest> {
     let hosted = driver.node.hosted_guests();
     let own = driver.node.zone().own;
-    let view = |guest: GuestView| {
+    let view = |guest: ZoneGuest| {
         let at = hosted.iter().find(|(_, ours)| guest.host == own && ours.name == guest.name);
         let state = at.map(|(position, _)| driver.guest_state(*position)).unwrap_or_default();
         api::Guest {
             name: guest.name.to_string(),
             host: guest.host_name.to_string(),
-            addresses: guest.addresses.iter().map(ToString::to_string).collect(),
+            addresses: guest.addresses().iter().map(ToString::to_string).collect(),
             public_key: guest.key.0.to_vec(),
             is_local: guest.host == own,
             remote: state.remote.and_then(|remote| remote.address()).map(|address| address.to_string()),

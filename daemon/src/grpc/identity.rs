@@ -55,7 +55,7 @@ fn reply(found: WhoIs, own: NodeId) -> api::WhoIsReply {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use overlay::{GuestView, Identity, found};
+    use overlay::{Identity, ZoneGuest, found};
 
     #[test]
     fn a_node_has_its_claims_and_a_guest_only_its_host() {
@@ -78,11 +78,12 @@ mod tests {
         assert_eq!(node, expected);
         assert!(!reply(WhoIs::Node(Box::new(claims)), NodeId([9; 32])).is_self);
 
-        let guest = GuestView {
+        let guest = ZoneGuest {
             name: "phone".parse().unwrap(),
             host: identity.node(),
             host_name: "a".parse().unwrap(),
-            addresses: vec![],
+            v4: None,
+            v6: std::net::Ipv6Addr::LOCALHOST,
             key: wire::GuestKey([5; 32]),
         };
         let expected = api::WhoIsReply {

@@ -178,7 +178,7 @@ impl Node {
         holders: Option<[Name; SHARES]>,
     ) -> Result<Vec<RecoveryKey>, CommandError> {
         let keys = self.membership.recovery_keys(holders, &mut self.random)?;
-        self.persist(StateFile::Network, self.membership.encoded_network());
+        self.persist(StateFile::Network, self.membership.members().network.encode());
         Ok(keys)
     }
 

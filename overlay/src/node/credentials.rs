@@ -1,7 +1,6 @@
 //! Connects membership with the other components: provides its context, and carries out its outputs.
 
 use super::membership::{Context, Membership, MembershipOutput};
-use super::timers::Timer;
 use super::{Event, Node, Output};
 use crate::drops::DropReason;
 use crate::limits::ENROLMENT_LIFE;
@@ -10,14 +9,6 @@ use nat::Remote;
 use std::time::Instant;
 use wire::datagram::Enrolment;
 use wire::{Candidate, Chain, Claims, Name, NodeId, NoisePublicKey};
-
-/// The timer of membership.
-pub(super) const TIMERS: &[Timer] = &[Timer {
-    next: |node, _| node.membership.deadline(),
-    run: |node, now| {
-        node.with_membership(|membership, context| membership.handle_timeout(context, now), now);
-    },
-}];
 
 impl Node {
     /// Passes an input to membership, and carries out its outputs.
@@ -80,7 +71,7 @@ impl Node {
                 self.welcome(node, noise_key, candidate, now);
             }
             MembershipOutput::InvitesChanged => self.tables.outdate(),
-            MembershipOutput::RoutesChanged => self.tables.outdate_routes(),
+            MembershipOutput::RoutesChanged => self.naming.outdate_routes(),
             MembershipOutput::SecretsChanged => {
                 self.with_peering(|peering, context| peering.handle_secrets(context), now);
             }
@@ -139,7 +130,7 @@ impl Node {
             self.announce(now);
             self.take_in_members(now);
         }
-        self.tables.outdate_routes();
+        self.naming.outdate_routes();
         self.outputs.push_back(Output::Guests(self.hosted_guests()));
         self.write_file(StateFile::Records, now);
     }
@@ -174,7 +165,7 @@ impl Node {
     /// Stores a verified credential from a handshake or a record.
     pub(super) fn learn_chain(&mut self, chain: Chain) {
         if self.membership.handle_credential(chain) {
-            self.tables.outdate_routes();
+            self.naming.outdate_routes();
         }
     }
 

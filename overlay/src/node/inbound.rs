@@ -2,8 +2,7 @@
 //!
 //! It **must never** depend on records, only on the owner's settings and on the services that this node publishes.
 
-use super::timers::{Timer, due};
-use super::{Node, WaitReason};
+use super::Node;
 use crate::service::PublishedService;
 use policy::limits::FLOW_AGE_INTERVAL;
 use policy::{FlowTable, InboundFilter, Ports, Traffic};
@@ -11,12 +10,6 @@ use std::sync::Arc;
 use std::time::Instant;
 use wire::packet::protocol::{TCP, UDP};
 use wire::service::Protocol;
-
-/// The timer of the inbound filter.
-pub(super) const TIMERS: &[Timer] = &[Timer {
-    next: |node, _| due(node.inbound.filter.as_ref().map(|_| node.inbound.next_aging), WaitReason::Policy),
-    run: |node, now| node.inbound.age_flows(now),
-}];
 
 /// The traffic that the owner lets other members send to this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,8 +25,8 @@ pub(super) struct InboundState {
     /// `None` if the owner has set nothing.
     exposure: Option<Exposure>,
     /// `None` if everything is open.
-    filter: Option<Arc<InboundFilter>>,
-    next_aging: Instant,
+    pub(super) filter: Option<Arc<InboundFilter>>,
+    pub(super) next_aging: Instant,
 }
 
 impl InboundState {
@@ -41,7 +34,7 @@ impl InboundState {
         Self { exposure: None, filter: None, next_aging: now + FLOW_AGE_INTERVAL }
     }
 
-    fn age_flows(&mut self, now: Instant) {
+    pub(super) fn age_flows(&mut self, now: Instant) {
         if now >= self.next_aging {
             self.next_aging = now + FLOW_AGE_INTERVAL;
             self.filter.iter().for_each(|filter| filter.age_flows());

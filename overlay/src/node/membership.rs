@@ -45,7 +45,7 @@ use super::WaitReason;
 use crate::drops::DropReason;
 use crate::limits::RENEWAL_CHECK_INTERVAL;
 use crate::members::Members;
-use crate::state::{IssuedInvite, Network, StateFile, encode_invites};
+use crate::state::{IssuedInvite, Network, StateFile};
 use enrolment_relay::EnrolmentRelay;
 use epoch::Epochs;
 use issuer::Issuing;
@@ -55,7 +55,6 @@ use std::time::Instant;
 use wire::control::Message;
 use wire::record::{Content, Key};
 use wire::{InviteId, Name, NodeId};
-use zeroize::Zeroizing;
 
 /// The state of membership.
 pub(super) struct Membership {
@@ -129,16 +128,6 @@ impl Membership {
         let uses_link = self.is_entrance() || self.is_renewing();
         let link = uses_link.then(|| (wire::open::LINK_ID, self.link_key()));
         own.chain(self.relayed_invites()).chain(link)
-    }
-
-    /// The network's state file.
-    pub(super) fn encoded_network(&self) -> Zeroizing<Vec<u8>> {
-        self.members.network.encode()
-    }
-
-    /// The state file of the invites.
-    pub(super) fn encoded_invites(&self) -> Zeroizing<Vec<u8>> {
-        encode_invites(&self.invites)
     }
 
     /// Does what is due. It may be called at any time.

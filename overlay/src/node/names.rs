@@ -5,17 +5,11 @@ use super::directory::Directory;
 use super::membership::Membership;
 use super::naming::{Facts, Naming, NamingContext, NamingOutput};
 use super::peering::Peering;
-use super::timers::Timer;
 use super::{Node, Output};
 use crate::peers::Peers;
-use crate::random::Random;
 use registry::Ownership;
 use std::time::Instant;
 use wire::Name;
-
-/// The timer of naming.
-pub(super) const TIMERS: &[Timer] =
-    &[Timer { next: |node, _| node.naming.deadline(), run: Node::run_naming }];
 
 impl<'a> NamingContext<'a> {
     pub(super) fn new(
@@ -55,41 +49,21 @@ impl Node {
         result
     }
 
-    /// Like [`Node::enter_naming`], with everything that naming needs for the work that is due.
-    fn enter_naming_with_facts<T>(
-        &mut self,
-        call: impl FnOnce(&mut Naming, NamingContext<'_>, Facts<'_>, &mut Random) -> T,
-        now: Instant,
-    ) -> T {
-        let facts = Facts {
-            unix_s: self.unix_s(now),
-            known: self.directory.known_part(),
-            was_asked: &|name| self.directory.was_asked(name, now),
-            has_agreement: &|| self.directory.has_agreement(),
-        };
-        let around =
-            NamingContext::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
-        let result = call(&mut self.naming, around, facts, &mut self.random);
-        self.route_naming(now);
-        result
-    }
-
-    fn run_naming(&mut self, now: Instant) {
-        if self.naming.deadline().is_none_or(|(at, _)| now < at) {
-            return;
+    /// Does the work of naming that is due, step by step.
+    pub(super) fn run_naming(&mut self, now: Instant) {
+        let mut is_due = self.naming.deadline().is_some_and(|(at, _)| now >= at);
+        while is_due {
+            let facts = Facts {
+                unix_s: self.unix_s(now),
+                known: self.directory.known_part(),
+                was_asked: &|name| self.directory.was_asked(name, now),
+                has_agreement: &|| self.directory.has_agreement(),
+            };
+            let around =
+                NamingContext::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
+            is_due = self.naming.handle_timeout(around, facts, &mut self.random, now);
+            self.route_naming(now);
         }
-        while self.enter_naming_with_facts(
-            |naming, around, facts, random| naming.handle_timeout(around, facts, random, now),
-            now,
-        ) {}
-    }
-
-    /// Builds the zone for callers that read it before the first poll.
-    pub(super) fn make_first_zone(&mut self, now: Instant) {
-        self.enter_naming_with_facts(
-            |naming, around, facts, _| naming.make_first_zone(around, facts, now),
-            now,
-        );
     }
 
     /// Carries out the outputs of naming.

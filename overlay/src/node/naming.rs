@@ -91,7 +91,7 @@ impl Naming {
             zone: ZoneState::new(zone, now),
             subnets: Subnets::new(now),
             exit_budgets: ExitBudgets::new(exit),
-            routes_are_old: false,
+            routes_are_old: true,
             outputs: VecDeque::new(),
             steps: VecDeque::new(),
             started: now,

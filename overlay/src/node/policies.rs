@@ -1,7 +1,6 @@
 //! Connects access with the other components, and contains the public functions for the access policy.
 
 use super::access::{Placement, PolicyView, RegoRequest, add_service, inventory};
-use super::timers::Timer;
 use super::{CommandError, Node, Output};
 use crate::state::StateFile;
 use crate::tables::Tables;
@@ -14,10 +13,6 @@ use wire::icmp::Unreachable;
 use wire::policy::{PolicyChunk, PolicyFiles, PolicyVersion, VersionHeader};
 use wire::record::{Content, OWNER_POLICIES_MAX};
 use wire::{ChunkId, Kind, Name, NodeId, Record};
-
-/// The timer of access.
-pub(super) const TIMERS: &[Timer] =
-    &[Timer { next: |node, _| node.access.deadline(), run: Node::run_access }];
 
 impl Node {
     /// The access policy.

@@ -1,7 +1,6 @@
 //! Connects the directory with the other components: passes inputs to it, and carries out its outputs.
 
 use super::directory::{Context, Directory, DirectoryOutput};
-use super::timers::Timer;
 use super::{Node, Output};
 use crate::random::Random;
 use crate::state::StateFile;
@@ -10,14 +9,6 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 use wire::NodeId;
 use wire::record::{Content, Key};
-
-/// The timer of the directory.
-pub(super) const TIMERS: &[Timer] = &[Timer {
-    next: |node, _| node.directory.deadline(),
-    run: |node, now| {
-        node.call_directory(|directory, context, random| directory.handle_timeout(context, random, now), now);
-    },
-}];
 
 impl Node {
     /// Passes an input to the directory, and carries out its outputs.
@@ -29,7 +20,7 @@ impl Node {
         self.call_directory(|directory, context, _| input(directory, context), now)
     }
 
-    fn call_directory<T>(
+    pub(super) fn call_directory<T>(
         &mut self,
         input: impl FnOnce(&mut Directory, &Context<'_>, &mut Random) -> T,
         now: Instant,
@@ -73,7 +64,7 @@ impl Node {
             DirectoryOutput::Write { file, at } => self.files.write_by(file, at),
             DirectoryOutput::WriteAppRecords { is_changed } => {
                 // After a failed write, the caller must not be told that an unchanged record is safe.
-                if is_changed || self.files.is_due(StateFile::AppRecords) {
+                if is_changed || self.files.due.contains_key(&StateFile::AppRecords) {
                     self.write_file(StateFile::AppRecords, now);
                 }
             }

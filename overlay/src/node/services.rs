@@ -2,10 +2,10 @@
 
 use super::naming::{Consent, ExitView, HostAddresses, HostNetworks, NameStatus, PublishError, RouteView};
 use super::{CommandError, Node, Selected};
-use crate::guest::{GuestRequest, GuestView, HostedGuests};
+use crate::guest::{GuestRequest, HostedGuests};
 use crate::service::PublishedService;
 use ipnet::IpNet;
-use registry::Zone;
+use registry::{Zone, ZoneGuest};
 use std::sync::Arc;
 use std::time::Instant;
 use wire::record::AdvertisedRoute;
@@ -121,7 +121,7 @@ impl Node {
 
     /// The guests of all members, sorted by name.
     #[must_use]
-    pub fn guests(&self) -> Vec<GuestView> {
+    pub fn guests(&self) -> Vec<ZoneGuest> {
         self.naming.guests(self.membership.members())
     }
 }

@@ -1,7 +1,6 @@
 //! Connects peering with the other components: provides its context, and carries out its outputs.
 
 use super::peering::{Context, Peering, PeeringOutput, Prober, handle_cookie_reply};
-use super::timers::Timer;
 use super::{Event, Node, Output};
 use crate::drops::DropReason;
 use crate::limits::PERSIST_DELAY;
@@ -12,12 +11,6 @@ use wire::control::Message;
 use wire::datagram::{Datagram, Response};
 use wire::record::{Content, Key, LinkState};
 use wire::{Kind, NodeId};
-
-/// The timer of peering.
-pub(super) const TIMERS: &[Timer] = &[Timer {
-    next: |node, now| node.with_peering(|peering, context| peering.deadline(context, now), now),
-    run: Node::run_peering,
-}];
 
 impl Node {
     /// Passes an input to peering, and carries out its outputs.
@@ -61,7 +54,7 @@ impl Node {
             PeeringOutput::External(output) => self.outputs.push_back(output),
             PeeringOutput::Dropped(reason) => self.drops.count(reason),
             PeeringOutput::TablesChanged => self.tables.outdate(),
-            PeeringOutput::RoutesChanged => self.tables.outdate_routes(),
+            PeeringOutput::RoutesChanged => self.naming.outdate_routes(),
             PeeringOutput::PublishTables => self.publish_tables(),
             PeeringOutput::Retry { node, packet } => self.retry_packet(node, packet, now),
             PeeringOutput::Added(node) if self.membership.members().is_listed(&node) => {
@@ -140,7 +133,7 @@ impl Node {
     }
 
     /// Does everything that is due.
-    fn run_peering(&mut self, now: Instant) {
+    pub(super) fn run_peering(&mut self, now: Instant) {
         while self.with_peering(|peering, context| peering.handle_timeout(context, now), now) {}
         // Naming, whose timer runs after this one, asks the directory which shard is known.
         self.report_connections();

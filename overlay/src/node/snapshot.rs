@@ -8,16 +8,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The routes that the workers use, and whether they need a new snapshot.
+#[derive(Default)]
 pub(super) struct TableState {
     routes: Arc<Routes>,
     are_old: bool,
-    routes_are_old: bool,
-}
-
-impl Default for TableState {
-    fn default() -> Self {
-        Self { routes: Arc::default(), are_old: true, routes_are_old: true }
-    }
 }
 
 impl TableState {
@@ -25,27 +19,18 @@ impl TableState {
     pub(super) fn outdate(&mut self) {
         self.are_old = true;
     }
-
-    /// Schedules a new snapshot with new routes.
-    pub(super) fn outdate_routes(&mut self) {
-        self.routes_are_old = true;
-    }
 }
 
 impl Node {
     /// Whether workers need a new snapshot.
     pub(super) fn tables_are_old(&self) -> bool {
-        self.tables.are_old || self.routes_are_old() || self.access.needs_inventory()
-    }
-
-    fn routes_are_old(&self) -> bool {
-        self.tables.routes_are_old || self.naming.has_new_routes()
+        self.tables.are_old || self.naming.has_new_routes() || self.access.needs_inventory()
     }
 
     /// The current snapshot, for starting workers. Later ones arrive as [`Output::Publish`].
     #[must_use]
     pub fn snapshot(&mut self) -> Arc<Tables> {
-        if self.routes_are_old() {
+        if self.naming.has_new_routes() {
             self.tables.routes = Arc::new(self.build_routes());
             // Members or their names may have changed.
             self.naming.outdate_zone();
@@ -55,7 +40,6 @@ impl Node {
             self.peering.tables(self.tables.routes.clone(), &self.membership, &mut self.transport);
         self.add_filters(&mut tables);
         tables.inbound_filter = self.inbound_filter();
-        self.tables.routes_are_old = false;
         self.tables.are_old = false;
         Arc::new(tables)
     }
@@ -93,7 +77,7 @@ impl Node {
         }
         for guest in self.guests() {
             // The IPv4 addresses of guests are in prefixes that belong to their hosts.
-            let v6 = guest.addresses.into_iter().filter(IpAddr::is_ipv6).map(IpNet::from);
+            let v6 = guest.addresses().into_iter().filter(IpAddr::is_ipv6).map(IpNet::from);
             if let Some(peer) = self.transport.peers.get(&guest.host) {
                 for address in v6.filter(is_usable) {
                     routes.table.insert(address, peer.position);

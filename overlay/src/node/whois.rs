@@ -1,8 +1,8 @@
 //! Identifies the machine behind a mesh address.
 
 use super::Node;
-use crate::guest::GuestView;
 use policy::files::guest_tags;
+use registry::ZoneGuest;
 use std::net::IpAddr;
 use wire::credential::Claims;
 
@@ -12,7 +12,7 @@ pub enum WhoIs {
     /// A member, with the claims in its credential.
     Node(Box<Claims>),
     /// A guest of a member, with its tags.
-    Guest(GuestView, Vec<wire::Name>),
+    Guest(ZoneGuest, Vec<wire::Name>),
 }
 
 impl Node {
@@ -34,11 +34,12 @@ impl Node {
             return Some(WhoIs::Node(Box::new(claims.clone())));
         }
         // Only IPv4 addresses of guests are in prefixes of their hosts.
-        let is_it = |guest: &GuestView| {
-            guest.addresses.contains(&address) && owner.is_none_or(|owner| owner == guest.host)
+        let is_it = |guest: &ZoneGuest| {
+            guest.addresses().contains(&address) && owner.is_none_or(|owner| owner == guest.host)
         };
         let guest = self.guests().into_iter().find(is_it)?;
-        let tags = self.policy().files.as_ref().map(|files| guest_tags(files, &guest.name, &guest.addresses));
+        let tags =
+            self.policy().files.as_ref().map(|files| guest_tags(files, &guest.name, &guest.addresses()));
         Some(WhoIs::Guest(guest, tags.unwrap_or_default()))
     }
 }

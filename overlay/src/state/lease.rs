@@ -1,14 +1,11 @@
-//! State of published services, guests, application records and leases.
+//! The state of leases.
 //!
 //! Instances of services are not stored: they change often, and their publishers send them again. Claims to names and
 //! their attestations are stored, so that names keep their owners when all nodes restart at once. For every lease, the
 //! sequence is stored, so that a node does not accept an outdated record after its restart.
 
-use super::StateError;
-use crate::app_record::OwnAppRecord;
-use crate::guest::Guest;
+use super::{StateError, encode};
 use crate::open::StoredPlaces;
-use crate::service::PublishedService;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use registry::Sequence;
@@ -34,53 +31,27 @@ pub struct Leases {
 struct LeasesForm {
     #[n(0)]
     written_s: u64,
+    /// Each record with its age in seconds.
     #[n(1)]
-    claims: Vec<ClaimForm>,
+    claims: Vec<(ByteVec, u64)>,
+    /// The three parts of each key, and its floor.
     #[n(2)]
-    sequences: Vec<SequenceForm>,
+    sequences: Vec<(Kind, NodeId, String, u64)>,
     #[n(3)]
     places: Option<StoredPlaces>,
-}
-
-#[derive(Encode, Decode)]
-struct ClaimForm {
-    #[n(0)]
-    record: ByteVec,
-    #[n(1)]
-    age_s: u64,
-}
-
-#[derive(Encode, Decode)]
-struct SequenceForm {
-    #[n(0)]
-    kind: Kind,
-    #[n(1)]
-    owner: NodeId,
-    #[n(2)]
-    name: String,
-    #[n(3)]
-    floor: u64,
 }
 
 /// Encodes [`super::StateFile::Leases`].
 #[must_use]
 pub fn encode_leases(leases: &Leases) -> Zeroizing<Vec<u8>> {
-    let claim = |(record, age): &(Record, Duration)| ClaimForm {
-        record: record.bytes().to_vec().into(),
-        age_s: age.as_secs(),
-    };
-    let sequence = |Sequence { key, floor }: &Sequence| SequenceForm {
-        kind: key.kind,
-        owner: key.owner,
-        name: key.name.clone(),
-        floor: *floor,
-    };
-    Zeroizing::new(cbor::encode(&LeasesForm {
+    let claim = |(record, age): &(Record, Duration)| (record.bytes().to_vec().into(), age.as_secs());
+    let sequence = |Sequence { key, floor }: &Sequence| (key.kind, key.owner, key.name.clone(), *floor);
+    encode(&LeasesForm {
         written_s: leases.written_s,
         claims: leases.claims.iter().map(claim).collect(),
         sequences: leases.sequences.iter().map(sequence).collect(),
         places: leases.places.clone(),
-    }))
+    })
 }
 
 /// Decodes [`super::StateFile::Leases`]. Records that do not verify are skipped.
@@ -90,9 +61,8 @@ pub fn encode_leases(leases: &Leases) -> Zeroizing<Vec<u8>> {
 pub fn decode_leases(bytes: &[u8]) -> Result<Leases, StateError> {
     let form: LeasesForm = cbor::decode(bytes)?;
     let claim =
-        |claim: &ClaimForm| Some((Record::verify(&claim.record).ok()?, Duration::from_secs(claim.age_s)));
-    let sequence =
-        |SequenceForm { kind, owner, name, floor }| Sequence { key: Key { kind, owner, name }, floor };
+        |(bytes, age_s): &(ByteVec, u64)| Some((Record::verify(bytes).ok()?, Duration::from_secs(*age_s)));
+    let sequence = |(kind, owner, name, floor)| Sequence { key: Key { kind, owner, name }, floor };
     Ok(Leases {
         written_s: form.written_s,
         claims: form.claims.iter().filter_map(claim).collect(),
@@ -101,51 +71,11 @@ pub fn decode_leases(bytes: &[u8]) -> Result<Leases, StateError> {
     })
 }
 
-/// Encodes [`super::StateFile::Services`].
-#[must_use]
-pub fn encode_services(published_services: &Vec<PublishedService>) -> Zeroizing<Vec<u8>> {
-    Zeroizing::new(cbor::encode(published_services))
-}
-
-/// Decodes [`super::StateFile::Services`].
-///
-/// # Errors
-/// [`StateError::Malformed`].
-pub fn decode_services(bytes: &[u8]) -> Result<Vec<PublishedService>, StateError> {
-    Ok(cbor::decode(bytes)?)
-}
-
-/// Encodes [`super::StateFile::Guests`].
-#[must_use]
-pub fn encode_guests(guests: &Vec<Guest>) -> Zeroizing<Vec<u8>> {
-    Zeroizing::new(cbor::encode(guests))
-}
-
-/// Decodes [`super::StateFile::Guests`].
-///
-/// # Errors
-/// [`StateError::Malformed`].
-pub fn decode_guests(bytes: &[u8]) -> Result<Vec<Guest>, StateError> {
-    Ok(cbor::decode(bytes)?)
-}
-
-/// Encodes [`super::StateFile::AppRecords`].
-#[must_use]
-pub fn encode_app_records(records: &Vec<OwnAppRecord>) -> Zeroizing<Vec<u8>> {
-    Zeroizing::new(cbor::encode(records))
-}
-
-/// Decodes [`super::StateFile::AppRecords`].
-///
-/// # Errors
-/// [`StateError::Malformed`].
-pub fn decode_app_records(bytes: &[u8]) -> Result<Vec<OwnAppRecord>, StateError> {
-    Ok(cbor::decode(bytes)?)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::decode;
+    use crate::{OwnAppRecord, PublishedService};
     use ed25519_dalek::SigningKey;
     use wire::record::{Content, Lease, TTL_S_MAX};
     use wire::service::{Protocol, Sharing};
@@ -167,8 +97,8 @@ mod tests {
         let target = Some("printer.office:631".parse().unwrap());
         let passed_on = PublishedService { version: Some("3".parse().unwrap()), target, ..published.clone() };
         let all = vec![published, plain, passed_on];
-        assert_eq!(decode_services(&encode_services(&all)), Ok(all));
-        assert_eq!(decode_services(b"x"), Err(StateError::Malformed));
+        assert_eq!(decode::<PublishedService>(&encode(&all)), Ok(all));
+        assert_eq!(decode::<PublishedService>(b"x"), Err(StateError::Malformed));
     }
 
     #[test]
@@ -180,9 +110,9 @@ mod tests {
             b"none",
         ]
         .concat();
-        let read = decode_services(&before).unwrap();
+        let read = decode::<PublishedService>(&before).unwrap();
         assert_eq!((read[0].port, &read[0].target), (80, &None));
-        assert_eq!(encode_services(&read).to_vec(), before);
+        assert_eq!(encode(&read).to_vec(), before);
     }
 
     #[test]
@@ -192,9 +122,9 @@ mod tests {
             value: value.to_vec().into(),
         };
         let all = vec![record("hub/door", b"open"), record("work/web", b"")];
-        assert_eq!(decode_app_records(&encode_app_records(&all)), Ok(all));
+        assert_eq!(decode::<OwnAppRecord>(&encode(&all)), Ok(all));
         assert_eq!(
-            decode_app_records(b"\x81\x82\x63hub\x40"),
+            decode::<OwnAppRecord>(b"\x81\x82\x63hub\x40"),
             Err(StateError::Malformed),
             "a name without a namespace must be rejected"
         );

@@ -16,12 +16,12 @@ fn member(directory: &StateDirectory) {
     let put = |file, bytes: &[u8]| write(directory, file, bytes).unwrap();
     put(state::StateFile::Identity, &identity.encode());
     put(state::StateFile::Network, &network.encode());
-    put(state::StateFile::Invites, &state::encode_invites(&vec![]));
+    put(state::StateFile::Invites, &state::encode(&[0_u8; 0]));
     put(state::StateFile::Records, &state::encode_records([].iter()));
-    put(state::StateFile::Contacts, &state::encode_contacts(&vec![]));
-    put(state::StateFile::Services, &state::encode_services(&vec![]));
-    put(state::StateFile::Guests, &state::encode_guests(&vec![]));
-    put(state::StateFile::AppRecords, &state::encode_app_records(&vec![]));
+    put(state::StateFile::Contacts, &state::encode(&[0_u8; 0]));
+    put(state::StateFile::Services, &state::encode(&[0_u8; 0]));
+    put(state::StateFile::Guests, &state::encode(&[0_u8; 0]));
+    put(state::StateFile::AppRecords, &state::encode(&[0_u8; 0]));
     put(state::StateFile::Leases, &state::encode_leases(&Leases::default()));
     let prefix = "10.50.1.0/24".parse().unwrap();
     let behind = "192.168.1.0/24".parse().ok();

@@ -3,10 +3,7 @@
 use crate::underlay::Realm;
 use overlay::SocketId;
 use overlay::limits::REKEY_AFTER;
-use overlay::state::{
-    Contact, Leases, Network, StateFile, decode_app_records, decode_contacts, decode_guests, decode_invites,
-    decode_leases, decode_records, decode_services, encode_contacts,
-};
+use overlay::state::{self, Contact, Leases, Network, StateFile, decode_leases, decode_records};
 use overlay::{Drops, Identity, JoinError, Joiner, Node, Params, Tables, Zone};
 use registry::limits::FULL_REPLICATION_MAX;
 use std::collections::{BTreeMap, VecDeque};
@@ -241,7 +238,7 @@ impl Machine {
     /// Writes the result of an enrolment or of creating a network.
     pub(crate) fn write_membership(&mut self, network: &Network, contacts: &Vec<Contact>) {
         self.disk.files.insert(StateFile::Network, network.encode().to_vec());
-        self.disk.files.insert(StateFile::Contacts, encode_contacts(contacts).to_vec());
+        self.disk.files.insert(StateFile::Contacts, state::encode(contacts).to_vec());
     }
 
     /// The parameters with which the daemon starts its Node, read from the disk. The new start count is written first.
@@ -252,12 +249,12 @@ impl Machine {
         let identity = Identity::decode(file(StateFile::Identity)).expect("the file was just written");
         Params {
             network: Network::decode(file(StateFile::Network), &identity).expect("a Node wrote the file"),
-            invites: decode_invites(file(StateFile::Invites)).expect("a Node wrote the file"),
+            invites: state::decode(file(StateFile::Invites)).expect("a Node wrote the file"),
             records: decode_records(file(StateFile::Records)).expect("a Node wrote the file"),
-            contacts: decode_contacts(file(StateFile::Contacts)).expect("a Node wrote the file"),
-            published_services: decode_services(file(StateFile::Services)).expect("a Node wrote the file"),
-            guests: decode_guests(file(StateFile::Guests)).expect("a Node wrote the file"),
-            app_records: decode_app_records(file(StateFile::AppRecords)).expect("a Node wrote the file"),
+            contacts: state::decode(file(StateFile::Contacts)).expect("a Node wrote the file"),
+            published_services: state::decode(file(StateFile::Services)).expect("a Node wrote the file"),
+            guests: state::decode(file(StateFile::Guests)).expect("a Node wrote the file"),
+            app_records: state::decode(file(StateFile::AppRecords)).expect("a Node wrote the file"),
             leases: self
                 .disk
                 .files

@@ -46,7 +46,7 @@ fn the_mss_is_clamped_to_the_guest_mtu_in_both_directions() {
     let phone = GuestRequest { name: "phone".parse().unwrap(), key: GuestKey([5; 32]), address: None };
     lab.command(1, |node, now| node.add_guest(phone, now)).unwrap();
     lab.run(2 * SECOND);
-    let guest = lab.machines[1].node.guests().remove(0).addresses;
+    let guest = lab.machines[1].node.guests().remove(0).addresses();
     let tables = lab.machines[1].tables.clone();
     let port = Port::Guest(0);
     for ((family, size), own) in SIZES.into_iter().enumerate().zip(lab.mesh(0)) {

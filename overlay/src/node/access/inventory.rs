@@ -38,8 +38,8 @@ pub(in crate::node) fn inventory(
     };
     let guests = naming.guests(members).into_iter().filter_map(|guest| {
         let host = named.get(&guest.host_name).filter(|host| host.node == guest.host)?;
+        let addresses = guest.addresses();
         let name = guest.name;
-        let addresses = guest.addresses;
         let tags = guest_tags(files, &name, &addresses);
         let of_host = Machine { is_exit: false, is_admin: false, ..node(host) };
         Some(Machine { name, host: Some(guest.host_name), tags, addresses, ..of_host })

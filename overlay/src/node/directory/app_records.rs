@@ -13,7 +13,7 @@
 use super::{Context, Directory, DirectoryOutput};
 use crate::app_record::{AppRecord, AppRecords, OwnAppRecord};
 use crate::limits::{APP_RECORDS_PAUSE, APP_RECORDS_PAUSE_PER_RECORD, NAMESPACE_RECORDS_MAX};
-use crate::state::encode_app_records;
+use crate::state;
 use minicbor::bytes::ByteVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -282,7 +282,7 @@ impl Directory {
     pub(in crate::node) fn encoded_app_records(&self) -> Zeroizing<Vec<u8>> {
         let own = self.applications.own.iter();
         let records = own.map(|(name, value)| OwnAppRecord { name: name.clone(), value: value.clone() });
-        encode_app_records(&records.collect())
+        state::encode(&records.collect::<Vec<_>>())
     }
 
     /// Builds and publishes a new snapshot if one is due. It may equal the previous one, because callers wait for it.

@@ -17,7 +17,7 @@ use crate::limits::{ENROLMENT_LIFE, ENROLMENTS_PER_SECOND};
 use crate::node::Event;
 use crate::noise::{EnrolmentNoise, Handshake, RawKeys};
 use crate::random::Random;
-use crate::state::{IssuedInvite, StateFile};
+use crate::state::{self, IssuedInvite, StateFile};
 use nat::Remote;
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -261,7 +261,7 @@ impl Membership {
         } else {
             self.push(MembershipOutput::InvitesChanged);
             let file = StateFile::Invites;
-            let bytes = self.encoded_invites();
+            let bytes = state::encode(&self.invites);
             self.push(MembershipOutput::WriteFirst { file, bytes });
             self.note_used(invite, Some(Waiting { ticket: None, conversation, keys, chain, way }), now);
         }

@@ -3,12 +3,13 @@
 //! prefixes.
 
 use super::{Naming, NamingContext, NamingOutput, Step};
-use crate::guest::{Guest, GuestRequest, GuestView, HostedGuest, HostedGuests};
+use crate::guest::{Guest, GuestRequest, HostedGuest, HostedGuests};
 use crate::limits::GRANT_PAUSE;
 use crate::members::Members;
 use crate::node::CommandError;
-use crate::state::{StateFile, encode_guests};
+use crate::state::{self, StateFile};
 use ipnet::{IpNet, Ipv4Net};
+use registry::ZoneGuest;
 use routing::allocate_block;
 use routing::range::allocate_ipv4;
 use std::collections::{BTreeMap, BTreeSet};
@@ -134,23 +135,15 @@ impl Naming {
     }
 
     /// The guests of all members, sorted by name.
-    pub(in crate::node) fn guests(&self, members: &Members) -> Vec<GuestView> {
-        let all = self.guests.by_name(|node| members.credentials(node));
-        let view = |guest: registry::ZoneGuest| GuestView {
-            addresses: guest.v4.map(IpAddr::V4).into_iter().chain([IpAddr::V6(guest.v6)]).collect(),
-            name: guest.name,
-            host: guest.host,
-            host_name: guest.host_name,
-            key: guest.key,
-        };
-        all.into_values().flatten().map(view).collect()
+    pub(in crate::node) fn guests(&self, members: &Members) -> Vec<ZoneGuest> {
+        self.guests.by_name(|node| members.credentials(node)).into_values().flatten().collect()
     }
 
     /// The content of [`StateFile::Guests`].
     pub(in crate::node) fn encode_guests(&self) -> Zeroizing<Vec<u8>> {
         let stored =
             self.hosting.own.iter().filter(|(position, _)| !self.hosting.transient.contains(position));
-        encode_guests(&stored.map(|(_, guest)| guest.clone()).collect())
+        state::encode(&stored.map(|(_, guest)| guest.clone()).collect::<Vec<_>>())
     }
 
     /// Stores and publishes our guests after a change.

@@ -146,7 +146,8 @@ impl Naming {
         self.routes_are_old
     }
 
-    pub(super) fn outdate_routes(&mut self) {
+    /// Schedules a new snapshot with new routes.
+    pub(in crate::node) fn outdate_routes(&mut self) {
         self.routes_are_old = true;
     }
 

@@ -3,7 +3,7 @@
 use super::publishing::{LocalInstance, content_of};
 use super::{Naming, NamingContext, NamingOutput};
 use crate::service::PublishedService;
-use crate::state::{StateFile, encode_services};
+use crate::state::{self, StateFile};
 use ed25519_dalek::SigningKey;
 use std::time::Instant;
 use wire::record::{
@@ -165,7 +165,7 @@ impl Naming {
     /// The content of [`StateFile::Services`].
     pub(in crate::node) fn encode_services(&self) -> Zeroizing<Vec<u8>> {
         let written = self.publishing.offered.values().filter(|offered| offered.is_written);
-        encode_services(&written.map(|offered| offered.published.clone()).collect())
+        state::encode(&written.map(|offered| offered.published.clone()).collect::<Vec<_>>())
     }
 
     fn offer(&mut self, published: PublishedService, is_written: bool, now: Instant) {

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::credential::Claims;
-use wire::{Name, NodeId};
+use wire::{Name, NodeId, Shard};
 
 /// The current zone, and when to rebuild it.
 pub(super) struct ZoneState {
@@ -64,7 +64,8 @@ impl Naming {
             self.outdate_zone_if(have_changed);
         }
         if self.zone.is_old && self.zone_pause_ends().is_none_or(|at| now >= at) {
-            self.make_zone(around, facts, now);
+            self.zone.made = Some(now);
+            self.make_zone(around, facts.known, facts.unix_s);
         }
     }
 
@@ -79,21 +80,9 @@ impl Naming {
         Some(self.zone.made? + ZONE_PAUSE + ZONE_PAUSE_PER_SERVICE * services)
     }
 
-    /// Builds the zone for callers that read it before the first poll. The next one is due without a pause.
-    pub(in crate::node) fn make_first_zone(
-        &mut self,
-        around: NamingContext<'_>,
-        facts: Facts<'_>,
-        now: Instant,
-    ) {
-        self.make_zone(around, facts, now);
-        self.zone.made = None;
-    }
-
     /// Builds the zone, and publishes it if it has changed.
-    fn make_zone(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
+    pub(in crate::node) fn make_zone(&mut self, around: NamingContext<'_>, known: Shard, unix_s: u64) {
         self.zone.is_old = false;
-        self.zone.made = Some(now);
         let members = around.members.iter().filter(|_| !around.is_revoked);
         let members: BTreeMap<NodeId, &Claims> = members.map(|claims| (claims.node, claims)).collect();
         let mut zone = self.services.zone(ZoneInputs {
@@ -103,9 +92,9 @@ impl Naming {
             guests: &self.guests,
             round_trips: &self.zone.round_trips,
         });
-        zone.known = facts.known;
+        zone.known = known;
         zone.ipv4_only = ipv4_only(around);
-        zone.former_names = former_names(around.members, facts.unix_s);
+        zone.former_names = former_names(around.members, unix_s);
         zone.former_names.retain(|name, _| self.workload(name, around.members).is_none());
         zone.serial = self.zone.current.serial;
         if zone != *self.zone.current {

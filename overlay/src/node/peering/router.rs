@@ -13,8 +13,8 @@ use super::{
     Staging, Steps, Streams, Transport, Vwires, connections, path_mtu, secrecy, tables,
 };
 use crate::drops::DropReason;
+use crate::node::due;
 use crate::node::membership::Membership;
-use crate::node::timers::due;
 use crate::node::{Output, Params, WaitReason};
 
 use crate::random::Random;

@@ -2,7 +2,7 @@
 
 use super::lab::{Flight, Lab, UNIX_S, any_member};
 use crate::joiner::JoinError;
-use crate::state::{StateFile, decode_invites};
+use crate::state::{self, StateFile};
 use crate::{CommandError, DropReason, Event, Identity, InviteRequest};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -228,7 +228,7 @@ fn an_invite_is_unused_on_disk_after_a_failed_enrolment_write() {
     lab.machines[0].disk = Some(true);
     lab.command(0, |node, now| node.handle_persisted(mark, false, now));
     lab.command(0, |node, now| node.handle_persisted(other, true, now));
-    let written = decode_invites(&lab.machines[0].files[&StateFile::Invites]).unwrap();
+    let written = state::decode::<state::IssuedInvite>(&lab.machines[0].files[&StateFile::Invites]).unwrap();
     assert_eq!(written.len(), 2);
     assert!(written.iter().all(|invite| invite.used_by.is_none()));
 }

@@ -4,7 +4,8 @@ use super::lab::{Lab, packet};
 use super::service::{publish, web};
 use crate::fastpath::{Outbound, SegmentBatches, outbound};
 use crate::tables::{Port, Tables};
-use crate::{CommandError, DropReason, GuestRequest, GuestView};
+use crate::{CommandError, DropReason, GuestRequest};
+use registry::ZoneGuest;
 use routing::range::AddressError;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -32,12 +33,12 @@ impl Lab {
         self.command(at, |node, now| node.add_guest(guest, now))
     }
 
-    fn guest(&self, at: usize, guest: &str) -> Option<GuestView> {
+    fn guest(&self, at: usize, guest: &str) -> Option<ZoneGuest> {
         self.machines[at].node.guests().into_iter().find(|view| view.name.as_str() == guest)
     }
 
     fn guest_address(&self, at: usize, guest: &str) -> IpAddr {
-        self.guest(at, guest).unwrap().addresses[0]
+        self.guest(at, guest).unwrap().addresses()[0]
     }
 }
 
@@ -55,11 +56,11 @@ fn a_guest_gets_addresses_and_everybody_knows_them() {
     for at in 0..3 {
         let phone = lab.guest(at, "phone").unwrap();
         assert_eq!((phone.host, phone.host_name.as_str()), (lab.id(1), "b"));
-        assert_eq!(phone.addresses, lab.guest(1, "phone").unwrap().addresses);
-        assert!(phone.addresses[0].is_ipv4() && phone.addresses[1].is_ipv6(), "{phone:?}");
+        assert_eq!(phone.addresses(), lab.guest(1, "phone").unwrap().addresses());
+        assert!(phone.addresses()[0].is_ipv4() && phone.addresses()[1].is_ipv6(), "{phone:?}");
         let zone = lab.machines[at].node.zone();
         assert_eq!(zone.guest(&name("phone"), None).map(|guest| guest.host), Some(lab.id(1)));
-        assert_eq!(zone.addresses[&phone.addresses[1]], name("phone"));
+        assert_eq!(zone.addresses[&phone.addresses()[1]], name("phone"));
     }
     let hosted = &lab.machines[1].hosted[&0];
     assert_eq!(hosted.v4.map(IpAddr::V4), Some(lab.guest_address(0, "phone")));
@@ -74,7 +75,7 @@ fn through(tables: &Tables, port: Port, packet: &[u8]) -> Outbound {
 #[test]
 fn a_guest_exchanges_packets_and_its_address_cannot_be_spoofed() {
     let mut lab = with_a_phone();
-    let addresses = lab.guest(1, "phone").unwrap().addresses;
+    let addresses = lab.guest(1, "phone").unwrap().addresses();
     for (own, guest) in lab.mesh(2).into_iter().zip(&addresses) {
         assert_eq!(lab.outbound(2, &packet(own, *guest, b"to phone")), Outbound::Sealed);
     }
@@ -225,7 +226,7 @@ fn guests_survive_restarts_and_end_with_their_hosts_revocation() {
     assert_eq!(lab.add_guest(1, request("tablet", 6, None)), Err(CommandError::Revoked));
     let record = key_of_guest(lab.id(1), &name("phone"));
     assert!([0, 2].iter().all(|at| lab.machines[*at].node.directory.registry().get(&record).is_none()));
-    let free = lab.command(0, |node, now| node.assign("c", before.unwrap().addresses[0], now));
+    let free = lab.command(0, |node, now| node.assign("c", before.unwrap().addresses()[0], now));
     assert!(free.is_ok(), "the host's block must be free again");
 }
 
@@ -273,7 +274,7 @@ fn a_transient_guest_ends_with_its_node_and_can_return_with_its_address() {
     lab.run(settle);
     let web = lab.machines[0].node.guests().remove(1);
     lab.restart(1);
-    let again = request("web", 1, Some(&web.addresses[0].to_string()));
+    let again = request("web", 1, Some(&web.addresses()[0].to_string()));
     lab.command(1, |node, now| node.add_transient_guest(again, now)).unwrap();
     lab.run(settle);
     assert_eq!(lab.machines[0].node.guests(), [web]);

@@ -134,7 +134,7 @@ fn an_etcd_accepts_only_its_workload_without_a_policy() {
     lab.run(SETTLE);
     let source = lab.mesh(1)[1];
     for guest in lab.machines[1].node.guests() {
-        let address = *guest.addresses.last().unwrap();
+        let address = *guest.addresses().last().unwrap();
         lab.outbound(1, &packet(source, address, guest.name.as_str().as_bytes()));
     }
     lab.send(1, 0, b"hello");

@@ -33,8 +33,8 @@ fn every_machine_resolves_an_address_to_its_owner() {
             }
         }
         let phone = lab.machines[at].node.guests().remove(0);
-        assert_eq!(phone.addresses.len(), 2);
-        for address in &phone.addresses {
+        assert_eq!(phone.addresses().len(), 2);
+        for address in &phone.addresses() {
             assert_eq!(lab.who_is(at, *address), Some(WhoIs::Guest(phone.clone(), vec![])), "{address}");
         }
     }

@@ -3,10 +3,7 @@
 mod superpacket;
 
 use crate::{address_record, state, world};
-use overlay::state::{
-    Contact, IssuedInvite, Leases, encode_app_records, encode_contacts, encode_invites, encode_leases,
-    encode_records, encode_services,
-};
+use overlay::state::{Contact, IssuedInvite, Leases, encode, encode_leases, encode_records};
 use overlay::{OwnAppRecord, PublishedService};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -433,7 +430,7 @@ fn enrolments() -> Vec<Seed> {
         chain: world::member_chain().encode().into(),
         epoch: 1,
         secret: [4; 32].into(),
-        contacts: vec![enrolment::Contact {
+        contacts: vec![Contact {
             node: world::node(&world::admin()),
             noise_key: NoisePublicKey([5; 32]),
             candidates: candidates(),
@@ -563,11 +560,11 @@ fn states() -> Vec<Seed> {
     vec![
         ("state", "identity", identity.encode().to_vec()),
         ("state", "network", network.encode().to_vec()),
-        ("state", "invites", encode_invites(&vec![invite]).to_vec()),
-        ("state", "contacts", encode_contacts(&vec![contact]).to_vec()),
+        ("state", "invites", encode(&vec![invite]).to_vec()),
+        ("state", "contacts", encode(&vec![contact]).to_vec()),
         ("state", "records", encode_records(records.iter()).to_vec()),
-        ("state", "services", encode_services(&vec![published]).to_vec()),
+        ("state", "services", encode(&vec![published]).to_vec()),
         ("state", "leases", encode_leases(&leases).to_vec()),
-        ("state", "app-records", encode_app_records(&vec![app_record]).to_vec()),
+        ("state", "app-records", encode(&vec![app_record]).to_vec()),
     ]
 }

@@ -1,11 +1,9 @@
 //! Fuzzes the files of the state directory. Decoded data must encode to the same bytes.
 
-use overlay::Identity;
 use overlay::state::{
-    Network, decode_app_records, decode_contacts, decode_invites, decode_leases, decode_records,
-    decode_services, encode_app_records, encode_contacts, encode_invites, encode_leases, encode_records,
-    encode_services,
+    self, Contact, IssuedInvite, Network, decode_leases, decode_records, encode_leases, encode_records,
 };
+use overlay::{Identity, OwnAppRecord, PublishedService};
 
 /// The identity that the network file in the corpus belongs to.
 pub(crate) fn identity() -> Identity {
@@ -24,17 +22,17 @@ pub(crate) fn state(bytes: &[u8]) -> bool {
     if let Ok(network) = Network::decode(bytes, &identity()) {
         check(&network.encode());
     }
-    if let Ok(invites) = decode_invites(bytes) {
-        check(&encode_invites(&invites));
+    if let Ok(invites) = state::decode::<IssuedInvite>(bytes) {
+        check(&state::encode(&invites));
     }
-    if let Ok(contacts) = decode_contacts(bytes) {
-        check(&encode_contacts(&contacts));
+    if let Ok(contacts) = state::decode::<Contact>(bytes) {
+        check(&state::encode(&contacts));
     }
-    if let Ok(published_services) = decode_services(bytes) {
-        check(&encode_services(&published_services));
+    if let Ok(published_services) = state::decode::<PublishedService>(bytes) {
+        check(&state::encode(&published_services));
     }
-    if let Ok(records) = decode_app_records(bytes) {
-        check(&encode_app_records(&records));
+    if let Ok(records) = state::decode::<OwnAppRecord>(bytes) {
+        check(&state::encode(&records));
     }
     if let Ok(leases) = decode_leases(bytes) {
         // As with records, leases that do not verify are left out. So the bytes can differ.

@@ -1,7 +1,7 @@
 //! Actions on services, and the services that machines see.
 
 use super::World;
-use overlay::state::{Leases, StateFile, decode_leases, decode_services, encode_leases, encode_services};
+use overlay::state::{self, Leases, StateFile, decode_leases, encode_leases};
 use overlay::{HeldView, NameStatus, PublishError, PublishedService, Zone};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -60,12 +60,12 @@ impl World {
         files.insert(StateFile::Leases, encode_leases(&Leases { written_s, ..leases }).to_vec());
         let written = files
             .get(&StateFile::Services)
-            .map(|bytes| decode_services(bytes).expect("a Node wrote the file"));
+            .map(|bytes| state::decode::<PublishedService>(bytes).expect("a Node wrote the file"));
         let mut published_services = written.unwrap_or_default();
         published_services
             .retain(|other| (&other.name, &other.version) != (&published.name, &published.version));
         published_services.push(published);
-        files.insert(StateFile::Services, encode_services(&published_services).to_vec());
+        files.insert(StateFile::Services, state::encode(&published_services).to_vec());
         self.start(machine);
     }
 

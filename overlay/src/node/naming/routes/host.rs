@@ -96,7 +96,7 @@ impl Naming {
 
     /// The addresses of members and their guests.
     fn member_prefixes(&self, members: &Members) -> impl Iterator<Item = IpNet> {
-        let guests = self.guests(members).into_iter().flat_map(|guest| guest.addresses).map(IpNet::from);
+        let guests = self.guests(members).into_iter().flat_map(|guest| guest.addresses()).map(IpNet::from);
         members.owners().map(|(prefix, _)| prefix).chain(guests)
     }
 

@@ -1,10 +1,7 @@
 //! The machines of the lab.
 
 use crate::joiner::{JoinError, Joiner};
-use crate::state::{
-    Contact, Leases, Network, StateFile, decode_app_records, decode_contacts, decode_guests, decode_invites,
-    decode_leases, decode_records, decode_services,
-};
+use crate::state::{self, Contact, Leases, Network, StateFile, decode_leases, decode_records};
 use crate::tables::Tables;
 use crate::{Event, Identity, Node, Params};
 use nat::Remote;
@@ -111,12 +108,12 @@ pub(crate) fn params_of(
     Params {
         identity: identity.clone(),
         network: network.clone(),
-        invites: file(StateFile::Invites).map_or(vec![], |bytes| decode_invites(bytes).unwrap()),
+        invites: file(StateFile::Invites).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
         records: file(StateFile::Records).map_or(vec![], |bytes| decode_records(bytes).unwrap()),
-        contacts: file(StateFile::Contacts).map_or(vec![], |bytes| decode_contacts(bytes).unwrap()),
-        published_services: file(StateFile::Services).map_or(vec![], |bytes| decode_services(bytes).unwrap()),
-        guests: file(StateFile::Guests).map_or(vec![], |bytes| decode_guests(bytes).unwrap()),
-        app_records: file(StateFile::AppRecords).map_or(vec![], |bytes| decode_app_records(bytes).unwrap()),
+        contacts: file(StateFile::Contacts).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
+        published_services: file(StateFile::Services).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
+        guests: file(StateFile::Guests).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
+        app_records: file(StateFile::AppRecords).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
         leases: file(StateFile::Leases).map_or_else(Leases::default, |bytes| decode_leases(bytes).unwrap()),
         rekey_after: crate::limits::REKEY_AFTER,
         full_replication_max: registry::limits::FULL_REPLICATION_MAX,

@@ -4,7 +4,7 @@ use super::{Flight, Lab, SECOND, garden};
 use crate::fastpath::{Inbound, inbound};
 use crate::limits::{LEASE_S_MAX, LEASE_S_MIN, LINK_WITH_WORK, SWEEP_INTERVAL, UNLISTED_PEERS_MAX};
 use crate::random::Random;
-use crate::state::{Contact, StateFile, encode_contacts};
+use crate::state::{self, Contact, StateFile};
 use nat::Remote;
 use wire::control::{Message, ShardReport};
 use wire::datagram::write_enrolment;
@@ -39,7 +39,7 @@ fn stored_contacts_of_visitors_do_not_lock_newcomers_out() {
     let mut random = Random::new([1; 32]);
     let noise_key = lab.machines[1].noise_key();
     let contact = |_| Contact { node: NodeId(random.bytes()), noise_key, candidates: vec![] };
-    let contacts = encode_contacts(&(0..UNLISTED_PEERS_MAX).map(contact).collect());
+    let contacts = state::encode(&(0..UNLISTED_PEERS_MAX).map(contact).collect::<Vec<_>>());
     lab.machines[1].is_up = false;
     lab.machines[0].files.insert(StateFile::Contacts, contacts.to_vec());
     lab.restart(0);
