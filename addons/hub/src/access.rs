@@ -36,15 +36,11 @@ impl Subject {
 }
 
 pub(crate) struct Access {
-    node: Node,
-    cache: GrantCache,
+    pub(crate) node: Node,
+    pub(crate) cache: GrantCache,
 }
 
 impl Access {
-    pub(crate) fn new(node: Node) -> Self {
-        Self { cache: GrantCache::new(node.clone()), node }
-    }
-
     /// Fails for a client that is neither a local user nor a machine of the network.
     pub(crate) async fn identify(&self, stream: &TcpStream) -> Result<Subject> {
         let client = stream.peer_addr()?;
@@ -72,11 +68,6 @@ impl Access {
                 Ok(self.select(address, |_| false).await?.within(&self.select("", |_| true).await?))
             }
         }
-    }
-
-    /// A counter that grows when any grants may have changed.
-    pub(crate) fn changes(&self) -> watch::Receiver<u64> {
-        self.node.changes()
     }
 
     /// Waits for a change, and returns the grants after it. `None` if the subject is no longer a member.

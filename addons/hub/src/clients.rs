@@ -7,8 +7,8 @@ use std::rc::Rc;
 
 use futures_util::{SinkExt, TryStreamExt};
 use hub_engine::{Bytes, Identity, MESSAGE_MAX};
-use hyper::StatusCode;
 use hyper::header::{HeaderValue, ORIGIN, SEC_WEBSOCKET_PROTOCOL};
+use hyper::{StatusCode, Uri};
 use sdk::{Permit, Quota};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -23,7 +23,6 @@ use crate::limits::{
     CLIENT_CONNECTIONS_MAX, CLIENT_KEEPALIVE, CLIENT_KEEPALIVE_RETRIES, HANDSHAKE_TIMEOUT, WEBSOCKET_BUFFER,
 };
 use crate::names::Names;
-use crate::origin;
 use crate::runner::Engines;
 
 /// The engine that a WebSocket is for.
@@ -68,7 +67,8 @@ pub(crate) struct Clients {
     origins: Vec<String>,
     /// The open connections, by [`Subject::owner`].
     connections: Quota<String>,
-    refusals: RefCell<BTreeMap<Refusal, u64>>,
+    /// The number of refused connections, by reason.
+    pub(crate) refusals: RefCell<BTreeMap<Refusal, u64>>,
 }
 
 impl Clients {
@@ -76,15 +76,10 @@ impl Clients {
         access: Rc<Access>,
         engines: Rc<Engines>,
         names: Rc<Names>,
-        origins: Vec<String>,
+        origins: &[String],
     ) -> Self {
         let connections = Quota::new(CLIENT_CONNECTIONS_MAX);
-        Self { access, engines, names, origins, connections, refusals: RefCell::default() }
-    }
-
-    /// The number of refused connections, by reason.
-    pub(crate) fn refusals(&self) -> BTreeMap<Refusal, u64> {
-        self.refusals.borrow().clone()
+        Self { access, engines, names, origins: origins.to_vec(), connections, refusals: RefCell::default() }
     }
 
     /// Serves a connection to the MQTT port.
@@ -137,20 +132,19 @@ impl Clients {
     async fn admit(&self, stream: &TcpStream) -> Option<(Subject, Permit)> {
         let keepalive = TcpKeepalive::new().with_time(CLIENT_KEEPALIVE).with_interval(CLIENT_KEEPALIVE);
         SockRef::from(stream).set_tcp_keepalive(&keepalive.with_retries(CLIENT_KEEPALIVE_RETRIES)).ok()?;
-        let admitted =
-            self.access.identify(stream).await.or(Err(Refusal::Unidentified)).and_then(|subject| {
-                self.connections
-                    .acquire(subject.owner())
-                    .map(|permit| (subject, permit))
-                    .ok_or(Refusal::Quota)
-            });
-        admitted.inspect_err(|refusal| self.count(*refusal)).ok()
+        let subject =
+            self.access.identify(stream).await.inspect_err(|_| self.count(Refusal::Unidentified)).ok()?;
+        let Some(permit) = self.connections.acquire(subject.owner()) else {
+            self.count(Refusal::Quota);
+            return None;
+        };
+        Some((subject, permit))
     }
 
     fn route(&self, request: &Request) -> Result<Route, Refusal> {
         // Only browsers send the header, and pages cannot change it.
         let is_from = |allowed: &[String]| {
-            request.headers().get(ORIGIN).is_none_or(|origin| origin::is_allowed(origin.as_bytes(), allowed))
+            request.headers().get(ORIGIN).is_none_or(|origin| is_allowed(origin.as_bytes(), allowed))
         };
         let path = request.uri().path().trim_matches('/');
         if matches!(path, "" | "mqtt") {
@@ -175,5 +169,48 @@ impl Clients {
 
     fn count(&self, refusal: Refusal) {
         *self.refusals.borrow_mut().entry(refusal).or_default() += 1;
+    }
+}
+
+/// Converts an option to the origin of a web page (RFC 6454), in the form that browsers send.
+pub(crate) fn parse_origin(text: &str) -> Result<String, String> {
+    let wrong =
+        || format!("{text:?} is not an origin: write it like https://app.example.org, without a path");
+    let uri: Uri = text.parse().map_err(|_| wrong())?;
+    let (Some(scheme), Some(host), "/") = (uri.scheme_str(), uri.host(), uri.path()) else {
+        return Err(wrong());
+    };
+    Ok(match (scheme, uri.port_u16()) {
+        (_, None) | ("http", Some(80)) | ("https", Some(443)) => format!("{scheme}://{host}"),
+        (_, Some(port)) => format!("{scheme}://{host}:{port}"),
+    }
+    .to_lowercase())
+}
+
+/// Whether the page comes from the browser's own machine, or from one of the `allowed` origins. Any page in a local
+/// browser can open a WebSocket to this machine.
+fn is_allowed(origin: &[u8], allowed: &[String]) -> bool {
+    let is_local = |uri: Uri| matches!(uri.host(), Some("127.0.0.1" | "[::1]" | "localhost"));
+    Uri::try_from(origin).is_ok_and(is_local) || allowed.iter().any(|allowed| allowed.as_bytes() == origin)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_local_and_listed_origins_are_allowed() {
+        let allowed = [parse_origin("https://App.example.org:443/").unwrap()];
+        for origin in
+            ["http://localhost:5173", "http://127.0.0.1", "http://[::1]:80", "https://app.example.org"]
+        {
+            assert!(is_allowed(origin.as_bytes(), &allowed), "{origin}");
+        }
+        for origin in
+            ["null", "", "http://localhost.evil.org", "http://app.example.org", "https://app.example.org:8"]
+        {
+            assert!(!is_allowed(origin.as_bytes(), &allowed), "{origin}");
+        }
+        assert!(parse_origin("example.org").is_err() && parse_origin("https://example.org/app").is_err());
     }
 }

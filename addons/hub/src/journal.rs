@@ -100,12 +100,8 @@ fn rewrite(path: &Path, entries: &Entries) -> io::Result<Journal> {
     }
     file.into_inner()?;
     let file = replacement.commit()?;
-    Ok(Journal {
-        path: path.to_owned(),
-        bytes_left: file.metadata()?.len() + JOURNAL_SLACK,
-        file,
-        batch: vec![],
-    })
+    let bytes_left = file.metadata()?.len() + JOURNAL_SLACK;
+    Ok(Journal { path: path.to_owned(), file, batch: vec![], bytes_left })
 }
 
 fn encode_change(batch: &mut Vec<u8>, key: &[u8], value: Option<&[u8]>) {

@@ -11,19 +11,22 @@
 //! hands each of them the parts that it uses.
 
 mod access;
-mod cli;
+mod cli {
+    pub(crate) mod hub;
+    pub(crate) mod mqtt;
+    pub(crate) mod topic;
+}
 mod clients;
 mod commands;
 mod journal;
 mod limits;
 mod links;
 mod names;
-mod origin;
 mod runner;
 mod service;
 mod socket_owner;
 
-pub use cli::{Client, HubCommand, TopicCommand};
+pub use cli::{hub::HubCommand, mqtt::Client, topic::TopicCommand};
 pub use hub_engine::covers;
 
 /// The name in this program's paths, and the namespace of its records.

@@ -23,6 +23,8 @@ use crate::limits::{
 };
 use crate::runner::Engines;
 
+const TOPICS: &str = "topics:1";
+const CHANNELS: &str = "channels:1";
 const STREAM_COUNT: u32 = 2;
 const LINK: LinkOptions = LinkOptions {
     port: LINK_PORT,
@@ -31,28 +33,12 @@ const LINK: LinkOptions = LinkOptions {
     stream_window: Some(STREAM_WINDOW),
     connection_window: Some((STREAM_COUNT + 1) * STREAM_WINDOW),
 };
-const STREAMS: StreamOptions<Protocol> = StreamOptions {
-    protocols: &[Protocol::Topics, Protocol::Channels],
+const STREAMS: StreamOptions<&str> = StreamOptions {
+    protocols: &[TOPICS, CHANNELS],
     streams_max: STREAM_COUNT,
     grace: HANDSHAKE_TIMEOUT,
     idle_timeout: Duration::ZERO,
 };
-
-/// The engine that a stream belongs to.
-#[derive(Clone, Copy)]
-enum Protocol {
-    Topics,
-    Channels,
-}
-
-impl AsRef<str> for Protocol {
-    fn as_ref(&self) -> &str {
-        match self {
-            Self::Topics => "topics:1",
-            Self::Channels => "channels:1",
-        }
-    }
-}
 
 /// Connects the engines to those of other hubs.
 pub(crate) struct Links {
@@ -106,7 +92,7 @@ impl Links {
     /// Serves a connection to the link port.
     pub(crate) async fn accept(self: &Rc<Self>, socket: TcpStream) {
         let links = self.clone();
-        let serve = move |peer, protocol, stream| {
+        let serve = move |peer, protocol: &'static str, stream| {
             let links = links.clone();
             async move { links.serve_stream(&peer, protocol, stream).await }
         };
@@ -142,28 +128,37 @@ impl Links {
         if self.state(peer).is_open() {
             return Ok(());
         }
-        let run = async |protocol: Protocol| {
-            let opened =
-                timeout(HANDSHAKE_TIMEOUT, link::open_stream(sender.clone(), protocol.as_ref())).await;
+        let run = async |protocol: &str| {
+            let opened = timeout(HANDSHAKE_TIMEOUT, link::open_stream(sender.clone(), protocol)).await;
             let stream = opened.ok().context("the hub does not answer")??;
             self.serve_stream(peer, protocol, stream.context("the hub has another version")?).await;
             Ok(())
         };
         tokio::select! {
-            result = run(Protocol::Topics) => result,
-            result = run(Protocol::Channels) => result,
+            result = run(TOPICS) => result,
+            result = run(CHANNELS) => result,
             result = connection => Ok(result?),
         }
     }
 
-    async fn serve_stream(&self, peer: &Peer, protocol: Protocol, stream: link::Stream) {
+    async fn serve_stream(&self, peer: &Peer, protocol: &str, stream: link::Stream) {
         let socket = LengthDelimitedCodec::builder().max_frame_length(LINK_MESSAGE_MAX).new_framed(stream);
         let identity = Identity::Hub(peer.id.clone());
         let subject = Subject::Hub(peer.id.clone());
-        let _counted = CountedStream::new(self, peer);
+        self.update(peer, |state| *state = LinkState { streams: state.streams + 1, error: None });
+        if self.state(peer).streams == STREAM_COUNT {
+            tracing::info!("linked to the hub of {}", peer.name);
+        }
+        // The task of this stream may be cancelled.
+        let _uncount_on_drop = scopeguard::guard(peer, |peer| {
+            if self.state(peer).streams == STREAM_COUNT {
+                tracing::info!("the link to the hub of {} has closed", peer.name);
+            }
+            self.update(peer, |state| state.streams -= 1);
+        });
         match protocol {
-            Protocol::Topics => self.engines.topics.serve(identity, &subject, socket).await,
-            Protocol::Channels => self.engines.channels.serve(identity, &subject, socket).await,
+            TOPICS => self.engines.topics.serve(identity, &subject, socket).await,
+            _ => self.engines.channels.serve(identity, &subject, socket).await,
         }
     }
 
@@ -173,30 +168,5 @@ impl Links {
             change(states.entry(peer.clone()).or_default());
             states.retain(|peer, state| state.streams > 0 || peers.contains(peer));
         });
-    }
-}
-
-/// Counts a stream in its [`LinkState`] until it is dropped.
-struct CountedStream<'a> {
-    links: &'a Links,
-    peer: &'a Peer,
-}
-
-impl<'a> CountedStream<'a> {
-    fn new(links: &'a Links, peer: &'a Peer) -> Self {
-        links.update(peer, |state| *state = LinkState { streams: state.streams + 1, error: None });
-        if links.state(peer).streams == STREAM_COUNT {
-            tracing::info!("linked to the hub of {}", peer.name);
-        }
-        Self { links, peer }
-    }
-}
-
-impl Drop for CountedStream<'_> {
-    fn drop(&mut self) {
-        if self.links.state(self.peer).streams == STREAM_COUNT {
-            tracing::info!("the link to the hub of {} has closed", self.peer.name);
-        }
-        self.links.update(self.peer, |state| state.streams -= 1);
     }
 }

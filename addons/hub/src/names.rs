@@ -72,7 +72,7 @@ impl Names {
             "a name has up to {NAME_MAX} letters, digits, '.', '_' and '-', starts with a letter or digit, and is not \"ws\""
         );
         let _writing = self.writing.lock().await;
-        match self.owner(name) {
+        match self.claims().into_iter().find(|claim| claim.name == name && self.is_owner(claim)) {
             Some(owner) if owner.node_id == self.node.id => {}
             Some(owner) => bail!(already_owned(&owner)),
             None => self.claim(name).await?,
@@ -101,10 +101,8 @@ impl Names {
     /// The name that a secret is for, and the origins of the pages that may use it.
     pub(crate) fn authenticate(&self, secret: &str) -> Option<(String, Vec<String>)> {
         let stored = self.stored.borrow();
-        let (name, token) = stored
-            .tokens
-            .iter()
-            .find(|(_, token)| token.secret.as_bytes().ct_eq(secret.as_bytes()).into())?;
+        let is_match = |token: &Token| token.secret.as_bytes().ct_eq(secret.as_bytes()).into();
+        let (name, token) = stored.tokens.iter().find(|(_, token)| is_match(token))?;
         (stored.owners.get(name) == Some(&self.node.id)).then(|| (name.clone(), token.origins.clone()))
     }
 
@@ -137,10 +135,6 @@ impl Names {
         self.stored.borrow().owners.get(&claim.name) == Some(&claim.node_id)
     }
 
-    fn owner(&self, name: &str) -> Option<Claim> {
-        self.claims().into_iter().find(|claim| claim.name == name && self.is_owner(claim))
-    }
-
     async fn claim(&self, name: &str) -> Result<()> {
         let own = self.claims().iter().filter(|claim| claim.node_id == self.node.id).count();
         ensure!(
@@ -148,11 +142,8 @@ impl Names {
             "this machine has {NAMES_MAX} names: release one with `hopmesh hub revoke NAME`"
         );
         let value = sdk::unix_time().as_millis().to_string().into();
-        self.node
-            .client()?
-            .records()
-            .put(api::PutRecordRequest { name: format!("{PREFIX}{name}"), value, ttl_s: None })
-            .await?;
+        let request = api::PutRecordRequest { name: format!("{PREFIX}{name}"), value, ttl_s: None };
+        self.node.client()?.records().put(request).await?;
         tokio::time::sleep(NAME_SETTLE).await;
         if let Some(first) = self.claims().into_iter().find(|claim| claim.name == name)
             && first.node_id != self.node.id

@@ -57,20 +57,11 @@ struct Connection {
 }
 
 impl<E: Engine> Runner<E> {
-    /// Creates the engine of `node` from the journal at `path`.
-    pub(crate) fn open(
-        path: &Path,
-        node: &str,
-        access: Rc<Access>,
-        create: fn(Start, Instant) -> E,
-    ) -> Result<Self> {
+    /// Creates the engine from the journal at `path`.
+    pub(crate) fn open(path: &Path, access: Rc<Access>, create: fn(Start, Instant) -> E) -> Result<Self> {
         let (journal, stored) = Journal::open(path)?;
-        let start = Start {
-            node: node.into(),
-            seed: u64::from_le_bytes(sdk::random()),
-            unix: sdk::unix_time(),
-            stored,
-        };
+        let seed = u64::from_le_bytes(sdk::random());
+        let start = Start { node: access.node.id.clone(), seed, unix: sdk::unix_time(), stored };
         let state = State {
             engine: create(start, Instant::now()),
             journal,
@@ -99,12 +90,13 @@ impl<E: Engine> Runner<E> {
         subject: &Subject,
         socket: impl TryStream<Ok: Into<Bytes>> + Sink<Bytes>,
     ) {
-        let mut changes = self.access.changes();
+        let mut changes = self.access.node.changes();
         let Ok(mut grants) = self.access.grants(subject).await else { return };
         let (outbound, queue) = mpsc::unbounded_channel();
         let (is_paused, mut paused) = watch::channel(false);
         let id = self.add(Connection { identity: identity.clone(), outbound, is_paused });
-        let _close_on_drop = CloseOnDrop(self, id);
+        // The task of this connection may be cancelled.
+        let _close_on_drop = scopeguard::guard(id, |id| self.close(id));
         self.with(|engine, now| engine.handle_open(id, Remote { identity, grants: grants.clone() }, now));
 
         let (sink, mut stream) = socket.into_stream().split();
@@ -252,14 +244,5 @@ impl<E: Engine> State<E> {
                 Output::Store { .. } | Output::Wait(_) => {}
             }
         }
-    }
-}
-
-/// Closes a connection whose task is cancelled.
-struct CloseOnDrop<'r, E: Engine>(&'r Runner<E>, ConnectionId);
-
-impl<E: Engine> Drop for CloseOnDrop<'_, E> {
-    fn drop(&mut self) {
-        self.0.close(self.1);
     }
 }

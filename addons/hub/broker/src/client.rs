@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::mem::take;
 
 use hub_engine::{Action, ConnectionId, Grants};
-use mqtt_protocol_core::mqtt::packet::FixedHeader;
+use mqtt_protocol_core::mqtt::packet::{FixedHeader, MqttString};
 use mqtt_protocol_core::mqtt::result_code::{ConnectReasonCode, PubackReasonCode, PubcompReasonCode};
 
 use crate::Broker;
@@ -15,11 +15,11 @@ use crate::limits::{
     OWNER_WILLS_MAX, SECOND, SESSIONS_MAX, Time, WILLS_MAX,
 };
 use crate::message::{Content, Message};
-use crate::packet::{self, Connect, Dialect, Packet, Reason};
-use crate::reply::{self, SUCCESS};
+use crate::packet::{self, Connect, Dialect, Packet, Reason, SUCCESS};
 use crate::session::{Record, Session, SessionId};
 use crate::store::Key;
 
+#[derive(Default)]
 pub(crate) struct Client {
     pub id: ConnectionId,
     pub grants: Grants,
@@ -44,10 +44,7 @@ pub(crate) struct Owner {
 impl Client {
     pub(crate) fn new(id: ConnectionId, owner: String, grants: Grants, context: &mut Context) -> Self {
         context.wake_after(CONNECT_TIMEOUT);
-        let (dialect, partial, aliases) = Default::default();
-        let last_packet = context.now;
-        let timeout = CONNECT_TIMEOUT;
-        Self { id, grants, dialect, owner, session: None, partial, aliases, last_packet, timeout }
+        Self { id, owner, grants, last_packet: context.now, timeout: CONNECT_TIMEOUT, ..Self::default() }
     }
 
     pub(crate) fn is_timed_out(&mut self, context: &mut Context) -> bool {
@@ -93,14 +90,7 @@ impl Broker {
         let length = stream.len();
         while let Some(packet) = packet::take(&mut stream, client.dialect.is_v5)? {
             client.last_packet = self.context.now;
-            match client.session {
-                Some(session) => self.handle_packet(client, session, packet)?,
-                None => self.connect(client, packet).map_err(|reason| {
-                    self.context.count("connections_refused");
-                    client.dialect.refuse(self.context.buffer(client.id), reason);
-                    Reason::NormalDisconnection
-                })?,
-            }
+            self.handle_packet(client, packet)?;
         }
         // A large packet arrives in many pieces, and must not be copied again for each piece.
         client.partial = if stream.len() == length && !joined.is_empty() { joined } else { stream.to_vec() };
@@ -187,12 +177,14 @@ impl Broker {
         self.owners.get(owner)?.sessions.get(client_id).copied()
     }
 
-    fn handle_packet(
-        &mut self,
-        client: &mut Client,
-        session_id: SessionId,
-        packet: Packet,
-    ) -> Result<(), Reason> {
+    fn handle_packet(&mut self, client: &mut Client, packet: Packet) -> Result<(), Reason> {
+        let Some(session_id) = client.session else {
+            return self.connect(client, packet).map_err(|reason| {
+                self.context.count("connections_refused");
+                client.dialect.refuse(self.context.buffer(client.id), reason);
+                Reason::NormalDisconnection
+            });
+        };
         let (session, context) = self.session(session_id);
         match packet {
             Packet::Connect(_) | Packet::UnknownVersion => return Err(Reason::ProtocolError),
@@ -215,13 +207,11 @@ impl Broker {
                 self.subscribe(client, session_id, id, &entries, identifier)?
             }
             Packet::Unsubscribe { id, filters } => {
-                let codes: Vec<_> = filters
-                    .iter()
-                    .map(|filter| self.unsubscribe(session_id, filter.as_str()) as u8)
-                    .collect();
+                let unsubscribe = |filter: &MqttString| self.unsubscribe(session_id, filter.as_str()) as u8;
+                let codes: Vec<_> = filters.iter().map(unsubscribe).collect();
                 client.dialect.unsubscribed(self.context.buffer(client.id), id, &codes);
             }
-            Packet::Ping => reply::write(context.buffer(client.id), FixedHeader::Pingresp as u8, &[]),
+            Packet::Ping => packet::write(context.buffer(client.id), FixedHeader::Pingresp as u8, &[]),
             Packet::Disconnect { expiry_s: Some(1..), .. } if session.record.expiry_s == 0 => {
                 return Err(Reason::ProtocolError);
             }
@@ -298,11 +288,10 @@ impl Broker {
         for delivery in session.extract(|_| true, &mut self.context) {
             self.reassign(delivery);
         }
-        for key in
-            session.unreleased.iter().map(|packet| Key::Unreleased(id, *packet)).chain([Key::Session(id)])
-        {
-            session.delete(key, &mut self.context);
+        for packet_id in &session.unreleased {
+            session.delete(Key::Unreleased(id, *packet_id), &mut self.context);
         }
+        session.delete(Key::Session(id), &mut self.context);
         self.owners.entry(session.record.owner).or_default().sessions.remove(&session.record.client_id);
         self.owners.retain(|_, owner| !owner.sessions.is_empty());
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
 
-use hub_engine::{ConnectionId, Output};
+use hub_engine::{ConnectionId, Output, encode};
 use minicbor::Encode;
 
 use crate::limits::{BATCH, SOCKET_WINDOW, TIMER_STEP, Time};
@@ -133,8 +133,4 @@ impl Socket {
         self.unsent += self.buffer.len();
         (!self.buffer.is_empty()).then(|| Output::Send(id, take(&mut self.buffer).into()))
     }
-}
-
-fn encode(value: impl Encode<()>) -> hub_engine::Bytes {
-    minicbor::to_vec(value).expect("writing to a vector cannot fail").into()
 }

@@ -6,7 +6,7 @@
 //! 1. `client` reads a PUBLISH, which `packet` parses.
 //! 2. `route` finds its subscribers in the index of `filter`; `shared` selects one member of each group.
 //! 3. It waits in the queue of each `session` and `peer`, which `backlog` limits.
-//! 4. `reply` writes it to a client. Or it travels as a `frame` to another hub, whose `link` continues at step 2.
+//! 4. `packet` writes it to a client. Or it travels as a `frame` to another hub, whose `link` continues at step 2.
 //!
 //! A broker never forwards one hub's messages to another. Grants are checked whenever a message arrives or leaves.
 
@@ -20,7 +20,6 @@ mod link;
 mod message;
 mod packet;
 mod peer;
-mod reply;
 mod retained;
 mod route;
 mod session;
@@ -28,10 +27,11 @@ mod shared;
 mod store;
 mod subscription;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use hub_engine::{Action, Bytes, ConnectionId, Engine, Grants, Identity, Output, Remote, Start, covers};
+use serde::{Deserialize, Serialize};
 
 use crate::client::{Client, Owner};
 use crate::context::{Context, Receiver};
@@ -44,7 +44,7 @@ use crate::peer::{Peer, PeerId};
 use crate::retained::Retained;
 use crate::session::{Session, SessionId};
 use crate::store::Key;
-use crate::subscription::Requests;
+use crate::subscription::Request;
 
 /// The broker of one hub.
 pub struct Broker {
@@ -57,14 +57,16 @@ pub struct Broker {
     sessions: BTreeMap<SessionId, Session>,
     peers: BTreeMap<PeerId, Peer>,
     index: Index,
-    requests: Requests,
+    requests: VecDeque<Request>,
+    /// The number of filters in `requests`.
+    requested_filters: usize,
     retained: Retained,
     /// Whether waiting jobs may have a connected member now.
     have_groups_changed: bool,
 }
 
 /// A topic with a retained message, or a filter with subscribers.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicSummary {
     /// The topic or filter.
     pub name: String,
@@ -87,7 +89,8 @@ impl Broker {
             sessions: BTreeMap::new(),
             peers: BTreeMap::new(),
             index: Index::default(),
-            requests: Requests::default(),
+            requests: VecDeque::new(),
+            requested_filters: 0,
             retained: Retained::new(start.node),
             have_groups_changed: false,
         };
@@ -170,10 +173,8 @@ impl Broker {
     }
 
     fn session(&mut self, id: SessionId) -> (&mut Session, &mut Context) {
-        (
-            self.sessions.get_mut(&id).expect("a session outlives its client and its subscriptions"),
-            &mut self.context,
-        )
+        let session = self.sessions.get_mut(&id);
+        (session.expect("a session outlives its client and its subscriptions"), &mut self.context)
     }
 
     fn peer(&mut self, id: PeerId) -> (&mut Peer, &mut Context) {
@@ -250,12 +251,10 @@ impl Engine for Broker {
         if self.context.outputs.is_empty() {
             self.flush();
         }
-        self.context.outputs.pop_front().unwrap_or_else(|| {
-            let (instant, time) = self.started;
-            Output::Wait(
-                self.context.deadline.and_then(|at| instant.checked_add(Duration::from_micros(at - time))),
-            )
-        })
+        let (instant, time) = self.started;
+        let to_instant = |at| instant.checked_add(Duration::from_micros(at - time));
+        let wait = || Output::Wait(self.context.deadline.and_then(to_instant));
+        self.context.outputs.pop_front().unwrap_or_else(wait)
     }
 
     fn statistics(&self) -> BTreeMap<&'static str, u64> {
@@ -266,11 +265,8 @@ impl Engine for Broker {
             ("retained", self.retained.iter().filter(|entry| entry.is_current(self.context.now)).count()),
             ("queued_bytes", self.context.queued),
         ];
-        self.context
-            .counters
-            .clone()
-            .into_iter()
-            .chain(gauges.map(|(name, value)| (name, value as u64)))
-            .collect()
+        let mut statistics = self.context.counters.clone();
+        statistics.extend(gauges.map(|(name, value)| (name, value as u64)));
+        statistics
     }
 }

@@ -10,8 +10,9 @@ use crate::frame::{Frame, Interest, Item, Outcome};
 use crate::limits::{
     JOB_GRACE, LINK_GRACE, LINK_UNSENT_MAX, LOST_PEER_RETENTION, PEER_FILTERS_MAX, SUBSCRIPTIONS_MAX, Time,
 };
+use crate::message::Message;
 use crate::peer::{Absence, Link, Peer, PeerId, Record};
-use crate::retained::Entry;
+use crate::retained::{self, Entry};
 use crate::route::Source;
 use crate::shared::{Job, Ticket};
 use crate::store::Key;
@@ -21,12 +22,11 @@ impl Broker {
     pub(crate) fn open_link(&mut self, connection: ConnectionId, node: NodeId, grants: Grants) {
         let known = self.peers.values().find(|peer| peer.record.node == node);
         let id = known.map_or_else(|| self.context.next_serial(), |peer| peer.id);
-        self.peers
-            .entry(id)
-            .or_insert_with(|| Peer::new(id, Record { node, ..Record::default() }, self.seed));
+        let record = Record { node, ..Record::default() };
+        self.peers.entry(id).or_insert_with(|| Peer::new(id, record, self.seed));
         self.close_link(id);
         let (peer, context) = self.peer(id);
-        peer.link = Some(Link::new(connection));
+        peer.link = Some(Link { connection, ..Link::default() });
         peer.absence = None;
         context.sockets.entry(connection).or_default().receiver = Some(Receiver::Peer(id));
         self.greet(id, grants);
@@ -50,8 +50,10 @@ impl Broker {
             peer.advertise(filter, self.interest(filter), &mut self.context);
         }
         peer.send(&Frame::Barrier(barrier), &mut self.context);
-        let is_denied = |entry: &Entry| !peer.record.grants.allows(Action::Publish, &entry.message.topic);
-        self.retained.remove_from(&peer.record.node, is_denied, &mut self.context);
+        let Record { node, grants, .. } = &peer.record;
+        let is_denied =
+            |entry: &Entry| entry.origin == *node && !grants.allows(Action::Publish, &entry.message.topic);
+        self.retained.remove_where(is_denied, &mut self.context);
     }
 
     pub(crate) fn read_link(&mut self, id: PeerId, bytes: &[u8]) {
@@ -164,16 +166,15 @@ impl Broker {
             self.context.count("dropped_not_authorized");
             return self.settle(ticket, Outcome::Refused);
         }
+        let entry = |message: Message, version| {
+            let clock = retained::local_clock(version, sent, self.context.wall_clock());
+            Entry { version, ..Entry::new(message.rebase(sent, now), &record.node, clock) }
+        };
         match item {
             Item::Publish(message, None) => self.route(&message.rebase(sent, now), Source::Hub),
-            Item::Publish(message, Some(clock)) => {
-                self.merge(Entry::received(message, &record.node, clock, sent, &self.context))
-            }
-            Item::Retained(message, clock) => {
-                self.merge(Entry {
-                    is_fetched: true,
-                    ..Entry::received(message, &record.node, clock, sent, &self.context)
-                });
+            Item::Publish(message, Some(version)) => self.merge(entry(message, version)),
+            Item::Retained(message, version) => {
+                self.merge(Entry { is_fetched: true, ..entry(message, version) })
             }
             Item::Confirm(barrier) => self.handle_confirm(id, barrier),
             Item::Job(message, group, may_wait)

@@ -83,10 +83,9 @@ impl<C> Encode<C> for Message {
 impl<C> Decode<'_, C> for Message {
     fn decode(from: &mut Decoder<'_>, context: &mut C) -> Result<Self, decode::Error> {
         let content = Content::decode(from, context)?;
-        if content.is_valid() {
-            Ok(Self::new(content))
-        } else {
-            Err(decode::Error::message("invalid message"))
+        if !content.is_valid() {
+            return Err(decode::Error::message("invalid message"));
         }
+        Ok(Self::new(content))
     }
 }

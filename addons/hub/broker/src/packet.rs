@@ -1,19 +1,23 @@
-//! Packets from clients. `mqtt-protocol-core` parses them; this module removes the differences between the versions.
+//! The packets of clients. `mqtt-protocol-core` parses them; this module removes the differences between the versions.
 //!
 //! The library's `Connection` is not used: it keeps unacknowledged messages to itself, while the broker must store
 //! them, expire them and move them between the members of a shared subscription.
 
 use mqtt_protocol_core::mqtt::packet::prelude::PropertyValueAccess;
 use mqtt_protocol_core::mqtt::packet::{
-    DecodeResult, MqttString, PacketType, Property, PropertyId, SubEntry, VariableByteInteger, v3_1_1, v5_0,
+    DecodeResult, FixedHeader, MqttString, PacketType, Property, PropertyId, SubEntry, VariableByteInteger,
+    v3_1_1, v5_0,
 };
-pub(crate) use mqtt_protocol_core::mqtt::result_code::DisconnectReasonCode as Reason;
-use mqtt_protocol_core::mqtt::result_code::MqttError;
+use mqtt_protocol_core::mqtt::result_code::{
+    ConnectReasonCode, ConnectReturnCode, DisconnectReasonCode, MqttError, SubackReturnCode,
+};
 
-use crate::filter;
-use crate::limits::{IN_FLIGHT_MAX, SECOND, Time};
+use crate::filter::{is_text, is_topic};
+use crate::limits::{ALIASES_MAX, IN_FLIGHT_MAX, SECOND, Time};
 use crate::message::{Content, Message};
-use crate::session::Will;
+use crate::session::{Delivery, Will};
+
+pub(crate) type Reason = DisconnectReasonCode;
 
 pub(crate) enum Packet {
     Connect(Connect),
@@ -148,25 +152,17 @@ fn parse_connect(body: &[u8]) -> Result<Packet, MqttError> {
     let is_v5 = version == 5;
     let of_will = if is_v5 { v5_0::Connect::parse(body)?.0.will_props } else { vec![] };
     either!(is_v5, Connect(body), |packet, properties| {
-        let will = packet.will_topic().zip(packet.will_payload()).map(|(topic, payload)| Will {
-            message: Message::new(content(
-                topic,
-                payload,
-                packet.will_qos() as u8,
-                packet.will_retain(),
-                &of_will,
-            )),
-            delay_s: number(&of_will, PropertyId::WillDelayInterval).unwrap_or(0),
+        let will = packet.will_topic().zip(packet.will_payload()).map(|(topic, payload)| {
+            let content = content(topic, payload, packet.will_qos() as u8, packet.will_retain(), &of_will);
+            let delay_s = number(&of_will, PropertyId::WillDelayInterval).unwrap_or(0);
+            Will { message: Message::new(content), delay_s }
         });
+        let packet_max = number(properties, PropertyId::MaximumPacketSize);
         let in_flight_max = find(properties, PropertyId::ReceiveMaximum).and_then(Property::as_u16);
         let in_flight_max = in_flight_max.unwrap_or(u16::MAX).min(IN_FLIGHT_MAX);
         let default_expiry_s = if is_v5 || packet.clean_start() { 0 } else { u32::MAX };
         Ok(Packet::Connect(Connect {
-            dialect: Dialect {
-                is_v5,
-                in_flight_max,
-                packet_max: number(properties, PropertyId::MaximumPacketSize),
-            },
+            dialect: Dialect { is_v5, in_flight_max, packet_max },
             client_id: packet.client_id().into(),
             is_clean: packet.clean_start(),
             keepalive_s: packet.keep_alive(),
@@ -200,17 +196,130 @@ pub(crate) fn are_forwardable(mut properties: &[u8]) -> bool {
     while let Ok((property, used)) = Property::parse(properties) {
         properties = &properties[used..];
         match (&property, seen.contains(&property.id())) {
-            (Property::UserProperty(pair), _)
-                if filter::is_text(pair.key()) && filter::is_text(pair.val()) =>
-            {
-                continue;
-            }
-            (Property::ResponseTopic(topic), false) if filter::is_topic(topic.val()) => {}
-            (Property::ContentType(name), false) if filter::is_text(name.val()) => {}
+            (Property::UserProperty(pair), _) if is_text(pair.key()) && is_text(pair.val()) => continue,
+            (Property::ResponseTopic(topic), false) if is_topic(topic.val()) => {}
+            (Property::ContentType(name), false) if is_text(name.val()) => {}
             (Property::CorrelationData(_) | Property::PayloadFormatIndicator(_), false) => {}
             _ => return false,
         }
         seen.push(property.id());
     }
     properties.is_empty()
+}
+
+/// The reason code for success in every packet.
+pub(crate) const SUCCESS: u8 = 0;
+
+/// The packets to clients. They are written straight into the connection's buffer, so a delivery allocates nothing.
+impl Dialect {
+    pub(crate) fn accept(self, to: &mut Vec<u8>, is_present: bool, assigned_id: Option<&str>) {
+        let mut properties = vec![];
+        property(&mut properties, PropertyId::ReceiveMaximum, &IN_FLIGHT_MAX.to_be_bytes());
+        property(&mut properties, PropertyId::TopicAliasMaximum, &ALIASES_MAX.to_be_bytes());
+        let packet_max = hub_engine::MESSAGE_MAX as u32;
+        property(&mut properties, PropertyId::MaximumPacketSize, &packet_max.to_be_bytes());
+        if let Some(id) = assigned_id {
+            property(&mut properties, PropertyId::AssignedClientIdentifier, &(id.len() as u16).to_be_bytes());
+            properties.extend(id.as_bytes());
+        }
+        let length = integer(properties.len());
+        let parts = [&[is_present.into(), SUCCESS], self.v5(length.as_bytes()), self.v5(&properties)];
+        write(to, FixedHeader::Connack as u8, &parts);
+    }
+
+    pub(crate) fn refuse(self, to: &mut Vec<u8>, reason: ConnectReasonCode) {
+        let code = match (self.is_v5, reason) {
+            (true, _) => reason as u8,
+            (_, ConnectReasonCode::UnsupportedProtocolVersion) => {
+                ConnectReturnCode::UnacceptableProtocolVersion as u8
+            }
+            (_, ConnectReasonCode::ClientIdentifierNotValid) => ConnectReturnCode::IdentifierRejected as u8,
+            (_, ConnectReasonCode::NotAuthorized) => ConnectReturnCode::NotAuthorized as u8,
+            _ => ConnectReturnCode::ServerUnavailable as u8,
+        };
+        write(to, FixedHeader::Connack as u8, &[&[0, code], self.v5(&[0])]);
+    }
+
+    /// Writes a PUBLISH, or returns false if it is too large for the client.
+    pub(crate) fn publish(
+        self,
+        to: &mut Vec<u8>,
+        delivery: &Delivery,
+        is_duplicate: bool,
+        now: Time,
+    ) -> bool {
+        let message = &delivery.message;
+        let start = to.len();
+        let mut properties = vec![];
+        if let Some(expires) = message.expires {
+            let seconds = u32::try_from(expires.saturating_sub(now).div_ceil(SECOND)).unwrap_or(u32::MAX);
+            property(&mut properties, PropertyId::MessageExpiryInterval, &seconds.to_be_bytes());
+        }
+        for identifier in &delivery.identifiers {
+            let identifier = integer(*identifier as usize);
+            property(&mut properties, PropertyId::SubscriptionIdentifier, identifier.as_bytes());
+        }
+        let id = delivery.packet_id.to_be_bytes();
+        let length = integer(properties.len() + message.properties.len());
+        let parts: [&[u8]; _] = [
+            &(message.topic.len() as u16).to_be_bytes(),
+            message.topic.as_bytes(),
+            if delivery.qos > 0 { &id } else { &[] },
+            self.v5(length.as_bytes()),
+            self.v5(&properties),
+            self.v5(&message.properties),
+            &message.payload,
+        ];
+        let flags = (u8::from(is_duplicate) << 3) | (delivery.qos << 1) | u8::from(delivery.retain);
+        write(to, FixedHeader::Publish as u8 | flags, &parts);
+        if self.packet_max.is_some_and(|max| to.len() - start > max as usize) {
+            to.truncate(start);
+        }
+        to.len() > start
+    }
+
+    /// Writes a PUBACK, PUBREC, PUBREL or PUBCOMP.
+    pub(crate) fn acknowledge(self, to: &mut Vec<u8>, header: FixedHeader, id: u16, code: u8) {
+        let codes = [code];
+        write(to, header as u8, &[&id.to_be_bytes(), if code == SUCCESS { &[] } else { self.v5(&codes) }]);
+    }
+
+    pub(crate) fn subscribed(self, to: &mut Vec<u8>, id: u16, codes: &[u8]) {
+        let highest = if self.is_v5 { u8::MAX } else { SubackReturnCode::Failure as u8 };
+        let codes: Vec<_> = codes.iter().map(|code| highest.min(*code)).collect();
+        write(to, FixedHeader::Suback as u8, &[&id.to_be_bytes(), self.v5(&[0]), &codes]);
+    }
+
+    pub(crate) fn unsubscribed(self, to: &mut Vec<u8>, id: u16, codes: &[u8]) {
+        write(to, FixedHeader::Unsuback as u8, &[&id.to_be_bytes(), self.v5(&[0]), self.v5(codes)]);
+    }
+
+    pub(crate) fn disconnect(self, to: &mut Vec<u8>, reason: Reason) {
+        if self.is_v5 && reason != Reason::NormalDisconnection {
+            write(to, FixedHeader::Disconnect as u8, &[&[reason as u8, 0]]);
+        }
+    }
+
+    /// A field that only MQTT 5 has.
+    fn v5(self, field: &[u8]) -> &[u8] {
+        if self.is_v5 { field } else { &[] }
+    }
+}
+
+pub(crate) fn write(to: &mut Vec<u8>, header: u8, parts: &[&[u8]]) {
+    let length = parts.iter().map(|part| part.len()).sum();
+    to.reserve(1 + size_of::<u32>() + length);
+    to.push(header);
+    to.extend_from_slice(integer(length).as_bytes());
+    parts.iter().for_each(|part| to.extend_from_slice(part));
+}
+
+fn property(to: &mut Vec<u8>, id: PropertyId, value: &[u8]) {
+    to.push(id as u8);
+    to.extend_from_slice(value);
+}
+
+fn integer(value: usize) -> VariableByteInteger {
+    VariableByteInteger::from_u32(value as u32)
+        .expect("sizes are limited, and identifiers arrived in this encoding")
 }

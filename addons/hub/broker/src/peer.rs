@@ -71,6 +71,7 @@ pub(crate) enum Absence {
     Gone,
 }
 
+#[derive(Default)]
 pub(crate) struct Link {
     pub connection: ConnectionId,
     /// The barrier after our `Hello`, until it is confirmed.
@@ -88,20 +89,12 @@ pub(crate) struct Link {
     /// Whether the peer may have missed a retained message, so that all filters need a scan.
     pub needs_scan: bool,
     /// The sequence number of the last item from a scan.
-    scanned: u64,
+    pub scanned: u64,
 }
 
 impl Record {
     pub(crate) fn gets_retained(&self, filter: &str) -> bool {
         !filter::is_shared(filter) && filter::overlaps(&self.grants, Action::Subscribe, filter)
-    }
-}
-
-impl Link {
-    pub(crate) fn new(connection: ConnectionId) -> Self {
-        let (greeting, confirmed, missed, is_listing, scans, barrier, needs_scan, scanned) =
-            Default::default();
-        Self { connection, greeting, confirmed, missed, is_listing, scans, barrier, needs_scan, scanned }
     }
 }
 
@@ -142,9 +135,8 @@ impl Peer {
     }
 
     pub(crate) fn takes_job(&self, message: &Message, context: &Context) -> bool {
-        [&self.backlog, &self.job_backlog]
-            .iter()
-            .all(|backlog| backlog.fits(message.size(), self.link.is_some(), context))
+        let fits = |backlog: &Backlog| backlog.fits(message.size(), self.link.is_some(), context);
+        fits(&self.backlog) && fits(&self.job_backlog)
     }
 
     /// Queues a job for a peer that [takes it](Peer::takes_job).
@@ -170,9 +162,9 @@ impl Peer {
             context.count("dropped_hub_unreachable");
         } else if !self.backlog.fits(item.size(), self.link.is_some(), context) {
             context.count("dropped_link_queue_full");
-            self.link
-                .iter_mut()
-                .for_each(|link| link.needs_scan |= matches!(item, Item::Publish(_, Some(_))));
+            if let (Some(link), Item::Publish(_, Some(_))) = (&mut self.link, item) {
+                link.needs_scan = true;
+            }
         } else {
             self.enqueue(item, context);
         }
@@ -222,10 +214,8 @@ impl Peer {
                 context.count("dropped_not_authorized");
                 refused.push(sequence);
             } else if !is_recalled {
-                self.send(
-                    &Frame::Item(sequence, item.clone().rebase(context.now, context.wall_clock())),
-                    context,
-                );
+                let rebased = item.clone().rebase(context.now, context.wall_clock());
+                self.send(&Frame::Item(sequence, rebased), context);
                 if item.is_reliable() {
                     self.unacknowledged.push_back((sequence, item));
                     continue;

@@ -65,11 +65,10 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    fn new(message: Message, origin: &str, clock: Time) -> Self {
-        let origin = origin.into();
+    pub(crate) fn new(message: Message, origin: &str, clock: Time) -> Self {
         Self {
             message,
-            origin,
+            origin: origin.into(),
             clock,
             version: clock,
             is_stale: false,
@@ -77,24 +76,6 @@ impl Entry {
             is_fetched: false,
             serial: 0,
             repeated: 0,
-        }
-    }
-
-    /// An entry from a hub whose clock read `sent`. If that clock is wrong, only the age of the message
-    /// counts.
-    pub(crate) fn received(
-        message: Message,
-        origin: &str,
-        version: Time,
-        sent: Time,
-        context: &Context,
-    ) -> Self {
-        let now = context.wall_clock();
-        let is_wrong = sent.abs_diff(now) > CLOCK_SKEW_MAX;
-        let clock = if is_wrong { version.saturating_add(now).saturating_sub(sent) } else { version };
-        Self {
-            version,
-            ..Self::new(message.rebase(sent, context.now), origin, clock.min(now + CLOCK_SKEW_MAX))
         }
     }
 
@@ -193,10 +174,9 @@ impl Retained {
             let now = context.now;
             let node = self.node.clone();
             // Another hub must not be able to evict our tombstones.
-            self.remove_where(
-                |held| !held.is_current(now) && (held.origin != node || entry.origin == node),
-                context,
-            );
+            let is_evictable =
+                |held: &Entry| !held.is_current(now) && (held.origin != node || entry.origin == node);
+            self.remove_where(is_evictable, context);
         }
         if !self.fits(&entry) {
             context.count("dropped_retained_full");
@@ -254,16 +234,7 @@ impl Retained {
         }
     }
 
-    pub(crate) fn remove_from(
-        &mut self,
-        origin: &str,
-        select: impl Fn(&Entry) -> bool,
-        context: &mut Context,
-    ) {
-        self.remove_where(|entry| entry.origin == origin && select(entry), context);
-    }
-
-    fn remove_where(&mut self, select: impl Fn(&Entry) -> bool, context: &mut Context) {
+    pub(crate) fn remove_where(&mut self, select: impl Fn(&Entry) -> bool, context: &mut Context) {
         let selected: Vec<_> =
             self.iter().filter(|entry| select(entry)).map(|entry| entry.message.clone()).collect();
         selected.iter().for_each(|message| self.remove(&message.topic, context));
@@ -284,4 +255,11 @@ impl Retained {
         *self.sizes.entry(entry.origin).or_default() -= entry.message.size();
         self.sizes.retain(|_, size| *size > 0);
     }
+}
+
+/// Converts the clock of an entry from a hub whose own clock read `sent`. If that is wrong, only the entry's age counts.
+pub(crate) fn local_clock(version: Time, sent: Time, now: Time) -> Time {
+    let is_wrong = sent.abs_diff(now) > CLOCK_SKEW_MAX;
+    let clock = if is_wrong { version.saturating_add(now).saturating_sub(sent) } else { version };
+    clock.min(now + CLOCK_SKEW_MAX)
 }

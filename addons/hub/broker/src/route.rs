@@ -48,12 +48,13 @@ impl Broker {
     }
 
     pub(crate) fn route(&mut self, message: &Message, source: Source) {
+        let is_from_client = matches!(source, Source::Client(..));
         let mut matched = vec![];
         let mut peers = vec![];
         let mut groups = vec![];
         for (filter, subscribers) in self.index.matching(&message.topic) {
             if filter::is_shared(filter) {
-                groups.push(filter.clone());
+                groups.extend(is_from_client.then(|| filter.clone()));
                 continue;
             }
             peers.extend(subscribers.peers.keys().copied());
@@ -64,17 +65,17 @@ impl Broker {
             }));
         }
         matched.sort_by_key(|(id, _)| **id);
-        peers.retain(|id| matches!(source, Source::Client(..)) && self.peers[id].may_receive(message));
+        peers.retain(|id| is_from_client && self.peers[id].may_receive(message));
         peers.sort_unstable();
         peers.dedup();
-        let sessions =
-            matched.chunk_by(|first, second| first.0 == second.0).map(|same| &self.sessions[same[0].0]);
+        let by_session = matched.chunk_by(|first, second| first.0 == second.0);
+        let sessions = by_session.clone().map(|same| &self.sessions[same[0].0]);
         let sessions =
             sessions.filter(|session| session.connection.is_some() && session.may_receive(message));
         let hubs = peers.iter().map(|id| &self.peers[id]).filter(|peer| peer.link.is_some());
         let backlogs = sessions.map(|session| &session.backlog).chain(hubs.map(|peer| &peer.backlog));
         self.context.fast_receivers = backlogs.filter(|backlog| !backlog.is_slow()).count();
-        for overlapping in matched.chunk_by(|first, second| first.0 == second.0) {
+        for overlapping in by_session {
             let (id, first) = overlapping[0];
             let Some(session) = self.sessions.get_mut(id).filter(|session| session.may_receive(message))
             else {
@@ -86,13 +87,11 @@ impl Broker {
             session.enqueue(delivery, &mut self.context);
         }
 
-        let Source::Client(_, clock) = source else {
-            self.context.fast_receivers = 0;
-            return;
-        };
-        for id in peers {
-            let (peer, context) = self.peer(id);
-            peer.offer(Item::Publish(message.clone(), clock), context);
+        if let Source::Client(_, clock) = source {
+            for id in peers {
+                let (peer, context) = self.peer(id);
+                peer.offer(Item::Publish(message.clone(), clock), context);
+            }
         }
         self.context.fast_receivers = 0;
         for group in groups {

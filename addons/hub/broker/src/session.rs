@@ -11,8 +11,7 @@ use crate::backlog::Backlog;
 use crate::context::{Context, Receiver};
 use crate::limits::{EVICTION_INTERVAL, SESSION_DRAIN_TIMEOUT, Time};
 use crate::message::Message;
-use crate::packet::Dialect;
-use crate::reply::SUCCESS;
+use crate::packet::{Dialect, SUCCESS};
 use crate::retained::Retained;
 use crate::shared::{Job, Ticket};
 use crate::store::Key;
@@ -141,21 +140,17 @@ impl Session {
         self.backlog.fits(delivery.size(), self.connection.is_some(), context)
     }
 
-    /// Drops expired messages, except those that the client or another hub waits to complete.
-    fn evict(&mut self, context: &mut Context) {
-        let now = context.now;
-        self.next_eviction = now + EVICTION_INTERVAL;
-        let is_useless =
-            |held: &Delivery| held.message.is_expired(now) && held.packet_id == 0 && held.job.is_none();
-        self.extract(is_useless, context).iter().for_each(|_| context.count("dropped_expired"));
-    }
-
     pub(crate) fn enqueue(&mut self, delivery: Delivery, context: &mut Context) {
         if self.connection.is_none() && delivery.qos == 0 {
             return context.count("dropped_offline");
         }
         if !self.fits(&delivery, context) && context.now >= self.next_eviction {
-            self.evict(context);
+            let now = context.now;
+            self.next_eviction = now + EVICTION_INTERVAL;
+            // Expired messages stay if the client or another hub waits to complete them.
+            let is_useless =
+                |held: &Delivery| held.message.is_expired(now) && held.packet_id == 0 && held.job.is_none();
+            self.extract(is_useless, context).iter().for_each(|_| context.count("dropped_expired"));
         }
         if !self.fits(&delivery, context) {
             return context.count("dropped_queue_full");
@@ -167,7 +162,7 @@ impl Session {
         delivery.serial = context.next_serial();
         self.backlog.add(delivery.size(), context);
         if delivery.qos > 0 {
-            self.store(Key::Delivery(self.id, delivery.serial), &delivery, context);
+            self.store_delivery(&delivery, context);
         }
         self.queue.push_back(delivery);
         if let Some((connection, _)) = self.connection {
@@ -187,10 +182,10 @@ impl Session {
             let Some(mut delivery) = self.queue.pop_front_if(|next| has_window || next.qos == 0) else {
                 break;
             };
-            let result = self.send(&mut delivery, connection, dialect, context);
+            let result = self.send(&mut delivery, context);
             context.count(result.err().unwrap_or("messages_delivered"));
             if result.is_ok() && delivery.qos > 0 {
-                self.store_progress(&delivery, context);
+                self.store_delivery(&delivery, context);
                 self.in_flight.insert(delivery.packet_id, delivery);
             } else {
                 self.forget(&delivery, context);
@@ -223,13 +218,8 @@ impl Session {
     }
 
     /// Sends one delivery. The error names the counter for the dropped message.
-    fn send(
-        &mut self,
-        delivery: &mut Delivery,
-        to: ConnectionId,
-        dialect: Dialect,
-        context: &mut Context,
-    ) -> Result<(), &'static str> {
+    fn send(&mut self, delivery: &mut Delivery, context: &mut Context) -> Result<(), &'static str> {
+        let (to, dialect) = self.connection.ok_or("dropped_offline")?;
         let is_duplicate = delivery.packet_id != 0;
         let now = context.now;
         if delivery.is_received {
@@ -248,11 +238,8 @@ impl Session {
             self.last_packet_id = self.last_packet_id.wrapping_add(1);
             delivery.packet_id = self.last_packet_id;
         }
-        if dialect.publish(context.buffer(to), delivery, is_duplicate, now) {
-            Ok(())
-        } else {
-            Err("dropped_too_large")
-        }
+        let is_sent = dialect.publish(context.buffer(to), delivery, is_duplicate, now);
+        if is_sent { Ok(()) } else { Err("dropped_too_large") }
     }
 
     /// Handles a PUBREC.
@@ -260,7 +247,7 @@ impl Session {
         let delivery = self.in_flight.get_mut(&packet_id).filter(|delivery| delivery.qos == 2);
         let Some((delivery, (connection, dialect))) = delivery.zip(self.connection) else { return };
         delivery.is_received = true;
-        self.store_progress(&self.in_flight[&packet_id], context);
+        self.store_delivery(&self.in_flight[&packet_id], context);
         dialect.acknowledge(context.buffer(connection), FixedHeader::Pubrel, packet_id, SUCCESS);
     }
 
@@ -293,7 +280,7 @@ impl Session {
         selected
     }
 
-    fn store_progress(&self, delivery: &Delivery, context: &mut Context) {
+    fn store_delivery(&self, delivery: &Delivery, context: &mut Context) {
         self.store(Key::Delivery(self.id, delivery.serial), delivery, context);
     }
 

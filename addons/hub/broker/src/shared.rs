@@ -26,15 +26,9 @@ pub(crate) struct Job {
     /// Whether a disconnected member may get the job. False if the publisher's hub expected a connected one here.
     #[n(2)]
     pub may_wait: bool,
-    /// The hubs that have refused this job since it last waited.
+    /// The refusals of each hub since the job last waited. The first is for its connected members, the second for all.
     #[cbor(skip)]
-    pub refused_by: BTreeMap<PeerId, Refusal>,
-}
-
-/// The members for which a hub has refused a job.
-pub(crate) enum Refusal {
-    Connected,
-    All,
+    pub refusals: BTreeMap<PeerId, u64>,
 }
 
 /// The hub that a job came from, and the job's sequence number. A job with QoS 0 has no number, because its
@@ -44,7 +38,7 @@ pub(crate) struct Ticket(#[n(0)] pub PeerId, #[n(1)] pub Option<u64>);
 
 impl Job {
     pub(crate) fn new(group: String, ticket: Option<Ticket>) -> Self {
-        Self { group, ticket, may_wait: true, refused_by: BTreeMap::new() }
+        Self { group, ticket, may_wait: true, refusals: BTreeMap::new() }
     }
 }
 
@@ -58,7 +52,7 @@ impl Broker {
         }
         match self.select(&job.group, &members) {
             Some(Receiver::Session(id)) => {
-                job.refused_by.clear();
+                job.refusals.clear();
                 let Some(subscribers) = self.index.get(&job.group) else { return };
                 let delivery =
                     Delivery { job: Some(job.into()), ..Delivery::new(message, &subscribers.sessions[&id]) };
@@ -68,7 +62,7 @@ impl Broker {
             Some(Receiver::Peer(id)) => {
                 let (peer, context) = self.peer(id);
                 if peer.link.is_none() {
-                    job.refused_by.clear();
+                    job.refusals.clear();
                 }
                 peer.assign(message, job, must_wait, context);
             }
@@ -85,16 +79,10 @@ impl Broker {
         let sessions = subscribers.sessions.iter().filter_map(|(id, subscription)| {
             let session = &self.sessions[id];
             let is_there = session.connection.is_some() || (!must_be_connected && subscription.qos > 0);
-            (is_there
-                && session.may_receive(message)
-                && session.fits(&Delivery::new(message, subscription), &self.context))
-            .then_some((Receiver::Session(*id), 1))
+            let fits = || session.fits(&Delivery::new(message, subscription), &self.context);
+            (is_there && session.may_receive(message) && fits()).then_some((Receiver::Session(*id), 1))
         });
-        let has_refused = |id| match job.refused_by.get(id) {
-            None => false,
-            Some(Refusal::Connected) => must_be_connected,
-            Some(Refusal::All) => true,
-        };
+        let has_refused = |id| job.refusals.get(id).is_some_and(|count| must_be_connected || *count > 1);
         let peers = subscribers.peers.iter().filter(|(id, _)| job.ticket.is_none() && !has_refused(*id));
         let peers = peers.filter_map(|(id, interest)| {
             let peer = &self.peers[id];
@@ -182,13 +170,8 @@ impl Broker {
         let Some((message, mut job)) = peer.recall(sequence, context) else { return };
         match outcome {
             Outcome::Finished => return,
-            Outcome::Returned => job.refused_by.clear(),
-            Outcome::Refused => {
-                job.refused_by
-                    .entry(id)
-                    .and_modify(|refusal| *refusal = Refusal::All)
-                    .or_insert(Refusal::Connected);
-            }
+            Outcome::Returned => job.refusals.clear(),
+            Outcome::Refused => *job.refusals.entry(id).or_default() += 1,
         }
         self.dispatch(&message, job);
     }

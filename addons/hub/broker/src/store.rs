@@ -55,11 +55,8 @@ impl Broker {
                 let mut record: session::Record = decode(value).ok()?;
                 // The clock may have been set back.
                 record.disconnected = record.disconnected.map(|since| since.min(self.context.now));
-                self.owners
-                    .entry(record.owner.clone())
-                    .or_default()
-                    .sessions
-                    .insert(record.client_id.clone(), id);
+                let owner = self.owners.entry(record.owner.clone()).or_default();
+                owner.sessions.insert(record.client_id.clone(), id);
                 self.sessions.insert(id, Session::new(id, record, true));
             }
             Key::Subscription(id, filter) => {

@@ -35,15 +35,8 @@ pub(crate) struct Subscription {
     pub awaits_replay: bool,
 }
 
-/// The SUBSCRIBE packets that wait for other hubs.
-#[derive(Default)]
-pub(crate) struct Requests {
-    queue: std::collections::VecDeque<Request>,
-    /// The number of filters in the queue.
-    filters: usize,
-}
-
-struct Request {
+/// A SUBSCRIBE that waits for other hubs.
+pub(crate) struct Request {
     barrier: u64,
     deadline: Time,
     connection: ConnectionId,
@@ -102,31 +95,25 @@ impl Broker {
                 options.rh() != RetainHandling::DoNotSendRetained && !filter::is_shared(filter);
             let is_new = earlier.is_none_or(|earlier| earlier.awaits_replay);
             let awaits_replay = wants_retained && (is_new || options.rh() == RetainHandling::SendRetained);
-            let qos = options.qos() as u8;
-            let no_local = options.nl();
-            let retain_as_published = options.rap();
             let subscription = Subscription {
-                qos,
-                no_local,
-                retain_as_published,
+                qos: options.qos() as u8,
+                no_local: options.nl(),
+                retain_as_published: options.rap(),
                 wants_retained,
                 identifier,
                 awaits_replay,
             };
-            self.sessions[&session].store(
-                Key::Subscription(session, filter),
-                subscription,
-                &mut self.context,
-            );
+            let key = Key::Subscription(session, filter);
+            self.sessions[&session].store(key, subscription, &mut self.context);
             self.add_subscription(session, filter, subscription);
-            codes.push(qos);
+            codes.push(subscription.qos);
             replays.extend(awaits_replay.then(|| filter.to_owned()));
         }
         let barrier = self.context.next_serial();
         let deadline = self.context.now + SUBSCRIBE_TIMEOUT;
         self.peers.values().for_each(|peer| peer.send(&Frame::Barrier(barrier), &mut self.context));
-        self.requests.filters += codes.len();
-        self.requests.queue.push_back(Request {
+        self.requested_filters += codes.len();
+        self.requests.push_back(Request {
             barrier,
             deadline,
             connection: client.id,
@@ -167,25 +154,25 @@ impl Broker {
 
     /// Sends the SUBACKs that no longer have to wait.
     pub(crate) fn answer_requests(&mut self) {
-        while let Some(&Request { barrier, deadline, .. }) = self.requests.queue.front() {
+        while let Some(&Request { barrier, deadline, .. }) = self.requests.front() {
             let links = self.peers.values_mut().filter_map(|peer| peer.link.as_mut());
             let awaited: Vec<_> =
                 links.filter(|link| (link.missed..barrier).contains(&link.confirmed)).collect();
             if !awaited.is_empty()
-                && self.requests.filters <= SUBSCRIPTIONS_MAX
+                && self.requested_filters <= SUBSCRIPTIONS_MAX
                 && !self.context.is_due(deadline)
             {
                 return;
             }
             awaited.into_iter().for_each(|link| link.missed = barrier);
-            if let Some(request) = self.requests.queue.pop_front() {
+            if let Some(request) = self.requests.pop_front() {
                 self.answer(request);
             }
         }
     }
 
     fn answer(&mut self, request: Request) {
-        self.requests.filters -= request.codes.len();
+        self.requested_filters -= request.codes.len();
         let Some(session) = self.sessions.get_mut(&request.session) else { return };
         if let Some((id, dialect)) = session.connection.filter(|(id, _)| *id == request.connection) {
             dialect.subscribed(self.context.buffer(id), request.packet_id, &request.codes);
@@ -234,10 +221,9 @@ impl Broker {
 
     pub(crate) fn interest(&self, filter: &str) -> Interest {
         let Some(subscribers) = self.index.get(filter) else { return Interest::default() };
-        let connected = subscribers
-            .sessions
-            .keys()
-            .filter(|id| filter::is_shared(filter) && self.sessions[id].connection.is_some());
-        Interest { sessions: subscribers.sessions.len() as u16, connected: connected.count() as u16 }
+        let is_connected =
+            |id: &&SessionId| filter::is_shared(filter) && self.sessions[*id].connection.is_some();
+        let connected = subscribers.sessions.keys().filter(is_connected).count() as u16;
+        Interest { sessions: subscribers.sessions.len() as u16, connected }
     }
 }

@@ -5,11 +5,10 @@
 
 mod grants;
 
-use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
-
 pub use bytes::Bytes;
 pub use grants::{Action, Grants, covers};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 /// Maximum size of a message from a program, in bytes. Camera stills fit; files belong on a TCP connection.
 pub const MESSAGE_MAX: usize = 1 << 20;
@@ -85,7 +84,7 @@ pub struct Start {
 }
 
 /// The handle of a connection. It is never used twice in one run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConnectionId(pub u64);
 
 /// The ID of a node in base32, as the daemon's API prints it.
@@ -108,4 +107,9 @@ pub enum Identity {
     /// A program. For the broker, this is its owner: `uid:1000`, `node:ID` or `guest:NAME@ID`. For the
     /// switch, it is the name that its token was issued for.
     Program(String),
+}
+
+/// Encodes a stored key, a stored value or a message in CBOR.
+pub fn encode(value: impl minicbor::Encode<()>) -> Bytes {
+    minicbor::to_vec(value).expect("writing to a vector cannot fail").into()
 }

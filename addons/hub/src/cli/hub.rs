@@ -8,9 +8,10 @@ use sdk::control::call;
 use sdk::{Options, print_line};
 use serde_json::json;
 
+use crate::PROGRAM;
+use crate::clients::parse_origin;
 use crate::commands::{Request, Status};
 use crate::service::{self, Settings};
-use crate::{PROGRAM, origin};
 
 /// Channels and topics between programs on different machines
 #[derive(Debug, Parser)]
@@ -34,7 +35,7 @@ enum Action {
         /// Name of the program's webmesh node
         name: String,
         /// Origin of web pages that may use the URL, besides those from localhost
-        #[arg(long = "origin", value_name = "URL", value_parser = origin::parse)]
+        #[arg(long = "origin", value_name = "URL", value_parser = parse_origin)]
         origins: Vec<String>,
     },
     /// Invalidate a program's URL, disconnect it, and release its name
@@ -80,18 +81,14 @@ fn describe(status: &Status) -> String {
         let used = counters.iter().filter(|(_, value)| **value > 0);
         list(used.map(|(name, value)| format!("{} {value}", name.replace('_', " "))).collect())
     };
-    let hubs = status
-        .hubs
-        .iter()
-        .map(|hub| format!("{}{}", hub.node, if hub.is_linked { "" } else { " (no link)" }));
+    let Status { mqtt_port, websocket_port, hubs, .. } = status;
+    let hubs =
+        hubs.iter().map(|hub| format!("{}{}", hub.node, if hub.is_linked { "" } else { " (no link)" }));
     let names = status.names.iter().map(|name| {
         format!("{} on {}{}", name.name, name.node, if name.is_connected { " (connected)" } else { "" })
     });
     let mut lines = vec![
-        format!(
-            "listening  mqtt://127.0.0.1:{}, ws://127.0.0.1:{}/mqtt",
-            status.mqtt_port, status.websocket_port
-        ),
+        format!("listening  mqtt://127.0.0.1:{mqtt_port}, ws://127.0.0.1:{websocket_port}/mqtt"),
         format!("other hubs {}", list(hubs.collect())),
         format!("names      {}", list(names.collect())),
         format!("topics     {}", counters(&status.topics)),

@@ -88,11 +88,8 @@ impl Client {
             return self.send(publish.build().map_err(explain)?.into()).await;
         }
         let id = self.connection.acquire_packet_id().map_err(explain)?;
-        require_success(
-            self.request(publish.packet_id(id).build().map_err(explain)?.into()).await?,
-            "publish",
-            topic,
-        )
+        let publish = publish.packet_id(id).build().map_err(explain)?;
+        require_success(self.request(publish.into()).await?, "publish", topic)
     }
 
     pub(super) async fn subscribe(&mut self, filter: &str, qos: Qos) -> Result<()> {
@@ -156,17 +153,14 @@ impl Client {
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other packets complete no request")]
 fn reason_code(packet: &Packet) -> Option<u8> {
+    let failure = |code: u8| (code >= FAILURE).then_some(code);
     match packet {
         Packet::V5_0Connack(reply) => Some(reply.reason_code() as u8),
         Packet::V5_0Suback(reply) => reply.reason_codes().first().map(|code| *code as u8),
         Packet::V5_0Puback(reply) => Some(reply.reason_code().map_or(0, |code| code as u8)),
-        Packet::V5_0Pubrec(reply) => {
-            reply.reason_code().map(|code| code as u8).filter(|code| *code >= FAILURE)
-        }
+        Packet::V5_0Pubrec(reply) => failure(reply.reason_code()? as u8),
         Packet::V5_0Pubcomp(_) => Some(0),
-        Packet::V5_0Disconnect(reply) => {
-            reply.reason_code().map(|code| code as u8).filter(|code| *code >= FAILURE)
-        }
+        Packet::V5_0Disconnect(reply) => failure(reply.reason_code()? as u8),
         _ => None,
     }
 }

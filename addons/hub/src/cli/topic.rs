@@ -6,16 +6,17 @@ use std::io::IsTerminal;
 use anyhow::{Result, ensure};
 use clap::{Args, Parser, Subcommand};
 use data_encoding::BASE64;
+use hub_broker::TopicSummary;
 use hub_engine::MESSAGE_MAX;
 use mqtt_protocol_core::mqtt::packet::Qos;
 use sdk::control::call;
-use sdk::{Options, print_line, printable};
+use sdk::{Options, Table, print_line, printable};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
 use super::mqtt::Client;
 use crate::PROGRAM;
-use crate::commands::{Request, Topic};
+use crate::commands::Request;
 
 /// Publish and receive MQTT messages in shell scripts
 #[derive(Debug, Parser)]
@@ -134,11 +135,8 @@ impl Subscribe {
             }
             let line =
                 if self.verbose { [topic.as_bytes(), b" ", payload].concat() } else { payload.to_vec() };
-            print_line(if is_terminal {
-                printable_lines(&String::from_utf8_lossy(&line)).into()
-            } else {
-                line
-            })?;
+            let line = if is_terminal { printable_lines(&line).into() } else { line };
+            print_line(line)?;
         }
         Ok(())
     }
@@ -147,11 +145,11 @@ impl Subscribe {
 /// The hub fetches retained messages only for a subscription. Subscribers are counted before ours exists.
 async fn list(mut client: Client, options: &Options, filter: &str) -> Result<()> {
     let request = Request::Topics { filter: filter.to_owned() };
-    let (before, _) = call::<Vec<Topic>>(options, PROGRAM, &request).await?;
+    let (before, _) = call::<Vec<TopicSummary>>(options, PROGRAM, &request).await?;
     let subscribers: BTreeMap<_, _> =
         before.into_iter().map(|topic| (topic.name, topic.subscribers)).collect();
     client.subscribe(filter, Qos::AtMostOnce).await?;
-    let (mut topics, _) = call::<Vec<Topic>>(options, PROGRAM, &request).await?;
+    let (mut topics, _) = call::<Vec<TopicSummary>>(options, PROGRAM, &request).await?;
     topics.retain_mut(|topic| {
         topic.subscribers = subscribers.get(&topic.name).copied().unwrap_or(0);
         topic.subscribers > 0 || topic.retained_bytes.is_some()
@@ -159,16 +157,17 @@ async fn list(mut client: Client, options: &Options, filter: &str) -> Result<()>
     if options.json {
         return print_line(json!({ "topics": topics }).to_string());
     }
-    print_line("RETAINED  SUBSCRIBERS  TOPIC")?;
-    topics.iter().try_for_each(|topic| {
+    let mut table = Table::with_headings(["RETAINED", "SUBSCRIBERS", "TOPIC"]);
+    for topic in topics {
         let retained = topic.retained_bytes.map_or("-".to_owned(), |bytes| format!("{bytes} B"));
-        print_line(format!("{retained:>8}  {:>11}  {}", topic.subscribers, printable(&topic.name)))
-    })
+        table.row([retained, topic.subscribers.to_string(), printable(&topic.name)]);
+    }
+    print_line(table.lines().join("\n"))
 }
 
 /// A payload keeps its line breaks.
-fn printable_lines(text: &str) -> String {
-    text.split('\n').map(printable).collect::<Vec<_>>().join("\n")
+fn printable_lines(payload: &[u8]) -> String {
+    String::from_utf8_lossy(payload).split('\n').map(printable).collect::<Vec<_>>().join("\n")
 }
 
 fn qos(text: &str) -> Result<Qos, &'static str> {

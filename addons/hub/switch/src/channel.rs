@@ -13,13 +13,13 @@ mod outbound;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use hub_engine::{Action, Bytes, NodeId, Output};
+use hub_engine::{Action, Bytes, NodeId, Output, encode};
 use minicbor::{Decode, Encode};
 
 use crate::directory::Directory;
 use crate::frame::{self, Packet, Reply};
 use crate::limits::{CHANNEL_LIFETIME, NUMBERS_PER_RUN};
-use crate::message::{Address, Event, Message, Position, encode};
+use crate::link::{Address, Event, Message, Position};
 use crate::ports::Ports;
 use crate::resend::Recent;
 
@@ -149,31 +149,21 @@ impl Channel {
         self.announce(false, ports);
     }
 
-    pub(crate) fn handle_packet(
-        &mut self,
-        packet: Packet,
-        hops: Vec<String>,
-        ports: &mut Ports,
-        now: Instant,
-    ) {
+    pub(crate) fn handle_packet(&mut self, packet: Packet, reply: &Reply, ports: &mut Ports, now: Instant) {
         self.used = now;
         match packet {
-            Packet::Request { id, candidate } => {
-                self.confirm(candidate, Some(&Reply::new(id, &self.address.local, hops)), ports);
-            }
-            Packet::Response { request, candidate } => {
+            Packet::Request { candidate } => self.confirm(candidate, Some(reply), ports),
+            Packet::Response { candidate } => {
                 if self.phase != Phase::Open || candidate != self.record.candidate {
-                    self.confirm(candidate, Some(&Reply::new(request, &self.address.local, hops)), ports);
+                    self.confirm(candidate, Some(reply), ports);
                 }
-                self.handle_receipt(request, ports);
+                self.handle_receipt(reply.request, ports);
             }
-            Packet::Payload { id, combined, payload }
-                if combined == frame::combined(&self.record.candidate) =>
-            {
+            Packet::Payload { combined, payload } if combined == frame::combined(&self.record.candidate) => {
                 if self.phase == Phase::Absent {
                     self.confirm(&self.record.candidate.clone(), None, ports);
                 }
-                self.handle_payload(payload, &Reply::new(id, &self.address.local, hops), ports, now);
+                self.handle_payload(payload, reply, ports, now);
             }
             Packet::Payload { combined, .. } => {
                 ports.count("dropped_outdated");
@@ -182,7 +172,7 @@ impl Channel {
                     self.confirm(candidate, None, ports);
                 }
             }
-            Packet::Ack { request } => self.handle_receipt(request, ports),
+            Packet::Ack => self.handle_receipt(reply.request, ports),
         }
     }
 
@@ -263,10 +253,8 @@ impl Channel {
     fn is_allowed(&self, ports: &Ports) -> bool {
         let is_credible =
             || self.node.as_ref().is_none_or(|node| ports.hub_may(node, Action::Channel, self.program()));
-        self.record
-            .peer
-            .as_ref()
-            .is_some_and(|peer| self.record.own.is_granted || (peer.is_granted && is_credible()))
+        let Record { own, peer, .. } = &self.record;
+        peer.as_ref().is_some_and(|peer| own.is_granted || (peer.is_granted && is_credible()))
     }
 
     /// Whether the local end is a worker. The package drops a worker's responses and acknowledgements at the

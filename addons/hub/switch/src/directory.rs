@@ -9,7 +9,7 @@ use hub_engine::NodeId;
 
 use crate::frame::{EVERYONE, HUB};
 use crate::limits::{HUB_NAMES_MAX, PROGRAM_NAMES_MAX};
-use crate::message::Names;
+use crate::link::Names;
 
 #[derive(Default)]
 pub(crate) struct Directory {

@@ -4,7 +4,7 @@
 use hub_engine::Bytes;
 
 use crate::limits::HOPS_MAX;
-use crate::message::Address;
+use crate::link::Address;
 use crate::msgpack::Value::{Encoded, Map, Text, Texts};
 use crate::msgpack::{Fields, UNDEFINED, Value};
 
@@ -22,33 +22,25 @@ pub(crate) enum Frame<'a> {
     EdgeAdded,
     /// The answer to the [`probe`] with this ID.
     Echo(&'a str),
-    TopologyRequest {
-        id: &'a str,
-        source: &'a str,
-        hops: Vec<String>,
-    },
-    TopologyResponse {
-        name: &'a str,
-    },
+    /// A request, with its source.
+    TopologyRequest(&'a str, Reply<'a>),
+    /// A response, with the name of its node.
+    TopologyResponse(&'a str),
     Broadcast {
         source: &'a str,
         channel: &'a str,
         payload: &'a [u8],
     },
-    Channel {
-        address: Address,
-        hops: Vec<String>,
-        packet: Packet<'a>,
-    },
+    Channel(Address, Packet<'a>, Reply<'a>),
 }
 
 /// A packet of a proxy channel.
 #[derive(Clone, Copy)]
 pub(crate) enum Packet<'a> {
-    Request { id: &'a str, candidate: &'a str },
-    Response { request: &'a str, candidate: &'a str },
-    Payload { id: &'a str, combined: &'a str, payload: &'a [u8] },
-    Ack { request: &'a str },
+    Request { candidate: &'a str },
+    Response { candidate: &'a str },
+    Payload { combined: &'a str, payload: &'a [u8] },
+    Ack,
 }
 
 impl<'a> Frame<'a> {
@@ -67,25 +59,25 @@ impl<'a> Frame<'a> {
         let channel = fields.text("channelName");
         let hops = fields.texts("hops", HOPS_MAX);
         let payload = fields.encoded("payload").unwrap_or(UNDEFINED);
-        let packet = match fields.text("_tag")? {
+        let (packet, request) = match fields.text("_tag")? {
             "NetworkEdgeAdded" => return Some(Self::EdgeAdded),
             "DirectChannelResponseNoTransferables" => return request.map(Self::Echo),
-            "NetworkTopologyRequest" => return Some(Self::TopologyRequest { id, source, hops: hops? }),
-            "NetworkTopologyResponse" => {
-                return Some(Self::TopologyResponse { name: fields.text("nodeName")? });
+            "NetworkTopologyRequest" => {
+                return Some(Self::TopologyRequest(source, Reply::new(id, source, hops?)));
             }
+            "NetworkTopologyResponse" => return fields.text("nodeName").map(Self::TopologyResponse),
             "BroadcastChannelPacket" => return Some(Self::Broadcast { source, channel: channel?, payload }),
-            "ProxyChannelRequest" => Packet::Request { id, candidate: candidate? },
-            "ProxyChannelResponseSuccess" => Packet::Response { request: request?, candidate: candidate? },
+            "ProxyChannelRequest" => (Packet::Request { candidate: candidate? }, id),
+            "ProxyChannelResponseSuccess" => (Packet::Response { candidate: candidate? }, request?),
             "ProxyChannelPayload" => {
-                Packet::Payload { id, combined: fields.text("combinedChannelId")?, payload }
+                (Packet::Payload { combined: fields.text("combinedChannelId")?, payload }, id)
             }
-            "ProxyChannelPayloadAck" => Packet::Ack { request: request? },
+            "ProxyChannelPayloadAck" => (Packet::Ack, request?),
             _ => return None,
         };
         let address =
             Address { local: source.into(), remote: fields.text("target")?.into(), name: channel?.into() };
-        Some(Self::Channel { address, hops: hops?, packet })
+        Some(Self::Channel(address, packet, Reply::new(request, source, hops?)))
     }
 }
 
@@ -157,16 +149,19 @@ pub(crate) fn ack(id: &str, address: &Address, candidate: &str, to: &Reply) -> B
 
 /// The packet that a frame answers, and the route back to its source.
 pub(crate) struct Reply<'a> {
-    request: &'a str,
+    pub(crate) request: &'a str,
     route: Vec<String>,
+    /// Whether the packet is our own. A program returns it if it has no edge to the target.
+    pub(crate) is_returned: bool,
 }
 
 impl<'a> Reply<'a> {
-    pub(crate) fn new(request: &'a str, source: &str, mut hops: Vec<String>) -> Self {
+    fn new(request: &'a str, source: &str, mut hops: Vec<String>) -> Self {
+        let is_returned = hops.iter().any(|hop| hop == HUB);
         // The last hop is the program itself. An empty route would crash the program if its worker has ended.
         hops.pop();
         hops.insert(0, source.into());
-        Self { request, route: hops }
+        Self { request, route: hops, is_returned }
     }
 
     fn fields(&self) -> [(&str, Value<'_>); 2] {

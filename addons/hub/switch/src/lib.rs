@@ -15,7 +15,6 @@ mod directory;
 mod frame;
 mod limits;
 mod link;
-mod message;
 mod msgpack;
 mod ports;
 mod program;
@@ -30,7 +29,7 @@ use crate::channel::Channel;
 use crate::directory::Directory;
 use crate::frame::Frame;
 use crate::limits::EXPIRY_INTERVAL;
-use crate::message::{Address, Message};
+use crate::link::{Address, Message};
 use crate::ports::{Connection, Ports};
 
 /// The channels of one hub.
@@ -150,10 +149,8 @@ impl Engine for Switch {
                 // Start at a random channel, so that busy channels cannot starve the later ones.
                 let first = self.ports.random() as usize % self.channels.len().max(1);
                 for skipped in [first, 0] {
-                    self.channels
-                        .values_mut()
-                        .skip(skipped)
-                        .for_each(|channel| channel.transmit(&mut self.ports));
+                    let channels = self.channels.values_mut().skip(skipped);
+                    channels.for_each(|channel| channel.transmit(&mut self.ports));
                 }
             }
             program @ Identity::Program(_) => self.resynchronise(&program),
@@ -215,12 +212,9 @@ impl Engine for Switch {
             ("queued_messages", self.channels.values().map(Channel::queued).sum()),
             ("queued_bytes", self.ports.queued_bytes),
         ];
-        self.ports
-            .counters
-            .clone()
-            .into_iter()
-            .chain(gauges.map(|(name, value)| (name, value as u64)))
-            .collect()
+        let mut statistics = self.ports.counters.clone();
+        statistics.extend(gauges.map(|(name, value)| (name, value as u64)));
+        statistics
     }
 }
 

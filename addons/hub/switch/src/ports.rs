@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use hub_engine::{Action, Bytes, ConnectionId, NodeId, Output, Remote};
+use hub_engine::{Action, Bytes, ConnectionId, NodeId, Output, Remote, encode};
 
 use crate::frame;
 use crate::limits::{UNSENT_CONGESTED, UNSENT_MAX};
-use crate::message::{Message, digest, encode};
+use crate::link::{Message, digest};
 use crate::resend::Probes;
 
 #[derive(Default)]

@@ -7,7 +7,7 @@ use hub_engine::{Action, ConnectionId};
 use crate::channel::Channel;
 use crate::frame::{self, Frame, Packet, Reply};
 use crate::limits::{CHANNELS_MAX, EXPIRY_INTERVAL, PROBE_INTERVAL};
-use crate::message::{Address, Message};
+use crate::link::{Address, Message};
 use crate::ports::Program;
 use crate::resend::Probes;
 use crate::{Switch, topic};
@@ -25,15 +25,13 @@ impl Switch {
                 self.ports.send_frame(program, frame::topology_request);
             }
             Frame::Echo(probe) => self.handle_echo(program, probe, now),
-            Frame::TopologyRequest { id, source, hops } => {
-                let reply = Reply::new(id, source, hops);
+            Frame::TopologyRequest(source, reply) => {
                 for (name, edges) in self.directory.topology(&self.ports.node, self.ports.links.keys()) {
-                    self.ports.send_frame(program, |id| {
-                        frame::topology_response(id, &reply, source, &name, &edges)
-                    });
+                    let response = |id: &str| frame::topology_response(id, &reply, source, &name, &edges);
+                    self.ports.send_frame(program, response);
                 }
             }
-            Frame::TopologyResponse { name } => {
+            Frame::TopologyResponse(name) => {
                 if self.learn(program, name) {
                     let channels = self.channels.iter_mut().filter(|(address, _)| address.local == name);
                     channels.for_each(|(_, channel)| channel.handle_presence(&mut self.ports));
@@ -42,8 +40,8 @@ impl Switch {
             Frame::Broadcast { source, channel, payload } => {
                 self.broadcast(program, source, channel, payload)
             }
-            Frame::Channel { address, hops, packet } => {
-                self.handle_packet(program, &address, packet, hops, now)
+            Frame::Channel(address, packet, reply) => {
+                self.handle_packet(program, &address, packet, &reply, now)
             }
         }
     }
@@ -128,11 +126,10 @@ impl Switch {
         program: &str,
         address: &Address,
         packet: Packet,
-        hops: Vec<String>,
+        reply: &Reply,
         now: Instant,
     ) {
-        // A program returns our own packet if it has no edge to the target.
-        if hops.iter().any(|hop| hop == frame::HUB) || !self.learn(program, &address.local) {
+        if reply.is_returned || !self.learn(program, &address.local) {
             return;
         }
         if !self.channels.contains_key(address) && self.make_room(program) {
@@ -142,7 +139,7 @@ impl Switch {
             self.expire_at.get_or_insert(now + EXPIRY_INTERVAL);
         }
         match self.channels.get_mut(address) {
-            Some(channel) => channel.handle_packet(packet, hops, &mut self.ports, now),
+            Some(channel) => channel.handle_packet(packet, reply, &mut self.ports, now),
             None => self.ports.count("refused_channels"),
         }
     }

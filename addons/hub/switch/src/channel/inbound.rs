@@ -3,9 +3,11 @@
 //!
 //! A message keeps its packet ID across restarts of both hubs. The package ignores an ID that it has already seen.
 
+use hub_engine::encode;
+
 use super::{Channel, Phase};
 use crate::frame;
-use crate::message::{Event, Position, digest, encode};
+use crate::link::{Event, Position, digest};
 use crate::ports::Ports;
 
 #[derive(Default)]
@@ -69,9 +71,7 @@ impl Channel {
     /// The prefix of packet IDs. It depends on the candidate, because a new channel acknowledges and discards
     /// the messages for its predecessor.
     fn id_prefix(&self) -> String {
-        format!(
-            "{:x}.",
-            digest(&encode((&self.address, &self.record.candidate, self.record.delivered.epoch)))
-        )
+        let identity = encode((&self.address, &self.record.candidate, self.record.delivered.epoch));
+        format!("{:x}.", digest(&identity))
     }
 }

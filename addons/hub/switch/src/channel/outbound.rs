@@ -9,7 +9,7 @@ use hub_engine::Bytes;
 use super::{Channel, Item};
 use crate::frame::{self, Reply};
 use crate::limits::{QUEUE_BYTES_MAX, QUEUE_MESSAGES_MAX, QUEUES_BYTES_MAX, QUEUES_BYTES_SHARED, RECENT_MAX};
-use crate::message::{Event, Position, digest};
+use crate::link::{Event, Position, digest};
 use crate::ports::Ports;
 use crate::resend::{Recent, Verdict};
 
