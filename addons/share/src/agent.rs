@@ -13,14 +13,12 @@ use sdk::{Node, Notifier, Options, Socket};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
-use crate::address::{is_in_mesh, public_ips};
-use crate::discovery::Bootstrap;
 use crate::limits::{HTTPS_PORT, NODE_RESTART, PORT, RECORD_TTL, REGISTER_INTERVAL};
 use crate::link::Link;
-use crate::location::Location;
+use crate::location::{Location, is_in_mesh, public_ips};
 use crate::message::RendezvousId;
-use crate::network::Network;
-use crate::registration::Registrations;
+use crate::network::{Bootstrap, Network};
+use crate::registration::{self, Registrations};
 use crate::shares::{Shared, Shares};
 use crate::store::Share;
 use crate::web::{self, Web};
@@ -72,10 +70,10 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
         tracing::info!("the agent is ready on udp/{}", agent.network.socket.local.port());
         // These three parts get their own tasks, because each message wakes them and would otherwise poll all
         // other parts too.
-        let [first, second, third, own] = [(); 4].map(|()| agent.clone());
-        let gateway = spawn_local(async move { gateway::run(&first).await });
-        let registration = spawn_local(async move { second.registrations.run(&second).await });
-        spawn_local(async move { rendezvous::run(&third).await });
+        let gateway = spawn_local(gateway::run(agent.clone()));
+        let registration = spawn_local(registration::run(agent.clone()));
+        spawn_local(rendezvous::run(agent.clone()));
+        let own = agent.clone();
         let answer = async move |request, caller| commands::answer(&own, request, caller).await;
         tokio::select! {
             failure = reception::run(agent) => failure,
@@ -98,7 +96,7 @@ pub(crate) async fn maintain(agent: Rc<Agent>, shared: Rc<Shared>) {
     spawn_local(web::owner::serve(agent.clone(), shared.clone()));
     tokio::select! {
         () = agent.shares.retire(&shared) => {}
-        never = directory::advertise(&agent, &shared), if agent.uses_dht(&shared.share) => never,
+        () = directory::advertise(&agent, &shared), if agent.uses_dht(&shared.share) => {}
         never = rendezvous::publish(&agent, &shared), if agent.uses_dht(&shared.share) => never,
     }
 }

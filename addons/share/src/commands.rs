@@ -16,7 +16,7 @@ use crate::link::{Protocol, derive};
 use crate::shares::{Refusal, Shared};
 use crate::store::{Share, VisitEntry};
 use crate::target;
-use crate::web::{choice, site};
+use crate::web::{self, owner};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
@@ -81,12 +81,12 @@ pub(crate) enum ShareState {
 pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Caller) {
     match (request, caller.require_operator()) {
         (_, refusal @ Err(_)) => caller.reply(refusal).await,
-        (Request::Create(order), Ok(())) => caller.reply(create(agent, *order).await).await,
+        (Request::Create(request), Ok(())) => caller.reply(create(agent, *request).await).await,
         (Request::Stop(name), Ok(())) => caller.reply(stop(agent, &name)).await,
         (Request::CheckDomain(domain), Ok(())) => {
-            caller.reply(choice::check_own_domain(agent, &domain).await).await
+            caller.reply(owner::check_own_domain(agent, &domain).await).await
         }
-        (Request::ReloadCertificate, Ok(())) => caller.reply(site::reload(agent)).await,
+        (Request::ReloadCertificate, Ok(())) => caller.reply(web::reload(agent)).await,
         (Request::List, Ok(())) => {
             let all: Vec<_> = agent.shares.all().iter().map(|shared| summarize(agent, shared)).collect();
             caller.reply(Ok(all)).await;
@@ -94,35 +94,32 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
     }
 }
 
-async fn create(agent: &Rc<Agent>, order: CreateRequest) -> Result<Summary> {
-    let no_dht = node_forbids_dht(agent, &order)?;
-    let protocol = match order.port {
+async fn create(agent: &Rc<Agent>, request: CreateRequest) -> Result<Summary> {
+    let no_dht = node_forbids_dht(agent, &request)?;
+    let protocol = match request.port {
         Some((_, protocol)) => protocol,
-        None => target::await_published(&agent.node, &order.name).await?,
+        None => target::await_published(&agent.node, &request.name).await?,
     };
-    let web = if order.wants_https {
-        Some(choice::create_link(agent, order.domain.as_deref(), protocol).await?)
+    let web = if request.wants_https {
+        Some(owner::create_link(agent, request.domain.as_deref(), protocol).await?)
     } else {
         None
     };
     let all = agent.shares.all();
-    let is_public = order.listing.is_some();
+    let is_public = request.listing.is_some();
+    let public_seed = || derive(&agent.shares.seed, format!("public {}", request.name).as_bytes());
     let shared = agent.shares.add(Share {
-        seed: if is_public {
-            derive(&agent.shares.seed, format!("public {}", order.name).as_bytes())
-        } else {
-            random()
-        },
+        seed: if is_public { public_seed() } else { random() },
         secret: random(),
         rendezvous: agent.shares.choose_rendezvous(is_public),
-        port: order.port.map(|(port, _)| port),
-        expires_unix: order.lifetime_s.map(|lifetime| unix_time().as_secs().saturating_add(lifetime)),
-        uses_max: order.uses_max,
-        name: order.name,
+        port: request.port.map(|(port, _)| port),
+        expires_unix: request.lifetime_s.map(|lifetime| unix_time().as_secs().saturating_add(lifetime)),
+        uses_max: request.uses_max,
+        name: request.name,
         web,
         no_dht,
         protocol,
-        listing: order.listing,
+        listing: request.listing,
     })?;
     // A key has one entry in the directory, so a public share replaces its predecessor.
     for old in all.iter().filter(|old| old.share.seed == shared.share.seed && old.end().is_none()) {
@@ -134,13 +131,13 @@ async fn create(agent: &Rc<Agent>, order: CreateRequest) -> Result<Summary> {
 }
 
 /// Whether the node's configuration forbids the DHT. The agent's own setting takes precedence.
-fn node_forbids_dht(agent: &Agent, order: &CreateRequest) -> Result<bool> {
+fn node_forbids_dht(agent: &Agent, request: &CreateRequest) -> Result<bool> {
     if agent.settings.no_dht || !agent.settings.bootstrap.is_default() {
         return Ok(false);
     }
-    let uses_dht = order.node_uses_dht.context("the node does not answer: run `sudo hopmesh up`")?;
+    let uses_dht = request.node_uses_dht.context("the node does not answer: run `sudo hopmesh up`")?;
     ensure!(
-        uses_dht || order.listing.is_none(),
+        uses_dht || request.listing.is_none(),
         "the public directory needs the DHT, but this node has `[dht] enabled = false`: enable it, or leave out --public"
     );
     Ok(!uses_dht)

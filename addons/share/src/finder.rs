@@ -16,16 +16,14 @@ use share_dht::Event;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::address::may_refer;
-use crate::discovery::{ipv4, mailbox};
 use crate::limits::{
     LOOKUP_DELAY, LOOKUP_PAUSE, LOOKUP_PAUSE_MAX, PATH_PENALTY, PATH_TIMEOUT, PING_INTERVAL, PUNCH_TIMEOUT,
     SEARCH_BURST,
 };
 use crate::link::Link;
-use crate::location::{Location, Record};
+use crate::location::{Location, Record, may_refer};
 use crate::message::{Kind, Message};
-use crate::network::Network;
+use crate::network::{Network, ipv4, mailbox};
 use crate::shares::Refusal;
 use crate::socket::is_alias;
 
@@ -39,8 +37,8 @@ pub(crate) struct Path {
 }
 
 pub(crate) struct Finder {
-    network: Rc<Network>,
-    link: Link,
+    pub(crate) network: Rc<Network>,
+    pub(crate) link: Link,
     nonce: u64,
     is_restricted: bool,
     path: watch::Sender<Option<Path>>,
@@ -64,23 +62,11 @@ impl Finder {
     pub(crate) fn new(network: Rc<Network>, link: Link) -> Self {
         let location = link.location.clone();
         let now = Instant::now();
-        let search = Search {
-            location,
-            sequence: 0,
-            changed: now,
-            answered: now,
-            knocked: None,
-            avoided: BTreeMap::new(),
-        };
+        let avoided = BTreeMap::new();
+        let search = Search { location, sequence: 0, changed: now, answered: now, knocked: None, avoided };
         let nonce = u64::from_be_bytes(sdk::random());
-        Self {
-            network,
-            link,
-            nonce,
-            is_restricted: false,
-            path: watch::Sender::new(None),
-            search: search.into(),
-        }
+        let path = watch::Sender::new(None);
+        Self { network, link, nonce, is_restricted: false, path, search: search.into() }
     }
 
     /// Creates a finder for a link that the user has not chosen. The link's author must not direct datagrams
@@ -110,10 +96,8 @@ impl Finder {
     pub(crate) async fn next_path(&self, known: Option<Path>) -> Path {
         let mut paths = self.path.subscribe();
         let found = paths.wait_for(|path| path.is_some() && *path != known).await;
-        found
-            .ok()
-            .and_then(|path| *path)
-            .expect("the finder holds the sender, and the condition requires a path")
+        let path = found.ok().and_then(|path| *path);
+        path.expect("the finder holds the sender, and the condition requires a path")
     }
 
     /// Gives up the path until it answers again, because the connection on it has ended.
@@ -215,9 +199,8 @@ impl Finder {
     }
 
     fn is_searching(&self, search: &Search) -> bool {
-        self.path
-            .borrow()
-            .is_none_or(|path| is_alias(path.address) && search.changed.elapsed() < SEARCH_BURST)
+        let is_recent = search.changed.elapsed() < SEARCH_BURST;
+        self.path.borrow().is_none_or(|path| is_alias(path.address) && is_recent)
     }
 
     fn request(&self, kind: Kind) -> Vec<u8> {
@@ -246,30 +229,30 @@ impl Finder {
         let Link { key, secret, .. } = &self.link;
         loop {
             let mut events = self.network.dht.start(|client| client.get(key, &Record::salt(secret)));
-            while let Some(Event::Item(item)) = events.next().await {
+            while let Some(Event::Item(item)) = events.receiver.recv().await {
                 let mut search = self.search.borrow_mut();
-                match Record::open(secret, item.value).filter(|_| item.sequence > search.sequence) {
+                let record = Record::open(secret, item.value).filter(|_| item.sequence > search.sequence);
+                let mut location = match record {
+                    Some(Record::Located(location)) => location,
                     Some(Record::Stopped) => return,
-                    Some(Record::Located(mut location)) => {
-                        if self.is_restricted {
-                            location.restrict();
-                        }
-                        // An agent that has just started does not know all its addresses and gateways yet.
-                        let old = std::mem::take(&mut search.location);
-                        if location.reflexive.is_empty() {
-                            location.reflexive = old.reflexive;
-                        }
-                        if location.gateways.is_empty() {
-                            location.gateways = old.gateways;
-                        }
-                        search.location = location;
-                        search.sequence = item.sequence;
-                        search.knocked = None;
-                        drop(search);
-                        self.ping();
-                    }
-                    None => {}
+                    None => continue,
+                };
+                if self.is_restricted {
+                    location.restrict();
                 }
+                // An agent that has just started does not know all its addresses and gateways yet.
+                let old = std::mem::take(&mut search.location);
+                if location.reflexive.is_empty() {
+                    location.reflexive = old.reflexive;
+                }
+                if location.gateways.is_empty() {
+                    location.gateways = old.gateways;
+                }
+                search.location = location;
+                search.sequence = item.sequence;
+                search.knocked = None;
+                drop(search);
+                self.ping();
             }
             sleep(self.lookup_pause()).await;
         }
@@ -279,8 +262,8 @@ impl Finder {
         let dht = &self.network.dht;
         let mailbox = mailbox(&self.link.rendezvous);
         loop {
-            let knock = dht.start(|client| client.knock(mailbox, sdk::unix_time().as_secs()));
-            tokio::join!(knock.stored(), dht.bootstrap());
+            let knock = dht.write(|client| client.knock(mailbox, sdk::unix_time().as_secs()));
+            tokio::join!(knock, dht.bootstrap());
             self.search.borrow_mut().knocked.get_or_insert_with(Instant::now);
             sleep(self.lookup_pause()).await;
         }

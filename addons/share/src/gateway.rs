@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
 use std::time::Instant;
 
 use anyhow::Result;
@@ -44,7 +45,7 @@ struct Owner {
 }
 
 /// Serves as a gateway while this machine has a public address, unless that is switched off.
-pub(crate) async fn run(agent: &Agent) -> Result<()> {
+pub(crate) async fn run(agent: Rc<Agent>) -> Result<()> {
     let address = std::cell::Cell::new(None);
     let value = || {
         address.set(agent.public_addresses().first().copied().filter(|_| !agent.settings.no_gateway));
@@ -74,14 +75,13 @@ pub(crate) async fn run(agent: &Agent) -> Result<()> {
 
 impl Gateway {
     fn new(now: Instant) -> Self {
-        let (keys, owners, sources) = Default::default();
         Self {
             secret: sdk::random(),
             started: now,
             address: None,
-            keys,
-            owners,
-            sources,
+            keys: BTreeMap::new(),
+            owners: BTreeMap::new(),
+            sources: BTreeMap::new(),
             budget: TokenBucket::default(),
         }
     }
@@ -109,19 +109,14 @@ impl Gateway {
             return None;
         }
         let answer = |kind, token| (from, Message { kind, token, address: from, ..message }.encode(&[]));
-        match message.kind {
-            Kind::Hello => Some(answer(Kind::Cookie, self.cookie(message.id, from, 0, now))),
-            Kind::Register => {
-                self.register(from, message, payload, now).map(|()| answer(Kind::Registered, 0))
-            }
-            Kind::Forward => self.forward(from, message, payload, now),
-            Kind::Ping
-            | Kind::Call
-            | Kind::Pong
-            | Kind::Punch
-            | Kind::Cookie
-            | Kind::Registered
-            | Kind::Deliver => None,
+        if message.kind == Kind::Hello {
+            Some(answer(Kind::Cookie, self.cookie(message.id, from, 0, now)))
+        } else if message.kind == Kind::Register {
+            self.register(from, message, payload, now).map(|()| answer(Kind::Registered, 0))
+        } else if message.kind == Kind::Forward {
+            self.forward(from, message, payload, now)
+        } else {
+            None
         }
     }
 

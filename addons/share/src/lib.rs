@@ -8,12 +8,10 @@
 //!
 #![doc = include_str!("../PROTOCOL.md")]
 
-mod address;
 mod agent;
-pub mod cli;
+mod cli;
 mod commands;
 mod directory;
-mod discovery;
 mod finder;
 mod gateway;
 mod limits;
@@ -31,10 +29,13 @@ mod store;
 mod target;
 #[cfg(test)]
 mod tests;
-mod text;
 mod tunnel;
 mod visitor;
 mod web;
+
+pub use cli::ShareCommand;
+pub use directory::FindCommand;
+pub use visitor::OpenCommand;
 
 /// The name of the program's control socket, directory and namespace of records.
 const PROGRAM: &str = "share";

@@ -22,7 +22,7 @@ pub(crate) const LINK_DIGITS_MAX: usize = 900;
 /// Shares of an agent, including ended ones. Each has a record in the DHT.
 pub(crate) const SHARES_MAX: usize = 64;
 /// An ended share is kept this many seconds, so that the owner sees its visits and late visitors get the reason.
-pub(crate) const ENDED_KEPT_S: u64 = 86_400;
+pub(crate) const ENDED_RETENTION_S: u64 = 86_400;
 /// An ended share stays registered at gateways for this many seconds. After that, its link no longer shows
 /// that the owner is online.
 pub(crate) const ENDED_REGISTERED_S: u64 = 600;

@@ -12,7 +12,6 @@ use crate::limits::LINK_DIGITS_MAX;
 use crate::location::Location;
 use crate::message::{RendezvousId, take};
 use crate::store::Share;
-use crate::text;
 
 /// The beginning of a link's text, and of the signed bytes. The digit is the version.
 const PREFIX: &str = "hopshare1";
@@ -29,7 +28,8 @@ pub(crate) struct Link {
     pub(crate) protocol: Protocol,
     /// The owner's location at the time the link was created.
     pub(crate) location: Location,
-    bytes: Vec<u8>,
+    /// The signed encoding.
+    pub(crate) bytes: Vec<u8>,
 }
 
 /// The transport protocol of a service.
@@ -53,7 +53,7 @@ pub(crate) enum LinkError {
     Version,
     #[error("this link is incomplete or was altered: copy all of it again, or ask its owner for a new one")]
     Altered,
-    #[error("this link expired {} ago by this machine's clock: ask its owner for a new one", text::duration(*.0))]
+    #[error("this link expired {} ago by this machine's clock: ask its owner for a new one", rounded_duration(*.0))]
     Expired(u64),
 }
 
@@ -68,15 +68,7 @@ impl Link {
         bytes.push(share.protocol as u8);
         bytes.extend(location.encode());
         bytes.extend(key.sign(&[PREFIX.as_bytes(), &bytes].concat()).to_bytes());
-        Self::from_bytes(&bytes).expect("a link that was just signed is valid")
-    }
-
-    pub(crate) fn as_bytes(&self) -> &[u8] {
-        &self.bytes
-    }
-
-    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, LinkError> {
-        Self::decode(bytes).ok_or(LinkError::Altered)
+        Self::decode(&bytes).expect("a link that was just signed is valid")
     }
 
     pub(crate) fn check_expiry(&self) -> Result<(), LinkError> {
@@ -84,7 +76,7 @@ impl Link {
         age.map_or(Ok(()), |age| Err(LinkError::Expired(age)))
     }
 
-    fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (signed, signature) = bytes.split_last_chunk::<64>()?;
         let rest = &mut &*signed;
         let link = Self {
@@ -102,7 +94,7 @@ impl Link {
 
 impl fmt::Display for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{PREFIX}{}", BASE32_NOPAD.encode(self.as_bytes()).to_ascii_lowercase())
+        write!(f, "{PREFIX}{}", BASE32_NOPAD.encode(&self.bytes).to_ascii_lowercase())
     }
 }
 
@@ -150,6 +142,16 @@ pub(crate) fn is_signed(key: &[u8; 32], message: &[u8], signature: &[u8]) -> boo
     verify().is_ok()
 }
 
+/// A duration, rounded to one unit.
+pub(crate) fn rounded_duration(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7200 => format!("{} min", (seconds + 30) / 60),
+        7200..172_800 => format!("{} h", (seconds + 1800) / 3600),
+        _ => format!("{} d", seconds.saturating_add(43_200) / 86_400),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -178,7 +180,7 @@ mod tests {
         for index in 0..bytes.len() {
             let mut altered = bytes.clone();
             altered[index] ^= 1;
-            assert!(Link::from_bytes(&altered).is_err() && Link::from_bytes(&bytes[..index]).is_err());
+            assert!(Link::decode(&altered).is_none() && Link::decode(&bytes[..index]).is_none());
         }
     }
 

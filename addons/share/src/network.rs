@@ -1,21 +1,27 @@
 //! The socket of a process, with QUIC and the DHT on it.
 
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::io;
+use std::net::{SocketAddr, SocketAddrV4};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Instant;
 
 use quinn::{Endpoint, EndpointConfig, TokioRuntime};
-use tokio::sync::mpsc;
-use tokio::time::timeout;
+use share_dht::{Client, Event, Operation, Output};
+use tokio::sync::{Notify, mpsc};
+use tokio::task::spawn_local;
+use tokio::time::{sleep_until, timeout, timeout_at};
 
-use crate::discovery::{Bootstrap, Dht};
-use crate::limits::{CLOSE_TIMEOUT, QUEUE_MAX};
+use crate::limits::{CLOSE_TIMEOUT, DHT_RETRY, QUEUE_MAX, RESOLVE_TIMEOUT};
+use crate::message::RendezvousId;
 use crate::socket::Socket;
 
 pub(crate) struct Network {
     pub(crate) socket: Arc<Socket>,
     pub(crate) endpoint: Endpoint,
-    pub(crate) dht: Dht,
+    pub(crate) dht: Rc<Dht>,
 }
 
 impl Network {
@@ -29,14 +35,15 @@ impl Network {
         config.grease_quic_bit(false).max_udp_payload_size(2048).map_err(io::Error::other)?;
         let endpoint =
             Endpoint::new_with_abstract_socket(config, None, socket.clone(), Arc::new(TokioRuntime))?;
-        Ok(Rc::new(Self { dht: Dht::new(socket.clone(), krpc, bootstrap), socket, endpoint }))
-    }
-
-    /// Like [`Network::new`], but also waits for the addresses of the bootstrap nodes.
-    pub(crate) async fn bind(port: u16, bootstrap: &Bootstrap) -> anyhow::Result<Rc<Self>> {
-        let network = Self::new(port, bootstrap)?;
-        network.dht.bootstrap().await;
-        Ok(network)
+        let dht = Rc::new(Dht {
+            client: Client::new(sdk::random()).into(),
+            operations: RefCell::default(),
+            changed: Notify::new(),
+            hosts: bootstrap.hosts.clone(),
+            resolved_at: Cell::default(),
+        });
+        spawn_local(dht.clone().run(socket.clone(), krpc));
+        Ok(Rc::new(Self { socket, endpoint, dht }))
     }
 
     /// Closes all connections, so that their other ends need not wait for a timeout.
@@ -44,4 +51,132 @@ impl Network {
         self.endpoint.close(0u32.into(), b"");
         let _unanswered = timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await;
     }
+}
+
+// The option that selects a DHT. A doc comment would replace the help text of the command.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct Bootstrap {
+    /// DHT nodes to contact first [default: BitTorrent's well-known nodes]
+    #[arg(long = "bootstrap", env = "HOPMESH_BOOTSTRAP", value_name = "HOST:PORT", value_delimiter = ',')]
+    #[arg(default_values = share_dht::ROUTERS, hide_default_value = true, value_parser = host_and_port)]
+    hosts: Vec<String>,
+}
+
+impl Bootstrap {
+    pub(crate) fn is_default(&self) -> bool {
+        self.hosts == share_dht::ROUTERS
+    }
+}
+
+/// The DHT client, and its operations.
+pub(crate) struct Dht {
+    client: RefCell<Client>,
+    operations: RefCell<BTreeMap<Operation, mpsc::Sender<Event>>>,
+    changed: Notify,
+    hosts: Vec<String>,
+    resolved_at: Cell<Option<Instant>>,
+}
+
+/// The events of an operation. Dropping it cancels the operation.
+pub(crate) struct Events {
+    dht: Rc<Dht>,
+    operation: Operation,
+    /// It closes after [`Event::Done`].
+    pub(crate) receiver: mpsc::Receiver<Event>,
+}
+
+impl Dht {
+    /// Resolves and adds the bootstrap nodes, unless other nodes answer. A slow name is added later.
+    pub(crate) async fn bootstrap(self: &Rc<Self>) {
+        let is_recent = self.resolved_at.get().is_some_and(|time| time.elapsed() < DHT_RETRY);
+        if is_recent || !self.client.borrow().nodes().is_empty() {
+            return;
+        }
+        self.resolved_at.set(Some(Instant::now()));
+        let resolve = |host: &String| {
+            let dht = self.clone();
+            let host = host.clone();
+            spawn_local(async move {
+                let nodes = ipv4(tokio::net::lookup_host(host).await.into_iter().flatten());
+                dht.with(|client| client.add_nodes(&nodes));
+            })
+        };
+        let tasks = Vec::from_iter(self.hosts.iter().map(resolve));
+        let deadline = Instant::now() + RESOLVE_TIMEOUT;
+        for task in tasks {
+            let _slow = timeout_at(deadline.into(), task).await;
+        }
+    }
+
+    pub(crate) fn start(self: &Rc<Self>, start: impl FnOnce(&mut Client) -> Operation) -> Events {
+        let operation = self.with(start);
+        let (sender, receiver) = mpsc::channel(QUEUE_MAX);
+        self.operations.borrow_mut().insert(operation, sender);
+        Events { dht: self.clone(), operation, receiver }
+    }
+
+    /// Runs a write to its end. Returns whether any node has stored it.
+    pub(crate) async fn write(self: &Rc<Self>, start: impl FnOnce(&mut Client) -> Operation) -> bool {
+        let mut events = self.start(start);
+        matches!(events.receiver.recv().await, Some(Event::Done { stored: 1.., .. }))
+    }
+
+    pub(crate) fn with<T>(&self, call: impl FnOnce(&mut Client) -> T) -> T {
+        self.changed.notify_one();
+        call(&mut self.client.borrow_mut())
+    }
+
+    async fn run(self: Rc<Self>, socket: Arc<Socket>, mut krpc: mpsc::Receiver<(SocketAddrV4, Vec<u8>)>) {
+        loop {
+            let deadline = self.drain(&socket);
+            tokio::select! {
+                Some((from, datagram)) = krpc.recv() => self.client.borrow_mut().handle_datagram(from, &datagram, Instant::now()),
+                () = self.changed.notified() => {}
+                () = sleep_until(deadline.unwrap_or_else(Instant::now).into()), if deadline.is_some() => {}
+            }
+        }
+    }
+
+    /// Handles all outputs, and returns the next deadline.
+    fn drain(&self, socket: &Socket) -> Option<Instant> {
+        let mut client = self.client.borrow_mut();
+        let mut operations = self.operations.borrow_mut();
+        loop {
+            match client.poll_output(Instant::now()) {
+                Output::Send { to, datagram } => socket.send(to.into(), &datagram),
+                Output::Event(operation, event) => {
+                    let is_last = matches!(event, Event::Done { .. });
+                    let _full = operations.get(&operation).map(|events| events.try_send(event).is_err());
+                    if is_last {
+                        operations.remove(&operation);
+                    }
+                }
+                Output::Reflexive(address) => tracing::debug!("the DHT sees this machine at {address}"),
+                Output::Wait(deadline) => return deadline,
+            }
+        }
+    }
+}
+
+impl Drop for Events {
+    fn drop(&mut self) {
+        self.dht.operations.borrow_mut().remove(&self.operation);
+        self.dht.with(|client| client.cancel(self.operation));
+    }
+}
+
+/// The place in the DHT where visitors leave their addresses for an owner.
+pub(crate) fn mailbox(id: &RendezvousId) -> share_dht::Id {
+    share_dht::Id::of(&[b"hopshare1 mailbox", id])
+}
+
+/// The addresses that the DHT can use.
+pub(crate) fn ipv4(nodes: impl IntoIterator<Item = SocketAddr>) -> Vec<SocketAddrV4> {
+    let as_ipv4 = |node| if let SocketAddr::V4(node) = node { Some(node) } else { None };
+    nodes.into_iter().filter_map(as_ipv4).collect()
+}
+
+fn host_and_port(text: &str) -> Result<String, &'static str> {
+    let is_valid = text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    is_valid.then(|| text.to_owned()).ok_or("expected a host and a port, like dht.example:6881")
 }

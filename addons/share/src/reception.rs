@@ -49,19 +49,16 @@ pub(crate) async fn run(agent: &Rc<Agent>) -> Result<()> {
         let from = socket.visitor(path).ip();
         let gateway = socket.gateway(path);
         let handshakes = if is_alias(path) { &relayed } else { &direct };
-        match sources
-            .acquire((gateway, BlockSize::SUBSCRIBER.block_of(from)))
-            .zip(handshakes.acquire(gateway))
-        {
-            Some((source, handshake)) => {
-                drop(spawn_local(serve(agent.clone(), incoming, from, source, handshake)))
-            }
+        let source = sources.acquire((gateway, BlockSize::SUBSCRIBER.block_of(from)));
+        match source.zip(handshakes.acquire(gateway)) {
+            Some(permits) => drop(spawn_local(serve(agent.clone(), incoming, from, permits))),
             None => incoming.refuse(),
         }
     }
 }
 
-async fn serve(agent: Rc<Agent>, incoming: Incoming, from: IpAddr, _source: Permit, handshake: Permit) {
+async fn serve(agent: Rc<Agent>, incoming: Incoming, from: IpAddr, permits: (Permit, Permit)) {
+    let (_source, handshake) = permits;
     let admission = admit(&agent.shares, incoming, from, || agent.is_paused());
     let Ok(Ok((connection, visit))) = timeout(HANDSHAKE_TIMEOUT, admission).await else { return };
     drop(handshake);
@@ -139,16 +136,12 @@ async fn serve_udp(agent: &Agent, connection: &Connection, visit: &Visit) {
     while let Some((flow, payload)) = payloads.receive(&mut large).await {
         if flows.find(|&(number, _, _, _): &(u32, _, _, _)| number == flow).is_none() {
             let Some(permit) = visit.reserve_socket() else { continue };
-            let Ok(service) = visit.shared.target.service(&agent.node).await else { continue };
+            let Ok(service) = visit.shared.service(&agent.node).await else { continue };
             let Ok(socket) = service.bind(visit.source).await else { continue };
             let socket = Rc::new(socket);
             let mut reader = JoinSet::new();
-            reader.spawn_local(return_payloads(
-                socket.clone(),
-                service.address.port(),
-                payloads.clone(),
-                flow,
-            ));
+            let port = service.address.port();
+            reader.spawn_local(return_payloads(socket.clone(), port, payloads.clone(), flow));
             flows.add((flow, service.address, socket, (reader, permit)));
         }
         if let Some((_, service, socket, _)) = flows.find(|&(number, _, _, _)| number == flow) {

@@ -3,26 +3,25 @@
 //! Any member can announce a gateway, and a gateway in a link sees and can disturb its visitors. So links name the
 //! gateways of other members only if no admin's gateway works.
 
-mod announced;
-
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::time::Instant;
 
 use anyhow::Result;
 use ed25519_dalek::{Signer, SigningKey};
+use sdk::Records;
 use tokio::sync::watch;
-use tokio::time::sleep_until;
+use tokio::time::{sleep_until, timeout};
 
-use crate::address::{is_in_mesh, may_refer};
 use crate::agent::Agent;
-use crate::gateway::OWNER_RECORD;
-use crate::limits::{GATEWAYS_MAX, REGISTER_INTERVAL, REGISTER_RETRY, REGISTRATION_TTL};
+use crate::gateway::{GATEWAY_RECORD, OWNER_RECORD};
+use crate::limits::{GATEWAYS_MAX, REGISTER_INTERVAL, REGISTER_RETRY, REGISTRATION_TTL, ROLE_TTL};
 use crate::link::derive;
+use crate::location::{is_in_mesh, may_refer};
 use crate::message::{Kind, Message, RendezvousId};
 use crate::store::RendezvousKey;
-use announced::Announced;
 
 #[derive(Default)]
 pub(crate) struct Registrations {
@@ -33,6 +32,13 @@ pub(crate) struct Registrations {
     candidates: RefCell<Vec<SocketAddr>>,
     confirmed: RefCell<BTreeMap<(SocketAddr, RendezvousId), Instant>>,
     reflexive: Cell<Option<SocketAddr>>,
+}
+
+/// Announces the rendezvous keys of this owner, and keeps them registered.
+pub(crate) async fn run(agent: Rc<Agent>) -> Result<()> {
+    let value = || agent.shares.rendezvous_keys().values().flat_map(RendezvousKey::public).collect();
+    let announce = agent.announce(OWNER_RECORD, value);
+    tokio::try_join!(announce, follow_gateways(&agent), agent.registrations.register(&agent)).map(drop)
 }
 
 impl Registrations {
@@ -60,16 +66,6 @@ impl Registrations {
     /// The socket's IPv4 address as a gateway has last seen it.
     pub(crate) fn reflexive(&self) -> Option<SocketAddr> {
         self.reflexive.get().filter(|_| !self.confirmed.borrow().is_empty())
-    }
-
-    pub(crate) async fn run(&self, agent: &Agent) -> Result<()> {
-        let value = || agent.shares.rendezvous_keys().values().flat_map(RendezvousKey::public).collect();
-        tokio::try_join!(
-            agent.announce(OWNER_RECORD, value),
-            announced::follow(agent, &self.announced),
-            self.register(agent)
-        )
-        .map(drop)
     }
 
     async fn register(&self, agent: &Agent) -> Result<()> {
@@ -153,6 +149,44 @@ impl Registrations {
             }
         }
     }
+}
+
+/// The address of each gateway, and whether an admin announces it.
+type Announced = BTreeMap<SocketAddr, bool>;
+
+/// Follows the gateways that other members announce, and the roles of these members.
+async fn follow_gateways(agent: &Agent) -> Result<()> {
+    let announced = &agent.registrations.announced;
+    let mut records = agent.node.records(GATEWAY_RECORD).await?;
+    let mut roles = BTreeMap::<String, (bool, Instant)>::new();
+    loop {
+        let members = addresses(&records.borrow_and_update(), &agent.node.id);
+        let mut gateways = Announced::new();
+        roles.retain(|id, _| members.contains_key(id));
+        for (id, address) in members {
+            if roles.get(&id).is_none_or(|(_, time)| time.elapsed() >= ROLE_TTL)
+                && let Some(is_admin) = agent.is_admin(&id).await
+            {
+                roles.insert(id.clone(), (is_admin, Instant::now()));
+            }
+            let is_admin = roles.get(&id).is_some_and(|&(is_admin, _)| is_admin);
+            if is_admin || sdk::is_internet(address.ip()) {
+                *gateways.entry(address).or_default() |= is_admin;
+            }
+        }
+        if *announced.borrow() != gateways {
+            announced.send_replace(gateways);
+        }
+        agent.registrations.is_loaded.set(true);
+        timeout(REGISTER_INTERVAL, records.changed()).await.unwrap_or(Ok(()))?;
+    }
+}
+
+/// The announced addresses by node ID.
+fn addresses(records: &Records, own_id: &str) -> BTreeMap<String, SocketAddr> {
+    let others = records.values().filter(|record| record.name == GATEWAY_RECORD && record.owner_id != own_id);
+    let parse = |record: &api::Record| str::from_utf8(&record.value).ok()?.parse().ok();
+    others.filter_map(|record| Some((record.owner_id.clone(), parse(record)?))).collect()
 }
 
 #[cfg(test)]

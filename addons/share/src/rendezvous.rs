@@ -11,12 +11,12 @@ use share_dht::{Event, Item};
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
-use crate::address::may_refer;
 use crate::agent::Agent;
-use crate::discovery::mailbox;
+use crate::directory::sequence;
 use crate::limits::{CHECK_INTERVAL, DHT_RETRY, PUNCH_PAUSES_MS, PUNCHES_MAX, SOURCE_PUNCHES_MAX};
-use crate::location::Record;
+use crate::location::{Record, may_refer};
 use crate::message::{Kind, Message, RendezvousId};
+use crate::network::mailbox;
 use crate::shares::Shared;
 
 struct Rendezvous {
@@ -43,13 +43,12 @@ pub(crate) async fn publish(agent: &Agent, shared: &Shared) -> ! {
     loop {
         dht.bootstrap().await;
         let record = current();
-        let sequence = unix_time().as_millis() as i64;
         let item =
-            Item::sign(&share.key(), &Record::salt(&share.secret), sequence, record.seal(&share.secret));
+            Item::sign(&share.key(), &Record::salt(&share.secret), sequence(), record.seal(&share.secret));
         let put = async {
-            let stored = dht.start(|client| client.put(item)).stored().await;
+            let is_stored = dht.write(|client| client.put(item)).await;
             shared.has_tried_dht.set(true);
-            sleep(if stored > 0 { share_dht::limits::REPUBLISH } else { DHT_RETRY }).await;
+            sleep(if is_stored { share_dht::limits::REPUBLISH } else { DHT_RETRY }).await;
         };
         let changed = async {
             while current() == record {
@@ -64,7 +63,7 @@ pub(crate) async fn publish(agent: &Agent, shared: &Shared) -> ! {
 }
 
 /// Answers pings, and reads the mailboxes of all shares that have not ended.
-pub(crate) async fn run(agent: &Rc<Agent>) -> ! {
+pub(crate) async fn run(agent: Rc<Agent>) -> ! {
     let rendezvous = Rc::new(Rendezvous { agent: agent.clone(), punching: RefCell::default() });
     let mut messages = agent.network.socket.messages();
     let mut changes = agent.shares.changes();
@@ -100,13 +99,9 @@ impl Rendezvous {
 
     /// Starts and stops the tasks that read mailboxes. Dropping a set cancels its task.
     fn update(self: &Rc<Self>, readers: &mut BTreeMap<RendezvousId, JoinSet<()>>) {
-        let live = self
-            .agent
-            .shares
-            .all()
-            .into_iter()
-            .filter(|shared| shared.end().is_none() && self.agent.uses_dht(&shared.share));
-        let ids: BTreeSet<_> = live.map(|shared| shared.rendezvous).collect();
+        let mut live = self.agent.shares.all();
+        live.retain(|shared| shared.end().is_none() && self.agent.uses_dht(&shared.share));
+        let ids: BTreeSet<_> = live.iter().map(|shared| shared.rendezvous).collect();
         readers.retain(|id, _| ids.contains(id));
         for id in ids {
             let reader = readers.entry(id).or_default();
@@ -121,7 +116,7 @@ impl Rendezvous {
         dht.bootstrap().await;
         let mut events =
             dht.start(|client| client.watch(mailbox(&id), unix_time().as_secs(), Instant::now()));
-        while let Some(event) = events.next().await {
+        while let Some(event) = events.receiver.recv().await {
             if let Event::Visitor(visitor) = event {
                 self.punch(Origin::Mailbox(id), visitor.into());
             }
@@ -131,15 +126,10 @@ impl Rendezvous {
     /// Opens our NAT for a visitor now, and sends it a few punches later. Returns whether the NAT is open.
     fn punch(self: &Rc<Self>, origin: Origin, visitor: SocketAddr) -> bool {
         let mut punching = self.punching.borrow_mut();
-        let others = || {
-            punching
-                .iter()
-                .filter(|(other, _)| *other == origin)
-                .map(|(_, to)| BlockSize::SUBSCRIBER.block_of(to.ip()))
-        };
+        let subscriber = |address: SocketAddr| BlockSize::SUBSCRIBER.block_of(address.ip());
+        let others = || punching.iter().filter(|(other, _)| *other == origin).map(|(_, to)| subscriber(*to));
         if others().count() < PUNCHES_MAX
-            && others().filter(|&to| to == BlockSize::SUBSCRIBER.block_of(visitor.ip())).count()
-                < SOURCE_PUNCHES_MAX
+            && others().filter(|&to| to == subscriber(visitor)).count() < SOURCE_PUNCHES_MAX
             && punching.insert((origin, visitor))
         {
             // The address is unverified, so the punch does not reveal the ID.

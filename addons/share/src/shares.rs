@@ -14,12 +14,12 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 use crate::limits::{
-    CHECK_INTERVAL, ENDED_KEPT_S, ENDED_REGISTERED_S, PRIVATE_RENDEZVOUS_MAX, RENDEZVOUS_MAX, SAVE_INTERVAL,
-    SHARES_MAX,
+    CHECK_INTERVAL, ENDED_REGISTERED_S, ENDED_RETENTION_S, PRIVATE_RENDEZVOUS_MAX, RENDEZVOUS_MAX,
+    SAVE_INTERVAL, SHARES_MAX,
 };
 use crate::message::RendezvousId;
 use crate::store::{History, RendezvousKey, Share, Stored};
-use crate::target::Target;
+use crate::target::TargetCache;
 use visit::Sockets;
 pub(crate) use visit::{Refusal, SocketPermit, Visit};
 
@@ -39,7 +39,7 @@ pub(crate) struct Shared {
     pub(crate) share: Share,
     pub(crate) rendezvous: RendezvousId,
     pub(crate) history: RefCell<History>,
-    pub(crate) target: Target,
+    pub(crate) target: TargetCache,
     /// Whether the first attempt to store the location in the DHT has ended.
     pub(crate) has_tried_dht: Cell<bool>,
     /// Whether the last attempt to list a public share has succeeded; `None` until the first has ended.
@@ -50,17 +50,10 @@ pub(crate) struct Shared {
 impl Shares {
     pub(crate) fn open(path: PathBuf) -> Result<Self> {
         let Stored { seed, shares, node } = Stored::read(&path)?;
-        let all =
-            RefCell::new(shares.into_iter().map(|(share, history)| Shared::new(share, history)).collect());
-        Ok(Self {
-            seed,
-            path,
-            node,
-            all,
-            changes: watch::Sender::new(()),
-            unsaved: Rc::default(),
-            sockets: Sockets::new().into(),
-        })
+        let all = Vec::from_iter(shares.into_iter().map(|(share, history)| Shared::new(share, history)));
+        let changes = watch::Sender::new(());
+        let sockets = Rc::new(Sockets::new());
+        Ok(Self { seed, path, node, all: all.into(), changes, unsaved: Rc::default(), sockets })
     }
 
     /// Ends the shares of an earlier node, because this machine has since left the network or replaced its keys.
@@ -152,7 +145,7 @@ impl Shares {
             let ended = shared.history.borrow().ended_unix;
             if ended.is_none() && shared.end().is_some() {
                 self.stop(shared);
-            } else if ended.is_some_and(|time| now_unix().saturating_sub(time) >= ENDED_KEPT_S) {
+            } else if ended.is_some_and(|time| now_unix().saturating_sub(time) >= ENDED_RETENTION_S) {
                 self.all.borrow_mut().retain(|other| !Rc::ptr_eq(other, shared));
                 self.changes.send_replace(());
                 self.unsaved.notify_one();
@@ -175,12 +168,9 @@ impl Shares {
     pub(crate) fn save(&self) -> Result<()> {
         let shares =
             self.all().iter().map(|shared| (shared.share.clone(), shared.history.borrow().clone())).collect();
-        durable::write(
-            &self.path,
-            &serde_json::to_vec(&Stored { seed: self.seed, shares, node: self.node.clone() })?,
-            durable::PRIVATE,
-        )
-        .with_context(|| format!("cannot write {}; check the disk", self.path.display()))
+        let json = serde_json::to_vec(&Stored { seed: self.seed, shares, node: self.node.clone() })?;
+        durable::write(&self.path, &json, durable::PRIVATE)
+            .with_context(|| format!("cannot write {}; check the disk", self.path.display()))
     }
 }
 
@@ -189,7 +179,7 @@ impl Shared {
         history.visits.iter_mut().for_each(|entry| entry.connections = 0);
         Rc::new(Self {
             rendezvous: share.rendezvous.id(),
-            target: Target::new(&share),
+            target: TargetCache::default(),
             history: history.into(),
             has_tried_dht: Cell::new(false),
             is_listed: Cell::new(None),

@@ -74,14 +74,8 @@ impl Socket {
         socket.bind(&SocketAddr::new(any, port).into())?;
         let udp = UdpSocket::from_std(socket.into())?;
         let messages = broadcast::Sender::new(QUEUE_MAX);
-        Ok(Self {
-            local: udp.local_addr()?,
-            udp,
-            paths: Mutex::default(),
-            hasher: RandomState::new(),
-            messages,
-            krpc,
-        })
+        let local = udp.local_addr()?;
+        Ok(Self { udp, local, paths: Mutex::default(), hasher: RandomState::new(), messages, krpc })
     }
 
     pub(crate) fn messages(&self) -> Messages {

@@ -124,7 +124,7 @@ impl PathKind {
         if crate::socket::is_alias(path) { Self::Relayed } else { Self::Direct }
     }
 
-    pub(crate) fn word(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Direct => "direct",
             Self::Relayed => "relayed",

@@ -12,17 +12,11 @@ use tokio::time::{sleep, timeout};
 
 use crate::limits::{CHECK_INTERVAL, PUBLISH_TIMEOUT, TARGET_TIMEOUT, TARGET_TTL};
 use crate::link::Protocol;
+use crate::shares::Shared;
 use crate::store::Share;
 
-pub(crate) enum Target {
-    /// A port on loopback.
-    Local(u16),
-    Published {
-        name: String,
-        protocol: Protocol,
-        cache: Mutex<Option<(Instant, Option<Service>)>>,
-    },
-}
+/// The result of the last lookup of a published service, with its time.
+pub(crate) type TargetCache = Mutex<Option<(Instant, Option<Service>)>>;
 
 /// The current address of a target.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -33,31 +27,21 @@ pub(crate) struct Service {
     is_proxied: bool,
 }
 
-impl Target {
-    pub(crate) fn new(share: &Share) -> Self {
-        let published = || Self::Published {
-            name: share.name.clone(),
-            protocol: share.protocol,
-            cache: Mutex::default(),
-        };
-        share.port.map_or_else(published, Self::Local)
-    }
-
+impl Shared {
     pub(crate) async fn connect(&self, node: &Node, source: Ipv4Addr) -> Result<TcpStream> {
-        match (self.service(node).await?.connect(source).await, self) {
+        match (self.service(node).await?.connect(source).await, self.share.port) {
             // Development servers that listen on `localhost` often get only the IPv6 address.
-            (Err(_), Self::Local(port)) => {
-                Service::local(Ipv6Addr::LOCALHOST.into(), *port).connect(source).await
-            }
+            (Err(_), Some(port)) => Service::local(Ipv6Addr::LOCALHOST.into(), port).connect(source).await,
             (result, _) => result,
         }
     }
 
     pub(crate) async fn service(&self, node: &Node) -> Result<Service> {
-        let (name, protocol, mut cache) = match self {
-            Self::Local(port) => return Ok(Service::local(Ipv4Addr::LOCALHOST.into(), *port)),
-            Self::Published { name, protocol, cache } => (name, protocol, cache.lock().await),
-        };
+        let Share { name, port, protocol, .. } = &self.share;
+        if let Some(port) = port {
+            return Ok(Service::local(Ipv4Addr::LOCALHOST.into(), *port));
+        }
+        let mut cache = self.target.lock().await;
         if cache.is_none_or(|(time, _)| time.elapsed() >= TARGET_TTL) {
             let found = resolve(node, name).await.ok().filter(|(_, found)| found == protocol);
             *cache = Some((Instant::now(), found.map(|(address, _)| address)));

@@ -1,23 +1,29 @@
-//! The visitor's end: connects to the owner of a link, and offers the service at a local port.
+//! `hopmesh open`, the visitor's end: connects to the owner of a link, and offers the service at a local port.
 
+use std::io::{BufRead, IsTerminal, Read};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use clap::Parser;
 use quinn::{Connection, ConnectionError, ReadError};
-use sdk::Options;
-use sdk::durable;
+use sdk::{Options, durable, print_line};
+use serde_json::json;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::directory::Known;
 use crate::finder::{Finder, Path};
-use crate::limits::{CHECK_INTERVAL, HANDSHAKE_TIMEOUT, OPEN_TIMEOUT, PAYLOAD_BYTES_MAX, PROBE_TIMEOUT};
-use crate::link::{Link, Protocol, derive};
-use crate::network::Network;
+use crate::limits::{
+    CHECK_INTERVAL, HANDSHAKE_TIMEOUT, INPUT_BYTES_MAX, INPUT_LINES_MAX, OPEN_TIMEOUT, PAYLOAD_BYTES_MAX,
+    PROBE_TIMEOUT,
+};
+use crate::link::{Link, LinkError, Protocol, derive};
+use crate::network::{Bootstrap, Network};
 use crate::quic;
 use crate::shares::Refusal;
 use crate::socket::OWNER;
@@ -27,70 +33,119 @@ use crate::tunnel::{self, Flows, Payloads, UNREACHABLE};
 const NO_ANSWER: &str = "the owner does not answer: its machine may be off, the link may have ended, or this \
     network may block UDP; between two strict NATs, the owner needs a member with a public address that runs hopmesh-share";
 
-pub(crate) struct Visitor {
-    network: Rc<Network>,
-    link: Link,
+/// Make a shared service available at a local port, without joining its network
+#[derive(Debug, Parser)]
+#[command(bin_name = "hopmesh open", version)]
+#[command(
+    after_help = "Example:\n  hopmesh open hopshare1… --port 8080\n\nOwners create links with `hopmesh share`."
+)]
+pub struct OpenCommand {
+    /// The link. If it is missing or -, it is read from standard input, where other users cannot see it
+    link: Vec<String>,
+    /// Port at 127.0.0.1 [default: any free port]
+    #[arg(long)]
+    port: Option<u16>,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    #[command(flatten)]
+    options: Options,
+}
+
+impl OpenCommand {
+    /// Runs the command until a signal or the end of the link.
+    ///
+    /// # Errors
+    /// A sentence for the user.
+    pub async fn run(self) -> Result<()> {
+        let link =
+            if self.link.iter().all(|word| word == "-") { read_link() } else { self.link.join(" ").parse() }?;
+        link.check_expiry()?;
+        Known::use_key(&self.options, &link.key);
+        let bound = Port::bind(link.protocol, self.port.unwrap_or(0)).await;
+        let (address, port) = bound.context("cannot listen on the local port; choose another with --port")?;
+        let network = Network::new(0, &self.bootstrap).context("cannot open a UDP socket")?;
+        let seed = stored_seed(&self.options).unwrap_or_else(sdk::random);
+        let token = derive(&seed, &[&link.key[..], &link.secret].concat());
+        let finder = Finder::new(network.clone(), link);
+        let visitor = Visitor { finder, token, address, is_json: self.options.json };
+        let result = sdk::serve(visitor.run(&port)).await;
+        network.close().await;
+        result
+    }
+}
+
+/// Reads lines until they contain a link. On a terminal, an empty line also ends the input.
+fn read_link() -> Result<Link, LinkError> {
+    let input = std::io::stdin().lock();
+    let mut text = String::new();
+    let is_terminal = input.is_terminal();
+    if is_terminal {
+        eprintln!("Paste the link, then press Enter twice:");
+    }
+    for line in input.take(INPUT_BYTES_MAX).lines().take(INPUT_LINES_MAX).map_while(Result::ok) {
+        text = format!("{text}{line}\n");
+        if text.parse::<Link>().is_ok() || (is_terminal && line.is_empty()) {
+            break;
+        }
+    }
+    text.parse()
+}
+
+struct Visitor {
     finder: Finder,
     /// Identifies this visitor to this share only.
     token: [u8; 16],
+    /// The address of the [`Port`].
+    address: SocketAddr,
+    is_json: bool,
 }
 
 /// The local end of the service, on loopback.
-pub(crate) enum Port {
+enum Port {
     Tcp(TcpListener),
     Udp(UdpSocket),
 }
 
-/// A change that the user should see.
-#[derive(Clone, Copy)]
-pub(crate) enum Progress {
-    Open(PathKind),
-    Moved(PathKind),
-    Lost,
-    Reconnected(PathKind),
-}
-
 impl Visitor {
-    pub(crate) fn new(network: Rc<Network>, link: Link, options: &Options) -> Self {
-        let token = derive(
-            &stored_seed(options).unwrap_or_else(sdk::random),
-            &[&link.key[..], &link.secret].concat(),
-        );
-        Self { finder: Finder::new(network.clone(), link.clone()), network, link, token }
-    }
-
     /// Serves the port until the link ends, which is always an error.
-    pub(crate) async fn run(&self, port: &Port, report: impl Fn(Progress) -> Result<()>) -> Result<()> {
+    async fn run(&self, port: &Port) -> Result<()> {
         let expiry = async {
-            while self.link.check_expiry().is_ok() {
+            while self.finder.link.check_expiry().is_ok() {
                 sleep(CHECK_INTERVAL).await;
             }
         };
         tokio::select! {
-            failure = self.stay_connected(port, &report) => failure,
+            failure = self.stay_connected(port) => failure,
             reason = self.finder.run() => Err(reason.into()),
             () = expiry => Err(Refusal::Expired.into()),
         }
     }
 
-    async fn stay_connected(&self, port: &Port, report: &impl Fn(Progress) -> Result<()>) -> Result<()> {
+    async fn stay_connected(&self, port: &Port) -> Result<()> {
         let (mut connection, mut path) =
             timeout(OPEN_TIMEOUT, self.connect(true)).await.ok().context(NO_ANSWER)??;
-        report(Progress::Open(PathKind::of(path.address)))?;
+        let address = self.address;
+        let place = match self.finder.link.protocol {
+            Protocol::Tcp => format!("{address} (for a web page: http://{address}/)"),
+            Protocol::Udp => format!("{address} (UDP)"),
+        };
+        let way = PathKind::of(path.address).name();
+        let text = format!("The service is at {place}.\nThe path is {way}. Press Ctrl-C to close it.");
+        self.report("open", Some(path), &text)?;
         loop {
             let mut tasks = JoinSet::new();
             tokio::select! {
                 _ = connection.closed() => {}
                 _ = port.serve(&connection, &mut tasks) => {}
-                restarted = self.follow(path, report) => restarted?,
+                restarted = self.follow(path) => restarted?,
             }
             connection.close_reason().and_then(refusal).map_or(Ok(()), Err)?;
             connection.close(0u32.into(), b"");
             drop(tasks);
-            report(Progress::Lost)?;
+            self.report("lost", None, "The connection has ended; reconnecting.")?;
             self.finder.recheck();
             (connection, path) = self.connect(false).await?;
-            report(Progress::Reconnected(PathKind::of(path.address)))?;
+            self.report("reconnected", Some(path), "Connected again.")?;
         }
     }
 
@@ -98,7 +153,7 @@ impl Visitor {
     async fn connect(&self, is_first: bool) -> Result<(Connection, Path), Refusal> {
         loop {
             let path = self.finder.next_path(None).await;
-            self.network.socket.steer(path.address);
+            self.finder.network.socket.steer(path.address);
             match timeout(HANDSHAKE_TIMEOUT, self.enter()).await {
                 Ok(Ok(connection)) => return Ok((connection, path)),
                 Ok(Err(error)) => {
@@ -113,10 +168,10 @@ impl Visitor {
     }
 
     async fn enter(&self) -> Result<Connection> {
-        let connection = handshake(&self.network, &self.link, OWNER).await?;
-        quic::raise_limits(&connection, self.link.protocol);
+        let connection = handshake(&self.finder, OWNER).await?;
+        quic::raise_limits(&connection, self.finder.link.protocol);
         let (mut request, mut answer) = connection.open_bi().await?;
-        let is_sent = request.write_all(&[self.link.secret, self.token].concat()).await.is_ok();
+        let is_sent = request.write_all(&[self.finder.link.secret, self.token].concat()).await.is_ok();
         if is_sent && answer.read_u8().await.is_ok() {
             Ok(connection)
         } else {
@@ -125,22 +180,30 @@ impl Visitor {
     }
 
     /// Moves the connection to each new path. Returns when the agent has restarted, and so has lost the connection.
-    async fn follow(&self, mut path: Path, report: &impl Fn(Progress) -> Result<()>) -> Result<()> {
+    async fn follow(&self, mut path: Path) -> Result<()> {
         loop {
             let next = self.finder.next_path(Some(path)).await;
             if next.run != path.run {
                 return Ok(());
             }
             path = next;
-            self.network.socket.steer(path.address);
-            report(Progress::Moved(PathKind::of(path.address)))?;
+            self.finder.network.socket.steer(path.address);
+            let way = PathKind::of(path.address).name();
+            self.report("moved", Some(path), &format!("Changed to a {way} path."))?;
         }
+    }
+
+    fn report(&self, event: &str, path: Option<Path>, text: &str) -> Result<()> {
+        let protocol = self.finder.link.protocol;
+        let way = path.map(|path| PathKind::of(path.address));
+        let json = json!({ "event": event, "address": self.address, "protocol": protocol, "way": way });
+        print_line(if self.is_json { json.to_string() } else { text.into() })
     }
 }
 
 impl Port {
     /// Binds a port of 127.0.0.1; 0 means any.
-    pub(crate) async fn bind(protocol: Protocol, port: u16) -> std::io::Result<(SocketAddr, Self)> {
+    async fn bind(protocol: Protocol, port: u16) -> std::io::Result<(SocketAddr, Self)> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         match protocol {
             Protocol::Tcp => sdk::bind(address).and_then(|tcp| Ok((tcp.local_addr()?, Self::Tcp(tcp)))),
@@ -209,18 +272,16 @@ async fn serve_udp(socket: &UdpSocket, connection: &Connection) -> Option<()> {
 /// use nor a visit.
 pub(crate) async fn probe(network: &Rc<Network>, link: &Link) -> Option<Duration> {
     let finder = Finder::restricted(network.clone(), link.clone());
-    let connect = async { handshake(network, link, finder.next_path(None).await.address).await };
+    let connect = async { handshake(&finder, finder.next_path(None).await.address).await };
     tokio::select! {
         connection = timeout(PROBE_TIMEOUT, connect) => Some(connection.ok()?.ok()?.rtt()),
         _ = finder.run() => None,
     }
 }
 
-async fn handshake(network: &Network, link: &Link, path: SocketAddr) -> Result<Connection> {
-    Ok(network
-        .endpoint
-        .connect_with(quic::client(link.key)?, path, &quic::server_name(&link.secret))?
-        .await?)
+async fn handshake(Finder { network, link, .. }: &Finder, path: SocketAddr) -> Result<Connection> {
+    let name = quic::server_name(&link.secret);
+    Ok(network.endpoint.connect_with(quic::client(link.key)?, path, &name)?.await?)
 }
 
 fn refusal(error: ConnectionError) -> Option<Refusal> {

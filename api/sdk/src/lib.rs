@@ -71,4 +71,5 @@ pub use platform::socket::{Socket, SocketError};
 pub use process::{LocalExecutor, print_line, random, run, serve, unix_time};
 pub use text::{Table, clean, printable};
 pub use wire::address::{BlockSize, NOT_INTERNET, is_internet, is_private};
+pub use wire::invite::{Invite, InviteRole};
 pub use wire::limiter::{Permit, Quota, Rate, TokenBucket};

@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
 use std::time::Instant;
 
-use crate::fetch::Fetch;
 use crate::mailbox::{self, Watch};
+use crate::node::admit;
 use crate::rpc::{Context, Reply, Rpc, Task};
 use crate::search::Search;
-use crate::store::Store;
-use crate::table::admit;
+use crate::store::{Fetch, Store};
 use crate::{Id, Item, Topic};
 
 /// Identifies an operation of one client.
@@ -129,7 +128,7 @@ impl Client {
 
     /// Handles a datagram. Anything but the response to a pending query is ignored.
     pub fn handle_datagram(&mut self, from: SocketAddrV4, datagram: &[u8], now: Instant) {
-        if let Some(reply) = self.rpc.handle_datagram(from, datagram, now) {
+        if let Some(reply) = self.rpc.receive(from, datagram, now) {
             self.deliver(&reply, now);
         }
     }

@@ -1,11 +1,13 @@
-//! The queries that we send and the responses to them (BEP 5, 42, 43 and 44).
+//! The queries that we send, the responses to them, and signed, mutable items (BEP 5, 42, 43 and 44).
 
 use std::net::SocketAddrV4;
+
+use ed25519_dalek::{Signature, Signer, SigningKey, VerifyingKey};
 use wire::bencode::{Value, Writer};
 
-use crate::id::may_refer;
+use crate::Id;
 use crate::limits::{CANDIDATES_MAX, DATAGRAM_BYTES_MAX, PEERS_MAX, TOKEN_BYTES_MAX};
-use crate::{Id, Item};
+use crate::node::may_refer;
 
 /// The `mainline` crate accepts only transaction IDs of four bytes.
 pub(crate) type Transaction = [u8; 4];
@@ -14,6 +16,45 @@ pub(crate) type Transaction = [u8; 4];
 #[must_use]
 pub fn is_krpc(datagram: &[u8]) -> bool {
     matches!(datagram, [b'd', b'1'..=b'9', b':', .., b'e'])
+}
+
+/// A value that only the owner of a key can store or replace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Item {
+    /// The owner's public key.
+    pub key: [u8; 32],
+    /// Distinguishes the items of one key. At most 64 bytes.
+    pub salt: Vec<u8>,
+    /// A higher sequence replaces a lower one.
+    pub sequence: i64,
+    /// At most [`VALUE_BYTES_MAX`](crate::limits::VALUE_BYTES_MAX) bytes, or nodes reject the item.
+    pub value: Vec<u8>,
+    pub(crate) signature: [u8; 64],
+}
+
+impl Item {
+    /// Creates an item.
+    #[must_use]
+    pub fn sign(key: &SigningKey, salt: &[u8], sequence: i64, value: Vec<u8>) -> Self {
+        let signature = key.sign(&signed_bytes(salt, sequence, &value)).to_bytes();
+        Self { key: key.verifying_key().to_bytes(), salt: salt.to_vec(), sequence, value, signature }
+    }
+
+    pub(crate) fn target(&self) -> Id {
+        Id::of(&[&self.key, &self.salt])
+    }
+
+    pub(crate) fn is_valid_at(&self, target: Id) -> bool {
+        let bytes = signed_bytes(&self.salt, self.sequence, &self.value);
+        let signature = Signature::from_bytes(&self.signature);
+        self.target() == target
+            && VerifyingKey::from_bytes(&self.key)
+                .is_ok_and(|key| key.verify_strict(&bytes, &signature).is_ok())
+    }
+}
+
+fn signed_bytes(salt: &[u8], sequence: i64, value: &[u8]) -> Vec<u8> {
+    Writer::default().salt(salt).integer("seq", sequence).bytes("v", value).0
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

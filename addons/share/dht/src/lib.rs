@@ -4,28 +4,22 @@
 //! operation starts. `README.md` describes the formats and their limits.
 
 mod client;
-mod entry;
-mod fetch;
-mod id;
-mod item;
 mod krpc;
 pub mod limits;
 mod lookup;
 mod mailbox;
+mod node;
 mod rpc;
 mod search;
 mod store;
-mod table;
 #[cfg(test)]
 mod tests;
 mod topic;
 
 pub use client::{Client, Event, Operation, Output};
-pub use entry::{Entries, Entry};
-pub use id::{Id, is_public};
-pub use item::Item;
-pub use krpc::is_krpc;
-pub use topic::Topic;
+pub use krpc::{Item, is_krpc};
+pub use node::{Id, is_public};
+pub use topic::{Entries, Entry, Topic};
 
 /// The bootstrap nodes of the public DHT.
 pub const ROUTERS: [&str; 4] = [

@@ -10,9 +10,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
 
-use crate::id::{Rank, subnet};
+use crate::Event;
 use crate::krpc::Query;
 use crate::limits::{CANDIDATES_MAX, HOPS_MAX, NEIGHBOURS};
+use crate::node::{Rank, subnet};
 use crate::rpc::{Context, Outcome, Reply};
 
 type Candidate = (Rank, SocketAddrV4);
@@ -34,6 +35,7 @@ enum Progress {
     Answered { rank: Rank, token: Option<Vec<u8>>, referrals: Vec<Candidate> },
 }
 
+#[derive(Default)]
 struct Path {
     /// The nodes that this path has queried, starting with its root.
     hops: Vec<SocketAddrV4>,
@@ -52,12 +54,7 @@ impl Lookup {
         if self.roots.is_empty() {
             self.roots = context.rpc.table.roots(&mut context.rpc.random);
             for root in self.roots.clone().into_iter().cycle().take(context.rpc.paths) {
-                self.paths.push(Path {
-                    hops: vec![root],
-                    has_left_root: false,
-                    candidates: Vec::new(),
-                    best: None,
-                });
+                self.paths.push(Path { hops: vec![root], ..Path::default() });
                 self.send(root, context);
             }
         }
@@ -160,7 +157,12 @@ impl Lookup {
         sorted.filter(|node| subnets.insert(subnet(*node))).take(count).collect()
     }
 
-    pub(crate) fn answered(&self) -> impl Iterator<Item = Candidate> {
+    /// The end of an operation that has written to `stored` nodes.
+    pub(crate) fn report(&self, stored: usize) -> Event {
+        Event::Done { answered: self.answered().count(), stored }
+    }
+
+    fn answered(&self) -> impl Iterator<Item = Candidate> {
         self.nodes.iter().filter_map(|(node, progress)| match progress {
             Progress::Answered { rank, .. } => Some((*rank, *node)),
             Progress::Queried | Progress::Slow | Progress::Failed => None,

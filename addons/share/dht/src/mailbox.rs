@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddrV4;
 use std::time::Instant;
 
-use crate::id::may_refer;
 use crate::krpc::Query;
 use crate::limits::{
     KNOCK_NODES, MAILBOX_NODES, MAILBOX_REFRESH, MAILBOX_RETRY, MAILBOX_SLOT_SECONDS, POLL, POLL_CROWDED,
     POLL_WRONG_CLOCK, SAMPLE, VISITOR_REPEAT, VISITORS_MAX,
 };
 use crate::lookup::Lookup;
+use crate::node::may_refer;
 use crate::rpc::{Context, Outcome, Reply, Task};
 use crate::store::Store;
 use crate::{Event, Id};

@@ -7,12 +7,11 @@ use std::time::Instant;
 use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use crate::id::may_refer;
 use crate::krpc::{self, Query, Response, Transaction};
 use crate::limits::{
     PATHS, QUERY_SLOW, QUERY_TIMEOUT, RATE_NODES_MAX, RATE_READS_MAX, RATE_WINDOW, RATE_WRITES_MAX,
 };
-use crate::table::{Table, admit};
+use crate::node::{Table, admit, may_refer};
 use crate::{Event, Id, Operation, Output};
 
 /// The progress or result of a query.
@@ -115,12 +114,7 @@ impl Rpc {
         Self { table, random, outputs, paths: PATHS, secret, requests, timers, rates }
     }
 
-    pub(crate) fn handle_datagram(
-        &mut self,
-        from: SocketAddrV4,
-        datagram: &[u8],
-        now: Instant,
-    ) -> Option<Reply> {
+    pub(crate) fn receive(&mut self, from: SocketAddrV4, datagram: &[u8], now: Instant) -> Option<Reply> {
         let transaction = krpc::transaction(datagram)?;
         self.requests.get(&transaction).filter(|request| request.node == from)?;
         let request = self.requests.remove(&transaction)?;

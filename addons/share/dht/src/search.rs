@@ -11,14 +11,14 @@ use std::net::SocketAddrV4;
 
 use rand_chacha::rand_core::Rng;
 
-use crate::fetch::Fetch;
-use crate::id::subnet;
 use crate::krpc::Query;
 use crate::limits::{
     FETCHES_AT_ONCE, FETCHES_MAX, MISSES_MAX, POINTERS_MAX, POINTERS_PER_SUBNET_MAX, SAMPLE, SAMPLES_MAX,
 };
 use crate::lookup::Lookup;
+use crate::node::subnet;
 use crate::rpc::{Context, Reply, Task};
+use crate::store::Fetch;
 use crate::topic::Pointer;
 use crate::{Event, Id, Topic};
 
@@ -104,11 +104,8 @@ impl Task for Search {
                 self.read_list(reply.node, response.peers.clone(), context);
                 true
             } else {
-                !self.replicas.entry(reply.node).or_default().read_pointer(
-                    self.topic,
-                    infohash,
-                    &response.peers,
-                )
+                let replica = self.replicas.entry(reply.node).or_default();
+                !replica.read_pointer(self.topic, infohash, &response.peers)
             };
             if wants_more && response.peers.len() >= SAMPLE {
                 self.sample(reply.node, infohash, context);
@@ -134,8 +131,7 @@ impl Task for Search {
                 self.fetches.insert(target, fetch);
             }
         }
-        (has_lists && self.fetches.is_empty())
-            .then(|| Event::Done { answered: self.lookup.answered().count(), stored: 0 })
+        (has_lists && self.fetches.is_empty()).then(|| self.lookup.report(0))
     }
 }
 

@@ -1,4 +1,7 @@
-//! Writes an item or announcements to each replica, as soon as the lookup finds it.
+//! Reads and writes at the replicas of a target.
+//!
+//! A write goes to each replica as soon as the lookup finds it. In a read, the highest sequence with a valid signature
+//! wins, so one honest replica is enough.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;
@@ -11,6 +14,7 @@ use crate::{Event, Id, Item};
 /// The ports to announce under each infohash. `None` stands for our source port.
 pub(crate) type Announcements = BTreeMap<Id, Vec<Option<u16>>>;
 
+/// Writes an item or announcements.
 pub(crate) struct Store {
     lookup: Lookup,
     content: Content,
@@ -40,20 +44,17 @@ impl Store {
     }
 
     fn first_queries(&self, node: SocketAddrV4, token: Vec<u8>) -> Vec<Query> {
-        match &self.content {
-            Content::Item(item) => vec![Query::Put { item: item.clone(), token }],
-            Content::Announcements { closest: Some(count), .. }
-                if !self.lookup.closest(*count).contains(&node) =>
-            {
-                Vec::new()
-            }
-            Content::Announcements { ports, .. } => {
-                // libtorrent's tokens are valid for one infohash.
-                let base = self.lookup.query.target();
-                let others = ports.keys().filter(|infohash| **infohash != base).copied().map(Query::Peers);
-                others.chain(self.announce(base, &token)).collect()
-            }
+        let (ports, closest) = match &self.content {
+            Content::Item(item) => return vec![Query::Put { item: item.clone(), token }],
+            Content::Announcements { ports, closest } => (ports, closest),
+        };
+        if closest.is_some_and(|count| !self.lookup.closest(count).contains(&node)) {
+            return Vec::new();
         }
+        // libtorrent's tokens are valid for one infohash.
+        let base = self.lookup.query.target();
+        let others = ports.keys().filter(|infohash| **infohash != base).copied().map(Query::Peers);
+        others.chain(self.announce(base, &token)).collect()
     }
 
     fn announce(&self, infohash: Id, token: &[u8]) -> Vec<Query> {
@@ -89,9 +90,41 @@ impl Task for Store {
         for (node, token) in self.lookup.take_replicas() {
             self.send(node, self.first_queries(node, token), context);
         }
-        (self.pending == 0 && self.lookup.is_done()).then(|| Event::Done {
-            answered: self.lookup.answered().count(),
-            stored: self.replicas.values().filter(|succeeded| **succeeded).count(),
-        })
+        let stored = || self.replicas.values().filter(|succeeded| **succeeded).count();
+        (self.pending == 0 && self.lookup.is_done()).then(|| self.lookup.report(stored()))
+    }
+}
+
+/// Reads an item.
+pub(crate) struct Fetch {
+    lookup: Lookup,
+    salt: Vec<u8>,
+    /// The highest valid sequence so far.
+    pub(crate) sequence: Option<i64>,
+}
+
+impl Fetch {
+    pub(crate) fn new(target: Id, salt: &[u8]) -> Self {
+        Self { lookup: Lookup::new(Query::Get(target)), salt: salt.to_vec(), sequence: None }
+    }
+}
+
+impl Task for Fetch {
+    fn handle_reply(&mut self, reply: &Reply, context: &mut Context) {
+        if self.lookup.handle_reply(reply, context)
+            && let Some(item) = reply.response().and_then(|response| response.item.as_ref())
+            && Some(item.sequence) > self.sequence
+        {
+            let item = Item { salt: self.salt.clone(), ..item.clone() };
+            if item.is_valid_at(reply.query.target()) {
+                self.sequence = Some(item.sequence);
+                context.emit(Event::Item(item));
+            }
+        }
+    }
+
+    fn advance(&mut self, context: &mut Context) -> Option<Event> {
+        self.lookup.start(context);
+        self.lookup.is_done().then(|| self.lookup.report(0))
     }
 }

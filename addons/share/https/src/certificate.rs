@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use anyhow::{Context, Result, bail, ensure};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
-use tokio_rustls::rustls::{self, RootCertStore, ServerConfig};
+use tokio_rustls::rustls::{CertificateError, Error, RootCertStore, ServerConfig};
 
 use crate::token::Token;
 
@@ -21,40 +22,30 @@ pub struct Certificate {
     leaf: CertificateDer<'static>,
 }
 
-/// Why a certificate cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum CertificateError {
-    /// The certificate or the key is missing.
-    #[error("the files must contain a certificate and its private key in PEM format")]
-    Incomplete,
-    /// The certificate is for other names.
-    #[error("the certificate is not valid for {0}: get one for this domain")]
-    OtherDomain(String),
-    /// The certificate is damaged, or does not match the key.
-    #[error("the certificate is damaged or does not belong to the key")]
-    Unusable(#[from] rustls::Error),
-}
+const UNUSABLE: &str = "the certificate is damaged or does not belong to the key";
 
 impl Certificate {
     /// Reads a chain and a private key from one PEM text.
     ///
     /// # Errors
     /// If they do not fit each other or the domain.
-    pub fn parse(domain: &str, pem: &[u8]) -> Result<Self, CertificateError> {
+    pub fn parse(domain: &str, pem: &[u8]) -> Result<Self> {
         let chain: Vec<_> = CertificateDer::pem_slice_iter(pem).map_while(Result::ok).collect();
         let (Some(leaf), Ok(key)) = (chain.first().cloned(), PrivateKeyDer::from_pem_slice(pem)) else {
-            return Err(CertificateError::Incomplete);
+            bail!("the files must contain a certificate and its private key in PEM format");
         };
-        let parsed = ParsedCertificate::try_from(&leaf)?;
+        let parsed = ParsedCertificate::try_from(&leaf).context(UNUSABLE)?;
         let covers = |name: &str| {
             ServerName::try_from(name).is_ok_and(|name| verify_server_name(&parsed, &name).is_ok())
         };
         let is_wildcard = covers(&Token([0; 16]).host(domain, true));
-        if !is_wildcard && !covers(domain) {
-            return Err(CertificateError::OtherDomain(domain.to_owned()));
-        }
+        ensure!(
+            is_wildcard || covers(domain),
+            "the certificate is not valid for {domain}: get one for this domain"
+        );
         #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but is our only provider")]
-        let mut config = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key)?;
+        let builder = ServerConfig::builder().with_no_client_auth();
+        let mut config = builder.with_single_cert(chain, key).context(UNUSABLE)?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Self { domain: domain.to_ascii_lowercase(), is_wildcard, acceptor: Arc::new(config).into(), leaf })
     }
@@ -63,18 +54,9 @@ impl Certificate {
     #[must_use]
     pub fn is_expired(&self) -> bool {
         // The verifier checks the dates before it looks for an issuer.
-        let verified = ParsedCertificate::try_from(&self.leaf).and_then(|leaf| {
-            verify_server_cert_signed_by_trust_anchor(
-                &leaf,
-                &RootCertStore::empty(),
-                &[],
-                UnixTime::now(),
-                &[],
-            )
-        });
-        matches!(
-            verified,
-            Err(rustls::Error::InvalidCertificate(rustls::CertificateError::ExpiredContext { .. }))
-        )
+        let Ok(leaf) = ParsedCertificate::try_from(&self.leaf) else { return false };
+        let roots = RootCertStore::empty();
+        let verified = verify_server_cert_signed_by_trust_anchor(&leaf, &roots, &[], UnixTime::now(), &[]);
+        matches!(verified, Err(Error::InvalidCertificate(CertificateError::ExpiredContext { .. })))
     }
 }

@@ -1,22 +1,32 @@
-//! Accepts tunnels from owners and TLS connections from browsers.
+//! Accepts tunnels from owners and TLS connections from browsers, and forwards requests from the latter to the former.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::io;
 use std::net::IpAddr;
 use std::rc::Rc;
 
+use http_body_util::Either;
+use hyper::body::Incoming;
+use hyper::client::conn::http1::SendRequest;
+use hyper::service::service_fn;
+use hyper::upgrade::{self, OnUpgrade};
+use hyper::{Method, Request, StatusCode, client, server};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use sdk::{BlockSize, Quota};
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tokio_rustls::server::TlsStream;
 
-use crate::limits::{CONNECTIONS_MAX, PREFIX_CONNECTIONS_MAX, REQUEST_TIMEOUT, SILENCE_TIMEOUT};
-use crate::proxy::Proxy;
-use crate::token::Token;
+use crate::http::{self, Cookie, Reply, denial_page};
+use crate::limits::{CONNECTIONS_MAX, HEAD_MAX, PREFIX_CONNECTIONS_MAX, REQUEST_TIMEOUT, SILENCE_TIMEOUT};
+use crate::token::{LINK_PATH, Token};
 use crate::tunnel::Tunnel;
-use crate::{Certificate, Secret};
+use crate::{Browser, Certificate, Denial, Secret};
 
 /// The address block that one customer of an ISP may have.
 const CUSTOMER: BlockSize = BlockSize::new(32, 48);
@@ -30,10 +40,8 @@ pub struct Gateway {
 
 impl Default for Gateway {
     fn default() -> Self {
-        Self {
-            tunnels: RefCell::default(),
-            connections: Quota::with_total(PREFIX_CONNECTIONS_MAX, CONNECTIONS_MAX),
-        }
+        let connections = Quota::with_total(PREFIX_CONNECTIONS_MAX, CONNECTIONS_MAX);
+        Self { tunnels: RefCell::default(), connections }
     }
 }
 
@@ -76,11 +84,122 @@ impl Gateway {
         socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(SILENCE_TIMEOUT / 2))?;
         socket.set_tcp_user_timeout(Some(SILENCE_TIMEOUT))?;
         let stream = timeout(REQUEST_TIMEOUT, certificate.acceptor.accept(stream)).await??;
-        Proxy::new(self, certificate, address).serve(stream).await;
+        let proxy = Proxy {
+            gateway: self,
+            certificate,
+            address,
+            backend: Cell::default(),
+            upgrade: Cell::default(),
+            share_ended: Rc::default(),
+        };
+        tokio::select! {
+            _ = proxy.exchange(stream) => {}
+            () = proxy.share_ended.notified() => {}
+        }
+        Ok(())
+    }
+}
+
+/// The reverse proxy for one connection of a browser.
+struct Proxy {
+    gateway: Rc<Gateway>,
+    certificate: Rc<Certificate>,
+    address: IpAddr,
+    backend: Cell<Option<Backend>>,
+    /// Both ends of a WebSocket that the service has accepted.
+    upgrade: Cell<Option<[OnUpgrade; 2]>>,
+    share_ended: Rc<Notify>,
+}
+
+/// A connection to the service. It is never used for another browser or cookie.
+struct Backend {
+    cookie: Cookie,
+    sender: SendRequest<Incoming>,
+    _task: JoinSet<()>,
+}
+
+impl Proxy {
+    /// Answers requests, and then carries the WebSocket if there is one.
+    async fn exchange(&self, stream: TlsStream<TcpStream>) -> hyper::Result<()> {
+        server::conn::http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(REQUEST_TIMEOUT)
+            .max_buf_size(HEAD_MAX)
+            .serve_connection(TokioIo::new(stream), service_fn(|request| self.answer(request)))
+            .with_upgrades()
+            .await?;
+        if let Some([browser, service]) = self.upgrade.take() {
+            let mut browser = TokioIo::new(browser.await?);
+            let mut service = TokioIo::new(service.await?);
+            let _closed = copy_bidirectional(&mut browser, &mut service).await;
+        }
         Ok(())
     }
 
-    pub(crate) fn tunnel(&self, share: Token) -> Option<Tunnel> {
-        self.tunnels.borrow().get(&share).cloned()
+    async fn answer(&self, request: Request<Incoming>) -> hyper::Result<Reply> {
+        let Certificate { domain, is_wildcard, .. } = &*self.certificate;
+        let find = |share: Token| {
+            let is_its_host =
+                http::host(request.headers())?.eq_ignore_ascii_case(&share.host(domain, *is_wildcard));
+            self.gateway.tunnels.borrow().get(&share).cloned().filter(|_| is_its_host)
+        };
+        if let Some(token) = request.uri().path().strip_prefix(LINK_PATH) {
+            return Ok(match Token::parse(token).filter(|share| find(*share).is_some()) {
+                Some(share) => http::exchange_link(share, &request),
+                None => denial_page(Denial::Unknown),
+            });
+        }
+        let Some((cookie, tunnel)) =
+            Cookie::find(request.headers()).and_then(|cookie| Some((cookie, find(cookie.share)?)))
+        else {
+            return Ok(denial_page(Denial::Unknown));
+        };
+        // A service worker would outlive its share, and see the links of all others at this origin.
+        let is_shared_worker = !is_wildcard && request.headers().contains_key("service-worker");
+        if is_shared_worker || request.method() == Method::CONNECT {
+            let reason = "This gateway does not forward such requests.";
+            return Ok(http::page(StatusCode::NOT_IMPLEMENTED, reason));
+        }
+        if let Some(backend) = self.backend.take().filter(|old| old.cookie == cookie && old.sender.is_ready())
+        {
+            // If the service has just closed its idle connection, the error closes ours, and the browser retries.
+            return self.forward(request, backend).await;
+        }
+        Ok(match self.connect(cookie, tunnel).await {
+            Ok(backend) => {
+                self.forward(request, backend).await.unwrap_or_else(|_| denial_page(Denial::Unavailable))
+            }
+            Err(denial) => denial_page(denial),
+        })
+    }
+
+    async fn connect(&self, cookie: Cookie, mut tunnel: Tunnel) -> Result<Backend, Denial> {
+        let browser = Browser { id: cookie.browser.derive(&cookie.share.0).0, address: self.address };
+        let (sender, connection) = client::conn::http1::Builder::new()
+            .max_buf_size(HEAD_MAX)
+            .title_case_headers(true)
+            .handshake(tunnel.open(browser).await?)
+            .await
+            .map_err(|_| Denial::Unavailable)?;
+        let mut task = JoinSet::new();
+        let share_ended = self.share_ended.clone();
+        task.spawn_local(async move { drop(connection.with_upgrades().await) });
+        task.spawn_local(async move {
+            tunnel.closed().await;
+            share_ended.notify_one();
+        });
+        Ok(Backend { cookie, sender, _task: task })
+    }
+
+    async fn forward(&self, mut request: Request<Incoming>, mut backend: Backend) -> hyper::Result<Reply> {
+        let browser = upgrade::on(&mut request);
+        http::rewrite_request(&mut request, self.address);
+        let mut response = backend.sender.send_request(request).await?;
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            self.upgrade.set(Some([browser, upgrade::on(&mut response)]));
+        }
+        http::rewrite_response(&mut response);
+        self.backend.set(Some(backend));
+        Ok(response.map(Either::Right))
     }
 }

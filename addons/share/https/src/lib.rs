@@ -12,14 +12,12 @@
 
 mod certificate;
 mod gateway;
-mod headers;
+mod http;
 mod limits;
-mod page;
-mod proxy;
 mod token;
 mod tunnel;
 
-pub use certificate::{Certificate, CertificateError};
+pub use certificate::Certificate;
 pub use gateway::Gateway;
 pub use token::Secret;
 pub use tunnel::{Browser, Denial, serve_tunnel};

@@ -5,7 +5,7 @@ use std::fmt;
 use ring::digest::{SHA256, digest};
 
 /// The start of the path of a link.
-pub(crate) const ENTRANCE: &str = "/.hopmesh/";
+pub(crate) const LINK_PATH: &str = "/.hopmesh/";
 
 /// Proves to a gateway that a tunnel belongs to a URL. A member that knows only the URL cannot take it over.
 #[derive(Clone, Copy)]
@@ -25,7 +25,7 @@ impl Secret {
     /// The path in the URL.
     #[must_use]
     pub fn path(self) -> String {
-        format!("{ENTRANCE}{}", self.token())
+        format!("{LINK_PATH}{}", self.token())
     }
 
     pub(crate) fn token(self) -> Token {

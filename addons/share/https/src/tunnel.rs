@@ -162,12 +162,10 @@ impl Tunnel {
         let Ok(Ok(response)) = timeout(OPEN_TIMEOUT, self.sender.send_request(request)).await else {
             return Err(Denial::Unavailable);
         };
-        match [Denial::Unknown, Denial::UsedUp]
-            .into_iter()
-            .find(|denial| denial.status() == response.status())
-        {
-            Some(denial) => Err(denial),
-            None => upgrade::on(response).await.map_err(|_| Denial::Unavailable),
+        match response.status() {
+            StatusCode::NOT_FOUND => Err(Denial::Unknown),
+            StatusCode::FORBIDDEN => Err(Denial::UsedUp),
+            _ => upgrade::on(response).await.map_err(|_| Denial::Unavailable),
         }
     }
 

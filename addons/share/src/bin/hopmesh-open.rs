@@ -3,5 +3,5 @@
 use clap::Parser;
 
 fn main() -> std::process::ExitCode {
-    sdk::run(share::cli::OpenCommand::parse().run())
+    sdk::run(share::OpenCommand::parse().run())
 }

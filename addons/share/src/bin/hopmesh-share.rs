@@ -3,5 +3,5 @@
 use clap::Parser;
 
 fn main() -> std::process::ExitCode {
-    sdk::run(share::cli::ShareCommand::parse().run())
+    sdk::run(share::ShareCommand::parse().run())
 }

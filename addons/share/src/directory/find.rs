@@ -12,11 +12,10 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::known::{Known, Trust, fingerprint};
-use super::listing::{network_link, topic};
-use crate::discovery::{Bootstrap, ipv4};
+use super::{network_link, topic};
 use crate::limits::{FIND_TIMEOUT, KNOWN_NODES_MAX, PROBES_AT_ONCE};
 use crate::link::Link;
-use crate::network::Network;
+use crate::network::{Bootstrap, Network, ipv4};
 use crate::visitor::probe;
 
 /// Find services and open networks in the public directory
@@ -67,7 +66,8 @@ impl FindCommand {
     }
 
     async fn find(&self, topic: &str) -> Result<(Value, String)> {
-        let network = Network::bind(0, &self.bootstrap).await.context("cannot open a UDP socket")?;
+        let network = Network::new(0, &self.bootstrap).context("cannot open a UDP socket")?;
+        network.dht.bootstrap().await;
         network.dht.with(|client| client.add_hints(&Known::nodes(&self.options)));
         let mut found = search(&network, topic).await?;
         let known = Known::update(&self.options, |known| {
@@ -75,10 +75,8 @@ impl FindCommand {
             let named = found.iter().flat_map(|entry| ipv4(entry.link.location.nodes.clone()));
             // Nodes that have answered come last, so that entries cannot displace them.
             let answered = network.dht.with(|client| client.nodes()).into_iter().take(KNOWN_NODES_MAX / 2);
-            named
-                .filter(|node| share_dht::is_public(*node))
-                .chain(answered)
-                .for_each(|node| known.learn(node));
+            let named = named.filter(|node| share_dht::is_public(*node));
+            named.chain(answered).for_each(|node| known.learn(node));
         });
         if let Some(key) = &self.join {
             return self.select(&found, key);
@@ -137,7 +135,7 @@ async fn search(network: &Network, topic: &str) -> Result<Vec<Found>> {
     let mut events = network.dht.start(|client| client.search(Topic::new(topic), unix_time().as_secs()));
     let mut entries = Entries::default();
     let collect = async {
-        while let Some(Event::Item(item)) = events.next().await {
+        while let Some(Event::Item(item)) = events.receiver.recv().await {
             entries.update(&item, unix_time().as_secs());
         }
     };
@@ -170,9 +168,8 @@ async fn measure(network: &Rc<Network>, found: Vec<Found>) -> Result<Vec<Found>>
 impl Found {
     /// The link must have the entry's key, or a stranger could list the service of another owner.
     fn new(key: &[u8; 32], entry: &Entry) -> Option<Self> {
-        let link = Link::from_bytes(&entry.link)
-            .ok()
-            .filter(|link| link.key == *key && link.check_expiry().is_ok())?;
+        let link =
+            Link::decode(&entry.link).filter(|link| link.key == *key && link.check_expiry().is_ok())?;
         let join = entry.join.as_deref().and_then(|text| network_link(text).ok());
         Some(Self { title: printable(&entry.title), key: fingerprint(key), link, join, latency: None })
     }

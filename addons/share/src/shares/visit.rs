@@ -81,10 +81,9 @@ impl Shares {
             if history.visits.len() >= VISITS_MAX {
                 evict_visit(&mut history.visits);
             }
-            let visitor = name.clone();
             let now = now_unix();
             history.visits.push(VisitEntry {
-                visitor,
+                visitor: name.clone(),
                 address: from,
                 way,
                 first_unix: now,
@@ -93,10 +92,9 @@ impl Shares {
             });
         }
         drop(history);
-        let source = Ipv4Addr::new(127, 88, pseudonym[0], pseudonym[1]);
         let visit = Visit {
             shared: shared.clone(),
-            source,
+            source: Ipv4Addr::new(127, 88, pseudonym[0], pseudonym[1]),
             visitor: name,
             address: from,
             unsaved: self.unsaved.clone(),
@@ -154,7 +152,7 @@ impl Visit {
     /// Opens a connection to the shared service.
     pub(crate) async fn connect(&self, node: &Node) -> Result<(TcpStream, SocketPermit)> {
         let permit = self.reserve_socket().context("visitors have too many connections")?;
-        Ok((self.shared.target.connect(node, self.source).await?, permit))
+        Ok((self.shared.connect(node, self.source).await?, permit))
     }
 
     pub(crate) fn reserve_socket(&self) -> Option<SocketPermit> {

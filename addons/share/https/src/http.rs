@@ -1,11 +1,17 @@
-//! The gateway's cookie, and the headers that change between the browser and the service.
+//! The gateway's cookie and pages, and the headers that change between the browser and the service.
+//!
+//! The pages contain no text from a browser or an owner.
 
 use std::net::IpAddr;
 
+use bytes::Bytes;
+use http_body_util::{Either, Full};
+use hyper::body::Incoming;
 use hyper::header::{CONNECTION, COOKIE, HOST, HeaderName, HeaderValue, SET_COOKIE, UPGRADE};
-use hyper::{HeaderMap, Request, Response, Uri, Version};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
 
-use crate::limits::COOKIE_LIFETIME;
+use crate::Denial;
+use crate::limits::{COOKIE_LIFETIME, COOKIES_MAX};
 use crate::token::Token;
 
 /// With this prefix, browsers accept the cookie only from this very host, over HTTPS.
@@ -33,7 +39,7 @@ impl Cookie {
     }
 
     /// The value of `Set-Cookie`.
-    pub(crate) fn to_header(self) -> String {
+    fn to_header(self) -> String {
         let Self { share, browser } = self;
         let seconds = COOKIE_LIFETIME.as_secs();
         format!("{COOKIE_NAME}={share}.{browser}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite=Lax")
@@ -83,14 +89,14 @@ pub(crate) fn rewrite_response<B>(response: &mut Response<B>) {
 }
 
 /// Adds a header, unless its value is empty or invalid.
-pub(crate) fn append(headers: &mut HeaderMap, name: &'static str, value: impl AsRef<[u8]>) {
+fn append(headers: &mut HeaderMap, name: &'static str, value: impl AsRef<[u8]>) {
     if let Some(value) = HeaderValue::from_bytes(value.as_ref()).ok().filter(|value| !value.is_empty()) {
         headers.append(name, value);
     }
 }
 
 /// The `NAME=VALUE` pairs of a request, except ours.
-pub(crate) fn service_cookies(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
+fn service_cookies(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
     cookies(headers).filter(|pair| !is_ours(pair))
 }
 
@@ -113,4 +119,59 @@ fn remove_hop_by_hop(headers: &mut HeaderMap) {
     if let Some(upgrade) = upgrade {
         headers.extend([(UPGRADE, upgrade), (CONNECTION, HeaderValue::from_static("Upgrade"))]);
     }
+}
+
+/// A page of the gateway, or a response of the service.
+pub(crate) type Reply = Response<Either<Full<Bytes>, Incoming>>;
+
+const PAGE_START: &str = "<!doctype html><html lang=en><meta name=viewport content='width=device-width'>\
+    <title>Shared with Hopmesh</title><body style='font: 1.2em sans-serif; margin: 20vh 1em; text-align: center'>";
+const BUTTON: &str = "A web page was shared with you. Its owner will see your IP address.\
+    <form method=post><button autofocus style='font: inherit; padding: .5em 2em'>Open</button></form>";
+const PAGE_HEADERS: [(&str, &str); 6] = [
+    ("content-type", "text/html; charset=utf-8"),
+    ("cache-control", "no-store"),
+    // The URL is the secret.
+    ("referrer-policy", "no-referrer"),
+    ("x-robots-tag", "noindex"),
+    ("x-frame-options", "DENY"),
+    // An unauthenticated client gets one request per connection.
+    ("connection", "close"),
+];
+
+/// Exchanges the link for a cookie. This takes a click, so that chat previews and mail scanners do not count
+/// as uses.
+pub(crate) fn exchange_link(share: Token, request: &Request<Incoming>) -> Reply {
+    let old = Cookie::find(request.headers());
+    let is_from_our_page = request.headers().get("sec-fetch-site").is_none_or(|site| site == "same-origin");
+    let is_click = request.method() == Method::POST && is_from_our_page;
+    if !is_click && old.is_none_or(|old| old.share != share) {
+        return page(StatusCode::OK, BUTTON);
+    }
+    let mut reply = page(StatusCode::SEE_OTHER, "");
+    let headers = reply.headers_mut();
+    let browser = old.map_or_else(|| Token(sdk::random()), |old| old.browser);
+    append(headers, "location", "/");
+    append(headers, "set-cookie", Cookie { share, browser }.to_header());
+    if old.is_some_and(|old| old.share != share) {
+        // The directive "cookies" would also delete those of all other hosts in the registered domain.
+        append(headers, "clear-site-data", r#""cache", "storage""#);
+        for pair in service_cookies(request.headers()).take(COOKIES_MAX) {
+            append(headers, "set-cookie", [pair, b"; Path=/; Max-Age=0; Secure"].concat());
+        }
+    }
+    reply
+}
+
+pub(crate) fn denial_page(denial: Denial) -> Reply {
+    page(denial.status(), &denial.to_string())
+}
+
+pub(crate) fn page(status: StatusCode, html: &str) -> Reply {
+    let mut reply = Response::new(Either::Left(format!("{PAGE_START}<p>{html}\n").into()));
+    *reply.status_mut() = status;
+    for (name, value) in PAGE_HEADERS {
+        append(reply.headers_mut(), name, value);
+    }
+    reply
 }
