@@ -2,79 +2,72 @@
 
 use std::net::IpAddr;
 
-use clap::Args;
+use clap::Subcommand;
+use cmdline::{Context, Failure};
 
-use super::client::{ANSWER_TIMEOUT, Daemon};
-use super::context::Context;
-use super::failure::Failure;
+use super::client::{self, Daemon};
 use super::value;
 
-/// Show whether the access policy lets one machine reach another, and why
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh can ana nas:443\n  hopmesh can phone 192.168.1.9:udp/53\n  \
-    hopmesh can ana exit:gateway\n  hopmesh can 'ana uid/1000' publish:garden/temperature\n\n\
-    The exit status is 0 for yes and 1 for no.")]
-pub(super) struct Can {
-    /// A node, a guest, an address or tag:NAME
-    from: String,
-    /// The same, a service or exit:NODE; optionally with :443, :udp/53 or :ping. Or a resource, such as topic:FILTER
-    #[arg(value_name = "TO[:PORT]")]
-    to: String,
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Set the tags of a node or guest, in place of those it had
+    #[command(after_help = "Example:\n  hopmesh tag nas server backup\n  hopmesh tag nas --clear")]
+    Tag {
+        /// Name or mesh address of a node or guest, or ID prefix of a node
+        #[arg(value_name = "NODE", value_parser = value::node)]
+        machine: String,
+        /// All tags that the machine shall have
+        #[arg(value_name = "TAG", value_parser = value::tag, required_unless_present = "clear")]
+        tags: Vec<String>,
+        /// Remove all tags
+        #[arg(long, conflicts_with = "tags")]
+        clear: bool,
+    },
+    /// Show whether the access policy lets one machine reach another, and why
+    #[command(after_help = "Example:\n  hopmesh can ana nas:443\n  hopmesh can phone 192.168.1.9:udp/53\n  \
+        hopmesh can ana exit:gateway\n  hopmesh can 'ana uid/1000' publish:garden/temperature\n\n\
+        The exit status is 0 for yes and 1 for no.")]
+    Can {
+        /// A node, a guest, an address or tag:NAME
+        from: String,
+        /// The same, a service or exit:NODE; optionally with :443, :udp/53 or :ping. Or a resource, such as topic:FILTER
+        #[arg(value_name = "TO[:PORT]")]
+        to: String,
+    },
 }
 
-/// Set the tags of a node or guest, in place of those it had
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh tag nas server backup\n  hopmesh tag nas --clear")]
-pub(super) struct Tag {
-    /// Name or mesh address of a node or guest, or ID prefix of a node
-    #[arg(value_name = "NODE", value_parser = value::node)]
-    machine: String,
-    /// All tags that the machine shall have
-    #[arg(value_name = "TAG", value_parser = value::tag, required_unless_present = "clear")]
-    tags: Vec<String>,
-    /// Remove all tags
-    #[arg(long, conflicts_with = "tags")]
-    clear: bool,
-}
-
-impl Can {
+impl Command {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let (destination, port) = split_port(&self.to);
-        let reply = allowed(&mut Daemon::reach(context)?, &self.from, destination, port)?;
-        if context.json() {
-            context.print_json(&reply)?;
-        } else {
-            context.print_lines(decision_lines(&reply))?;
-        }
-        if reply.is_allowed { Ok(()) } else { Err(Failure::AlreadyReported) }
-    }
-}
-
-impl Tag {
-    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let request = api::TagRequest { machine: self.machine, tags: self.tags };
-        let reply =
-            Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.policy().tag(request).await)?;
-        if context.json() {
-            return context.print_json(&reply);
-        }
-        match &reply.tags[..] {
-            [] => context.print_line(format!("{} now has no tags", reply.machine)),
-            tags => context.print_line(format!("{} is now tagged {}", reply.machine, tags.join(", "))),
+        match self {
+            Self::Tag { machine, tags, .. } => {
+                let request = api::TagRequest { machine, tags };
+                let reply = client::call(context, async |client| client.policy().tag(request).await)?;
+                let line = match &reply.tags[..] {
+                    [] => format!("{} now has no tags", reply.machine),
+                    tags => format!("{} is now tagged {}", reply.machine, tags.join(", ")),
+                };
+                context.print(&reply, [line])
+            }
+            Self::Can { from, to } => {
+                let (destination, port) = split_port(&to);
+                let reply = allowed(&Daemon::reach(context)?, &from, destination, port)?;
+                context.print(&reply, decision_lines(&reply))?;
+                if reply.is_allowed { Ok(()) } else { Err(Failure::AlreadyReported) }
+            }
         }
     }
 }
 
 /// The decisions from this node to another and back. Empty if the daemon has no policy.
-pub(super) fn both_directions(daemon: &mut Daemon, node: &str) -> Vec<api::AllowedReply> {
+pub(super) fn both_directions(daemon: &Daemon, node: &str) -> Vec<api::AllowedReply> {
     let replies = [("", node), (node, "")].map(|(from, to)| allowed(daemon, from, to, ""));
     replies.into_iter().flatten().filter(|reply| !reply.document.is_empty()).collect()
 }
 
-fn allowed(daemon: &mut Daemon, from: &str, to: &str, port: &str) -> Result<api::AllowedReply, Failure> {
+fn allowed(daemon: &Daemon, from: &str, to: &str, port: &str) -> Result<api::AllowedReply, Failure> {
     let request =
         api::AllowedRequest { source: from.to_owned(), destination: to.to_owned(), port: port.to_owned() };
-    Ok(daemon.ask(ANSWER_TIMEOUT, async |client| client.policy().allowed(request).await)?)
+    Ok(daemon.call(async |client| client.policy().allowed(request).await)?)
 }
 
 pub(super) fn decision_lines(reply: &api::AllowedReply) -> Vec<String> {

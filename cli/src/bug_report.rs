@@ -6,16 +6,15 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use clap::Args;
+use cmdline::configuration::{ConfigFile, Configuration};
+use cmdline::{Context, Failure};
+use platform::private;
 use serde_json::json;
 
-use super::configuration::{self, Configuration};
-use super::context::Context;
-use super::failure::Failure;
 use super::text::clean;
 use crate::doctor::command::{inputs, lines};
 use crate::doctor::{self, Inputs, Reached};
 use crate::redact::Redactor;
-use platform::private;
 
 /// Maximum size of an included configuration, in bytes. Ours are far smaller.
 const CONFIG_SIZE_MAX: usize = 1 << 20;
@@ -42,27 +41,27 @@ impl BugReport {
         let usual = || format!("hopmesh-{}-report.txt", context.network()).into();
         let path = self.output.clone().unwrap_or_else(usual);
         // Read the configuration only once, so that the masks are based on the printed text.
-        let configuration = configuration::read(context);
+        let configuration = ConfigFile::of(context).read();
         let settings = configuration.as_ref().map(|read| read.settings.clone()).map_err(Clone::clone);
-        let around = inputs(context, settings)?;
-        let text = report(sections(&around, &configuration), &redactor(&around));
+        let inputs = inputs(context, settings)?;
+        let text = report(sections(&inputs, &configuration), &redactor(&inputs));
         // Create the file last, so that an interrupted command leaves nothing behind.
-        let mut file = private::create_file(&path).map_err(|error| {
-            let is_there = error.kind() == io::ErrorKind::AlreadyExists;
-            let advice = if is_there {
-                "it already exists: choose another file with --output".to_owned()
+        let written = private::create_file(&path)
+            .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()));
+        if let Err(error) = written {
+            let exists = error.kind() == io::ErrorKind::AlreadyExists;
+            let why = if exists {
+                "it already exists: choose another file with --output"
             } else {
-                error.to_string()
+                &error.to_string()
             };
-            Failure::Failed(format!("cannot write {}: {advice}", path.display()))
-        })?;
-        file.write_all(text.as_bytes())
-            .and_then(|()| file.sync_all())
-            .map_err(|error| Failure::Failed(format!("cannot write {}: {error}", path.display())))?;
-        if context.json() {
-            return context.print_json(&json!({ "path": path, "bytes": text.len() }));
+            return Err(Failure::Failed(format!("cannot write {}: {why}", path.display())));
         }
-        context.print_line(format!("wrote {}: read it before you send it", path.display()))
+        let path = path.display().to_string();
+        context.print(
+            &json!({ "path": path, "bytes": text.len() }),
+            [format!("wrote {path}: read it before you send it")],
+        )
     }
 }
 
@@ -82,39 +81,31 @@ fn report(sections: Vec<Section>, redactor: &Redactor) -> String {
     redactor.mask(&text)
 }
 
-fn redactor(around: &Inputs) -> Redactor {
-    let settings = around.settings.clone().unwrap_or_default();
+fn redactor(inputs: &Inputs) -> Redactor {
+    let settings = inputs.settings.clone().unwrap_or_default();
     let bootstrap = settings.dht.bootstrap.iter().flatten();
     let hosts = settings.addresses.seeds.iter().chain(bootstrap).map(|host| host.host.clone());
     let stun = settings.stun.servers.iter().filter_map(|server| Some(server.rsplit_once(':')?.0.to_owned()));
-    let mesh = match &around.reached {
-        Reached::Up(answers) => answers.status.network.iter(),
-        Reached::Down | Reached::NotPermitted | Reached::Silent(_) => None.iter(),
-    };
-    let mesh = mesh.flat_map(|network| [&network.ipv4_range, &network.ipv6_prefix]);
+    let network = inputs.answers().ok().and_then(|answers| answers.status.network.as_ref());
+    let mesh = network.into_iter().flat_map(|network| [&network.ipv4_range, &network.ipv6_prefix]);
     Redactor::new(hosts.chain(stun), mesh.filter_map(|prefix| prefix.parse().ok()))
 }
 
-fn sections(around: &Inputs, configuration: &Result<Configuration, String>) -> Vec<Section> {
+fn sections(inputs: &Inputs, configuration: &Result<Configuration, String>) -> Vec<Section> {
     let mut sections = vec![
         ("version", format!("hopmesh {}", env!("CARGO_PKG_VERSION"))),
-        ("doctor", lines(doctor::examine(around)).join("\n")),
+        ("doctor", lines(doctor::examine(inputs)).join("\n")),
     ];
-    match &around.reached {
-        Reached::Up(answers) => {
-            sections.push(("status and peers", pretty(&answers.status)));
-            sections.push(("netcheck", pretty(&answers.netcheck)));
-        }
-        Reached::Down => sections.push(("status and peers", "the daemon is not running".to_owned())),
-        Reached::NotPermitted => {
-            sections.push(("status and peers", "this user may not control the daemon".to_owned()));
-        }
-        Reached::Silent(why) => {
-            sections.push(("status and peers", format!("the daemon does not answer: {why}")))
-        }
-    }
+    let status = match &inputs.reached {
+        Reached::Up(answers) => pretty(&answers.status),
+        Reached::Down => "the daemon is not running".to_owned(),
+        Reached::NotPermitted => "this user may not control the daemon".to_owned(),
+        Reached::Silent(why) => format!("the daemon does not answer: {why}"),
+    };
+    sections.push(("status and peers", status));
+    sections.extend(inputs.answers().map(|answers| ("netcheck", pretty(&answers.netcheck))));
     sections.push(("configuration", written(configuration)));
-    sections.extend(platform::doctor::describe_system(&around.network));
+    sections.extend(platform::doctor::describe_system(&inputs.network));
     sections
 }
 

@@ -1,15 +1,13 @@
 //! A client for the running daemon.
 
-use std::future::Future;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::{Client, ConnectError};
+use api::{Client, ConnectError, StatusReply};
+use cmdline::{Context, Failure};
+use serde::Serialize;
 use tokio::runtime::{Builder, Runtime};
 use tonic::{Code, Response, Status, Streaming};
-
-use super::context::Context;
-use super::failure::Failure;
 
 /// Timeout for a response. The daemon responds immediately to all requests except pings and `down`, which waits until
 /// the changes to the host are undone.
@@ -18,16 +16,33 @@ pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for each of several repeated requests. It is shorter, so that a live view soon shows that its data is
 /// outdated.
 const REPEATED_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The codes of a call whose connection has failed.
+const BROKEN: [Code; 3] = [Code::Unavailable, Code::Unknown, Code::Cancelled];
+const NO_ANSWER: &str = "the daemon does not answer: check its log";
 
 /// The error message for a user who is neither root nor a member of the operators' group.
 pub(super) fn not_permitted(network: &str) -> String {
     format!("this user may not control network {network}: run as root or join the group hopmesh")
 }
 
+/// Connects to the daemon of the selected network, sends one request and waits for the response.
+pub(super) fn call<R>(
+    context: &Context<'_>,
+    request: impl AsyncFnOnce(&Client) -> Result<Response<R>, Status>,
+) -> Result<R, Failure> {
+    Ok(Daemon::reach(context)?.call(request)?)
+}
+
+/// The message for an error that the daemon has returned.
+pub(super) fn describe(error: &Status) -> String {
+    let is_outdated = error.code() == Code::Unimplemented;
+    if is_outdated { "the daemon is older than this command: restart it" } else { error.message() }.to_owned()
+}
+
 /// A connection to the daemon.
 pub(super) struct Daemon {
-    runtime: Runtime,
-    client: Client,
+    pub(super) runtime: Runtime,
+    pub(super) client: Client,
 }
 
 impl Daemon {
@@ -60,19 +75,43 @@ impl Daemon {
     }
 
     /// Sends one request and waits for the response.
-    pub(super) fn ask<R>(
-        &mut self,
-        timeout: Duration,
-        call: impl AsyncFnOnce(&Client) -> Result<Response<R>, Status>,
+    pub(super) fn call<R>(
+        &self,
+        request: impl AsyncFnOnce(&Client) -> Result<Response<R>, Status>,
     ) -> Result<R, Status> {
-        let Self { runtime, client } = self;
-        let answer = runtime.block_on(async { tokio::time::timeout(timeout, call(client)).await });
-        let late = |_| Status::unavailable("the daemon does not answer: check its log");
-        answer.map_err(late)?.map(Response::into_inner)
+        self.call_within(ANSWER_TIMEOUT, request)
+    }
+
+    /// Like [`Self::call`], with another timeout.
+    pub(super) fn call_within<R>(
+        &self,
+        timeout: Duration,
+        request: impl AsyncFnOnce(&Client) -> Result<Response<R>, Status>,
+    ) -> Result<R, Status> {
+        let answer =
+            self.runtime.block_on(async { tokio::time::timeout(timeout, request(&self.client)).await });
+        answer.map_err(|_| Status::unavailable(NO_ANSWER))?.map(Response::into_inner)
+    }
+
+    pub(super) fn status(&self) -> Result<StatusReply, Status> {
+        self.call(async |client| client.diagnosis().status(api::StatusRequest::default()).await)
+    }
+
+    /// Prints each message of a stream, until the daemon ends it.
+    pub(super) fn print_stream<R: Serialize>(
+        &self,
+        mut stream: Streaming<R>,
+        line: fn(&R) -> String,
+        context: &mut Context<'_>,
+    ) -> Result<(), Failure> {
+        while let Some(message) = self.next(&mut stream)? {
+            context.print(&message, [line(&message)])?;
+        }
+        Ok(())
     }
 
     /// Waits for the next message of a stream, without a timeout. Returns `None` when the daemon ends the stream.
-    pub(super) fn next<R>(&mut self, stream: &mut Streaming<R>) -> Result<Option<R>, Status> {
+    pub(super) fn next<R>(&self, stream: &mut Streaming<R>) -> Result<Option<R>, Status> {
         self.runtime.block_on(stream.message())
     }
 
@@ -82,51 +121,46 @@ impl Daemon {
     }
 
     /// Converts this connection to one for repeated requests, which reconnects. Also returns its runtime.
-    pub(super) fn stay(self, context: &Context<'_>) -> (Runtime, Line) {
-        let line = Line {
+    pub(super) fn into_reconnecting(self, context: &Context<'_>) -> (Runtime, Reconnecting) {
+        let daemon = Reconnecting {
             socket: context.paths.socket.clone(),
             network: context.network().to_owned(),
             client: Some(self.client),
         };
-        (self.runtime, line)
+        (self.runtime, daemon)
     }
 }
 
 /// A connection that is re-established after the daemon restarts.
-pub(super) struct Line {
+pub(super) struct Reconnecting {
     socket: PathBuf,
     network: String,
     client: Option<Client>,
 }
 
-impl Line {
+impl Reconnecting {
     /// Sends one request and waits for the response. The error is a message for the user.
-    pub(super) async fn ask<R, F>(&mut self, call: impl FnOnce(Client) -> F) -> Result<R, String>
-    where
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
+    pub(super) async fn call<R>(
+        &mut self,
+        request: impl AsyncFnOnce(Client) -> Result<Response<R>, Status>,
+    ) -> Result<R, String> {
         let client = self.client().await?;
-        match tokio::time::timeout(REPEATED_ANSWER_TIMEOUT, call(client)).await {
-            Ok(Ok(response)) => Ok(response.into_inner()),
-            // The connection is broken and must be replaced. If the daemon is gone, the next attempt reports why.
-            Ok(Err(status))
-                if [Code::Unavailable, Code::Unknown, Code::Cancelled].contains(&status.code()) =>
-            {
-                self.client = None;
-                Err(self.gone())
-            }
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                Err("the daemon is older than this command: restart it".to_owned())
-            }
-            Ok(Err(status)) => Err(status.message().to_owned()),
-            Err(_late) => {
-                self.client = None;
-                Err("the daemon does not answer: check its log".to_owned())
-            }
-        }
+        let lost = match tokio::time::timeout(REPEATED_ANSWER_TIMEOUT, request(client)).await {
+            Ok(Ok(response)) => return Ok(response.into_inner()),
+            Ok(Err(error)) if BROKEN.contains(&error.code()) => self.gone(),
+            Ok(Err(error)) => return Err(describe(&error)),
+            Err(_late) => NO_ANSWER.to_owned(),
+        };
+        // The connection is broken and must be replaced. If the daemon is gone, the next attempt reports why.
+        self.client = None;
+        Err(lost)
     }
 
-    /// Another line to the same daemon. It connects when it is first used.
+    pub(super) async fn status(&mut self) -> Result<StatusReply, String> {
+        self.call(async |client| client.diagnosis().status(api::StatusRequest::default()).await).await
+    }
+
+    /// Another connection to the same daemon. It connects when it is first used.
     pub(super) fn another(&self) -> Self {
         Self { socket: self.socket.clone(), network: self.network.clone(), client: None }
     }

@@ -2,66 +2,54 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use anyhow::Context as _;
+use clap::Subcommand;
 use clap_complete::Shell;
+use cmdline::{Context, Failure};
 use serde_json::json;
 
-use super::context::Context;
-use super::failure::Failure;
-
-/// Print the version of this program
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh version")]
-pub(super) struct Version {}
-
-/// Print shell completions
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh completions bash > /etc/bash_completion.d/hopmesh")]
-pub(super) struct Completions {
-    /// The shell
-    #[arg(value_name = "SHELL", value_enum)]
-    shell: Shell,
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Print the version of this program
+    #[command(after_help = "Example:\n  hopmesh version")]
+    Version,
+    /// Print shell completions
+    #[command(after_help = "Example:\n  hopmesh completions bash > /etc/bash_completion.d/hopmesh")]
+    Completions {
+        /// The shell
+        #[arg(value_name = "SHELL", value_enum)]
+        shell: Shell,
+    },
+    /// Write the manual pages to a directory, for packages
+    #[command(hide = true, after_help = "Example:\n  hopmesh man /usr/local/share/man/man1")]
+    Man {
+        /// Existing directory
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+    },
 }
 
-/// Write the manual pages to a directory, for packages
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh man /usr/local/share/man/man1")]
-pub(super) struct Man {
-    /// Existing directory
-    #[arg(value_name = "DIR")]
-    directory: PathBuf,
-}
-
-impl Version {
-    pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let version = env!("CARGO_PKG_VERSION");
-        if context.json() {
-            return context.print_json(&json!({ "version": version }));
+impl Command {
+    pub(super) fn run(self, context: &mut Context<'_>, mut program: clap::Command) -> Result<(), Failure> {
+        match self {
+            Self::Version => {
+                let version = env!("CARGO_PKG_VERSION");
+                context.print(&json!({ "version": version }), [format!("hopmesh {version}")])
+            }
+            Self::Completions { shell } => {
+                let mut script = Vec::new();
+                clap_complete::generate(shell, &mut program, "hopmesh", &mut script);
+                if context.json() {
+                    let script = String::from_utf8_lossy(&script);
+                    return context.print_json(&json!({ "shell": shell.to_string(), "script": script }));
+                }
+                context.write_raw(&script)
+            }
+            Self::Man { directory } => {
+                let written = clap_mangen::generate_to(program, &directory);
+                written.with_context(|| format!("cannot write to {}", directory.display()))?;
+                if context.json() { context.print_json(&json!({ "directory": directory })) } else { Ok(()) }
+            }
         }
-        context.print_line(format!("hopmesh {version}"))
-    }
-}
-
-impl Completions {
-    pub(super) fn run(&self, context: &mut Context<'_>, program: &mut clap::Command) -> Result<(), Failure> {
-        let mut script = Vec::new();
-        clap_complete::generate(self.shell, program, "hopmesh", &mut script);
-        if context.json() {
-            let script = String::from_utf8_lossy(&script);
-            return context.print_json(&json!({ "shell": self.shell.to_string(), "script": script }));
-        }
-        context.write_raw(&script)
-    }
-}
-
-impl Man {
-    pub(super) fn run(&self, context: &mut Context<'_>, program: clap::Command) -> Result<(), Failure> {
-        clap_mangen::generate_to(program, &self.directory).map_err(|error| {
-            Failure::Failed(format!("cannot write to {}: {error}", self.directory.display()))
-        })?;
-        if context.json() {
-            return context.print_json(&json!({ "directory": self.directory }));
-        }
-        Ok(())
     }
 }

@@ -2,38 +2,59 @@
 //! and solutions come first, followed by the details.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use api::{Named, NatProfile, NetcheckReply, PathKind, PortAllocation, WhyReply};
-use clap::Args;
+use clap::Subcommand;
+use cmdline::{Context, Failure};
 use serde::Serialize;
 
-use super::access;
-use super::client::{ANSWER_TIMEOUT, Daemon};
-use super::context::Context;
-use super::failure::Failure;
-use super::observe::path;
+use super::client::{self, Daemon};
+use super::observe::{is_usable, path};
 use super::text::{self, Table};
-use super::value;
+use super::{access, value};
 
 /// Maximum number of addresses, names or anchors per line. The JSON output contains all of them.
 const SHOWN_MAX: usize = 4;
 /// Maximum number of attempts that `why` shows, latest first.
 const ATTEMPTS_SHOWN_MAX: usize = 10;
 
-/// Show this machine's connectivity: NAT, addresses, anchors
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh netcheck\n  hopmesh netcheck --json | jq .nat\n\n\
-    The information comes from other nodes of the network. The command contacts no other servers.")]
-pub(super) struct Netcheck {}
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Show this machine's connectivity: NAT, addresses, anchors
+    #[command(after_help = "Example:\n  hopmesh netcheck\n  hopmesh netcheck --json | jq .nat\n\n\
+        The information comes from other nodes of the network. The command contacts no other servers.")]
+    Netcheck,
+    /// Explain the path to a node, and how to make it direct
+    #[command(after_help = "Example:\n  hopmesh why laptop\n  hopmesh why 10.7.0.2 --json | jq .advice")]
+    Why {
+        /// Name, mesh address or ID prefix of a node
+        #[arg(value_name = "NODE", value_parser = value::node)]
+        node: String,
+    },
+}
 
-/// Explain the path to a node, and how to make it direct
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh why laptop\n  hopmesh why 10.7.0.2 --json | jq .advice")]
-pub(super) struct Why {
-    /// Name, mesh address or ID prefix of a node
-    #[arg(value_name = "NODE", value_parser = value::node)]
-    node: String,
+impl Command {
+    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
+        match self {
+            Self::Netcheck => {
+                let request = api::NetcheckRequest {};
+                let reply = client::call(context, async |client| client.diagnosis().netcheck(request).await)?;
+                context.print(&reply, netcheck_lines(&reply))
+            }
+            Self::Why { node } => {
+                let request = api::WhyRequest { node: node.clone() };
+                let daemon = Daemon::reach(context)?;
+                let reply = daemon.call(async |client| client.diagnosis().why(request).await)?;
+                let decisions = access::both_directions(&daemon, &node);
+                let mut lines = why_lines(&reply);
+                if !decisions.is_empty() {
+                    lines.extend([String::new(), "Access policy:".to_owned()]);
+                }
+                lines.extend(decisions.iter().flat_map(access::decision_lines));
+                context.print(&WhyWithAccess { why: &reply, access: &decisions }, lines)
+            }
+        }
+    }
 }
 
 /// The output of `why --json`.
@@ -43,35 +64,6 @@ struct WhyWithAccess<'a> {
     why: &'a WhyReply,
     /// The decisions of the access policy: to the node, and from it.
     access: &'a [api::AllowedReply],
-}
-
-impl Netcheck {
-    pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let request = api::NetcheckRequest {};
-        let reply = Daemon::reach(context)?
-            .ask(ANSWER_TIMEOUT, async |client| client.diagnosis().netcheck(request).await)?;
-        if context.json() {
-            return context.print_json(&reply);
-        }
-        context.print_lines(netcheck_lines(&reply))
-    }
-}
-
-impl Why {
-    pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let request = api::WhyRequest { node: self.node.clone() };
-        let mut daemon = Daemon::reach(context)?;
-        let reply = daemon.ask(ANSWER_TIMEOUT, async |client| client.diagnosis().why(request).await)?;
-        let decisions = access::both_directions(&mut daemon, &self.node);
-        if context.json() {
-            return context.print_json(&WhyWithAccess { why: &reply, access: &decisions });
-        }
-        context.print_lines(why_lines(&reply))?;
-        if !decisions.is_empty() {
-            context.print_lines(["", "Access policy:"])?;
-        }
-        context.print_lines(decisions.iter().flat_map(access::decision_lines))
-    }
 }
 
 fn netcheck_lines(reply: &NetcheckReply) -> Vec<String> {
@@ -94,12 +86,11 @@ fn netcheck_lines(reply: &NetcheckReply) -> Vec<String> {
     let mapping = reply.port_mapping.as_ref().map(|mapping| mapping.summary.clone());
     row("port mapping", or(mapping.unwrap_or_default(), "not known"));
     row("anchors", anchors(reply));
-    row(
-        "LAN",
-        reply.lan.map_or("not listening".to_owned(), |lan| format!("{} beacons received", lan.beacons)),
-    );
+    let beacons = reply.lan.map(|lan| format!("{} beacons received", lan.beacons));
+    row("LAN", beacons.unwrap_or("not listening".to_owned()));
     row("DHT", dht(reply.dht.as_ref()));
-    row("keepalive", seconds(reply.keepalive_s).map_or("not known yet".to_owned(), |s| format!("every {s}")));
+    let keepalive = reply.keepalive_s.and_then(text::seconds);
+    row("keepalive", keepalive.map_or("not known yet".to_owned(), |s| format!("every {s}")));
     lines.extend(table.lines());
     lines
 }
@@ -111,7 +102,7 @@ fn nat(nat: Option<&NatProfile>) -> String {
 
 /// The measured properties of the NAT, if there are any.
 fn nat_detail(nat: &NatProfile) -> Option<String> {
-    let known = (nat.mapping(), nat.filtering(), nat.ports()) != <_>::default();
+    let is_known = (nat.mapping(), nat.filtering(), nat.ports()) != <_>::default();
     let ports = match nat.ports() {
         PortAllocation::Sequential => format!(" by {}", nat.port_step()),
         PortAllocation::Block => format!(" {} to {}", nat.port_first(), nat.port_last()),
@@ -120,14 +111,8 @@ fn nat_detail(nat: &NatProfile) -> Option<String> {
         | PortAllocation::Fixed
         | PortAllocation::Random => String::new(),
     };
-    known.then(|| {
-        format!(
-            "mapping {}, filtering {}, ports {}{ports}",
-            nat.mapping().name(),
-            nat.filtering().name(),
-            nat.ports().name()
-        )
-    })
+    let [mapping, filtering, allocation] = [nat.mapping().name(), nat.filtering().name(), nat.ports().name()];
+    is_known.then(|| format!("mapping {mapping}, filtering {filtering}, ports {allocation}{ports}"))
 }
 
 fn ipv6(reply: &NetcheckReply) -> String {
@@ -153,11 +138,8 @@ fn anchors(reply: &NetcheckReply) -> String {
         let rtt = anchor.path.as_ref().and_then(|path| path.rtt_ms).map(text::milliseconds);
         rtt.map_or(anchor.name.clone(), |rtt| format!("{} {rtt}", anchor.name))
     };
-    let known = listed(reply.anchors.iter().map(anchor).collect(), ", ");
-    if reply.is_anchor {
-        return format!("this node is one; others: {}", or(known, "none known"));
-    }
-    or(known, "none known")
+    let known = or(listed(reply.anchors.iter().map(anchor).collect(), ", "), "none known");
+    if reply.is_anchor { format!("this node is one; others: {known}") } else { known }
 }
 
 fn dht(dht: Option<&api::Dht>) -> String {
@@ -168,7 +150,7 @@ fn dht(dht: Option<&api::Dht>) -> String {
     if !dht.bootstrapped {
         return "does not answer yet".to_owned();
     }
-    let published = seconds(dht.last_published_s);
+    let published = dht.last_published_s.and_then(text::seconds);
     let published = published.map_or("not published yet".to_owned(), |ago| format!("published {ago} ago"));
     format!("{} nodes known, {published}", dht.nodes)
 }
@@ -177,18 +159,15 @@ fn why_lines(reply: &WhyReply) -> Vec<String> {
     let mut lines = vec![headline(reply), String::new()];
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
-    if kind(reply) != PathKind::Direct {
+    if reply.path.as_ref().is_none_or(|path| path.kind() != PathKind::Direct) {
         row("reason", reply.reason.clone());
     }
     for (at, advice) in reply.advice.iter().enumerate() {
         row(if at == 0 { "to do" } else { "or" }, advice.clone());
     }
     row("NAT here", nat(reply.local_nat.as_ref()));
-    row(
-        "NAT there",
-        or(reply.remote_nat.as_ref().map_or(String::new(), |there| nat(Some(there))), "not known yet"),
-    );
-    if let Some(wait) = seconds(reply.next_attempt_s) {
+    row("NAT there", nat(reply.remote_nat.as_ref()));
+    if let Some(wait) = reply.next_attempt_s.and_then(text::seconds) {
         row("next try", format!("in {wait}"));
     }
     lines.extend(table.lines());
@@ -202,25 +181,17 @@ fn why_lines(reply: &WhyReply) -> Vec<String> {
 /// Example: `b: via c (RTT 12.4 ms, loss 0 %)`.
 fn headline(reply: &WhyReply) -> String {
     let node = &reply.node;
-    let way = path(reply.path.as_ref());
-    if matches!(kind(reply), PathKind::None | PathKind::Unspecified) {
+    let Some(found) = reply.path.as_ref().filter(|path| is_usable(path)) else {
         return format!("{node}: no path");
-    }
-    let rtt = reply.path.as_ref().and_then(|path| path.rtt_ms).map(text::milliseconds);
-    let loss = reply.path.as_ref().and_then(|path| path.loss_per_mille).map(text::per_mille);
-    let mtu = reply.path.as_ref().and_then(|path| path.mtu);
+    };
     let figures = [
-        rtt.map(|rtt| format!("RTT {rtt}")),
-        loss.map(|loss| format!("loss {loss}")),
-        mtu.map(|mtu| format!("MTU {mtu}")),
+        found.rtt_ms.map(|rtt| format!("RTT {}", text::milliseconds(rtt))),
+        found.loss_per_mille.map(|loss| format!("loss {}", text::per_mille(loss))),
+        found.mtu.map(|mtu| format!("MTU {mtu}")),
     ];
     let figures = figures.into_iter().flatten().collect::<Vec<_>>().join(", ");
     let figures = if figures.is_empty() { figures } else { format!(" ({figures})") };
-    format!("{node}: {way}{figures}")
-}
-
-fn kind(reply: &WhyReply) -> PathKind {
-    reply.path.as_ref().map_or(PathKind::None, api::Path::kind)
+    format!("{node}: {}{figures}", path(Some(found)))
 }
 
 fn attempts(reply: &WhyReply) -> Vec<String> {
@@ -231,7 +202,7 @@ fn attempts(reply: &WhyReply) -> Vec<String> {
             attempt.probes.to_string(),
             took(attempt.duration_s),
             attempt.result.clone(),
-            seconds(Some(attempt.age_s)).map_or(String::new(), |ago| format!("{ago} ago")),
+            text::seconds(attempt.age_s).map_or(String::new(), |ago| format!("{ago} ago")),
         ]);
     }
     let mut lines = table.lines();
@@ -246,13 +217,8 @@ fn took(s: f64) -> String {
     if (0.0..1.0).contains(&s) {
         text::milliseconds(s * 1000.0)
     } else {
-        seconds(Some(s)).unwrap_or_default()
+        text::seconds(s).unwrap_or_default()
     }
-}
-
-/// Formats a number of seconds from the daemon. Returns `None` if it is not a valid duration.
-fn seconds(s: Option<f64>) -> Option<String> {
-    s.and_then(|s| Duration::try_from_secs_f64(s).ok()).map(text::duration)
 }
 
 /// Joins the first items and adds the number of the others.

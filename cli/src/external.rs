@@ -5,10 +5,8 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use cmdline::Failure;
 use platform::program::{LIBEXEC, is_executable, replace_process};
-
-use super::Global;
-use super::failure::Failure;
 
 /// The prefix of these programs' names.
 const PREFIX: &str = "hopmesh-";
@@ -35,10 +33,9 @@ pub(super) fn installed(folders: &[PathBuf]) -> BTreeSet<String> {
     entries.map(|entry| entry.path()).filter(|path| is_executable(path)).filter_map(name).collect()
 }
 
-/// Replaces this process with `program`. Passes the global options first, then the program's own arguments unchanged.
-/// Returns only if the program cannot be run.
-pub(super) fn run(program: &Path, global: &Global, arguments: &[OsString]) -> Failure {
-    let error = replace_process(program, &[&global.arguments(), arguments].concat());
+/// Replaces this process with `program`. Returns only if the program cannot be run.
+pub(super) fn run(program: &Path, arguments: &[OsString]) -> Failure {
+    let error = replace_process(program, arguments);
     Failure::Failed(format!("{} cannot be run: {error}", program.display()))
 }
 

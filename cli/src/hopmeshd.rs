@@ -23,23 +23,14 @@ pub(super) fn find() -> Result<PathBuf, String> {
 /// Replaces this process with `hopmeshd`, so that signals, input and the service manager reach the daemon. Returns only
 /// if it cannot be run.
 pub(super) fn replace_process(arguments: &[OsString]) -> Failure {
-    Failure::Failed(match find() {
-        Ok(daemon) => {
-            let error = program::replace_process(&daemon, arguments);
-            format!("{} cannot be run: {error}", daemon.display())
-        }
-        Err(message) => message,
-    })
+    find().map_or_else(Failure::Failed, |daemon| super::external::run(&daemon, arguments))
 }
 
 /// Runs a command of `hopmeshd` with our global options. Prints its errors, but not its result.
 pub(super) fn run(context: &mut Context<'_>, command: &[&str]) -> Result<(), Failure> {
-    output(context, &arguments(context, command)).map(drop)
-}
-
-/// Our global options, followed by `command`.
-pub(super) fn arguments(context: &Context<'_>, command: &[&str]) -> Vec<OsString> {
-    context.global.arguments().into_iter().chain(command.iter().map(Into::into)).collect()
+    let mut arguments = context.global.arguments();
+    arguments.extend(command.iter().map(Into::into));
+    output(context, &arguments).map(drop)
 }
 
 /// Runs `hopmeshd` and returns its standard output. If it fails, its messages and its exit status become ours.

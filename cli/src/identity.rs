@@ -3,12 +3,10 @@
 use std::net::IpAddr;
 
 use clap::Args;
+use cmdline::{Context, Failure};
 
-use super::client::{ANSWER_TIMEOUT, Daemon};
-use super::context::Context;
-use super::failure::Failure;
 use super::text::Table;
-use super::value;
+use super::{client, value};
 
 /// Show the machine behind a mesh address
 #[derive(Debug, Args)]
@@ -23,12 +21,8 @@ pub(super) struct Whois {
 impl Whois {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = api::WhoIsRequest { address: self.address.to_string() };
-        let reply = Daemon::reach(context)?
-            .ask(ANSWER_TIMEOUT, async |client| client.identity().who_is(request).await)?;
-        if context.json() {
-            return context.print_json(&reply);
-        }
-        context.print_lines(lines(&reply))
+        let reply = client::call(context, async |client| client.identity().who_is(request).await)?;
+        context.print(&reply, lines(&reply))
     }
 }
 

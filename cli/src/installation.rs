@@ -4,24 +4,17 @@ use std::env;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use cmdline::{Context, Failure};
+use platform::systemd::{self, InstallError};
 use serde_json::json;
 
-use super::context::Context;
-use super::failure::Failure;
 use super::hopmeshd;
-use platform::systemd::{self, InstallError};
 
 /// Install or remove the systemd service for this binary and the hopmeshd beside it; packages already include it
-#[derive(Debug, Args)]
+#[derive(Debug, Subcommand)]
 #[command(after_help = "Example:\n  hopmesh service install\n  hopmesh service uninstall\n\n\
     This does not start a node: run `hopmesh up` or `hopmesh join`. Keys and state in /var/lib/hopmesh are never removed.")]
-pub(super) struct Service {
-    #[command(subcommand)]
-    action: Action,
-}
-
-#[derive(Debug, Subcommand)]
-enum Action {
+pub(super) enum Service {
     /// Install the units, their user and the files that they need
     Install(InstallLocation),
     /// Stop all nodes that run as services, and remove the installed files
@@ -29,7 +22,7 @@ enum Action {
 }
 
 #[derive(Debug, Args)]
-struct InstallLocation {
+pub(super) struct InstallLocation {
     /// Directory to use as the root of the file system
     #[arg(long, value_name = "DIR", default_value = "/", hide = true)]
     root: PathBuf,
@@ -37,14 +30,12 @@ struct InstallLocation {
 
 impl Service {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let (word, paths) = match &self.action {
-            Action::Install(place) => ("installed", install(&place.root)?),
-            Action::Uninstall(place) => ("removed", systemd::uninstall(&place.root).map_err(failure)?),
+        let (word, paths) = match self {
+            Self::Install(place) => ("installed", install(&place.root)?),
+            Self::Uninstall(place) => ("removed", systemd::uninstall(&place.root).map_err(failure)?),
         };
-        if context.json() {
-            return context.print_json(&json!({ word: paths }));
-        }
-        context.print_lines(paths.iter().map(|path| format!("{word} {}", path.display())))
+        let paths: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
+        context.print(&json!({ word: paths }), paths.iter().map(|path| format!("{word} {path}")))
     }
 }
 

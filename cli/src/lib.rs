@@ -13,14 +13,13 @@ mod doctor;
 mod exit;
 mod external;
 mod guest;
-mod handover;
 mod hopmeshd;
 mod identity;
 mod installation;
 mod lifecycle;
 mod live;
+mod maintenance;
 mod membership;
-mod metrics;
 mod network;
 mod observe;
 mod ping;
@@ -29,7 +28,6 @@ mod publish;
 mod record;
 mod recovery;
 mod redact;
-mod reload;
 mod rotation;
 mod route;
 mod service;
@@ -49,7 +47,7 @@ use clap::builder::Resettable;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use cmdline::arguments::Standalone;
-use cmdline::{Context, Failure, Global, configuration, context, failure};
+use cmdline::{Context, Failure, Global};
 
 /// A peer-to-peer mesh VPN without a central server.
 #[derive(Debug, Parser)]
@@ -65,50 +63,50 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    Up(lifecycle::Up),
-    Invite(membership::Invite),
-    Join(lifecycle::Join),
-    Down(lifecycle::Down),
-    Leave(lifecycle::Leave),
-    Status(observe::Status),
-    Peers(observe::Peers),
+    #[command(flatten)]
+    Lifecycle(lifecycle::Command),
+    #[command(flatten)]
+    Observe(observe::Command),
     Whois(identity::Whois),
     Top(top::Top),
     Ping(ping::Ping),
-    Netcheck(diagnosis::Netcheck),
-    Why(diagnosis::Why),
+    #[command(flatten)]
+    Diagnosis(diagnosis::Command),
     Doctor(doctor::command::Doctor),
     BugReport(bug_report::BugReport),
-    Rename(membership::Rename),
-    Assign(membership::Assign),
-    Delegate(membership::Delegate),
-    Revoke(membership::Revoke),
+    #[command(flatten)]
+    Membership(membership::Command),
+    #[command(subcommand)]
     Network(network::Network),
+    #[command(subcommand)]
     Policy(policy::Policy),
-    Tag(access::Tag),
-    Can(access::Can),
+    #[command(flatten)]
+    Access(access::Command),
+    #[command(subcommand)]
     Recovery(recovery::Recovery),
     RotateKey(rotation::RotateKey),
+    #[command(subcommand)]
     Guest(guest::Guest),
+    #[command(subcommand)]
     Route(route::Route),
+    #[command(subcommand)]
     Exit(exit::Exit),
     Publish(publish::Publish),
     Unpublish(publish::Unpublish),
-    Services(service::Services),
-    Resolve(service::Resolve),
-    Watch(service::Watch),
+    #[command(flatten)]
+    Services(service::Command),
     Swarm(swarm::Swarm),
+    #[command(subcommand)]
     Record(record::Records),
     Web(web::Web),
-    Metrics(metrics::Metrics),
-    Reload(reload::Reload),
+    #[command(flatten)]
+    Maintenance(maintenance::Command),
     #[command(flatten)]
     Standalone(Standalone),
+    #[command(subcommand)]
     Service(installation::Service),
-    Version(completions::Version),
-    Completions(completions::Completions),
-    #[command(hide = true)]
-    Man(completions::Man),
+    #[command(flatten)]
+    Completions(completions::Command),
     #[command(external_subcommand)]
     External(Vec<OsString>),
 }
@@ -120,27 +118,19 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, out: &mut dyn Write, e
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let asked_json = arguments.iter().any(|argument| argument == "--json");
     let result = match Cli::try_parse_from(&arguments) {
-        Ok(Cli { global, command: Command::External(words) }) => {
-            Err(run_external(&global, &words, &arguments))
-        }
-        Ok(Cli { global, command }) => {
-            dispatch(command, arguments.get(1..).unwrap_or_default(), &mut Context::new(global, out), err)
-        }
+        Ok(Cli { global, command }) => dispatch(command, &arguments, &mut Context::new(global, out), err),
         Err(error) if is_help(&error) => Err(help(&arguments, error)),
         Err(error) => Err(Failure::from(error)),
     };
-    match result {
-        Ok(()) => 0,
-        Err(failure) => failure.report(asked_json, out, err),
-    }
+    result.map_or_else(|failure| failure.report(asked_json, out, err), |()| 0)
 }
 
 /// Replaces this process with the program that provides the command. If there is none, returns the parser's error,
 /// which suggests similar commands.
-fn run_external(global: &Global, words: &[OsString], arguments: &[OsString]) -> Failure {
-    let name = words.first().and_then(|name| name.to_str());
+fn run_external(global: &Global, external: &[OsString], arguments: &[OsString]) -> Failure {
+    let name = external.first().and_then(|name| name.to_str());
     if let Some(program) = name.and_then(|name| external::find(name, &external::folders())) {
-        return external::run(&program, global, &words[1..]);
+        return external::run(&program, &[&global.arguments(), &external[1..]].concat());
     }
     // Without the parser for the arguments of other programs, clap knows only the built-in commands.
     let built_in =
@@ -168,36 +158,27 @@ fn help(arguments: &[OsString], without: clap::Error) -> Failure {
     command.after_help(more).try_get_matches_from(arguments).err().unwrap_or(without).into()
 }
 
-/// Runs a built-in command. `words` are all arguments after the name of the program.
+/// Runs a command. `arguments` start with the name of the program.
 fn dispatch(
     command: Command,
-    words: &[OsString],
+    arguments: &[OsString],
     context: &mut Context<'_>,
     err: &mut dyn Write,
 ) -> Result<(), Failure> {
+    let command_line = arguments.get(1..).unwrap_or_default();
     match command {
-        Command::Up(command) => command.run(words, context),
-        Command::Invite(command) => command.run(context),
-        Command::Join(command) => command.run(words, context),
-        Command::Down(command) => command.run(context),
-        Command::Leave(command) => command.run(context),
-        Command::Status(command) => command.run(context),
-        Command::Peers(command) => command.run(context),
+        Command::Lifecycle(command) => command.run(context, command_line),
+        Command::Observe(command) => command.run(context),
         Command::Whois(command) => command.run(context),
         Command::Top(command) => command.run(context),
         Command::Ping(command) => command.run(context),
-        Command::Netcheck(command) => command.run(context),
-        Command::Why(command) => command.run(context),
+        Command::Diagnosis(command) => command.run(context),
         Command::Doctor(command) => command.run(context),
         Command::BugReport(command) => command.run(context),
-        Command::Rename(command) => command.run(context),
-        Command::Assign(command) => command.run(context),
-        Command::Delegate(command) => command.run(context),
-        Command::Revoke(command) => command.run(context),
+        Command::Membership(command) => command.run(context),
         Command::Network(command) => command.run(context),
         Command::Policy(command) => command.run(context),
-        Command::Tag(command) => command.run(context),
-        Command::Can(command) => command.run(context),
+        Command::Access(command) => command.run(context),
         Command::Recovery(command) => command.run(context, err),
         Command::RotateKey(command) => command.run(context, err),
         Command::Guest(command) => command.run(context),
@@ -206,18 +187,13 @@ fn dispatch(
         Command::Publish(command) => command.run(context),
         Command::Unpublish(command) => command.run(context),
         Command::Services(command) => command.run(context),
-        Command::Resolve(command) => command.run(context),
-        Command::Watch(command) => command.run(context),
         Command::Swarm(command) => command.run(context),
         Command::Record(command) => command.run(context),
         Command::Web(command) => command.run(context),
-        Command::Metrics(command) => command.run(context),
-        Command::Reload(command) => command.run(context),
-        Command::Standalone(_) => Err(hopmeshd::replace_process(words)),
+        Command::Maintenance(command) => command.run(context),
+        Command::Standalone(_) => Err(hopmeshd::replace_process(command_line)),
         Command::Service(command) => command.run(context),
-        Command::Version(command) => command.run(context),
-        Command::Completions(command) => command.run(context, &mut Cli::command()),
-        Command::Man(command) => command.run(context, Cli::command()),
-        Command::External(_) => unreachable!("`run` has taken these"),
+        Command::Completions(command) => command.run(context, Cli::command()),
+        Command::External(external) => Err(run_external(&context.global, &external, arguments)),
     }
 }

@@ -1,133 +1,161 @@
 //! `up`, `join`, `down` and `leave`: start and stop the node of this machine.
+//!
+//! If the systemd service is installed, `hopmeshd prepare` enrols the machine, and the service then runs the node.
+//! Enrolment and the first invite need the user's terminal, and can fail because of the user's input, so they happen
+//! outside the service. The systemd units work only with the default paths. If the user specifies a state directory or a
+//! configuration, the node runs in the foreground.
 
 use std::ffi::OsString;
 use std::fs;
+use std::path::Path;
 
-use clap::Args;
+use clap::Subcommand;
 use cmdline::arguments::{JoinArguments, LeaveArguments, StartOptions, UpArguments};
+use cmdline::ready::{Prepared, announce};
+use cmdline::{Context, Failure};
 use platform::process;
+use platform::systemd::{Systemd, unit};
 use serde_json::json;
 
-use super::client::{ANSWER_TIMEOUT, Daemon};
-use super::context::Context;
-use super::failure::Failure;
-use super::handover::{self, Invitation};
-use super::{hopmeshd, shares};
+use super::client::Daemon;
+use super::{hopmeshd, membership, shares};
 
-/// Start this machine's node, and create a network if this machine is in none
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh up\n  hopmesh --network lab up --node-name desk\n\n\
-    If the systemd service is installed, it runs the node now and after each boot. Otherwise, or with \
-    --foreground, --state-dir or --config, the node runs in the foreground until `hopmesh down`, SIGINT or SIGTERM. \
-    For a new network, the command also prints an invite for the next machine.")]
-pub(super) struct Up {
-    #[command(flatten)]
-    arguments: UpArguments,
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Start this machine's node, and create a network if this machine is in none
+    #[command(after_help = "Example:\n  hopmesh up\n  hopmesh --network lab up --node-name desk\n\n\
+        If the systemd service is installed, it runs the node now and after each boot. Otherwise, or with \
+        --foreground, --state-dir or --config, the node runs in the foreground until `hopmesh down`, SIGINT or SIGTERM. \
+        For a new network, the command also prints an invite for the next machine.")]
+    Up(UpArguments),
+    // The help lists `invite` here, in the order of the first steps.
+    Invite(membership::Invite),
+    /// Join a network with an invite, and start this machine's node
+    #[command(after_help = "Example:\n  hopmesh join\n  hopmesh join < invite.txt\n\n\
+        Prompts for the invite, because it is secret: as an argument, it would stay in your shell history, and other users of \
+        this machine could briefly see it. Then starts the node like `hopmesh up`, which is enough from then on.")]
+    Join(JoinArguments),
+    /// Stop this machine's node; the machine remains a member
+    #[command(after_help = "Example:\n  hopmesh down")]
+    Down,
+    /// Stop this machine's node and leave the network
+    #[command(after_help = "Example:\n  hopmesh leave")]
+    Leave(LeaveArguments),
 }
 
-/// Join a network with an invite, and start this machine's node
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh join\n  hopmesh join < invite.txt\n\n\
-    Prompts for the invite, because it is secret: as an argument, it would stay in your shell history, and other users of \
-    this machine could briefly see it. Then starts the node like `hopmesh up`, which is enough from then on.")]
-pub(super) struct Join {
-    #[command(flatten)]
-    arguments: JoinArguments,
-}
-
-/// Stop this machine's node; the machine remains a member
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh down")]
-pub(super) struct Down {}
-
-/// Stop this machine's node and leave the network
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh leave")]
-pub(super) struct Leave {
-    #[command(flatten)]
-    arguments: LeaveArguments,
-}
-
-impl Up {
-    pub(super) fn run(&self, words: &[OsString], context: &mut Context<'_>) -> Result<(), Failure> {
-        let invitation = if self.arguments.open { Invitation::Link } else { Invitation::FirstInvite };
-        start(&self.arguments.start, invitation, words, context)
-    }
-}
-
-impl Join {
-    pub(super) fn run(&self, words: &[OsString], context: &mut Context<'_>) -> Result<(), Failure> {
-        self.arguments.hide_invite()?;
-        start(&self.arguments.start, Invitation::FirstInvite, words, context)
-    }
-}
-
-impl Down {
-    pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let service = handover::enabled(context);
-        // If the service is enabled but not running, it still has to be disabled.
-        let daemon = if service.is_some() { Daemon::find(context)? } else { Some(Daemon::reach(context)?) };
-        let was_up = daemon.is_some();
-        if let Some(mut daemon) = daemon {
-            let request = api::DownRequest {};
-            daemon.ask(ANSWER_TIMEOUT, async |client| client.daemon().down(request).await)?;
-        }
-        let stays = service.map(|systemd| handover::disable(context, &systemd)).transpose()?;
-        if !was_up && process::effective_uid() == 0 {
-            // The daemon may have been killed before it could undo its changes.
-            hopmeshd::run(context, &["restore-host"])?;
-        }
-        let down = stays.unwrap_or("the node is down");
-        match &shares::open(context)[..] {
-            [] => done(context, down),
-            open => done(
-                context,
-                &format!("{down}; its shares ({}) are paused until it is up", shares::names(open)),
-            ),
-        }
-    }
-}
-
-impl Leave {
-    pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let force = self.arguments.force;
-        match Daemon::find(context)? {
-            Some(mut daemon) => {
-                let request = api::LeaveRequest { force };
-                daemon.ask(ANSWER_TIMEOUT, async |client| client.daemon().leave(request).await)?;
+impl Command {
+    /// `command_line` has all arguments after the name of the program.
+    pub(super) fn run(self, context: &mut Context<'_>, command_line: &[OsString]) -> Result<(), Failure> {
+        match self {
+            Self::Up(arguments) => start(&arguments.start, arguments.open, command_line, context),
+            Self::Invite(invite) => invite.run(context),
+            Self::Join(arguments) => {
+                arguments.hide_invite()?;
+                start(&arguments.start, false, command_line, context)
             }
-            None if force => hopmeshd::run(context, &["leave", "--force"])?,
-            None => hopmeshd::run(context, &["leave"])?,
+            Self::Down => down(context),
+            Self::Leave(arguments) => leave(arguments.force, context),
         }
-        shares::stop_all(context);
-        if let Some(systemd) = handover::enabled(context) {
-            // Ignore the result: without a membership the unit does nothing, even if it remains enabled.
-            let _word = handover::disable(context, &systemd)?;
-        }
-        // The service's user can empty its directory, but only root can remove it. A directory that is not empty is kept.
-        let _not_empty = fs::remove_dir(&context.paths.state_dir);
-        done(context, "this machine is no longer a member")
     }
+}
+
+/// Has the service run the node if possible. Otherwise, this process becomes the daemon. For a network that `is_open`,
+/// prints its public link instead of the first invite.
+fn start(
+    options: &StartOptions,
+    is_open: bool,
+    command_line: &[OsString],
+    context: &mut Context<'_>,
+) -> Result<(), Failure> {
+    let systemd = if options.foreground { None } else { service_manager(context) };
+    let Some(systemd) = systemd else { return Err(hopmeshd::replace_process(command_line)) };
+    let output = hopmeshd::output(context, &[&["prepare".into()], command_line].concat())?;
+    let Prepared { network, first_invite_s } = serde_json::from_slice(&output).map_err(|error| {
+        Failure::Failed(format!(
+            "cannot parse the output of hopmeshd ({error}): install the same version of both programs"
+        ))
+    })?;
+    context.select_network(&network);
+    systemd.start(&network)?;
+    let daemon = Daemon::reach(context)?;
+    let status = daemon.status()?;
+    let invite = if is_open {
+        let request = api::AdmissionRequest::default();
+        Some(daemon.call(async |client| client.membership().admission(request).await)?.link)
+    } else if let Some(expires_s) = first_invite_s {
+        let request = api::InviteRequest { role: api::Role::Member.into(), expires_s, ..<_>::default() };
+        Some(daemon.call(async |client| client.membership().invite(request).await)?.invite)
+    } else {
+        None
+    };
+    announce(context, status, invite)?;
+    if context.json() {
+        return Ok(());
+    }
+    context.print_line(format!("{} runs the node, now and after each boot.", unit(&network)))
+}
+
+fn down(context: &mut Context<'_>) -> Result<(), Failure> {
+    let service = enabled_service(context);
+    // If the service is enabled but not running, it still has to be disabled.
+    let daemon = if service.is_some() { Daemon::find(context)? } else { Some(Daemon::reach(context)?) };
+    let was_up = daemon.is_some();
+    if let Some(daemon) = daemon {
+        daemon.call(async |client| client.daemon().down(api::DownRequest {}).await)?;
+    }
+    let stays = service.map(|systemd| disable(context, &systemd)).transpose()?;
+    if !was_up && process::effective_uid() == 0 {
+        // The daemon may have been killed before it could undo its changes.
+        hopmeshd::run(context, &["restore-host"])?;
+    }
+    let down = stays.unwrap_or("the node is down");
+    let open = shares::open(context);
+    if open.is_empty() {
+        return done(context, down);
+    }
+    done(context, &format!("{down}; its shares ({}) are paused until it is up", shares::names(&open)))
+}
+
+fn leave(force: bool, context: &mut Context<'_>) -> Result<(), Failure> {
+    match Daemon::find(context)? {
+        Some(daemon) => {
+            let request = api::LeaveRequest { force };
+            daemon.call(async |client| client.daemon().leave(request).await)?;
+        }
+        None if force => hopmeshd::run(context, &["leave", "--force"])?,
+        None => hopmeshd::run(context, &["leave"])?,
+    }
+    shares::stop_all(context);
+    if let Some(systemd) = enabled_service(context) {
+        // Ignore the result: without a membership the unit does nothing, even if it remains enabled.
+        let _result = disable(context, &systemd)?;
+    }
+    // The service's user can empty its directory, but only root can remove it. A directory that is not empty is kept.
+    let _not_empty = fs::remove_dir(&context.paths.state_dir);
+    done(context, "this machine is no longer a member")
 }
 
 fn done(context: &mut Context<'_>, what: &str) -> Result<(), Failure> {
-    if context.json() {
-        return context.print_json(&json!({ "ok": true }));
-    }
-    context.print_line(format!("network {}: {what}", context.network()))
+    context.print(&json!({ "ok": true }), [format!("network {}: {what}", context.network())])
 }
 
-/// Has the service run the node if possible. Otherwise, this process becomes the daemon.
-fn start(
-    options: &StartOptions,
-    invitation: Invitation,
-    words: &[OsString],
-    context: &mut Context<'_>,
-) -> Result<(), Failure> {
-    if !options.foreground
-        && let Some(systemd) = handover::find(context)
-    {
-        return handover::run(&systemd, invitation, words, context);
+/// Returns systemd if it can run the selected node.
+fn service_manager(context: &Context<'_>) -> Option<Systemd> {
+    let systemd = Systemd::at(Path::new("/"));
+    let is_usual = context.global.state_dir.is_none() && context.global.config.is_none();
+    (is_usual && systemd.has_booted() && systemd.has_unit()).then_some(systemd)
+}
+
+/// Returns systemd if it starts the selected node at boot.
+fn enabled_service(context: &Context<'_>) -> Option<Systemd> {
+    service_manager(context).filter(|systemd| systemd.is_enabled(context.network()))
+}
+
+/// Stops the selected node from starting at boot, if we run as root. Returns a description of the result.
+fn disable(context: &Context<'_>, systemd: &Systemd) -> Result<&'static str, Failure> {
+    if process::effective_uid() != 0 {
+        return Ok("the node is down until the next boot; to keep it down, run `sudo hopmesh down`");
     }
-    Err(hopmeshd::replace_process(words))
+    systemd.disable(context.network())?;
+    Ok("the node is down, and will not start at boot")
 }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use api::StatusReply;
+use cmdline::{Context, Failure};
 use platform::terminal::Interruption;
+use serde_json::json;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::client::Daemon;
-use super::context::Context;
-use super::failure::Failure;
 use super::observe::status_lines;
 use super::shares::{self, StatusWithShares};
 
@@ -30,22 +30,22 @@ pub(super) fn watch_status(
     every: Duration,
     screen: Screen,
 ) -> Result<(), Failure> {
-    let (runtime, mut line) = Daemon::reach(context)?.stay(context);
+    let (runtime, mut daemon) = Daemon::reach(context)?.into_reconnecting(context);
     runtime.block_on(async {
         let mut interruption = Interruption::listen().map_err(anyhow::Error::from)?;
         let mut ticks = interval(every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut shown = None;
         loop {
-            tokio::select! {
-                () = interruption.wait() => return Ok(()),
-                _ = ticks.tick() => {}
-            }
+            let next = async {
+                ticks.tick().await;
+                daemon.status().await
+            };
             let answer = tokio::select! {
                 () = interruption.wait() => return Ok(()),
-                answer = line.ask(|client| async move { client.diagnosis().status(api::StatusRequest::default()).await }) => answer,
+                answer = next => answer,
             };
-            let block = Block::of(context, answer)?;
+            let block = Block::of(context, answer);
             if shown.as_ref() != Some(&block) {
                 block.show(context, screen, shown.is_none())?;
                 shown = Some(block);
@@ -62,34 +62,27 @@ enum Block {
 }
 
 impl Block {
-    fn of(context: &Context<'_>, answer: Result<StatusReply, String>) -> Result<Self, Failure> {
-        let shares = if answer.is_ok() { shares::open(context) } else { vec![] };
-        if context.json() {
-            let value = match &answer {
-                Ok(status) => serde_json::json!(StatusWithShares { status, shares: &shares }),
-                Err(sentence) => serde_json::json!({ "error": sentence }),
-            };
-            return Ok(Self::Json(value));
+    fn of(context: &Context<'_>, answer: Result<StatusReply, String>) -> Self {
+        match &answer {
+            Ok(status) if context.json() => {
+                Self::Json(json!(StatusWithShares { status, shares: &shares::open(context) }))
+            }
+            Ok(status) => Self::Lines(status_lines(status, &shares::open(context), &context.program())),
+            Err(error) if context.json() => Self::Json(json!({ "error": error })),
+            Err(error) => Self::Lines(vec![format!("! {error}")]),
         }
-        Ok(Self::Lines(match &answer {
-            Ok(reply) => status_lines(reply, &shares, &context.program()),
-            Err(sentence) => vec![format!("! {sentence}")],
-        }))
     }
 
     fn show(&self, context: &mut Context<'_>, screen: Screen, is_first: bool) -> Result<(), Failure> {
-        match (self, screen) {
-            (Self::Json(value), _) => context.print_json(value),
-            (Self::Lines(lines), Screen::Terminal) => {
-                context.write_raw(CLEAR)?;
-                context.print_lines(lines)
-            }
-            (Self::Lines(lines), Screen::Pipe) => {
-                if !is_first {
-                    context.print_line("")?;
-                }
-                context.print_lines(lines)
-            }
+        let lines = match self {
+            Self::Json(value) => return context.print_json(value),
+            Self::Lines(lines) => lines,
+        };
+        match screen {
+            Screen::Terminal => context.write_raw(CLEAR)?,
+            Screen::Pipe if is_first => {}
+            Screen::Pipe => context.print_line("")?,
         }
+        context.print_lines(lines)
     }
 }

@@ -3,11 +3,10 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
+use cmdline::{Context, Failure};
 
-use super::client::{ANSWER_TIMEOUT, Daemon};
-use super::context::Context;
-use super::failure::Failure;
+use super::client::{self, Daemon};
 use super::value;
 
 /// The daemon tries to reach an admin for 10 s.
@@ -41,58 +40,6 @@ pub(super) struct Invite {
     replace: Option<String>,
 }
 
-/// Role of the invited machine.
-#[derive(Debug, Clone, Copy, ValueEnum)]
-enum Role {
-    Member,
-    Admin,
-}
-
-/// Rename this machine; the old name keeps working for 30 days
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh rename desk\n  hopmesh rename desk --node laptop")]
-pub(super) struct Rename {
-    /// The new name
-    #[arg(value_name = "NEW", value_parser = value::label, allow_hyphen_values = true)]
-    name: String,
-    /// Name, mesh address or ID prefix of another machine to rename (admins only)
-    #[arg(long, value_name = "NODE", value_parser = value::node)]
-    node: Option<String>,
-}
-
-/// Assign a mesh address to a machine
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh assign laptop 10.7.0.9")]
-pub(super) struct Assign {
-    /// Name, mesh address or ID prefix of a node
-    #[arg(value_name = "NODE", value_parser = value::node)]
-    node: String,
-    /// IPv4 address in the network's range
-    #[arg(value_name = "ADDRESS")]
-    address: IpAddr,
-}
-
-/// Reserve service names for a machine, in place of those reserved for it before
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh delegate laptop web db\n  hopmesh delegate laptop")]
-pub(super) struct Delegate {
-    /// Name, mesh address or ID prefix of a node
-    #[arg(value_name = "NODE", value_parser = value::node)]
-    node: String,
-    /// All service names to reserve; none: release them
-    #[arg(value_name = "NAME", value_parser = value::label)]
-    services: Vec<String>,
-}
-
-/// Remove a machine from the network permanently
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh revoke laptop")]
-pub(super) struct Revoke {
-    /// Name, mesh address or ID prefix of a node
-    #[arg(value_name = "NODE", value_parser = value::node)]
-    node: String,
-}
-
 impl Invite {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         let role = match self.role {
@@ -108,69 +55,95 @@ impl Invite {
             tags: self.tag,
             replaces: self.replace,
         };
-        let reply = Daemon::reach(context)?
-            .ask(ANSWER_TIMEOUT, async |client| client.membership().invite(request).await)?;
-        if context.json() {
-            return context.print_json(&reply);
-        }
-        context.print_line(reply.invite)
+        let reply = client::call(context, async |client| client.membership().invite(request).await)?;
+        context.print(&reply, [&reply.invite])
     }
 }
 
-impl Rename {
-    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let request = api::RenameRequest { name: self.name, node: self.node };
-        let reply = Daemon::reach(context)?
-            .ask(RENAME_TIMEOUT, async |client| client.membership().rename(request).await)?;
-        if context.json() {
-            return context.print_json(&reply);
-        }
-        if reply.node == reply.former_name {
-            return context.print_line(format!("{} already has this name", reply.node));
-        }
-        context.print_line(format!(
-            "renamed {} to {}; the old name keeps working for 30 days",
-            reply.former_name, reply.node
-        ))
-    }
+/// Role of the invited machine.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Role {
+    Member,
+    Admin,
 }
 
-impl Assign {
-    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let request = api::AssignRequest { node: self.node, address: self.address.to_string() };
-        let reply = Daemon::reach(context)?
-            .ask(ANSWER_TIMEOUT, async |client| client.membership().assign(request).await)?;
-        if context.json() {
-            return context.print_json(&reply);
-        }
-        context.print_line(format!("{} now has the address {}", reply.node, reply.address))
-    }
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Rename this machine; the old name keeps working for 30 days
+    #[command(after_help = "Example:\n  hopmesh rename desk\n  hopmesh rename desk --node laptop")]
+    Rename {
+        /// The new name
+        #[arg(value_name = "NEW", value_parser = value::label, allow_hyphen_values = true)]
+        name: String,
+        /// Name, mesh address or ID prefix of another machine to rename (admins only)
+        #[arg(long, value_name = "NODE", value_parser = value::node)]
+        node: Option<String>,
+    },
+    /// Assign a mesh address to a machine
+    #[command(after_help = "Example:\n  hopmesh assign laptop 10.7.0.9")]
+    Assign {
+        /// Name, mesh address or ID prefix of a node
+        #[arg(value_name = "NODE", value_parser = value::node)]
+        node: String,
+        /// IPv4 address in the network's range
+        #[arg(value_name = "ADDRESS")]
+        address: IpAddr,
+    },
+    /// Reserve service names for a machine, in place of those reserved for it before
+    #[command(after_help = "Example:\n  hopmesh delegate laptop web db\n  hopmesh delegate laptop")]
+    Delegate {
+        /// Name, mesh address or ID prefix of a node
+        #[arg(value_name = "NODE", value_parser = value::node)]
+        node: String,
+        /// All service names to reserve; none: release them
+        #[arg(value_name = "NAME", value_parser = value::label)]
+        services: Vec<String>,
+    },
+    /// Remove a machine from the network permanently
+    #[command(after_help = "Example:\n  hopmesh revoke laptop")]
+    Revoke {
+        /// Name, mesh address or ID prefix of a node
+        #[arg(value_name = "NODE", value_parser = value::node)]
+        node: String,
+    },
 }
 
-impl Delegate {
+impl Command {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let request = api::DelegateRequest { node: self.node, services: self.services };
-        let reply = Daemon::reach(context)?
-            .ask(ANSWER_TIMEOUT, async |client| client.membership().delegate(request).await)?;
-        if context.json() {
-            return context.print_json(&reply);
+        match self {
+            Self::Rename { name, node } => {
+                let request = api::RenameRequest { name, node };
+                let reply = Daemon::reach(context)?
+                    .call_within(RENAME_TIMEOUT, async |client| client.membership().rename(request).await)?;
+                let api::RenameReply { node, former_name, .. } = &reply;
+                let line = if node == former_name {
+                    format!("{node} already has this name")
+                } else {
+                    format!("renamed {former_name} to {node}; the old name keeps working for 30 days")
+                };
+                context.print(&reply, [line])
+            }
+            Self::Assign { node, address } => {
+                let request = api::AssignRequest { node, address: address.to_string() };
+                let reply = client::call(context, async |client| client.membership().assign(request).await)?;
+                context.print(&reply, [format!("{} now has the address {}", reply.node, reply.address)])
+            }
+            Self::Delegate { node, services } => {
+                let request = api::DelegateRequest { node, services };
+                let reply =
+                    client::call(context, async |client| client.membership().delegate(request).await)?;
+                let line = match &reply.services[..] {
+                    [] => format!("{} no longer has reserved service names", reply.node),
+                    names => format!("{} owns {}", reply.node, names.join(", ")),
+                };
+                context.print(&reply, [line])
+            }
+            Self::Revoke { node } => {
+                let request = api::RevokeRequest { node };
+                let reply = client::call(context, async |client| client.membership().revoke(request).await)?;
+                let rotation = if reply.keeps_key { "" } else { "; rotating the network key" };
+                context.print_ok(&reply, &[format!("revoked {} (id {}){rotation}", reply.node, reply.id)])
+            }
         }
-        match &reply.services[..] {
-            [] => context.print_line(format!("{} no longer has reserved service names", reply.node)),
-            names => context.print_line(format!("{} owns {}", reply.node, names.join(", "))),
-        }
-    }
-}
-
-impl Revoke {
-    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let request = api::RevokeRequest { node: self.node };
-        let reply = Daemon::reach(context)?
-            .ask(ANSWER_TIMEOUT, async |client| client.membership().revoke(request).await)?;
-        if context.json() {
-            return context.print_json_ok(&reply);
-        }
-        let rotation = if reply.keeps_key { "" } else { "; rotating the network key" };
-        context.print_line(format!("revoked {} (id {}){rotation}", reply.node, reply.id))
     }
 }

@@ -1,22 +1,15 @@
 //! `network`: the link and the settings of an open network.
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
+use cmdline::{Context, Failure};
 
-use super::client::{ANSWER_TIMEOUT, Daemon};
-use super::context::Context;
-use super::failure::Failure;
+use super::client;
 
 /// Manage a network that anyone can join
-#[derive(Debug, Args)]
+#[derive(Debug, Subcommand)]
 #[command(after_help = "Example:\n  hopmesh network link\n  hopmesh network limit 50\n\n\
     `hopmesh up --open` creates such a network, and `hopmesh revoke` removes a member.")]
-pub(super) struct Network {
-    #[command(subcommand)]
-    action: Action,
-}
-
-#[derive(Debug, Subcommand)]
-enum Action {
+pub(super) enum Network {
     /// Print the permanent public link, for `hopmesh join`
     #[command(after_help = "Example:\n  hopmesh network link")]
     Link,
@@ -41,25 +34,20 @@ enum Action {
 
 impl Network {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let (is_open, limit) = match self.action {
-            Action::Link | Action::Status => (None, None),
-            Action::Open => (Some(true), None),
-            Action::Close => (Some(false), None),
-            Action::Limit { limit } => (None, Some(limit)),
+        let (is_open, limit) = match self {
+            Self::Link | Self::Status => (None, None),
+            Self::Open => (Some(true), None),
+            Self::Close => (Some(false), None),
+            Self::Limit { limit } => (None, Some(limit)),
         };
         let request = api::AdmissionRequest { is_open, limit };
-        let reply = Daemon::reach(context)?
-            .ask(ANSWER_TIMEOUT, async |client| client.membership().admission(request).await)?;
-        if context.json() {
-            return context.print_json(&reply);
-        }
-        match reply.admission {
-            _ if matches!(self.action, Action::Link) => context.print_line(reply.link),
-            Some(state) => context.print_line(describe(&state)),
-            None => {
-                context.print_line("this machine has not received the settings yet: try again in a moment")
-            }
-        }
+        let reply = client::call(context, async |client| client.membership().admission(request).await)?;
+        let line = match &reply.admission {
+            _ if matches!(self, Self::Link) => reply.link.clone(),
+            Some(state) => describe(state),
+            None => "this machine has not received the settings yet: try again in a moment".to_owned(),
+        };
+        context.print(&reply, [line])
     }
 }
 

@@ -5,12 +5,11 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use api::{Named, PathKind, Peer, PeerState, StatusReply};
-use clap::Args;
+use clap::Subcommand;
+use cmdline::{Context, Failure};
 use serde_json::json;
 
-use super::client::{ANSWER_TIMEOUT, Daemon};
-use super::context::Context;
-use super::failure::Failure;
+use super::client::{self, Daemon};
 use super::live::{Screen, watch_status};
 use super::shares::{self, Share};
 use super::text::{self, Table};
@@ -35,71 +34,61 @@ const WATCH_INTERVAL_MS: u64 = 1000;
 /// Number of characters shown of a node ID: enough to distinguish the nodes in any list that a person would read.
 const ID_SHOWN: usize = 10;
 
-/// Show the state of this node on one screen, problems first
-#[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  hopmesh status\n  hopmesh status --json | jq .peers\n  hopmesh status --watch\n\n\
-    With --watch, the command runs until you interrupt it, even while the daemon is not running."
-)]
-pub(super) struct Status {
-    /// Print the status again after each change
-    #[arg(long)]
-    watch: bool,
-    /// Milliseconds between updates
-    #[arg(long, value_name = "MS", requires = "watch", default_value_t = WATCH_INTERVAL_MS, value_parser = clap::value_parser!(u64).range(100..=3_600_000))]
-    interval_ms: u64,
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Show the state of this node on one screen, problems first
+    #[command(
+        after_help = "Example:\n  hopmesh status\n  hopmesh status --json | jq .peers\n  hopmesh status --watch\n\n\
+        With --watch, the command runs until you interrupt it, even while the daemon is not running."
+    )]
+    Status {
+        /// Print the status again after each change
+        #[arg(long)]
+        watch: bool,
+        /// Milliseconds between updates
+        #[arg(long, value_name = "MS", requires = "watch", default_value_t = WATCH_INTERVAL_MS, value_parser = clap::value_parser!(u64).range(100..=3_600_000))]
+        interval_ms: u64,
+    },
+    /// List the other nodes of the network and the paths to them
+    #[command(after_help = "Example:\n  hopmesh peers\n  hopmesh peers --all")]
+    Peers {
+        /// Include machines that left the network or were revoked
+        #[arg(long)]
+        all: bool,
+    },
 }
 
-/// List the other nodes of the network and the paths to them
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh peers\n  hopmesh peers --all")]
-pub(super) struct Peers {
-    /// Include machines that left the network or were revoked
-    #[arg(long)]
-    all: bool,
-}
-
-impl Status {
-    pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        if self.watch {
-            let screen = if io::stdout().is_terminal() { Screen::Terminal } else { Screen::Pipe };
-            return watch_status(context, Duration::from_millis(self.interval_ms), screen);
+impl Command {
+    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
+        match self {
+            Self::Status { watch: true, interval_ms } => {
+                let screen = if io::stdout().is_terminal() { Screen::Terminal } else { Screen::Pipe };
+                watch_status(context, Duration::from_millis(interval_ms), screen)
+            }
+            Self::Status { watch: false, .. } => {
+                let status = &Daemon::reach(context)?.status()?;
+                let shares = &shares::open(context);
+                let lines = status_lines(status, shares, &context.program());
+                context.print(&shares::StatusWithShares { status, shares }, lines)
+            }
+            Self::Peers { all } => peers(all, context),
         }
-        let reply = ask(context, false)?;
-        let shares = shares::open(context);
-        if context.json() {
-            return context.print_json(&shares::StatusWithShares { status: &reply, shares: &shares });
-        }
-        context.print_lines(status_lines(&reply, &shares, &context.program()))
     }
 }
 
-impl Peers {
-    pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let reply = ask(context, self.all)?;
-        if context.json() {
-            return context.print_json(&json!({ "peers": reply.peers, "guests": reply.guests }));
-        }
-        if reply.peers.is_empty() && reply.guests.is_empty() {
-            let invite = context.command_line("invite");
-            return context
-                .print_line(format!("no peers yet: `{invite}` prints an invite for the next machine"));
-        }
-        if !reply.peers.is_empty() {
-            context.print_lines(peer_table(&reply.peers.iter().collect::<Vec<_>>()))?;
-        }
-        if !reply.guests.is_empty() {
-            context.print_line("")?;
-            context.print_lines(super::guest::table(&reply.guests))?;
-        }
-        Ok(())
-    }
-}
-
-fn ask(context: &Context<'_>, former_members: bool) -> Result<StatusReply, Failure> {
+fn peers(former_members: bool, context: &mut Context<'_>) -> Result<(), Failure> {
     let request = api::StatusRequest { former_members };
-    Ok(Daemon::reach(context)?
-        .ask(ANSWER_TIMEOUT, async |client| client.diagnosis().status(request).await)?)
+    let StatusReply { peers, guests, .. } =
+        client::call(context, async |client| client.diagnosis().status(request).await)?;
+    let mut lines = if peers.is_empty() { vec![] } else { peer_table(&peers) };
+    if !guests.is_empty() {
+        lines.push(String::new());
+        lines.extend(super::guest::table(&guests));
+    } else if peers.is_empty() {
+        let invite = context.command_line("invite");
+        lines.push(format!("no peers yet: `{invite}` prints an invite for the next machine"));
+    }
+    context.print(&json!({ "peers": peers, "guests": guests }), lines)
 }
 
 /// The output of `status`. `program` is the command for the same network, for hints at omitted details.
@@ -160,7 +149,7 @@ fn summary(reply: &StatusReply, shares: &[Share]) -> Vec<String> {
     }
     if let Some(exit) = &reply.exit {
         let besides = if reply.allow_lan { ", LAN allowed" } else { "" };
-        let state = super::exit::state_words(exit.state());
+        let state = super::exit::describe_state(exit.state());
         row("exit", format!("all traffic goes through {} ({state}){besides}", exit.node));
     } else if reply.is_exit {
         row("exit", "this machine is an exit".to_owned());
@@ -183,7 +172,7 @@ fn summary(reply: &StatusReply, shares: &[Share]) -> Vec<String> {
         row("guests", guest_counts(&reply.guests));
     }
     if !reply.wires.is_empty() {
-        row("wires", wire_counts(&reply.wires));
+        row("wires", vwire_counts(&reply.wires));
     }
     if !reply.drops.is_empty() {
         row("drops", drops(reply));
@@ -194,29 +183,28 @@ fn summary(reply: &StatusReply, shares: &[Share]) -> Vec<String> {
 /// Example: `printer to 192.168.1.9:631, 2 more; 5 connections, 7 refused`.
 fn proxied_summary(proxied_services: &[api::ProxiedService]) -> String {
     let one = |proxied: &api::ProxiedService| {
-        let version = proxied.version.as_ref().map_or_else(String::new, |version| format!(" {version}"));
-        format!("{}{version} to {}", proxied.name, proxied.to)
+        format!("{}{} to {}", proxied.name, text::optional(" ", &proxied.version), proxied.to)
     };
-    let mut phrases: Vec<_> = proxied_services.iter().take(STATUS_PROXIED_MAX).map(one).collect();
-    if let Some(more @ 1..) = proxied_services.len().checked_sub(STATUS_PROXIED_MAX) {
-        phrases.push(format!("{more} more"));
-    }
+    let services = text::abridged(proxied_services.iter().map(one), STATUS_PROXIED_MAX);
     let sum = |count: fn(&api::ProxiedService) -> u64| proxied_services.iter().map(count).sum::<u64>();
-    let counts = [
+    let counts = counts(&[
         (sum(|proxied| proxied.connections.into()), "connections"),
         (sum(|proxied| proxied.refused), "refused"),
         (sum(|proxied| proxied.unreachable), "unreachable"),
-    ];
-    let counts = counts.iter().filter(|(count, _)| *count > 0);
-    let counts: Vec<_> = counts.map(|(count, word)| format!("{count} {word}")).collect();
-    let separator = if counts.is_empty() { "" } else { "; " };
-    format!("{}{separator}{}", phrases.join(", "), counts.join(", "))
+    ]);
+    format!("{services}{}", text::optional("; ", &counts))
+}
+
+/// Joins the counts that are not zero, if there are any: `5 connections, 7 refused`.
+fn counts(counts: &[(u64, &str)]) -> Option<String> {
+    let phrases =
+        counts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}"));
+    phrases.reduce(|all, phrase| format!("{all}, {phrase}"))
 }
 
 fn records(held: &api::RegistryStats) -> String {
     let part = match (held.shards, held.is_complete) {
-        (1, true) => return held.records.to_string(),
-        (1, false) => "services not complete yet".to_owned(),
+        (1, _) => "services not complete yet".to_owned(),
         (shards, true) => format!("1/{shards} of all services"),
         (shards, false) => format!("1/{shards} of all services, not complete yet"),
     };
@@ -224,25 +212,14 @@ fn records(held: &api::RegistryStats) -> String {
 }
 
 fn peer_counts(peers: &[Peer]) -> String {
-    let states = [
-        PeerState::Connected,
-        PeerState::Connecting,
-        PeerState::Idle,
-        PeerState::Offline,
-        PeerState::Revoked,
-    ];
-    let count = |state| peers.iter().filter(|peer| peer.state() == state).count();
-    let counts = states.map(|state| (count(state), state.name()));
-    let phrases: Vec<_> = counts
-        .iter()
-        .filter(|(count, _)| *count > 0)
-        .map(|(count, word)| format!("{count} {word}"))
-        .collect();
-    if phrases.is_empty() { "none yet".to_owned() } else { phrases.join(", ") }
+    use PeerState::{Connected, Connecting, Idle, Offline, Revoked};
+    let count = |state| peers.iter().filter(|peer| peer.state() == state).count() as u64;
+    let states = [Connected, Connecting, Idle, Offline, Revoked].map(|state| (count(state), state.name()));
+    counts(&states).unwrap_or("none yet".to_owned())
 }
 
 /// The number of wires for each service, such as `2 to office, 5 serving internet`.
-fn wire_counts(groups: &[api::WireGroup]) -> String {
+fn vwire_counts(groups: &[api::WireGroup]) -> String {
     let mut counts = std::collections::BTreeMap::new();
     for group in groups {
         let kind = match group.role.as_str() {
@@ -308,13 +285,13 @@ fn narrow_peer_table(peers: &[&Peer], path_length_max: usize) -> Vec<String> {
         let address = peer.addresses.first().cloned().unwrap_or_default();
         let (path, rtt, loss) = path_cells(peer.path.as_ref());
         let path = text::shorten(&path, path_length_max);
-        table.row([peer.name.clone(), address, state(peer), path, rtt, loss]);
+        table.row([peer.name.clone(), address, peer.state().name().to_owned(), path, rtt, loss]);
     }
     table.lines()
 }
 
 /// A table with one row per peer and all columns.
-fn peer_table(peers: &[&Peer]) -> Vec<String> {
+fn peer_table(peers: &[Peer]) -> Vec<String> {
     let headings = [
         "NAME",
         "ID",
@@ -332,18 +309,17 @@ fn peer_table(peers: &[&Peer]) -> Vec<String> {
     let mut table = Table::with_headings(headings);
     for peer in peers {
         let (path, rtt, loss) = path_cells(peer.path.as_ref());
-        let handshake = peer.last_handshake_s.and_then(|s| Duration::try_from_secs_f64(s).ok());
         table.row([
             peer.name.clone(),
             short(&peer.id).to_owned(),
-            state(peer),
+            peer.state().name().to_owned(),
             path,
             rtt,
             loss,
-            peer.path.as_ref().and_then(|path| path.mtu).map_or("-".to_owned(), |mtu| mtu.to_string()),
+            text::cell(peer.path.as_ref().and_then(|path| path.mtu)),
             text::bytes(peer.rx_bytes),
             text::bytes(peer.tx_bytes),
-            handshake.map_or("-".to_owned(), |ago| format!("{} ago", text::duration(ago))),
+            text::ago(peer.last_handshake_s),
             peer.post_quantum.map_or("-", |is| if is { "post-quantum" } else { "X25519" }).to_owned(),
             peer.addresses.join(" "),
         ]);
@@ -351,14 +327,10 @@ fn peer_table(peers: &[&Peer]) -> Vec<String> {
     table.lines()
 }
 
-fn state(peer: &Peer) -> String {
-    peer.state().name().to_owned()
-}
-
 /// Examples: `direct 203.0.113.5:41641`, `via b, c`, `stream (TCP) 203.0.113.5:443`.
 pub(super) fn path(path: Option<&api::Path>) -> String {
     let Some(path) = path else { return "none".to_owned() };
-    let remote = path.remote.as_ref().map_or(String::new(), |remote| format!(" {remote}"));
+    let remote = text::optional(" ", &path.remote);
     match path.kind() {
         PathKind::Direct => format!("direct{remote}"),
         PathKind::Stream => format!("stream (TCP){remote}"),
@@ -368,6 +340,11 @@ pub(super) fn path(path: Option<&api::Path>) -> String {
         }
         PathKind::None | PathKind::Unspecified => "none".to_owned(),
     }
+}
+
+/// Whether a path reaches its peer.
+pub(super) fn is_usable(path: &api::Path) -> bool {
+    !matches!(path.kind(), PathKind::None | PathKind::Unspecified)
 }
 
 /// Path, round-trip time and loss, as table cells.

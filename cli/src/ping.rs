@@ -4,16 +4,14 @@ use std::time::Duration;
 
 use api::{PingReply, PingRequest};
 use clap::Args;
+use cmdline::{Context, Failure};
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tonic::Code;
 
 use super::client::Daemon;
-use super::context::Context;
-use super::failure::Failure;
-use super::observe::path;
 use super::text::{self, milliseconds};
-use super::value;
+use super::{observe, value};
 
 /// Timeout for a response. It allows for a handshake and one lost packet.
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
@@ -37,102 +35,64 @@ pub(super) struct Ping {
     interval_ms: u64,
 }
 
-/// The responses so far. Their number is limited by the count that the user specified.
-#[derive(Debug, Default)]
-struct PingStats {
-    sent: u32,
-    replies: Vec<(u32, PingReply)>,
+/// A response, with the number of its ping.
+#[derive(Serialize)]
+struct Numbered {
+    sequence: u32,
+    #[serde(flatten)]
+    reply: PingReply,
 }
 
 impl Ping {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let mut daemon = Daemon::reach(context)?;
-        let mut stats = PingStats::default();
+        let daemon = Daemon::reach(context)?;
+        let mut replies = vec![];
         for sequence in 1..=self.count {
             if sequence > 1 {
                 daemon.pause(Duration::from_millis(self.interval_ms));
             }
-            stats.sent = sequence;
-            match self.once(&mut daemon)? {
-                Some(reply) => {
-                    if !context.json() {
-                        context.print_line(reply_line(sequence, &reply))?;
-                    }
-                    stats.replies.push((sequence, reply));
-                }
-                None if context.json() => {}
-                None => {
-                    let waited = PING_TIMEOUT.as_secs();
-                    context.print_line(format!(
-                        "no answer from {} within {waited} s: sequence {sequence}",
-                        self.node
-                    ))?;
-                }
+            let reply = self.once(&daemon)?;
+            if !context.json() {
+                context.print_line(self.line(sequence, reply.as_ref()))?;
             }
+            replies.extend(reply.map(|reply| Numbered { sequence, reply }));
         }
-        if context.json() {
-            context.print_json(&stats.to_json(&self.node))?;
-        } else {
-            context.print_line(stats.summary())?;
-        }
-        if stats.replies.is_empty() { Err(Failure::AlreadyReported) } else { Ok(()) }
+        let node = replies.first().map_or(&self.node, |first| &first.reply.node);
+        let json = json!({ "node": node, "sent": self.count, "received": replies.len(), "replies": replies });
+        context.print(&json, [summary(self.count, &replies)])?;
+        if replies.is_empty() { Err(Failure::AlreadyReported) } else { Ok(()) }
     }
 
     /// Sends one ping. Returns `None` if there is no response in time.
-    fn once(&self, daemon: &mut Daemon) -> Result<Option<PingReply>, Failure> {
-        let timeout_ms =
-            u32::try_from(PING_TIMEOUT.as_millis()).expect("PING_TIMEOUT in milliseconds fits 32 bits");
-        let request = PingRequest { node: self.node.clone(), timeout_ms };
-        match daemon.ask(PING_TIMEOUT + PING_GRACE, async |client| client.diagnosis().ping(request).await) {
+    fn once(&self, daemon: &Daemon) -> Result<Option<PingReply>, Failure> {
+        let request = PingRequest { node: self.node.clone(), timeout_ms: PING_TIMEOUT.as_millis() as u32 };
+        let timeout = PING_TIMEOUT + PING_GRACE;
+        match daemon.call_within(timeout, async |client| client.diagnosis().ping(request).await) {
             Ok(reply) => Ok(Some(reply)),
             Err(status) if status.code() == Code::DeadlineExceeded => Ok(None),
             Err(status) => Err(status.into()),
         }
     }
-}
 
-fn reply_line(sequence: u32, reply: &PingReply) -> String {
-    let PingReply { node, address, .. } = reply;
-    let path = path(reply.path.as_ref());
-    let time = milliseconds(reply.rtt_ms);
-    format!("from {node} {address}: sequence {sequence}, {path}, {time}")
-}
-
-impl PingStats {
-    fn summary(&self) -> String {
-        let sent = self.sent;
-        let received = self.replies.len();
-        let counts = format!("{sent} sent, {received} received");
-        let times = || self.replies.iter().map(|(_, reply)| reply.rtt_ms);
-        let (Some(least), Some(most)) = (times().reduce(f64::min), times().reduce(f64::max)) else {
-            return format!("{counts}: no answer, see `hopmesh status`");
+    fn line(&self, sequence: u32, reply: Option<&PingReply>) -> String {
+        let Some(PingReply { node, address, path, rtt_ms, .. }) = reply else {
+            let waited = PING_TIMEOUT.as_secs();
+            return format!("no answer from {} within {waited} s: sequence {sequence}", self.node);
         };
-        #[expect(clippy::cast_precision_loss, reason = "nobody waits for 2^52 pings")]
-        let mean = times().sum::<f64>() / received as f64;
-        let [least, mean, most] = [least, mean, most].map(milliseconds);
-        format!("{counts}, {} lost, time min {least}, avg {mean}, max {most}", self.lost())
+        let path = observe::path(path.as_ref());
+        format!("from {node} {address}: sequence {sequence}, {path}, {}", milliseconds(*rtt_ms))
     }
+}
 
-    fn lost(&self) -> String {
-        let lost = u64::from(self.sent).saturating_sub(self.replies.len() as u64);
-        let share = (lost * 1000).checked_div(self.sent.into()).unwrap_or(0);
-        text::per_mille(u32::try_from(share).unwrap_or(u32::MAX))
-    }
-
-    fn to_json(&self, asked: &str) -> Value {
-        #[derive(Serialize)]
-        struct Numbered<'a> {
-            sequence: u32,
-            #[serde(flatten)]
-            reply: &'a PingReply,
-        }
-        let replies: Vec<_> =
-            self.replies.iter().map(|(sequence, reply)| Numbered { sequence: *sequence, reply }).collect();
-        json!({
-            "node": self.replies.first().map_or(asked, |(_, reply)| &reply.node),
-            "sent": self.sent,
-            "received": self.replies.len(),
-            "replies": replies,
-        })
-    }
+fn summary(sent: u32, replies: &[Numbered]) -> String {
+    let received = replies.len() as u32;
+    let counts = format!("{sent} sent, {received} received");
+    let times = || replies.iter().map(|numbered| numbered.reply.rtt_ms);
+    let (Some(least), Some(most)) = (times().reduce(f64::min), times().reduce(f64::max)) else {
+        return format!("{counts}: no answer, see `hopmesh status`");
+    };
+    let mean = times().sum::<f64>() / f64::from(received);
+    let [least, mean, most] = [least, mean, most].map(milliseconds);
+    let lost = text::per_mille((u64::from(sent - received) * 1000 / u64::from(sent)) as u32);
+    format!("{counts}, {lost} lost, time min {least}, avg {mean}, max {most}")
 }

@@ -1,22 +1,20 @@
 //! `policy`: shows, tests and changes the access policy. `access` contains `can` and `tag`.
 
-mod editor;
-mod status;
-
+use std::fs;
 use std::io::{IsTerminal, Read, stdin};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use anyhow::Context as _;
+use api::PolicyState;
+use clap::Subcommand;
+use cmdline::{Context, Failure};
+use platform::{clock, entropy, private, terminal};
 use policy::files::RULES;
 use wire::policy::FILES_LENGTH_MAX;
 
-use super::client::{ANSWER_TIMEOUT, Daemon};
-use super::context::Context;
-use super::failure::Failure;
-use super::text;
-use editor::Draft;
-use platform::clock;
+use super::client::{self, Daemon};
+use super::text::{self, Table};
 
 /// Number of characters of a version's id that people see.
 const SHORT_ID_LENGTH: usize = 10;
@@ -25,7 +23,7 @@ const NOT_ADMIN: &str =
     "only an admin may do this: run the command on a machine whose `hopmesh status` shows the role admin";
 
 /// Show, test and change the rules for which machines may reach what
-#[derive(Debug, Args)]
+#[derive(Debug, Subcommand)]
 #[command(after_help = r#"Example:
   hopmesh policy edit
 
@@ -41,13 +39,7 @@ A policy:
   from = "everyone"
   to = "node:ana tcp/22"
   is = "denied""#)]
-pub(super) struct Policy {
-    #[command(subcommand)]
-    action: Action,
-}
-
-#[derive(Debug, Subcommand)]
-enum Action {
+pub(super) enum Policy {
     /// Print the rules that apply
     #[command(after_help = "Example:\n  hopmesh policy show")]
     Show {
@@ -99,23 +91,23 @@ enum Action {
 
 impl Policy {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        match self.action {
-            Action::Show { document, at } => show(&document, at.unwrap_or_default(), context),
-            Action::Edit { document, yes } => edit(&document, yes, context),
-            Action::Set { file, yes } => set(read(&file)?, yes, context),
-            Action::Test { file } => {
+        match self {
+            Self::Show { document, at } => show(&document, at.unwrap_or_default(), context),
+            Self::Edit { document, yes } => edit(&document, yes, context),
+            Self::Set { file, yes } => set(read(&file)?, yes, context),
+            Self::Test { file } => {
                 let effect = test(read(&file)?, context)?;
                 if context.json() { context.print_json(&effect) } else { Ok(()) }
             }
-            Action::Status => status::show(context),
-            Action::Log { count } => log(count, context),
+            Self::Status => status(context),
+            Self::Log { count } => log(count, context),
         }
     }
 }
 
 fn get(version: String, context: &Context<'_>) -> Result<api::GetPolicyReply, Failure> {
     let request = api::GetPolicyRequest { version };
-    Ok(Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.policy().get(request).await)?)
+    client::call(context, async |client| client.policy().get(request).await)
 }
 
 fn show(document: &str, version: String, context: &mut Context<'_>) -> Result<(), Failure> {
@@ -137,17 +129,14 @@ fn edit(document: &str, yes: bool, context: &mut Context<'_>) -> Result<(), Fail
     if document != RULES && !policy::files::is_rego(document) {
         return Err(Failure::Usage(format!("documents are called {RULES} or NAME.rego")));
     }
-    let request = api::StatusRequest::default();
-    let own = Daemon::reach(context)?
-        .ask(ANSWER_TIMEOUT, async |client| client.diagnosis().status(request).await)?
-        .node;
+    let own = Daemon::reach(context)?.status()?.node;
     if own.is_some_and(|own| !own.roles.iter().any(|role| role == "admin")) {
         return Err(Failure::Failed(NOT_ADMIN.to_owned()));
     }
     let base = get(String::new(), context)?.documents.remove(document).unwrap_or_default();
     let draft = Draft::create(document, &base)?;
     loop {
-        let change = draft.edit().and_then(|()| read(draft.path()));
+        let change = draft.edit().and_then(|()| read(&draft.path));
         let outcome = change
             .and_then(|change| set(api::PolicyChange { base: Some(base.clone()), ..change }, yes, context));
         let reason = match outcome {
@@ -156,7 +145,7 @@ fn edit(document: &str, yes: bool, context: &mut Context<'_>) -> Result<(), Fail
             Err(other) => return Err(other),
         };
         if !is_interactive(context) || !confirm(&format!("{reason}. Edit again?"), context)? {
-            return Err(Failure::Failed(format!("{reason}; your text is in {}", draft.path().display())));
+            return Err(Failure::Failed(format!("{reason}; your text is in {}", draft.path.display())));
         }
     }
 }
@@ -164,7 +153,7 @@ fn edit(document: &str, yes: bool, context: &mut Context<'_>) -> Result<(), Fail
 fn read(file: &Path) -> Result<api::PolicyChange, Failure> {
     let path = if file == Path::new("-") { Path::new("/dev/stdin") } else { file };
     let mut text = String::new();
-    let read = std::fs::File::open(path)
+    let read = fs::File::open(path)
         .and_then(|file| file.take(FILES_LENGTH_MAX as u64 + 1).read_to_string(&mut text));
     read.map_err(|error| Failure::Failed(format!("cannot read {}: {error}", file.display())))?;
     let name = file.file_name().and_then(|name| name.to_str()).filter(|name| name.ends_with(".rego"));
@@ -173,8 +162,7 @@ fn read(file: &Path) -> Result<api::PolicyChange, Failure> {
 
 /// Prints the effect of a change as text. Fails if an expectation does.
 fn test(change: api::PolicyChange, context: &mut Context<'_>) -> Result<api::PolicyEffect, Failure> {
-    let effect =
-        Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.policy().test(change).await)?;
+    let effect = client::call(context, async |client| client.policy().test(change).await)?;
     if !context.json() {
         context.print_lines(effect_lines(&effect))?;
     }
@@ -193,15 +181,10 @@ fn set(change: api::PolicyChange, yes: bool, context: &mut Context<'_>) -> Resul
     if must_ask && !confirm("Sign and apply this policy?", context)? {
         return Err(Failure::Failed("nothing was changed".to_owned()));
     }
-    let effect =
-        Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.policy().set(change).await)?;
-    if context.json() {
-        context.print_json(&effect)
-    } else if effect.is_unchanged {
-        Ok(())
-    } else {
-        context.print_line(format!("Signed version {:.SHORT_ID_LENGTH$}.", effect.version))
-    }
+    let effect = client::call(context, async |client| client.policy().set(change).await)?;
+    let signed =
+        (!effect.is_unchanged).then(|| format!("Signed version {:.SHORT_ID_LENGTH$}.", effect.version));
+    context.print(&effect, signed)
 }
 
 fn is_interactive(context: &Context<'_>) -> bool {
@@ -251,32 +234,85 @@ fn access_change(change: &api::AccessChange) -> String {
 
 fn log(count: u32, context: &mut Context<'_>) -> Result<(), Failure> {
     let request = api::PolicyLogRequest { count };
-    let reply =
-        Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.policy().log(request).await)?;
-    if context.json() {
-        return context.print_json(&reply);
+    let reply = client::call(context, async |client| client.policy().log(request).await)?;
+    if reply.versions.is_empty() {
+        let edit = context.command_line("policy edit");
+        return context.print(&reply, [format!("No policy has been set: create one with `{edit}`.")]);
     }
-    let versions = reply.versions;
-    if versions.is_empty() {
-        return context.print_line(format!(
-            "No policy has been set: create one with `{}`.",
-            context.command_line("policy edit")
-        ));
+    context.print(&reply, reply.versions.iter().flat_map(version_lines))
+}
+
+fn version_lines(version: &api::PolicyVersion) -> Vec<String> {
+    let age = text::duration(Duration::from_secs(clock::unix_s().saturating_sub(version.signed_unix)));
+    let after = text::optional(", after ", &short_ids(&version.parents, " and "));
+    let mut lines =
+        vec![format!("{:.SHORT_ID_LENGTH$}  by {}, {age} ago{after}", version.id, version.author)];
+    lines.extend(version.changes.iter().map(|change| format!("  {change}")));
+    if version.follows_gap {
+        lines.push("! The version before this one is missing: it has not arrived, or newer versions have displaced it.".to_owned());
     }
-    for version in versions {
-        let age = text::duration(Duration::from_secs(clock::unix_s().saturating_sub(version.signed_unix)));
-        let parents: Vec<String> =
-            version.parents.iter().map(|id| format!("{id:.SHORT_ID_LENGTH$}")).collect();
-        let after =
-            if parents.is_empty() { String::new() } else { format!(", after {}", parents.join(" and ")) };
-        context.print_line(format!(
-            "{:.SHORT_ID_LENGTH$}  by {}, {age} ago{after}",
-            version.id, version.author
-        ))?;
-        context.print_lines(version.changes.iter().map(|change| format!("  {change}")))?;
-        if version.follows_gap {
-            context.print_line("! The version before this one is missing: it has not arrived, or newer versions have displaced it.")?;
+    lines
+}
+
+/// Shows which version of the policy each machine applies.
+fn status(context: &mut Context<'_>) -> Result<(), Failure> {
+    let request = api::PolicyMachinesRequest {};
+    let reply = client::call(context, async |client| client.policy().machines(request).await)?;
+    let short = |versions| short_ids(versions, "+").unwrap_or("none".to_owned());
+    let mut table = Table::with_headings(["MACHINE", "VERSION", "STATE"]);
+    for machine in &reply.machines {
+        let has_report = !matches!(machine.state(), PolicyState::OldNode | PolicyState::Unspecified);
+        let version = if has_report { short(&machine.versions) } else { "?".to_owned() };
+        table.row([machine.name.clone(), version, describe(machine.state()).to_owned()]);
+    }
+    let latest = format!("Latest version: {}", short(&reply.versions));
+    context.print(&reply, [latest].into_iter().chain(table.lines()))
+}
+
+/// Explains a state to people.
+fn describe(state: PolicyState) -> &'static str {
+    match state {
+        PolicyState::Current => "up to date",
+        PolicyState::Different => "differs; it catches up when it connects",
+        PolicyState::Closed => "denies all traffic; see `hopmesh status` there",
+        PolicyState::OldNode => "older Hopmesh; see `hopmesh policy log` there",
+        PolicyState::Unspecified => "no report; it is offline or runs an older Hopmesh",
+    }
+}
+
+/// The beginnings of the ids of versions, joined by `separator`. `None` if there are none.
+fn short_ids(versions: &[String], separator: &str) -> Option<String> {
+    let ids: Vec<String> = versions.iter().map(|id| format!("{id:.SHORT_ID_LENGTH$}")).collect();
+    (!ids.is_empty()).then(|| ids.join(separator))
+}
+
+/// A document for the user's editor, in a private temporary folder. It stays until it is removed, so that no error
+/// loses the user's work.
+struct Draft {
+    folder: PathBuf,
+    path: PathBuf,
+}
+
+impl Draft {
+    fn create(name: &str, text: &str) -> Result<Self, Failure> {
+        let unique = data_encoding::HEXLOWER.encode(&entropy::seed()[..6]);
+        let folder = std::env::temp_dir().join(format!("hopmesh-{unique}"));
+        let path = folder.join(name);
+        let written = private::create_directory(&folder).and_then(|()| fs::write(&path, text));
+        written.with_context(|| format!("cannot write {}", path.display()))?;
+        Ok(Self { folder, path })
+    }
+
+    /// Runs the editor and waits for it.
+    fn edit(&self) -> Result<(), Failure> {
+        if terminal::edit(&self.path).is_ok_and(|status| status.success()) {
+            return Ok(());
         }
+        Err(Failure::Failed("the editor failed: set EDITOR to another one".to_owned()))
     }
-    Ok(())
+
+    fn remove(self) -> Result<(), Failure> {
+        Ok(fs::remove_dir_all(&self.folder)
+            .with_context(|| format!("cannot remove {}", self.folder.display()))?)
+    }
 }

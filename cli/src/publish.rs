@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use cmdline::{Context, Failure};
 use wire::service::{HealthCheck, Target};
 
-use super::client::{ANSWER_TIMEOUT, Daemon};
-use super::context::Context;
-use super::failure::Failure;
-use super::value;
+use super::{client, text, value};
 
 /// Allows all members to publish under a name.
 const ANY: &str = "any";
@@ -75,12 +73,8 @@ pub(super) struct Unpublish {
 impl Publish {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = self.request()?;
-        let reply = Daemon::reach(context)?
-            .ask(ANSWER_TIMEOUT, async |client| client.services().publish(request).await)?;
-        if context.json() {
-            return context.print_json(&reply);
-        }
-        context.print_line(published(reply))
+        let reply = client::call(context, async |client| client.services().publish(request).await)?;
+        context.print(&reply, [published(&reply)])
     }
 
     fn request(self) -> Result<api::PublishRequest, Failure> {
@@ -111,27 +105,24 @@ impl Publish {
 impl Unpublish {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = api::UnpublishRequest { name: self.name, version: self.version };
-        let reply = Daemon::reach(context)?
-            .ask(ANSWER_TIMEOUT, async |client| client.services().unpublish(request).await)?;
-        if context.json() {
-            return context.print_json(&reply);
+        let reply = client::call(context, async |client| client.services().unpublish(request).await)?;
+        let api::UnpublishReply { name, withdrawn, is_configured } = &reply;
+        let versions = if *withdrawn > 1 { format!(" ({withdrawn} versions)") } else { String::new() };
+        let mut lines = vec![format!("{name} is withdrawn{versions}")];
+        if *is_configured {
+            lines.push(
+                "it is also in the configuration: remove it there, or the next start publishes it again"
+                    .to_owned(),
+            );
         }
-        let api::UnpublishReply { name, withdrawn, is_configured } = reply;
-        let versions = if withdrawn > 1 { format!(" ({withdrawn} versions)") } else { String::new() };
-        context.print_line(format!("{name} is withdrawn{versions}"))?;
-        if is_configured {
-            context.print_line(
-                "it is also in the configuration: remove it there, or the next start publishes it again",
-            )?;
-        }
-        Ok(())
+        context.print(&reply, lines)
     }
 }
 
 /// Example: `web version 2 is published at 10.7.0.1:80`.
-pub(super) fn published(reply: api::PublishReply) -> String {
-    let version = reply.version.map_or_else(String::new, |version| format!(" version {version}"));
-    let to = reply.to.map_or_else(String::new, |to| format!(", proxied to {to}"));
+pub(super) fn published(reply: &api::PublishReply) -> String {
+    let version = text::optional(" version ", &reply.version);
+    let to = text::optional(", proxied to ", &reply.to);
     format!("{}{version} is published at {}{to}", reply.name, reply.addresses.join(" and "))
 }
 

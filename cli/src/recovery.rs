@@ -2,76 +2,60 @@
 
 use std::io::Write;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use cmdline::input::ask_line;
+use cmdline::{Context, Failure};
 use sdk::qr;
 use wire::RecoveryKey;
 
-use super::client::{ANSWER_TIMEOUT, Daemon};
-use super::context::Context;
-use super::failure::Failure;
+use super::client::{self, Daemon};
 use super::value;
 
 /// Back up the network's root key on paper, or restore it
-#[derive(Debug, Args)]
+#[derive(Debug, Subcommand)]
 #[command(
     after_help = "Example:\n  hopmesh recovery create\n  hopmesh recovery create --shares anna,ben,cleo\n  \
     hopmesh recovery use\n\n\
     Only the root key can create and revoke admins. It is on the machine that created the network: print a copy before that \
     machine is lost."
 )]
-pub(super) struct Recovery {
-    #[command(subcommand)]
-    action: Action,
-}
-
-#[derive(Debug, Subcommand)]
-enum Action {
+pub(super) enum Recovery {
     /// Print a copy of the root key, or three shares, any two of which are enough
-    Create(Create),
+    Create {
+        /// Names of three people who each get a share; any two shares together recover the key
+        #[arg(long, value_name = "NAME,NAME,NAME", value_delimiter = ',', value_parser = value::label)]
+        shares: Vec<String>,
+    },
     /// Restore the root key on this machine, from a copy or two shares, and make it an admin
     Use,
 }
 
-#[derive(Debug, Args)]
-struct Create {
-    /// Names of three people who each get a share; any two shares together recover the key
-    #[arg(long, value_name = "NAME,NAME,NAME", value_delimiter = ',', value_parser = value::label)]
-    shares: Vec<String>,
-}
-
 impl Recovery {
     pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
-        match self.action {
-            Action::Create(create) => create.run(context),
-            Action::Use => recover(context, err),
+        match self {
+            Self::Create { shares } => create(shares, context),
+            Self::Use => recover(context, err),
         }
     }
 }
 
-impl Create {
-    fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let request = api::CreateRecoveryKeyRequest { holders: self.shares };
-        let reply = Daemon::reach(context)?
-            .ask(ANSWER_TIMEOUT, async |client| client.membership().create_recovery_key(request).await)?;
-        if context.json() {
-            return context.print_json(&reply);
-        }
-        let network = context.network().to_owned();
-        let is_whole = reply.keys.len() == 1;
-        context.print_lines(explanation(&network, is_whole))?;
-        for key in &reply.keys {
-            context.print_line("")?;
-            if let Some(holder) = &key.holder {
-                context.print_line(format!("Share of {holder}, network {network}:"))?;
-                context.print_line("")?;
-            }
-            context.print_line(&key.line)?;
-            context.print_line("")?;
-            context.print_lines(qr::lines(&key.line))?;
-        }
-        Ok(())
+fn create(shares: Vec<String>, context: &mut Context<'_>) -> Result<(), Failure> {
+    let request = api::CreateRecoveryKeyRequest { holders: shares };
+    let reply = client::call(context, async |client| client.membership().create_recovery_key(request).await)?;
+    if context.json() {
+        return context.print_json(&reply);
     }
+    let network = context.network().to_owned();
+    context.print_lines(explanation(&network, reply.keys.len() == 1))?;
+    for key in &reply.keys {
+        context.print_line("")?;
+        if let Some(holder) = &key.holder {
+            context.print_lines([&format!("Share of {holder}, network {network}:"), ""])?;
+        }
+        context.print_lines([&key.line, ""])?;
+        context.print_lines(qr::lines(&key.line))?;
+    }
+    Ok(())
 }
 
 fn explanation(network: &str, is_whole: bool) -> [String; 3] {
@@ -95,7 +79,7 @@ fn explanation(network: &str, is_whole: bool) -> [String; 3] {
 }
 
 fn recover(context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
-    let mut daemon = Daemon::reach(context)?;
+    let daemon = Daemon::reach(context)?;
     let first = ask_line("Recovery key, or one of two shares", err)?;
     let key: RecoveryKey = first.parse().map_err(|error| Failure::Failed(format!("{error}")))?;
     let second =
@@ -103,12 +87,11 @@ fn recover(context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure
     let lines = [Some(first), second.transpose()?].into_iter().flatten();
     let lines = lines.filter(|line| !line.trim().is_empty()).map(|line| line.to_string()).collect();
     let request = api::UseRecoveryKeyRequest { lines };
-    let reply =
-        daemon.ask(ANSWER_TIMEOUT, async |client| client.membership().use_recovery_key(request).await)?;
-    if context.json() {
-        return context.print_json_ok(&reply);
-    }
-    context.print_line(format!("{} now holds the network's root key and is an admin.", reply.node))?;
+    let reply = daemon.call(async |client| client.membership().use_recovery_key(request).await)?;
     let revoke = context.command_line("revoke NODE");
-    context.print_line(format!("If the machine that held it before is lost or stolen, remove it: `{revoke}`"))
+    let lines = [
+        format!("{} now holds the network's root key and is an admin.", reply.node),
+        format!("If the machine that held it before is lost or stolen, remove it: `{revoke}`"),
+    ];
+    context.print_ok(&reply, &lines)
 }

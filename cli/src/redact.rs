@@ -56,22 +56,26 @@ impl Redactor {
     pub(crate) fn mask(&self, text: &str) -> String {
         let mut masks = Masks::default();
         let mut masked = String::with_capacity(text.len());
-        for piece in scan::pieces(text, &self.hosts) {
-            match piece {
-                Piece::Plain(text) => masked += text,
-                Piece::Host(host) => masked += &masks.of("host", host.to_ascii_lowercase()),
-                Piece::Secret(secret) if secret.to_ascii_lowercase().contains(INVITE) => {
-                    masked += &masks.of("invite", secret.to_ascii_lowercase());
-                }
-                Piece::Secret(secret) => masked += &masks.of("secret", secret.to_owned()),
-                Piece::Mac(mac) => {
-                    masked += &masks.of("mac", mac.to_ascii_lowercase().replace('-', ":"));
-                }
-                Piece::Address(address, written) => match self.kind(address) {
-                    Some(kind) => masked += &masks.of(kind, address.to_canonical().to_string()),
-                    None => masked += written,
+        let mut at = 0;
+        while let Some(character) = text[at..].chars().next() {
+            let Some((piece, length)) = scan::find(text, at, &self.hosts) else {
+                masked.push(character);
+                at += character.len_utf8();
+                continue;
+            };
+            let written = &text[at..at + length];
+            let lower = written.to_ascii_lowercase();
+            masked += &match piece {
+                Piece::Host => masks.of("host", lower),
+                Piece::Secret if lower.contains(INVITE) => masks.of("invite", lower),
+                Piece::Secret => masks.of("secret", written.to_owned()),
+                Piece::Mac => masks.of("mac", lower.replace('-', ":")),
+                Piece::Address(address) => match self.kind(address) {
+                    Some(kind) => masks.of(kind, address.to_canonical().to_string()),
+                    None => written.to_owned(),
                 },
-            }
+            };
+            at += length;
         }
         masked
     }

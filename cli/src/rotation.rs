@@ -1,16 +1,15 @@
 //! `rotate-key`: replaces the keys of a machine after the old ones may have been stolen.
 
 use std::io::Write;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 use cmdline::input::ask_line;
+use cmdline::{Context, Failure};
+use platform::clock;
 use serde_json::json;
 
 use super::client::{ANSWER_TIMEOUT, Daemon};
-use super::context::Context;
-use super::failure::Failure;
-use platform::clock;
 
 /// The daemon waits for the admin's node for up to 20 s.
 const ROTATE_TIMEOUT: Duration = Duration::from_secs(40);
@@ -26,55 +25,39 @@ pub(super) struct RotateKey {}
 
 impl RotateKey {
     pub(super) fn run(&self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
-        let mut daemon = Daemon::reach(context)?;
-        let mut reply = rotate(&mut daemon, None)?;
+        let daemon = Daemon::reach(context)?;
+        let mut reply = rotate(&daemon, None)?;
         if reply.needs_invite {
             let prompt = "An admin must approve the new keys: run `hopmesh invite --replace NODE` on an admin's machine, and paste its output";
             let invite = ask_line(prompt, err)?;
-            reply = rotate(&mut daemon, Some(invite.trim().to_owned()))?;
+            reply = rotate(&daemon, Some(invite.trim().to_owned()))?;
         }
         let name = await_node(context, &daemon, &reply.id)?;
-        if context.json() {
-            return context.print_json(&json!({ "ok": true, "node": name, "id": reply.id }));
-        }
-        context.print_line(format!(
-            "{name} has new keys (id {}). Its name and addresses are unchanged.",
-            reply.id
-        ))?;
+        let mut lines =
+            vec![format!("{name} has new keys (id {}). Its name and addresses are unchanged.", reply.id)];
         if reply.has_root_key {
-            context.print_line(
-                "It holds the network's root key, which stays the same: if that may have been copied too, create a new network.",
-            )?;
+            let warning = "It holds the network's root key, which stays the same: if that may have been copied too, create a new network.";
+            lines.push(warning.to_owned());
         }
-        Ok(())
+        context.print(&json!({ "ok": true, "node": name, "id": reply.id }), lines)
     }
 }
 
-fn rotate(daemon: &mut Daemon, invite: Option<String>) -> Result<api::RotateKeyReply, Failure> {
+fn rotate(daemon: &Daemon, invite: Option<String>) -> Result<api::RotateKeyReply, Failure> {
     let request = api::RotateKeyRequest { invite };
-    Ok(daemon.ask(ROTATE_TIMEOUT, async |client| client.membership().rotate_key(request).await)?)
+    Ok(daemon.call_within(ROTATE_TIMEOUT, async |client| client.membership().rotate_key(request).await)?)
 }
 
 /// Waits until the node runs with its new ID. Returns its name.
-fn await_node(context: &Context<'_>, pause: &Daemon, id: &str) -> Result<String, Failure> {
-    let until: Instant = clock::now() + ANSWER_TIMEOUT;
+fn await_node(context: &Context<'_>, daemon: &Daemon, id: &str) -> Result<String, Failure> {
+    let until = clock::now() + ANSWER_TIMEOUT;
     while clock::now() < until {
         // Connections may fail while the node restarts.
-        let status = Daemon::find(context)
-            .ok()
-            .flatten()
-            .and_then(|mut daemon| {
-                daemon
-                    .ask(ANSWER_TIMEOUT, async |client| {
-                        client.diagnosis().status(api::StatusRequest::default()).await
-                    })
-                    .ok()
-            })
-            .and_then(|status| status.node);
-        if let Some(node) = status.filter(|node| node.id == id) {
+        let node = Daemon::find(context).ok().flatten().and_then(|daemon| daemon.status().ok()?.node);
+        if let Some(node) = node.filter(|node| node.id == id) {
             return Ok(node.name);
         }
-        pause.pause(POLL_INTERVAL);
+        daemon.pause(POLL_INTERVAL);
     }
     let up = context.command_line("up");
     Err(Failure::Failed(format!(

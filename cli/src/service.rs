@@ -1,109 +1,81 @@
 //! `services`, `resolve` and `watch`: show services and their instances.
 
 use api::{ChangeKind, Instance, Named, OwnershipBasis, Service, WatchReply};
-use clap::Args;
+use clap::Subcommand;
+use cmdline::{Context, Failure};
 
-use super::client::{ANSWER_TIMEOUT, Daemon};
-use super::context::Context;
-use super::failure::Failure;
+use super::client::{self, Daemon};
 use super::publish::labels;
 use super::text::{self, Table};
 use super::value;
 
-/// List the network's services: owner, number of healthy instances, nearest instance
-#[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  hopmesh services\n  hopmesh services --json | jq '.services[].instances'\n\n\
-    If an owner is marked as unconfirmed, no admin has confirmed its claim to the name yet."
-)]
-pub(super) struct Services {}
-
-/// Print the healthy instances of a service, one ADDRESS:PORT per line, best first
-#[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  hopmesh resolve web\n  hopmesh resolve db --version 16 --label zone=eu --nearest\n\n\
-    An instance that this machine already uses comes first while it is healthy, then the nearest. The exit code is 1 \
-    if there is none."
-)]
-pub(super) struct Resolve {
-    /// Name of the service
-    #[arg(value_name = "NAME", value_parser = value::label)]
-    name: String,
-    /// Only instances with this label; can be repeated
-    #[arg(long, value_name = "K=V", value_parser = value::pair)]
-    label: Vec<(String, String)>,
-    /// Only this version
-    #[arg(long, value_name = "V", value_parser = value::version)]
-    version: Option<String>,
-    /// Nearest first, regardless of the instance in use
-    #[arg(long)]
-    nearest: bool,
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// List the network's services: owner, number of healthy instances, nearest instance
+    #[command(
+        after_help = "Example:\n  hopmesh services\n  hopmesh services --json | jq '.services[].instances'\n\n\
+        If an owner is marked as unconfirmed, no admin has confirmed its claim to the name yet."
+    )]
+    Services,
+    /// Print the healthy instances of a service, one ADDRESS:PORT per line, best first
+    #[command(
+        after_help = "Example:\n  hopmesh resolve web\n  hopmesh resolve db --version 16 --label zone=eu --nearest\n\n\
+        An instance that this machine already uses comes first while it is healthy, then the nearest. The exit code is 1 \
+        if there is none."
+    )]
+    Resolve {
+        /// Name of the service
+        #[arg(value_name = "NAME", value_parser = value::label)]
+        name: String,
+        /// Only instances with this label; can be repeated
+        #[arg(long, value_name = "K=V", value_parser = value::pair)]
+        label: Vec<(String, String)>,
+        /// Only this version
+        #[arg(long, value_name = "V", value_parser = value::version)]
+        version: Option<String>,
+        /// Nearest first, regardless of the instance in use
+        #[arg(long)]
+        nearest: bool,
+    },
+    /// Print the current services, then each change
+    #[command(
+        after_help = "Example:\n  hopmesh watch\n  hopmesh watch web --json\n\nRuns until you interrupt it."
+    )]
+    Watch {
+        /// Only this service (default: all)
+        #[arg(value_name = "NAME", value_parser = value::label)]
+        name: Option<String>,
+    },
 }
 
-/// Print the current services, then each change
-#[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  hopmesh watch\n  hopmesh watch web --json\n\nRuns until you interrupt it."
-)]
-pub(super) struct Watch {
-    /// Only this service (default: all)
-    #[arg(value_name = "NAME", value_parser = value::label)]
-    name: Option<String>,
-}
-
-impl Services {
-    pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let request = api::ListServicesRequest {};
-        let reply = Daemon::reach(context)?
-            .ask(ANSWER_TIMEOUT, async |client| client.services().list(request).await)?;
-        if context.json() {
-            return context.print_json(&reply);
-        }
-        if reply.shards != 1 {
-            context.print_lines(service_table(&reply.services))?;
-            context.print_lines(target_lines(&reply.services))?;
-            return context.print_line(part_line(reply.shards));
-        }
-        if reply.services.is_empty() {
-            let publish = context.command_line("publish NAME --port P");
-            return context.print_line(format!("no services yet: publish one with `{publish}`"));
-        }
-        context.print_lines(service_table(&reply.services))?;
-        context.print_lines(target_lines(&reply.services))
-    }
-}
-
-impl Resolve {
+impl Command {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let request = api::ResolveRequest {
-            name: self.name,
-            labels: labels(self.label)?,
-            version: self.version,
-            nearest: self.nearest,
-        };
-        let reply = Daemon::reach(context)?
-            .ask(ANSWER_TIMEOUT, async |client| client.services().resolve(request).await)?;
-        if context.json() {
-            return context.print_json(&reply);
-        }
-        context.print_lines(reply.instances.iter().map(socket))
-    }
-}
-
-impl Watch {
-    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let request = api::WatchRequest { name: self.name };
-        let mut daemon = Daemon::reach(context)?;
-        let mut changes =
-            daemon.ask(ANSWER_TIMEOUT, async |client| client.services().watch(request).await)?;
-        while let Some(change) = daemon.next(&mut changes)? {
-            if context.json() {
-                context.print_json(&change)?;
-            } else {
-                context.print_line(change_line(&change))?;
+        match self {
+            Self::Services => {
+                let request = api::ListServicesRequest {};
+                let reply = client::call(context, async |client| client.services().list(request).await)?;
+                if reply.shards == 1 && reply.services.is_empty() {
+                    let publish = context.command_line("publish NAME --port P");
+                    return context.print(&reply, [format!("no services yet: publish one with `{publish}`")]);
+                }
+                let mut lines = service_table(&reply.services);
+                lines.extend(target_lines(&reply.services));
+                lines.extend((reply.shards != 1).then(|| part_line(reply.shards)));
+                context.print(&reply, lines)
+            }
+            Self::Resolve { name, label, version, nearest } => {
+                let request = api::ResolveRequest { name, labels: labels(label)?, version, nearest };
+                let reply = client::call(context, async |client| client.services().resolve(request).await)?;
+                context.print(&reply, reply.instances.iter().map(socket))
+            }
+            Self::Watch { name } => {
+                let request = api::WatchRequest { name };
+                let daemon = Daemon::reach(context)?;
+                let changes = daemon.call(async |client| client.services().watch(request).await)?;
+                daemon.print_stream(changes, change_line, context)?;
+                Err(Failure::Failed("the daemon ended the stream: run the command again".to_owned()))
             }
         }
-        Err(Failure::Failed("the daemon ended the stream: run the command again".to_owned()))
     }
 }
 
@@ -120,12 +92,11 @@ fn part_line(shards: u32) -> String {
 fn service_table(services: &[Service]) -> Vec<String> {
     let mut table = Table::with_headings(["NAME", "VERSION", "HEALTHY", "OWNER", "NEAREST", "ON", "RTT"]);
     for service in services {
-        let owner = if service.owner.is_empty() { "former member" } else { &service.owner };
-        // Until an admin has confirmed the owner, an older member could still claim the name.
-        let owner = if service.ownership_basis() == OwnershipBasis::Claimed && !service.owner.is_empty() {
-            format!("{owner} (unconfirmed)")
-        } else {
-            owner.to_owned()
+        let owner = match service.owner.as_str() {
+            "" => "former member".to_owned(),
+            // Until an admin has confirmed the owner, an older member could still claim the name.
+            owner if service.ownership_basis() == OwnershipBasis::Claimed => format!("{owner} (unconfirmed)"),
+            owner => owner.to_owned(),
         };
         let mut versions: Vec<_> = service.instances.iter().map(|instance| &instance.version).collect();
         versions.sort();
@@ -140,15 +111,14 @@ fn service_table(services: &[Service]) -> Vec<String> {
             // Instances without a measurement rank behind all others.
             let far = |instance: &Instance| instance.rtt_ms.unwrap_or(f64::INFINITY);
             let nearest = healthy.iter().copied().min_by(|a, b| far(a).total_cmp(&far(b)));
-            let or_none = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
             table.row([
                 service.name.clone(),
-                or_none(version.clone()),
+                text::cell(version.as_ref()),
                 format!("{}/{}", healthy.len(), all.len()),
                 owner.clone(),
-                or_none(nearest.map(socket)),
-                or_none(nearest.map(|instance| instance.node.clone())),
-                or_none(nearest.and_then(|instance| instance.rtt_ms).map(text::milliseconds)),
+                text::cell(nearest.map(socket)),
+                text::cell(nearest.map(|instance| &instance.node)),
+                text::cell(nearest.and_then(|instance| instance.rtt_ms).map(text::milliseconds)),
             ]);
         }
     }
@@ -159,7 +129,7 @@ fn service_table(services: &[Service]) -> Vec<String> {
 fn target_lines(services: &[Service]) -> impl Iterator<Item = String> {
     let instances = services.iter().flat_map(|service| service.instances.iter().map(move |i| (service, i)));
     instances.filter_map(|(Service { name, .. }, instance)| {
-        let version = instance.version.as_ref().map_or_else(String::new, |version| format!(" {version}"));
+        let version = text::optional(" ", &instance.version);
         let to = instance.to.as_ref()?;
         Some(text::clean(&format!("{name}{version} on this machine is proxied to {to}")))
     })
@@ -189,7 +159,7 @@ pub(super) fn change_line(change: &WatchReply) -> String {
 }
 
 fn described(service: &str, instance: &Instance) -> String {
-    let version = instance.version.as_ref().map_or_else(String::new, |version| format!(" {version}"));
+    let version = text::optional(" ", &instance.version);
     let health = if instance.is_healthy { "healthy" } else { "unhealthy" };
     let labels = instance.labels.iter().map(|(key, value)| format!(", {key}={value}")).collect::<String>();
     let node = &instance.node;

@@ -1,12 +1,12 @@
 //! The shares of this machine, for `status`, `down` and `leave`. The node does not know them, so these commands run
 //! `hopmesh-share`, as a user would.
 
+use cmdline::Context;
+use platform::subprocess::run;
 use sdk::Paths;
 use serde::{Deserialize, Serialize};
 
-use super::context::Context;
 use super::{external, text};
-use platform::subprocess::run;
 
 /// The command of the program that shares services.
 const SHARE: &str = "share";
@@ -18,18 +18,9 @@ const NAMES_MAX: usize = 2;
 pub(super) struct Share {
     id: String,
     name: String,
+    /// `open` while the share admits visitors.
     #[serde(skip_serializing)]
-    state: ShareState,
-}
-
-/// Whether a share still admits visitors.
-#[derive(Debug, Deserialize, PartialEq, Eq)]
-#[serde(rename_all = "lowercase")]
-enum ShareState {
-    Open,
-    /// Any other state that the agent reports.
-    #[serde(other)]
-    Ended,
+    state: String,
 }
 
 /// The output of `status --json`: the state of the node, and the shares.
@@ -49,11 +40,7 @@ struct Listed {
 /// The shares that have not ended. The list is empty if the agent does not respond, because no visitor is served then.
 pub(super) fn open(context: &Context<'_>) -> Vec<Share> {
     let listed = ask(context, &["list"]).and_then(|text| serde_json::from_str::<Listed>(&text).ok());
-    listed
-        .into_iter()
-        .flat_map(|listed| listed.shares)
-        .filter(|share| share.state == ShareState::Open)
-        .collect()
+    listed.into_iter().flat_map(|listed| listed.shares).filter(|share| share.state == "open").collect()
 }
 
 /// Ends all shares and disconnects their visitors. If the agent misses this request, it still admits no visitor while
@@ -66,11 +53,7 @@ pub(super) fn stop_all(context: &Context<'_>) {
 
 /// Example: `web, game, 2 more`.
 pub(super) fn names(shares: &[Share]) -> String {
-    let mut names: Vec<_> = shares.iter().take(NAMES_MAX).map(|share| text::clean(&share.name)).collect();
-    if let Some(more @ 1..) = shares.len().checked_sub(NAMES_MAX) {
-        names.push(format!("{more} more"));
-    }
-    names.join(", ")
+    text::abridged(shares.iter().map(|share| text::clean(&share.name)), NAMES_MAX)
 }
 
 /// The JSON output of a command of the agent, if that runs and the command succeeds.

@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use api::{ChangeKind, Client, Instance, WatchReply};
 use clap::Args;
+use cmdline::{Context, Failure};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tonic::{Code, Status, Streaming};
 
-use super::client::{ANSWER_TIMEOUT, Daemon};
-use super::context::Context;
-use super::failure::Failure;
+use super::client::Daemon;
 use super::service::change_line;
 use super::{text, value};
 
@@ -57,16 +56,12 @@ struct Member {
 
 impl Swarm {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let mut daemon = Daemon::reach(context)?;
+        let daemon = Daemon::reach(context)?;
         let request = api::WatchRequest { name: Some(self.name.clone()) };
-        let changes = daemon.ask(ANSWER_TIMEOUT, async |client| client.services().watch(request).await)?;
-        let request = api::StatusRequest::default();
-        let status = daemon.ask(ANSWER_TIMEOUT, async |client| client.diagnosis().status(request).await)?;
-        let own_id = status.node.unwrap_or_default().id;
+        let changes = daemon.call(async |client| client.services().watch(request).await)?;
+        let own_id = daemon.status()?.node.unwrap_or_default().id;
         let members = Members { service: self.name, own_id, ..Members::default() };
-        let (runtime, mut line) = daemon.stay(context);
-        let client = runtime.block_on(line.client()).map_err(Failure::Failed)?;
-        runtime.block_on(follow(members, changes, &client, context))
+        daemon.runtime.block_on(follow(members, changes, &daemon.client, context))
     }
 }
 
@@ -104,14 +99,11 @@ async fn ping(client: Client, node: String) -> (String, Result<f64, Status>) {
 }
 
 fn print(change: &WatchReply, context: &mut Context<'_>) -> Result<(), Failure> {
-    if context.json() {
-        return context.print_json(change);
-    }
     let Some(instance) = &change.instance else {
-        return context.print_line("-- end of current instances; changes follow --");
+        return context.print(change, ["-- end of current instances; changes follow --"]);
     };
     let rtt = instance.rtt_ms.map_or_else(|| "unknown".to_owned(), text::milliseconds);
-    context.print_line(format!("{}, round trip {rtt}", change_line(change)))
+    context.print(change, [format!("{}, round trip {rtt}", change_line(change))])
 }
 
 impl Members {

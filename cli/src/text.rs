@@ -87,6 +87,33 @@ pub(super) fn duration(duration: Duration) -> String {
     }
 }
 
+/// Formats a number of seconds from the daemon. Returns `None` if it is not a valid duration.
+pub(super) fn seconds(s: f64) -> Option<String> {
+    Duration::try_from_secs_f64(s).ok().map(duration)
+}
+
+/// The table cell for an event that happened `s` seconds ago.
+pub(super) fn ago(s: Option<f64>) -> String {
+    cell(s.and_then(seconds).map(|age| format!("{age} ago")))
+}
+
+/// A table cell, with `-` for a missing value.
+pub(super) fn cell(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+/// `value` after `prefix`, or nothing.
+pub(super) fn optional(prefix: &str, value: &Option<String>) -> String {
+    value.as_ref().map_or_else(String::new, |value| format!("{prefix}{value}"))
+}
+
+/// Joins the first `shown_max` items and the number of the others: `web, game, 2 more`.
+pub(super) fn abridged(items: impl ExactSizeIterator<Item = String>, shown_max: usize) -> String {
+    let more = items.len().saturating_sub(shown_max);
+    let more = (more > 0).then(|| format!("{more} more"));
+    items.take(shown_max).chain(more).collect::<Vec<_>>().join(", ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -13,19 +13,16 @@ use std::time::Duration;
 
 use api::StatusReply;
 use clap::Args;
+use cmdline::{Context, Failure};
 use crossterm::event::{Event, EventStream};
 use futures_util::StreamExt;
-use ratatui::DefaultTerminal;
-use tokio::runtime::Runtime;
+use platform::clock;
+use platform::terminal::Interruption;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 
 use self::model::{KeyAction, Model};
-use super::client::{Daemon, Line};
-use super::context::Context;
-use super::failure::Failure;
-use platform::clock;
-use platform::terminal::Interruption;
+use super::client::{Daemon, Reconnecting};
 
 /// Time between two requests, in milliseconds. Rates over shorter times change too much to be readable.
 const INTERVAL_MS: u64 = 1000;
@@ -48,71 +45,49 @@ impl Top {
             let instead = context.command_line("status --watch");
             return Err(Failure::Usage(format!("top needs a terminal: use `{instead}` instead")));
         }
-        let (runtime, line) = daemon.stay(context);
-        watch(&runtime, line, Duration::from_millis(self.interval_ms))
+        let (runtime, daemon) = daemon.into_reconnecting(context);
+        runtime.block_on(watch(daemon, Duration::from_millis(self.interval_ms)))
     }
 }
 
-fn watch(runtime: &Runtime, line: Line, every: Duration) -> Result<(), Failure> {
-    runtime.block_on(async {
-        let mut interruption = Interruption::listen().map_err(anyhow::Error::from)?;
-        let mut keys = EventStream::new();
-        let (sender, mut answers) = mpsc::channel(1);
-        tokio::spawn(ask(line, every, sender));
-        let mut model = Model::new();
-        let mut terminal = TerminalGuard::take()?;
-        loop {
-            terminal.draw(&model)?;
-            tokio::select! {
-                () = interruption.wait() => return Ok(()),
-                event = keys.next() => match event {
-                    Some(Ok(Event::Key(key))) => {
-                        if model.handle_key(key) == KeyAction::Quit {
-                            return Ok(());
-                        }
-                    }
-                    // After a resize, the loop draws the new size.
-                    Some(Ok(_)) => {}
-                    Some(Err(error)) => return Err(unusable(&error)),
-                    None => return Ok(()),
-                },
-                Some(answer) = answers.recv() => model.handle_answer(answer, clock::now()),
-            }
+async fn watch(daemon: Reconnecting, every: Duration) -> Result<(), Failure> {
+    let mut interruption = Interruption::listen().map_err(anyhow::Error::from)?;
+    let mut keys = EventStream::new();
+    let (sender, mut answers) = mpsc::channel(1);
+    tokio::spawn(poll(daemon, every, sender));
+    let mut model = Model::default();
+    let mut terminal = ratatui::try_init().inspect_err(|_| ratatui::restore()).map_err(unusable)?;
+    let _guard = TerminalGuard;
+    loop {
+        terminal.draw(|frame| picture::draw(frame, &model)).map_err(unusable)?;
+        tokio::select! {
+            () = interruption.wait() => return Ok(()),
+            event = keys.next() => match event {
+                Some(Ok(Event::Key(key))) if model.handle_key(key) == KeyAction::Quit => return Ok(()),
+                // The loop draws the effect of a key or a resize.
+                Some(Ok(_)) => {}
+                Some(Err(error)) => return Err(unusable(error)),
+                None => return Ok(()),
+            },
+            Some(answer) = answers.recv() => model.handle_answer(answer, clock::now()),
         }
-    })
+    }
 }
 
 /// Requests the status repeatedly until the receiver is dropped.
-async fn ask(mut line: Line, every: Duration, answers: mpsc::Sender<Result<StatusReply, String>>) {
+async fn poll(mut daemon: Reconnecting, every: Duration, answers: mpsc::Sender<Result<StatusReply, String>>) {
     let mut ticks = interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let answer = line
-            .ask(|client| async move { client.diagnosis().status(api::StatusRequest::default()).await })
-            .await;
-        if answers.send(answer).await.is_err() {
+        if answers.send(daemon.status().await).await.is_err() {
             return;
         }
     }
 }
 
-/// The terminal while `top` uses it. Dropping it restores the terminal, even after a panic.
-struct TerminalGuard(DefaultTerminal);
-
-impl TerminalGuard {
-    fn take() -> Result<Self, Failure> {
-        let terminal = ratatui::try_init().map_err(|error| {
-            ratatui::restore();
-            unusable(&error)
-        })?;
-        Ok(Self(terminal))
-    }
-
-    fn draw(&mut self, model: &Model) -> Result<(), Failure> {
-        self.0.draw(|frame| picture::draw(frame, model)).map(|_| ()).map_err(|error| unusable(&error))
-    }
-}
+/// Restores the terminal when it is dropped, even after a panic.
+struct TerminalGuard;
 
 impl Drop for TerminalGuard {
     fn drop(&mut self) {
@@ -120,6 +95,6 @@ impl Drop for TerminalGuard {
     }
 }
 
-fn unusable(error: &io::Error) -> Failure {
+fn unusable(error: io::Error) -> Failure {
     Failure::Failed(format!("cannot use this terminal: {error}"))
 }

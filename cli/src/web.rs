@@ -3,7 +3,7 @@
 //! The command connects to the daemon through the control socket and listens on a loopback port. The daemon does not
 //! know about the page, and a user who may not control the daemon sees nothing on it. For each request, `serve`
 //! accepts the connection within limits, `auth` authorizes the request, `gather` queries the daemon, and `picture`
-//! creates the JSON response. `action` turns a submitted form into a call to the daemon, and `report` describes the result.
+//! creates the JSON response. `action` turns a submitted form into a call to the daemon, and describes the result.
 //!
 //! Must never: change anything for a request that has only the cookie.
 
@@ -11,7 +11,6 @@ mod action;
 mod auth;
 mod gather;
 mod picture;
-mod report;
 mod serve;
 #[cfg(test)]
 mod tests;
@@ -20,15 +19,14 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use clap::Args;
+use cmdline::{Context, Failure};
+use platform::terminal::Interruption;
 use serde_json::json;
 use tokio::net::TcpListener;
 
 use self::auth::Auth;
 use self::serve::{Shared, serve};
 use super::client::Daemon;
-use super::context::Context;
-use super::failure::Failure;
-use platform::terminal::Interruption;
 
 /// Show and manage the network in a browser on this machine: map, peers, services, invites, policy
 #[derive(Debug, Args)]
@@ -43,7 +41,7 @@ pub(super) struct Web {
 
 impl Web {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let (runtime, line) = Daemon::reach(context)?.stay(context);
+        let (runtime, daemon) = Daemon::reach(context)?.into_reconnecting(context);
         runtime.block_on(async {
             let mut interruption = Interruption::listen().map_err(anyhow::Error::from)?;
             let asked = SocketAddr::from((Ipv4Addr::LOCALHOST, self.port.unwrap_or(0)));
@@ -52,14 +50,9 @@ impl Web {
             };
             let listener = TcpListener::bind(asked).await.map_err(cannot)?;
             let (auth, url) = Auth::new(listener.local_addr().map_err(cannot)?);
-            if context.json() {
-                context.print_json(&json!({ "url": url }))?;
-            } else {
-                context.print_line(&url)?;
-                context
-                    .print_line("This URL works once, in a browser on this machine. Press Ctrl-C to stop.")?;
-            }
-            serve(listener, Shared::new(auth, line), interruption.wait()).await;
+            let hint = "This URL works once, in a browser on this machine. Press Ctrl-C to stop.";
+            context.print(&json!({ "url": url }), [&url, hint])?;
+            serve(listener, Shared::new(auth, daemon), interruption.wait()).await;
             Ok(())
         })
     }

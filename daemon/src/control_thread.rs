@@ -12,7 +12,7 @@ use platform::clock;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
-use crate::grpc::error::{shutting_down, status};
+use crate::grpc::convert::{shutting_down, status};
 use crate::main_loop::Daemon;
 
 /// Jobs that can wait for the control thread. Further ones are rejected immediately, so that callers cannot exhaust the
@@ -33,14 +33,14 @@ pub(crate) type ReplySender<T> = oneshot::Sender<Result<T, Status>>;
 pub(crate) struct ControlThread {
     jobs: mpsc::Sender<Job>,
     /// Places in the queue that are reserved for other callers.
-    kept_free: usize,
+    reserved: usize,
 }
 
 impl ControlThread {
     /// `jobs` should have a capacity of [`REQUESTS_MAX`].
     pub(crate) fn new(jobs: mpsc::Sender<Job>, is_root: bool) -> Self {
-        let kept_free = if is_root { 0 } else { jobs.max_capacity() / ROOT_RESERVE_DIVISOR };
-        Self { jobs, kept_free }
+        let reserved = if is_root { 0 } else { jobs.max_capacity() / ROOT_RESERVE_DIVISOR };
+        Self { jobs, reserved }
     }
 
     /// Runs `work` with the driver, and returns its result.
@@ -88,7 +88,7 @@ impl ControlThread {
         work: impl FnOnce(&mut Daemon, ReplySender<T>) + Send + 'static,
     ) -> Result<T, Status> {
         let busy = || Status::resource_exhausted("the daemon is busy: try again in a moment");
-        if !self.jobs.is_closed() && self.jobs.capacity() <= self.kept_free {
+        if !self.jobs.is_closed() && self.jobs.capacity() <= self.reserved {
             return Err(busy());
         }
         let (answer, result) = oneshot::channel();

@@ -1,9 +1,10 @@
 //! Starts a node in this process: its runtime, its limits and its control socket.
 
 use std::path::PathBuf;
-use std::rc::Rc;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
+use cmdline::configuration::ConfigFile;
 use hopmesh::driver::{self, Interface, Member, Opened, Progress, Shutdown, StartParams};
 use platform::descriptor_store;
 use platform::paths::Paths;
@@ -12,35 +13,31 @@ use platform::tun::Tun;
 use platform::{process, system_host};
 use tokio::runtime::Builder;
 
-use crate::{Ready, main_loop};
+use crate::main_loop;
+
+/// Validity of the first invite to a new network.
+pub(crate) const FIRST_INVITE_LIFETIME: Duration = Duration::from_secs(3600);
 
 /// How a node starts.
-pub enum Launch {
+pub(crate) enum Launch {
     /// With its existing state, or by creating a network if there is none.
     Up,
     /// Like `Up`, for a network that anyone can join.
     Open,
     /// By joining a network with an invite.
-    Join {
-        /// The invite, as text.
-        invite: String,
-    },
+    Join { invite: String },
 }
 
-/// The parameters of a launch.
-pub struct LaunchParams {
-    /// Name of the network, if given.
-    pub network: Option<String>,
-    /// State directory, if given.
-    pub state_dir: Option<PathBuf>,
-    /// The configuration.
-    pub settings: config::Settings,
+/// The parameters of a launch. `network` and `state_dir` are set if the command line has them.
+pub(crate) struct LaunchParams {
+    pub(crate) network: Option<String>,
+    pub(crate) state_dir: Option<PathBuf>,
+    pub(crate) settings: config::Settings,
     /// The name that this machine requests when it creates or joins a network. `None`: the host name.
-    pub node_name: Option<String>,
-    /// How the node starts.
-    pub launch: Launch,
-    /// Reads the configuration again later.
-    pub source: Source,
+    pub(crate) node_name: Option<String>,
+    pub(crate) launch: Launch,
+    /// The file from which the running node reloads its configuration.
+    pub(crate) file: ConfigFile,
 }
 
 impl LaunchParams {
@@ -58,29 +55,18 @@ impl LaunchParams {
     fn into_restart(self) -> Self {
         let network = self.network_name();
         // Read the configuration as at any start. If the file is broken now, use the last one.
-        let settings = (self.source.read)().unwrap_or(self.settings);
+        let settings = self.file.read().map_or(self.settings, |read| read.settings);
         Self { network, settings, node_name: None, launch: Launch::Up, ..self }
     }
 }
 
-/// Gives access to the configuration while a node is running.
-#[derive(Clone)]
-pub struct Source {
-    /// Reads the configuration again. The error is a sentence for the user.
-    pub read: Rc<dyn Fn() -> Result<config::Settings, String>>,
-    /// Changes the log level.
-    pub set_log_level: fn(config::LogLevel),
-}
-
 /// Runs the node until a signal or a command stops it. Calls `on_progress` for each step of the start, and `on_ready`
 /// once, when the node is connected and knows the network's names, or no other member has replied within two seconds.
-///
-/// # Errors
-/// Every reason why a node cannot start, as one sentence that says what to do.
-pub fn run(
+/// `on_ready` receives the node's status, and an invite or link to print.
+pub(crate) fn run(
     mut params: LaunchParams,
     on_progress: &mut dyn FnMut(&Progress),
-    on_ready: impl FnOnce(&Ready),
+    on_ready: impl FnOnce(api::StatusReply, Option<String>),
 ) -> Result<()> {
     let mut inherited = descriptor_store::inherit();
     let mut on_ready = Some(on_ready);
@@ -89,7 +75,7 @@ pub fn run(
         let shutdown = block_on(async {
             let started = start(&params, on_progress).await?;
             let inherited = std::mem::take(&mut inherited);
-            main_loop::run(started, params.source.clone(), inherited, on_ready.take()).await
+            main_loop::run(started, params.file.clone(), inherited, on_ready.take()).await
         })?;
         if shutdown != Shutdown::NewKeys {
             return Ok(());
@@ -99,10 +85,7 @@ pub fn run(
 }
 
 /// Makes this machine a member as [`Launch`] says, but does not run the node: another process will.
-///
-/// # Errors
-/// See [`run`].
-pub fn prepare(params: LaunchParams, on_progress: &mut dyn FnMut(&Progress)) -> Result<()> {
+pub(crate) fn prepare(params: LaunchParams, on_progress: &mut dyn FnMut(&Progress)) -> Result<()> {
     block_on(async { start(&params, on_progress).await.map(drop) })
 }
 
@@ -159,7 +142,7 @@ mod tests {
             settings: config::Settings::default(),
             node_name: None,
             launch: Launch::Join { invite: link.to_string() },
-            source: Source { read: Rc::new(|| Err(String::new())), set_log_level: |_| {} },
+            file: ConfigFile::default(),
         };
         assert_eq!(params.into_restart().network_name().as_deref(), Some("lab"));
     }

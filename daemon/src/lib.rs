@@ -6,22 +6,20 @@
 //!                                          signals    └─▶ vwires, telemetry, supervisor, rego
 //! ```
 //!
-//! [`run`] starts in `launch` and stays in `main_loop`. `grpc` has one file for each service of the API.
+//! [`run`] parses the arguments in `command`. A node starts in `launch` and stays in `main_loop`. `grpc` has one file for
+//! each service of the API.
 
-pub mod control;
+mod command;
+mod control;
 mod control_thread;
 mod grpc;
 mod launch;
 mod main_loop;
 mod metrics;
-pub mod offline;
-mod ready;
-pub mod rego;
+mod rego;
 mod reload;
 mod supervisor;
 mod telemetry;
 mod vwires;
 
-pub use hopmesh::driver::Progress;
-pub use launch::{Launch, LaunchParams, Source, prepare, run};
-pub use ready::{FIRST_INVITE_LIFETIME, Ready};
+pub use command::run;

@@ -1,9 +1,7 @@
-//! The program `hopmeshd`. See `command`.
-
-mod command;
+//! The program `hopmeshd`. See `daemon`.
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    ExitCode::from(command::run(std::env::args_os(), &mut std::io::stdout(), &mut std::io::stderr()))
+    ExitCode::from(daemon::run(std::env::args_os(), &mut std::io::stdout(), &mut std::io::stderr()))
 }

@@ -3,23 +3,26 @@
 use std::time::Instant;
 
 use anyhow::{Context, Result};
+use cmdline::configuration::ConfigFile;
 use hopmesh::driver::{Driver, Event, Shutdown};
-use overlay::{RegoRequest, View};
+use overlay::{InviteRequest, RegoRequest, View};
 use platform::clock;
 use platform::descriptor_store::Inherited;
+use platform::paths::CALLER_FOLDERS;
 use platform::signal::{SignalRequest, Signals};
 use policy::RegoResults;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
+use wire::invite::InviteRole;
 
 use crate::control_thread::{ControlThread, Job, REQUESTS_MAX, ReplySender};
 use crate::grpc::{self, NewGuests, Renaming};
-use crate::launch::{Source, Started};
+use crate::launch::{FIRST_INVITE_LIFETIME, Started};
 use crate::reload::Reload;
 use crate::supervisor::Supervisor;
 use crate::telemetry::Telemetry;
 use crate::vwires::Vwires;
-use crate::{Ready, control, rego};
+use crate::{control, rego};
 
 /// The state of the control thread. Calls of the API act on its parts.
 pub(crate) struct Daemon {
@@ -41,15 +44,15 @@ pub(crate) struct Daemon {
 /// Runs a node until it shuts down.
 pub(crate) async fn run(
     Started { member, socket, socket_path }: Started,
-    source: Source,
+    file: ConfigFile,
     inherited: Inherited,
-    mut on_ready: Option<impl FnOnce(&Ready)>,
+    mut on_ready: Option<impl FnOnce(api::StatusReply, Option<String>)>,
 ) -> Result<Shutdown> {
     // From here on, signals end the node in an orderly way.
     let mut signals = Signals::listen()?;
     let is_new = member.is_new;
     let (sender, mut jobs) = mpsc::channel(REQUESTS_MAX);
-    let mut daemon = Daemon::new(Driver::start(member).await?, source, &sender);
+    let mut daemon = Daemon::new(Driver::start(member).await?, file, &sender);
     daemon.telemetry.listen(daemon.driver.settings().metrics.listen).await;
     daemon.vwires.restore(inherited, &mut daemon.driver.node);
     let (stop_server, stopped) = oneshot::channel::<()>();
@@ -63,7 +66,8 @@ pub(crate) async fn run(
         }
         if std::mem::take(&mut daemon.must_announce) {
             if let Some(report) = on_ready.take() {
-                report(&Ready::new(&mut daemon.driver, is_new));
+                let invite = first_invite(&mut daemon.driver, is_new);
+                report(daemon.first_status(), invite);
             }
             daemon.supervisor.announce_ready(&daemon.driver.node);
             continue;
@@ -96,7 +100,7 @@ pub(crate) async fn run(
 }
 
 impl Daemon {
-    fn new(mut driver: Driver, source: Source, jobs: &mpsc::Sender<Job>) -> Self {
+    fn new(mut driver: Driver, file: ConfigFile, jobs: &mpsc::Sender<Job>) -> Self {
         if rego::IS_SUPPORTED {
             driver.node.handle_rego_support(clock::now());
         }
@@ -104,7 +108,7 @@ impl Daemon {
             vwires: Vwires::new(driver.vwire_devices()),
             // Every local program can reach the metrics, so they get no reserved place in the queue.
             telemetry: Telemetry::new(ControlThread::new(jobs.clone(), false), clock::now()),
-            reload: Reload::new(driver.settings().clone(), source),
+            reload: Reload::new(driver.settings().clone(), file),
             renaming: Renaming::default(),
             new_guests: NewGuests::default(),
             supervisor: Supervisor::from_environment(),
@@ -113,6 +117,15 @@ impl Daemon {
             ending: None,
             driver,
         }
+    }
+
+    /// The status to print at the start. It has both mesh addresses, even if one of them is not in use.
+    fn first_status(&self) -> api::StatusReply {
+        let mut status = grpc::status(self, false);
+        let own = self.driver.node.claims();
+        status.node.get_or_insert_default().addresses =
+            vec![own.ipv4.addr().to_string(), own.ipv6().to_string()];
+        status
     }
 
     /// Waits for one event, and handles it.
@@ -192,9 +205,25 @@ impl Daemon {
         let mut problems = self.driver.problems(view);
         problems.extend(self.telemetry.problem());
         problems.extend(self.reload.problem(self.driver.settings()));
-        problems.extend(control::problems());
+        problems.extend(control::problems(&CALLER_FOLDERS));
         problems
     }
+}
+
+/// The link of a network that admits anyone, or else a new invite if this node has just created its network.
+fn first_invite(driver: &mut Driver, is_new: bool) -> Option<String> {
+    let request = InviteRequest {
+        name: None,
+        address: None,
+        role: InviteRole::Member,
+        life: FIRST_INVITE_LIFETIME,
+        services: vec![],
+        replaces: None,
+        tags: vec![],
+    };
+    let admits = driver.node.admission().is_ok_and(|admission| admission.is_open && admission.places > 0);
+    let link = driver.node.link(clock::now()).ok().filter(|_| admits);
+    link.or_else(|| is_new.then(|| driver.invite(&request).ok()).flatten()).map(|invite| invite.to_string())
 }
 
 async fn sleep_until(deadline: Option<Instant>) {

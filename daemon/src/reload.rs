@@ -1,11 +1,12 @@
 //! Applies a changed configuration to a running node without closing a session. Some keys take effect only at the
 //! next start.
 
+use cmdline::configuration::ConfigFile;
 use config::{Effect, Key, Settings, changes};
 use hopmesh::driver::Driver;
 use tonic::Status;
 
-use crate::Source;
+use crate::command::log;
 use crate::control_thread::ReplySender;
 use crate::telemetry::Telemetry;
 
@@ -13,14 +14,14 @@ use crate::telemetry::Telemetry;
 pub(crate) struct Reload {
     /// The configuration at the start of the node.
     started: Settings,
-    source: Source,
+    file: ConfigFile,
     /// `Some` if a reload was requested, with the callers that wait for it.
     callers: Option<Vec<ReplySender<api::ReloadReply>>>,
 }
 
 impl Reload {
-    pub(crate) fn new(started: Settings, source: Source) -> Self {
-        Self { started, source, callers: None }
+    pub(crate) fn new(started: Settings, file: ConfigFile) -> Self {
+        Self { started, file, callers: None }
     }
 
     /// Requests a reload, which the main loop carries out.
@@ -31,8 +32,8 @@ impl Reload {
     /// Reloads the configuration if that was requested.
     pub(crate) async fn run(&mut self, driver: &mut Driver, telemetry: &mut Telemetry) {
         let Some(callers) = self.callers.take() else { return };
-        let outcome = match (self.source.read)() {
-            Ok(settings) => Ok(self.apply(settings, driver, telemetry).await),
+        let outcome = match self.file.read() {
+            Ok(read) => Ok(self.apply(read.settings, driver, telemetry).await),
             Err(error) => {
                 let message = format!("the node keeps its current configuration: {error}");
                 tracing::warn!("{message}");
@@ -57,7 +58,7 @@ impl Reload {
             at_start: names_of(&changes(&self.started, &settings), Effect::AtStart),
             at_joining: names_of(&changed, Effect::AtJoining),
         };
-        (self.source.set_log_level)(settings.log.level);
+        log::set_level(settings.log.level);
         if changed.iter().any(|key| key.table == "metrics") {
             telemetry.listen(settings.metrics.listen).await;
         }

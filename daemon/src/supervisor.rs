@@ -1,7 +1,7 @@
 //! Notifies the service manager. Only the main loop sends notifications, so a stuck loop sends none and the watchdog
 //! ends the process.
 
-use overlay::{Node, PeerState, View};
+use overlay::{Node, PeerState};
 use platform::clock;
 use platform::notify::Notifier;
 use tokio::time::Interval;
@@ -20,7 +20,7 @@ impl Supervisor {
 
     pub(crate) fn announce_ready(&mut self, node: &Node) {
         if self.heartbeat.is_some() {
-            self.notifier.ready(&state(&node.view(clock::now())));
+            self.notifier.ready(&state(node));
         }
     }
 
@@ -33,7 +33,7 @@ impl Supervisor {
     }
 
     pub(crate) fn send_heartbeat(&mut self, node: &Node) {
-        self.notifier.tick(&state(&node.view(clock::now())));
+        self.notifier.tick(&state(node));
     }
 
     pub(crate) fn announce_stop(&self) {
@@ -42,17 +42,13 @@ impl Supervisor {
 }
 
 /// The node's state in one line: its name and address, the number of connected peers, and whether there are problems.
-fn state(view: &View) -> String {
-    let is_connected = |peer: &&overlay::PeerView| peer.state == PeerState::Connected;
-    let is_member = |peer: &&overlay::PeerView| peer.state != PeerState::Revoked;
-    let connected = view.peers.iter().filter(is_connected).count();
-    let known = view.peers.iter().filter(is_member).count();
-    let own = &view.own;
+fn state(node: &Node) -> String {
+    let view = node.view(clock::now());
+    let connected = view.peers.iter().filter(|peer| peer.state == PeerState::Connected).count();
+    let known = view.peers.iter().filter(|peer| peer.state != PeerState::Revoked).count();
+    let name = &view.own.name;
+    let address = view.own.ipv4.addr();
     let network = &view.network_name;
     let problems = if view.problems.is_empty() { "" } else { "; see `hopmesh status`" };
-    format!(
-        "{} in {network}, {}, connected to {connected} of {known} peers{problems}",
-        own.name,
-        own.ipv4.addr()
-    )
+    format!("{name} in {network}, {address}, connected to {connected} of {known} peers{problems}")
 }

@@ -74,7 +74,7 @@ pub(crate) const CRATES: &[Crate] = &[
     above(
         "hopmesh-cmdline",
         "api/cmdline",
-        &["hopmesh-config", "hopmesh-platform", "hopmesh-sdk", "hopmesh-wire"],
+        &["hopmesh-api", "hopmesh-config", "hopmesh-platform", "hopmesh-sdk", "hopmesh-wire"],
     ),
     above(
         "hopmesh-daemon",

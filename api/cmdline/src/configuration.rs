@@ -17,19 +17,11 @@ pub struct Configuration {
 }
 
 /// The file from the command line, which must exist, or else the network's own file.
-#[derive(Debug)]
+#[derive(Debug, Clone, Default)]
 pub struct ConfigFile {
     /// Its path.
     pub path: PathBuf,
     is_required: bool,
-}
-
-/// Reads the configuration of the selected network.
-///
-/// # Errors
-/// A message for the user.
-pub fn read(context: &Context<'_>) -> Result<Configuration, String> {
-    ConfigFile::of(context).read()
 }
 
 impl ConfigFile {

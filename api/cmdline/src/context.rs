@@ -56,6 +56,15 @@ impl<'w> Context<'w> {
         self.global.json
     }
 
+    /// Prints a result: `json` if JSON was requested, otherwise `lines`.
+    pub fn print(
+        &mut self,
+        json: &impl Serialize,
+        lines: impl IntoIterator<Item = impl AsRef<str>>,
+    ) -> Result<(), Failure> {
+        if self.json() { self.print_json(json) } else { self.print_lines(lines) }
+    }
+
     /// Prints one line of text. Removes control characters, because the text may contain data from the network.
     pub fn print_line(&mut self, line: impl AsRef<str>) -> Result<(), Failure> {
         let line = clean(line.as_ref());
@@ -79,14 +88,14 @@ impl<'w> Context<'w> {
         self.write_raw(&line)
     }
 
-    /// Prints the fields of a reply like [`Context::print_json`], after `"ok": true`.
-    pub fn print_json_ok(&mut self, reply: &impl Serialize) -> Result<(), Failure> {
+    /// Like [`Context::print`], with `"ok": true` before the fields of `reply`.
+    pub fn print_ok(&mut self, reply: &impl Serialize, lines: &[String]) -> Result<(), Failure> {
         #[derive(Serialize)]
         struct Success<T> {
             ok: bool,
             #[serde(flatten)]
             reply: T,
         }
-        self.print_json(&Success { ok: true, reply })
+        self.print(&Success { ok: true, reply }, lines)
     }
 }

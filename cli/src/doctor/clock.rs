@@ -3,12 +3,12 @@
 use std::fs;
 use std::time::UNIX_EPOCH;
 
+use platform::doctor::advice;
+use platform::{clock, inspect};
 use wire::credential::CLOCK_SKEW_S;
 use wire::rough_time;
 
 use super::{Inputs, Outcome};
-use platform::doctor::advice;
-use platform::{clock, inspect};
 
 /// Clocks that differ by at most this many seconds count as equal. This covers the error of a time service and a slow
 /// response.
@@ -29,11 +29,11 @@ struct Facts {
     peers: Vec<(String, i64)>,
 }
 
-pub(super) fn check(around: &Inputs) -> Outcome {
-    let peers = around.answers().map_or(vec![], |answers| reported_offsets(&answers.status));
+pub(super) fn check(inputs: &Inputs) -> Outcome {
+    let peers = inputs.answers().map_or(vec![], |answers| reported_offsets(&answers.status));
     judge(&Facts {
         now_s: clock::unix_s(),
-        written_s: written_s(around),
+        written_s: written_s(inputs),
         is_synchronised: inspect::is_clock_synchronised(),
         peers,
     })
@@ -46,8 +46,8 @@ fn reported_offsets(status: &api::StatusReply) -> Vec<(String, i64)> {
 
 /// Uses the modification times of the executable and the state directory. The executable contains no build date, so
 /// that builds are reproducible.
-fn written_s(around: &Inputs) -> u64 {
-    let files = [std::env::current_exe().ok(), Some(around.paths.state_dir.clone())];
+fn written_s(inputs: &Inputs) -> u64 {
+    let files = [std::env::current_exe().ok(), Some(inputs.paths.state_dir.clone())];
     let times = files.into_iter().flatten().filter_map(|path| fs::metadata(path).ok()?.modified().ok());
     times.filter_map(|time| time.duration_since(UNIX_EPOCH).ok()).map(|age| age.as_secs()).max().unwrap_or(0)
 }

@@ -1,18 +1,14 @@
-//! Checks that the daemon is running, and repeats the problems that it reports.
+//! Checks that the daemon is running, and repeats the problems that it reports, including those of the DHT.
 
 use platform::doctor::advice;
 
-use super::{Inputs, Outcome, Reached};
+use super::{Outcome, Reached};
 use crate::client::not_permitted;
 
 /// Maximum number of the daemon's problems to repeat. `status` shows all of them.
 const PROBLEMS_MAX: usize = 3;
 
-pub(super) fn check(around: &Inputs) -> Outcome {
-    judge(&around.reached, &around.network, &around.program)
-}
-
-fn judge(reached: &Reached, network: &str, program: &str) -> Outcome {
+pub(super) fn judge(reached: &Reached, network: &str, program: &str) -> Outcome {
     match reached {
         Reached::Down => Outcome::failed(
             format!("no daemon is running for network {network}"),
@@ -45,6 +41,21 @@ fn judge(reached: &Reached, network: &str, program: &str) -> Outcome {
     }
 }
 
+/// Members find each other through the DHT after all their addresses have changed.
+pub(super) fn judge_dht(dht: Option<&api::Dht>) -> Outcome {
+    let Some(dht) = dht else { return Outcome::skipped("the daemon does not report the state of the DHT") };
+    if !dht.enabled {
+        return Outcome::ok("disabled in the configuration");
+    }
+    if !dht.bootstrapped || dht.nodes == 0 {
+        return Outcome::warning(
+            "the DHT does not answer, so members cannot find each other if all their addresses change",
+            "allow outgoing UDP to all ports; if the network forbids this, set `[dht] bootstrap` to a node of your own",
+        );
+    }
+    Outcome::ok(format!("answers, {} nodes known", dht.nodes))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -71,5 +82,16 @@ mod tests {
         let outcome = judge(&up(&["UDP is blocked: open a port.", "b", "c", "d"]), "home", "hopmesh");
         let words = "the daemon reports: UDP is blocked: open a port; b; c; and 1 more";
         assert_eq!((outcome.word(), outcome.reason()), ("warning", words));
+    }
+
+    #[test]
+    fn a_disabled_dht_passes_and_an_unreachable_one_warns() {
+        let dht =
+            |enabled, bootstrapped, nodes| api::Dht { enabled, bootstrapped, nodes, last_published_s: None };
+        assert_eq!(judge_dht(Some(&dht(true, true, 120))).word(), "ok");
+        assert_eq!(judge_dht(Some(&dht(false, false, 0))).word(), "ok");
+        assert_eq!(judge_dht(Some(&dht(true, false, 3))).word(), "warning");
+        assert_eq!(judge_dht(Some(&dht(true, true, 0))).word(), "warning");
+        assert_eq!(judge_dht(None).word(), "skipped");
     }
 }

@@ -1,14 +1,14 @@
 //! Checks that this machine resolves its own mesh name. If it does not, finds the part that fails.
 
-mod client;
-
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::sync::mpsc;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use config::DnsHost;
+use hickory_proto::op::{Message, MessageType, OpCode, Query};
+use hickory_proto::rr::{Name, RecordType};
 use platform::doctor::{self, advice};
 use platform::outcome::Trouble;
 
@@ -16,6 +16,10 @@ use super::{Inputs, Outcome};
 
 /// Maximum time for the host's resolver.
 const HOST_TIME_MAX: Duration = Duration::from_secs(6);
+/// Timeout of a query. Our own server answers from memory.
+const QUERY_TIME_MAX: Duration = Duration::from_secs(2);
+/// Maximum size of a response, in bytes.
+const ANSWER_LENGTH_MAX: usize = 4096;
 
 /// The results of each part of name resolution.
 #[derive(Debug)]
@@ -35,11 +39,7 @@ struct Facts {
     described: String,
 }
 
-pub(super) fn check(around: &Inputs) -> Outcome {
-    let status = match around.answers() {
-        Ok(answers) => &answers.status,
-        Err(outcome) => return outcome,
-    };
+pub(super) fn check(inputs: &Inputs, status: &api::StatusReply) -> Outcome {
     let Some(dns) = &status.dns else {
         return Outcome::ok("the DNS server is disabled in the configuration");
     };
@@ -48,7 +48,7 @@ pub(super) fn check(around: &Inputs) -> Outcome {
     judge(&Facts {
         own: node.addresses.iter().filter_map(|address| address.parse().ok()).collect(),
         server: ask_server(&dns.listen, &name),
-        is_host_off: around.settings.as_ref().ok().map(|settings| settings.dns.host == DnsHost::Off),
+        is_host_off: inputs.settings.as_ref().ok().map(|settings| settings.dns.host == DnsHost::Off),
         obstacle: doctor::dns_obstacle(),
         host: ask_host(&name),
         described: dns.host_resolver.clone(),
@@ -59,7 +59,28 @@ pub(super) fn check(around: &Inputs) -> Outcome {
 fn ask_server(listen: &[String], name: &str) -> Result<BTreeSet<IpAddr>, String> {
     let address: SocketAddr =
         listen.iter().find_map(|text| text.parse().ok()).ok_or("it is not listening".to_owned())?;
-    client::ask(address, name).map_err(|error| format!("{address}: {error}"))
+    let mut found = BTreeSet::new();
+    for kind in [RecordType::A, RecordType::AAAA] {
+        found.extend(query(address, name, kind).map_err(|error| format!("{address}: {error}"))?);
+    }
+    Ok(found)
+}
+
+fn query(address: SocketAddr, name: &str, kind: RecordType) -> io::Result<Vec<IpAddr>> {
+    let socket = UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
+    socket.connect(address)?;
+    socket.set_read_timeout(Some(QUERY_TIME_MAX))?;
+    // The server is on this machine, and only it can reply to a connected socket, so the id need not be random.
+    let mut message = Message::new(1, MessageType::Query, OpCode::Query);
+    message.add_query(Query::query(Name::from_ascii(format!("{name}.")).map_err(io::Error::other)?, kind));
+    socket.send(&message.to_vec().map_err(io::Error::other)?)?;
+    let mut answer = [0; ANSWER_LENGTH_MAX];
+    let length = socket.recv(&mut answer).map_err(|error| {
+        let is_late = matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut);
+        if is_late { io::Error::other("no answer") } else { error }
+    })?;
+    let answer = Message::from_vec(&answer[..length]).map_err(io::Error::other)?;
+    Ok(answer.answers.iter().filter_map(|record| record.data.ip_addr()).collect())
 }
 
 /// Resolves the name with the C library, like any program. It runs in its own thread because the C library has no

@@ -1,6 +1,6 @@
 //! Diagnoses problems of this machine that affect a node, each with a solution.
 //!
-//! There is one file per check, here or, if it depends on the operating system, in [`platform::doctor`]. `check` collects
+//! Each check is in a file here or, if it depends on the operating system, in [`platform::doctor`]. `check` collects
 //! facts, and `judge`, a pure function that is tested with real examples, evaluates them.
 //!
 //! **Invariant:** checks change nothing and send nothing to other machines. A check
@@ -9,12 +9,10 @@
 mod clock;
 pub(crate) mod command;
 mod daemon;
-mod dht;
 mod dns;
 mod host;
 mod mtu;
 mod port;
-mod state;
 mod version;
 
 use config::Settings;
@@ -24,20 +22,16 @@ use sdk::Paths;
 /// A check with its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Finding {
-    /// The name of the check.
     pub(crate) check: &'static str,
-    /// The result.
     pub(crate) outcome: Outcome,
 }
 
 /// The input of all checks. Answers of the daemon are missing if it was not reached or did not respond.
 #[derive(Debug)]
 pub(crate) struct Inputs {
-    /// The name of the network.
     pub(crate) network: String,
     /// The command for this network: `hopmesh`, with `--network` if it is not the default network.
     pub(crate) program: String,
-    /// The paths of the network's files.
     pub(crate) paths: Paths,
     /// The configuration, or why it cannot be read.
     pub(crate) settings: Result<Settings, String>,
@@ -63,15 +57,13 @@ pub(crate) enum Reached {
 /// The daemon's responses.
 #[derive(Debug)]
 pub(crate) struct Answers {
-    /// The response to `status`.
     pub(crate) status: api::StatusReply,
-    /// The response to `netcheck`.
     pub(crate) netcheck: api::NetcheckReply,
 }
 
 impl Inputs {
     /// The daemon's responses, or the outcome of a check that cannot run without them.
-    fn answers(&self) -> Result<&Answers, Outcome> {
+    pub(crate) fn answers(&self) -> Result<&Answers, Outcome> {
         match &self.reached {
             Reached::Up(answers) => Ok(answers),
             Reached::Down => Err(Outcome::skipped("the daemon is not running")),
@@ -81,27 +73,24 @@ impl Inputs {
     }
 }
 
-/// The name and function of a check.
-type Check = (&'static str, fn(&Inputs) -> Outcome);
-
-/// All checks. Each comes after those that it depends on.
-const CHECKS: [Check; 12] = [
-    ("daemon", daemon::check),
-    ("TUN", host::tun),
-    ("capabilities", host::capabilities),
-    ("clock", clock::check),
-    ("state", state::check),
-    ("port", port::check),
-    ("firewall", host::firewall),
-    ("routes", host::routes),
-    ("MTU", mtu::check),
-    ("names", dns::check),
-    ("DHT", dht::check),
-    ("version", version::check),
-];
-
-/// Runs all checks. This takes a few seconds at most, because every wait has a timeout.
-#[must_use]
-pub(crate) fn examine(around: &Inputs) -> Vec<Finding> {
-    CHECKS.iter().map(|&(check, look)| Finding { check, outcome: look(around) }).collect()
+/// Runs all checks, each after those that it depends on. This takes a few seconds at most, because every wait has a
+/// timeout.
+pub(crate) fn examine(inputs: &Inputs) -> Vec<Finding> {
+    let with_answers =
+        |check: &dyn Fn(&Answers) -> Outcome| inputs.answers().map_or_else(|skipped| skipped, check);
+    let outcomes = [
+        ("daemon", daemon::judge(&inputs.reached, &inputs.network, &inputs.program)),
+        ("TUN", platform::doctor::check_tun()),
+        ("capabilities", host::capabilities(inputs)),
+        ("clock", clock::check(inputs)),
+        ("state", host::state(inputs)),
+        ("port", port::check(inputs)),
+        ("firewall", with_answers(&|answers| host::firewall(&answers.status))),
+        ("routes", with_answers(&|answers| host::routes(&answers.status))),
+        ("MTU", with_answers(&|answers| mtu::check(&answers.status))),
+        ("names", with_answers(&|answers| dns::check(inputs, &answers.status))),
+        ("DHT", with_answers(&|answers| daemon::judge_dht(answers.netcheck.dht.as_ref()))),
+        ("version", version::check(inputs)),
+    ];
+    outcomes.map(|(check, outcome)| Finding { check, outcome }).into()
 }

@@ -1,11 +1,11 @@
 //! Checks the MTU of our interface and of the underlay.
 
 use config::MTU_MIN;
-use wire::datagram::OVERHEAD;
-
-use super::{Inputs, Outcome};
 use platform::doctor::{self, advice};
 use platform::inspect;
+use wire::datagram::OVERHEAD;
+
+use super::Outcome;
 
 /// The minimum MTU for mesh packets on every path, in bytes.
 const MESH_MTU_MIN: u32 = MTU_MIN as u32;
@@ -27,11 +27,7 @@ struct Facts {
     underlay: Option<(String, u32)>,
 }
 
-pub(super) fn check(around: &Inputs) -> Outcome {
-    let status = match around.answers() {
-        Ok(answers) => &answers.status,
-        Err(outcome) => return outcome,
-    };
+pub(super) fn check(status: &api::StatusReply) -> Outcome {
     let api::Interface { name, mtu } = status.interface.clone().unwrap_or_default();
     let found = status.peers.iter().filter_map(|peer| peer.path.as_ref()?.mtu);
     judge(&Facts {

@@ -1,8 +1,9 @@
 //! Checks which process uses our UDP port.
 
-use super::{Inputs, Outcome, Reached};
 use platform::doctor::advice;
 use platform::inspect;
+
+use super::{Inputs, Outcome};
 
 /// Facts about the port.
 #[derive(Debug)]
@@ -16,37 +17,28 @@ struct Facts {
     daemon: Option<u32>,
 }
 
-pub(super) fn check(around: &Inputs) -> Outcome {
-    match port(around) {
-        Ok(port) => match inspect::udp_sockets(port) {
-            Ok(sockets) => judge(&Facts {
-                port,
-                sockets: sockets.len(),
-                holders: if sockets.is_empty() { vec![] } else { inspect::holders(&sockets) },
-                daemon: around.daemon.map(|(pid, _)| pid),
-            }),
-            Err(error) => Outcome::skipped(format!("cannot list the UDP sockets: {error}")),
-        },
-        Err(outcome) => outcome,
-    }
-}
-
-/// The port on which the daemon listens, or else the port in the configuration.
-fn port(around: &Inputs) -> Result<u16, Outcome> {
-    if let Reached::Up(answers) = &around.reached
-        && let Some(port) = listening_port(&answers.status)
-    {
-        return Ok(port);
-    }
-    match &around.settings {
-        Ok(settings) if settings.listen.port != 0 => Ok(settings.listen.port),
-        Ok(_) => Err(Outcome::skipped(
-            "the daemon does not report its port, and the configuration does not set one",
-        )),
-        Err(why) => Err(Outcome::failed(
-            why.as_str(),
-            "correct the configuration: `config/example.toml` lists every key",
-        )),
+pub(super) fn check(inputs: &Inputs) -> Outcome {
+    let reported = inputs.answers().ok().and_then(|answers| listening_port(&answers.status));
+    let port = match (reported, &inputs.settings) {
+        (Some(port), _) => port,
+        (None, Ok(settings)) if settings.listen.port != 0 => settings.listen.port,
+        (None, Ok(_)) => {
+            return Outcome::skipped(
+                "the daemon does not report its port, and the configuration does not set one",
+            );
+        }
+        (None, Err(why)) => {
+            return Outcome::failed(why, "correct the configuration: `config/example.toml` lists every key");
+        }
+    };
+    match inspect::udp_sockets(port) {
+        Ok(sockets) => judge(&Facts {
+            port,
+            sockets: sockets.len(),
+            holders: if sockets.is_empty() { vec![] } else { inspect::holders(&sockets) },
+            daemon: inputs.daemon.map(|(pid, _)| pid),
+        }),
+        Err(error) => Outcome::skipped(format!("cannot list the UDP sockets: {error}")),
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use platform::{doctor, program};
 use wire::Revision;
 
 use super::{Inputs, Outcome};
-use platform::{doctor, program};
 
 /// Maximum number of peers to name. Further ones are only counted.
 const NAMED_MAX: usize = 3;
@@ -26,15 +26,15 @@ struct Facts {
     peers: Vec<(String, u32)>,
 }
 
-pub(super) fn check(around: &Inputs) -> Outcome {
-    let status = around.answers().ok().map(|answers| &answers.status);
+pub(super) fn check(inputs: &Inputs) -> Outcome {
+    let status = inputs.answers().ok().map(|answers| &answers.status);
     let revision_of = |peer: &api::Peer| Some((peer.name.clone(), peer.revision_highest?));
     judge(&Facts {
         ours: env!("CARGO_PKG_VERSION"),
         daemon: status.map(|status| status.version.clone()),
         peers: status.into_iter().flat_map(|status| status.peers.iter().filter_map(revision_of)).collect(),
-        is_replaced: around.daemon.is_some_and(|(pid, _)| doctor::is_replaced(pid)),
-        unit: doctor::service_program(&around.network),
+        is_replaced: inputs.daemon.is_some_and(|(pid, _)| doctor::is_replaced(pid)),
+        unit: doctor::service_program(&inputs.network),
         called: std::env::current_exe().ok(),
     })
 }

@@ -22,7 +22,7 @@ impl<'a> Configuration<'a> {
     }
 
     /// Whether the configuration is complete, so that the user need not add anything.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.secret.is_some() && !self.reply.endpoints.is_empty()
     }
 
@@ -108,7 +108,7 @@ mod tests {
         let reply = reply();
         let secret = [3; 32];
         let configuration = Configuration::new(&reply, Some(&secret));
-        assert!(configuration.is_whole());
+        assert!(configuration.is_complete());
         let expected = "[Interface]\n\
             PrivateKey = AwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwM=\n\
             Address = 10.7.255.224/32, fd00::9/128\n\
@@ -130,7 +130,7 @@ mod tests {
     fn unknown_values_become_comments_for_the_user() {
         let reply = api::AddGuestReply { endpoints: vec![], dns: vec![], warning: None, ..reply() };
         let configuration = Configuration::new(&reply, None);
-        assert!(!configuration.is_whole() && configuration.remarks().is_empty());
+        assert!(!configuration.is_complete() && configuration.remarks().is_empty());
         let text = configuration.text();
         assert!(
             text.contains("\n# PrivateKey = ") && text.contains("\n# Endpoint = ") && !text.contains("DNS")

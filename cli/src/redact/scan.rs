@@ -10,59 +10,32 @@ const IPV6_LENGTH_MAX: usize = 45;
 /// Length of a MAC address in text form.
 const MAC_LENGTH: usize = 17;
 
-/// A part of a text.
+/// A part of a text that may be sensitive.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Piece<'a> {
-    Plain(&'a str),
-    /// An IP address, and its text form.
-    Address(IpAddr, &'a str),
-    Mac(&'a str),
-    Host(&'a str),
+pub(super) enum Piece {
+    Address(IpAddr),
+    Mac,
+    Host,
     /// A string that looks like a key, an ID or an invite.
-    Secret(&'a str),
-}
-
-/// Splits `text` into pieces. Together they contain the whole text.
-pub(super) fn pieces<'a>(text: &'a str, hosts: &[String]) -> Vec<Piece<'a>> {
-    let mut pieces = Vec::new();
-    let mut plain_from = 0;
-    let mut at = 0;
-    while at < text.len() {
-        match find(text, at, hosts) {
-            Some((piece, length)) => {
-                if plain_from < at {
-                    pieces.push(Piece::Plain(&text[plain_from..at]));
-                }
-                pieces.push(piece);
-                at += length;
-                plain_from = at;
-            }
-            None => at += text[at..].chars().next().map_or(1, char::len_utf8),
-        }
-    }
-    if plain_from < text.len() {
-        pieces.push(Piece::Plain(&text[plain_from..]));
-    }
-    pieces
+    Secret,
 }
 
 /// The sensitive piece that starts at `at`, and its length.
-fn find<'a>(text: &'a str, at: usize, hosts: &[String]) -> Option<(Piece<'a>, usize)> {
+pub(super) fn find(text: &str, at: usize, hosts: &[String]) -> Option<(Piece, usize)> {
     let rest = &text[at..];
     let before = text[..at].bytes().next_back();
     let begins_word = !before.is_some_and(|byte| byte.is_ascii_alphanumeric());
     if begins_word && let Some(length) = host(rest, hosts) {
-        return Some((Piece::Host(&rest[..length]), length));
+        return Some((Piece::Host, length));
     }
     if begins_word && let Some(length) = mac(rest) {
-        return Some((Piece::Mac(&rest[..length]), length));
+        return Some((Piece::Mac, length));
     }
     if let Some((address, length)) = ipv6(rest, before).or_else(|| ipv4(rest, before)) {
-        return Some((Piece::Address(address, &rest[..length]), length));
+        return Some((Piece::Address(address), length));
     }
     // Any character may precede a key, even the letter of an escape sequence in JSON.
-    let length = secret(rest, before)?;
-    Some((Piece::Secret(&rest[..length]), length))
+    Some((Piece::Secret, secret(rest, before)?))
 }
 
 fn host(rest: &str, hosts: &[String]) -> Option<usize> {

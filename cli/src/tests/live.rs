@@ -7,9 +7,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::super::Global;
-use super::super::context::Context;
 use super::super::live::{Screen, watch_status};
 use super::{FakeDaemon, status};
+use cmdline::Context;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Maximum number of bytes to read before the test fails because the expected text is missing.

@@ -5,7 +5,7 @@ use std::sync::mpsc;
 
 use clap::{CommandFactory, Parser};
 
-use super::super::{Cli, Command as Parsed};
+use super::super::{Cli, Command as Parsed, lifecycle};
 use super::{FakeDaemon, assert_sends, hopmesh};
 
 /// Every command with its required arguments.
@@ -304,7 +304,10 @@ fn other_arguments_reach_the_daemon() {
     for (words, force) in [(&["leave"][..], false), (&["leave", "--force"], true)] {
         assert_sends::<_, api::LeaveReply>(words, api::LeaveRequest { force });
     }
-    assert!(matches!(parse(&["up", "--node-name", "A"]).command, Parsed::Up(_)));
+    assert!(matches!(
+        parse(&["up", "--node-name", "A"]).command,
+        Parsed::Lifecycle(lifecycle::Command::Up(_))
+    ));
 }
 
 #[test]

@@ -5,10 +5,10 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use api::{Named, PathKind, Peer, StatusReply};
+use api::{Named, Peer, StatusReply};
 use crossterm::event::{KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
 
-use crate::observe::path;
+use crate::observe::{is_usable, path};
 use crate::text::{self, clean};
 
 /// Minimum time between two samples. Rates over shorter times are meaningless.
@@ -24,8 +24,9 @@ pub(super) enum KeyAction {
 }
 
 /// A column by which the list can be sorted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Column {
+    #[default]
     Name,
     Path,
     RoundTrip,
@@ -51,8 +52,7 @@ impl Column {
 
     fn neighbour(self, step: isize) -> Self {
         let count = Self::ALL.len();
-        let at = Self::ALL.iter().position(|column| *column == self).unwrap_or(0);
-        Self::ALL[(at + count).saturating_add_signed(step) % count]
+        Self::ALL[(self as usize + count).saturating_add_signed(step) % count]
     }
 
     /// Whether the column contains numbers. They are aligned to the right and sorted in descending order by default.
@@ -84,20 +84,21 @@ pub(super) struct Row {
     pub(super) rates: Option<Rates>,
 }
 
-/// The counters of all peers at one time, by node ID.
+/// All peers with their counters at one time, by node ID.
 struct Sample {
     at: Instant,
-    counters: BTreeMap<String, [u64; 4]>,
+    peers: BTreeMap<String, Peer>,
 }
 
 /// All data that is drawn.
+#[derive(Default)]
 pub(super) struct Model {
     /// `None` until the first response.
     pub(super) headline: Option<String>,
     /// The daemon's problems, most important first.
     pub(super) problems: Vec<String>,
     /// Why the daemon does not respond. While this is set, the other data is outdated.
-    pub(super) away: Option<String>,
+    pub(super) error: Option<String>,
     pub(super) rows: Vec<Row>,
     pub(super) sort: Column,
     pub(super) is_descending: bool,
@@ -107,37 +108,24 @@ pub(super) struct Model {
 }
 
 impl Model {
-    pub(super) fn new() -> Self {
-        Self {
-            headline: None,
-            problems: vec![],
-            away: None,
-            rows: vec![],
-            sort: Column::Name,
-            is_descending: false,
-            offset: 0,
-            sample: None,
-        }
-    }
-
     /// Processes a response from the daemon, or the error message.
     pub(super) fn handle_answer(&mut self, answer: Result<StatusReply, String>, now: Instant) {
         let status = match answer {
             Ok(status) => status,
             Err(sentence) => {
-                self.away = Some(clean(&sentence));
+                self.error = Some(clean(&sentence));
                 self.rows.iter_mut().for_each(|row| row.rates = None);
                 self.sample = None;
                 return;
             }
         };
-        self.away = None;
+        self.error = None;
         self.headline = Some(headline(&status));
         self.problems = status.problems.iter().map(|problem| clean(problem)).collect();
         let before = self.sample.take();
         self.rows = status.peers.iter().map(|peer| row(peer, before.as_ref(), now)).collect();
-        let counters = status.peers.iter().map(|peer| (peer.id.clone(), counters(peer))).collect();
-        self.sample = Some(Sample { at: now, counters });
+        let peers = status.peers.into_iter().map(|peer| (peer.id.clone(), peer)).collect();
+        self.sample = Some(Sample { at: now, peers });
         self.arrange();
     }
 
@@ -216,21 +204,16 @@ fn compare(column: Column, a: &Row, b: &Row) -> Ordering {
 /// Example: `home  a  10.7.0.1  up 2 h 5 min  3 peers, 1 connected`.
 fn headline(status: &StatusReply) -> String {
     let network = status.network.as_ref().map_or("", |network| &network.name);
-    let (node, address) = status
-        .node
-        .as_ref()
-        .map_or(("", ""), |node| (node.name.as_str(), node.addresses.first().map_or("", String::as_str)));
+    let api::Node { name: node, addresses, .. } = status.node.clone().unwrap_or_default();
+    let address = addresses.first().map_or("", String::as_str);
     let up = text::duration(Duration::from_secs(status.uptime_s));
     let connected = status.peers.iter().filter(|peer| peer.state() == api::PeerState::Connected).count();
-    clean(&format!(
-        "{network}  {node}  {address}  up {up}  {} peers, {connected} connected",
-        status.peers.len()
-    ))
+    let peers = status.peers.len();
+    clean(&format!("{network}  {node}  {address}  up {up}  {peers} peers, {connected} connected"))
 }
 
 fn row(peer: &Peer, before: Option<&Sample>, now: Instant) -> Row {
-    let kind = peer.path.as_ref().map_or(PathKind::None, api::Path::kind);
-    let is_reached = !matches!(kind, PathKind::None | PathKind::Unspecified);
+    let is_reached = peer.path.as_ref().is_some_and(is_usable);
     let way = if is_reached { path(peer.path.as_ref()) } else { peer.state().name().to_owned() };
     Row {
         name: clean(&peer.name),
@@ -243,20 +226,15 @@ fn row(peer: &Peer, before: Option<&Sample>, now: Instant) -> Row {
     }
 }
 
-fn counters(peer: &Peer) -> [u64; 4] {
-    [peer.rx_bytes, peer.tx_bytes, peer.rx_packets, peer.tx_packets]
-}
-
 /// `None` if the peer is new, or if its counters were reset by a restart of the daemon.
 fn rates(before: &Sample, peer: &Peer, now: Instant) -> Option<Rates> {
     let elapsed = Some(now.saturating_duration_since(before.at)).filter(|elapsed| *elapsed >= SAMPLE_MIN)?;
-    let earlier = before.counters.get(&peer.id)?;
-    let mut rates = [0.0; 4];
-    for ((rate, then), now) in rates.iter_mut().zip(earlier).zip(counters(peer)) {
-        #[expect(clippy::cast_precision_loss, reason = "a few digits of it are shown")]
-        let difference = now.checked_sub(*then)? as f64;
-        *rate = difference / elapsed.as_secs_f64();
-    }
-    let [bytes_in, bytes_out, packets_in, packets_out] = rates;
-    Some(Rates { bytes_in, bytes_out, packets_in, packets_out })
+    let earlier = before.peers.get(&peer.id)?;
+    let rate = |now: u64, then: u64| Some(now.checked_sub(then)? as f64 / elapsed.as_secs_f64());
+    Some(Rates {
+        bytes_in: rate(peer.rx_bytes, earlier.rx_bytes)?,
+        bytes_out: rate(peer.tx_bytes, earlier.tx_bytes)?,
+        packets_in: rate(peer.rx_packets, earlier.rx_packets)?,
+        packets_out: rate(peer.tx_packets, earlier.tx_packets)?,
+    })
 }

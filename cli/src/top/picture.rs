@@ -10,16 +10,19 @@ use ratatui::widgets::{Cell, Paragraph, Row as TableRow, Table};
 use super::model::{Column, Model, Rates, Row};
 use crate::text;
 
-/// Columns by priority, with their minimum width in characters.
-const COLUMN_WIDTHS: [(Column, u16); 8] = [
-    (Column::Name, 10),
-    (Column::Path, 12),
-    (Column::BytesIn, 8),
-    (Column::BytesOut, 8),
-    (Column::RoundTrip, 7),
-    (Column::Loss, 6),
-    (Column::PacketsIn, 7),
-    (Column::PacketsOut, 8),
+/// A column, its heading, and its minimum width in characters.
+type ColumnLayout = (Column, &'static str, u16);
+
+/// The columns by priority.
+const COLUMNS: [ColumnLayout; 8] = [
+    (Column::Name, "NAME", 10),
+    (Column::Path, "PATH", 12),
+    (Column::BytesIn, "IN/s", 8),
+    (Column::BytesOut, "OUT/s", 8),
+    (Column::RoundTrip, "RTT", 7),
+    (Column::Loss, "LOSS", 6),
+    (Column::PacketsIn, "PKT IN", 7),
+    (Column::PacketsOut, "PKT OUT", 8),
 ];
 /// Minimum terminal height for showing more than the list.
 const FULL_LAYOUT_HEIGHT_MIN: u16 = 8;
@@ -46,10 +49,9 @@ pub(super) fn draw(frame: &mut Frame<'_>, model: &Model) {
 /// The lines above the list: errors and problems, this node, and the total traffic.
 fn above(model: &Model) -> Vec<Line<'_>> {
     let mut lines = vec![];
-    if let Some(away) = &model.away {
-        lines.push(Line::from(format!("! {away}")).style(Modifier::BOLD));
-    }
-    if let (None, Some(problem)) = (&model.away, model.problems.first()) {
+    if let Some(error) = &model.error {
+        lines.push(Line::from(format!("! {error}")).style(Modifier::BOLD));
+    } else if let Some(problem) = model.problems.first() {
         let more = match model.problems.len() {
             1 => String::new(),
             all => format!("(1 of {all}) "),
@@ -74,33 +76,36 @@ fn totals(rates: Rates) -> String {
 
 fn draw_list(frame: &mut Frame<'_>, model: &Model, area: Rect) {
     let columns = columns(area.width);
-    let heading = |column: &Column| {
-        let is_sorted = *column == model.sort;
+    let heading = |&(column, heading, _): &ColumnLayout| {
+        let is_sorted = column == model.sort;
         let arrow = match (is_sorted, model.is_descending) {
             (false, _) => "",
             (true, false) => "▲",
             (true, true) => "▼",
         };
         let style = if is_sorted { Modifier::BOLD | Modifier::UNDERLINED } else { Modifier::BOLD };
-        cell(*column, format!("{}{arrow}", heading_of(*column))).style(style)
+        cell(column, format!("{heading}{arrow}")).style(style)
     };
     let header = TableRow::new(columns.iter().map(heading));
     let rows = model.rows.iter().skip(model.offset).take(area.height.into()).map(|row| {
         let style = if row.is_reached { Style::new() } else { Style::new().add_modifier(Modifier::DIM) };
-        TableRow::new(columns.iter().map(|column| cell(*column, shown(*column, row)))).style(style)
+        TableRow::new(columns.iter().map(|&(column, ..)| cell(column, shown(column, row)))).style(style)
     });
-    let fills = |column: &Column| *column == Column::Path || columns.len() == 1;
-    let widths = columns
-        .iter()
-        .map(|column| if fills(column) { Constraint::Fill(1) } else { Constraint::Length(width(*column)) });
+    let widths = columns.iter().map(|&(column, _, width)| {
+        if column == Column::Path || columns.len() == 1 {
+            Constraint::Fill(1)
+        } else {
+            Constraint::Length(width)
+        }
+    });
     frame.render_widget(Table::new(rows, widths).header(header).column_spacing(1), area);
 }
 
 /// The columns that fit, from left to right.
-fn columns(room: u16) -> Vec<Column> {
+fn columns(room: u16) -> Vec<ColumnLayout> {
     let mut left = room;
     let mut columns = vec![];
-    for (column, width) in COLUMN_WIDTHS {
+    for column @ (.., width) in COLUMNS {
         let needed = width + u16::from(!columns.is_empty());
         // The first column is always shown, even if names are cut off.
         if needed > left && !columns.is_empty() {
@@ -113,50 +118,24 @@ fn columns(room: u16) -> Vec<Column> {
     columns
 }
 
-fn width(column: Column) -> u16 {
-    COLUMN_WIDTHS.iter().find(|(other, _)| *other == column).map_or(0, |(_, width)| *width)
-}
-
-fn heading_of(column: Column) -> &'static str {
-    match column {
-        Column::Name => "NAME",
-        Column::Path => "PATH",
-        Column::RoundTrip => "RTT",
-        Column::Loss => "LOSS",
-        Column::BytesIn => "IN/s",
-        Column::BytesOut => "OUT/s",
-        Column::PacketsIn => "PKT IN",
-        Column::PacketsOut => "PKT OUT",
-    }
-}
-
 /// Aligns text to the left and numbers to the right.
 fn cell(column: Column, text: String) -> Cell<'static> {
     if column.is_figure() { Cell::from(Line::from(text).right_aligned()) } else { Cell::from(text) }
 }
 
 fn shown(column: Column, row: &Row) -> String {
-    let rate = |of: fn(&Rates) -> f64, print_line: fn(f64) -> String| {
-        row.rates.as_ref().map(|rates| print_line(of(rates)))
-    };
-    let figure = match column {
+    text::cell(match column {
         Column::Name => Some(row.name.clone()),
         Column::Path => Some(row.path.clone()),
         Column::RoundTrip => row.round_trip_ms.map(text::milliseconds),
         Column::Loss => row.loss_per_mille.map(text::per_mille),
-        Column::BytesIn => rate(|rates| rates.bytes_in, bytes),
-        Column::BytesOut => rate(|rates| rates.bytes_out, bytes),
-        Column::PacketsIn => rate(|rates| rates.packets_in, count),
-        Column::PacketsOut => rate(|rates| rates.packets_out, count),
-    };
-    figure.unwrap_or_else(|| "-".to_owned())
+        Column::BytesIn => row.rates.map(|rates| bytes(rates.bytes_in)),
+        Column::BytesOut => row.rates.map(|rates| bytes(rates.bytes_out)),
+        Column::PacketsIn => row.rates.map(|rates| count(rates.packets_in)),
+        Column::PacketsOut => row.rates.map(|rates| count(rates.packets_out)),
+    })
 }
 
-#[expect(
-    clippy::cast_possible_truncation,
-    clippy::cast_sign_loss,
-    reason = "a rate is no less than 0, and cut at the end of u64"
-)]
 fn bytes(rate: f64) -> String {
     text::bytes(rate.round() as u64)
 }

@@ -40,7 +40,7 @@ fn two_looks() -> [StatusReply; 2] {
 }
 
 fn shown() -> (Model, Instant) {
-    let mut model = Model::new();
+    let mut model = Model::default();
     let begin = clock::now();
     let [before, after] = two_looks();
     model.handle_answer(Ok(before), begin);
@@ -98,7 +98,7 @@ fn narrow_screens_show_only_the_most_important_columns() {
 
 #[test]
 fn shows_a_notice_before_the_first_reply_and_while_the_daemon_is_down() {
-    let mut model = Model::new();
+    let mut model = Model::default();
     assert_eq!(picture(&model, 40, 10)[0], "connecting to the daemon …");
     let (full, now) = shown();
     assert!(full.rows[0].rates.is_some());
@@ -109,13 +109,13 @@ fn shows_a_notice_before_the_first_reply_and_while_the_daemon_is_down() {
     assert!(lines[5].contains("direct 203.0.113.5:  0.8 ms  1.5 %        -        -"), "{lines:#?}");
     // A restarted daemon counts from zero, so there are no rates until its second response.
     model.handle_answer(Ok(status()), now + 2 * SECOND);
-    assert!(model.away.is_none() && model.rows.iter().all(|row| row.rates.is_none()));
+    assert!(model.error.is_none() && model.rows.iter().all(|row| row.rates.is_none()));
 }
 
 #[test]
 fn decreasing_counters_and_simultaneous_samples_give_no_rate() {
     let [before, after] = two_looks();
-    let mut model = Model::new();
+    let mut model = Model::default();
     let now = clock::now();
     model.handle_answer(Ok(after.clone()), now);
     model.handle_answer(Ok(before), now + SECOND);

@@ -1,16 +1,18 @@
 //! The forms of the page. Each action is one call to the daemon, the same as on the command line.
 //!
-//! The daemon validates the values and decides whether this node may make the change.
+//! The daemon validates the values and decides whether this node may make the change. A result has `lines` to read, and
+//! possibly a `secret` to copy with its `qr` code.
 
 use std::time::Duration;
 
 use api::Client;
+use sdk::qr;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tonic::{Code, Status};
+use tonic::Status;
 
-use super::report;
-use crate::client::Line;
+use crate::client::{self, Reconnecting};
+use crate::policy::effect_lines;
 use crate::{guest, publish};
 
 /// Timeout for the daemon's response. It ends before the browser's connection does, so that the page can report it.
@@ -45,16 +47,11 @@ pub(super) struct Edit {
 
 impl Action {
     /// Calls the daemon once and returns the result for the page. The error is a message for the user.
-    pub(super) async fn run(self, mut line: Line) -> Result<Value, String> {
-        let client = line.client().await?;
-        match tokio::time::timeout(ACTION_TIMEOUT, self.call(&client)).await {
-            Ok(Ok(report)) => Ok(report),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                Err("the daemon is older than this command: restart it".to_owned())
-            }
-            Ok(Err(status)) => Err(status.message().to_owned()),
-            Err(_late) => Err("the daemon does not answer, but may still act: check its log".to_owned()),
-        }
+    pub(super) async fn run(self, mut daemon: Reconnecting) -> Result<Value, String> {
+        let client = daemon.client().await?;
+        let result = tokio::time::timeout(ACTION_TIMEOUT, self.call(&client)).await;
+        let result = result.map_err(|_| "the daemon does not answer, but may still act: check its log")?;
+        result.map_err(|error| client::describe(&error))
     }
 
     async fn call(self, client: &Client) -> Result<Value, Status> {
@@ -64,34 +61,38 @@ impl Action {
             Self::Approve { node, prefix } => {
                 let request = api::ApproveRouteRequest { node, prefix: prefix.clone() };
                 let reply = client.routes().approve(request).await?.into_inner();
-                report::sentence(&format!("{} is approved as a router for {prefix}", reply.node))
+                sentence(&format!("{} is approved as a router for {prefix}", reply.node))
             }
             Self::Publish { name, port, is_udp, to } => {
                 let protocol = if is_udp { api::Protocol::Udp } else { api::Protocol::Tcp }.into();
                 let request = api::PublishRequest { name, port, protocol, to, ..<_>::default() };
                 let reply = client.services().publish(request).await?.into_inner();
-                report::sentence(&publish::published(reply))
+                sentence(&publish::published(&reply))
             }
             Self::Revoke { node } => {
                 let reply = client.membership().revoke(api::RevokeRequest { node }).await?.into_inner();
-                report::sentence(&format!("Revoked {}; rotating the network key", reply.node))
+                sentence(&format!("Revoked {}; rotating the network key", reply.node))
             }
             Self::ReadTags { address } => {
                 let reply = client.identity().who_is(api::WhoIsRequest { address }).await?.into_inner();
                 json!({ "tags": reply.tags })
             }
             Self::Tag { machine, tags } => {
-                report::tags(client.policy().tag(api::TagRequest { machine, tags }).await?.get_ref())
+                let reply = client.policy().tag(api::TagRequest { machine, tags }).await?.into_inner();
+                match &reply.tags[..] {
+                    [] => sentence(&format!("{} now has no tags", reply.machine)),
+                    tags => sentence(&format!("{} now has these tags: {}", reply.machine, tags.join(", "))),
+                }
             }
             Self::Can { source, destination, port } => {
                 let request = api::AllowedRequest { source, destination, port };
-                report::decision(client.policy().allowed(request).await?.into_inner())
+                decision(client.policy().allowed(request).await?.into_inner())
             }
             Self::ReadPolicy {} => {
                 json!(client.policy().get(api::GetPolicyRequest::default()).await?.into_inner())
             }
-            Self::TestPolicy(edit) => report::effect(client.policy().test(edit.change()).await?.get_ref()),
-            Self::SetPolicy(edit) => report::effect(client.policy().set(edit.change()).await?.get_ref()),
+            Self::TestPolicy(edit) => effect(client.policy().test(edit.change()).await?.get_ref()),
+            Self::SetPolicy(edit) => effect(client.policy().set(edit.change()).await?.get_ref()),
         })
     }
 }
@@ -105,12 +106,53 @@ impl Edit {
 async fn invite(client: &Client, node_name: Option<String>, tags: Vec<String>) -> Result<Value, Status> {
     let role = api::Role::Member.into();
     let request = api::InviteRequest { node_name, tags, role, expires_s: INVITE_EXPIRES_S, ..<_>::default() };
-    Ok(report::invite(client.membership().invite(request).await?.get_ref()))
+    let reply = client.membership().invite(request).await?.into_inner();
+    Ok(json!({
+        "lines": [
+            "Run `hopmesh join` on the new machine and paste this invite.",
+            "It is secret, works only once, and is not shown again.",
+        ],
+        "secret": reply.invite,
+        // Capital letters make the code smaller, as in the terminal.
+        "qr": qr::modules(&reply.invite.to_ascii_uppercase()),
+    }))
 }
 
 async fn add_guest(client: &Client, name: String, full_tunnel: bool) -> Result<Value, Status> {
     let (secret, public_key) = guest::create_keys();
     let request = api::AddGuestRequest { name, public_key: public_key.to_vec(), address: None, full_tunnel };
     let reply = client.guests().add(request).await?.into_inner();
-    Ok(report::guest(&guest::Configuration::new(&reply, Some(&secret))))
+    let configuration = guest::Configuration::new(&reply, Some(&secret));
+    let text = configuration.text();
+    let remarks = configuration.remarks();
+    let (advice, code) = if configuration.is_complete() {
+        ("Scan this code with the WireGuard app.", qr::modules(&text))
+    } else {
+        ("Add the Endpoint to this configuration, then import it into the WireGuard app.", vec![])
+    };
+    let mut lines = vec![advice];
+    lines.extend(remarks.iter().map(|remark| remark.trim_start_matches(['#', '!', ' '])));
+    Ok(json!({ "lines": lines, "secret": *text, "qr": code }))
+}
+
+/// A result of one sentence. Adds the full stop.
+fn sentence(text: &str) -> Value {
+    json!({ "lines": [format!("{text}.")] })
+}
+
+fn decision(reply: api::AllowedReply) -> Value {
+    let mut lines = vec![if reply.is_allowed { "Yes" } else { "No" }.to_owned(), reply.reason];
+    match (reply.document.as_str(), reply.line) {
+        ("", _) => {}
+        (document, 0) => lines.push(format!("Decided by {document}.")),
+        (document, line) => lines.push(format!("Decided by {document}, line {line}.")),
+    }
+    lines.extend(reply.details);
+    json!({ "lines": lines })
+}
+
+/// The effect of a policy change, before or after signing.
+fn effect(effect: &api::PolicyEffect) -> Value {
+    let lines = effect_lines(effect);
+    json!({ "lines": lines, "can_sign": effect.failures.is_empty() && !effect.is_unchanged })
 }

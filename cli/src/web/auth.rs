@@ -13,10 +13,9 @@ use data_encoding::HEXLOWER;
 use hyper::StatusCode;
 use hyper::header::{COOKIE, HeaderName, ORIGIN};
 use hyper::http::request::Parts;
-use subtle::ConstantTimeEq;
-
 use platform::entropy;
 use platform::loopback::{has_allowed_host, hosts};
+use subtle::ConstantTimeEq;
 
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 /// The header that carries the key.
@@ -55,23 +54,23 @@ pub(super) enum Resource {
 }
 
 /// Why a request is rejected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum AuthError {
-    /// The `Host` header is missing or contains another name.
+    #[error("Wrong host name: open the URL that `hopmesh web` printed.")]
     Host,
-    /// Another site sent the request.
+    #[error("This request came from another page: open the URL that `hopmesh web` printed directly.")]
     Origin,
-    /// The path requires another method.
+    #[error("Wrong method: use POST for actions, and GET for everything else.")]
     Method,
-    /// The token is wrong.
+    #[error("Wrong token: open the URL that `hopmesh web` printed.")]
     Token,
-    /// The token was already used.
+    #[error("This URL works only once and was already used: run `hopmesh web` again for a new one.")]
     Used,
-    /// The cookie is missing or wrong.
+    #[error("This browser is not authorized: open the URL that `hopmesh web` printed.")]
     Cookie,
-    /// The key is missing or wrong.
+    #[error("This tab may only view the network: run `hopmesh web` again and open its URL.")]
     Key,
-    /// The path does not exist.
+    #[error("Not found.")]
     Path,
 }
 
@@ -82,23 +81,6 @@ impl AuthError {
             Self::Origin | Self::Token | Self::Used | Self::Cookie | Self::Key => StatusCode::FORBIDDEN,
             Self::Method => StatusCode::METHOD_NOT_ALLOWED,
             Self::Path => StatusCode::NOT_FOUND,
-        }
-    }
-
-    pub(super) fn sentence(self) -> &'static str {
-        match self {
-            Self::Host => "Wrong host name: open the URL that `hopmesh web` printed.",
-            Self::Origin => {
-                "This request came from another page: open the URL that `hopmesh web` printed directly."
-            }
-            Self::Method => "Wrong method: use POST for actions, and GET for everything else.",
-            Self::Token => "Wrong token: open the URL that `hopmesh web` printed.",
-            Self::Used => {
-                "This URL works only once and was already used: run `hopmesh web` again for a new one."
-            }
-            Self::Cookie => "This browser is not authorized: open the URL that `hopmesh web` printed.",
-            Self::Key => "This tab may only view the network: run `hopmesh web` again and open its URL.",
-            Self::Path => "Not found.",
         }
     }
 }

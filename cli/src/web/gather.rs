@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use api::{PathKind, Peer, PeerState, StatusReply, WhyReply};
 use hyper::body::Bytes;
+use platform::clock;
 
 use super::picture::Picture;
-use crate::client::Line;
-use platform::clock;
+use crate::client::Reconnecting;
 
 /// How long a response is cached, so that further open pages do not cause more requests to the daemon.
 const STATE_CACHE_TTL: Duration = Duration::from_millis(500);
@@ -17,13 +17,13 @@ pub(super) const WHY_MAX: usize = 16;
 
 /// Queries the daemon and caches the result for [`STATE_CACHE_TTL`].
 pub(super) struct Gatherer {
-    line: Line,
+    daemon: Reconnecting,
     latest: Option<(Instant, Bytes)>,
 }
 
 impl Gatherer {
-    pub(super) fn new(line: Line) -> Self {
-        Self { line, latest: None }
+    pub(super) fn new(daemon: Reconnecting) -> Self {
+        Self { daemon, latest: None }
     }
 
     /// The state as JSON. The error is a message for the user.
@@ -40,22 +40,18 @@ impl Gatherer {
     }
 
     async fn gather(&mut self) -> Result<Vec<u8>, String> {
-        let line = &mut self.line;
-        let status = line
-            .ask(|client| async move { client.diagnosis().status(api::StatusRequest::default()).await })
-            .await?;
-        let mesh =
-            line.ask(|client| async move { client.diagnosis().mesh(api::MeshRequest {}).await }).await?;
+        let daemon = &mut self.daemon;
+        let status = daemon.status().await?;
+        let mesh = daemon.call(async |client| client.diagnosis().mesh(api::MeshRequest {}).await).await?;
         let services =
-            line.ask(|client| async move { client.services().list(api::ListServicesRequest {}).await });
-        let services = services.await?;
+            daemon.call(async |client| client.services().list(api::ListServicesRequest {}).await).await?;
         let routes =
-            line.ask(|client| async move { client.routes().list(api::ListRoutesRequest {}).await }).await?;
+            daemon.call(async |client| client.routes().list(api::ListRoutesRequest {}).await).await?;
         let mut whys: Vec<WhyReply> = vec![];
         for node in indirect_peers(&status) {
             let request = api::WhyRequest { node };
             // The peer may have been removed in the meantime, so ignore errors.
-            whys.extend(line.ask(|client| async move { client.diagnosis().why(request).await }).await);
+            whys.extend(daemon.call(async move |client| client.diagnosis().why(request).await).await);
         }
         let picture = Picture::new(&status, &mesh, &services, &routes.routes, &whys);
         serde_json::to_vec(&picture).map_err(|error| format!("cannot encode the state as JSON: {error}"))

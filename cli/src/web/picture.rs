@@ -73,24 +73,23 @@ impl<'a> Picture<'a> {
         routes: &'a [api::Route],
         whys: &'a [WhyReply],
     ) -> Self {
-        let nodes = map_nodes(status, mesh);
         let known = status.peers.iter().filter(|peer| peer.state() != PeerState::Revoked).count() + 1;
+        let advertised = mesh.nodes.iter().map(|node| (node.id.as_str(), node)).collect();
+        let links = Links { nodes: advertised, is_large: known > FULL_MESH_NODES_MAX };
+        let nodes = map_nodes(status, &links);
         let shown: BTreeSet<&str> = nodes.iter().map(|node| node.id).collect();
         let own = status.node.as_ref();
         let mut reach: Vec<PairPath<'a>> = own.map_or_else(Vec::new, |own| {
             let peers = status.peers.iter().filter(|peer| shown.contains(peer.id.as_str()));
             peers.map(|peer| own_reach(own, peer, whys)).collect()
         });
-        let links = Links::new(mesh, known > FULL_MESH_NODES_MAX);
         let others: Vec<&MapNode<'a>> = nodes.iter().filter(|node| !node.is_own).collect();
         let pairs = others
             .iter()
             .enumerate()
             .flat_map(|(at, from)| others[at + 1..].iter().map(move |to| (from, to)));
-        let mut pairs: Vec<_> = pairs.collect();
-        let pairs_left_out = pairs.len().saturating_sub(PAIRS_MAX);
-        pairs.truncate(PAIRS_MAX);
-        reach.extend(pairs.into_iter().map(|(from, to)| links.reach(from, to)));
+        let pairs_left_out = pairs.clone().count().saturating_sub(PAIRS_MAX);
+        reach.extend(pairs.take(PAIRS_MAX).map(|(from, to)| links.reach(from, to)));
         Self {
             status,
             routes,
@@ -105,11 +104,9 @@ impl<'a> Picture<'a> {
 }
 
 /// This node, followed by the peers on the map, sorted by name.
-fn map_nodes<'a>(status: &'a StatusReply, mesh: &'a MeshReply) -> Vec<MapNode<'a>> {
-    let advertised: BTreeMap<&str, &'a MeshNode> =
-        mesh.nodes.iter().map(|node| (node.id.as_str(), node)).collect();
+fn map_nodes<'a>(status: &'a StatusReply, links: &Links<'a>) -> Vec<MapNode<'a>> {
     let map_node = |name: &'a str, id: &'a str, is_own: bool, state: &'static str| {
-        let advertised = advertised.get(id);
+        let advertised = links.nodes.get(id);
         MapNode {
             name,
             id,
@@ -120,14 +117,11 @@ fn map_nodes<'a>(status: &'a StatusReply, mesh: &'a MeshReply) -> Vec<MapNode<'a
         }
     };
     let peers = status.peers.iter().filter(|peer| peer.state() != PeerState::Revoked);
-    let mut peers: Vec<(PeerState, MapNode<'a>)> = peers
-        .map(|peer| (peer.state(), map_node(&peer.name, &peer.id, false, peer.state().name())))
-        .collect();
-    peers.sort_by_key(|(state, map_node)| {
-        (*state != PeerState::Connected, !map_node.is_anchor, map_node.name, map_node.id)
-    });
+    let mut peers: Vec<_> =
+        peers.map(|peer| map_node(&peer.name, &peer.id, false, peer.state().name())).collect();
+    peers
+        .sort_by_key(|peer| (peer.state != PeerState::Connected.name(), !peer.is_anchor, peer.name, peer.id));
     peers.truncate(NODES_MAX - 1);
-    let mut peers: Vec<MapNode<'a>> = peers.into_iter().map(|(_, map_node)| map_node).collect();
     peers.sort_by_key(|map_node| (map_node.name, map_node.id));
     let own = status.node.iter().map(|node| map_node(&node.name, &node.id, true, "this node"));
     own.chain(peers).collect()
@@ -167,10 +161,6 @@ struct Links<'a> {
 }
 
 impl<'a> Links<'a> {
-    fn new(mesh: &'a MeshReply, is_large: bool) -> Self {
-        Self { nodes: mesh.nodes.iter().map(|node| (node.id.as_str(), node)).collect(), is_large }
-    }
-
     /// The path between two other nodes, according to the links that they advertise.
     fn reach(&self, from: &MapNode<'a>, to: &MapNode<'a>) -> PairPath<'a> {
         let [a, b] = [from, to].map(|map_node| self.nodes.get(map_node.id).copied());

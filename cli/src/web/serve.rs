@@ -1,6 +1,5 @@
 //! Serves the requests of the page.
 
-use std::future::Future;
 use std::sync::Arc;
 
 use http_body_util::{BodyExt, Limited};
@@ -8,14 +7,14 @@ use hyper::StatusCode;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
+use platform::loopback::{self, HttpResponse, text, with_status};
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 
 use super::action::Action;
 use super::auth::{Auth, AuthError, Resource, allowed_method};
 use super::gather::Gatherer;
-use crate::client::Line;
-use platform::loopback::{self, HttpResponse, text, with_status};
+use crate::client::Reconnecting;
 
 const PAGE: &str = include_str!("assets/page.html");
 const STYLE: &str = include_str!("assets/page.css");
@@ -53,15 +52,15 @@ pub(super) struct Shared {
     auth: Mutex<Auth>,
     gatherer: Mutex<Gatherer>,
     /// Each action opens its own connection, so that a slow one does not delay updates.
-    line: Line,
+    daemon: Reconnecting,
 }
 
 impl Shared {
-    pub(super) fn new(auth: Auth, line: Line) -> Arc<Self> {
+    pub(super) fn new(auth: Auth, daemon: Reconnecting) -> Arc<Self> {
         Arc::new(Self {
             auth: Mutex::new(auth),
-            line: line.another(),
-            gatherer: Mutex::new(Gatherer::new(line)),
+            daemon: daemon.another(),
+            gatherer: Mutex::new(Gatherer::new(daemon)),
         })
     }
 }
@@ -107,7 +106,7 @@ async fn act(shared: &Shared, body: Incoming) -> HttpResponse {
         Ok(action) => action,
         Err(error) => return failed(StatusCode::BAD_REQUEST, &format!("malformed request: {error}")),
     };
-    match action.run(shared.line.another()).await {
+    match action.run(shared.daemon.another()).await {
         Ok(report) => text(JSON, report.to_string().into()),
         Err(sentence) => failed(StatusCode::UNPROCESSABLE_ENTITY, &sentence),
     }
@@ -128,8 +127,8 @@ fn exchanged(auth: &Auth) -> HttpResponse {
 }
 
 fn refused(refusal: AuthError, request: &Parts) -> HttpResponse {
-    let said = text("text/plain; charset=utf-8", format!("{}\n", refusal.sentence()).into());
-    let mut answer = with_status(refusal.status(), said);
+    let body = text("text/plain; charset=utf-8", format!("{refusal}\n").into());
+    let mut answer = with_status(refusal.status(), body);
     if refusal == AuthError::Method {
         answer.headers_mut().insert(header::ALLOW, HeaderValue::from_static(allowed_method(request)));
     }

@@ -23,9 +23,9 @@ use super::auth::Auth;
 use super::serve::{Shared, serve};
 use crate::Global;
 use crate::client::Daemon;
-use crate::context::Context;
 use crate::tests::services::services;
 use crate::tests::{FakeDaemon, status};
+use cmdline::Context;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -109,7 +109,7 @@ impl Site {
         let thread = std::thread::spawn(move || {
             let mut out = vec![];
             let context = Context::new(global, &mut out);
-            let (runtime, line) = Daemon::reach(&context).unwrap().stay(&context);
+            let (runtime, line) = Daemon::reach(&context).unwrap().into_reconnecting(&context);
             runtime.block_on(async {
                 let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
                 let (auth, url) = Auth::new(listener.local_addr().unwrap());

@@ -28,14 +28,14 @@ struct Facts {
 
 /// Checks the directory at `path`. `user` is the user ID of the daemon, if it is running.
 pub(super) fn check(path: &Path, user: Option<u32>) -> Outcome {
+    let path_text = path.display().to_string();
     let metadata = match fs::metadata(path) {
         Ok(metadata) => metadata,
-        Err(error) => return absent(&path.display().to_string(), &error),
+        Err(error) => return absent(&path_text, &error),
     };
     let Ownership { owner, mode } = Ownership::of(&metadata);
     // While the daemon is not running, the correct owner is unknown: a service takes over the directory when it starts.
     let user = user.unwrap_or(owner);
-    let path_text = path.display().to_string();
     if !metadata.is_dir() {
         return Outcome::failed(
             format!("{path_text} is not a directory"),

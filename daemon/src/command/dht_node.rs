@@ -9,26 +9,22 @@ use hopmesh::discovery::dht_node;
 use platform::terminal::termination;
 use serde_json::json;
 
-use super::log;
+use super::{block_on, log};
 
 /// Serves until SIGINT or SIGTERM.
 pub(super) fn run(arguments: &DhtNode, context: &mut Context<'_>) -> Result<(), Failure> {
     log::start(LogLevel::Info)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let on_ready = |listening| {
         // The node keeps running even if its output is closed.
         let _lost = announce(context, listening);
     };
-    let serve =
-        async { dht_node::serve(arguments.listen, &arguments.bootstrap, on_ready, termination()?).await };
-    Ok(runtime.block_on(serve)?)
+    block_on(async {
+        dht_node::serve(arguments.listen, &arguments.bootstrap, on_ready, termination()?).await
+    })
 }
 
 fn announce(context: &mut Context<'_>, listening: SocketAddrV4) -> Result<(), Failure> {
-    if context.json() {
-        return context.print_json(&json!({ "listen": listening.to_string() }));
-    }
-    context.print_line(format!("DHT node listens on {listening}"))
+    context.print(&json!({ "listen": listening.to_string() }), [format!("DHT node listens on {listening}")])
 }
 
 #[cfg(test)]
@@ -38,13 +34,13 @@ mod tests {
 
     #[test]
     fn the_listening_address_is_printed() {
-        let said = |json| {
+        let output = |json| {
             let mut out = Vec::new();
             let global = Global { json, ..Global::default() };
             announce(&mut Context::new(global, &mut out), "0.0.0.0:6881".parse().unwrap()).unwrap();
             String::from_utf8(out).unwrap()
         };
-        assert_eq!(said(false), "DHT node listens on 0.0.0.0:6881\n");
-        assert_eq!(said(true), "{\"listen\":\"0.0.0.0:6881\"}\n");
+        assert_eq!(output(false), "DHT node listens on 0.0.0.0:6881\n");
+        assert_eq!(output(true), "{\"listen\":\"0.0.0.0:6881\"}\n");
     }
 }

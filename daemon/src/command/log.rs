@@ -40,7 +40,7 @@ pub(super) fn start(level: LogLevel) -> Result<(), Failure> {
 }
 
 /// Applies the level of a reloaded configuration, unless the environment variable overrides it.
-pub(super) fn set_level(level: LogLevel) {
+pub(crate) fn set_level(level: LogLevel) {
     let wanted = env::var(VARIABLE).ok();
     if let (Some(running), Ok(filter)) = (FILTER.get(), filter(wanted.as_deref(), level)) {
         let _is_set = running.reload(filter);

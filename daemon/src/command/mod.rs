@@ -5,7 +5,7 @@
 
 mod check_state;
 mod dht_node;
-mod log;
+pub(crate) mod log;
 mod offline;
 mod start;
 #[cfg(test)]
@@ -57,11 +57,7 @@ enum Command {
 
 /// Runs the command in `arguments`, which start with the program's name, and returns the exit status. `up` and `join`
 /// return when the node stops.
-pub(crate) fn run(
-    arguments: impl IntoIterator<Item = OsString>,
-    out: &mut dyn Write,
-    err: &mut dyn Write,
-) -> u8 {
+pub fn run(arguments: impl IntoIterator<Item = OsString>, out: &mut dyn Write, err: &mut dyn Write) -> u8 {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let asked_json = arguments.iter().any(|argument| argument == "--json");
     let result = match Arguments::try_parse_from(arguments) {
@@ -80,10 +76,16 @@ fn dispatch(command: Command, context: &mut Context<'_>, err: &mut dyn Write) ->
         Command::Standalone(Standalone::RestoreHost) => offline::restore_host(context),
         Command::Standalone(Standalone::CloseExit) => offline::close_exit(context),
         Command::Standalone(Standalone::SetResolver) => offline::set_resolver(),
-        Command::Standalone(Standalone::EvalRego) => Ok(daemon::rego::serve()?),
+        Command::Standalone(Standalone::EvalRego) => Ok(crate::rego::serve()?),
         Command::Standalone(Standalone::DhtNode(arguments)) => dht_node::run(&arguments, context),
         Command::CheckState { user } => {
             context.print_json(&check_state::check(&context.paths.state_dir, user))
         }
     }
+}
+
+/// Runs `work` to completion on this thread.
+fn block_on<T, E: Into<Failure>>(work: impl Future<Output = Result<T, E>>) -> Result<T, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(anyhow::Error::from)?.block_on(work).map_err(Into::into)
 }

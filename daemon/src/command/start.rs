@@ -2,22 +2,22 @@
 
 use std::io::Write;
 use std::path::Path;
-use std::rc::Rc;
 
 use clap::Subcommand;
 use cmdline::arguments::{JoinArguments, UpArguments};
 use cmdline::configuration::ConfigFile;
 use cmdline::ready::{self, Prepared};
 use cmdline::{Context, Failure};
-use daemon::{FIRST_INVITE_LIFETIME, Launch, LaunchParams, Progress, Ready, Source};
-use hopmesh::driver;
+use hopmesh::driver::{self, Progress};
+use hopmesh::host;
 use hopmesh::store::StateDirectory;
 use platform::private::Ownership;
-use platform::process;
 use platform::systemd::Systemd;
+use platform::{process, system_host};
 use wire::Invite;
 
-use super::log;
+use super::{block_on, log};
+use crate::launch::{self, FIRST_INVITE_LIFETIME, Launch, LaunchParams};
 
 /// The commands that start a node. They accept `--foreground` because `hopmesh` passes it on; it has no effect here.
 #[derive(Debug, Subcommand)]
@@ -36,9 +36,9 @@ impl Start {
         let launch = self.launch(err)?;
         let params = self.params(launch, context)?;
         let json = context.json();
-        Ok(daemon::run(params, &mut |step| show(step, json, err), |ready| {
+        Ok(launch::run(params, &mut |step| show(step, json, err), |status, invite| {
             // The node keeps running even if its output is closed.
-            let _lost = ready::announce(context, &report(ready.clone()));
+            let _lost = ready::announce(context, status, invite);
         })?)
     }
 
@@ -56,7 +56,7 @@ impl Start {
         if is_new {
             // If this machine was a member before, the directory still belongs to the service's user.
             StateDirectory::take_over(&context.paths.state_dir).map_err(anyhow::Error::from)?;
-            daemon::prepare(self.params(launch, context)?, &mut |step| show(step, context.json(), err))?;
+            launch::prepare(self.params(launch, context)?, &mut |step| show(step, context.json(), err))?;
         } else if let Launch::Join { .. } = launch {
             return Err(Failure::Failed(format!(
                 "this machine is already a member of a network named {network}: start its node with `{}`, or leave the network with `{}` first",
@@ -81,28 +81,20 @@ impl Start {
     /// Reads the configuration, and starts logging at its level.
     fn params(self, launch: Launch, context: &Context<'_>) -> Result<LaunchParams, Failure> {
         let (Self::Up(UpArguments { start, .. }) | Self::Join(JoinArguments { start, .. })) = self;
-        let file = ConfigFile::of(context);
+        let mut file = ConfigFile::of(context);
         let settings = file.read().map_err(Failure::Failed)?.settings;
         log::start(settings.log.level)?;
+        // The node may run in another working directory.
+        file.path = std::path::absolute(&file.path).unwrap_or(file.path);
         Ok(LaunchParams {
             network: context.global.network.clone(),
             state_dir: context.global.state_dir.clone(),
             node_name: start.node_name.or_else(|| settings.node.name.clone()),
             settings,
             launch,
-            source: source(file),
+            file,
         })
     }
-}
-
-/// A source from which the running node reloads its configuration.
-fn source(mut file: ConfigFile) -> Source {
-    // The node may run in another working directory.
-    if let Ok(absolute) = std::path::absolute(&file.path) {
-        file.path = absolute;
-    }
-    let read = move || file.read().map(|configuration| configuration.settings);
-    Source { read: Rc::new(read), set_log_level: log::set_level }
 }
 
 /// The name of the selected network. Without `--network`, the invite determines it.
@@ -120,7 +112,7 @@ fn network_of(context: &Context<'_>, launch: &Launch) -> Result<String, Failure>
 /// the service has no permission to do so.
 fn clean_up_foreground_run(state_dir: &Path) -> Result<(), Failure> {
     if state_dir.metadata().is_ok_and(|metadata| Ownership::of(&metadata).owner == 0) {
-        daemon::offline::restore_host(state_dir, true)?;
+        block_on(host::restore_host(&mut *system_host(), state_dir, true))?;
     }
     Ok(())
 }
@@ -130,23 +122,6 @@ fn show(step: &Progress, json: bool, err: &mut dyn Write) {
     if !json {
         // The node starts even if its output is closed.
         let _lost = writeln!(err, "{}", sdk::clean(&step.to_string()));
-    }
-}
-
-fn report(ready: Ready) -> ready::Ready {
-    ready::Ready {
-        network_name: ready.network_name,
-        network_id: ready.network_id,
-        ipv4_range: ready.ipv4_range,
-        ipv6_prefix: ready.ipv6_prefix,
-        node_name: ready.node_name,
-        node_id: ready.node_id,
-        addresses: ready.addresses,
-        roles: ready.roles,
-        interface: ready.interface,
-        mtu: ready.mtu,
-        listen: ready.listen,
-        invite: ready.invite,
     }
 }
 

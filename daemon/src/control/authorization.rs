@@ -14,7 +14,7 @@ use super::programs::{Permissions, permissions_of};
 
 /// The callers that a method accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Access {
+pub(crate) enum Access {
     /// Only root and the daemon's own user, who can read the daemon's keys from the state directory. Members of the
     /// group can control the daemon, but that right can be revoked; a copied key cannot.
     Owner,
@@ -26,7 +26,7 @@ pub enum Access {
 
 /// The user of a connection, according to the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Caller {
+pub(crate) struct Caller {
     /// Effective user ID, if the kernel provides it.
     pub(super) uid: Option<u32>,
     rights: Rights,
@@ -57,14 +57,12 @@ impl Caller {
     }
 
     /// Whether the caller is root.
-    #[must_use]
-    pub fn is_root(&self) -> bool {
+    pub(crate) fn is_root(&self) -> bool {
         self.uid == Some(0)
     }
 
     /// The user ID of a program, which sees only its own objects. `None` for callers who control the daemon.
-    #[must_use]
-    pub fn program(&self) -> Option<u32> {
+    pub(crate) fn program(&self) -> Option<u32> {
         matches!(self.rights, Rights::Program(_)).then(|| self.uid.unwrap_or(u32::MAX))
     }
 
@@ -97,7 +95,7 @@ impl Caller {
 
     /// Returns `PERMISSION_DENIED` with an explanation, unless the caller may write application records in this
     /// namespace.
-    pub fn check_namespace(&self, namespace: &str) -> Result<(), Status> {
+    pub(crate) fn check_namespace(&self, namespace: &str) -> Result<(), Status> {
         match &self.rights {
             Rights::Program(Permissions { namespaces, .. }) if !namespaces.contains(namespace) => {
                 let [folder, _] = CALLER_FOLDERS;

@@ -14,9 +14,9 @@ mod server;
 #[cfg(test)]
 mod tests;
 
-pub use authorization::{Access, Caller};
-pub use programs::problems;
-pub use server::{GrpcFuture, serve};
+pub(crate) use authorization::{Access, Caller};
+pub(crate) use programs::problems;
+pub(crate) use server::{GrpcFuture, serve};
 
 /// Members of this group may control daemons without being root.
-pub const GROUP: &str = "hopmesh";
+const GROUP: &str = "hopmesh";

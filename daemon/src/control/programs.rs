@@ -7,7 +7,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use config::{Permission, Program};
-use platform::paths::CALLER_FOLDERS;
 
 /// The permissions of a program's user. Other users have none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,12 +30,7 @@ pub(super) fn permissions_of(names: &[&str], folders: &[impl AsRef<Path>]) -> Pe
 }
 
 /// One sentence for each file with an error. Such a file permits nothing.
-#[must_use]
-pub fn problems() -> Vec<String> {
-    problems_in(&CALLER_FOLDERS)
-}
-
-fn problems_in(folders: &[impl AsRef<Path>]) -> Vec<String> {
+pub(crate) fn problems(folders: &[impl AsRef<Path>]) -> Vec<String> {
     let problem = |(path, program): (PathBuf, Result<Program, String>)| {
         Some(format!("{} permits nothing until it is corrected: {}.", path.display(), program.err()?))
     };
@@ -88,7 +82,7 @@ mod tests {
         assert_eq!(of(&["hub"]), expected);
         assert_eq!(of(&["alias", "hub"]), expected);
         assert_eq!([of(&["work"]), of(&[])], [Permissions::default(), Permissions::default()]);
-        assert!(problems_in(&folders).is_empty());
+        assert!(problems(&folders).is_empty());
         assert_eq!(permissions_of(&["hub"], &["/nonexistent"]), Permissions::default());
     }
 
@@ -102,7 +96,7 @@ mod tests {
         let wrong = folders([&[wrong], &[hub]]);
         assert_eq!(permissions_of(&["hub"], &wrong), Permissions::default());
         let path = wrong[0].path().join("hub.toml").display().to_string();
-        let problems = problems_in(&wrong);
+        let problems = problems(&wrong);
         assert!(problems.len() == 1 && problems[0].starts_with(&path), "{problems:?}");
         assert!(problems[0].contains("line 2") && problems[0].contains("fly"), "{problems:?}");
     }

@@ -4,7 +4,7 @@
 //! limit connections and authorize callers ourselves.
 
 use std::convert::Infallible;
-use std::future::{Future, ready};
+use std::future::ready;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use platform::connections::{Calls, Connections};
 use platform::socket::{Connection, Socket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -24,10 +25,9 @@ use tonic::body::Body;
 use tonic::codegen::BoxFuture;
 
 use super::authorization::{Access, Caller};
-use platform::connections::{Calls, Connections};
 
 /// The response to one request, as the servers that tonic generates return it.
-pub type GrpcFuture = BoxFuture<Response<Body>, Infallible>;
+pub(crate) type GrpcFuture = BoxFuture<Response<Body>, Infallible>;
 
 /// Maximum number of connections per user. A further connection closes an idle one of the same user. Most clients need
 /// a connection only for a moment, a monitor for longer.
@@ -57,18 +57,17 @@ const DRAIN: Duration = Duration::from_secs(2);
 ///
 /// `access` returns who may call the method at a path, such as `/hopmesh.v1.Identity/WhoIs`. `answer` responds to the
 /// requests of callers who may. Must run on a tokio runtime with I/O and time enabled.
-pub async fn serve(
+pub(crate) async fn serve(
     socket: Socket,
     access: fn(&str) -> Access,
     answer: impl Fn(&Caller, Request<Body>) -> GrpcFuture + Clone + Send + 'static,
     shutdown: impl Future<Output = ()>,
 ) {
     let daemon_uid = platform::process::effective_uid();
-    let room = || Connections::new(CONNECTIONS_PER_USER_MAX, CONNECTIONS_MAX);
-    let mut of_root = room();
-    let mut of_users = room();
+    let mut of_root = Connections::new(CONNECTIONS_PER_USER_MAX, CONNECTIONS_MAX);
+    let mut of_users = Connections::new(CONNECTIONS_PER_USER_MAX, CONNECTIONS_MAX);
     let (closing, closed) = watch::channel(());
-    let mut conversations = JoinSet::new();
+    let mut tasks = JoinSet::new();
     let mut shutdown = pin!(shutdown);
     loop {
         tokio::select! {
@@ -79,14 +78,14 @@ pub async fn serve(
                 let user = caller.uid;
                 let calls = Calls::default();
                 let task = serve_connection(stream, caller, access, answer.clone(), closed.clone(), calls.clone());
-                connections.add(user, conversations.spawn(task), calls);
+                connections.add(user, tasks.spawn(task), calls);
             }
-            Some(_) = conversations.join_next() => {}
+            Some(_) = tasks.join_next() => {}
         }
     }
     drop(socket);
     drop(closing);
-    let drained = async { while conversations.join_next().await.is_some() {} };
+    let drained = async { while tasks.join_next().await.is_some() {} };
     if time::timeout(DRAIN, drained).await.is_err() {
         tracing::debug!("closed open control connections at shutdown");
     }
@@ -131,15 +130,11 @@ pub(super) async fn serve_connection(
         };
         async move {
             // A streaming response counts as one call until the stream ends.
-            let counted = |answer: Response<_>| {
-                answer.map(|body| {
-                    BodyExt::map_frame(body, move |frame| {
-                        let _until_the_body_ends = &call;
-                        frame
-                    })
-                })
+            let hold_call = move |frame| {
+                let _until_the_body_ends = &call;
+                frame
             };
-            answer.await.map(counted)
+            answer.await.map(|answer| answer.map(|body| body.map_frame(hold_call)))
         }
     });
     let mut connection = pin!(

@@ -5,52 +5,49 @@ mod status;
 
 use std::time::Duration;
 
+use hopmesh::driver::Driver;
 use overlay::{CommandError, Selected};
+use platform::clock;
 use tonic::{Request, Response, Status};
 
-pub(crate) use self::status::roles;
-use super::error::{invalid, status};
-use super::parse::parse_node;
+pub(crate) use self::status::{roles, status};
+use super::Reply;
+use super::convert::{self, invalid, milliseconds, parse_node};
 use crate::control_thread::ControlThread;
 use crate::telemetry;
-use hopmesh::driver::Driver;
-use platform::clock;
 
 /// Maximum timeout of a ping.
 const PING_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 #[tonic::async_trait]
 impl api::diagnosis_server::Diagnosis for ControlThread {
-    async fn status(&self, call: Request<api::StatusRequest>) -> Result<Response<api::StatusReply>, Status> {
+    async fn status(&self, call: Request<api::StatusRequest>) -> Reply<api::StatusReply> {
         let api::StatusRequest { former_members } = call.into_inner();
-        self.with_daemon(move |daemon| Ok(status::status(daemon, former_members))).await.map(Response::new)
+        self.with_daemon(move |daemon| Ok(status(daemon, former_members))).await.map(Response::new)
     }
 
-    async fn metrics(&self, _: Request<api::MetricsRequest>) -> Result<Response<api::MetricsReply>, Status> {
+    async fn metrics(&self, _: Request<api::MetricsRequest>) -> Reply<api::MetricsReply> {
         let text = self.with_daemon(|daemon| Ok(telemetry::render(daemon))).await?;
         Ok(Response::new(api::MetricsReply { text }))
     }
 
-    async fn mesh(&self, _: Request<api::MeshRequest>) -> Result<Response<api::MeshReply>, Status> {
+    async fn mesh(&self, _: Request<api::MeshRequest>) -> Reply<api::MeshReply> {
         self.run(|driver| Ok(netcheck::mesh(&driver.node.mesh()))).await.map(Response::new)
     }
 
-    async fn netcheck(
-        &self,
-        _: Request<api::NetcheckRequest>,
-    ) -> Result<Response<api::NetcheckReply>, Status> {
+    async fn netcheck(&self, _: Request<api::NetcheckRequest>) -> Reply<api::NetcheckReply> {
         let reply = self.run(|driver| {
             Ok(netcheck::netcheck(&driver.node.netcheck(clock::now()), &driver.report().reachability))
         });
         reply.await.map(Response::new)
     }
 
-    async fn why(&self, call: Request<api::WhyRequest>) -> Result<Response<api::WhyReply>, Status> {
+    async fn why(&self, call: Request<api::WhyRequest>) -> Reply<api::WhyReply> {
         let node = parse_node(call.into_inner().node)?;
-        self.run(move |driver| why(driver, &node).map_err(status)).await.map(Response::new)
+        self.run(move |driver| why(driver, &node).map_err(convert::status)).await.map(Response::new)
     }
 
-    async fn ping(&self, call: Request<api::PingRequest>) -> Result<Response<api::PingReply>, Status> {
+    async fn ping(&self, call: Request<api::PingRequest>) -> Reply<api::PingReply> {
         let (node, timeout) = parse_ping(call.into_inner())?;
         let pong = self.wait(move |driver| driver.pings.start(&mut driver.node, &node, timeout)).await?;
         let reachability = self.run(|driver| Ok(driver.report().reachability)).await?;
@@ -58,7 +55,7 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
             node: pong.peer.name.to_string(),
             id: pong.peer.node.to_string(),
             address: pong.address.map_or_else(String::new, |address| address.to_string()),
-            rtt_ms: pong.round_trip.as_secs_f64() * 1000.0,
+            rtt_ms: milliseconds(pong.round_trip),
             path: Some(status::path(&pong.path, Some(pong.round_trip), None, None, &reachability)),
         }))
     }

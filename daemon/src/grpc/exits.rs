@@ -1,20 +1,17 @@
 //! The `Exits` service of the API.
 
+use hopmesh::driver::Report;
 use overlay::{ExitState, ExitView, Node};
 use tokio::sync::oneshot;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
-use super::error::{shutting_down, status};
-use super::parse::parse_node;
+use super::Reply;
+use super::convert::{parse_node, shutting_down, status};
 use crate::control_thread::ControlThread;
-use hopmesh::driver::Report;
 
 #[tonic::async_trait]
 impl api::exits_server::Exits for ControlThread {
-    async fn offer(
-        &self,
-        call: Request<api::OfferExitRequest>,
-    ) -> Result<Response<api::OfferExitReply>, Status> {
+    async fn offer(&self, call: Request<api::OfferExitRequest>) -> Reply<api::OfferExitReply> {
         let api::OfferExitRequest { withdraw } = call.into_inner();
         self.run(move |driver| {
             driver
@@ -25,10 +22,7 @@ impl api::exits_server::Exits for ControlThread {
         Ok(Response::new(api::OfferExitReply {}))
     }
 
-    async fn select(
-        &self,
-        call: Request<api::SelectExitRequest>,
-    ) -> Result<Response<api::SelectExitReply>, Status> {
+    async fn select(&self, call: Request<api::SelectExitRequest>) -> Reply<api::SelectExitReply> {
         let api::SelectExitRequest { node, allow_lan } = call.into_inner();
         let node = node.map(parse_node).transpose()?;
         let (done, outcome) = oneshot::channel();
@@ -48,7 +42,7 @@ impl api::exits_server::Exits for ControlThread {
         Ok(Response::new(reply.unwrap_or_default()))
     }
 
-    async fn list(&self, _: Request<api::ListExitsRequest>) -> Result<Response<api::ListExitsReply>, Status> {
+    async fn list(&self, _: Request<api::ListExitsRequest>) -> Reply<api::ListExitsReply> {
         self.run(|driver| Ok(exits(&driver.node, &driver.report()))).await.map(Response::new)
     }
 }

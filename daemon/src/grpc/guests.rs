@@ -3,18 +3,18 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
+use hopmesh::driver::{Driver, Report};
 use overlay::fastpath::GUEST_MTU;
 use overlay::{GuestRequest, HostedGuest, PortMappingView, RouteState, RouteView, ZoneGuest};
-use tonic::{Request, Response, Status};
-use wire::Name;
-
-use super::error::{invalid, status};
-use super::parse::parse_address;
-use crate::control_thread::{ControlThread, ReplySender};
-use hopmesh::driver::{Driver, Report};
 use platform::clock;
 use platform::host::everything;
+use tonic::{Request, Response, Status};
+use wire::Name;
 use wire::address::is_private;
+
+use super::Reply;
+use super::convert::{invalid, parse_address, status, texts};
+use crate::control_thread::{ControlThread, ReplySender};
 
 /// How long a command waits for a new guest's address. A running admin assigns one within a second; if that admin
 /// fails, another one does so `GRANT_DELAY_S` later.
@@ -39,34 +39,38 @@ pub(crate) struct NewGuests(Vec<NewGuest>);
 struct NewGuest {
     name: Name,
     /// Whether the guest sends all its traffic through the tunnel.
-    is_full: bool,
+    full_tunnel: bool,
     until: Instant,
     reply: ReplySender<api::AddGuestReply>,
 }
 
 #[tonic::async_trait]
 impl api::guests_server::Guests for ControlThread {
-    async fn add(&self, call: Request<api::AddGuestRequest>) -> Result<Response<api::AddGuestReply>, Status> {
-        let request = call.into_inner();
-        let guest = parse_guest(&request)?;
-        let added = self.ask(move |daemon, answer| {
-            daemon.new_guests.add(&mut daemon.driver, guest, request.full_tunnel, answer)
+    async fn add(&self, call: Request<api::AddGuestRequest>) -> Reply<api::AddGuestReply> {
+        let guest = parse_guest(call.get_ref())?;
+        let full_tunnel = call.get_ref().full_tunnel;
+        // The caller gets its answer when the guest has an address.
+        let added = self.ask(move |daemon, reply| {
+            let new = NewGuest {
+                name: guest.name.clone(),
+                full_tunnel,
+                until: clock::now() + ADDRESS_TIMEOUT,
+                reply,
+            };
+            match add(&mut daemon.driver, guest, full_tunnel) {
+                Ok(()) => daemon.new_guests.0.push(new),
+                Err(error) => drop(new.reply.send(Err(error))),
+            }
         });
         added.await.map(Response::new)
     }
 
-    async fn list(
-        &self,
-        _: Request<api::ListGuestsRequest>,
-    ) -> Result<Response<api::ListGuestsReply>, Status> {
+    async fn list(&self, _: Request<api::ListGuestsRequest>) -> Reply<api::ListGuestsReply> {
         let guests = self.run(|driver| Ok(guests(driver))).await?;
         Ok(Response::new(api::ListGuestsReply { guests }))
     }
 
-    async fn remove(
-        &self,
-        call: Request<api::RemoveGuestRequest>,
-    ) -> Result<Response<api::RemoveGuestReply>, Status> {
+    async fn remove(&self, call: Request<api::RemoveGuestRequest>) -> Reply<api::RemoveGuestReply> {
         let name: Name = call.into_inner().name.parse().map_err(invalid)?;
         let reply = api::RemoveGuestReply { name: name.to_string() };
         self.change(move |node, now| node.remove_guest(&name, now)).await?;
@@ -75,11 +79,9 @@ impl api::guests_server::Guests for ControlThread {
 }
 
 fn parse_guest(request: &api::AddGuestRequest) -> Result<GuestRequest, Status> {
-    let key: [u8; 32] = request
-        .public_key
-        .as_slice()
-        .try_into()
-        .map_err(|_| invalid("a WireGuard public key has 32 bytes: use the output of `wg pubkey`"))?;
+    let key = <[u8; 32]>::try_from(request.public_key.as_slice());
+    let key =
+        key.map_err(|_| invalid("a WireGuard public key has 32 bytes: use the output of `wg pubkey`"))?;
     if key == [0; 32] {
         return Err(invalid("this is not a valid WireGuard public key: use the output of `wg pubkey`"));
     }
@@ -91,21 +93,6 @@ fn parse_guest(request: &api::AddGuestRequest) -> Result<GuestRequest, Status> {
 }
 
 impl NewGuests {
-    /// Adds a guest. The caller gets its answer when the guest has an address.
-    fn add(
-        &mut self,
-        driver: &mut Driver,
-        request: GuestRequest,
-        is_full: bool,
-        reply: ReplySender<api::AddGuestReply>,
-    ) {
-        let name = request.name.clone();
-        match add(driver, request, is_full) {
-            Ok(()) => self.0.push(NewGuest { name, is_full, until: clock::now() + ADDRESS_TIMEOUT, reply }),
-            Err(error) => drop(reply.send(Err(error))),
-        }
-    }
-
     /// When the first call times out.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.0.iter().map(|new| new.until).min()
@@ -117,7 +104,7 @@ impl NewGuests {
             let now = clock::now();
             match driver.node.hosted_guests().values().find(|guest| guest.name == new.name) {
                 Some(guest) if guest.v4.is_some() => {
-                    drop(new.reply.send(Ok(added(driver, guest, new.is_full))))
+                    drop(new.reply.send(Ok(added(driver, guest, new.full_tunnel))))
                 }
                 Some(_) if now < new.until => self.0.push(new),
                 Some(_) | None => {
@@ -132,8 +119,8 @@ impl NewGuests {
     }
 }
 
-fn add(driver: &mut Driver, request: GuestRequest, is_full: bool) -> Result<(), Status> {
-    if is_full && !driver.report().routes_to_internet {
+fn add(driver: &mut Driver, request: GuestRequest, full_tunnel: bool) -> Result<(), Status> {
+    if full_tunnel && !driver.report().routes_to_internet {
         return Err(Status::failed_precondition(
             "this machine cannot route a guest's internet traffic: run `hopmesh exit offer` to make it an exit, or \
             `hopmesh exit use NODE` to use one; then add the guest again",
@@ -153,7 +140,7 @@ pub(super) fn guests(driver: &Driver) -> Vec<api::Guest> {
         api::Guest {
             name: guest.name.to_string(),
             host: guest.host_name.to_string(),
-            addresses: guest.addresses().iter().map(ToString::to_string).collect(),
+            addresses: texts(guest.addresses()),
             public_key: guest.key.0.to_vec(),
             is_local: guest.host == own,
             remote: state.remote.and_then(|remote| remote.address()).map(|address| address.to_string()),
@@ -166,22 +153,17 @@ pub(super) fn guests(driver: &Driver) -> Vec<api::Guest> {
 }
 
 /// Everything that a guest's configuration needs.
-fn added(driver: &Driver, guest: &HostedGuest, is_full: bool) -> api::AddGuestReply {
-    let own = driver.node.claims();
+fn added(driver: &Driver, guest: &HostedGuest, full_tunnel: bool) -> api::AddGuestReply {
     let report = driver.report();
-    let host = own.name.to_string();
     let addresses = guest.v4.map(IpAddr::V4).into_iter().chain([IpAddr::V6(guest.v6)]);
     let (endpoints, warning) = endpoints(driver, &report);
     let GuestNetwork { routes, dns, domain } = guest_network(driver);
-    let allowed_ips = match is_full {
-        true => everything().map(|any| any.to_string()).to_vec(),
-        false => routes,
-    };
+    let allowed_ips = if full_tunnel { texts(everything()) } else { routes };
     api::AddGuestReply {
         guest: Some(api::Guest {
             name: guest.name.to_string(),
-            host,
-            addresses: addresses.map(|address| address.to_string()).collect(),
+            host: driver.node.claims().name.to_string(),
+            addresses: texts(addresses),
             public_key: guest.key.0.to_vec(),
             is_local: true,
             ..api::Guest::default()
@@ -241,7 +223,7 @@ fn endpoints(driver: &Driver, report: &Report) -> (Vec<String>, Option<String>) 
                  address, or add the guest on another machine."
             )
         });
-    (endpoints.iter().map(ToString::to_string).collect(), warning)
+    (texts(&endpoints), warning)
 }
 
 #[cfg(test)]

@@ -6,13 +6,14 @@ use overlay::{Node, WhoIs};
 use tonic::{Request, Response, Status};
 use wire::NodeId;
 
+use super::Reply;
+use super::convert::{parse_address, texts};
 use super::diagnosis::roles;
-use super::parse::parse_address;
 use crate::control_thread::ControlThread;
 
 #[tonic::async_trait]
 impl api::identity_server::Identity for ControlThread {
-    async fn who_is(&self, call: Request<api::WhoIsRequest>) -> Result<Response<api::WhoIsReply>, Status> {
+    async fn who_is(&self, call: Request<api::WhoIsRequest>) -> Reply<api::WhoIsReply> {
         let address = parse_address(&call.into_inner().address)?;
         self.run(move |driver| who_is(&driver.node, address)).await.map(Response::new)
     }
@@ -31,7 +32,6 @@ fn who_is(node: &Node, address: IpAddr) -> Result<api::WhoIsReply, Status> {
 
 /// The machine, as a message of the API. `own` is this node.
 fn reply(found: WhoIs, own: NodeId) -> api::WhoIsReply {
-    let texts = |names: &[wire::Name]| names.iter().map(ToString::to_string).collect();
     match found {
         WhoIs::Node(claims) => api::WhoIsReply {
             node: claims.name.to_string(),

@@ -1,23 +1,24 @@
 //! The service `Daemon` of the API: reloading, stopping and leaving.
 
 use hopmesh::driver::Shutdown;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
-use super::error::status;
+use super::Reply;
+use super::convert::status;
 use crate::control_thread::ControlThread;
 
 #[tonic::async_trait]
 impl api::daemon_server::Daemon for ControlThread {
-    async fn reload(&self, _: Request<api::ReloadRequest>) -> Result<Response<api::ReloadReply>, Status> {
+    async fn reload(&self, _: Request<api::ReloadRequest>) -> Reply<api::ReloadReply> {
         self.ask(|daemon, answer| daemon.reload.request(Some(answer))).await.map(Response::new)
     }
 
-    async fn down(&self, _: Request<api::DownRequest>) -> Result<Response<api::DownReply>, Status> {
+    async fn down(&self, _: Request<api::DownRequest>) -> Reply<api::DownReply> {
         self.ask(|daemon, answer| daemon.end(Shutdown::Down, Some(answer))).await?;
         Ok(Response::new(api::DownReply {}))
     }
 
-    async fn leave(&self, call: Request<api::LeaveRequest>) -> Result<Response<api::LeaveReply>, Status> {
+    async fn leave(&self, call: Request<api::LeaveRequest>) -> Reply<api::LeaveReply> {
         let api::LeaveRequest { force } = call.into_inner();
         let left = self.ask(move |daemon, answer| match daemon.driver.leave(force) {
             Ok(()) => daemon.end(Shutdown::Leave, Some(answer)),

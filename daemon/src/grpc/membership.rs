@@ -3,31 +3,31 @@
 
 use std::time::Duration;
 
-use overlay::{AdmissionView, InviteRequest, Node};
+use hopmesh::driver::Rotated;
+use overlay::{AdmissionView, InviteRequest, Node, Selected};
+use platform::clock;
 use tonic::{Request, Response, Status};
 use wire::invite::InviteRole;
 use wire::recovery::SHARES;
 use wire::{Invite, Name, RecoveryKey};
 use zeroize::Zeroizing;
 
-use super::error::{invalid, status};
-use super::parse::{parse_address, parse_names, parse_node, parse_tags};
+use super::Reply;
+use super::convert::{invalid, parse_address, parse_names, parse_node, parse_tags, status, texts};
 use crate::control_thread::ControlThread;
-use hopmesh::driver::Rotated;
-use platform::clock;
 
 /// Maximum lifetime of an invite. An invite is a secret that people send in emails.
 const INVITE_AGE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
 #[tonic::async_trait]
 impl api::membership_server::Membership for ControlThread {
-    async fn invite(&self, call: Request<api::InviteRequest>) -> Result<Response<api::InviteReply>, Status> {
+    async fn invite(&self, call: Request<api::InviteRequest>) -> Reply<api::InviteReply> {
         let request = parse_invite(call.into_inner())?;
         let invite = self.run(move |driver| driver.invite(&request).map_err(status)).await?;
         Ok(Response::new(api::InviteReply { invite: invite.to_string(), expires_unix: invite.expires_s }))
     }
 
-    async fn rename(&self, call: Request<api::RenameRequest>) -> Result<Response<api::RenameReply>, Status> {
+    async fn rename(&self, call: Request<api::RenameRequest>) -> Reply<api::RenameReply> {
         let api::RenameRequest { name, node } = call.into_inner();
         let node = node.map(parse_node).transpose()?;
         let name = name.parse().map_err(invalid)?;
@@ -37,35 +37,29 @@ impl api::membership_server::Membership for ControlThread {
         renamed.await.map(Response::new)
     }
 
-    async fn assign(&self, call: Request<api::AssignRequest>) -> Result<Response<api::AssignReply>, Status> {
+    async fn assign(&self, call: Request<api::AssignRequest>) -> Reply<api::AssignReply> {
         let api::AssignRequest { node, address } = call.into_inner();
         let machine = parse_node(node)?;
         let address = parse_address(&address)?;
-        let machine = self.change(move |node, now| node.assign(&machine, address, now)).await?;
-        Ok(Response::new(api::AssignReply {
-            node: machine.name.to_string(),
-            id: machine.node.to_string(),
-            address: address.to_string(),
-        }))
+        let Selected { name, node } =
+            self.change(move |node, now| node.assign(&machine, address, now)).await?;
+        let reply =
+            api::AssignReply { node: name.to_string(), id: node.to_string(), address: address.to_string() };
+        Ok(Response::new(reply))
     }
 
-    async fn delegate(
-        &self,
-        call: Request<api::DelegateRequest>,
-    ) -> Result<Response<api::DelegateReply>, Status> {
+    async fn delegate(&self, call: Request<api::DelegateRequest>) -> Reply<api::DelegateReply> {
         let api::DelegateRequest { node, services } = call.into_inner();
         let machine = parse_node(node)?;
         let names = parse_names(&services)?;
-        let services = names.iter().map(ToString::to_string).collect();
-        let machine = self.change(move |node, now| node.delegate(&machine, names, now)).await?;
-        Ok(Response::new(api::DelegateReply {
-            node: machine.name.to_string(),
-            id: machine.node.to_string(),
-            services,
-        }))
+        let services = texts(&names);
+        let Selected { name, node } =
+            self.change(move |node, now| node.delegate(&machine, names, now)).await?;
+        let reply = api::DelegateReply { node: name.to_string(), id: node.to_string(), services };
+        Ok(Response::new(reply))
     }
 
-    async fn revoke(&self, call: Request<api::RevokeRequest>) -> Result<Response<api::RevokeReply>, Status> {
+    async fn revoke(&self, call: Request<api::RevokeRequest>) -> Reply<api::RevokeReply> {
         let machine = parse_node(call.into_inner().node)?;
         let reply = self.change(move |node, now| {
             let keeps_key = node.claims().roles.admission != wire::Admission::Private;
@@ -75,10 +69,7 @@ impl api::membership_server::Membership for ControlThread {
         reply.await.map(Response::new)
     }
 
-    async fn admission(
-        &self,
-        call: Request<api::AdmissionRequest>,
-    ) -> Result<Response<api::AdmissionReply>, Status> {
+    async fn admission(&self, call: Request<api::AdmissionRequest>) -> Reply<api::AdmissionReply> {
         let api::AdmissionRequest { is_open, limit } = call.into_inner();
         if is_open.is_some() || limit.is_some() {
             self.change(move |node, now| node.set_admission(is_open, limit, now)).await?;
@@ -93,7 +84,7 @@ impl api::membership_server::Membership for ControlThread {
     async fn create_recovery_key(
         &self,
         call: Request<api::CreateRecoveryKeyRequest>,
-    ) -> Result<Response<api::CreateRecoveryKeyReply>, Status> {
+    ) -> Reply<api::CreateRecoveryKeyReply> {
         let holders = parse_holders(&call.into_inner().holders)?;
         let keys = self.run(move |driver| driver.node.recovery_keys(holders).map_err(status)).await?;
         let key = |key: &RecoveryKey| api::RecoveryKey {
@@ -106,7 +97,7 @@ impl api::membership_server::Membership for ControlThread {
     async fn use_recovery_key(
         &self,
         call: Request<api::UseRecoveryKeyRequest>,
-    ) -> Result<Response<api::UseRecoveryKeyReply>, Status> {
+    ) -> Reply<api::UseRecoveryKeyReply> {
         let lines = Zeroizing::new(call.into_inner().lines);
         let keys = lines.iter().map(|line| line.parse().map_err(invalid));
         let keys = keys.collect::<Result<Vec<RecoveryKey>, _>>()?;
@@ -115,10 +106,7 @@ impl api::membership_server::Membership for ControlThread {
         Ok(Response::new(api::UseRecoveryKeyReply { node: own.name.to_string(), id: own.node.to_string() }))
     }
 
-    async fn rotate_key(
-        &self,
-        call: Request<api::RotateKeyRequest>,
-    ) -> Result<Response<api::RotateKeyReply>, Status> {
+    async fn rotate_key(&self, call: Request<api::RotateKeyRequest>) -> Reply<api::RotateKeyReply> {
         let invite =
             call.into_inner().invite.map(|line| line.parse::<Invite>().map_err(invalid)).transpose()?;
         if invite.as_ref().is_some_and(|invite| invite.role == InviteRole::Public) {
@@ -165,13 +153,10 @@ fn parse_holders(texts: &[String]) -> Result<Option<[Name; SHARES]>, Status> {
     if holders.is_empty() {
         return Ok(None);
     }
-    let holders: Result<[Name; SHARES], _> = holders.try_into();
-    match holders {
-        Ok(holders) if holders[0] != holders[1] && holders[1] != holders[2] && holders[0] != holders[2] => {
-            Ok(Some(holders))
-        }
-        Ok(_) | Err(_) => Err(invalid("shares need three different holders, such as anna,ben,cleo")),
-    }
+    let is_distinct =
+        |[first, second, third]: &[Name; SHARES]| first != second && second != third && first != third;
+    let holders = holders.try_into().ok().filter(is_distinct);
+    holders.map(Some).ok_or_else(|| invalid("shares need three different holders, such as anna,ben,cleo"))
 }
 
 pub(super) fn admission_state(node: &Node) -> Option<api::AdmissionState> {

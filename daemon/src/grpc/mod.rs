@@ -1,13 +1,12 @@
 //! The gRPC services on the control socket, and who may call them. Each subject implements its service in its own file.
 
+pub(crate) mod convert;
 mod diagnosis;
-pub(crate) mod error;
 mod exits;
 mod guests;
 mod identity;
 mod lifecycle;
 mod membership;
-mod parse;
 mod policy;
 mod records;
 mod renaming;
@@ -15,7 +14,7 @@ mod routes;
 mod services;
 mod vwires;
 
-pub(crate) use diagnosis::roles;
+pub(crate) use diagnosis::status;
 pub(crate) use guests::{GuestNetwork, NewGuests, guest_network};
 pub(crate) use renaming::Renaming;
 
@@ -33,16 +32,22 @@ use api::routes_server::{self, RoutesServer};
 use api::services_server::{self, ServicesServer};
 use api::wires_server::{self, WiresServer};
 use config::Permission;
+use futures_util::stream::BoxStream;
 use hyper::Request;
 use tokio::sync::mpsc;
-use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service as _;
+use tonic::{Response, Status};
 
 use self::records::Records;
 use self::vwires::VwireService;
 use crate::control::{Access, Caller, GrpcFuture};
 use crate::control_thread::{ControlThread, Job};
+
+/// The result of a method.
+type Reply<T> = Result<Response<T>, Status>;
+/// The messages of a method that streams.
+type Replies<T> = BoxStream<'static, Result<T, Status>>;
 
 /// The access rule for the method at `path`. Programs can get permissions only for the methods that are named here.
 pub(crate) fn access(path: &str) -> Access {
@@ -77,11 +82,11 @@ pub(crate) fn access(path: &str) -> Access {
 pub(crate) fn services(
     jobs: mpsc::Sender<Job>,
 ) -> impl Fn(&Caller, Request<Body>) -> GrpcFuture + Clone + Send + 'static {
-    move |caller, request| answer(ControlThread::new(jobs.clone(), caller.is_root()), caller, request)
+    move |caller, request| answer(ControlThread::new(jobs.clone(), caller.is_root()), caller.clone(), request)
 }
 
 /// Passes a request to the service that its path names.
-fn answer(thread: ControlThread, caller: &Caller, request: Request<Body>) -> GrpcFuture {
+fn answer(thread: ControlThread, caller: Caller, request: Request<Body>) -> GrpcFuture {
     match request.uri().path().split('/').nth(1).unwrap_or_default() {
         daemon_server::SERVICE_NAME => DaemonServer::new(thread).call(request),
         diagnosis_server::SERVICE_NAME => DiagnosisServer::new(thread).call(request),
@@ -90,12 +95,12 @@ fn answer(thread: ControlThread, caller: &Caller, request: Request<Body>) -> Grp
         identity_server::SERVICE_NAME => IdentityServer::new(thread).call(request),
         membership_server::SERVICE_NAME => MembershipServer::new(thread).call(request),
         policy_server::SERVICE_NAME => PolicyServer::new(thread).call(request),
-        records_server::SERVICE_NAME => {
-            RecordsServer::new(Records::new(thread, caller.clone())).call(request)
-        }
+        records_server::SERVICE_NAME => RecordsServer::new(Records { thread, caller }).call(request),
         routes_server::SERVICE_NAME => RoutesServer::new(thread).call(request),
         services_server::SERVICE_NAME => ServicesServer::new(thread).call(request),
-        wires_server::SERVICE_NAME => WiresServer::new(VwireService::new(thread, caller)).call(request),
+        wires_server::SERVICE_NAME => {
+            WiresServer::new(VwireService { thread, caller: caller.program() }).call(request)
+        }
         _ => Box::pin(ready(Ok(Status::unimplemented("this daemon has no such service").into_http()))),
     }
 }

@@ -16,8 +16,8 @@ use tonic::{Request, Response, Status};
 use wire::policy::{PolicyFiles, PolicyVersion};
 use wire::{ChunkId, Kind, Name};
 
-use super::error::{invalid, status};
-use super::parse::{parse_node, parse_tags};
+use super::convert::{invalid, parse_node, parse_tags, status, texts};
+use super::{Replies, Reply};
 use crate::control_thread::ControlThread;
 use crate::rego;
 
@@ -28,10 +28,7 @@ const LOG_CHANGES_MAX: usize = 50;
 
 #[tonic::async_trait]
 impl api::policy_server::Policy for ControlThread {
-    async fn get(
-        &self,
-        call: Request<api::GetPolicyRequest>,
-    ) -> Result<Response<api::GetPolicyReply>, Status> {
+    async fn get(&self, call: Request<api::GetPolicyRequest>) -> Reply<api::GetPolicyReply> {
         let policy = self.policy().await?;
         let id = call.into_inner().version;
         let files =
@@ -40,11 +37,11 @@ impl api::policy_server::Policy for ControlThread {
         Ok(Response::new(api::GetPolicyReply { documents, is_set: files.contains_key(RULES) }))
     }
 
-    async fn test(&self, call: Request<api::PolicyChange>) -> Result<Response<api::PolicyEffect>, Status> {
+    async fn test(&self, call: Request<api::PolicyChange>) -> Reply<api::PolicyEffect> {
         Ok(Response::new(self.test_change(call.into_inner()).await?.effect))
     }
 
-    async fn set(&self, call: Request<api::PolicyChange>) -> Result<Response<api::PolicyEffect>, Status> {
+    async fn set(&self, call: Request<api::PolicyChange>) -> Reply<api::PolicyEffect> {
         let change::Tested { files, parents, mut effect } = self.test_change(call.into_inner()).await?;
         if let Some(failure) = effect.failures.first() {
             return Err(Status::failed_precondition(format!("the policy is unchanged, because {failure}")));
@@ -56,10 +53,7 @@ impl api::policy_server::Policy for ControlThread {
         Ok(Response::new(effect))
     }
 
-    async fn log(
-        &self,
-        call: Request<api::PolicyLogRequest>,
-    ) -> Result<Response<api::PolicyLogReply>, Status> {
+    async fn log(&self, call: Request<api::PolicyLogRequest>) -> Reply<api::PolicyLogReply> {
         let count = Some(call.into_inner().count as usize).filter(|count| *count > 0).unwrap_or(LOG_LENGTH);
         let history = self.policy().await?.history;
         let list =
@@ -67,23 +61,17 @@ impl api::policy_server::Policy for ControlThread {
         Ok(Response::new(api::PolicyLogReply { versions: compute(list).await? }))
     }
 
-    async fn machines(
-        &self,
-        _: Request<api::PolicyMachinesRequest>,
-    ) -> Result<Response<api::PolicyMachinesReply>, Status> {
+    async fn machines(&self, _: Request<api::PolicyMachinesRequest>) -> Reply<api::PolicyMachinesReply> {
         let (latest, machines) = self
             .run(|driver| Ok((driver.node.policy().history.heads(), driver.node.machine_policies())))
             .await?;
         Ok(Response::new(api::PolicyMachinesReply {
-            versions: latest.iter().map(ToString::to_string).collect(),
+            versions: texts(&latest),
             machines: machines.iter().map(|machine| machine_entry(machine, &latest)).collect(),
         }))
     }
 
-    async fn allowed(
-        &self,
-        call: Request<api::AllowedRequest>,
-    ) -> Result<Response<api::AllowedReply>, Status> {
+    async fn allowed(&self, call: Request<api::AllowedRequest>) -> Reply<api::AllowedReply> {
         if Resource::has_kind(&call.get_ref().destination) {
             return self.may_use(call.into_inner()).await.map(Response::new);
         }
@@ -103,32 +91,28 @@ impl api::policy_server::Policy for ControlThread {
         let table = with_rego(table, files, pairs).await;
         let is_set = files.contains_key(RULES);
         let reply = compute(move || answer(&table, &questions, is_set)).await?;
-        self.run(move |driver| Ok(with_inbound_filter(reply, &driver.node, &to, ports)))
-            .await
-            .map(Response::new)
+        let filtered = self.run(move |driver| Ok(with_inbound_filter(reply, &driver.node, &to, ports)));
+        filtered.await.map(Response::new)
     }
 
-    async fn grants(&self, call: Request<api::GrantsRequest>) -> Result<Response<api::GrantsReply>, Status> {
+    async fn grants(&self, call: Request<api::GrantsRequest>) -> Reply<api::GrantsReply> {
         self.grants_of(&call.into_inner().machine).await.map(Response::new)
     }
 
-    type WatchStream = grants::Changes;
+    type WatchStream = Replies<api::WatchPolicyReply>;
 
-    async fn watch(
-        &self,
-        _: Request<api::WatchPolicyRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(&self, _: Request<api::WatchPolicyRequest>) -> Reply<Self::WatchStream> {
         let tables = self.run(|driver| Ok(driver.snapshots.subscribe_grants(&driver.node))).await?;
         Ok(Response::new(grants::changes(tables)))
     }
 
-    async fn tag(&self, call: Request<api::TagRequest>) -> Result<Response<api::TagReply>, Status> {
+    async fn tag(&self, call: Request<api::TagRequest>) -> Reply<api::TagReply> {
         let api::TagRequest { machine, tags } = call.into_inner();
         let machine = parse_node(machine)?;
         let tags = parse_tags(&tags)?;
-        let texts = tags.iter().map(ToString::to_string).collect();
+        let names = texts(&tags);
         let machine = self.change(move |node, now| node.tag(&machine, tags, now)).await?;
-        Ok(Response::new(api::TagReply { machine, tags: texts }))
+        Ok(Response::new(api::TagReply { machine, tags: names }))
     }
 }
 
@@ -142,10 +126,9 @@ impl ControlThread {
         let (mut inventory, zone) =
             self.run(|driver| Ok((driver.node.inventory(), driver.node.zone()))).await?;
         // `service:*` needs all of them.
-        zone.services
-            .keys()
-            .filter(|name| zone.knows(name))
-            .for_each(|name| add_service(&mut inventory, &zone, name));
+        for name in zone.services.keys().filter(|name| zone.knows(name)) {
+            add_service(&mut inventory, &zone, name);
+        }
         for name in services {
             let found = if zone.knows(&name) { None } else { self.find(name.clone()).await.ok() };
             add_service(&mut inventory, found.as_ref().unwrap_or(&zone), &name);
@@ -188,7 +171,7 @@ fn log_entry(history: &History, version: &PolicyVersion) -> api::PolicyVersion {
     changes.extend((omitted > 0).then(|| format!("  and {omitted} more changes")));
     api::PolicyVersion {
         id: version.id.to_string(),
-        parents: version.header.parents.iter().map(ToString::to_string).collect(),
+        parents: texts(&version.header.parents),
         follows_gap: history.follows_gap(version),
         author: version.author.claims().name.to_string(),
         author_id: version.author.claims().node.to_string(),

@@ -8,25 +8,24 @@
 mod tests;
 
 use std::convert::Infallible;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::RecordChangeKind;
-use futures_util::Stream;
-use futures_util::stream::{iter, unfold};
+use futures_util::stream::{iter, try_unfold};
+use hopmesh::driver::Driver;
 use overlay::{AppRecord, AppRecordError, AppRecords, Node};
+use platform::clock;
 use tokio::sync::mpsc::{self, error::SendTimeoutError};
 use tokio::sync::watch;
 use tokio::time::{interval, timeout};
 use tonic::{Code, Request, Response, Status};
 use wire::record::AppRecordName;
 
-use super::error::{invalid, shutting_down, status};
+use super::convert::{invalid, shutting_down, status};
+use super::{Replies, Reply};
 use crate::control::Caller;
 use crate::control_thread::ControlThread;
-use hopmesh::driver::Driver;
-use platform::clock;
 
 /// Maximum number of concurrent reads, including watches. In a large network, a program watches each name separately.
 const READERS_MAX: usize = 256;
@@ -45,51 +44,30 @@ const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The latest snapshot, and all later ones. The channel closes when the daemon stops.
 type Snapshots = watch::Receiver<Arc<AppRecords>>;
-/// A stream of replies.
-type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The service for the calls of one user.
 pub(super) struct Records {
-    thread: ControlThread,
-    caller: Caller,
+    pub(super) thread: ControlThread,
+    pub(super) caller: Caller,
 }
 
 #[tonic::async_trait]
 impl api::records_server::Records for Records {
-    async fn put(
-        &self,
-        call: Request<api::PutRecordRequest>,
-    ) -> Result<Response<api::PutRecordReply>, Status> {
+    async fn put(&self, call: Request<api::PutRecordRequest>) -> Reply<api::PutRecordReply> {
         let api::PutRecordRequest { name, value, ttl_s } = call.into_inner();
         let name = self.writable(&name)?;
         let ttl = ttl_s.map(|ttl_s| Duration::from_secs(ttl_s.into()));
-        self.thread
-            .run(move |driver| {
-                let put = driver.node.put_record(&name, &value, ttl, clock::now());
-                save(driver, put)
-            })
-            .await?;
+        self.write(move |node| node.put_record(&name, &value, ttl, clock::now())).await?;
         Ok(Response::new(api::PutRecordReply {}))
     }
 
-    async fn delete(
-        &self,
-        call: Request<api::DeleteRecordRequest>,
-    ) -> Result<Response<api::DeleteRecordReply>, Status> {
+    async fn delete(&self, call: Request<api::DeleteRecordRequest>) -> Reply<api::DeleteRecordReply> {
         let name = self.writable(&call.into_inner().name)?;
-        self.thread
-            .run(move |driver| {
-                let deleted = driver.node.delete_record(&name, clock::now());
-                save(driver, deleted)
-            })
-            .await?;
+        self.write(move |node| node.delete_record(&name, clock::now())).await?;
         Ok(Response::new(api::DeleteRecordReply {}))
     }
 
-    async fn get(
-        &self,
-        call: Request<api::GetRecordRequest>,
-    ) -> Result<Response<api::GetRecordReply>, Status> {
+    async fn get(&self, call: Request<api::GetRecordRequest>) -> Reply<api::GetRecordReply> {
         let name = parse_name(&call.into_inner().name)?;
         let snapshot = self.thread.find_records(&name).await?.borrow().clone();
         Ok(Response::new(with_name(&snapshot, &name)?))
@@ -97,10 +75,7 @@ impl api::records_server::Records for Records {
 
     type ListStream = Replies<api::ListRecordsReply>;
 
-    async fn list(
-        &self,
-        call: Request<api::ListRecordsRequest>,
-    ) -> Result<Response<Self::ListStream>, Status> {
+    async fn list(&self, call: Request<api::ListRecordsRequest>) -> Reply<Self::ListStream> {
         let snapshot = self.thread.read_records().await?.borrow().clone();
         let list = list(snapshot, call.into_inner().prefix);
         Ok(Response::new(Box::pin(iter(list.map(Ok)))))
@@ -108,31 +83,49 @@ impl api::records_server::Records for Records {
 
     type WatchStream = Replies<api::WatchRecordsReply>;
 
-    async fn watch(
-        &self,
-        call: Request<api::WatchRecordsRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(&self, call: Request<api::WatchRecordsRequest>) -> Reply<Self::WatchStream> {
         let selection = Selection::parse(call.into_inner())?;
         let snapshots = match &selection {
             Selection::Name(name) => self.thread.find_records(name).await?,
             Selection::Prefix(_) => self.thread.read_records().await?,
         };
-        let watcher = Watcher { snapshots, selection, thread: self.thread.clone(), patience: READ_TIMEOUT };
+        let watcher =
+            Watcher { snapshots, selection, thread: self.thread.clone(), read_timeout: READ_TIMEOUT };
         Ok(Response::new(watcher.stream()))
     }
 }
 
 impl Records {
-    pub(super) fn new(thread: ControlThread, caller: Caller) -> Self {
-        Self { thread, caller }
-    }
-
     /// Parses the name of a record that the caller may write.
     fn writable(&self, name: &str) -> Result<AppRecordName, Status> {
         let name = parse_name(name)?;
         self.caller.check_namespace(name.namespace())?;
         Ok(name)
     }
+
+    /// Changes a record, and returns when that is on the disk.
+    async fn write(
+        &self,
+        change: impl FnOnce(&mut Node) -> Result<(), AppRecordError> + Send + 'static,
+    ) -> Result<(), Status> {
+        let written = self.thread.run(|driver| {
+            change(&mut driver.node).map_err(rejected)?;
+            driver.save().map_err(status)
+        });
+        written.await
+    }
+}
+
+fn rejected(error: AppRecordError) -> Status {
+    let code = match error {
+        AppRecordError::TooLong | AppRecordError::Ttl => Code::InvalidArgument,
+        AppRecordError::NotFound(_) => Code::NotFound,
+        AppRecordError::Revoked
+        | AppRecordError::Public
+        | AppRecordError::NamespaceFull(_)
+        | AppRecordError::TooManyNames => Code::FailedPrecondition,
+    };
+    Status::new(code, error.to_string())
 }
 
 fn parse_name(text: &str) -> Result<AppRecordName, Status> {
@@ -155,16 +148,12 @@ impl ControlThread {
         self.run(move |driver| start_lookup(&mut driver.node, &wanted)).await?;
         let mut snapshots = self.read_records().await?;
         let found = snapshots.wait_for(|snapshot| snapshot.is_complete_for(name));
-        match timeout(FIND_TIMEOUT, found).await {
-            Ok(Ok(_)) => {}
-            Ok(Err(_)) => return Err(shutting_down()),
-            Err(_) => {
-                let message = format!(
-                    "other machines hold the records called {name}, and none of them answers: try again in a moment"
-                );
-                return Err(Status::deadline_exceeded(message));
-            }
-        }
+        let late = |_| {
+            Status::deadline_exceeded(format!(
+                "other machines hold the records called {name}, and none of them answers: try again in a moment"
+            ))
+        };
+        timeout(FIND_TIMEOUT, found).await.map_err(late)?.map_err(|_| shutting_down())?;
         Ok(snapshots)
     }
 }
@@ -184,20 +173,6 @@ fn subscribe(driver: &Driver) -> Result<(Snapshots, bool), Status> {
         return Err(Status::resource_exhausted(message));
     }
     Ok((driver.snapshots.subscribe_app_records(), driver.node.has_current_app_records()))
-}
-
-/// The result of a change, once it is on the disk.
-fn save(driver: &mut Driver, changed: Result<(), AppRecordError>) -> Result<(), Status> {
-    let Err(error) = changed else { return driver.save().map_err(status) };
-    let code = match error {
-        AppRecordError::TooLong | AppRecordError::Ttl => Code::InvalidArgument,
-        AppRecordError::NotFound(_) => Code::NotFound,
-        AppRecordError::Revoked
-        | AppRecordError::Public
-        | AppRecordError::NamespaceFull(_)
-        | AppRecordError::TooManyNames => Code::FailedPrecondition,
-    };
-    Err(Status::new(code, error.to_string()))
 }
 
 /// A record as a message of the API.
@@ -274,7 +249,7 @@ struct Watcher {
     /// Looks the name up again.
     thread: ControlThread,
     /// Maximum time until the reader accepts the next change.
-    patience: Duration,
+    read_timeout: Duration,
 }
 
 impl Watcher {
@@ -282,16 +257,12 @@ impl Watcher {
     fn stream(self) -> Replies<api::WatchRecordsReply> {
         let (sender, replies) = mpsc::channel(UNREAD_MAX);
         let ended = tokio::spawn(self.run(sender));
-        Box::pin(unfold(Some((replies, ended)), |state| async {
-            let (mut replies, ended) = state?;
+        Box::pin(try_unfold((replies, ended), |(mut replies, ended)| async {
             if let Some(reply) = replies.recv().await {
-                return Some((Ok(reply), Some((replies, ended))));
+                return Ok(Some((reply, (replies, ended))));
             }
-            let end = match ended.await {
-                Ok(Err(end)) => end,
-                Err(_) => shutting_down(),
-            };
-            Some((Err(end), None))
+            let Err(end) = ended.await.map_err(|_| shutting_down())?;
+            Err(end)
         }))
     }
 
@@ -299,9 +270,10 @@ impl Watcher {
     async fn run(mut self, replies: mpsc::Sender<api::WatchRecordsReply>) -> Result<Infallible, Status> {
         let mut again = interval(LOOKUP_INTERVAL);
         let mut before = self.snapshots.borrow_and_update().clone();
-        self.send(changes(&[], self.selection.of(&before)), &replies).await?;
-        let present = api::WatchRecordsReply { change: RecordChangeKind::Present.into(), record: None };
-        self.send_one(present, &replies).await?;
+        for (kind, record) in changes(&[], self.selection.of(&before)) {
+            self.send(kind, Some(record), &replies).await?;
+        }
+        self.send(RecordChangeKind::Present, None, &replies).await?;
         loop {
             tokio::select! {
                 changed = self.snapshots.changed() => changed.map_err(|_| shutting_down())?,
@@ -312,29 +284,22 @@ impl Watcher {
                 () = replies.closed() => return Err(gone()),
             }
             let after = self.snapshots.borrow_and_update().clone();
-            self.send(changes(self.selection.of(&before), self.selection.of(&after)), &replies).await?;
+            for (kind, record) in changes(self.selection.of(&before), self.selection.of(&after)) {
+                self.send(kind, Some(record), &replies).await?;
+            }
             before = after;
         }
     }
 
     async fn send(
         &self,
-        changes: Vec<(RecordChangeKind, &AppRecord)>,
+        kind: RecordChangeKind,
+        record: Option<&AppRecord>,
         replies: &mpsc::Sender<api::WatchRecordsReply>,
     ) -> Result<(), Status> {
-        for (kind, record) in changes {
-            let record = Some(message(record, clock::now()));
-            self.send_one(api::WatchRecordsReply { change: kind.into(), record }, replies).await?;
-        }
-        Ok(())
-    }
-
-    async fn send_one(
-        &self,
-        reply: api::WatchRecordsReply,
-        replies: &mpsc::Sender<api::WatchRecordsReply>,
-    ) -> Result<(), Status> {
-        replies.send_timeout(reply, self.patience).await.map_err(|error| match error {
+        let record = record.map(|record| message(record, clock::now()));
+        let reply = api::WatchRecordsReply { change: kind.into(), record };
+        replies.send_timeout(reply, self.read_timeout).await.map_err(|error| match error {
             SendTimeoutError::Timeout(_) => {
                 Status::resource_exhausted("the client reads changes too slowly: watch again")
             }

@@ -3,11 +3,11 @@
 use hopmesh::driver::Driver;
 use overlay::{Node, Selected};
 use platform::clock;
+use tonic::Status;
 use wire::Name;
 
-use super::error::status;
+use super::convert::status;
 use crate::control_thread::ReplySender;
-use tonic::Status;
 
 /// The call that waits for this machine's new name, if there is one.
 #[derive(Default)]

@@ -1,22 +1,18 @@
 //! The `Routes` service of the API.
 
-mod view;
-
 use ipnet::IpNet;
+use overlay::{RouteState, RouteView, RouterView, Selected};
 use tonic::{Request, Response, Status};
 use wire::credential::is_routable;
 use wire::record::AdvertisedRoute;
 
-use super::error::{invalid, status};
-use super::parse::parse_node;
+use super::Reply;
+use super::convert::{invalid, parse_node, status};
 use crate::control_thread::ControlThread;
 
 #[tonic::async_trait]
 impl api::routes_server::Routes for ControlThread {
-    async fn advertise(
-        &self,
-        call: Request<api::AdvertiseRouteRequest>,
-    ) -> Result<Response<api::AdvertiseRouteReply>, Status> {
+    async fn advertise(&self, call: Request<api::AdvertiseRouteRequest>) -> Reply<api::AdvertiseRouteReply> {
         let offer = parse_offer(&call.into_inner())?;
         let advertised = self.run(move |driver| {
             driver
@@ -33,10 +29,7 @@ impl api::routes_server::Routes for ControlThread {
         advertised.await.map(Response::new)
     }
 
-    async fn withdraw(
-        &self,
-        call: Request<api::WithdrawRouteRequest>,
-    ) -> Result<Response<api::WithdrawRouteReply>, Status> {
+    async fn withdraw(&self, call: Request<api::WithdrawRouteRequest>) -> Reply<api::WithdrawRouteReply> {
         let prefix = parse_prefix(&call.into_inner().prefix)?;
         self.run(move |driver| {
             driver
@@ -47,39 +40,27 @@ impl api::routes_server::Routes for ControlThread {
         Ok(Response::new(api::WithdrawRouteReply {}))
     }
 
-    async fn approve(
-        &self,
-        call: Request<api::ApproveRouteRequest>,
-    ) -> Result<Response<api::ApproveRouteReply>, Status> {
+    async fn approve(&self, call: Request<api::ApproveRouteRequest>) -> Reply<api::ApproveRouteReply> {
         let api::ApproveRouteRequest { node, prefix } = call.into_inner();
         let router = parse_node(node)?;
         let prefix = parse_prefix(&prefix)?;
-        let router = self.change(move |node, now| node.approve_route(&router, prefix, now)).await?;
-        Ok(Response::new(api::ApproveRouteReply {
-            node: router.name.to_string(),
-            id: router.node.to_string(),
-        }))
+        let Selected { name, node } =
+            self.change(move |node, now| node.approve_route(&router, prefix, now)).await?;
+        Ok(Response::new(api::ApproveRouteReply { node: name.to_string(), id: node.to_string() }))
     }
 
-    async fn reject(
-        &self,
-        call: Request<api::RejectRouteRequest>,
-    ) -> Result<Response<api::RejectRouteReply>, Status> {
+    async fn reject(&self, call: Request<api::RejectRouteRequest>) -> Reply<api::RejectRouteReply> {
         let api::RejectRouteRequest { node, prefix } = call.into_inner();
         let router = parse_node(node)?;
         let prefix = parse_prefix(&prefix)?;
-        let router = self.change(move |node, now| node.reject_route(&router, prefix, now)).await?;
-        Ok(Response::new(api::RejectRouteReply {
-            node: router.name.to_string(),
-            id: router.node.to_string(),
-        }))
+        let Selected { name, node } =
+            self.change(move |node, now| node.reject_route(&router, prefix, now)).await?;
+        Ok(Response::new(api::RejectRouteReply { node: name.to_string(), id: node.to_string() }))
     }
 
-    async fn list(
-        &self,
-        _: Request<api::ListRoutesRequest>,
-    ) -> Result<Response<api::ListRoutesReply>, Status> {
-        self.run(|driver| Ok(view::routes(&driver.node.routes()))).await.map(Response::new)
+    async fn list(&self, _: Request<api::ListRoutesRequest>) -> Reply<api::ListRoutesReply> {
+        let routes = self.run(|driver| Ok(driver.node.routes().iter().map(route).collect())).await?;
+        Ok(Response::new(api::ListRoutesReply { routes }))
     }
 }
 
@@ -97,6 +78,39 @@ fn parse_offer(request: &api::AdvertiseRouteRequest) -> Result<AdvertisedRoute, 
 
 fn parse_prefix(text: &str) -> Result<IpNet, Status> {
     text.parse().map_err(|_| invalid(format!("{text:?} is not a prefix: expected one like 192.168.1.0/24")))
+}
+
+fn route(view: &RouteView) -> api::Route {
+    let (state, via, reason) = match &view.state {
+        RouteState::Active(node) => {
+            let router = view.routers.iter().find(|router| router.node == *node);
+            (api::RouteState::Active, router.map(|router| router.name.to_string()), None)
+        }
+        RouteState::Serving => (api::RouteState::Serving, None, None),
+        RouteState::PendingApproval => {
+            let reason = "no approved router advertises it, so packets to it are dropped";
+            (api::RouteState::PendingApproval, None, view.is_blocked.then(|| reason.to_owned()))
+        }
+        RouteState::Rejected(refusal) => (api::RouteState::Rejected, None, Some(refusal.to_string())),
+    };
+    api::Route {
+        prefix: view.prefix.to_string(),
+        state: state.into(),
+        via: via.unwrap_or_default(),
+        reason: reason.unwrap_or_default(),
+        routers: view.routers.iter().map(router).collect(),
+    }
+}
+
+fn router(view: &RouterView) -> api::SubnetRouter {
+    api::SubnetRouter {
+        node: view.name.to_string(),
+        id: view.node.to_string(),
+        is_approved: view.is_approved,
+        is_advertised: view.offer.is_some(),
+        behind: view.offer.and_then(|offer| offer.behind).map(|behind| behind.to_string()),
+        no_snat: view.offer.is_some_and(|offer| !offer.is_masqueraded),
+    }
 }
 
 #[cfg(test)]

@@ -18,9 +18,10 @@ use tonic::{Request, Response, Status};
 use wire::Name;
 
 use self::request::{parse_publish, parse_unpublish};
-use self::watch::{Changes, Watching};
+use self::watch::Watching;
 use self::zone::Query;
-use super::error::{invalid, status};
+use super::convert::{invalid, status, texts};
+use super::{Replies, Reply};
 use crate::control_thread::ControlThread;
 
 /// Maximum number of concurrent watchers. Each keeps a connection open for a long time, and some must remain for other
@@ -29,20 +30,14 @@ const WATCHERS_MAX: usize = 16;
 
 #[tonic::async_trait]
 impl api::services_server::Services for ControlThread {
-    async fn publish(
-        &self,
-        call: Request<api::PublishRequest>,
-    ) -> Result<Response<api::PublishReply>, Status> {
+    async fn publish(&self, call: Request<api::PublishRequest>) -> Reply<api::PublishReply> {
         let (definition, nodes) = parse_publish(call.into_inner())?;
         // Another node may own the name.
         self.zone_with(&definition.name).await?;
         self.run(move |driver| publish(driver, definition, &nodes)).await.map(Response::new)
     }
 
-    async fn unpublish(
-        &self,
-        call: Request<api::UnpublishRequest>,
-    ) -> Result<Response<api::UnpublishReply>, Status> {
+    async fn unpublish(&self, call: Request<api::UnpublishRequest>) -> Reply<api::UnpublishReply> {
         let (name, version) = parse_unpublish(&call.into_inner())?;
         let reply = self.run(move |driver| {
             let withdrawn =
@@ -57,10 +52,7 @@ impl api::services_server::Services for ControlThread {
         reply.await.map(Response::new)
     }
 
-    async fn list(
-        &self,
-        _: Request<api::ListServicesRequest>,
-    ) -> Result<Response<api::ListServicesReply>, Status> {
+    async fn list(&self, _: Request<api::ListServicesRequest>) -> Reply<api::ListServicesReply> {
         let reply = self.run(|driver| {
             let targets = driver.services.proxy().views().map(|it| ((it.name, it.version), it.target));
             Ok(zone::services(&driver.node.zone(), &targets.collect()))
@@ -68,18 +60,15 @@ impl api::services_server::Services for ControlThread {
         reply.await.map(Response::new)
     }
 
-    async fn resolve(
-        &self,
-        call: Request<api::ResolveRequest>,
-    ) -> Result<Response<api::ResolveReply>, Status> {
+    async fn resolve(&self, call: Request<api::ResolveRequest>) -> Reply<api::ResolveReply> {
         let query = Query::parse(call.into_inner())?;
-        let zone = self.zone_with(query.name()).await?;
+        let zone = self.zone_with(&query.name).await?;
         Ok(Response::new(query.answer(&zone)?))
     }
 
-    type WatchStream = Changes;
+    type WatchStream = Replies<api::WatchReply>;
 
-    async fn watch(&self, call: Request<api::WatchRequest>) -> Result<Response<Changes>, Status> {
+    async fn watch(&self, call: Request<api::WatchRequest>) -> Reply<Self::WatchStream> {
         let name = call.into_inner().name.map(|name| name.parse::<Name>().map_err(invalid)).transpose()?;
         let mut watching = self.run(|driver| start_watch(driver)).await?;
         let unknown = name.as_ref().filter(|name| !watching.zone.knows(name));
@@ -124,7 +113,7 @@ fn publish(
     let reply = api::PublishReply {
         name: definition.name.to_string(),
         version: definition.version.as_ref().map(ToString::to_string),
-        addresses: addresses.map(|address| address.to_string()).collect(),
+        addresses: texts(addresses),
         to: definition.target.as_ref().map(ToString::to_string),
     };
     driver.services.publish(&mut driver.node, definition, nodes).map_err(status)?;

@@ -3,29 +3,29 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::{BoxStream, iter, unfold};
+use futures_util::stream::{iter, try_unfold};
+use platform::clock;
+use platform::vwire::VwireDevice;
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Response, Status};
 
-use super::error::shutting_down;
+use super::convert::{invalid, shutting_down};
 use super::guests::ADDRESS_TIMEOUT;
-use crate::control::Caller;
+use super::{Replies, Reply};
 use crate::control_thread::ControlThread;
 use crate::main_loop::Daemon;
 use crate::vwires::limits::{CLOSE_WAIT, CONTEXT_LENGTH_MAX, OPEN_INTERVAL, POLICY_TIMEOUT};
 use crate::vwires::{Owner, Terms};
-use platform::clock;
-use platform::vwire::VwireDevice;
 
 /// The service for the calls of one user.
-pub(crate) struct VwireService {
-    thread: ControlThread,
-    caller: Owner,
+pub(super) struct VwireService {
+    pub(super) thread: ControlThread,
+    pub(super) caller: Owner,
 }
 
 #[tonic::async_trait]
 impl api::wires_server::Wires for VwireService {
-    async fn open(&self, call: Request<api::OpenWireRequest>) -> Result<Response<api::Wire>, Status> {
+    async fn open(&self, call: Request<api::OpenWireRequest>) -> Reply<api::Wire> {
         let is_guest = call.get_ref().role() == api::WireRole::Guest;
         let terms = Terms::parse(call.into_inner(), self.caller)?;
         let opened = self.retry(POLICY_TIMEOUT, move |daemon| {
@@ -39,16 +39,14 @@ impl api::wires_server::Wires for VwireService {
         Ok(Response::new(if is_guest { self.with_addresses(port).await? } else { wire }))
     }
 
-    async fn attach(&self, call: Request<api::AttachWireRequest>) -> Result<Response<api::Wire>, Status> {
+    async fn attach(&self, call: Request<api::AttachWireRequest>) -> Reply<api::Wire> {
         let (_, extensions, api::AttachWireRequest { id, descriptor, context }) = call.into_parts();
         let device = match descriptor {
             Some(number) => Some(adopt(extensions.get(), number).await?),
             None => None,
         };
         if context.len() > CONTEXT_LENGTH_MAX {
-            return Err(Status::invalid_argument(format!(
-                "a context has at most {CONTEXT_LENGTH_MAX} bytes"
-            )));
+            return Err(invalid(format!("a context has at most {CONTEXT_LENGTH_MAX} bytes")));
         }
         let caller = self.caller;
         let attached = self.thread.with_daemon(move |daemon| {
@@ -59,10 +57,7 @@ impl api::wires_server::Wires for VwireService {
         attached.await.map(Response::new)
     }
 
-    async fn renew(
-        &self,
-        call: Request<api::RenewWiresRequest>,
-    ) -> Result<Response<api::RenewWiresReply>, Status> {
+    async fn renew(&self, call: Request<api::RenewWiresRequest>) -> Reply<api::RenewWiresReply> {
         let mut unknown = call.into_inner().ids;
         let caller = self.caller;
         let renewed = self.thread.with_daemon(move |daemon| {
@@ -73,10 +68,7 @@ impl api::wires_server::Wires for VwireService {
         renewed.await.map(Response::new)
     }
 
-    async fn close(
-        &self,
-        call: Request<api::CloseWireRequest>,
-    ) -> Result<Response<api::CloseWireReply>, Status> {
+    async fn close(&self, call: Request<api::CloseWireRequest>) -> Reply<api::CloseWireReply> {
         let id = call.into_inner().id;
         let caller = self.caller;
         let closing = self.thread.with_daemon(move |daemon| {
@@ -91,36 +83,29 @@ impl api::wires_server::Wires for VwireService {
         Ok(Response::new(api::CloseWireReply {}))
     }
 
-    type ListStream = BoxStream<'static, Result<api::Wire, Status>>;
+    type ListStream = Replies<api::Wire>;
 
-    async fn list(&self, call: Request<api::ListWiresRequest>) -> Result<Response<Self::ListStream>, Status> {
+    async fn list(&self, call: Request<api::ListWiresRequest>) -> Reply<Self::ListStream> {
         let id = call.into_inner().id;
         let caller = self.caller;
         let wires = self.thread.with_daemon(move |daemon| Ok(daemon.vwires.list(&id, caller))).await?;
         Ok(Response::new(Box::pin(iter(wires.into_iter().map(Ok)))))
     }
 
-    type WatchStream = BoxStream<'static, Result<api::WireChange, Status>>;
+    type WatchStream = Replies<api::WireChange>;
 
-    async fn watch(&self, _: Request<api::WatchWiresRequest>) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(&self, _: Request<api::WatchWiresRequest>) -> Reply<Self::WatchStream> {
         let caller = self.caller;
         let changes = self.thread.with_daemon(move |daemon| daemon.vwires.watch(caller)).await?;
-        Ok(Response::new(Box::pin(unfold(Some(changes), |changes| async {
-            let mut changes = changes?;
+        Ok(Response::new(Box::pin(try_unfold(changes, |mut changes| async {
             let ended = "the daemon is shutting down, or the client reads changes too slowly: watch again";
-            Some(match changes.recv().await {
-                Some(change) => (Ok(Arc::unwrap_or_clone(change)), Some(changes)),
-                None => (Err(Status::unavailable(ended)), None),
-            })
+            let change = changes.recv().await.ok_or_else(|| Status::unavailable(ended))?;
+            Ok(Some((Arc::unwrap_or_clone(change), changes)))
         }))))
     }
 }
 
 impl VwireService {
-    pub(crate) fn new(thread: ControlThread, caller: &Caller) -> Self {
-        Self { thread, caller: caller.program() }
-    }
-
     /// Waits until a guest has its addresses, and closes its end if they do not arrive.
     async fn with_addresses(&self, port: u32) -> Result<api::Wire, Status> {
         const WHY: &str =
@@ -142,13 +127,13 @@ impl VwireService {
         closed.await.and(Err(Status::deadline_exceeded(WHY)))
     }
 
-    /// Runs `work` on the control thread until it has a result, or `patience` has passed.
+    /// Runs `work` on the control thread until it has a result, or `timeout` has passed.
     async fn retry<T: Send + 'static>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         work: impl FnOnce(&mut Daemon) -> Result<Option<T>, Status> + Clone + Send + 'static,
     ) -> Result<Option<T>, Status> {
-        let until = clock::now() + patience;
+        let until = clock::now() + timeout;
         loop {
             let attempt = work.clone();
             let result = self.thread.with_daemon(attempt).await?;
@@ -163,11 +148,9 @@ impl VwireService {
 /// The device among the descriptors of the caller's connection.
 async fn adopt(descriptors: Option<&api::Descriptors>, number: u64) -> Result<VwireDevice, Status> {
     let descriptor = descriptors.and_then(|all| all.take(number)).ok_or_else(|| {
-        Status::invalid_argument(format!(
-            "descriptor {number} has not arrived: send it first, on the same connection"
-        ))
+        invalid(format!("descriptor {number} has not arrived: send it first, on the same connection"))
     })?;
     let adopted =
         tokio::task::spawn_blocking(|| VwireDevice::adopt(descriptor)).await.map_err(|_| shutting_down())?;
-    adopted.map_err(|error| Status::invalid_argument(format!("a wire cannot use this descriptor: {error}")))
+    adopted.map_err(|error| invalid(format!("a wire cannot use this descriptor: {error}")))
 }

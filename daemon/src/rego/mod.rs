@@ -75,7 +75,7 @@ pub(crate) async fn check(documents: &PolicyFiles) -> Result<(), String> {
 }
 
 /// The main function of the child.
-pub fn serve() -> anyhow::Result<()> {
+pub(crate) fn serve() -> anyhow::Result<()> {
     #[cfg(feature = "rego")]
     return engine::serve();
     #[cfg(not(feature = "rego"))]

@@ -18,21 +18,21 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use overlay::{GuestRequest, Node};
-use tokio::task::JoinSet;
-
-use crate::grpc::error::{invalid, status};
-use crate::metrics::VwireCounts;
 use hopmesh::driver::Shutdown;
 use hopmesh::driver::vwire_devices::{Attached, Counters, Devices, ENDS_MAX, Target, slot_of};
-use limits::SHUTDOWN_WAIT;
+use overlay::{GuestRequest, Node};
 use platform::clock;
 use platform::descriptor_store::Inherited;
 use platform::vwire::VwireDevice;
+use tokio::task::JoinSet;
+use tonic::Status;
+
+use crate::grpc::convert::{invalid, status};
+use crate::metrics::VwireCounts;
+use limits::SHUTDOWN_WAIT;
 use review::Known;
 use store::Store;
 use terms::Role;
-use tonic::Status;
 
 /// All ends on this node.
 pub(crate) struct Vwires {

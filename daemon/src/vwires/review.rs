@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use hopmesh::driver::vwire_devices::slot_of;
 use overlay::{Node, VwirePath};
 use wire::NodeId;
 
 use super::terms::Role;
 use super::{End, Vwires};
 use crate::grpc::GuestNetwork;
-use hopmesh::driver::vwire_devices::slot_of;
 
 /// The state of the Node at the last review.
 #[derive(Default)]

@@ -6,12 +6,13 @@
 use std::io;
 use std::sync::Arc;
 
-use super::limits::{CHANGES_MAX, SAVED_LENGTH};
-use super::terms::Terms;
 use hopmesh::driver::vwire_devices::{Attached, slot_of};
 use platform::descriptor_store::{DescriptorStore, Inherited};
 use platform::file::MemoryFile;
 use platform::vwire::VwireDevice;
+
+use super::limits::{CHANGES_MAX, SAVED_LENGTH};
+use super::terms::Terms;
 
 /// The name of the file with the terms.
 const STATE: &str = "wires";

@@ -5,13 +5,13 @@ use std::time::Duration;
 use api::WireRole;
 use minicbor::{Decode, Encode};
 use overlay::{Guest, VwireEnd};
+use platform::entropy;
+use tonic::Status;
 use wire::datagram::VwireAddress;
 use wire::{GuestKey, NodeId};
 
 use super::limits::{ID_LENGTH_MAX, LEASE_S_MAX, SERVICE_LENGTH_MAX};
-use crate::grpc::error::invalid;
-use platform::entropy;
-use tonic::Status;
+use crate::grpc::convert::invalid;
 
 /// The user of a program; `None` for callers who control the daemon, and see all ends.
 pub(crate) type Owner = Option<u32>;
@@ -85,16 +85,8 @@ impl Terms {
         };
         let id = self.id.clone();
         let service = self.service.clone();
-        let Self { is_ethernet, lease_s, .. } = self;
-        api::OpenWireRequest {
-            id,
-            role: role.into(),
-            service,
-            peer_id,
-            number,
-            is_ethernet: *is_ethernet,
-            lease_s: *lease_s,
-        }
+        let &Self { is_ethernet, lease_s, .. } = self;
+        api::OpenWireRequest { id, role: role.into(), service, peer_id, number, is_ethernet, lease_s }
     }
 
     /// `None` for a guest, and for an invalid number.

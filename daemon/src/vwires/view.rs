@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use overlay::fastpath::GUEST_MTU;
 use tokio::sync::mpsc;
+use tonic::Status;
 
 use super::limits::{CHANGES_MAX, WATCHES_MAX};
 use super::terms::Owner;
 use super::{End, Target, Vwires, unknown};
 use crate::grpc::GuestNetwork;
+use crate::grpc::convert::texts;
 use crate::metrics::VwireCounts;
-use tonic::Status;
 
 /// A caller's subscription.
 pub(super) struct Watch {
@@ -106,7 +107,7 @@ impl Vwires {
             tx_bytes: end.counters.tx.bytes(),
             rx_packets: end.counters.rx.packets(),
             tx_packets: end.counters.tx.packets(),
-            addresses: end.addresses.iter().map(ToString::to_string).collect(),
+            addresses: texts(&end.addresses),
             routes,
             dns,
             domain,

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hopmesh::driver::Reachability;
 use overlay::{MeshNode, MeshView, Netcheck, PortMappingView, Why, WhyAttempt, nat_words};
 use wire::{Dependence, NatProfile, NodeId, Ports};
 
 use super::status::path;
-use hopmesh::driver::Reachability;
+use crate::grpc::convert::{milliseconds, texts};
 
 /// The NAT, the addresses and the reachability of this node.
 pub(super) fn netcheck(view: &Netcheck, reachability: &Reachability) -> api::NetcheckReply {
@@ -18,8 +19,8 @@ pub(super) fn netcheck(view: &Netcheck, reachability: &Reachability) -> api::Net
             .iter()
             .map(|seen| api::Observation { address: seen.address.to_string(), observer: seen.by.clone() })
             .collect(),
-        reflexive: view.reflexive.iter().map(ToString::to_string).collect(),
-        candidates: view.candidates.iter().map(ToString::to_string).collect(),
+        reflexive: texts(&view.reflexive),
+        candidates: texts(&view.candidates),
         port_mapping: Some(port_mapping(&reachability.port_mapping)),
         udp: reach(view.udp).into(),
         tcp: reach(view.tcp).into(),
@@ -45,18 +46,18 @@ pub(super) fn netcheck(view: &Netcheck, reachability: &Reachability) -> api::Net
 fn problems(view: &Netcheck, reachability: &Reachability) -> Vec<String> {
     use overlay::Reach::{Blocked, Works};
     let mut problems = vec![];
-    let mut say = |text: &str| problems.push(text.to_owned());
+    let mut report = |text: &str| problems.push(text.to_owned());
     let profile = &view.profile;
     match (view.udp, view.tcp) {
         (Blocked, Blocked) => {
-            say("Neither UDP nor TCP reaches another node: check this machine's network connection.");
+            report("Neither UDP nor TCP reaches another node: check this machine's network connection.");
         }
         (Blocked, Works) => {
-            say("This network blocks UDP, so traffic uses TCP, which is slower: allow outgoing UDP.");
+            report("This network blocks UDP, so traffic uses TCP, which is slower: allow outgoing UDP.");
         }
-        (Blocked, _) => say("This network blocks UDP: allow outgoing UDP."),
+        (Blocked, _) => report("This network blocks UDP: allow outgoing UDP."),
         (_, _) if view.candidates.is_empty() => {
-            say("This machine has no address at which others can reach it: check its network connection.");
+            report("This machine has no address at which others can reach it: check its network connection.");
         }
         (_, _) => {}
     }
@@ -65,18 +66,18 @@ fn problems(view: &Netcheck, reachability: &Reachability) -> Vec<String> {
     let is_hard =
         matches!(profile.mapping, Dependence::AddressDependent | Dependence::AddressAndPortDependent);
     if is_hard && !lets_all_in {
-        say(
+        report(
             "The NAT uses a different port for every peer, so connections to peers behind such NATs are relayed: turn on UPnP, PCP or NAT-PMP on the router, or forward a UDP port and add it to `addresses.advertise`.",
         );
     }
     let is_closed = profile.mapping != Dependence::Unknown && !lets_all_in;
     if is_closed && view.anchors.is_empty() && !view.is_anchor {
-        say(
+        report(
             "No anchor is known: keep at least one node running that is reachable from outside, with a public address or a forwarded UDP port.",
         );
     }
     if reachability.dht.is_some_and(|dht| dht.is_enabled && !dht.is_bootstrapped) {
-        say("The DHT does not answer: check that UDP to the internet is allowed, or set `dht.bootstrap`.");
+        report("The DHT does not answer: check that UDP to the internet is allowed, or set `dht.bootstrap`.");
     }
     problems
 }
@@ -102,7 +103,7 @@ pub(super) fn mesh(view: &MeshView) -> api::MeshReply {
     let link = |(other, round_trip): (&NodeId, &Duration)| api::MeshLink {
         node: names.get(other).cloned().unwrap_or_default(),
         id: other.to_string(),
-        rtt_ms: round_trip.as_secs_f64() * 1000.0,
+        rtt_ms: milliseconds(*round_trip),
     };
     let node = |node: &MeshNode| {
         let mut links: Vec<_> = node.links.iter().map(link).collect();
@@ -142,18 +143,13 @@ fn anchor(view: &overlay::AnchorView, reachability: &Reachability) -> api::Ancho
 }
 
 fn nat(profile: &NatProfile) -> api::NatProfile {
-    let (step, block) = match profile.ports {
-        Ports::Sequential { step } => (Some(step.into()), None),
-        Ports::Block { first, last } => (None, Some((first, last))),
-        Ports::Unknown | Ports::Preserved | Ports::Fixed | Ports::Random => (None, None),
-    };
-    let ports = match profile.ports {
-        Ports::Unknown => api::PortAllocation::Unspecified,
-        Ports::Preserved => api::PortAllocation::Preserved,
-        Ports::Fixed => api::PortAllocation::Fixed,
-        Ports::Sequential { .. } => api::PortAllocation::Sequential,
-        Ports::Block { .. } => api::PortAllocation::Block,
-        Ports::Random => api::PortAllocation::Random,
+    let (ports, step, block) = match profile.ports {
+        Ports::Unknown => (api::PortAllocation::Unspecified, None, None),
+        Ports::Preserved => (api::PortAllocation::Preserved, None, None),
+        Ports::Fixed => (api::PortAllocation::Fixed, None, None),
+        Ports::Sequential { step } => (api::PortAllocation::Sequential, Some(step.into()), None),
+        Ports::Block { first, last } => (api::PortAllocation::Block, None, Some((first, last))),
+        Ports::Random => (api::PortAllocation::Random, None, None),
     };
     api::NatProfile {
         summary: nat_words(profile).to_owned(),
@@ -193,17 +189,12 @@ fn port_mapping(view: &PortMappingView) -> api::PortMapping {
         PortMappingView::Mapped { protocol, external } => (Mapped, format!("{external} via {protocol}")),
         PortMappingView::Failed { why } => (Failed, format!("none: {why}")),
     };
-    let mapped = match view {
-        PortMappingView::Mapped { protocol, external } => {
-            Some((external.to_string(), (*protocol).to_owned()))
-        }
-        PortMappingView::Unknown
-        | PortMappingView::Off
-        | PortMappingView::Asking
-        | PortMappingView::Failed { .. } => None,
-    };
-    let (external, protocol) = mapped.unzip();
-    api::PortMapping { state: state.into(), summary, external, protocol }
+    let mut mapping = api::PortMapping { state: state.into(), summary, external: None, protocol: None };
+    if let PortMappingView::Mapped { protocol, external } = view {
+        mapping.external = Some(external.to_string());
+        mapping.protocol = Some((*protocol).to_owned());
+    }
+    mapping
 }
 
 #[cfg(test)]

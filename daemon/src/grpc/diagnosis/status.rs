@@ -8,15 +8,15 @@ use overlay::{PathView, PeerState, PeerView, Remote};
 use platform::clock;
 use wire::address::ipv6_prefix;
 use wire::credential::Claims;
-use wire::service::Protocol;
 
+use crate::grpc::convert::{milliseconds, protocol, texts};
 use crate::grpc::exits::exits;
 use crate::grpc::guests::guests;
 use crate::grpc::membership::admission_state;
 use crate::main_loop::Daemon;
 
 /// The status of this node and its peers, including revoked ones if `former_members` is set.
-pub(super) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply {
+pub(crate) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply {
     let driver = &daemon.driver;
     let now = clock::now();
     let view = driver.node.view(now);
@@ -70,14 +70,10 @@ pub(super) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply 
 
 /// A service of another host that this machine proxies.
 fn proxied_service(service: ProxiedServiceView) -> api::ProxiedService {
-    let protocol = match service.protocol {
-        Protocol::Tcp => api::Protocol::Tcp,
-        Protocol::Udp => api::Protocol::Udp,
-    };
     api::ProxiedService {
         name: service.name.to_string(),
         version: service.version.map(|version| version.to_string()),
-        protocol: protocol.into(),
+        protocol: protocol(service.protocol).into(),
         port: service.port.into(),
         to: service.target.to_string(),
         connections: u32::try_from(service.connections).unwrap_or(u32::MAX),
@@ -85,10 +81,6 @@ fn proxied_service(service: ProxiedServiceView) -> api::ProxiedService {
         refused: service.counted.refused,
         unreachable: service.counted.unreached,
     }
-}
-
-fn texts(values: &[impl ToString]) -> Vec<String> {
-    values.iter().map(ToString::to_string).collect()
 }
 
 /// The names of a node's roles.
@@ -103,11 +95,8 @@ pub(crate) fn roles(claims: &Claims) -> Vec<String> {
     roles
 }
 
-fn number(revision: wire::Revision) -> u32 {
-    revision.number().into()
-}
-
 fn peer(view: &PeerView, reachability: &Reachability) -> api::Peer {
+    let number = |revision: wire::Revision| revision.number().into();
     let state = match view.state {
         PeerState::Connected => api::PeerState::Connected,
         PeerState::Connecting => api::PeerState::Connecting,
@@ -118,7 +107,7 @@ fn peer(view: &PeerView, reachability: &Reachability) -> api::Peer {
     api::Peer {
         name: view.name.to_string(),
         id: view.node.to_string(),
-        addresses: view.addresses.iter().map(ToString::to_string).collect(),
+        addresses: texts(&view.addresses),
         state: state.into(),
         path: Some(path(&view.path, view.round_trip, view.loss_per_mille, view.mtu, reachability)),
         rx_bytes: view.rx_bytes,
@@ -144,7 +133,7 @@ pub(super) fn path(
 ) -> api::Path {
     let mut path = api::Path {
         kind: api::PathKind::None.into(),
-        rtt_ms: round_trip.map(|round_trip| round_trip.as_secs_f64() * 1000.0),
+        rtt_ms: round_trip.map(milliseconds),
         loss_per_mille: loss_per_mille.map(u32::from),
         mtu: mtu.map(u32::from),
         ..api::Path::default()

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use overlay::limits::REGO_PAIRS_MAX;
+use platform::clock;
 use policy::files::{self, RULES};
 use policy::{AccessChange, Document, Findings, Table, compare};
 use tonic::Status;
@@ -12,8 +13,8 @@ use wire::policy::PolicyFiles;
 
 use super::{compute, with_rego};
 use crate::control_thread::ControlThread;
+use crate::grpc::convert::invalid;
 use crate::rego;
-use platform::clock;
 
 /// Maximum number of names in the list of changes, which keeps the reply far below the 4 MiB that gRPC clients accept.
 const LISTED_NAMES_MAX: usize = 20_000;
@@ -69,9 +70,9 @@ async fn apply(change: &api::PolicyChange, current: &PolicyFiles) -> Result<Poli
     } else if !files::is_rego(name) {
         let message =
             format!("{name:?} is not the name of a document: use {RULES}, or a name such as teams.rego");
-        return Err(Status::invalid_argument(message));
+        return Err(invalid(message));
     } else if !change.text.is_empty() {
-        rego::check(&files::rego(&edited)).await.map_err(Status::invalid_argument)?;
+        rego::check(&files::rego(&edited)).await.map_err(invalid)?;
     }
     let Some(base) = &change.base else { return Ok(edited) };
     let (merged, conflicts) = files::merge(&files::with(current, name, base), &edited, current);
@@ -84,7 +85,7 @@ async fn apply(change: &api::PolicyChange, current: &PolicyFiles) -> Result<Poli
 }
 
 fn parse(text: &str) -> Result<Document, Status> {
-    Document::parse(text).map_err(|error| Status::invalid_argument(error.to_string()))
+    Document::parse(text).map_err(invalid)
 }
 
 /// The pairs of the expectations, and as many other pairs of machines as the limit permits.
@@ -102,12 +103,8 @@ fn effect(before: &Table, after: &Table) -> api::PolicyEffect {
     for AccessChange { is_gained, sources, destinations, ports } in compare(before, after) {
         names += sources.len() + destinations.len();
         if names <= LISTED_NAMES_MAX {
-            effect.changes.push(api::AccessChange {
-                is_gained,
-                sources,
-                destinations,
-                ports: ports.to_string(),
-            });
+            let ports = ports.to_string();
+            effect.changes.push(api::AccessChange { is_gained, sources, destinations, ports });
         } else {
             effect.changes_omitted += 1;
         }

@@ -2,17 +2,15 @@
 
 use std::sync::Arc;
 
-use futures_util::stream::{BoxStream, unfold};
+use futures_util::stream::try_unfold;
 use policy::{Grant, Inventory, Machine, Resource, Table, files};
 use tokio::sync::watch;
 use tonic::Status;
 
 use super::{compute, current_files, reply, with_rego};
 use crate::control_thread::ControlThread;
-use crate::grpc::error::{invalid, shutting_down};
-
-/// The notifications for one caller.
-pub(super) type Changes = BoxStream<'static, Result<api::WatchPolicyReply, Status>>;
+use crate::grpc::Replies;
+use crate::grpc::convert::{invalid, shutting_down, texts};
 
 impl ControlThread {
     pub(super) async fn grants_of(&self, text: &str) -> Result<api::GrantsReply, Status> {
@@ -40,10 +38,7 @@ impl ControlThread {
         let mut addresses = machine.addresses.clone();
         addresses.sort_by_key(std::net::IpAddr::is_ipv6);
         let grant = |Grant { action, pattern, uid }| api::Grant { action: action.to_owned(), pattern, uid };
-        Ok(api::GrantsReply {
-            grants: grants.into_iter().map(grant).collect(),
-            addresses: addresses.iter().map(ToString::to_string).collect(),
-        })
+        Ok(api::GrantsReply { grants: grants.into_iter().map(grant).collect(), addresses: texts(&addresses) })
     }
 
     /// Answers `Allowed` for a resource.
@@ -72,13 +67,10 @@ fn position(inventory: &Inventory, text: &str) -> Option<usize> {
 }
 
 /// One message at once, and one after each change. The stream ends with an error when the daemon stops.
-pub(super) fn changes(mut tables: watch::Receiver<Option<Arc<Table>>>) -> Changes {
+pub(super) fn changes(mut tables: watch::Receiver<Option<Arc<Table>>>) -> Replies<api::WatchPolicyReply> {
     tables.mark_changed();
-    Box::pin(unfold(Some(tables), |tables| async {
-        let mut tables = tables?;
-        Some(match tables.changed().await {
-            Ok(()) => (Ok(api::WatchPolicyReply {}), Some(tables)),
-            Err(_) => (Err(shutting_down()), None),
-        })
+    Box::pin(try_unfold(tables, |mut tables| async {
+        tables.changed().await.map_err(|_| shutting_down())?;
+        Ok(Some((api::WatchPolicyReply {}, tables)))
     }))
 }

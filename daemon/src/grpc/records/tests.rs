@@ -118,9 +118,9 @@ fn records_of_two_owners_with_one_name_are_different() {
 }
 
 /// A watch that has a control thread which has ended.
-fn watcher(snapshots: Snapshots, selection: Selection, patience: Duration) -> Watcher {
+fn watcher(snapshots: Snapshots, selection: Selection, read_timeout: Duration) -> Watcher {
     let thread = ControlThread::new(mpsc::channel(1).0, false);
-    Watcher { snapshots, selection, thread, patience }
+    Watcher { snapshots, selection, thread, read_timeout }
 }
 
 fn line(change: Result<api::WatchRecordsReply, Status>) -> String {

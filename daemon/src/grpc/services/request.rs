@@ -1,20 +1,22 @@
 //! Parses requests to publish and withdraw services into valid values. The Node decides whether the network allows them.
 
 use overlay::{HealthCheck, PublishedService, Sharing, Target};
+use tonic::Status;
 use wire::Name;
 use wire::record::SHARED_NODES_MAX;
 use wire::service::{Protocol, Version};
 
-use crate::grpc::error::invalid;
-use crate::grpc::parse::parse_node;
-use tonic::Status;
+use crate::grpc::convert::{invalid, parse_node};
 
 /// Default TTL in seconds. Records of a crashed node expire within a minute, and renewals cost next to nothing.
 const TTL_S_DEFAULT: u32 = 60;
 
 /// The service, and the nodes that may also publish under its name, which are not looked up yet.
 pub(super) fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<String>), Status> {
-    let protocol = protocol(request.protocol());
+    let protocol = match request.protocol() {
+        api::Protocol::Unspecified | api::Protocol::Tcp => Protocol::Tcp,
+        api::Protocol::Udp => Protocol::Udp,
+    };
     let sharing = sharing(&request)?;
     let nodes = request.sharing_nodes.into_iter().map(parse_node).collect::<Result<_, _>>()?;
     let port = u16::try_from(request.port).ok().filter(|port| *port != 0);
@@ -43,13 +45,6 @@ pub(super) fn parse_unpublish(request: &api::UnpublishRequest) -> Result<(Name, 
 
 pub(super) fn parse_version(text: Option<&str>) -> Result<Option<Version>, Status> {
     text.map(|text| text.parse().map_err(invalid)).transpose()
-}
-
-fn protocol(protocol: api::Protocol) -> Protocol {
-    match protocol {
-        api::Protocol::Unspecified | api::Protocol::Tcp => Protocol::Tcp,
-        api::Protocol::Udp => Protocol::Udp,
-    }
 }
 
 fn sharing(request: &api::PublishRequest) -> Result<Sharing, Status> {

@@ -4,12 +4,10 @@
 //! fast as its caller does. If the ring buffer overtakes a watcher, changes are lost, so its stream ends with an error.
 
 use std::collections::VecDeque;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::Stream;
-use futures_util::stream::unfold;
+use futures_util::stream::try_unfold;
 use overlay::{Zone, ZoneChange, ZoneChangeKind, changes};
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::time::Interval;
@@ -18,35 +16,30 @@ use wire::{Name, NodeId, ShardKey};
 
 use super::zone::{instance, names_of};
 use crate::control_thread::ControlThread;
-use crate::grpc::error::shutting_down;
-
-/// The stream of changes for one caller.
-pub(super) type Changes = Pin<Box<dyn Stream<Item = Result<api::WatchReply, Status>> + Send>>;
+use crate::grpc::Replies;
+use crate::grpc::convert::shutting_down;
 
 /// The current zone, and a channel with all later ones.
 #[derive(Debug)]
 pub(super) struct Watching {
-    /// The current zone.
     pub(super) zone: Arc<Zone>,
     /// Later zones. The channel closes when the daemon stops.
     pub(super) zones: broadcast::Receiver<Arc<Zone>>,
 }
 
 /// Streams the changes of the service `name`, or of all services.
-pub(super) fn stream(watching: Watching, name: Option<Name>, thread: ControlThread) -> Changes {
+pub(super) fn stream(
+    watching: Watching,
+    name: Option<Name>,
+    thread: ControlThread,
+) -> Replies<api::WatchReply> {
     let Watching { zone, zones } = watching;
     let nothing = Zone::empty(zone.network.clone(), zone.own);
     let mut queued: VecDeque<_> = replies(&nothing, &zone, name.as_ref()).into();
     queued.push_back(reply(api::ChangeKind::Present, String::new()));
     let again = tokio::time::interval(LOOKUP_INTERVAL);
     let watcher = Watcher { zone, zones, name, queued, thread, again };
-    Box::pin(unfold(Some(watcher), |watcher| async {
-        let mut watcher = watcher?;
-        match watcher.next().await {
-            Ok(change) => Some((Ok(change), Some(watcher))),
-            Err(end) => Some((Err(end), None)),
-        }
-    }))
+    Box::pin(try_unfold(watcher, |mut watcher| async { Ok(Some((watcher.next().await?, watcher))) }))
 }
 
 /// The state of one stream.
@@ -110,20 +103,17 @@ fn replies(before: &Zone, after: &Zone, name: Option<&Name>) -> Vec<api::WatchRe
     };
     let of_instance =
         |kind, service, what| api::WatchReply { instance: Some(instance(what)), ..reply(kind, service) };
-    changes(before, after)
-        .into_iter()
-        .filter(wanted)
-        .map(|ZoneChange { service, kind }| {
-            let service = service.to_string();
-            match kind {
-                ZoneChangeKind::Owned(owner) => owned(service, owner),
-                ZoneChangeKind::Released => reply(api::ChangeKind::Released, service),
-                ZoneChangeKind::Added(what) => of_instance(api::ChangeKind::Added, service, what),
-                ZoneChangeKind::Changed(what) => of_instance(api::ChangeKind::Changed, service, what),
-                ZoneChangeKind::Removed(what) => of_instance(api::ChangeKind::Removed, service, what),
-            }
-        })
-        .collect()
+    let message = |ZoneChange { service, kind }| {
+        let service = service.to_string();
+        match kind {
+            ZoneChangeKind::Owned(owner) => owned(service, owner),
+            ZoneChangeKind::Released => reply(api::ChangeKind::Released, service),
+            ZoneChangeKind::Added(what) => of_instance(api::ChangeKind::Added, service, what),
+            ZoneChangeKind::Changed(what) => of_instance(api::ChangeKind::Changed, service, what),
+            ZoneChangeKind::Removed(what) => of_instance(api::ChangeKind::Removed, service, what),
+        }
+    };
+    changes(before, after).into_iter().filter(wanted).map(message).collect()
 }
 
 fn reply(kind: api::ChangeKind, service: String) -> api::WatchReply {

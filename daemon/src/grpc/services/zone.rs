@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use overlay::{Instance, OwnershipBasis, Target, Zone, ZoneService};
-use wire::service::{Protocol, Version};
+use tonic::Status;
+use wire::service::Version;
 use wire::{Name, NodeId, Shard};
 
 use super::request::parse_version;
-use crate::grpc::error::invalid;
-use tonic::Status;
+use crate::grpc::convert::{invalid, milliseconds, protocol};
 
 /// Targets of this node's proxied services, by name and version.
 pub(super) type Targets = BTreeMap<(Name, Option<Version>), Target>;
@@ -50,20 +50,16 @@ fn with_target(zone: &Zone, targets: &Targets, name: &Name, ours: &Instance) -> 
 
 /// An instance without its target.
 pub(super) fn instance(instance: &Instance) -> api::Instance {
-    let protocol = match instance.protocol {
-        Protocol::Tcp => api::Protocol::Tcp,
-        Protocol::Udp => api::Protocol::Udp,
-    };
     api::Instance {
         node: instance.node_name.to_string(),
         id: instance.node.to_string(),
         addresses: vec![instance.v4.to_string(), instance.v6.to_string()],
         port: instance.port.into(),
-        protocol: protocol.into(),
+        protocol: protocol(instance.protocol).into(),
         version: instance.version.as_ref().map(ToString::to_string),
         labels: instance.labels.clone(),
         is_healthy: instance.is_healthy,
-        rtt_ms: instance.round_trip.map(|round_trip| round_trip.as_secs_f64() * 1000.0),
+        rtt_ms: instance.round_trip.map(milliseconds),
         ttl_s: instance.ttl_s,
         to: None,
     }
@@ -72,7 +68,7 @@ pub(super) fn instance(instance: &Instance) -> api::Instance {
 /// A parsed request for the instances of a service.
 #[derive(Debug)]
 pub(super) struct Query {
-    name: Name,
+    pub(super) name: Name,
     version: Option<Version>,
     labels: BTreeMap<String, String>,
     nearest: bool,
@@ -86,10 +82,6 @@ impl Query {
             labels: request.labels,
             nearest: request.nearest,
         })
-    }
-
-    pub(super) fn name(&self) -> &Name {
-        &self.name
     }
 
     /// Returns the healthy instances that match the query. If there are none, the refusal explains why.
@@ -127,11 +119,9 @@ impl Query {
             (all, 0) => format!(
                 "none of the {all} instances of {name} has this version and these labels: `hopmesh services --json` lists them"
             ),
-            (_, ill) => {
-                format!(
-                    "{name} has no healthy instance: {ill} of the matching instances fail their health check"
-                )
-            }
+            _ => format!(
+                "{name} has no healthy instance: {matching} of the matching instances fail their health check"
+            ),
         }
     }
 }

@@ -1,0 +1,64 @@
+//! `metrics` and `reload`: print the counters of a node, and reload its configuration.
+
+use clap::Subcommand;
+use cmdline::{Context, Failure};
+
+use super::client;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Print this node's metrics in the Prometheus text format
+    #[command(after_help = "Example:\n  hopmesh metrics | grep drops\n\n\
+        To provide them over HTTP at a loopback port, set `listen` in [metrics] of the configuration.")]
+    Metrics,
+    /// Reload the configuration of this machine's node without interrupting connections
+    #[command(after_help = "Example:\n  hopmesh reload\n\n\
+        The command lists the changes that need a restart. If the new configuration is invalid, the node keeps the \
+        current one. `systemctl reload` and SIGHUP do the same.")]
+    Reload,
+}
+
+impl Command {
+    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
+        match self {
+            Self::Metrics => {
+                let request = api::MetricsRequest {};
+                let reply = client::call(context, async |client| client.diagnosis().metrics(request).await)?;
+                context.print(&reply, reply.text.lines())
+            }
+            Self::Reload => {
+                let request = api::ReloadRequest {};
+                let reply = client::call(context, async |client| client.daemon().reload(request).await)?;
+                context.print(&reply, sentences(&reply))
+            }
+        }
+    }
+}
+
+fn sentences(reply: &api::ReloadReply) -> Vec<String> {
+    let groups = [
+        ("applied: ", &reply.applied),
+        ("takes effect at the next start: ", &reply.at_start),
+        ("takes effect only when a network is created or joined: ", &reply.at_joining),
+    ];
+    let groups = groups.into_iter().filter(|(_, keys)| !keys.is_empty());
+    let lines: Vec<String> = groups.map(|(words, keys)| format!("{words}{}", keys.join(", "))).collect();
+    if lines.is_empty() { vec!["the configuration has not changed".to_owned()] } else { lines }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_applied_keys_and_keys_that_need_a_restart() {
+        let mut reply = api::ReloadReply::default();
+        assert_eq!(sentences(&reply), ["the configuration has not changed"]);
+        reply.applied = vec!["log.level".to_owned(), "service".to_owned()];
+        reply.at_start = vec!["listen.port".to_owned()];
+        assert_eq!(
+            sentences(&reply),
+            ["applied: log.level, service", "takes effect at the next start: listen.port"]
+        );
+    }
+}

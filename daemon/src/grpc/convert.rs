@@ -1,0 +1,104 @@
+//! Converts values that occur in the messages of several subjects, and the node's errors.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use hopmesh::{CallError, CallErrorKind};
+use tonic::{Code, Status};
+use wire::Name;
+use wire::service::Protocol;
+
+/// Maximum length of a text that identifies a node, in bytes: that of a DNS name.
+const NODE_TEXT_MAX: usize = 255;
+
+/// A name, a mesh address or a prefix of a node ID, without control characters. The Node looks it up.
+pub(super) fn parse_node(text: String) -> Result<String, Status> {
+    if text.is_empty() || text.len() > NODE_TEXT_MAX || text.contains(char::is_control) {
+        return Err(invalid("expected a node's name, mesh address or ID prefix"));
+    }
+    Ok(text)
+}
+
+pub(super) fn parse_names(texts: &[String]) -> Result<Vec<Name>, Status> {
+    texts.iter().map(|text| text.parse().map_err(invalid)).collect()
+}
+
+/// Parses tags, in order and without repetitions.
+pub(super) fn parse_tags(texts: &[String]) -> Result<Vec<Name>, Status> {
+    let mut tags = parse_names(texts)?;
+    tags.sort();
+    tags.dedup();
+    Ok(tags)
+}
+
+pub(super) fn parse_address(text: &str) -> Result<IpAddr, Status> {
+    text.parse().map_err(|_| invalid(format!("{text:?} is not an IP address")))
+}
+
+pub(crate) fn texts(values: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
+    values.into_iter().map(|value| value.to_string()).collect()
+}
+
+pub(super) fn milliseconds(duration: Duration) -> f64 {
+    duration.as_secs_f64() * 1000.0
+}
+
+pub(super) fn protocol(protocol: Protocol) -> api::Protocol {
+    match protocol {
+        Protocol::Tcp => api::Protocol::Tcp,
+        Protocol::Udp => api::Protocol::Udp,
+    }
+}
+
+/// The status for a command that the node has rejected, or that has failed.
+pub(crate) fn status(error: impl Into<CallError>) -> Status {
+    let CallError { kind, message } = error.into();
+    let code = match kind {
+        CallErrorKind::InvalidArgument => Code::InvalidArgument,
+        CallErrorKind::NotFound => Code::NotFound,
+        CallErrorKind::Exists => Code::AlreadyExists,
+        CallErrorKind::Denied => Code::PermissionDenied,
+        CallErrorKind::Precondition => Code::FailedPrecondition,
+        CallErrorKind::Timeout => Code::DeadlineExceeded,
+        CallErrorKind::Exhausted => Code::ResourceExhausted,
+        CallErrorKind::Internal => Code::Internal,
+    };
+    Status::new(code, message)
+}
+
+/// The status for a request that would fail in any state.
+pub(crate) fn invalid(message: impl ToString) -> Status {
+    Status::invalid_argument(message.to_string())
+}
+
+pub(crate) fn shutting_down() -> Status {
+    Status::unavailable("the daemon is shutting down")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_argument_is_short_and_has_no_control_characters() {
+        assert_eq!(parse_node("b".to_owned()).unwrap(), "b");
+        for text in ["", "a\x1b[2J", &"x".repeat(256)] {
+            assert!(parse_node(text.to_owned()).is_err(), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_status_keeps_the_kind_and_message_of_an_error() {
+        for (kind, code) in [
+            (CallErrorKind::InvalidArgument, Code::InvalidArgument),
+            (CallErrorKind::NotFound, Code::NotFound),
+            (CallErrorKind::Precondition, Code::FailedPrecondition),
+            (CallErrorKind::Timeout, Code::DeadlineExceeded),
+            (CallErrorKind::Exhausted, Code::ResourceExhausted),
+            (CallErrorKind::Internal, Code::Internal),
+        ] {
+            let status = status(CallError { kind, message: "no node is called b".to_owned() });
+            assert_eq!((status.code(), status.message()), (code, "no node is called b"));
+        }
+    }
+}
