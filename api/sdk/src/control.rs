@@ -80,14 +80,7 @@ pub async fn serve<T: DeserializeOwned>(socket: &Socket, answer: impl AsyncFn(T,
 impl Caller {
     fn new(stream: UnixStream) -> std::io::Result<Self> {
         let user = stream.peer_cred()?;
-        let accounts = Accounts::read();
-        let is_member = |group| user.gid() == group || accounts.groups_of(user.uid()).contains(&group);
-        let is_owner = [0, rustix::process::geteuid().as_raw()].contains(&user.uid());
-        Ok(Self {
-            uid: user.uid(),
-            stream,
-            is_operator: is_owner || accounts.group_id("hopmesh").is_some_and(is_member),
-        })
+        Ok(Self { uid: user.uid(), stream, is_operator: is_operator(user.uid(), user.gid()) })
     }
 
     /// Accepts root, the service's own user and members of the group `hopmesh`.
@@ -101,12 +94,26 @@ impl Caller {
 
     /// Sends the reply, if the command still waits for it.
     pub async fn reply<T: Serialize>(&mut self, reply: Result<T>) {
-        let text = |error: anyhow::Error| match error.downcast_ref::<tonic::Status>() {
-            Some(status) => status.message().to_owned(),
-            None => format!("{error:#}"),
-        };
-        let _gone = timeout(REPLY_TIMEOUT, write(&mut self.stream, &reply.map_err(text))).await;
+        let reply = reply.map_err(|error| error_text(&error));
+        let _gone = timeout(REPLY_TIMEOUT, write(&mut self.stream, &reply)).await;
     }
+}
+
+/// Whether a process runs as root, as our own user or as a member of the group `hopmesh`.
+#[must_use]
+pub fn is_operator(uid: u32, gid: u32) -> bool {
+    if [0, rustix::process::geteuid().as_raw()].contains(&uid) {
+        return true;
+    }
+    let accounts = Accounts::read();
+    accounts.group_id("hopmesh").is_some_and(|group| group == gid || accounts.groups_of(uid).contains(&group))
+}
+
+/// The text of an error for people. The daemon's errors would otherwise print their metadata.
+#[must_use]
+pub fn error_text(error: &anyhow::Error) -> String {
+    let status = error.downcast_ref::<tonic::Status>();
+    status.map_or_else(|| format!("{error:#}"), |status| status.message().into())
 }
 
 /// Writes one message.
