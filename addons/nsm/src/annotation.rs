@@ -39,22 +39,18 @@ impl Annotation {
     }
 }
 
-/// Annotates a client's connection to an endpoint on `node`.
-pub(crate) fn describe_client_end(connection: &mut Connection, node: &str) {
-    replace_all(connection, "client", node);
+/// Annotates the connection of an end with this role, whose other end is on `node`. Removes the annotations that the
+/// other end has written, so that programs can trust all of them.
+pub(crate) fn describe_end(connection: &mut Connection, role: &str, node: &str) {
+    connection.context.get_or_insert_default().extra_context.retain(|key, _| !key.starts_with(PREFIX));
+    Annotation::Role.set(connection, role);
+    Annotation::Node.set(connection, node);
 }
 
 /// Annotates an endpoint's connection to the user `uid` of `node`.
 pub(crate) fn describe_endpoint_end(connection: &mut Connection, node: &str, uid: u32) {
-    replace_all(connection, "endpoint", node);
+    describe_end(connection, "endpoint", node);
     Annotation::Client.set(connection, &format!("{node}/uid/{uid}"));
-}
-
-/// Removes the annotations that the other end has written, so that programs can trust all of them.
-fn replace_all(connection: &mut Connection, role: &str, node: &str) {
-    connection.context.get_or_insert_default().extra_context.retain(|key, _| !key.starts_with(PREFIX));
-    Annotation::Role.set(connection, role);
-    Annotation::Node.set(connection, node);
 }
 
 #[cfg(test)]

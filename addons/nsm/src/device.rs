@@ -4,6 +4,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 
 use api::{AttachWireRequest, Descriptors, Wire};
+use futures_util::TryStreamExt;
 use nsm_helper::Plan;
 use nsm_protocol::connection::{Connection, Mechanism};
 use nsm_protocol::inode;
@@ -67,16 +68,12 @@ pub(crate) fn add_metrics(connection: &mut Connection, vwire: &Wire) {
 
 /// Calls the node and the root helper.
 pub(crate) struct Devices {
-    node: Node,
+    pub(crate) node: Node,
     /// The socket of the root helper.
-    helper: PathBuf,
+    pub(crate) helper: PathBuf,
 }
 
 impl Devices {
-    pub(crate) fn new(node: Node, helper: PathBuf) -> Self {
-        Self { node, helper }
-    }
-
     /// Opens an end in the node, still without a device.
     pub(crate) async fn open(&self, end: &End) -> Result<Wire> {
         Ok(self.node.client()?.wires().open(end.vwire.clone()).await?.into_inner())
@@ -90,17 +87,7 @@ impl Devices {
     /// The end with this ID as the node knows it, or all ends for an empty ID.
     pub(crate) async fn list(&self, id: &str) -> Result<Vec<Wire>> {
         let request = api::ListWiresRequest { id: id.into() };
-        let mut stream = self.node.client()?.wires().list(request).await?.into_inner();
-        let mut vwires = vec![];
-        while let Some(vwire) = stream.message().await? {
-            vwires.push(vwire);
-        }
-        Ok(vwires)
-    }
-
-    /// The changes of ends in the node.
-    pub(crate) async fn watch(&self) -> Result<tonic::Streaming<api::WireChange>> {
-        Ok(self.node.client()?.wires().watch(api::WatchWiresRequest {}).await?.into_inner())
+        self.node.client()?.wires().list(request).await?.into_inner().try_collect().await
     }
 
     /// Renews the leases of ends in the node. Returns the IDs that the node does not know.
@@ -126,7 +113,7 @@ impl Devices {
             Status::failed_precondition(format!("the endpoint's answer is unusable: {error:#}"))
         })?;
         let plan = complete_plan(end, &mut state, plan);
-        let is_kept = state.device == end.state().device;
+        let is_kept = state.device == end.state.borrow().device;
         let device = if is_kept { None } else { Some(self.create(end, &plan, namespace).await?) };
         match self.attach(end, &state, device).await {
             Ok(vwire) => add_metrics(&mut state.connection, &vwire),
@@ -134,7 +121,7 @@ impl Devices {
             Err(error) if is_kept && error.code() != Code::NotFound => {}
             Err(error) => return Err(error),
         }
-        end.set_state(state);
+        end.state.replace(state);
         Ok(())
     }
 
@@ -157,7 +144,7 @@ impl Devices {
                 "the service's routes would cut off this node: use --netns or --container, or `hopmesh exit use`",
             ));
         }
-        if !end.state().device.is_empty() {
+        if !end.state.borrow().device.is_empty() {
             // The new device needs the name of the old one.
             self.close(end).await?;
             self.open(end).await?;

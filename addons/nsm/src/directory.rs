@@ -7,8 +7,8 @@ use nsm_protocol::registry::{NetworkService, NetworkServiceEndpoint};
 use prost::Message;
 use sdk::Records;
 
-use crate::access::{Access, Action, User};
 use crate::message::Registration;
+use crate::policy::{Policy, User};
 
 pub(crate) const SERVICES: &str = "nsm/service/";
 pub(crate) const ENDPOINTS: &str = "nsm/endpoint/";
@@ -46,7 +46,7 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    pub(crate) async fn new(records: Records, own_id: &str, access: &Access) -> Self {
+    pub(crate) async fn new(records: Records, own_id: &str, policy: &Policy) -> Self {
         let mut directory = Self::default();
         for ((name, node), record) in records {
             let Ok(registration) = Registration::decode(&*record.value) else { continue };
@@ -58,7 +58,7 @@ impl Directory {
             let owner = vec![format!("{}/uid/{uid}", record.owner)];
             if let Some(mut service) =
                 service.filter(|service| name.strip_prefix(SERVICES) == Some(&service.name))
-                && access.require(user, Action::Offer, &service.name).await.is_ok()
+                && policy.authorize_endpoint(user, &service.name).await.is_ok()
             {
                 service.path_ids.clone_from(&owner);
                 if node == own_id && version > 0 {
@@ -70,7 +70,7 @@ impl Directory {
                 endpoint.filter(|endpoint| name.strip_prefix(ENDPOINTS) == Some(&endpoint.name))
             {
                 for service in std::mem::take(&mut endpoint.network_service_names) {
-                    if access.require(user, Action::Offer, &service).await.is_ok()
+                    if policy.authorize_endpoint(user, &service).await.is_ok()
                         && !endpoint.network_service_names.contains(&service)
                     {
                         endpoint.network_service_names.push(service);

@@ -1,28 +1,35 @@
-//! One end of a vwire on this machine.
+//! One end of a vwire on this machine, and the process that owns it.
 
-use std::cell::{Cell, Ref, RefCell};
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use api::{OpenWireRequest, WireRole};
 use nsm_protocol::connection::Connection;
-use nsm_protocol::path;
+use nsm_protocol::{Peer, path};
+use prost::Message;
+use rustix::io::Errno;
+use rustix::process::{Pid, PidfdFlags, geteuid, pidfd_open};
 use sdk::Permit;
+use tokio::net::unix::pipe::Receiver;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tonic::metadata::MetadataValue;
+use tonic::{Request, Status};
 
 use crate::limits::LEASE;
 use crate::message::{EndState, excerpt};
-use crate::owner::Owner;
 
 /// The role of a client whose vwire belongs to the manager of another network. Our node does not know such an end.
 pub(crate) const GATEWAY: WireRole = WireRole::Unspecified;
+/// The header with which the manager of another network names its caller.
+const HEADER: &str = "hopmesh-owner-bin";
 
 pub(crate) struct End {
     /// The request that opens this end in the node.
     pub(crate) vwire: OpenWireRequest,
     /// The key under which requests find and lock this end.
     pub(crate) key: Key,
-    state: RefCell<EndState>,
+    pub(crate) state: RefCell<EndState>,
     /// When the other end's manager last confirmed the vwire.
     confirmed: Cell<Instant>,
     /// When the local program last refreshed the vwire.
@@ -122,23 +129,11 @@ impl End {
     }
 
     pub(crate) fn owner(&self) -> Owner {
-        self.state().owner
+        self.state.borrow().owner
     }
 
     pub(crate) fn connection(&self) -> Connection {
-        self.state().connection.clone()
-    }
-
-    pub(crate) fn state(&self) -> Ref<'_, EndState> {
-        self.state.borrow()
-    }
-
-    pub(crate) fn set_state(&self, state: EndState) {
-        self.state.replace(state);
-    }
-
-    pub(crate) fn set_connection(&self, connection: Connection) {
-        self.state.borrow_mut().connection = connection;
+        self.state.borrow().connection.clone()
     }
 
     /// Records that the other end's manager still has the vwire.
@@ -186,4 +181,55 @@ pub(crate) fn new_vwire(role: WireRole, service: &str) -> OpenWireRequest {
 pub(crate) fn client_id(connection: &Connection) -> String {
     let segment = connection.path.as_ref().and_then(|path| path.path_segments.iter().nth_back(1));
     segment.map(|segment| segment.id.clone()).unwrap_or_default()
+}
+
+/// The local process to which an end or a registration belongs.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct Owner {
+    #[prost(uint32, tag = "1")]
+    pub(crate) uid: u32,
+    /// Absent if the process is outside our PID namespace.
+    #[prost(int32, optional, tag = "2")]
+    pid: Option<i32>,
+    #[prost(bool, tag = "3")]
+    pub(crate) is_operator: bool,
+}
+
+impl From<&Peer> for Owner {
+    fn from(peer: &Peer) -> Self {
+        Self { uid: peer.uid, pid: peer.pid, is_operator: peer.is_operator }
+    }
+}
+
+impl Owner {
+    /// The process for which a request is made. Only root and the user of the managers may name another one.
+    pub(crate) fn of<T>(request: &Request<T>) -> Result<Self, Status> {
+        let peer = Peer::of(request)?;
+        let Some(named) = request.metadata().get_bin(HEADER) else { return Ok((&peer).into()) };
+        let named = named.to_bytes().ok().and_then(|bytes| Self::decode(bytes).ok());
+        named.filter(|_| [0, geteuid().as_raw()].contains(&peer.uid)).ok_or_else(nsm_protocol::denied)
+    }
+
+    /// A request to another manager for this process.
+    pub(crate) fn request<T>(&self, message: T) -> Request<T> {
+        let value = MetadataValue::from_bytes(&self.encode_to_vec());
+        let mut request = Request::new(message);
+        request.metadata_mut().insert_bin(HEADER, value);
+        request
+    }
+
+    /// Waits for the end of the process. If that cannot be observed, its ends and records stay until their leases expire.
+    pub(crate) async fn exited(&self) {
+        match self.pid.and_then(Pid::from_raw).map(|pid| pidfd_open(pid, PidfdFlags::empty())) {
+            Some(Err(Errno::SRCH | Errno::INVAL)) => return,
+            Some(Ok(process)) => {
+                // This type waits for any descriptor without unsafe code.
+                if let Ok(process) = Receiver::from_owned_fd_unchecked(process) {
+                    return drop(process.readable().await);
+                }
+            }
+            Some(Err(_)) | None => {}
+        }
+        std::future::pending().await
+    }
 }

@@ -10,43 +10,27 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Result, Status};
 
-use crate::access::User;
 use crate::annotation::{Annotation, describe_endpoint_end};
-use crate::device::{self, Devices};
 use crate::directory::{Directory, ETHERNET, payload};
 use crate::end::{CloseReason, End, Key, new_vwire};
 use crate::limits::LEASE;
 use crate::message::{Call, EndState, Notice, Open, Reply};
-use crate::notice::Notices;
-use crate::policy::Policy;
+use crate::policy::{Policy, User};
 use crate::publisher::Publisher;
 use crate::server::Server;
 use crate::table::Table;
-use crate::{plan, selection};
+use crate::{device, plan, selection};
 
 /// Serves the calls for the endpoints of this machine.
 pub(crate) struct Endpoints {
-    policy: Rc<Policy>,
-    directory: watch::Receiver<Directory>,
-    publisher: Rc<Publisher>,
-    table: Rc<Table>,
-    devices: Rc<Devices>,
-    notices: Rc<Notices>,
-    started: Instant,
+    pub(crate) policy: Rc<Policy>,
+    pub(crate) directory: watch::Receiver<Directory>,
+    pub(crate) publisher: Rc<Publisher>,
+    pub(crate) table: Rc<Table>,
+    pub(crate) started: Instant,
 }
 
 impl Endpoints {
-    pub(crate) fn new(
-        policy: Rc<Policy>,
-        directory: watch::Receiver<Directory>,
-        publisher: Rc<Publisher>,
-        table: Rc<Table>,
-        devices: Rc<Devices>,
-        notices: Rc<Notices>,
-    ) -> Self {
-        Self { policy, directory, publisher, table, devices, notices, started: Instant::now() }
-    }
-
     /// Answers the manager of a node, which can reach only the vwires of that node.
     pub(crate) async fn answer(&self, node: &str, call: Call) -> Result<Reply> {
         let mut reply = Reply::default();
@@ -72,7 +56,7 @@ impl Endpoints {
                 }
             }
             Call::Renew(renewed) => reply.notices = self.renew(node, &renewed.numbers),
-            Call::Poll(()) => reply.notices = self.notices.poll(node).await,
+            Call::Poll(()) => reply.notices = self.table.notices.poll(node).await,
         }
         Ok(reply)
     }
@@ -126,7 +110,7 @@ impl Endpoints {
         let mut state =
             EndState { connection, owner: (&server.owner).into(), peer_uid: open.uid, device: vec![] };
         let end = self.table.create(vwire, state.clone())?;
-        let opened = self.devices.open(&end).await?;
+        let opened = self.table.devices.open(&end).await?;
         let addresses = context.ip_context.as_ref().map(|ip| ip.src_ip_addrs.join(",")).unwrap_or_default();
         let context = state.connection.context.insert(plan::for_endpoint(context, None));
         context.mtu = plan::mtu(opened.mtu, context.mtu);
@@ -139,7 +123,7 @@ impl Endpoints {
     async fn refresh(&self, known: Option<Rc<End>>, open: Open, server: &Server) -> Result<Rc<End>> {
         let wanted = open.connection;
         let is_same = |end: &Rc<End>| {
-            let state = end.state();
+            let state = end.state.borrow();
             state.owner.uid == server.owner.uid
                 && state.peer_uid == open.uid
                 && end.vwire.service == wanted.network_service
@@ -147,7 +131,7 @@ impl Endpoints {
         };
         let end = known.filter(is_same).ok_or_else(|| Status::not_found("the wire has closed"))?;
         end.confirm();
-        let mut state = EndState { owner: (&server.owner).into(), ..end.state().clone() };
+        let mut state = EndState { owner: (&server.owner).into(), ..end.state.borrow().clone() };
         state.connection.labels = wanted.labels;
         let context = wanted.context.unwrap_or_default();
         state.connection.context = Some(plan::for_endpoint(context, state.connection.context));
@@ -156,7 +140,7 @@ impl Endpoints {
 
     /// Renews the vwires of a node's clients. Queued notices come first, because they have the specific reasons.
     fn renew(&self, node: &str, numbers: &[u32]) -> Vec<Notice> {
-        let mut notices = self.notices.take(node);
+        let mut notices = self.table.notices.take(node);
         for &number in numbers {
             match self.table.get(&key(node, number)) {
                 Some(end) => end.confirm(),
@@ -181,9 +165,9 @@ impl Endpoints {
         state.connection.path = answer.path.or(state.connection.path);
         describe_endpoint_end(&mut state.connection, &node, state.peer_uid);
         // The endpoint now has state for this connection. If the next steps fail, Close must name that connection.
-        end.set_connection(state.connection.clone());
+        end.state.borrow_mut().connection.clone_from(&state.connection);
         let (_, namespace) = received?;
-        self.devices.configure(end, state, plan, &namespace).await
+        self.table.devices.configure(end, state, plan, &namespace).await
     }
 
     fn registered(&self, name: &str) -> Result<(Rc<Server>, NetworkServiceEndpoint)> {

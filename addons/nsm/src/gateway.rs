@@ -14,21 +14,17 @@ use tokio::time::timeout;
 use tonic::{Result, Status};
 
 use crate::PROGRAM;
+use crate::client::Request;
 use crate::end::{End, GATEWAY, client_id, new_vwire};
 use crate::limits::LEASE;
-use crate::request::Request;
 use crate::table::Table;
 
 pub(crate) struct Gateway {
-    options: Options,
-    table: Rc<Table>,
+    pub(crate) options: Options,
+    pub(crate) table: Rc<Table>,
 }
 
 impl Gateway {
-    pub(crate) fn new(options: Options, table: Rc<Table>) -> Self {
-        Self { options, table }
-    }
-
     pub(crate) fn is_in_other_network(&self, service: &str) -> bool {
         service.split_once('@').is_some_and(|(_, network)| network != self.options.network)
     }
@@ -46,19 +42,17 @@ impl Gateway {
         let segment = PathSegment { id: connection.id.clone(), ..PathSegment::default() };
         let selector = MonitorScopeSelector { path_segments: vec![segment], network_services: vec![] };
         let onward = NetworkServiceRequest { connection: Some(connection), mechanism_preferences: vec![] };
-        let (answer, mut events) = with_timeout(async {
-            let answer = NetworkServiceClient::new(other.channel.clone())
-                .request(request.owner.request(onward))
-                .await?;
-            let events = MonitorConnectionClient::new(other.channel)
-                .monitor_connections(request.owner.request(selector))
-                .await?;
+        let exchange = async {
+            let mut service = NetworkServiceClient::new(other.channel.clone());
+            let answer = service.request(request.owner.request(onward)).await?;
+            let mut monitor = MonitorConnectionClient::new(other.channel);
+            let events = monitor.monitor_connections(request.owner.request(selector)).await?;
             Ok((answer.into_inner(), events.into_inner()))
-        })
-        .await?;
+        };
+        let (answer, mut events) = with_timeout(exchange).await?;
         let Connection { id, path, network_service, .. } = state.connection;
         state.connection = Connection { id, path, network_service, ..answer };
-        end.set_state(state);
+        end.state.replace(state);
         self.table.commit(&end);
         let table = self.table.clone();
         let watched = end.clone();
@@ -96,11 +90,8 @@ impl Gateway {
             return Err(nsm_protocol::denied());
         }
         let id = format!("{}@{}", client_id(connection), self.options.network);
-        let segment = PathSegment {
-            id: id.clone(),
-            expires: Some(path::expiry(connection).into()),
-            ..PathSegment::default()
-        };
+        let expires = Some(path::expiry(connection).into());
+        let segment = PathSegment { id: id.clone(), expires, ..PathSegment::default() };
         let path = Some(Path { index: 0, path_segments: vec![segment] });
         Ok((other, Connection { id, path, network_service: service.into(), ..connection.clone() }))
     }

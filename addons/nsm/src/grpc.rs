@@ -19,29 +19,25 @@ use nsm_protocol::registry::network_service_registry_server::{
 use nsm_protocol::registry::{self, NetworkService, NetworkServiceEndpoint};
 use nsm_protocol::{Authority, Peer, Services, inode};
 use sdk::{Quota, Socket};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Result, Status};
 
 use crate::client::Clients;
-use crate::directory::{Directory, ENDPOINTS, SERVICES};
+use crate::directory::{ENDPOINTS, SERVICES};
+use crate::end::Owner;
 use crate::limits::{CALL_MAX, CALLS_MAX, REFUSAL_DELAY, USER_CALLS_MAX};
 use crate::message::Sink;
-use crate::monitor::{Monitors, Scope};
-use crate::owner::Owner;
+use crate::monitor::Scope;
 use crate::registry::Registry;
-use crate::table::Table;
-use crate::{SEGMENT, device, find};
+use crate::{SEGMENT, device};
 
 /// The parts that answer the calls.
 pub(crate) struct Handlers {
     pub(crate) clients: Clients,
     pub(crate) registry: Registry,
-    pub(crate) monitors: Rc<Monitors>,
-    pub(crate) table: Rc<Table>,
-    pub(crate) directory: watch::Receiver<Directory>,
 }
 
 type Job = Box<dyn FnOnce(Rc<Handlers>, sdk::Permit) + Send>;
@@ -143,15 +139,13 @@ async fn request_vwire(
     let (metadata, _, request) = request.into_parts();
     let mut connection = request.connection.unwrap_or_default();
     // The preferences come first: the previous mechanism of a restarted client may name a namespace that is gone.
-    let received = device::receive(
-        &caller.descriptors,
-        request.mechanism_preferences.iter().chain(&connection.mechanism),
-    );
+    let mechanisms = request.mechanism_preferences.iter().chain(&connection.mechanism);
+    let received = device::receive(&caller.descriptors, mechanisms);
     path::enter(SEGMENT, &caller, &metadata, &mut connection)?;
     let (mechanism, namespace) = received?;
     connection.mechanism = Some(mechanism);
     let mut connection =
-        handlers.clients.request(&crate::request::Request { owner, connection, namespace }).await?;
+        handlers.clients.request(&crate::client::Request { owner, connection, namespace }).await?;
     path::leave(&mut connection);
     Ok(connection)
 }
@@ -176,8 +170,9 @@ impl MonitorConnection for Api {
         let sees_all = owner.is_operator && caller.certificate.is_none() && owner == (&caller).into();
         let scope = Scope { selector: request.into_inner(), uid: (!sees_all).then_some(owner.uid) };
         self.stream(caller, |handlers, sink| async move {
-            let ends = handlers.table.with_id(scope.id());
-            handlers.monitors.stream(scope, ends, &sink).await
+            let table = &handlers.clients.table;
+            let ends = table.with_id(scope.id());
+            table.monitors.stream(scope, ends, &sink).await
         })
         .await
     }
@@ -201,7 +196,7 @@ impl NetworkServiceRegistry for Api {
         request: Request<registry::NetworkServiceQuery>,
     ) -> Result<Response<Self::FindStream>> {
         self.stream(Peer::of(&request)?, |handlers, sink| async move {
-            find::services(handlers.directory.clone(), request.into_inner(), &sink).await
+            handlers.registry.find_services(request.into_inner(), &sink).await
         })
         .await
     }
@@ -233,7 +228,7 @@ impl NetworkServiceEndpointRegistry for Api {
         request: Request<registry::NetworkServiceEndpointQuery>,
     ) -> Result<Response<Self::FindStream>> {
         self.stream(Peer::of(&request)?, |handlers, sink| async move {
-            find::endpoints(handlers.directory.clone(), request.into_inner(), &sink).await
+            handlers.registry.find_endpoints(request.into_inner(), &sink).await
         })
         .await
     }

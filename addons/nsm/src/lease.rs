@@ -12,82 +12,70 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 use tonic::Result;
 
-use crate::device::Devices;
 use crate::end::{CloseReason, End, GATEWAY, Key};
 use crate::limits::{RENEW_INTERVAL, RETRY, SWEEP_INTERVAL};
 use crate::link::Links;
 use crate::message::{Call, EndState, Notice, Numbers};
 use crate::table::Table;
 
-/// The leases of all ends in our own node.
-pub(crate) struct NodeLeases {
-    table: Rc<Table>,
-    devices: Rc<Devices>,
+/// Adopts the ends that the node has kept from the manager's previous run.
+pub(crate) async fn restore(table: &Rc<Table>) -> Result<()> {
+    for vwire in table.devices.list("").await? {
+        if let Some(request) = vwire.request
+            && let Ok(state) = EndState::decode(&*vwire.context)
+            && state.connection.id == request.id
+            && let Ok(end) = table.create(request, state)
+            && table.get(&end.key).is_none()
+        {
+            table.commit(&end);
+        }
+    }
+    Ok(())
 }
 
-impl NodeLeases {
-    pub(crate) fn new(table: Rc<Table>, devices: Rc<Devices>) -> Self {
-        Self { table, devices }
+/// Renews the leases of all ends in our own node, and closes the ends that the node has closed.
+pub(crate) async fn keep_in_node(table: &Rc<Table>) -> ! {
+    loop {
+        let _restarting = follow_daemon(table).await;
+        sleep(RETRY).await;
     }
+}
 
-    /// Adopts the ends that the node has kept from the manager's previous run.
-    pub(crate) async fn restore(&self) -> Result<()> {
-        for vwire in self.devices.list("").await? {
-            if let Some(request) = vwire.request
-                && let Ok(state) = EndState::decode(&*vwire.context)
-                && state.connection.id == request.id
-                && let Ok(end) = self.table.create(request, state)
-                && self.table.get(&end.key).is_none()
+/// Returns when the daemon stops.
+async fn follow_daemon(table: &Rc<Table>) -> Result<()> {
+    let mut changes =
+        table.devices.node.client()?.wires().watch(api::WatchWiresRequest {}).await?.into_inner();
+    let watch = async {
+        while let Some(change) = changes.message().await? {
+            if let Some(reason) = change.closed
+                && let Some(vwire) = change.wire.and_then(|vwire| vwire.request)
             {
-                self.table.commit(&end);
+                spawn_local(close_if_unknown(table.clone(), vwire.id, CloseReason::Reported(reason)));
             }
         }
         Ok(())
-    }
-
-    /// Renews the leases, and closes the ends that the node has closed.
-    pub(crate) async fn run(self: &Rc<Self>) -> ! {
+    };
+    let renew = async {
         loop {
-            let _restarting = self.follow_daemon().await;
-            sleep(RETRY).await;
-        }
-    }
-
-    /// Returns when the daemon stops.
-    async fn follow_daemon(self: &Rc<Self>) -> Result<()> {
-        let mut changes = self.devices.watch().await?;
-        let watch = async {
-            while let Some(change) = changes.message().await? {
-                if let Some(reason) = change.closed
-                    && let Some(vwire) = change.wire.and_then(|vwire| vwire.request)
-                {
-                    spawn_local(self.clone().close_if_unknown(vwire.id, CloseReason::Reported(reason)));
-                }
+            let ends = table.all().into_iter().filter(|end| end.role() != GATEWAY);
+            for id in table.devices.renew(ends.map(|end| end.vwire.id.clone()).collect()).await? {
+                spawn_local(close_if_unknown(table.clone(), id, CloseReason::DeviceLost));
             }
-            Ok(())
-        };
-        let renew = async {
-            loop {
-                let ends = self.table.all().into_iter().filter(|end| end.role() != GATEWAY);
-                for id in self.devices.renew(ends.map(|end| end.vwire.id.clone()).collect()).await? {
-                    spawn_local(self.clone().close_if_unknown(id, CloseReason::DeviceLost));
-                }
-                sleep(RENEW_INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            ended = watch => ended,
-            failure = renew => failure,
+            sleep(RENEW_INTERVAL).await;
         }
+    };
+    tokio::select! {
+        ended = watch => ended,
+        failure = renew => failure,
     }
+}
 
-    /// Asks the node again under the lock, because a refresh that replaces the device closes the end and opens it again.
-    async fn close_if_unknown(self: Rc<Self>, id: String, reason: CloseReason) {
-        let Some(end) = self.table.get(&Key::Id(id.clone())) else { return };
-        let _lock = self.table.lock(&end.key).await;
-        if self.devices.renew(vec![id]).await.is_ok_and(|unknown| !unknown.is_empty()) {
-            self.table.close_locked(&end, reason).await;
-        }
+/// Asks the node again under the lock, because a refresh that replaces the device closes the end and opens it again.
+async fn close_if_unknown(table: Rc<Table>, id: String, reason: CloseReason) {
+    let Some(end) = table.get(&Key::Id(id.clone())) else { return };
+    let _lock = table.lock(&end.key).await;
+    if table.devices.renew(vec![id]).await.is_ok_and(|unknown| !unknown.is_empty()) {
+        table.close_locked(&end, reason).await;
     }
 }
 
@@ -156,7 +144,7 @@ pub(crate) async fn close_expired(table: &Rc<Table>) -> ! {
     loop {
         sleep(SWEEP_INTERVAL).await;
         for end in table.all() {
-            let expiry = path::expiry(&end.state().connection);
+            let expiry = path::expiry(&end.state.borrow().connection);
             let remaining = expiry.duration_since(SystemTime::now()).unwrap_or_default();
             if remaining.is_zero() {
                 table.spawn_close(end, CloseReason::TokenExpired);

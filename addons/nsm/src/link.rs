@@ -32,7 +32,7 @@ const LINK: LinkOptions = LinkOptions {
 /// Carries calls to the [`Endpoints`] of any node, including this one.
 pub(crate) struct Links {
     node_id: String,
-    transport: link::Links,
+    pub(crate) transport: link::Links,
     endpoints: Rc<Endpoints>,
     /// The unfinished calls from each node.
     inbound_calls: Quota<String>,
@@ -76,11 +76,6 @@ impl Links {
                 "hopmesh-nsm on the endpoint's machine does not answer: {error}"
             ))),
         }
-    }
-
-    /// Whether the latest call to a node got no answer.
-    pub(crate) fn has_failed(&self, node: &str) -> bool {
-        self.transport.has_failed(node)
     }
 
     /// Serves a link from another manager.

@@ -1,5 +1,6 @@
-//! Creates the parts of the manager, connects them and runs them. The picture in `lib.rs` shows their order.
+//! Creates the parts of the manager, connects them and runs them. The picture in `main.rs` shows their order.
 
+use std::cell::RefCell;
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -10,24 +11,20 @@ use nsm_protocol::Authority;
 use sdk::{Node, Notifier, Options, Peers, Records, Socket};
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_local;
+use tokio::time::Instant;
 
 use crate::PROGRAM;
-use crate::access::Access;
-use crate::balancer::Balancer;
 use crate::client::Clients;
-use crate::connector::Connector;
 use crate::device::Devices;
 use crate::directory::Directory;
 use crate::end::{End, GATEWAY};
 use crate::endpoint::Endpoints;
 use crate::gateway::Gateway;
 use crate::grpc::{self, Handlers};
-use crate::lease::{self, NodeLeases, PeerLeases};
+use crate::lease::{self, PeerLeases};
 use crate::limits::LINK_PORT;
 use crate::link::Links;
 use crate::message::Call;
-use crate::monitor::Monitors;
-use crate::notice::Notices;
 use crate::policy::Policy;
 use crate::publisher::Publisher;
 use crate::registry::Registry;
@@ -35,16 +32,12 @@ use crate::table::{Output, Table};
 
 /// No part refers to this struct. Each receives only the parts that it uses.
 struct Manager {
-    node: Node,
-    access: Rc<Access>,
+    node_id: String,
     directory: watch::Sender<Directory>,
     policy: Rc<Policy>,
     table: Rc<Table>,
-    publisher: Rc<Publisher>,
     endpoints: Rc<Endpoints>,
     links: Rc<Links>,
-    gateway: Rc<Gateway>,
-    node_leases: Rc<NodeLeases>,
     peer_leases: Rc<PeerLeases>,
     handlers: Rc<Handlers>,
 }
@@ -66,7 +59,7 @@ pub(crate) async fn run(options: Options, excluded: Vec<IpNet>) -> Result<()> {
     let manager = Rc::new(Manager::new(node.clone(), peers, options, excluded, output_sender));
     spawn_local(manager.clone().handle_outputs(outputs));
     manager.read_directory(&records).await;
-    manager.node_leases.restore().await?;
+    lease::restore(&manager.table).await?;
     let links = manager.links.clone();
     spawn_local(sdk::listen_on_mesh(node.clone(), LINK_PORT, async move |socket| links.accept(socket).await));
     tracing::info!("the manager is ready");
@@ -74,9 +67,9 @@ pub(crate) async fn run(options: Options, excluded: Vec<IpNet>) -> Result<()> {
         failure = node.replaced() => failure,
         failure = manager.follow_network(policy_changes, records) => failure,
         never = manager.links.run() => never,
-        never = manager.node_leases.run() => never,
+        never = lease::keep_in_node(&manager.table) => never,
         never = lease::close_expired(&manager.table) => never,
-        never = manager.publisher.run() => never,
+        never = manager.endpoints.publisher.run() => never,
         never = grpc::serve(manager.handlers.clone(), &socket, authority.clone()) => never,
         never = nsm_protocol::serve_workloads(&workloads.listener, authority) => never,
     }
@@ -95,50 +88,38 @@ impl Manager {
         outputs: mpsc::UnboundedSender<Output>,
     ) -> Self {
         let directory = watch::Sender::<Directory>::default();
-        let access = Rc::new(Access::new(node.clone()));
-        let policy = Rc::new(Policy::new(node.id.clone(), access.clone(), directory.subscribe()));
-        let devices = Rc::new(Devices::new(node.clone(), nsm_helper::socket(options.state_dir.as_deref())));
-        let monitors = Rc::new(Monitors::new(devices.clone()));
-        let notices = Rc::new(Notices::default());
-        let table = Rc::new(Table::new(devices.clone(), monitors.clone(), notices.clone(), outputs));
-
+        let policy = Rc::new(Policy::new(node.clone(), directory.subscribe()));
+        let devices =
+            Devices { node: node.clone(), helper: nsm_helper::socket(options.state_dir.as_deref()) };
+        let table = Rc::new(Table::new(Rc::new(devices), outputs));
         let publisher = Rc::new(Publisher::new(node.clone(), directory.subscribe(), table.clone()));
-        let registry = Registry::new(policy.clone(), directory.subscribe(), publisher.clone(), table.clone());
-        let endpoints = Rc::new(Endpoints::new(
-            policy.clone(),
-            directory.subscribe(),
-            publisher.clone(),
-            table.clone(),
-            devices.clone(),
-            notices,
-        ));
+        let endpoints = Rc::new(Endpoints {
+            policy: policy.clone(),
+            directory: directory.subscribe(),
+            publisher: publisher.clone(),
+            table: table.clone(),
+            started: Instant::now(),
+        });
         let links = Rc::new(Links::new(node.id.clone(), peers, endpoints.clone()));
+        let peer_leases = Rc::new(PeerLeases::new(table.clone(), links.clone()));
 
-        let gateway = Rc::new(Gateway::new(options, table.clone()));
-        let clients = Clients::new(
-            policy.clone(),
-            table.clone(),
-            devices.clone(),
-            Balancer::new(directory.subscribe(), links.clone()),
-            Connector::new(excluded, directory.subscribe(), table.clone(), devices.clone(), links.clone()),
-            gateway.clone(),
-        );
-        let handlers =
-            Handlers { clients, registry, monitors, table: table.clone(), directory: directory.subscribe() };
-        Self {
-            node_leases: Rc::new(NodeLeases::new(table.clone(), devices)),
-            peer_leases: Rc::new(PeerLeases::new(table.clone(), links.clone())),
-            handlers: Rc::new(handlers),
-            node,
-            access,
-            directory,
-            policy,
-            table,
+        let clients = Clients {
+            excluded,
+            policy: policy.clone(),
+            directory: directory.subscribe(),
+            table: table.clone(),
+            links: links.clone(),
+            gateway: Gateway { options, table: table.clone() },
+            positions: RefCell::default(),
+        };
+        let registry = Registry {
+            policy: policy.clone(),
+            directory: directory.subscribe(),
             publisher,
-            endpoints,
-            links,
-            gateway,
-        }
+            table: table.clone(),
+        };
+        let handlers = Rc::new(Handlers { clients, registry });
+        Self { node_id: node.id, directory, policy, table, endpoints, links, peer_leases, handlers }
     }
 
     async fn handle_outputs(self: Rc<Self>, mut outputs: mpsc::UnboundedReceiver<Output>) {
@@ -163,7 +144,7 @@ impl Manager {
             }
             WireRole::Endpoint => self.endpoints.close_onward(end).await,
             WireRole::Guest => Ok(()),
-            GATEWAY => self.gateway.close_onward(end).await,
+            GATEWAY => self.handlers.clients.gateway.close_onward(end).await,
         }
     }
 
@@ -189,6 +170,6 @@ impl Manager {
 
     async fn read_directory(&self, records: &watch::Receiver<Records>) {
         let records = records.borrow().clone();
-        self.directory.send_replace(Directory::new(records, &self.node.id, &self.access).await);
+        self.directory.send_replace(Directory::new(records, &self.node_id, &self.policy).await);
     }
 }

@@ -3,8 +3,8 @@
 use nsm_protocol::connection::Connection;
 use nsm_protocol::registry::{NetworkService, NetworkServiceEndpoint};
 
+use crate::end::Owner;
 use crate::limits::EXCERPT_MAX;
-use crate::owner::Owner;
 
 /// The messages of a gRPC stream to a local program.
 pub(crate) type Sink<T> = tokio::sync::mpsc::Sender<tonic::Result<T>>;

@@ -1,4 +1,6 @@
-//! MonitorConnections. A caller sees the ends of its own user, and an operator without TLS sees all.
+//! Reports the changes of ends to local programs and to the managers of clients.
+//!
+//! A caller of MonitorConnections sees the ends of its own user, and an operator without TLS sees all.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -7,14 +9,15 @@ use std::rc::Rc;
 use nsm_protocol::connection::{
     Connection, ConnectionEvent, ConnectionEventType, MonitorScopeSelector, PathSegment, State,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
 use tonic::Status;
 
 use crate::annotation::Annotation;
 use crate::device::{Devices, add_metrics};
 use crate::end::{CloseReason, End};
-use crate::limits::EVENTS_MAX;
-use crate::message::Sink;
+use crate::limits::{EVENTS_MAX, RENEW_INTERVAL, VWIRES_MAX};
+use crate::message::{Notice, Sink, excerpt};
 
 /// Sends the changes of ends to the local programs that monitor them.
 pub(crate) struct Monitors {
@@ -44,7 +47,7 @@ impl Scope {
     }
 
     fn contains(&self, end: &End) -> bool {
-        let state = end.state();
+        let state = end.state.borrow();
         self.uid.is_none_or(|uid| uid == state.owner.uid) && selects(&self.selector, &state.connection)
     }
 }
@@ -145,6 +148,40 @@ fn selects(selector: &MonitorScopeSelector, connection: &Connection) -> bool {
 
 fn segments(connection: &Connection) -> &[PathSegment] {
     connection.path.as_ref().map_or(&[], |path| &path.path_segments)
+}
+
+/// The notices for the managers of clients. Only a client's manager makes calls, so it must fetch them.
+#[derive(Default)]
+pub(crate) struct Notices {
+    /// One queue per node ID. If a notice about a closed end is lost, the next renewal reports that end.
+    queues: RefCell<BTreeMap<String, watch::Sender<Vec<Notice>>>>,
+}
+
+impl Notices {
+    /// Queues the notice that an endpoint's end has closed, or with `None` that it needs a refresh.
+    pub(crate) fn push(&self, end: &End, closed: Option<&CloseReason>) {
+        let closed = closed.map(|reason| excerpt(reason.text()));
+        self.queue(&end.vwire.peer_id).send_modify(|notices| {
+            notices.truncate(VWIRES_MAX - 1);
+            notices.push(Notice { number: end.vwire.number, closed });
+        });
+    }
+
+    /// Removes and returns the notices for a node.
+    pub(crate) fn take(&self, node: &str) -> Vec<Notice> {
+        self.queue(node).send_replace(vec![])
+    }
+
+    /// Like [`Self::take`], but waits up to the interval of renewals for a first notice.
+    pub(crate) async fn poll(&self, node: &str) -> Vec<Notice> {
+        let mut queue = self.queue(node).subscribe();
+        drop(timeout(RENEW_INTERVAL, queue.wait_for(|notices| !notices.is_empty())).await);
+        self.take(node)
+    }
+
+    fn queue(&self, node: &str) -> watch::Sender<Vec<Notice>> {
+        self.queues.borrow_mut().entry(node.into()).or_default().clone()
+    }
 }
 
 #[cfg(test)]

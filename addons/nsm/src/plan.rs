@@ -116,12 +116,10 @@ fn rule(policy: &PolicyRoute, peers: &[IpNet]) -> Result<Rule> {
         let families = [IpAddr::from(Ipv4Addr::UNSPECIFIED), Ipv6Addr::UNSPECIFIED.into()];
         routes.extend(families.map(|any| route_to(IpNet::new_assert(any, 0), peers.iter())));
     }
+    let protocol = (!policy.proto.is_empty()).then(|| policy.proto.parse()).transpose();
     Ok(Rule {
         from: if policy.from.is_empty() { IpNet::default() } else { prefix(&policy.from)? },
-        protocol: (!policy.proto.is_empty())
-            .then(|| policy.proto.parse())
-            .transpose()
-            .context("a protocol must be a number")?,
+        protocol: protocol.context("a protocol must be a number")?,
         source_ports: ports(&policy.src_port)?,
         destination_ports: ports(&policy.dst_port)?,
         routes,

@@ -110,8 +110,9 @@ impl Publisher {
     pub(crate) async fn withdraw(&self, record: &str) -> Result<()> {
         // Dropping the lease cancels its watcher, which may be this task.
         let _lease = self.leases.borrow_mut().remove(record);
+        let name = record.strip_prefix(ENDPOINTS);
         for end in self.table.all().into_iter().filter(|end| end.role() == WireRole::Endpoint) {
-            if record.strip_prefix(ENDPOINTS) == Some(&end.state().connection.network_service_endpoint_name) {
+            if name == Some(&end.state.borrow().connection.network_service_endpoint_name) {
                 self.table.spawn_close(end, CloseReason::Unregistered);
             }
         }

@@ -1,11 +1,15 @@
-//! Register and Unregister: decides which user may write which record of this node.
+//! Register, Unregister and Find. Decides which user may write which record of this node.
 //!
 //! A service with `matches` is a permanent record. All other records are leases, which end with their process.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
-use nsm_protocol::registry::{NetworkService, NetworkServiceEndpoint};
+use nsm_protocol::registry::{
+    NetworkService, NetworkServiceEndpoint, NetworkServiceEndpointQuery, NetworkServiceEndpointResponse,
+    NetworkServiceQuery, NetworkServiceResponse,
+};
 use nsm_protocol::{Peer, denied, inode};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -13,30 +17,22 @@ use tonic::{Result, Status};
 
 use crate::directory::{Directory, ENDPOINTS, ETHERNET, IP, MESH, SERVICES};
 use crate::limits::{NAME_MAX, REGISTRATION_LIFETIME, USER_RECORDS_MAX};
-use crate::message::Registration;
+use crate::message::{Registration, Sink};
 use crate::policy::Policy;
 use crate::publisher::Publisher;
+use crate::selection;
 use crate::server::Server;
 use crate::table::Table;
 
 pub(crate) struct Registry {
-    policy: Rc<Policy>,
-    directory: watch::Receiver<Directory>,
-    publisher: Rc<Publisher>,
+    pub(crate) policy: Rc<Policy>,
+    pub(crate) directory: watch::Receiver<Directory>,
+    pub(crate) publisher: Rc<Publisher>,
     /// For the events of new servers.
-    table: Rc<Table>,
+    pub(crate) table: Rc<Table>,
 }
 
 impl Registry {
-    pub(crate) fn new(
-        policy: Rc<Policy>,
-        directory: watch::Receiver<Directory>,
-        publisher: Rc<Publisher>,
-        table: Rc<Table>,
-    ) -> Self {
-        Self { policy, directory, publisher, table }
-    }
-
     /// Returns the service as it applies on this node.
     pub(crate) async fn register_service(
         &self,
@@ -137,6 +133,68 @@ impl Registry {
         self.publisher
             .publish_until(record.into(), Registration { service, version: 0, ..known }, None, unused)
             .await
+    }
+
+    pub(crate) async fn find_services(
+        &self,
+        query: NetworkServiceQuery,
+        sink: &Sink<NetworkServiceResponse>,
+    ) {
+        let wanted = query.network_service.unwrap_or_default();
+        let select = |directory: &Directory| {
+            let services = directory.services.keys().map(|name| directory.service(name)).filter(|service| {
+                (wanted.name.is_empty() || wanted.name == service.name)
+                    && (wanted.payload.is_empty() || wanted.payload == service.payload)
+                    && (wanted.matches.is_empty() || wanted.matches == service.matches)
+            });
+            services.map(|service| (service.name.clone(), service)).collect()
+        };
+        let reply = |service, deleted| NetworkServiceResponse { network_service: Some(service), deleted };
+        self.send_changes(query.watch, select, reply, sink).await;
+    }
+
+    pub(crate) async fn find_endpoints(
+        &self,
+        query: NetworkServiceEndpointQuery,
+        sink: &Sink<NetworkServiceEndpointResponse>,
+    ) {
+        let wanted = query.network_service_endpoint.unwrap_or_default();
+        let select = |directory: &Directory| {
+            let all = directory.endpoints.iter();
+            let offers = all.filter(|(_, offer)| selection::matches_query(&wanted, &offer.endpoint));
+            offers.map(|(key, offer)| (key.clone(), offer.endpoint.clone())).collect()
+        };
+        let reply = |endpoint, deleted| NetworkServiceEndpointResponse {
+            network_service_endpoint: Some(endpoint),
+            deleted,
+        };
+        self.send_changes(query.watch, select, reply, sink).await;
+    }
+
+    /// Sends the differences between the caller's view and the directory, so a slow caller needs no queue.
+    async fn send_changes<K: Ord, T: Clone + PartialEq, R>(
+        &self,
+        is_watch: bool,
+        select: impl Fn(&Directory) -> BTreeMap<K, T>,
+        reply: impl Fn(T, bool) -> R,
+        sink: &Sink<R>,
+    ) {
+        let mut directory = self.directory.clone();
+        let mut sent = BTreeMap::<K, T>::new();
+        loop {
+            let current = select(&directory.borrow_and_update());
+            let deleted = sent.iter().filter(|(key, _)| !current.contains_key(key));
+            for (key, item) in deleted.chain(current.iter().filter(|(key, item)| sent.get(key) != Some(item)))
+            {
+                let _caller_left = sink.send(Ok(reply(item.clone(), !current.contains_key(key)))).await;
+            }
+            sent = current;
+            tokio::select! {
+                () = sink.closed(), if is_watch => return,
+                Ok(()) = directory.changed(), if is_watch => {}
+                else => return,
+            }
+        }
     }
 
     async fn authorize_offer(&self, caller: &Peer, service: &str) -> Result<()> {

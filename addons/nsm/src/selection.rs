@@ -78,11 +78,8 @@ pub(crate) fn matches_query(query: &NetworkServiceEndpoint, endpoint: &NetworkSe
         && endpoint.url.contains(&query.url)
         && query.network_service_names.iter().all(|name| endpoint.network_service_names.contains(name))
         && query.network_service_labels.iter().all(|(service, wanted)| {
-            let labels = endpoint.network_service_labels.get(service);
-            wanted
-                .labels
-                .iter()
-                .all(|(key, value)| labels.and_then(|labels| labels.labels.get(key)) == Some(value))
+            let label = |key: &str| endpoint.network_service_labels.get(service)?.labels.get(key);
+            wanted.labels.iter().all(|(key, value)| label(key) == Some(value))
         })
 }
 

@@ -20,8 +20,7 @@ use crate::device::Devices;
 use crate::end::{CloseReason, End, Key};
 use crate::limits::{CLOSE_TIMEOUT, USER_VWIRES_MAX, VWIRES_MAX};
 use crate::message::EndState;
-use crate::monitor::Monitors;
-use crate::notice::Notices;
+use crate::monitor::{Monitors, Notices};
 
 /// Work that the table needs from other parts.
 pub(crate) enum Output {
@@ -32,9 +31,9 @@ pub(crate) enum Output {
 }
 
 pub(crate) struct Table {
-    devices: Rc<Devices>,
-    monitors: Rc<Monitors>,
-    notices: Rc<Notices>,
+    pub(crate) devices: Rc<Devices>,
+    pub(crate) monitors: Monitors,
+    pub(crate) notices: Notices,
     /// The receiver never waits for anything else, and the quotas of ends and calls limit a burst.
     outputs: mpsc::UnboundedSender<Output>,
     /// Each end under each of its keys.
@@ -59,16 +58,11 @@ impl Drop for Lock<'_> {
 }
 
 impl Table {
-    pub(crate) fn new(
-        devices: Rc<Devices>,
-        monitors: Rc<Monitors>,
-        notices: Rc<Notices>,
-        outputs: mpsc::UnboundedSender<Output>,
-    ) -> Self {
+    pub(crate) fn new(devices: Rc<Devices>, outputs: mpsc::UnboundedSender<Output>) -> Self {
         Self {
+            monitors: Monitors::new(devices.clone()),
             devices,
-            monitors,
-            notices,
+            notices: Notices::default(),
             outputs,
             index: RefCell::default(),
             locks: RefCell::default(),

@@ -89,9 +89,8 @@ async fn configure(netlink: &Handle, plan: &Plan) -> Result<()> {
         link = link.address(mac.into());
     }
     if let Some(bridge) = &plan.bridge {
-        link = link.controller(
-            index(netlink, bridge).await.with_context(|| format!("there is no bridge {bridge:?}"))?,
-        );
+        let index = index(netlink, bridge).await.with_context(|| format!("there is no bridge {bridge:?}"))?;
+        link = link.controller(index);
     }
     netlink.link().set(link.build()).execute().await?;
     for address in &plan.addresses {

@@ -4,24 +4,23 @@
 //! with the device's descriptor and a `Result` as JSON. It keeps no state, runs no program, and never sees a packet.
 
 mod device;
-mod plan;
 mod routes;
-mod server;
 
+use std::net::IpAddr;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use api::DescriptorStream;
-use serde::Serialize;
+use ipnet::IpNet;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::UnixStream;
+use tokio::net::{UnixListener, UnixStream};
+use tokio::time::timeout;
 
 pub use device::{inside, replace};
-pub use plan::{Plan, Route, Rule};
-pub use server::serve;
 
 /// The start of the error from [`create`] for a name that is in use.
 const NAME_IN_USE: &str = "the namespace already has an interface";
@@ -30,6 +29,59 @@ const NAME_IN_USE: &str = "the namespace already has an interface";
 const MESSAGE_MAX: u64 = 128 << 10;
 /// Time for one request. It takes milliseconds, but the kernel handles changes to interfaces one at a time.
 const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A device and its configuration. The helper also brings up `lo`, and allows ping without root if no group may use it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Plan {
+    /// The requesting user, or 0 for an operator. Any other user must own the namespace, as with a rootless
+    /// container.
+    pub uid: u32,
+    /// Name of the interface, of at most 15 bytes. It must be free.
+    pub name: String,
+    /// A TAP device instead of a TUN device.
+    pub is_ethernet: bool,
+    /// The MTU in bytes.
+    pub mtu: u16,
+    /// The address of a TAP device; random if absent.
+    pub mac: Option<[u8; 6]>,
+    /// The bridge in the namespace that a TAP device joins.
+    pub bridge: Option<String>,
+    /// Addresses with the length of their subnets.
+    pub addresses: Vec<IpNet>,
+    /// Routes in the main table. Several devices may have the same one.
+    pub routes: Vec<Route>,
+    /// Permanent neighbours of a TAP device.
+    pub neighbours: Vec<(IpAddr, [u8; 6])>,
+    /// At most 64 routing rules.
+    pub rules: Vec<Rule>,
+}
+
+/// A route through the device.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Route {
+    /// The destinations.
+    pub prefix: IpNet,
+    /// The next hop, which counts as on the link. A TUN device needs none.
+    pub via: Option<IpAddr>,
+}
+
+/// A routing rule with its own table (ip-rule(8)).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Rule {
+    /// The sources; `0.0.0.0/0` or `::/0` for all of one family.
+    pub from: IpNet,
+    /// An IANA protocol number.
+    pub protocol: Option<u8>,
+    /// The first and the last port.
+    pub source_ports: Option<(u16, u16)>,
+    /// The first and the last port.
+    pub destination_ports: Option<(u16, u16)>,
+    /// The routes in the rule's table.
+    pub routes: Vec<Route>,
+}
 
 /// The helper's socket: that of its unit, or one in the state directory of a daemon that does not run as a service.
 #[must_use]
@@ -73,8 +125,7 @@ async fn call(socket: &Path, namespace: BorrowedFd<'_>, plan: Option<&Plan>) -> 
             socket.display()
         )
     };
-    let (result, device) =
-        tokio::time::timeout(TIMEOUT, exchange).await.with_context(silent)?.with_context(silent)?;
+    let (result, device) = timeout(TIMEOUT, exchange).await.with_context(silent)?.with_context(silent)?;
     result.map(|()| device).map_err(|sentence| anyhow!(sentence))
 }
 
@@ -94,4 +145,30 @@ async fn receive<T: DeserializeOwned>(stream: &mut DescriptorStream) -> Result<(
     let mut json = vec![];
     stream.take(MESSAGE_MAX).read_to_end(&mut json).await?;
     Ok((serde_json::from_slice(&json)?, stream.descriptors().take(0)))
+}
+
+/// Answers one request at a time. The permissions of the socket decide who may send them.
+///
+/// # Errors
+/// If the listener fails.
+pub async fn serve(listener: UnixListener) -> Result<()> {
+    loop {
+        let (stream, _) = listener.accept().await?;
+        // A device that its caller does not receive is deleted with the stream.
+        let _caller_is_gone = timeout(TIMEOUT, answer(stream)).await;
+    }
+}
+
+async fn answer(stream: UnixStream) -> Result<()> {
+    let mut stream = DescriptorStream::new(stream, 1);
+    let created = async {
+        let (plan, namespace) =
+            receive::<Option<Plan>>(&mut stream).await.context("the plan is not valid")?;
+        device::create(&namespace.context("the request has no namespace")?, plan.as_ref()).await
+    };
+    let (result, device) = match created.await {
+        Ok(device) => (Ok(()), device),
+        Err(error) => (Err(format!("{error:#}")), None),
+    };
+    send(&mut stream, &result, device).await
 }

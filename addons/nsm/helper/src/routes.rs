@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use futures_util::TryStreamExt;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::route::RouteScope;
-use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RulePortRange};
+use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, RulePortRange};
 use rtnetlink::{Handle, IpVersion, RouteMessageBuilder};
 
 use crate::{Plan, Route, Rule};
@@ -42,9 +42,8 @@ pub(crate) async fn remove_rules(netlink: &Handle) -> Result<()> {
     for family in [IpVersion::V4, IpVersion::V6] {
         // A disabled address family has no rules.
         let rules: Vec<_> = netlink.rule().get(family).execute().try_collect().await.unwrap_or_default();
-        for rule in
-            rules.into_iter().filter(|rule| rule.attributes.contains(&RuleAttribute::Priority(PRIORITY)))
-        {
+        let is_ours = |rule: &RuleMessage| rule.attributes.contains(&RuleAttribute::Priority(PRIORITY));
+        for rule in rules.into_iter().filter(is_ours) {
             let Some(device) = rule.attributes.iter().find_map(device_of) else { continue };
             if netlink.link().get().match_index(device).execute().try_next().await.is_err() {
                 netlink.rule().del(rule).execute().await?;

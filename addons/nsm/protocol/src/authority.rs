@@ -23,7 +23,8 @@ use crate::token::Signer;
 pub struct Authority {
     directory: PathBuf,
     issuer: Issuer<'static, KeyPair>,
-    own_id: String,
+    /// The manager's SPIFFE ID: `spiffe://NETWORK/node/NODE`.
+    pub(crate) own_id: String,
     own_key: KeyPair,
     /// The manager's TLS settings, and the unix time at which their certificate was issued.
     tls: Mutex<Option<(Tls, Duration)>>,
@@ -62,15 +63,8 @@ impl Authority {
         }))
     }
 
-    /// The manager's SPIFFE ID: `spiffe://NETWORK/node/NODE`.
-    #[must_use]
-    pub fn own_id(&self) -> &str {
-        &self.own_id
-    }
-
     /// A user's SPIFFE ID: `spiffe://NETWORK/node/NODE/uid/UID`.
-    #[must_use]
-    pub fn id_of(&self, uid: u32) -> String {
+    pub(crate) fn id_of(&self, uid: u32) -> String {
         format!("{}/uid/{uid}", self.own_id)
     }
 
@@ -104,12 +98,6 @@ impl Authority {
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         leaf.use_authority_key_identifier_extension = true;
         Ok(leaf.signed_by(key, &self.issuer)?.into())
-    }
-}
-
-impl std::fmt::Debug for Authority {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(&self.own_id)
     }
 }
 

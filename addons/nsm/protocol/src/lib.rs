@@ -7,7 +7,6 @@
 //! After a change to the files in `proto`, run `UPDATE=1 cargo test -p hopmesh-nsm-protocol`.
 
 mod authority;
-mod client;
 #[expect(
     clippy::too_many_lines,
     clippy::allow_attributes,
@@ -27,10 +26,8 @@ mod token;
 mod workload;
 
 pub use authority::Authority;
-pub use client::{Dialled, dial, dial_descriptor};
 pub use generated::*;
 pub use limits::TOKEN_LIFETIME;
-pub use peer::{Peer, denied};
-pub use prost_types::Timestamp;
+pub use peer::{Dialled, Peer, denied, dial, dial_descriptor};
 pub use server::{Services, serve};
 pub use workload::serve_workloads;

@@ -47,7 +47,7 @@ pub fn enter(
     segments.push(own);
     if caller.certificate.is_some() {
         let previous = &mut segments[index];
-        if let Some(token) = token_in(metadata) {
+        if let Some(token) = metadata.get(TOKEN_HEADER).and_then(|token| token.to_str().ok()) {
             previous.token = token.to_owned();
         }
         previous.expires = Some(caller.verify(&previous.token).ok_or_else(denied)?.expires().into());
@@ -129,7 +129,7 @@ impl Registration {
                 path.path_segments.iter().map(|segment| json!({"token": segment.token})).collect();
             let header = json!({"Index": 0, "PathSegments": tokens}).to_string();
             headers.insert("path", header.parse().map_err(|_| denied())?);
-            path_ids.push(authority.own_id().to_owned());
+            path_ids.push(authority.own_id.clone());
         }
         Ok(Self { path_ids, expires, headers })
     }
@@ -154,13 +154,9 @@ fn start(name: &str, connection: &mut Connection) {
 fn sign(own: &mut PathSegment, neighbour: &Peer) {
     let authority = neighbour.tls_authority();
     let claims =
-        Claims::new(authority.map_or("", |authority| authority.own_id()), vec![neighbour.spiffe_id.clone()]);
+        Claims::new(authority.map_or("", |authority| &authority.own_id), vec![neighbour.spiffe_id.clone()]);
     own.token = authority.map(|authority| authority.path_signer.sign(&claims)).unwrap_or_default();
     own.expires = Some(claims.expires().into());
-}
-
-fn token_in(metadata: &MetadataMap) -> Option<&str> {
-    metadata.get(TOKEN_HEADER)?.to_str().ok()
 }
 
 /// Checks that each token is unexpired and addressed to the subject of the next one.

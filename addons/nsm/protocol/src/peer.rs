@@ -1,31 +1,37 @@
-//! The process at the other end of a unix connection.
+//! The process at the other end of a unix connection, and the connection to its gRPC server.
 //!
 //! The kernel reports the process's user. A certificate must name the same user, so a stolen key alone is
 //! useless.
 
 use std::io;
+use std::os::fd::{AsFd, AsRawFd};
+use std::path::Path;
 use std::sync::Arc;
 
+use anyhow::{Context, Result, ensure};
 use api::{DescriptorStream, Descriptors};
+use hyper_util::rt::TokioIo;
 use nix::errno::Errno;
-use nix::sys::socket::{getsockopt, sockopt::PeerPidfd};
-use rustix::process::{Pid, PidfdFlags, geteuid, pidfd_open};
-use sdk::Accounts;
-use tokio::net::{UnixStream, unix::pipe::Receiver};
+use nix::sys::socket::getsockopt;
+use nix::sys::socket::sockopt::PeerPidfd;
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use tokio::net::UnixStream;
+use tokio::net::unix::pipe::Receiver;
+use tokio::time::timeout;
 use tokio_rustls::rustls::pki_types::CertificateDer;
+use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
 use crate::Authority;
-use crate::limits::{OPERATOR, UNPRIVILEGED, UserLimits};
+use crate::limits::{HANDSHAKE_TIMEOUT, OPERATOR, UNPRIVILEGED, UserLimits};
+use crate::tls::{Stream, leaf};
 use crate::token::{Claims, PUBLIC_KEY_LENGTH};
 
 /// A caller, or a server that we have dialled. It does not keep the connection open.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Peer {
     /// Its user.
     pub uid: u32,
-    /// Its primary group.
-    pub gid: u32,
     /// Its process ID, if it is visible in our PID namespace.
     pub pid: Option<i32>,
     /// The SPIFFE ID of its user. It is empty in a program without an [`Authority`].
@@ -67,7 +73,6 @@ impl Peer {
     pub(crate) fn identify(stream: &UnixStream, authority: Option<&Arc<Authority>>) -> io::Result<Self> {
         let user = stream.peer_cred()?;
         let uid = user.uid();
-        let gid = user.gid();
         let pid = user.pid().filter(|pid| *pid > 0);
         let pidfd = match getsockopt(stream, PeerPidfd) {
             Err(Errno::ENOPROTOOPT) => {
@@ -77,11 +82,10 @@ impl Peer {
         };
         Ok(Self {
             uid,
-            gid,
             pid,
             spiffe_id: authority.map(|authority| authority.id_of(uid)).unwrap_or_default(),
             certificate: None,
-            is_operator: [0, geteuid().as_raw()].contains(&uid) || is_in_operator_group(uid, gid),
+            is_operator: sdk::control::is_operator(uid, user.gid()),
             descriptors: Descriptors::default(),
             pidfd: pidfd.map(|pidfd| Receiver::from_owned_fd_unchecked(pidfd).map(Arc::new)).transpose()?,
             authority: authority.cloned(),
@@ -119,7 +123,51 @@ impl Peer {
     }
 }
 
-fn is_in_operator_group(uid: u32, gid: u32) -> bool {
-    let accounts = Accounts::read();
-    accounts.group_id("hopmesh").is_some_and(|group| group == gid || accounts.groups_of(uid).contains(&group))
+/// One connection. It never reconnects, because descriptors and tokens belong to a connection.
+#[derive(Clone)]
+pub struct Dialled {
+    /// The channel for generated clients.
+    pub channel: Channel,
+    /// The server, with the connection's descriptors.
+    pub peer: Peer,
+}
+
+/// Connects to a manager in plaintext.
+///
+/// # Errors
+/// If no server accepts the connection.
+pub async fn dial(path: &Path) -> io::Result<Dialled> {
+    let stream = UnixStream::connect(path).await?;
+    let mut peer = Peer::identify(&stream, None)?;
+    open_channel(Box::new(peer.pass_descriptors(stream)), peer).await
+}
+
+/// Connects to the socket file of an endpoint that `owner` has registered, with TLS if `owner` has used TLS.
+///
+/// # Errors
+/// If no server accepts the connection, or the server runs as another user than `owner`. Otherwise a user
+/// could make us call other servers with our privileges.
+pub async fn dial_descriptor(socket_file: impl AsFd, owner: &Peer) -> Result<Dialled> {
+    let stream = UnixStream::connect(format!("/proc/self/fd/{}", socket_file.as_fd().as_raw_fd())).await?;
+    let mut peer = Peer::identify(&stream, owner.tls_authority())?;
+    ensure!(peer.uid == owner.uid, "the endpoint's socket belongs to another user");
+    peer.spiffe_id.clone_from(&owner.spiffe_id);
+    let stream = peer.pass_descriptors(stream);
+    let Some(authority) = owner.tls_authority() else {
+        return Ok(open_channel(Box::new(stream), peer).await?);
+    };
+    let handshake = authority.tls()?.connector.connect("localhost".try_into()?, stream);
+    let stream = timeout(HANDSHAKE_TIMEOUT, handshake).await.context("the endpoint does not answer")??;
+    peer.certificate = Some(leaf(stream.get_ref().1).context("the endpoint has no certificate")?);
+    ensure!(!peer.is_impostor(), "the endpoint has the certificate of another user");
+    Ok(open_channel(Box::new(stream), peer).await?)
+}
+
+async fn open_channel(stream: Box<dyn Stream>, peer: Peer) -> io::Result<Dialled> {
+    let mut once = Some(TokioIo::new(stream));
+    let connector = tower::service_fn(move |_| {
+        std::future::ready(once.take().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)))
+    });
+    let channel = Endpoint::from_static("http://localhost").connect_with_connector(connector).await;
+    Ok(Dialled { channel: channel.map_err(io::Error::other)?, peer })
 }

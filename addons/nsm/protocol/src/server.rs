@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::Context;
 use futures_util::{StreamExt, stream};
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
@@ -16,16 +16,19 @@ use tokio::io::Interest;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
+use tonic::body::Body;
 use tonic::codegen::BoxStream;
-use tonic::{Request, Response, Status, body::Body, server::NamedService};
-use tower::{Service, ServiceExt, util::BoxCloneService};
+use tonic::server::NamedService;
+use tonic::{Request, Response, Result, Status};
+use tower::util::BoxCloneService;
+use tower::{Service, ServiceExt};
 
 use crate::health::health_server::{Health, HealthServer};
 use crate::health::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
 use crate::limits::{
     ACCEPT_RETRY, CALL_MAX, HANDSHAKE_TIMEOUT, OPERATOR, UNPRIVILEGED, UNPRIVILEGED_CONNECTIONS_MAX,
 };
-use crate::tls::{HANDSHAKE_RECORD, Stream};
+use crate::tls::{HANDSHAKE_RECORD, Stream, leaf};
 use crate::{Authority, Peer, denied};
 
 type Call = hyper::Request<Incoming>;
@@ -69,28 +72,21 @@ pub async fn serve(listener: &UnixListener, authority: Option<Arc<Authority>>, s
         HealthServer::new(Serving(services.0.keys().copied().collect())).max_decoding_message_size(CALL_MAX);
     let services = Rc::new(services.with(health));
     let operators = Quota::new(OPERATOR.connections);
-    let users = Quota::new(UNPRIVILEGED.connections);
-    let all_users = Quota::new(UNPRIVILEGED_CONNECTIONS_MAX);
+    let users = Quota::with_total(UNPRIVILEGED.connections, UNPRIVILEGED_CONNECTIONS_MAX);
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             sleep(ACCEPT_RETRY).await;
             continue;
         };
         let Ok(peer) = Peer::identify(&stream, authority.as_ref()) else { continue };
-        let permits = if peer.is_operator {
-            vec![operators.acquire(peer.uid)]
-        } else {
-            vec![users.acquire(peer.uid), all_users.acquire(())]
-        };
-        if permits.iter().any(Option::is_none) {
-            continue;
-        }
+        let quota = if peer.is_operator { &operators } else { &users };
+        let Some(permit) = quota.acquire(peer.uid) else { continue };
         let connection = serve_connection(stream, peer, authority.clone(), services.clone());
         spawn_local(async move {
             if let Err(error) = connection.await {
                 tracing::debug!("a local connection failed: {error:#}");
             }
-            drop(permits);
+            drop(permit);
         });
     }
 }
@@ -100,7 +96,7 @@ async fn serve_connection(
     mut peer: Peer,
     authority: Option<Arc<Authority>>,
     services: Rc<Services>,
-) -> Result<()> {
+) -> anyhow::Result<()> {
     let stream = timeout(HANDSHAKE_TIMEOUT, handshake(stream, &mut peer, authority)).await??;
     let answer = hyper::service::service_fn(|call| services.clone().answer(call, peer.clone()));
     let mut server = http2::Builder::new(sdk::LocalExecutor);
@@ -112,14 +108,13 @@ async fn handshake(
     stream: UnixStream,
     peer: &mut Peer,
     authority: Option<Arc<Authority>>,
-) -> Result<Box<dyn Stream>> {
+) -> anyhow::Result<Box<dyn Stream>> {
     let mut first = [0];
     stream.async_io(Interest::READABLE, || Ok(recv(&stream, &mut first, RecvFlags::PEEK)?)).await?;
     let stream = peer.pass_descriptors(stream);
     let (Some(authority), [HANDSHAKE_RECORD]) = (authority, first) else { return Ok(Box::new(stream)) };
     let stream = authority.tls()?.acceptor.accept(stream).await?;
-    let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    peer.certificate = Some(leaf.context("the caller has no certificate")?.clone());
+    peer.certificate = Some(leaf(stream.get_ref().1).context("the caller has no certificate")?);
     Ok(Box::new(stream))
 }
 
@@ -130,10 +125,7 @@ struct Serving(Vec<&'static str>);
 impl Health for Serving {
     type WatchStream = BoxStream<HealthCheckResponse>;
 
-    async fn check(
-        &self,
-        request: Request<HealthCheckRequest>,
-    ) -> tonic::Result<Response<HealthCheckResponse>> {
+    async fn check(&self, request: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>> {
         let name = request.get_ref().service.as_str();
         if !name.is_empty() && !self.0.contains(&name) {
             return Err(Status::not_found("this socket has no such service"));
@@ -141,10 +133,7 @@ impl Health for Serving {
         Ok(Response::new(HealthCheckResponse { status: ServingStatus::Serving.into() }))
     }
 
-    async fn watch(
-        &self,
-        request: Request<HealthCheckRequest>,
-    ) -> tonic::Result<Response<Self::WatchStream>> {
+    async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>> {
         let unknown = HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() };
         Ok(unchanging(self.check(request).await.map_or(unknown, Response::into_inner)))
     }

@@ -53,6 +53,11 @@ impl Tls {
     }
 }
 
+/// The certificate that the other side has presented.
+pub(crate) fn leaf(connection: &rustls::CommonState) -> Option<CertificateDer<'static>> {
+    connection.peer_certificates()?.first().cloned()
+}
+
 /// Verifies a server like a client, because an SVID has no host name. `Peer` checks the SPIFFE ID.
 #[derive(Debug)]
 struct WithoutHostName(Arc<dyn ClientCertVerifier>);

@@ -96,12 +96,11 @@ impl SpiffeWorkloadApi for Workloads {
         request: Request<spiffe::ValidateJwtsvidRequest>,
     ) -> Result<Response<spiffe::ValidateJwtsvidResponse>> {
         attest(&request)?;
+        let request = request.into_inner();
+        let invalid = || Status::invalid_argument("the token has expired, or has another issuer or audience");
+        let claims = Claims::verify(&request.svid, self.0.jwt_signer.public_key());
         let Claims { sub, aud, exp } =
-            Claims::verify(&request.get_ref().svid, self.0.jwt_signer.public_key())
-                .filter(|claims| claims.aud.contains(&request.get_ref().audience))
-                .ok_or_else(|| {
-                    Status::invalid_argument("the token has expired, or has another issuer or audience")
-                })?;
+            claims.filter(|claims| claims.aud.contains(&request.audience)).ok_or_else(invalid)?;
         let audience: Vec<_> = aud.into_iter().map(Value::from).collect();
         let fields = [("sub", Value::from(sub.clone())), ("aud", audience.into()), ("exp", exp.into())];
         let claims = Struct { fields: fields.map(|(name, value)| (name.to_owned(), value)).into() };

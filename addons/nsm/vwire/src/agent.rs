@@ -60,20 +60,23 @@ pub(crate) struct Entry {
 }
 
 impl Agent {
-    pub(crate) fn new(id: &str, service: &str, interface: Option<&str>) -> Self {
-        Self {
-            pid: std::process::id().cast_signed(),
-            id: id.into(),
-            service: service.into(),
-            interface: interface.map(Into::into),
-        }
+    /// Registers this process.
+    pub(crate) fn enter(
+        options: &Options,
+        id: &str,
+        service: &str,
+        interface: Option<String>,
+    ) -> Result<Entry> {
+        let agent =
+            Self { pid: std::process::id().cast_signed(), id: id.into(), service: service.into(), interface };
+        let path = agent.path(options)?;
+        let replacement = Replacement::begin(&path, PRIVATE)?;
+        serde_json::to_writer(replacement.file(), &agent)?;
+        Ok(Entry { path, _lock: replacement.commit()? })
     }
 
-    pub(crate) fn enter(&self, options: &Options) -> Result<Entry> {
-        let path = directory(options)?.join(format!("{}.agent", self.pid));
-        let replacement = Replacement::begin(&path, PRIVATE)?;
-        serde_json::to_writer(replacement.file(), self)?;
-        Ok(Entry { path, _lock: replacement.commit()? })
+    fn path(&self, options: &Options) -> Result<PathBuf> {
+        Ok(directory(options)?.join(format!("{}.agent", self.pid)))
     }
 
     /// This user's agents. Removes the files of killed ones.
@@ -87,18 +90,13 @@ impl Agent {
             }
             serde_json::from_reader(BufReader::new(file)).ok()
         };
-        files
-            .map(|file| file.path())
-            .filter(|path| path.extension() == Some("agent".as_ref()))
-            .filter_map(read)
-            .collect()
+        let paths = files.map(|file| file.path());
+        paths.filter(|path| path.extension() == Some("agent".as_ref())).filter_map(read).collect()
     }
 
     /// Ends the agent, and waits until it has cleaned up.
     pub(crate) async fn stop(&self, options: &Options) -> Result<()> {
-        let Ok(file) = File::open(directory(options)?.join(format!("{}.agent", self.pid))) else {
-            return Ok(());
-        };
+        let Ok(file) = File::open(self.path(options)?) else { return Ok(()) };
         rustix::process::kill_process(Pid::from_raw(self.pid).context("no process ID")?, Signal::TERM)?;
         let ended = async {
             while file.try_lock_shared().is_err() {

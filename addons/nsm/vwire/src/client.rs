@@ -15,7 +15,7 @@ use crate::namespace::Namespace;
 
 pub(crate) struct Client {
     options: Options,
-    namespace: Namespace,
+    pub(crate) namespace: Namespace,
     parameters: Map,
     wanted: Connection,
     /// The manager's last reply.

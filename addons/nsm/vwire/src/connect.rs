@@ -12,7 +12,7 @@ use sdk::Options;
 use crate::agent::{self, Agent};
 use crate::client::Client;
 use crate::list::Vwire;
-use crate::manager::Grant;
+use crate::manager::{self, Grant};
 use crate::namespace::{Target, Undo};
 
 #[derive(clap::Args)]
@@ -43,14 +43,11 @@ impl Connect {
         let namespace = self.target.find()?;
         let id = crate::new_id();
         let interface = self.interface.clone().unwrap_or_else(|| format!("hw-{id}"));
-        let _entry = Agent::new(&id, &self.service, Some(&interface)).enter(options)?;
+        let _entry = Agent::enter(options, &id, &self.service, Some(interface.clone()))?;
         let client =
             Client::new(options, &namespace, self.connection(id), [("name".into(), interface)].into());
         let result = sdk::serve(async {
-            client
-                .request(State::Up)
-                .await
-                .map_err(|error| crate::manager::explain(error, Grant::Wire, &self.service))?;
+            client.request(State::Up).await.map_err(|error| Grant::Connect.explain(error, &self.service))?;
             let mut granted = client.granted.subscribe();
             let _undo = self.resolv_conf.as_deref().map(preserve).transpose()?;
             self.write_resolv_conf(&granted.borrow())?;
@@ -87,17 +84,13 @@ impl Connect {
     /// Writes in place, because running programs see the file through a bind mount.
     fn write_resolv_conf(&self, connection: &Connection) -> Result<()> {
         let Some(path) = &self.resolv_conf else { return Ok(()) };
-        let configs = || {
-            connection.context.iter().flat_map(|context| &context.dns_context).flat_map(|dns| &dns.configs)
-        };
+        let configs = manager::dns_configs(connection);
         let servers =
-            configs().flat_map(|config| &config.dns_server_ips).flat_map(|text| text.parse::<IpAddr>());
+            configs.iter().flat_map(|config| &config.dns_server_ips).flat_map(|text| text.parse::<IpAddr>());
         let mut text: String = servers.map(|server| format!("nameserver {server}\n")).collect();
         ensure!(!text.is_empty(), "the service has no DNS server: omit --resolv-conf");
-        let domains: Vec<_> = configs()
-            .flat_map(|config| config.search_domains.clone())
-            .filter(|domain| crate::is_plain(domain))
-            .collect();
+        let mut domains: Vec<_> = configs.iter().flat_map(|config| config.search_domains.clone()).collect();
+        domains.retain(|domain| crate::is_plain(domain));
         if !domains.is_empty() {
             text += &format!("search {}\n", domains.join(" "));
         }

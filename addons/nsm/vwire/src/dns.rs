@@ -42,7 +42,7 @@ impl Resolver {
         let (udp, tcp) = router.enter(|| Ok((std::net::UdpSocket::bind(address)?, sdk::bind(address)?)))?;
         udp.set_nonblocking(true)?;
         spawn_local(self.clone().serve_datagrams(Rc::new(UdpSocket::from_std(udp)?)));
-        let quota = Rc::new(quota());
+        let quota = Rc::new(Quota::with_total(QUERIES_MAX, ALL_QUERIES_MAX));
         spawn_local(sdk::accept(tcp, async move |stream: TcpStream| {
             if let Some(_permit) = stream.peer_addr().ok().and_then(|client| quota.acquire(client.ip())) {
                 let _ended = timeout(DNS_CONNECTION_TIMEOUT, self.serve_stream(stream)).await;
@@ -52,7 +52,8 @@ impl Resolver {
     }
 
     async fn serve_datagrams(self, socket: Rc<UdpSocket>) {
-        let quota = quota();
+        // A query counts for its client and in total, because one member can have many vwires.
+        let quota = Quota::with_total(QUERIES_MAX, ALL_QUERIES_MAX);
         let mut buffer = [0; DNS_DATAGRAM_MAX];
         loop {
             let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
@@ -78,29 +79,20 @@ impl Resolver {
 
     async fn answer(&self, bytes: &[u8], is_tcp: bool) -> Result<Vec<u8>> {
         let Message { metadata, queries, .. } = Message::from_vec(bytes)?;
-        ensure!(
-            (metadata.message_type, metadata.op_code, queries.len())
-                == (MessageType::Query, OpCode::Query, 1)
-        );
+        ensure!(metadata.message_type == MessageType::Query && metadata.op_code == OpCode::Query);
+        ensure!(queries.len() == 1);
         let query = &queries[0];
         let mut reply = Message::new(metadata.id, MessageType::Response, OpCode::Query);
         let name = query.name().to_lowercase().to_ascii();
         reply.metadata.response_code = match self {
-            Self::Clients(domain, pool) => match name
-                .strip_suffix(&format!(".{domain}."))
-                .map(|host| pool.borrow().resolve(host).map(Vec::from))
-            {
-                Some(Some(addresses)) => {
-                    let data = addresses
-                        .into_iter()
-                        .map(RData::from)
-                        .filter(|data| data.record_type() == query.query_type());
-                    reply.add_answers(data.map(|data| Record::from_rdata(query.name().clone(), TTL_S, data)));
-                    ResponseCode::NoError
-                }
-                Some(None) => ResponseCode::NXDomain,
-                None => ResponseCode::Refused,
-            },
+            Self::Clients(domain, pool) if let Some(host) = name.strip_suffix(&format!(".{domain}.")) => {
+                let addresses = pool.borrow().resolve(host).map(Vec::from);
+                let all = addresses.iter().flatten().copied().map(RData::from);
+                let data = all.filter(|data| data.record_type() == query.query_type());
+                reply.add_answers(data.map(|data| Record::from_rdata(query.name().clone(), TTL_S, data)));
+                if addresses.is_some() { ResponseCode::NoError } else { ResponseCode::NXDomain }
+            }
+            Self::Clients(..) => ResponseCode::Refused,
             Self::Internet if is_private(query.name()) => ResponseCode::Refused,
             Self::Internet => match forward(bytes, is_tcp).await {
                 Some(reply) => return Ok(reply),
@@ -112,11 +104,6 @@ impl Resolver {
         reply.queries = queries;
         Ok(reply.to_vec()?)
     }
-}
-
-/// Counts a query for its client and in total, because one member can have many wires.
-fn quota() -> Quota<IpAddr> {
-    Quota::with_total(QUERIES_MAX, ALL_QUERIES_MAX)
 }
 
 fn is_private(name: &hickory_proto::rr::Name) -> bool {

@@ -63,11 +63,8 @@ impl Endpoint {
 
     pub(crate) async fn serve(self: &Rc<Self>, listener: &UnixListener) {
         let (sender, mut calls) = mpsc::channel(1);
-        let mut server = std::pin::pin!(nsm_protocol::serve(
-            listener,
-            None,
-            Services::default().with(NetworkServiceServer::new(Handler(sender)))
-        ));
+        let services = Services::default().with(NetworkServiceServer::new(Handler(sender)));
+        let mut server = std::pin::pin!(nsm_protocol::serve(listener, None, services));
         let mut checks = tokio::time::interval(NAMESPACE_POLL);
         checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -115,11 +112,8 @@ impl Endpoint {
             Kind::PassThrough(hops) => hops.extend(&connection, &interface, &mut parameters).await?,
         };
         let ConnectionContext { extra_context, mtu, .. } = connection.context.take().unwrap_or_default();
-        connection.context = Some(ConnectionContext {
-            extra_context,
-            mtu: if granted.mtu == 0 { mtu } else { granted.mtu },
-            ..granted
-        });
+        let mtu = if granted.mtu == 0 { mtu } else { granted.mtu };
+        connection.context = Some(ConnectionContext { extra_context, mtu, ..granted });
         path::enter(&self.name, manager, &Default::default(), &mut connection)?;
         path::leave(&mut connection);
         connection.mechanism = Some(manager::mechanism(manager, &self.namespace, parameters)?);
@@ -177,14 +171,11 @@ impl Addressing {
         if texts(&lease.addresses) != ip.src_ip_addrs {
             self.store().context("the service cannot store its leases")?;
         }
+        let route = |prefix: &IpNet| Route { prefix: prefix.to_string(), next_hop: String::new() };
         let ip_context = Some(IpContext {
             src_ip_addrs: texts(&lease.addresses),
             dst_ip_addrs: texts(&lease.gateways),
-            src_routes: self
-                .routes
-                .iter()
-                .map(|route| Route { prefix: route.to_string(), ..Default::default() })
-                .collect(),
+            src_routes: self.routes.iter().map(route).collect(),
             ..Default::default()
         });
         let config = |_| DnsConfig {
@@ -213,12 +204,9 @@ struct Handler(mpsc::Sender<Call>);
 impl NetworkService for Handler {
     async fn request(&self, request: Request<NetworkServiceRequest>) -> Result<Response<Connection>, Status> {
         let (reply, answer) = oneshot::channel();
-        let call = Call::Request(
-            Peer::of(&request)?,
-            request.into_inner().connection.unwrap_or_default().into(),
-            reply,
-        );
-        let _ended = self.0.send(call).await;
+        let manager = Peer::of(&request)?;
+        let connection = request.into_inner().connection.unwrap_or_default();
+        let _ended = self.0.send(Call::Request(manager, connection.into(), reply)).await;
         let answer = answer.await.map_err(|_| Status::unavailable("the offer has ended"))?;
         answer.map(Response::new).map_err(|error| Status::failed_precondition(crate::error_text(&error)))
     }

@@ -63,7 +63,7 @@ impl Exit {
         let mut undo = host.enter(|| Undo::new(&[]))?;
         undo.wait_for_children()?;
         undo.push(&format!("ip link delete {name}; nft delete table inet {name}"))?;
-        host.ip(&format!("link add {name} up type veth peer name uplink netns {}", router.path().display()))?;
+        host.ip(&format!("link add {name} up type veth peer name uplink netns {}", router.path.display()))?;
         router.ip("link set uplink up")?;
         // A random pair in 169.254.1.0 to 169.254.127.255. Clouds have their own services above that.
         let subnet = a % 127 + 1;

@@ -4,7 +4,7 @@
 //! cross a bridge with two ports. So a packet never leaves its pair, even if pairs use the same addresses.
 //! If one wire ends, the other is closed, and the client heals the whole chain.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -38,11 +38,10 @@ pub(crate) struct Hops {
 
 struct Pair {
     next: Client,
-    namespace: Namespace,
     /// The interface towards the client, and the one towards the service.
     interfaces: [String; 2],
     /// The indices of the interfaces, once they are joined.
-    joined: RefCell<Option<[u32; 2]>>,
+    joined: Cell<Option<[u32; 2]>>,
     closed: Notify,
 }
 
@@ -115,13 +114,7 @@ impl Hops {
         parameters.insert("name".into(), interfaces[1].clone());
         let next = Client::new(&self.options, &self.namespace, wanted, parameters);
         next.request(State::Up).await?;
-        let pair = Rc::new(Pair {
-            next,
-            namespace: self.namespace.clone(),
-            interfaces,
-            joined: None.into(),
-            closed: Notify::new(),
-        });
+        let pair = Rc::new(Pair { next, interfaces, joined: None.into(), closed: Notify::new() });
         self.pairs.borrow_mut().insert(interface.into(), pair.clone());
         tokio::task::spawn_local(pair.clone().run(self.tag));
         Ok(pair)
@@ -130,7 +123,7 @@ impl Hops {
     /// Ends the pairs whose devices were replaced, because their routes have disappeared with the old ones.
     pub(crate) fn check(&self, interfaces: &BTreeMap<String, u32>) {
         self.pairs.borrow_mut().retain(|_, pair| {
-            if pair.joined.borrow().is_some_and(|joined| Some(joined) != pair.indices(interfaces)) {
+            if pair.joined.get().is_some_and(|joined| Some(joined) != pair.indices(interfaces)) {
                 pair.closed.notify_one();
             }
             Rc::strong_count(pair) > 1
@@ -157,7 +150,7 @@ impl Pair {
         let rules =
             [near, near, far, far].map(|name| format!("rule delete priority {tag} iif {name}\n")).concat();
         for (family, lines) in [("-4", links + &rules), ("-6", rules)] {
-            let _partly_gone = self.namespace.run("ip", &[family, "-force", "-batch", "-"], &lines);
+            let _partly_gone = self.next.namespace.run("ip", &[family, "-force", "-batch", "-"], &lines);
         }
     }
 
@@ -166,18 +159,18 @@ impl Pair {
         let appeared = async {
             loop {
                 sleep(SHORT_POLL).await;
-                if let Some(indices) = self.indices(&self.namespace.interfaces()?) {
+                if let Some(indices) = self.indices(&self.next.namespace.interfaces()?) {
                     return anyhow::Ok(indices);
                 }
             }
         };
         let indices = timeout(CALL_TIMEOUT, appeared).await.context("its interface has not appeared")??;
-        self.joined.replace(Some(indices));
+        self.joined.set(Some(indices));
         let [near, far] = &self.interfaces;
         let bridge = self.bridge();
-        self.namespace.ip(&format!("link set {near} group {tag} up\nlink set {far} group {tag}"))?;
+        self.next.namespace.ip(&format!("link set {near} group {tag} up\nlink set {far} group {tag}"))?;
         if self.next.granted.borrow().payload == "ETHERNET" {
-            return self.namespace.ip(&format!(
+            return self.next.namespace.ip(&format!(
                 "link add {bridge} group {tag} up type bridge mcast_snooping 0
                 link set {near} master {bridge}
                 link set {far} master {bridge}"
@@ -192,8 +185,8 @@ impl Pair {
             )
         };
         let lines = [(near, far, indices[0]), (far, near, indices[1])].map(direction).concat();
-        for family in ["-4"].into_iter().chain(self.namespace.has_ipv6().then_some("-6")) {
-            self.namespace.run("ip", &[family, "-batch", "-"], &lines)?;
+        for family in ["-4"].into_iter().chain(self.next.namespace.has_ipv6().then_some("-6")) {
+            self.next.namespace.run("ip", &[family, "-batch", "-"], &lines)?;
         }
         Ok(())
     }

@@ -61,29 +61,20 @@ impl From<&Connection> for Vwire {
             (ip.src_ip_addrs, ip.dst_ip_addrs)
         };
         let first = connection.path.as_ref().and_then(|path| path.path_segments.first());
-        let context = connection.context.clone().unwrap_or_default();
+        let interface = connection.mechanism.as_ref().and_then(|one| one.parameters.get("name"));
         Self {
             id: first.map_or(&connection.id, |segment| &segment.id).clone(),
             service: connection.network_service.clone(),
             role: role.into(),
             state: if connection.state() == State::Down { Status::Down } else { Status::Up },
-            interface: connection
-                .mechanism
-                .as_ref()
-                .and_then(|one| one.parameters.get("name").cloned())
-                .unwrap_or_default(),
+            interface: interface.cloned().unwrap_or_default(),
             addresses,
             peer_addresses,
             node: extra(connection, "hopmesh/node").into(),
             endpoint: connection.network_service_endpoint_name.clone(),
             payload: connection.payload.clone(),
-            mtu: context.mtu,
-            dns: context
-                .dns_context
-                .into_iter()
-                .flat_map(|dns| dns.configs)
-                .flat_map(|one| one.dns_server_ips)
-                .collect(),
+            mtu: connection.context.as_ref().map_or(0, |context| context.mtu),
+            dns: manager::dns_configs(connection).iter().flat_map(|one| one.dns_server_ips.clone()).collect(),
         }
     }
 }
@@ -104,16 +95,8 @@ impl Vwire {
     }
 
     fn row(&self) -> [String; 7] {
-        [
-            &self.id,
-            &self.service,
-            &self.role,
-            self.state.name(),
-            &self.interface,
-            &self.node,
-            &self.addresses.join(" "),
-        ]
-        .map(printable)
+        let Self { id, service, role, state, interface, node, addresses, .. } = self;
+        [id, service, role, state.name(), interface, node, &addresses.join(" ")].map(printable)
     }
 }
 
@@ -122,14 +105,7 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
     let mut vwires: Vec<_> = connections(&manager).await?.iter().map(Vwire::from).collect();
     for Agent { id, service, interface, .. } in Agent::all(options) {
         if let Some(interface) = interface.filter(|_| vwires.iter().all(|vwire| vwire.id != id)) {
-            vwires.push(Vwire {
-                id,
-                service,
-                interface,
-                role: "client".into(),
-                state: Status::Down,
-                ..Vwire::default()
-            });
+            vwires.push(Vwire { id, service, interface, role: "client".into(), ..Vwire::default() });
         }
     }
     let mut found = manager::find(&manager, "", false).await?;
@@ -154,11 +130,8 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
         let labels: String = labels.iter().map(|(key, value)| format!("{key}={value} ")).collect();
         [service, endpoint, owner, labels.as_str()].map(printable)
     });
-    table(
-        ["SERVICE", "ENDPOINT", "OWNER", "LABELS"],
-        rows.collect(),
-        "The network has no services: add one with `hopmesh wire offer`.",
-    )
+    let head = ["SERVICE", "ENDPOINT", "OWNER", "LABELS"];
+    table(head, rows.collect(), "The network has no services: add one with `hopmesh wire offer`.")
 }
 
 pub(crate) async fn watch(options: &Options) -> Result<()> {
@@ -194,11 +167,8 @@ pub(crate) async fn close(options: &Options, name: &str) -> Result<()> {
     let mut vwires: Vec<_> =
         all.into_iter().map(|connection| (Vwire::from(&connection), connection)).collect();
     vwires.retain(|(vwire, _)| [&*vwire.id, &vwire.service, &vwire.interface].contains(&name));
-    let named = agents
-        .iter()
-        .map(|agent| (&agent.id, &agent.service))
-        .chain(vwires.iter().map(|(vwire, _)| (&vwire.id, &vwire.service)));
-    let mut named: BTreeMap<_, _> = named.collect();
+    let mut named: BTreeMap<_, _> = agents.iter().map(|agent| (&agent.id, &agent.service)).collect();
+    named.extend(vwires.iter().map(|(vwire, _)| (&vwire.id, &vwire.service)));
     let service = name.to_owned();
     let has_chain = crate::offer::chain_owner(options, name).await.is_ok_and(|owner| owner.is_some());
     if has_chain && named.is_empty() {
@@ -217,10 +187,8 @@ pub(crate) async fn close(options: &Options, name: &str) -> Result<()> {
         agent.stop(options).await?;
     }
     for (vwire, connection) in &vwires {
-        if let Some(manager) = manager
-            .as_ref()
-            .filter(|_| agents.iter().all(|agent| agent.id != vwire.id && agent.id != vwire.endpoint))
-        {
+        let had_agent = agents.iter().any(|agent| agent.id == vwire.id || agent.id == vwire.endpoint);
+        if !had_agent && let Some(manager) = &manager {
             manager::close(manager, Connection { id: connection.id.clone(), ..Default::default() }).await?;
         }
     }

@@ -13,7 +13,6 @@ mod manager;
 mod namespace;
 mod offer;
 mod pool;
-mod registration;
 
 use std::process::ExitCode;
 
@@ -79,9 +78,5 @@ fn new_id() -> String {
 }
 
 fn error_text(error: &anyhow::Error) -> String {
-    printable(
-        &error
-            .downcast_ref::<tonic::Status>()
-            .map_or_else(|| format!("{error:#}"), |status| status.message().into()),
-    )
+    printable(&sdk::control::error_text(error))
 }

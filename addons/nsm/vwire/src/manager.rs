@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use nsm_protocol::connection::monitor_connection_client::MonitorConnectionClient;
 use nsm_protocol::connection::{Connection, ConnectionEvent, Mechanism, MonitorScopeSelector, PathSegment};
-use nsm_protocol::connectioncontext::IpContext;
+use nsm_protocol::connectioncontext::{DnsConfig, IpContext};
 use nsm_protocol::networkservice::network_service_client::NetworkServiceClient;
 use nsm_protocol::registry::network_service_endpoint_registry_client::NetworkServiceEndpointRegistryClient;
 use nsm_protocol::registry::network_service_registry_client::NetworkServiceRegistryClient;
@@ -13,7 +13,8 @@ use nsm_protocol::registry::{
 };
 use nsm_protocol::{Dialled, Peer, inode};
 use sdk::Options;
-use tonic::{Response, Status, Streaming};
+use tokio::time::timeout;
+use tonic::{Code, Response, Status, Streaming};
 
 use crate::limits::{CALL_TIMEOUT, IDENTITY_MAX};
 use crate::namespace::Namespace;
@@ -25,41 +26,35 @@ pub(crate) type Map = std::collections::BTreeMap<String, String>;
 pub(crate) const ON_BEHALF_OF: &str = "on-behalf-of";
 
 pub(crate) async fn dial(options: &Options) -> Result<Dialled> {
+    let network = &options.network;
     nsm_protocol::dial(&options.socket("nsm")).await.with_context(|| {
-        format!(
-            "cannot reach hopmesh-nsm; start it with `systemctl enable --now hopmesh-nsm@{}`",
-            options.network
-        )
+        format!("cannot reach hopmesh-nsm; start it with `systemctl enable --now hopmesh-nsm@{network}`")
     })
 }
 
 pub(crate) async fn call<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T> {
-    Ok(tokio::time::timeout(CALL_TIMEOUT, call)
-        .await
-        .context("hopmesh-nsm does not answer; see its log")??
-        .into_inner())
+    let reply = timeout(CALL_TIMEOUT, call).await.context("hopmesh-nsm does not answer; see its log")??;
+    Ok(reply.into_inner())
 }
 
 /// The kind of grant that a request needs.
 #[derive(Clone, Copy)]
 pub(crate) enum Grant {
-    Wire,
+    Connect,
     Offer,
 }
 
-/// Adds the missing grant to a refusal, whose text NSM prescribes.
-pub(crate) fn explain(error: anyhow::Error, grant: Grant, service: &str) -> anyhow::Error {
-    match error.downcast_ref::<Status>().filter(|status| status.code() == tonic::Code::PermissionDenied) {
-        Some(status) => {
-            let users = "; without sudo, the rule must name your uid/UID, or the service must end in -uUID";
-            let refusal = status.message();
-            let (action, users) = match grant {
-                Grant::Wire => ("wire", ""),
-                Grant::Offer => ("offer", users),
-            };
-            anyhow::anyhow!("{refusal}: check that the access policy grants {action}:{service}{users}")
-        }
-        None => error,
+impl Grant {
+    /// Adds the missing grant to a refusal, whose text NSM prescribes.
+    pub(crate) fn explain(self, error: anyhow::Error, service: &str) -> anyhow::Error {
+        let denial = error.downcast_ref::<Status>().filter(|status| status.code() == Code::PermissionDenied);
+        let Some(refusal) = denial.map(Status::message) else { return error };
+        let users = "; without sudo, the rule must name your uid/UID, or the service must end in -uUID";
+        let (action, users) = match self {
+            Self::Connect => ("wire", ""),
+            Self::Offer => ("offer", users),
+        };
+        anyhow::anyhow!("{refusal}: check that the access policy grants {action}:{service}{users}")
     }
 }
 
@@ -67,12 +62,9 @@ pub(crate) fn explain(error: anyhow::Error, grant: Grant, service: &str) -> anyh
 pub(crate) async fn monitor(manager: &Dialled, id: &str) -> Result<Streaming<ConnectionEvent>> {
     let path_segments = vec![PathSegment { id: id.into(), ..Default::default() }];
     let selector = MonitorScopeSelector { path_segments, ..Default::default() };
-    call(
-        MonitorConnectionClient::new(manager.channel.clone())
-            .max_decoding_message_size(usize::MAX)
-            .monitor_connections(selector),
-    )
-    .await
+    let mut monitor =
+        MonitorConnectionClient::new(manager.channel.clone()).max_decoding_message_size(usize::MAX);
+    call(monitor.monitor_connections(selector)).await
 }
 
 pub(crate) async fn close(manager: &Dialled, connection: Connection) -> Result<()> {
@@ -123,4 +115,9 @@ pub(crate) fn previous_addresses(request: &Connection) -> impl Iterator<Item = &
 
 pub(crate) fn ip_context(connection: &Connection) -> IpContext {
     connection.context.as_ref().and_then(|context| context.ip_context.clone()).unwrap_or_default()
+}
+
+pub(crate) fn dns_configs(connection: &Connection) -> &[DnsConfig] {
+    let dns = connection.context.as_ref().and_then(|context| context.dns_context.as_ref());
+    dns.map_or(&[], |dns| &dns.configs)
 }

@@ -60,7 +60,7 @@ fn container_pid(id: &str) -> Result<u32> {
 
 #[derive(Debug, Clone)]
 pub(crate) struct Namespace {
-    path: PathBuf,
+    pub(crate) path: PathBuf,
     inode: u64,
     /// The only reference to a private namespace.
     _private: Option<Rc<File>>,
@@ -85,10 +85,6 @@ impl Namespace {
         let file = file.ok().context("cannot create a network namespace: run this as root")?;
         let path = format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
         Ok(Self { _private: Some(Rc::new(file)), ..Self::at(path.into())? })
-    }
-
-    pub(crate) fn path(&self) -> &Path {
-        &self.path
     }
 
     /// Fails if the path now leads to another namespace.

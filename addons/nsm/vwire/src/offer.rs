@@ -1,27 +1,36 @@
 //! `hopmesh wire offer`: prepares the namespace for the kind of service, and registers an endpoint.
 
 use std::cell::RefCell;
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::net::Ipv4Addr;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::rc::Rc;
 
 use anyhow::{Context, Result, bail, ensure};
 use ipnet::{IpNet, Ipv4Net};
-use nsm_protocol::registry::{Destination, Match, NetworkService};
+use nsm_protocol::registry::network_service_endpoint_registry_client::NetworkServiceEndpointRegistryClient;
+use nsm_protocol::registry::network_service_registry_client::NetworkServiceRegistryClient;
+use nsm_protocol::registry::{
+    Destination, Match, NetworkService, NetworkServiceEndpoint, NetworkServiceLabels,
+};
+use nsm_protocol::{Dialled, inode};
+use rustix::fs::{Mode, OFlags};
 use sdk::Options;
 use serde_json::json;
+use tokio::net::UnixListener;
+use tokio::time::{sleep, timeout};
 
 use crate::agent::{self, Agent};
 use crate::dns::Resolver;
 use crate::endpoint::{Addressing, Endpoint, Kind};
 use crate::exit::{self, Exit};
 use crate::hop::Hops;
-use crate::limits::HOPS_MAX;
-use crate::manager::{Grant, Map};
+use crate::limits::{CLOSE_TIMEOUT, HOPS_MAX, REFRESH, RETRY};
+use crate::manager::{self, Grant, Map, call};
 use crate::namespace::{Namespace, Target};
 use crate::pool::Pool;
-use crate::registration::Registration;
 
 /// The label of the endpoint at the end of a chain.
 const LAST_HOP: (&str, &str) = ("hop", "last");
@@ -80,26 +89,19 @@ impl Offer {
         self.check_chain(options).await?;
         let target = self.target.find()?;
         let name = format!("{:.40}-{}", self.service, crate::new_id());
-        let _entry = Agent::new(&name, &self.service, None).enter(options)?;
+        let _entry = Agent::enter(options, &name, &self.service, None)?;
         let namespace = if self.exit || self.vl3 { router()? } else { target.clone() };
         let kind = self.kind(options, &namespace)?;
         let exit = self.exit.then(|| Exit::start(target.clone(), namespace.clone())).transpose()?;
         let endpoint = Endpoint::new(&name, namespace, kind);
-        let (registration, listener) =
-            Registration::new(options, &name, &self.service, self.labels(), self.definition())?;
+        let (registration, listener) = Registration::new(options, &name, self)?;
         let register = async {
-            registration
-                .register()
-                .await
-                .map_err(|error| crate::manager::explain(error, Grant::Offer, &self.service))?;
+            registration.register().await.map_err(|error| Grant::Offer.explain(error, &self.service))?;
             let mut text = format!("Offering {} as the endpoint {name}.", self.service);
             let warning = self.warning();
             text.extend(warning.map(|warning| format!(" Warning: {warning}.")));
-            agent::ready(
-                options,
-                &text,
-                json!({ "service": self.service, "endpoint": name, "warning": warning }),
-            )?;
+            let json = json!({ "service": self.service, "endpoint": name, "warning": warning });
+            agent::ready(options, &text, json)?;
             registration.keep().await
         };
         let result = sdk::serve(async {
@@ -241,18 +243,14 @@ impl Offer {
             [Map::new()].into_iter().chain(hops()).zip(hops().chain(last)).map(step).collect();
         matches.reverse();
         let payload = if self.ethernet || self.bridge.is_some() { "ETHERNET" } else { "IP" }.into();
-        (!self.pass_through).then(|| NetworkService {
-            name: self.service.clone(),
-            payload,
-            matches,
-            path_ids: vec![],
-        })
+        let service = NetworkService { name: self.service.clone(), payload, matches, path_ids: vec![] };
+        (!self.pass_through).then_some(service)
     }
 }
 
 /// The machine and user that have defined the service with `--through`.
 pub(crate) async fn chain_owner(options: &Options, service: &str) -> Result<Option<String>> {
-    let NetworkService { matches, path_ids, .. } = crate::manager::definition(options, service).await?;
+    let NetworkService { matches, path_ids, .. } = manager::definition(options, service).await?;
     let mut routes = matches.iter().flat_map(|rule| &rule.routes);
     Ok(routes.any(|route| is_last(&route.destination_selector)).then(|| path_ids.concat()))
 }
@@ -266,4 +264,76 @@ fn router() -> Result<Namespace> {
     router.nft(SOURCE_CHECK)?;
     router.turn_on_forwarding()?;
     Ok(router)
+}
+
+/// Keeps an endpoint and its service in the manager's registries.
+struct Registration {
+    options: Options,
+    /// Absent for a hop, which must not redefine its service.
+    definition: Option<NetworkService>,
+    endpoint: NetworkServiceEndpoint,
+    socket: OwnedFd,
+}
+
+impl Registration {
+    /// Also creates the endpoint's socket. It has no path: only the manager can connect, through its descriptor.
+    fn new(options: &Options, name: &str, offer: &Offer) -> Result<(Self, UnixListener)> {
+        let labels = NetworkServiceLabels { labels: offer.labels() };
+        let path = agent::directory(options)?.join(crate::new_id());
+        let listener =
+            UnixListener::bind(&path).with_context(|| format!("cannot create {}", path.display()))?;
+        fs::set_permissions(&path, Permissions::from_mode(0o666))?;
+        let socket = rustix::fs::open(&path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+        fs::remove_file(path)?;
+        let endpoint = NetworkServiceEndpoint {
+            name: name.into(),
+            network_service_names: vec![offer.service.clone()],
+            network_service_labels: [(offer.service.clone(), labels)].into(),
+            url: inode::url(&socket)?,
+            ..Default::default()
+        };
+        Ok((Self { options: options.clone(), definition: offer.definition(), endpoint, socket }, listener))
+    }
+
+    /// Registers the service first, so that the endpoint is never reachable without its hops.
+    async fn register(&self) -> Result<Dialled> {
+        let manager = manager::dial(&self.options).await?;
+        if let Some(definition) = self.definition.clone() {
+            call(NetworkServiceRegistryClient::new(manager.channel.clone()).register(definition)).await?;
+        }
+        inode::send(&manager.peer.descriptors, &self.socket)?;
+        let mut registry = NetworkServiceEndpointRegistryClient::new(manager.channel.clone());
+        call(registry.register(self.endpoint.clone())).await?;
+        Ok(manager)
+    }
+
+    /// Registers again before the registration expires, and as soon as the manager has lost it.
+    async fn keep(&self) -> ! {
+        let mut logged = None;
+        loop {
+            let error = self.refresh().await.err().map(|error| crate::error_text(&error));
+            if let Some(text) = error.as_ref().filter(|_| error != logged) {
+                tracing::warn!("the offer is not registered, retrying: {text}");
+            }
+            logged = error;
+            sleep(RETRY).await;
+        }
+    }
+
+    async fn refresh(&self) -> Result<()> {
+        let manager = self.register().await?;
+        let mut events = manager::find(&manager, &self.endpoint.name, true).await?;
+        let lost = async { while matches!(events.message().await, Ok(Some(event)) if !event.deleted) {} };
+        let _due = timeout(REFRESH, lost).await;
+        Ok(())
+    }
+
+    async fn unregister(&self) {
+        let unregister = async {
+            let manager = manager::dial(&self.options).await?;
+            call(NetworkServiceEndpointRegistryClient::new(manager.channel).unregister(self.endpoint.clone()))
+                .await
+        };
+        let _expires_otherwise = timeout(CLOSE_TIMEOUT, unregister).await;
+    }
 }

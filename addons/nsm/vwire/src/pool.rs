@@ -117,13 +117,8 @@ impl Pool {
 
     /// The addresses of the connected client with this name.
     pub(crate) fn resolve(&self, name: &str) -> Option<&[IpAddr]> {
-        Some(
-            &self
-                .leases
-                .iter()
-                .find(|lease| lease.vwire.is_some() && lease.name.as_deref() == Some(name))?
-                .addresses,
-        )
+        let is_named = |lease: &&Lease| lease.vwire.is_some() && lease.name.as_deref() == Some(name);
+        Some(&self.leases.iter().find(is_named)?.addresses)
     }
 
     pub(crate) fn leases(&self) -> &[Lease] {
@@ -174,10 +169,8 @@ impl Pool {
             let client = requested.or_else(|| first_free(prefix, claim, |one| taken.contains(&one)))?;
             // NSM's client excludes both addresses of its other wires, so its second wire needs another gateway.
             let shared = Some(address(prefix, hosts(prefix).0)).filter(|one| claim.exclusion(*one).is_none());
-            Some((
-                client,
-                shared.or_else(|| first_free(prefix, claim, |one| one == client || taken.contains(&one)))?,
-            ))
+            let is_taken = |one| one == client || taken.contains(&one);
+            Some((client, shared.or_else(|| first_free(prefix, claim, is_taken))?))
         };
         self.prefixes.iter().map(pair).collect()
     }
