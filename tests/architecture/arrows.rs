@@ -143,7 +143,11 @@ pub(crate) const CRATES: &[Crate] = &[
     above("hopmesh-work-model", "addons/work/model", &[]),
     below("hopmesh-work-placement", "addons/work/placement", &[]),
     above("hopmesh-work-kube", "addons/work/kube", &["hopmesh-sdk", "hopmesh-work-model"]),
-    above("hopmesh-work-runtime", "addons/work/runtime", &["hopmesh-api", "hopmesh-work-model"]),
+    above(
+        "hopmesh-work-runtime",
+        "addons/work/runtime",
+        &["hopmesh-api", "hopmesh-sdk", "hopmesh-work-model"],
+    ),
     above(
         "hopmesh-work-runner",
         "addons/work/runner",

@@ -54,17 +54,10 @@ impl Access {
         self.nodes.borrow().get(node).is_some_and(|node| node.grants.iter().any(applies))
     }
 
-    pub(crate) fn has_any(&self, node: &str) -> bool {
-        let is_ours = |grant: &api::Grant| [DEPLOY, HOST].contains(&grant.action.as_str());
-        self.nodes.borrow().get(node).is_some_and(|node| node.grants.iter().any(is_ours))
-    }
-
-    pub(crate) fn may_host_any(&self, node: &str) -> bool {
-        self.nodes.borrow().get(node).is_some_and(|node| node.grants.iter().any(|grant| grant.action == HOST))
-    }
-
-    pub(crate) fn require_deploy(&self, node: &str, name: &str) -> Result<(), Error> {
-        self.require(node, DEPLOY, name)
+    /// Whether a node may do one of these actions with some name.
+    pub(crate) fn has_any(&self, node: &str, actions: &[&str]) -> bool {
+        let applies = |grant: &api::Grant| actions.contains(&grant.action.as_str());
+        self.nodes.borrow().get(node).is_some_and(|node| node.grants.iter().any(applies))
     }
 
     pub(crate) fn require(&self, node: &str, action: &str, name: &str) -> Result<(), Error> {
@@ -75,12 +68,8 @@ impl Access {
     }
 
     pub(crate) fn addresses(&self, node: &str) -> Vec<IpAddr> {
-        self.nodes
-            .borrow()
-            .get(node)
-            .iter()
-            .flat_map(|node| &node.addresses)
-            .flat_map(|text| text.parse())
-            .collect()
+        let nodes = self.nodes.borrow();
+        let texts = nodes.get(node).into_iter().flat_map(|node| &node.addresses);
+        texts.flat_map(|text| text.parse()).collect()
     }
 }

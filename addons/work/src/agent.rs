@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use anyhow::{Context, Result};
 use data_encoding::HEXLOWER;
+use sdk::link::Links;
 use sdk::{Node, Notifier, Options, Peers, Records, Socket, control};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
@@ -17,8 +18,8 @@ use work_model::{NodeId, Offer, State};
 use work_runtime::Runner;
 
 use crate::access::Access;
-use crate::limits::{FETCHES_MAX, LINK_PORT, WIRE_CALLS_MAX};
-use crate::links::Links;
+use crate::calls::{self, LINK};
+use crate::limits::{FETCHES_MAX, LINK_PORT, VWIRE_CALLS_MAX};
 use crate::mirror::{self, Mirror};
 use crate::offer::{self, Survey};
 use crate::pod::Pod;
@@ -48,7 +49,7 @@ pub(crate) struct Agent {
     pub(crate) state: watch::Sender<State>,
     /// Requests a plan.
     pub(crate) wake: Notify,
-    pub(crate) wire_calls: Semaphore,
+    pub(crate) vwire_calls: Semaphore,
     pub(crate) fetches: Semaphore,
 }
 
@@ -75,13 +76,8 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     let reconciler = Reconciler::start(agent.clone()).await?;
     let for_links = agent.clone();
     let for_commands = agent.clone();
-    spawn_local(sdk::listen_on_mesh(agent.node.clone(), LINK_PORT, async move |stream| {
-        let agent = for_links.clone();
-        for_links
-            .links
-            .serve(stream, async move |caller: &str, call| agent.answer_call(caller, call).await)
-            .await
-    }));
+    let serve_link = async move |socket| calls::serve(for_links.clone(), socket).await;
+    spawn_local(sdk::listen_on_mesh(agent.node.clone(), LINK_PORT, serve_link));
     spawn_local(work_kube::serve(agent.clone(), kubectl, secret));
     spawn_local(mirror::follow_runner(agent.clone()));
     spawn_local(offer::survey(agent.clone()));
@@ -108,15 +104,15 @@ impl Agent {
             records: node.records(&format!("{PROGRAM}/")).await?,
             mirror: watch::Sender::default(),
             access: Access::new(node.clone()),
-            links: Links::new(Peers::new(node.clone(), PROGRAM).await?),
-            runner: Runner::new(&options.network),
+            links: Links::new(Peers::new(node.clone(), PROGRAM).await?, LINK),
+            runner: Runner { network: options.network.clone() },
             store: watch::Sender::new(Store::open(&directory)?),
             survey: watch::Sender::default(),
             pods: RefCell::default(),
             network: watch::Sender::default(),
             state: watch::Sender::default(),
             wake: Notify::new(),
-            wire_calls: Semaphore::new(WIRE_CALLS_MAX),
+            vwire_calls: Semaphore::new(VWIRE_CALLS_MAX),
             fetches: Semaphore::new(FETCHES_MAX),
             directory,
             node,

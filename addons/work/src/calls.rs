@@ -1,14 +1,47 @@
-//! The requests between agents. The agent that answers checks the caller's grants.
+//! Calls between agents. The agent that answers checks the caller's grants.
+//!
+//! All calls to one agent share a link, which closes when it is idle. A call is a stream of [`sdk::link`]. The request and
+//! its reply are each a 32-bit big-endian length and JSON. After that, the stream may carry frames.
 
+use std::rc::Rc;
+
+use anyhow::{Context, Result};
+use sdk::Peer;
+use sdk::control::{error_text, read, write};
+use sdk::link::{self, Keepalive, LinkOptions, StreamOptions, Timeouts};
 use serde::{Deserialize, Serialize};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tokio::time::{Duration, Instant, timeout, timeout_at};
+use work_consensus::owner;
 use work_model::{Attach, Cluster, Error, Key, Manifest, Replica, State, Stream};
 use work_placement::Head;
 
+use crate::access::{DEPLOY, HOST};
 use crate::agent::Agent;
+use crate::limits::{
+    CALL_MAX, CALL_TIMEOUT, DIAL_TIMEOUT, LINK_IDLE, LINK_PORT, LINK_STREAMS_MAX, REPLY_MAX, STREAM_WINDOW,
+};
 use crate::objects::workload_key;
+use crate::pod;
 use crate::store::Store;
-use crate::{consensus, pod};
+
+const PROTOCOL: &str = "work:1";
+pub(crate) const LINK: LinkOptions = LinkOptions {
+    port: LINK_PORT,
+    ack_timeout: LINK_IDLE.saturating_mul(2),
+    // A quiet `logs -f` must end when the other machine is gone.
+    keepalive: Some(Keepalive { idle: LINK_IDLE, interval: DIAL_TIMEOUT }),
+    stream_window: Some(STREAM_WINDOW),
+    connection_window: Some(LINK_STREAMS_MAX * STREAM_WINDOW),
+};
+const STREAMS: StreamOptions<&str> = StreamOptions {
+    protocols: &[PROTOCOL],
+    streams_max: LINK_STREAMS_MAX,
+    grace: Duration::ZERO,
+    idle_timeout: LINK_IDLE,
+};
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -42,16 +75,15 @@ impl Cluster for Agent {
     }
 
     async fn attach(&self, replica: &Replica, request: Attach) -> Result<Stream, Error> {
-        let (_, stream) = self
-            .call_holder(replica, Call::Attach(replica.workload.clone(), replica.ordinal, request))
-            .await?;
+        let call = Call::Attach(replica.workload.clone(), replica.ordinal, request);
+        let (_, stream) = self.call_holder(replica, call).await?;
         stream.ok_or_else(|| not_running(&replica.workload, replica.ordinal))
     }
 }
 
 impl Agent {
     async fn call_holder(&self, replica: &Replica, call: Call) -> Answer {
-        self.access.require_deploy(&self.node.id, consensus::owner(&replica.workload))?;
+        self.access.require(&self.node.id, DEPLOY, owner(&replica.workload))?;
         let is_holder = |machine: &&work_model::Machine| replica.node.as_ref() == Some(&machine.name);
         let holder = self.state.borrow().machines.iter().find(is_holder).map(|machine| machine.id.clone());
         self.call(&holder.ok_or_else(|| not_running(&replica.workload, replica.ordinal))?, call).await
@@ -65,22 +97,38 @@ impl Agent {
         let peer = self.links.peers().find(node);
         let peer = peer
             .ok_or_else(|| Error::Unavailable("the agent of that machine does not run: start it".into()))?;
-        self.links.call(&peer, &call).await.map(|(reply, stream)| (reply, Some(stream)))
+        self.call_peer(&peer, &call).await
     }
 
-    pub(crate) async fn answer_call(&self, caller: &str, call: Call) -> Answer {
+    pub(crate) async fn call_peer(&self, peer: &Peer, call: &Call) -> Answer {
+        let dial_deadline = Instant::now() + DIAL_TIMEOUT;
+        let exchange = async |sender| {
+            let opened = timeout_at(dial_deadline, link::open_stream(sender, PROTOCOL)).await??;
+            let mut stream: Stream = Box::new(opened.context("it has another version")?);
+            write(&mut stream, call).await?;
+            let reply: Result<String, Error> = read(&mut stream, REPLY_MAX).await?;
+            Ok(reply.map(|reply| (reply, Some(stream))))
+        };
+        let timeouts = Timeouts { dial: DIAL_TIMEOUT, call: CALL_TIMEOUT };
+        self.links.call(&peer.id, timeouts, exchange).await.map_err(|error| {
+            self.links.close(&peer.id);
+            let name = &peer.name;
+            Error::Unavailable(format!(
+                "the agent of {name} does not answer ({error}): try `hopmesh ping {name}`"
+            ))
+        })?
+    }
+
+    async fn answer_call(&self, caller: &str, call: Call) -> Answer {
         self.load_grants().await.map_err(unavailable)?;
         let require_reader = |key: &Key| {
             let text = format!("the access policy does not let this machine read {}: ask an admin", key.name);
             self.may_read(caller, key).then_some(()).ok_or(Error::Forbidden(text))
         };
         let find = |workload: &str, ordinal| {
-            self.access.require_deploy(caller, consensus::owner(workload))?;
-            self.pods
-                .borrow()
-                .get(&pod::name(workload, ordinal))
-                .cloned()
-                .ok_or_else(|| not_running(workload, ordinal))
+            self.access.require(caller, DEPLOY, owner(workload))?;
+            let pod = self.pods.borrow().get(&pod::name(workload, ordinal)).cloned();
+            pod.ok_or_else(|| not_running(workload, ordinal))
         };
         let mut reply = String::new();
         let mut stream = None;
@@ -96,23 +144,15 @@ impl Agent {
                 reply = self.store.borrow().heads[&key].author.clone();
             }
             Call::Explain(workload) => {
-                require_reader(&workload_key(consensus::owner(&workload)))?;
-                reply = self
-                    .survey
-                    .borrow()
-                    .checks
-                    .get(&workload)
-                    .and_then(|check| check.problem.clone())
-                    .unwrap_or_default();
+                require_reader(&workload_key(owner(&workload)))?;
+                let problem =
+                    self.survey.borrow().checks.get(&workload).and_then(|check| check.problem.clone());
+                reply = problem.unwrap_or_default();
             }
             Call::Restart(workload, ordinal) => find(&workload, ordinal)?.stop(),
             Call::Attach(workload, ordinal, request) => {
-                stream = Some(
-                    self.runner
-                        .attach(&find(&workload, ordinal)?.name, request)
-                        .await
-                        .map_err(unavailable)?,
-                );
+                let pod = find(&workload, ordinal)?;
+                stream = Some(self.runner.attach(&pod.name, request).await.map_err(unavailable)?);
             }
         }
         Ok((reply, stream))
@@ -120,7 +160,7 @@ impl Agent {
 
     /// A host may read a secret only once a workload imports it, so its copy of the workload includes the imports.
     fn is_complete(&self, store: &Store, key: &Key, head: &Head) -> bool {
-        let is_host = self.access.allows(&self.node.id, crate::access::HOST, &key.name);
+        let is_host = self.access.allows(&self.node.id, HOST, &key.name);
         let imports =
             store.current(key).filter(|_| is_host).into_iter().flat_map(|version| version.imports());
         store.heads.get(key).is_some_and(|known| work_placement::winner([known, head]) == Some(known))
@@ -133,5 +173,42 @@ fn not_running(workload: &str, ordinal: u32) -> Error {
 }
 
 pub(crate) fn unavailable(error: impl Into<anyhow::Error>) -> Error {
-    Error::Unavailable(crate::error_text(&error.into()))
+    Error::Unavailable(error_text(&error.into()))
+}
+
+/// Serves a connection to the link port.
+pub(crate) async fn serve(agent: Rc<Agent>, socket: TcpStream) {
+    let links = &agent.clone().links;
+    let serve = move |peer, _protocol, stream| serve_call(agent.clone(), peer, Box::new(stream));
+    let _closed = links.serve_streams(socket, &STREAMS, serve).await;
+}
+
+async fn serve_call(agent: Rc<Agent>, peer: Peer, mut stream: Stream) -> Result<()> {
+    let exchange = async {
+        let answer = agent.answer_call(&peer.id, read(&mut stream, CALL_MAX).await?).await;
+        write(&mut stream, &answer.as_ref().map(|(reply, _)| reply)).await?;
+        anyhow::Ok(answer.ok().and_then(|(_, replica)| replica))
+    };
+    let replica = timeout(CALL_TIMEOUT, exchange).await??;
+    splice(stream, replica.unwrap_or_else(|| Box::new(tokio::io::empty()))).await;
+    Ok(())
+}
+
+/// Copies both ways until the caller closes. Closing first could discard output that the caller has not read
+/// yet.
+pub(crate) async fn splice(caller: Stream, replica: Stream) {
+    let (mut from_caller, mut to_caller) = tokio::io::split(caller);
+    let (mut from_replica, mut to_replica) = tokio::io::split(replica);
+    let input = async {
+        let _unread = tokio::io::copy(&mut from_caller, &mut to_replica).await;
+        tokio::io::copy(&mut from_caller, &mut tokio::io::sink()).await
+    };
+    let output = async {
+        let _ended = tokio::io::copy(&mut from_replica, &mut to_caller).await;
+        to_caller.shutdown().await
+    };
+    tokio::select! {
+        _ = input => {}
+        Err(_) = output => {}
+    }
 }

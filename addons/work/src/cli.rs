@@ -15,7 +15,7 @@ use definition::Definition;
 /// Run programs on the machines of the network
 #[derive(Debug, clap::Parser)]
 #[command(name = "hopmesh-work", bin_name = "hopmesh work", version)]
-pub struct WorkCommand {
+pub(crate) struct WorkCommand {
     #[command(subcommand)]
     command: Command,
     #[command(flatten)]
@@ -97,11 +97,7 @@ enum Command {
 }
 
 impl WorkCommand {
-    /// Runs the command.
-    ///
-    /// # Errors
-    /// With a sentence for the user.
-    pub async fn run(self) -> Result<()> {
+    pub(crate) async fn run(self) -> Result<()> {
         let options = &self.options;
         let request = match self.command {
             Command::Agent => return sdk::serve(agent::run(options)).await,
@@ -132,6 +128,6 @@ impl WorkCommand {
 
 fn name_for(topic: &str) -> String {
     let text = format!("on/{topic}").to_lowercase().replace('+', "any").replace('#', "all");
-    let words = text.split(|character: char| !character.is_ascii_alphanumeric());
-    words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-")
+    let parts = text.split(|character: char| !character.is_ascii_alphanumeric());
+    parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join("-")
 }

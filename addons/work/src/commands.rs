@@ -1,16 +1,24 @@
 //! The agent's answers to the command line.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use anyhow::{Context, Result, bail, ensure};
-use sdk::control::Caller;
+use futures_util::future::join_all;
+use sdk::control::{Caller, error_text};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use work_model::{Attach, Cluster, Content, Key, Kind, Labels, Manifest, Offer, Phase, Replica, Workload};
+use work_consensus::owner;
+use work_model::{
+    Attach, Cluster, Content, Key, Kind, Labels, Machine, Manifest, Offer, Phase, Replica, State, Workload,
+};
+use work_placement::{Head, Obstacle, Verdict};
 
+use crate::access::{DEPLOY, HOST};
 use crate::agent::Agent;
+use crate::calls::{self, Call};
 use crate::objects::workload_key;
-use crate::{consensus, links, report, validation};
+use crate::validation;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
@@ -44,18 +52,18 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
     }
     let report = match request {
         Request::Run(name, workload) => run(agent, &name, workload).await,
-        Request::List => Ok(report::list(agent)),
+        Request::List => Ok(list(agent)),
         Request::Scale(name, replicas) => scale(agent, &name, replicas).await,
         Request::Stop(name) => stop(agent, &name).await,
         Request::Drain { node, is_drained } => drain(agent, &node, is_drained).await,
-        Request::Why(name) => report::why(agent, &name).await,
+        Request::Why(name) => why(agent, &name).await,
         Request::Offer(share) => offer(agent, share).await,
         Request::Kubeconfig => Ok(kubeconfig(agent)),
         Request::Find(name) => find(agent, &name),
         Request::Attach(replica, request) => match agent.attach(&replica, request).await {
             Ok(stream) => {
                 caller.reply(Ok(Report::default())).await;
-                return links::splice(Box::new(caller.stream), stream).await;
+                return calls::splice(Box::new(caller.stream), stream).await;
             }
             Err(error) => Err(error.into()),
         },
@@ -78,7 +86,7 @@ async fn run(agent: &Agent, name: &str, mut workload: Box<Workload>) -> Result<R
 
 async fn scale(agent: &Agent, name: &str, replicas: u32) -> Result<Report> {
     let key = agent.require_workload(name)?;
-    agent.access.require_deploy(&agent.node.id, name)?;
+    agent.access.require(&agent.node.id, DEPLOY, name)?;
     let mut manifest =
         agent.manifest(&key).with_context(|| format!("the manifest of {name} has not arrived: try again"))?;
     if let Content::Workload(workload) = &mut manifest.content {
@@ -118,22 +126,22 @@ async fn submit(agent: &Agent, key: Key, manifest: Option<Manifest>, mut text: S
 }
 
 async fn offer(agent: &Agent, offer: Option<Offer>) -> Result<Report> {
-    let mut text = format!("This machine offers {}.", report::share(offer.as_ref()));
+    let mut text = format!("This machine offers {}.", share(offer.as_ref()));
     if let Some(offer) = &offer {
         ensure!(
             !offer.labels.contains_key("node"),
             "the label `node` is always the machine's name: choose another"
         );
         validation::check_labels(&offer.labels)?;
-        agent.runner.limit(offer).await?;
-        if !agent.access.may_host_any(&agent.node.id) {
+        agent.runner.call::<()>(work_runtime::Request::Limit(offer.clone())).await?;
+        if !agent.access.has_any(&agent.node.id, &[HOST]) {
             let name = agent.mirror.borrow().node_name.clone();
             text += &format!(
                 "\nIt runs nothing until an admin adds this rule with `hopmesh policy edit`:\n[[allow]]\nfrom = \"node:{name}\"\nto = \"host:*\""
             );
         }
         if let Err(error) = agent.reserve_addresses().await {
-            text += &format!("\nIts replicas cannot get addresses yet: {}", crate::error_text(&error));
+            text += &format!("\nIts replicas cannot get addresses yet: {}", error_text(&error));
         }
     }
     agent.change_settings(|settings| settings.offer.clone_from(&offer))?;
@@ -148,7 +156,7 @@ fn kubeconfig(agent: &Agent) -> Report {
 
 fn find(agent: &Agent, name: &str) -> Result<Report> {
     let workload = name.rsplit('.').next().unwrap_or(name);
-    agent.require_workload(consensus::owner(workload))?;
+    agent.require_workload(owner(workload))?;
     let mut replicas = agent.state.borrow().replicas.clone();
     replicas.retain(|replica| {
         let is_named =
@@ -157,4 +165,137 @@ fn find(agent: &Agent, name: &str) -> Result<Report> {
     });
     ensure!(!replicas.is_empty(), "{name} is not running: see `hopmesh work why {workload}`");
     Ok(Report { text: String::new(), json: json!(replicas) })
+}
+
+fn list(agent: &Agent) -> Report {
+    let state = &*agent.state.borrow();
+    let problems = problems(agent);
+    let mut rows = vec![];
+    let mut workloads = vec![];
+    for (Key { name, .. }, object) in &state.objects {
+        let Content::Workload(workload) = &object.manifest.content else { continue };
+        let ready =
+            state.replicas.iter().filter(|one| one.workload == *name && one.phase == Phase::Ready).count();
+        rows.push([name.clone(), format!("{ready}/{}", workload.replicas), object.author.clone()]);
+        workloads.push(
+            json!({"name": name, "replicas": workload.replicas, "ready": ready, "author": object.author}),
+        );
+    }
+    let hint = if rows.is_empty() && problems.is_empty() {
+        "No workloads. Start one with `hopmesh work run`.\n\n"
+    } else {
+        ""
+    };
+    let machine = |one: &Machine| {
+        let offer = if one.is_alive { share(one.offer.as_ref()) } else { String::new() };
+        [one.name.clone(), condition(state, one).into(), offer]
+    };
+    let machines = table(["MACHINE", "STATE", "OFFER"], state.machines.iter().map(machine).collect());
+    let problem_rows = problems.iter().map(|(name, text)| [name.clone(), text.clone()]);
+    let details = table(["WORKLOAD", "PROBLEM"], problem_rows.collect()) + &replica_table(&state.replicas);
+    Report {
+        text: table(["WORKLOAD", "READY", "AUTHOR"], rows) + hint + &details + &machines,
+        json: json!({"workloads": workloads, "problems": problems, "replicas": state.replicas, "machines": state.machines}),
+    }
+}
+
+/// The workloads whose last version this machine lacks.
+fn problems(agent: &Agent) -> BTreeMap<String, String> {
+    let store = agent.store.borrow();
+    let state = agent.state.borrow();
+    let mut problems = BTreeMap::new();
+    let is_shown = |(key, head): &(&Key, &Head)| {
+        key.kind == Kind::Workload && !head.is_gone() && agent.may_read(&agent.node.id, key)
+    };
+    for (key, head) in store.heads.iter().filter(is_shown).filter(|(key, _)| store.current(key).is_none()) {
+        let author =
+            state.machines.iter().find(|one| one.id == head.author).map_or("its author", |one| &one.name);
+        problems
+            .insert(key.name.clone(), format!("waiting for the manifest from {author}: see the agent's log"));
+    }
+    for (key, _) in agent.orphans().iter().filter(is_shown) {
+        problems
+            .insert(key.name.clone(), "its author may no longer deploy it: stop it, or run it again".into());
+    }
+    problems
+}
+
+fn condition(state: &State, machine: &Machine) -> &'static str {
+    let settings = state.objects.get(&Key { kind: Kind::Node, name: machine.name.clone() });
+    match settings.map(|object| &object.manifest.content) {
+        _ if !machine.is_alive => "silent",
+        Some(Content::Node { is_drained: true, .. }) => "drained",
+        Some(Content::Node { is_cordoned: true, .. }) => "cordoned",
+        _ if machine.offer.is_none() => "-",
+        _ => "ready",
+    }
+}
+
+fn share(offer: Option<&Offer>) -> String {
+    let Some(offer) = offer else { return "nothing".into() };
+    let mut amounts = format!("{} MiB, {} CPUs", offer.memory_bytes >> 20, f64::from(offer.millicpus) / 1e3);
+    if offer.disk_bytes > 0 {
+        amounts += &format!(", {} MiB of disk", offer.disk_bytes >> 20);
+    }
+    offer.labels.iter().fold(amounts, |text, (key, value)| format!("{text}, {key}={value}"))
+}
+
+async fn why(agent: &Agent, name: &str) -> Result<Report> {
+    agent.require_workload(owner(name))?;
+    let verdicts = work_placement::why(&agent.network.borrow().view, name);
+    ensure!(!verdicts.is_empty(), "this machine lacks the manifest of {name}: ask on one that may deploy it");
+    let obstacles = join_all(verdicts.iter().map(|verdict| obstacle(agent, name, verdict))).await;
+    let mut rows = vec![];
+    let mut machines = vec![];
+    for (verdict, obstacle) in verdicts.into_iter().zip(obstacles) {
+        machines.push(json!({"name": verdict.name, "ordinals": verdict.ordinals, "obstacle": obstacle}));
+        let answer = obstacle.map_or("yes".into(), |obstacle| format!("no: it {obstacle}"));
+        rows.push([verdict.name, verdict.ordinals.len().to_string(), answer]);
+    }
+    let mut replicas = agent.state.borrow().replicas.clone();
+    replicas.retain(|one| [&one.workload, owner(&one.workload)].contains(&name));
+    for vacant in replicas.iter_mut().filter(|one| one.node.is_none() && one.workload == name) {
+        vacant.problem = None;
+    }
+    let text = replica_table(&replicas) + &table(["MACHINE", "REPLICAS", "CAN TAKE ANOTHER"], rows);
+    Ok(Report { text, json: json!({"replicas": replicas, "machines": machines}) })
+}
+
+/// Only a machine itself knows why it cannot start a workload.
+async fn obstacle(agent: &Agent, name: &str, verdict: &Verdict) -> Option<String> {
+    let obstacle = verdict.obstacle.as_ref()?;
+    if *obstacle != Obstacle::Unable {
+        return Some(obstacle.to_string());
+    }
+    let answer = agent.call(&verdict.node, Call::Explain(name.into())).await;
+    let reason = answer.map_or_else(|error| error.to_string(), |(reason, _)| reason);
+    Some(if reason.is_empty() { "is still checking it".into() } else { format!("cannot start it: {reason}") })
+}
+
+fn replica_table(replicas: &[Replica]) -> String {
+    let row = |one: &Replica| {
+        let state =
+            format!("{:?}{}", one.phase, if one.is_current { "" } else { ", outdated" }).to_lowercase();
+        [
+            format!("{}.{}", one.ordinal, one.workload),
+            one.node.clone().unwrap_or("-".into()),
+            one.addresses.first().map_or("-".into(), ToString::to_string),
+            one.restarts.to_string(),
+            one.problem.iter().fold(state, |state, problem| format!("{state}: {problem}")),
+        ]
+    };
+    table(["REPLICA", "MACHINE", "ADDRESS", "RESTARTS", "STATE"], replicas.iter().map(row).collect())
+}
+
+/// A table and an empty line, or nothing if there are no rows.
+fn table<const N: usize>(headings: [&str; N], rows: Vec<[String; N]>) -> String {
+    if rows.is_empty() {
+        return String::new();
+    }
+    let mut table = sdk::Table::with_headings(headings);
+    for row in rows {
+        // A problem may have several lines, whose words must stay apart.
+        table.row(row.map(|cell| sdk::printable(&cell)));
+    }
+    table.lines().join("\n") + "\n\n"
 }

@@ -5,41 +5,33 @@ use api::{OpenWireRequest, Protocol, PublishRequest, Sharing, Wire, WireRole};
 use tonic::Code;
 use work_model::{Content, Port};
 use work_placement::SlotState;
-use work_runtime::Redirect;
+use work_runtime::{Action, Redirect};
 
 use crate::agent::Agent;
-use crate::limits::{PROBE_LEASE_S, WIRE_LEASE_S};
-use crate::mirror::Mirror;
+use crate::limits::{PROBE_LEASE_S, VWIRE_LEASE_S};
 use crate::pod::Pod;
 
 /// This label places an instance at the addresses of a guest.
 const GUEST_LABEL: &str = "hopmesh.guest";
 /// Marks our wires, because an agent that runs as root also sees the wires of other programs.
-const WIRE_PREFIX: &str = "work.";
+const VWIRE_PREFIX: &str = "work.";
 /// A name needs a port, so a replica without a port publishes the discard port.
 const NO_PORT: Port = Port { number: 9, is_udp: false };
 
-pub(crate) fn wire_id(pod: &str) -> String {
-    format!("{WIRE_PREFIX}{pod}")
+pub(crate) fn vwire_id(pod: &str) -> String {
+    format!("{VWIRE_PREFIX}{pod}")
 }
 
-pub(crate) fn pod_of(wire_id: &str) -> Option<&str> {
-    wire_id.strip_prefix(WIRE_PREFIX)
-}
-
-fn attached_in<'a>(mirror: &'a Mirror, pod: &str) -> Option<&'a Wire> {
-    mirror.wires.get(&wire_id(pod)).filter(|wire| !wire.interface.is_empty() && !wire.addresses.is_empty())
+pub(crate) fn pod_of(vwire_id: &str) -> Option<&str> {
+    vwire_id.strip_prefix(VWIRE_PREFIX)
 }
 
 /// Waits until the pod has its device.
 pub(crate) async fn attached(agent: &Agent, pod: &str) -> Result<Wire> {
+    let id = vwire_id(pod);
+    let is_attached = |wire: &Wire| !wire.interface.is_empty() && !wire.addresses.is_empty();
     let mut mirror = agent.mirror.subscribe();
-    loop {
-        if let Some(wire) = attached_in(&mirror.borrow(), pod) {
-            return Ok(wire.clone());
-        }
-        mirror.changed().await?;
-    }
+    Ok(mirror.wait_for(|mirror| mirror.vwires.get(&id).is_some_and(is_attached)).await?.vwires[&id].clone())
 }
 
 /// Restores the wire and the names whenever the daemon lacks them. Returns only after a failure.
@@ -53,7 +45,7 @@ pub(crate) async fn keep(agent: &Agent, pod: &Pod, succeeded: impl Fn()) -> Resu
     let mut redirected = (*state.borrow() < SlotState::Starting).then(Vec::new);
     loop {
         let is_missing =
-            mirror.borrow().wires.get(&wire_id(&pod.name)).is_none_or(|wire| wire.interface.is_empty());
+            mirror.borrow().vwires.get(&vwire_id(&pod.name)).is_none_or(|wire| wire.interface.is_empty());
         if is_missing || epoch != mirror.borrow().epoch {
             published = vec![];
             epoch = mirror.borrow().epoch;
@@ -61,7 +53,7 @@ pub(crate) async fn keep(agent: &Agent, pod: &Pod, succeeded: impl Fn()) -> Resu
         }
         let (instances, redirects) = names(agent, pod);
         if redirected.as_ref() != Some(&redirects) {
-            agent.runner.redirect(&pod.name, redirected.insert(redirects)).await?;
+            agent.runner.act(&pod.name, Action::Redirect(redirected.insert(redirects).clone())).await?;
         }
         for instance in instances.iter().filter(|instance| !published.contains(*instance)) {
             match agent.node.client()?.services().publish(instance.clone()).await {
@@ -87,15 +79,15 @@ pub(crate) async fn keep(agent: &Agent, pod: &Pod, succeeded: impl Fn()) -> Resu
 }
 
 async fn connect(agent: &Agent, pod: &str) -> Result<()> {
-    let _permit = agent.wire_calls.acquire().await;
+    let _permit = agent.vwire_calls.acquire().await;
     let client = agent.node.client()?;
-    let id = wire_id(pod);
+    let id = vwire_id(pod);
     let known =
         client.wires().list(api::ListWiresRequest { id: id.clone() }).await?.into_inner().message().await?;
     let wire = match known {
         Some(wire) if !wire.interface.is_empty() => return Ok(()),
         Some(wire) if !wire.addresses.is_empty() => wire,
-        _ => agent.open_guest(pod, WIRE_LEASE_S).await?,
+        _ => agent.open_guest(pod, VWIRE_LEASE_S).await?,
     };
     let descriptor = Some(client.send_descriptor(agent.runner.connect(pod, (&wire).into()).await?));
     client.wires().attach(api::AttachWireRequest { id, descriptor, context: vec![] }).await?;
@@ -147,17 +139,14 @@ fn namespace(name: &str) -> Option<&str> {
 
 /// Withdraws the instances of a pod, except for `kept`.
 pub(crate) async fn withdraw(agent: &Agent, pod: &str, kept: &[PublishRequest]) -> Result<()> {
-    let is_ours =
-        |instance: &api::Instance| instance.labels.get(GUEST_LABEL).is_some_and(|guest| guest == pod);
-    let ours: Vec<_> = agent
-        .mirror
-        .borrow()
-        .instances
-        .iter()
-        .filter(|(_, one)| is_ours(one))
-        .map(|(key, _)| key.clone())
-        .collect();
-    for (name, version) in ours.into_iter().filter(|(name, _)| kept.iter().all(|one| one.name != *name)) {
+    let mut outdated = vec![];
+    for (key @ (name, _), instance) in &agent.mirror.borrow().instances {
+        let is_ours = instance.labels.get(GUEST_LABEL).is_some_and(|guest| guest == pod);
+        if is_ours && kept.iter().all(|one| one.name != *name) {
+            outdated.push(key.clone());
+        }
+    }
+    for (name, version) in outdated {
         match agent.node.client()?.services().unpublish(api::UnpublishRequest { name, version }).await {
             Err(error) if error.code() != Code::NotFound => return Err(error.into()),
             _ => {}
@@ -176,7 +165,7 @@ impl Agent {
 
     async fn open_guest(&self, name: &str, lease_s: u32) -> Result<Wire> {
         self.close_guest(name).await?;
-        let id = wire_id(name);
+        let id = vwire_id(name);
         let role = WireRole::Guest.into();
         let request =
             OpenWireRequest { id, role, service: name.into(), lease_s, ..OpenWireRequest::default() };
@@ -184,7 +173,7 @@ impl Agent {
     }
 
     pub(crate) async fn close_guest(&self, name: &str) -> Result<()> {
-        self.node.client()?.wires().close(api::CloseWireRequest { id: wire_id(name) }).await?;
+        self.node.client()?.wires().close(api::CloseWireRequest { id: vwire_id(name) }).await?;
         Ok(())
     }
 }

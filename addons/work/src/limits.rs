@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-pub(crate) use work_placement::limits::REPLICAS_MAX;
-
 /// Time for which a silent machine keeps its slots. It covers a reboot.
 pub(crate) const GRACE_DEFAULT_S: u32 = 60;
 /// The longest grace period: a month. Work that should wait longer needs a volume.
@@ -15,8 +13,6 @@ pub(crate) const MEMORY_DEFAULT: u64 = 32 << 20;
 /// CPU time that is reserved for a container that requests none. Most programs are idle.
 pub(crate) const MILLICPUS_DEFAULT: u32 = 10;
 
-/// Characters of a DNS label.
-pub(crate) const LABEL_MAX: usize = 63;
 /// Characters of a workload's name. This leaves room for `work.` and `-etcd-0` in the ID of a wire.
 pub(crate) const WORKLOAD_NAME_MAX: usize = 52;
 /// Characters of other names: two labels, for a name in a namespace.
@@ -50,7 +46,7 @@ pub(crate) const PROBLEM_MAX: usize = 400;
 /// The lease of a machine without an offer. No decision depends on it, and renewals are idle traffic.
 pub(crate) const IDLE_LEASE_S: u32 = 1200;
 /// The lease of a replica's wire: the daemon's maximum, so that replicas stay reachable without their agent.
-pub(crate) const WIRE_LEASE_S: u32 = 86_400;
+pub(crate) const VWIRE_LEASE_S: u32 = 86_400;
 /// The lease of the guest that asks for a block of addresses. It outlasts that request.
 pub(crate) const PROBE_LEASE_S: u32 = 60;
 
@@ -69,7 +65,7 @@ pub(crate) const DAEMON_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for loading the grants of all machines. The daemon may have to evaluate Rego for them.
 pub(crate) const GRANTS_TIMEOUT: Duration = Duration::from_secs(20);
 /// Concurrent changes of wires. The daemon serves 16 calls at a time, and watches and renewals need some.
-pub(crate) const WIRE_CALLS_MAX: usize = 4;
+pub(crate) const VWIRE_CALLS_MAX: usize = 4;
 
 /// The TCP port of links, at the mesh addresses.
 pub(crate) const LINK_PORT: u16 = 7885;

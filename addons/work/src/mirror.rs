@@ -11,7 +11,7 @@ use tokio::time::{interval, sleep};
 use work_model::PodStatus;
 
 use crate::agent::Agent;
-use crate::limits::{RETRY, WIRE_LEASE_S};
+use crate::limits::{RETRY, VWIRE_LEASE_S};
 
 #[derive(Default)]
 pub(crate) struct Mirror {
@@ -19,7 +19,7 @@ pub(crate) struct Mirror {
     pub(crate) epoch: u64,
     pub(crate) node_name: String,
     /// The wires, by ID.
-    pub(crate) wires: BTreeMap<String, api::Wire>,
+    pub(crate) vwires: BTreeMap<String, api::Wire>,
     pub(crate) instances: Instances,
     pub(crate) pods: Vec<PodStatus>,
 }
@@ -38,30 +38,30 @@ async fn copy_daemon(agent: &Agent) -> Result<()> {
     let client = agent.node.client()?;
     let node =
         client.diagnosis().status(api::StatusRequest::default()).await?.into_inner().node.unwrap_or_default();
-    let mut wire_changes = client.wires().watch(api::WatchWiresRequest {}).await?.into_inner();
+    let mut vwire_changes = client.wires().watch(api::WatchWiresRequest {}).await?.into_inner();
     let mut service_changes = client.services().watch(api::WatchRequest { name: None }).await?.into_inner();
     let mut first =
         Mirror { epoch: agent.mirror.borrow().epoch + 1, node_name: node.name, ..Mirror::default() };
-    while first.apply_wire(wire_changes.message().await?.context("ended")?) {}
+    while first.apply_vwire(vwire_changes.message().await?.context("ended")?) {}
     while let Some(change) =
         service_changes.message().await?.filter(|change| change.change() != ChangeKind::Present)
     {
         first.apply_instance(&node.id, change);
     }
     agent.mirror.send_modify(|mirror| *mirror = Mirror { pods: std::mem::take(&mut mirror.pods), ..first });
-    let mut renewal = interval(Duration::from_secs(WIRE_LEASE_S.into()) / 4);
+    let mut renewal = interval(Duration::from_secs(VWIRE_LEASE_S.into()) / 4);
     loop {
         tokio::select! {
-            change = wire_changes.message() => {
+            change = vwire_changes.message() => {
                 let change = change?.context("ended")?;
-                agent.mirror.send_if_modified(|mirror| mirror.apply_wire(change));
+                agent.mirror.send_if_modified(|mirror| mirror.apply_vwire(change));
             }
             change = service_changes.message() => {
                 let change = change?.context("ended")?;
                 agent.mirror.send_if_modified(|mirror| mirror.apply_instance(&node.id, change));
             }
             _ = renewal.tick() => {
-                let ids = agent.mirror.borrow().wires.keys().filter(|id| crate::guest::pod_of(id).is_some()).cloned().collect();
+                let ids = agent.mirror.borrow().vwires.keys().filter(|id| crate::guest::pod_of(id).is_some()).cloned().collect();
                 client.wires().renew(api::RenewWiresRequest { ids }).await?;
             }
         }
@@ -69,10 +69,10 @@ async fn copy_daemon(agent: &Agent) -> Result<()> {
 }
 
 impl Mirror {
-    fn apply_wire(&mut self, change: api::WireChange) -> bool {
+    fn apply_vwire(&mut self, change: api::WireChange) -> bool {
         let Some(wire) = change.wire else { return false };
         let id = wire.request.clone().unwrap_or_default().id;
-        drop(if change.closed.is_some() { self.wires.remove(&id) } else { self.wires.insert(id, wire) });
+        drop(if change.closed.is_some() { self.vwires.remove(&id) } else { self.vwires.insert(id, wire) });
         true
     }
 
@@ -91,12 +91,7 @@ impl Mirror {
 pub(crate) async fn follow_runner(agent: Rc<Agent>) {
     drop(agent.settings.subscribe().wait_for(|settings| settings.offer.is_some()).await);
     loop {
-        if let Ok(mut pods) = agent.runner.watch().await {
-            pods.mark_changed();
-            while pods.changed().await.is_ok() {
-                agent.mirror.send_modify(|mirror| mirror.pods.clone_from(&pods.borrow()));
-            }
-        }
+        let _lost = agent.runner.watch(|pods| agent.mirror.send_modify(|mirror| mirror.pods = pods)).await;
         sleep(RETRY).await;
     }
 }

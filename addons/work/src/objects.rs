@@ -1,5 +1,6 @@
 //! How an object gets from its author to the other machines: its head as a record, and its manifest over a link.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -19,7 +20,7 @@ use crate::limits::{
     RETRY_MAX,
 };
 use crate::store::{Version, digest};
-use crate::{consensus, records, validation};
+use crate::{records, validation};
 
 /// The nodes that publish each head, and may deploy its object.
 pub(crate) type Signers = BTreeMap<(Key, Head), BTreeSet<NodeId>>;
@@ -33,7 +34,7 @@ impl Agent {
     pub(crate) async fn submit(&self, key: &Key, manifest: Option<Manifest>) -> Result<Vec<String>, Error> {
         self.node.client().map_err(unavailable)?;
         self.load_grants().await.map_err(unavailable)?;
-        self.access.require_deploy(&self.node.id, scope(key))?;
+        self.access.require(&self.node.id, DEPLOY, scope(key))?;
         let unchanged =
             self.store.borrow().current(key).filter(|old| Some(&old.manifest) == manifest.as_ref()).cloned();
         if let Some(version) = unchanged.filter(|_| !self.orphans().contains_key(key)) {
@@ -62,9 +63,8 @@ impl Agent {
             };
             let Some(address) = address else { continue };
             let mut identity = self.node.client().map_err(unavailable)?.identity();
-            if identity.who_is(api::WhoIsRequest { address }).await.map_err(unavailable)?.get_ref().node
-                == name
-            {
+            let owner = identity.who_is(api::WhoIsRequest { address }).await.map_err(unavailable)?;
+            if owner.get_ref().node == name {
                 return Err(Error::Invalid(format!(
                     "{name} is the name of a machine: choose another, or rename it"
                 )));
@@ -75,8 +75,7 @@ impl Agent {
 
     async fn await_copies(&self, key: &Key, head: &Head) -> Result<Vec<String>, Error> {
         let call = Call::Confirm(key.clone(), head.clone());
-        let confirm =
-            async |peer: Peer| self.links.call(&peer, &call).await.map(|(author, _)| (peer, author));
+        let confirm = async |peer: Peer| self.call_peer(&peer, &call).await.map(|(author, _)| (peer, author));
         let mut answers: FuturesUnordered<_> = self.readers(key).into_iter().map(confirm).collect();
         let mut copies = vec![];
         let mut deadline = Instant::now() + COPY_TIMEOUT;
@@ -107,7 +106,7 @@ impl Agent {
         validation::check(key, &manifest.content).map_err(invalid)?;
         if let Content::Workload(workload) = &manifest.content {
             let view = &self.network.borrow().view;
-            consensus::found(&mut head, workload, self.forbidden(view, &key.name), view)?;
+            work_consensus::found(&mut head, workload, self.forbidden(view, &key.name), view)?;
         }
         let own = store.submitted.iter().filter(|other| *other != key && store.exists(other));
         if own.count() >= HEADS_MAX {
@@ -170,7 +169,7 @@ impl Agent {
         let is_host = if key.kind == Kind::Workload {
             self.access.allows(node, HOST, &key.name)
         } else {
-            self.access.has_any(node)
+            self.access.has_any(node, &[DEPLOY, HOST])
         };
         is_host && !self.access.allows(node, DEPLOY, scope(key))
     }
@@ -226,11 +225,8 @@ impl Agent {
         let alive: BTreeSet<_> =
             signers.keys().filter(|(_, head)| !head.is_gone()).map(|(key, _)| key).collect();
         heads.sort_by_key(|(key, head)| {
-            (
-                head.is_gone() && !alive.contains(key),
-                !store.submitted.contains(key),
-                u64::MAX - head.created_unix,
-            )
+            let is_settled = head.is_gone() && !alive.contains(key);
+            (is_settled, !store.submitted.contains(key), Reverse(head.created_unix))
         });
         heads.truncate(HEADS_MAX);
         heads
@@ -256,7 +252,7 @@ impl Agent {
         peers.sort_by_key(|peer| peer.id != head.author);
         let ask = async |(peer, position): (Peer, u32)| {
             sleep(FETCH_STAGGER * position).await;
-            Version::parse(key, head, self.links.call(&peer, &Call::Fetch(key.clone())).await?.0)
+            Version::parse(key, head, self.call_peer(&peer, &Call::Fetch(key.clone())).await?.0)
         };
         ensure!(!peers.is_empty(), "no other agent runs: switch on a machine that has it");
         let (version, _) =
@@ -292,15 +288,12 @@ impl Agent {
     /// Whether a node may receive a manifest.
     pub(crate) fn may_read(&self, node: &str, key: &Key) -> bool {
         let hosts = |key: &Key| self.access.allows(node, HOST, &key.name);
-        let is_imported = || {
-            self.store
-                .borrow()
-                .versions
-                .iter()
-                .any(|(user, version)| hosts(user) && version.imports().any(|import| import == key))
+        let is_needed = |(user, version): (&Key, &Rc<Version>)| {
+            hosts(user) && version.imports().any(|import| import == key)
         };
+        let is_imported = || self.store.borrow().versions.iter().any(is_needed);
         match key.kind {
-            Kind::Service | Kind::Namespace | Kind::Node => self.access.has_any(node),
+            Kind::Service | Kind::Namespace | Kind::Node => self.access.has_any(node, &[DEPLOY, HOST]),
             Kind::Workload | Kind::ConfigMap | Kind::Secret => {
                 hosts(key) || self.access.allows(node, DEPLOY, &key.name) || is_imported()
             }

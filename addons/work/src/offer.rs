@@ -6,13 +6,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Result;
+use sdk::control::error_text;
 use tokio::time::{Instant, sleep, timeout_at};
+use work_consensus::owner;
 use work_model::{Key, Kind};
 use work_placement::limits::{LEASE_S, RENEWAL_S};
 use work_placement::{Offer, Resources};
+use work_runtime::{Action, Request};
 
 use crate::agent::{Agent, update};
-use crate::consensus;
 use crate::limits::{IDLE_LEASE_S, RETRY, SURVEY_INTERVAL};
 use crate::objects::workload_key;
 use crate::records::{self, LEASE, Lease};
@@ -43,7 +45,7 @@ impl Agent {
             capacity: Resources { memory_bytes: offer.memory_bytes, millicpus: offer.millicpus },
             labels: offer.labels,
             has_images: Path::new(PODMAN).exists(),
-            has_etcd: consensus::is_installed(),
+            has_etcd: work_consensus::is_installed(),
             disk: settings.disk,
         });
         let unable = survey.checks.iter().filter(|(_, check)| check.problem.is_some());
@@ -69,13 +71,8 @@ pub(crate) async fn renew(agent: Rc<Agent>) {
         let put = async { agent.node.client()?.records().put(request).await }.await;
         sleep(RETRY).await;
         if put.is_ok() {
-            let is_outdated = |_: &_| {
-                agent
-                    .records
-                    .borrow()
-                    .get(&own)
-                    .is_none_or(|record| record.value != records::encode(&agent.lease()))
-            };
+            let is_current = |record: &api::Record| record.value == records::encode(&agent.lease());
+            let is_outdated = |_: &_| !agent.records.borrow().get(&own).is_some_and(is_current);
             let _due = timeout_at(due, network.wait_for(is_outdated)).await;
         }
     }
@@ -99,13 +96,11 @@ pub(crate) async fn survey(agent: Rc<Agent>) {
         });
         for (name, program) in programs {
             if !survey.checks.contains_key(&name) {
-                let result = agent.runner.check(&program.workload.template.containers).await;
-                let check = Check {
-                    revision: program.revision,
-                    problem: result.as_ref().err().map(crate::error_text),
-                };
-                survey.checks.extend([(name, check)]);
-                survey.volumes = agent.runner.volumes().await.unwrap_or(survey.volumes);
+                let containers = program.workload.template.containers.clone();
+                let result = agent.runner.call::<()>(Request::Check(containers)).await;
+                let problem = result.as_ref().err().map(error_text);
+                survey.checks.extend([(name, Check { revision: program.revision, problem })]);
+                survey.volumes = agent.runner.call(Request::Volumes).await.unwrap_or(survey.volumes);
             }
         }
         if update(&agent.survey, survey.clone()) {
@@ -120,19 +115,18 @@ pub(crate) async fn sweep(agent: Rc<Agent>) {
     let mut network = agent.network.subscribe();
     let mut swept = BTreeMap::new();
     while network.changed().await.is_ok() {
-        let is_used = |key: &Key| {
-            agent.pods.borrow().values().any(|pod| consensus::owner(&pod.context.slot.workload) == key.name)
-        };
+        let is_used =
+            |key: &Key| agent.pods.borrow().values().any(|pod| owner(&pod.context.slot.workload) == key.name);
         let mut gone = agent.store.borrow().heads.clone();
         gone.retain(|key, head| key.kind == Kind::Workload && head.is_gone() && !is_used(key));
         if gone == swept {
             continue;
         }
-        for pod in agent.runner.volumes().await.unwrap_or_default() {
+        for pod in agent.runner.call::<Vec<String>>(Request::Volumes).await.unwrap_or_default() {
             let workload = pod.rsplit_once('-').unwrap_or_default().0;
-            let owner = workload_key(consensus::owner(workload));
-            let is_garbage = owner.name != workload && gone.contains_key(&owner) && !is_used(&owner);
-            if is_garbage && let Err(error) = agent.runner.remove_volumes(&pod).await {
+            let key = workload_key(owner(workload));
+            let is_garbage = key.name != workload && gone.contains_key(&key) && !is_used(&key);
+            if is_garbage && let Err(error) = agent.runner.act(&pod, Action::RemoveVolumes).await {
                 tracing::warn!("cannot delete the volume of {pod}: {error:#}");
             }
         }

@@ -1,7 +1,7 @@
 //! The life of one replica on this machine, as a task:
 //!
 //! 1. Join the mesh as a guest (`guest.rs`).
-//! 2. Resolve the imports, and wait for the lock or the etcd (`consensus.rs`).
+//! 2. Resolve the imports, and wait for the lock or the etcd ([`Guard`]).
 //! 3. Start the processes. The runtime restarts them.
 //! 4. Withdraw the names, stop the processes and disappear. If the slot remains, the planner starts a new pod.
 
@@ -11,15 +11,17 @@ use std::future::pending;
 use std::rc::Rc;
 
 use anyhow::{Result, bail};
+use sdk::control::error_text;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
+use work_consensus::{Assignment, Guard};
 use work_model::{Content, Key, Labels, Manifest, PodStatus, Port};
-use work_placement::{Head, Slot, SlotState};
+use work_placement::{Founder, Head, Slot, SlotState};
+use work_runtime::Action;
 
 use crate::agent::{Agent, update};
-use crate::consensus::{Assignment, Guard};
 use crate::limits::{DAEMON_TIMEOUT, PROBLEM_MAX, RETRY, RETRY_MAX, STABLE_AFTER};
 use crate::records::{Claim, Problem, WAITING_PREFIX};
 use crate::view::Program;
@@ -110,27 +112,23 @@ impl Pod {
     pub(crate) fn observe(&self, agent: &Rc<Agent>) -> Claim {
         let mirror = agent.mirror.borrow();
         let slot = &self.context.slot;
-        let status = mirror
-            .pods
-            .iter()
-            .find(|status| self.is_started.get() && status.name == self.name && status.context == self.saved);
+        let is_own = |status: &&PodStatus| status.name == self.name && status.context == self.saved;
+        let status = mirror.pods.iter().find(is_own).filter(|_| self.is_started.get());
         if self.is_listed.replace(status.is_some()) && status.is_none() {
             self.stop();
         }
         let instance = mirror.instances.get(&(slot.workload.clone(), Some(slot.ordinal.to_string())));
         let is_healthy = instance.is_some_and(|instance| instance.is_healthy) && !*self.is_stopping.borrow();
         let problem = self.problems.borrow().values().next().cloned().or_else(|| status?.problem.clone());
+        let is_ready =
+            |status| self.is_stable(agent, status) && is_healthy && self.problems.borrow().is_empty();
         let state = match status {
             None => SlotState::Waiting,
-            Some(status)
-                if self.is_stable(agent, status) && is_healthy && self.problems.borrow().is_empty() =>
-            {
-                SlotState::Ready
-            }
+            Some(status) if is_ready(status) => SlotState::Ready,
             Some(_) => SlotState::Starting,
         };
         update(&self.state, state);
-        let wire = mirror.wires.get(&guest::wire_id(&self.name));
+        let wire = mirror.vwires.get(&guest::vwire_id(&self.name));
         Claim {
             slot: Slot { state, ..slot.clone() },
             addresses: wire.iter().flat_map(|wire| &wire.addresses).flat_map(|text| text.parse()).collect(),
@@ -194,7 +192,7 @@ impl Pod {
         }
         let serve = async {
             if let Some(pod) = &pod {
-                agent.runner.start(pod).await?;
+                agent.runner.act(&self.name, Action::Start(pod.clone())).await?;
             }
             self.is_started.set(true);
             self.recover(agent, Step::Runtime);
@@ -205,20 +203,19 @@ impl Pod {
         tokio::select! {
             biased;
             failure = serve => failure,
-            reason = guard.hold(async |fence_ms| agent.runner.extend(&self.name, fence_ms).await) => Ok(reason),
+            reason = guard.hold(async |fence_ms| agent.runner.act(&self.name, Action::Extend(fence_ms)).await) => Ok(reason),
         }
     }
 
     fn assignment(&self, agent: &Agent, domain: &str) -> Assignment {
+        let name = agent.mirror.borrow().node_name.clone();
         Assignment {
             workload: self.context.slot.workload.clone(),
             ordinal: self.context.slot.ordinal,
             head: self.context.head.clone(),
             is_exclusive: self.context.is_exclusive,
-            node: agent.node.id.clone(),
-            node_name: agent.mirror.borrow().node_name.clone(),
+            machine: Founder { node: agent.node.id.clone(), name, disk: agent.settings.borrow().disk },
             domain: domain.into(),
-            disk: agent.settings.borrow().disk,
             directory: agent.directory.clone(),
             state: agent.state.subscribe(),
         }
@@ -273,18 +270,15 @@ impl Pod {
             self.recover(agent, Step::Jobs);
             Ok(())
         };
-        tokio::try_join!(
-            jobs::run(&agent.options, &slot.workload, slot.ordinal, filter, command, attach),
-            recover
-        )
-        .map(drop)
+        let jobs = jobs::run(&agent.options, &slot.workload, slot.ordinal, filter, command, attach);
+        tokio::try_join!(jobs, recover).map(drop)
     }
 
     async fn remove(&self, agent: &Agent, guard: Option<Guard>) {
         self.stop();
         agent.wake.notify_one();
         let _ends_with_the_guest = timeout(DAEMON_TIMEOUT, guest::withdraw(agent, &self.name, &[])).await;
-        self.retry(agent, Step::Runtime, async || agent.runner.stop(&self.name).await).await;
+        self.retry(agent, Step::Runtime, async || agent.runner.act(&self.name, Action::Stop).await).await;
         if let Some(mut guard) = guard {
             guard.release().await;
         }
@@ -299,7 +293,7 @@ impl Pod {
         loop {
             let problem = match attempt().await {
                 Ok(value) => return value,
-                Err(error) => crate::error_text(&error),
+                Err(error) => error_text(&error),
             };
             let earlier = self.problems.borrow_mut().insert(step, problem.clone());
             pause = if earlier.is_some() { RETRY_MAX.min(pause * 2) } else { RETRY };

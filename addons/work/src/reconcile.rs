@@ -5,12 +5,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Result;
-use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
-use work_model::Key;
+use work_consensus::now_ms;
+use work_model::{Key, PodStatus, State};
 use work_placement::{Head, Plan, Planner, Slot};
+use work_runtime::{Action, Request};
 
 use crate::agent::{Agent, update};
 use crate::limits::{PLAN_PAUSE, RETRY};
@@ -42,14 +43,8 @@ impl Reconciler {
                 .collect();
         let planner = new_planner(&agent, &claims);
         let claims = watch::Sender::new(claims);
-        let mut this = Self {
-            agent,
-            planner,
-            epoch: 0,
-            claims,
-            heads: watch::Sender::default(),
-            fetches: BTreeMap::new(),
-        };
+        let heads = watch::Sender::default();
+        let mut this = Self { agent, planner, epoch: 0, claims, heads, fetches: BTreeMap::new() };
         this.plan(true);
         spawn_local(records::publish(this.agent.clone(), this.claims.subscribe()));
         spawn_local(records::publish(this.agent.clone(), this.heads.subscribe()));
@@ -112,14 +107,8 @@ impl Reconciler {
         }
         let replicas = state::replicas(agent, &self.planner, &self.claims.borrow());
         if has_changed || replicas != agent.state.borrow().replicas {
-            update(
-                &agent.state,
-                work_model::State {
-                    objects: state::objects(agent),
-                    replicas,
-                    machines: state::machines(agent),
-                },
-            );
+            let objects = state::objects(agent);
+            update(&agent.state, State { objects, replicas, machines: state::machines(agent) });
         }
         plan.deadline_ms
     }
@@ -158,18 +147,19 @@ impl Reconciler {
 /// Adopts the running pods, and removes the pods and wires that an earlier agent left half created.
 async fn adopt_pods(agent: &Rc<Agent>) -> Result<()> {
     let offer = agent.settings.borrow().offer.clone();
+    let list = agent.runner.call::<Vec<PodStatus>>(Request::List);
     let pods = match offer {
-        Some(offer) => agent.runner.limit(&offer).await.and(agent.runner.list().await)?,
+        Some(offer) => agent.runner.call::<()>(Request::Limit(offer)).await.and(list.await)?,
         // A machine that only submits needs no runner.
-        None => agent.runner.list().await.unwrap_or_default(),
+        None => list.await.unwrap_or_default(),
     };
     agent.mirror.send_modify(|mirror| mirror.pods.clone_from(&pods));
     for status in pods {
         if pod::adopt(agent, &status).is_none() {
-            agent.runner.kill(&status.name).await?;
+            agent.runner.act(&status.name, Action::Kill).await?;
         }
     }
-    let ids: Vec<_> = agent.mirror.borrow().wires.keys().cloned().collect();
+    let ids: Vec<_> = agent.mirror.borrow().vwires.keys().cloned().collect();
     for orphan in
         ids.iter().filter_map(|id| guest::pod_of(id)).filter(|pod| !agent.pods.borrow().contains_key(*pod))
     {
@@ -181,9 +171,4 @@ async fn adopt_pods(agent: &Rc<Agent>) -> Result<()> {
 fn new_planner(agent: &Agent, claims: &[Claim]) -> Planner {
     let slots = claims.iter().map(|claim| claim.slot.clone()).collect();
     Planner::new(agent.node.id.clone(), slots, u64::from_be_bytes(sdk::random()), now_ms())
-}
-
-/// This clock continues while the machine sleeps.
-fn now_ms() -> u64 {
-    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default().as_millis() as u64
 }

@@ -59,7 +59,7 @@ impl Claim {
 /// A record holds only that text, which agents of all versions read. Its prefix encodes the variant, so
 /// create a problem only with `from`.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-#[serde(from = "String", into = "String")]
+#[serde(from = "String", untagged)]
 pub(crate) enum Problem {
     /// The replica waits for its lock, or to join its etcd.
     Waiting(String),
@@ -78,14 +78,6 @@ impl Problem {
 impl From<String> for Problem {
     fn from(text: String) -> Self {
         if text.starts_with(WAITING_PREFIX) { Self::Waiting(text) } else { Self::Failure(text) }
-    }
-}
-
-impl From<Problem> for String {
-    fn from(problem: Problem) -> Self {
-        match problem {
-            Problem::Waiting(text) | Problem::Failure(text) => text,
-        }
     }
 }
 
@@ -187,6 +179,14 @@ async fn apply<T: Row>(agent: &Agent, changes: BTreeMap<String, Option<T>>) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_problem_is_stored_as_its_text() {
+        for text in ["waiting for etcd: no quorum", "main has ended"] {
+            let json = serde_json::json!(text);
+            assert_eq!(serde_json::json!(Problem::deserialize(&json).unwrap()), json);
+        }
+    }
 
     #[test]
     fn rows_keep_their_numbers_and_free_numbers_are_reused() {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use work_consensus::owner;
 use work_model::{Key, Machine, Object, Offer, Phase, Replica};
 use work_placement::{Planner, Presence, SlotState, View};
 
@@ -16,10 +17,8 @@ pub(crate) fn objects(agent: &Agent) -> BTreeMap<Key, Object> {
     for (key, version) in &agent.store.borrow().versions {
         let work_placement::Head { generation, uid, created_unix, ref author, .. } = version.head;
         let author = names.get(author).copied().unwrap_or(author).clone();
-        objects.insert(
-            key.clone(),
-            Object { manifest: version.manifest.clone(), generation, uid, created_unix, author },
-        );
+        let manifest = version.manifest.clone();
+        objects.insert(key.clone(), Object { manifest, generation, uid, created_unix, author });
     }
     objects
 }
@@ -46,14 +45,10 @@ pub(crate) fn machines(agent: &Agent) -> Vec<Machine> {
 pub(crate) fn replicas(agent: &Agent, planner: &Planner, own: &[Claim]) -> Vec<Replica> {
     let network = agent.network.borrow();
     let store = agent.store.borrow();
-    let claims = network
-        .claims
-        .iter()
-        .map(|(node, claim)| (node, claim))
-        .chain(own.iter().map(|claim| (&agent.node.id, claim)));
-    let claims = claims.filter(|(_, claim)| {
-        store.heads.contains_key(&workload_key(crate::consensus::owner(&claim.slot.workload)))
-    });
+    let others = network.claims.iter().map(|(node, claim)| (node, claim));
+    let claims = others.chain(own.iter().map(|claim| (&agent.node.id, claim)));
+    let claims =
+        claims.filter(|(_, claim)| store.heads.contains_key(&workload_key(owner(&claim.slot.workload))));
     let mut replicas: Vec<_> =
         claims.filter_map(|(node, claim)| replica(&network.view, planner, node, claim)).collect();
     for (name, spec) in &network.view.workloads {

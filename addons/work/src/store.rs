@@ -126,11 +126,8 @@ impl Store {
         }
         // Evict deleted objects, so that a flood of deletions cannot fill the store.
         while next.heads.len() > OBJECTS_MAX {
-            let oldest = next
-                .heads
-                .iter()
-                .filter(|(_, head)| head.is_gone())
-                .min_by_key(|(_, head)| head.created_unix);
+            let deleted = next.heads.iter().filter(|(_, head)| head.is_gone());
+            let oldest = deleted.min_by_key(|(_, head)| head.created_unix);
             let key = oldest.context("the network has too many objects: delete some")?.0.clone();
             next.heads.remove(&key);
             next.submitted.remove(&key);
@@ -141,11 +138,8 @@ impl Store {
 
     fn save(&self) -> Result<()> {
         let arrived = |key| self.versions.get(key).map(|version| &version.head);
-        let saved: Vec<_> = self
-            .heads
-            .iter()
-            .map(|(key, head)| (key, head, arrived(key), self.submitted.contains(key)))
-            .collect();
+        let row = |(key, head)| (key, head, arrived(key), self.submitted.contains(key));
+        let saved: Vec<_> = self.heads.iter().map(row).collect();
         write(&self.index, &serde_json::to_vec(&saved)?)?;
         let used: BTreeSet<_> =
             self.versions.values().filter_map(|version| version.head.digest.as_deref()).collect();

@@ -3,10 +3,11 @@
 use anyhow::{Result, bail, ensure};
 use data_encoding::BASE64;
 use work_model::{Container, Content, Key, Kind, Labels, Workload};
+use work_placement::limits::REPLICAS_MAX;
+use work_runtime::limits::LABEL_MAX;
 
 use crate::limits::{
-    CONTAINERS_MAX, GRACE_MAX_S, IMPORTS_MAX, LABEL_MAX, LABELS_BYTES_MAX, NAME_MAX, PORTS_MAX, REPLICAS_MAX,
-    WORKLOAD_NAME_MAX,
+    CONTAINERS_MAX, GRACE_MAX_S, IMPORTS_MAX, LABELS_BYTES_MAX, NAME_MAX, PORTS_MAX, WORKLOAD_NAME_MAX,
 };
 
 pub(crate) fn check(key: &Key, content: &Content) -> Result<()> {

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use sdk::Records;
+use work_consensus::owner;
 use work_model::{Content, Key, Kind, Manifest, NodeId, Workload};
 use work_placement::{Head, Machine, Resources, Slot, SlotState, Spec, View};
 
 use crate::access::HOST;
 use crate::agent::Agent;
-use crate::consensus;
 use crate::limits::{MEMORY_DEFAULT, MILLICPUS_DEFAULT};
 use crate::records::{self, Claim, LEASE, Lease};
 
@@ -49,12 +49,10 @@ impl Agent {
             claims.push((record.owner_id.clone(), claim));
         }
         let slots = own.iter().map(|claim| claim.slot.clone()).collect();
-        view.machines.insert(
-            us.clone(),
-            Machine { slots, ..self.machine(&self.mirror.borrow().node_name, Some(&self.lease())) },
-        );
+        let machine = self.machine(&self.mirror.borrow().node_name, Some(&self.lease()));
+        view.machines.insert(us.clone(), Machine { slots, ..machine });
         for (name, program) in &programs {
-            let mut spec = program.spec(name, self.forbidden(&view, consensus::owner(name)));
+            let mut spec = program.spec(name, self.forbidden(&view, owner(name)));
             let others = unable.iter().filter(|(node, names)| **node != us && names.contains(name));
             let can_run = self.can_run(name, program);
             spec.unable =
@@ -75,7 +73,7 @@ impl Agent {
     /// Whether this machine has the last version of a workload, which may be its deletion.
     fn has_latest_version(&self, name: &str) -> bool {
         let store = self.store.borrow();
-        let key = crate::objects::workload_key(consensus::owner(name));
+        let key = crate::objects::workload_key(owner(name));
         store.heads.get(&key).is_some_and(Head::is_gone) || store.current(&key).is_some()
     }
 
@@ -101,7 +99,7 @@ impl Agent {
         let mut pins = earlier.clone();
         pins.retain(|(node, uid, _)| !owners.contains(node) && uids.contains(uid));
         for (record, mut claim) in records::rows::<Claim>(records, |record| record.owner_id != self.node.id) {
-            let name = consensus::owner(&claim.slot.workload);
+            let name = owner(&claim.slot.workload);
             let slot = &claim.slot;
             let pin = (record.owner_id.clone(), slot.uid, slot.ordinal);
             let may_pin = name == slot.workload
@@ -153,16 +151,14 @@ impl Agent {
             store.versions.iter().filter(|(key, last)| store.heads[key].uid == last.head.uid)
         {
             let Some(workload) = version.workload() else { continue };
-            let members = consensus::members(&key.name, workload);
+            let members = work_consensus::members(&key.name, workload);
             for (name, workload) in
                 members.iter().map(|(name, members)| (name, members)).chain([(&key.name, workload)])
             {
                 let known =
                     earlier.programs.get(name).filter(|program| program.head == version.head).cloned();
-                programs.insert(
-                    name.clone(),
-                    known.unwrap_or_else(|| Rc::new(Program::new(&version.head, workload))),
-                );
+                let program = known.unwrap_or_else(|| Rc::new(Program::new(&version.head, workload)));
+                programs.insert(name.clone(), program);
             }
         }
         programs
@@ -178,12 +174,8 @@ impl Program {
     }
 
     fn is_pinned(&self) -> bool {
-        self.workload
-            .template
-            .containers
-            .iter()
-            .flat_map(|one| one.volumes.values())
-            .any(|volume| volume.is_persistent)
+        let mut volumes = self.workload.template.containers.iter().flat_map(|one| one.volumes.values());
+        volumes.any(|volume| volume.is_persistent)
     }
 
     fn spec(&self, name: &str, forbidden: BTreeSet<NodeId>) -> Spec {
@@ -208,7 +200,7 @@ impl Program {
             grace_s: workload.grace_s,
             is_pinned: self.is_pinned(),
             is_exclusive: workload.is_exclusive,
-            founders: if consensus::owner(name) == name { vec![] } else { self.head.founders.clone() },
+            founders: if owner(name) == name { vec![] } else { self.head.founders.clone() },
             ..Spec::default()
         }
     }

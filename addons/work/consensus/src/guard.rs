@@ -6,16 +6,15 @@ use std::time::Duration;
 use anyhow::Result;
 use tokio::sync::watch;
 use tokio::time::sleep;
-use work_model::{NodeId, Pod, Replica, State};
-use work_placement::Head;
+use work_model::{Pod, Replica, State};
 use work_placement::limits::{FENCE_MARGIN_MS, LOCK_INTERVAL_MS, LOCK_TTL_MS};
+use work_placement::{Founder, Head};
 
-use crate::client::Client;
+use crate::client::{Client, Lock};
 use crate::limits::{ENDPOINTS_MAX, RETRY};
-use crate::lock::Lock;
-use crate::repair::Repair;
+use crate::member::{self, Repair};
 use crate::template::{CLIENT_PORT, PEER_PORT, SUFFIX};
-use crate::{member, now_ms, owner};
+use crate::{now_ms, owner};
 
 /// A slot on this machine.
 #[derive(Debug, Clone)]
@@ -28,15 +27,11 @@ pub struct Assignment {
     pub head: Head,
     /// Whether the replica needs a lock.
     pub is_exclusive: bool,
-    /// The ID of this node.
-    pub node: NodeId,
-    /// The name of this node.
-    pub node_name: String,
+    /// This machine, as the head would list it.
+    pub machine: Founder,
     /// The DNS domain of the network.
     pub domain: String,
-    /// [`work_placement::Offer::disk`].
-    pub disk: u64,
-    /// The state directory in which `disk` is stored.
+    /// The state directory in which [`Founder::disk`] is stored.
     pub directory: PathBuf,
     /// Lists the members with their addresses. A member that needs a successor is in the phase `Stopping`.
     pub state: watch::Receiver<State>,
@@ -53,11 +48,8 @@ pub struct Guard {
 impl Guard {
     /// Creates a guard without connecting to etcd.
     pub fn new(assignment: Assignment) -> Self {
-        Self {
-            lock: Lock::new(&format!("slots/{}", assignment.ordinal), &assignment),
-            assignment,
-            client: None,
-        }
+        let lock = Lock::new(&format!("slots/{}", assignment.ordinal), &assignment);
+        Self { assignment, lock, client: None }
     }
 
     /// Waits until the pod may start, and completes its environment and its fence. `report` gets each new reason for waiting.
@@ -111,12 +103,10 @@ impl Guard {
         let variables = if self.assignment.is_member() {
             member::admit(&self.assignment, repair).await?
         } else {
-            Vec::from_iter(self.assignment.endpoints().map(|urls| ("ETCD_ENDPOINTS", urls)))
+            self.assignment.endpoints().map(|urls| ("ETCD_ENDPOINTS".to_owned(), urls)).into_iter().collect()
         };
         for container in &mut pod.containers {
-            container
-                .environment
-                .extend(variables.iter().map(|(key, value)| ((*key).to_owned(), value.clone())));
+            container.environment.extend(variables.clone());
         }
         Ok(())
     }
@@ -154,7 +144,7 @@ impl Assignment {
     }
 
     pub(crate) fn own_url(&self) -> String {
-        self.peer_url(self.ordinal, &self.node_name)
+        self.peer_url(self.ordinal, &self.machine.name)
     }
 
     /// Whether a pod of this etcd has this peer URL.

@@ -2,23 +2,25 @@
 //!
 //! The members are the replicas of a derived workload, [`members`], so placement chooses their machines. A
 //! slot only lets a machine apply: etcd alone decides on membership and locks. Each pod has a [`Guard`],
-//! which delays the pod's start until etcd agrees.
+//! which delays the pod's start until etcd agrees. The members have the head and the grants of their [`owner`], and
+//! their volumes are deleted when it is gone.
 //!
 //! An etcd must never be founded twice, because two of them would grant the same lock. `member.rs` has the rules.
 
 mod client;
 mod guard;
 mod limits;
-mod lock;
 mod member;
-mod repair;
 mod template;
 
-pub use guard::{Assignment, Guard};
-pub use template::{MEMBER_NEEDS, is_installed, members, owner};
+use std::time::Duration;
 
-/// The time on `CLOCK_BOOTTIME`, which fences use.
-fn now_ms() -> u64 {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-    time.tv_sec.unsigned_abs() * 1000 + time.tv_nsec.unsigned_abs() / 1_000_000
+use rustix::time::{ClockId, clock_gettime};
+
+pub use guard::{Assignment, Guard};
+pub use template::{found, is_installed, members, owner};
+
+/// The time on `CLOCK_BOOTTIME`, which placement and fences use. It continues while the machine sleeps.
+pub fn now_ms() -> u64 {
+    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default().as_millis() as u64
 }

@@ -4,19 +4,23 @@
 //!    them must take part.
 //! 2. Once a member has answered, it never starts without its data. The agent stores that fact, and
 //!    `member.sh` enforces it.
-//! 3. Every other member is added by a quorum (`repair.rs`), with a new ID and a new data directory.
+//! 3. Every other member is added by a quorum ([`Repair`]), with a new ID and a new data directory.
 
 use std::fs;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use futures_util::future::try_join_all;
 use sdk::durable;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use tokio::time::sleep;
+use work_model::{Labels, Phase};
+use work_placement::Founder;
 
-use crate::limits::{BROKEN_MS, CHECK_INTERVAL, RETRY};
-use crate::repair::Repair;
+use crate::client::{Client, Entry, Lock};
+use crate::limits::{BROKEN_MS, CHECK_INTERVAL, RETRY, SILENT_MS};
 use crate::template::DATA;
 use crate::{Assignment, now_ms};
 
@@ -40,10 +44,7 @@ enum Stage {
 }
 
 /// Resumes, founds or joins, and returns the member's environment.
-pub(crate) async fn admit(
-    assignment: &Assignment,
-    repair: &mut Repair,
-) -> Result<Vec<(&'static str, String)>> {
+pub(crate) async fn admit(assignment: &Assignment, repair: &mut Repair) -> Result<Labels> {
     let membership = match Membership::load(assignment)?.or_else(|| Membership::found(assignment)) {
         Some(membership) if membership.stage != Stage::Removed => membership,
         Some(_) | None => {
@@ -58,7 +59,7 @@ pub(crate) async fn admit(
         format!("{uid}-{}", url.trim_start_matches("http://").split('.').next().unwrap_or_default())
     };
     let peers: Vec<_> = peers.iter().map(|url| format!("{}={url}", name(url))).collect();
-    Ok(vec![
+    let environment = [
         ("MAY_BE_EMPTY", (stage == Stage::New).to_string()),
         ("ETCD_NAME", name(&url)),
         ("ETCD_DATA_DIR", format!("{DATA}/member-{uid}-{}", id.as_deref().unwrap_or("founder"))),
@@ -67,7 +68,8 @@ pub(crate) async fn admit(
         ("ETCD_INITIAL_CLUSTER", peers.join(",")),
         ("ETCD_INITIAL_CLUSTER_STATE", if id.is_none() { "new" } else { "existing" }.to_owned()),
         ("ETCD_INITIAL_CLUSTER_TOKEN", uid),
-    ])
+    ];
+    Ok(environment.map(|(name, value)| (name.to_owned(), value)).into())
 }
 
 /// Returns when a quorum no longer lists the member. Removes the member if it stays silent while the others
@@ -103,19 +105,12 @@ pub(crate) async fn supervise(assignment: &Assignment) -> String {
 impl Membership {
     fn found(assignment: &Assignment) -> Option<Self> {
         let founders = &assignment.head.founders;
-        let own = founders
-            .get(assignment.ordinal as usize)
-            .filter(|founder| founder.node == assignment.node && founder.disk == assignment.disk)?;
-        let peers = (0..)
-            .zip(founders)
-            .map(|(ordinal, founder)| assignment.peer_url(ordinal, &founder.name))
-            .collect();
-        Some(Self {
-            id: None,
-            url: assignment.peer_url(assignment.ordinal, &own.name),
-            peers,
-            stage: Stage::New,
-        })
+        let Founder { node, disk, .. } = &assignment.machine;
+        let own =
+            founders.get(assignment.ordinal as usize).filter(|own| own.node == *node && own.disk == *disk)?;
+        let url = |(ordinal, founder): (u32, &Founder)| assignment.peer_url(ordinal, &founder.name);
+        let peers = (0..).zip(founders).map(url).collect();
+        Some(Self { id: None, url: url((assignment.ordinal, own)), peers, stage: Stage::New })
     }
 
     fn advance(assignment: &Assignment, stage: Stage) {
@@ -150,17 +145,109 @@ impl Membership {
     }
 }
 
+/// Replaces the member of one slot through a quorum: first remove, then add, so that the quorum never depends on the newcomer.
+///
+/// Only a successor removes a member, so an etcd never shrinks merely because members are silent. A lock orders the changes, and etcd
+/// itself refuses an addition until all its members are connected.
+pub(crate) struct Repair {
+    lock: Lock,
+    /// The ID of the predecessor, and the time since which it has been silent while a quorum has answered.
+    silent: Option<(String, u64)>,
+}
+
+impl Repair {
+    pub(crate) fn new(assignment: &Assignment) -> Self {
+        Self { lock: Lock::new("members", assignment), silent: None }
+    }
+
+    /// Adds this machine. Returns its member ID and the peer URLs of all members.
+    pub(crate) async fn join(&mut self, assignment: &Assignment) -> Result<(String, Vec<String>)> {
+        let url = assignment.own_url();
+        ensure!(!is_leaving(assignment, &url), "its machine hands the slot over");
+        let mut client = self.vacate(assignment).await?;
+        let add = async |client: &mut Client, members: Vec<Entry>| {
+            ensure!(predecessor(assignment, &members).is_none(), "another machine has joined first");
+            let added = client.call("cluster/member/add", json!({ "peerURLs": [url] })).await?;
+            let id: u64 =
+                added["member"]["ID"].as_str().context("etcd has returned no member ID")?.parse()?;
+            tracing::info!("added {url} to its etcd");
+            let others = members.into_iter().flat_map(|member| member.peer_urls);
+            Ok((id.to_string(), others.chain([url.clone()]).collect()))
+        };
+        self.change(&mut client, add).await
+    }
+
+    /// Removes the member of this slot, if it is silent or asks for a successor.
+    pub(crate) async fn vacate(&mut self, assignment: &Assignment) -> Result<Client> {
+        let silent = self.silent.take();
+        let mut client = assignment.connect(|pod| pod.ordinal != assignment.ordinal).await?;
+        let members = client.members().await?;
+        let Some(old @ Entry { id, peer_urls: [url], .. }) = predecessor(assignment, &members) else {
+            return Ok(client);
+        };
+        let is_healthy = probe(assignment, old).await.is_ok();
+        if is_healthy {
+            ensure!(is_leaving(assignment, url), "{url} is a healthy member");
+        } else {
+            let (_, since_ms) = self
+                .silent
+                .insert(silent.filter(|silent| silent.0 == *id).unwrap_or_else(|| (id.clone(), now_ms())));
+            ensure!(now_ms() >= *since_ms + SILENT_MS, "{url} may still return");
+        }
+        let size = assignment.head.founders.len();
+        let remove = async |client: &mut Client, members: Vec<Entry>| {
+            let remaining_min = if is_healthy { size - 1 } else { size / 2 + 1 };
+            ensure!(members.len() > remaining_min, "another member is being replaced");
+            if is_healthy {
+                try_join_all(members.iter().map(|member| probe(assignment, member)))
+                    .await
+                    .context("another member is not healthy")?;
+            }
+            client.call("cluster/member/remove", json!({ "ID": id })).await
+        };
+        self.change(&mut client, remove).await?;
+        tracing::info!("removed {url} from its etcd");
+        Ok(client)
+    }
+
+    /// Makes one membership change under a lock that excludes other machines.
+    async fn change<T>(
+        &mut self,
+        client: &mut Client,
+        change: impl AsyncFnOnce(&mut Client, Vec<Entry>) -> Result<T>,
+    ) -> Result<T> {
+        self.lock.acquire(client).await?;
+        let members = client.members().await?;
+        let result = change(client, members).await;
+        self.lock.release(client).await;
+        result
+    }
+}
+
+fn predecessor<'a>(assignment: &Assignment, members: &'a [Entry]) -> Option<&'a Entry> {
+    members.iter().find(|member| {
+        member.peer_urls[0].starts_with(&format!("http://{}-{}.", assignment.workload, assignment.ordinal))
+    })
+}
+
+async fn probe(assignment: &Assignment, member: &Entry) -> Result<Client> {
+    assignment.connect(|pod| assignment.is_at(pod, &member.peer_urls[0])).await
+}
+
+fn is_leaving(assignment: &Assignment, url: &str) -> bool {
+    let state = assignment.state.borrow();
+    state.replicas.iter().any(|pod| pod.phase == Phase::Stopping && assignment.is_at(pod, url))
+}
+
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
-    use work_placement::{Founder, Head};
+    use work_placement::Head;
 
     use super::*;
 
     /// The environment of a founder that reaches no other member, or `None` if the founder must not start.
-    async fn start(assignment: &Assignment) -> Option<BTreeMap<&'static str, String>> {
-        admit(assignment, &mut Repair::new(assignment)).await.ok().map(BTreeMap::from_iter)
+    async fn start(assignment: &Assignment) -> Option<Labels> {
+        admit(assignment, &mut Repair::new(assignment)).await.ok()
     }
 
     #[tokio::test]
@@ -168,25 +255,24 @@ mod tests {
         let directory = tempfile::tempdir()?;
         let founders =
             ["a", "b", "c"].map(|name| Founder { node: name.into(), name: name.into(), disk: 1 }).into();
+        let machine = |node: &str, disk| Founder { node: node.into(), name: "a".into(), disk };
         let assignment = Assignment {
             workload: "db-etcd".into(),
             ordinal: 0,
             head: Head { founders, ..Head::default() },
             is_exclusive: false,
-            node: "a".into(),
-            node_name: "a".into(),
+            machine: machine("a", 1),
             domain: "home.internal".into(),
-            disk: 1,
             directory: directory.path().into(),
             state: tokio::sync::watch::channel(work_model::State::default()).1,
         };
         assert_eq!(
-            start(&Assignment { disk: 2, ..assignment.clone() }).await,
+            start(&Assignment { machine: machine("a", 2), ..assignment.clone() }).await,
             None,
             "a founder with a new disk must not start"
         );
         assert_eq!(
-            start(&Assignment { node: "d".into(), ..assignment.clone() }).await,
+            start(&Assignment { machine: machine("d", 1), ..assignment.clone() }).await,
             None,
             "only a founder may start a new etcd"
         );

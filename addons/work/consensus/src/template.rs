@@ -1,12 +1,11 @@
 //! The workload that runs the members of an etcd.
 
-use work_model::{Container, Port, Template, Volume, Workload};
-use work_placement::Resources;
+use std::collections::BTreeSet;
+
+use work_model::{Container, Error, NodeId, Port, Template, Volume, Workload};
+use work_placement::{Head, Resources, Spec, View};
 
 use crate::limits::MEMBER_MEMORY_BYTES;
-
-/// The resources that a member asks for.
-pub const MEMBER_NEEDS: Resources = Resources { memory_bytes: MEMBER_MEMORY_BYTES, millicpus: 0 };
 
 pub(crate) const SUFFIX: &str = "-etcd";
 pub(crate) const CLIENT_PORT: u16 = 2379;
@@ -50,16 +49,12 @@ pub fn members(name: &str, workload: &Workload) -> Option<(String, Workload)> {
         command: ["/bin/sh", "-ec", include_str!("member.sh"), PROGRAM].map(String::from).into(),
         environment: SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
         volumes: [volume(DATA, "data", true), volume(RUN, "run", false)].into(),
-        memory_bytes: MEMBER_NEEDS.memory_bytes,
+        memory_bytes: MEMBER_MEMORY_BYTES,
         ..Container::default()
     };
     let ports = vec![Port { number: CLIENT_PORT, is_udp: false }];
-    let template = Template {
-        containers: vec![container],
-        ports,
-        health: "http:/health".to_owned(),
-        ..Template::default()
-    };
+    let health = "http:/health".to_owned();
+    let template = Template { containers: vec![container], ports, health, ..Template::default() };
     // Members need separate machines, so they cannot follow a workload to a single one.
     let mut selector = workload.selector.clone();
     selector.remove("node");
@@ -71,6 +66,34 @@ pub fn members(name: &str, workload: &Workload) -> Option<(String, Workload)> {
         ..Workload::default()
     };
     Some((format!("{name}{SUFFIX}"), members))
+}
+
+/// Records the founders of a new workload's etcd in its head. Every version of a workload passes through here
+/// before it is published.
+pub fn found(
+    head: &mut Head,
+    workload: &Workload,
+    forbidden: BTreeSet<NodeId>,
+    view: &View,
+) -> Result<(), Error> {
+    if head.founders.len() == workload.etcd_members as usize {
+        return Ok(());
+    }
+    // Two machines could add different founders to an existing workload at once.
+    let is_new = head.founders.is_empty() && view.workloads.values().all(|spec| spec.uid != head.uid);
+    let Some((_, Workload { replicas, selector, .. })) = members("", workload).filter(|_| is_new) else {
+        return Err(Error::Invalid(
+            "the size of a workload's etcd cannot change; stop the workload and run it again".to_owned(),
+        ));
+    };
+    let needs = Resources { memory_bytes: MEMBER_MEMORY_BYTES, millicpus: 0 };
+    let spec = Spec { uid: head.uid, replicas, selector, forbidden, needs, ..Spec::default() };
+    head.founders = work_placement::founders(view, &spec).map_err(|unable| {
+        let able = view.machines.len() - unable.len();
+        let reasons: String = unable.iter().map(|(name, obstacle)| format!("\n  {name} {obstacle}")).collect();
+        Error::Unavailable(format!("its etcd needs {replicas} machines with an offer and the package etcd-server, but found {able}{reasons}"))
+    })?;
+    Ok(())
 }
 
 /// The workload whose head and grants apply: `db` for both `db` and `db-etcd`.

@@ -1,13 +1,26 @@
-//! Routes a request by its path and method.
+//! Accepts connections, authenticates each request, and routes it by its path and method.
 
+use std::convert::Infallible;
 use std::rc::Rc;
 
+use bytes::Bytes;
+use http_body_util::{BodyExt, Limited};
+use hyper::StatusCode;
+use hyper::body::Incoming;
+use hyper::header::{HOST, ORIGIN};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use sdk::{Permit, Quota};
+use subtle::ConstantTimeEq;
+use tokio::net::TcpStream;
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 use work_model::Cluster;
 
-use crate::http::{self, Request, Response};
+use crate::http::{self, Request, Response, Result, Status};
+use crate::limits::{BODY_MAX, CLIENT_TIMEOUT, CONNECTIONS_MAX, HEAD_MAX, REQUEST_TIMEOUT};
 use crate::resource::{Id, Resource};
-use crate::status::{Result, Status};
 use crate::store::Store;
 use crate::{attach, discovery, read};
 
@@ -17,20 +30,61 @@ pub(crate) struct Api<C> {
     /// Held between reading an object and writing it, so that concurrent requests to this node lose no
     /// change.
     pub(crate) writing: Mutex<()>,
+    secret: String,
+    connections: Quota<()>,
 }
 
 impl<C: Cluster> Api<C> {
-    pub(crate) fn new(cluster: Rc<C>) -> Self {
-        Self { store: Rc::new(Store::new(cluster.state())), cluster, writing: Mutex::new(()) }
+    pub(crate) fn new(cluster: Rc<C>, secret: String) -> Self {
+        let store = Rc::new(Store::new(cluster.state()));
+        Self { cluster, store, writing: Mutex::new(()), secret, connections: Quota::new(CONNECTIONS_MAX) }
     }
 
-    pub(crate) async fn answer(&self, path: &str, request: &Request) -> Result<Response> {
+    pub(crate) async fn serve(&self, stream: TcpStream) {
+        let Some(permit) = self.connections.acquire(()).map(Rc::new) else { return };
+        let service = service_fn(|request| async {
+            let late = |_| Err(Status::unavailable("a machine does not respond: see `hopmesh work list`"));
+            let outcome = timeout(REQUEST_TIMEOUT, self.answer(request, permit.clone())).await;
+            Ok::<_, Infallible>(outcome.unwrap_or_else(late).unwrap_or_else(|status| http::failure(&status)))
+        });
+        let mut builder = http1::Builder::new();
+        builder.timer(TokioTimer::new()).header_read_timeout(CLIENT_TIMEOUT).max_buf_size(HEAD_MAX);
+        let _closed = builder.serve_connection(TokioIo::new(stream), service).with_upgrades().await;
+    }
+
+    async fn answer(&self, request: hyper::Request<Incoming>, permit: Rc<Permit>) -> Result<Response> {
+        let (head, body) = request.into_parts();
+        let mut request = Request { head, body: Bytes::new(), permit };
+        let path = self.authenticate(&request)?.to_owned();
+        let body = Limited::new(body, BODY_MAX).collect().await.map_err(|_| {
+            let message = format!("the request is incomplete, or larger than {BODY_MAX} bytes");
+            Status::new(StatusCode::PAYLOAD_TOO_LARGE, "RequestEntityTooLarge", message)
+        })?;
+        request.body = body.to_bytes();
+        self.route(&path, &request).await
+    }
+
+    /// Returns the path after the secret. Requests from web pages are refused even with the secret, because
+    /// kubectl prints it in some errors.
+    fn authenticate<'a>(&self, request: &'a Request) -> Result<&'a str> {
+        let is_local = matches!(request.header(HOST).split(':').next(), Some("127.0.0.1" | "localhost"));
+        if !is_local || request.head.headers.contains_key(ORIGIN) {
+            return Err(Status::forbidden("this API is for kubectl at 127.0.0.1, not for browsers"));
+        }
+        match request.head.uri.path().trim_start_matches('/').split_once('/') {
+            Some((secret, path)) if secret.as_bytes().ct_eq(self.secret.as_bytes()).into() => Ok(path),
+            _ => {
+                Err(Status::forbidden("the secret in the URL is wrong: run `hopmesh work kubeconfig` again"))
+            }
+        }
+    }
+
+    async fn route(&self, path: &str, request: &Request) -> Result<Response> {
         let method = request.head.method.as_str();
         let unknown = || format!("Hopmesh does not support {method} /{path}");
         let Some((id, subresource)) = parse_path(path) else {
-            return discovery::document(path)
-                .filter(|_| method == "GET")
-                .ok_or_else(|| Status::not_found(unknown()));
+            let document = discovery::document(path).filter(|_| method == "GET");
+            return document.ok_or_else(|| Status::not_found(unknown()));
         };
         let is_named = !id.name.is_empty();
         let is_scalable = id.resource.is_scalable();

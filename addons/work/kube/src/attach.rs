@@ -14,9 +14,8 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use work_model::{Attach, Cluster, FRAME_MAX, Frame, Replica, Stream};
 
-use crate::http::{self, Request, Response};
+use crate::http::{self, Request, Response, Result, Status};
 use crate::limits::{BODY_MAX, CLIENT_TIMEOUT};
-use crate::status::{Result, Status};
 
 /// The first byte of each message is one of the channels below.
 const PROTOCOL: &str = "v5.channel.k8s.io";
@@ -36,9 +35,8 @@ pub(crate) async fn logs(cluster: &impl Cluster, replica: &Replica, request: &Re
     }
     let container = request.parameter("container");
     let follow = request.flag("follow");
-    let log = cluster
-        .attach(replica, Attach::Logs { container, follow, tail: request.number("tailLines")? })
-        .await?;
+    let tail = request.number("tailLines")?;
+    let log = cluster.attach(replica, Attach::Logs { container, follow, tail }).await?;
     let chunks = stream::unfold(log, async |mut log| match Frame::read(&mut log).await {
         Ok(Frame::Output(bytes) | Frame::Error(bytes)) => Some((bytes.into(), log)),
         _ => None,

@@ -45,15 +45,16 @@ fn group(member: Resource) -> Value {
 }
 
 fn with_subresources(resource: Resource) -> Vec<Value> {
-    let verbs: &[&str] = match resource.stored_as() {
+    let (_, short_name, stored_as) = resource.definition();
+    let verbs: &[&str] = match stored_as {
         None => &["get", "list", "watch"],
         Some(Kind::Node) => &["get", "list", "patch", "update", "watch"],
         Some(_) => &["create", "delete", "get", "list", "patch", "update", "watch"],
     };
-    let category = matches!(resource.stored_as(), Some(Kind::Workload | Kind::Service)).then_some("all");
+    let category = matches!(stored_as, Some(Kind::Workload | Kind::Service)).then_some("all");
     let mut entries = vec![json!({
         "name": resource.plural(), "singularName": resource.kind().to_lowercase(), "kind": resource.kind(),
-        "namespaced": resource.is_namespaced(), "shortNames": resource.short_name().as_slice(),
+        "namespaced": resource.is_namespaced(), "shortNames": short_name.as_slice(),
         "categories": category.as_slice(), "verbs": verbs,
     })];
     let subresource = |group: &str, kind: &str, verbs: &[&str]| {

@@ -3,7 +3,7 @@
 use data_encoding::BASE64;
 use json_patch::merge;
 use serde_json::{Value, json};
-use work_model::{Container, Content, Import, Key, Kind, Manifest, Port, Workload};
+use work_model::{Container, Content, Import, Key, Kind, Manifest, Port, Volume, Workload};
 
 use crate::content::{self, ETCD_MEMBERS, EXCLUSIVE, GRACE, TOPIC};
 use crate::json::Json;
@@ -15,13 +15,10 @@ use crate::schema::{self, Warnings};
 /// show one program and run another.
 pub(crate) fn object(key: &Key, Manifest { content, kubernetes }: &Manifest) -> (Id, Value) {
     let mut sent = kubernetes.as_ref().map(|state| state["object"].clone()).unwrap_or_default();
+    let is_single = matches!(content, Content::Workload(workload) if workload.replicas == 1);
     let resource = match key.kind {
         Kind::Workload if sent["kind"] == "StatefulSet" => Resource::StatefulSet,
-        Kind::Workload
-            if sent["kind"] == "Pod" && matches!(content, Content::Workload(pod) if pod.replicas == 1) =>
-        {
-            Resource::Pod
-        }
+        Kind::Workload if sent["kind"] == "Pod" && is_single => Resource::Pod,
         Kind::Workload => Resource::Deployment,
         Kind::Service => Resource::Service,
         Kind::ConfigMap => Resource::ConfigMap,
@@ -61,21 +58,19 @@ fn overwrite(object: &mut Value, id: &Id, content: &Content) {
                 TOPIC: workload.template.topic,
             });
             merge(object, &json!({"metadata": {"annotations": annotations}}));
-            let spec = workload_spec(id, workload);
-            object.set(
-                "spec",
-                if id.resource == Resource::Pod { spec.at("template.spec").clone() } else { spec },
-            );
+            let mut spec = workload_spec(id, workload);
+            if id.resource == Resource::Pod {
+                spec = spec.at("template.spec").clone();
+            }
+            object.set("spec", spec);
         }
         Content::Service { selector, ports } => {
             let port = |(port, target): &(Port, u16)| {
                 let protocol = protocol(port);
                 json!({"port": port.number, "protocol": protocol, "targetPort": target})
             };
-            object.set(
-                "spec",
-                json!({"selector": selector, "ports": ports.iter().map(port).collect::<Value>()}),
-            );
+            let ports: Value = ports.iter().map(port).collect();
+            object.set("spec", json!({"selector": selector, "ports": ports}));
         }
         Content::Data(values) => {
             let mut data = json!({"data": null, "binaryData": null, "stringData": null});
@@ -137,11 +132,8 @@ fn workload_spec(id: &Id, Workload { replicas, template, selector, .. }: &Worklo
 fn container(container: &Container, volumes: &mut Vec<Value>) -> Value {
     let mut variables: Vec<_> =
         container.environment.iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
-    let mut mounts: Vec<_> = container
-        .volumes
-        .iter()
-        .map(|(path, volume)| json!({"name": volume.name, "mountPath": path}))
-        .collect();
+    let mount = |(path, volume): (&String, &Volume)| json!({"name": volume.name, "mountPath": path});
+    let mut mounts: Vec<_> = container.volumes.iter().map(mount).collect();
     let mut sources = Vec::new();
     for Import { from, key, to, is_optional } in &container.imports {
         let (kind, name_field) =

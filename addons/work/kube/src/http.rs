@@ -1,83 +1,23 @@
-//! Connections, authentication, and the forms of requests and responses.
+//! The forms of requests, responses and errors.
 
 use std::convert::Infallible;
+use std::fmt::Display;
 use std::pin::Pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
-use http_body_util::{BodyExt, Full, Limited, StreamBody};
+use http_body_util::{Full, StreamBody};
 use hyper::StatusCode;
-use hyper::body::{Body, Frame, Incoming};
-use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, HeaderName, HeaderValue, ORIGIN};
+use hyper::body::{Body, Frame};
+use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use sdk::{Permit, Quota};
-use serde_json::Value;
-use subtle::ConstantTimeEq;
-use tokio::net::TcpStream;
-use tokio::time::timeout;
-use work_model::Cluster;
+use sdk::Permit;
+use serde_json::{Value, json};
 
-use crate::api::Api;
-use crate::limits::{BODY_MAX, CLIENT_TIMEOUT, CONNECTIONS_MAX, HEAD_MAX, REQUEST_TIMEOUT};
 use crate::protobuf;
-use crate::status::{Result, Status};
 
 pub(crate) const JSON: &str = "application/json";
-
-pub(crate) struct Server<C> {
-    api: Api<C>,
-    secret: String,
-    connections: Quota<()>,
-}
-
-impl<C: Cluster> Server<C> {
-    pub(crate) fn new(api: Api<C>, secret: String) -> Self {
-        Self { api, secret, connections: Quota::new(CONNECTIONS_MAX) }
-    }
-
-    pub(crate) async fn serve(&self, stream: TcpStream) {
-        let Some(permit) = self.connections.acquire(()).map(Rc::new) else { return };
-        let service = service_fn(|request| async {
-            let late = |_| Err(Status::unavailable("a machine does not respond: see `hopmesh work list`"));
-            let outcome = timeout(REQUEST_TIMEOUT, self.answer(request, permit.clone())).await;
-            Ok::<_, Infallible>(outcome.unwrap_or_else(late).unwrap_or_else(|status| failure(&status)))
-        });
-        let mut builder = http1::Builder::new();
-        builder.timer(TokioTimer::new()).header_read_timeout(CLIENT_TIMEOUT).max_buf_size(HEAD_MAX);
-        let _closed = builder.serve_connection(TokioIo::new(stream), service).with_upgrades().await;
-    }
-
-    async fn answer(&self, request: hyper::Request<Incoming>, permit: Rc<Permit>) -> Result<Response> {
-        let (head, body) = request.into_parts();
-        let mut request = Request { head, body: Bytes::new(), permit };
-        let path = self.authenticate(&request)?.to_owned();
-        let body = Limited::new(body, BODY_MAX).collect().await.map_err(|_| {
-            let message = format!("the request is incomplete, or larger than {BODY_MAX} bytes");
-            Status::new(StatusCode::PAYLOAD_TOO_LARGE, "RequestEntityTooLarge", message)
-        })?;
-        request.body = body.to_bytes();
-        self.api.answer(&path, &request).await
-    }
-
-    /// Returns the path after the secret. Requests from web pages are refused even with the secret, because
-    /// kubectl prints it in some errors.
-    fn authenticate<'a>(&self, request: &'a Request) -> Result<&'a str> {
-        let is_local = matches!(request.header(HOST).split(':').next(), Some("127.0.0.1" | "localhost"));
-        if !is_local || request.head.headers.contains_key(ORIGIN) {
-            return Err(Status::forbidden("this API is for kubectl at 127.0.0.1, not for browsers"));
-        }
-        match request.head.uri.path().trim_start_matches('/').split_once('/') {
-            Some((secret, path)) if secret.as_bytes().ct_eq(self.secret.as_bytes()).into() => Ok(path),
-            _ => {
-                Err(Status::forbidden("the secret in the URL is wrong: run `hopmesh work kubeconfig` again"))
-            }
-        }
-    }
-}
 
 pub(crate) struct Request {
     pub(crate) head: Parts,
@@ -135,7 +75,7 @@ pub(crate) fn stream(media_type: &'static str, chunks: impl Stream<Item = Bytes>
     response(media_type, StreamBody::new(chunks.map(|chunk| Ok(Frame::data(chunk)))))
 }
 
-fn failure(status: &Status) -> Response {
+pub(crate) fn failure(status: &Status) -> Response {
     let mut response = json(&status.to_json());
     *response.status_mut() = status.code;
     // A client without the secret must not keep its connection.
@@ -150,4 +90,61 @@ fn response(
     let mut response = Response::new(Box::pin(body));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
     response
+}
+
+pub(crate) type Result<T> = std::result::Result<T, Status>;
+
+/// An error, as the object that kubectl prints.
+#[derive(Debug)]
+pub(crate) struct Status {
+    code: StatusCode,
+    reason: &'static str,
+    message: String,
+}
+
+impl Status {
+    pub(crate) fn new(code: StatusCode, reason: &'static str, message: impl Display) -> Self {
+        Self { code, reason, message: message.to_string() }
+    }
+
+    pub(crate) fn invalid(message: impl Display) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, "BadRequest", message)
+    }
+
+    pub(crate) fn forbidden(message: impl Display) -> Self {
+        Self::new(StatusCode::FORBIDDEN, "Forbidden", message)
+    }
+
+    pub(crate) fn not_found(message: impl Display) -> Self {
+        Self::new(StatusCode::NOT_FOUND, "NotFound", message)
+    }
+
+    pub(crate) fn unsupported(message: impl Display) -> Self {
+        Self::new(StatusCode::METHOD_NOT_ALLOWED, "MethodNotAllowed", message)
+    }
+
+    pub(crate) fn conflict(message: impl Display) -> Self {
+        Self::new(StatusCode::CONFLICT, "Conflict", message)
+    }
+
+    pub(crate) fn unavailable(message: impl Display) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", message)
+    }
+
+    pub(crate) fn to_json(&self) -> Value {
+        json!({
+            "apiVersion": "v1", "kind": "Status", "status": "Failure",
+            "code": self.code.as_u16(), "reason": self.reason, "message": self.message,
+        })
+    }
+}
+
+impl From<work_model::Error> for Status {
+    fn from(error: work_model::Error) -> Self {
+        match error {
+            work_model::Error::Invalid(message) => Self::invalid(message),
+            work_model::Error::Forbidden(message) => Self::forbidden(message),
+            work_model::Error::Unavailable(message) => Self::unavailable(message),
+        }
+    }
 }

@@ -1,10 +1,10 @@
 //! The part of the Kubernetes API that kubectl needs, on top of a [`Cluster`].
 //!
 //! ```text
-//! http ─▶ api ─┬─ discovery
-//!              ├─ read ◀── table, selector ◀── store ◀── view, export ◀── Cluster::state
-//!              ├─ write ─▶ protobuf, patch ─▶ schema ─▶ content, container ─▶ Cluster::put
-//!              └─ attach ◀─▶ Cluster::attach
+//! api ─┬─ discovery
+//!      ├─ read ◀── table ◀── store ◀── view, export ◀── Cluster::state
+//!      ├─ write ─▶ protobuf, patch ─▶ schema ─▶ content ─▶ Cluster::put
+//!      └─ attach ◀─▶ Cluster::attach
 //! ```
 //!
 //! All persistent state is in the manifests, so every node gives the same answers. Only resource versions are
@@ -12,7 +12,6 @@
 
 mod api;
 mod attach;
-mod container;
 mod content;
 mod discovery;
 mod export;
@@ -24,8 +23,6 @@ mod protobuf;
 mod read;
 mod resource;
 mod schema;
-mod selector;
-mod status;
 mod store;
 mod table;
 mod view;
@@ -39,8 +36,8 @@ use work_model::Cluster;
 
 /// Answers requests whose path starts with `secret`, for ever. `listener` must be on the loopback interface.
 pub async fn serve(cluster: Rc<impl Cluster + 'static>, listener: TcpListener, secret: String) {
-    let server = Rc::new(http::Server::new(api::Api::new(cluster), secret));
-    sdk::accept(listener, async move |stream| server.serve(stream).await).await;
+    let api = Rc::new(api::Api::new(cluster, secret));
+    sdk::accept(listener, async move |stream| api.serve(stream).await).await;
 }
 
 /// A configuration file for kubectl. The secret is in the URL, because kubectl sends no token without TLS.

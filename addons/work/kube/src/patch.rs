@@ -3,9 +3,9 @@
 use json_patch::merge;
 use serde_json::{Map, Value, json};
 
+use crate::http::{Result, Status};
 use crate::json::{Json, depth};
 use crate::limits::{BODY_MAX, DEPTH_MAX, MANAGERS_MAX};
-use crate::status::{Result, Status};
 
 pub(crate) const APPLY: &str = "application/apply-patch+yaml";
 
@@ -20,14 +20,9 @@ pub(crate) fn patch(mut object: Value, patch: &Value, media_type: &str) -> Resul
         }
         "application/json-patch+json" if patch.is_array() => {
             for operation in patch.items() {
-                // Each `copy` can double the object, so the limits apply after every operation.
-                operate(&mut object, operation)
-                    .filter(|()| {
-                        object.is_object()
-                            && depth(&object) <= DEPTH_MAX
-                            && object.to_string().len() <= BODY_MAX
-                    })
-                    .ok_or_else(|| Status::invalid(format!("the operation {operation} has failed")))?;
+                if !operate(&mut object, operation) {
+                    return Err(Status::invalid(format!("the operation {operation} has failed")));
+                }
             }
         }
         _ => return Err(Status::invalid(format!("the body is not a supported patch of type {media_type}"))),
@@ -35,10 +30,12 @@ pub(crate) fn patch(mut object: Value, patch: &Value, media_type: &str) -> Resul
     Ok(object)
 }
 
-fn operate(object: &mut Value, operation: &Value) -> Option<()> {
-    let operation = serde_json::from_value(operation.clone()).ok()?;
+/// Returns whether the operation has succeeded. Each `copy` can double the object, so the limits apply after every one.
+fn operate(object: &mut Value, operation: &Value) -> bool {
+    let Ok(operation) = serde_json::from_value(operation.clone()) else { return false };
     // This variant does not undo a failed operation. The caller drops the object then.
-    json_patch::patch_unsafe(object, &[operation]).ok()
+    let is_applied = json_patch::patch_unsafe(object, &[operation]).is_ok();
+    is_applied && object.is_object() && depth(object) <= DEPTH_MAX && object.to_string().len() <= BODY_MAX
 }
 
 /// Applies a strategic merge patch. `field` is the name under which `object` is stored.
@@ -155,12 +152,8 @@ fn prune(live: &mut Value, previous: &Value, wanted: &[&Value], field: &str) -> 
         return true;
     } else if let Some(fields) = live.as_object_mut() {
         fields.retain(|name, value| {
-            prune(
-                value,
-                &previous[name],
-                &wanted.iter().map(|object| &object[name]).collect::<Vec<_>>(),
-                name,
-            )
+            let wanted: Vec<_> = wanted.iter().map(|object| &object[name]).collect();
+            prune(value, &previous[name], &wanted, name)
         });
     } else if let Some(items) = live.as_array_mut().filter(|_| !merge_keys(field).is_empty()) {
         items.retain_mut(|item| {

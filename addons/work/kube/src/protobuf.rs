@@ -1,11 +1,12 @@
 //! Converts the protobuf bodies of `kubectl create` to JSON. The schema has no cycles, which bounds the recursion.
 
 use data_encoding::BASE64;
+use prost::encoding::decode_varint;
 use serde_json::{Value, json};
 
+use crate::http::{Result, Status};
 use crate::json::Json;
 use crate::schema;
-use crate::status::{Result, Status};
 
 pub(crate) const MAGIC: &[u8] = b"k8s\0";
 
@@ -84,8 +85,8 @@ fn pair(bytes: &[u8]) -> Result<(&[u8], &[u8])> {
 fn split(mut bytes: &[u8]) -> Result<Vec<(u64, Raw<'_>)>> {
     let mut fields = Vec::new();
     while !bytes.is_empty() {
-        let tag = varint(&mut bytes)?;
-        let number = varint(&mut bytes)?;
+        let tag = decode_varint(&mut bytes).map_err(|_| malformed())?;
+        let number = decode_varint(&mut bytes).map_err(|_| malformed())?;
         let raw = match (tag & 7, usize::try_from(number)) {
             (0, _) => Raw::Number(number),
             (2, Ok(length)) => Raw::Bytes(bytes.split_off(..length).ok_or_else(malformed)?),
@@ -94,18 +95,6 @@ fn split(mut bytes: &[u8]) -> Result<Vec<(u64, Raw<'_>)>> {
         fields.push((tag >> 3, raw));
     }
     Ok(fields)
-}
-
-fn varint(bytes: &mut &[u8]) -> Result<u64> {
-    let mut number = 0;
-    for shift in (0..u64::BITS).step_by(7) {
-        let byte = *bytes.split_off_first().ok_or_else(malformed)?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Ok(number);
-        }
-    }
-    Err(malformed())
 }
 
 fn text(bytes: &[u8]) -> Result<&str> {

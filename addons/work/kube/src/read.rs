@@ -1,4 +1,4 @@
-//! Get, list and watch.
+//! Get, list and watch, and their selectors.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,11 +9,9 @@ use hyper::header::ACCEPT;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::http::{self, Request, Response};
+use crate::http::{self, Request, Response, Result, Status};
 use crate::json::Json;
 use crate::resource::Id;
-use crate::selector::Selector;
-use crate::status::{Result, Status};
 use crate::store::{Change, Store, VERSION};
 use crate::table::table;
 use crate::view::Entry;
@@ -131,4 +129,61 @@ impl Query {
 
 fn line(kind: &str, object: &Value) -> Bytes {
     format!("{}\n", json!({"type": kind, "object": object})).into()
+}
+
+/// A label selector or field selector: requirements that must all be met.
+struct Selector(Vec<Requirement>);
+
+struct Requirement {
+    key: String,
+    /// `None` accepts any value.
+    values: Option<Vec<String>>,
+    is_negated: bool,
+}
+
+impl Selector {
+    /// Parses a list such as `a=1,b!=2,c in (3,4),d notin (5),e,!f`.
+    fn parse(text: &str) -> Result<Self> {
+        let mut is_in_set = false;
+        let parts = text.split(|character| {
+            is_in_set = character == '(' || is_in_set && character != ')';
+            character == ',' && !is_in_set
+        });
+        let requirements = parts.filter(|_| !text.is_empty()).map(|part| Requirement::parse(part.trim()));
+        let invalid = || Status::invalid(format!("cannot parse the selector {text:?}"));
+        requirements.collect::<Option<_>>().map(Self).ok_or_else(invalid)
+    }
+
+    fn keys(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|requirement| requirement.key.as_str())
+    }
+
+    fn matches(&self, value_of: impl Fn(&str) -> Value) -> bool {
+        self.0.iter().all(|Requirement { key, values, is_negated }| {
+            let value = value_of(key);
+            *is_negated
+                != values.as_ref().map_or(!value.is_null(), |values| values.iter().any(|one| value == *one))
+        })
+    }
+}
+
+impl Requirement {
+    fn parse(text: &str) -> Option<Self> {
+        let operators = ["!=", "==", "=", " notin", " in"];
+        let found = operators.into_iter().find_map(|operator| Some((operator, text.split_once(operator)?)));
+        let (key, values, is_negated) = match found {
+            Some((operator, (key, value))) if operator.ends_with('=') => (key, Some(value), operator == "!="),
+            Some((operator, (key, set))) => {
+                (key, Some(set.trim().strip_prefix('(')?.strip_suffix(')')?), operator == " notin")
+            }
+            None => (text.strip_prefix('!').unwrap_or(text), None, text.starts_with('!')),
+        };
+        let key = key.trim().to_owned();
+        let values: Option<Vec<_>> =
+            values.map(|set| set.split(',').map(|value| value.trim().to_owned()).collect());
+        let is_word =
+            |word: &String| word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte));
+        let is_valid = !key.is_empty() && is_word(&key) && values.iter().flatten().all(is_word);
+        is_valid.then_some(Self { key, values, is_negated })
+    }
 }

@@ -5,9 +5,9 @@ use std::fmt;
 use serde_json::Value;
 use work_model::{Key, Kind};
 
+use crate::http::{Result, Status};
 use crate::json::Json;
 use crate::limits::NAME_MAX;
-use crate::status::{Result, Status};
 
 pub(crate) const DEFAULT_NAMESPACE: &str = "default";
 /// Separates the name from the namespace in a key.
@@ -43,7 +43,7 @@ impl Resource {
     ];
 
     /// The API group, the short name, and the kind of object that stores it.
-    fn definition(self) -> (&'static str, Option<&'static str>, Option<Kind>) {
+    pub(crate) fn definition(self) -> (&'static str, Option<&'static str>, Option<Kind>) {
         match self {
             Self::ConfigMap => ("", Some("cm"), Some(Kind::ConfigMap)),
             Self::Deployment => ("apps", Some("deploy"), Some(Kind::Workload)),
@@ -60,14 +60,6 @@ impl Resource {
 
     pub(crate) fn group(self) -> &'static str {
         self.definition().0
-    }
-
-    pub(crate) fn short_name(self) -> Option<&'static str> {
-        self.definition().1
-    }
-
-    pub(crate) fn stored_as(self) -> Option<Kind> {
-        self.definition().2
     }
 
     pub(crate) fn kind(self) -> String {
@@ -120,8 +112,8 @@ impl Id {
     }
 
     pub(crate) fn key(&self) -> Result<Key> {
-        let kind =
-            self.resource.stored_as().ok_or_else(|| Status::unsupported(format!("{self} is read-only")))?;
+        let (.., stored_as) = self.resource.definition();
+        let kind = stored_as.ok_or_else(|| Status::unsupported(format!("{self} is read-only")))?;
         let name = match self.namespace.as_str() {
             "" | DEFAULT_NAMESPACE => self.name.clone(),
             namespace => format!("{}{SEPARATOR}{namespace}", self.name),

@@ -6,8 +6,8 @@ use std::sync::LazyLock;
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 
+use crate::http::{Result, Status};
 use crate::json::Json;
-use crate::status::{Result, Status};
 
 /// Warnings that kubectl prints although the request succeeds.
 pub(crate) type Warnings = BTreeSet<String>;

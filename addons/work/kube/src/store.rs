@@ -1,6 +1,4 @@
 //! The current objects with their resource versions, and the latest changes.
-//!
-//! The store catches up with the cluster when it is read, so it costs nothing while kubectl is not in use.
 
 use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, VecDeque};
@@ -10,14 +8,15 @@ use hyper::StatusCode;
 use tokio::sync::watch;
 use work_model::State;
 
+use crate::http::{Result, Status};
 use crate::json::Json;
 use crate::limits::HISTORY_MAX;
 use crate::resource::Id;
-use crate::status::{Result, Status};
 use crate::view::{self, Entry};
 
 pub(crate) const VERSION: &str = "metadata.resourceVersion";
 
+/// The store catches up with the cluster when it is read, so it costs nothing while kubectl is not in use.
 pub(crate) struct Store(RefCell<Cache>);
 
 struct Cache {

@@ -8,9 +8,9 @@ use work_model::{Content, Key, Kind, Labels, Machine, Object, Phase, Replica, St
 
 use crate::content::HOSTNAME_LABEL;
 use crate::export;
+use crate::http::{Result, Status};
 use crate::json::{Json, timestamp};
 use crate::resource::{DEFAULT_NAMESPACE, Id, Resource};
-use crate::status::{Result, Status};
 
 #[derive(PartialEq)]
 pub(crate) struct Entry {
@@ -46,6 +46,11 @@ impl Entry {
         let replica = self.replica.as_ref().filter(|replica| replica.node.is_some());
         replica
             .ok_or_else(|| Status::invalid(format!("{} runs on no machine: see `hopmesh work why`", self.id)))
+    }
+
+    /// An object of another resource, with the same name and age.
+    fn derive(&self, resource: Resource, object: Value) -> Self {
+        Self::new(Id { resource, ..self.id.clone() }, object, (0, 0), self.created_unix)
     }
 
     fn reference(&self) -> Value {
@@ -112,11 +117,8 @@ pub(crate) fn own_labels(machine: &Machine, state: &State) -> Labels {
 
 /// If a slot has two replicas, the one with the higher rank is shown.
 fn rank(replica: &&Replica) -> (bool, bool, bool) {
-    (
-        replica.phase == Phase::Ready,
-        !matches!(replica.phase, Phase::Stopping | Phase::Lost),
-        replica.is_current,
-    )
+    let is_staying = !matches!(replica.phase, Phase::Stopping | Phase::Lost);
+    (replica.phase == Phase::Ready, is_staying, replica.is_current)
 }
 
 fn stored(key: &Key, object: &Object) -> Entry {
@@ -191,7 +193,7 @@ fn event(pod: &Entry) -> Option<Entry> {
         "involvedObject": pod.reference(), "source": {"component": "hopmesh"},
     });
     event.set("involvedObject.namespace", pod.id.namespace.as_str());
-    Some(Entry::new(Id { resource: Resource::Event, ..pod.id.clone() }, event, (0, 0), pod.created_unix))
+    Some(pod.derive(Resource::Event, event))
 }
 
 fn endpoints(service: &Entry, pods: &[&Entry]) -> Entry {
@@ -199,11 +201,8 @@ fn endpoints(service: &Entry, pods: &[&Entry]) -> Entry {
         let has = |(key, value): (&String, &Value)| pod.object.at("metadata.labels")[key] == *value;
         pod.id.namespace == service.id.namespace && service.object.at("spec.selector").fields().all(has)
     };
-    let ready = pods
-        .iter()
-        .filter(is_selected)
-        .filter_map(|pod| pod.replica.as_ref())
-        .filter(|replica| replica.phase == Phase::Ready);
+    let selected = pods.iter().filter(is_selected).filter_map(|pod| pod.replica.as_ref());
+    let ready = selected.filter(|replica| replica.phase == Phase::Ready);
     let addresses = ready.flat_map(|replica| &replica.addresses).filter(|address| address.is_ipv4());
     let port = |port: &Value| json!({"name": port["name"].text(), "port": port["targetPort"], "protocol": port["protocol"]});
     let slice = json!({
@@ -211,12 +210,7 @@ fn endpoints(service: &Entry, pods: &[&Entry]) -> Entry {
         "endpoints": addresses.map(|address| json!({"addresses": [address]})).collect::<Value>(),
         "ports": service.object.at("spec.ports").items().iter().map(port).collect::<Value>(),
     });
-    Entry::new(
-        Id { resource: Resource::EndpointSlice, ..service.id.clone() },
-        slice,
-        (0, 0),
-        service.created_unix,
-    )
+    service.derive(Resource::EndpointSlice, slice)
 }
 
 fn node(machine: &Machine, state: &State) -> Entry {
@@ -237,10 +231,8 @@ fn node(machine: &Machine, state: &State) -> Entry {
         "addresses": machine.addresses.iter().map(address).collect::<Value>(),
         "nodeInfo": {"machineID": machine.id, "operatingSystem": "linux"},
     });
-    merge(
-        &mut node,
-        &json!({"metadata": {"labels": own_labels(machine, state)}, "spec": {}, "status": status}),
-    );
+    let labels = own_labels(machine, state);
+    merge(&mut node, &json!({"metadata": {"labels": labels}, "spec": {}, "status": status}));
     let mut entry = Entry::new(Id::new(Resource::Node, "", &machine.name), node, (0, 0), 0);
     entry.object.set("metadata.uid", machine.id.as_str());
     entry

@@ -8,13 +8,12 @@ use serde_json::{Value, json};
 use work_model::{Cluster, Content, Key, Manifest};
 
 use crate::api::Api;
-use crate::http::{self, Request, Response};
+use crate::http::{self, Request, Response, Result, Status};
 use crate::json::{Json, depth};
 use crate::limits::DEPTH_MAX;
 use crate::patch::{self, Managers};
 use crate::resource::{DEFAULT_NAMESPACE, Id, Resource};
 use crate::schema::Warnings;
-use crate::status::{Result, Status};
 use crate::view::{Entry, own_labels};
 use crate::{content, export, read};
 
@@ -26,7 +25,8 @@ impl<C: Cluster> Api<C> {
             ("", Some(prefix)) => format!("{prefix}{:05x}", sdk::unix_time().subsec_micros()),
             (name, _) => name.to_owned(),
         };
-        Ok(self.save(&id, None, object, Managers::new(), request).await?.response())
+        let (saved, warnings) = self.save(&id, None, object, Managers::new(), request).await?;
+        Ok(response(StatusCode::CREATED, &saved, &warnings))
     }
 
     pub(crate) async fn update(&self, id: &Id, request: &Request) -> Result<Response> {
@@ -35,9 +35,8 @@ impl<C: Cluster> Api<C> {
         let mut managers = self.managers(&id.key()?);
         let (object, current) = if request.header(CONTENT_TYPE) == patch::APPLY {
             let mut object = current.as_ref().map(|entry| entry.object.clone()).unwrap_or_default();
-            let manager = request
-                .parameter("fieldManager")
-                .ok_or_else(|| Status::invalid("fieldManager is required"))?;
+            let manager = request.parameter("fieldManager");
+            let manager = manager.ok_or_else(|| Status::invalid("fieldManager is required"))?;
             let applied = with_encoded_strings(id, request.json()?)?;
             patch::apply(&mut object, &mut managers, manager, applied, request.flag("force"))?;
             (object, current.ok())
@@ -45,7 +44,9 @@ impl<C: Cluster> Api<C> {
             let current = current?;
             (edit(current.object.clone(), request)?, Some(current))
         };
-        Ok(self.save(id, current.as_deref(), object, managers, request).await?.response())
+        let (saved, warnings) = self.save(id, current.as_deref(), object, managers, request).await?;
+        let code = if current.is_none() { StatusCode::CREATED } else { StatusCode::OK };
+        Ok(response(code, &saved, &warnings))
     }
 
     pub(crate) async fn scale(&self, id: &Id, request: &Request) -> Result<Response> {
@@ -59,8 +60,8 @@ impl<C: Cluster> Api<C> {
         let mut object = current.object.clone();
         // Go omits the field if it is 0.
         object.set("spec.replicas", scale["spec"].get("replicas").cloned().unwrap_or(0.into()));
-        let saved = self.save(id, Some(&current), object, self.managers(&id.key()?), request).await?;
-        Ok(http::json(&read::scale(&saved.object)))
+        let (saved, _) = self.save(id, Some(&current), object, self.managers(&id.key()?), request).await?;
+        Ok(http::json(&read::scale(&saved)))
     }
 
     pub(crate) async fn delete(&self, id: &Id, request: &Request) -> Result<Response> {
@@ -83,9 +84,9 @@ impl<C: Cluster> Api<C> {
             drop(writing);
             self.restart(&entry).await?;
         } else {
-            let (_, members) = self
-                .store
-                .list(|member| is_namespace && member.id.namespace == id.name && member.owner().is_none());
+            let is_member =
+                |member: &Entry| is_namespace && member.id.namespace == id.name && member.owner().is_none();
+            let (_, members) = self.store.list(is_member);
             let keys = members.iter().filter_map(|member| member.id.key().ok()).chain([key]);
             for key in keys.filter(|key| self.manifest(key).is_some()) {
                 self.cluster.put(&key, None).await?;
@@ -113,7 +114,7 @@ impl<C: Cluster> Api<C> {
         mut object: Value,
         managers: Managers,
         request: &Request,
-    ) -> Result<Saved> {
+    ) -> Result<(Value, Warnings)> {
         check_identity(id, &object)?;
         match current {
             Some(current) => self.prepare_update(current, &mut object)?,
@@ -142,7 +143,7 @@ impl<C: Cluster> Api<C> {
             }
             self.store.get(id)?.object.clone()
         };
-        Ok(Saved { object, warnings, is_new: current.is_none() })
+        Ok((object, warnings))
     }
 
     fn check_creation(&self, id: &Id) -> Result<()> {
@@ -167,9 +168,9 @@ impl<C: Cluster> Api<C> {
     fn prepare_update(&self, current: &Entry, object: &mut Value) -> Result<()> {
         check_preconditions(current, &object["metadata"])?;
         if let Some(owner) = current.owner() {
+            let id = &current.id;
             return Err(Status::unsupported(format!(
-                "{} is a replica: change the template of {owner} instead",
-                current.id
+                "{id} is a replica: change the template of {owner} instead"
             )));
         }
         if object.at("spec.nodeName") == current.object.at("spec.nodeName") {
@@ -203,21 +204,13 @@ impl<C: Cluster> Api<C> {
     }
 }
 
-struct Saved {
-    object: Value,
-    warnings: Warnings,
-    is_new: bool,
-}
-
-impl Saved {
-    fn response(self) -> Response {
-        let mut response = http::json(&self.object);
-        *response.status_mut() = if self.is_new { StatusCode::CREATED } else { StatusCode::OK };
-        for warning in self.warnings.iter().filter_map(|text| format!("299 - {text:?}").parse().ok()) {
-            response.headers_mut().append(WARNING, warning);
-        }
-        response
+fn response(code: StatusCode, object: &Value, warnings: &Warnings) -> Response {
+    let mut response = http::json(object);
+    *response.status_mut() = code;
+    for warning in warnings.iter().filter_map(|text| format!("299 - {text:?}").parse().ok()) {
+        response.headers_mut().append(WARNING, warning);
     }
+    response
 }
 
 fn edit(object: Value, request: &Request) -> Result<Value> {
@@ -262,10 +255,8 @@ fn check_preconditions(current: &Entry, expected: &Value) -> Result<()> {
     if holds("uid") && holds("resourceVersion") {
         return Ok(());
     }
-    Err(Status::conflict(format!(
-        "{} has been modified: apply your changes to the latest version",
-        current.id
-    )))
+    let id = &current.id;
+    Err(Status::conflict(format!("{id} has been modified: apply your changes to the latest version")))
 }
 
 /// Keeps the settings that the Kubernetes object does not show, and drops the warnings that are not new.

@@ -97,11 +97,8 @@ impl Planner {
             machines += 1;
             position += usize::from(*node < self.node);
         }
-        Share {
-            machines,
-            position,
-            replicas: (spec.replicas as usize / machines).max(fewest.saturating_add(1)),
-        }
+        let replicas = (spec.replicas as usize / machines).max(fewest.saturating_add(1));
+        Share { machines, position, replicas }
     }
 
     fn wait_ms(&self, round: &Round<'_>, name: &str) -> u64 {

@@ -6,13 +6,11 @@ use crate::{Slot, SlotState, Spec};
 
 /// A machine with a claim to a slot.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Candidate<'a> {
+pub(crate) struct Candidate<'a> {
     /// The ID of its node.
-    pub node: &'a str,
-    /// Its claim.
-    pub slot: &'a Slot,
-    /// Whether the machine is alive.
-    pub presence: Presence,
+    pub(crate) node: &'a str,
+    pub(crate) slot: &'a Slot,
+    pub(crate) presence: Presence,
 }
 
 /// Whether the claims of a machine count.
@@ -28,7 +26,10 @@ pub enum Presence {
 
 /// The holder among the candidates for one slot. In this order: staying beats leaving, started beats claimed, alive beats silent,
 /// healthy beats unhealthy, and the current revision beats others. The lowest hash breaks a tie.
-pub fn holder<'a>(spec: &Spec, candidates: impl IntoIterator<Item = Candidate<'a>>) -> Option<Candidate<'a>> {
+pub(crate) fn holder<'a>(
+    spec: &Spec,
+    candidates: impl IntoIterator<Item = Candidate<'a>>,
+) -> Option<Candidate<'a>> {
     let rank = |Candidate { slot, presence, .. }: &Candidate<'_>| {
         (
             !slot.is_leaving,
@@ -47,7 +48,7 @@ pub fn holder<'a>(spec: &Spec, candidates: impl IntoIterator<Item = Candidate<'a
 }
 
 impl Candidate<'_> {
-    pub(crate) fn counts(&self, spec: &Spec) -> bool {
+    fn counts(&self, spec: &Spec) -> bool {
         let is_present = self.presence == Presence::Alive
             || (self.presence == Presence::Silent && self.slot.state != SlotState::Claimed);
         is_present

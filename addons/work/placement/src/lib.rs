@@ -6,7 +6,7 @@
 //! 2. An [`Offer`] is the machine's only lease. While it is renewed, the machine counts as alive.
 //! 3. A [`Slot`] claims one replica. It is permanent, so that it is known during the grace period and can pin a volume.
 //!
-//! The agent collects them in a [`View`]. [`holder`] gives each slot to one machine, and the [`Planner`] of each machine acts on that.
+//! The agent collects them in a [`View`]. `holder.rs` gives each slot to one machine, and the [`Planner`] of each machine acts on that.
 //! Views differ during a partition, so a slot can run twice. Exclusive work also needs a [`Lock`].
 //!
 //! All times are milliseconds on `CLOCK_BOOTTIME`, which continues while the machine sleeps. They are never compared between machines.
@@ -21,8 +21,8 @@ mod view;
 mod why;
 
 pub use head::{Founder, Head, winner};
-pub use holder::{Candidate, Presence, holder};
-pub use lock::{Lock, LockRequest};
+pub use holder::Presence;
+pub use lock::Lock;
 pub use planner::{Plan, Planner};
 pub use view::{Machine, Offer, Resources, Slot, SlotState, Spec, View};
 pub use why::{Obstacle, Verdict, founders, why};

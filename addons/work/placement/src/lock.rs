@@ -12,23 +12,11 @@ pub struct Lock {
     fence_ms: u64,
 }
 
-/// An attempt to renew the lease, and then to take or confirm the key through a quorum.
-#[derive(Debug, PartialEq, Eq)]
-pub struct LockRequest {
-    sent_ms: u64,
-}
-
 impl Lock {
-    /// Call this before the first byte of an attempt is sent.
-    pub fn request(&self, now_ms: u64) -> LockRequest {
-        LockRequest { sent_ms: now_ms }
-    }
-
-    /// Records that etcd has renewed the lease for `ttl_ms`, and that the key belongs to that lease. Failed
-    /// attempts change nothing.
-    pub fn confirm(&mut self, request: LockRequest, ttl_ms: u64) {
-        self.fence_ms =
-            self.fence_ms.max(request.sent_ms + ttl_ms.min(LOCK_TTL_MS).saturating_sub(FENCE_MARGIN_MS));
+    /// Records that etcd has renewed the lease for `ttl_ms`, and that the key belongs to that lease. `sent_ms` is a time
+    /// before the first byte of that attempt was sent. Failed attempts change nothing.
+    pub fn confirm(&mut self, sent_ms: u64, ttl_ms: u64) {
+        self.fence_ms = self.fence_ms.max(sent_ms + ttl_ms.min(LOCK_TTL_MS).saturating_sub(FENCE_MARGIN_MS));
     }
 
     /// The time until which the replica may run, or `None` if it must not run now.

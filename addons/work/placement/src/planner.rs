@@ -7,9 +7,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::holder::{Candidate, holder};
 use crate::limits::{CATCH_UP_MS, PLAN_INTERVAL_MS, SETTLE_MS, SLEEP_MS};
-use crate::why::{has_eligible_machine, mismatch, shortage};
-use crate::{Candidate, Machine, NodeId, Presence, Resources, Slot, SlotState, Spec, View, holder};
+use crate::why::{mismatch, shortage, why};
+use crate::{Machine, NodeId, Presence, Resources, Slot, SlotState, Spec, View};
 
 /// Decides which slots one machine claims, starts and stops.
 #[derive(Debug, Clone)]
@@ -90,15 +91,8 @@ impl Planner {
             );
         }
         others.sort_unstable_by_key(|other| (other.0, other.1));
-        let mut round = Round {
-            view,
-            machine,
-            now_ms,
-            others,
-            earlier: std::mem::take(&mut self.timers),
-            timers: Timers::new(),
-            plan,
-        };
+        let earlier = std::mem::take(&mut self.timers);
+        let mut round = Round { view, machine, now_ms, others, earlier, timers: Timers::new(), plan };
         if round.has_reached(self.awake_since_ms + CATCH_UP_MS) {
             for index in (0..self.slots.len()).rev() {
                 let slot = self.slots.remove(index);
@@ -178,7 +172,7 @@ impl Planner {
         let is_unable = spec.unable.contains(&self.node);
         let is_stuck = is_unable && !spec.is_checking && (is_due || slot.state != SlotState::Ready);
         let is_misplaced = mismatch(spec, &self.node, machine).is_some()
-            || (is_stuck && has_eligible_machine(view, &slot.workload));
+            || (is_stuck && why(view, &slot.workload).iter().any(|other| other.obstacle.is_none()));
         let is_home = has_volume || view.has_volume(&slot.workload, spec, slot.ordinal);
         slot.is_leaving = (!is_home || spec.is_etcd()) && (is_cramped || is_misplaced);
         let rival = self
@@ -195,22 +189,19 @@ impl Planner {
                     return None;
                 }
             }
-            (Some(pod), None) => round
-                .plan
-                .stop
-                .extend((is_due && fits && !is_unable && !slot.is_leaving).then(|| pod.clone())),
+            (Some(pod), None) if is_due && fits && !is_unable && !slot.is_leaving => {
+                round.plan.stop.push(pod.clone())
+            }
+            (Some(_), None) => {}
             (None, Some(_)) if !may_vote => return None,
             (None, None) if (slot.is_leaving || !fits) && !may_vote => return park(slot),
             (None, _) => {
                 if slot.state != SlotState::Claimed
                     || round.has_lasted(&slot.workload, Timer::Claimed(slot.ordinal), SETTLE_MS)
                 {
-                    slot = Slot {
-                        revision: spec.revision,
-                        needs: spec.needs,
-                        state: SlotState::Waiting,
-                        ..slot
-                    };
+                    slot.revision = spec.revision;
+                    slot.needs = spec.needs;
+                    slot.state = SlotState::Waiting;
                     round.plan.start.push(slot.clone());
                 }
             }
@@ -248,20 +239,14 @@ impl Planner {
         let first = round.others.partition_point(|other| (other.0, other.1) < (spec.uid, ordinal));
         let others =
             round.others[first..].iter().take_while(|other| (other.0, other.1) == (spec.uid, ordinal));
-        let others =
-            others.filter(|(.., slot)| slot.workload == name).map(|&(_, _, node, machine, slot)| Candidate {
-                node,
-                slot,
-                presence: if machine.is_alive {
-                    Presence::Alive
-                } else {
-                    self.presence(round.view, spec, node)
-                },
-            });
-        let holder = holder(
-            spec,
-            others.chain(own.map(|slot| Candidate { node: &self.node, slot, presence: Presence::Alive })),
-        )?;
+        let view = round.view;
+        let candidate = |&(_, _, node, machine, slot): &(u64, u32, &'v str, &'v Machine, &'v Slot)| {
+            let presence = if machine.is_alive { Presence::Alive } else { self.presence(view, spec, node) };
+            Candidate { node, slot, presence }
+        };
+        let own = own.map(|slot| Candidate { node: &self.node, slot, presence: Presence::Alive });
+        let holder =
+            holder(spec, others.filter(|(.., slot)| slot.workload == name).map(candidate).chain(own))?;
         if holder.presence == Presence::Silent {
             round.has_reached(self.grace_end_ms(spec, holder.node));
         }

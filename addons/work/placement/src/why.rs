@@ -75,20 +75,13 @@ pub fn founders(view: &View, spec: &Spec) -> Result<Vec<Founder>, Vec<(String, O
             unable.push((machine.name.clone(), obstacle));
         } else if let Some(offer) = &machine.offer {
             let founder = Founder { node: node.clone(), name: machine.name.clone(), disk: offer.disk };
-            able.push((
-                Resources::reserved(&machine.slots).share_of(offer.capacity),
-                hash(spec.uid, node),
-                founder,
-            ));
+            let load = Resources::reserved(&machine.slots).share_of(offer.capacity);
+            able.push((load, hash(spec.uid, node), founder));
         }
     }
     able.sort();
-    Ok(able
-        .get(..spec.replicas as usize)
-        .ok_or(unable)?
-        .iter()
-        .map(|(.., founder)| founder.clone())
-        .collect())
+    let emptiest = able.get(..spec.replicas as usize).ok_or(unable)?;
+    Ok(emptiest.iter().map(|(.., founder)| founder.clone()).collect())
 }
 
 /// The slots of one workload that reserve resources.
@@ -120,11 +113,6 @@ pub(crate) fn obstacle(
         })
         .or_else(|| (slots.len() >= SLOTS_MAX).then_some(Obstacle::Slots))
         .or_else(|| shortage(spec.needs, machine, Resources::reserved(slots)))
-}
-
-/// Whether any machine can take another replica.
-pub(crate) fn has_eligible_machine(view: &View, workload: &str) -> bool {
-    why(view, workload).iter().any(|verdict| verdict.obstacle.is_none())
 }
 
 /// The reason why a machine should not even keep the replicas that it has.

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::bus::Bus;
 use crate::limits::{CALL_TIMEOUT, FENCE_NICE, KILL_INTERVAL};
 use crate::name::Name;
+use crate::systemd::Bus;
 
 const FILE: &str = "fence";
 

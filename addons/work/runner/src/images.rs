@@ -11,9 +11,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::limits::{FREE_SPACE_INTERVAL, PULL_TIMEOUT};
 use crate::name::{PRIVATE, entries};
-use crate::offer;
-use crate::rest::{call, call_slow};
-use crate::usage::FreeSpace;
+use crate::offer::{self, FreeSpace};
+use crate::podman::{call, call_slow};
 
 /// The registry of short image names, as in Kubernetes.
 const DOCKER_HUB: &str = "docker.io";

@@ -1,13 +1,12 @@
 //! `hopmesh-work-runner`: runs the pods of `hopmesh-work`, as root.
 //!
 //! ```text
-//! server ─▶ check ─▶ pods ─▶ network, fence, offer (usage)
+//! server ─▶ check ─▶ pods ─▶ network, fence, offer
 //!                     └─▶ supervisor ─ Runtime ─▶ systemd (sandbox, launch), podman (images)
 //! ```
 //!
 //! Must never: trust a request, or open a path that a pod can change.
 
-mod bus;
 mod fence;
 mod images;
 mod launch;
@@ -17,13 +16,11 @@ mod network;
 mod offer;
 mod podman;
 mod pods;
-mod rest;
 mod sandbox;
 mod server;
 mod stream;
 mod supervisor;
 mod systemd;
-mod usage;
 
 use std::process::ExitCode;
 

@@ -71,6 +71,11 @@ pub(crate) fn volumes(network: &str, is_persistent: bool) -> String {
     format!("hopmesh-work-runner/{network}/{}", if is_persistent { "persistent" } else { "temporary" })
 }
 
+/// The pods of a network that have a directory.
+pub(crate) fn pods(network: &str) -> Vec<Name> {
+    entries(Path::new(PODS).join(network)).iter().filter_map(|pod| Name::new(network, pod).ok()).collect()
+}
+
 /// The names in a directory, which may be missing.
 pub(crate) fn entries(directory: impl AsRef<Path>) -> Vec<String> {
     let entries = fs::read_dir(directory).into_iter().flatten();

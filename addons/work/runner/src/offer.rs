@@ -4,33 +4,40 @@
 //! so the total disk space is measured, as Kubernetes does it. While it exceeds the offer, no process starts, and a
 //! replica that grows is killed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::io::{BufRead, BufReader};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::rc::Rc;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use rustix::fs::{statfs, statvfs};
 use rustix::process::{Resource, getrlimit};
 use sdk::durable;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use work_model::{Container, Offer};
 
-use crate::bus::{self, Bus};
 use crate::limits::{
     BYTES_PER_OPEN_FILE, DISK_RESERVE_BYTES, FILES_SHARE, FREE_SPACE_INTERVAL, INODE_BYTES, MEASURE_INTERVAL,
     MEASURE_INTERVAL_FULL, OPEN_FILES_MIN, RUN_RESERVE_BYTES, WEIGHT,
 };
 use crate::name::{self, Name, PODS, PRIVATE, SLICE, entries};
 use crate::pods::{Pods, tasks};
-use crate::usage::{self, FreeSpace, free_bytes};
-use crate::{images, podman, systemd};
+use crate::systemd::{self, Bus};
+use crate::{images, podman};
 
 /// The files of a network, next to its pods: the [`Offer`] and the last [`Disk`].
 const OFFER: &str = ".offer";
 const DISK: &str = ".disk";
 /// The bytes of memory that the files of a pod occupy.
 const FILES: &str = "started/.files";
+/// Replicas write only below these paths: volumes, temporary files, and podman's layers.
+const WRITABLE_PATHS: [&str; 4] = [PRIVATE, "/tmp", "/var/tmp", "/var/lib/containers"];
+/// TMPFS_MAGIC (statfs(2)). Files in a tmpfs count as memory.
+const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 
 #[derive(Serialize, Deserialize)]
 struct Disk {
@@ -59,12 +66,11 @@ pub(crate) async fn set(pods: &Pods, network: &str, offer: &Offer) -> Result<()>
 async fn limit_slice(bus: &Bus, network: &str) -> Result<()> {
     let Some(offer) = read::<Offer>(network, OFFER) else { return Ok(()) };
     let memory_bytes = offer.memory_bytes - files_bytes(network).min(offer.memory_bytes / FILES_SHARE);
-    bus.set(&format!("{}.slice", name::prefix(network)), bus::limits(memory_bytes, offer.millicpus)).await
+    bus.set(&format!("{}.slice", name::prefix(network)), systemd::limits(memory_bytes, offer.millicpus)).await
 }
 
 fn files_bytes(network: &str) -> u64 {
-    let pods = entries(Path::new(PODS).join(network));
-    pods.iter().filter_map(|pod| Name::new(network, pod).ok()?.number(FILES)).sum()
+    name::pods(network).iter().filter_map(|name| name.number(FILES)).sum()
 }
 
 /// Takes the memory for the files of a pod from the offer, before they are written.
@@ -146,7 +152,7 @@ impl Review {
             limit_slice(&pods.bus, network).await?;
         }
         let directories = directories(network);
-        let usage = tokio::task::spawn_blocking(move || usage::measure(&directories)).await??;
+        let usage = tokio::task::spawn_blocking(move || measure(&directories)).await??;
         let before = std::mem::replace(&mut self.usage, usage);
         let of_pods: u64 = self.usage.values().sum();
         // An offer that predates `--disk` must not stop the databases that already run.
@@ -176,18 +182,16 @@ fn without_reserve(bytes: u64) -> u64 {
 
 /// Everything that the pods of a network can write to, and the volumes that earlier pods have left.
 fn directories(network: &str) -> BTreeMap<PathBuf, Name> {
-    let names =
-        |directory: PathBuf| entries(directory).into_iter().filter_map(|pod| Name::new(network, &pod).ok());
     let mut directories = BTreeMap::new();
     for is_persistent in [true, false] {
-        let volumes = names(Path::new(PRIVATE).join(name::volumes(network, is_persistent)));
-        directories.extend(volumes.map(|name| (Path::new(PRIVATE).join(name.volumes(is_persistent)), name)));
+        let parent = Path::new(PRIVATE).join(name::volumes(network, is_persistent));
+        let names = entries(&parent).into_iter().filter_map(|pod| Name::new(network, &pod).ok());
+        directories.extend(names.map(|name| (parent.join(&name.pod), name)));
     }
-    for task in names(Path::new(PODS).join(network)).flat_map(|name| tasks(&name)) {
-        let paths = if task.container.image.is_some() {
-            podman::directories(&task)
-        } else {
-            systemd::directories(&task)
+    for task in name::pods(network).iter().flat_map(tasks) {
+        let paths = match task.container.image {
+            Some(_) => podman::directories(&task),
+            None => systemd::directories(&task),
         };
         directories.extend(paths.into_iter().map(|path| (path, task.name.clone())));
     }
@@ -201,6 +205,68 @@ fn read<T: serde::de::DeserializeOwned>(network: &str, file: &str) -> Option<T> 
 fn write(network: &str, file: &str, value: &impl Serialize) -> Result<()> {
     let path = Path::new(PODS).join(network).join(file);
     Ok(durable::write(&path, &serde_json::to_vec(value)?, durable::PUBLIC)?)
+}
+
+/// The free bytes of each file system that replicas write to, at one moment. Reading it is cheap.
+pub(crate) struct FreeSpace([u64; WRITABLE_PATHS.len()]);
+
+impl FreeSpace {
+    pub(crate) fn now() -> Self {
+        Self(WRITABLE_PATHS.map(free_bytes))
+    }
+
+    /// The largest drop in free space on any file system since this reading, whichever program caused it.
+    pub(crate) fn consumed(&self) -> u64 {
+        self.0.iter().zip(Self::now().0).map(|(before, now)| before.saturating_sub(now)).max().unwrap_or(0)
+    }
+}
+
+/// The free bytes of the file system at `path`, or 0 if the path does not exist.
+fn free_bytes(path: &str) -> u64 {
+    statvfs(path).map_or(0, |space| space.f_bavail * space.f_frsize)
+}
+
+/// The disk use of each pod in bytes: its directories, and the deleted files that it keeps open. This call blocks.
+/// Nothing here follows a link that a pod can change.
+fn measure(directories: &BTreeMap<PathBuf, Name>) -> Result<BTreeMap<Name, u64>> {
+    let mut usage: BTreeMap<Name, u64> = directories.values().map(|name| (name.clone(), 0)).collect();
+    if usage.is_empty() {
+        return Ok(usage);
+    }
+    let mut find = Command::new("find");
+    find.args(directories.keys()).args(["-xdev", "-printf", "%b %H\\n"]);
+    let mut find = find.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().context("cannot run find")?;
+    let output = find.stdout.take().context("find has no output")?;
+    for line in BufReader::new(output).lines().map_while(Result::ok) {
+        let Some((blocks, directory)) = line.split_once(' ') else { continue };
+        if let Some(bytes) = directories.get(Path::new(directory)).and_then(|name| usage.get_mut(name)) {
+            *bytes += INODE_BYTES.max(blocks.parse().unwrap_or(0) * 512);
+        }
+    }
+    // Ignore the exit code: `find` fails whenever a file disappears during the scan.
+    find.wait()?;
+    add_deleted_files(&mut usage);
+    Ok(usage)
+}
+
+fn add_deleted_files(usage: &mut BTreeMap<Name, u64>) {
+    let slices: BTreeMap<String, Name> = usage.keys().map(|name| (name.slice(), name.clone())).collect();
+    let mut seen = BTreeSet::new();
+    for process in entries("/proc") {
+        let groups = fs::read_to_string(format!("/proc/{process}/cgroup")).unwrap_or_default();
+        let Some(name) = groups.split('/').find_map(|group| slices.get(group)) else { continue };
+        let links = ["fd", "map_files"].map(|kind| fs::read_dir(format!("/proc/{process}/{kind}")));
+        for link in links.into_iter().flatten().flatten().flatten().map(|link| link.path()) {
+            if let Ok(file) = fs::metadata(&link)
+                && file.is_file()
+                && file.nlink() == 0
+                && seen.insert((file.dev(), file.ino()))
+                && statfs(&link).is_ok_and(|system| system.f_type != TMPFS)
+            {
+                *usage.entry(name.clone()).or_default() += file.blocks() * 512;
+            }
+        }
+    }
 }
 
 #[cfg(test)]

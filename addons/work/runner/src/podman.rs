@@ -5,20 +5,29 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, Permissions};
+use std::io::Cursor;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper::header::{CONNECTION, HOST, UPGRADE};
+use hyper::http::request::Builder;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
 use rustix::process::{Pid, Resource, Signal, getpgid, getrlimit, kill_process_group};
-use serde_json::Value::Null;
-use serde_json::{Value, json};
-use tokio::io::AsyncReadExt;
+use serde_json::Value::{self, Null};
+use serde_json::json;
+use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
+use tokio::net::UnixStream;
+use tokio::net::unix::OwnedWriteHalf;
 use tokio::time::{sleep, timeout};
 use work_model::Frame;
 
-use crate::limits::{CALL_TIMEOUT, EXIT_CODE_S, OOM_SCORE, PROGRESS_INTERVAL, STOP_S, TASKS_MAX};
+use crate::limits::{CALL_TIMEOUT, EXIT_CODE_S, OOM_SCORE, PROGRESS_INTERVAL, REPLY_MAX, STOP_S, TASKS_MAX};
 use crate::name::{PODS, PRIVATE};
-use crate::rest::{attach, call};
 use crate::stream::Client;
 use crate::supervisor::{Runtime, State, Task, wait};
 use crate::{images, network, offer};
@@ -26,6 +35,8 @@ use crate::{images, network, offer};
 /// The host UID of root in a container. It lies above the range of systemd-nspawn (systemd.io/UIDS-GIDS).
 const ROOT: u32 = 0x7000_0000;
 const GONE: &str = "podman no longer has the container or its image";
+const SOCKET: &str = "/run/hopmesh-work-podman.socket";
+const SILENT: &str = "podman does not answer; see `journalctl --unit hopmesh-work-podman`";
 
 pub(crate) struct Podman;
 
@@ -67,9 +78,8 @@ impl Runtime for Podman {
     }
 
     async fn stop(&self, task: &Task) -> Result<()> {
-        call("DELETE", &format!("containers/{}?force=true&v=true&volumes=true", task.id()), Null)
-            .await
-            .map(drop)
+        let path = format!("containers/{}?force=true&v=true&volumes=true", task.id());
+        call("DELETE", &path, Null).await.map(drop)
     }
 
     async fn state(&self, task: &Task) -> Result<State> {
@@ -78,19 +88,17 @@ impl Runtime for Podman {
     }
 
     fn logs(&self, task: &Task) -> Vec<String> {
-        vec![
-            format!("CONTAINER_NAME={}", task.id()),
-            format!("CONTAINER_TAG={}", task.tag()),
-            "_UID=0".into(),
-        ]
+        let name = format!("CONTAINER_NAME={}", task.id());
+        vec![name, format!("CONTAINER_TAG={}", task.tag()), "_UID=0".into()]
     }
 
     async fn exec(&self, task: &Task, command: &[String], terminal: bool, client: &mut Client) -> Result<u8> {
         let body = json!({"Cmd": command, "Tty": terminal, "AttachStdin": true, "AttachStdout": true, "AttachStderr": true});
         let created = call("POST", &format!("containers/{}/exec", task.id()), body).await?.context(GONE)?;
         let path = format!("exec/{}", created["Id"].as_str().context(GONE)?);
-        let attached =
-            timeout(CALL_TIMEOUT, attach(&format!("{path}/start"), json!({"Tty": terminal}))).await??;
+        let start =
+            async { attach(connect().await?, &format!("{path}/start"), json!({"Tty": terminal})).await };
+        let attached = timeout(CALL_TIMEOUT, start).await??;
         let (mut output, input) =
             attached.with_context(|| format!("podman cannot run {command:?}; is it in the image?"))?;
         let current = async || Ok(state(&call("GET", &format!("{path}/json"), Null).await?.context(GONE)?));
@@ -137,10 +145,8 @@ pub(crate) fn directories(task: &Task) -> Vec<PathBuf> {
 /// Writes the settings of `hopmesh-work-podman.service`. runc 1.1 cannot run commands in a container whose user namespace
 /// does not own its network namespace.
 pub(crate) fn configure() -> Result<()> {
-    Ok(fs::write(
-        format!("{PODS}/containers.conf"),
-        format!("[engine]\nruntime = 'crun'\nexit_command_delay = {EXIT_CODE_S}\n"),
-    )?)
+    let settings = format!("[engine]\nruntime = 'crun'\nexit_command_delay = {EXIT_CODE_S}\n");
+    Ok(fs::write(format!("{PODS}/containers.conf"), settings)?)
 }
 
 pub(crate) fn require_installed() -> Result<()> {
@@ -215,4 +221,104 @@ fn specification(task: &Task) -> Result<Value> {
         "stop_timeout": STOP_S,
         "log_configuration": {"driver": "journald", "options": {"tag": task.tag()}},
     }))
+}
+
+/// The reply, or `None` if the object does not exist. Each request has its own connection, so that dropping it
+/// cancels it.
+pub(crate) async fn call(method: &str, path: &str, body: Value) -> Result<Option<Value>> {
+    timeout(CALL_TIMEOUT, call_slow(method, path, body)).await.context(SILENT)?
+}
+
+/// Like [`call`], but without a deadline. If the reply has several values, returns the last.
+pub(crate) async fn call_slow(method: &str, path: &str, body: Value) -> Result<Option<Value>> {
+    read_reply(send(connect().await?, request(method, path), body).await?).await
+}
+
+async fn connect() -> Result<UnixStream> {
+    UnixStream::connect(SOCKET).await.context(SILENT)
+}
+
+fn request(method: &str, path: &str) -> Builder {
+    Request::builder().method(method).uri(format!("/v4.0.0/libpod/{path}")).header(HOST, "podman")
+}
+
+async fn send(stream: UnixStream, request: Builder, body: Value) -> Result<Response<Incoming>> {
+    let body = if body.is_null() { String::new() } else { body.to_string() };
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    // The task ends when the response is dropped or upgraded.
+    tokio::spawn(connection.with_upgrades());
+    sender.send_request(request.body(body)?).await.context(SILENT)
+}
+
+/// Posts a request that turns its connection into the output and the input of a process. Dropping the input closes it.
+/// Returns `None` if podman refuses.
+async fn attach(
+    stream: UnixStream,
+    path: &str,
+    body: Value,
+) -> Result<Option<(impl AsyncRead + use<>, OwnedWriteHalf)>> {
+    let request = request("POST", path).header(CONNECTION, "Upgrade").header(UPGRADE, "tcp");
+    let response = send(stream, request, body).await?;
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        return Ok(None);
+    }
+    let upgraded = hyper::upgrade::on(response).await?;
+    let parts = upgraded.downcast::<TokioIo<UnixStream>>().expect("`send` has passed this type to hyper");
+    let (output, input) = parts.io.into_inner().into_split();
+    Ok(Some((Cursor::new(parts.read_buf).chain(BufReader::new(output)), input)))
+}
+
+async fn read_reply(response: Response<Incoming>) -> Result<Option<Value>> {
+    let status = response.status().as_u16();
+    let body = Limited::new(response.into_body(), REPLY_MAX).collect().await;
+    let json = body.map_err(|error| anyhow!("cannot read podman's reply: {error}"))?.to_bytes();
+    let values = serde_json::Deserializer::from_slice(&json).into_iter().map_while(Result::ok);
+    let reply: Value = values.last().unwrap_or_default();
+    match (status, reply["error"].as_str().or(reply["message"].as_str())) {
+        (404, _) => Ok(None),
+        (..400, None) => Ok(Some(reply)),
+        (_, reason) => {
+            bail!("podman has failed: {}", reason.unwrap_or("see `journalctl --unit hopmesh-work-podman`"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::AsyncWriteExt;
+
+    /// A connection to a server that answers with `reply`, and then repeats its input until that ends.
+    fn podman(reply: &'static str) -> UnixStream {
+        let (ours, mut theirs) = UnixStream::pair().unwrap();
+        tokio::spawn(async move {
+            let mut head = vec![];
+            while !head.ends_with(b"\r\n\r\n") {
+                head.push(theirs.read_u8().await.unwrap());
+            }
+            theirs.write_all(reply.as_bytes()).await.unwrap();
+            let (mut input, mut output) = theirs.split();
+            tokio::io::copy(&mut input, &mut output).await
+        });
+        ours
+    }
+
+    #[tokio::test]
+    async fn returns_the_last_value_of_a_chunked_reply() {
+        let stream =
+            podman("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n1\n\r\n2\r\n2\n\r\n0\r\n\r\n");
+        let response = send(stream, request("GET", "info"), Null).await.unwrap();
+        assert_eq!(read_reply(response).await.unwrap(), Some(2.into()));
+    }
+
+    #[tokio::test]
+    async fn attaching_keeps_early_output_and_closes_only_the_input() {
+        let stream = podman("HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\nearly ");
+        let (mut output, mut input) = attach(stream, "exec/1/start", Null).await.unwrap().unwrap();
+        input.write_all(b"late").await.unwrap();
+        drop(input);
+        let mut text = String::new();
+        output.read_to_string(&mut text).await.unwrap();
+        assert_eq!(text, "early late");
+    }
 }

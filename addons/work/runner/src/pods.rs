@@ -17,12 +17,12 @@ use tokio::task::JoinSet;
 use work_model::{Container, Pod, PodStatus};
 use work_runtime::check;
 
-use crate::bus::Bus;
 use crate::limits::{PODS_MAX, RESTART_FIRST};
-use crate::name::{Name, PODS, PRIVATE, SLICE, entries, remove};
+use crate::name::{self, Name, PODS, PRIVATE, SLICE, entries, remove};
 use crate::podman::{self, Podman};
 use crate::supervisor::{Health, Runtime, Task, supervise};
-use crate::{fence, network, offer, sandbox, systemd};
+use crate::systemd::{self, Bus};
+use crate::{fence, network, offer, sandbox};
 
 /// The files of a pod that last from its start to its stop.
 const CONTAINERS: &str = "started/.containers";
@@ -47,11 +47,8 @@ pub(crate) struct Entry {
 
 impl Pods {
     async fn new() -> Result<Rc<Self>> {
-        Ok(Rc::new(Self {
-            bus: Bus::connect().await?,
-            all: watch::Sender::default(),
-            locks: RefCell::default(),
-        }))
+        let bus = Bus::connect().await?;
+        Ok(Rc::new(Self { bus, all: watch::Sender::default(), locks: RefCell::default() }))
     }
 
     /// Takes over the pods of an earlier runner. That runner's commands have lost their clients.
@@ -68,7 +65,7 @@ impl Pods {
         }
         // Adopted containers count as running until their runtime answers, so that an upgrade does not make
         // healthy replicas flap.
-        existing().for_each(|name| pods.supervise(&name, &Health::Running));
+        all_pods().for_each(|name| pods.supervise(&name, &Health::Running));
         Ok(pods)
     }
 
@@ -115,14 +112,13 @@ impl Pods {
         for container in &pod.containers {
             let task = Task { name: name.clone(), container: container.clone() };
             for (path, content) in &container.files {
-                task.add_file(
-                    path,
-                    &BASE64.decode(content.as_bytes()).with_context(|| format!("{path} is not base64"))?,
-                )?;
+                let content =
+                    BASE64.decode(content.as_bytes()).with_context(|| format!("{path} is not base64"))?;
+                task.add_file(path, &content)?;
             }
-            network::resolver(&pod)
-                .iter()
-                .try_for_each(|(path, text)| task.add_file(path, text.as_bytes()))?;
+            for (path, text) in network::resolver(&pod) {
+                task.add_file(path, text.as_bytes())?;
+            }
             if container.image.is_none() {
                 sandbox::create(&task)?;
             }
@@ -268,7 +264,7 @@ impl Pods {
 pub(crate) async fn stop_all() -> Result<()> {
     let pods = Pods::new().await?;
     let mut stops = JoinSet::new();
-    for name in existing() {
+    for name in all_pods() {
         let pods = Rc::clone(&pods);
         stops.spawn_local(async move { pods.stop(&name, false).await });
     }
@@ -291,12 +287,8 @@ async fn remove_volumes(name: &Name, is_persistent: bool) -> Result<()> {
     remove(Path::new(PRIVATE).join(name.volumes(is_persistent))).await
 }
 
-fn existing() -> impl Iterator<Item = Name> {
-    entries(PODS).into_iter().flat_map(|network| {
-        entries(Path::new(PODS).join(&network))
-            .into_iter()
-            .filter_map(move |pod| Name::new(&network, &pod).ok())
-    })
+fn all_pods() -> impl Iterator<Item = Name> {
+    entries(PODS).into_iter().flat_map(|network| name::pods(&network))
 }
 
 pub(crate) fn tasks(name: &Name) -> Vec<Task> {

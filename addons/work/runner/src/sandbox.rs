@@ -7,7 +7,7 @@
 use std::ffi::CString;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
@@ -15,10 +15,10 @@ use work_model::Container;
 use work_runtime::check::SHARED;
 use work_runtime::limits::{PATH_BYTES_MAX, PATHS_MAX};
 
-use crate::bus::{self, Properties};
 use crate::limits::{OOM_SCORE, OPEN_FILES_MIN, SEARCH_MAX, STOP_S, TASKS_MAX};
 use crate::name::PRIVATE;
 use crate::supervisor::Task;
+use crate::systemd::{self, Properties};
 use crate::{launch, network, offer};
 
 /// Small public files of the machine. A copy is cheaper than a mount.
@@ -57,26 +57,18 @@ pub(crate) fn require_program(container: &Container) -> Result<()> {
     let is_short = |path: &&str| path.len() <= PATH_BYTES_MAX;
     ensure!(is_short(&program.as_str()), "the name of a program has at most {PATH_BYTES_MAX} bytes");
     let own = container.files.keys().chain(container.volumes.keys());
-    let own: Vec<_> = own
-        .chain(container.imports.iter().take(PATHS_MAX).map(|import| &import.to))
-        .map(String::as_str)
-        .filter(is_short)
-        .collect();
+    let imported = container.imports.iter().take(PATHS_MAX).map(|import| &import.to);
+    let own: Vec<_> = own.chain(imported).map(String::as_str).filter(is_short).collect();
     let exists = |path: &Path| {
         let is_shared = |path: &Path| SHARED.iter().any(|shared| path.starts_with(shared));
         let is_program = |file: fs::Metadata| file.is_file() && file.permissions().mode() & 0o001 != 0;
+        let is_installed = |real: PathBuf| is_shared(&real) && real.metadata().is_ok_and(is_program);
         own.iter().any(|own| path.starts_with(own))
-            || !path.iter().any(|part| part == "..")
-                && path
-                    .canonicalize()
-                    .is_ok_and(|real| is_shared(&real) && real.metadata().is_ok_and(is_program))
+            || !path.iter().any(|part| part == "..") && path.canonicalize().is_ok_and(is_installed)
     };
     let search = container.environment.get("PATH").map_or(launch::PATH, String::as_str).split(':');
-    let is_found = search
-        .take(SEARCH_MAX)
-        .chain(container.directory.as_deref())
-        .filter(is_short)
-        .any(|from| exists(&Path::new(from).join(program)));
+    let mut directories = search.take(SEARCH_MAX).chain(container.directory.as_deref()).filter(is_short);
+    let is_found = directories.any(|from| exists(&Path::new(from).join(program)));
     ensure!(is_found, "{program} is not installed in /usr or /opt");
     Ok(())
 }
@@ -164,7 +156,7 @@ pub(crate) fn properties(task: &Task) -> Properties {
         properties.extend([("StateDirectoryMode", 0o700_u32.into()), ("BindPaths", volumes.into())]);
     }
     properties.extend(ENABLED_PROPERTIES.map(|switch| (switch, true.into())));
-    properties.extend(bus::limits(task.container.memory_bytes, task.container.millicpus));
+    properties.extend(systemd::limits(task.container.memory_bytes, task.container.millicpus));
     properties
 }
 

@@ -13,8 +13,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use work_model::Attach;
-use work_runtime::check;
-use work_runtime::message::{Action, Request, receive, send};
+use work_runtime::{Action, Request, check, receive};
 
 use crate::limits::{CALL_TIMEOUT, PROGRESS_INTERVAL, REQUESTS_MAX, STREAMS_MAX};
 use crate::name::{self, Name, PRIVATE};
@@ -26,10 +25,8 @@ use crate::{fence, network, offer};
 
 pub(crate) async fn serve() -> Result<()> {
     let input = std::io::stdin();
-    ensure!(
-        rustix::net::sockopt::socket_acceptconn(&input) == Ok(true),
-        "start hopmesh-work-runner.socket instead"
-    );
+    let is_listening = rustix::net::sockopt::socket_acceptconn(&input) == Ok(true);
+    ensure!(is_listening, "start hopmesh-work-runner.socket instead");
     let listener = std::os::unix::net::UnixListener::from(input.as_fd().try_clone_to_owned()?);
     listener.set_nonblocking(true)?;
     let listener = UnixListener::from_std(listener)?;
@@ -41,7 +38,7 @@ pub(crate) async fn serve() -> Result<()> {
         let pods = Rc::clone(&pods);
         let (stream, _) = tokio::select! {
             accepted = listener.accept() => accepted?,
-            () = pods.bus.closed() => bail!("the system bus has ended"),
+            () = pods.bus.connection.closed() => bail!("the system bus has ended"),
         };
         tokio::task::spawn_local(async move {
             let _caller_is_gone = answer(&pods, stream).await;
@@ -150,5 +147,5 @@ async fn relay(runtime: &impl Runtime, task: &Task, request: Attach, mut client:
 }
 
 async fn reply<T: Serialize>(mut stream: impl AsyncWrite + Unpin, result: Result<T>) -> Result<()> {
-    send(&mut stream, &result.map_err(|error| format!("{error:#}"))).await
+    sdk::control::write(&mut stream, &result.map_err(|error| format!("{error:#}"))).await
 }

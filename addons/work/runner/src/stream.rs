@@ -112,9 +112,8 @@ impl Outbound {
 /// The text of a journal entry. systemd strips the newline, and podman keeps it.
 fn line(entry: &Value) -> Vec<u8> {
     let message = &entry["MESSAGE"];
-    let mut line = message
-        .as_str()
-        .map_or_else(|| serde_json::from_value(message.clone()).unwrap_or_default(), Vec::from);
+    let bytes = || serde_json::from_value(message.clone()).unwrap_or_default();
+    let mut line = message.as_str().map_or_else(bytes, Vec::from);
     if !line.ends_with(b"\n") && entry["CONTAINER_PARTIAL_MESSAGE"].is_null() {
         line.push(b'\n');
     }

@@ -1,27 +1,33 @@
-//! Runs a program of the machine as a transient service.
+//! Calls systemd, and runs a program of the machine as a transient service.
 
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use data_encoding::{BASE64, HEXLOWER};
 use rustix::process::Pid;
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
+use serde::Serialize;
 use tokio::net::unix::pipe::{Receiver, Sender};
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
 use work_model::Frame;
+use zbus::wire::{OwnedObjectPath, OwnedVariant, Variant};
+use zbus::{Connection, DynamicType, Message};
 
-use crate::bus::Bus;
+use crate::limits::{CALL_TIMEOUT, CALLS_MAX, PROGRESS_INTERVAL};
 use crate::name::entries;
-use crate::sandbox;
 use crate::stream::Client;
 use crate::supervisor::{Runtime, State, Task, wait};
+use crate::{PROGRAM, sandbox};
 
 /// Matches the units of all commands.
 pub(crate) const COMMANDS: &str = "hopmesh_exec-*.service";
 /// CLD_EXITED (waitid(2)).
 const EXITED: i32 = 1;
+const SYSTEMD: &str = "org.freedesktop.systemd1";
 
 impl Runtime for Bus {
     async fn start(&self, task: &Task) -> Result<()> {
@@ -49,9 +55,8 @@ impl Runtime for Bus {
         let ([input, output, errors], theirs) = descriptors(terminal)?;
         let window = input.try_clone().ok().filter(|_| terminal);
         let resize = async |ws_col, ws_row| {
-            let _closed = window
-                .as_ref()
-                .map(|window| tcsetwinsize(window, Winsize { ws_row, ws_col, ws_xpixel: 0, ws_ypixel: 0 }));
+            let size = Winsize { ws_row, ws_col, ws_xpixel: 0, ws_ypixel: 0 };
+            let _closed = window.as_ref().map(|window| tcsetwinsize(window, size));
         };
         let input = Sender::from_owned_fd_unchecked(input)?;
         let output = Receiver::from_owned_fd_unchecked(output)?;
@@ -135,4 +140,111 @@ fn descriptors(terminal: bool) -> Result<([OwnedFd; 3], [OwnedFd; 3])> {
 
 fn unit(task: &Task) -> String {
     format!("{}.service", task.id())
+}
+
+pub(crate) type Properties = Vec<(&'static str, Variant<'static>)>;
+/// The name, description, three states, alias and path of a unit, and the ID, type and path of its job.
+type Unit = (String, String, String, String, String, String, OwnedObjectPath, u32, String, OwnedObjectPath);
+
+/// Calls to systemd (org.freedesktop.systemd1(5)).
+pub(crate) struct Bus {
+    pub(crate) connection: Connection,
+    calls: Semaphore,
+}
+
+impl Bus {
+    pub(crate) async fn connect() -> Result<Self> {
+        let connection = Connection::system().await.context("cannot reach systemd; is dbus running?")?;
+        Ok(Self { connection, calls: Semaphore::new(CALLS_MAX) })
+    }
+
+    /// Starts this program as a transient service.
+    pub(crate) async fn start(
+        &self,
+        unit: &str,
+        arguments: &[&str],
+        mut properties: Properties,
+    ) -> Result<()> {
+        let command: Vec<String> = [PROGRAM].iter().chain(arguments).map(|text| (*text).into()).collect();
+        properties.push(("ExecStart", vec![(PROGRAM, command, false)].into()));
+        self.manage("StartTransientUnit", &(unit, "fail", properties, Vec::<(&str, Properties)>::new()))
+            .await?;
+        Ok(())
+    }
+
+    /// Waits until the unit has stopped, and frees its name. The unit need not exist.
+    pub(crate) async fn stop(&self, unit: &str) -> Result<()> {
+        if !self.units(unit).await?.is_empty() {
+            let stopped = self.manage("StopUnit", &(unit, "replace")).await;
+            if self.settled(unit).await?.is_some() {
+                stopped?;
+                let _already_gone = self.manage("ResetFailedUnit", &(unit,)).await;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn kill(&self, unit: &str) {
+        let _no_process =
+            self.manage("KillUnit", &(unit, "all", rustix::process::Signal::KILL.as_raw())).await;
+    }
+
+    /// Changes a unit until the next boot.
+    pub(crate) async fn set(&self, unit: &str, properties: Properties) -> Result<()> {
+        self.manage("SetUnitProperties", &(unit, true, properties)).await.map(drop)
+    }
+
+    /// Waits until the unit has no job, and returns its path if it exists.
+    pub(crate) async fn settled(&self, unit: &str) -> Result<Option<OwnedObjectPath>> {
+        let wait = async {
+            loop {
+                match self.units(unit).await?.pop() {
+                    Some((.., 1.., _, _)) => sleep(PROGRESS_INTERVAL).await,
+                    found => return Ok(found.map(|(.., path, _, _, _)| path)),
+                }
+            }
+        };
+        timeout(CALL_TIMEOUT, wait)
+            .await
+            .with_context(|| format!("{unit} is stuck; see `systemctl list-jobs`"))?
+    }
+
+    pub(crate) async fn units(&self, pattern: &str) -> Result<Vec<Unit>> {
+        let reply = self.manage("ListUnitsByPatterns", &(Vec::<&str>::new(), vec![pattern])).await?;
+        Ok(reply.body().deserialize()?)
+    }
+
+    /// A property of a service.
+    pub(crate) async fn property<T: TryFrom<OwnedVariant>>(&self, path: &str, name: &str) -> Result<T> {
+        let body = ("org.freedesktop.systemd1.Service", name);
+        let reply = self.call(path, "org.freedesktop.DBus.Properties", "Get", &body).await?;
+        reply.body().deserialize::<OwnedVariant>()?.try_into().ok().context("systemd has sent another type")
+    }
+
+    async fn manage(&self, method: &str, body: &(impl Serialize + DynamicType)) -> Result<Message> {
+        self.call("/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager", method, body).await
+    }
+
+    async fn call(
+        &self,
+        path: &str,
+        interface: &str,
+        method: &str,
+        body: &(impl Serialize + DynamicType),
+    ) -> Result<Message> {
+        let _permit = self.calls.acquire().await?;
+        let call = self.connection.call_method(Some(SYSTEMD), path, Some(interface), method, body);
+        let reply = timeout(CALL_TIMEOUT, call).await.context("systemd does not answer")?;
+        reply.with_context(|| format!("{method} has failed"))
+    }
+}
+
+/// The limits of a service or slice. 0 means none.
+pub(crate) fn limits(memory_bytes: u64, millicpus: u32) -> Properties {
+    let limit = |value| Variant::from(if value == 0 { u64::MAX } else { value });
+    vec![
+        ("MemoryMax", limit(memory_bytes)),
+        ("MemorySwapMax", 0_u64.into()),
+        ("CPUQuotaPerSecUSec", limit(u64::from(millicpus) * 1000)),
+    ]
 }

@@ -59,11 +59,10 @@ pub fn containers(containers: &[Container]) -> Result<()> {
 pub fn paths(container: &Container) -> Result<()> {
     let own: Vec<&str> = container.files.keys().chain(container.volumes.keys()).map(String::as_str).collect();
     ensure!(own.len() <= PATHS_MAX, "a container may have {PATHS_MAX} files and volumes");
-    let mut reserved = KERNEL.to_vec();
+    let mut taken = KERNEL.to_vec();
     if container.image.is_none() {
-        reserved.extend(SHARED.into_iter().chain(CREATED).chain(MANAGED));
+        taken.extend(SHARED.into_iter().chain(CREATED).chain(MANAGED));
     }
-    let mut taken: Vec<&str> = reserved;
     for path in own {
         ensure!(path.len() <= PATH_BYTES_MAX, "a path has at most {PATH_BYTES_MAX} bytes");
         ensure!(

@@ -3,9 +3,154 @@
 //! Each connection carries one request and its reply, as JSON with a 32-bit length. Pods outlive both programs.
 
 pub mod check;
-mod client;
 pub mod limits;
-pub mod message;
 
-pub use client::Runner;
-pub use message::{Link, Redirect};
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use api::DescriptorStream;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::net::UnixStream;
+use work_model::{Attach, Container, Offer, Pod, PodStatus, Port, Stream};
+
+const SOCKET: &str = "/run/hopmesh-work-runner.socket";
+/// Time for a request. Pulling an image takes longest.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(900);
+/// Bytes of a message: a pod with several config maps of a MiB each.
+const MESSAGE_MAX: u32 = 16 << 20;
+
+/// The pods of one network on this machine. Calls may run concurrently, and complete even if they are dropped.
+#[derive(Debug, Clone)]
+pub struct Runner {
+    /// The name of the network.
+    pub network: String,
+}
+
+impl Runner {
+    /// Sends a request, and returns its reply. Every error is a sentence for the user.
+    pub async fn call<T: DeserializeOwned>(&self, request: Request) -> Result<T> {
+        Ok(self.open(request).await?.0)
+    }
+
+    /// Applies an action to a pod.
+    pub async fn act(&self, pod: &str, action: Action) -> Result<()> {
+        self.call(Request::Pod(pod.into(), action)).await
+    }
+
+    /// Passes the pods to `update`, and again after each change, until the connection fails. The list may lag behind
+    /// the other calls.
+    pub async fn watch(&self, update: impl Fn(Vec<PodStatus>)) -> Result<()> {
+        let (pods, mut stream) = self.open(Request::Watch).await?;
+        update(pods);
+        while let Ok(pods) = receive::<Result<_, String>>(&mut stream).await? {
+            update(pods);
+        }
+        Ok(())
+    }
+
+    /// Creates the pod's network namespace if necessary, and returns a TUN device in it, which replaces any earlier one.
+    pub async fn connect(&self, pod: &str, link: Link) -> Result<OwnedFd> {
+        let ((), stream) = self.open(Request::Pod(pod.into(), Action::Connect(link))).await?;
+        stream.descriptors().take(0).context("the runner has returned no device")
+    }
+
+    /// Reads the log, or runs a command.
+    pub async fn attach(&self, pod: &str, request: Attach) -> Result<Stream> {
+        let ((), stream) = self.open(Request::Pod(pod.into(), Action::Attach(request))).await?;
+        Ok(Box::new(stream))
+    }
+
+    async fn open<T: DeserializeOwned>(&self, request: Request) -> Result<(T, DescriptorStream)> {
+        let exchange = async {
+            let mut stream = DescriptorStream::new(UnixStream::connect(SOCKET).await?, 1);
+            sdk::control::write(&mut stream, &(&self.network, request)).await?;
+            anyhow::Ok((receive::<Result<T, String>>(&mut stream).await?, stream))
+        };
+        let silent = "the runner does not answer; check `systemctl status hopmesh-work-runner.socket`";
+        let (reply, stream) =
+            tokio::time::timeout(REQUEST_TIMEOUT, exchange).await.context(silent)?.context(silent)?;
+        Ok((reply.map_err(|sentence| anyhow!(sentence))?, stream))
+    }
+}
+
+/// The configuration of a pod's device. Create it from the guest's [`api::Wire`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Link {
+    /// The addresses, without prefix lengths.
+    pub addresses: Vec<String>,
+    /// The MTU in bytes.
+    pub mtu: u32,
+    /// The prefixes that the pod can reach.
+    pub routes: Vec<String>,
+}
+
+impl From<&api::Wire> for Link {
+    fn from(wire: &api::Wire) -> Self {
+        // The node decides where a packet can go, so new subnets and exits need no change in the pod.
+        let default = |address: &String| if address.contains(':') { "::/0" } else { "0.0.0.0/0" }.to_owned();
+        Self {
+            addresses: wire.addresses.clone(),
+            mtu: wire.mtu,
+            routes: wire.addresses.iter().map(default).collect(),
+        }
+    }
+}
+
+/// A port at the pod's addresses, and the port of the pod that it forwards to.
+pub type Redirect = (Port, u16);
+
+/// A request. It is sent after the name of the network.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Request {
+    /// Limits all pods together, until the next boot.
+    Limit(Offer),
+    /// Checks that this machine can run these containers. The error names the reason, such as a missing program.
+    Check(Vec<Container>),
+    /// Returns the [`PodStatus`] of each pod from its `Connect` until its `Stop`. The context is empty before `Start`.
+    List,
+    /// Like `List`, with another reply after each change.
+    Watch,
+    /// Returns the names of the pods, running or not, that have persistent volumes.
+    Volumes,
+    /// An action for the pod with this name.
+    Pod(String, Action),
+}
+
+/// A request that concerns one pod. A pod's life is `Connect`, `Start` and `Stop`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    /// See [`Runner::connect`].
+    Connect(Link),
+    /// Starts the processes, and replaces any earlier ones. Returns after the first attempt, which may pull an image.
+    /// If that fails, [`PodStatus::problem`] has the reason, and the runner retries.
+    Start(Pod),
+    /// Replaces [`Pod::context`].
+    Context(String),
+    /// Extends [`Pod::fence_ms`], also during a start or stop. Fails if the fence has passed: then only `Start` runs the
+    /// pod again.
+    Extend(u64),
+    /// Replaces the pod's redirects.
+    Redirect(Vec<Redirect>),
+    /// See [`Runner::attach`].
+    Attach(Attach),
+    /// Removes a pod, if it exists, except for its persistent volumes. Returns when its processes have ended.
+    Stop,
+    /// `Stop` without the ten seconds between SIGTERM and SIGKILL.
+    Kill,
+    /// Deletes the persistent volumes of a pod that is not started.
+    RemoveVolumes,
+}
+
+/// Reads a message that [`sdk::control::write`] has written.
+pub async fn receive<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unpin)) -> Result<T> {
+    let length = stream.read_u32().await?;
+    ensure!(length <= MESSAGE_MAX, "a replica and its files may have {MESSAGE_MAX} bytes");
+    let mut json = vec![0; length as usize];
+    stream.read_exact(&mut json).await?;
+    Ok(serde_json::from_slice(&json)?)
+}

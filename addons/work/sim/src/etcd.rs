@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 use work_placement::limits::{LOCK_INTERVAL_MS, LOCK_TTL_MS};
-use work_placement::{Lock, LockRequest, Slot};
+use work_placement::{Lock, Slot};
 
 /// The owner and the expiry of each lock, by `uid` and ordinal.
 #[derive(Default)]
@@ -15,8 +15,8 @@ pub(crate) struct Etcd(BTreeMap<(u64, u32), (usize, u64)>);
 #[derive(Default)]
 pub(crate) struct Session {
     pub(crate) lock: Lock,
-    /// An attempt that etcd has granted, and whose reply is on its way.
-    granted: Option<LockRequest>,
+    /// The start of an attempt that etcd has granted, and whose reply is on its way.
+    granted: Option<u64>,
     due_ms: u64,
 }
 
@@ -36,11 +36,11 @@ impl Session {
         if now_ms < self.due_ms {
             return;
         }
-        if let Some(request) = self.granted.take() {
-            self.lock.confirm(request, LOCK_TTL_MS);
+        if let Some(sent_ms) = self.granted.take() {
+            self.lock.confirm(sent_ms, LOCK_TTL_MS);
             self.due_ms = now_ms + LOCK_INTERVAL_MS;
         } else {
-            self.granted = Some(self.lock.request(now_ms)).filter(|_| acquire());
+            self.granted = acquire().then_some(now_ms);
             self.due_ms = now_ms + random.next_u64() % 2000;
         }
     }

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
 use rustix::termios::{OptionalActions, tcgetattr, tcgetwinsize, tcsetattr};
 use sdk::{Options, control, print_line};
+use serde_json::json;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
@@ -67,18 +68,16 @@ impl Logs {
         let print = async |replica: &Replica| {
             let name = format!("{}.{}", replica.ordinal, replica.workload);
             let format = |line: &[u8]| match (options.json, replicas.len()) {
-                (true, _) => serde_json::json!({"replica": name, "line": String::from_utf8_lossy(line)})
-                    .to_string()
-                    .into(),
+                (true, _) => {
+                    json!({"replica": name, "line": String::from_utf8_lossy(line)}).to_string().into()
+                }
                 (false, 1) => line.to_vec(),
                 (false, _) => [name.as_bytes(), b": ", line].concat(),
             };
             self.print(options, replica, format).await.inspect_err(|error| eprintln!("{name}: {error:#}"))
         };
-        ensure!(
-            join_all(replicas.iter().map(print)).await.iter().all(Result::is_ok),
-            "the log is incomplete"
-        );
+        let results = join_all(replicas.iter().map(print)).await;
+        ensure!(results.iter().all(Result::is_ok), "the log is incomplete");
         Ok(())
     }
 
@@ -132,12 +131,8 @@ impl Exec {
 async fn send_input(mut stream: impl AsyncWrite + Unpin, has_terminal: bool) -> Result<()> {
     let mut input = tokio::io::stdin();
     let mut resized = signal(SignalKind::window_change())?;
-    let size = || {
-        tcgetwinsize(stdin())
-            .ok()
-            .filter(|_| has_terminal)
-            .map(|size| Frame::Resize(size.ws_col, size.ws_row))
-    };
+    let window = || tcgetwinsize(stdin()).ok().filter(|_| has_terminal);
+    let size = || window().map(|size| Frame::Resize(size.ws_col, size.ws_row));
     let mut buffer = vec![0; FRAME_MAX];
     let mut next = size();
     let mut is_open = true;

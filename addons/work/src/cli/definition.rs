@@ -87,28 +87,22 @@ impl Definition {
     }
 
     fn merge(self, file: File, topic: Option<String>) -> Result<Workload> {
+        let variables = file.env.into_iter().map(|(key, value)| (key, text(value)));
+        let files = file.files.into_iter().map(|(path, text)| (path, BASE64.encode(text.as_bytes())));
         let container = Container {
             name: "main".into(),
             image: self.image.or(file.image),
             command: if self.command.is_empty() { file.command } else { self.command },
             directory: file.directory,
-            environment: file
-                .env
-                .into_iter()
-                .map(|(key, value)| (key, text(value)))
-                .chain(self.env)
-                .collect(),
-            files: file
-                .files
-                .into_iter()
-                .map(|(path, text)| (path, BASE64.encode(text.as_bytes())))
-                .collect(),
+            environment: variables.chain(self.env).collect(),
+            files: files.collect(),
             volumes: volumes([file.volumes, self.volume].concat())?,
             memory_bytes: either(self.memory, file.memory, quantity::bytes)?.unwrap_or(0),
             millicpus: either(self.cpus, file.cpus, quantity::millicpus)?.unwrap_or(0),
             ..Container::default()
         };
         let is_exclusive = self.exclusive || file.exclusive;
+        let etcd_default = if is_exclusive { ETCD_MEMBERS_DEFAULT } else { 0 };
         Ok(Workload {
             replicas: self.replicas.or(file.replicas).unwrap_or(1),
             template: Template {
@@ -121,11 +115,7 @@ impl Definition {
             selector: file.require.into_iter().chain(self.require).collect(),
             grace_s: self.grace.or(file.grace).unwrap_or(GRACE_DEFAULT_S),
             is_exclusive,
-            etcd_members: self.etcd.or(file.etcd).unwrap_or(if is_exclusive {
-                ETCD_MEMBERS_DEFAULT
-            } else {
-                0
-            }),
+            etcd_members: self.etcd.or(file.etcd).unwrap_or(etcd_default),
         })
     }
 }
