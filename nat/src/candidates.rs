@@ -63,18 +63,23 @@ impl Candidates {
     /// Addresses to try, without duplicates, best first.
     #[must_use]
     pub fn targets(&self) -> Vec<Candidate> {
-        let mut targets: Vec<Candidate> = Vec::new();
         // Start with the most recent and the nearest sources, but leave room for the others.
         let first = [(&self.remembered, 2), (&self.lan, 2), (&self.address_record, 4)];
         let first = first.into_iter().flat_map(|(list, count)| list.iter().take(count));
         let others = [&self.record, &self.invite, &self.remembered, &self.lan, &self.address_record];
-        for candidate in first.chain(others.into_iter().flatten()) {
-            if targets.len() < DIALLED_MAX && !targets.contains(candidate) {
-                targets.push(*candidate);
-            }
-        }
-        targets
+        distinct(first.chain(others.into_iter().flatten()).copied(), DIALLED_MAX)
     }
+}
+
+/// The first `max` different items, in their order.
+pub fn distinct<T: PartialEq>(items: impl IntoIterator<Item = T>, max: usize) -> Vec<T> {
+    let mut found = Vec::new();
+    for item in items {
+        if found.len() < max && !found.contains(&item) {
+            found.push(item);
+        }
+    }
+    found
 }
 
 #[cfg(test)]

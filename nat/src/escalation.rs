@@ -6,7 +6,7 @@
 use crate::limits::{
     ANSWER_PAUSE, ANSWER_SLACK, EASY_PAUSE, EASY_PAUSE_IN_USE, EASY_PAUSES, HARD_PAUSES, HISTORY_MAX,
 };
-use crate::punch::{EscalationLevel, PunchResult, Reason, Side, Strategy, strategy_on};
+use crate::punch::{EscalationLevel, PunchResult, Side, Strategy, strategy_on};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -85,12 +85,6 @@ impl Fingerprint {
 }
 
 impl Escalation {
-    /// Starts without knowledge of either side.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
     /// Updates both sides. If either has changed, the escalation restarts.
     pub fn handle_sides(&mut self, ours: &Side, theirs: &Side, now: Instant) {
         let strategies = EscalationLevel::ALL.map(|level| strategy_on(level, ours, theirs));
@@ -117,13 +111,6 @@ impl Escalation {
     pub fn step(&self) -> Option<Step> {
         let level = self.level?;
         Some(Step { level, strategy: self.strategy(level)? })
-    }
-
-    /// The reason why no attempt is planned; `None` if one is, or if the sides are unknown.
-    #[must_use]
-    pub fn hopeless(&self) -> Option<Reason> {
-        let Strategy::Hopeless(reason) = self.strategy(EscalationLevel::Likely)? else { return None };
-        self.level.is_none().then_some(reason)
     }
 
     /// Whether the next attempt is a hard one. A node runs only one hard attempt at a time.

@@ -74,23 +74,11 @@ impl Lifetime {
         KEEPALIVES[self.held]
     }
 
-    /// Restores an interval that was measured in this network before. It is verified first.
-    pub fn restore(&mut self, interval: Duration) {
-        self.held = KEEPALIVES.iter().rposition(|known| *known <= interval).unwrap_or(0);
-        self.tested = self.held;
-        self.is_proved = false;
-    }
-
-    /// We have moved to another network, so the measurement starts again. The caller may then restore the interval of
-    /// that network.
+    /// We have moved to another network, so the measurement starts again.
     pub fn handle_local_change(&mut self, now: Instant) {
-        let state = match self.state {
-            LifetimeState::Idle { .. } => LifetimeState::Idle { until: now },
-            LifetimeState::Priming { .. }
-            | LifetimeState::Silent { .. }
-            | LifetimeState::Asking { .. }
-            | LifetimeState::Closing { .. } => LifetimeState::Closing { until: now },
-        };
+        let is_idle = matches!(self.state, LifetimeState::Idle { .. });
+        let state =
+            if is_idle { LifetimeState::Idle { until: now } } else { LifetimeState::Closing { until: now } };
         *self = Self { state, ..Self::new(now) };
     }
 
@@ -105,14 +93,16 @@ impl Lifetime {
         }
     }
 
-    /// The dial-back reached the spare socket (`arrived`), or the anchor reported that it cannot dial back.
-    pub fn handle_dial_back(&mut self, arrived: bool, now: Instant) {
-        if let LifetimeState::Asking { .. } = self.state {
-            if arrived {
-                self.handle_alive(now);
-            } else {
-                self.give_up(now);
-            }
+    /// The dial-back reached the spare socket, so the interval holds. The next one is tested on a new socket, because this
+    /// mapping has just been refreshed.
+    pub fn handle_dial_back(&mut self, now: Instant) {
+        let LifetimeState::Asking { .. } = self.state else { return };
+        self.held = self.tested;
+        self.is_proved = true;
+        if self.tested + 1 < KEEPALIVES.len() {
+            self.measure(self.tested + 1, now);
+        } else {
+            self.rest(now);
         }
     }
 
@@ -126,7 +116,8 @@ impl Lifetime {
             }
             LifetimeState::Priming { next, .. } if now < next => LifetimeOutput::Wait(next),
             LifetimeState::Priming { tries: MEASURE_TRIES, .. } => {
-                self.give_up(now);
+                // The anchor does not answer, so the measurement is repeated later.
+                self.state = LifetimeState::Closing { until: now + MEASURE_RETRY };
                 self.poll_output(now)
             }
             LifetimeState::Priming { answered, tries, .. } => {
@@ -154,17 +145,6 @@ impl Lifetime {
         LifetimeOutput::AskDialBack
     }
 
-    /// The interval holds. The next one is tested on a new socket, because this mapping has just been refreshed.
-    fn handle_alive(&mut self, now: Instant) {
-        self.held = self.tested;
-        self.is_proved = true;
-        if self.tested + 1 < KEEPALIVES.len() {
-            self.measure(self.tested + 1, now);
-        } else {
-            self.rest(now);
-        }
-    }
-
     /// The interval does not hold. Falls back to the next shorter one, and tests it unless it is confirmed.
     fn handle_dead(&mut self, now: Instant) {
         let below = self.tested.saturating_sub(1);
@@ -181,11 +161,6 @@ impl Lifetime {
     fn measure(&mut self, position: usize, now: Instant) {
         self.tested = position;
         self.state = LifetimeState::Closing { until: now };
-    }
-
-    /// The measurement failed and is repeated later.
-    fn give_up(&mut self, now: Instant) {
-        self.state = LifetimeState::Closing { until: now + MEASURE_RETRY };
     }
 
     /// The measurement is complete. The next one starts by verifying the interval in use.

@@ -142,8 +142,6 @@ pub(crate) const BLOCK_MAX: u32 = 16_384;
 pub(crate) const OPENER_LEAD: Duration = Duration::from_millis(150);
 /// TTL that leaves our own NAT but does not reach the peer's.
 pub(crate) const OPENER_TTL: u8 = 2;
-/// The same behind two NATs, such as a home router and a carrier-grade NAT.
-pub(crate) const OPENER_TTL_DOUBLE: u8 = 4;
 /// Interval between openers from many sockets, because the NAT creates a mapping for each.
 pub(crate) const OPENER_GAP: Duration = Duration::from_millis(1);
 /// Number of rounds to all targets at each of the three paces.

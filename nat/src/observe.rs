@@ -6,6 +6,7 @@
 
 mod ports;
 
+use crate::distinct;
 use crate::limits::{
     CLASS_MIN, DIAL_BACK_LIFE, OBSERVATION_LIFE, OBSERVATIONS_MAX, SAMPLES_FEW, SAMPLES_INTERVAL,
     SAMPLES_MANY, SAMPLES_ROUND, SEQUENCE_FRESH, TENTATIVE_MAX, VOTES_MAX, VOTES_MIN,
@@ -13,8 +14,8 @@ use crate::limits::{
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
-use wire::SocketId;
-use wire::{Candidate, Dependence, NatProfile, NodeId, Ports};
+use wire::address::BlockSize;
+use wire::{Candidate, Dependence, NatProfile, NodeId, Ports, SocketId};
 
 /// The source of an observation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,15 +24,6 @@ pub enum Observer {
     Member(NodeId),
     /// A public server, such as a STUN server or a DHT node.
     Server(SocketAddr),
-}
-
-/// The source address of an unsolicited datagram that an observer was asked to send to us.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum DialBack {
-    /// Another port of an address to which we have sent.
-    OtherPort,
-    /// An address to which we have not sent.
-    OtherAddress,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -68,17 +60,12 @@ struct Family {
 pub struct Observations {
     v4: Family,
     v6: Family,
-    dial_backs: BTreeMap<DialBack, (bool, Instant)>,
+    /// Whether a datagram from another port of an observer arrived, and when we learnt that.
+    dial_back: Option<(bool, Instant)>,
     samples_asked: Option<Instant>,
 }
 
 impl Observations {
-    /// Starts without observations.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
     /// An observer, to which we sent at `asked` from this socket, saw it as `observed`.
     pub fn insert(
         &mut self,
@@ -107,12 +94,11 @@ impl Observations {
         family.agreed = agreed(family, now);
     }
 
-    /// Records whether a requested dial-back to our main socket arrived.
-    pub fn handle_dial_back(&mut self, from: DialBack, arrived: bool, now: Instant) {
+    /// Records whether a requested dial-back from another port of an observer arrived at our main socket.
+    pub fn handle_dial_back(&mut self, arrived: bool, now: Instant) {
         // One arrival proves that the NAT accepts such datagrams. A later one may have been lost, or never sent.
-        let known = self.dial_backs.get(&from).filter(|(_, at)| now < *at + DIAL_BACK_LIFE);
-        if arrived || known.is_none_or(|(arrived, _)| !arrived) {
-            self.dial_backs.insert(from, (arrived, now));
+        if arrived || self.filtering(now) != Dependence::AddressDependent {
+            self.dial_back = Some((arrived, now));
         }
     }
 
@@ -134,13 +120,8 @@ impl Observations {
     pub fn tentative(&self, now: Instant) -> Vec<Candidate> {
         let mut candidates = self.reflexive(now);
         for family in [&self.v6, &self.v4] {
-            let mut added = 0;
-            for observation in live(&family.main, now).rev() {
-                if added < TENTATIVE_MAX && !candidates.contains(&observation.observed) {
-                    candidates.push(observation.observed);
-                    added += 1;
-                }
-            }
+            let reported = live(&family.main, now).rev().map(|observation| observation.observed);
+            candidates.extend(distinct(reported.filter(|it| !candidates.contains(it)), TENTATIVE_MAX));
         }
         candidates
     }
@@ -238,27 +219,17 @@ impl Observations {
     fn ports(&self, family: &Family, now: Instant) -> Ports {
         let Some(ip) = likely_public_ip(family, now) else { return Ports::Unknown };
         let ports = |list| -> Vec<u16> {
-            live(list, now)
-                .map(Observation::address)
-                .filter(|seen| seen.ip() == ip)
-                .map(|seen| seen.port())
-                .collect()
+            let addresses = live(list, now).map(Observation::address);
+            addresses.filter(|seen| seen.ip() == ip).map(|seen| seen.port()).collect()
         };
         ports::allocation(&ports(&family.main), &ports(&family.samples))
     }
 
     fn filtering(&self, now: Instant) -> Dependence {
-        let result = |from| {
-            self.dial_backs
-                .get(&from)
-                .filter(|(_, at)| now < *at + DIAL_BACK_LIFE)
-                .map(|(arrived, _)| *arrived)
-        };
-        match (result(DialBack::OtherAddress), result(DialBack::OtherPort)) {
-            (Some(true), _) => Dependence::EndpointIndependent,
-            (_, Some(true)) => Dependence::AddressDependent,
-            (_, Some(false)) => Dependence::AddressAndPortDependent,
-            (Some(false) | None, None) => Dependence::Unknown,
+        match self.dial_back.filter(|(_, at)| now < *at + DIAL_BACK_LIFE) {
+            Some((true, _)) => Dependence::AddressDependent,
+            Some((false, _)) => Dependence::AddressAndPortDependent,
+            None => Dependence::Unknown,
         }
     }
 }
@@ -298,15 +269,15 @@ fn majority<T: Ord + Copy>(votes: impl Iterator<Item = T>) -> Option<T> {
 /// even if the votes are divided or a new majority has appeared. Otherwise, a NAT that assigns a separate port for some
 /// observers would change the result with each of their observations.
 fn agreed(family: &Family, now: Instant) -> Option<Candidate> {
-    let saying = |reported: Candidate| live(&family.main, now).filter(move |seen| seen.observed == reported);
+    let reports = |reported: Candidate| live(&family.main, now).filter(move |seen| seen.observed == reported);
     let is_reported_since = |reported: &Candidate, since: Option<Instant>| {
-        let saying = || saying(*reported).filter(|seen| since.is_none_or(|since| seen.at > since));
-        let observers: BTreeSet<_> = saying().map(|seen| seen.observer).collect();
-        let networks: BTreeSet<_> = saying().map(|seen| network(seen.asked)).collect();
+        let reports = || reports(*reported).filter(|seen| since.is_none_or(|since| seen.at > since));
+        let observers: BTreeSet<_> = reports().map(|seen| seen.observer).collect();
+        let networks: BTreeSet<_> = reports().map(|seen| network(seen.asked)).collect();
         observers.len().min(networks.len()) >= VOTES_MIN
     };
     let most = majority(votes(family, now).map(|vote| vote.observed));
-    let first_reported = most.and_then(|most| saying(most).map(|seen| seen.since).min());
+    let first_reported = most.and_then(|most| reports(most).map(|seen| seen.since).min());
     family.agreed.filter(|before| most == Some(*before) || is_reported_since(before, first_reported)).or(most)
 }
 
@@ -376,20 +347,15 @@ fn mapping(family: &Family, now: Instant) -> Dependence {
 /// Whether two observers at different addresses saw this address. Two ports of the same observer prove nothing about
 /// others.
 fn is_shared(reported: &SocketAddr, family: &Family, now: Instant) -> bool {
-    let saying = || live(&family.main, now).filter(|observation| observation.address() == *reported);
-    saying()
-        .any(|one| saying().any(|other| other.observer != one.observer && other.asked.ip() != one.asked.ip()))
+    let reports = || live(&family.main, now).filter(|observation| observation.address() == *reported);
+    reports().any(|one| {
+        reports().any(|other| other.observer != one.observer && other.asked.ip() != one.asked.ip())
+    })
 }
 
-/// The part of an address that one owner may control: a /16, or a /32 in IPv6.
-fn network(address: SocketAddr) -> [u8; 5] {
-    match address.ip() {
-        IpAddr::V4(ip) => [4, ip.octets()[0], ip.octets()[1], 0, 0],
-        IpAddr::V6(ip) => {
-            let [a, b, c, d, ..] = ip.octets();
-            [6, a, b, c, d]
-        }
-    }
+/// The part of an address that one owner may control.
+fn network(address: SocketAddr) -> IpAddr {
+    BlockSize::new(16, 32).block_of(address.ip())
 }
 
 #[cfg(test)]

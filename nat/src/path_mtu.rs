@@ -51,6 +51,10 @@ impl Mtu {
     pub fn whole(&self) -> u16 {
         if self.is_narrow { self.length.min(WHOLE) } else { self.length }
     }
+
+    fn assumed(ceiling: u16) -> Self {
+        Self { length: MTU_ASSUMED.min(ceiling), is_measured: false, is_narrow: false }
+    }
 }
 
 /// The properties of a path that determine its MTU.
@@ -97,20 +101,12 @@ struct Trial {
 #[derive(Debug, Clone, Copy)]
 enum MtuState {
     Unknown,
-    Searching {
-        range: Range,
-        trial: Trial,
-        /// The MTU that applies during the search.
-        meanwhile: Mtu,
-    },
+    Searching(Range),
     Settled {
-        mtu: Mtu,
         /// When packets of this length were last known to arrive.
         confirmed: Instant,
         /// When to try a longer one.
         raise: Instant,
-        /// The confirmation in progress.
-        trial: Option<Trial>,
     },
 }
 
@@ -118,6 +114,10 @@ enum MtuState {
 #[derive(Debug)]
 pub struct PathMtu {
     state: MtuState,
+    /// The MTU that applies, also during a search.
+    mtu: Mtu,
+    /// The step of a search, or the confirmation in progress.
+    trial: Option<Trial>,
     path: Option<Measured>,
     ceiling: u16,
     traffic: Traffic,
@@ -131,81 +131,68 @@ impl PathMtu {
     #[must_use]
     pub fn new(ceiling: u16, seed: u64) -> Self {
         let ceiling = ceiling.clamp(MTU_MIN, MTU_MAX);
-        let traffic = Traffic::default();
-        Self { state: MtuState::Unknown, path: None, ceiling, traffic, last_received: None, tokens: seed }
+        Self {
+            state: MtuState::Unknown,
+            mtu: Mtu::assumed(ceiling),
+            trial: None,
+            path: None,
+            ceiling,
+            traffic: Traffic::default(),
+            last_received: None,
+            tokens: seed,
+        }
     }
 
     /// The MTU that currently applies.
     #[must_use]
     pub fn mtu(&self) -> Mtu {
-        match self.state {
-            MtuState::Unknown => {
-                Mtu { length: MTU_ASSUMED.min(self.ceiling), is_measured: false, is_narrow: false }
-            }
-            MtuState::Searching { meanwhile, .. } => meanwhile,
-            MtuState::Settled { mtu, .. } => mtu,
-        }
+        self.mtu
     }
 
     /// The latest time for the next call of [`PathMtu::poll`]; `None` if the regular polls of the path are enough.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        match self.state {
-            MtuState::Unknown => None,
-            MtuState::Searching { trial, .. } => Some(trial.next),
-            MtuState::Settled { trial, .. } => trial.map(|trial| trial.next),
-        }
+        self.trial.map(|trial| trial.next)
     }
 
     /// Returns the next probe to send. Call it until it returns `None`.
-    pub fn poll(&mut self, look: &PathSnapshot, now: Instant) -> Option<SizeProbe> {
-        if look.path != self.path {
+    pub fn poll(&mut self, snapshot: &PathSnapshot, now: Instant) -> Option<SizeProbe> {
+        if snapshot.path != self.path {
             // Measurements of the previous path do not apply to this one.
-            self.path = look.path;
+            self.path = snapshot.path;
             self.state = MtuState::Unknown;
+            self.mtu = Mtu::assumed(self.ceiling);
+            self.trial = None;
         }
         let path = self.path?;
-        let (sends, is_silent) = self.note_traffic(look.traffic, now);
+        let (sends, is_silent) = self.note_traffic(snapshot.traffic, now);
         match self.state {
-            MtuState::Unknown if sends => {
-                self.continue_search(Range::new(path.overhead, self.ceiling), self.mtu(), now)
+            MtuState::Unknown if sends => self.continue_search(Range::new(path.overhead, self.ceiling), now),
+            MtuState::Settled { raise, .. } if sends && self.trial.is_none() && now >= raise => {
+                self.continue_search(Range::above(self.mtu, path.overhead, self.ceiling), now);
             }
-            MtuState::Unknown => return None,
-            MtuState::Searching { .. } => {}
-            MtuState::Settled { trial: Some(_), .. } => {}
-            MtuState::Settled { mtu, raise, .. } if sends && now >= raise => {
-                self.continue_search(Range::above(mtu, path.overhead, self.ceiling), mtu, now);
-            }
-            MtuState::Settled { trial: None, .. } if sends => {
+            MtuState::Settled { .. } if sends => {
                 self.confirm(if is_silent { MTU_CONFIRM_SILENT } else { MTU_CONFIRM_INTERVAL }, now);
             }
-            MtuState::Settled { trial: None, .. } => return None,
+            MtuState::Unknown | MtuState::Searching(_) | MtuState::Settled { .. } => {}
         }
-        self.try_on(look, now)
+        self.next_probe(snapshot, now)
     }
 
     /// The peer answered a probe.
     pub fn handle_answer(&mut self, token: u64, now: Instant) {
-        match self.state {
-            MtuState::Searching { range, trial, meanwhile } if trial.probe.token == token => {
-                self.continue_search(range.fits(trial.probe.length), meanwhile, now);
-            }
-            MtuState::Settled { mtu, raise, trial: Some(trial), .. } if trial.probe.token == token => {
-                self.state = MtuState::Settled { mtu, confirmed: now, raise, trial: None };
-            }
-            MtuState::Unknown | MtuState::Searching { .. } | MtuState::Settled { .. } => {}
+        let Some(trial) = self.trial.take_if(|trial| trial.probe.token == token) else { return };
+        if let MtuState::Searching(range) = self.state {
+            self.continue_search(range.fits(trial.probe.length), now);
+        } else if let MtuState::Settled { confirmed, .. } = &mut self.state {
+            *confirmed = now;
         }
     }
 
     /// The local kernel rejected this probe as too long to send unfragmented.
     pub fn handle_refused(&mut self, token: u64, now: Instant) {
-        match self.state {
-            MtuState::Searching { trial, .. } | MtuState::Settled { trial: Some(trial), .. }
-                if trial.probe.token == token =>
-            {
-                self.give_up(trial.probe.length, now);
-            }
-            MtuState::Unknown | MtuState::Searching { .. } | MtuState::Settled { .. } => {}
+        if let Some(trial) = self.trial.filter(|trial| trial.probe.token == token) {
+            self.give_up(trial.probe.length, now);
         }
     }
 
@@ -223,12 +210,12 @@ impl PathMtu {
 
     /// Verifies that full-length packets still arrive, if the last confirmation is older than `interval`.
     fn confirm(&mut self, interval: Duration, now: Instant) {
-        if let MtuState::Settled { mtu, confirmed, raise, trial: None } = self.state
-            && !mtu.is_narrow
+        if let MtuState::Settled { confirmed, .. } = self.state
+            && self.trial.is_none()
+            && !self.mtu.is_narrow
             && now >= confirmed + interval
         {
-            let trial = Some(self.trial(mtu.length, now));
-            self.state = MtuState::Settled { mtu, confirmed, raise, trial };
+            self.start_trial(self.mtu.length, now);
         }
     }
 
@@ -243,20 +230,13 @@ impl PathMtu {
     }
 
     /// Sends the next probe of the current trial if it is due, or gives up its length.
-    fn try_on(&mut self, look: &PathSnapshot, now: Instant) -> Option<SizeProbe> {
-        let timeout = look.round_trip.map_or(MTU_PROBE_TIMEOUT_MAX, |usual| usual * 2 + MTU_PROBE_MARGIN);
+    fn next_probe(&mut self, snapshot: &PathSnapshot, now: Instant) -> Option<SizeProbe> {
+        let timeout = snapshot.round_trip.map_or(MTU_PROBE_TIMEOUT_MAX, |usual| usual * 2 + MTU_PROBE_MARGIN);
         loop {
-            let (MtuState::Searching { trial, .. } | MtuState::Settled { trial: Some(trial), .. }) =
-                &mut self.state
-            else {
-                return None;
-            };
-            if now < trial.next {
-                return None;
-            }
+            let trial = self.trial.as_mut().filter(|trial| now >= trial.next)?;
             trial.next = now + timeout.min(MTU_PROBE_TIMEOUT_MAX);
             // The whole path may have failed, whatever the length.
-            if look.is_overdue {
+            if snapshot.is_overdue {
                 return None;
             }
             if trial.sent < MTU_PROBES_MAX {
@@ -270,46 +250,36 @@ impl PathMtu {
 
     /// Packets of this length do not arrive.
     fn give_up(&mut self, length: u16, now: Instant) {
-        // Split packets that may be too long until the search is complete, so that none is lost meanwhile.
-        let shortest = Mtu { length: MTU_MIN, is_measured: false, is_narrow: true };
-        match self.state {
-            MtuState::Searching { range, meanwhile, .. } => {
-                let is_above = meanwhile.is_measured || range.has_working_length();
-                self.continue_search(
-                    range.too_long(length),
-                    if is_above { meanwhile } else { shortest },
-                    now,
-                );
-            }
-            MtuState::Settled { .. } => {
-                let Some(path) = self.path else { return };
-                let range = Range::new(path.overhead, self.ceiling).too_long(length);
-                self.continue_search(range, shortest, now);
-            }
-            MtuState::Unknown => {}
+        let Some(path) = self.path else { return };
+        let (range, is_above) = match self.state {
+            MtuState::Searching(range) => (range, self.mtu.is_measured || range.has_working_length()),
+            MtuState::Unknown | MtuState::Settled { .. } => (Range::new(path.overhead, self.ceiling), false),
+        };
+        if !is_above {
+            // Split packets that may be too long until the search is complete, so that none is lost meanwhile.
+            self.mtu = Mtu { length: MTU_MIN, is_measured: false, is_narrow: true };
         }
+        self.continue_search(range.too_long(length), now);
     }
 
-    fn continue_search(&mut self, range: Range, meanwhile: Mtu, now: Instant) {
+    fn continue_search(&mut self, range: Range, now: Instant) {
         match range.next() {
             Step::Try(length) => {
-                let trial = self.trial(length, now);
-                self.state = MtuState::Searching { range, trial, meanwhile };
+                self.state = MtuState::Searching(range);
+                self.start_trial(length, now);
             }
             Step::Found(length) => {
-                let mtu = match length {
-                    Some(length) => Mtu { length, is_measured: true, is_narrow: false },
-                    None => Mtu { length: MTU_MIN, is_measured: true, is_narrow: true },
-                };
-                let raise = now + MTU_RAISE_INTERVAL;
-                self.state = MtuState::Settled { mtu, confirmed: now, raise, trial: None };
+                self.state = MtuState::Settled { confirmed: now, raise: now + MTU_RAISE_INTERVAL };
+                self.mtu =
+                    Mtu { length: length.unwrap_or(MTU_MIN), is_measured: true, is_narrow: length.is_none() };
+                self.trial = None;
             }
         }
     }
 
-    fn trial(&mut self, length: u16, now: Instant) -> Trial {
+    fn start_trial(&mut self, length: u16, now: Instant) {
         self.tokens = self.tokens.wrapping_add(1);
-        Trial { probe: SizeProbe { token: self.tokens, length }, sent: 0, next: now }
+        self.trial = Some(Trial { probe: SizeProbe { token: self.tokens, length }, sent: 0, next: now });
     }
 }
 

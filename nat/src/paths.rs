@@ -17,10 +17,8 @@ mod challenge;
 mod poll;
 mod primary;
 
-use crate::candidates::{Candidates, Source};
-use crate::limits::{
-    CHALLENGE_TIME, PROBE_ACTIVE_INTERVAL, PROBE_IDLE_INTERVAL, PROBES_MAX, TRAFFIC_CHECK_ACTIVE,
-};
+use crate::candidates::Candidates;
+use crate::limits::{CHALLENGE_TIME, PROBE_ACTIVE_INTERVAL, PROBES_MAX, TRAFFIC_CHECK_ACTIVE};
 use crate::unverified::UnverifiedAddressBudget;
 use crate::{Remote, SocketId};
 use challenge::Challenge;
@@ -43,8 +41,8 @@ pub enum Output {
     Suspect,
     /// Neither the primary path nor any other answers.
     Lost,
-    /// Nothing to do until then; `None` if there is no path.
-    Wait(Option<Instant>, WaitReason),
+    /// Nothing to do until [`Paths::deadline`].
+    Wait,
 }
 
 /// The purpose of a deadline.
@@ -58,15 +56,6 @@ pub enum WaitReason {
     Challenge,
 }
 
-/// The result of an answered probe.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pong {
-    /// Round trip of this probe.
-    pub round_trip: Duration,
-    /// Whether this answer changed the primary path.
-    pub promoted: bool,
-}
-
 #[derive(Debug, Clone, Copy)]
 struct Probe {
     token: u64,
@@ -75,9 +64,9 @@ struct Probe {
 }
 
 /// The paths to one peer.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Paths {
-    /// Addresses where the peer may be reached.
+    /// Addresses where the peer may be reached. They are probed when the primary path does not answer.
     pub candidates: Candidates,
     primary: Option<Primary>,
     probes: VecDeque<Probe>,
@@ -99,7 +88,8 @@ pub struct Paths {
     /// Networks in which a hop observes the peer.
     observed: Vec<IpAddr>,
     suspicion: bool,
-    idle_interval: Duration,
+    /// The probe interval of an idle path, once it is measured. Our NAT drops mappings that are used less often.
+    pub idle_interval: Option<Duration>,
     /// Traffic counters at the latest check.
     traffic: Traffic,
     /// Whether they had changed at that check, and whether they have changed since the latest probe.
@@ -112,26 +102,7 @@ impl Paths {
     /// Starts without a path. Probe tokens count up from `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self {
-            candidates: Candidates::default(),
-            primary: None,
-            probes: VecDeque::new(),
-            challenge: None,
-            challengers: vec![],
-            failed_challengers: VecDeque::new(),
-            circuit: None,
-            stream: None,
-            queue: VecDeque::new(),
-            unverified: UnverifiedAddressBudget::default(),
-            punched: UnverifiedAddressBudget::default(),
-            observed: vec![],
-            suspicion: false,
-            idle_interval: PROBE_IDLE_INTERVAL,
-            traffic: Traffic::default(),
-            is_flowing: false,
-            has_flowed: false,
-            tokens: seed,
-        }
+        Self { tokens: seed, ..Self::default() }
     }
 
     /// The far end of the primary path.
@@ -181,8 +152,8 @@ impl Paths {
     /// Destinations for a handshake, the primary path first.
     #[must_use]
     pub fn targets(&self) -> Vec<Remote> {
-        let straight = self.candidates.targets().into_iter().map(|c| Remote::udp(c.socket_address()));
-        let others = self.circuit.into_iter().chain(self.stream).chain(straight);
+        let direct = self.candidates.targets().into_iter().map(|c| Remote::udp(c.socket_address()));
+        let others = self.circuit.into_iter().chain(self.stream).chain(direct);
         let primary = self.primary();
         primary.into_iter().chain(others.filter(|other| Some(*other) != primary)).collect()
     }
@@ -223,11 +194,6 @@ impl Paths {
         self.unverified.renew(now);
     }
 
-    /// Replaces the candidates of a source. They are probed when the primary path does not answer.
-    pub fn handle_candidates(&mut self, source: Source, candidates: &[Candidate]) {
-        self.candidates.replace(source, candidates);
-    }
-
     /// The peer answered a hole punching probe on this path. The path is probed, and used if it answers again.
     pub fn handle_reached(&mut self, remote: Remote) {
         if self.primary() != Some(remote) && !self.queue.contains(&remote) {
@@ -261,11 +227,6 @@ impl Paths {
         self.stream = Some(stream);
     }
 
-    /// Sets the probe interval of an idle path. Our NAT drops mappings that are used less often.
-    pub fn handle_idle_interval(&mut self, interval: Duration) {
-        self.idle_interval = interval;
-    }
-
     /// A better path may exist: probes all candidates.
     pub fn handle_upgrade(&mut self, now: Instant) {
         let mut targets = self.targets();
@@ -295,8 +256,9 @@ impl Paths {
         self.queue.push_back(remote);
     }
 
-    /// Handles an authenticated answer to a probe; `None` if it does not match a probe of ours.
-    pub fn handle_pong(&mut self, token: u64, remote: Remote, now: Instant) -> Option<Pong> {
+    /// Handles an authenticated answer to a probe. Returns whether it changed the primary path; `None` if it does not
+    /// match a probe of ours.
+    pub fn handle_pong(&mut self, token: u64, remote: Remote, now: Instant) -> Option<bool> {
         let position = self.probes.iter().position(|probe| probe.token == token && probe.remote == remote)?;
         let probe = self.probes.remove(position)?;
         let round_trip = now.saturating_duration_since(probe.sent);
@@ -310,7 +272,7 @@ impl Paths {
             primary.answers.note(true);
         }
         self.note_answer(remote, is_primary, round_trip, now);
-        Some(Pong { round_trip, promoted: is_needed && !is_primary })
+        Some(is_needed && !is_primary)
     }
 
     /// Our own addresses or routes have changed. The primary path is probed at once, so that the peer learns our new
@@ -344,8 +306,8 @@ impl Paths {
             self.failed_challengers.clear();
         }
         let answers = same.map(|primary| primary.answers).unwrap_or_default();
-        let look = if self.is_flowing { TRAFFIC_CHECK_ACTIVE } else { PROBE_ACTIVE_INTERVAL };
-        let liveness = Liveness::Alive { next: now + look };
+        let check = if self.is_flowing { TRAFFIC_CHECK_ACTIVE } else { PROBE_ACTIVE_INTERVAL };
+        let liveness = Liveness::Alive { next: now + check };
         self.primary = Some(Primary { remote, round_trip, liveness, last_probe, answers });
         // An address reached from a spare socket is no use to the main one.
         if let Remote::Udp { socket: SocketId::MAIN, address } = remote

@@ -15,8 +15,8 @@ mod probe_sequence;
 mod side;
 mod strategy;
 
-pub use side::{Side, same_nat};
-pub use strategy::{EscalationLevel, Reason, Role, Strategy, strategy, strategy_on};
+pub use side::Side;
+pub use strategy::{EscalationLevel, Reason, Role, Strategy, strategy_on};
 
 use crate::limits::{ANSWERED_GAP, ANSWERED_MAX, ANSWERED_PROBES, LINGER};
 use plan::PunchPlan;
@@ -41,8 +41,6 @@ pub struct PunchParams {
     pub seed: u64,
     /// When both sides start.
     pub start: Instant,
-    /// Whether we are behind two NATs, so that openers need a higher TTL.
-    pub is_double: bool,
 }
 
 /// The next action of an attempt.
@@ -126,16 +124,9 @@ impl Punch {
     #[must_use]
     pub fn new(params: &PunchParams) -> Self {
         let plan = PunchPlan::new(params);
+        let is_hopeless = matches!(params.strategy, Strategy::Hopeless(_));
         Self {
-            state: match params.strategy {
-                Strategy::Hopeless(_) => PunchPhase::Over(PunchResult::Failed),
-                Strategy::Plain
-                | Strategy::LowTtl
-                | Strategy::Sequential(_)
-                | Strategy::BothSequential
-                | Strategy::Birthday { .. }
-                | Strategy::BlockBirthday { .. } => PunchPhase::Begun,
-            },
+            state: if is_hopeless { PunchPhase::Over(PunchResult::Failed) } else { PunchPhase::Begun },
             end: params.start + plan.lasts + LINGER,
             sequences: plan.sequences,
             answered: Vec::new(),
@@ -164,7 +155,7 @@ impl Punch {
 
     /// The peer answered a probe from this socket to this address. The attempt has succeeded, and the other sockets are
     /// closed.
-    pub fn handle_success(&mut self, socket: SocketId, address: SocketAddr, _now: Instant) {
+    pub fn handle_success(&mut self, socket: SocketId, address: SocketAddr) {
         if !matches!(self.state, PunchPhase::Over(_)) {
             self.finish(PunchResult::Won { socket, address });
         }
@@ -203,12 +194,8 @@ impl Punch {
 
     /// The probe that has been due for the longest time.
     fn probe(&mut self, now: Instant) -> Option<PunchOutput> {
-        let due = |sequence: &ProbeSequence| sequence.due(now).filter(|due| *due <= now);
-        let sequence = self
-            .sequences
-            .iter_mut()
-            .filter(|sequence| due(sequence).is_some())
-            .min_by_key(|sequence| due(sequence))?;
+        let scheduled = self.sequences.iter_mut().filter_map(|sequence| Some((sequence.due(now)?, sequence)));
+        let (_, sequence) = scheduled.min_by_key(|(due, _)| *due).filter(|(due, _)| *due <= now)?;
         let (socket, address, ttl) = sequence.next(now);
         self.probes += 1;
         Some(PunchOutput::Probe { socket, address, ttl })

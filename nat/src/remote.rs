@@ -36,6 +36,12 @@ impl Remote {
         }
     }
 
+    /// The label of a circuit; `None` for other transports.
+    #[must_use]
+    pub fn label(&self) -> Option<u64> {
+        if let Self::Circuit(label) = self { Some(*label) } else { None }
+    }
+
     /// The UDP address as a candidate that others may dial.
     #[must_use]
     pub fn candidate(&self) -> Option<Candidate> {

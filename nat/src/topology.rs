@@ -47,6 +47,18 @@ impl Topology {
         self.states.get(node)
     }
 
+    /// Whether a node advertises that it is an anchor.
+    #[must_use]
+    pub fn is_anchor(&self, node: &NodeId) -> bool {
+        self.state(node).is_some_and(|state| state.is_anchor)
+    }
+
+    /// Whether a node's link state suggests that we can dial it.
+    #[must_use]
+    pub fn may_be_dialled(&self, node: &NodeId) -> bool {
+        self.state(node).is_some_and(LinkState::may_be_dialled)
+    }
+
     /// All link states by node.
     pub fn states(&self) -> impl Iterator<Item = (&NodeId, &LinkState)> {
         self.states.iter()
@@ -70,10 +82,8 @@ impl Topology {
         for _ in 0..HOPS_MAX {
             let mut reached = BTreeMap::new();
             for hop in frontier {
-                let Some(route) = best.get(&hop) else { continue };
-                if !self.is_hop(&hop) {
-                    continue;
-                }
+                let is_hop = self.state(&hop).is_some_and(|state| state.is_hop);
+                let Some(route) = best.get(&hop).filter(|_| is_hop) else { continue };
                 let penalty =
                     if self.penalties.get(&hop).is_some_and(|until| now < *until) { PENALTY_MS } else { 0 };
                 let base = route.cost_ms + HOP_COST_MS + penalty;
@@ -98,10 +108,6 @@ impl Topology {
     pub fn route_around(&self, own: &[(NodeId, u32)], to: &NodeId, now: Instant) -> Option<Route> {
         let others: Vec<_> = own.iter().copied().filter(|(node, _)| node != to).collect();
         self.routes(&others, now).remove(to)
-    }
-
-    fn is_hop(&self, node: &NodeId) -> bool {
-        self.states.get(node).is_some_and(|state| state.is_hop)
     }
 
     fn edges(&self) -> BTreeMap<NodeId, Vec<(NodeId, u32)>> {

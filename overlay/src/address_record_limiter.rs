@@ -2,41 +2,34 @@
 //!
 //! The number of datagrams that pass is limited, so that a flood of replayed address records leaves room for handshakes.
 
+use crate::drops::DropReason;
+use crate::limits::EARLIER_HANDED_OVER_MAX;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use wire::address_record::SealKey;
 use wire::datagram::{AddressRecordMessage, AddressRecordStage};
 
-use crate::drops::DropReason;
-use crate::limits::EARLIER_HANDED_OVER_MAX;
-use crate::secrets::Secrets;
-
 /// Address records that workers may queue each time before the Node runs: a fraction of their channel's capacity.
 const HANDED_OVER_MAX: u32 = 16;
 
 /// The current keys, and a counter for queued datagrams.
-#[derive(Debug, Clone)]
 pub(crate) struct AddressRecordLimiter {
-    /// Keys of queries, under the current and previous network secrets, in the order of [`Secrets::all`].
-    pub(crate) who: Vec<SealKey>,
+    /// Keys of queries, under the current and previous network secrets, in the order of [`crate::Secrets::all`].
+    pub(crate) asks: Vec<SealKey>,
     /// Keys of the replies to our latest queries.
     pub(crate) answers: Vec<SealKey>,
     /// DHT nodes that we asked for our reflexive address.
     pub(crate) servers: Vec<SocketAddr>,
-    handed_over: Arc<AtomicU32>,
+    /// Reset each time the Node runs.
+    pub(crate) handed_over: Arc<AtomicU32>,
 }
 
 impl AddressRecordLimiter {
-    pub(crate) fn new(secrets: &Secrets) -> Self {
-        let who = secrets.all().map(SealKey::who).collect();
-        Self { who, answers: vec![], servers: vec![], handed_over: Arc::default() }
-    }
-
     /// Verifies that an address record comes from a member, and that the limit allows it.
     pub(crate) fn admit(&self, message: &AddressRecordMessage<'_>) -> Result<(), DropReason> {
         let keys = match message.stage {
-            AddressRecordStage::Ask => &self.who[..],
+            AddressRecordStage::Ask => &self.asks[..],
             AddressRecordStage::Answer => &self.answers,
             // Beacons are only received by the multicast socket.
             AddressRecordStage::Beacon => &[],
@@ -45,9 +38,9 @@ impl AddressRecordLimiter {
         match keys.iter().position(opens) {
             None => Err(DropReason::BadMac1),
             Some(place) if place > 0 && message.stage == AddressRecordStage::Ask => {
-                self.merge_if_room(EARLIER_HANDED_OVER_MAX)
+                self.take_room(EARLIER_HANDED_OVER_MAX)
             }
-            Some(_) => self.merge_if_room(HANDED_OVER_MAX),
+            Some(_) => self.take_room(HANDED_OVER_MAX),
         }
     }
 
@@ -55,18 +48,13 @@ impl AddressRecordLimiter {
     pub(crate) fn admit_server(&self, from: Option<SocketAddr>, bytes: &[u8]) -> Result<(), DropReason> {
         let is_bencoded = bytes.first() == Some(&b'd') && bytes.len() <= wire::bep5::ANSWER_LENGTH_MAX;
         if is_bencoded && from.is_some_and(|from| self.servers.contains(&from)) {
-            self.merge_if_room(HANDED_OVER_MAX)
+            self.take_room(HANDED_OVER_MAX)
         } else {
             Err(DropReason::Unknown)
         }
     }
 
-    /// Resets the counter, each time the Node runs.
-    pub(crate) fn make_room(&self) {
-        self.handed_over.store(0, Relaxed);
-    }
-
-    fn merge_if_room(&self, most: u32) -> Result<(), DropReason> {
+    fn take_room(&self, most: u32) -> Result<(), DropReason> {
         let is_free = self.handed_over.fetch_add(1, Relaxed) < most;
         if is_free { Ok(()) } else { Err(DropReason::AddressRecordFlood) }
     }

@@ -17,7 +17,7 @@ use crate::limits::{
     ENROLMENT_PATIENCE, ENROLMENT_RESTART_AFTER, ENROLMENT_RETRY, RENDEZVOUS_PATIENCE, STREAM_DIALS_MAX,
 };
 use crate::node::{DhtEvent, DhtRequest};
-use crate::noise::{EnrolmentNoise, Handshake, RawKeys};
+use crate::noise::{Handshake, Noise, RawKeys};
 use crate::random::Random;
 use crate::secrets::Secrets;
 use crate::state::{Contact, Network};
@@ -25,7 +25,7 @@ use link::Link;
 use nat::{Remote, SocketId};
 use rendezvous::Rendezvous;
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use wire::datagram::{Datagram, Enrolment, write_enrolment};
 use wire::enrolment::{self, Answer, EnrolmentRefusal, Request};
 use wire::{Candidate, Chain, Invite, Name, NetworkSecret, NoisePublicKey, cbor};
@@ -159,10 +159,9 @@ impl Joiner {
     /// Processes an event from the DHT.
     pub fn handle_dht(&mut self, event: DhtEvent, now: Instant) {
         if let DhtEvent::Peers(addresses) = &event {
-            let socket = self.rendezvous.as_ref().map_or(SocketId::MAIN, Rendezvous::socket);
-            self.handle_entrances(
-                addresses.iter().map(|it| Remote::Udp { socket, address: it.socket_address() }),
-            );
+            let socket = self.rendezvous.as_ref().map_or(SocketId::MAIN, |it| it.params.socket);
+            let remote = |it: &Candidate| Remote::Udp { socket, address: it.socket_address() };
+            self.handle_entrances(addresses.iter().map(remote));
         }
         let Some(rendezvous) = &mut self.rendezvous else { return };
         if rendezvous.handle_dht(event, &self.invite, now) {
@@ -179,10 +178,10 @@ impl Joiner {
     /// Processes a datagram. One that is not a reply to us changes nothing.
     pub fn handle_datagram(&mut self, bytes: &[u8], remote: Remote, now: Instant) {
         let Some(Datagram::Enrolment(message)) = Datagram::parse(bytes) else {
-            return self
-                .rendezvous
-                .iter_mut()
-                .for_each(|rendezvous| rendezvous.handle_datagram(bytes, remote));
+            if let Some(rendezvous) = &mut self.rendezvous {
+                rendezvous.handle_datagram(bytes, remote);
+            }
+            return;
         };
         let ours = message.invite == self.invite.id
             && message.conversation == self.conversation
@@ -301,14 +300,6 @@ impl Joiner {
         }
     }
 
-    fn patience(&self) -> Duration {
-        if self.has_published_rendezvous() { RENDEZVOUS_PATIENCE } else { ENROLMENT_PATIENCE }
-    }
-
-    fn has_published_rendezvous(&self) -> bool {
-        self.rendezvous.as_ref().is_some_and(Rendezvous::has_published_rendezvous)
-    }
-
     /// The next action that concerns the DHT, if one is due.
     fn ask_dht(&mut self, now: Instant) -> Option<JoinOutput> {
         let rendezvous = self.rendezvous.as_mut()?;
@@ -333,14 +324,14 @@ impl Joiner {
             self.stage = Stage::Over;
             return JoinOutput::Failed(refusal.into());
         }
-        let end = self.started + self.patience();
+        let (patience, error) = match &self.rendezvous {
+            Some(rendezvous) if rendezvous.has_published => (RENDEZVOUS_PATIENCE, JoinError::NoRendezvous),
+            Some(_) | None => (ENROLMENT_PATIENCE, JoinError::NoAnswer),
+        };
+        let end = self.started + patience;
         if now >= end {
             self.stage = Stage::Over;
-            return JoinOutput::Failed(if self.has_published_rendezvous() {
-                JoinError::NoRendezvous
-            } else {
-                JoinError::NoAnswer
-            });
+            return JoinOutput::Failed(error);
         }
         if let Some(output) = self.ask_dht(now) {
             return output;
@@ -404,13 +395,8 @@ impl Joiner {
 
 /// Starts a new handshake, and creates its first message.
 fn begin(invite: &Invite, identity: &Identity, link: Option<&Link>, random: &mut Random) -> Stage {
-    let noise = EnrolmentNoise {
-        secret: &identity.noise,
-        network: &invite.network,
-        invite: &invite.id,
-        psk: &invite.psk(),
-    };
-    let mut handshake = noise.initiator(link.map(Link::random).as_mut().unwrap_or(random));
+    let noise = Noise::enrolment(&identity.noise, &invite.network, &invite.id, invite.psk());
+    let mut handshake = noise.initiator(None, link.map(Link::random).as_mut().unwrap_or(random));
     let first = handshake.write(b"").expect("the first message of XX always fits");
     Stage::AwaitSecond { handshake: Box::new(handshake), first }
 }

@@ -43,13 +43,13 @@ pub use joiner::{JoinError, JoinOutput, Joiner, RendezvousParams};
 pub use members::{found, found_open};
 pub use nat::{HOPS_MAX, MTU_ASSUMED, MTU_MAX, MTU_MIN, Mtu, Remote, SocketId};
 pub use node::{
-    AddressRecordSource, AdmissionView, AnchorView, AppRecordError, Carriers, CommandError, Consent,
-    DhtEvent, DhtRequest, DhtState, DhtView, DialStreams, Event, ExitParams, ExitState, ExitView, Exposure,
-    HeldView, HopParams, HostAddresses, HostNetworks, HostRoutes, InviteRequest, Ipv6View, MachinePolicy,
-    MeshNode, MeshView, NameStatus, Netcheck, Node, Observed, Output, Params, PathView, PeerView, PolicyView,
-    PortMappingView, PublishError, Reach, RegoRequest, RouteRefusal, RouteState, RouteView, RouterView,
-    Selected, Side, Situation, View, WaitReason, WhoIs, Why, WhyAttempt, WorkloadHead, add_service, advise,
-    nat_words, reason,
+    AdmissionView, AnchorView, AppRecordError, Carriers, CommandError, Consent, DhtEvent, DhtRequest,
+    DhtState, DhtView, DialStreams, Event, ExitParams, ExitState, ExitView, Exposure, HeldView, HopParams,
+    HostAddresses, HostNetworks, HostRoutes, InviteRequest, Ipv6View, MachinePolicy, MeshNode, MeshView,
+    NameStatus, Netcheck, Node, Observed, Output, Params, PathView, PeerView, PolicyView, PortMappingView,
+    PublishError, Reach, RegoRequest, RouteRefusal, RouteState, RouteView, RouterView, Selected, Side,
+    Situation, View, WaitReason, WhoIs, Why, WhyAttempt, WorkloadHead, add_service, advise, nat_words,
+    reason,
 };
 pub use peer::PeerState;
 pub use registry::claim::OwnershipBasis;

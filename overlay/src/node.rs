@@ -80,8 +80,8 @@ pub use naming::{
 };
 pub use open::AdmissionView;
 pub use output::{Event, Output, WaitReason};
-pub use peering::{AddressRecordSource, Carriers, DhtEvent, DhtRequest, DhtState, DialStreams, HopParams};
-pub(crate) use peering::{CircuitSearch, KeepReason, Punching};
+pub use peering::{Carriers, DhtEvent, DhtRequest, DhtState, DialStreams, HopParams};
+pub(crate) use peering::{CircuitSearch, DhtPings, KeepReason, Punching};
 pub use policy_reports::MachinePolicy;
 pub use reservations::WorkloadHead;
 pub use view::{HeldView, PeerView, View};
@@ -288,7 +288,7 @@ impl Node {
     /// Applies changed settings: the age at which sessions are rekeyed, the limits for relaying, and those for exit
     /// traffic.
     pub fn handle_settings(&mut self, rekey_after: Duration, hop: HopParams, exit: ExitParams, now: Instant) {
-        self.peering.sessions.set_rekey_after(rekey_after);
+        self.peering.sessions.rekey_after = rekey_after;
         if self.peering.relay.set_params(hop) {
             self.peering.link_states.handle_change(&mut self.transport.peers, now);
         }
@@ -298,7 +298,7 @@ impl Node {
     /// Number of handshakes that led to a session, including rekeys.
     #[must_use]
     pub fn handshakes(&self) -> Handshakes {
-        self.peering.sessions.handshake_counts()
+        self.peering.sessions.counts
     }
 
     /// Returns the next action. Call it after each input, or batch of inputs, until it returns [`Output::Wait`].

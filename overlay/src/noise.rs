@@ -32,77 +32,60 @@ pub(crate) struct RawKeys {
 /// A handshake in progress.
 pub(crate) struct Handshake(Box<HandshakeState>);
 
-/// Parameters of a session handshake.
-pub(crate) struct SessionNoise<'a> {
-    pub(crate) secret: &'a StaticSecret,
-    pub(crate) network: &'a NetworkId,
-    pub(crate) psk: &'a [u8; 32],
-}
-
-impl SessionNoise<'_> {
-    pub(crate) fn initiator(&self, responder: &NoisePublicKey, random: &mut Random) -> Handshake {
-        self.build(random, |builder| builder.remote_public_key(&responder.0)?.build_initiator())
-    }
-
-    pub(crate) fn responder(&self, random: &mut Random) -> Handshake {
-        self.build(random, |builder| builder.build_responder())
-    }
-
-    fn build(
-        &self,
-        random: &mut Random,
-        finish: impl FnOnce(Builder<'_>) -> Result<HandshakeState, snow::Error>,
-    ) -> Handshake {
-        let prologue = handshake::prologue(self.network);
-        build(handshake::NOISE, self.secret, &prologue, 2, self.psk, random, finish)
-    }
-}
-
-/// Parameters of an enrolment handshake. The pre-shared key is derived from the invite.
-pub(crate) struct EnrolmentNoise<'a> {
-    pub(crate) secret: &'a StaticSecret,
-    pub(crate) network: &'a NetworkId,
-    pub(crate) invite: &'a InviteId,
-    pub(crate) psk: &'a [u8; 32],
-}
-
-impl EnrolmentNoise<'_> {
-    pub(crate) fn initiator(&self, random: &mut Random) -> Handshake {
-        self.build(random, |builder| builder.build_initiator())
-    }
-
-    pub(crate) fn responder(&self, random: &mut Random) -> Handshake {
-        self.build(random, |builder| builder.build_responder())
-    }
-
-    fn build(
-        &self,
-        random: &mut Random,
-        finish: impl FnOnce(Builder<'_>) -> Result<HandshakeState, snow::Error>,
-    ) -> Handshake {
-        let prologue = enrolment::prologue(self.network, self.invite);
-        build(enrolment::NOISE, self.secret, &prologue, 3, self.psk, random, finish)
-    }
-}
-
-fn build(
-    pattern: &str,
-    secret: &StaticSecret,
-    prologue: &[u8],
+/// The parameters of a handshake.
+pub(crate) struct Noise<'a> {
+    pattern: &'static str,
+    prologue: Vec<u8>,
+    secret: &'a StaticSecret,
     psk_location: u8,
-    psk: &[u8; 32],
-    random: &mut Random,
-    finish: impl FnOnce(Builder<'_>) -> Result<HandshakeState, snow::Error>,
-) -> Handshake {
-    let params = pattern.parse().expect("the patterns in wire are ones that snow knows");
-    let secret = Zeroizing::new(secret.to_bytes());
-    let state = Builder::with_resolver(params, random.resolver())
-        .prologue(prologue)
-        .and_then(|b| b.local_private_key(&*secret))
-        .and_then(|b| b.psk(psk_location, psk))
-        .and_then(finish)
-        .expect("all keys have 32 bytes and none is given twice");
-    Handshake(Box::new(state))
+    psk: Zeroizing<[u8; 32]>,
+}
+
+impl<'a> Noise<'a> {
+    /// For a session.
+    pub(crate) fn session(secret: &'a StaticSecret, network: &NetworkId, psk: [u8; 32]) -> Self {
+        let prologue = handshake::prologue(network);
+        Self { pattern: handshake::NOISE, prologue, secret, psk_location: 2, psk: psk.into() }
+    }
+
+    /// For an enrolment. The pre-shared key is derived from the invite.
+    pub(crate) fn enrolment(
+        secret: &'a StaticSecret,
+        network: &NetworkId,
+        invite: &InviteId,
+        psk: [u8; 32],
+    ) -> Self {
+        let prologue = enrolment::prologue(network, invite);
+        Self { pattern: enrolment::NOISE, prologue, secret, psk_location: 3, psk: psk.into() }
+    }
+
+    /// Only the initiator of a session knows the `responder` in advance.
+    pub(crate) fn initiator(&self, responder: Option<&NoisePublicKey>, random: &mut Random) -> Handshake {
+        self.build(random, |builder| match responder {
+            Some(key) => builder.remote_public_key(&key.0)?.build_initiator(),
+            None => builder.build_initiator(),
+        })
+    }
+
+    pub(crate) fn responder(&self, random: &mut Random) -> Handshake {
+        self.build(random, |builder| builder.build_responder())
+    }
+
+    fn build(
+        &self,
+        random: &mut Random,
+        finish: impl FnOnce(Builder<'_>) -> Result<HandshakeState, snow::Error>,
+    ) -> Handshake {
+        let params = self.pattern.parse().expect("the patterns in wire are ones that snow knows");
+        let secret = Zeroizing::new(self.secret.to_bytes());
+        let state = Builder::with_resolver(params, random.resolver())
+            .prologue(&self.prologue)
+            .and_then(|b| b.local_private_key(&*secret))
+            .and_then(|b| b.psk(self.psk_location, &self.psk))
+            .and_then(finish)
+            .expect("all keys have 32 bytes and none is given twice");
+        Handshake(Box::new(state))
+    }
 }
 
 impl Handshake {
@@ -156,9 +139,9 @@ mod tests {
         let b_public = NoisePublicKey(x25519_dalek::PublicKey::from(&b).to_bytes());
         let network = NetworkId([3; 16]);
         let psk = [4; 32];
-        let side = |secret| SessionNoise { secret, network: &network, psk: &psk };
+        let side = |secret| Noise::session(secret, &network, psk);
         let mut random = Random::new([5; 32]);
-        (side(&a).initiator(&b_public, &mut random), side(&b).responder(&mut random))
+        (side(&a).initiator(Some(&b_public), &mut random), side(&b).responder(&mut random))
     }
 
     #[test]

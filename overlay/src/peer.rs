@@ -1,7 +1,7 @@
 //! One peer: its sessions, handshakes, paths and staged packets.
 
 use crate::limits::{
-    EXCHANGE_TIME, HANDSHAKE_LIFE, HANDSHAKE_RETRY, HANDSHAKE_RETRY_MAX, IDLE_REKEY_AFTER, OFFLINE_AFTER,
+    COOKIE_LIFE, EXCHANGE_TIME, HANDSHAKE_RETRY, HANDSHAKE_RETRY_MAX, IDLE_REKEY_AFTER, OFFLINE_AFTER,
     OTHER_SESSIONS_MAX, REJECT_AFTER, REKEY_AFTER, RESPONDER_REKEY_DELAY, STAGED_LIFE, STAGED_PACKETS_MAX,
     USED_SESSION_LIFE,
 };
@@ -62,7 +62,7 @@ impl Held {
     }
 
     /// When it stops encrypting and decrypting.
-    fn end(&self) -> Instant {
+    pub(crate) fn end(&self) -> Instant {
         match self.used {
             Some(used) => (self.born + REJECT_AFTER).max(used + REJECT_AFTER - REKEY_AFTER),
             None => self.born + IDLE_REKEY_AFTER + REJECT_AFTER - REKEY_AFTER,
@@ -125,17 +125,8 @@ impl Sessions {
         true
     }
 
-    /// Removes and returns all sessions.
-    pub(crate) fn take_all(&mut self) -> Vec<Held> {
-        self.take(|_| true)
-    }
-
-    /// Removes and returns expired sessions.
-    pub(crate) fn take_ended(&mut self, now: Instant) -> Vec<Held> {
-        self.take(|held| now >= held.end())
-    }
-
-    fn take(&mut self, gone: impl Fn(&Held) -> bool) -> Vec<Held> {
+    /// Removes and returns the sessions that `gone` selects.
+    pub(crate) fn take(&mut self, gone: impl Fn(&Held) -> bool) -> Vec<Held> {
         let current = self.current.take_if(|held| gone(held));
         self.others.extract_if(.., |held| gone(held)).chain(current).collect()
     }
@@ -177,10 +168,11 @@ impl Sessions {
 /// An initiation that was sent.
 pub(crate) struct SentInitiation {
     pub(crate) handshake: Handshake,
-    /// Its epoch, and the peer's MAC keys in that epoch.
-    pub(crate) epoch: u32,
+    /// Its network secret, and the peer's MAC keys under that secret.
+    pub(crate) secret: NetworkSecret,
     pub(crate) macs: MacKeys,
-    pub(crate) psks: Psks,
+    /// The id of the ML-KEM secret that it names, and the pre-shared key that also depends on that secret.
+    pub(crate) hybrid: Option<(u32, Zeroizing<[u8; 32]>)>,
     pub(crate) local_index: u32,
     /// The Noise message, which is sent again if a cookie is required.
     pub(crate) noise: Vec<u8>,
@@ -190,36 +182,15 @@ pub(crate) struct SentInitiation {
     pub(crate) cookies: u8,
 }
 
-/// The pre-shared keys with which a response may be encrypted.
-pub(crate) struct Psks {
-    /// Derived from the network secret only.
-    network: Zeroizing<[u8; 32]>,
-    /// Also derived from the ML-KEM secret with this id, which the initiation names.
-    hybrid: Option<(u32, Zeroizing<[u8; 32]>)>,
-}
-
-impl Psks {
-    /// The keys for an initiation under this network secret. The initiation names the latest ML-KEM secret, if there is one.
-    pub(crate) fn new(secret: &NetworkSecret, secrecy: &Secrecy) -> Self {
-        let hybrid = secrecy.latest().map(|(id, shared)| (id, secret.hybrid_psk(shared)));
-        Self { network: Zeroizing::new(secret.psk()), hybrid }
-    }
-
-    /// Id of the ML-KEM secret that the initiation names.
-    pub(crate) fn named(&self) -> Option<u32> {
-        self.hybrid.as_ref().map(|(id, _)| *id)
-    }
-}
-
 impl SentInitiation {
     /// Decrypts a response. Returns its payload, and whether it used the ML-KEM secret that we named.
     pub(crate) fn read_response(&mut self, noise: &[u8]) -> Result<(Vec<u8>, bool), NoiseError> {
-        if let Some((_, psk)) = &self.psks.hybrid
+        if let Some((_, psk)) = &self.hybrid
             && let Ok(payload) = self.handshake.read_under(psk, noise)
         {
             return Ok((payload, true));
         }
-        Ok((self.handshake.read_under(&self.psks.network, noise)?, false))
+        Ok((self.handshake.read_under(&Zeroizing::new(self.secret.psk()), noise)?, false))
     }
 
     /// Encodes the initiation again, with a cookie if there is one.
@@ -323,7 +294,6 @@ pub(crate) struct Peer {
     pub(crate) clock: Option<ClockReading>,
     /// Epoch of its latest handshake; `None` after we have sent it the network secret.
     pub(crate) epoch: Option<u32>,
-
     pub(crate) secrecy: Secrecy,
     pub(crate) keep_reason: KeepReason,
     pub(crate) plan: PeerSchedule,
@@ -361,7 +331,6 @@ impl Peer {
             revisions: None,
             clock: None,
             epoch: None,
-
             secrecy: Secrecy::default(),
             keep_reason: KeepReason::default(),
             plan: PeerSchedule::default(),
@@ -370,6 +339,28 @@ impl Peer {
 
     pub(crate) fn is_connected(&self) -> bool {
         self.sessions.current().is_some() && self.paths.primary().is_some()
+    }
+
+    /// The label of the primary path, if that is a circuit.
+    pub(crate) fn primary_circuit(&self) -> Option<u64> {
+        self.paths.primary()?.label()
+    }
+
+    /// Number of unanswered initiations; `None` unless we are sending any.
+    pub(crate) fn unanswered(&self) -> Option<u32> {
+        let ConnectState::Handshaking { attempts, .. } = self.connect_state else { return None };
+        Some(attempts)
+    }
+
+    /// The cookie for initiations to it, if we have a fresh one.
+    pub(crate) fn fresh_cookie(&self, now: Instant) -> Option<Cookie> {
+        self.cookie.filter(|(_, since)| now < *since + COOKIE_LIFE).map(|(cookie, _)| cookie)
+    }
+
+    /// Notes that we have no revision in common with it.
+    pub(crate) fn note_incompatible(&mut self, theirs: Revisions) {
+        self.refusal = Some(HandshakeRefusal::Revision);
+        self.revisions = Some(theirs);
     }
 
     /// The protocol revision of the current session.
@@ -410,6 +401,12 @@ impl Peer {
         self.keep_reason.note(USED_SESSION_LIFE, now);
     }
 
+    /// Starts a handshake, and keeps the session for a while.
+    pub(crate) fn need_session(&mut self, now: Instant) {
+        self.mark_used(now);
+        self.retry_now(now);
+    }
+
     /// Starts to send initiations at once, or continues if it already does. Becomes idle if no session is needed.
     pub(crate) fn start_handshake(&mut self, now: Instant) {
         match (self.is_wanted(now), self.connect_state) {
@@ -424,7 +421,12 @@ impl Peer {
     /// Sends the next initiation now instead of after a long wait, but at most one per [`HANDSHAKE_RETRY`].
     pub(crate) fn retry_now(&mut self, now: Instant) {
         self.start_handshake(now);
-        let soon = self.last_initiation.map_or(now, |sent| now.max(sent + HANDSHAKE_RETRY));
+        self.shorten_wait(HANDSHAKE_RETRY, now);
+    }
+
+    /// Schedules the next initiation at most `pause` after the last one.
+    pub(crate) fn shorten_wait(&mut self, pause: Duration, now: Instant) {
+        let soon = self.last_initiation.map_or(now, |sent| now.max(sent + pause));
         if let ConnectState::Handshaking { next, .. } = &mut self.connect_state {
             *next = soon.min(*next);
         }
@@ -445,7 +447,7 @@ impl Peer {
     }
 
     /// Notes that an initiation is sent. The wait for the next one doubles, unless packets are staged.
-    pub(crate) fn asked(&mut self, jitter: impl FnOnce(Duration) -> Duration, now: Instant) {
+    pub(crate) fn note_initiation(&mut self, jitter: impl FnOnce(Duration) -> Duration, now: Instant) {
         if let ConnectState::Handshaking { attempts, next, .. } = &mut self.connect_state {
             let doublings = if self.staged.is_empty() { (*attempts).min(8) } else { 0 };
             let wait = HANDSHAKE_RETRY.saturating_mul(1 << doublings).min(HANDSHAKE_RETRY_MAX);
@@ -454,22 +456,10 @@ impl Peer {
         }
     }
 
-    /// Removes initiations that are too old for a response. Returns their session indices, which can be reused.
-    pub(crate) fn take_old_attempts(&mut self, now: Instant) -> Vec<u32> {
-        let old = self.attempts.iter().take_while(|a| now >= a.sent + HANDSHAKE_LIFE).count();
-        self.attempts.drain(..old).map(|attempt| attempt.local_index).collect()
-    }
-
     /// Stages a packet. Returns the oldest one if it had to be removed for that.
     pub(crate) fn stage(&mut self, packet: Vec<u8>, now: Instant) -> Option<Vec<u8>> {
         let evicted = (self.staged.len() == STAGED_PACKETS_MAX).then(|| self.staged.pop_front()).flatten();
         self.staged.push_back(Staged { packet, until: now + STAGED_LIFE });
         evicted.map(|staged| staged.packet)
-    }
-
-    /// Removes and returns packets that were staged for too long.
-    pub(crate) fn take_old_packets(&mut self, now: Instant) -> Vec<Vec<u8>> {
-        let old = self.staged.iter().take_while(|staged| now >= staged.until).count();
-        self.staged.drain(..old).map(|staged| staged.packet).collect()
     }
 }

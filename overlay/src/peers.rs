@@ -23,14 +23,32 @@ pub(crate) struct PeerSchedule {
     next: Option<(Instant, WaitReason)>,
 }
 
+/// Modified peers, without duplicates.
+#[derive(Default)]
+struct Modified {
+    /// Since [`Peers::take_touched`].
+    touched: Vec<NodeId>,
+    /// Since [`Peers::take_connections`].
+    unreported: Vec<NodeId>,
+}
+
+impl Modified {
+    fn mark<'a>(&mut self, peer: &'a mut Peer) -> &'a mut Peer {
+        if !std::mem::replace(&mut peer.plan.is_touched, true) {
+            self.touched.push(peer.node);
+        }
+        if !std::mem::replace(&mut peer.plan.is_unreported, true) {
+            self.unreported.push(peer.node);
+        }
+        peer
+    }
+}
+
 /// The peers by node id.
 #[derive(Default)]
 pub(crate) struct Peers {
     by_node: BTreeMap<NodeId, Peer>,
-    /// Modified peers, without duplicates.
-    touched: Vec<NodeId>,
-    /// Peers that were modified since [`Peers::take_connections`], without duplicates.
-    unreported: Vec<NodeId>,
+    modified: Modified,
     agenda: BTreeSet<(Instant, NodeId)>,
     /// Connected peers and missing peers. Both sets are only valid for peers that were not modified since.
     connected: BTreeSet<NodeId>,
@@ -81,8 +99,8 @@ impl Peers {
         if let Some((at, _)) = peer.plan.next {
             self.agenda.remove(&(at, *node));
         }
-        self.touched.retain(|touched| touched != node);
-        self.unreported.retain(|unreported| unreported != node);
+        self.modified.touched.retain(|touched| touched != node);
+        self.modified.unreported.retain(|unreported| unreported != node);
         self.connected.remove(node);
         self.missing.remove(node);
         Some(peer)
@@ -118,7 +136,7 @@ impl Peers {
     /// Anchors that we have a direct path to, nearest first. Nodes that cannot dial us can reach us through them.
     pub(crate) fn anchors(&self, topology: &Topology) -> Vec<NodeId> {
         let mut links = self.links();
-        links.retain(|(node, _)| topology.state(node).is_some_and(|state| state.is_anchor));
+        links.retain(|(node, _)| topology.is_anchor(node));
         links.sort_by_key(|(_, ms)| *ms);
         links.into_iter().map(|(node, _)| node).take(ANCHORS_KEPT).collect()
     }
@@ -146,16 +164,14 @@ impl Peers {
     /// Starts a handshake with a peer, and keeps the session for a while.
     pub(crate) fn need_session(&mut self, node: &NodeId, now: Instant) {
         if let Some(peer) = self.get_mut(node) {
-            peer.mark_used(now);
-            peer.retry_now(now);
+            peer.need_session(now);
         }
     }
 
     /// Like [`Self::need_session`], unless the peer is connected.
     pub(crate) fn need_connection(&mut self, node: &NodeId, now: Instant) {
         if let Some(peer) = self.get_mut(node).filter(|peer| !peer.is_connected()) {
-            peer.mark_used(now);
-            peer.retry_now(now);
+            peer.need_session(now);
         }
     }
 
@@ -201,37 +217,30 @@ impl Peers {
     fn filed<'a>(&'a self, file: &'a BTreeSet<NodeId>) -> impl Iterator<Item = &'a Peer> {
         let untouched =
             file.iter().filter_map(|node| self.by_node.get(node)).filter(|peer| !peer.plan.is_touched);
-        untouched.chain(self.touched.iter().filter_map(|node| self.by_node.get(node)))
+        untouched.chain(self.modified.touched.iter().filter_map(|node| self.by_node.get(node)))
     }
 
     /// Mutable access to one peer, which marks it as modified.
     pub(crate) fn get_mut(&mut self, node: &NodeId) -> Option<&mut Peer> {
-        let peer = self.by_node.get_mut(node)?;
-        if !std::mem::replace(&mut peer.plan.is_touched, true) {
-            self.touched.push(*node);
-        }
-        if !std::mem::replace(&mut peer.plan.is_unreported, true) {
-            self.unreported.push(*node);
-        }
-        Some(peer)
+        Some(self.modified.mark(self.by_node.get_mut(node)?))
     }
 
     /// Mutable access to all peers, which marks all of them as modified.
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
-        for (node, peer) in &mut self.by_node {
-            if !std::mem::replace(&mut peer.plan.is_touched, true) {
-                self.touched.push(*node);
-            }
-            if !std::mem::replace(&mut peer.plan.is_unreported, true) {
-                self.unreported.push(*node);
-            }
-        }
-        self.by_node.values_mut()
+        self.matching_mut(|_| true)
+    }
+
+    /// Mutable access to the peers that match, which marks only these as modified.
+    pub(crate) fn matching_mut(
+        &mut self,
+        matches: impl Fn(&Peer) -> bool,
+    ) -> impl Iterator<Item = &mut Peer> {
+        self.by_node.values_mut().filter(move |peer| matches(peer)).map(|peer| self.modified.mark(peer))
     }
 
     /// Returns the connections of the peers that were modified since the last call.
     pub(crate) fn take_connections(&mut self) -> Vec<(NodeId, Connection)> {
-        let unreported = std::mem::take(&mut self.unreported);
+        let unreported = std::mem::take(&mut self.modified.unreported);
         let connection = |node: NodeId| {
             let peer = self.by_node.get_mut(&node)?;
             peer.plan.is_unreported = false;
@@ -242,7 +251,7 @@ impl Peers {
 
     /// Returns the peers that were modified since the last call.
     pub(crate) fn take_touched(&mut self) -> Vec<NodeId> {
-        let touched = std::mem::take(&mut self.touched);
+        let touched = std::mem::take(&mut self.modified.touched);
         for node in &touched {
             if let Some(peer) = self.by_node.get_mut(node) {
                 peer.plan.is_touched = false;
@@ -261,15 +270,11 @@ impl Peers {
             let next = self.by_node.get(node).and_then(|peer| peer.plan.next);
             matches!(next, Some((_, WaitReason::Path(nat::WaitReason::NextProbe))))
         };
-        let is_due = |(at, _): &&(Instant, NodeId)| *at <= now;
-        let mut has_due_probe = false;
-        for (_, node) in self.agenda.iter().take_while(is_due) {
-            has_due_probe = has_due_probe || is_probe_due(node);
-            due.insert(*node);
-        }
-        if has_due_probe {
-            let soon = self.agenda.iter().take_while(|(at, _)| *at <= now + early).map(|(_, node)| *node);
-            due.extend(soon.filter(is_probe_due));
+        let due_by =
+            |end: Instant| self.agenda.iter().take_while(move |(at, _)| *at <= end).map(|(_, node)| *node);
+        due.extend(due_by(now));
+        if due_by(now).any(|node| is_probe_due(&node)) {
+            due.extend(due_by(now + early).filter(is_probe_due));
         }
         due
     }

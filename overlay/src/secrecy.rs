@@ -124,7 +124,7 @@ fn key_pair(seed: &[u8; 64]) -> DecapsulationKey768 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::noise::{NoiseError, SessionNoise};
+    use crate::noise::{Noise, NoiseError};
     use wire::{NetworkId, NetworkSecret, NoisePublicKey};
     use x25519_dalek::{PublicKey, StaticSecret};
 
@@ -194,10 +194,10 @@ mod tests {
         let network = NetworkId([3; 16]);
         let secret = NetworkSecret::new(1, [4; 32]);
         let psk = secret.psk();
-        let side = |secret| SessionNoise { secret, network: &network, psk: &psk };
+        let side = |secret| Noise::session(secret, &network, psk);
         let handshake = |of_initiator: &[u8; 32], of_responder: &[u8; 32]| {
             let mut random = Random::new([5; 32]);
-            let mut initiator = side(&a).initiator(&to, &mut random);
+            let mut initiator = side(&a).initiator(Some(&to), &mut random);
             let mut responder = side(&b).responder(&mut random);
             responder.read(&initiator.write(b"").unwrap()).unwrap();
             responder.set_psk(of_responder);

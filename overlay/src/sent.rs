@@ -90,15 +90,6 @@ pub(crate) fn kind_of_datagram(bytes: &[u8]) -> &'static str {
         Some(Datagram::CookieReply(_)) => "cookie_reply",
         Some(Datagram::Enrolment(_)) => "enrolment",
         Some(Datagram::AddressRecord(_)) => "address_record",
-        Some(
-            Datagram::Data(_)
-            | Datagram::ChecksumOffloaded(_)
-            | Datagram::Fragment(..)
-            | Datagram::Vwire(_)
-            | Datagram::Control(_)
-            | Datagram::Labelled(_)
-            | Datagram::WireGuard,
-        )
-        | None => "other",
+        Some(_) | None => "other",
     }
 }

@@ -1,6 +1,8 @@
 //! The ends of virtual wires, as the fast path finds them. The Node's caller owns their devices and leases.
 
+use crate::peers::Peers;
 use nat::MTU_MIN;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use wire::datagram::VwireAddress;
 use wire::frame::ETHERNET_LENGTH;
@@ -51,24 +53,6 @@ struct Entry {
 }
 
 impl VwireEnds {
-    /// Returns false if the address is in use.
-    pub(crate) fn insert(&mut self, end: &VwireEnd, port: u32) -> bool {
-        let Err(at) = self.search(end.address) else { return false };
-        Arc::make_mut(&mut self.0)
-            .insert(at, Entry { address: end.address, is_ethernet: end.is_ethernet, port });
-        true
-    }
-
-    pub(crate) fn remove(&mut self, address: VwireAddress) {
-        if let Ok(at) = self.search(address) {
-            Arc::make_mut(&mut self.0).remove(at);
-        }
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// The port of the end with this address and payload.
     pub(crate) fn port(&self, address: VwireAddress, is_ethernet: bool) -> Option<u32> {
         let entry = self.0[self.search(address).ok()?];
@@ -87,4 +71,46 @@ pub(crate) enum VwireRoute {
     Local(VwireEnds),
     /// To the peer at this position.
     Peer(usize),
+}
+
+/// Our ends of virtual wires, by the node of the other end.
+#[derive(Default)]
+pub(crate) struct Vwires(BTreeMap<NodeId, VwireEnds>);
+
+impl Vwires {
+    /// Opens an end. Returns false if its address is in use with that peer.
+    pub(crate) fn open(&mut self, end: &VwireEnd, port: u32) -> bool {
+        let ends = self.0.entry(end.peer).or_default();
+        let Err(at) = ends.search(end.address) else { return false };
+        let entry = Entry { address: end.address, is_ethernet: end.is_ethernet, port };
+        Arc::make_mut(&mut ends.0).insert(at, entry);
+        true
+    }
+
+    pub(crate) fn close(&mut self, end: &VwireEnd) {
+        let Some(ends) = self.0.get_mut(&end.peer) else { return };
+        if let Ok(at) = ends.search(end.address) {
+            Arc::make_mut(&mut ends.0).remove(at);
+        }
+        if ends.0.is_empty() {
+            self.0.remove(&end.peer);
+        }
+    }
+
+    /// The nodes at the other ends.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.0.keys().copied()
+    }
+
+    pub(crate) fn ends_with(&self, node: &NodeId) -> Option<&VwireEnds> {
+        self.0.get(node)
+    }
+
+    pub(crate) fn routes(&self, own: NodeId, peers: &Peers) -> BTreeMap<NodeId, VwireRoute> {
+        let route = |(node, ends): (&NodeId, &VwireEnds)| match *node == own {
+            true => Some((*node, VwireRoute::Local(ends.clone()))),
+            false => Some((*node, VwireRoute::Peer(peers.get(node)?.position))),
+        };
+        self.0.iter().filter_map(route).collect()
+    }
 }

@@ -31,7 +31,7 @@ impl Fixture {
         #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
         let now = Instant::now();
         let mut fixture = Self {
-            escalation: Escalation::new(),
+            escalation: Escalation::default(),
             ours: side(ours, "198.51.100.1:1"),
             theirs: side(theirs, "203.0.113.2:2"),
             now,
@@ -133,7 +133,7 @@ fn the_last_successful_strategy_is_tried_first() {
 fn two_random_nats_yield_a_reason_instead_of_an_attempt() {
     let f = Fixture::new(random(), random());
     assert_eq!((f.escalation.step(), f.escalation.next_try(), f.escalation.is_hard()), (None, None, false));
-    let reason = f.escalation.hopeless().unwrap().to_string();
+    let reason = f.escalation.strategy(EscalationLevel::Likely).unwrap().to_string();
     assert_eq!(reason, "both NATs use random ports");
     assert_eq!(f.escalation.answer(EscalationLevel::Wide, f.now), None);
 }

@@ -55,7 +55,7 @@ impl Fixture {
                     self.asked += 1;
                     let is_alive = self.last.is_some_and(|last| self.now < last + self.forgets);
                     if is_alive && self.arrives() {
-                        self.lifetime.handle_dial_back(true, self.now);
+                        self.lifetime.handle_dial_back(self.now);
                     }
                 }
                 LifetimeOutput::Wait(until) => {
@@ -86,20 +86,6 @@ fn the_keepalive_interval_follows_the_mapping_lifetime() {
 }
 
 #[test]
-fn a_stored_lifetime_is_used_at_once_and_verified() {
-    let mut f = Fixture::new(30);
-    f.lifetime.restore(Duration::from_secs(119));
-    assert_eq!(f.interval(), 110);
-    f.run(600);
-    assert_eq!(f.interval(), 25);
-    let mut f = Fixture::new(1000);
-    f.lifetime.restore(Duration::from_secs(1));
-    assert_eq!(f.interval(), 4);
-    f.run(600);
-    assert_eq!(f.interval(), 110);
-}
-
-#[test]
 fn a_nat_that_changed_is_noticed_at_the_next_measurement() {
     let mut f = Fixture::new(1000);
     f.run(600);
@@ -115,15 +101,6 @@ fn keeps_the_default_interval_without_a_reachable_anchor() {
     f.loses = 1;
     f.run(10 * 67 + 20);
     assert_eq!((f.interval(), f.asked, f.is_open), (15, 0, false));
-    let mut f = Fixture::new(120);
-    f.run(4);
-    assert!(f.is_open);
-    while f.lifetime.poll_output(f.now) != LifetimeOutput::AskDialBack {
-        f.now += Duration::from_secs(1);
-    }
-    f.lifetime.handle_dial_back(false, f.now);
-    f.run(30);
-    assert_eq!((f.interval(), f.is_open), (15, false));
 }
 
 #[test]

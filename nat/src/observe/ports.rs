@@ -26,13 +26,8 @@ pub(super) fn allocation(main: &[u16], samples: &[u16]) -> Ports {
 /// may overtake each other, but random ports from a small block have no order at all.
 fn step(series: &[u16]) -> Option<i16> {
     let first = *series.first()?;
-    let mut offsets: Vec<i32> = Vec::with_capacity(series.len());
-    for port in series {
-        let offset = i32::from(port.wrapping_sub(first).cast_signed());
-        if !offsets.contains(&offset) {
-            offsets.push(offset);
-        }
-    }
+    let offset = |port: &u16| i32::from(port.wrapping_sub(first).cast_signed());
+    let mut offsets = crate::distinct(series.iter().map(offset), usize::MAX);
     let order: i32 = (1..offsets.len())
         .map(|later| offsets[..later].iter().map(|earlier| (offsets[later] - earlier).signum()).sum::<i32>())
         .sum();

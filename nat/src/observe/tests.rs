@@ -21,7 +21,7 @@ impl Fixture {
     fn new() -> Self {
         #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
         let now = Instant::now();
-        Self { seen: Observations::new(), now }
+        Self { seen: Observations::default(), now }
     }
 
     fn observe(&mut self, (observer, asked): (Observer, SocketAddr), observed: &str) {
@@ -268,21 +268,18 @@ fn filtering_classes_follow_from_dial_backs() {
     let mut f = Fixture::new();
     let filtering = |f: &Fixture| f.profile().filtering;
     assert_eq!(filtering(&f), Dependence::Unknown);
-    f.seen.handle_dial_back(DialBack::OtherAddress, false, f.now);
-    assert_eq!(filtering(&f), Dependence::Unknown);
-    f.seen.handle_dial_back(DialBack::OtherPort, false, f.now);
+    f.seen.handle_dial_back(false, f.now);
     assert_eq!(filtering(&f), Dependence::AddressAndPortDependent);
-    f.seen.handle_dial_back(DialBack::OtherPort, true, f.now);
+    f.seen.handle_dial_back(true, f.now);
     assert_eq!(filtering(&f), Dependence::AddressDependent);
-    f.seen.handle_dial_back(DialBack::OtherAddress, true, f.now);
-    f.seen.handle_dial_back(DialBack::OtherAddress, false, f.now);
+    f.seen.handle_dial_back(false, f.now);
     assert_eq!(
         filtering(&f),
-        Dependence::EndpointIndependent,
+        Dependence::AddressDependent,
         "a lost second dial-back must not change the class"
     );
     f.now += DIAL_BACK_LIFE;
-    f.seen.handle_dial_back(DialBack::OtherPort, false, f.now);
+    f.seen.handle_dial_back(false, f.now);
     assert_eq!(filtering(&f), Dependence::AddressAndPortDependent);
 }
 

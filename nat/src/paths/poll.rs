@@ -1,9 +1,9 @@
 //! Deadlines of the paths to a peer: traffic checks, probes, retries and the loss of a path.
 
-use super::{Liveness, Output, Paths, RetryUrgency, Traffic, WaitReason};
+use super::{Liveness, Output, Paths, Primary, RetryUrgency, Traffic, WaitReason};
 use crate::limits::{
-    PROBE_ACTIVE_INTERVAL, PROBE_ALL_EVERY, PROBE_IDLE_PAUSE, PROBE_TIMEOUT, PROBE_TRIES,
-    TRAFFIC_CHECK_ACTIVE, TRAFFIC_CHECK_IDLE, TRAFFIC_CHECK_SLACK,
+    PROBE_ACTIVE_INTERVAL, PROBE_ALL_EVERY, PROBE_IDLE_INTERVAL, PROBE_IDLE_PAUSE, PROBE_TIMEOUT,
+    PROBE_TRIES, TRAFFIC_CHECK_ACTIVE, TRAFFIC_CHECK_IDLE, TRAFFIC_CHECK_SLACK,
 };
 use crate::remote::Remote;
 use std::time::Instant;
@@ -39,15 +39,18 @@ impl Paths {
         if let Some(remote) = self.finish_challenge(now) {
             return Output::Promoted(remote);
         }
-        let Some(mut primary) = self.primary else { return Output::Wait(None, WaitReason::NextProbe) };
+        let Some(mut primary) = self.primary else { return Output::Wait };
+        let idle_due = primary.last_probe + self.idle_interval.unwrap_or(PROBE_IDLE_INTERVAL);
         match primary.liveness {
             Liveness::Alive { next } if now < next => {
-                let is_early = self.can_check_early(next, traffic, now);
-                let due = primary.last_probe + self.idle_interval;
-                let next = if is_early { due.min(now + TRAFFIC_CHECK_IDLE).max(next) } else { next };
-                self.wait_for(Liveness::Alive { next }, next, WaitReason::NextProbe)
+                if self.can_check_early(next, traffic, now) {
+                    primary.liveness =
+                        Liveness::Alive { next: idle_due.min(now + TRAFFIC_CHECK_IDLE).max(next) };
+                    self.primary = Some(primary);
+                }
+                Output::Wait
             }
-            Liveness::Alive { .. } => self.look(traffic, now),
+            Liveness::Alive { .. } => self.check_traffic(primary, idle_due, traffic, now),
             // The path was only slow, so it gets the normal timeout.
             Liveness::Suspect { unanswered: 0, urgency: RetryUrgency::Silent, .. }
                 if traffic.received != self.traffic.received =>
@@ -57,9 +60,7 @@ impl Paths {
                 self.primary = Some(primary);
                 self.poll_output(traffic, now)
             }
-            Liveness::Suspect { next, .. } if now < next => {
-                self.wait_for(primary.liveness, next, WaitReason::ProbeAnswer)
-            }
+            Liveness::Suspect { next, .. } if now < next => Output::Wait,
             Liveness::Suspect { unanswered, .. } if unanswered >= PROBE_TRIES => {
                 self.handle_close();
                 Output::Lost
@@ -73,15 +74,19 @@ impl Paths {
     }
 
     /// Compares the traffic counters with the previous check, and probes the path if necessary.
-    fn look(&mut self, traffic: Traffic, now: Instant) -> Output {
-        let Some(mut primary) = self.primary else { return Output::Wait(None, WaitReason::NextProbe) };
+    fn check_traffic(
+        &mut self,
+        mut primary: Primary,
+        idle_due: Instant,
+        traffic: Traffic,
+        now: Instant,
+    ) -> Output {
         let before = std::mem::replace(&mut self.traffic, traffic);
         let receives = traffic.received != before.received;
         let sends = traffic.sent != before.sent;
         let flowed = std::mem::replace(&mut self.is_flowing, receives || sends);
         self.has_flowed |= self.is_flowing;
         let is_silent = flowed && sends && !receives;
-        let idle_due = primary.last_probe + self.idle_interval;
         // Traffic may have stopped because the path failed.
         let active_due = primary.last_probe + PROBE_ACTIVE_INTERVAL;
         if is_silent || now >= idle_due || (self.has_flowed && now >= active_due) {
@@ -101,8 +106,8 @@ impl Paths {
             (false, true) => active_due,
             (false, false) => now + TRAFFIC_CHECK_IDLE,
         };
-        let next = next.min(idle_due);
-        self.wait_for(Liveness::Alive { next }, next, WaitReason::NextProbe)
+        self.primary = Some(Primary { liveness: Liveness::Alive { next: next.min(idle_due) }, ..primary });
+        Output::Wait
     }
 
     /// An answer from the primary path is overdue: probes it again, along with the alternatives.
@@ -127,13 +132,5 @@ impl Paths {
         let mut asked: Vec<Remote> = self.targets().into_iter().filter(is_asked).collect();
         self.limit_unverified(&mut asked, 1, false, now);
         self.queue.extend(asked);
-    }
-
-    fn wait_for(&mut self, liveness: Liveness, next: Instant, reason: WaitReason) -> Output {
-        if let Some(primary) = &mut self.primary {
-            primary.liveness = liveness;
-        }
-        let (next, reason) = self.before_challenge_ends(next, reason);
-        Output::Wait(Some(next), reason)
     }
 }

@@ -1,4 +1,6 @@
 use super::*;
+use crate::Source;
+use crate::limits::PROBE_IDLE_INTERVAL;
 use crate::limits::*;
 
 struct Fixture {
@@ -36,6 +38,12 @@ impl Fixture {
         self.paths.poll_output(self.traffic, self.now)
     }
 
+    /// Polls when nothing is due, and returns the deadline.
+    fn wait(&mut self) -> Option<(Instant, WaitReason)> {
+        assert_eq!(self.poll(), Output::Wait);
+        self.paths.deadline(self.now)
+    }
+
     /// One packet in each direction.
     fn packets(&mut self) {
         self.traffic.received += 1;
@@ -52,7 +60,7 @@ impl Fixture {
             self.traffic.received += u64::from(hears);
             loop {
                 match self.poll() {
-                    Output::Wait(..) => break,
+                    Output::Wait => break,
                     Output::Probe(token, remote) if hears => {
                         self.paths.handle_pong(token, remote, self.now);
                     }
@@ -77,7 +85,9 @@ impl Fixture {
         let start = self.now;
         loop {
             let output = self.poll();
-            let Output::Wait(Some(next), _) = output else { return (self.now - start, output) };
+            let (Output::Wait, Some((next, _))) = (output, self.paths.deadline(self.now)) else {
+                return (self.now - start, output);
+            };
             self.now = next;
         }
     }
@@ -86,13 +96,12 @@ impl Fixture {
 #[test]
 fn a_handshake_sets_and_probes_the_primary_path() {
     let mut f = Fixture::new();
-    assert_eq!(f.poll(), Output::Wait(None, WaitReason::NextProbe));
+    assert_eq!(f.wait(), None);
     f.paths.handle_handshake(address(1), f.now);
     assert_eq!(f.paths.primary(), Some(address(1)));
     let (token, remote) = f.probe();
     f.now += Duration::from_millis(30);
-    let pong = f.paths.handle_pong(token, remote, f.now).unwrap();
-    assert_eq!(pong, Pong { round_trip: Duration::from_millis(30), promoted: false });
+    assert_eq!(f.paths.handle_pong(token, remote, f.now), Some(false));
     assert_eq!(f.paths.round_trip(), Some(Duration::from_millis(30)));
     assert_eq!(f.paths.handle_pong(token, remote, f.now), None, "a pong must count only once");
 }
@@ -122,7 +131,7 @@ fn a_silent_path_is_lost_after_twelve_more_probes() {
                 assert_eq!(probes, 1, "the path must be suspected once, after the first unanswered probe")
             }
             Output::Lost => break,
-            output @ (Output::Wait(..) | Output::Promoted(_)) => panic!("{output:?}"),
+            output @ (Output::Wait | Output::Promoted(_)) => panic!("{output:?}"),
         }
     }
     assert_eq!(probes, 1 + PROBE_TRIES);
@@ -131,22 +140,22 @@ fn a_silent_path_is_lost_after_twelve_more_probes() {
         PROBE_ACTIVE_INTERVAL + PROBE_TIMEOUT_MIN + SILENCE_TIMEOUT_MIN / 2 * PROBE_TRIES
     );
     assert_eq!(f.paths.primary(), None);
-    assert_eq!(f.poll(), Output::Wait(None, WaitReason::NextProbe));
+    assert_eq!(f.wait(), None);
 }
 
 #[test]
 fn another_candidate_that_answers_takes_over() {
     let mut f = Fixture::connected();
-    f.paths.handle_candidates(Source::Record, &[candidate(2)]);
+    f.paths.candidates.replace(Source::Record, &[candidate(2)]);
     f.packets();
     let token = loop {
         match f.advance().1 {
             Output::Probe(token, remote) if remote == address(2) => break token,
             Output::Probe(..) | Output::Suspect => {}
-            output @ (Output::Wait(..) | Output::Promoted(_) | Output::Lost) => panic!("{output:?}"),
+            output @ (Output::Wait | Output::Promoted(_) | Output::Lost) => panic!("{output:?}"),
         }
     };
-    assert!(f.paths.handle_pong(token, address(2), f.now).unwrap().promoted);
+    assert!(f.paths.handle_pong(token, address(2), f.now).unwrap());
     assert_eq!(f.paths.primary(), Some(address(2)));
 }
 
@@ -159,13 +168,13 @@ fn a_peer_that_has_moved_is_followed_when_its_old_address_is_silent() {
     assert_eq!(f.probe().1, address(1));
     let (token, remote) = f.probe();
     assert_eq!(remote, address(9));
-    assert!(matches!(f.poll(), Output::Wait(..)), "many datagrams must cause only one challenge");
+    assert!(matches!(f.poll(), Output::Wait), "many datagrams must cause only one challenge");
     assert_eq!(
         f.paths.handle_pong(token, address(8), f.now),
         None,
         "a pong from another address must be ignored"
     );
-    assert!(!f.paths.handle_pong(token, address(9), f.now).unwrap().promoted);
+    assert!(!f.paths.handle_pong(token, address(9), f.now).unwrap());
     assert_eq!(f.advance(), (CHALLENGE_MARGIN, Output::Promoted(address(9))));
     assert_eq!(f.paths.primary(), Some(address(9)));
 }
@@ -196,13 +205,13 @@ fn a_failed_challenger_causes_no_further_probes_while_the_path_is_alive() {
     f.paths.handle_pong(second.0, second.1, f.now).unwrap();
     f.now += CHALLENGE_INTERVAL * 2;
     f.paths.handle_datagram(address(9), f.now);
-    assert!(matches!(f.poll(), Output::Wait(..)), "no new challenge may start while both paths work");
+    assert!(matches!(f.poll(), Output::Wait), "no new challenge may start while both paths work");
     f.packets();
     while f.advance().1 != Output::Suspect {}
     f.paths.handle_datagram(address(9), f.now);
     let probed: Vec<_> = std::iter::from_fn(|| match f.poll() {
         Output::Probe(_, remote) => Some(remote),
-        Output::Promoted(_) | Output::Suspect | Output::Lost | Output::Wait(..) => None,
+        Output::Promoted(_) | Output::Suspect | Output::Lost | Output::Wait => None,
     })
     .collect();
     assert!(
@@ -217,16 +226,16 @@ fn an_early_poll_postpones_the_next_wakeup() {
     let start = f.now;
     let waits = WaitReason::NextProbe;
     let look = start + PROBE_ACTIVE_INTERVAL;
-    assert_eq!(f.poll(), Output::Wait(Some(look), waits));
+    assert_eq!(f.wait(), Some((look, waits)));
     f.now = look - TRAFFIC_CHECK_SLACK - Duration::from_millis(1);
-    assert_eq!(f.poll(), Output::Wait(Some(look), waits), "a much earlier poll must not move the deadline");
+    assert_eq!(f.wait(), Some((look, waits)), "a much earlier poll must not move the deadline");
     f.now = look - TRAFFIC_CHECK_SLACK;
-    assert_eq!(f.poll(), Output::Wait(Some(f.now + TRAFFIC_CHECK_IDLE), waits));
+    assert_eq!(f.wait(), Some((f.now + TRAFFIC_CHECK_IDLE, waits)));
     f.now += TRAFFIC_CHECK_IDLE - TRAFFIC_CHECK_SLACK;
     f.packets();
     assert_eq!(
-        f.poll(),
-        Output::Wait(Some(f.now + TRAFFIC_CHECK_SLACK), waits),
+        f.wait(),
+        Some((f.now + TRAFFIC_CHECK_SLACK, waits)),
         "the original deadline must apply while packets flow"
     );
 }
@@ -269,7 +278,7 @@ fn a_datagram_on_a_lost_path_triggers_a_probe() {
     while f.advance().1 != Output::Lost {}
     f.paths.handle_datagram(address(1), f.now);
     let (token, remote) = f.probe();
-    assert!(f.paths.handle_pong(token, remote, f.now).unwrap().promoted);
+    assert!(f.paths.handle_pong(token, remote, f.now).unwrap());
     assert_eq!(f.paths.primary(), Some(address(1)));
 }
 
@@ -284,7 +293,7 @@ fn prefers_a_direct_path_and_falls_back_to_the_circuit() {
             match f.advance().1 {
                 Output::Probe(token, remote) if remote == wanted => break token,
                 Output::Probe(..) | Output::Suspect => {}
-                output @ (Output::Wait(..) | Output::Promoted(_) | Output::Lost) => panic!("{output:?}"),
+                output @ (Output::Wait | Output::Promoted(_) | Output::Lost) => panic!("{output:?}"),
             }
         };
         f.paths.handle_pong(token, wanted, f.now).unwrap()
@@ -292,7 +301,7 @@ fn prefers_a_direct_path_and_falls_back_to_the_circuit() {
     answer(&mut f, circuit);
     assert_eq!(f.paths.primary(), Some(circuit));
     f.paths.handle_datagram(address(1), f.now);
-    assert!(answer(&mut f, address(1)).promoted, "the direct path must replace a working circuit");
+    assert!(answer(&mut f, address(1)), "the direct path must replace a working circuit");
     assert_eq!(f.paths.primary(), Some(address(1)));
     f.paths.handle_handshake(circuit, f.now);
     assert_eq!(
@@ -305,7 +314,7 @@ fn prefers_a_direct_path_and_falls_back_to_the_circuit() {
     assert_eq!(f.paths.primary(), Some(address(1)));
     f.packets();
     let start = f.now;
-    assert!(answer(&mut f, circuit).promoted, "the circuit must replace a silent direct path");
+    assert!(answer(&mut f, circuit), "the circuit must replace a silent direct path");
     assert!(f.now - start <= Duration::from_secs(2));
     assert!(f.paths.handle_gone(circuit));
     assert_eq!((f.paths.primary(), f.paths.circuit()), (None, None));
@@ -384,7 +393,7 @@ fn outbound_traffic_shortens_the_timeout_of_an_idle_path() {
             match f.advance().1 {
                 Output::Lost => return f.now - start - PROBE_IDLE_INTERVAL - PROBE_TIMEOUT,
                 Output::Suspect if sends => f.traffic.sent += 1,
-                Output::Suspect | Output::Probe(..) | Output::Wait(..) | Output::Promoted(_) => {}
+                Output::Suspect | Output::Probe(..) | Output::Wait | Output::Promoted(_) => {}
             }
         }
     };
@@ -420,7 +429,7 @@ fn lost_probes_are_counted() {
                 f.paths.handle_pong(token, remote, f.now);
             }
             Output::Probe(..) => seen += 1,
-            Output::Suspect | Output::Wait(..) | Output::Promoted(_) | Output::Lost => {}
+            Output::Suspect | Output::Wait | Output::Promoted(_) | Output::Lost => {}
         }
     }
     assert_eq!(f.paths.loss_per_mille(), Some(500));

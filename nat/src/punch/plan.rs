@@ -5,14 +5,13 @@ use super::probe_sequence::{ProbeSequence, Schedule};
 use super::side::{Side, targets, targets_beside};
 use super::strategy::{Role, Strategy, is_refused};
 use crate::limits::{
-    BIRTHDAY_PORTS, BIRTHDAY_SOCKETS, BLOCK_SOCKETS_MAX, OPENER_GAP, OPENER_LEAD, OPENER_TTL,
-    OPENER_TTL_DOUBLE, PACES, ROUNDS_PER_PACE, SEQUENCE_AIM, SEQUENCE_GAP, SEQUENCE_HOLD, SEQUENCE_PASSES,
-    SEQUENCE_PORTS, SEQUENCE_ROUNDS, SEQUENCE_SOCKETS, SPRAY_GAP,
+    BIRTHDAY_PORTS, BIRTHDAY_SOCKETS, BLOCK_SOCKETS_MAX, OPENER_GAP, OPENER_LEAD, PACES, ROUNDS_PER_PACE,
+    SEQUENCE_AIM, SEQUENCE_GAP, SEQUENCE_HOLD, SEQUENCE_PASSES, SEQUENCE_PORTS, SEQUENCE_ROUNDS,
+    SEQUENCE_SOCKETS, SPRAY_GAP,
 };
 use std::net::SocketAddr;
 use std::time::Duration;
-use wire::Ports;
-use wire::SplitMix64;
+use wire::{Ports, SplitMix64};
 
 /// The sockets and probes of one attempt.
 #[derive(Debug)]
@@ -26,23 +25,20 @@ pub(crate) struct PunchPlan {
 
 impl PunchPlan {
     pub(crate) fn new(params: &PunchParams) -> Self {
-        let mut plan = Self { sockets: 0, sequences: Vec::new(), lasts: rounds_last() };
+        let lasts = PACES.iter().sum::<Duration>() * ROUNDS_PER_PACE;
+        let mut plan = Self { sockets: 0, sequences: Vec::new(), lasts };
         let Some(aim) = params.theirs.aim() else { return plan };
+        let mut probed = targets_beside(&params.ours, &params.theirs);
         match params.strategy {
-            Strategy::Plain => {
-                plan.sequences
-                    .push(ProbeSequence::rounds(targets(&params.ours, &params.theirs), params.start));
-                return plan;
-            }
+            Strategy::Plain => probed = targets(&params.ours, &params.theirs),
             Strategy::LowTtl => {
                 let all = targets(&params.ours, &params.theirs);
-                plan.push_openers(params, || Schedule::Each(all.clone()));
+                plan.push_openers(params, &Schedule::Each(all.clone()));
                 // Packets from a port that the peer's NAT does not expect are dropped, and may even disturb the
                 // mappings of some NATs.
-                let is_in_vain = is_refused(&params.ours.profile, &params.theirs.profile);
-                let probed = if is_in_vain { targets_beside(&params.ours, &params.theirs) } else { all };
-                plan.sequences.push(ProbeSequence::rounds(probed, params.start));
-                return plan;
+                if !is_refused(&params.ours.profile, &params.theirs.profile) {
+                    probed = all;
+                }
             }
             Strategy::Hopeless(_) => return plan,
             Strategy::Sequential(Role::Opens) => plan.await_sequence(params, aim),
@@ -52,18 +48,17 @@ impl PunchPlan {
             Strategy::Birthday { role: Role::Sprays, ports } => plan.try_many(params, aim, ports),
             Strategy::BlockBirthday { probes } => plan.try_blocks(params, aim, probes),
         }
-        let beside = targets_beside(&params.ours, &params.theirs);
-        plan.sequences.push(ProbeSequence::rounds(beside, params.start));
+        plan.sequences.push(ProbeSequence::rounds(probed, params.start));
         plan
     }
 
     /// Our NAT is sequential: a new socket without a mapping gets one of its next ports.
     fn await_sequence(&mut self, params: &PunchParams, aim: SocketAddr) {
         self.sockets = 1;
-        self.push_openers(params, || Schedule::Sockets(params.first_socket, 1, aim));
+        let schedule = Schedule::Sockets(params.first_socket, 1, aim);
+        self.push_openers(params, &schedule);
         let count = ROUNDS_PER_PACE * 2;
         let start = params.start + SEQUENCE_HOLD;
-        let schedule = Schedule::Sockets(params.first_socket, 1, aim);
         self.sequences.push(ProbeSequence::paced(schedule, PACES[1], count, Some(start)));
     }
 
@@ -81,10 +76,10 @@ impl PunchPlan {
         let (step, last) = params.theirs.sequence();
         let port = last.wrapping_add_signed(step.wrapping_mul(SEQUENCE_AIM)).max(1);
         let target = SocketAddr::new(aim.ip(), port);
-        let schedule = || Schedule::Sockets(params.first_socket, SEQUENCE_SOCKETS, target);
-        self.push_openers(params, schedule);
+        let schedule = Schedule::Sockets(params.first_socket, SEQUENCE_SOCKETS, target);
+        self.push_openers(params, &schedule);
         let count = u32::from(SEQUENCE_SOCKETS) * SEQUENCE_ROUNDS;
-        self.sequences.push(ProbeSequence::paced(schedule(), SEQUENCE_GAP, count, Some(params.start)));
+        self.sequences.push(ProbeSequence::paced(schedule, SEQUENCE_GAP, count, Some(params.start)));
     }
 
     /// Our ports are unpredictable: opens many mappings towards the peer. The packets expire before they reach the
@@ -92,13 +87,12 @@ impl PunchPlan {
     /// second packets have a full TTL.
     fn open_many(&mut self, params: &PunchParams, aim: SocketAddr, ports: u16) {
         self.sockets = BIRTHDAY_SOCKETS;
-        let schedule = || Schedule::Sockets(params.first_socket, BIRTHDAY_SOCKETS, aim);
+        let schedule = Schedule::Sockets(params.first_socket, BIRTHDAY_SOCKETS, aim);
         if ports > BIRTHDAY_PORTS {
-            self.sequences
-                .push(ProbeSequence::once(schedule(), OPENER_GAP, None).with_ttl(opener_ttl(params)));
-            self.sequences.push(ProbeSequence::once(schedule(), OPENER_GAP, Some(params.start)));
+            self.sequences.push(ProbeSequence::openers(&schedule, None));
+            self.sequences.push(ProbeSequence::once(schedule, OPENER_GAP, Some(params.start)));
         } else {
-            self.push_openers(params, schedule);
+            self.push_openers(params, &schedule);
         }
         self.lasts = self.lasts.max(SPRAY_GAP * u32::from(ports));
     }
@@ -114,12 +108,9 @@ impl PunchPlan {
     /// Both NATs use port blocks. Each of our sockets tries every port of the peer's block, and gets a new port of our
     /// own block for each.
     fn try_blocks(&mut self, params: &PunchParams, aim: SocketAddr, probes: u16) {
-        let theirs = match params.theirs.profile.ports {
-            Ports::Sequential { .. } => following(&params.theirs, probes),
-            Ports::Unknown | Ports::Preserved | Ports::Fixed | Ports::Block { .. } | Ports::Random => {
-                params.theirs.block().collect()
-            }
-        };
+        let is_sequential = matches!(params.theirs.profile.ports, Ports::Sequential { .. });
+        let theirs =
+            if is_sequential { following(&params.theirs, probes) } else { params.theirs.block().collect() };
         let size = theirs.len();
         let ports = SplitMix64::new(params.seed).some_of(theirs, size);
         let sockets = usize::from(probes).div_ceil(size).min(usize::from(BLOCK_SOCKETS_MAX));
@@ -133,17 +124,12 @@ impl PunchPlan {
 
     /// Opens our NAT with two packets per entry of the schedule that expire before they reach the peer's NAT. The first
     /// is sent at once, in case the peer starts early, and the second just before the start.
-    fn push_openers(&mut self, params: &PunchParams, schedule: impl Fn() -> Schedule) {
+    fn push_openers(&mut self, params: &PunchParams, schedule: &Schedule) {
         let late = params.start.checked_sub(OPENER_LEAD);
         for start in [None, late] {
-            self.sequences
-                .push(ProbeSequence::once(schedule(), OPENER_GAP, start).with_ttl(opener_ttl(params)));
+            self.sequences.push(ProbeSequence::openers(schedule, start));
         }
     }
-}
-
-fn opener_ttl(params: &PunchParams) -> u8 {
-    if params.is_double { OPENER_TTL_DOUBLE } else { OPENER_TTL }
 }
 
 /// The next ports that a sequential NAT will assign, in order.
@@ -155,8 +141,4 @@ fn following(side: &Side, count: u16) -> Vec<u16> {
         port
     };
     (0..count).map(next).filter(|port| *port != 0).collect()
-}
-
-fn rounds_last() -> Duration {
-    PACES.iter().sum::<Duration>() * ROUNDS_PER_PACE
 }

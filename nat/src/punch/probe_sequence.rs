@@ -1,12 +1,12 @@
 //! A series of probes with its sockets, destinations and pace.
 
-use crate::limits::{CATCH_UP, PACES, ROUNDS_PER_PACE};
+use crate::limits::{CATCH_UP, OPENER_GAP, OPENER_TTL, PACES, ROUNDS_PER_PACE};
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 use wire::SocketId;
 
 /// The sockets and destinations of a series of probes.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum Schedule {
     /// From the main socket to each of these addresses.
     Each(Vec<SocketAddr>),
@@ -51,20 +51,12 @@ pub(crate) fn later(first: SocketId, count: u16) -> SocketId {
     SocketId(first.0.saturating_add(count))
 }
 
-/// The timing of a series of probes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Pace {
-    /// The whole schedule at once, repeated at growing intervals.
-    Rounds,
-    /// One probe per interval.
-    Every(Duration),
-}
-
 /// A series of probes.
 #[derive(Debug)]
 pub(crate) struct ProbeSequence {
     schedule: Schedule,
-    pace: Pace,
+    /// Interval between probes. `None` sends the whole schedule at once, and repeats it at growing intervals.
+    gap: Option<Duration>,
     ttl: Option<u8>,
     /// `None` means at the next poll.
     due: Option<Instant>,
@@ -77,20 +69,14 @@ impl ProbeSequence {
     pub(crate) fn rounds(targets: Vec<SocketAddr>, start: Instant) -> Self {
         let rounds = ROUNDS_PER_PACE * u32::try_from(PACES.len()).expect("PACES has three entries");
         let schedule = Schedule::Each(targets);
-        Self {
-            count: schedule.length() * rounds,
-            schedule,
-            pace: Pace::Rounds,
-            ttl: None,
-            due: Some(start),
-            sent: 0,
-        }
+        let count = schedule.length() * rounds;
+        Self { schedule, gap: None, ttl: None, due: Some(start), sent: 0, count }
     }
 
     /// Sends `count` probes at this interval, from `start` or else from the next poll.
     pub(crate) fn paced(schedule: Schedule, gap: Duration, count: u32, start: Option<Instant>) -> Self {
         let count = if schedule.length() == 0 { 0 } else { count };
-        Self { schedule, pace: Pace::Every(gap), ttl: None, due: start, sent: 0, count }
+        Self { schedule, gap: Some(gap), ttl: None, due: start, sent: 0, count }
     }
 
     /// Runs through the schedule once.
@@ -99,10 +85,9 @@ impl ProbeSequence {
         Self::paced(schedule, gap, count, start)
     }
 
-    /// Sets a low TTL, so that the probes expire on the way.
-    pub(crate) fn with_ttl(mut self, ttl: u8) -> Self {
-        self.ttl = Some(ttl);
-        self
+    /// Runs through the schedule once, with a TTL so low that the probes expire on the way.
+    pub(crate) fn openers(schedule: &Schedule, start: Option<Instant>) -> Self {
+        Self { ttl: Some(OPENER_TTL), ..Self::once(schedule.clone(), OPENER_GAP, start) }
     }
 
     /// When the next probe is due; `None` if all have been sent.
@@ -122,10 +107,10 @@ impl ProbeSequence {
     }
 
     fn gap(&self) -> Duration {
-        match self.pace {
-            Pace::Every(gap) => gap,
-            Pace::Rounds if !self.sent.is_multiple_of(self.schedule.length()) => Duration::ZERO,
-            Pace::Rounds => {
+        match self.gap {
+            Some(gap) => gap,
+            None if !self.sent.is_multiple_of(self.schedule.length()) => Duration::ZERO,
+            None => {
                 let round = self.sent / self.schedule.length() - 1;
                 let pace = (round / ROUNDS_PER_PACE) as usize;
                 PACES[pace.min(PACES.len() - 1)]

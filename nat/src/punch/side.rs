@@ -1,5 +1,6 @@
 //! The information that each side of a punch sends to the other: its NAT profile and its addresses.
 
+use crate::distinct;
 use crate::limits::{PORT_MIN, TARGETS_MAX};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
@@ -30,30 +31,19 @@ impl Side {
 
     /// The range of ports that its NAT may assign.
     pub(crate) fn block(&self) -> RangeInclusive<u16> {
-        match self.profile.ports {
-            Ports::Block { first, last } if first <= last => first.max(1)..=last.max(1),
-            Ports::Block { .. }
-            | Ports::Unknown
-            | Ports::Preserved
-            | Ports::Fixed
-            | Ports::Sequential { .. }
-            | Ports::Random => PORT_MIN..=u16::MAX,
+        if let Ports::Block { first, last } = self.profile.ports
+            && first <= last
+        {
+            return first.max(1)..=last.max(1);
         }
+        PORT_MIN..=u16::MAX
     }
 
     /// The step and the latest port of a sequential NAT.
     pub(crate) fn sequence(&self) -> (i16, u16) {
-        let step = match self.profile.ports {
-            Ports::Sequential { step } if step != 0 => step,
-            Ports::Sequential { .. }
-            | Ports::Unknown
-            | Ports::Preserved
-            | Ports::Fixed
-            | Ports::Block { .. }
-            | Ports::Random => 1,
-        };
+        let step = if let Ports::Sequential { step } = self.profile.ports { step } else { 0 };
         let last = self.predicted.or(self.aim().map(|aim| aim.port()));
-        (step, last.unwrap_or(PORT_MIN))
+        (if step == 0 { 1 } else { step }, last.unwrap_or(PORT_MIN))
     }
 
     fn has_ipv6(&self) -> bool {
@@ -62,8 +52,7 @@ impl Side {
 }
 
 /// Whether both sides have the same public address, and are therefore behind the same NAT.
-#[must_use]
-pub fn same_nat(ours: &Side, theirs: &Side) -> bool {
+fn same_nat(ours: &Side, theirs: &Side) -> bool {
     let public = |side: &Side| side.public.map(|public| public.socket_address().ip());
     public(ours).is_some() && public(ours) == public(theirs)
 }
@@ -83,12 +72,7 @@ pub(crate) fn targets(ours: &Side, theirs: &Side) -> Vec<SocketAddr> {
         Scope::PublicV4 => 2,
         Scope::Private => 3,
     };
-    let mut candidates: Vec<Candidate> = Vec::new();
-    for candidate in theirs.public.iter().chain(&theirs.candidates) {
-        if !candidates.contains(candidate) {
-            candidates.push(*candidate);
-        }
-    }
+    let mut candidates = distinct(theirs.public.iter().chain(&theirs.candidates).copied(), usize::MAX);
     candidates.sort_by_key(rank);
     candidates.iter().take(TARGETS_MAX).map(Candidate::socket_address).collect()
 }

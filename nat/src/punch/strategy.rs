@@ -97,8 +97,7 @@ impl fmt::Display for Reason {
 }
 
 /// The strategy for two profiles. Unknown properties are assumed to be the most favourable.
-#[must_use]
-pub fn strategy(ours: &NatProfile, theirs: &NatProfile) -> Strategy {
+pub(super) fn strategy(ours: &NatProfile, theirs: &NatProfile) -> Strategy {
     match (has_stable_port(ours), has_stable_port(theirs)) {
         (true, true) if admits_peer(ours) || admits_peer(theirs) => Strategy::Plain,
         (true, true) => Strategy::LowTtl,
@@ -190,12 +189,8 @@ fn find_one(hidden: &NatProfile, steady: &NatProfile, role: Role) -> Strategy {
     if admits_peer(steady) || admits_unsolicited(hidden) {
         return Strategy::Plain;
     }
-    match hidden.ports {
-        Ports::Sequential { .. } => Strategy::Sequential(role),
-        Ports::Unknown | Ports::Preserved | Ports::Fixed | Ports::Block { .. } | Ports::Random => {
-            birthday(hidden, role, BIRTHDAY_PORTS)
-        }
-    }
+    let is_sequential = matches!(hidden.ports, Ports::Sequential { .. });
+    if is_sequential { Strategy::Sequential(role) } else { birthday(hidden, role, BIRTHDAY_PORTS) }
 }
 
 /// Both sides' ports are unpredictable.
@@ -249,12 +244,8 @@ fn block_probes(product: u64) -> u16 {
 }
 
 fn block_size(ports: &Ports) -> u64 {
-    match ports {
-        Ports::Block { first, last } => u64::from(last.saturating_sub(*first)) + 1,
-        Ports::Unknown | Ports::Preserved | Ports::Fixed | Ports::Sequential { .. } | Ports::Random => {
-            u64::from(u16::MAX - PORT_MIN) + 1
-        }
-    }
+    let Ports::Block { first, last } = ports else { return u64::from(u16::MAX - PORT_MIN) + 1 };
+    u64::from(last.saturating_sub(*first)) + 1
 }
 
 fn harden(mut profile: NatProfile) -> NatProfile {
@@ -267,21 +258,9 @@ fn harden(mut profile: NatProfile) -> NatProfile {
 }
 
 fn widen(strategy: Strategy, ours: &Side, theirs: &Side) -> Strategy {
-    match strategy {
-        Strategy::Sequential(role @ Role::Opens) => birthday(&ours.profile, role, BIRTHDAY_PORTS_WIDE),
-        Strategy::Sequential(role @ Role::Sprays) => birthday(&theirs.profile, role, BIRTHDAY_PORTS_WIDE),
-        Strategy::Birthday { role: role @ Role::Opens, .. } => {
-            birthday(&ours.profile, role, BIRTHDAY_PORTS_WIDE)
-        }
-        Strategy::Birthday { role: role @ Role::Sprays, .. } => {
-            birthday(&theirs.profile, role, BIRTHDAY_PORTS_WIDE)
-        }
-        Strategy::Plain
-        | Strategy::LowTtl
-        | Strategy::BothSequential
-        | Strategy::BlockBirthday { .. }
-        | Strategy::Hopeless(_) => strategy,
-    }
+    let (Strategy::Sequential(role) | Strategy::Birthday { role, .. }) = strategy else { return strategy };
+    let hidden = if role == Role::Opens { ours } else { theirs };
+    birthday(&hidden.profile, role, BIRTHDAY_PORTS_WIDE)
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ fn meet(a: Kind, b: Kind, seed: u64) -> Outcome {
 }
 
 fn strategy(a: Kind, b: Kind) -> Strategy {
-    crate::punch::strategy(&a.profile(), &b.profile())
+    crate::punch::strategy::strategy(&a.profile(), &b.profile())
 }
 
 /// How many attempts succeed, out of this number of seeds.

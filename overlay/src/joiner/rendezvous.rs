@@ -8,17 +8,16 @@
 
 use crate::identity::Identity;
 use crate::limits::{
-    DHT_LOOKUP_TIME, DHT_PING_INTERVAL, DHT_PINGED_MAX, JOINER_POLL_INTERVAL, JOINER_REPUBLISH_INTERVAL,
-    MEETING_INTERVAL, RENDEZVOUS_PUT_PAUSE, RENDEZVOUS_RECORDS_MAX,
+    DHT_LOOKUP_TIME, DHT_PING_INTERVAL, JOINER_POLL_INTERVAL, JOINER_REPUBLISH_INTERVAL, MEETING_INTERVAL,
+    RENDEZVOUS_PUT_PAUSE, RENDEZVOUS_RECORDS_MAX,
 };
-use crate::node::{DhtEvent, DhtRequest, DhtState};
+use crate::node::{DhtEvent, DhtPings, DhtRequest, DhtState};
 use crate::random::Random;
-use nat::{Remote, SocketId};
+use nat::{Remote, SocketId, distinct};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use wire::address_record::{ADDRESS_RECORD_CANDIDATES_MAX, AddressRecord, AddressRecordBody, SealKey};
-use wire::bep5::{NODE_ID_LENGTH, PingAnswer, TRANSACTION_LENGTH, write_ping};
 use wire::rendezvous::{Slot, day, days};
 use wire::{Candidate, Invite, open};
 
@@ -40,19 +39,19 @@ pub struct RendezvousParams {
 
 /// State of a joiner's DHT exchange.
 pub(super) struct Rendezvous {
-    params: RendezvousParams,
+    pub(super) params: RendezvousParams,
     began: Instant,
     entered: Instant,
     to_issuer: Slot,
     to_joiner: Slot,
     state: DhtState,
-    pings: BTreeMap<[u8; TRANSACTION_LENGTH], SocketAddr>,
+    pings: DhtPings,
     next_ping: Instant,
     /// Our reflexive address, as reported by each DHT node.
     seen: BTreeMap<SocketAddr, Candidate>,
-    word: Option<RendezvousRecord>,
-    /// Whether any of our records was stored.
-    has_published_rendezvous: bool,
+    record: Option<RendezvousRecord>,
+    /// Whether any of our records was stored, so that the issuer may have received it.
+    pub(super) has_published: bool,
     /// Keys of the replies to our latest records, the most recent last.
     answers: VecDeque<SealKey>,
     /// When to look for a reply again.
@@ -81,21 +80,16 @@ impl Rendezvous {
             to_issuer: Slot::to_issuer(&invite.secret),
             to_joiner: Slot::to_joiner(&invite.secret),
             state: DhtState::default(),
-            pings: BTreeMap::new(),
+            pings: DhtPings::default(),
             next_ping: now,
             seen: BTreeMap::new(),
-            word: None,
-            has_published_rendezvous: false,
+            record: None,
+            has_published: false,
             answers: VecDeque::new(),
             next_look: now,
             answer: None,
             next_meeting: (invite.id == open::LINK_ID).then_some(now),
         }
-    }
-
-    /// Whether the issuer may have received our record.
-    pub(super) fn has_published_rendezvous(&self) -> bool {
-        self.has_published_rendezvous
     }
 
     /// The issuer's addresses, from its reply.
@@ -116,9 +110,9 @@ impl Rendezvous {
                 self.state = state;
             }
             DhtEvent::Put { seed, nodes } if seed == *self.to_issuer.seed() => {
-                if let Some(word) = &mut self.word {
-                    word.is_refused = nodes == 0;
-                    self.has_published_rendezvous |= nodes > 0;
+                if let Some(record) = &mut self.record {
+                    record.is_refused = nodes == 0;
+                    self.has_published |= nodes > 0;
                 }
             }
             DhtEvent::Got { seed } if seed == *self.to_joiner.seed() => {
@@ -133,15 +127,12 @@ impl Rendezvous {
     }
 
     fn take_answer(&mut self, bytes: &[u8], invite: &Invite) -> bool {
-        let opened =
-            self.answers.iter().find_map(|key| AddressRecord::open(key, &invite.network, bytes).ok());
-        let Some(address_record) =
-            opened.filter(|address_record| address_record.body().node == invite.issuer)
-        else {
-            return false;
-        };
+        let open = |key| AddressRecord::open(key, &invite.network, bytes).ok();
+        let Some(address_record) = self.answers.iter().find_map(open) else { return false };
         let body = address_record.body();
-        if self.answer.as_ref().is_some_and(|(unix_s, _)| *unix_s >= body.unix_s) {
+        if body.node != invite.issuer
+            || self.answer.as_ref().is_some_and(|(unix_s, _)| *unix_s >= body.unix_s)
+        {
             return false;
         }
         self.answer = Some((body.unix_s, body.candidates.clone()));
@@ -150,32 +141,20 @@ impl Rendezvous {
 
     /// Processes a datagram that may be the reply of a DHT node to our ping.
     pub(super) fn handle_datagram(&mut self, bytes: &[u8], remote: Remote) {
-        let Some(answer) = PingAnswer::parse(bytes) else { return };
-        let asked = self.pings.get(&answer.transaction).copied();
-        let Some(server) = asked.filter(|server| remote == self.remote(*server)) else { return };
-        self.pings.remove(&answer.transaction);
-        self.seen.insert(server, answer.observed);
-    }
-
-    fn remote(&self, address: SocketAddr) -> Remote {
-        Remote::Udp { socket: self.params.socket, address }
+        if let Remote::Udp { socket, address } = remote
+            && socket == self.params.socket
+            && let Some(observed) = self.pings.take_answer(bytes, address)
+        {
+            self.seen.insert(address, observed);
+        }
     }
 
     /// Our addresses: first the reflexive ones, starting with the one that most DHT nodes report, then the machine's own.
     fn candidates(&self) -> Vec<Candidate> {
-        let mut counted: BTreeMap<Candidate, usize> = BTreeMap::new();
-        self.seen.values().for_each(|seen| *counted.entry(*seen).or_default() += 1);
-        let mut seen: Vec<(usize, Candidate)> =
-            counted.into_iter().map(|(candidate, count)| (count, candidate)).collect();
-        seen.sort_by_key(|(count, candidate)| (std::cmp::Reverse(*count), *candidate));
-        let mut candidates: Vec<Candidate> = seen.into_iter().map(|(_, candidate)| candidate).collect();
-        for local in &self.params.local {
-            if !candidates.contains(local) {
-                candidates.push(*local);
-            }
-        }
-        candidates.truncate(ADDRESS_RECORD_CANDIDATES_MAX);
-        candidates
+        let reports = |candidate: &Candidate| self.seen.values().filter(|seen| *seen == candidate).count();
+        let mut seen: Vec<Candidate> = self.seen.values().copied().collect();
+        seen.sort_by_key(|candidate| (std::cmp::Reverse(reports(candidate)), *candidate));
+        distinct(seen.iter().chain(&self.params.local).copied(), ADDRESS_RECORD_CANDIDATES_MAX)
     }
 
     /// The pings to send now, from the socket on which to meet the issuer.
@@ -184,22 +163,12 @@ impl Rendezvous {
             return vec![];
         }
         self.next_ping = now + DHT_PING_INTERVAL;
-        let contacts = self.state.contacts.iter().take(DHT_PINGED_MAX);
-        let servers: Vec<SocketAddr> = contacts.map(|contact| SocketAddr::V4(*contact)).collect();
+        let servers = self.state.servers();
         self.seen.retain(|server, _| servers.contains(server));
-        self.pings.clear();
-        let mut pings = vec![];
-        for server in servers {
-            let transaction = random.bytes();
-            let id = random.bytes::<NODE_ID_LENGTH>();
-            self.pings.insert(transaction, server);
-            pings.push((self.remote(server), write_ping(transaction, &id)));
-        }
-        pings
-    }
-
-    pub(super) fn socket(&self) -> SocketId {
-        self.params.socket
+        self.pings = DhtPings::default();
+        let socket = self.params.socket;
+        let ping = |address| (Remote::Udp { socket, address }, self.pings.create(address, random));
+        servers.into_iter().map(ping).collect()
     }
 
     /// The DHT requests for a public link that are due now.
@@ -207,21 +176,24 @@ impl Rendezvous {
         if self.meeting_due().is_none_or(|at| now < at) {
             return vec![];
         }
-        (self.next_meeting, self.has_published_rendezvous) = (Some(now + MEETING_INTERVAL), true);
+        self.next_meeting = Some(now + MEETING_INTERVAL);
+        self.has_published = true;
         let unix_s = self.params.unix_s + now.saturating_duration_since(self.began).as_secs();
         let info_hash = open::joiners(&invite.network, day(unix_s));
         let port = self.candidates().first().map(|own| own.socket_address().port());
         let lookup = |day| DhtRequest::Lookup { info_hash: open::entrances(&invite.network, day) };
-        days(unix_s)
-            .into_iter()
-            .map(lookup)
-            .chain(port.map(|port| DhtRequest::Announce { info_hash, port }))
-            .collect()
+        let announcement = port.map(|port| DhtRequest::Announce { info_hash, port });
+        days(unix_s).into_iter().map(lookup).chain(announcement).collect()
     }
 
     fn meeting_due(&self) -> Option<Instant> {
         let at = self.next_meeting.filter(|_| self.state.is_entered)?;
-        Some(if self.seen.is_empty() { at.max(self.entered + REFLEXIVE_ADDRESS_TIMEOUT) } else { at })
+        Some(if self.seen.is_empty() { at.max(self.addresses_known()) } else { at })
+    }
+
+    /// When to stop waiting for our reflexive address.
+    fn addresses_known(&self) -> Instant {
+        if self.seen.is_empty() { self.entered + REFLEXIVE_ADDRESS_TIMEOUT } else { self.entered }
     }
 
     /// The DHT request that is due now, if any.
@@ -252,7 +224,7 @@ impl Rendezvous {
     ) -> DhtRequest {
         let candidates = self.candidates();
         let unix_s = self.params.unix_s + now.saturating_duration_since(self.began).as_secs();
-        let sequence = self.word.as_ref().map_or(unix_s, |last| unix_s.max(last.sequence + 1));
+        let sequence = self.record.as_ref().map_or(unix_s, |last| unix_s.max(last.sequence + 1));
         let body = AddressRecordBody {
             node: identity.node(),
             noise_key: identity.noise_key(),
@@ -267,7 +239,7 @@ impl Rendezvous {
             self.answers.pop_front();
         }
         self.answers.push_back(self.to_joiner.seal_key().answer_to(&nonce));
-        self.word = Some(RendezvousRecord { candidates, at: now, sequence, is_refused: false });
+        self.record = Some(RendezvousRecord { candidates, at: now, sequence, is_refused: false });
         let value = address_record.seal(self.to_issuer.seal_key(), nonce);
         DhtRequest::Put { seed: *self.to_issuer.seed(), value, sequence }
     }
@@ -282,26 +254,17 @@ impl Rendezvous {
         if !self.state.is_entered || candidates.is_empty() || self.next_meeting.is_some() {
             return None;
         }
-        let Some(last) = &self.word else {
-            return Some(if self.seen.is_empty() {
-                self.entered + REFLEXIVE_ADDRESS_TIMEOUT
-            } else {
-                self.entered
-            });
-        };
+        let Some(last) = &self.record else { return Some(self.addresses_known()) };
         let is_new = last.candidates != candidates || last.is_refused;
         Some(last.at + if is_new { RENDEZVOUS_PUT_PAUSE } else { JOINER_REPUBLISH_INTERVAL })
     }
 
     fn look_due(&self) -> Option<Instant> {
-        (self.state.is_entered && self.has_published_rendezvous() && self.next_meeting.is_none())
-            .then_some(self.next_look)
+        (self.state.is_entered && self.has_published && self.next_meeting.is_none()).then_some(self.next_look)
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        [self.ping_due(), self.rendezvous_due(), self.look_due(), self.meeting_due()]
-            .into_iter()
-            .flatten()
-            .min()
+        let deadlines = [self.ping_due(), self.rendezvous_due(), self.look_due(), self.meeting_due()];
+        deadlines.into_iter().flatten().min()
     }
 }

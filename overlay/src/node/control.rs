@@ -9,7 +9,7 @@ use nat::Remote;
 use std::time::Instant;
 use wire::control::{HAVE_ENTRIES_MAX, Message, ShardReport, WANT_KEYS_MAX};
 use wire::record::LookupName;
-use wire::{Candidate, InviteId, NodeId, cbor};
+use wire::{Candidate, NodeId, cbor};
 
 impl Node {
     fn consume_ping(
@@ -41,31 +41,6 @@ impl Node {
             LookupName::AppRecord(_) => None,
         };
         self.with_directory(|directory, _| directory.handle_find(node, nonce, name, holder, now), now);
-    }
-
-    fn consume_found(&mut self, node: NodeId, answer: LookupAnswer<'_>, now: Instant) {
-        self.with_directory(|directory, context| directory.handle_found(node, answer, context, now), now);
-    }
-
-    fn consume_relay_enrolment(
-        &mut self,
-        node: NodeId,
-        invite: InviteId,
-        mac_key: [u8; 32],
-        open_s: u64,
-        now: Instant,
-    ) {
-        self.with_membership(
-            |membership, _| membership.handle_relay_enrolment(node, invite, mac_key, open_s, now),
-            now,
-        );
-    }
-
-    fn consume_relayed(&mut self, node: NodeId, joiner: u64, bytes: &[u8], now: Instant) {
-        self.with_membership(
-            |membership, context| membership.handle_relayed_enrolment(node, joiner, bytes, context, now),
-            now,
-        );
     }
 
     fn consume_close(&mut self, node: NodeId, now: Instant) {
@@ -112,10 +87,14 @@ impl Node {
             Message::View(message) => {
                 self.with_directory(|directory, _| directory.handle_view(node, &message, now), now);
             }
-            Message::RelayEnrolment { invite, mac_key, open_s } => {
-                self.consume_relay_enrolment(node, invite, mac_key.into(), open_s, now);
-            }
-            Message::Enrolment { joiner, bytes } => self.consume_relayed(node, joiner, &bytes, now),
+            Message::RelayEnrolment { invite, mac_key, open_s } => self.with_membership(
+                |membership, _| membership.handle_relay_enrolment(node, invite, mac_key.into(), open_s, now),
+                now,
+            ),
+            Message::Enrolment { joiner, bytes } => self.with_membership(
+                |membership, context| membership.handle_relayed_enrolment(node, joiner, &bytes, context, now),
+                now,
+            ),
             Message::Digests { bits, ranges } => {
                 self.with_directory(|directory, _| directory.handle_digests(node, bits, &ranges), now);
             }
@@ -129,7 +108,11 @@ impl Node {
             Message::Find { nonce, name } => self.consume_find(node, nonce, &name, now),
             Message::Found { nonce, count, record, age_s } => {
                 let record = record.as_ref().map(|bytes| &bytes[..]);
-                self.consume_found(node, LookupAnswer { nonce, count, record, age_s }, now);
+                let answer = LookupAnswer { nonce, count, record, age_s };
+                self.with_directory(
+                    |directory, context| directory.handle_found(node, answer, context, now),
+                    now,
+                );
             }
             // A stranger must not make us advise the user to leave the network.
             Message::Duplicate if self.membership.members().is_public(&node) => {}

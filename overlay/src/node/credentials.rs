@@ -24,7 +24,7 @@ impl Node {
             peers: &self.transport.peers,
             topology: self.peering.link_states.topology(),
             candidates: &self.peering.reachability().advertised,
-            limiter: self.peering.responder.limiter(),
+            limiter: &self.peering.responder.limiter,
             unix_s: self.clock.unix_s(now),
             system_s: self.clock.system_s(now),
             random: &mut self.random,

@@ -15,21 +15,18 @@
 //!   UDP is blocked. `path_mtu` measures their MTU, `keepalive` how long our NAT keeps mappings, and `ping` answers the
 //!   user.
 //! * This node's own addresses: `reachability`.
-//! * Choice of peers: `connections`, `vwire` and `discovery`; `roster` adds them. `link_state` advertises our links.
-//! * `tables` gives the workers what they need.
+//! * Choice of peers: `connections` and `discovery`; `roster` adds them. `link_state` advertises our links.
 //!
-//! Peering must not call the Node's other components: `context` contains everything that it reads from them, and `output`
-//! lists its effects.
+//! Peering must not call the Node's other components: [`Context`] contains everything that it reads from them, and
+//! [`PeeringOutput`] lists its effects.
 
 mod circuit;
 mod connections;
-mod context;
 mod discovery;
 mod handshake;
 mod indices;
 mod keepalive;
 mod link_state;
-mod output;
 pub(super) mod path_mtu;
 mod ping;
 mod punching;
@@ -41,23 +38,31 @@ mod session;
 mod staging;
 mod steps;
 mod stream;
-mod tables;
 mod transport;
-pub(super) mod vwire;
 
 pub use circuit::relay::HopParams;
 pub(crate) use circuit::search::CircuitSearch;
 pub(crate) use connections::KeepReason;
-pub(super) use context::Context;
-pub(super) use discovery::Received;
-pub use discovery::{AddressRecordSource, Carriers, DhtEvent, DhtRequest, DhtState};
+pub(crate) use discovery::DhtPings;
+#[cfg(test)]
+pub(super) use discovery::{AddressRecordSource, Received};
+pub use discovery::{Carriers, DhtEvent, DhtRequest, DhtState};
 pub(super) use handshake::initiator::handle_cookie_reply;
-pub(super) use output::PeeringOutput;
 pub(crate) use punching::Punching;
 
 pub use stream::DialStreams;
 pub(super) use transport::Transport;
 
+use crate::drops::DropReason;
+use crate::identity::Identity;
+use crate::members::Members;
+use crate::node::Output;
+use crate::node::directory::Directory;
+use crate::node::membership::Membership;
+use crate::node::naming::Naming;
+use crate::random::Random;
+use crate::secrets::Secrets;
+use crate::vwire::Vwires;
 use circuit::Circuits;
 use circuit::relay::Relay;
 use connections::ConnectionManager;
@@ -67,16 +72,21 @@ use handshake::initiator::Initiator;
 use handshake::responder::Responder;
 use keepalive::Keepalive;
 use link_state::LinkStates;
+use nat::Remote;
 use path_mtu::InterfaceMtu;
 use ping::Pings;
 use punching::Puncher;
+use reachability::Reachability;
 pub(super) use reachability::prober::Prober;
 use roster::Roster;
 use session::SessionTable;
 use staging::Staging;
-use steps::Steps;
+use std::net::SocketAddr;
+use steps::Step;
 use stream::Streams;
-use vwire::Vwires;
+use wire::handshake::HandshakeRefusal;
+use wire::record::LinkState;
+use wire::{Chain, NodeId};
 
 /// The components. The Node passes an input that concerns only one of them to that one directly.
 pub(super) struct Peering {
@@ -98,7 +108,104 @@ pub(super) struct Peering {
     puncher: Puncher,
     mtu: InterfaceMtu,
     discovered: DiscoveredPeers,
-    steps: Steps,
+    /// The rest of the current round, the next step last.
+    steps: Vec<Step>,
+}
+
+/// The Node's state that a component of peering may read, and the two things that it may change: the transport and the
+/// random generator. It contains no component of peering.
+pub(crate) struct Context<'a> {
+    /// The id of this node.
+    pub(super) own: NodeId,
+    /// The keys of this node.
+    pub(super) identity: &'a Identity,
+    /// Credentials, invites and network secrets.
+    pub(super) membership: &'a Membership,
+    /// The members of `membership`.
+    pub(super) members: &'a Members,
+    /// Records and neighbours.
+    pub(super) directory: &'a Directory,
+    /// The networks that this machine is attached to.
+    pub(super) naming: &'a Naming,
+    /// The network time, in seconds since 1970.
+    pub(super) unix_s: u64,
+    /// This machine's own clock, in seconds since 1970.
+    pub(super) system_s: u64,
+    /// For keys, tokens and jitter.
+    pub(super) random: &'a mut Random,
+    /// Peers, circuits and outputs.
+    pub(super) transport: &'a mut Transport,
+}
+
+impl<'a> Context<'a> {
+    fn secrets(&self) -> &'a Secrets {
+        &self.members.network.secrets
+    }
+
+    /// Whether a datagram to this address would travel through the mesh that it is supposed to carry.
+    fn is_inside(&self, address: SocketAddr) -> bool {
+        self.naming.is_inside(address, self.members)
+    }
+
+    /// Whether we hold a credential of this node that is revoked.
+    fn is_revoked(&self, node: &NodeId) -> bool {
+        self.members.chain(node).is_some_and(|chain| self.members.is_revoked(chain))
+    }
+
+    /// Sends a ping to a peer, over its primary path unless `to` is given.
+    fn ping(&mut self, node: &NodeId, token: u64, to: Option<Remote>) {
+        self.transport.send(node, &self.directory.ping_to(node, token), to);
+    }
+}
+
+/// One action. Actions must be carried out in order, before the next input.
+pub(crate) enum PeeringOutput {
+    /// Pass this action to the environment of the Node.
+    External(Output),
+    /// Count a dropped datagram, message or packet.
+    Dropped(DropReason),
+    /// The workers' tables have changed.
+    TablesChanged,
+    /// Peers were added or removed, so the workers' routes have changed.
+    RoutesChanged,
+    /// Give the workers new tables before the next action.
+    PublishTables,
+    /// Let a worker try this packet again. It had outdated tables, or the peer's exit budget was used up.
+    Retry { node: NodeId, packet: Vec<u8> },
+    /// A node has become a peer.
+    Added(NodeId),
+    /// A node is no longer a peer.
+    Removed(NodeId),
+    /// There is a new session with a peer.
+    Established {
+        node: NodeId,
+        /// Its path, unless the session replaces another one on the same path.
+        path: Option<Remote>,
+        /// Whether the peer was not connected before.
+        is_new: bool,
+    },
+    /// The workers can use the new session with this peer, so further messages may follow.
+    Ready(NodeId),
+    /// The primary path of a peer has changed.
+    Moved(NodeId, Remote),
+    /// A peer does not answer on its path.
+    Suspect(NodeId),
+    /// A peer no longer answers.
+    Lost(NodeId),
+    /// The session with a peer was closed.
+    Disconnected(NodeId),
+    /// A peer refuses sessions with us.
+    RefusedBy(NodeId, HandshakeRefusal),
+    /// A handshake has shown this credential.
+    Credential(Box<Chain>),
+    /// Another machine is running with our keys.
+    Duplicate,
+    /// The addresses that we advertise have changed.
+    AddressesChanged,
+    /// Publish our links.
+    LinkState(LinkState),
+    /// IPv6 was switched on or off on another node.
+    Ipv6Changed,
 }
 
 #[cfg(test)]

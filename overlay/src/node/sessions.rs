@@ -57,10 +57,7 @@ impl Node {
             PeeringOutput::RoutesChanged => self.naming.outdate_routes(),
             PeeringOutput::PublishTables => self.publish_tables(),
             PeeringOutput::Retry { node, packet } => self.retry_packet(node, packet, now),
-            PeeringOutput::Added(node) if self.membership.members().is_listed(&node) => {
-                self.directory.handle_known(node, now)
-            }
-            PeeringOutput::Added(node) => self.directory.handle_unlisted(node),
+            PeeringOutput::Added(node) => self.handle_added(node, now),
             PeeringOutput::Removed(node) => self.directory.handle_removed(&node, now),
             PeeringOutput::Established { node, path, is_new } => {
                 self.handle_established(node, path, is_new, now);
@@ -103,6 +100,15 @@ impl Node {
 
     fn report(&mut self, event: Event) {
         self.outputs.push_back(Output::Event(event));
+    }
+
+    fn handle_added(&mut self, node: NodeId, now: Instant) {
+        self.peering.connections.handle_change(now);
+        if self.membership.members().is_listed(&node) {
+            self.directory.handle_known(node, now);
+        } else {
+            self.directory.handle_unlisted(node);
+        }
     }
 
     /// Refills the exit budget of a peer and publishes the tables, before a worker tries the packet again.
@@ -173,15 +179,7 @@ impl Node {
                 },
                 now,
             ),
-            Some(
-                Datagram::Data(_)
-                | Datagram::ChecksumOffloaded(_)
-                | Datagram::Fragment(..)
-                | Datagram::Vwire(_)
-                | Datagram::Control(_)
-                | Datagram::Labelled(_)
-                | Datagram::WireGuard,
-            ) => self.drops.count(DropReason::Unknown),
+            Some(_) => self.drops.count(DropReason::Unknown),
             None => self.with_peering(
                 |peering, context| peering.handle_server_answer(bytes, remote, context, now),
                 now,

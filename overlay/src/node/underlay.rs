@@ -1,14 +1,13 @@
 //! The public functions for everything below the mesh: addresses of this machine, packets without a session, TCP streams,
 //! and the ways to find peers.
 
-use super::peering::{AddressRecordSource, Carriers, DhtEvent, Received, path_mtu};
+use super::peering::{Carriers, DhtEvent, path_mtu};
 use super::{CommandError, Node, Selected};
 use crate::drops::DropReason;
 use crate::state::Contact;
 use nat::{Remote, Source};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
-use wire::address_record::AddressRecord;
 use wire::datagram::{AddressRecordStage, Datagram};
 use wire::{Candidate, NodeId};
 
@@ -83,12 +82,6 @@ impl Node {
         self.with_peering(|_, context| path_mtu::handle_too_long(remote, context.transport, now), now);
     }
 
-    /// Number of circuits through us.
-    #[must_use]
-    pub fn relayed_circuits(&self) -> usize {
-        self.transport.circuits.relayed_count()
-    }
-
     /// Sends an overlay ping. [`super::Output::PingDone`] reports the result under the returned ticket, after `timeout` at
     /// the latest.
     ///
@@ -161,19 +154,6 @@ impl Node {
             }
             Some(_) | None => self.drops.count(DropReason::Unknown),
         }
-    }
-
-    /// Handles an address record that has been opened. If its node is not connected, we try its addresses. `from` is
-    /// the sender's address, if the node may be reached there.
-    pub fn apply_address_record(
-        &mut self,
-        address_record: &AddressRecord,
-        source: AddressRecordSource,
-        from: Option<SocketAddr>,
-        now: Instant,
-    ) {
-        let received = Received::new(address_record, source, from);
-        self.with_peering(|peering, context| peering.route_record(Ok(received), context, now), now);
     }
 
     /// Handles an event from the DHT.

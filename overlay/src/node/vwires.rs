@@ -1,11 +1,10 @@
 //! The public functions for virtual wires. Paths and permissions change only with an [`super::Output::Publish`].
 
 use super::Node;
-use super::peering::vwire;
 use crate::vwire::{VwireEnd, VwirePath};
 use policy::files;
 use std::time::Instant;
-use wire::NodeId;
+use wire::{NodeId, Revision};
 
 impl Node {
     /// Opens an end, whose packets leave through [`crate::Port::Vwire`] with this number, and keeps a session with its
@@ -29,7 +28,14 @@ impl Node {
     #[must_use]
     pub fn vwire_path(&self, peer: &NodeId) -> Option<VwirePath> {
         let claims = self.membership.members().credentials(peer).filter(|_| !self.membership.is_revoked())?;
-        vwire::path(peer, claims.name.clone(), self.identity.node(), &self.transport)
+        let name = claims.name.clone();
+        if *peer == self.identity.node() {
+            return Some(VwirePath { name, is_ready: true, is_outdated: false, mtu: None });
+        }
+        let peer = self.transport.peers.get(peer)?;
+        let is_outdated = peer.revision().is_some_and(|revision| revision < Revision::FOURTH);
+        let is_ready = self.transport.can_send(peer) && !is_outdated;
+        Some(VwirePath { name, is_ready, is_outdated, mtu: Some(peer.path_mtu.mtu().length) })
     }
 
     /// Whether the access policy allows a wire. `None` while the policy, the peer's credential or an answer of a Rego

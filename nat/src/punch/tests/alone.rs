@@ -29,7 +29,7 @@ fn params(strategy: Strategy) -> PunchParams {
     };
     let ours = Side::default();
     let first_socket = SocketId(9);
-    PunchParams { ours, theirs, strategy, first_socket, seed: 1, start, is_double: true }
+    PunchParams { ours, theirs, strategy, first_socket, seed: 1, start }
 }
 
 #[test]
@@ -69,17 +69,15 @@ fn ipv6_is_tried_first_and_beside_hard_strategies() {
 }
 
 #[test]
-fn openers_have_a_higher_ttl_behind_a_double_nat() {
-    let mut params = params(Strategy::LowTtl);
+fn openers_have_a_low_ttl() {
+    let params = params(Strategy::LowTtl);
     let openers = |params: &PunchParams| {
         let mut punch = Punch::new(params);
         let steps =
             (0..100).map(|step| params.start - Duration::from_millis(200) + Duration::from_millis(step));
         steps.flat_map(|now| probes(&mut punch, now)).map(|(_, ttl)| ttl).collect::<Vec<_>>()
     };
-    assert_eq!(openers(&params), [Some(4); 4], "each address must get two openers before the start");
-    params.is_double = false;
-    assert_eq!(openers(&params), [Some(2); 4]);
+    assert_eq!(openers(&params), [Some(2); 4], "each address must get two openers before the start");
 }
 
 #[test]

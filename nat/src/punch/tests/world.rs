@@ -144,7 +144,6 @@ impl World {
                 first_socket: SocketId(100),
                 seed: self.seed + 1000 * u64::try_from(side).unwrap(),
                 start: starts[side],
-                is_double: false,
             };
             Node::new(&params)
         });
@@ -213,7 +212,7 @@ impl World {
         }
         if packet.is_answer {
             if node.sent.contains(&(socket, packet.source)) {
-                node.punch.handle_success(socket, packet.source, now);
+                node.punch.handle_success(socket, packet.source);
             }
             return None;
         }

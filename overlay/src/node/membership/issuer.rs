@@ -15,7 +15,7 @@ use super::{Context, Membership, MembershipOutput, is_promised};
 use crate::answer::seal_answer;
 use crate::limits::{ENROLMENT_LIFE, ENROLMENTS_PER_SECOND};
 use crate::node::Event;
-use crate::noise::{EnrolmentNoise, Handshake, RawKeys};
+use crate::noise::{Handshake, Noise, RawKeys};
 use crate::random::Random;
 use crate::state::{self, IssuedInvite, StateFile};
 use nat::Remote;
@@ -166,12 +166,7 @@ impl Membership {
     ) -> Option<(Handshake, Vec<u8>)> {
         let psk = wire::invite::psk(&self.secret_of(&message.invite)?);
         let network = self.members.id();
-        let noise = EnrolmentNoise {
-            secret: &context.identity.noise,
-            network: &network,
-            invite: &message.invite,
-            psk: &psk,
-        };
+        let noise = Noise::enrolment(&context.identity.noise, &network, &message.invite, psk);
         let way = way.bytes();
         let conversation = message.conversation.to_le_bytes();
         let half = |label: &[u8]| mac::mac(seed, &[label, &message.invite.0, &conversation, first, &way]);

@@ -16,15 +16,9 @@ pub(super) mod relay;
 pub(super) mod search;
 pub(super) mod table;
 
-use super::link_state::LinkStates;
-use super::reachability::Reachability;
-use super::transport::Transport;
-use super::{Context, PeeringOutput};
+use super::{Context, LinkStates, PeeringOutput, Reachability, Transport};
 use crate::drops::DropReason;
-use crate::limits::{
-    CIRCUIT_OPEN_TIME, CIRCUIT_OPEN_TIME_MIN, CIRCUITS_PER_PEER_MAX, COOKIE_LIFE, LABELS_MAX,
-    STRANGER_CIRCUITS_MAX,
-};
+use crate::limits::{CIRCUIT_OPEN_TIME, CIRCUIT_OPEN_TIME_MIN, CIRCUITS_PER_PEER_MAX, STRANGER_CIRCUITS_MAX};
 use nat::{Remote, Route};
 use relay::{Relay, RelayedCircuit};
 use std::collections::{BTreeSet, VecDeque};
@@ -77,9 +71,7 @@ impl Circuits {
         let usual = Duration::from_millis(u64::from(route.cost_ms)) * 3;
         let late = now + usual.clamp(CIRCUIT_OPEN_TIME_MIN, CIRCUIT_OPEN_TIME);
         let end = End { peer, hop: *hop, forward: None, hops: route.hops.clone(), since: now, late };
-        let random = context.random.u64();
-        let Some(label) = context.transport.circuits.entries.insert(Circuit::End(end), random, LABELS_MAX)
-        else {
+        let Some(label) = context.transport.circuits.insert(Circuit::End(end), context.random.u64()) else {
             return;
         };
         self.opening.insert((late, label));
@@ -132,13 +124,8 @@ impl Circuits {
         make_room(origin, context.transport, now);
         let hops = passed.iter().rev().copied().collect();
         let end = End { peer: *origin, hop: from, forward: Some(label), hops, since: now, late: now };
-        let random = context.random.u64();
-        let own = context
-            .transport
-            .circuits
-            .entries
-            .insert(Circuit::End(end), random, LABELS_MAX)
-            .ok_or(CircuitEnd::Refused)?;
+        let own = context.transport.circuits.insert(Circuit::End(end), context.random.u64());
+        let own = own.ok_or(CircuitEnd::Refused)?;
         if is_stranger {
             self.note_stranger(own, context.transport, now);
         }
@@ -153,7 +140,7 @@ impl Circuits {
         self.strangers.push_back((label, vec![]));
         if self.strangers.len() > STRANGER_CIRCUITS_MAX
             && let Some((oldest, _)) = self.strangers.pop_front()
-            && matches!(transport.circuits.entries.get(oldest), Some(Circuit::End(end)) if !transport.peers.contains_key(&end.peer))
+            && transport.circuits.end(oldest).is_some_and(|end| !transport.peers.contains_key(&end.peer))
         {
             close(oldest, CircuitEnd::Refused, transport, now);
         }
@@ -179,8 +166,7 @@ impl Circuits {
             Some(Circuit::End(end)) if end.hop == from && end.forward.is_none() => {
                 end.forward = Some(forward);
                 let peer = end.peer;
-                let late = end.late;
-                self.opening.remove(&(late, label));
+                self.opening.remove(&(end.late, label));
                 transport.push(PeeringOutput::TablesChanged);
                 use_opened(peer, label, transport, now);
             }
@@ -217,9 +203,7 @@ impl Circuits {
             Some(Circuit::Relayed(RelayedCircuit { from: sender, next, forward: Some(label), .. }))
                 if *sender == from =>
             {
-                let next = *next;
-                let label = *label;
-                relay::send_observed(&next, label, addresses, transport);
+                relay::send_observed(*next, *label, addresses, transport);
             }
             Some(_) | None => transport.count_drop(DropReason::Control),
         }
@@ -234,13 +218,7 @@ impl Circuits {
     ) {
         while let Some((_, label)) = self.opening.first().copied().filter(|(late, _)| now >= *late) {
             self.opening.pop_first();
-            let hops = transport.circuits.hops_of(label);
-            if hops.is_empty() {
-                // Closed in the meantime.
-                continue;
-            }
-            link_states.handle_failure(&hops, now);
-            close(label, CircuitEnd::Done, transport, now);
+            abandon(label, link_states, transport, now);
         }
     }
 
@@ -253,18 +231,13 @@ impl Circuits {
 /// Closes the oldest circuits to a peer, so that one more is within [`CIRCUITS_PER_PEER_MAX`]. The circuit in use
 /// and the spare one stay open: they may recover before the new one works.
 fn make_room(peer: &NodeId, transport: &mut Transport, now: Instant) {
-    let ends: Vec<(Instant, u64)> = transport
-        .circuits
-        .ends()
-        .filter(|(_, end)| end.peer == *peer)
-        .map(|(label, end)| (end.since, label))
-        .collect();
+    let to_peer = transport.circuits.ends().filter(|(_, end)| end.peer == *peer);
+    let mut ends: Vec<(Instant, u64)> = to_peer.map(|(label, end)| (end.since, label)).collect();
     let excess = (ends.len() + 1).saturating_sub(CIRCUITS_PER_PEER_MAX);
     let paths = transport.peers.get(peer).map(|peer| &peer.paths);
-    let is_used = |label: u64| paths.is_some_and(|paths| paths.uses(Remote::Circuit(label)));
-    let mut idle: Vec<_> = ends.into_iter().filter(|(_, label)| !is_used(*label)).collect();
-    idle.sort_unstable();
-    for (_, label) in idle.into_iter().take(excess) {
+    ends.retain(|(_, label)| !paths.is_some_and(|paths| paths.uses(Remote::Circuit(*label))));
+    ends.sort_unstable();
+    for (_, label) in ends.into_iter().take(excess) {
         close(label, CircuitEnd::Done, transport, now);
     }
 }
@@ -277,12 +250,8 @@ fn use_opened(node: NodeId, label: u64, transport: &mut Transport, now: Instant)
         return;
     }
     // Send the pending initiation over the circuit as well; without one, start a handshake.
-    let cookie = peer.cookie.filter(|(_, since)| now < *since + COOKIE_LIFE).map(|(cookie, _)| cookie);
-    match peer.attempts.back() {
-        Some(attempt) => {
-            let bytes = attempt.initiation(cookie.as_ref());
-            transport.transmit(Remote::Circuit(label), bytes);
-        }
+    match peer.attempts.back().map(|attempt| attempt.initiation(peer.fresh_cookie(now).as_ref())) {
+        Some(bytes) => transport.transmit(Remote::Circuit(label), bytes),
         // Keep the count of attempts: if the circuit leads nowhere, the peer's addresses are tried as well.
         None => peer.retry_now(now),
     }
@@ -297,12 +266,7 @@ pub(super) fn handle_closed(
     transport: &mut Transport,
     now: Instant,
 ) {
-    let is_from_its_neighbour = match transport.circuits.entries.get(label) {
-        Some(Circuit::End(end)) => end.hop == from,
-        Some(Circuit::Relayed(relayed)) => relayed.from == from,
-        None => return,
-    };
-    if !is_from_its_neighbour {
+    if transport.circuits.entries.get(label).is_some_and(|circuit| circuit.neighbour() != from) {
         return transport.count_drop(DropReason::Control);
     }
     match transport.circuits.entries.remove(label) {
@@ -315,13 +279,26 @@ pub(super) fn handle_closed(
     }
 }
 
-/// Closes a circuit that ends here.
-fn close(label: u64, reason: CircuitEnd, transport: &mut Transport, now: Instant) {
-    let Some(Circuit::End(end)) = transport.circuits.entries.remove(label) else { return };
-    if let Some(forward) = end.forward {
-        transport.send(&end.hop, &Message::CircuitClosed { label: forward, reason }, None);
+/// Closes a circuit of ours that does not work, unless it is closed already. The next one avoids its hops.
+fn abandon(label: u64, link_states: &mut LinkStates, transport: &mut Transport, now: Instant) {
+    if let Some(end) = transport.circuits.end(label) {
+        link_states.handle_failure(&end.hops, now);
+        close(label, CircuitEnd::Done, transport, now);
     }
-    end_is_gone(end.peer, label, transport, now);
+}
+
+/// Closes a circuit, and notifies the node to which we send on it.
+fn close(label: u64, reason: CircuitEnd, transport: &mut Transport, now: Instant) {
+    match transport.circuits.entries.remove(label) {
+        Some(Circuit::End(end)) => {
+            if let Some(forward) = end.forward {
+                transport.send(&end.hop, &Message::CircuitClosed { label: forward, reason }, None);
+            }
+            end_is_gone(end.peer, label, transport, now);
+        }
+        Some(Circuit::Relayed(relayed)) => relay::close_twin(&relayed, reason, transport),
+        None => {}
+    }
 }
 
 fn end_is_gone(node: NodeId, label: u64, transport: &mut Transport, now: Instant) {
@@ -343,16 +320,8 @@ pub(super) fn close_all_to(node: &NodeId, transport: &mut Transport, now: Instan
 
 /// Closes all circuits through a neighbour that we no longer reach directly.
 pub(super) fn close_all_via(neighbour: NodeId, transport: &mut Transport, now: Instant) {
-    let by = |(label, circuit): (u64, &Circuit)| match circuit {
-        Circuit::End(end) => (end.hop == neighbour).then_some((label, true)),
-        Circuit::Relayed(relayed) => (relayed.from == neighbour).then_some((label, false)),
-    };
-    let over: Vec<_> = transport.circuits.entries.iter().filter_map(by).collect();
-    for (label, is_end) in over {
-        if is_end {
-            close(label, CircuitEnd::Unreachable, transport, now);
-        } else if let Some(Circuit::Relayed(relayed)) = transport.circuits.entries.remove(label) {
-            relay::close_twin(&relayed, CircuitEnd::Unreachable, transport);
-        }
+    let via = transport.circuits.entries.iter().filter(|(_, circuit)| circuit.neighbour() == neighbour);
+    for label in via.map(|(label, _)| label).collect::<Vec<_>>() {
+        close(label, CircuitEnd::Unreachable, transport, now);
     }
 }

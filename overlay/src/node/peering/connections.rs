@@ -10,21 +10,26 @@
 //! If neither end needs a session, both end it at the same time ([`Message::Rest`]). A later packet then waits for a
 //! new session, instead of being lost on a path whose NAT mapping has expired. The load on a node therefore depends on
 //! its connections and not on the size of the network.
+//!
+//! In an open network:
+//!
+//! ```text
+//! unlisted member   keeps sessions with its uplinks, and connects to services; no node dials it
+//! listed member     connects to other listed members as in any network, and accepts unlisted ones
+//! invited member    also keeps sessions with the admins, to relay enrolments
+//! ```
 
-mod open;
-
-use super::Context;
-use super::reachability::Reachability;
-use super::transport::Transport;
-use super::vwire::Vwires;
+use super::{Context, Reachability, Transport};
 use crate::limits::{
-    ANCHOR_CONNECTIONS_MAX, ANCHORS_KEPT, CONNECTIONS_INTERVAL, FULL_MESH_MAX, NEIGHBOUR_TRIES,
-    REPLICAS_KEPT, REST_INTERVAL, UNLISTED_USED_SESSION_LIFE, USED_SESSION_LIFE,
+    ANCHOR_CONNECTIONS_MAX, ANCHORS_KEPT, CONNECTIONS_INTERVAL, CONTACTS_DIALLED_MAX, FULL_MESH_MAX,
+    NEIGHBOUR_TRIES, REPLICAS_KEPT, REST_INTERVAL, UNLISTED_USED_SESSION_LIFE, UPLINKS_KEPT,
+    USED_SESSION_LIFE,
 };
-use crate::peer::{ConnectState, Peer, PeerState};
+use crate::open::Uplinks;
+use crate::peer::{Peer, PeerState};
 use crate::peers::Peers;
+use crate::vwire::Vwires;
 use nat::Topology;
-use open::OpenConnections;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use wire::control::Message;
@@ -47,7 +52,7 @@ impl ConnectionManager {
 
     /// Whether the network is small enough to keep sessions with all peers.
     pub(crate) fn is_full_mesh(&self, peers: &Peers) -> bool {
-        self.open.as_ref().map_or(peers.len() <= FULL_MESH_MAX, OpenConnections::is_full_mesh)
+        self.open.as_ref().map_or(peers.len() <= FULL_MESH_MAX, |open| open.is_full_mesh)
     }
 
     /// Whether the network is open. False until the first review.
@@ -83,22 +88,16 @@ impl ConnectionManager {
         let has_idle_peers = !self.is_full_mesh(&context.transport.peers) || context.members.is_open();
         self.next = has_idle_peers.then_some(now + CONNECTIONS_INTERVAL);
         kept.extend(self.wanted_peers(vwires, reachability, topology, context, now));
-        let is_other = |peer: &&Peer| peer.keep_reason.is_kept != kept.contains(&peer.node);
-        let others: Vec<NodeId> =
-            context.transport.peers.values().filter(is_other).map(|peer| peer.node).collect();
-        for node in others {
-            let Some(peer) = context.transport.peers.get_mut(&node) else { continue };
-            peer.keep_reason.is_kept = kept.contains(&node);
+        let has_changed = |peer: &Peer| peer.keep_reason.is_kept != kept.contains(&peer.node);
+        for peer in context.transport.peers.matching_mut(has_changed) {
+            peer.keep_reason.is_kept = kept.contains(&peer.node);
             if peer.keep_reason.is_kept && !peer.is_connected() {
                 peer.start_handshake(now);
             }
         }
         if has_idle_peers {
-            let life = if context.members.is_listed(&context.own) {
-                USED_SESSION_LIFE
-            } else {
-                UNLISTED_USED_SESSION_LIFE
-            };
+            let is_listed = context.members.is_listed(&context.own);
+            let life = if is_listed { USED_SESSION_LIFE } else { UNLISTED_USED_SESSION_LIFE };
             propose_rest(life, context.transport, now);
         }
     }
@@ -112,14 +111,9 @@ impl ConnectionManager {
         context: &Context<'_>,
         now: Instant,
     ) -> BTreeSet<NodeId> {
-        if self.is_full_mesh(&context.transport.peers) {
-            return context
-                .transport
-                .peers
-                .keys()
-                .copied()
-                .filter(|node| context.members.is_listed(node))
-                .collect();
+        let peers = &context.transport.peers;
+        if self.is_full_mesh(peers) {
+            return peers.keys().copied().filter(|node| context.members.is_listed(node)).collect();
         }
         let mut kept: BTreeSet<NodeId> = vwires.nodes().collect();
         if context.members.is_listed(&context.own) {
@@ -128,7 +122,7 @@ impl ConnectionManager {
             kept.extend(wanted_replicas(context, now));
             kept.extend(context.directory.neighbours().wanted());
         }
-        kept.extend(context.transport.circuits.needed_neighbours(&context.transport.peers, now));
+        kept.extend(context.transport.circuits.needed_neighbours(peers, now));
         kept
     }
 
@@ -149,15 +143,10 @@ impl ConnectionManager {
             distance.iter_mut().zip(own.0).for_each(|(byte, own)| *byte ^= own);
             distance
         };
-        let is_anchor = |node: &NodeId| topology.state(node).is_some_and(|state| state.is_anchor);
-        let offline = |peer: &Peer| matches!(peer.connect_state, ConnectState::Handshaking { attempts, .. } if attempts > NEIGHBOUR_TRIES);
-        let mut anchors: Vec<&Peer> =
-            context.transport.peers.values().filter(|peer| is_anchor(&peer.node) && !offline(peer)).collect();
-        let chosen = &self.anchors;
-        let rank = |peer: &&Peer| {
-            let is_chosen = chosen.contains(&peer.node);
-            (!is_chosen, !peer.is_connected(), distance(&peer.node))
-        };
+        let is_usable = |peer: &&Peer| topology.is_anchor(&peer.node) && !is_silent(peer);
+        let mut anchors: Vec<&Peer> = context.transport.peers.values().filter(is_usable).collect();
+        let rank =
+            |peer: &&Peer| (!self.anchors.contains(&peer.node), !peer.is_connected(), distance(&peer.node));
         anchors.sort_by_cached_key(rank);
         let count = if reachability.is_anchor { ANCHOR_CONNECTIONS_MAX } else { ANCHORS_KEPT };
         self.anchors = anchors.into_iter().take(count).map(|peer| peer.node).collect();
@@ -181,38 +170,36 @@ fn wanted_replicas(context: &Context<'_>, now: Instant) -> Vec<NodeId> {
     }
     let own = context.directory.registry().position();
     let near_half = Shard::around(own, part.depth() + 1);
-    let place = |peer: &Peer| {
-        let position = context.directory.position_of(&peer.node);
-        (peer.state(now) == PeerState::Offline, own.distance(position), peer.node)
-    };
-    let nearest = |half: Shard, count| {
-        let in_half = context
-            .transport
-            .peers
-            .values()
-            .filter(|peer| half.covers(context.directory.position_of(&peer.node)));
-        let mut replicas: Vec<_> = in_half.map(place).collect();
+    let position = |peer: &Peer| context.directory.position_of(&peer.node);
+    let rank = |peer: &Peer| (peer.state(now) == PeerState::Offline, own.distance(position(peer)), peer.node);
+    let nearest = |half: Shard| {
+        let in_half = context.transport.peers.values().filter(|peer| half.covers(position(peer)));
+        let mut replicas: Vec<_> = in_half.map(rank).collect();
         replicas.sort_unstable();
-        replicas.into_iter().take(count).map(|(.., node)| node).collect::<Vec<_>>()
+        replicas.into_iter().take(REPLICAS_KEPT).map(|(.., node)| node)
     };
-    [nearest(near_half, REPLICAS_KEPT), nearest(near_half.sibling(), REPLICAS_KEPT)].concat()
+    nearest(near_half).chain(nearest(near_half.sibling())).collect()
+}
+
+/// Whether a peer has ignored so many initiations that another one should take its place.
+fn is_silent(peer: &Peer) -> bool {
+    peer.unanswered().is_some_and(|count| count > NEIGHBOUR_TRIES)
 }
 
 /// Proposes to end each session that we do not need. A session that has carried packets since the last review is
 /// needed for `life`.
 fn propose_rest(life: Duration, transport: &mut Transport, now: Instant) {
-    let traffic = |peer: &Peer| peer.shared.traffic();
     let connected: Vec<NodeId> = transport.peers.connected().map(|peer| peer.node).collect();
     for node in connected {
         let Some(peer) = transport.peers.get(&node) else { continue };
-        let flows = peer.keep_reason.traffic != traffic(peer);
+        let flows = peer.keep_reason.traffic != peer.shared.traffic();
         let is_due = peer.keep_reason.offered.is_none_or(|at| now >= at + REST_INTERVAL);
         if !flows && (peer.is_wanted(now) || !is_due) {
             continue;
         }
         let Some(peer) = transport.peers.get_mut(&node) else { continue };
         if flows {
-            peer.keep_reason.traffic = traffic(peer);
+            peer.keep_reason.traffic = peer.shared.traffic();
             peer.keep_reason.note(life, now);
             continue;
         }
@@ -256,5 +243,51 @@ impl KeepReason {
     /// Keeps the session for at least `life`.
     pub(crate) fn note(&mut self, life: Duration, now: Instant) {
         self.until = self.until.max(Some(now + life));
+    }
+}
+
+/// The state that only open networks need.
+struct OpenConnections {
+    /// Whether we keep sessions with all listed peers.
+    is_full_mesh: bool,
+    uplinks: Uplinks,
+    /// Our uplinks, and when to choose again. While records arrive, the best ones change faster than handshakes finish.
+    chosen: Vec<NodeId>,
+    next_choice: Instant,
+}
+
+impl OpenConnections {
+    fn new(seed: u64, now: Instant) -> Self {
+        Self { is_full_mesh: false, uplinks: Uplinks::new(seed), chosen: vec![], next_choice: now }
+    }
+
+    /// The additional peers to keep sessions with.
+    fn wanted_peers(&mut self, topology: &Topology, context: &Context<'_>, now: Instant) -> BTreeSet<NodeId> {
+        let members = context.members;
+        let peers = &context.transport.peers;
+        let mut kept = BTreeSet::new();
+
+        self.is_full_mesh = context.directory.is_full_mesh();
+        let is_cut_off = !peers.connected().any(|peer| members.is_listed(&peer.node));
+        if is_cut_off {
+            kept.extend(peers.keys().filter(|node| members.chain(node).is_none()).take(CONTACTS_DIALLED_MAX));
+        }
+        if is_cut_off || context.membership.is_entrance() {
+            kept.extend(&context.membership.settings().pools);
+        }
+        if !members.is_listed(&context.own) {
+            for peer in peers.missing().filter(|peer| is_silent(peer)) {
+                self.uplinks.handle_failure(peer.node);
+            }
+            self.uplinks.retain_failures(|node| peers.get(node).is_some_and(|peer| !peer.is_connected()));
+            let serves = |node| topology.state(node).is_some_and(|it| it.is_hop && it.may_be_dialled());
+            let listed = peers.keys().filter(|node| members.is_listed(node));
+            if self.chosen.len() < UPLINKS_KEPT || now >= self.next_choice {
+                self.chosen = self.uplinks.choose(listed.map(|node| (*node, serves(node))));
+                self.next_choice = now + CONNECTIONS_INTERVAL;
+            }
+            kept.extend(&self.chosen);
+        }
+        kept
     }
 }

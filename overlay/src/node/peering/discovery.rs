@@ -15,7 +15,6 @@
 //! * `beacons` sends records to the LAN.
 //! * `asks` sends queries to addresses without a known key.
 //! * `dht` decides when to publish and look up records in the DHT.
-//! * `earlier` helps members that were away during a change of the network secret.
 //! * `entrance` lets the joiners and admins of an open network find each other.
 //! * `rendezvous` helps joiners that reach no member of the network.
 
@@ -23,30 +22,29 @@ mod asks;
 mod beacons;
 mod dht;
 pub(super) mod discovered;
-mod earlier;
 mod entrance;
-mod pace;
 mod rendezvous;
 
+pub(crate) use dht::DhtPings;
 pub use dht::{DhtEvent, DhtRequest, DhtState};
 
-use super::reachability::Reachability;
-use super::transport::Transport;
-use super::{Context, PeeringOutput};
+use super::{Context, PeeringOutput, Reachability};
 use crate::address_record_limiter::AddressRecordLimiter;
 use crate::drops::DropReason;
-use crate::limits::ADDRESS_RECORD_LIMITS;
+use crate::limits::{ADDRESS_RECORD_LIMITS, SEARCH_PAUSES};
 use crate::node::Output;
+use crate::random::Random;
 use crate::secrets::Secrets;
 use asks::Asks;
 use beacons::Beacons;
 use dht::Dht;
 use discovered::DiscoveredPeers;
 use entrance::Entrance;
-use nat::{Remote, SocketId};
+use nat::{Remote, SocketId, distinct};
 use rendezvous::RendezvousPoints;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Instant;
 use wire::Candidate;
 use wire::address_record::{ADDRESS_RECORD_CANDIDATES_MAX, AddressRecord, AddressRecordBody, SealKey};
@@ -64,7 +62,7 @@ pub struct Carriers {
 
 /// How an address record arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AddressRecordSource {
+pub(crate) enum AddressRecordSource {
     /// In a beacon.
     Lan,
     /// In an ask or its answer.
@@ -93,7 +91,10 @@ impl Received {
 /// Sends and receives address records over all carriers.
 pub(crate) struct Discovery {
     carriers: Carriers,
-    limiter: Arc<AddressRecordLimiter>,
+    /// Keys of asks, in the order of the network secrets that they are derived from.
+    ask_keys: Vec<SealKey>,
+    /// Datagrams that workers have queued since the Node last ran.
+    handed_over: Arc<AtomicU32>,
     rate_limiter: PrefixLimiter,
     beacons: Beacons,
     asks: Asks,
@@ -108,7 +109,8 @@ impl Discovery {
         let table_key = wire::secret::derive(seed, b"address record limiter");
         Self {
             carriers: Carriers::default(),
-            limiter: Arc::new(AddressRecordLimiter::new(secrets)),
+            ask_keys: secrets.all().map(SealKey::who).collect(),
+            handed_over: Arc::default(),
             rate_limiter: PrefixLimiter::new(ADDRESS_RECORD_LIMITS, table_key),
             beacons: Beacons::new(secrets),
             asks: Asks::default(),
@@ -119,8 +121,13 @@ impl Discovery {
     }
 
     /// The datagrams of discovery that workers accept.
-    pub(super) fn limiter(&self) -> &Arc<AddressRecordLimiter> {
-        &self.limiter
+    pub(super) fn limiter(&self) -> AddressRecordLimiter {
+        AddressRecordLimiter {
+            asks: self.ask_keys.clone(),
+            answers: self.asks.answer_keys().cloned().collect(),
+            servers: self.dht.servers.clone(),
+            handed_over: self.handed_over.clone(),
+        }
     }
 
     /// When we last published our address record.
@@ -133,9 +140,9 @@ impl Discovery {
     pub(super) fn handle_secrets(&mut self, context: &mut Context<'_>) {
         let secrets = context.secrets();
         self.beacons.handle_secrets(secrets);
-        let who = secrets.all().map(SealKey::who).collect();
+        self.ask_keys = secrets.all().map(SealKey::who).collect();
+        context.transport.push(PeeringOutput::PublishTables);
         // Answers to the last round still arrive under the old secret.
-        update_limiter(&mut self.limiter, |limiter| limiter.who = who, context.transport);
         self.asks.end_round();
         self.dht.handle_secrets();
     }
@@ -177,7 +184,8 @@ impl Discovery {
         now: Instant,
     ) {
         if self.carriers.dht {
-            self.dht.handle_addresses(reachability, context, now);
+            self.dht.candidates = reachability.own_side(context, now).candidates;
+            self.dht.stream = reachability.stream_port;
         }
     }
 
@@ -199,11 +207,8 @@ impl Discovery {
             return Err(DropReason::AddressRecordFlood);
         }
         let record = AddressRecord::open(key, &context.members.id(), message.sealed);
-        Ok(Received::new(
-            &record.map_err(|_| DropReason::AddressRecord)?,
-            AddressRecordSource::Lan,
-            Some(from),
-        ))
+        let record = record.map_err(|_| DropReason::AddressRecord)?;
+        Ok(Received::new(&record, AddressRecordSource::Lan, Some(from)))
     }
 
     /// Handles an ask or an answer.
@@ -223,7 +228,7 @@ impl Discovery {
         }
         let received = match message.stage {
             AddressRecordStage::Ask => {
-                asks::answer(message, remote, &self.limiter.who, reachability, context, now)
+                asks::answer(message, remote, &self.ask_keys, reachability, context, now)
             }
             AddressRecordStage::Answer => self.asks.handle_answer(message, address, context),
             AddressRecordStage::Beacon => None,
@@ -256,7 +261,7 @@ impl Discovery {
                 if self.carriers.dht && context.transport.peers.is_alone() {
                     let addresses: Vec<SocketAddr> =
                         addresses.iter().map(Candidate::socket_address).collect();
-                    self.asks.ask(&addresses, &mut self.limiter, reachability, context, now);
+                    self.asks.ask(&addresses, reachability, context, now);
                 }
             }
         }
@@ -267,9 +272,10 @@ impl Discovery {
     pub(super) fn handle_server_answer(
         &mut self,
         bytes: &[u8],
-        remote: Remote,
-    ) -> Option<(SocketAddr, SocketAddr)> {
-        self.dht.handle_server_answer(bytes, remote.address()?)
+        from: Remote,
+    ) -> Option<(SocketAddr, Candidate)> {
+        let server = from.address()?;
+        Some((server, self.dht.pings.take_answer(bytes, server)?))
     }
 
     /// Sends the records and queries that are due.
@@ -280,25 +286,23 @@ impl Discovery {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        self.limiter.make_room();
+        self.handed_over.store(0, Relaxed);
         if context.membership.is_revoked() {
             return;
         }
         self.beacons.handle_timeout(reachability, context, now);
-        self.asks.handle_timeout(&mut self.limiter, reachability, context, now);
+        self.asks.handle_timeout(reachability, context, now);
         if !self.carriers.dht {
             return;
         }
         self.dht.update_searches(discovered, &context.transport.peers, now);
-        if self.dht.is_entered() {
-            self.dht.handle_timeout(&mut self.limiter, reachability, context, now);
-            self.rendezvous_points.handle_timeout(self.dht.candidates(), reachability, context, now);
-            self.entrance.handle_timeout(
-                || self.dht.public_port(reachability, now),
-                reachability,
-                context,
-                now,
-            );
+        if self.dht.state.is_entered {
+            self.dht.handle_timeout(reachability, context, now);
+            self.rendezvous_points.handle_timeout(&self.dht.candidates, reachability, context, now);
+            if context.members.is_open() {
+                let port = self.dht.public_port(reachability, now);
+                self.entrance.handle_timeout(port, reachability, context, now);
+            }
         }
     }
 
@@ -313,9 +317,9 @@ impl Discovery {
         }
         let peers = &context.transport.peers;
         let dht = self.carriers.dht.then(|| self.dht.deadline(reachability, context, now)).flatten();
-        let is_entered = self.carriers.dht && self.dht.is_entered();
+        let is_entered = self.carriers.dht && self.dht.state.is_entered;
         let rendezvous =
-            is_entered.then(|| self.rendezvous_points.deadline(self.dht.candidates(), now)).flatten();
+            is_entered.then(|| self.rendezvous_points.deadline(&self.dht.candidates, now)).flatten();
         [self.beacons.deadline(peers), self.asks.deadline(peers), dht, rendezvous].into_iter().flatten().min()
     }
 }
@@ -327,20 +331,13 @@ fn own_address_record(
     context: &Context<'_>,
     now: Instant,
 ) -> AddressRecord {
-    let mut candidates: Vec<Candidate> = vec![];
-    let local = reachability
-        .local
-        .iter()
-        .filter(|candidate| is_near && !context.is_inside(candidate.socket_address()));
-    for candidate in local.chain(&reachability.own_side(context, now).candidates) {
-        if !candidates.contains(candidate) && candidates.len() < ADDRESS_RECORD_CANDIDATES_MAX {
-            candidates.push(*candidate);
-        }
-    }
+    let is_wanted = |candidate: &&Candidate| is_near && !context.is_inside(candidate.socket_address());
+    let local = reachability.local.iter().filter(is_wanted).copied();
+    let others = reachability.own_side(context, now).candidates;
     let body = AddressRecordBody {
         node: context.own,
         noise_key: context.identity.noise_key(),
-        candidates,
+        candidates: distinct(local.chain(others), ADDRESS_RECORD_CANDIDATES_MAX),
         unix_s: context.unix_s,
         stream: reachability.stream_port,
     };
@@ -348,14 +345,32 @@ fn own_address_record(
         .expect("candidates are bounded, and the node is the key's")
 }
 
-/// Changes what workers accept. The change is published before any later output.
-fn update_limiter(
-    limiter: &mut Arc<AddressRecordLimiter>,
-    change: impl FnOnce(&mut AddressRecordLimiter),
-    transport: &mut Transport,
-) {
-    let mut changed = (**limiter).clone();
-    change(&mut changed);
-    *limiter = Arc::new(changed);
-    transport.push(PeeringOutput::PublishTables);
+/// The time of the next attempt, and the number of attempts so far.
+#[derive(Debug, Clone, Copy)]
+struct Pace {
+    next: Instant,
+    tries: usize,
+}
+
+impl Pace {
+    /// The first attempt is due now.
+    fn at_once(now: Instant) -> Self {
+        Self { next: now, tries: 0 }
+    }
+
+    /// The first attempt is due after the first pause.
+    fn after_pause(now: Instant) -> Self {
+        Self { next: now + SEARCH_PAUSES[0], tries: 1 }
+    }
+
+    fn is_due(&self, now: Instant) -> bool {
+        now >= self.next
+    }
+
+    /// Notes an attempt and schedules the next one.
+    fn tried(&mut self, random: &mut Random, now: Instant) {
+        let pause = SEARCH_PAUSES[self.tries.min(SEARCH_PAUSES.len() - 1)];
+        self.tries += 1;
+        self.next = now + random.jitter(pause);
+    }
 }

@@ -2,15 +2,13 @@
 //!
 //! The interval is measured on a spare socket, with a neighbour that dials back (`nat::Lifetime`).
 
-use super::Context;
-use super::reachability::Reachability;
+use super::{Context, Reachability};
 use crate::node::Output;
 use crate::peers::Peers;
 use nat::{Lifetime, LifetimeOutput, Remote, SocketId, Topology};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use wire::control::Message;
-use wire::record::LinkState;
 use wire::{Candidate, NodeId};
 
 /// The spare socket for the measurement.
@@ -55,8 +53,7 @@ impl Keepalive {
                 LifetimeOutput::Prime => {
                     self.token = context.random.u64();
                     if let Some((node, address)) = self.helper {
-                        let ping = context.directory.ping_to(&node, self.token);
-                        context.transport.send(&node, &ping, Some(Remote::Udp { socket: SOCKET, address }));
+                        context.ping(&node, self.token, Some(Remote::Udp { socket: SOCKET, address }));
                     }
                 }
                 LifetimeOutput::AskDialBack => {
@@ -96,7 +93,7 @@ impl Keepalive {
     /// Handles a ping. If it is the dial-back to the spare socket, the NAT mapping is still alive.
     pub(super) fn handle_ping(&mut self, token: u64, remote: Remote, now: Instant) {
         if matches!(remote, Remote::Udp { socket: SOCKET, .. }) && token == self.token {
-            self.lifetime.handle_dial_back(true, now);
+            self.lifetime.handle_dial_back(now);
             self.next = now;
         }
     }
@@ -118,8 +115,7 @@ fn find_helper(
     topology: &Topology,
     peers: &Peers,
 ) -> Option<(NodeId, SocketAddr)> {
-    let may_be_dialled = |node: &NodeId| topology.state(node).is_some_and(LinkState::may_be_dialled);
-    peers.links().into_iter().filter(|(node, _)| may_be_dialled(node)).find_map(|(node, _)| {
+    peers.links().into_iter().filter(|(node, _)| topology.may_be_dialled(node)).find_map(|(node, _)| {
         let address = peers.direct_remote(&node)?.address()?;
         let is_outside = reachability.observed_by.get(&node).is_some_and(|seen| {
             !reachability.local.iter().any(|local| local.socket_address().ip() == seen.ip())

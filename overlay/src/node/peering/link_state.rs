@@ -1,8 +1,6 @@
 //! Link state: advertises our links, takes in other nodes' links, and computes routes over all of them.
 
-use super::connections::ConnectionManager;
-use super::reachability::Reachability;
-use super::{Context, PeeringOutput};
+use super::{ConnectionManager, Context, PeeringOutput, Reachability};
 use crate::limits::{
     CIRCUIT_RETRY, FULL_MESH_MAX, LINK_DETAILS_PAUSE, LINK_STATE_DELAY, LINK_STATE_INTERVAL,
     LINK_STATE_INTERVAL_ALONE, LINK_STATE_PAUSE, LINK_STATE_PAUSE_MAX, LINK_STATE_REST, LINKS_ADVERTISED_MAX,
@@ -18,19 +16,13 @@ use wire::{Kind, NodeId};
 /// The links of all nodes, and when to advertise ours.
 pub(crate) struct LinkStates {
     topology: Topology,
-    /// `None` after a change of links.
-    routes: Option<Routes>,
+    /// Computed routes, and when they were computed; `None` after a change of links.
+    routes: Option<(BTreeMap<NodeId, Route>, Instant)>,
     /// When to advertise our links again.
     next: Instant,
     last: Instant,
     /// Pause after the last record. It grows while our links keep changing.
     pause: Duration,
-}
-
-/// Computed routes, and when they were computed.
-struct Routes {
-    routes: BTreeMap<NodeId, Route>,
-    found: Instant,
 }
 
 impl LinkStates {
@@ -63,7 +55,7 @@ impl LinkStates {
         now: Instant,
     ) {
         for lost in awaiting_route(&context.transport.peers) {
-            let leads_there = lost == node || state.links.iter().any(|link| link.node == prefix_of(&lost));
+            let leads_there = lost == node || has_link(&state, &lost);
             let Some(peer) = context.transport.peers.get_mut(&lost) else { continue };
             // There may be a route now, over the advertised links or through this node.
             let at = if leads_there { now } else { now + CIRCUIT_RETRY };
@@ -92,19 +84,14 @@ impl LinkStates {
     /// The best route to a peer over hops.
     pub(super) fn route_to(&mut self, node: &NodeId, peers: &Peers, now: Instant) -> Option<Route> {
         let mut own = peers.links();
-        if let Some(peer) = peers.get(node).filter(|peer| !peer.circuit_search.tried_hops().is_empty()) {
-            own.retain(|(hop, _)| !peer.circuit_search.tried_hops().contains(hop));
+        let tried = peers.get(node).map_or(&[][..], |peer| &peer.circuit_search.tried_hops);
+        if !tried.is_empty() || own.iter().any(|(link, _)| link == node) {
+            own.retain(|(hop, _)| !tried.contains(hop));
             return self.topology.route_around(&own, node, now);
         }
-        if own.iter().any(|(link, _)| link == node) {
-            return self.topology.route_around(&own, node, now);
-        }
-        let is_old = |routes: &Routes| now >= routes.found + ROUTES_LIFE;
-        if self.routes.as_ref().is_none_or(is_old) {
-            let routes = self.topology.routes(&own, now);
-            self.routes = Some(Routes { routes, found: now });
-        }
-        self.routes.as_ref()?.routes.get(node).cloned()
+        self.routes.take_if(|(_, found)| now >= *found + ROUTES_LIFE);
+        let (routes, _) = self.routes.get_or_insert_with(|| (self.topology.routes(&own, now), now));
+        routes.get(node).cloned()
     }
 
     /// Avoids these hops for a while, because a circuit over them has failed.
@@ -130,6 +117,7 @@ impl LinkStates {
         self.next
     }
 
+    /// Advertises our links if that is due and they have changed enough.
     pub(super) fn handle_timeout(
         &mut self,
         is_hop: bool,
@@ -138,30 +126,17 @@ impl LinkStates {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        if now >= self.next {
-            let is_alone = context.transport.peers.is_alone();
-            self.next = now + if is_alone { LINK_STATE_INTERVAL_ALONE } else { LINK_STATE_INTERVAL };
-            self.advertise_links(is_hop, connections, reachability, context, now);
+        if now < self.next {
+            return;
         }
-    }
-
-    fn advertise_links(
-        &mut self,
-        is_hop: bool,
-        connections: &ConnectionManager,
-        reachability: &Reachability,
-        context: &mut Context<'_>,
-        now: Instant,
-    ) {
+        let is_alone = context.transport.peers.is_alone();
+        self.next = now + if is_alone { LINK_STATE_INTERVAL_ALONE } else { LINK_STATE_INTERVAL };
         if context.membership.is_revoked() || !context.members.is_listed(&context.own) {
             return;
         }
         let key = Key { kind: Kind::LinkState, owner: context.own, name: String::new() };
-        let advertised = context
-            .directory
-            .registry()
-            .get(&key)
-            .and_then(|record| record.content(&context.members.id()).ok());
+        let record = context.directory.registry().get(&key);
+        let advertised = record.and_then(|record| record.content(&context.members.id()).ok());
         let advertised = match &advertised {
             Some(Content::LinkState { state, .. }) => Some(state),
             _ => None,
@@ -199,12 +174,8 @@ impl LinkStates {
         let mut links = context.transport.peers.links();
         links.retain(|(node, _)| connections.is_lasting(node, context));
         // Anchors first, because they lead to the other nodes.
-        let is_anchor = |node: &NodeId| self.topology.state(node).is_some_and(|state| state.is_anchor);
-        let is_advertised = |node: &NodeId| {
-            advertised
-                .is_some_and(|advertised| advertised.links.iter().any(|link| link.node == prefix_of(node)))
-        };
-        links.sort_by_cached_key(|(node, ms)| (!is_anchor(node), !is_advertised(node), *ms));
+        let is_advertised = |node: &NodeId| advertised.is_some_and(|state| has_link(state, node));
+        links.sort_by_cached_key(|(node, ms)| (!self.topology.is_anchor(node), !is_advertised(node), *ms));
         let link = |(node, ms): &(NodeId, u32)| Link {
             node: prefix_of(node),
             round_trip_ms: u16::try_from(*ms).unwrap_or(u16::MAX),
@@ -224,7 +195,11 @@ impl LinkStates {
 
 /// The missing peers for which no circuit has failed yet.
 fn awaiting_route(peers: &Peers) -> Vec<NodeId> {
-    peers.missing().filter(|peer| !peer.circuit_search.has_failed()).map(|peer| peer.node).collect()
+    peers.missing().filter(|peer| peer.circuit_search.failures == 0).map(|peer| peer.node).collect()
+}
+
+pub(super) fn has_link(state: &LinkState, node: &NodeId) -> bool {
+    state.links.iter().any(|link| link.node == prefix_of(node))
 }
 
 /// Whether at most the round trips differ.

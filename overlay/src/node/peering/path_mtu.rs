@@ -4,8 +4,7 @@
 //! rejects packets that are too long. The interface's MTU grows at once, but shrinks only after all paths have been
 //! narrower for a while, because programs read it and cope badly with frequent changes.
 
-use super::PeeringOutput;
-use super::transport::Transport;
+use super::{PeeringOutput, Transport};
 use crate::limits::INTERFACE_MTU_KEPT;
 use crate::node::Output;
 use crate::peer::Peer;
@@ -61,9 +60,9 @@ impl InterfaceMtu {
 
 /// Sends a probe of the path MTU to a peer, if one is due.
 pub(super) fn probe_if_due(node: NodeId, transport: &mut Transport, now: Instant) {
-    let Some(look) = transport.peers.get(&node).map(|peer| look_of(peer, transport)) else { return };
-    let probe = change_mtu(&node, |path_mtu| path_mtu.poll(&look, now), transport).flatten();
-    if let (Some(probe), Some(path)) = (probe, look.path)
+    let Some(snapshot) = transport.peers.get(&node).map(|peer| snapshot_of(peer, transport)) else { return };
+    let probe = change_mtu(&node, |path_mtu| path_mtu.poll(&snapshot, now), transport).flatten();
+    if let (Some(probe), Some(path)) = (probe, snapshot.path)
         && let Some(bytes) =
             transport.seal_control(&node, &Message::measure(probe.token, probe.length.into()))
         && let Some((remote, bytes)) = transport.addressed("measure", path.remote, bytes)
@@ -87,7 +86,7 @@ fn change_mtu<R>(
     Some(result)
 }
 
-fn look_of(peer: &Peer, transport: &Transport) -> PathSnapshot {
+fn snapshot_of(peer: &Peer, transport: &Transport) -> PathSnapshot {
     let path = peer.sessions.current().and_then(|_| peer.paths.primary());
     PathSnapshot {
         path: path.and_then(|remote| Some(Measured { remote, overhead: overhead_of(remote, transport)? })),

@@ -1,7 +1,6 @@
 //! Overlay pings that the user has requested.
 
-use super::Context;
-use super::transport::Transport;
+use super::{Context, Transport};
 use crate::limits::PINGS_MAX;
 use crate::node::Output;
 use crate::peer::Peer;
@@ -49,16 +48,11 @@ impl Pings {
     }
 
     pub(super) fn handle_timeout(&mut self, context: &mut Context<'_>, now: Instant) {
-        let mut due = vec![];
-        for ping in &mut self.pending {
-            let connected = context.transport.peers.get(&ping.peer).is_some_and(Peer::is_connected);
-            if ping.sent.is_none() && connected {
+        for ping in self.pending.iter_mut().filter(|ping| ping.sent.is_none()) {
+            if context.transport.peers.get(&ping.peer).is_some_and(Peer::is_connected) {
                 ping.sent = Some(now);
-                due.push((ping.peer, ping.token));
+                context.ping(&ping.peer, ping.token, None);
             }
-        }
-        for (node, token) in due {
-            context.transport.send(&node, &context.directory.ping_to(&node, token), None);
         }
         while let Some(at) = self.pending.iter().position(|ping| now >= ping.until) {
             let ticket = self.pending.swap_remove(at).ticket;

@@ -8,19 +8,13 @@
 //! to addresses at which a hop sees the peer. Other addresses that the peer claims get only a few, because it could
 //! name a victim. A node makes at most one hard attempt at a time.
 //!
-//! * `attempt` sends the probes.
-//! * `sockets` opens and closes the sockets for them.
+//! `attempt` sends the probes, and opens and closes the sockets for them.
 
 mod attempt;
-mod sockets;
 
-pub(super) use attempt::{handle_ping, handle_pong};
-pub(super) use sockets::PUNCH_FIRST;
+pub(super) use attempt::{PUNCH_FIRST, Puncher, handle_ping, handle_pong};
 
-use super::Context;
-use super::reachability::Reachability;
-use super::reachability::prober::Prober;
-use super::transport::Transport;
+use super::{Context, Prober, Reachability};
 use crate::drops::DropReason;
 use crate::limits::{
     PUNCH_REQUEST_PAUSE, PUNCH_REQUEST_TIMEOUT, PUNCH_START_DELAY, RELAYED_BEFORE_HARD, SAMPLE_TIME,
@@ -29,7 +23,6 @@ use crate::node::changes::announced_candidates;
 use crate::peers::Peers;
 use attempt::Plan;
 use nat::{Escalation, EscalationLevel, Punch, Side, SocketId, Strategy, Topology};
-use sockets::PunchSockets;
 use std::time::{Duration, Instant};
 use wire::control::Message;
 use wire::record::CANDIDATES_MAX;
@@ -107,11 +100,14 @@ impl Punching {
 
     /// The first socket of the attempt in progress, and the successful socket.
     fn sockets(&self) -> impl Iterator<Item = SocketId> {
-        let running = match &self.state {
-            PunchingState::Running(running) => Some(running.first_socket),
-            PunchingState::Idle | PunchingState::Requested { .. } | PunchingState::Answering { .. } => None,
-        };
-        running.into_iter().chain(self.held)
+        let running = if let PunchingState::Running(running) = &self.state { Some(running) } else { None };
+        running.map(|running| running.first_socket).into_iter().chain(self.held)
+    }
+
+    /// Gives up the current request, and waits before the next.
+    fn pause(&mut self, now: Instant) {
+        self.state = PunchingState::Idle;
+        self.next_request = Some(now + PUNCH_REQUEST_PAUSE);
     }
 
     /// Whether a hard attempt is in progress or about to start.
@@ -124,12 +120,6 @@ impl Punching {
     }
 }
 
-/// Exchanges punch requests with peers, and runs the attempts.
-#[derive(Default)]
-pub(super) struct Puncher {
-    sockets: PunchSockets,
-}
-
 impl Puncher {
     /// Advances the search for a direct path to a peer.
     pub(super) fn advance(
@@ -140,43 +130,41 @@ impl Puncher {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        attempt::advance(node, &mut self.sockets, context, now);
+        self.run(node, context, now);
         let Some(peer) = context.transport.peers.get_mut(&node) else { return };
         let primary = peer.paths.primary();
-        let is_relayed = peer.is_connected() && primary.is_some_and(|remote| !remote.is_direct());
+        let is_relayed = peer.is_connected() && peer.primary_circuit().is_some();
+        let punching = &mut peer.punching;
         if !is_relayed {
-            peer.punching.relayed_since = None;
-            peer.punching.next_evaluation = None;
-            if matches!(
-                peer.punching.state,
-                PunchingState::Requested { .. } | PunchingState::Answering { .. }
-            ) {
+            punching.relayed_since = None;
+            punching.next_evaluation = None;
+            if !matches!(punching.state, PunchingState::Running(_)) {
                 // There is a direct path now, or no session to send requests through.
-                peer.punching.state = PunchingState::Idle;
+                punching.state = PunchingState::Idle;
             }
-            return self.sockets.release_held(node, primary, context.transport, now);
+            return self.release_held(node, primary, context.transport, now);
         }
         let (rx, tx) = peer.shared.bytes();
         let traffic = rx.wrapping_add(tx);
-        peer.punching.relayed_since.get_or_insert((now, traffic));
-        if std::mem::replace(&mut peer.punching.traffic, traffic) != traffic {
-            peer.punching.escalation.handle_use();
+        punching.relayed_since.get_or_insert((now, traffic));
+        if std::mem::replace(&mut punching.traffic, traffic) != traffic {
+            punching.escalation.handle_use();
         }
-        match &peer.punching.state {
+        match &punching.state {
             PunchingState::Requested { since, .. } if now >= *since + PUNCH_REQUEST_TIMEOUT => {
-                peer.punching.state = PunchingState::Idle;
-                peer.punching.next_request = Some(now + PUNCH_REQUEST_PAUSE);
+                punching.pause(now)
             }
             PunchingState::Answering { until, .. } if now >= *until => {
                 self.answer(node, prober.reachability(), context, now)
             }
-            PunchingState::Idle if peer.punching.next_evaluation.is_none_or(|at| now >= at) => {
-                peer.punching.next_evaluation = Some(now + PUNCH_REQUEST_PAUSE / 10);
+            PunchingState::Idle if punching.next_evaluation.is_none_or(|at| now >= at) => {
+                punching.next_evaluation = Some(now + PUNCH_REQUEST_PAUSE / 10);
                 request_if_due(node, prober, topology, context, now);
             }
-            PunchingState::Idle => {}
-            PunchingState::Requested { .. } | PunchingState::Answering { .. } | PunchingState::Running(_) => {
-            }
+            PunchingState::Idle
+            | PunchingState::Requested { .. }
+            | PunchingState::Answering { .. }
+            | PunchingState::Running(_) => {}
         }
     }
 
@@ -206,7 +194,7 @@ impl Puncher {
                 let level = *level;
                 punching.escalation.handle_sides(&ours, &theirs, now);
                 let plan = Plan { level, ours, theirs, start: now + PUNCH_START_DELAY };
-                attempt::begin(node, plan, &mut self.sockets, context, now);
+                self.begin(node, plan, context, now);
             }
             // Both sides have sent a request. The one from the node with the lower id counts.
             (PunchingState::Requested { .. }, false) if we_go_first => {}
@@ -218,20 +206,15 @@ impl Puncher {
                     // The peer will send another request later.
                     return;
                 }
-                let nonce = request.nonce;
+                let is_sampling =
+                    needs_sample(strategy, prober.reachability()) && prober.sample(context, now);
+                let until = if is_sampling { now + SAMPLE_TIME / 2 } else { now };
+                let Some(peer) = context.transport.peers.get_mut(&node) else { return };
                 let theirs = Box::new(theirs);
-                punching.state = PunchingState::Answering { nonce, level, theirs, until: now, is_hard };
-                if needs_sample(strategy, prober.reachability()) && prober.sample(context, now) {
-                    answer_later(node, &mut context.transport.peers, now);
-                }
+                peer.punching.state =
+                    PunchingState::Answering { nonce: request.nonce, level, theirs, until, is_hard };
             }
-            (
-                PunchingState::Idle
-                | PunchingState::Requested { .. }
-                | PunchingState::Answering { .. }
-                | PunchingState::Running(_),
-                _,
-            ) => {}
+            _ => {}
         }
     }
 
@@ -246,16 +229,7 @@ impl Puncher {
         let ours = reachability.own_side(context, now);
         context.transport.send(&node, &request_message(nonce, true, level, ours.clone()), None);
         let plan = Plan { level, ours, theirs: *theirs, start: now + half + PUNCH_START_DELAY };
-        attempt::begin(node, plan, &mut self.sockets, context, now);
-    }
-
-    /// Closes sockets that finished attempts have left open.
-    pub(super) fn handle_timeout(&mut self, transport: &mut Transport, now: Instant) {
-        self.sockets.close_due(transport, now);
-    }
-
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        self.sockets.deadline()
+        self.begin(node, plan, context, now);
     }
 }
 
@@ -277,7 +251,12 @@ fn request_if_due(
         return;
     }
     let Some(step) = punching.escalation.step() else { return };
-    if step.strategy.is_hard() && !may_punch_hard(&node, &context.transport.peers, now) {
+    let is_hard = step.strategy.is_hard();
+    let is_used =
+        |(since, bytes): (Instant, u64)| now >= since + RELAYED_BEFORE_HARD && punching.traffic != bytes;
+    if is_hard
+        && (!punching.relayed_since.is_some_and(is_used) || is_punching_hard(&node, &context.transport.peers))
+    {
         return;
     }
     if needs_sample(step.strategy, prober.reachability()) && prober.sample(context, now) {
@@ -286,14 +265,10 @@ fn request_if_due(
     }
     let nonce = context.random.u64();
     if let Some(peer) = context.transport.peers.get_mut(&node) {
-        let is_hard = step.strategy.is_hard();
         peer.punching.state = PunchingState::Requested { nonce, since: now, level: step.level, is_hard };
     }
-    context.transport.send(
-        &node,
-        &request_message(nonce, false, step.level, prober.reachability().own_side(context, now)),
-        None,
-    );
+    let ours = prober.reachability().own_side(context, now);
+    context.transport.send(&node, &request_message(nonce, false, step.level, ours), None);
 }
 
 fn request_message(nonce: u64, is_answer: bool, level: EscalationLevel, ours: Side) -> Message {
@@ -321,29 +296,10 @@ fn needs_sample(strategy: Strategy, reachability: &Reachability) -> bool {
     moves && !matches!(strategy, Strategy::Hopeless(_))
 }
 
-fn may_punch_hard(node: &NodeId, peers: &Peers, now: Instant) -> bool {
-    let is_used = peers.get(node).is_some_and(|peer| {
-        let (rx, tx) = peer.shared.bytes();
-        peer.punching
-            .relayed_since
-            .is_some_and(|(since, bytes)| now >= since + RELAYED_BEFORE_HARD && rx.wrapping_add(tx) != bytes)
-    });
-    is_used && !is_punching_hard(node, peers)
-}
-
 /// Whether a hard attempt with another peer is in progress, no matter which side requested it. Each one opens
 /// hundreds of sockets, so a node makes only one at a time.
 fn is_punching_hard(except: &NodeId, peers: &Peers) -> bool {
     peers.values().any(|peer| peer.node != *except && peer.punching.is_hard())
-}
-
-fn answer_later(node: NodeId, peers: &mut Peers, now: Instant) {
-    let at = now + SAMPLE_TIME / 2;
-    if let Some(peer) = peers.get_mut(&node)
-        && let PunchingState::Answering { until, .. } = &mut peer.punching.state
-    {
-        *until = at;
-    }
 }
 
 /// Starts the search again for all peers after a change of network or addresses.

@@ -12,11 +12,12 @@ mod samples;
 
 use super::Context;
 use super::punching::PUNCH_FIRST;
-use nat::{Observations, Remote, Side, SocketId};
+use nat::{Observations, Remote, Side, SocketId, distinct};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 use wire::address::{BlockSize, is_internet};
+use wire::record::CANDIDATES_MAX;
 use wire::{Candidate, NatProfile, NodeId};
 
 /// Hosts in the same block are probably on the same network segment.
@@ -53,28 +54,17 @@ impl Reachability {
     /// Addresses where we may be reachable: first those mapped by a router, then those seen from outside, then local
     /// ones.
     pub(super) fn all_candidates(&self, context: &Context<'_>, now: Instant) -> Vec<Candidate> {
-        let mut all: Vec<Candidate> = Vec::new();
         let seen = self.seen.reflexive(now);
-        for candidate in self.mapped.iter().chain(&seen).chain(&self.local) {
-            if !all.contains(candidate) && !context.is_inside(candidate.socket_address()) {
-                all.push(*candidate);
-            }
-        }
-        all.truncate(wire::record::CANDIDATES_MAX);
-        all
+        let all = self.mapped.iter().chain(&seen).chain(&self.local).copied();
+        distinct(all.filter(|candidate| !context.is_inside(candidate.socket_address())), CANDIDATES_MAX)
     }
 
     /// The description of our side in a punch request.
     pub(super) fn own_side(&self, context: &Context<'_>, now: Instant) -> Side {
-        let mut candidates = self.all_candidates(context, now);
-        for tentative in self.seen.tentative(now) {
-            if !candidates.contains(&tentative) && candidates.len() < wire::record::CANDIDATES_MAX {
-                candidates.push(tentative);
-            }
-        }
+        let candidates = self.all_candidates(context, now).into_iter().chain(self.seen.tentative(now));
         Side {
             profile: self.profile,
-            candidates,
+            candidates: distinct(candidates, CANDIDATES_MAX),
             public: self.public(now),
             predicted: self.seen.predicted(now),
         }

@@ -13,12 +13,11 @@ use wire::{Candidate, NodeId, NoisePublicKey};
 pub(crate) struct Roster {
     mtu_max: u16,
     idle_interval: Option<Duration>,
-    has_added: bool,
 }
 
 impl Roster {
     pub(super) fn new(mtu_max: u16) -> Self {
-        Self { mtu_max, idle_interval: None, has_added: false }
+        Self { mtu_max, idle_interval: None }
     }
 
     /// Interval of the keepalives; `None` until the lifetime of NAT mappings is known.
@@ -29,13 +28,8 @@ impl Roster {
     /// Sets the interval of the keepalives, for present and future peers.
     pub(super) fn set_idle_interval(&mut self, interval: Duration, peers: &mut Peers) {
         if self.idle_interval.replace(interval) != Some(interval) {
-            peers.values_mut().for_each(|peer| peer.paths.handle_idle_interval(interval));
+            peers.values_mut().for_each(|peer| peer.paths.idle_interval = Some(interval));
         }
-    }
-
-    /// Whether a peer was added since the last call.
-    pub(super) fn take_added(&mut self) -> bool {
-        std::mem::take(&mut self.has_added)
     }
 
     /// Adds a peer whose keys are known without a record, such as a stored contact. Ignores revoked nodes.
@@ -46,10 +40,10 @@ impl Roster {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        let members = context.members;
-        let is_out = members.chain(&contact.node).is_some_and(|chain| members.is_revoked(chain));
-        if !is_out && let Some(peer) = self.ensure_peer(contact.node, contact.noise_key, context, now) {
-            peer.paths.handle_candidates(source, &contact.candidates);
+        if !context.is_revoked(&contact.node)
+            && let Some(peer) = self.ensure_peer(contact.node, contact.noise_key, context, now)
+        {
+            peer.paths.candidates.replace(source, &contact.candidates);
         }
     }
 
@@ -66,7 +60,7 @@ impl Roster {
         let outside: Vec<Candidate> = announced.iter().copied().filter(is_outside).collect();
         if let Some(peer) = self.ensure_peer(node, noise_key, context, now) {
             let before = peer.paths.targets();
-            peer.paths.handle_candidates(Source::Record, &outside);
+            peer.paths.candidates.replace(Source::Record, &outside);
             if !peer.is_connected() && peer.paths.targets() != before {
                 peer.reset_backoff(now);
             }
@@ -107,13 +101,10 @@ impl Roster {
             }
             let position = context.transport.peers.free_position();
             let mut peer = Peer::new(node, position, noise_key, context.random.u64(), self.mtu_max, now);
-            if let Some(interval) = self.idle_interval {
-                peer.paths.handle_idle_interval(interval);
-            }
+            peer.paths.idle_interval = self.idle_interval;
             peer.keep_reason.is_kept =
                 context.transport.peers.len() < FULL_MESH_MAX && !context.members.is_open();
             peer.start_handshake(now);
-            self.has_added = true;
             context.transport.peers.insert(node, peer);
             context.transport.push(PeeringOutput::RoutesChanged);
             context.transport.push(PeeringOutput::Added(node));

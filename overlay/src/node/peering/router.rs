@@ -4,19 +4,17 @@ use super::circuit::{self, CircuitRequest, relay, search};
 use super::discovery::Opened;
 use super::handshake::initiator::{self, Answered};
 use super::punching::{self, PunchRequest};
-use super::reachability::{Reachability, is_for_tests};
-use super::session::{self, SessionUse};
+use super::reachability::is_for_tests;
 use super::steps::{self, Step};
 use super::{
     Circuits, ConnectionManager, Context, DiscoveredPeers, Discovery, Initiator, InterfaceMtu, Keepalive,
-    LinkStates, Peering, PeeringOutput, Pings, Prober, Puncher, Relay, Responder, Roster, SessionTable,
-    Staging, Steps, Streams, Transport, Vwires, connections, path_mtu, secrecy, tables,
+    LinkStates, Peering, PeeringOutput, Pings, Prober, Puncher, Reachability, Relay, Responder, Roster,
+    SessionTable, Staging, Streams, Transport, Vwires, connections, path_mtu, secrecy, session,
 };
 use crate::drops::DropReason;
 use crate::node::due;
 use crate::node::membership::Membership;
 use crate::node::{Output, Params, WaitReason};
-
 use crate::random::Random;
 use crate::tables::{Routes, Tables};
 use nat::{Remote, Side, TRAFFIC_CHECK_SLACK};
@@ -47,7 +45,7 @@ impl Peering {
             puncher: Puncher::default(),
             mtu: InterfaceMtu::new(params.mtu_max),
             discovered: DiscoveredPeers::default(),
-            steps: Steps::default(),
+            steps: vec![],
         }
     }
 
@@ -64,7 +62,7 @@ impl Peering {
         transport: &mut Transport,
     ) -> Tables {
         let own = membership.members().own();
-        let peers = tables::peer_rows(&self.vwires, transport);
+        let peers = transport.peer_rows(&self.vwires);
         let connected = peers.iter().flatten().filter(|row| row.session.is_some() && row.remote.is_some());
         self.mtu.handle_longest(connected.map(|row| row.mtu.length).max());
         Tables {
@@ -73,12 +71,12 @@ impl Peering {
             inbound_filter: None,
             vwires: self.vwires.routes(own.claims().node, &transport.peers),
             peers,
-            sessions: self.sessions.indices().sessions(),
+            sessions: self.sessions.indices.sessions(),
             labels: transport.circuits.labels(),
-            mac1_keys: self.responder.mac1_keys().clone(),
-            handshake_limiter: self.responder.limiter().clone(),
+            mac1_keys: self.responder.mac1_keys.clone(),
+            handshake_limiter: self.responder.limiter.clone(),
             response_is_long: Responder::response_is_long(own),
-            address_records: self.discovery.limiter().clone(),
+            address_records: Arc::new(self.discovery.limiter()),
             invites: Arc::new(membership.invite_keys().collect()),
         }
     }
@@ -140,7 +138,7 @@ impl Peering {
         let Some((server, observed)) = self.discovery.handle_server_answer(bytes, remote) else {
             return context.transport.count_drop(DropReason::Unknown);
         };
-        self.prober.handle_server_report(server, observed, context, now);
+        self.prober.handle_server_report(server, observed.socket_address(), context, now);
         self.route_changes(context, now);
         self.discovery.handle_addresses(self.prober.reachability(), context, now);
     }
@@ -156,8 +154,7 @@ impl Peering {
     ) -> Option<Answered> {
         let answered = initiator::read_response(response, remote, &mut self.sessions, context.transport);
         let answered = answered.map_err(|reason| context.transport.count_drop(reason)).ok()?;
-        let (node, remote, observed) = answered.report();
-        self.prober.handle_member_report(node, remote, observed, context, now);
+        self.prober.handle_member_report(answered.node, remote, answered.observed(), context, now);
         self.route_changes(context, now);
         Some(answered)
     }
@@ -177,13 +174,12 @@ impl Peering {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Option<NodeId> {
-        match self.sessions.handle_datagram(index, remote, context, now)? {
-            SessionUse::First(node) => {
-                self.established(node, remote, context.transport, now);
-                Some(node)
-            }
-            SessionUse::Again(node) => Some(node),
+        let used = self.sessions.handle_datagram(index, remote, context, now);
+        let (node, is_first) = used.map_err(|reason| context.transport.count_drop(reason)).ok()?;
+        if is_first {
+            self.established(node, remote, context.transport, now);
         }
+        Some(node)
     }
 
     fn established(&mut self, node: NodeId, remote: Remote, transport: &mut Transport, now: Instant) {
@@ -303,7 +299,7 @@ impl Peering {
             return;
         }
         let Some(peer) = transport.peers.get_mut(&node) else { return };
-        if peer.paths.handle_pong(token, remote, now).is_some_and(|pong| pong.promoted) {
+        if peer.paths.handle_pong(token, remote, now) == Some(true) {
             self.path_moved(node, remote, transport, now);
         }
     }
@@ -368,9 +364,8 @@ impl Peering {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Option<(Instant, WaitReason)> {
-        self.report_added_peers(now);
         let deadlines = [
-            due(self.responder.limiter().deadline(), WaitReason::Handshake),
+            due(self.responder.limiter.deadline(), WaitReason::Handshake),
             due(self.discovered.deadline(), WaitReason::Discovery),
             due(self.discovery.deadline(self.prober.reachability(), context, now), WaitReason::Discovery),
             due(self.prober.deadline(), WaitReason::Reach),
@@ -388,17 +383,13 @@ impl Peering {
         deadlines.into_iter().flatten().min_by_key(|(at, _)| *at)
     }
 
-    fn report_added_peers(&mut self, now: Instant) {
-        if self.roster.take_added() {
-            self.connections.handle_change(now);
-        }
-    }
-
     /// Does the next step of the work that is due. Returns whether there is another one: carry out the outputs, then call
     /// this again.
     pub(crate) fn handle_timeout(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
-        self.report_added_peers(now);
-        let Some(step) = self.steps.take_next() else { return false };
+        if self.steps.is_empty() {
+            self.steps.extend(steps::ROUND.into_iter().rev());
+        }
+        let Some(step) = self.steps.pop() else { return false };
         let reachability = self.prober.reachability();
         let topology = self.link_states.topology();
         match step {
@@ -430,13 +421,13 @@ impl Peering {
             }
             Step::Peers => {
                 let due = context.transport.peers.take_due(TRAFFIC_CHECK_SLACK, now);
-                self.steps.do_next(due.into_iter().map(Step::Sessions));
+                self.steps.extend(due.into_iter().rev().map(Step::Sessions));
             }
             Step::Sessions(node) => {
                 self.sessions.handle_timeout(node, context.transport, now);
                 self.staging.handle_timeout(node, context.transport, now);
-                secrecy::exchange_if_due(node, self.sessions.rekey_after(), context, now);
-                self.steps.do_next([Step::Paths(node), Step::Connect(node)]);
+                secrecy::exchange_if_due(node, self.sessions.rekey_after, context, now);
+                self.steps.extend([Step::Connect(node), Step::Paths(node)]);
             }
             Step::Paths(node) => self.run_paths(node, context, now),
             Step::Connect(node) => {
@@ -452,7 +443,7 @@ impl Peering {
                 self.link_states.handle_timeout(is_hop, &self.connections, reachability, context, now);
             }
         }
-        !self.steps.is_done()
+        !self.steps.is_empty()
     }
 
     fn run_streams(&mut self, context: &mut Context<'_>, now: Instant) {
@@ -469,9 +460,7 @@ impl Peering {
     fn run_paths(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {
         let Some(peer) = context.transport.peers.get_mut(&node) else { return };
         match peer.paths.poll_output(peer.shared.traffic(), now) {
-            nat::Output::Probe(token, remote) => {
-                context.transport.send(&node, &context.directory.ping_to(&node, token), Some(remote));
-            }
+            nat::Output::Probe(token, remote) => context.ping(&node, token, Some(remote)),
             nat::Output::Promoted(remote) => self.path_moved(node, remote, context.transport, now),
             nat::Output::Suspect => {
                 search::probe_first_hop(node, context.transport, now);
@@ -484,9 +473,9 @@ impl Peering {
                 self.link_changed(node, context.transport, now);
                 context.transport.push(PeeringOutput::Lost(node));
             }
-            nat::Output::Wait(..) => return,
+            nat::Output::Wait => return,
         }
-        self.steps.do_next([Step::Paths(node)]);
+        self.steps.push(Step::Paths(node));
     }
 
     fn ensure_circuit(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {

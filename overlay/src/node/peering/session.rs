@@ -2,13 +2,11 @@
 
 use super::indices::Indices;
 use super::reachability::is_for_tests;
-use super::transport::Transport;
-use super::{Context, PeeringOutput, secrecy};
+use super::{Context, PeeringOutput, Transport, secrecy};
 use crate::drops::DropReason;
 use crate::limits::UNUSED_SESSION_LIFE;
 use crate::node::WaitReason;
 use crate::peer::{ConnectState, Held, Peer, Terms};
-use crate::random::Random;
 use crate::sent::Handshakes;
 use crate::session::{Role, Session};
 use nat::Remote;
@@ -19,49 +17,15 @@ use wire::{NodeId, Revision};
 
 /// The receiver indices of all sessions, and the age at which sessions are replaced.
 pub(crate) struct SessionTable {
-    indices: Indices,
-    rekey_after: Duration,
-    counts: Handshakes,
-}
-
-/// The result of an authenticated datagram.
-pub(super) enum SessionUse {
-    /// The peer has used a session for the first time, so we can encrypt with it.
-    First(NodeId),
-    /// The session was in use already.
-    Again(NodeId),
+    pub(super) indices: Indices,
+    pub(crate) rekey_after: Duration,
+    /// Number of handshakes that led to a session.
+    pub(crate) counts: Handshakes,
 }
 
 impl SessionTable {
     pub(super) fn new(rekey_after: Duration) -> Self {
         Self { indices: Indices::default(), rekey_after, counts: Handshakes::default() }
-    }
-
-    pub(super) fn rekey_after(&self) -> Duration {
-        self.rekey_after
-    }
-
-    pub(crate) fn set_rekey_after(&mut self, rekey_after: Duration) {
-        self.rekey_after = rekey_after;
-    }
-
-    /// Number of handshakes that led to a session.
-    pub(crate) fn handshake_counts(&self) -> Handshakes {
-        self.counts
-    }
-
-    pub(super) fn indices(&self) -> &Indices {
-        &self.indices
-    }
-
-    /// Reserves an index for a handshake with a peer; `None` if the table is full.
-    pub(super) fn reserve(&mut self, node: NodeId, random: &mut Random) -> Option<u32> {
-        self.indices.reserve(node, random)
-    }
-
-    /// Frees the index of a handshake that has not led to a session.
-    pub(super) fn free(&mut self, index: u32) {
-        self.indices.free(index);
     }
 
     /// Installs a session and frees the indices of the sessions that it displaces.
@@ -93,43 +57,38 @@ impl SessionTable {
         context.transport.push(PeeringOutput::TablesChanged);
     }
 
-    /// Handles an authenticated datagram of a session. `None` if it is dropped.
+    /// Handles an authenticated datagram of a session. Returns the peer, and whether it has used the session for the first
+    /// time, so that we can encrypt with it.
     pub(super) fn handle_datagram(
         &mut self,
         index: u32,
         remote: Remote,
         context: &mut Context<'_>,
         now: Instant,
-    ) -> Option<SessionUse> {
-        let session = self.indices.session(index).cloned();
-        let node = session.as_ref().and_then(|session| context.transport.peers.at(session.peer));
-        let (Some(session), Some(node)) = (session, node) else {
-            context.transport.count_drop(DropReason::NoSession);
-            return None;
-        };
+    ) -> Result<(NodeId, bool), DropReason> {
+        let session = self.indices.session(index).ok_or(DropReason::NoSession)?;
+        let node = context.transport.peers.at(session.peer).ok_or(DropReason::NoSession)?;
         if !context.transport.circuits.is_end_of(&node, remote) {
             // Another member has made this circuit, so it does not lead to this peer.
-            context.transport.count_drop(DropReason::NoCircuit);
-            return None;
+            return Err(DropReason::NoCircuit);
         }
         session.confirm();
-        let peer = context.transport.peers.get_mut(&node)?;
+        let peer = context.transport.peers.get_mut(&node).ok_or(DropReason::NoSession)?;
         peer.shared.roaming_reported.store(false, Relaxed);
-        if peer.sessions.confirm(index, context.own < node) {
+        let is_first = peer.sessions.confirm(index, context.own < node);
+        if is_first {
             peer.attempts.drain(..).for_each(|attempt| self.indices.free(attempt.local_index));
-            return Some(SessionUse::First(node));
-        }
-        if !is_for_tests(remote) {
+        } else if !is_for_tests(remote) {
             peer.paths.handle_datagram(remote, now);
         }
-        Some(SessionUse::Again(node))
+        Ok((node, is_first))
     }
 
     /// Ends the expired sessions with a peer, and starts a rekey if it is due.
     pub(super) fn handle_timeout(&mut self, node: NodeId, transport: &mut Transport, now: Instant) {
         let Some(peer) = transport.peers.get_mut(&node) else { return };
         peer.sessions.note_traffic(peer.shared.traffic(), now);
-        let expired = peer.sessions.take_ended(now);
+        let expired = peer.sessions.take(|held| now >= held.end());
         let is_due = peer.sessions.rekey(self.rekey_after).is_none_or(|at| now >= at);
         if is_due && peer.is_wanted(now) {
             peer.start_handshake(now);
@@ -145,7 +104,7 @@ impl SessionTable {
 
     /// Ends all sessions with a peer.
     pub(super) fn close_all(&mut self, peer: &mut Peer) {
-        peer.sessions.take_all().iter().for_each(|held| self.indices.free(held.session.local_index));
+        peer.sessions.take(|_| true).iter().for_each(|held| self.indices.free(held.session.local_index));
     }
 
     /// Frees all indices of a removed peer.

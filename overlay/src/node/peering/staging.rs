@@ -1,12 +1,10 @@
 //! Packets that wait for a session.
 
-use super::PeeringOutput;
-use super::transport::Transport;
+use super::{PeeringOutput, Transport};
 use crate::drops::DropReason;
 use crate::limits::STAGED_PACKETS_TOTAL_MAX;
 use crate::node::Output;
 use crate::peer::Peer;
-use nat::Remote;
 use std::time::Instant;
 use wire::NodeId;
 use wire::icmp::Unreachable;
@@ -27,19 +25,15 @@ impl Staging {
         transport: &mut Transport,
         now: Instant,
     ) {
-        let node = transport.peers.at(position);
-        let Some((node, peer)) = node.and_then(|node| Some((node, transport.peers.get(&node)?))) else {
+        let Some(peer) = transport.peers.at(position).and_then(|node| transport.peers.get(&node)) else {
             return transport.refuse_packet(packet, Unreachable::NoRoute, DropReason::NoRoute);
         };
-        let has_session = peer.is_connected();
-        let primary = peer.paths.primary();
-        let has_first_hop = |label| transport.first_hop(label).is_some();
-        if has_session && !matches!(primary, Some(Remote::Circuit(label)) if !has_first_hop(label)) {
+        let node = peer.node;
+        if transport.can_send(peer) {
             return transport.push(PeeringOutput::Retry { node, packet });
         }
         let Some(peer) = transport.peers.get_mut(&node) else { return };
-        peer.mark_used(now);
-        peer.retry_now(now);
+        peer.need_session(now);
         let full = self.count >= STAGED_PACKETS_TOTAL_MAX;
         let refused = if full { Some(packet) } else { peer.stage(packet, now) };
         match refused {
@@ -64,9 +58,10 @@ impl Staging {
     /// Refuses the packets that have waited too long for a peer.
     pub(super) fn handle_timeout(&mut self, node: NodeId, transport: &mut Transport, now: Instant) {
         let Some(peer) = transport.peers.get_mut(&node) else { return };
-        for packet in peer.take_old_packets(now) {
+        let old = peer.staged.iter().take_while(|staged| now >= staged.until).count();
+        for staged in peer.staged.drain(..old).collect::<Vec<_>>() {
             self.count -= 1;
-            transport.refuse_packet(packet, Unreachable::HostUnreachable, DropReason::PeerOffline);
+            transport.refuse_packet(staged.packet, Unreachable::HostUnreachable, DropReason::PeerOffline);
         }
     }
 

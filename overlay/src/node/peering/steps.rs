@@ -5,12 +5,10 @@
 //! before the next.
 
 use super::circuit::search;
-use super::session::SessionTable;
-use super::transport::Transport;
+use super::{SessionTable, Transport};
 use crate::node::WaitReason;
 use crate::peer::Peer;
 use nat::Topology;
-use std::collections::VecDeque;
 use std::time::Instant;
 use wire::NodeId;
 
@@ -48,41 +46,21 @@ pub(super) enum Step {
     LinkState,
 }
 
-/// The rest of the work that is due.
-#[derive(Default)]
-pub(super) struct Steps(VecDeque<Step>);
-
-impl Steps {
-    /// The next step. Starts a new round if the last one is over.
-    pub(super) fn take_next(&mut self) -> Option<Step> {
-        if self.is_done() {
-            self.do_next([
-                Step::Limiter,
-                Step::Discovery,
-                Step::Reachability,
-                Step::Keepalive,
-                Step::Streams,
-                Step::Circuits,
-                Step::Pings,
-                Step::Connections,
-                Step::Peers,
-                Step::PunchSockets,
-                Step::InterfaceMtu,
-                Step::LinkState,
-            ]);
-        }
-        self.0.pop_front()
-    }
-
-    pub(super) fn is_done(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Inserts steps before all others.
-    pub(super) fn do_next(&mut self, steps: impl IntoIterator<Item = Step, IntoIter: DoubleEndedIterator>) {
-        steps.into_iter().rev().for_each(|step| self.0.push_front(step));
-    }
-}
+/// The steps of a round, in order.
+pub(super) const ROUND: [Step; 12] = [
+    Step::Limiter,
+    Step::Discovery,
+    Step::Reachability,
+    Step::Keepalive,
+    Step::Streams,
+    Step::Circuits,
+    Step::Pings,
+    Step::Connections,
+    Step::Peers,
+    Step::PunchSockets,
+    Step::InterfaceMtu,
+    Step::LinkState,
+];
 
 /// The next deadline of all peers and its reason.
 pub(super) fn next_of_peers(

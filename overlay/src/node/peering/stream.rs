@@ -11,11 +11,11 @@ use crate::limits::{
 use crate::node::Output;
 use crate::peer::Peer;
 use crate::peers::Peers;
-use nat::Remote;
+use nat::{Remote, distinct};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Instant;
-use wire::NodeId;
+use wire::{Candidate, NodeId};
 
 /// When a node opens streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,19 +88,19 @@ impl Streams {
     /// Keeps a stream open until a deadline, because a joiner has sent a message through it.
     pub(crate) fn keep(&mut self, remote: Remote, until: Instant) {
         if let Remote::Stream(number) = remote
-            && let Some(look) = self.accepted.get_mut(&number)
+            && let Some(check) = self.accepted.get_mut(&number)
         {
-            *look = until.max(*look);
+            *check = until.max(*check);
         }
     }
 
     /// Returns the streams to close: those that no connected peer uses, including those that never authenticated.
     pub(super) fn take_unused(&mut self, peers: &Peers, now: Instant) -> Vec<u32> {
         let serves = |stream| peers.connected().any(|peer| peer.paths.uses(stream));
-        let due = self.accepted.iter_mut().filter(|(_, look)| now >= **look);
+        let due = self.accepted.iter_mut().filter(|(_, check)| now >= **check);
         let mut unused = vec![];
-        for (number, look) in due {
-            *look = now + STREAM_CHECK_INTERVAL;
+        for (number, check) in due {
+            *check = now + STREAM_CHECK_INTERVAL;
             if !serves(Remote::Stream(*number)) {
                 unused.push(*number);
             }
@@ -115,8 +115,7 @@ impl Streams {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        let is_reached = !context.transport.peers.is_alone();
-        if is_reached {
+        if !context.transport.peers.is_alone() {
             self.next_dial = now + STREAM_AFTER;
             return self.retry_udp(&mut context.transport.peers, now);
         }
@@ -124,23 +123,17 @@ impl Streams {
             return;
         }
         self.next_dial = now + STREAM_RETRY;
-        let mut addresses: Vec<SocketAddr> = vec![];
+        let mut addresses = vec![];
         for peer in context.transport.peers.missing() {
             let advertised = port_of(&peer.node);
-            for candidate in peer.paths.candidates.targets() {
-                let address = candidate.socket_address();
-                for port in advertised.into_iter().chain([STREAM_PORT, address.port()]) {
-                    let address = SocketAddr::new(address.ip(), port);
-                    if !addresses.contains(&address) {
-                        addresses.push(address);
-                    }
-                }
+            for address in peer.paths.candidates.targets().iter().map(Candidate::socket_address) {
+                let ports = advertised.into_iter().chain([STREAM_PORT, address.port()]);
+                addresses.extend(ports.map(|port| SocketAddr::new(address.ip(), port)));
             }
         }
-        let count = addresses.len();
-        for i in 0..count.min(STREAM_DIALS_MAX) {
-            let address = addresses[(self.turn + i) % count];
-            context.transport.emit(Output::Dial(address));
+        let addresses = distinct(addresses, usize::MAX);
+        for i in 0..addresses.len().min(STREAM_DIALS_MAX) {
+            context.transport.emit(Output::Dial(addresses[(self.turn + i) % addresses.len()]));
         }
         self.turn += STREAM_DIALS_MAX;
     }
@@ -151,27 +144,19 @@ impl Streams {
             return;
         }
         self.next_udp = now + UDP_RETRY;
-        let by_stream = |peer: &&Peer| matches!(peer.paths.primary(), Some(Remote::Stream(_)));
-        let nodes: Vec<NodeId> = peers.values().filter(by_stream).map(|peer| peer.node).collect();
-        for node in nodes {
-            if let Some(peer) = peers.get_mut(&node) {
-                peer.paths.handle_upgrade(now);
-            }
-        }
+        let by_stream = |peer: &Peer| matches!(peer.paths.primary(), Some(Remote::Stream(_)));
+        peers.matching_mut(by_stream).for_each(|peer| peer.paths.handle_upgrade(now));
     }
 
     pub(super) fn deadline(&self, context: &Context<'_>) -> Option<Instant> {
-        let accepted = self.accepted.values().min().copied();
-        accepted.into_iter().chain(self.dialling_deadline(context)).min()
-    }
-
-    fn dialling_deadline(&self, context: &Context<'_>) -> Option<Instant> {
-        if !context.transport.peers.is_alone() {
+        let peers = &context.transport.peers;
+        let dialling = if peers.is_alone() {
+            (self.is_enabled && !context.membership.is_revoked() && !peers.is_empty())
+                .then_some(self.next_dial)
+        } else {
             // Without streams there is nothing to replace.
-            let may_have = self.is_enabled || !self.accepted.is_empty();
-            return may_have.then_some(self.next_udp);
-        }
-        (self.is_enabled && !context.membership.is_revoked() && !context.transport.peers.is_empty())
-            .then_some(self.next_dial)
+            (self.is_enabled || !self.accepted.is_empty()).then_some(self.next_udp)
+        };
+        self.accepted.values().copied().chain(dialling).min()
     }
 }

@@ -11,6 +11,8 @@ use crate::peer::Peer;
 use crate::peers::Peers;
 use crate::sent::{TrafficStats, kind_of, kind_of_datagram};
 use crate::session::PlaintextKind;
+use crate::tables::PeerRow;
+use crate::vwire::Vwires;
 use nat::Remote;
 use std::collections::VecDeque;
 use wire::control::Message;
@@ -59,8 +61,10 @@ impl Transport {
 
     /// Encrypts a message and sends it to a peer, over its primary path unless `to` is given.
     pub(crate) fn send(&mut self, node: &NodeId, message: &Message, to: Option<Remote>) {
-        if let Some(remote) = to.or_else(|| self.peers.get(node)?.paths.primary()) {
-            self.send_with_ttl(node, message, remote, None);
+        if let Some(remote) = to.or_else(|| self.peers.get(node)?.paths.primary())
+            && let Some(bytes) = self.seal_control(node, &cbor::encode(message))
+        {
+            self.transmit_as(kind_of(message), remote, bytes, None);
         }
     }
 
@@ -70,19 +74,6 @@ impl Transport {
             peer.epoch = None;
         }
         self.send(node, message, None);
-    }
-
-    /// Like [`Self::send`], with an optional IP TTL.
-    pub(super) fn send_with_ttl(
-        &mut self,
-        node: &NodeId,
-        message: &Message,
-        remote: Remote,
-        ttl: Option<u8>,
-    ) {
-        if let Some(bytes) = self.seal_control(node, &cbor::encode(message)) {
-            self.transmit_as(kind_of(message), remote, bytes, ttl);
-        }
     }
 
     /// The encrypted datagram of a message; `None` without a session.
@@ -136,6 +127,28 @@ impl Transport {
     pub(super) fn first_hop(&self, label: u64) -> Option<(Remote, u64)> {
         let (hop, forward) = self.circuits.first_hop(label)?;
         Some((self.peers.direct_remote(&hop)?, forward))
+    }
+
+    /// Whether there is a session with a peer, and a path whose first hop we reach.
+    pub(crate) fn can_send(&self, peer: &Peer) -> bool {
+        peer.is_connected() && peer.primary_circuit().is_none_or(|label| self.first_hop(label).is_some())
+    }
+
+    /// The rows of all peers for the workers, by position and without the access policy.
+    pub(super) fn peer_rows(&self, vwires: &Vwires) -> Vec<Option<PeerRow>> {
+        let row = |node: &Option<NodeId>| {
+            let peer = self.peers.get(node.as_ref()?)?;
+            Some(PeerRow {
+                session: peer.sessions.current().map(|held| held.session.clone()),
+                remote: peer.paths.primary(),
+                first_hop: peer.primary_circuit().and_then(|label| self.first_hop(label)),
+                mtu: peer.path_mtu.mtu(),
+                shared: peer.shared.clone(),
+                filter: None,
+                vwires: vwires.ends_with(&peer.node).cloned(),
+            })
+        };
+        self.peers.positions().iter().map(row).collect()
     }
 
     /// The revision of the session with a peer; the first one if there is no session.

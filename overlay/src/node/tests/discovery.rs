@@ -5,7 +5,8 @@ use crate::limits::{
     ADDRESS_ONLY_PEER_LIFE, ADDRESS_ONLY_PEERS_MAX, ADDRESS_RECORD_LIMITS, ADDRESS_RECORD_URGENT_TIME,
     BEACON_INTERVAL, BEACON_INTERVAL_IDLE, DHT_LOOKUPS_MAX,
 };
-use crate::{AddressRecordSource, Carriers, DhtEvent, DhtRequest, DropReason, Identity};
+use crate::node::peering::{AddressRecordSource, Received};
+use crate::{Carriers, DhtEvent, DhtRequest, DropReason, Identity};
 use nat::Remote;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -77,7 +78,10 @@ fn signed(lab: &Lab, body: &AddressRecordBody, identity: &Identity) -> AddressRe
 }
 
 fn take(lab: &mut Lab, at: usize, address_record: &AddressRecord, source: AddressRecordSource) {
-    lab.command(at, |node, now| node.apply_address_record(address_record, source, None, now));
+    let received = Received::new(address_record, source, None);
+    lab.command(at, |node, now| {
+        node.with_peering(|peering, context| peering.route_record(Ok(received), context, now), now)
+    });
 }
 
 /// Delivers another machine's address record with this address and creation time.

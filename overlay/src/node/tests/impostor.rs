@@ -4,7 +4,7 @@ use super::lab::{Flight, Lab, any_member};
 use crate::DropReason;
 use crate::Identity;
 use crate::limits::REJECT_AFTER;
-use crate::noise::{EnrolmentNoise, Handshake};
+use crate::noise::{Handshake, Noise};
 use crate::random::Random;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -26,13 +26,8 @@ struct Forger {
 impl Forger {
     fn new(invite: Invite, identity: Identity) -> Self {
         let psk = invite.psk();
-        let noise = EnrolmentNoise {
-            secret: &identity.noise,
-            network: &invite.network,
-            invite: &invite.id,
-            psk: &psk,
-        };
-        let handshake = noise.initiator(&mut Random::new([9; 32]));
+        let noise = Noise::enrolment(&identity.noise, &invite.network, &invite.id, psk);
+        let handshake = noise.initiator(None, &mut Random::new([9; 32]));
         Self { invite, identity, handshake }
     }
 

@@ -4,7 +4,7 @@ mod availability;
 mod consent;
 
 use super::lab::{Flight, Lab, UNIX_S};
-use crate::noise::EnrolmentNoise;
+use crate::noise::Noise;
 use crate::random::Random;
 use crate::state::StateFile;
 use crate::{DropReason, HealthCheck, Identity, PublishedService, Sharing};
@@ -125,7 +125,7 @@ fn a_joiner_with_the_link_continues_only_with_an_admin() {
     for shown in [0, 1] {
         let secret = &lab.machines[1].node.identity.noise;
         let psk = &link.psk();
-        let noise = EnrolmentNoise { secret, network: &link.network, invite: &link.id, psk };
+        let noise = Noise::enrolment(secret, &link.network, &link.id, *psk);
         let mut handshake = noise.responder(&mut Random::new([9; 32]));
         handshake.read(&first.body[..FIRST_LENGTH]).unwrap();
         let second = handshake.write(&lab.machines[shown].network().chain.encode()).unwrap();

@@ -4,7 +4,7 @@ use super::lab::{Flight, Lab};
 use super::revision::range;
 use crate::DropReason;
 use crate::fastpath::SlowInput;
-use crate::noise::SessionNoise;
+use crate::noise::Noise;
 use crate::random::Random;
 use ed25519_dalek::Signer;
 use std::time::Duration;
@@ -118,8 +118,8 @@ fn ask_as_later(lab: &mut Lab, revisions: Revisions) -> ResponsePayload {
     let secret = network.secrets.current();
     let id = network.chain.claims().network;
     let psk = secret.psk();
-    let noise = SessionNoise { secret: &identity.noise, network: &id, psk: &psk };
-    let mut handshake = noise.initiator(&to, &mut Random::new([9; 32]));
+    let noise = Noise::session(&identity.noise, &id, psk);
+    let mut handshake = noise.initiator(Some(&to), &mut Random::new([9; 32]));
     let message = handshake.write(&payload).unwrap();
     let bytes = write_initiation(7, &message, &MacKeys::of_receiver(secret, &to), None);
     let from = lab.machines[1].remote;
@@ -162,7 +162,7 @@ fn an_accepting_response_without_a_common_revision_creates_no_session() {
         let secret = network.secrets.current();
         let id = network.chain.claims().network;
         let psk = secret.psk();
-        let noise = SessionNoise { secret: &identity.noise, network: &id, psk: &psk };
+        let noise = Noise::session(&identity.noise, &id, psk);
         let mut handshake = noise.responder(&mut Random::new([9; 32]));
         handshake.read(initiation.noise).unwrap();
         let answer = ResponsePayload::Accepted {

@@ -6,11 +6,9 @@
 use super::CircuitRequest;
 use super::table::Circuit;
 use crate::forwarding::{Budget, Forward, Relayed};
-use crate::limits::{BUDGET_INTERVAL, LABELS_MAX, RELAY_IDLE_TIME, RELAYED_CIRCUITS_PER_NEIGHBOUR_MAX};
+use crate::limits::{BUDGET_INTERVAL, RELAY_IDLE_TIME, RELAYED_CIRCUITS_PER_NEIGHBOUR_MAX};
 use crate::node::budgets::Budgets;
-use crate::node::peering::reachability::Reachability;
-use crate::node::peering::transport::Transport;
-use crate::node::peering::{Context, PeeringOutput};
+use crate::node::peering::{Context, PeeringOutput, Reachability, Transport};
 use crate::peers::Peers;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -103,20 +101,13 @@ impl Relay {
     ) -> Result<(), CircuitEnd> {
         // The route begins with `next`.
         let others = request.route.get(1..).unwrap_or_default();
-        let is_full = context.transport.circuits.relayed().filter(|relayed| relayed.from == from).count()
-            >= RELAYED_CIRCUITS_PER_NEIGHBOUR_MAX;
-        if !self.params.enabled || is_full {
+        let Transport { peers, circuits, .. } = &mut *context.transport;
+        let count = circuits.relayed().filter(|(_, relayed)| relayed.from == from).count();
+        if !self.params.enabled || count >= RELAYED_CIRCUITS_PER_NEIGHBOUR_MAX {
             return Err(CircuitEnd::Refused);
         }
-        if context.transport.peers.direct_remote(&next).is_none() {
-            return Err(CircuitEnd::Unreachable);
-        }
-        let first = context.random.u64();
-        let second = context.random.u64();
-        let position = |node: &NodeId| context.transport.peers.get(node).map(|peer| peer.position);
-        let (Some(position_back), Some(position_on)) = (position(&from), position(&next)) else {
-            return Err(CircuitEnd::Unreachable);
-        };
+        peers.direct_remote(&next).ok_or(CircuitEnd::Unreachable)?;
+        let position = |node| peers.get(node).map(|peer| peer.position).ok_or(CircuitEnd::Unreachable);
         let mut direction = |from, next, position, is_from_end| RelayedCircuit {
             from,
             next,
@@ -129,16 +120,16 @@ impl Relay {
             seen_bytes: 0,
             last_used: now,
         };
-        let onward = direction(from, next, position_on, request.passed.is_empty());
-        let back = direction(next, from, position_back, others.is_empty());
-        let there = context.transport.circuits.entries.insert(Circuit::Relayed(onward), first, LABELS_MAX);
-        let there = there.ok_or(CircuitEnd::Refused)?;
+        let onward = direction(from, next, position(&next)?, request.passed.is_empty());
+        let back = direction(next, from, position(&from)?, others.is_empty());
+        let there =
+            circuits.insert(Circuit::Relayed(onward), context.random.u64()).ok_or(CircuitEnd::Refused)?;
         let twin = Circuit::Relayed(RelayedCircuit { forward: Some(request.label), twin: there, ..back });
-        let Some(here) = context.transport.circuits.entries.insert(twin, second, LABELS_MAX) else {
-            context.transport.circuits.entries.remove(there);
+        let Some(here) = circuits.insert(twin, context.random.u64()) else {
+            circuits.entries.remove(there);
             return Err(CircuitEnd::Refused);
         };
-        if let Some(Circuit::Relayed(relayed)) = context.transport.circuits.entries.get_mut(there) {
+        if let Some(Circuit::Relayed(relayed)) = circuits.entries.get_mut(there) {
             relayed.twin = here;
         }
         context.transport.push(PeeringOutput::TablesChanged);
@@ -172,41 +163,29 @@ impl Relay {
     }
 
     fn close_idle(&mut self, transport: &mut Transport, now: Instant) {
-        let labels: Vec<u64> = transport.circuits.entries.iter().map(|(label, _)| label).collect();
-        let mut idle = vec![];
-        for label in labels {
-            let Some(Circuit::Relayed(relayed)) = transport.circuits.entries.get_mut(label) else {
-                continue;
-            };
+        let circuits = &mut transport.circuits;
+        let labels: Vec<u64> = circuits.relayed().map(|(label, _)| label).collect();
+        for label in &labels {
+            let Some(Circuit::Relayed(relayed)) = circuits.entries.get_mut(*label) else { continue };
             let bytes = relayed.carried.bytes();
-            if bytes != relayed.seen_bytes {
-                relayed.seen_bytes = bytes;
+            if std::mem::replace(&mut relayed.seen_bytes, bytes) != bytes {
                 relayed.last_used = now;
             }
-            let twin = relayed.twin;
-            let last_used = relayed.last_used;
-            let other = match transport.circuits.entries.get(twin) {
-                Some(Circuit::Relayed(other)) => other.last_used,
-                Some(Circuit::End(_)) | None => last_used,
-            };
-            if now >= last_used.max(other) + RELAY_IDLE_TIME {
-                idle.push(label);
-            }
         }
-        for label in idle {
-            if let Some(Circuit::Relayed(relayed)) = transport.circuits.entries.remove(label) {
-                let back = match transport.circuits.entries.get(relayed.twin) {
-                    Some(Circuit::Relayed(twin)) => twin.forward,
-                    Some(Circuit::End(_)) | None => None,
-                };
-                if let Some(label) = back {
-                    let reason = CircuitEnd::Done;
-                    transport.send(&relayed.from, &Message::CircuitClosed { label, reason }, None);
+        let reason = CircuitEnd::Done;
+        for label in labels {
+            let direction = |label| transport.circuits.entries.get(label)?.relayed();
+            let Some(onward) = direction(label) else { continue };
+            let Some(back) = direction(onward.twin) else { continue };
+            if now >= onward.last_used.max(back.last_used) + RELAY_IDLE_TIME {
+                if let Some(label) = back.forward {
+                    let previous = back.next;
+                    transport.send(&previous, &Message::CircuitClosed { label, reason }, None);
                 }
-                close_twin(&relayed, CircuitEnd::Done, transport);
+                super::close(label, reason, transport, now);
             }
         }
-        let used: BTreeSet<NodeId> = transport.circuits.relayed().map(|relayed| relayed.from).collect();
+        let used: BTreeSet<NodeId> = transport.circuits.relayed().map(|(_, relayed)| relayed.from).collect();
         self.budgets.retain(|neighbour| used.contains(neighbour));
     }
 
@@ -224,14 +203,10 @@ pub(super) fn handle_opened(
     transport: &mut Transport,
     now: Instant,
 ) {
-    let Some(Circuit::Relayed(RelayedCircuit { next: before, forward: Some(back), twin, .. })) =
-        transport.circuits.entries.get(here)
-    else {
+    let relayed = transport.circuits.entries.get(here).and_then(Circuit::relayed);
+    let Some(&RelayedCircuit { next: before, forward: Some(back), twin: there, .. }) = relayed else {
         return;
     };
-    let before = *before;
-    let back = *back;
-    let there = *twin;
     if let Some(Circuit::Relayed(relayed)) = transport.circuits.entries.get_mut(there) {
         relayed.forward = Some(forward);
     }
@@ -259,17 +234,13 @@ fn report_observed(
     transport: &mut Transport,
     now: Instant,
 ) {
-    let observed = |(label, circuit): (u64, &Circuit)| match circuit {
-        Circuit::Relayed(relayed) if relayed.is_from_end && is_wanted(label, relayed) => Some((
-            relayed.next,
-            relayed.forward?,
-            addresses_of(&relayed.from, reachability, &transport.peers, now)?,
-        )),
-        Circuit::Relayed(_) | Circuit::End(_) => None,
+    let observed = |(_, relayed): (u64, &RelayedCircuit)| {
+        let addresses = addresses_of(&relayed.from, reachability, &transport.peers, now)?;
+        Some((relayed.next, relayed.forward?, addresses))
     };
-    let all: Vec<_> = transport.circuits.entries.iter().filter_map(observed).collect();
-    for (next, label, addresses) in all {
-        send_observed(&next, label, addresses, transport);
+    let wanted = transport.circuits.relayed().filter(|(label, it)| it.is_from_end && is_wanted(*label, it));
+    for (next, label, addresses) in wanted.filter_map(observed).collect::<Vec<_>>() {
+        send_observed(next, label, addresses, transport);
     }
 }
 
@@ -286,9 +257,9 @@ fn addresses_of(
     Some([seen].into_iter().chain(own).collect())
 }
 
-pub(super) fn send_observed(next: &NodeId, label: u64, addresses: Vec<Candidate>, transport: &mut Transport) {
-    if transport.revision_with(next) >= Revision::THIRD {
-        transport.send(next, &Message::Observed { label, addresses }, None);
+pub(super) fn send_observed(next: NodeId, label: u64, addresses: Vec<Candidate>, transport: &mut Transport) {
+    if transport.revision_with(&next) >= Revision::THIRD {
+        transport.send(&next, &Message::Observed { label, addresses }, None);
     }
 }
 

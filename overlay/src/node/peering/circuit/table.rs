@@ -2,6 +2,7 @@
 
 use super::relay::RelayedCircuit;
 use crate::forwarding::{Label, LabelTable, Labels};
+use crate::limits::LABELS_MAX;
 use crate::peers::Peers;
 use nat::Remote;
 use std::time::Instant;
@@ -23,6 +24,24 @@ pub(super) enum Circuit {
     Relayed(RelayedCircuit),
 }
 
+impl Circuit {
+    /// The neighbour that sends with our label.
+    pub(super) fn neighbour(&self) -> NodeId {
+        match self {
+            Self::End(end) => end.hop,
+            Self::Relayed(relayed) => relayed.from,
+        }
+    }
+
+    pub(super) fn end(&self) -> Option<&End> {
+        if let Self::End(end) = self { Some(end) } else { None }
+    }
+
+    pub(super) fn relayed(&self) -> Option<&RelayedCircuit> {
+        if let Self::Relayed(relayed) = self { Some(relayed) } else { None }
+    }
+}
+
 /// A circuit that ends here.
 pub(super) struct End {
     /// The other end.
@@ -39,42 +58,41 @@ pub(super) struct End {
 }
 
 impl CircuitTable {
+    /// Adds a circuit, and returns its new label; `None` if the table is full.
+    pub(super) fn insert(&mut self, circuit: Circuit, random: u64) -> Option<u64> {
+        self.entries.insert(circuit, random, LABELS_MAX)
+    }
+
+    pub(super) fn end(&self, label: u64) -> Option<&End> {
+        self.entries.get(label)?.end()
+    }
+
     /// The first hop of an open circuit that ends here, and the hop's label for it.
     pub(crate) fn first_hop(&self, label: u64) -> Option<(NodeId, u64)> {
-        let Circuit::End(end) = self.entries.get(label)? else { return None };
-        Some((end.hop, end.forward?))
+        self.end(label).and_then(|end| Some((end.hop, end.forward?)))
     }
 
     /// Hops of a circuit that ends here, nearest first.
     pub(crate) fn hops_of(&self, label: u64) -> Vec<NodeId> {
-        match self.entries.get(label) {
-            Some(Circuit::End(end)) => end.hops.clone(),
-            Some(Circuit::Relayed(_)) | None => vec![],
-        }
+        self.end(label).map(|end| end.hops.clone()).unwrap_or_default()
     }
 
     /// Whether a node may send from this remote. On a circuit, only the peer at the other end may.
     pub(crate) fn is_end_of(&self, node: &NodeId, remote: Remote) -> bool {
-        let Remote::Circuit(label) = remote else { return true };
-        matches!(self.entries.get(label), Some(Circuit::End(end)) if end.peer == *node)
+        remote.label().is_none_or(|label| self.end(label).is_some_and(|end| end.peer == *node))
     }
 
     /// Circuits that end here, with their labels.
     pub(super) fn ends(&self) -> impl Iterator<Item = (u64, &End)> {
-        self.entries.iter().filter_map(|(label, circuit)| match circuit {
-            Circuit::End(end) => Some((label, end)),
-            Circuit::Relayed(_) => None,
-        })
+        self.entries.iter().filter_map(|(label, circuit)| Some((label, circuit.end()?)))
     }
 
-    pub(super) fn relayed(&self) -> impl Iterator<Item = &RelayedCircuit> {
-        self.entries.iter().filter_map(|(_, circuit)| match circuit {
-            Circuit::Relayed(relayed) => Some(relayed),
-            Circuit::End(_) => None,
-        })
+    pub(super) fn relayed(&self) -> impl Iterator<Item = (u64, &RelayedCircuit)> {
+        self.entries.iter().filter_map(|(label, circuit)| Some((label, circuit.relayed()?)))
     }
 
     /// Number of circuits through us.
+    #[cfg(test)]
     pub(crate) fn relayed_count(&self) -> usize {
         self.relayed().count() / 2
     }
@@ -83,7 +101,7 @@ impl CircuitTable {
     pub(crate) fn needed_neighbours(&self, peers: &Peers, now: Instant) -> impl Iterator<Item = NodeId> {
         let wanted =
             self.ends().filter(move |(_, end)| peers.get(&end.peer).is_some_and(|peer| peer.is_wanted(now)));
-        wanted.map(|(_, end)| end.hop).chain(self.relayed().map(|relayed| relayed.from))
+        wanted.map(|(_, end)| end.hop).chain(self.relayed().map(|(_, relayed)| relayed.from))
     }
 
     /// The workers' instructions for all labels.

@@ -4,17 +4,13 @@
 //! come from an address that was asked. It must never be longer than half of its ask, so that it does not amplify
 //! traffic.
 
-use super::pace::Pace;
-use super::{AddressRecordSource, Received, own_address_record, update_limiter};
-use crate::address_record_limiter::AddressRecordLimiter;
+use super::{AddressRecordSource, Pace, Received, own_address_record};
 use crate::limits::{ASK_AGAIN, ASK_ROUND_TIME, ASKED_MAX, SEED_ADDRESSES_MAX};
-use crate::node::peering::Context;
-use crate::node::peering::reachability::Reachability;
+use crate::node::peering::{Context, PeeringOutput, Reachability};
 use crate::peers::Peers;
 use nat::Remote;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Instant;
 use wire::Candidate;
 use wire::address_record::{AddressRecord, NONCE_LENGTH, SealKey};
@@ -63,7 +59,6 @@ impl Asks {
 
     pub(super) fn handle_timeout(
         &mut self,
-        limiter: &mut Arc<AddressRecordLimiter>,
         reachability: &Reachability,
         context: &mut Context<'_>,
         now: Instant,
@@ -75,7 +70,7 @@ impl Asks {
         } else if let Some(pace) = self.pace.as_mut().filter(|pace| pace.is_due(now)) {
             pace.tried(context.random, now);
             let seeds = self.seeds.clone();
-            self.ask(&seeds, limiter, reachability, context, now);
+            self.ask(&seeds, reachability, context, now);
         }
     }
 
@@ -89,30 +84,19 @@ impl Asks {
     pub(super) fn ask(
         &mut self,
         addresses: &[SocketAddr],
-        limiter: &mut Arc<AddressRecordLimiter>,
         reachability: &Reachability,
         context: &mut Context<'_>,
         now: Instant,
     ) {
         let own = reachability.all_candidates(context, now);
-        let mut remotes = vec![];
         for address in addresses {
-            let Some(candidate) = Candidate::new(*address) else { continue };
-            if own.contains(&candidate) || context.is_inside(*address) {
-                continue;
-            }
-            let asked = &mut self.asked;
-            let lately = asked.get(address).is_some_and(|at| now < *at + ASK_AGAIN);
-            let is_full = asked.len() >= ASKED_MAX && !asked.contains_key(address);
-            if !lately && !is_full {
-                asked.insert(*address, now);
-                remotes.push(Remote::udp(*address));
-            }
-        }
-        if !remotes.is_empty() {
-            let datagram = self.ask_datagram(limiter, reachability, context, now);
-            for remote in remotes {
-                context.transport.transmit(remote, datagram.clone());
+            let is_useless = Candidate::new(*address).is_none_or(|candidate| own.contains(&candidate));
+            let is_recent = self.asked.get(address).is_some_and(|at| now < *at + ASK_AGAIN);
+            let is_full = self.asked.len() >= ASKED_MAX && !self.asked.contains_key(address);
+            if !is_useless && !context.is_inside(*address) && !is_recent && !is_full {
+                self.asked.insert(*address, now);
+                let datagram = self.ask_datagram(reachability, context, now);
+                context.transport.transmit(Remote::udp(*address), datagram);
             }
         }
     }
@@ -120,7 +104,6 @@ impl Asks {
     /// The ask of the current round. Starts a new round if the last one is over.
     fn ask_datagram(
         &mut self,
-        limiter: &mut Arc<AddressRecordLimiter>,
         reachability: &Reachability,
         context: &mut Context<'_>,
         now: Instant,
@@ -136,13 +119,13 @@ impl Asks {
         let datagram = write_address_record(AddressRecordStage::Ask, who.mark(), &sealed);
         self.end_round();
         self.round = Some(Round { since: now, datagram: datagram.clone(), answers: who.answer_to(&nonce) });
-        let answers = self.answer_keys().cloned().collect();
-        update_limiter(limiter, |limiter| limiter.answers = answers, context.transport);
+        // Workers must know the key before an answer arrives.
+        context.transport.push(PeeringOutput::PublishTables);
         datagram
     }
 
     /// The keys of answers to the current and the previous round.
-    fn answer_keys(&self) -> impl Iterator<Item = &SealKey> {
+    pub(super) fn answer_keys(&self) -> impl Iterator<Item = &SealKey> {
         self.round.iter().map(|round| &round.answers).chain(&self.previous)
     }
 
@@ -173,10 +156,8 @@ pub(super) fn answer(
     let opens = |key: &&SealKey| key.mark() == message.mark && key.opens(message.sealed);
     let who = keys.iter().find(opens)?.clone();
     let address_record = AddressRecord::open(&who, &context.members.id(), message.sealed).ok()?;
-    let chain = context.members.chain(&address_record.body().node);
-    let is_out =
-        context.membership.is_revoked() || chain.is_some_and(|chain| context.members.is_revoked(chain));
-    if is_out || address_record.body().node == context.own {
+    let node = address_record.body().node;
+    if context.membership.is_revoked() || context.is_revoked(&node) || node == context.own {
         return None;
     }
     let key = who.answer_to(&message.nonce());

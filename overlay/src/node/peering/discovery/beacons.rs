@@ -3,8 +3,7 @@
 use super::own_address_record;
 use crate::limits::{BEACON_INTERVAL, BEACON_INTERVAL_IDLE};
 use crate::node::Output;
-use crate::node::peering::Context;
-use crate::node::peering::reachability::Reachability;
+use crate::node::peering::{Context, Reachability};
 use crate::peers::Peers;
 use crate::secrets::Secrets;
 use std::time::{Duration, Instant};
@@ -57,11 +56,8 @@ impl Beacons {
         if !address_record.body().candidates.is_empty() {
             let key = SealKey::lan(context.secrets().current());
             let sealed = address_record.seal(&key, context.random.bytes());
-            context.transport.emit(Output::Beacon(write_address_record(
-                AddressRecordStage::Beacon,
-                key.mark(),
-                &sealed,
-            )));
+            let beacon = write_address_record(AddressRecordStage::Beacon, key.mark(), &sealed);
+            context.transport.emit(Output::Beacon(beacon));
         }
 
         let burst = BEACON_BURST.get(self.count).copied();

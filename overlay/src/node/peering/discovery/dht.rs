@@ -4,26 +4,26 @@
 //! We publish our record in a slot of our own, which changes daily. We look up missing peers in their slots, at growing
 //! intervals. A node without any session also announces itself under the network's rendezvous key, which only holders
 //! of the network secret can derive.
+//!
+//! Anchors also publish under one earlier network secret after the other, for members that were away when the secret
+//! changed: anchors can be dialled without help. Revoked nodes can read these records too, but learn only that there is
+//! an anchor, and its addresses. Other nodes must never publish under an earlier secret.
 
 use super::discovered::DiscoveredPeers;
-use super::earlier::EarlierSecrets;
-use super::pace::Pace;
-use super::{AddressRecordSource, Opened, Received, own_address_record, update_limiter};
-use crate::address_record_limiter::AddressRecordLimiter;
+use super::{AddressRecordSource, Opened, Pace, Received, own_address_record};
 use crate::drops::DropReason;
 use crate::limits::{
-    DHT_LOOKUP_TIME, DHT_LOOKUPS_MAX, DHT_PING_INTERVAL, DHT_PINGED_MAX, DHT_PUT_PAUSE,
-    DHT_REPUBLISH_INTERVAL, UNDATED_AFTER_SEARCHES,
+    DHT_EARLIER_PUT_PAUSE, DHT_LOOKUP_TIME, DHT_LOOKUPS_MAX, DHT_PING_INTERVAL, DHT_PINGED_MAX,
+    DHT_PUT_PAUSE, DHT_REPUBLISH_INTERVAL, UNDATED_AFTER_SEARCHES,
 };
 use crate::node::Output;
-use crate::node::peering::Context;
-use crate::node::peering::reachability::Reachability;
+use crate::node::peering::{Context, PeeringOutput, Reachability};
 use crate::peer::Peer;
 use crate::peers::Peers;
+use crate::random::Random;
 use nat::Remote;
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, SocketAddrV4};
-use std::sync::Arc;
 use std::time::Instant;
 use wire::address_record::AddressRecord;
 use wire::bep5::{NODE_ID_LENGTH, PingAnswer, TRANSACTION_LENGTH, write_ping};
@@ -103,23 +103,52 @@ pub struct DhtState {
     pub contacts: Vec<SocketAddrV4>,
 }
 
+impl DhtState {
+    /// The DHT nodes to ask for our reflexive address.
+    pub(crate) fn servers(&self) -> Vec<SocketAddr> {
+        self.contacts.iter().take(DHT_PINGED_MAX).map(|contact| SocketAddr::V4(*contact)).collect()
+    }
+}
+
+/// The pinged DHT nodes that have not answered, by transaction.
+#[derive(Default)]
+pub(crate) struct DhtPings(BTreeMap<[u8; TRANSACTION_LENGTH], SocketAddr>);
+
+impl DhtPings {
+    /// Creates a ping to a DHT node.
+    pub(crate) fn create(&mut self, server: SocketAddr, random: &mut Random) -> Vec<u8> {
+        let transaction = random.bytes();
+        self.0.insert(transaction, server);
+        write_ping(transaction, &random.bytes::<NODE_ID_LENGTH>())
+    }
+
+    /// Handles a DHT node's answer. Returns the address at which it sees us.
+    pub(crate) fn take_answer(&mut self, bytes: &[u8], server: SocketAddr) -> Option<Candidate> {
+        let answer = PingAnswer::parse(bytes).filter(|it| self.0.get(&it.transaction) == Some(&server))?;
+        self.0.remove(&answer.transaction);
+        Some(answer.observed)
+    }
+}
+
 /// Our published record, and the queries under way.
 #[derive(Default)]
 pub(super) struct Dht {
-    state: DhtState,
+    pub(super) state: DhtState,
     /// The addresses and stream port for our next record.
-    candidates: Vec<Candidate>,
-    stream: Option<u16>,
+    pub(super) candidates: Vec<Candidate>,
+    pub(super) stream: Option<u16>,
     published: Option<Published>,
     /// When we last published our record under an undated key, and how often.
     undated_at: Option<Instant>,
     undated_count: u32,
-    earlier: EarlierSecrets,
+    /// When to publish under an earlier secret (`None` means now), and the position of the last one used.
+    earlier_at: Option<Instant>,
+    earlier_place: usize,
     missing: BTreeMap<NodeId, Pace>,
     lookups: BTreeMap<[u8; 32], Lookup>,
     rendezvous: Option<Pace>,
-    servers: Vec<SocketAddr>,
-    pings: BTreeMap<[u8; TRANSACTION_LENGTH], SocketAddr>,
+    pub(super) servers: Vec<SocketAddr>,
+    pub(super) pings: DhtPings,
     next_ping: Option<Instant>,
 }
 
@@ -140,16 +169,6 @@ struct Lookup {
 }
 
 impl Dht {
-    /// Whether the DHT answers.
-    pub(super) fn is_entered(&self) -> bool {
-        self.state.is_entered
-    }
-
-    /// The addresses that our record advertises.
-    pub(super) fn candidates(&self) -> &[Candidate] {
-        &self.candidates
-    }
-
     /// When we last published our address record.
     pub(super) fn last_published(&self) -> Option<Instant> {
         self.published.as_ref().filter(|published| published.is_stored).map(|p| p.at)
@@ -158,7 +177,8 @@ impl Dht {
     /// Publishes our record again, because its slots have changed.
     pub(super) fn handle_secrets(&mut self) {
         self.published = None;
-        self.earlier = EarlierSecrets::default();
+        self.earlier_at = None;
+        self.earlier_place = 0;
     }
 
     pub(super) fn handle_state(&mut self, state: DhtState, now: Instant) {
@@ -202,17 +222,6 @@ impl Dht {
         self.next_ping = is_enabled.then_some(now);
     }
 
-    /// Updates the addresses for our record.
-    pub(super) fn handle_addresses(
-        &mut self,
-        reachability: &Reachability,
-        context: &Context<'_>,
-        now: Instant,
-    ) {
-        self.candidates = reachability.own_side(context, now).candidates;
-        self.stream = reachability.stream_port;
-    }
-
     /// Starts to search for missing peers, and ends searches and look-ups that are over.
     pub(super) fn update_searches(&mut self, discovered: &DiscoveredPeers, peers: &Peers, now: Instant) {
         self.missing.retain(|node, _| peers.get(node).is_some_and(Peer::is_missing));
@@ -226,25 +235,26 @@ impl Dht {
     /// Sends the publications and lookups that are due. The DHT must be bootstrapped.
     pub(super) fn handle_timeout(
         &mut self,
-        limiter: &mut Arc<AddressRecordLimiter>,
         reachability: &Reachability,
         context: &mut Context<'_>,
         now: Instant,
     ) {
+        let unix_s = context.unix_s;
+        let day = rendezvous::day(unix_s);
+        let secrets = context.secrets();
         if self.publish_due(context, now).is_some_and(|at| now >= at) {
-            self.publish_address_record(reachability, context, now);
+            let candidates = reachability.own_side(context, now).candidates;
+            let stream = reachability.stream_port;
+            self.candidates.clone_from(&candidates);
+            self.stream = stream;
+            let seed = put_address_record(secrets.current(), day, unix_s, reachability, context, now);
+            self.published = Some(Published { seed, candidates, stream, day, at: now, is_stored: true });
         }
-        if self.is_reachable_anchor(reachability)
-            && let Some(secret) = self.earlier.take_due(context.secrets(), now)
-        {
-            put_address_record(
-                secret,
-                rendezvous::day(context.unix_s),
-                context.unix_s,
-                reachability,
-                context,
-                now,
-            );
+        if self.earlier_due(reachability, context, now).is_some_and(|at| now >= at) {
+            let count = secrets.earlier().len();
+            self.earlier_at = Some(now + DHT_EARLIER_PUT_PAUSE.max(DHT_REPUBLISH_INTERVAL / count as u32));
+            self.earlier_place = self.earlier_place % count + 1;
+            put_address_record(secrets.in_turn(self.earlier_place), day, unix_s, reachability, context, now);
         }
         self.look_up_missing(reachability, context, now);
         if let Some(pace) = self.rendezvous.as_mut().filter(|pace| pace.is_due(now)) {
@@ -256,13 +266,20 @@ impl Dht {
             }
         }
         if self.ping_due(reachability).is_some_and(|at| now >= at) {
-            self.ping_servers(limiter, context, now);
+            self.ping_servers(context, now);
         }
     }
 
-    /// Whether we are an anchor with addresses to publish.
-    fn is_reachable_anchor(&self, reachability: &Reachability) -> bool {
-        reachability.is_anchor && !self.candidates.is_empty()
+    /// When to publish under an earlier secret. Only an anchor with addresses does that.
+    fn earlier_due(
+        &self,
+        reachability: &Reachability,
+        context: &Context<'_>,
+        now: Instant,
+    ) -> Option<Instant> {
+        let is_reachable_anchor = reachability.is_anchor && !self.candidates.is_empty();
+        (is_reachable_anchor && !context.secrets().earlier().is_empty())
+            .then(|| self.earlier_at.unwrap_or(now))
     }
 
     /// When to publish our record again: soon if it has changed or was not stored, otherwise late.
@@ -278,23 +295,8 @@ impl Dht {
         Some(last.at + if is_new { DHT_PUT_PAUSE } else { DHT_REPUBLISH_INTERVAL })
     }
 
-    fn publish_address_record(
-        &mut self,
-        reachability: &Reachability,
-        context: &mut Context<'_>,
-        now: Instant,
-    ) {
-        let unix_s = context.unix_s;
-        let day = rendezvous::day(unix_s);
-        self.handle_addresses(reachability, context, now);
-        let seed = put_address_record(context.secrets().current(), day, unix_s, reachability, context, now);
-        let candidates = self.candidates.clone();
-        let stream = self.stream;
-        self.published = Some(Published { seed, candidates, stream, day, at: now, is_stored: true });
-    }
-
     /// Publishes our record where nodes find it even if their clocks show another day than ours. An anchor uses all
-    /// secrets in turn, for the reasons in `earlier`.
+    /// secrets in turn, for members that were away.
     fn publish_undated(&mut self, reachability: &Reachability, context: &mut Context<'_>, now: Instant) {
         if self.candidates.is_empty() || self.undated_at.is_some_and(|at| now < at + DHT_PUT_PAUSE) {
             return;
@@ -304,14 +306,8 @@ impl Dht {
         self.undated_count += 1;
         // The DHT keeps the highest sequence, so it must not depend on the clock.
         let sequence = context.identity.starts << u32::BITS | u64::from(self.undated_count);
-        put_address_record(
-            context.secrets().in_turn(turn),
-            rendezvous::UNDATED,
-            sequence,
-            reachability,
-            context,
-            now,
-        );
+        let secret = context.secrets().in_turn(turn);
+        put_address_record(secret, rendezvous::UNDATED, sequence, reachability, context, now);
     }
 
     fn look_up_missing(&mut self, reachability: &Reachability, context: &mut Context<'_>, now: Instant) {
@@ -370,38 +366,16 @@ impl Dht {
         self.next_ping.filter(|_| is_wanted)
     }
 
-    fn ping_servers(
-        &mut self,
-        limiter: &mut Arc<AddressRecordLimiter>,
-        context: &mut Context<'_>,
-        now: Instant,
-    ) {
-        let contacts = self.state.contacts.iter().take(DHT_PINGED_MAX);
-        let servers: Vec<SocketAddr> = contacts.map(|contact| SocketAddr::V4(*contact)).collect();
-        if servers != self.servers {
-            self.servers.clone_from(&servers);
-            update_limiter(limiter, |limiter| limiter.servers.clone_from(&servers), context.transport);
+    fn ping_servers(&mut self, context: &mut Context<'_>, now: Instant) {
+        if std::mem::replace(&mut self.servers, self.state.servers()) != self.servers {
+            // Workers must know the servers before an answer arrives.
+            context.transport.push(PeeringOutput::PublishTables);
         }
-        self.pings.clear();
-        for server in servers {
-            let transaction = context.random.bytes();
-            let id: [u8; NODE_ID_LENGTH] = context.random.bytes();
-            self.pings.insert(transaction, server);
-            context.transport.transmit(Remote::udp(server), write_ping(transaction, &id));
+        self.pings = DhtPings::default();
+        for server in &self.servers {
+            context.transport.transmit(Remote::udp(*server), self.pings.create(*server, context.random));
         }
         self.next_ping = Some(now + context.random.jitter(DHT_PING_INTERVAL));
-    }
-
-    /// Handles a DHT node's answer. Returns that node's address and the address at which it sees us.
-    pub(super) fn handle_server_answer(
-        &mut self,
-        bytes: &[u8],
-        server: SocketAddr,
-    ) -> Option<(SocketAddr, SocketAddr)> {
-        let answer =
-            PingAnswer::parse(bytes).filter(|answer| self.pings.get(&answer.transaction) == Some(&server))?;
-        self.pings.remove(&answer.transaction);
-        Some((server, answer.observed.socket_address()))
     }
 
     pub(super) fn deadline(
@@ -416,9 +390,9 @@ impl Dht {
         }
         let lookup = self.next_lookup().map(|(at, _)| at);
         let rendezvous = self.rendezvous.map(|pace| pace.next);
-        let earlier =
-            self.earlier.deadline(context.secrets(), now).filter(|_| self.is_reachable_anchor(reachability));
-        [over, lookup, rendezvous, earlier, self.publish_due(context, now), self.ping_due(reachability)]
+        let earlier = self.earlier_due(reachability, context, now);
+        let publication = self.publish_due(context, now);
+        [over, lookup, rendezvous, earlier, publication, self.ping_due(reachability)]
             .into_iter()
             .flatten()
             .min()

@@ -7,12 +7,10 @@ use crate::limits::{
     ADDRESS_RECORD_URGENT_RETRY, ADDRESS_RECORD_URGENT_TIME, CLOCK_SKEW_S,
 };
 use crate::members::Members;
-use crate::node::peering::Context;
-use crate::node::peering::connections::ConnectionManager;
-use crate::node::peering::roster::Roster;
-use crate::peer::{ConnectState, Peer};
+use crate::node::peering::{ConnectionManager, Context, Roster};
+use crate::peer::Peer;
 use crate::peers::Peers;
-use nat::{Remote, Source};
+use nat::{Remote, Source, distinct};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Instant;
@@ -57,12 +55,11 @@ impl DiscoveredPeers {
         if context.membership.is_revoked() || body.node == context.own {
             return;
         }
-        let chain = context.members.chain(&body.node);
-        if chain.is_some_and(|chain| context.members.is_revoked(chain)) {
+        if context.is_revoked(&body.node) {
             return context.transport.count_drop(DropReason::Revoked);
         }
         let known = context.transport.peers.get(&body.node).map(|peer| peer.noise_key);
-        let noise_key = chain.map(|chain| chain.claims().noise_key).or(known);
+        let noise_key = context.members.chain(&body.node).map(|chain| chain.claims().noise_key).or(known);
         let last_received = self.last_received.get(&body.node).copied();
         let latest_s = last_received.map_or(0, |last_received| last_received.unix_s);
         // A record from a fast clock must not block later ones.
@@ -74,15 +71,22 @@ impl DiscoveredPeers {
         if is_old || noise_key.is_some_and(|key| key != body.noise_key) {
             return context.transport.count_drop(DropReason::AddressRecord);
         }
-        if known.is_none() && !self.add_peer(body, noise_key.is_some(), roster, context, now) {
-            return context.transport.count_drop(DropReason::AddressRecord);
+        if known.is_none() {
+            let is_member = noise_key.is_some();
+            let has_room = is_member || self.unknown_nodes.len() < ADDRESS_ONLY_PEERS_MAX;
+            if !has_room || roster.ensure_peer(body.node, body.noise_key, context, now).is_none() {
+                return context.transport.count_drop(DropReason::AddressRecord);
+            }
+            if !is_member {
+                self.unknown_nodes.insert(body.node, now + ADDRESS_ONLY_PEER_LIFE);
+            }
         }
         let candidates = advertised_candidates(body, source, from, context);
         let below_min_connections = connections.below_min_connections(&context.transport.peers);
         let Some(peer) = context.transport.peers.get_mut(&body.node) else { return };
         let before = peer.paths.targets();
         let kind = if source == AddressRecordSource::Lan { Source::Lan } else { Source::AddressRecord };
-        peer.paths.handle_candidates(kind, &candidates);
+        peer.paths.candidates.replace(kind, &candidates);
         let urgent_since = last_received.and_then(|last_received| last_received.urgent_since);
         let at = last_received.filter(|last| last.unix_s == body.unix_s).map_or(now, |last| last.at);
         let mut last_received = LastReceived { unix_s: body.unix_s, at, urgent_since, stream: body.stream };
@@ -106,25 +110,6 @@ impl DiscoveredPeers {
             }
         }
         self.last_received.insert(body.node, last_received);
-    }
-
-    /// Adds a peer that is known only from an address record. Returns whether the peer exists now.
-    fn add_peer(
-        &mut self,
-        body: &AddressRecordBody,
-        is_member: bool,
-        roster: &mut Roster,
-        context: &mut Context<'_>,
-        now: Instant,
-    ) -> bool {
-        if !is_member && self.unknown_nodes.len() >= ADDRESS_ONLY_PEERS_MAX {
-            return false;
-        }
-        let is_taken = roster.ensure_peer(body.node, body.noise_key, context, now).is_some();
-        if is_taken && !is_member {
-            self.unknown_nodes.insert(body.node, now + ADDRESS_ONLY_PEER_LIFE);
-        }
-        is_taken
     }
 
     /// The port for streams in the node's latest address record.
@@ -151,12 +136,11 @@ impl DiscoveredPeers {
             let is_urgent =
                 last_received.urgent_since.is_some_and(|since| now < since + ADDRESS_RECORD_URGENT_TIME);
             let is_apart = peers.get(node).is_some_and(Peer::is_missing);
-            let Some(peer) = (is_urgent && is_apart).then(|| peers.get_mut(node)).flatten() else {
-                continue;
-            };
-            let soon = peer.last_initiation.map_or(now, |sent| now.max(sent + ADDRESS_RECORD_URGENT_RETRY));
-            if let ConnectState::Handshaking { next, .. } = &mut peer.connect_state {
-                *next = soon.min(*next);
+            if is_urgent
+                && is_apart
+                && let Some(peer) = peers.get_mut(node)
+            {
+                peer.shorten_wait(ADDRESS_RECORD_URGENT_RETRY, now);
             }
         }
     }
@@ -182,18 +166,13 @@ fn advertised_candidates(
         (AddressRecordSource::Lan, ..) => None,
         (AddressRecordSource::Seed | AddressRecordSource::Dht, from, _) => from.and_then(Candidate::new),
     };
-    let mut candidates: Vec<Candidate> = vec![];
-    for candidate in from.iter().chain(&body.candidates) {
-        if !candidates.contains(candidate) && !context.is_inside(candidate.socket_address()) {
-            candidates.push(*candidate);
-        }
-    }
-    candidates
+    let all = from.iter().chain(&body.candidates).copied();
+    distinct(all.filter(|candidate| !context.is_inside(candidate.socket_address())), usize::MAX)
 }
 
 /// Probes the addresses in a neighbour's beacon, if the neighbour is reached over hops.
 fn try_lan(peer: &mut Peer, source: AddressRecordSource, candidates: &[Candidate]) {
-    let is_relayed = peer.paths.primary().is_some_and(|remote| !remote.is_direct());
+    let is_relayed = peer.primary_circuit().is_some();
     if source == AddressRecordSource::Lan && is_relayed {
         for candidate in candidates.iter().take(LAN_PROBES_MAX) {
             peer.paths.handle_reached(Remote::udp(candidate.socket_address()));

@@ -9,13 +9,12 @@
 //! A stranger can add announcements (BEP 5), but cannot overwrite those of others. The regular review of credentials
 //! wakes the Node often enough, so this module has no deadline.
 
+use super::Pace;
 use super::dht::DhtRequest;
-use super::pace::Pace;
 use super::rendezvous::OPENER;
 use crate::limits::{ENTRANCE_INTERVAL, ENTRANCES_MAX, MEETING_INTERVAL};
 use crate::node::Output;
-use crate::node::peering::Context;
-use crate::node::peering::reachability::Reachability;
+use crate::node::peering::{Context, Reachability};
 use nat::Remote;
 use std::time::Instant;
 use wire::rendezvous::{day, days};
@@ -33,27 +32,21 @@ pub(super) struct Entrance {
 }
 
 impl Entrance {
-    /// Sends the announcements and look-ups that are due. `public_port` returns the port to announce.
+    /// Sends the announcements and look-ups that are due. `port` is our public port.
     pub(super) fn handle_timeout(
         &mut self,
-        public_port: impl FnOnce() -> Option<u16>,
+        port: Option<u16>,
         reachability: &Reachability,
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        if !context.members.is_open() {
-            return;
-        }
         let network = context.members.id();
         let today = day(context.unix_s);
         let membership = context.membership;
-        let port = public_port();
-        let awaits_joiners = awaits_joiners(reachability, context);
         let mut requests = vec![];
         let lookups = |hash: fn(&wire::NetworkId, u64) -> [u8; 20]| {
-            days(context.unix_s)
-                .into_iter()
-                .map(move |day| DhtRequest::Lookup { info_hash: hash(&network, day) })
+            let lookup = move |day| DhtRequest::Lookup { info_hash: hash(&network, day) };
+            days(context.unix_s).into_iter().map(lookup)
         };
         if let Some(port) = port.filter(|_| membership.is_entrance())
             && self.announced.is_none_or(|(last, at)| last != port || now >= at)
@@ -61,7 +54,7 @@ impl Entrance {
             self.announced = Some((port, now + ENTRANCE_INTERVAL));
             requests.push(DhtRequest::Announce { info_hash: open::entrances(&network, today), port });
         }
-        if awaits_joiners && self.next_lookup.is_none_or(|at| now >= at) {
+        if awaits_joiners(reachability, context) && self.next_lookup.is_none_or(|at| now >= at) {
             self.next_lookup = Some(now + MEETING_INTERVAL);
             requests.extend(lookups(open::joiners));
         }

@@ -20,9 +20,7 @@ use crate::limits::{
     RENDEZVOUS_PUT_PAUSE,
 };
 use crate::node::Output;
-use crate::node::peering::Context;
-use crate::node::peering::reachability::Reachability;
-use crate::node::peering::transport::Transport;
+use crate::node::peering::{Context, Reachability, Transport};
 use nat::Remote;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -144,11 +142,10 @@ impl RendezvousPoints {
     fn update_invites(&mut self, context: &Context<'_>, now: Instant) {
         let mut open = context.membership.open_invites(context.system_s);
         open.truncate(RENDEZVOUS_POINTS_MAX);
-        let rendezvous_points = &mut self.0;
-        rendezvous_points.retain(|invite, _| open.iter().any(|(id, _)| id == invite));
+        self.0.retain(|invite, _| open.iter().any(|(id, _)| id == invite));
         for (id, _) in open {
             let issued = context.membership.invites().iter().find(|issued| issued.id == id);
-            let Some(issued) = issued.filter(|_| !rendezvous_points.contains_key(&id)) else { continue };
+            let Some(issued) = issued.filter(|_| !self.0.contains_key(&id)) else { continue };
             let rendezvous = Rendezvous {
                 to_issuer: Slot::to_issuer(&issued.secret),
                 to_joiner: Slot::to_joiner(&issued.secret),
@@ -158,7 +155,7 @@ impl RendezvousPoints {
                 sequence: 0,
                 openers_left: OPENERS_PER_INVITE_MAX,
             };
-            rendezvous_points.insert(id, rendezvous);
+            self.0.insert(id, rendezvous);
         }
     }
 
@@ -199,11 +196,9 @@ impl Rendezvous {
         record.next_opener = now + OPENER_INTERVAL;
         let ttl = OPENER_TTLS.get(record.openers).copied();
         record.openers += 1;
-        let sent = record.addresses.iter().take(self.openers_left as usize);
-        let addresses: Vec<SocketAddr> = sent.copied().collect();
-        self.openers_left -= addresses.len() as u32;
-        for address in addresses {
-            transport.transmit_as("opener", Remote::udp(address), OPENER.to_vec(), ttl);
+        for address in record.addresses.iter().take(self.openers_left as usize) {
+            self.openers_left -= 1;
+            transport.transmit_as("opener", Remote::udp(*address), OPENER.to_vec(), ttl);
         }
     }
 
@@ -214,16 +209,13 @@ impl Rendezvous {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        let unix_s = context.unix_s;
-        let due = self.record.as_ref().and_then(|record| record.answer_due(own, now));
-        if !self.is_awaited(now) || due.is_none_or(|at| now < at) {
-            return;
-        }
+        let is_due = |record: &&mut RendezvousRecord| {
+            now < record.until && record.answer_due(own, now).is_some_and(|at| now >= at)
+        };
+        let Some(record) = self.record.as_mut().filter(is_due) else { return };
         let address_record = own_address_record(false, reachability, context, now);
         let nonce = context.random.bytes();
-
-        let Some(record) = self.record.as_mut() else { return };
-        self.sequence = unix_s.max(self.sequence + 1);
+        self.sequence = context.unix_s.max(self.sequence + 1);
         record.published = Some((own.to_vec(), now));
         let key = self.to_joiner.seal_key().answer_to(&record.nonce);
         let seed = *self.to_joiner.seed();

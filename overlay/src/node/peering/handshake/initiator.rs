@@ -1,18 +1,17 @@
 //! The side that starts a handshake: creates initiations, and consumes responses and cookie replies.
 
-use super::note_incompatible;
 use crate::drops::DropReason;
+use crate::identity::Identity;
 use crate::limits::{
-    COOKIE_LIFE, COOKIES_PER_ATTEMPT_MAX, DIRECT_INITIATION_AFTER, EARLIER_IN_USE_AFTER, EARLIER_TRIED,
+    COOKIES_PER_ATTEMPT_MAX, DIRECT_INITIATION_AFTER, EARLIER_IN_USE_AFTER, EARLIER_TRIED, HANDSHAKE_LIFE,
 };
-use crate::node::peering::link_state::LinkStates;
-use crate::node::peering::session::SessionTable;
-use crate::node::peering::transport::Transport;
-use crate::node::peering::{Context, PeeringOutput};
+use crate::node::peering::{Context, LinkStates, PeeringOutput, SessionTable, Transport};
 use crate::node::{ClockReading, Params};
-use crate::noise::SessionNoise;
-use crate::peer::{ConnectState, Peer, Psks, SentInitiation};
+use crate::noise::Noise;
+use crate::peer::{ConnectState, Peer, SentInitiation};
+use crate::peers::Peers;
 use crate::random::Random;
+use crate::secrets::Secrets;
 use crate::session::{Role, Session};
 use nat::Remote;
 use std::sync::Arc;
@@ -31,7 +30,8 @@ const TIMESTAMP_MS_BITS: u32 = 42;
 pub(crate) struct Initiator {
     /// Ciphers that are fast on this machine, best first.
     suites: Vec<Suite>,
-    revisions: Revisions,
+    /// The protocol revisions that this node speaks.
+    pub(crate) revisions: Revisions,
     /// Identifies this start of the node ([`crate::runs`]). It is random, so that it differs from that of any other
     /// machine with the same keys.
     run: u32,
@@ -41,8 +41,8 @@ pub(crate) struct Initiator {
 
 /// A response to one of our initiations.
 pub(crate) struct Answered {
-    node: NodeId,
-    remote: Remote,
+    pub(crate) node: NodeId,
+    pub(crate) remote: Remote,
     attempt: SentInitiation,
     /// The peer's index of the new session.
     remote_index: u32,
@@ -51,12 +51,9 @@ pub(crate) struct Answered {
 }
 
 impl Answered {
-    /// The responder, its address, and the address at which it sees us.
-    pub(crate) fn report(&self) -> (NodeId, Remote, Option<Candidate>) {
-        match self.payload {
-            ResponsePayload::Accepted { observed, .. } => (self.node, self.remote, observed),
-            ResponsePayload::Refused { .. } => (self.node, self.remote, None),
-        }
+    /// The address at which the responder sees us.
+    pub(crate) fn observed(&self) -> Option<Candidate> {
+        if let ResponsePayload::Accepted { observed, .. } = self.payload { observed } else { None }
     }
 }
 
@@ -66,11 +63,7 @@ impl Initiator {
         Self { suites: params.suites.clone(), revisions: params.revisions, run, started: now }
     }
 
-    /// The protocol revisions that this node speaks.
-    pub(crate) fn revisions(&self) -> Revisions {
-        self.revisions
-    }
-
+    /// Sends an initiation to all addresses where a peer may be reached, if one is due.
     pub(crate) fn handle_timeout(
         &self,
         node: NodeId,
@@ -80,40 +73,30 @@ impl Initiator {
         now: Instant,
     ) {
         let Some(peer) = context.transport.peers.get_mut(&node) else { return };
-        for index in peer.take_old_attempts(now) {
-            sessions.free(index);
+        while let Some(old) = peer.attempts.pop_front_if(|attempt| now >= attempt.sent + HANDSHAKE_LIFE) {
+            sessions.indices.free(old.local_index);
         }
-        if matches!(peer.connect_state, ConnectState::Handshaking { next, .. } if now >= next) {
-            // The peer becomes idle if no session has been needed for a while.
-            peer.start_handshake(now);
+        if !matches!(peer.connect_state, ConnectState::Handshaking { next, .. } if now >= next) {
+            return;
         }
-        if matches!(peer.connect_state, ConnectState::Handshaking { next, .. } if now >= next) {
-            self.create_initiation(node, sessions, link_states, context, now);
-        }
-    }
-
-    /// Sends an initiation to all addresses where a peer may be reached.
-    fn create_initiation(
-        &self,
-        node: NodeId,
-        sessions: &mut SessionTable,
-        link_states: &mut LinkStates,
-        context: &mut Context<'_>,
-        now: Instant,
-    ) {
-        let should_avoid_direct_dial = should_avoid_direct_dial(&node, link_states, context.transport, now);
-        let secrets = secrets_for(&node, context);
+        // The peer becomes idle if no session has been needed for a while.
+        peer.start_handshake(now);
+        let Some(attempts) = peer.unanswered() else { return };
+        let secrets = secrets_for(peer, attempts as usize, &context.members.network.secrets);
+        let avoids_nat = attempts <= DIRECT_INITIATION_AFTER
+            && has_hop_to_nat(&node, link_states, &context.transport.peers, now);
         let is_alone = context.transport.peers.is_alone();
         let Some(peer) = context.transport.peers.get_mut(&node) else { return };
-        peer.asked(|wait| context.random.jitter(wait), now);
+        peer.note_initiation(|wait| context.random.jitter(wait), now);
         let mut targets = peer.paths.targets();
-        if peer.is_connected() && matches!(peer.connect_state, ConnectState::Handshaking { attempts: 1, .. })
-        {
+        if peer.is_connected() && attempts == 0 {
             // A rekey first uses only the primary path, and all addresses if that fails.
             targets.truncate(1);
         }
-        if should_avoid_direct_dial {
-            keep_off_the_nat(peer, &mut targets);
+        if avoids_nat {
+            let remembered = peer.paths.candidates.remembered();
+            let is_safe = |it: Candidate| is_private(it.socket_address().ip()) || remembered.contains(&it);
+            targets.retain(|remote| remote.candidate().is_none_or(is_safe));
         }
         peer.paths.limit_unverified(&mut targets, secrets.len() as u32, is_alone, now);
         if targets.is_empty() {
@@ -134,35 +117,32 @@ impl Initiator {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        let Some(psks) = context.transport.peers.get(&node).map(|peer| Psks::new(secret, &peer.secrecy))
-        else {
-            return;
-        };
+        let Some(peer) = context.transport.peers.get_mut(&node) else { return };
+        let hybrid = peer.secrecy.latest().map(|(id, shared)| (id, secret.hybrid_psk(shared)));
+        // Also exceed the timestamps that only the peer remembers, from a run that we have forgotten.
+        peer.shown_timestamp =
+            self.timestamp(context.identity, now).max(peer.shown_timestamp.saturating_add(1));
         let payload = InitiationPayload {
-            timestamp: self.timestamp(&node, context, now),
+            timestamp: peer.shown_timestamp,
             unix_s: context.system_s,
             suites: self.suites.clone(),
             chain: context.members.own().encode().into(),
             revisions: self.revisions,
-            secret: psks.named(),
+            secret: hybrid.as_ref().map(|(id, _)| *id),
             run: Some(self.run),
         };
-        let Some(peer) = context.transport.peers.get_mut(&node) else { return };
-        let network = context.members.id();
-        let psk = secret.psk();
-        let noise = SessionNoise { secret: &context.identity.noise, network: &network, psk: &psk };
-        let mut handshake = noise.initiator(&peer.noise_key, context.random);
+        let noise = Noise::session(&context.identity.noise, &context.members.id(), secret.psk());
+        let mut handshake = noise.initiator(Some(&peer.noise_key), context.random);
         let Ok(message) = handshake.write(&payload.encode()) else { return };
-        let Some(local_index) = sessions.reserve(node, context.random) else { return };
-        let cookie = peer.cookie.filter(|(_, since)| now < *since + COOKIE_LIFE).map(|(cookie, _)| cookie);
+        let Some(local_index) = sessions.indices.reserve(node, context.random) else { return };
         let macs = MacKeys::of_receiver(secret, &peer.noise_key);
-        let bytes = write_initiation(local_index, &message, &macs, cookie.as_ref());
+        let bytes = write_initiation(local_index, &message, &macs, peer.fresh_cookie(now).as_ref());
         peer.last_initiation = Some(now);
         peer.attempts.push_back(SentInitiation {
             handshake,
-            epoch: secret.epoch(),
+            secret: secret.clone(),
             macs,
-            psks,
+            hybrid,
             local_index,
             noise: message,
             mac1: mac1_of(&bytes),
@@ -174,16 +154,10 @@ impl Initiator {
         }
     }
 
-    /// The timestamp of the next initiation to a peer. It is higher than all previous ones, including those that only
-    /// the peer remembers, from a run that we have forgotten.
-    fn timestamp(&self, node: &NodeId, context: &mut Context<'_>, now: Instant) -> u64 {
+    /// A timestamp that is higher than those of all earlier starts.
+    fn timestamp(&self, identity: &Identity, now: Instant) -> u64 {
         let since_start = now.saturating_duration_since(self.started).as_millis() as u64;
-        let timestamp = (context.identity.starts << TIMESTAMP_MS_BITS)
-            + context.identity.head_start_s * 1000
-            + since_start;
-        let Some(peer) = context.transport.peers.get_mut(node) else { return timestamp };
-        peer.shown_timestamp = timestamp.max(peer.shown_timestamp.saturating_add(1));
-        peer.shown_timestamp
+        (identity.starts << TIMESTAMP_MS_BITS) + identity.head_start_s * 1000 + since_start
     }
 
     /// Installs the session of an initiation that a peer has answered, unless one of us refuses it. Returns the peer and
@@ -201,7 +175,7 @@ impl Initiator {
         let (Ok((suite, revision)), Ok(keys), Some(position)) =
             (outcome, attempt.handshake.finish(), position)
         else {
-            sessions.free(attempt.local_index);
+            sessions.indices.free(attempt.local_index);
             context.transport.count_drop(outcome.err().unwrap_or(DropReason::Handshake));
             return None;
         };
@@ -219,57 +193,59 @@ impl Initiator {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<(Suite, Revision), DropReason> {
+        let peer = context.transport.peers.get_mut(&node).ok_or(DropReason::Handshake)?;
         let (suite, bytes, unix_s, revisions) = match payload {
             ResponsePayload::Accepted { suite, chain, unix_s, revisions, .. } => {
                 (suite, chain, unix_s, revisions)
             }
-            ResponsePayload::Refused { refusal, unix_s, revisions, latest } => {
-                if let Some(peer) = context.transport.peers.get_mut(&node) {
-                    peer.revisions = Some(revisions);
-                    if let (HandshakeRefusal::Stale, Some(latest)) = (refusal, latest) {
-                        // This machine was restored from a backup, including its count of starts.
-                        peer.shown_timestamp = peer.shown_timestamp.max(latest);
-                        if matches!(peer.connect_state, ConnectState::Handshaking { attempts: 1, .. }) {
-                            peer.last_initiation = None;
-                            peer.retry_now(now);
-                        }
-                        return Err(DropReason::Handshake);
-                    }
+            ResponsePayload::Refused {
+                refusal: HandshakeRefusal::Stale,
+                latest: Some(latest),
+                revisions,
+                ..
+            } => {
+                // This machine was restored from a backup, including its count of starts.
+                peer.revisions = Some(revisions);
+                peer.shown_timestamp = peer.shown_timestamp.max(latest);
+                if peer.unanswered() == Some(1) {
+                    peer.last_initiation = None;
+                    peer.retry_now(now);
                 }
+                return Err(DropReason::Handshake);
+            }
+            ResponsePayload::Refused { refusal, unix_s, revisions, .. } => {
+                peer.revisions = Some(revisions);
+                peer.clock = Some(ClockReading { unix_s, at: now });
+                let is_new = peer.refusal.replace(refusal) != Some(refusal);
                 if refusal == HandshakeRefusal::Duplicate {
                     context.transport.push(PeeringOutput::Duplicate);
                 }
-                note_refusal(node, refusal, ClockReading { unix_s, at: now }, context.transport);
+                if is_new {
+                    context.transport.push(PeeringOutput::RefusedBy(node, refusal));
+                }
                 return Err(DropReason::Handshake);
             }
         };
         let root = context.members.own().root();
         let chain = Chain::verify_under(&bytes, root).map_err(|_| DropReason::Credential)?;
-        let proved =
-            context.transport.peers.get(&node).is_some_and(|peer| peer.noise_key == chain.claims().noise_key);
+        let proved = peer.noise_key == chain.claims().noise_key;
         let offered = self.suites.contains(&suite) || suite == Suite::ChaCha20Poly1305;
         if !proved || chain.claims().node != node || !offered {
             return Err(DropReason::Credential);
         }
-        if let Some(peer) = context.transport.peers.get_mut(&node) {
-            // Note this first: if its lease seems to have ended, our own clock may be the reason.
-            peer.clock = Some(ClockReading { unix_s, at: now });
-        }
+        // Note this first: if its lease seems to have ended, our own clock may be the reason.
+        peer.clock = Some(ClockReading { unix_s, at: now });
         match context.membership.refusal(&chain, context.unix_s, context.system_s) {
             None => {}
             Some(HandshakeRefusal::Revoked) => return Err(DropReason::Revoked),
-            Some(_) => {
-                return Err(DropReason::Credential);
-            }
+            Some(_) => return Err(DropReason::Credential),
         }
         let Some(revision) = self.revisions.common(revisions) else {
             // The responder should have refused the handshake itself.
-            note_incompatible(node, revisions, &mut context.transport.peers);
+            peer.note_incompatible(revisions);
             return Err(DropReason::Revision);
         };
-        if let Some(peer) = context.transport.peers.get_mut(&node) {
-            peer.revisions = Some(revisions);
-        }
+        peer.revisions = Some(revisions);
         context.transport.push(PeeringOutput::Credential(Box::new(chain)));
         Ok((suite, revision))
     }
@@ -278,22 +254,16 @@ impl Initiator {
 /// The network secrets for initiations to a peer. The latest is always the last one, so that it makes the session
 /// if the peer knows it. Before it comes the secret that the peer last used, and after failed attempts also earlier
 /// ones in turn, because the peer may have been away.
-fn secrets_for(node: &NodeId, context: &Context<'_>) -> Vec<NetworkSecret> {
-    let secrets = context.secrets();
+fn secrets_for(peer: &Peer, again: usize, secrets: &Secrets) -> Vec<NetworkSecret> {
     let earlier: Vec<&NetworkSecret> = secrets.all().skip(1).collect();
-    let peer = context.transport.peers.get(node);
-    let again = match peer.map(|peer| peer.connect_state) {
-        Some(ConnectState::Handshaking { attempts, .. }) => attempts as usize,
-        Some(ConnectState::Established | ConnectState::Idle) | None => 0,
-    };
-    let shown = peer.and_then(|peer| peer.epoch);
+    let shown = peer.epoch;
     // A peer that answers under none of the secrets is probably offline. From then on, one secret per attempt
     // is enough.
     let first = again.saturating_sub(1) * EARLIER_TRIED;
     let turns = if first < earlier.len() { first..first + EARLIER_TRIED } else { again..again + 1 };
     // A peer with a session has our epoch, or gets it through the session. Two new sessions at once would end the
     // current one.
-    let has_session = peer.is_some_and(Peer::is_connected) && again < EARLIER_IN_USE_AFTER;
+    let has_session = peer.is_connected() && again < EARLIER_IN_USE_AFTER;
     let in_turn = |place: usize| again > 0 && turns.clone().any(|turn| turn % earlier.len() == place);
     let is_tried = |(place, secret): &(usize, &&NetworkSecret)| {
         let is_shown = shown == Some(secret.epoch()) && shown != Some(secrets.current().epoch());
@@ -305,23 +275,11 @@ fn secrets_for(node: &NodeId, context: &Context<'_>) -> Vec<NetworkSecret> {
 
 /// Whether to make the first contact with a peer through a hop, instead of sending unsolicited datagrams to
 /// its NAT. Those make some NATs assign another port to the path to us (Linux with an open input chain does).
-fn should_avoid_direct_dial(
-    node: &NodeId,
-    link_states: &mut LinkStates,
-    transport: &Transport,
-    now: Instant,
-) -> bool {
-    let attempts = match transport.peers.get(node).map(|peer| peer.connect_state) {
-        Some(ConnectState::Handshaking { attempts, .. }) => attempts,
-        Some(ConnectState::Established | ConnectState::Idle) | None => return false,
-    };
+fn has_hop_to_nat(node: &NodeId, link_states: &mut LinkStates, peers: &Peers, now: Instant) -> bool {
     // The peer's link state, which describes its NAT, arrives shortly after its addresses. If the hops do not help,
     // we try all addresses.
     let may_translate = link_states.topology().state(node).is_none_or(LinkState::may_translate);
-    attempts <= DIRECT_INITIATION_AFTER
-        && may_translate
-        && (link_states.route_to(node, &transport.peers, now).is_some()
-            || !transport.peers.links().is_empty())
+    may_translate && (link_states.route_to(node, peers, now).is_some() || !peers.links().is_empty())
 }
 
 /// Finds and removes the initiation that a response answers.
@@ -331,7 +289,7 @@ pub(crate) fn read_response(
     sessions: &mut SessionTable,
     transport: &mut Transport,
 ) -> Result<Answered, DropReason> {
-    let node = sessions.indices().attempt(response.receiver).ok_or(DropReason::NoSession)?;
+    let node = sessions.indices.attempt(response.receiver).ok_or(DropReason::NoSession)?;
     if !transport.circuits.is_end_of(&node, remote) {
         return Err(DropReason::NoCircuit);
     }
@@ -343,28 +301,17 @@ pub(crate) fn read_response(
     let attempt = peer.attempts.remove(place).ok_or(DropReason::NoSession)?;
     // The responder keeps only its latest session. If it has also answered a later attempt, we must finish that one
     // too.
-    peer.attempts.drain(..place).for_each(|earlier| sessions.free(earlier.local_index));
+    peer.attempts.drain(..place).for_each(|earlier| sessions.indices.free(earlier.local_index));
     // The responder has now proved its key, so its answer ends the attempt in any case.
-    peer.epoch = Some(attempt.epoch);
-    if let Some(forgotten) = attempt.psks.named().filter(|_| !is_post_quantum) {
+    peer.epoch = Some(attempt.secret.epoch());
+    if !is_post_quantum && let Some((forgotten, _)) = attempt.hybrid {
         peer.secrecy.forget(forgotten);
     }
     let Ok(payload) = ResponsePayload::decode(&payload) else {
-        sessions.free(attempt.local_index);
+        sessions.indices.free(attempt.local_index);
         return Err(DropReason::Handshake);
     };
-    let remote_index = response.sender;
-    Ok(Answered { node, remote, attempt, remote_index, payload, is_post_quantum })
-}
-
-fn note_refusal(node: NodeId, refusal: HandshakeRefusal, clock: ClockReading, transport: &mut Transport) {
-    let Some(peer) = transport.peers.get_mut(&node) else { return };
-    let is_new = peer.refusal != Some(refusal);
-    peer.refusal = Some(refusal);
-    peer.clock = Some(clock);
-    if is_new {
-        transport.push(PeeringOutput::RefusedBy(node, refusal));
-    }
+    Ok(Answered { node, remote, attempt, remote_index: response.sender, payload, is_post_quantum })
 }
 
 /// Sends an initiation again with the cookie that the peer requires.
@@ -375,7 +322,7 @@ pub(crate) fn handle_cookie_reply(
     transport: &mut Transport,
     now: Instant,
 ) {
-    let peer = sessions.indices().attempt(reply.receiver).and_then(|node| transport.peers.get_mut(&node));
+    let peer = sessions.indices.attempt(reply.receiver).and_then(|node| transport.peers.get_mut(&node));
     let Some(peer) = peer else { return transport.count_drop(DropReason::NoSession) };
     // Answer only addresses that we have sent to, and only a few times. Otherwise forged sources could make us
     // flood a third party.
@@ -392,14 +339,6 @@ pub(crate) fn handle_cookie_reply(
     peer.cookie = Some((cookie, now));
     let bytes = attempt.initiation(Some(&cookie));
     transport.transmit(remote, bytes);
-}
-
-fn keep_off_the_nat(peer: &Peer, targets: &mut Vec<Remote>) {
-    let remembered = peer.paths.candidates.remembered();
-    targets.retain(|remote| match remote.candidate() {
-        Some(candidate) => is_private(candidate.socket_address().ip()) || remembered.contains(&candidate),
-        None => true,
-    });
 }
 
 fn mac1_of(initiation: &[u8]) -> [u8; MAC_LENGTH] {

@@ -1,16 +1,12 @@
 //! The side that answers a handshake: consumes initiations and creates responses.
 
-use super::note_incompatible;
 use crate::drops::DropReason;
 use crate::handshake_limiter::HandshakeLimiter;
 use crate::limits::UNLISTED_PEERS_MAX;
 use crate::mac1_keys::Mac1Keys;
-use crate::node::peering::roster::Roster;
-use crate::node::peering::session::SessionTable;
-use crate::node::peering::transport::Transport;
-use crate::node::peering::{Context, PeeringOutput, secrecy};
+use crate::node::peering::{Context, PeeringOutput, Roster, SessionTable, secrecy};
 use crate::node::{ClockReading, Params};
-use crate::noise::{Handshake, SessionNoise};
+use crate::noise::{Handshake, Noise};
 use crate::random::Random;
 use crate::runs::Run;
 use crate::session::{Role, Session};
@@ -21,7 +17,7 @@ use wire::control::Message;
 use wire::datagram::{INITIATION_LENGTH, Initiation, UNPROVED_REPLY_LENGTH_MAX, write_response};
 use wire::handshake::{HandshakeRefusal, InitiationPayload, ResponsePayload, Suite};
 use wire::mac::{MAC_LENGTH, MacKeys};
-use wire::{Chain, Claims, NetworkSecret, NodeId, Revision, Revisions};
+use wire::{Chain, Claims, NetworkSecret, Revision, Revisions};
 
 /// Length of a response without the responder's credential: header, ephemeral key, tag, MACs, and the other payload
 /// fields with an IPv6 address and one-byte revisions.
@@ -31,18 +27,12 @@ const _: () = assert!(Revision::CURRENT.number() < 24, "CBOR needs more bytes fo
 
 /// The terms that we accept, and the protection against floods of initiations.
 pub(crate) struct Responder {
-    limiter: Arc<HandshakeLimiter>,
-    mac1_keys: Arc<Mac1Keys>,
+    /// Protects against floods of handshakes and enrolments.
+    pub(crate) limiter: Arc<HandshakeLimiter>,
+    pub(crate) mac1_keys: Arc<Mac1Keys>,
     /// Ciphers that are fast on this machine, best first.
     suites: Vec<Suite>,
     revisions: Revisions,
-}
-
-/// An initiation, the network secret that it uses, and its source.
-struct Incoming<'a> {
-    initiation: &'a Initiation<'a>,
-    secret: &'a NetworkSecret,
-    remote: Remote,
 }
 
 impl Responder {
@@ -53,15 +43,6 @@ impl Responder {
             suites: params.suites.clone(),
             revisions: params.revisions,
         }
-    }
-
-    /// Protects against floods of handshakes and enrolments.
-    pub(crate) fn limiter(&self) -> &Arc<HandshakeLimiter> {
-        &self.limiter
-    }
-
-    pub(crate) fn mac1_keys(&self) -> &Arc<Mac1Keys> {
-        &self.mac1_keys
     }
 
     /// Whether our response exceeds half the length of an initiation. The initiator must then prove its address first.
@@ -93,22 +74,8 @@ impl Responder {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        let Some(place) = self.mac1_keys.place(initiation.macs.mark, |keys| initiation.macs.passes(keys))
-        else {
-            return context.transport.count_drop(DropReason::BadMac1);
-        };
-        // The secrets are in the same order as their keys.
-        let Some(secret) = context.secrets().all().nth(place).cloned() else {
-            return;
-        };
-        let outcome = self.answer_initiation(
-            Incoming { initiation, secret: &secret, remote },
-            roster,
-            sessions,
-            context,
-            now,
-        );
-        if outcome != Err(DropReason::NoCircuit) {
+        let outcome = self.answer_initiation(initiation, remote, roster, sessions, context, now);
+        if !matches!(outcome, Err(DropReason::BadMac1 | DropReason::NoCircuit)) {
             // If a copy arrives over another path, we can still answer that one.
             self.limiter.note_processed(&initiation.macs.mac1);
         }
@@ -119,13 +86,16 @@ impl Responder {
 
     fn answer_initiation(
         &mut self,
-        incoming: Incoming<'_>,
+        initiation: &Initiation<'_>,
+        remote: Remote,
         roster: &mut Roster,
         sessions: &mut SessionTable,
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<(), DropReason> {
-        let Incoming { initiation, secret, remote } = incoming;
+        let place = self.mac1_keys.place(initiation.macs.mark, |keys| initiation.macs.passes(keys));
+        // The secrets are in the same order as their keys.
+        let secret = place.and_then(|place| context.secrets().all().nth(place)).ok_or(DropReason::BadMac1)?;
         let (mut handshake, payload, chain) = read_initiation(initiation, secret, context)?;
         let node = chain.claims().node;
         if !context.transport.circuits.is_end_of(&node, remote) {
@@ -138,11 +108,11 @@ impl Responder {
             // This is a copy from another path, or its sender's revision does not know the refusal `Stale`.
             return Err(DropReason::Handshake);
         }
-        let agreed =
-            if is_stale { Err(HandshakeRefusal::Stale) } else { self.agree(&payload, &chain, context) };
-        let agreed = agreed.and_then(|revision| {
-            judge_run(&node, &payload, sessions, context.transport, now).map(|()| revision)
-        });
+        let agreed = if is_stale {
+            Err(HandshakeRefusal::Stale)
+        } else {
+            self.agree(&payload, &chain, sessions, context, now)
+        };
         let revision = match agreed {
             Ok(revision) => revision,
             Err(refusal) => {
@@ -167,7 +137,7 @@ impl Responder {
         peer.revisions = Some(payload.revisions);
         let position = peer.position;
         let is_post_quantum = secrecy::choose_psk(peer, &payload, secret, &mut handshake);
-        let local_index = sessions.reserve(node, context.random).ok_or(DropReason::HandshakeFlood)?;
+        let local_index = sessions.indices.reserve(node, context.random).ok_or(DropReason::HandshakeFlood)?;
         let suite = choose_suite(&self.suites, &payload.suites);
         let answer = ResponsePayload::Accepted {
             suite,
@@ -178,7 +148,7 @@ impl Responder {
         };
         let answered = write_answer(&mut handshake, &answer, local_index, initiation.sender, &keys);
         let (Ok(bytes), Ok(raw)) = (answered, handshake.finish()) else {
-            sessions.free(local_index);
+            sessions.indices.free(local_index);
             return Err(DropReason::Handshake);
         };
         let session =
@@ -192,52 +162,43 @@ impl Responder {
 
     /// The revision for a session that a peer has requested, or the reason to refuse it.
     fn agree(
-        &mut self,
+        &self,
         asked: &InitiationPayload,
         shown: &Chain,
+        sessions: &mut SessionTable,
         context: &mut Context<'_>,
+        now: Instant,
     ) -> Result<Revision, HandshakeRefusal> {
         if let Some(refusal) = context.membership.refusal(shown, context.unix_s, context.system_s) {
             return Err(refusal);
         }
-        if let Some(revision) = self.revisions.common(asked.revisions) {
-            return Ok(revision);
-        }
         let node = shown.claims().node;
-        if let Some(peer) = context.transport.peers.get_mut(&node) {
+        let revision = self.revisions.common(asked.revisions).ok_or(HandshakeRefusal::Revision);
+        let Some(peer) = context.transport.peers.get_mut(&node) else { return revision };
+        if revision.is_err() {
             // Otherwise a replayed initiation would report an outdated revision of the peer.
             peer.highest_timestamp = asked.timestamp;
+            peer.note_incompatible(asked.revisions);
+            return revision;
         }
-        note_incompatible(node, asked.revisions, &mut context.transport.peers);
-        Err(HandshakeRefusal::Revision)
-    }
-}
-
-/// Checks that the initiation comes from the machine that we know as this peer. While that machine has a session,
-/// we refuse any other machine with the same keys and notify both.
-fn judge_run(
-    node: &NodeId,
-    asked: &InitiationPayload,
-    sessions: &mut SessionTable,
-    transport: &mut Transport,
-    now: Instant,
-) -> Result<(), HandshakeRefusal> {
-    let (Some(run), Some(peer)) = (asked.run, transport.peers.get_mut(node)) else { return Ok(()) };
-    let has_session = peer.is_connected() && !peer.paths.is_overdue();
-    match peer.runs.take(run, has_session, now) {
-        Run::Same => return Ok(()),
-        Run::New => {
-            // The machine has restarted and lost its sessions. If it has not, there are two machines with the same
-            // keys, and the other one must not receive some of the packets.
-            sessions.close_all(peer);
-            transport.push(PeeringOutput::TablesChanged);
-            return Ok(());
+        let has_session = peer.is_connected() && !peer.paths.is_overdue();
+        match asked.run.map(|run| peer.runs.take(run, has_session, now)) {
+            None | Some(Run::Same) => {}
+            Some(Run::New) => {
+                // The machine has restarted and lost its sessions. If it has not, there are two machines with the same
+                // keys, and the other one must not receive some of the packets.
+                sessions.close_all(peer);
+                context.transport.push(PeeringOutput::TablesChanged);
+            }
+            Some(Run::Duplicate) => {
+                // While the machine that we know has a session, we refuse any other with the same keys and notify both.
+                peer.highest_timestamp = asked.timestamp;
+                context.transport.send(&node, &Message::Duplicate, None);
+                return Err(HandshakeRefusal::Duplicate);
+            }
         }
-        Run::Duplicate => {}
+        revision
     }
-    peer.highest_timestamp = asked.timestamp;
-    transport.send(node, &Message::Duplicate, None);
-    Err(HandshakeRefusal::Duplicate)
 }
 
 fn read_initiation(
@@ -245,10 +206,9 @@ fn read_initiation(
     secret: &NetworkSecret,
     context: &mut Context<'_>,
 ) -> Result<(Handshake, InitiationPayload, Chain), DropReason> {
-    let psk = secret.psk();
     let network = context.members.id();
-    let noise = SessionNoise { secret: &context.identity.noise, network: &network, psk: &psk };
-    let mut handshake = noise.responder(context.random);
+    let mut handshake =
+        Noise::session(&context.identity.noise, &network, secret.psk()).responder(context.random);
     let payload = handshake.read(initiation.noise).map_err(|_| DropReason::Handshake)?;
     let payload = InitiationPayload::decode(&payload).map_err(|_| DropReason::Handshake)?;
     let chain = Chain::verify(&payload.chain, &network).map_err(|_| DropReason::Credential)?;

@@ -5,7 +5,7 @@ use super::{OPERATOR, Reachability, is_for_tests};
 use crate::limits::{ANCHOR_LIFE, DIAL_BACK_INTERVAL, DIAL_BACK_TIME, DIAL_BACKS_MAX};
 use crate::node::peering::{Context, PeeringOutput};
 use crate::peers::Peers;
-use nat::{DialBack, Observer, Remote, SocketId, Topology};
+use nat::{Observer, Remote, SocketId, Topology};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
@@ -174,12 +174,8 @@ impl Prober {
         let is_due =
             |node: &&NodeId| self.last_asked.get(node).is_none_or(|last| now >= *last + DIAL_BACK_INTERVAL);
         let due: Vec<NodeId> = self.reachability.observed_by.keys().filter(is_due).copied().collect();
-        let asked: Vec<NodeId> = due
-            .iter()
-            .filter(|node| self.may_dial_back(node, topology, &context.transport.peers))
-            .take(places)
-            .copied()
-            .collect();
+        let may_ask = |node: &&NodeId| self.may_dial_back(node, topology, &context.transport.peers);
+        let asked: Vec<NodeId> = due.iter().filter(may_ask).take(places).copied().collect();
         if asked.len() < places {
             // The others may soon have a direct path.
             let soon = (asked.len() < due.len()).then_some(now + DIAL_BACK_TIME);
@@ -192,11 +188,8 @@ impl Prober {
             let Some(observed) = self.reachability.observed_by.get(&node).copied() else { continue };
             let token = context.random.u64();
             self.asked.insert(token, (node, now));
-            context.transport.send(
-                &node,
-                &Message::DialBack { token, port: observed.port(), is_same_port: false },
-                None,
-            );
+            let request = Message::DialBack { token, port: observed.port(), is_same_port: false };
+            context.transport.send(&node, &request, None);
         }
     }
 
@@ -234,16 +227,12 @@ impl Prober {
         let Some(address) = remote.address() else { return };
         if is_for_tests(remote) {
             // The request arrived at our test port. The peer wants to know how we see it from there.
-            return context.transport.send(
-                &node,
-                &context.directory.pong_to(&node, token, remote.candidate()),
-                Some(remote),
-            );
+            let pong = context.directory.pong_to(&node, token, remote.candidate());
+            return context.transport.send(&node, &pong, Some(remote));
         }
         let socket = if is_same_port { SocketId::MAIN } else { SocketId::TEST };
         let address = SocketAddr::new(address.ip(), port);
-        let to = Remote::Udp { socket, address };
-        context.transport.send(&node, &context.directory.ping_to(&node, token), Some(to));
+        context.ping(&node, token, Some(Remote::Udp { socket, address }));
         // Behind a NAT, the external number of our test port is unknown.
         if socket == SocketId::TEST
             && !self.reachability.profile.translates
@@ -266,9 +255,7 @@ impl Prober {
         if let (true, Some(address)) = (*asked == node, remote.address()) {
             self.asked.remove(&token);
             self.dialled.insert(node, (address.ip(), now));
-            self.reachability.seen.handle_dial_back(DialBack::OtherPort, true, now);
-            self.judge_anchor(now);
-            self.update(context, now);
+            self.note_dial_back(true, context, now);
         }
     }
 
@@ -288,13 +275,8 @@ impl Prober {
         }
         if let (SocketId::MAIN, Some(observed)) = (socket, observed) {
             // This is how the node's other port sees us, so it does not replace the address in `observed_by`.
-            self.reachability.seen.insert(
-                Observer::Member(node),
-                address,
-                socket,
-                observed.socket_address(),
-                now,
-            );
+            let observed = observed.socket_address();
+            self.reachability.seen.insert(Observer::Member(node), address, socket, observed, now);
             self.update(context, now);
         } else {
             self.handle_member_report(node, remote, observed, context, now);
@@ -313,15 +295,16 @@ impl Prober {
         self.sampler.handle_other_port(node, port, remote);
     }
 
-    fn judge_anchor(&mut self, now: Instant) {
+    /// Updates our filtering class and whether we are an anchor, after a dial-back has arrived or timed out.
+    fn note_dial_back(&mut self, has_arrived: bool, context: &mut Context<'_>, now: Instant) {
+        self.reachability.seen.handle_dial_back(has_arrived, now);
         self.dialled.retain(|_, (_, at)| now < *at + ANCHOR_LIFE);
         let networks: BTreeSet<IpAddr> =
             self.dialled.values().map(|(ip, _)| OPERATOR.block_of(*ip)).collect();
         let is_anchor = networks.len() >= 2;
-        if is_anchor != self.reachability.is_anchor {
-            self.reachability.is_anchor = is_anchor;
-            self.changes.link_state = true;
-        }
+        self.changes.link_state |=
+            std::mem::replace(&mut self.reachability.is_anchor, is_anchor) != is_anchor;
+        self.update(context, now);
     }
 
     pub(crate) fn handle_timeout(&mut self, topology: &Topology, context: &mut Context<'_>, now: Instant) {
@@ -331,9 +314,7 @@ impl Prober {
         let is_late = |(_, at): &(NodeId, Instant)| now >= *at + DIAL_BACK_TIME;
         if self.asked.values().any(is_late) {
             self.asked.retain(|_, entry| !is_late(entry));
-            self.reachability.seen.handle_dial_back(DialBack::OtherPort, false, now);
-            self.judge_anchor(now);
-            self.update(context, now);
+            self.note_dial_back(false, context, now);
         }
         self.ask_to_dial_back(topology, context, now);
     }

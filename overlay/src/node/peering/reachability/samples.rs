@@ -3,8 +3,7 @@
 use super::{OPERATOR, Reachability};
 use crate::limits::{OTHER_PORT_PAUSE, SAMPLE_TIME, SAMPLES_MAX};
 use crate::node::Output;
-use crate::node::peering::Context;
-use crate::node::peering::transport::Transport;
+use crate::node::peering::{Context, Transport};
 use nat::{Remote, SocketId};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -45,19 +44,16 @@ impl Sampler {
             self.sampling = is_asking.then(|| (0, now + SAMPLE_TIME));
             return is_asking;
         }
-        let mut observers: Vec<(NodeId, Remote)> = vec![];
-        for (node, _) in context.transport.peers.links() {
-            let Some(remote @ Remote::Udp { address, .. }) = context.transport.peers.direct_remote(&node)
-            else {
+        let peers = &context.transport.peers;
+        let mut observers: Vec<(NodeId, SocketAddr)> = vec![];
+        for (node, _) in peers.links() {
+            let Some(address) = peers.direct_remote(&node).and_then(|remote| remote.address()) else {
                 continue;
             };
-            let is_new = |(_, other): &(NodeId, Remote)| {
-                other
-                    .address()
-                    .is_some_and(|other| OPERATOR.block_of(other.ip()) != OPERATOR.block_of(address.ip()))
-            };
-            if address.is_ipv4() && !is_local(address.ip()) && observers.iter().all(is_new) {
-                observers.push((node, remote));
+            let operator = OPERATOR.block_of(address.ip());
+            let is_new = observers.iter().all(|(_, other)| OPERATOR.block_of(other.ip()) != operator);
+            if address.is_ipv4() && !is_local(address.ip()) && is_new {
+                observers.push((node, address));
             }
         }
         observers.truncate(2);
@@ -67,15 +63,10 @@ impl Sampler {
         let count = count.min(SAMPLES_MAX);
         context.transport.emit(Output::OpenSockets { first: SocketId(SAMPLE_FIRST), count });
         for socket in (SAMPLE_FIRST..SAMPLE_FIRST + count).map(SocketId) {
-            for (node, remote) in &observers {
-                let Some(address) = remote.address() else { continue };
+            for &(node, address) in &observers {
                 let token = context.random.u64();
                 self.samples.insert(token, (socket, address));
-                context.transport.send(
-                    node,
-                    &context.directory.ping_to(node, token),
-                    Some(Remote::Udp { socket, address }),
-                );
+                context.ping(&node, token, Some(Remote::Udp { socket, address }));
             }
         }
         self.sampling = Some((count, now + SAMPLE_TIME));
@@ -127,20 +118,15 @@ impl Sampler {
     /// so dial-backs from them say nothing about its filter for a while.
     fn ask_other_ports(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
         let is_due = |asked: &Option<Instant>| asked.is_none_or(|at| now >= at + OTHER_PORT_PAUSE);
-        let due = self.other_ports.iter().filter(|(_, (_, asked))| is_due(asked));
-        let due: Vec<(NodeId, SocketAddr)> = due.map(|(node, (other, _))| (*node, *other)).collect();
-        for (node, other) in &due {
-            self.other_ports.insert(*node, (*other, Some(now)));
+        let mut has_asked = false;
+        for (node, (other, asked)) in self.other_ports.iter_mut().filter(|(_, (_, asked))| is_due(asked)) {
+            *asked = Some(now);
+            has_asked = true;
             let token = context.random.u64();
-            let port = other.port();
             self.samples.insert(token, (SocketId::MAIN, *other));
-            let remote = Remote::Udp { socket: SocketId::MAIN, address: *other };
-            context.transport.send(
-                node,
-                &Message::DialBack { token, port, is_same_port: true },
-                Some(remote),
-            );
+            let request = Message::DialBack { token, port: other.port(), is_same_port: true };
+            context.transport.send(node, &request, Some(Remote::udp(*other)));
         }
-        !due.is_empty()
+        has_asked
     }
 }

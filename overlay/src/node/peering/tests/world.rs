@@ -185,11 +185,11 @@ impl World {
                     });
                 }
             }
+            PeeringOutput::Added(_) => self.machines[at].peering.connections.handle_change(self.now),
             PeeringOutput::TablesChanged | PeeringOutput::RoutesChanged | PeeringOutput::PublishTables => {}
             PeeringOutput::External(_)
             | PeeringOutput::Dropped(_)
             | PeeringOutput::Retry { .. }
-            | PeeringOutput::Added(_)
             | PeeringOutput::Removed(_)
             | PeeringOutput::Established { .. }
             | PeeringOutput::Ready(_)
