@@ -10,6 +10,7 @@ use hub_engine::{Bytes, Identity, MESSAGE_MAX};
 use hyper::header::{HeaderValue, ORIGIN, SEC_WEBSOCKET_PROTOCOL};
 use hyper::{StatusCode, Uri};
 use sdk::{Permit, Quota};
+use serde::{Deserialize, Serialize};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -32,30 +33,21 @@ enum Route {
 }
 
 /// Why a connection was refused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Refusal {
+    #[error(
+        "the client cannot be identified: it must be local, a node or a guest, and wait for CONNACK before it closes"
+    )]
     Unidentified,
+    #[error("this user or machine has too many connections: close some")]
     Quota,
+    #[error("the URL is not valid: use /mqtt, or the URL from `hopmesh hub token NAME`")]
     Token,
+    #[error("the page's origin is not allowed: add it with --origin")]
     Origin,
+    #[error("a program with this name is already connected: give each program its own token")]
     NameInUse,
-}
-
-impl Refusal {
-    pub(crate) fn message(self) -> &'static str {
-        match self {
-            Self::Unidentified => {
-                "the client cannot be identified: it must be local, a node or a guest, and wait for CONNACK before it closes"
-            }
-            Self::Quota => "this user or machine has too many connections: close some",
-            Self::Token => "the URL is not valid: use /mqtt, or the URL from `hopmesh hub token NAME`",
-            Self::Origin => "the page's origin is not allowed: add it with --origin",
-            Self::NameInUse => {
-                "a program with this name is already connected: give each program its own token"
-            }
-        }
-    }
 }
 
 /// Admits programs, and hands their connections to an engine.
@@ -162,7 +154,7 @@ impl Clients {
 
     fn refuse(&self, refusal: Refusal) -> ErrorResponse {
         self.count(refusal);
-        let mut response = ErrorResponse::new(Some(format!("{}\n", refusal.message())));
+        let mut response = ErrorResponse::new(Some(format!("{refusal}\n")));
         *response.status_mut() = StatusCode::FORBIDDEN;
         response
     }

@@ -24,7 +24,6 @@ mod links;
 mod names;
 mod runner;
 mod service;
-mod socket_owner;
 
 pub use cli::{hub::HubCommand, mqtt::Client, topic::TopicCommand};
 pub use hub_engine::covers;

@@ -10,7 +10,7 @@ use std::time::Instant;
 use anyhow::Result;
 use futures_util::{Sink, SinkExt, StreamExt, TryStream, TryStreamExt};
 use hub_broker::Broker;
-use hub_engine::{Bytes, ConnectionId, Engine, Identity, Output, Remote, Start};
+use hub_engine::{Bytes, ConnectionId, Engine, Identity, Output, Start};
 use hub_switch::Switch;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout_at};
@@ -97,7 +97,7 @@ impl<E: Engine> Runner<E> {
         let id = self.add(Connection { identity: identity.clone(), outbound, is_paused });
         // The task of this connection may be cancelled.
         let _close_on_drop = scopeguard::guard(id, |id| self.close(id));
-        self.with(|engine, now| engine.handle_open(id, Remote { identity, grants: grants.clone() }, now));
+        self.with(|engine, now| engine.handle_open(id, identity, grants.clone(), now));
 
         let (sink, mut stream) = socket.into_stream().split();
         let mut closed = paused.clone();
@@ -195,10 +195,9 @@ impl<E: Engine> Runner<E> {
     /// Adds a connection. A new link replaces the old one to the same hub.
     fn add(&self, connection: Connection) -> ConnectionId {
         if matches!(connection.identity, Identity::Hub(_)) {
-            let is_same = |(id, old): (&ConnectionId, &Connection)| {
-                (old.identity == connection.identity).then_some(*id)
-            };
-            let old = self.state.borrow().connections.iter().find_map(is_same);
+            let is_same = |old: &Connection| old.identity == connection.identity;
+            let old =
+                self.state.borrow().connections.iter().find_map(|(id, old)| is_same(old).then_some(*id));
             old.into_iter().for_each(|old| self.close(old));
         }
         let mut state = self.state.borrow_mut();

@@ -9,11 +9,11 @@ use mqtt_protocol_core::mqtt::result_code::{ConnectReasonCode, PubackReasonCode,
 
 use crate::Broker;
 use crate::context::{Context, Receiver};
-use crate::frame::Outcome;
 use crate::limits::{
     ALIASES_MAX, CLIENT_UNSENT_MAX, CONNECT_TIMEOUT, IN_FLIGHT_MAX, NAME_MAX, OWNER_SESSIONS_MAX,
     OWNER_WILLS_MAX, SECOND, SESSIONS_MAX, Time, WILLS_MAX,
 };
+use crate::link::Outcome;
 use crate::message::{Content, Message};
 use crate::packet::{self, Connect, Dialect, Packet, Reason, SUCCESS};
 use crate::session::{Record, Session, SessionId};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use hub_engine::{Action, Grants, covers};
 
-use crate::frame::Interest;
 use crate::limits::NAME_MAX;
+use crate::link::Interest;
 use crate::peer::PeerId;
 use crate::session::SessionId;
 use crate::subscription::Subscription;

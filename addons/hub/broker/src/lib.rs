@@ -4,9 +4,9 @@
 //! A message takes this path:
 //!
 //! 1. `client` reads a PUBLISH, which `packet` parses.
-//! 2. `route` finds its subscribers in the index of `filter`; `shared` selects one member of each group.
+//! 2. `message` finds its subscribers in the index of `filter`; `shared` selects one member of each group.
 //! 3. It waits in the queue of each `session` and `peer`, which `backlog` limits.
-//! 4. `packet` writes it to a client. Or it travels as a `frame` to another hub, whose `link` continues at step 2.
+//! 4. `packet` writes it to a client. Or it travels on a `link` to another hub, which continues at step 2.
 //!
 //! A broker never forwards one hub's messages to another. Grants are checked whenever a message arrives or leaves.
 
@@ -14,14 +14,12 @@ mod backlog;
 mod client;
 mod context;
 mod filter;
-mod frame;
 mod limits;
 mod link;
 mod message;
 mod packet;
 mod peer;
 mod retained;
-mod route;
 mod session;
 mod shared;
 mod store;
@@ -30,15 +28,15 @@ mod subscription;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use hub_engine::{Action, Bytes, ConnectionId, Engine, Grants, Identity, Output, Remote, Start, covers};
+use hub_engine::{Action, Bytes, ConnectionId, Engine, Grants, Identity, Output, Start, covers};
 use serde::{Deserialize, Serialize};
 
 use crate::client::{Client, Owner};
 use crate::context::{Context, Receiver};
 pub use crate::filter::is_topic;
 use crate::filter::{Index, Subscribers};
-use crate::frame::Outcome;
 use crate::limits::{CLOCK_STEP_MIN, Time};
+use crate::link::Outcome;
 use crate::packet::Reason;
 use crate::peer::{Peer, PeerId};
 use crate::retained::Retained;
@@ -183,13 +181,13 @@ impl Broker {
 }
 
 impl Engine for Broker {
-    fn handle_open(&mut self, id: ConnectionId, remote: Remote, now: Instant) {
+    fn handle_open(&mut self, id: ConnectionId, remote: Identity, grants: Grants, now: Instant) {
         self.set_clock(now);
         self.context.sockets.entry(id).or_default();
-        match remote.identity {
-            Identity::Hub(node) => self.open_link(id, node, remote.grants),
+        match remote {
+            Identity::Hub(node) => self.open_link(id, node, grants),
             Identity::Program(owner) => {
-                self.clients.insert(id, Client::new(id, owner, remote.grants, &mut self.context));
+                self.clients.insert(id, Client::new(id, owner, grants, &mut self.context));
             }
         }
     }

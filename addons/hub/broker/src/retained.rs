@@ -27,7 +27,7 @@ pub(crate) struct Retained {
     sizes: BTreeMap<NodeId, usize>,
     next_eviction: Time,
     /// The size of our own entries, by owner.
-    shares: BTreeMap<String, usize>,
+    owner_sizes: BTreeMap<String, usize>,
     /// The entries that were compared with a filter in this round.
     visited: Cell<usize>,
     /// The removed filters whose copies are still here.
@@ -148,7 +148,7 @@ impl Retained {
 
     /// Keeps another hub's entry if it wins. Returns the message that subscribers need to be up to date, if any.
     pub(crate) fn merge(&mut self, entry: Entry, index: &Index, context: &mut Context) -> Option<Message> {
-        let mut is_news = entry.is_current(context.now);
+        let mut is_update = entry.is_current(context.now);
         if let Some(held) = self.entries.get_mut(&entry.message.topic) {
             if entry.repeats(held) {
                 held.repeated = context.next_serial();
@@ -158,14 +158,14 @@ impl Retained {
                 let needs_correction = !entry.is_fetched && !held.is_stale;
                 return needs_correction.then(|| held.message.clone());
             }
-            is_news |= !held.message.payload.is_empty();
+            is_update |= !held.message.payload.is_empty();
         }
         let message = entry.message.clone();
         let is_fetched = entry.is_fetched;
         if !index.is_followed(&message.topic) || !self.insert(entry, context) {
             self.remove(&message.topic, context);
         }
-        (is_fetched && is_news).then_some(message)
+        (is_fetched && is_update).then_some(message)
     }
 
     fn insert(&mut self, mut entry: Entry, context: &mut Context) -> bool {
@@ -194,16 +194,16 @@ impl Retained {
         let replaced = self.entries.get(&entry.message.topic).filter(|held| held.origin == entry.origin);
         let growth = entry.message.size().saturating_sub(replaced.map_or(0, |held| held.message.size()));
         let copies = self.sizes.iter().filter(|(origin, _)| **origin != self.node).map(|(_, size)| size);
-        let share = entry.owner.as_ref().and_then(|owner| self.shares.get(owner)).unwrap_or(&0);
+        let owned = entry.owner.as_ref().and_then(|owner| self.owner_sizes.get(owner)).unwrap_or(&0);
         let freed = replaced.filter(|held| held.owner == entry.owner).map_or(0, |held| held.message.size());
-        share + entry.message.size() <= OWNER_RETAINED_MAX + freed
+        owned + entry.message.size() <= OWNER_RETAINED_MAX + freed
             && self.sizes.get(&entry.origin).unwrap_or(&0) + growth <= ORIGIN_RETAINED_MAX
             && (self.is_own(entry) || copies.sum::<usize>() + growth <= RETAINED_MAX - ORIGIN_RETAINED_MAX)
     }
 
     pub(crate) fn restore(&mut self, entry: Entry) {
         if let Some(owner) = &entry.owner {
-            *self.shares.entry(owner.clone()).or_default() += entry.message.size();
+            *self.owner_sizes.entry(owner.clone()).or_default() += entry.message.size();
         }
         *self.sizes.entry(entry.origin.clone()).or_default() += entry.message.size();
         if let Some(replaced) = self.entries.insert(entry.message.topic.clone(), entry) {
@@ -249,8 +249,8 @@ impl Retained {
 
     fn release(&mut self, entry: Entry) {
         if let Some(owner) = entry.owner {
-            *self.shares.entry(owner).or_default() -= entry.message.size();
-            self.shares.retain(|_, size| *size > 0);
+            *self.owner_sizes.entry(owner).or_default() -= entry.message.size();
+            self.owner_sizes.retain(|_, size| *size > 0);
         }
         *self.sizes.entry(entry.origin).or_default() -= entry.message.size();
         self.sizes.retain(|_, size| *size > 0);

@@ -10,7 +10,7 @@ use minicbor::{Decode, Encode};
 
 use crate::Broker;
 use crate::context::Receiver;
-use crate::frame::{Item, Outcome};
+use crate::link::{Item, Outcome};
 use crate::message::Message;
 use crate::peer::{Absence, PeerId};
 use crate::session::Delivery;

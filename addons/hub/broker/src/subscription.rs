@@ -11,8 +11,8 @@ use mqtt_protocol_core::mqtt::result_code::{SubackReasonCode, UnsubackReasonCode
 
 use crate::client::Client;
 use crate::context::Receiver;
-use crate::frame::{Frame, Interest};
 use crate::limits::{OWNER_SUBSCRIPTIONS_MAX, SUBSCRIBE_TIMEOUT, SUBSCRIPTIONS_MAX, Time};
+use crate::link::{Frame, Interest};
 use crate::packet::Reason;
 use crate::retained::Retained;
 use crate::session::{Delivery, SessionId};

@@ -19,8 +19,9 @@ pub const LINK_MESSAGE_MAX: usize = MESSAGE_MAX + (64 << 10);
 ///
 /// Calls for an unknown or closed connection have no effect.
 pub trait Engine {
-    /// A connection has opened. There is at most one connection to each hub: an earlier one is closed first.
-    fn handle_open(&mut self, id: ConnectionId, remote: Remote, now: Instant);
+    /// A connection has opened. There is at most one connection to each hub: an earlier one is closed first. A hub
+    /// has the grants of all users of its machine.
+    fn handle_open(&mut self, id: ConnectionId, remote: Identity, grants: Grants, now: Instant);
 
     /// One message has arrived. From an MQTT client, these are the next bytes of its stream instead.
     fn handle_message(&mut self, id: ConnectionId, message: Bytes, now: Instant);
@@ -91,15 +92,6 @@ pub struct ConnectionId(pub u64);
 pub type NodeId = String;
 
 /// The authenticated remote end of a connection.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Remote {
-    /// Its identity.
-    pub identity: Identity,
-    /// Its permissions. A hub has those of all users of its machine.
-    pub grants: Grants,
-}
-
-/// The identity of a [`Remote`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Identity {
     /// The hub of another node.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use hub_engine::{Bytes, ConnectionId, Engine, Grants, Identity, NodeId, Output, Remote, Start};
+use hub_engine::{Bytes, ConnectionId, Engine, Grants, Identity, NodeId, Output, Start};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
@@ -100,8 +100,7 @@ impl<E: Engine> Mesh<E> {
     /// Connects a program to a hub.
     pub fn connect(&mut self, hub: usize, name: &str, grants: Grants) -> ConnectionId {
         let id = self.add_end(hub);
-        let remote = Remote { identity: Identity::Program(name.into()), grants };
-        self.with(hub, |engine, now| engine.handle_open(id, remote, now));
+        self.with(hub, |engine, now| engine.handle_open(id, Identity::Program(name.into()), grants, now));
         id
     }
 
@@ -165,9 +164,8 @@ impl<E: Engine> Mesh<E> {
             let at_b = self.add_end(b);
             for (hub, id, other, other_id) in [(a, at_a, b, at_b), (b, at_b, a, at_a)] {
                 self.end(id).other = Some(other_id);
-                let remote =
-                    Remote { identity: Identity::Hub(node(other)), grants: self.hubs[other].grants.clone() };
-                self.with(hub, |engine, now| engine.handle_open(id, remote, now));
+                let grants = self.hubs[other].grants.clone();
+                self.with(hub, |engine, now| engine.handle_open(id, Identity::Hub(node(other)), grants, now));
             }
         }
     }

@@ -94,9 +94,7 @@ fn describe(status: &Status) -> String {
         format!("topics     {}", counters(&status.topics)),
         format!("channels   {}", counters(&status.channels)),
     ];
-    lines.extend(
-        status.refused.iter().map(|(refusal, count)| format!("refused    {count} × {}", refusal.message())),
-    );
+    lines.extend(status.refused.iter().map(|(refusal, count)| format!("refused    {count} × {refusal}")));
     lines.extend(status.problems.iter().map(|problem| format!("problem    {problem}")));
     lines.join("\n")
 }

@@ -36,8 +36,8 @@ pub struct Client {
 
 impl Client {
     pub(super) async fn connect(options: &Options) -> Result<Self> {
-        let mut client =
-            Self::open(options, Connect::builder().clean_start(true).build().map_err(explain)?).await?;
+        let connect = Connect::builder().clean_start(true).build().map_err(explain)?;
+        let mut client = Self::open(options, connect).await?;
         client.connection.set_auto_pub_response(true);
         Ok(client)
     }

@@ -23,7 +23,7 @@ mod resend;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use hub_engine::{Bytes, ConnectionId, Engine, Grants, Identity, MESSAGE_MAX, NodeId, Output, Remote, Start};
+use hub_engine::{Bytes, ConnectionId, Engine, Grants, Identity, MESSAGE_MAX, NodeId, Output, Start};
 
 use crate::channel::Channel;
 use crate::directory::Directory;
@@ -116,9 +116,9 @@ impl Switch {
 }
 
 impl Engine for Switch {
-    fn handle_open(&mut self, id: ConnectionId, remote: Remote, _: Instant) {
-        let identity = remote.identity.clone();
-        self.ports.connections.insert(id, Connection { remote, unsent: 0, is_congested: false });
+    fn handle_open(&mut self, id: ConnectionId, identity: Identity, grants: Grants, _: Instant) {
+        let connection = Connection { identity: identity.clone(), grants, unsent: 0, is_congested: false };
+        self.ports.connections.insert(id, connection);
         if let Identity::Hub(node) = &identity {
             self.ports.links.insert(node.clone(), id);
             self.resynchronise(&identity);
@@ -127,14 +127,12 @@ impl Engine for Switch {
 
     fn handle_message(&mut self, id: ConnectionId, message: Bytes, now: Instant) {
         let Some(connection) = self.ports.connections.get(&id) else { return };
-        match connection.remote.identity.clone() {
+        match connection.identity.clone() {
             Identity::Hub(node) => self.handle_link(&node, &message, now),
-            Identity::Program(name) => {
-                match Frame::parse(&message).filter(|_| message.len() <= MESSAGE_MAX) {
-                    Some(frame) => self.handle_frame(id, &name, frame, now),
-                    None => self.ports.count("dropped_malformed"),
-                }
-            }
+            Identity::Program(name) => match Frame::parse(&message) {
+                Some(frame) if message.len() <= MESSAGE_MAX => self.handle_frame(id, &name, frame, now),
+                _ => self.ports.count("dropped_malformed"),
+            },
         }
     }
 
@@ -144,7 +142,7 @@ impl Engine for Switch {
         if connection.unsent > 0 || !std::mem::take(&mut connection.is_congested) {
             return;
         }
-        match connection.remote.identity.clone() {
+        match connection.identity.clone() {
             Identity::Hub(_) => {
                 // Start at a random channel, so that busy channels cannot starve the later ones.
                 let first = self.ports.random() as usize % self.channels.len().max(1);
@@ -159,9 +157,9 @@ impl Engine for Switch {
 
     fn handle_grants(&mut self, id: ConnectionId, grants: Grants, _: Instant) {
         let Some(connection) = self.ports.connections.get_mut(&id) else { return };
-        if connection.remote.grants != grants {
-            connection.remote.grants = grants;
-            let identity = connection.remote.identity.clone();
+        if connection.grants != grants {
+            connection.grants = grants;
+            let identity = connection.identity.clone();
             self.resynchronise(&identity);
         }
     }
@@ -169,7 +167,7 @@ impl Engine for Switch {
     fn handle_close(&mut self, id: ConnectionId, now: Instant) {
         let Some(connection) = self.ports.connections.remove(&id) else { return };
         self.ports.links.retain(|_, link| *link != id);
-        if let Identity::Program(name) = connection.remote.identity
+        if let Identity::Program(name) = connection.identity
             && self.ports.programs.get(&name).is_some_and(|program| program.id == id)
         {
             self.ports.programs.remove(&name);

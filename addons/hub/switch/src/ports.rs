@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use hub_engine::{Action, Bytes, ConnectionId, NodeId, Output, Remote, encode};
+use hub_engine::{Action, Bytes, ConnectionId, Grants, Identity, NodeId, Output, encode};
 
 use crate::frame;
 use crate::limits::{UNSENT_CONGESTED, UNSENT_MAX};
@@ -30,7 +30,8 @@ pub(crate) struct Ports {
 }
 
 pub(crate) struct Connection {
-    pub(crate) remote: Remote,
+    pub(crate) identity: Identity,
+    pub(crate) grants: Grants,
     pub(crate) unsent: usize,
     /// Set when too many bytes are unsent, and cleared when none are.
     pub(crate) is_congested: bool,
@@ -102,13 +103,13 @@ impl Ports {
 
     /// Whether the policy allows a program an action. `None` if it is not connected.
     pub(crate) fn program_may(&self, program: &str, action: Action, name: &str) -> Option<bool> {
-        Some(self.connections.get(&self.programs.get(program)?.id)?.remote.grants.allows(action, name))
+        Some(self.connections.get(&self.programs.get(program)?.id)?.grants.allows(action, name))
     }
 
     /// Whether the policy allows a hub an action. Without a link there is nothing to restrict.
     pub(crate) fn hub_may(&self, node: &str, action: Action, name: &str) -> bool {
         let link = self.links.get(node).and_then(|id| self.connections.get(id));
-        link.is_none_or(|link| link.remote.grants.allows(action, name))
+        link.is_none_or(|link| link.grants.allows(action, name))
     }
 
     pub(crate) fn count(&mut self, counter: &'static str) {
