@@ -1,6 +1,5 @@
 //! Starts the owner's agent and keeps it running.
 
-use std::cell::OnceCell;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -19,8 +18,7 @@ use crate::location::{Location, is_in_mesh, public_ips};
 use crate::message::RendezvousId;
 use crate::network::{Bootstrap, Network};
 use crate::registration::{self, Registrations};
-use crate::shares::{Shared, Shares};
-use crate::store::Share;
+use crate::shares::{Share, Shared, Shares};
 use crate::web::{self, Web};
 use crate::{PROGRAM, commands, directory, gateway, reception, rendezvous};
 
@@ -59,11 +57,10 @@ pub(crate) struct Agent {
 
 /// Runs the agent until a signal or a failure ends it.
 pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
-    let started = OnceCell::new();
+    let mut started = None;
     let result = sdk::serve(async {
         let socket = Socket::bind(&options.socket(PROGRAM))?;
-        let agent = Agent::open(options, settings).await?;
-        let agent = started.get_or_init(|| Rc::new(agent));
+        let agent = &*started.insert(Rc::new(Agent::open(options, settings).await?));
         for shared in agent.shares.all() {
             spawn_local(maintain(agent.clone(), shared));
         }
@@ -86,7 +83,7 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
         }
     })
     .await;
-    let Some(agent) = started.get() else { return result };
+    let Some(agent) = started else { return result };
     agent.network.close().await;
     result.and(agent.shares.save())
 }
@@ -155,19 +152,15 @@ impl Agent {
     /// The current location, without DHT nodes.
     pub(crate) fn location(&self, id: RendezvousId) -> Location {
         let direct = self.public_addresses();
+        let by_dht = self.network.dht.with(|client| client.reflexive()).map(SocketAddr::from);
+        let reflexive = by_dht.filter(|address| !is_in_mesh(address.ip())).or(self.registrations.reflexive());
         Location {
             port: self.network.socket.local.port(),
-            reflexive: self.reflexive().into_iter().filter(|address| !direct.contains(address)).collect(),
+            reflexive: reflexive.into_iter().filter(|address| !direct.contains(address)).collect(),
             gateways: self.registrations.gateways(id),
             nodes: vec![],
             direct,
         }
-    }
-
-    /// The socket's address as the DHT or a gateway sees it.
-    pub(crate) fn reflexive(&self) -> Option<SocketAddr> {
-        let by_dht = self.network.dht.with(|client| client.reflexive()).map(SocketAddr::from);
-        by_dht.filter(|address| !is_in_mesh(address.ip())).or(self.registrations.reflexive())
     }
 
     /// The socket's public addresses, IPv4 first. A firewall may still block them.

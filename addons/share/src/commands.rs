@@ -7,16 +7,15 @@ use sdk::control::Caller;
 use sdk::{random, unix_time};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_local;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::agent::{Agent, maintain};
 use crate::directory::{self, Listing};
 use crate::limits::{READY_INTERVAL, READY_TIMEOUT};
 use crate::link::{Protocol, derive};
-use crate::shares::{Refusal, Shared};
-use crate::store::{Share, VisitEntry};
-use crate::target;
+use crate::shares::{Refusal, Share, Shared, VisitEntry};
 use crate::web::{self, owner};
+use crate::{poll_while, target};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
@@ -146,10 +145,9 @@ fn node_forbids_dht(agent: &Agent, request: &CreateRequest) -> Result<bool> {
 async fn await_location(agent: &Agent, shared: &Shared) {
     let has_tried_listing = || shared.share.listing.is_none() || shared.is_listed.get().is_some();
     let has_dht = || !agent.uses_dht(&shared.share) || (shared.has_tried_dht.get() && has_tried_listing());
-    let lacks_tunnel = || shared.share.web.as_ref().is_some_and(|web| agent.web.is_pending(web));
-    while !has_dht() || lacks_tunnel() || agent.registrations.is_pending(shared.rendezvous) {
-        sleep(READY_INTERVAL).await;
-    }
+    let lacks_tunnel = || shared.share.web.is_some() && shared.tunnel.borrow().is_none();
+    let lacks_gateway = || agent.registrations.is_pending(shared.rendezvous);
+    poll_while(READY_INTERVAL, || !has_dht() || lacks_tunnel() || lacks_gateway()).await;
 }
 
 fn stop(agent: &Agent, name: &str) -> Result<Vec<String>> {
@@ -185,7 +183,7 @@ fn summarize(agent: &Agent, shared: &Shared) -> Summary {
              public address"
 ));
     }
-    problems.extend(share.web.as_ref().and_then(|web| agent.web.problem(web)));
+    problems.extend(shared.tunnel.borrow().clone().and_then(Result::err));
     problems.extend(directory::problem(agent, shared));
     Summary {
         id: share.id(),

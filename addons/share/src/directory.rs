@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::agent::Agent;
 use crate::limits::{CHECK_INTERVAL, DHT_RETRY, JOIN_BYTES_MAX};
+use crate::poll_while;
 use crate::shares::Shared;
 pub use find::FindCommand;
 pub(crate) use known::Known;
@@ -66,9 +67,7 @@ async fn publish(agent: &Agent, shared: &Shared, listing: &Listing) -> ! {
                     return;
                 }
                 shared.is_listed.set(Some(true));
-                while agent.location(shared.rendezvous) == location {
-                    sleep(CHECK_INTERVAL).await;
-                }
+                poll_while(CHECK_INTERVAL, || agent.location(shared.rendezvous) == location).await;
             }
         };
         if timeout(REPUBLISH, keep_current).await.is_ok() {

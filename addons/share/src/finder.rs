@@ -53,7 +53,7 @@ struct Search {
     changed: Instant,
     answered: Instant,
     /// The time at which our address was stored in the mailbox.
-    knocked: Option<Instant>,
+    announced: Option<Instant>,
     /// The paths with failed handshakes, and the ends of their penalties.
     avoided: BTreeMap<SocketAddr, Instant>,
 }
@@ -63,7 +63,7 @@ impl Finder {
         let location = link.location.clone();
         let now = Instant::now();
         let avoided = BTreeMap::new();
-        let search = Search { location, sequence: 0, changed: now, answered: now, knocked: None, avoided };
+        let search = Search { location, sequence: 0, changed: now, answered: now, announced: None, avoided };
         let nonce = u64::from_be_bytes(sdk::random());
         let path = watch::Sender::new(None);
         Self { network, link, nonce, is_restricted: false, path, search: search.into() }
@@ -144,7 +144,7 @@ impl Finder {
         for &address in &search.location.reflexive {
             // If our NAT has a port per destination, no punch arrives, but the owner's NAT may accept our ping.
             let is_symmetric = self.network.dht.with(|client| client.reflexive().is_none());
-            if is_symmetric && search.knocked.is_some_and(|time| time.elapsed() >= PUNCH_TIMEOUT) {
+            if is_symmetric && search.announced.is_some_and(|time| time.elapsed() >= PUNCH_TIMEOUT) {
                 socket.send(address, &ping);
             } else {
                 socket.send_opener(address, &ping);
@@ -194,7 +194,7 @@ impl Finder {
     fn switch(&self, search: &mut Search, path: Option<Path>) {
         tracing::debug!(?path, "the path has changed");
         search.changed = Instant::now();
-        search.knocked = None;
+        search.announced = None;
         self.path.send_replace(path);
     }
 
@@ -219,7 +219,7 @@ impl Finder {
             self.network.dht.with(|client| client.add_hints(&ipv4(location.nodes.clone())));
             tokio::select! {
                 () = self.follow_location() => return,
-                never = self.keep_knocking() => never,
+                never = self.keep_announcing() => never,
                 _ = self.next_path(None) => {}
             }
         }
@@ -250,7 +250,7 @@ impl Finder {
                 }
                 search.location = location;
                 search.sequence = item.sequence;
-                search.knocked = None;
+                search.announced = None;
                 drop(search);
                 self.ping();
             }
@@ -258,13 +258,13 @@ impl Finder {
         }
     }
 
-    async fn keep_knocking(&self) -> ! {
+    async fn keep_announcing(&self) -> ! {
         let dht = &self.network.dht;
         let mailbox = mailbox(&self.link.rendezvous);
         loop {
-            let knock = dht.write(|client| client.knock(mailbox, sdk::unix_time().as_secs()));
-            tokio::join!(knock, dht.bootstrap());
-            self.search.borrow_mut().knocked.get_or_insert_with(Instant::now);
+            let announce = dht.write(|client| client.announce(mailbox, sdk::unix_time().as_secs()));
+            tokio::join!(announce, dht.bootstrap());
+            self.search.borrow_mut().announced.get_or_insert_with(Instant::now);
             sleep(self.lookup_pause()).await;
         }
     }

@@ -25,7 +25,6 @@ mod registration;
 mod rendezvous;
 mod shares;
 mod socket;
-mod store;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -39,3 +38,10 @@ pub use visitor::OpenCommand;
 
 /// The name of the program's control socket, directory and namespace of records.
 const PROGRAM: &str = "share";
+
+/// Waits while a condition holds that changes without notice.
+async fn poll_while(interval: std::time::Duration, condition: impl Fn() -> bool) {
+    while condition() {
+        tokio::time::sleep(interval).await;
+    }
+}

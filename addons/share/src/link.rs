@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::limits::LINK_DIGITS_MAX;
 use crate::location::Location;
 use crate::message::{RendezvousId, take};
-use crate::store::Share;
+use crate::shares::Share;
 
 /// The beginning of a link's text, and of the signed bytes. The digit is the version.
 const PREFIX: &str = "hopshare1";

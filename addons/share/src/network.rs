@@ -8,11 +8,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures_util::future::join_all;
 use quinn::{Endpoint, EndpointConfig, TokioRuntime};
 use share_dht::{Client, Event, Operation, Output};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::spawn_local;
-use tokio::time::{sleep_until, timeout, timeout_at};
+use tokio::time::{sleep_until, timeout};
 
 use crate::limits::{CLOSE_TIMEOUT, DHT_RETRY, QUEUE_MAX, RESOLVE_TIMEOUT};
 use crate::message::RendezvousId;
@@ -101,11 +102,7 @@ impl Dht {
                 dht.with(|client| client.add_nodes(&nodes));
             })
         };
-        let tasks = Vec::from_iter(self.hosts.iter().map(resolve));
-        let deadline = Instant::now() + RESOLVE_TIMEOUT;
-        for task in tasks {
-            let _slow = timeout_at(deadline.into(), task).await;
-        }
+        let _slow = timeout(RESOLVE_TIMEOUT, join_all(self.hosts.iter().map(resolve))).await;
     }
 
     pub(crate) fn start(self: &Rc<Self>, start: impl FnOnce(&mut Client) -> Operation) -> Events {
@@ -118,7 +115,7 @@ impl Dht {
     /// Runs a write to its end. Returns whether any node has stored it.
     pub(crate) async fn write(self: &Rc<Self>, start: impl FnOnce(&mut Client) -> Operation) -> bool {
         let mut events = self.start(start);
-        matches!(events.receiver.recv().await, Some(Event::Done { stored: 1.., .. }))
+        matches!(events.receiver.recv().await, Some(Event::Done { stored: 1.. }))
     }
 
     pub(crate) fn with<T>(&self, call: impl FnOnce(&mut Client) -> T) -> T {

@@ -18,7 +18,7 @@ use crate::limits::{
     STREAM_WINDOW_BYTES, STREAMS_MAX, UNADMITTED_WINDOW_BYTES, WINDOW_BYTES,
 };
 use crate::link::{Protocol, is_signed, share_id};
-use crate::store::Share;
+use crate::shares::Share;
 
 const ALPN: &[u8] = b"hopshare/1";
 /// The DER before the 32 bytes of an Ed25519 public key and private key (RFC 8410).

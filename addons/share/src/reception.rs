@@ -9,7 +9,7 @@ use sdk::{BlockSize, Permit, Quota};
 use tokio::io::AsyncReadExt;
 use tokio::net::UdpSocket;
 use tokio::task::{JoinSet, spawn_local};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::agent::Agent;
 use crate::limits::{
@@ -17,11 +17,10 @@ use crate::limits::{
     SOURCE_CONNECTIONS_MAX, STREAMS_MAX,
 };
 use crate::link::{Protocol, share_id};
-use crate::quic;
-use crate::shares::{Refusal, Shares, Visit};
+use crate::shares::{PathKind, Refusal, Shares, Visit};
 use crate::socket::is_alias;
-use crate::store::PathKind;
-use crate::tunnel::{self, Flows, Payloads, UNREACHABLE};
+use crate::tunnel::{self, Payloads, UNREACHABLE};
+use crate::{poll_while, quic};
 
 /// Accepts connections while there are shares.
 pub(crate) async fn run(agent: &Rc<Agent>) -> Result<()> {
@@ -131,10 +130,10 @@ async fn serve_tcp(agent: &Agent, connection: &Connection, visit: &Rc<Visit>, ta
 /// Each flow has its own socket, so that the service can tell the visitor's clients apart.
 async fn serve_udp(agent: &Agent, connection: &Connection, visit: &Visit) {
     let payloads = Payloads::new(connection.clone());
-    let mut flows = Flows::default();
+    let mut flows = tunnel::flows();
     let mut large = JoinSet::new();
     while let Some((flow, payload)) = payloads.receive(&mut large).await {
-        if flows.find(|&(number, _, _, _): &(u32, _, _, _)| number == flow).is_none() {
+        if !flows.contains(&flow) {
             let Some(permit) = visit.reserve_socket() else { continue };
             let Ok(service) = visit.shared.service(&agent.node).await else { continue };
             let Ok(socket) = service.bind(visit.source).await else { continue };
@@ -142,9 +141,9 @@ async fn serve_udp(agent: &Agent, connection: &Connection, visit: &Visit) {
             let mut reader = JoinSet::new();
             let port = service.address.port();
             reader.spawn_local(return_payloads(socket.clone(), port, payloads.clone(), flow));
-            flows.add((flow, service.address, socket, (reader, permit)));
+            flows.put(flow, (service.address, socket, (reader, permit)));
         }
-        if let Some((_, service, socket, _)) = flows.find(|&(number, _, _, _)| number == flow) {
+        if let Some((service, socket, _)) = flows.get(&flow) {
             let _lost = socket.send_to(&payload, *service).await;
         }
     }
@@ -165,8 +164,6 @@ async fn log_path_kind(connection: &Connection, visit: &Visit) -> ! {
     loop {
         let way = PathKind::of(connection.remote_address());
         visit.update(|entry| entry.way = way);
-        while PathKind::of(connection.remote_address()) == way {
-            sleep(PING_INTERVAL).await;
-        }
+        poll_while(PING_INTERVAL, || PathKind::of(connection.remote_address()) == way).await;
     }
 }

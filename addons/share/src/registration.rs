@@ -21,7 +21,7 @@ use crate::limits::{GATEWAYS_MAX, REGISTER_INTERVAL, REGISTER_RETRY, REGISTRATIO
 use crate::link::derive;
 use crate::location::{is_in_mesh, may_refer};
 use crate::message::{Kind, Message, RendezvousId};
-use crate::store::RendezvousKey;
+use crate::shares::RendezvousKey;
 
 #[derive(Default)]
 pub(crate) struct Registrations {

@@ -17,6 +17,7 @@ use crate::limits::{CHECK_INTERVAL, DHT_RETRY, PUNCH_PAUSES_MS, PUNCHES_MAX, SOU
 use crate::location::{Record, may_refer};
 use crate::message::{Kind, Message, RendezvousId};
 use crate::network::mailbox;
+use crate::poll_while;
 use crate::shares::Shared;
 
 struct Rendezvous {
@@ -50,14 +51,9 @@ pub(crate) async fn publish(agent: &Agent, shared: &Shared) -> ! {
             shared.has_tried_dht.set(true);
             sleep(if is_stored { share_dht::limits::REPUBLISH } else { DHT_RETRY }).await;
         };
-        let changed = async {
-            while current() == record {
-                sleep(CHECK_INTERVAL).await;
-            }
-        };
         tokio::select! {
             () = put => {}
-            () = changed => {}
+            () = poll_while(CHECK_INTERVAL, || current() == record) => {}
         }
     }
 }

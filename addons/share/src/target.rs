@@ -12,8 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::limits::{CHECK_INTERVAL, PUBLISH_TIMEOUT, TARGET_TIMEOUT, TARGET_TTL};
 use crate::link::Protocol;
-use crate::shares::Shared;
-use crate::store::Share;
+use crate::shares::{Share, Shared};
 
 /// The result of the last lookup of a published service, with its time.
 pub(crate) type TargetCache = Mutex<Option<(Instant, Option<Service>)>>;

@@ -8,8 +8,7 @@ use crate::limits::{PRIVATE_RENDEZVOUS_MAX, RENDEZVOUS_MAX, VISITORS_MAX, VISITS
 use crate::link::{Link, derive};
 use crate::location::{Location, Record};
 use crate::message::Message;
-use crate::shares::{Refusal, Shares};
-use crate::store::{PathKind, Share};
+use crate::shares::{PathKind, Refusal, Share, Shares};
 use crate::{quic, reception};
 
 pub(crate) fn share() -> Share {

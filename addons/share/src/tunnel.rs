@@ -1,11 +1,13 @@
 //! Carries TCP connections and UDP payloads on a QUIC connection. Both ends use the same code.
 
-use std::collections::VecDeque;
+use std::hash::Hash;
 use std::io;
+use std::num::NonZero;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use lru::LruCache;
 use quinn::{Connection, RecvStream, SendStream, VarInt};
 use sdk::Quota;
 use socket2::SockRef;
@@ -90,24 +92,6 @@ impl Payloads {
 }
 
 /// The UDP flows of a connection. A new flow replaces the least recently used one if there are too many.
-pub(crate) struct Flows<T>(VecDeque<T>);
-
-impl<T> Default for Flows<T> {
-    fn default() -> Self {
-        Self(VecDeque::new())
-    }
-}
-
-impl<T> Flows<T> {
-    pub(crate) fn add(&mut self, flow: T) {
-        self.0.push_front(flow);
-        self.0.truncate(STREAMS_MAX as usize);
-    }
-
-    /// Finds a flow, and marks it as used.
-    pub(crate) fn find(&mut self, is_wanted: impl Fn(&T) -> bool) -> Option<&T> {
-        let flow = self.0.remove(self.0.iter().position(is_wanted)?)?;
-        self.0.push_front(flow);
-        self.0.front()
-    }
+pub(crate) fn flows<K: Hash + Eq, V>() -> LruCache<K, V> {
+    LruCache::new(NonZero::new(STREAMS_MAX as usize).expect("the limit is not zero"))
 }

@@ -24,11 +24,10 @@ use crate::limits::{
 };
 use crate::link::{Link, LinkError, Protocol, derive};
 use crate::network::{Bootstrap, Network};
-use crate::quic;
-use crate::shares::Refusal;
+use crate::shares::{PathKind, Refusal};
 use crate::socket::OWNER;
-use crate::store::PathKind;
-use crate::tunnel::{self, Flows, Payloads, UNREACHABLE};
+use crate::tunnel::{self, Payloads, UNREACHABLE};
+use crate::{poll_while, quic};
 
 const NO_ANSWER: &str = "the owner does not answer: its machine may be off, the link may have ended, or this \
     network may block UDP; between two strict NATs, the owner needs a member with a public address that runs hopmesh-share";
@@ -109,11 +108,7 @@ enum Port {
 impl Visitor {
     /// Serves the port until the link ends, which is always an error.
     async fn run(&self, port: &Port) -> Result<()> {
-        let expiry = async {
-            while self.finder.link.check_expiry().is_ok() {
-                sleep(CHECK_INTERVAL).await;
-            }
-        };
+        let expiry = poll_while(CHECK_INTERVAL, || self.finder.link.check_expiry().is_ok());
         tokio::select! {
             failure = self.stay_connected(port) => failure,
             reason = self.finder.run() => Err(reason.into()),
@@ -244,23 +239,23 @@ async fn serve_tcp(listener: &TcpListener, connection: &Connection, tasks: &mut 
 async fn serve_udp(socket: &UdpSocket, connection: &Connection) -> Option<()> {
     let payloads = Payloads::new(connection.clone());
     let mut large = JoinSet::new();
-    let mut flows = Flows::default();
+    let mut flows = tunnel::flows();
     let mut last = 0u32;
     let mut buffer = vec![0; PAYLOAD_BYTES_MAX];
     loop {
         tokio::select! {
             received = socket.recv_from(&mut buffer) => {
                 let (length, client) = received.ok()?;
-                let known = flows.find(|&(_, address)| address == client).map(|&(flow, _)| flow);
-                if known.is_none() {
+                let flow = flows.get_or_insert(client, || {
                     last = last.wrapping_add(1);
-                    flows.add((last, client));
-                }
-                payloads.send(known.unwrap_or(last), &buffer[..length]);
+                    last
+                });
+                payloads.send(*flow, &buffer[..length]);
             }
             received = payloads.receive(&mut large) => {
                 let (flow, payload) = received?;
-                if let Some(&(_, client)) = flows.find(|&(number, _)| number == flow) {
+                if let Some((&client, _)) = flows.iter().find(|(_, number)| **number == flow) {
+                    flows.promote(&client);
                     let _lost = socket.send_to(&payload, client).await;
                 }
             }
@@ -294,8 +289,8 @@ fn refusal(error: ConnectionError) -> Option<Refusal> {
 fn stored_seed(options: &Options) -> Option<[u8; 32]> {
     let path = state_directory(options)?.join("visitor");
     let read = || std::fs::read(&path).ok()?.try_into().ok();
-    read()
-        .or_else(|| durable::write(&path, &sdk::random::<32>(), durable::PRIVATE).ok().and_then(|()| read()))
+    let create = || durable::write(&path, &sdk::random::<32>(), durable::PRIVATE).ok();
+    read().or_else(|| create().and_then(|()| read()))
 }
 
 /// Creates this user's directory for `open` and `find`, if possible.

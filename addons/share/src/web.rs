@@ -14,7 +14,6 @@ pub(crate) mod certificate;
 pub(crate) mod owner;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::rc::Rc;
@@ -47,8 +46,6 @@ pub(crate) struct Web {
     listeners: RefCell<JoinSet<()>>,
     /// The tunnels that the site serves, by node ID.
     served: Quota<String>,
-    /// The state of each of our tunnels after its first attempt, by URL. An error is a sentence for the user.
-    tunnels: RefCell<BTreeMap<String, Result<(), String>>>,
 }
 
 /// The web address of a share. It is stored with the share.
@@ -80,18 +77,7 @@ impl Web {
             certificate: watch::Sender::new(None),
             listeners: RefCell::default(),
             served: Quota::with_total(SHARES_MAX, WEB_TUNNELS_MAX),
-            tunnels: RefCell::default(),
         })
-    }
-
-    /// Why browsers cannot use this link now, if they cannot.
-    pub(crate) fn problem(&self, link: &WebLink) -> Option<String> {
-        self.tunnels.borrow().get(&link.url)?.clone().err()
-    }
-
-    /// Whether the first attempt to open the tunnel is still running.
-    pub(crate) fn is_pending(&self, link: &WebLink) -> bool {
-        !self.tunnels.borrow().contains_key(&link.url)
     }
 
     fn domain(&self) -> Option<String> {

@@ -8,7 +8,7 @@ use crate::mailbox::{self, Watch};
 use crate::node::admit;
 use crate::rpc::{Context, Reply, Rpc, Task};
 use crate::search::Search;
-use crate::store::{Fetch, Store};
+use crate::store::{Content, Fetch, Store};
 use crate::{Id, Item, Topic};
 
 /// Identifies an operation of one client.
@@ -43,8 +43,6 @@ pub enum Event {
     Visitor(SocketAddrV4),
     /// The operation has ended.
     Done {
-        /// Nodes that answered the lookup. Zero means that the DHT is unreachable.
-        answered: usize,
         /// Nodes that confirmed all writes.
         stored: usize,
     },
@@ -96,12 +94,12 @@ impl Client {
 
     /// Stores an item. Repeat it every [`REPUBLISH`](crate::limits::REPUBLISH).
     pub fn put(&mut self, item: Item) -> Operation {
-        self.start(Store::item(item))
+        self.start(Store::new(Content::Item(item.into())))
     }
 
     /// Announces our address in a mailbox.
-    pub fn knock(&mut self, mailbox: Id, unix_seconds: u64) -> Operation {
-        self.start(mailbox::knock(mailbox, unix_seconds))
+    pub fn announce(&mut self, mailbox: Id, unix_seconds: u64) -> Operation {
+        self.start(mailbox::announce(mailbox, unix_seconds))
     }
 
     /// Polls a mailbox until it is cancelled. Yields [`Event::Visitor`].

@@ -52,7 +52,7 @@ pub(crate) const NEIGHBOURS: usize = 8;
 pub(crate) const MAILBOX_NODES: usize = 6;
 /// Nodes at which a visitor announces itself. This exceeds [`MAILBOX_NODES`], because the two sides see
 /// slightly different nodes.
-pub(crate) const KNOCK_NODES: usize = 10;
+pub(crate) const ANNOUNCE_NODES: usize = 10;
 /// Seconds after which a mailbox moves to a new infohash, and leaves stale announcements behind.
 pub(crate) const MAILBOX_SLOT_SECONDS: u64 = 30;
 /// Interval between polls: the longest wait of a visitor if no datagram is lost.

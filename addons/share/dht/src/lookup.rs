@@ -10,7 +10,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
 
-use crate::Event;
 use crate::krpc::Query;
 use crate::limits::{CANDIDATES_MAX, HOPS_MAX, NEIGHBOURS};
 use crate::node::{Rank, subnet};
@@ -19,7 +18,7 @@ use crate::rpc::{Context, Outcome, Reply};
 type Candidate = (Rank, SocketAddrV4);
 
 pub(crate) struct Lookup {
-    pub(crate) query: Query,
+    query: Query,
     roots: Vec<SocketAddrV4>,
     paths: Vec<Path>,
     nodes: BTreeMap<SocketAddrV4, Progress>,
@@ -155,11 +154,6 @@ impl Lookup {
         let mut subnets = BTreeSet::new();
         let sorted = self.answered().collect::<BTreeSet<_>>().into_iter().map(|(_, node)| node);
         sorted.filter(|node| subnets.insert(subnet(*node))).take(count).collect()
-    }
-
-    /// The end of an operation that has written to `stored` nodes.
-    pub(crate) fn report(&self, stored: usize) -> Event {
-        Event::Done { answered: self.answered().count(), stored }
     }
 
     fn answered(&self) -> impl Iterator<Item = Candidate> {

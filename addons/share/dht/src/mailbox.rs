@@ -10,19 +10,20 @@ use std::time::Instant;
 
 use crate::krpc::Query;
 use crate::limits::{
-    KNOCK_NODES, MAILBOX_NODES, MAILBOX_REFRESH, MAILBOX_RETRY, MAILBOX_SLOT_SECONDS, POLL, POLL_CROWDED,
+    ANNOUNCE_NODES, MAILBOX_NODES, MAILBOX_REFRESH, MAILBOX_RETRY, MAILBOX_SLOT_SECONDS, POLL, POLL_CROWDED,
     POLL_WRONG_CLOCK, SAMPLE, VISITOR_REPEAT, VISITORS_MAX,
 };
 use crate::lookup::Lookup;
 use crate::node::may_refer;
 use crate::rpc::{Context, Outcome, Reply, Task};
-use crate::store::Store;
+use crate::store::{Content, Store};
 use crate::{Event, Id};
 
-pub(crate) fn knock(mailbox: Id, unix_seconds: u64) -> Store {
+pub(crate) fn announce(mailbox: Id, unix_seconds: u64) -> Store {
     let earlier = unix_seconds.saturating_sub(MAILBOX_SLOT_SECONDS / 2);
     let infohashes = [mailbox, slot(mailbox, earlier), slot(mailbox, earlier + MAILBOX_SLOT_SECONDS)];
-    Store::announcements(mailbox, infohashes.map(|infohash| (infohash, vec![None])).into(), Some(KNOCK_NODES))
+    let ports = infohashes.map(|infohash| (infohash, vec![None])).into();
+    Store::new(Content::Announcements { base: mailbox, ports, closest: Some(ANNOUNCE_NODES) })
 }
 
 fn slot(mailbox: Id, unix_seconds: u64) -> Id {

@@ -131,7 +131,7 @@ impl Task for Search {
                 self.fetches.insert(target, fetch);
             }
         }
-        (has_lists && self.fetches.is_empty()).then(|| self.lookup.report(0))
+        (has_lists && self.fetches.is_empty()).then_some(Event::Done { stored: 0 })
     }
 }
 

@@ -24,35 +24,31 @@ pub(crate) struct Store {
     replicas: BTreeMap<SocketAddrV4, bool>,
 }
 
-enum Content {
+pub(crate) enum Content {
+    /// An item for all replicas.
     Item(Box<Item>),
-    Announcements { ports: Announcements, closest: Option<usize> },
+    /// Announcements under `base` or its siblings, at all replicas or only at the closest ones.
+    Announcements { base: Id, ports: Announcements, closest: Option<usize> },
 }
 
 impl Store {
-    pub(crate) fn item(item: Item) -> Self {
-        Self::new(Query::Get(item.target()), Content::Item(Box::new(item)))
-    }
-
-    /// Announces under `base` or its siblings, at all replicas or only at the closest ones.
-    pub(crate) fn announcements(base: Id, ports: Announcements, closest: Option<usize>) -> Self {
-        Self::new(Query::Peers(base), Content::Announcements { ports, closest })
-    }
-
-    fn new(query: Query, content: Content) -> Self {
+    pub(crate) fn new(content: Content) -> Self {
+        let query = match &content {
+            Content::Item(item) => Query::Get(item.target()),
+            Content::Announcements { base, .. } => Query::Peers(*base),
+        };
         Self { lookup: Lookup::new(query), content, pending: 0, replicas: BTreeMap::new() }
     }
 
     fn first_queries(&self, node: SocketAddrV4, token: Vec<u8>) -> Vec<Query> {
-        let (ports, closest) = match &self.content {
+        let (base, ports, closest) = match &self.content {
             Content::Item(item) => return vec![Query::Put { item: item.clone(), token }],
-            Content::Announcements { ports, closest } => (ports, closest),
+            Content::Announcements { base, ports, closest } => (*base, ports, closest),
         };
         if closest.is_some_and(|count| !self.lookup.closest(count).contains(&node)) {
             return Vec::new();
         }
         // libtorrent's tokens are valid for one infohash.
-        let base = self.lookup.query.target();
         let others = ports.keys().filter(|infohash| **infohash != base).copied().map(Query::Peers);
         others.chain(self.announce(base, &token)).collect()
     }
@@ -91,7 +87,7 @@ impl Task for Store {
             self.send(node, self.first_queries(node, token), context);
         }
         let stored = || self.replicas.values().filter(|succeeded| **succeeded).count();
-        (self.pending == 0 && self.lookup.is_done()).then(|| self.lookup.report(stored()))
+        (self.pending == 0 && self.lookup.is_done()).then(|| Event::Done { stored: stored() })
     }
 }
 
@@ -125,6 +121,6 @@ impl Task for Fetch {
 
     fn advance(&mut self, context: &mut Context) -> Option<Event> {
         self.lookup.start(context);
-        self.lookup.is_done().then(|| self.lookup.report(0))
+        self.lookup.is_done().then_some(Event::Done { stored: 0 })
     }
 }

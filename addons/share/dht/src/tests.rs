@@ -61,7 +61,7 @@ fn operations_end_when_no_node_answers() {
     network.kill(100);
     let host = network.host();
     let events = network.finish(host, |client| client.search(Topic::new("chess"), UNIX));
-    assert_eq!(events, [Event::Done { answered: 0, stored: 0 }]);
+    assert_eq!(events, [Event::Done { stored: 0 }]);
 }
 
 #[test]
@@ -101,9 +101,9 @@ fn an_idle_mailbox_is_cheap_and_reports_visitors_quickly() {
         let before = network.sent;
         network.run_for(600 * SECOND);
         let rate = (network.sent - before) as f64 / 600.0;
-        let delays = [1, 50, 1].map(|count| knock(&mut network, owner, count, 0));
+        let delays = [1, 50, 1].map(|count| announce(&mut network, owner, count, 0));
         network.run_for(60 * SECOND);
-        let later = [-10, 10].map(|skew| knock(&mut network, owner, 1, skew));
+        let later = [-10, 10].map(|skew| announce(&mut network, owner, 1, skew));
         println!("{rate:.2} queries a second; 1, 50 and 1 visitors: {delays:?}; later: {later:?}");
         assert!(rate < 3.0 && delays.iter().chain(&later).all(|delay| *delay < 2 * SECOND));
     }
@@ -112,7 +112,7 @@ fn an_idle_mailbox_is_cheap_and_reports_visitors_quickly() {
 #[test]
 fn a_visitor_with_a_wrong_clock_is_noticed() {
     let (mut network, owner) = watched(6);
-    assert!(knock(&mut network, owner, 1, -1_000_000) < 4 * SECOND);
+    assert!(announce(&mut network, owner, 1, -1_000_000) < 4 * SECOND);
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn polling_detects_a_new_address_and_survives_an_outage() {
     network.loss_percent = 100;
     network.run_for(60 * SECOND);
     network.loss_percent = 0;
-    assert!(knock(&mut network, owner, 1, 0) < 7 * SECOND);
+    assert!(announce(&mut network, owner, 1, 0) < 7 * SECOND);
 }
 
 fn watched(seed: u64) -> (Network, SocketAddrV4) {
@@ -137,12 +137,12 @@ fn watched(seed: u64) -> (Network, SocketAddrV4) {
 }
 
 /// The time from the start of new visitors until the owner has noticed all of them.
-fn knock(network: &mut Network, owner: SocketAddrV4, count: usize, skew: i64) -> Duration {
+fn announce(network: &mut Network, owner: SocketAddrV4, count: usize, skew: i64) -> Duration {
     let started = network.now;
     let clock = (UNIX + (started - network.start).as_secs()).saturating_add_signed(skew);
     let mut waiting: BTreeSet<_> = (0..count).map(|_| network.host()).collect();
     for visitor in &waiting {
-        network.client(*visitor).knock(MAILBOX, clock);
+        network.client(*visitor).announce(MAILBOX, clock);
     }
     while !waiting.is_empty() {
         if let (host, Event::Visitor(visitor)) = network.next_event(started + 20 * SECOND).unwrap() {

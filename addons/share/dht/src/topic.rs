@@ -9,7 +9,7 @@ use ed25519_dalek::SigningKey;
 use minicbor::{Decode, Encode};
 
 use crate::limits::{LIST_MARGIN_SECONDS, LIST_SLOT_SECONDS, NAME_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::store::{Announcements, Store};
+use crate::store::{Announcements, Content, Store};
 use crate::{Id, Item};
 
 /// A subject under which entries are listed.
@@ -38,12 +38,12 @@ impl Topic {
 
     pub(crate) fn enlist(self, key: &[u8; 32], unix_seconds: u64) -> Store {
         let (tag, ports) = encode_pointer(Id::of(&[key, self.salt()]));
-        let announcements = Announcements::from([
+        let ports = Announcements::from([
             (self.pointer(tag), ports.into_iter().map(Some).collect()),
             (self.list(unix_seconds.saturating_sub(LIST_MARGIN_SECONDS)), vec![Some(tag)]),
             (self.list(unix_seconds + LIST_MARGIN_SECONDS), vec![Some(tag)]),
         ]);
-        Store::announcements(self.pointer(tag), announcements, None)
+        Store::new(Content::Announcements { base: self.pointer(tag), ports, closest: None })
     }
 }
 

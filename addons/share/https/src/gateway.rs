@@ -65,7 +65,7 @@ impl Gateway {
             clippy::disallowed_methods,
             reason = "the order does not matter, and a tree would leak tokens by its timing"
         )]
-        self.tunnels.borrow_mut().retain(|_, tunnel| tunnel.is_open());
+        self.tunnels.borrow_mut().retain(|_, tunnel| !tunnel.closed.is_cancelled());
     }
 
     /// Serves one connection from the internet.
@@ -185,7 +185,7 @@ impl Proxy {
         let share_ended = self.share_ended.clone();
         task.spawn_local(async move { drop(connection.with_upgrades().await) });
         task.spawn_local(async move {
-            tunnel.closed().await;
+            tunnel.closed.cancelled().await;
             share_ended.notify_one();
         });
         Ok(Backend { cookie, sender, _task: task })

@@ -16,9 +16,9 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use sdk::LocalExecutor;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, split};
 use tokio::net::TcpStream;
-use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use crate::limits::{OPEN_TIMEOUT, STREAM_WINDOW, STREAMS_MAX, TUNNEL_PING, TUNNEL_WINDOW};
 use crate::token::Token;
@@ -69,7 +69,8 @@ pub async fn serve_tunnel<T: 'static>(
     stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
     admit: impl AsyncFn(Browser) -> Result<(TcpStream, T), Denial> + Clone + 'static,
 ) -> hyper::Result<()> {
-    let (_open, closed) = watch::channel(());
+    let closed = CancellationToken::new();
+    let _open = closed.clone().drop_guard();
     let service = service_fn(move |request| {
         let accepted = accept(request, admit.clone(), closed.clone());
         async move {
@@ -93,14 +94,11 @@ pub async fn serve_tunnel<T: 'static>(
 async fn accept<T: 'static>(
     request: Request<Incoming>,
     admit: impl AsyncFn(Browser) -> Result<(TcpStream, T), Denial>,
-    mut closed: watch::Receiver<()>,
+    closed: CancellationToken,
 ) -> Result<(), Denial> {
     let (service, guard) = admit(parse_browser(&request).ok_or(Denial::Unknown)?).await?;
     spawn_local(async move {
-        tokio::select! {
-            _ = carry(request, service) => {}
-            _ = closed.changed() => {}
-        }
+        let _ended = closed.run_until_cancelled(carry(request, service)).await;
         drop(guard);
     });
     Ok(())
@@ -133,7 +131,7 @@ fn parse_browser(request: &Request<Incoming>) -> Option<Browser> {
 #[derive(Clone)]
 pub(crate) struct Tunnel {
     sender: client::conn::http2::SendRequest<Empty<Bytes>>,
-    closed: watch::Receiver<()>,
+    pub(crate) closed: CancellationToken,
 }
 
 impl Tunnel {
@@ -149,7 +147,8 @@ impl Tunnel {
             .initial_connection_window_size(TUNNEL_WINDOW)
             .handshake(TokioIo::new(stream))
             .await?;
-        let (open, closed) = watch::channel(());
+        let closed = CancellationToken::new();
+        let open = closed.clone().drop_guard();
         Ok((Self { sender, closed }, async move { drop((connection.await, open)) }))
     }
 
@@ -167,13 +166,5 @@ impl Tunnel {
             StatusCode::FORBIDDEN => Err(Denial::UsedUp),
             _ => upgrade::on(response).await.map_err(|_| Denial::Unavailable),
         }
-    }
-
-    pub(crate) fn is_open(&self) -> bool {
-        self.closed.has_changed().is_ok()
-    }
-
-    pub(crate) async fn closed(mut self) {
-        let _dropped = self.closed.changed().await;
     }
 }

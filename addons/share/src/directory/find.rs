@@ -1,14 +1,13 @@
 //! `hopmesh find`: searches a topic, measures the latency to each owner, and compares the keys with known ones.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
+use futures_util::{StreamExt, stream};
 use sdk::{Options, print_line, printable, unix_time};
 use serde_json::{Value, json};
 use share_dht::{Entries, Entry, Event, Topic};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::known::{Known, Trust, fingerprint};
@@ -82,7 +81,10 @@ impl FindCommand {
             return self.select(&found, key);
         }
         if !self.no_probe {
-            found = measure(&network, found).await?;
+            let measure = async |entry: &mut Found| entry.latency = probe(&network, &entry.link).await;
+            stream::iter(&mut found).for_each_concurrent(PROBES_AT_ONCE, measure).await;
+            // Owners that do not answer come last.
+            found.sort_by_key(|entry| entry.latency.unwrap_or(Duration::MAX));
             network.close().await;
         }
         let entries: Vec<_> = found.iter().map(|entry| entry.json(&known)).collect();
@@ -147,22 +149,6 @@ async fn search(network: &Network, topic: &str) -> Result<Vec<Found>> {
         "no DHT node answers: check that this network allows UDP, or name a node with --bootstrap"
     );
     Ok(entries.0.iter().filter_map(|(key, entry)| Found::new(key, entry)).collect())
-}
-
-/// Sorts the entries by latency. Owners that do not answer come last.
-async fn measure(network: &Rc<Network>, found: Vec<Found>) -> Result<Vec<Found>> {
-    let mut probes = JoinSet::new();
-    let mut measured = Vec::new();
-    for entry in found {
-        if probes.len() == PROBES_AT_ONCE {
-            measured.extend(probes.join_next().await.transpose()?);
-        }
-        let network = network.clone();
-        probes.spawn_local(async move { Found { latency: probe(&network, &entry.link).await, ..entry } });
-    }
-    measured.extend(probes.join_all().await);
-    measured.sort_by_key(|entry| entry.latency.unwrap_or(Duration::MAX));
-    Ok(measured)
 }
 
 impl Found {

@@ -3,7 +3,7 @@ use std::time::Duration;
 use ed25519_dalek::{Signer, SigningKey};
 
 use super::*;
-use crate::store::RendezvousKey;
+use crate::shares::RendezvousKey;
 
 const KEY: RendezvousKey = RendezvousKey([1; 32]);
 const GATEWAY: SocketAddr = host(1);

@@ -1,5 +1,6 @@
 //! The admission of visitors, their log, and their sockets.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
@@ -11,10 +12,9 @@ use sdk::{BlockSize, Node, Permit, Quota};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-use super::{Shared, Shares, now_unix};
+use super::{PathKind, Shared, Shares, VisitEntry, now_unix};
 use crate::limits::{FILE_DIVISORS, FILES_MAX, VISITORS_MAX, VISITS_MAX};
 use crate::link::derive;
-use crate::store::{PathKind, VisitEntry};
 
 /// An admitted visitor. The log shows it as connected until this is dropped.
 pub(crate) struct Visit {
@@ -46,13 +46,12 @@ pub(crate) enum Refusal {
 /// Limits the sockets to services. Without a free file descriptor, the agent could neither accept nor store a
 /// `share stop`.
 pub(super) struct Sockets {
-    total: Quota<()>,
     by_share: Quota<String>,
     by_source: Quota<(String, IpAddr)>,
 }
 
 /// Counts one socket against all these limits until it is dropped.
-pub(crate) type SocketPermit = [Permit; 3];
+pub(crate) type SocketPermit = [Permit; 2];
 
 impl Shares {
     /// Admits and logs an authenticated visitor. Equal values of `visitor` count as one use.
@@ -133,9 +132,7 @@ fn evict_visit(visits: &mut Vec<VisitEntry>) {
     for (index, entry) in visits.iter().enumerate().filter(|(_, entry)| entry.connections == 0) {
         by_source.entry(BlockSize::SUBSCRIBER.block_of(entry.address)).or_default().push(index);
     }
-    if let Some(indices) =
-        by_source.values().max_by_key(|indices| (indices.len(), std::cmp::Reverse(indices[0])))
-    {
+    if let Some(indices) = by_source.values().max_by_key(|indices| (indices.len(), Reverse(indices[0]))) {
         visits.remove(indices[0]);
     }
 }
@@ -144,7 +141,7 @@ impl Sockets {
     pub(super) fn new() -> Self {
         let files = getrlimit(Resource::Nofile).current.map_or(FILES_MAX, |files| files.min(FILES_MAX));
         let [total, share, source] = FILE_DIVISORS.map(|divisor| (files / divisor) as usize);
-        Self { total: Quota::new(total), by_share: Quota::new(share), by_source: Quota::new(source) }
+        Self { by_share: Quota::with_total(share, total), by_source: Quota::new(source) }
     }
 }
 
@@ -156,13 +153,9 @@ impl Visit {
     }
 
     pub(crate) fn reserve_socket(&self) -> Option<SocketPermit> {
-        let Sockets { total, by_share, by_source } = &*self.sockets;
         let id = self.shared.share.id();
-        Some([
-            total.acquire(())?,
-            by_share.acquire(id.clone())?,
-            by_source.acquire((id, BlockSize::SUBSCRIBER.block_of(self.address)))?,
-        ])
+        let source = (id.clone(), BlockSize::SUBSCRIBER.block_of(self.address));
+        Some([self.sockets.by_share.acquire(id)?, self.sockets.by_source.acquire(source)?])
     }
 
     /// Changes the visitor's entry in the log.

@@ -21,8 +21,7 @@ use crate::agent::Agent;
 use crate::gateway::GATEWAY_RECORD;
 use crate::limits::{HTTPS_PORT, WEB_OFFER_BYTES_MAX, WEB_PORT, WEB_RETRY, WEB_RETRY_MAX, WEB_TIMEOUT};
 use crate::link::Protocol;
-use crate::shares::{Refusal, Shared, SocketPermit, Visit};
-use crate::store::PathKind;
+use crate::shares::{PathKind, Refusal, Shared, SocketPermit, Visit};
 
 const THIS_MACHINE: &str = "this machine";
 
@@ -146,11 +145,11 @@ pub(crate) async fn serve(agent: Rc<Agent>, shared: Rc<Shared>) {
         _ = shared.ended() => {}
         never = keep_tunnel(&agent, &shared, link) => never,
     }
-    agent.web.tunnels.borrow_mut().remove(&link.url);
+    shared.tunnel.take();
 }
 
 async fn keep_tunnel(agent: &Rc<Agent>, shared: &Rc<Shared>, link: &WebLink) -> ! {
-    let report = |state| agent.web.tunnels.borrow_mut().insert(link.url.clone(), state);
+    let report = |state| shared.tunnel.replace(Some(state));
     let mut pause = WEB_RETRY;
     loop {
         agent.node.await_running(true).await;
