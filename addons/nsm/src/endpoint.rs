@@ -16,7 +16,7 @@ use crate::end::{CloseReason, End, Key, new_vwire};
 use crate::limits::LEASE;
 use crate::message::{Call, EndState, Notice, Open, Reply};
 use crate::policy::{Policy, User};
-use crate::publisher::Publisher;
+use crate::registry::Registry;
 use crate::server::Server;
 use crate::table::Table;
 use crate::{device, plan, selection};
@@ -25,7 +25,7 @@ use crate::{device, plan, selection};
 pub(crate) struct Endpoints {
     pub(crate) policy: Rc<Policy>,
     pub(crate) directory: watch::Receiver<Directory>,
-    pub(crate) publisher: Rc<Publisher>,
+    pub(crate) registry: Rc<Registry>,
     pub(crate) table: Rc<Table>,
     pub(crate) started: Instant,
 }
@@ -171,7 +171,7 @@ impl Endpoints {
     }
 
     fn registered(&self, name: &str) -> Result<(Rc<Server>, NetworkServiceEndpoint)> {
-        self.publisher.endpoint(name).ok_or_else(|| {
+        self.registry.endpoint(name).ok_or_else(|| {
             let message = format!("the endpoint {name} is not running: start it again");
             // After a restart of the manager, an endpoint keeps its vwires while it registers again.
             if self.started.elapsed() < LEASE {

@@ -37,7 +37,7 @@ use crate::{SEGMENT, device};
 /// The parts that answer the calls.
 pub(crate) struct Handlers {
     pub(crate) clients: Clients,
-    pub(crate) registry: Registry,
+    pub(crate) registry: Rc<Registry>,
 }
 
 type Job = Box<dyn FnOnce(Rc<Handlers>, sdk::Permit) + Send>;
@@ -172,7 +172,7 @@ impl MonitorConnection for Api {
         self.stream(caller, |handlers, sink| async move {
             let table = &handlers.clients.table;
             let ends = table.with_id(scope.id());
-            table.monitors.stream(scope, ends, &sink).await
+            table.monitors.stream(&table.devices, scope, ends, &sink).await
         })
         .await
     }

@@ -4,12 +4,12 @@
 //!
 //! ```text
 //! grpc                  the NSM socket: identifies the caller and checks its path
-//! client      registry  Request and Close, and the client's end; Register, Unregister and Find
+//! client                Request and Close, and the client's end
 //! gateway               SERVICE@NETWORK
 //! lease                 renews ends in the node and at other managers, and closes expired ones
 //! link                  carries calls to the manager of the endpoint
 //! endpoint              sets up the endpoint's end
-//! publisher   server    this node's records; the program behind an endpoint
+//! registry    server    Register, Unregister and Find, and this node's records; the program behind an endpoint
 //! table                 all ends of this machine; its `Output` is the only path upwards
 //! monitor               events for local programs and for the managers of clients
 //! device      policy    the end in the node and its device; the access policy
@@ -35,7 +35,6 @@ mod message;
 mod monitor;
 mod plan;
 mod policy;
-mod publisher;
 mod registry;
 mod selection;
 mod server;

@@ -26,7 +26,6 @@ use crate::limits::LINK_PORT;
 use crate::link::Links;
 use crate::message::Call;
 use crate::policy::Policy;
-use crate::publisher::Publisher;
 use crate::registry::Registry;
 use crate::table::{Output, Table};
 
@@ -69,7 +68,7 @@ pub(crate) async fn run(options: Options, excluded: Vec<IpNet>) -> Result<()> {
         never = manager.links.run() => never,
         never = lease::keep_in_node(&manager.table) => never,
         never = lease::close_expired(&manager.table) => never,
-        never = manager.endpoints.publisher.run() => never,
+        never = manager.handlers.registry.run() => never,
         never = grpc::serve(manager.handlers.clone(), &socket, authority.clone()) => never,
         never = nsm_protocol::serve_workloads(&workloads.listener, authority) => never,
     }
@@ -91,12 +90,13 @@ impl Manager {
         let policy = Rc::new(Policy::new(node.clone(), directory.subscribe()));
         let devices =
             Devices { node: node.clone(), helper: nsm_helper::socket(options.state_dir.as_deref()) };
-        let table = Rc::new(Table::new(Rc::new(devices), outputs));
-        let publisher = Rc::new(Publisher::new(node.clone(), directory.subscribe(), table.clone()));
+        let table = Rc::new(Table::new(devices, outputs));
+        let registry =
+            Rc::new(Registry::new(node.clone(), policy.clone(), directory.subscribe(), table.clone()));
         let endpoints = Rc::new(Endpoints {
             policy: policy.clone(),
             directory: directory.subscribe(),
-            publisher: publisher.clone(),
+            registry: registry.clone(),
             table: table.clone(),
             started: Instant::now(),
         });
@@ -111,12 +111,6 @@ impl Manager {
             links: links.clone(),
             gateway: Gateway { options, table: table.clone() },
             positions: RefCell::default(),
-        };
-        let registry = Registry {
-            policy: policy.clone(),
-            directory: directory.subscribe(),
-            publisher,
-            table: table.clone(),
         };
         let handlers = Rc::new(Handlers { clients, registry });
         Self { node_id: node.id, directory, policy, table, endpoints, links, peer_leases, handlers }

@@ -20,8 +20,8 @@ use crate::limits::{EVENTS_MAX, RENEW_INTERVAL, VWIRES_MAX};
 use crate::message::{Notice, Sink, excerpt};
 
 /// Sends the changes of ends to the local programs that monitor them.
+#[derive(Default)]
 pub(crate) struct Monitors {
-    devices: Rc<Devices>,
     /// The monitors, by [`Scope::id`] and a serial number, so that an event skips those of other vwires.
     by_id: RefCell<BTreeMap<(String, u64), Monitor>>,
     next_serial: Cell<u64>,
@@ -53,12 +53,14 @@ impl Scope {
 }
 
 impl Monitors {
-    pub(crate) fn new(devices: Rc<Devices>) -> Self {
-        Self { devices, by_id: RefCell::default(), next_serial: Cell::new(0) }
-    }
-
     /// Sends those of `ends` that are in the scope, with their counters, and then events until the caller leaves.
-    pub(crate) async fn stream(&self, scope: Scope, ends: Vec<Rc<End>>, sink: &Sink<ConnectionEvent>) {
+    pub(crate) async fn stream(
+        &self,
+        devices: &Devices,
+        scope: Scope,
+        ends: Vec<Rc<End>>,
+        sink: &Sink<ConnectionEvent>,
+    ) {
         let visible = ends.into_iter().filter(|end| scope.contains(end));
         let connections = visible.map(|end| (end.vwire.id.clone(), end.connection())).collect();
         let key = (scope.id().to_owned(), self.next_serial.get());
@@ -66,7 +68,7 @@ impl Monitors {
         let (events, mut queue) = mpsc::channel(EVENTS_MAX);
         self.by_id.borrow_mut().insert(key.clone(), Monitor { scope, events });
         let forward = async {
-            let mut next = Some(self.initial_state(connections).await);
+            let mut next = Some(initial_state(devices, connections).await);
             while let Some(event) = next {
                 let _caller_left = sink.send(Ok(event)).await;
                 next = queue.recv().await.map(Rc::unwrap_or_clone);
@@ -113,23 +115,20 @@ impl Monitors {
             self.by_id.borrow_mut().extract_if(monitors, is_behind).for_each(drop);
         }
     }
+}
 
-    async fn initial_state(&self, mut connections: BTreeMap<String, Connection>) -> ConnectionEvent {
-        let vwires = match connections.keys().next() {
-            Some(id) => {
-                self.devices.list(if connections.len() == 1 { id } else { "" }).await.unwrap_or_default()
-            }
-            None => vec![],
-        };
-        for vwire in vwires {
-            if let Some(connection) =
-                vwire.request.as_ref().and_then(|request| connections.get_mut(&request.id))
-            {
-                add_metrics(connection, &vwire);
-            }
+async fn initial_state(devices: &Devices, mut connections: BTreeMap<String, Connection>) -> ConnectionEvent {
+    let vwires = match connections.keys().next() {
+        Some(id) => devices.list(if connections.len() == 1 { id } else { "" }).await.unwrap_or_default(),
+        None => vec![],
+    };
+    for vwire in vwires {
+        if let Some(connection) = vwire.request.as_ref().and_then(|request| connections.get_mut(&request.id))
+        {
+            add_metrics(connection, &vwire);
         }
-        ConnectionEvent { r#type: ConnectionEventType::InitialStateTransfer.into(), connections }
     }
+    ConnectionEvent { r#type: ConnectionEventType::InitialStateTransfer.into(), connections }
 }
 
 /// The selector's segments must match consecutive segments of the path. Empty fields match everything.

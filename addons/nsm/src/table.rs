@@ -31,7 +31,7 @@ pub(crate) enum Output {
 }
 
 pub(crate) struct Table {
-    pub(crate) devices: Rc<Devices>,
+    pub(crate) devices: Devices,
     pub(crate) monitors: Monitors,
     pub(crate) notices: Notices,
     /// The receiver never waits for anything else, and the quotas of ends and calls limit a burst.
@@ -58,10 +58,10 @@ impl Drop for Lock<'_> {
 }
 
 impl Table {
-    pub(crate) fn new(devices: Rc<Devices>, outputs: mpsc::UnboundedSender<Output>) -> Self {
+    pub(crate) fn new(devices: Devices, outputs: mpsc::UnboundedSender<Output>) -> Self {
         Self {
-            monitors: Monitors::new(devices.clone()),
             devices,
+            monitors: Monitors::default(),
             notices: Notices::default(),
             outputs,
             index: RefCell::default(),
