@@ -2,12 +2,12 @@
 
 use std::str::FromStr;
 
+use anyhow::{Context, Result, bail, ensure};
 use data_encoding::BASE64;
 use json_patch::merge;
 use serde_json::{Value, json};
 use work_model::{Container, Content, Import, Labels, Port, Template, Volume, Workload};
 
-use crate::http::{Result, Status};
 use crate::json::Json;
 use crate::limits::GRACE_DEFAULT_S;
 use crate::resource::{Id, Resource};
@@ -98,23 +98,18 @@ fn workload(id: &Id, object: &Value, warnings: &mut Warnings) -> Result<Workload
     let template = if is_pod { object } else { object.at("spec.template") };
     let labels = template.at("metadata.labels").labels();
     let selector = object.at("spec.selector.matchLabels").labels();
-    if !is_pod && (selector.is_empty() || selector.iter().any(|(key, value)| labels.get(key) != Some(value)))
-    {
-        return Err(Status::invalid("spec.selector.matchLabels must match spec.template.metadata.labels"));
-    }
+    let is_selected =
+        !selector.is_empty() && selector.iter().all(|(key, value)| labels.get(key) == Some(value));
+    ensure!(is_pod || is_selected, "spec.selector.matchLabels must match spec.template.metadata.labels");
     let settings = object.at("metadata.annotations");
     let annotations = object.at("spec.template.metadata.annotations").labels();
     let keys = settings.fields().map(|(key, _)| key);
     let unknown = keys.filter(|key| ![EXCLUSIVE, ETCD_MEMBERS, GRACE, TOPIC].contains(&key.as_str()));
     if let Some(key) = unknown.chain(annotations.keys()).find(|key| key.starts_with("hopmesh/")) {
-        return Err(Status::invalid(format!(
-            "the annotation {key} is misspelt, or belongs in the top-level metadata"
-        )));
+        bail!("the annotation {key} is misspelt, or belongs in the top-level metadata");
     }
     let containers = template.at("spec.containers").items();
-    if containers.is_empty() {
-        return Err(Status::invalid("a pod needs a container"));
-    }
+    ensure!(!containers.is_empty(), "a pod needs a container");
     let volumes = template.at("spec.volumes").items();
     let claims = object.at("spec.volumeClaimTemplates").items();
     let pod = Pod { namespace: &id.namespace, volumes, claims };
@@ -135,7 +130,7 @@ fn workload(id: &Id, object: &Value, warnings: &mut Warnings) -> Result<Workload
 
 fn setting<T: FromStr>(annotations: &Value, key: &str) -> Result<Option<T>> {
     let value = annotations[key].as_str().map(str::parse).transpose();
-    value.map_err(|_| Status::invalid(format!("the annotation {key} cannot be {}", annotations[key])))
+    value.ok().with_context(|| format!("the annotation {key} cannot be {}", annotations[key]))
 }
 
 fn node_selector(selector: &Value) -> Labels {
@@ -165,15 +160,13 @@ fn ports_and_health(containers: &[Value], warnings: &mut Warnings) -> Result<(Ve
 fn port(object: &Value, field: &str) -> Result<Port> {
     match object[field].as_u64().map(u16::try_from) {
         Some(Ok(number @ 1..)) => Ok(Port { number, is_udp: object["protocol"] == "UDP" }),
-        _ => Err(Status::invalid(format!("{field} must be a number from 1 to 65535, not {}", object[field]))),
+        _ => bail!("{field} must be a number from 1 to 65535, not {}", object[field]),
     }
 }
 
 fn service(spec: &Value) -> Result<Content> {
     let selector = spec["selector"].labels();
-    if selector.is_empty() {
-        return Err(Status::invalid("spec.selector needs the labels of the pods"));
-    }
+    ensure!(!selector.is_empty(), "spec.selector needs the labels of the pods");
     let ports =
         spec["ports"].items().iter().map(|one| Ok((port(one, "port")?, port(one, "targetPort")?.number)));
     Ok(Content::Service { selector, ports: ports.collect::<Result<_>>()? })
@@ -183,7 +176,7 @@ fn data(encoded: &Value, plain: &Value) -> Result<Content> {
     let mut values = encoded.labels();
     values.extend(plain.fields().map(|(key, text)| (key.clone(), BASE64.encode(text.text().as_bytes()))));
     match values.keys().find(|key| key.contains('/') || key.trim_matches('.').is_empty()) {
-        Some(key) => Err(Status::invalid(format!("the key {key:?} must be a file name"))),
+        Some(key) => bail!("the key {key:?} must be a file name"),
         None => Ok(Content::Data(values)),
     }
 }
@@ -200,11 +193,10 @@ impl Pod<'_> {
         let strings = |field: &str| spec[field].items().iter().map(|item| item.text().to_owned()).collect();
         let name = spec["name"].text();
         let image = spec["image"].text();
-        if name.is_empty() || image.is_empty() {
-            return Err(Status::invalid(
-                "a container needs a name, and an image or the absolute path of a program",
-            ));
-        }
+        ensure!(
+            !name.is_empty() && !image.is_empty(),
+            "a container needs a name, and an image or the absolute path of a program"
+        );
         let mut container = Container {
             name: name.to_owned(),
             command: strings("command"),
@@ -242,15 +234,10 @@ impl Pod<'_> {
         for variable in spec["env"].items() {
             let name = variable["name"].text();
             let reference = format!("$({name})");
-            if texts.clone().any(|text| text.text().contains(&reference)) {
-                return Err(Status::invalid(format!(
-                    "Hopmesh does not expand {reference}: use a shell and ${name}"
-                )));
-            }
+            let is_expanded = texts.clone().any(|text| text.text().contains(&reference));
+            ensure!(!is_expanded, "Hopmesh does not expand {reference}: use a shell and ${name}");
             match self.import(&variable["valueFrom"], "KeyRef", name)? {
-                Some(Import { key: None, .. }) => {
-                    return Err(Status::invalid(format!("the source of {name} needs a key")));
-                }
+                Some(Import { key: None, .. }) => bail!("the source of {name} needs a key"),
                 Some(import) => container.imports.push(import),
                 None => {
                     drop(container.environment.insert(name.to_owned(), variable["value"].text().to_owned()))
@@ -264,16 +251,14 @@ impl Pod<'_> {
         let name = mount["name"].text();
         let part = mount["subPath"].text();
         let path = mount["mountPath"].text().trim_end_matches('/');
-        let refuse = |problem| Status::invalid(format!("the mount of {name:?} {problem}"));
+        let refusal = |problem| format!("the mount of {name:?} {problem}");
         let claim = self.claims.iter().find(|claim| claim.at("metadata.name") == name);
         let volume = claim.or(self.volumes.iter().find(|volume| volume["name"] == name));
-        let Some(volume) = volume.filter(|_| path.starts_with('/')) else {
-            return Err(refuse("needs a volume and an absolute path"));
-        };
+        let volume = volume.filter(|_| path.starts_with('/'));
+        let volume = volume.with_context(|| refusal("needs a volume and an absolute path"))?;
         let Some(all) = self.import(volume, "", &format!("{path}/"))? else {
-            if !part.is_empty() || mount["readOnly"] == true {
-                return Err(refuse("can have subPath or readOnly only for a config map or secret"));
-            }
+            let is_whole = part.is_empty() && mount["readOnly"] != true;
+            ensure!(is_whole, refusal("can have subPath or readOnly only for a config map or secret"));
             let volume = Volume { name: name.to_owned(), is_persistent: claim.is_some() };
             container.volumes.insert(path.to_owned(), volume);
             return Ok(());
@@ -288,7 +273,7 @@ impl Pod<'_> {
             _ if let Some(item) = items.iter().find(|item| item["path"] == part) => {
                 vec![file(item["key"].text(), path.to_owned())]
             }
-            _ => return Err(refuse("has a subPath that is not among the items")),
+            _ => bail!(refusal("has a subPath that is not among the items")),
         });
         Ok(())
     }
@@ -303,7 +288,8 @@ impl Pod<'_> {
                 id.check_name()?;
                 let key = reference["key"].as_str().map(str::to_owned);
                 let is_optional = reference["optional"] == true;
-                return Ok(Some(Import { from: id.key()?, key, to: to.to_owned(), is_optional }));
+                let from = id.key().expect("config maps and secrets are stored");
+                return Ok(Some(Import { from, key, to: to.to_owned(), is_optional }));
             }
         }
         Ok(None)
@@ -319,9 +305,8 @@ fn amount(resources: &Value, name: &str, scale: f64, warnings: &mut Warnings) ->
     if !request.is_null() && request != limit {
         warnings.insert(format!("Hopmesh uses {text} as both the request and the limit for {name}"));
     }
-    let number = quantity(&text).ok_or_else(|| {
-        Status::invalid(format!("{name} must be a quantity such as 500m or 64Mi, not {text}"))
-    })?;
+    let number = quantity(&text)
+        .with_context(|| format!("{name} must be a quantity such as 500m or 64Mi, not {text}"))?;
     Ok(((number * scale).round() as u64).max((number > 0.0).into()))
 }
 

@@ -52,7 +52,7 @@ impl Request {
     /// The body, or `null` if there is none.
     pub(crate) fn json(&self) -> Result<Value> {
         match self.body.strip_prefix(protobuf::MAGIC) {
-            Some(envelope) => protobuf::decode(envelope),
+            Some(envelope) => Ok(protobuf::decode(envelope)?),
             None if self.body.is_empty() => Ok(Value::Null),
             None => serde_json::from_slice(&self.body)
                 .map_err(|error| Status::invalid(format!("the body must be JSON: {error}"))),
@@ -136,6 +136,13 @@ impl Status {
             "apiVersion": "v1", "kind": "Status", "status": "Failure",
             "code": self.code.as_u16(), "reason": self.reason, "message": self.message,
         })
+    }
+}
+
+/// The modules that parse and validate objects report errors only as text.
+impl From<anyhow::Error> for Status {
+    fn from(error: anyhow::Error) -> Self {
+        Self::invalid(error)
     }
 }
 

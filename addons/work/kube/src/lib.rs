@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! api ─┬─ discovery
-//!      ├─ read ◀── table ◀── store ◀── view, export ◀── Cluster::state
+//!      ├─ read ◀── store ◀── view, export ◀── Cluster::state
 //!      ├─ write ─▶ protobuf, patch ─▶ schema ─▶ content ─▶ Cluster::put
 //!      └─ attach ◀─▶ Cluster::attach
 //! ```
@@ -24,7 +24,6 @@ mod read;
 mod resource;
 mod schema;
 mod store;
-mod table;
 mod view;
 mod write;
 

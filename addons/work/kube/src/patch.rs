@@ -1,5 +1,6 @@
 //! The four kinds of patches: JSON patch (RFC 6902), merge patch (RFC 7386), strategic merge, and server-side apply.
 
+use anyhow::{bail, ensure};
 use json_patch::merge;
 use serde_json::{Map, Value, json};
 
@@ -12,7 +13,7 @@ pub(crate) const APPLY: &str = "application/apply-patch+yaml";
 /// The configuration that each field manager has applied last.
 pub(crate) type Managers = Map<String, Value>;
 
-pub(crate) fn patch(mut object: Value, patch: &Value, media_type: &str) -> Result<Value> {
+pub(crate) fn patch(mut object: Value, patch: &Value, media_type: &str) -> anyhow::Result<Value> {
     match media_type {
         "application/merge-patch+json" if patch.is_object() => merge(&mut object, patch),
         "application/strategic-merge-patch+json" if patch.is_object() => {
@@ -20,12 +21,10 @@ pub(crate) fn patch(mut object: Value, patch: &Value, media_type: &str) -> Resul
         }
         "application/json-patch+json" if patch.is_array() => {
             for operation in patch.items() {
-                if !operate(&mut object, operation) {
-                    return Err(Status::invalid(format!("the operation {operation} has failed")));
-                }
+                ensure!(operate(&mut object, operation), "the operation {operation} has failed");
             }
         }
-        _ => return Err(Status::invalid(format!("the body is not a supported patch of type {media_type}"))),
+        _ => bail!("the body is not a supported patch of type {media_type}"),
     }
     Ok(object)
 }

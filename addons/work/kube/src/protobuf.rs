@@ -1,14 +1,15 @@
 //! Converts the protobuf bodies of `kubectl create` to JSON. The schema has no cycles, which bounds the recursion.
 
+use anyhow::{Context, Result, bail};
 use data_encoding::BASE64;
 use prost::encoding::decode_varint;
 use serde_json::{Value, json};
 
-use crate::http::{Result, Status};
 use crate::json::Json;
 use crate::schema;
 
 pub(crate) const MAGIC: &[u8] = b"k8s\0";
+const MALFORMED: &str = "the protobuf body is malformed";
 
 /// The value of a field. Kubernetes uses no other wire types.
 #[derive(Clone, Copy, PartialEq)]
@@ -35,9 +36,7 @@ fn message(bytes: &[u8], name: &str) -> Result<Value> {
             if matches!(raw, Raw::Number(0) | Raw::Bytes([])) {
                 continue;
             }
-            return Err(Status::invalid(format!(
-                "Hopmesh does not support protobuf field {number} of {name}: use `kubectl apply`"
-            )));
+            bail!("Hopmesh does not support protobuf field {number} of {name}: use `kubectl apply`");
         };
         let slot = &mut object[field.name];
         match (field.shape, raw) {
@@ -64,11 +63,11 @@ fn value(raw: Raw<'_>, shape: &str) -> Result<Value> {
         ("scalar", Raw::Bytes(bytes)) => match split(bytes)?[..] {
             [(1, Raw::Number(0)), (2, number), ..] => value(number, "integer"),
             [(1, Raw::Number(1)), .., (3, name)] => value(name, "string"),
-            _ => Err(malformed()),
+            _ => bail!(MALFORMED),
         },
         (_, Raw::Bytes(bytes)) if schema::fields(shape).is_empty() => Ok(text(bytes)?.into()),
         (_, Raw::Bytes(bytes)) => message(bytes, shape),
-        (_, Raw::Number(_)) => Err(malformed()),
+        (_, Raw::Number(_)) => bail!(MALFORMED),
     }
 }
 
@@ -78,19 +77,19 @@ fn pair(bytes: &[u8]) -> Result<(&[u8], &[u8])> {
         (1, Raw::Bytes(first)) => Ok((first, second)),
         (2, Raw::Bytes(second)) => Ok((first, second)),
         (_, Raw::Bytes([])) => Ok((first, second)),
-        _ => Err(malformed()),
+        _ => bail!(MALFORMED),
     })
 }
 
 fn split(mut bytes: &[u8]) -> Result<Vec<(u64, Raw<'_>)>> {
     let mut fields = Vec::new();
     while !bytes.is_empty() {
-        let tag = decode_varint(&mut bytes).map_err(|_| malformed())?;
-        let number = decode_varint(&mut bytes).map_err(|_| malformed())?;
+        let tag = decode_varint(&mut bytes).context(MALFORMED)?;
+        let number = decode_varint(&mut bytes).context(MALFORMED)?;
         let raw = match (tag & 7, usize::try_from(number)) {
             (0, _) => Raw::Number(number),
-            (2, Ok(length)) => Raw::Bytes(bytes.split_off(..length).ok_or_else(malformed)?),
-            _ => return Err(malformed()),
+            (2, Ok(length)) => Raw::Bytes(bytes.split_off(..length).context(MALFORMED)?),
+            _ => bail!(MALFORMED),
         };
         fields.push((tag >> 3, raw));
     }
@@ -98,9 +97,5 @@ fn split(mut bytes: &[u8]) -> Result<Vec<(u64, Raw<'_>)>> {
 }
 
 fn text(bytes: &[u8]) -> Result<&str> {
-    str::from_utf8(bytes).map_err(|_| malformed())
-}
-
-fn malformed() -> Status {
-    Status::invalid("the protobuf body is malformed")
+    str::from_utf8(bytes).context(MALFORMED)
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use anyhow::ensure;
 use serde_json::Value;
 use work_model::{Key, Kind};
 
@@ -130,16 +131,13 @@ impl Id {
     }
 
     /// Checks that the name cannot be mistaken for one in another namespace.
-    pub(crate) fn check_name(&self) -> Result<()> {
+    pub(crate) fn check_name(&self) -> anyhow::Result<()> {
         let is_word = |word: &str| {
             !word.is_empty() && word.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9'))
         };
-        if self.name.len() <= NAME_MAX && self.name.split(['-', '.']).all(is_word) {
-            return Ok(());
-        }
-        Err(Status::invalid(format!(
-            "{self}: use up to {NAME_MAX} lower-case letters, digits and single hyphens"
-        )))
+        let is_valid = self.name.len() <= NAME_MAX && self.name.split(['-', '.']).all(is_word);
+        ensure!(is_valid, "{self}: use up to {NAME_MAX} lower-case letters, digits and single hyphens");
+        Ok(())
     }
 }
 

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
+use anyhow::{Result, ensure};
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 
-use crate::http::{Result, Status};
 use crate::json::Json;
 
 /// Warnings that kubectl prints although the request succeeds.
@@ -60,10 +60,9 @@ pub(crate) fn check(value: &Value, shape: &str, path: &str, warnings: &mut Warni
         "map" => (is_map(|_| true), "a map of strings"),
         "bytes" => (is_map(|text| BASE64.decode(text.as_bytes()).is_ok()), "a map of strings in base64"),
         _ if let Some(choices) = shape.strip_prefix('=') => {
-            if choices.split('|').any(|choice| *value == literal(choice)) {
-                return Ok(());
-            }
-            return Err(Status::invalid(format!("Hopmesh supports only {choices} for {path}")));
+            let is_supported = choices.split('|').any(|choice| *value == literal(choice));
+            ensure!(is_supported, "Hopmesh supports only {choices} for {path}");
+            return Ok(());
         }
         _ if let Some(shape) = shape.strip_prefix("[]") => {
             for (index, item) in value.items().iter().enumerate() {
@@ -76,18 +75,16 @@ pub(crate) fn check(value: &Value, shape: &str, path: &str, warnings: &mut Warni
                 let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
                 match fields(message).iter().find(|field| field.name == name) {
                     Some(field) => check(value, field.shape, &path, warnings)?,
-                    None if value.is_blank() => {}
                     None => {
-                        return Err(Status::invalid(format!(
-                            "Hopmesh does not support {path}: see `kubectl explain`"
-                        )));
+                        ensure!(value.is_blank(), "Hopmesh does not support {path}: see `kubectl explain`")
                     }
                 }
             }
             (value.is_object(), "an object")
         }
     };
-    if is_valid { Ok(()) } else { Err(Status::invalid(format!("{path} must be {expected}"))) }
+    ensure!(is_valid, "{path} must be {expected}");
+    Ok(())
 }
 
 pub(crate) fn openapi(shape: &str) -> Value {

@@ -2,6 +2,7 @@
 //!
 //! `Manifest::kubernetes` holds `object`, as kubectl has sent it, and `managers` for server-side apply.
 
+use anyhow::ensure;
 use hyper::header::{CONTENT_TYPE, WARNING};
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -218,12 +219,12 @@ fn edit(object: Value, request: &Request) -> Result<Value> {
     if request.head.method == Method::PUT {
         Ok(body)
     } else {
-        patch::patch(object, &body, request.header(CONTENT_TYPE))
+        Ok(patch::patch(object, &body, request.header(CONTENT_TYPE))?)
     }
 }
 
 /// Moves `stringData` to `data`, so that a key is removed from a secret when its manager drops it.
-fn with_encoded_strings(id: &Id, mut applied: Value) -> Result<Value> {
+fn with_encoded_strings(id: &Id, mut applied: Value) -> anyhow::Result<Value> {
     check_identity(id, &applied)?;
     if id.resource == Resource::Secret
         && let Content::Data(values) =
@@ -235,18 +236,14 @@ fn with_encoded_strings(id: &Id, mut applied: Value) -> Result<Value> {
     Ok(applied)
 }
 
-fn check_identity(id: &Id, object: &Value) -> Result<()> {
+fn check_identity(id: &Id, object: &Value) -> anyhow::Result<()> {
     let agrees = |path, expected: &str| {
         object.at(path).is_blank() || expected.is_empty() || object.at(path) == expected
     };
-    if object.is_object()
-        && agrees("kind", &id.resource.kind())
-        && agrees("metadata.name", &id.name)
-        && agrees("metadata.namespace", &id.namespace)
-    {
-        return Ok(());
-    }
-    Err(Status::invalid(format!("the body must have the kind, name and namespace of {id}")))
+    let is_named = agrees("metadata.name", &id.name) && agrees("metadata.namespace", &id.namespace);
+    let is_same = object.is_object() && agrees("kind", &id.resource.kind()) && is_named;
+    ensure!(is_same, "the body must have the kind, name and namespace of {id}");
+    Ok(())
 }
 
 fn check_preconditions(current: &Entry, expected: &Value) -> Result<()> {
