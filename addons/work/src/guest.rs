@@ -29,7 +29,7 @@ pub(crate) fn pod_of(vwire_id: &str) -> Option<&str> {
 /// Waits until the pod has its device.
 pub(crate) async fn attached(agent: &Agent, pod: &str) -> Result<Wire> {
     let id = vwire_id(pod);
-    let is_attached = |wire: &Wire| !wire.interface.is_empty() && !wire.addresses.is_empty();
+    let is_attached = |vwire: &Wire| !vwire.interface.is_empty() && !vwire.addresses.is_empty();
     let mut mirror = agent.mirror.subscribe();
     Ok(mirror.wait_for(|mirror| mirror.vwires.get(&id).is_some_and(is_attached)).await?.vwires[&id].clone())
 }
@@ -45,7 +45,7 @@ pub(crate) async fn keep(agent: &Agent, pod: &Pod, succeeded: impl Fn()) -> Resu
     let mut redirected = (*state.borrow() < SlotState::Starting).then(Vec::new);
     loop {
         let is_missing =
-            mirror.borrow().vwires.get(&vwire_id(&pod.name)).is_none_or(|wire| wire.interface.is_empty());
+            mirror.borrow().vwires.get(&vwire_id(&pod.name)).is_none_or(|vwire| vwire.interface.is_empty());
         if is_missing || epoch != mirror.borrow().epoch {
             published = vec![];
             epoch = mirror.borrow().epoch;
@@ -84,12 +84,12 @@ async fn connect(agent: &Agent, pod: &str) -> Result<()> {
     let id = vwire_id(pod);
     let known =
         client.wires().list(api::ListWiresRequest { id: id.clone() }).await?.into_inner().message().await?;
-    let wire = match known {
-        Some(wire) if !wire.interface.is_empty() => return Ok(()),
-        Some(wire) if !wire.addresses.is_empty() => wire,
+    let vwire = match known {
+        Some(vwire) if !vwire.interface.is_empty() => return Ok(()),
+        Some(vwire) if !vwire.addresses.is_empty() => vwire,
         _ => agent.open_guest(pod, VWIRE_LEASE_S).await?,
     };
-    let descriptor = Some(client.send_descriptor(agent.runner.connect(pod, (&wire).into()).await?));
+    let descriptor = Some(client.send_descriptor(agent.runner.connect(pod, (&vwire).into()).await?));
     client.wires().attach(api::AttachWireRequest { id, descriptor, context: vec![] }).await?;
     Ok(())
 }

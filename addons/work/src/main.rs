@@ -21,7 +21,6 @@ mod offer;
 mod pod;
 mod reconcile;
 mod records;
-mod state;
 mod store;
 mod validation;
 mod view;

@@ -70,9 +70,9 @@ async fn copy_daemon(agent: &Agent) -> Result<()> {
 
 impl Mirror {
     fn apply_vwire(&mut self, change: api::WireChange) -> bool {
-        let Some(wire) = change.wire else { return false };
-        let id = wire.request.clone().unwrap_or_default().id;
-        drop(if change.closed.is_some() { self.vwires.remove(&id) } else { self.vwires.insert(id, wire) });
+        let Some(vwire) = change.wire else { return false };
+        let id = vwire.request.clone().unwrap_or_default().id;
+        drop(if change.closed.is_some() { self.vwires.remove(&id) } else { self.vwires.insert(id, vwire) });
         true
     }
 

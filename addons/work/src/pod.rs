@@ -128,10 +128,14 @@ impl Pod {
             Some(_) => SlotState::Starting,
         };
         update(&self.state, state);
-        let wire = mirror.vwires.get(&guest::vwire_id(&self.name));
+        let vwire = mirror.vwires.get(&guest::vwire_id(&self.name));
         Claim {
             slot: Slot { state, ..slot.clone() },
-            addresses: wire.iter().flat_map(|wire| &wire.addresses).flat_map(|text| text.parse()).collect(),
+            addresses: vwire
+                .iter()
+                .flat_map(|vwire| &vwire.addresses)
+                .flat_map(|text| text.parse())
+                .collect(),
             started_unix: self.context.started_unix,
             restarts: status.map_or(0, |status| status.restarts),
             problem: problem.map(|text| Problem::from(text.chars().take(PROBLEM_MAX).collect::<String>())),
@@ -179,9 +183,9 @@ impl Pod {
         program: Option<&Program>,
         guard: &mut Option<Guard>,
     ) -> Result<String> {
-        let wire = guest::attached(agent, &self.name).await?;
-        let guard = guard.get_or_insert_with(|| Guard::new(self.assignment(agent, &wire.domain)));
-        let mut pod = program.map(|program| self.describe(agent, program, wire)).transpose()?;
+        let vwire = guest::attached(agent, &self.name).await?;
+        let guard = guard.get_or_insert_with(|| Guard::new(self.assignment(agent, &vwire.domain)));
+        let mut pod = program.map(|program| self.describe(agent, program, vwire)).transpose()?;
         if let Some(pod) = &mut pod {
             let report = |reason: &str| {
                 self.problems.borrow_mut().insert(Step::Admission, format!("{WAITING_PREFIX}{reason}"));
@@ -221,7 +225,7 @@ impl Pod {
         }
     }
 
-    fn describe(&self, agent: &Agent, program: &Program, wire: api::Wire) -> Result<work_model::Pod> {
+    fn describe(&self, agent: &Agent, program: &Program, vwire: api::Wire) -> Result<work_model::Pod> {
         let read = |key: &Key| match agent.manifest(key) {
             Some(Manifest { content: Content::Data(data), .. }) => Ok(Some(data)),
             None if agent.store.borrow().exists(key) => {
@@ -235,8 +239,8 @@ impl Pod {
             ("HOPMESH_WORKLOAD", slot.workload.clone()),
             ("HOPMESH_ORDINAL", slot.ordinal.to_string()),
             ("HOPMESH_NODE", agent.mirror.borrow().node_name.clone()),
-            ("HOPMESH_ADDRESS", wire.addresses.first().cloned().unwrap_or_default()),
-            ("HOPMESH_DOMAIN", wire.domain.clone()),
+            ("HOPMESH_ADDRESS", vwire.addresses.first().cloned().unwrap_or_default()),
+            ("HOPMESH_DOMAIN", vwire.domain.clone()),
         ];
         for container in &mut containers {
             imports::resolve(container, read)?;
@@ -246,12 +250,12 @@ impl Pod {
             containers[0].command = jobs::IDLE.map(Into::into).into();
             containers[0].arguments = vec![];
         }
-        let dns = wire.dns.iter().flat_map(|text| text.parse()).collect();
+        let dns = vwire.dns.iter().flat_map(|text| text.parse()).collect();
         Ok(work_model::Pod {
             name: self.name.clone(),
             containers,
             dns,
-            domain: wire.domain,
+            domain: vwire.domain,
             fence_ms: None,
             context: self.saved.clone(),
         })
