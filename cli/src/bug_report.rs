@@ -12,7 +12,6 @@ use platform::private;
 use serde_json::json;
 
 use super::text::clean;
-use crate::doctor::command::{inputs, lines};
 use crate::doctor::{self, Inputs, Reached};
 use crate::redact::Redactor;
 
@@ -43,7 +42,7 @@ impl BugReport {
         // Read the configuration only once, so that the masks are based on the printed text.
         let configuration = ConfigFile::of(context).read();
         let settings = configuration.as_ref().map(|read| read.settings.clone()).map_err(Clone::clone);
-        let inputs = inputs(context, settings)?;
+        let inputs = doctor::inputs(context, settings)?;
         let text = report(sections(&inputs, &configuration), &redactor(&inputs));
         // Create the file last, so that an interrupted command leaves nothing behind.
         let written = private::create_file(&path)
@@ -94,7 +93,7 @@ fn redactor(inputs: &Inputs) -> Redactor {
 fn sections(inputs: &Inputs, configuration: &Result<Configuration, String>) -> Vec<Section> {
     let mut sections = vec![
         ("version", format!("hopmesh {}", env!("CARGO_PKG_VERSION"))),
-        ("doctor", lines(doctor::examine(inputs)).join("\n")),
+        ("doctor", doctor::lines(doctor::examine(inputs)).join("\n")),
     ];
     let status = match &inputs.reached {
         Reached::Up(answers) => pretty(&answers.status),

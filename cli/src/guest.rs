@@ -89,7 +89,7 @@ impl Add {
         };
         let reply = Daemon::reach(context)?
             .call_within(ADD_TIMEOUT, async |client| client.guests().add(request).await)?;
-        let configuration = Configuration::new(&reply, secret.as_deref());
+        let configuration = Configuration { reply: &reply, secret: secret.as_deref() };
         if context.json() {
             return context.print_json(&json!({
                 "guest": reply.guest,

@@ -72,7 +72,7 @@ enum Command {
     Ping(ping::Ping),
     #[command(flatten)]
     Diagnosis(diagnosis::Command),
-    Doctor(doctor::command::Doctor),
+    Doctor(doctor::Doctor),
     BugReport(bug_report::BugReport),
     #[command(flatten)]
     Membership(membership::Command),

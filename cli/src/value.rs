@@ -70,18 +70,16 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
 /// The lifetime of an invite, at most 30 days.
 pub(super) fn expires(text: &str) -> Result<Duration, String> {
     match duration(text)? {
-        Some(Duration::ZERO) => Err("an invite must be valid for at least one second".to_owned()),
-        Some(duration) if duration <= EXPIRES_MAX => Ok(duration),
-        Some(_) | None => Err("an invite can be valid for at most 30d".to_owned()),
+        Duration::ZERO => Err("an invite must be valid for at least one second".to_owned()),
+        duration if duration <= EXPIRES_MAX => Ok(duration),
+        _ => Err("an invite can be valid for at most 30d".to_owned()),
     }
 }
 
 /// The TTL of a service.
 pub(super) fn ttl(text: &str) -> Result<Duration, String> {
-    match duration(text)? {
-        Some(duration) if TTL.contains(&duration) => Ok(duration),
-        Some(_) | None => Err("the time to live must be between 5s and 1h".to_owned()),
-    }
+    let ttl = duration(text)?;
+    if TTL.contains(&ttl) { Ok(ttl) } else { Err("the time to live must be between 5s and 1h".to_owned()) }
 }
 
 /// The TTL of an application record in seconds. The daemon checks the limits.
@@ -89,8 +87,8 @@ pub(super) fn seconds(text: &str) -> Result<u32, String> {
     if let Ok(seconds) = text.parse() {
         return Ok(seconds);
     }
-    let seconds = duration(text)?.and_then(|duration| u32::try_from(duration.as_secs()).ok());
-    seconds.ok_or_else(|| "a record can be put for at most 24h, or without --ttl for good".to_owned())
+    let seconds = u32::try_from(duration(text)?.as_secs());
+    seconds.map_err(|_| "a record can be put for at most 24h, or without --ttl for good".to_owned())
 }
 
 /// The name of an application record, such as notes/door.
@@ -103,8 +101,8 @@ pub(super) fn record_or_namespace(text: &str) -> Result<String, String> {
     if text.contains('/') { record(text) } else { label(text) }
 }
 
-/// A duration such as 30s, 10m, 1h or 7d. `None` if it overflows.
-fn duration(text: &str) -> Result<Option<Duration>, String> {
+/// A duration such as 30s, 10m, 1h or 7d. An overflow gives the longest one.
+fn duration(text: &str) -> Result<Duration, String> {
     let malformed = || "expected a number and a unit, like 30s, 10m, 1h or 7d".to_owned();
     let unit_s = match text.chars().last() {
         Some('s') => 1,
@@ -118,7 +116,7 @@ fn duration(text: &str) -> Result<Option<Duration>, String> {
         return Err(malformed());
     }
     let seconds = digits.parse::<u64>().ok().and_then(|count| count.checked_mul(unit_s));
-    Ok(seconds.map(Duration::from_secs))
+    Ok(seconds.map_or(Duration::MAX, Duration::from_secs))
 }
 
 #[cfg(test)]

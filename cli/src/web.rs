@@ -2,14 +2,13 @@
 //!
 //! The command connects to the daemon through the control socket and listens on a loopback port. The daemon does not
 //! know about the page, and a user who may not control the daemon sees nothing on it. For each request, `serve`
-//! accepts the connection within limits, `auth` authorizes the request, `gather` queries the daemon, and `picture`
+//! accepts the connection within limits, `auth` authorizes the request, and `picture` queries the daemon and
 //! creates the JSON response. `action` turns a submitted form into a call to the daemon, and describes the result.
 //!
 //! Must never: change anything for a request that has only the cookie.
 
 mod action;
 mod auth;
-mod gather;
 mod picture;
 mod serve;
 #[cfg(test)]

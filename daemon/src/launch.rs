@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use cmdline::configuration::ConfigFile;
-use hopmesh::driver::{self, Interface, Member, Opened, Progress, Shutdown, StartParams};
+use hopmesh::driver::{Interface, Launch, Member, Opened, Progress, Shutdown, StartParams};
 use platform::descriptor_store;
 use platform::paths::Paths;
 use platform::socket::Socket;
@@ -17,16 +17,6 @@ use crate::main_loop;
 
 /// Validity of the first invite to a new network.
 pub(crate) const FIRST_INVITE_LIFETIME: Duration = Duration::from_secs(3600);
-
-/// How a node starts.
-pub(crate) enum Launch {
-    /// With its existing state, or by creating a network if there is none.
-    Up,
-    /// Like `Up`, for a network that anyone can join.
-    Open,
-    /// By joining a network with an invite.
-    Join { invite: String },
-}
 
 /// The parameters of a launch. `network` and `state_dir` are set if the command line has them.
 pub(crate) struct LaunchParams {
@@ -41,12 +31,10 @@ pub(crate) struct LaunchParams {
 }
 
 impl LaunchParams {
-    /// The name of the network, if it was given or is in a valid invite.
+    /// The name of the network, if it was given or is in the invite.
     fn network_name(&self) -> Option<String> {
         match (&self.network, &self.launch) {
-            (None, Launch::Join { invite }) => {
-                Some(invite.parse::<wire::Invite>().ok()?.network_name.to_string())
-            }
+            (None, Launch::Join(invite)) => Some(invite.network_name.to_string()),
             (given, _) => given.clone(),
         }
     }
@@ -97,17 +85,12 @@ pub(crate) struct Started {
 }
 
 async fn start(params: &LaunchParams, on_progress: &mut dyn FnMut(&Progress)) -> Result<Started> {
-    let launch = match &params.launch {
-        Launch::Up => driver::Launch::Up,
-        Launch::Open => driver::Launch::Open,
-        Launch::Join { invite } => driver::Launch::Join(Box::new(invite.parse()?)),
-    };
     let mut paths = Paths::new(params.network_name().as_deref(), params.state_dir.as_deref());
     let params = StartParams {
         state_dir: paths.state_dir.clone(),
         network: params.network.clone(),
         node_name: params.node_name.clone(),
-        launch,
+        launch: params.launch.clone(),
         settings: params.settings.clone(),
     };
     let opened = Opened::open(params, system_host(), Interface::tun).await?;
@@ -141,7 +124,7 @@ mod tests {
             state_dir: None,
             settings: config::Settings::default(),
             node_name: None,
-            launch: Launch::Join { invite: link.to_string() },
+            launch: Launch::Join(Box::new(link)),
             file: ConfigFile::default(),
         };
         assert_eq!(params.into_restart().network_name().as_deref(), Some("lab"));

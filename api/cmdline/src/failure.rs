@@ -31,37 +31,29 @@ pub enum Failure {
 impl Failure {
     /// Prints the message and returns the exit status.
     pub fn report(self, json: bool, out: &mut dyn Write, err: &mut dyn Write) -> u8 {
-        match self {
-            Self::AlreadyReported => FAILED,
-            Self::Exited(status) => status,
-            Self::Failed(message) => print_error(&message, "", FAILED, json, out, err),
-            Self::Usage(message) => print_error(&message, "", USAGE, json, out, err),
+        let (message, status) = match self {
+            Self::AlreadyReported => return FAILED,
+            Self::Exited(status) => return status,
+            Self::Failed(message) => (message, FAILED),
+            Self::Usage(message) => (message, USAGE),
             // In `status | head -1`, the reader closes the pipe because it has all it needs.
-            Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => 0,
-            Self::Output(error) => {
-                print_error(&format!("cannot write the output: {error}"), "", FAILED, json, out, err)
-            }
-            Self::Parser(error) => report_parser(&error, json, out, err),
-        }
+            Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => return 0,
+            Self::Output(error) => (format!("cannot write the output: {error}"), FAILED),
+            Self::Parser(error) => return report_parser(&error, json, out, err),
+        };
+        print_error(&message, "", json, out, err);
+        status
     }
 }
 
 /// Prints `hopmesh: MESSAGE` to standard error, and an object to standard output if JSON was requested. Write errors
 /// are ignored, because there is no other place to report them.
-fn print_error(
-    message: &str,
-    more: &str,
-    code: u8,
-    json: bool,
-    out: &mut dyn Write,
-    err: &mut dyn Write,
-) -> u8 {
+fn print_error(message: &str, more: &str, json: bool, out: &mut dyn Write, err: &mut dyn Write) {
     let message = clean(message);
     let _lost = write!(err, "{}hopmesh: {message}\n{more}", journal::error_prefix());
     if json {
         let _lost = writeln!(out, "{}", serde_json::json!({ "error": message }));
     }
-    code
 }
 
 fn report_parser(error: &clap::Error, json: bool, out: &mut dyn Write, err: &mut dyn Write) -> u8 {
@@ -79,7 +71,8 @@ fn report_parser(error: &clap::Error, json: bool, out: &mut dyn Write, err: &mut
     let (message, more) = rendered.split_once("\n\n").unwrap_or((&rendered, ""));
     let message = message.strip_prefix("error: ").unwrap_or(message);
     let message = message.lines().map(str::trim).collect::<Vec<_>>().join(" ");
-    print_error(&message, more, USAGE, json, out, err)
+    print_error(&message, more, json, out, err);
+    USAGE
 }
 
 impl From<clap::Error> for Failure {
@@ -109,12 +102,8 @@ impl From<SystemdError> for Failure {
 /// An error from the daemon. Only requests that are invalid in any state count as invalid usage.
 impl From<tonic::Status> for Failure {
     fn from(status: tonic::Status) -> Self {
-        let message = status.message().to_owned();
-        if status.code() == tonic::Code::InvalidArgument {
-            Self::Usage(message)
-        } else {
-            Self::Failed(message)
-        }
+        let failure = if status.code() == tonic::Code::InvalidArgument { Self::Usage } else { Self::Failed };
+        failure(status.message().to_owned())
     }
 }
 
@@ -132,9 +121,9 @@ mod tests {
     #[test]
     fn each_failure_has_its_exit_status_and_message() {
         let failed = || Failure::Failed("the\x1b[2J disk is full".to_owned());
-        let words = "hopmesh: the[2J disk is full\n".to_owned();
-        assert_eq!(report(failed(), false), (1, String::new(), words.clone()));
-        assert_eq!(report(failed(), true), (1, "{\"error\":\"the[2J disk is full\"}\n".to_owned(), words));
+        let message = "hopmesh: the[2J disk is full\n".to_owned();
+        assert_eq!(report(failed(), false), (1, String::new(), message.clone()));
+        assert_eq!(report(failed(), true), (1, "{\"error\":\"the[2J disk is full\"}\n".to_owned(), message));
         assert_eq!(report(Failure::Usage("no".to_owned()), false).0, 2);
         assert_eq!(report(Failure::AlreadyReported, true), (1, String::new(), String::new()));
         let pipe = Failure::from(io::Error::from(io::ErrorKind::BrokenPipe));
@@ -142,8 +131,8 @@ mod tests {
         let full = Failure::from(io::Error::from(io::ErrorKind::StorageFull));
         assert_eq!(report(full, false).0, 1);
         let chain = anyhow::anyhow!("no such device").context("cannot open /dev/net/tun");
-        let (code, _, said) = report(chain.into(), false);
-        assert_eq!((code, said.as_str()), (1, "hopmesh: cannot open /dev/net/tun: no such device\n"));
+        let (code, _, printed) = report(chain.into(), false);
+        assert_eq!((code, printed.as_str()), (1, "hopmesh: cannot open /dev/net/tun: no such device\n"));
     }
 
     #[test]
@@ -154,8 +143,8 @@ mod tests {
             (tonic::Code::FailedPrecondition, 1),
             (tonic::Code::PermissionDenied, 1),
         ] {
-            let (exited, _, said) = report(tonic::Status::new(code, "no node is called b").into(), false);
-            assert_eq!((exited, said.as_str()), (exit, "hopmesh: no node is called b\n"));
+            let (exited, _, printed) = report(tonic::Status::new(code, "no node is called b").into(), false);
+            assert_eq!((exited, printed.as_str()), (exit, "hopmesh: no node is called b\n"));
         }
     }
 }

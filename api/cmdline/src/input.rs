@@ -43,7 +43,7 @@ impl JoinArguments {
 }
 
 /// Prompts for an invite on a terminal. Otherwise reads all of standard input.
-fn ask_invite(is_announced: bool, err: &mut dyn Write) -> Result<Zeroizing<String>, Failure> {
+fn ask_invite(is_requested: bool, err: &mut dyn Write) -> Result<Zeroizing<String>, Failure> {
     let text = if io::stdin().is_terminal() {
         ask_line("Invite", err)?
     } else {
@@ -53,7 +53,7 @@ fn ask_invite(is_announced: bool, err: &mut dyn Write) -> Result<Zeroizing<Strin
         text
     };
     match text.trim() {
-        "" if is_announced => {
+        "" if is_requested => {
             Err(Failure::Failed("standard input is empty: it must contain an invite".to_owned()))
         }
         "" => Err(Failure::Usage(

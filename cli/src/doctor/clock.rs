@@ -88,12 +88,12 @@ fn judge_peers(peers: &[(String, i64)]) -> Option<Outcome> {
     let agree = apart.iter().filter(|(_, other)| other.abs_diff(*ahead_s) <= CLOCK_SKEW_S).count();
     if agree >= 2 && agree * 2 > peers.len() {
         let side = if *ahead_s > 0 { "behind" } else { "ahead of" };
-        let words = format!(
+        let reason = format!(
             "the clock is {} {side} those of {agree} of {} peers",
             rough_time(ahead_s.unsigned_abs()),
             peers.len()
         );
-        return Some(Outcome::failed(words, advice::SET_CLOCK));
+        return Some(Outcome::failed(reason, advice::SET_CLOCK));
     }
     let each = apart.iter().take(NAMED_MAX).map(|(name, ahead_s)| {
         let side = if *ahead_s > 0 { "ahead of" } else { "behind" };
@@ -156,26 +156,32 @@ mod tests {
 
     #[test]
     fn peer_clocks_show_which_clock_is_wrong() {
-        let said = |outcome: &Outcome| format!("{}: {}", outcome.word(), outcome.reason());
-        assert_eq!(said(&beside(&[])), "ok: synchronized by a time service; no peer has reported its time");
+        let describe = |outcome: &Outcome| format!("{}: {}", outcome.word(), outcome.reason());
         assert_eq!(
-            said(&beside(&[("b", 3), ("c", -30)])),
+            describe(&beside(&[])),
+            "ok: synchronized by a time service; no peer has reported its time"
+        );
+        assert_eq!(
+            describe(&beside(&[("b", 3), ("c", -30)])),
             "ok: synchronized by a time service; the clocks of 2 peers agree"
         );
         let near = beside(&[("b", 3), ("c", -3600)]);
         assert_eq!(
-            said(&near),
+            describe(&near),
             "ok: synchronized by a time service; the clocks of 2 peers differ by at most 60 minutes"
         );
         let one = beside(&[("b", 7200), ("c", 1)]);
-        assert_eq!(said(&one), "warning: the clock of b was 2 hours ahead of this one at the last handshake");
+        assert_eq!(
+            describe(&one),
+            "warning: the clock of b was 2 hours ahead of this one at the last handshake"
+        );
         let alone = beside(&[("b", -3601)]);
         assert_eq!(
-            said(&alone),
+            describe(&alone),
             "warning: the clock of b was 60 minutes behind this one at the last handshake"
         );
         let ours = beside(&[("b", 7200), ("c", 7210), ("d", 0)]);
-        assert_eq!(said(&ours), "failed: the clock is 2 hours behind those of 2 of 3 peers");
+        assert_eq!(describe(&ours), "failed: the clock is 2 hours behind those of 2 of 3 peers");
         let apart = beside(&[("b", 7200), ("c", -7200), ("d", 0)]);
         assert_eq!(apart.word(), "warning", "peers that disagree must only cause a warning: {apart:?}");
     }

@@ -1,4 +1,4 @@
-//! Diagnoses problems of this machine that affect a node, each with a solution.
+//! `doctor`: diagnoses problems of this machine that affect a node, and shows them with their solutions, the worst first.
 //!
 //! Each check is in a file here or, if it depends on the operating system, in [`platform::doctor`]. `check` collects
 //! facts, and `judge`, a pure function that is tested with real examples, evaluates them.
@@ -7,7 +7,6 @@
 //! that cannot see its facts is reported as skipped, never as passed.
 
 mod clock;
-pub(crate) mod command;
 mod daemon;
 mod dns;
 mod host;
@@ -15,9 +14,38 @@ mod mtu;
 mod port;
 mod version;
 
+use std::cmp::Reverse;
+
+use api::ConnectError;
+use clap::Args;
+use cmdline::configuration::ConfigFile;
+use cmdline::{Context, Failure};
 use config::Settings;
+use platform::inspect;
 use platform::outcome::Outcome;
 use sdk::Paths;
+use serde_json::json;
+
+use crate::client::Daemon;
+use crate::text::{self, Table};
+
+/// Width of the output, in columns.
+const SCREEN_COLUMNS: usize = 80;
+
+/// Check this machine for problems: device, permissions, clock, files, port, firewall, routes, names
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hopmesh doctor\n  sudo hopmesh doctor --json | jq .checks\n\n\
+    The command changes nothing. It can check more as root, and also works without a running daemon.")]
+pub(crate) struct Doctor {}
+
+impl Doctor {
+    pub(crate) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
+        let settings = ConfigFile::of(context).read().map(|configuration| configuration.settings);
+        let findings = examine(&inputs(context, settings)?);
+        context.print(&findings_json(&findings), lines(findings.clone()))?;
+        if count(&findings, "failed") > 0 { Err(Failure::AlreadyReported) } else { Ok(()) }
+    }
+}
 
 /// A check with its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,6 +101,36 @@ impl Inputs {
     }
 }
 
+/// Collects the input of the checks, including the daemon's responses.
+pub(crate) fn inputs(context: &Context<'_>, settings: Result<Settings, String>) -> Result<Inputs, Failure> {
+    Ok(Inputs {
+        network: context.network().to_owned(),
+        program: context.program(),
+        paths: context.paths.clone(),
+        settings,
+        daemon: inspect::listener(&context.paths.socket),
+        reached: reach(context)?,
+    })
+}
+
+fn reach(context: &Context<'_>) -> Result<Reached, Failure> {
+    let daemon = match Daemon::connect(context)? {
+        Ok(daemon) => daemon,
+        Err(ConnectError::NoDaemon) => return Ok(Reached::Down),
+        Err(ConnectError::NotPermitted) => return Ok(Reached::NotPermitted),
+        Err(error @ ConnectError::Os(_)) => return Ok(Reached::Silent(error.to_string())),
+    };
+    let status = daemon.status();
+    let netcheck = daemon.call(async |client| client.diagnosis().netcheck(api::NetcheckRequest {}).await);
+    Ok(match (status, netcheck) {
+        (Ok(status), Ok(netcheck)) => Reached::Up(Box::new(Answers { status, netcheck })),
+        (Err(refusal), _) | (_, Err(refusal)) if refusal.code() == tonic::Code::PermissionDenied => {
+            Reached::NotPermitted
+        }
+        (Err(refusal), _) | (_, Err(refusal)) => Reached::Silent(refusal.message().to_owned()),
+    })
+}
+
 /// Runs all checks, each after those that it depends on. This takes a few seconds at most, because every wait has a
 /// timeout.
 pub(crate) fn examine(inputs: &Inputs) -> Vec<Finding> {
@@ -93,4 +151,90 @@ pub(crate) fn examine(inputs: &Inputs) -> Vec<Finding> {
         ("version", version::check(inputs)),
     ];
     outcomes.map(|(check, outcome)| Finding { check, outcome }).into()
+}
+
+/// The number of checks whose outcome has this name.
+fn count(findings: &[Finding], outcome: &str) -> usize {
+    findings.iter().filter(|finding| finding.outcome.word() == outcome).count()
+}
+
+/// The JSON output of `doctor`. Its field names must not change.
+pub(crate) fn findings_json(findings: &[Finding]) -> serde_json::Value {
+    let check = |Finding { check, outcome }: &Finding| {
+        json!({
+            "check": check,
+            "outcome": outcome.word(),
+            "reason": outcome.reason(),
+            "to_do": outcome.to_do(),
+        })
+    };
+    json!({
+        "failed": count(findings, "failed"),
+        "warnings": count(findings, "warning"),
+        "skipped": count(findings, "skipped"),
+        "checks": findings.iter().map(check).collect::<Vec<_>>(),
+    })
+}
+
+/// Formats problems with their solutions first, then skipped checks, then passed ones.
+pub(crate) fn lines(mut findings: Vec<Finding>) -> Vec<String> {
+    let headline = headline(&findings);
+    findings.sort_by_key(|finding| Reverse(finding.outcome.rank()));
+    let rows = rows(&findings);
+    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0) + 2;
+    let room = SCREEN_COLUMNS - width(0) - width(1);
+    let mut table = Table::new();
+    for [word, check, text] in rows {
+        let mut marks = Some((word, check));
+        for line in text::wrap(&text, room) {
+            let (word, check) = marks.take().unwrap_or_default();
+            table.row([word, check, line]);
+        }
+    }
+    [headline, String::new()].into_iter().chain(table.lines()).collect()
+}
+
+fn headline(findings: &[Finding]) -> String {
+    let unseen = match count(findings, "skipped") {
+        0 => String::new(),
+        skipped => format!("; {skipped} of {} could not be checked", findings.len()),
+    };
+    match (count(findings, "failed"), count(findings, "warning")) {
+        (0, 0) => format!("No problems found{unseen}."),
+        (0, 1) => format!("1 warning{unseen}."),
+        (0, warnings) => format!("{warnings} warnings{unseen}."),
+        (failed, 0) => format!("{failed} failed{unseen}."),
+        (failed, 1) => format!("{failed} failed, 1 warning{unseen}."),
+        (failed, warnings) => format!("{failed} failed, {warnings} warnings{unseen}."),
+    }
+}
+
+/// Rows of outcome, check and text. Checks that were skipped for the same reason share a row; without a daemon, these are
+/// most of them.
+fn rows(findings: &[Finding]) -> Vec<[String; 3]> {
+    let mut problems = Vec::new();
+    let mut skipped: Vec<(&str, Vec<&str>)> = Vec::new();
+    let mut passed = Vec::new();
+    for Finding { check, outcome } in findings {
+        let row = [outcome.word(), check, outcome.reason()].map(str::to_owned);
+        match outcome {
+            Outcome::Ok(_) => passed.push(row),
+            Outcome::Skipped(why) => match skipped.iter_mut().find(|(known, _)| known == why) {
+                Some((_, checks)) => checks.push(check),
+                None => skipped.push((why, vec![check])),
+            },
+            Outcome::Warning(trouble) | Outcome::Failed(trouble) => {
+                problems.extend([row, ["", "to do", &trouble.to_do].map(str::to_owned)]);
+            }
+        }
+    }
+    let skipped = skipped.into_iter().map(|(why, checks)| match &checks[..] {
+        [check] => ["skipped", check, why].map(str::to_owned),
+        checks => [
+            "skipped".to_owned(),
+            format!("{} checks", checks.len()),
+            format!("{}: {why}", checks.join(", ")),
+        ],
+    });
+    problems.into_iter().chain(skipped).chain(passed).collect()
 }

@@ -11,16 +11,12 @@ const KEEPALIVE_S: u32 = 25;
 
 /// The data for the configuration of a guest.
 pub(crate) struct Configuration<'a> {
-    reply: &'a api::AddGuestReply,
-    secret: Option<&'a [u8; 32]>,
+    pub(crate) reply: &'a api::AddGuestReply,
+    /// The guest's secret key, if we created it.
+    pub(crate) secret: Option<&'a [u8; 32]>,
 }
 
-impl<'a> Configuration<'a> {
-    /// `secret` is the guest's secret key, if we created it.
-    pub(crate) fn new(reply: &'a api::AddGuestReply, secret: Option<&'a [u8; 32]>) -> Self {
-        Self { reply, secret }
-    }
-
+impl Configuration<'_> {
     /// Whether the configuration is complete, so that the user need not add anything.
     pub(crate) fn is_complete(&self) -> bool {
         self.secret.is_some() && !self.reply.endpoints.is_empty()
@@ -107,7 +103,7 @@ mod tests {
     fn the_configuration_has_the_format_of_wg_quick() {
         let reply = reply();
         let secret = [3; 32];
-        let configuration = Configuration::new(&reply, Some(&secret));
+        let configuration = Configuration { reply: &reply, secret: Some(&secret) };
         assert!(configuration.is_complete());
         let expected = "[Interface]\n\
             PrivateKey = AwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwM=\n\
@@ -129,7 +125,7 @@ mod tests {
     #[test]
     fn unknown_values_become_comments_for_the_user() {
         let reply = api::AddGuestReply { endpoints: vec![], dns: vec![], warning: None, ..reply() };
-        let configuration = Configuration::new(&reply, None);
+        let configuration = Configuration { reply: &reply, secret: None };
         assert!(!configuration.is_complete() && configuration.remarks().is_empty());
         let text = configuration.text();
         assert!(

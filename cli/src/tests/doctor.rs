@@ -7,8 +7,7 @@ use platform::outcome::{Outcome, Trouble};
 use serde_json::{Value, json};
 
 use super::{FakeDaemon, hopmesh, status};
-use crate::doctor::Finding;
-use crate::doctor::command::{findings_json, lines};
+use crate::doctor::{Finding, findings_json, lines};
 
 /// All checks in order, without problems.
 fn healthy() -> Vec<Finding> {

@@ -122,7 +122,7 @@ async fn add_guest(client: &Client, name: String, full_tunnel: bool) -> Result<V
     let (secret, public_key) = guest::create_keys();
     let request = api::AddGuestRequest { name, public_key: public_key.to_vec(), address: None, full_tunnel };
     let reply = client.guests().add(request).await?.into_inner();
-    let configuration = guest::Configuration::new(&reply, Some(&secret));
+    let configuration = guest::Configuration { reply: &reply, secret: Some(&secret) };
     let text = configuration.text();
     let remarks = configuration.remarks();
     let (advice, code) = if configuration.is_complete() {

@@ -8,6 +8,7 @@ use serde::Serialize;
 use wire::control::ROUTE_MAX;
 use wire::record::LINKS_ADVERTISED_MAX;
 
+use crate::client::Reconnecting;
 use crate::observe::path;
 
 /// Maximum number of nodes on the map, so that it remains readable. This node comes first, followed by connected peers
@@ -18,6 +19,9 @@ pub(super) const PAIRS_MAX: usize = 300;
 /// In networks of up to this many nodes, all nodes keep sessions with each other and advertise all their links. A link
 /// that is not advertised does not exist there.
 const FULL_MESH_NODES_MAX: usize = LINKS_ADVERTISED_MAX + 1;
+/// Maximum number of peers for which the daemon explains the path. Nobody reads more, and each explanation examines all
+/// peers.
+const WHY_MAX: usize = 16;
 
 /// All data for the page.
 #[derive(Debug, Serialize)]
@@ -63,6 +67,31 @@ struct PairPath<'a> {
     rtt_ms: Option<f64>,
     /// Why the path is not direct. Empty for a direct path.
     why: String,
+}
+
+/// Queries the daemon, and returns the picture as JSON. The error is a message for the user.
+pub(super) async fn gather(daemon: &mut Reconnecting) -> Result<Vec<u8>, String> {
+    let status = daemon.status().await?;
+    let mesh = daemon.call(async |client| client.diagnosis().mesh(api::MeshRequest {}).await).await?;
+    let services =
+        daemon.call(async |client| client.services().list(api::ListServicesRequest {}).await).await?;
+    let routes = daemon.call(async |client| client.routes().list(api::ListRoutesRequest {}).await).await?;
+    let mut whys: Vec<WhyReply> = vec![];
+    for node in indirect_peers(&status) {
+        let request = api::WhyRequest { node };
+        // The peer may have been removed in the meantime, so ignore errors.
+        whys.extend(daemon.call(async move |client| client.diagnosis().why(request).await).await);
+    }
+    let picture = Picture::new(&status, &mesh, &services, &routes.routes, &whys);
+    serde_json::to_vec(&picture).map_err(|error| format!("cannot encode the state as JSON: {error}"))
+}
+
+/// The IDs of peers that are needed but have no direct path.
+fn indirect_peers(status: &StatusReply) -> Vec<String> {
+    let is_direct = |peer: &Peer| peer.path.as_ref().is_some_and(|path| path.kind() == PathKind::Direct);
+    let is_wanted = |peer: &&Peer| !matches!(peer.state(), PeerState::Revoked | PeerState::Idle);
+    let peers = status.peers.iter().filter(is_wanted).filter(|peer| !is_direct(peer));
+    peers.take(WHY_MAX).map(|peer| peer.id.clone()).collect()
 }
 
 impl<'a> Picture<'a> {

@@ -1,19 +1,21 @@
 //! Serves the requests of the page.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use http_body_util::{BodyExt, Limited};
 use hyper::StatusCode;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
+use platform::clock;
 use platform::loopback::{self, HttpResponse, text, with_status};
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 
 use super::action::Action;
 use super::auth::{Auth, AuthError, Resource, allowed_method};
-use super::gather::Gatherer;
+use super::picture;
 use crate::client::Reconnecting;
 
 const PAGE: &str = include_str!("assets/page.html");
@@ -29,6 +31,8 @@ const JSON: &str = "application/json";
 
 /// Maximum size of an action in bytes. The largest one contains a policy document twice: before and after the edit.
 pub(super) const BODY_MAX: usize = 1024 * 1024;
+/// How long a response is cached, so that further open pages do not cause more requests to the daemon.
+const STATE_CACHE_TTL: Duration = Duration::from_millis(500);
 
 /// Headers of every response. They prevent the page from loading external resources, from being embedded, and from
 /// being cached.
@@ -50,7 +54,8 @@ const SECURITY_HEADERS: [(HeaderName, &str); 8] = [
 /// State that all connections share.
 pub(super) struct Shared {
     auth: Mutex<Auth>,
-    gatherer: Mutex<Gatherer>,
+    /// The connection for updates, and the latest state with its time.
+    updates: Mutex<(Reconnecting, Option<(Instant, Bytes)>)>,
     /// Each action opens its own connection, so that a slow one does not delay updates.
     daemon: Reconnecting,
 }
@@ -60,7 +65,7 @@ impl Shared {
         Arc::new(Self {
             auth: Mutex::new(auth),
             daemon: daemon.another(),
-            gatherer: Mutex::new(Gatherer::new(daemon)),
+            updates: Mutex::new((daemon, None)),
         })
     }
 }
@@ -92,8 +97,17 @@ async fn answer(shared: &Shared, request: &Parts, body: Incoming) -> HttpRespons
 }
 
 async fn state(shared: &Shared) -> HttpResponse {
-    match shared.gatherer.lock().await.state().await {
-        Ok(state) => text(JSON, state),
+    let (daemon, latest) = &mut *shared.updates.lock().await;
+    latest.take_if(|(at, _)| *at + STATE_CACHE_TTL <= clock::now());
+    if let Some((_, state)) = latest {
+        return text(JSON, state.clone());
+    }
+    match picture::gather(daemon).await {
+        Ok(state) => {
+            let state = Bytes::from(state);
+            *latest = Some((clock::now(), state.clone()));
+            text(JSON, state)
+        }
         Err(sentence) => failed(StatusCode::SERVICE_UNAVAILABLE, &sentence),
     }
 }

@@ -8,7 +8,7 @@ use cmdline::arguments::{JoinArguments, UpArguments};
 use cmdline::configuration::ConfigFile;
 use cmdline::ready::{self, Prepared};
 use cmdline::{Context, Failure};
-use hopmesh::driver::{self, Progress};
+use hopmesh::driver::{self, Launch, Progress};
 use hopmesh::host;
 use hopmesh::store::StateDirectory;
 use platform::private::Ownership;
@@ -17,7 +17,7 @@ use platform::{process, system_host};
 use wire::Invite;
 
 use super::{block_on, log};
-use crate::launch::{self, FIRST_INVITE_LIFETIME, Launch, LaunchParams};
+use crate::launch::{self, FIRST_INVITE_LIFETIME, LaunchParams};
 
 /// The commands that start a node. They accept `--foreground` because `hopmesh` passes it on; it has no effect here.
 #[derive(Debug, Subcommand)]
@@ -33,8 +33,7 @@ pub(super) enum Start {
 impl Start {
     /// Runs the node until a signal or a command stops it.
     pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
-        let launch = self.launch(err)?;
-        let params = self.params(launch, context)?;
+        let params = self.params(self.read_invite(err)?, context)?;
         let json = context.json();
         Ok(launch::run(params, &mut |step| show(step, json, err), |status, invite| {
             // The node keeps running even if its output is closed.
@@ -44,20 +43,20 @@ impl Start {
 
     /// Enrols this machine if it is not a member yet, so that the service can run the node.
     pub(super) fn prepare(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
-        let launch = self.launch(err)?;
+        let invite = self.read_invite(err)?;
         if process::effective_uid() != 0 {
             return Err(Failure::Failed("only root can start services: run it with sudo".to_owned()));
         }
-        let network = network_of(context, &launch)?;
+        let network = network_of(context, invite.as_deref())?;
         context.select_network(&network);
         let is_new = !driver::is_member(&context.paths.state_dir);
-        let first_invite_s =
-            (is_new && matches!(launch, Launch::Up)).then_some(FIRST_INVITE_LIFETIME.as_secs());
+        let is_private = matches!(&self, Self::Up(up) if !up.open);
+        let first_invite_s = (is_new && is_private).then_some(FIRST_INVITE_LIFETIME.as_secs());
         if is_new {
             // If this machine was a member before, the directory still belongs to the service's user.
             StateDirectory::take_over(&context.paths.state_dir).map_err(anyhow::Error::from)?;
-            launch::prepare(self.params(launch, context)?, &mut |step| show(step, context.json(), err))?;
-        } else if let Launch::Join { .. } = launch {
+            launch::prepare(self.params(invite, context)?, &mut |step| show(step, context.json(), err))?;
+        } else if invite.is_some() {
             return Err(Failure::Failed(format!(
                 "this machine is already a member of a network named {network}: start its node with `{}`, or leave the network with `{}` first",
                 context.command_line("up"),
@@ -69,27 +68,29 @@ impl Start {
         context.print_json(&Prepared { network, first_invite_s })
     }
 
-    /// Reads the invite if one is needed.
-    fn launch(&self, err: &mut dyn Write) -> Result<Launch, Failure> {
-        Ok(match self {
-            Self::Up(up) if up.open => Launch::Open,
-            Self::Up(_) => Launch::Up,
-            Self::Join(join) => Launch::Join { invite: join.read_invite(err)? },
-        })
+    /// The invite of `join`.
+    fn read_invite(&self, err: &mut dyn Write) -> Result<Option<String>, Failure> {
+        let Self::Join(join) = self else { return Ok(None) };
+        join.read_invite(err).map(Some)
     }
 
     /// Reads the configuration, and starts logging at its level.
-    fn params(self, launch: Launch, context: &Context<'_>) -> Result<LaunchParams, Failure> {
+    fn params(&self, invite: Option<String>, context: &Context<'_>) -> Result<LaunchParams, Failure> {
         let (Self::Up(UpArguments { start, .. }) | Self::Join(JoinArguments { start, .. })) = self;
         let mut file = ConfigFile::of(context);
         let settings = file.read().map_err(Failure::Failed)?.settings;
         log::start(settings.log.level)?;
         // The node may run in another working directory.
         file.path = std::path::absolute(&file.path).unwrap_or(file.path);
+        let launch = match invite {
+            Some(invite) => Launch::Join(Box::new(invite.parse().map_err(anyhow::Error::from)?)),
+            None if matches!(self, Self::Up(up) if up.open) => Launch::Open,
+            None => Launch::Up,
+        };
         Ok(LaunchParams {
             network: context.global.network.clone(),
             state_dir: context.global.state_dir.clone(),
-            node_name: start.node_name.or_else(|| settings.node.name.clone()),
+            node_name: start.node_name.clone().or_else(|| settings.node.name.clone()),
             settings,
             launch,
             file,
@@ -98,14 +99,12 @@ impl Start {
 }
 
 /// The name of the selected network. Without `--network`, the invite determines it.
-fn network_of(context: &Context<'_>, launch: &Launch) -> Result<String, Failure> {
-    match (launch, &context.global.network) {
-        (Launch::Join { invite }, None) => {
-            let invite: Invite = invite.parse().map_err(|error| Failure::Failed(format!("{error}")))?;
-            Ok(invite.network_name.to_string())
-        }
-        (Launch::Up | Launch::Open | Launch::Join { .. }, _) => Ok(context.network().to_owned()),
-    }
+fn network_of(context: &Context<'_>, invite: Option<&str>) -> Result<String, Failure> {
+    let (Some(invite), None) = (invite, &context.global.network) else {
+        return Ok(context.network().to_owned());
+    };
+    let invite: Invite = invite.parse().map_err(|error| Failure::Failed(format!("{error}")))?;
+    Ok(invite.network_name.to_string())
 }
 
 /// Fails if root runs this node in the foreground. If such a node was killed, undoes its changes to the host, because
@@ -136,18 +135,18 @@ mod tests {
 
     #[test]
     fn the_invite_names_the_network_unless_the_command_line_does() {
-        let named = |network: Option<&str>, launch: &Launch| {
+        let named = |network: Option<&str>, invite: Option<&str>| {
             let mut out = Vec::new();
             let global = Global { network: network.map(str::to_owned), ..Global::default() };
-            network_of(&Context::new(global, &mut out), launch).ok()
+            network_of(&Context::new(global, &mut out), invite).ok()
         };
-        assert_eq!(named(None, &Launch::Up).as_deref(), Some("home"));
-        assert_eq!(named(Some("lab"), &Launch::Up).as_deref(), Some("lab"));
-        let join = Launch::Join { invite: INVITE.trim().to_owned() };
+        assert_eq!(named(None, None).as_deref(), Some("home"));
+        assert_eq!(named(Some("lab"), None).as_deref(), Some("lab"));
+        let join = Some(INVITE.trim());
         let invited = INVITE.trim().parse::<Invite>().unwrap().network_name.to_string();
-        assert_eq!(named(None, &join), Some(invited));
-        assert_eq!(named(Some("lab"), &join).as_deref(), Some("lab"));
-        assert_eq!(named(None, &Launch::Join { invite: "hopmesh1x".to_owned() }), None);
+        assert_eq!(named(None, join), Some(invited));
+        assert_eq!(named(Some("lab"), join).as_deref(), Some("lab"));
+        assert_eq!(named(None, Some("hopmesh1x")), None);
     }
 
     #[test]

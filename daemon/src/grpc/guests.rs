@@ -51,12 +51,8 @@ impl api::guests_server::Guests for ControlThread {
         let full_tunnel = call.get_ref().full_tunnel;
         // The caller gets its answer when the guest has an address.
         let added = self.ask(move |daemon, reply| {
-            let new = NewGuest {
-                name: guest.name.clone(),
-                full_tunnel,
-                until: clock::now() + ADDRESS_TIMEOUT,
-                reply,
-            };
+            let until = clock::now() + ADDRESS_TIMEOUT;
+            let new = NewGuest { name: guest.name.clone(), full_tunnel, until, reply };
             match add(&mut daemon.driver, guest, full_tunnel) {
                 Ok(()) => daemon.new_guests.0.push(new),
                 Err(error) => drop(new.reply.send(Err(error))),

@@ -43,9 +43,8 @@ impl api::membership_server::Membership for ControlThread {
         let address = parse_address(&address)?;
         let Selected { name, node } =
             self.change(move |node, now| node.assign(&machine, address, now)).await?;
-        let reply =
-            api::AssignReply { node: name.to_string(), id: node.to_string(), address: address.to_string() };
-        Ok(Response::new(reply))
+        let address = address.to_string();
+        Ok(Response::new(api::AssignReply { node: name.to_string(), id: node.to_string(), address }))
     }
 
     async fn delegate(&self, call: Request<api::DelegateRequest>) -> Reply<api::DelegateReply> {
@@ -55,8 +54,7 @@ impl api::membership_server::Membership for ControlThread {
         let services = texts(&names);
         let Selected { name, node } =
             self.change(move |node, now| node.delegate(&machine, names, now)).await?;
-        let reply = api::DelegateReply { node: name.to_string(), id: node.to_string(), services };
-        Ok(Response::new(reply))
+        Ok(Response::new(api::DelegateReply { node: name.to_string(), id: node.to_string(), services }))
     }
 
     async fn revoke(&self, call: Request<api::RevokeRequest>) -> Reply<api::RevokeReply> {

@@ -3,7 +3,6 @@
 //! Most answers are views of an [`overlay::Zone`], an immutable snapshot of all names: `zone` creates responses from it, and
 //! `watch` a stream of changes.
 
-mod request;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -13,20 +12,23 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use hopmesh::driver::Driver;
-use overlay::{PublishedService, Zone};
+use overlay::{HealthCheck, PublishedService, Sharing, Target, Zone};
 use tonic::{Request, Response, Status};
 use wire::Name;
+use wire::record::SHARED_NODES_MAX;
+use wire::service::{Protocol, Version};
 
-use self::request::{parse_publish, parse_unpublish};
 use self::watch::Watching;
 use self::zone::Query;
-use super::convert::{invalid, status, texts};
+use super::convert::{invalid, parse_node, status, texts};
 use super::{Replies, Reply};
 use crate::control_thread::ControlThread;
 
 /// Maximum number of concurrent watchers. Each keeps a connection open for a long time, and some must remain for other
 /// commands.
 const WATCHERS_MAX: usize = 16;
+/// Default TTL in seconds. Records of a crashed node expire within a minute, and renewals cost next to nothing.
+const TTL_S_DEFAULT: u32 = 60;
 
 #[tonic::async_trait]
 impl api::services_server::Services for ControlThread {
@@ -127,4 +129,55 @@ fn start_watch(driver: &Driver) -> Result<Watching, Status> {
         return Err(Status::resource_exhausted(message));
     }
     Ok(Watching { zone: driver.node.zone(), zones: driver.snapshots.subscribe_zones() })
+}
+
+/// The service, and the nodes that may also publish under its name, which are not looked up yet. The Node
+/// decides whether the network allows them.
+fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<String>), Status> {
+    let protocol = match request.protocol() {
+        api::Protocol::Unspecified | api::Protocol::Tcp => Protocol::Tcp,
+        api::Protocol::Udp => Protocol::Udp,
+    };
+    let sharing = sharing(&request)?;
+    let nodes = request.sharing_nodes.into_iter().map(parse_node).collect::<Result<_, _>>()?;
+    let port = u16::try_from(request.port).ok().filter(|port| *port != 0);
+    let target: Option<Target> = request.to.as_deref().map(str::parse).transpose().map_err(invalid)?;
+    let health = match request.health.as_str() {
+        "" => HealthCheck::usual(protocol, target.as_ref()),
+        text => text.parse().map_err(invalid)?,
+    };
+    let published = PublishedService {
+        name: request.name.parse().map_err(invalid)?,
+        version: parse_version(request.version.as_deref())?,
+        protocol,
+        port: port.ok_or_else(|| invalid("the port must be a number from 1 to 65535"))?,
+        labels: request.labels.into_iter().collect(),
+        ttl_s: if request.ttl_s == 0 { TTL_S_DEFAULT } else { request.ttl_s },
+        sharing,
+        health,
+        target,
+    };
+    Ok((published, nodes))
+}
+
+fn parse_unpublish(request: &api::UnpublishRequest) -> Result<(Name, Option<Version>), Status> {
+    Ok((request.name.parse().map_err(invalid)?, parse_version(request.version.as_deref())?))
+}
+
+fn parse_version(text: Option<&str>) -> Result<Option<Version>, Status> {
+    text.map(|text| text.parse().map_err(invalid)).transpose()
+}
+
+fn sharing(request: &api::PublishRequest) -> Result<Sharing, Status> {
+    let sharing = request.sharing();
+    let named = request.sharing_nodes.len();
+    match sharing {
+        api::Sharing::Nodes if (1..=SHARED_NODES_MAX).contains(&named) => Ok(Sharing::Nodes(vec![])),
+        api::Sharing::Nodes => Err(invalid(format!(
+            "a name can be shared with 1 to {SHARED_NODES_MAX} nodes, or with all members"
+        ))),
+        _ if named > 0 => Err(invalid("nodes are listed, but the name is not shared with individual nodes")),
+        api::Sharing::Unspecified | api::Sharing::Owner => Ok(Sharing::Owner),
+        api::Sharing::Members => Ok(Sharing::Members),
+    }
 }

@@ -15,7 +15,7 @@ use crate::grpc::GuestNetwork;
 /// The state of the Node at the last review.
 #[derive(Default)]
 pub(super) struct Known {
-    is_old: bool,
+    is_outdated: bool,
     peers: BTreeMap<NodeId, Peer>,
     policy: Option<Arc<policy::Table>>,
     pub(super) guest_network: GuestNetwork,
@@ -52,17 +52,17 @@ impl Known {
 impl Vwires {
     /// Notes that the workers have new tables.
     pub(crate) fn invalidate(&mut self) {
-        self.known.is_old = true;
+        self.known.is_outdated = true;
     }
 
     /// Whether [`Self::review_guests`] is due. It must precede [`Self::review`].
     pub(crate) fn needs_guest_network(&self) -> bool {
-        self.known.is_old && !self.guests.is_empty()
+        self.known.is_outdated && !self.guests.is_empty()
     }
 
     /// Must be called after the Node's outputs are drained. Closing an end produces further outputs.
     pub(crate) fn review(&mut self, node: &mut Node, now: Instant) {
-        if std::mem::take(&mut self.known.is_old) && !self.known.peers.is_empty() {
+        if std::mem::take(&mut self.known.is_outdated) && !self.known.peers.is_empty() {
             self.review_paths(node);
             self.review_policy(node);
         }

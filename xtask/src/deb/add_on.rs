@@ -1,11 +1,25 @@
-//! The packages of the programs that run beside a node.
+//! The package of the node, and those of the programs that run beside it.
 //!
 //! The package `NAME` is a row of [`ADD_ONS`] and three files in its add-on's `systemd/`: `NAME@.service`,
 //! `sysusers.d/NAME.conf` and `callers/NAME.toml`. A purge removes `/var/lib/PROGRAM` and `/run/PROGRAM` for each program.
 
+use crate::process::NODE_CRATES;
+
+/// The node. Its files and pages are listed in `stage`.
+pub(super) const NODE: Package = Package {
+    name: "hopmesh",
+    crates: NODE_CRATES,
+    programs: &["hopmesh", "hopmeshd"],
+    units: &[],
+    depends: &[],
+    scripts: &[],
+    docs: &[],
+    description: &[],
+};
+
 /// All add-ons.
-pub(super) const ADD_ONS: &[AddOn] = &[
-    AddOn {
+pub(super) const ADD_ONS: &[Package] = &[
+    Package {
         name: "hopmesh-hub",
         crates: &["hopmesh-hub"],
         programs: &["hopmesh-hub", "hopmesh-topic"],
@@ -19,7 +33,7 @@ pub(super) const ADD_ONS: &[AddOn] = &[
             "their messages with the other hubs. There is no central broker.",
         ],
     },
-    AddOn {
+    Package {
         name: "hopmesh-nsm",
         crates: &["hopmesh-nsm", "hopmesh-nsm-vwire", "hopmesh-nsm-helper"],
         programs: &["hopmesh-nsm", "hopmesh-wire", "hopmesh-wire-helper"],
@@ -33,7 +47,7 @@ pub(super) const ADD_ONS: &[AddOn] = &[
             "interface that leads to it. The API is that of Network Service Mesh.",
         ],
     },
-    AddOn {
+    Package {
         name: "hopmesh-work",
         crates: &["hopmesh-work", "hopmesh-work-runner"],
         programs: &["hopmesh-work", "hopmesh-work-runner"],
@@ -55,7 +69,7 @@ pub(super) const ADD_ONS: &[AddOn] = &[
             "Images need podman and crun, and exclusive work needs etcd-server.",
         ],
     },
-    AddOn {
+    Package {
         name: "hopmesh-share",
         crates: &["hopmesh-share"],
         programs: &["hopmesh-share", "hopmesh-open", "hopmesh-find"],
@@ -72,7 +86,7 @@ pub(super) const ADD_ONS: &[AddOn] = &[
 ];
 
 /// One package.
-pub(super) struct AddOn {
+pub(super) struct Package {
     /// The name of the package, its unit and its user.
     pub(super) name: &'static str,
     /// The crates that contain its programs.
@@ -91,8 +105,13 @@ pub(super) struct AddOn {
     pub(super) description: &'static [&'static str],
 }
 
-impl AddOn {
-    /// Files of the repository that are installed unchanged, with their target paths.
+impl Package {
+    /// Whether this is an add-on.
+    pub(super) fn is_add_on(&self) -> bool {
+        self.name != NODE.name
+    }
+
+    /// Files of the repository that an add-on installs unchanged, with their target paths.
     pub(super) fn files(&self) -> Vec<(String, String)> {
         let name = self.name;
         let systemd = format!("{}/systemd", self.folder());

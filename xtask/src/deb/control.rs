@@ -1,7 +1,6 @@
 //! Writes the package's metadata for dpkg.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 
@@ -18,7 +17,7 @@ const LIBC_VERSION: &[u8] = b"GLIBC_2.";
 /// Creates the folder DEBIAN and returns the architecture of the package.
 pub(super) fn all(build: &Build) -> Result<String, Failure> {
     let architecture = output(Command::new("dpkg").arg("--print-architecture"))
-        .map(|told| told.trim().to_owned())
+        .map(|name| name.trim().to_owned())
         .ok_or_else(|| Failure::Failed("dpkg does not report this machine's architecture".into()))?;
     let mut programs = vec![];
     for path in build.programs().into_iter().map(|(_, to)| build.tree.join(to)) {
@@ -26,28 +25,21 @@ pub(super) fn all(build: &Build) -> Result<String, Failure> {
     }
     let size = installed_size(&build.tree).map_err(|error| unusable(&build.tree, &error))?;
     put_sums(build)?;
-    let templates = if build.add_on.is_some() { "add-on" } else { "." };
+    let templates = if build.package.is_add_on() { "add-on" } else { "." };
     let control = build
         .template(&format!("{templates}/control"))?
-        .replace(
-            "@DESCRIPTION@",
-            &build.add_on.map(|add_on| add_on.description.join("\n ")).unwrap_or_default(),
-        )
+        .replace("@DESCRIPTION@", &build.package.description.join("\n "))
         .replace("@ARCHITECTURE@", &architecture)
         .replace("@SIZE@", &size.to_string())
         .replace("@LIBC@", &libc_version(&programs));
     stage::put(build, "DEBIAN/control", control.as_bytes())?;
     for name in SCRIPTS {
         let mut script = build.template(&format!("{templates}/{name}"))?;
-        let additions = build.add_on.iter().flat_map(|add_on| add_on.scripts);
-        script.extend(additions.filter(|(to, _)| *to == name).map(|(_, lines)| *lines));
-        let path = build.tree.join("DEBIAN").join(name);
+        script.extend(build.package.scripts.iter().filter(|(to, _)| *to == name).map(|(_, lines)| *lines));
         stage::put(build, &format!("DEBIAN/{name}"), script.as_bytes())?;
-        let os = |error| unusable(&path, &error);
-        fs::set_permissions(&path, Permissions::from_mode(0o755)).map_err(os)?;
+        stage::set_mode(&build.tree.join("DEBIAN").join(name), 0o755)?;
     }
-    let folder = build.tree.join("DEBIAN");
-    fs::set_permissions(&folder, Permissions::from_mode(0o755)).map_err(|error| unusable(&folder, &error))?;
+    stage::set_mode(&build.tree.join("DEBIAN"), 0o755)?;
     Ok(architecture)
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use super::{Build, unusable};
-use crate::process::{Failure, output, run};
+use crate::process::{Failure, checkout, output, run};
 
 /// Files of the repository that the node's package installs unchanged, with their target paths.
 const FILES: &[(&str, &str)] = &[
@@ -48,16 +48,16 @@ pub(super) fn all(build: &Build) -> Result<(), Failure> {
         fs::remove_dir_all(&build.tree).map_err(|error| unusable(&build.tree, &error))?;
     }
     build.programs().iter().try_for_each(|(from, to)| program(build, from, to))?;
-    match build.add_on {
-        Some(add_on) => {
-            add_on.files().iter().try_for_each(|(from, to)| copy(build, from, to))?;
-            add_on.pages().try_for_each(|page| pages(build, &page))?;
-        }
-        None => node_files(build)?,
+    let package = build.package;
+    if package.is_add_on() {
+        package.files().iter().try_for_each(|(from, to)| copy(build, from, to))?;
+        package.pages().try_for_each(|page| pages(build, &page))?;
+    } else {
+        node_files(build)?;
     }
-    copy(build, "packaging/deb/copyright", &format!("usr/share/doc/{}/copyright", build.name))?;
-    let changelog = format!("usr/share/doc/{}/changelog", build.name);
-    put(build, &changelog, build.template("changelog")?.replace("@DATE@", &build.time.words).as_bytes())?;
+    copy(build, "packaging/deb/copyright", &format!("usr/share/doc/{}/copyright", package.name))?;
+    let changelog = format!("usr/share/doc/{}/changelog", package.name);
+    put(build, &changelog, build.template("changelog")?.replace("@DATE@", &build.date).as_bytes())?;
     compress(&build.tree.join(changelog))?;
     make_folders_readable(&build.tree)
 }
@@ -77,20 +77,19 @@ fn node_files(build: &Build) -> Result<(), Failure> {
 
 /// Installs a page of the repository, or all pages below a folder.
 fn pages(build: &Build, path: &str) -> Result<(), Failure> {
-    let source = build.checkout.join(path);
+    let source = checkout().join(path);
     if !source.is_dir() {
         return copy(build, path, &format!("{PAGES}/{path}"));
     }
-    let os = |error| unusable(&source, &error);
-    for entry in fs::read_dir(&source).map_err(os)? {
-        pages(build, &format!("{path}/{}", entry.map_err(os)?.file_name().display()))?;
+    for entry in entries(&source)? {
+        pages(build, &format!("{path}/{}", entry.file_name().display()))?;
     }
     Ok(())
 }
 
 /// Installs a file of the repository.
 fn copy(build: &Build, from: &str, to: &str) -> Result<(), Failure> {
-    let from = build.checkout.join(from);
+    let from = checkout().join(from);
     put(build, to, &fs::read(&from).map_err(|error| unusable(&from, &error))?)
 }
 
@@ -108,18 +107,16 @@ fn program(build: &Build, from: &Path, to: &str) -> Result<(), Failure> {
     put(build, to, &content)?;
     let path = build.tree.join(to);
     run(Command::new("strip").args(["--strip-unneeded", "--remove-section=.comment"]).arg(&path))?;
-    fs::set_permissions(&path, Permissions::from_mode(0o755)).map_err(|error| unusable(&path, &error))
+    set_mode(&path, 0o755)
 }
 
 fn manual(build: &Build) -> Result<(), Failure> {
     let folder = build.tree.join(MANUAL);
-    let os = |error| unusable(&folder, &error);
-    fs::create_dir_all(&folder).map_err(os)?;
+    fs::create_dir_all(&folder).map_err(|error| unusable(&folder, &error))?;
     run(Command::new(&build.binary).arg("man").arg(&folder).stdout(Stdio::null()))?;
-    for entry in fs::read_dir(&folder).map_err(os)? {
-        let path = entry.map_err(os)?.path();
-        fs::set_permissions(&path, Permissions::from_mode(0o644)).map_err(os)?;
-        compress(&path)?;
+    for entry in entries(&folder)? {
+        set_mode(&entry.path(), 0o644)?;
+        compress(&entry.path())?;
     }
     Ok(())
 }
@@ -131,13 +128,15 @@ fn compress(path: &Path) -> Result<(), Failure> {
 
 /// Makes all folders readable, regardless of the umask.
 fn make_folders_readable(folder: &Path) -> Result<(), Failure> {
-    let os = |error| unusable(folder, &error);
-    fs::set_permissions(folder, Permissions::from_mode(0o755)).map_err(os)?;
-    for entry in fs::read_dir(folder).map_err(os)? {
-        let path = entry.map_err(os)?.path();
-        if path.is_dir() {
-            make_folders_readable(&path)?;
-        }
-    }
-    Ok(())
+    set_mode(folder, 0o755)?;
+    let paths = entries(folder)?.into_iter().map(|entry| entry.path());
+    paths.filter(|path| path.is_dir()).try_for_each(|path| make_folders_readable(&path))
+}
+
+pub(super) fn set_mode(path: &Path, mode: u32) -> Result<(), Failure> {
+    fs::set_permissions(path, Permissions::from_mode(mode)).map_err(|error| unusable(path, &error))
+}
+
+fn entries(folder: &Path) -> Result<Vec<fs::DirEntry>, Failure> {
+    fs::read_dir(folder).and_then(Iterator::collect).map_err(|error| unusable(folder, &error))
 }

@@ -6,11 +6,9 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use hopmesh::driver::ZONES_MAX;
-use overlay::{HealthCheck, Sharing};
 use overlay::{Instance, OwnershipBasis, ZoneNode, ZoneService};
 use tokio::sync::{broadcast, mpsc};
 use tonic::Code;
-use wire::service::Protocol;
 use wire::{NodeId, Shard, ShardKey};
 
 use super::*;
@@ -181,7 +179,7 @@ fn ended() -> ControlThread {
 }
 
 /// The messages that a watcher receives, one per line.
-async fn told(watching: Watching, name: Option<Name>) -> Vec<String> {
+async fn changes_of(watching: Watching, name: Option<Name>) -> Vec<String> {
     let line = |change: Result<api::WatchReply, Status>| match change {
         Ok(change) => {
             let who = change.instance.as_ref().map_or(&change.owner, |instance| &instance.node);
@@ -208,7 +206,7 @@ fn changing() -> Watching {
 #[tokio::test]
 async fn a_watcher_gets_existing_instances_and_then_each_change() {
     assert_eq!(
-        told(changing(), None).await,
+        changes_of(changing(), None).await,
         [
             "Owned db",
             "Owned web a",
@@ -224,7 +222,7 @@ async fn a_watcher_gets_existing_instances_and_then_each_change() {
             "Unavailable",
         ]
     );
-    let of_one = told(changing(), Some(name("db"))).await;
+    let of_one = changes_of(changing(), Some(name("db"))).await;
     assert_eq!(of_one, ["Owned db", "Present", "Released db", "Unavailable"]);
 }
 

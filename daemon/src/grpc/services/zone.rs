@@ -8,7 +8,7 @@ use tonic::Status;
 use wire::service::Version;
 use wire::{Name, NodeId, Shard};
 
-use super::request::parse_version;
+use super::parse_version;
 use crate::grpc::convert::{invalid, milliseconds, protocol};
 
 /// Targets of this node's proxied services, by name and version.
