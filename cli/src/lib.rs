@@ -14,7 +14,6 @@ mod exit;
 mod external;
 mod guest;
 mod hopmeshd;
-mod identity;
 mod installation;
 mod lifecycle;
 mod live;
@@ -67,7 +66,6 @@ enum Command {
     Lifecycle(lifecycle::Command),
     #[command(flatten)]
     Observe(observe::Command),
-    Whois(identity::Whois),
     Top(top::Top),
     Ping(ping::Ping),
     #[command(flatten)]
@@ -169,7 +167,6 @@ fn dispatch(
     match command {
         Command::Lifecycle(command) => command.run(context, command_line),
         Command::Observe(command) => command.run(context),
-        Command::Whois(command) => command.run(context),
         Command::Top(command) => command.run(context),
         Command::Ping(command) => command.run(context),
         Command::Diagnosis(command) => command.run(context),

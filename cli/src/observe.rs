@@ -1,7 +1,8 @@
-//! `status` and `peers`: show the state of the node and its peers.
+//! `status`, `peers` and `whois`: show the state of the node and its peers.
 
 use std::cmp::Reverse;
 use std::io::{self, IsTerminal};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use api::{Named, PathKind, Peer, PeerState, StatusReply};
@@ -13,6 +14,7 @@ use super::client::{self, Daemon};
 use super::live::{Screen, watch_status};
 use super::shares::{self, Share};
 use super::text::{self, Table};
+use super::value;
 
 /// Maximum number of lines in the output of `status`: a screen of 24 lines without the prompt.
 const SCREEN_LINES: usize = 23;
@@ -56,6 +58,14 @@ pub(super) enum Command {
         #[arg(long)]
         all: bool,
     },
+    /// Show the machine behind a mesh address
+    #[command(after_help = "Example:\n  hopmesh whois 10.7.0.2\n  hopmesh whois 10.7.0.2:51724 --json\n\n\
+        A server can identify its clients in this way: no other machine can use the address.")]
+    Whois {
+        /// Mesh address. A port after it is ignored: 10.7.0.2:51724, [fd00::2]:51724
+        #[arg(value_name = "ADDRESS", value_parser = value::address)]
+        address: IpAddr,
+    },
 }
 
 impl Command {
@@ -72,6 +82,11 @@ impl Command {
                 context.print(&shares::StatusWithShares { status, shares }, lines)
             }
             Self::Peers { all } => peers(all, context),
+            Self::Whois { address } => {
+                let request = api::WhoIsRequest { address: address.to_string() };
+                let reply = client::call(context, async |client| client.identity().who_is(request).await)?;
+                context.print(&reply, whois_lines(&reply))
+            }
         }
     }
 }
@@ -89,6 +104,27 @@ fn peers(former_members: bool, context: &mut Context<'_>) -> Result<(), Failure>
         lines.push(format!("no peers yet: `{invite}` prints an invite for the next machine"));
     }
     context.print(&json!({ "peers": peers, "guests": guests }), lines)
+}
+
+fn whois_lines(reply: &api::WhoIsReply) -> Vec<String> {
+    let mut table = Table::new();
+    let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
+    if let Some(guest) = &reply.guest {
+        row("guest", guest.clone());
+        row("host", reply.host.clone());
+        row("host id", reply.host_id.clone());
+    } else {
+        row("node", format!("{}{}", reply.node, if reply.is_self { " (this machine)" } else { "" }));
+        row("id", reply.id.clone());
+        row("roles", reply.roles.join(" "));
+    }
+    if !reply.tags.is_empty() {
+        row("tags", reply.tags.join(" "));
+    }
+    if !reply.services.is_empty() {
+        row("services", reply.services.join(" "));
+    }
+    table.lines()
 }
 
 /// The output of `status`. `program` is the command for the same network, for hints at omitted details.

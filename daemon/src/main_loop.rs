@@ -179,7 +179,7 @@ impl Daemon {
             while let Some(event) = self.driver.poll_event() {
                 match event {
                     Event::Ready => self.must_announce = true,
-                    Event::Node(event) => self.telemetry.count(&event),
+                    Event::Node(event) => self.telemetry.events.note(&event),
                     Event::Tables => self.vwires.invalidate(),
                     Event::DeviceGone(port) => self.vwires.handle_device_gone(port, &mut self.driver.node),
                     Event::Ended(shutdown) => return self.end(shutdown, None),

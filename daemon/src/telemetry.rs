@@ -12,7 +12,7 @@ use crate::metrics::{self, EventCounters, Listener, Observed, ProxyCounts};
 
 /// The state of the metrics.
 pub(crate) struct Telemetry {
-    events: EventCounters,
+    pub(crate) events: EventCounters,
     /// When the node was started.
     started: Instant,
     /// Renders the metrics for the endpoint.
@@ -34,10 +34,6 @@ enum Endpoint {
 impl Telemetry {
     pub(crate) fn new(thread: ControlThread, now: Instant) -> Self {
         Self { events: EventCounters::default(), started: now, thread, endpoint: Endpoint::Off }
-    }
-
-    pub(crate) fn count(&mut self, event: &overlay::Event) {
-        self.events.note(event);
     }
 
     pub(crate) fn uptime(&self, now: Instant) -> Duration {

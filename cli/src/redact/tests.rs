@@ -59,8 +59,7 @@ fn public_addresses_are_masked_and_private_ones_are_not() {
     let mut numbers = SplitMix64::new(2);
     let redactor = redactor();
     for _ in 0..500 {
-        let v4 =
-            std::net::Ipv4Addr::from([203, bytes::<1>(&mut numbers)[0], bytes::<1>(&mut numbers)[0], 77]);
+        let v4 = Ipv4Addr::from([203, bytes::<1>(&mut numbers)[0], bytes::<1>(&mut numbers)[0], 77]);
         let mut octets: [u8; 16] = bytes(&mut numbers);
         octets[..4].copy_from_slice(&[0x20, 0x01, 0x0d, 0xb8]);
         // A run of zeros, which the short form abbreviates.

@@ -42,13 +42,11 @@ pub(super) fn check(path: &Path, user: Option<u32>) -> Outcome {
             "move it away, and hopmesh creates a directory",
         );
     }
+    let facts = |free, files| Facts { path: path_text.clone(), mode, owner, user, free, files };
     match store::survey(path) {
-        Ok(files) => {
-            judge(&Facts { path: path_text, mode, owner, user, free: inspect::free_space(path).ok(), files })
-        }
+        Ok(files) => judge(&facts(inspect::free_space(path).ok(), files)),
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied && effective_uid() != 0 => {
-            let facts = Facts { path: path_text, mode, owner, user, free: None, files: vec![] };
-            let outcome = judge(&facts);
+            let outcome = judge(&facts(None, vec![]));
             if outcome.rank() > 1 {
                 return outcome;
             }

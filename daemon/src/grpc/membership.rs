@@ -1,9 +1,8 @@
-//! The machines of the network: invites, names, addresses, revocation, and copies of the root key. `renaming`
-//! contains the call that waits for an admin.
+//! The machines of the network: invites, names, addresses, revocation, and copies of the root key.
 
 use std::time::Duration;
 
-use hopmesh::driver::Rotated;
+use hopmesh::driver::{Driver, Rotated};
 use overlay::{AdmissionView, InviteRequest, Node, Selected};
 use platform::clock;
 use tonic::{Request, Response, Status};
@@ -14,7 +13,7 @@ use zeroize::Zeroizing;
 
 use super::Reply;
 use super::convert::{invalid, parse_address, parse_names, parse_node, parse_tags, status, texts};
-use crate::control_thread::ControlThread;
+use crate::control_thread::{ControlThread, ReplySender};
 
 /// Maximum lifetime of an invite. An invite is a secret that people send in emails.
 const INVITE_AGE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -160,6 +159,62 @@ fn parse_holders(texts: &[String]) -> Result<Option<[Name; SHARES]>, Status> {
 pub(super) fn admission_state(node: &Node) -> Option<api::AdmissionState> {
     let AdmissionView { is_open, limit, places, places_taken } = node.admission().ok()?;
     Some(api::AdmissionState { is_open, limit, places, places_taken })
+}
+
+/// The call that waits for this machine's new name, if there is one. Unless this node may sign the
+/// name itself, an admin must do so.
+#[derive(Default)]
+pub(crate) struct Renaming(Option<Waiting>);
+
+struct Waiting {
+    selected: Selected,
+    name: Name,
+    reply: ReplySender<api::RenameReply>,
+}
+
+impl Renaming {
+    /// Renames the machine that `machine` selects, or this one.
+    fn start(
+        &mut self,
+        driver: &mut Driver,
+        machine: Option<&str>,
+        name: Name,
+        reply: ReplySender<api::RenameReply>,
+    ) {
+        let answer = match driver.node.rename(machine, name.clone(), clock::now()) {
+            Ok(selected) if driver.node.wants_name() => {
+                if let Some(earlier) = self.0.replace(Waiting { selected, name, reply }) {
+                    let message = "a later request to rename this machine has replaced this one";
+                    let _gone = earlier.reply.send(Err(Status::failed_precondition(message)));
+                }
+                return;
+            }
+            Ok(selected) => driver.save().map(|()| renamed_to(&selected, &name)),
+            Err(error) => Err(error.into()),
+        };
+        let _gone = reply.send(answer.map_err(status));
+    }
+
+    /// Answers the waiting call when this machine has its new name, or when no admin has assigned it in time.
+    pub(crate) fn review(&mut self, node: &Node) {
+        let Some(Waiting { selected, name, reply }) = self.0.take_if(|_| !node.wants_name()) else { return };
+        let answer = if *node.name() == name {
+            Ok(renamed_to(&selected, &name))
+        } else {
+            let message = "an admin must sign the new name, but none has answered: start an admin's machine, or the founder's if this machine \
+                is an admin, and try again";
+            Err(Status::deadline_exceeded(message))
+        };
+        let _gone = reply.send(answer);
+    }
+}
+
+fn renamed_to(selected: &Selected, name: &Name) -> api::RenameReply {
+    api::RenameReply {
+        node: name.to_string(),
+        id: selected.node.to_string(),
+        former_name: selected.name.to_string(),
+    }
 }
 
 #[cfg(test)]

@@ -9,14 +9,13 @@ mod lifecycle;
 mod membership;
 mod policy;
 mod records;
-mod renaming;
 mod routes;
 mod services;
 mod vwires;
 
 pub(crate) use diagnosis::status;
 pub(crate) use guests::{GuestNetwork, NewGuests, guest_network};
-pub(crate) use renaming::Renaming;
+pub(crate) use membership::Renaming;
 
 use std::future::ready;
 

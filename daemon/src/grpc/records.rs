@@ -160,10 +160,8 @@ impl ControlThread {
 
 /// Starts to look up a name on other nodes if this one does not hold it. The result is in a later snapshot.
 fn start_lookup(node: &mut Node, name: &AppRecordName) -> Result<(), Status> {
-    match node.find_record(name, clock::now()) {
-        true => Ok(()),
-        false => Err(Status::resource_exhausted("too many names are looked up now: try again in a moment")),
-    }
+    let busy = || Status::resource_exhausted("too many names are looked up now: try again in a moment");
+    node.find_record(name, clock::now()).then_some(()).ok_or_else(busy)
 }
 
 /// The snapshots, and whether the latest one has all changes until now.

@@ -127,13 +127,13 @@ impl VwireService {
         closed.await.and(Err(Status::deadline_exceeded(WHY)))
     }
 
-    /// Runs `work` on the control thread until it has a result, or `timeout` has passed.
+    /// Runs `work` on the control thread until it has a result, or `duration` has passed.
     async fn retry<T: Send + 'static>(
         &self,
-        timeout: Duration,
+        duration: Duration,
         work: impl FnOnce(&mut Daemon) -> Result<Option<T>, Status> + Clone + Send + 'static,
     ) -> Result<Option<T>, Status> {
-        let until = clock::now() + timeout;
+        let until = clock::now() + duration;
         loop {
             let attempt = work.clone();
             let result = self.thread.with_daemon(attempt).await?;
