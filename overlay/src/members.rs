@@ -19,7 +19,6 @@ use ipnet::{IpNet, Ipv4Net};
 use routing::{AddressBook, Taken};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use wire::address::ipv6_prefix;
 use wire::credential::{Chain, Claims, Roles, SERIAL_BITS};
 use wire::{Name, NetworkId, NetworkSecret, NodeId};
 
@@ -122,10 +121,7 @@ impl Members {
 
     /// Whether this is a mesh address.
     pub(crate) fn is_inside(&self, ip: IpAddr) -> bool {
-        match ip {
-            IpAddr::V4(ip) => self.range().contains(&ip),
-            IpAddr::V6(ip) => ipv6_prefix(&self.id()).contains(&ip),
-        }
+        self.own().claims().is_of_network(&ip.into())
     }
 
     /// Adds a verified credential. Returns true if it takes precedence over the known one.
@@ -171,7 +167,11 @@ impl Members {
             revocation.admins.insert(by);
         }
         revocation.by_root |= by_root;
-        self.rebuild_book();
+        let mut book = AddressBook::default();
+        for claims in self.iter() {
+            book.claim(claims.node, claims.precedence(), &claims.exclusive_prefixes());
+        }
+        self.book = book;
     }
 
     /// Number of known revocations. Revocations of one node count once if it left by itself, once if any admin revoked
@@ -248,6 +248,22 @@ impl Members {
         (!self.is_revoked(chain)).then(|| chain.claims())
     }
 
+    /// Whether a node is an admin.
+    pub(crate) fn is_admin(&self, node: &NodeId) -> bool {
+        self.credentials(node).is_some_and(|claims| claims.roles.admin)
+    }
+
+    /// Whether a node's credential has the admin role, even if it was revoked.
+    pub(crate) fn has_admin_role(&self, node: &NodeId) -> bool {
+        self.chain(node).is_some_and(|chain| chain.claims().roles.admin)
+    }
+
+    /// Whether we know a node's credential to be revoked. If an admin revokes another admin without the root key, that has
+    /// no effect.
+    pub(crate) fn is_former(&self, node: &NodeId) -> bool {
+        self.chain(node).is_some_and(|chain| self.is_revoked(chain))
+    }
+
     /// A node's name, or its short id if we do not have its credential.
     pub(crate) fn name_of(&self, node: &NodeId) -> Name {
         let short = || node.short().parse().expect("base32 digits make a label");
@@ -277,14 +293,6 @@ impl Members {
         self.chains.values().filter(|chain| chain.admin().is_some_and(|a| a.node == admin)).cloned().collect()
     }
 
-    fn rebuild_book(&mut self) {
-        let mut book = AddressBook::default();
-        for claims in self.iter() {
-            book.claim(claims.node, claims.precedence(), &claims.exclusive_prefixes());
-        }
-        self.book = book;
-    }
-
     /// Prefixes outside the network's own, and the nodes whose credentials permit them to route each of them, in order.
     pub(crate) fn routers(&self) -> BTreeMap<IpNet, Vec<NodeId>> {
         let mut routers = BTreeMap::<IpNet, Vec<NodeId>>::new();
@@ -298,11 +306,8 @@ impl Members {
 
     /// The first of the network's own prefixes that overlaps with a prefix.
     pub(crate) fn overlapping_network(&self, prefix: &IpNet) -> Option<IpNet> {
-        self.own()
-            .claims()
-            .network_prefixes()
-            .into_iter()
-            .find(|own| own.contains(prefix) || prefix.contains(own))
+        let prefixes = self.own().claims().network_prefixes();
+        prefixes.into_iter().find(|own| own.contains(prefix) || prefix.contains(own))
     }
 
     /// All prefixes and their owners.
@@ -327,11 +332,9 @@ impl Members {
     /// Nodes whose name or address belongs to another node.
     pub(crate) fn losers(&self) -> Vec<NodeId> {
         let lost = |claims: &&Claims| {
+            let is_others = |prefix: IpNet| self.book.owner(prefix) != Some(claims.node);
             self.holder_of_name(&claims.name) != Some(claims.node)
-                || claims
-                    .exclusive_prefixes()
-                    .iter()
-                    .any(|prefix| self.book.owner(*prefix) != Some(claims.node))
+                || claims.exclusive_prefixes().into_iter().any(is_others)
         };
         self.invited().filter(lost).map(|claims| claims.node).collect()
     }

@@ -58,10 +58,8 @@ impl Members {
 
     /// Ends the listings whose credentials have expired, and returns their nodes.
     pub(crate) fn end_listings(&mut self, unix_s: u64) -> Vec<NodeId> {
-        let ended = self.listed.iter().filter(|(_, expires_s)| has_ended(**expires_s, unix_s));
-        let ended: Vec<NodeId> = ended.map(|(node, _)| *node).collect();
-        self.listed.retain(|_, expires_s| !has_ended(*expires_s, unix_s));
-        ended
+        let ended = self.listed.extract_if(.., |_, expires_s| has_ended(*expires_s, unix_s));
+        ended.map(|(node, _)| node).collect()
     }
 
     /// Forgets the credentials of unlisted members, except our own and those that are still needed.

@@ -3,9 +3,10 @@
 use super::{CommandError, InviteRequest, Node, Selected};
 use crate::identity::Identity;
 use crate::state::{Network, StateFile};
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use std::net::IpAddr;
 use std::time::Instant;
+use wire::credential::{PREFIXES_MAX, is_routable};
 use wire::recovery::SHARES;
 use wire::{Claims, Invite, InviteId, Name, RecoveryKey};
 
@@ -93,7 +94,14 @@ impl Node {
         address: IpAddr,
         now: Instant,
     ) -> Result<Selected, CommandError> {
-        self.with_membership(|membership, context| membership.assign(selector, address, context), now)
+        self.membership.must_be_admin()?;
+        let mut claims = self.membership.select_claims(selector, &self.naming)?;
+        let requested = self.membership.requested_ipv4(address)?;
+        if claims.ipv4.addr() != requested {
+            let address = self.membership.free_address(Some(requested), None)?;
+            claims.ipv4 = Ipv4Net::new_assert(address, claims.ipv4.prefix_len());
+        }
+        self.amend(claims, now)
     }
 
     /// Replaces the service names that are delegated to a node. No other node can own a delegated name.
@@ -106,7 +114,10 @@ impl Node {
         services: Vec<Name>,
         now: Instant,
     ) -> Result<Selected, CommandError> {
-        self.with_membership(|membership, context| membership.delegate(selector, services, context), now)
+        self.membership.must_be_admin()?;
+        self.membership.check_delegation(&services, &self.naming)?;
+        let claims = self.membership.select_claims(selector, &self.naming)?;
+        self.amend(Claims { services, ..claims }, now)
     }
 
     /// Approves a node as a router for a prefix. The route becomes active when the node also advertises it.
@@ -119,7 +130,18 @@ impl Node {
         prefix: IpNet,
         now: Instant,
     ) -> Result<Selected, CommandError> {
-        self.with_membership(|membership, context| membership.approve_route(selector, prefix, context), now)
+        self.membership.must_be_admin()?;
+        self.check_prefix(prefix)?;
+        let mut claims = self.membership.select_claims(selector, &self.naming)?;
+        if !claims.prefixes.contains(&prefix) {
+            claims.prefixes.push(prefix);
+            claims.prefixes.sort_unstable();
+        }
+        let full = CommandError::TooManyRoutes(claims.name.clone());
+        if claims.prefixes.len() > PREFIXES_MAX {
+            return Err(full);
+        }
+        self.amend(claims, now).map_err(|error| if error == CommandError::TooLong { full } else { error })
     }
 
     /// Revokes the approval of [`Node::approve_route`].
@@ -132,7 +154,22 @@ impl Node {
         prefix: IpNet,
         now: Instant,
     ) -> Result<Selected, CommandError> {
-        self.with_membership(|membership, context| membership.reject_route(selector, prefix, context), now)
+        self.membership.must_be_admin()?;
+        let mut claims = self.membership.select_claims(selector, &self.naming)?;
+        if !claims.routed_prefixes().any(|routed| routed == prefix) {
+            return Err(CommandError::NoSuchRoute(claims.name, prefix));
+        }
+        claims.prefixes.retain(|other| *other != prefix);
+        self.amend(claims, now)
+    }
+
+    /// Issues a credential with these claims, unless their node already has it.
+    pub(super) fn amend(&mut self, claims: Claims, now: Instant) -> Result<Selected, CommandError> {
+        let selected = Selected::from(&claims);
+        if self.members().chain(&claims.node).is_none_or(|chain| *chain.claims() != claims) {
+            self.with_membership(|membership, context| membership.reissue(claims, context), now)?;
+        }
+        Ok(selected)
     }
 
     /// Checks that nodes may route this prefix.
@@ -140,7 +177,12 @@ impl Node {
     /// # Errors
     /// [`CommandError::Prefix`] and [`CommandError::PrefixOfNetwork`].
     pub fn check_prefix(&self, prefix: IpNet) -> Result<(), CommandError> {
-        self.membership.check_prefix(prefix)
+        if !is_routable(&prefix) {
+            return Err(CommandError::Prefix(prefix));
+        }
+        self.members()
+            .overlapping_network(&prefix)
+            .map_or(Ok(()), |own| Err(CommandError::PrefixOfNetwork(prefix, own)))
     }
 
     /// Removes a node from the network permanently.

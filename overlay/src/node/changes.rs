@@ -1,6 +1,5 @@
 //! Routes new records to the components that they concern.
 
-use super::directory::ChangedLease;
 use super::policy_reports::key_of_report;
 use super::{Event, Node, Output};
 use crate::drops::DropReason;
@@ -11,7 +10,7 @@ use registry::Registry;
 use std::collections::BTreeSet;
 use std::time::Instant;
 use wire::record::{Content, Key};
-use wire::{Candidate, Chain, Kind, NetworkId, NodeId};
+use wire::{Candidate, Chain, Kind, NetworkId, NodeId, Record};
 
 impl Node {
     /// Applies the content of a record that is not a lease.
@@ -78,11 +77,16 @@ impl Node {
     }
 
     /// Applies a lease that has become the latest for its key.
-    pub(super) fn apply_lease(&mut self, lease: &ChangedLease, now: Instant) {
-        let ChangedLease { record, content, must_be_written } = lease;
+    pub(super) fn apply_lease(
+        &mut self,
+        record: &Record,
+        content: &Content,
+        must_be_written: bool,
+        now: Instant,
+    ) {
         let names_changed =
             self.enter_naming(|naming, around| naming.handle_record(record, content, around, now), now);
-        if names_changed || *must_be_written {
+        if names_changed || must_be_written {
             // Write our own attestations at once. After a crash, the first node that we meet may claim the same name.
             let body = record.body();
             let is_our_attestation = body.kind == Kind::Attestation && body.owner == self.identity.node();

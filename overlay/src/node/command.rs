@@ -11,7 +11,7 @@ use wire::control::Message;
 use wire::credential::{SERVICES_MAX, TAGS_MAX};
 use wire::invite::InviteRole;
 use wire::record::GUESTS_MAX;
-use wire::{CredentialError, Name, NodeId, RecoveryError};
+use wire::{Claims, CredentialError, Name, NodeId, RecoveryError};
 
 /// Why a command failed. The text says what to do instead.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -172,6 +172,12 @@ pub struct Selected {
     pub node: NodeId,
     /// Its name.
     pub name: Name,
+}
+
+impl From<&Claims> for Selected {
+    fn from(claims: &Claims) -> Self {
+        Self { node: claims.node, name: claims.name.clone() }
+    }
 }
 
 impl Node {

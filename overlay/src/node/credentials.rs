@@ -4,11 +4,12 @@ use super::membership::{Context, Membership, MembershipOutput};
 use super::{Event, Node, Output};
 use crate::drops::DropReason;
 use crate::limits::ENROLMENT_LIFE;
+use crate::members::Members;
 use crate::state::StateFile;
 use nat::Remote;
 use std::time::Instant;
 use wire::datagram::Enrolment;
-use wire::{Candidate, Chain, Claims, Name, NodeId, NoisePublicKey};
+use wire::{Candidate, Chain, Name, NodeId, NoisePublicKey};
 
 impl Node {
     /// Passes an input to membership, and carries out its outputs.
@@ -54,8 +55,11 @@ impl Node {
                 let root = self.membership.members().network.root.clone().filter(|_| with_root);
                 self.publish_record(&content, &key, root.as_ref(), now);
             }
-            MembershipOutput::Put { record, content } => {
-                self.with_directory(|directory, context| directory.put(*record, *content, context, now), now);
+            MembershipOutput::Put { content, sequence } => {
+                self.with_directory(
+                    |directory, context| directory.put(*content, sequence, context, now),
+                    now,
+                );
             }
             MembershipOutput::SendRecord { to, record } => {
                 self.with_directory(|directory, _| directory.send_record(&to, &record, None), now);
@@ -157,7 +161,6 @@ impl Node {
         }
     }
 
-    /// Signs and broadcasts our member record if its content has changed.
     pub(super) fn announce(&mut self, now: Instant) {
         self.with_membership(|membership, context| membership.announce(context, now), now);
     }
@@ -169,12 +172,10 @@ impl Node {
         }
     }
 
-    /// The claims in a node's credential; `None` if it is not a member.
-    pub(super) fn credentials(&self, node: &NodeId) -> Option<&Claims> {
-        self.membership.members().credentials(node)
+    pub(super) fn members(&self) -> &Members {
+        self.membership.members()
     }
 
-    /// A node's name, or its short id if we do not have its credential.
     pub(super) fn name_of(&self, node: &NodeId) -> Name {
         self.membership.members().name_of(node)
     }

@@ -11,7 +11,7 @@
 //! * `sharding` decides which shard this node holds, and `lookup` queries the nodes of other shards.
 //! * `listing` keeps the unlisted members of an open network at the edge of the gossip.
 //! * `app_records` publishes records of other programs.
-//! * `peers` stores the state of each peer, and `output` lists the directory's effects.
+//! * `peers` stores the state of each peer.
 //!
 //! The directory reads the content of a record only to decide how to store and forward it. The other components apply
 //! it. It must not call them: [`Context`] contains everything that it reads from them.
@@ -22,7 +22,6 @@ mod leases;
 mod listing;
 mod lookup;
 mod neighbours;
-mod output;
 mod peers;
 mod records;
 mod sharding;
@@ -30,14 +29,14 @@ mod sync;
 
 pub use app_records::AppRecordError;
 pub(super) use lookup::LookupAnswer;
-pub(super) use output::{ChangedLease, DirectoryOutput};
 
 use super::WaitReason;
-use crate::app_record::OwnAppRecord;
+use crate::app_record::{AppRecords, OwnAppRecord};
+use crate::drops::DropReason;
 use crate::identity::Identity;
 use crate::members::Members;
-use crate::peer::Connection;
 use crate::random::Random;
+use crate::state::StateFile;
 use app_records::Applications;
 use ed25519_dalek::SigningKey;
 use gossip::Gossip;
@@ -47,17 +46,16 @@ use peers::DirectoryPeers;
 use registry::Registry;
 use sharding::Sharding;
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Instant;
 use sync::Sync;
 use wire::control::Message;
-use wire::record::Key;
+use wire::record::{Content, Key};
 use wire::{Kind, Name, NodeId, Record, Revision};
 
 /// The state of the other components, as far as the directory reads it.
 pub(super) struct Context<'a> {
-    /// Credentials and revocations.
     pub(super) members: &'a Members,
-    /// Whether this node was revoked.
     pub(super) is_revoked: bool,
     /// Number of the latest epoch that has a record; 0 if there is none.
     pub(super) epoch: u32,
@@ -67,6 +65,45 @@ pub(super) struct Context<'a> {
     pub(super) unix_s: u64,
     /// This machine's own clock, in seconds since 1970.
     pub(super) system_s: u64,
+}
+
+/// One action. Actions must be carried out in order, before the next input.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum DirectoryOutput {
+    /// Send a message to a peer, if there is a session.
+    Send { to: NodeId, message: Message },
+    /// Apply the content of a new record that is not a lease.
+    Changed(Box<Content>),
+    /// Apply a lease that has become the latest for its key. It may have to be written even if it changes no names.
+    LeaseChanged { record: Record, content: Box<Content>, must_be_written: bool },
+    /// These leases have expired, or now belong to the shards of other nodes.
+    LeasesEnded(Vec<Key>),
+    /// A peer still has an outdated record of ours: publish the current state.
+    Outdated(Key),
+    /// Write a state file, at this time at the latest.
+    Write { file: StateFile, at: Instant },
+    /// Write our permanent application records at once, if they have changed or are not on disk yet.
+    WriteAppRecords { is_changed: bool },
+    /// Establish a session with a node that we want to query.
+    NeedSession(NodeId),
+    /// Establish a session with a node that may become a neighbour.
+    NeedNeighbour(NodeId),
+    /// Review which sessions are needed, because our neighbours or shards have changed.
+    ConnectionsChanged,
+    /// The shard of which we hold all records may have changed.
+    KnownShardChanged,
+    /// We now hold all records of more names.
+    NamesLearnt,
+    /// A peer has the same records as we have.
+    Agreed,
+    /// A lookup of a service name has ended.
+    LookedUp(Name),
+    /// The result of [`Directory::find`]. It is not answered if no replica of the name's shard has answered.
+    Found { name: Name, is_answered: bool },
+    /// A new snapshot of the application records that we hold.
+    AppRecords(Arc<AppRecords>),
+    /// Count a dropped message or record.
+    Dropped(DropReason),
 }
 
 /// The state of the directory.
@@ -122,7 +159,6 @@ impl Directory {
         }
     }
 
-    /// All records.
     pub(super) fn registry(&self) -> &Registry {
         &self.registry
     }
@@ -147,41 +183,6 @@ impl Directory {
         self.applications.handle_change(now);
     }
 
-    /// The connection to a peer may have changed.
-    pub(super) fn handle_connection(&mut self, node: &NodeId, connection: Connection) {
-        self.peers.handle_connection(node, connection);
-    }
-
-    /// There is a new session with a peer. It may have restarted and have other records now.
-    pub(super) fn handle_session(&mut self, node: &NodeId, now: Instant) {
-        self.forget_report(node);
-        self.sync.handle_doubt(now);
-    }
-
-    /// The session with a peer was closed.
-    pub(super) fn handle_disconnected(&mut self, node: &NodeId, now: Instant) {
-        self.forget_report(node);
-        self.handle_unreachable(node, now);
-    }
-
-    fn forget_report(&mut self, node: &NodeId) {
-        if let Some(peer) = self.peers.get_mut(node) {
-            peer.reported = None;
-        }
-    }
-
-    /// Whether a peer's budget allows us to reply to its requests now.
-    pub(super) fn may_ask(&self, node: &NodeId, now: Instant) -> bool {
-        self.peers.get(node).is_some_and(|peer| peer.may_ask(now))
-    }
-
-    /// Charges a peer for bytes that we sent in reply to its requests.
-    pub(super) fn handle_answered(&mut self, node: &NodeId, bytes: u64, now: Instant) {
-        if let Some(peer) = self.peers.get_mut(node) {
-            peer.note_answered(bytes, now);
-        }
-    }
-
     /// Does what is due. It may be called at any time.
     pub(super) fn handle_timeout(&mut self, context: &Context<'_>, random: &mut Random, now: Instant) {
         self.run_sync(random, now);
@@ -196,13 +197,13 @@ impl Directory {
     /// When to call [`Directory::handle_timeout`], and why.
     pub(super) fn deadline(&self) -> Option<(Instant, WaitReason)> {
         let deadlines = [
-            (self.sync.deadline(), WaitReason::Sync),
+            (self.sync.next, WaitReason::Sync),
             (self.neighbours_deadline(), WaitReason::Neighbours),
-            (self.shares.deadline(), WaitReason::Shard),
-            (self.gossip.deadline(), WaitReason::Gossip),
+            (self.shares.next, WaitReason::Shard),
+            (self.gossip.next, WaitReason::Gossip),
             (self.lease_deadline(), WaitReason::Lease),
             (self.lookups.deadline(), WaitReason::Find),
-            (self.applications.deadline(), WaitReason::AppRecords),
+            (self.applications.next, WaitReason::AppRecords),
         ];
         deadlines.into_iter().filter_map(|(at, reason)| Some((at?, reason))).min_by_key(|(at, _)| *at)
     }
@@ -218,6 +219,11 @@ impl Directory {
 
     fn send(&mut self, to: &NodeId, message: Message) {
         self.push(DirectoryOutput::Send { to: *to, message });
+    }
+
+    /// Sends a record that we hold, with its age.
+    fn send_held(&mut self, to: &NodeId, record: &Record, now: Instant) {
+        self.send_record(to, record, self.age_s(record, now));
     }
 
     /// Sends a record to a peer if its revision includes records of this kind.

@@ -10,51 +10,130 @@
 //! * `issuer` admits machines with an invite, and `enrolment_relay` helps those that cannot reach their admin.
 //! * In an open network, `admission` admits machines with the link, `link_relay` helps them, and `lease` keeps them members.
 //! * `epoch` replaces the network secret after a revocation.
-//! * `rotation`, `renaming` and `recovery` replace a node's keys, its name, and a lost root key.
-//! * `approval` and `policy` sign routes and tags; `counters` limits the numbers that admins share.
+//! * `keys` replaces a node's keys and recovers a lost root key, and `renaming` replaces a node's name.
+//! * `counters` limits the numbers that admins share.
 //!
-//! Membership must not call the other components: `context` contains everything that it reads from them, and `output`
-//! lists its effects.
+//! Membership must not call the other components: [`Context`] contains everything that it reads from them.
 
 mod admission;
-mod approval;
-mod context;
 mod counters;
 mod credential_renewal;
 mod enrolment_relay;
 mod epoch;
 mod invites;
 mod issuer;
+mod keys;
 mod lease;
 mod link_relay;
-mod output;
-mod policy;
-mod recovery;
 mod renaming;
-mod rotation;
 mod selection;
 mod signing;
 mod status;
 
-pub(super) use context::Context;
 pub(super) use counters::is_ahead;
 pub(super) use invites::{is_promised, taken};
-pub(super) use output::{MembershipOutput, Step};
 
-use super::WaitReason;
+use super::naming::Naming;
+use super::{Event, WaitReason};
 use crate::drops::DropReason;
+use crate::handshake_limiter::HandshakeLimiter;
+use crate::identity::Identity;
 use crate::limits::RENEWAL_CHECK_INTERVAL;
 use crate::members::Members;
+use crate::peers::Peers;
+use crate::random::Random;
 use crate::state::{IssuedInvite, Network, StateFile};
 use enrolment_relay::EnrolmentRelay;
 use epoch::Epochs;
 use issuer::Issuing;
+use nat::{Remote, Topology};
+use registry::Registry;
 use renaming::WantedName;
 use std::collections::{BTreeSet, VecDeque};
+use std::net::IpAddr;
 use std::time::Instant;
 use wire::control::Message;
 use wire::record::{Content, Key};
-use wire::{InviteId, Name, NodeId};
+use wire::{Candidate, InviteId, Name, NodeId, NoisePublicKey, Record};
+use zeroize::Zeroizing;
+
+/// The state of the other components, as far as membership reads it.
+pub(super) struct Context<'a> {
+    pub(super) identity: &'a Identity,
+    pub(super) registry: &'a Registry,
+    pub(super) naming: &'a Naming,
+    pub(super) peers: &'a Peers,
+    pub(super) topology: &'a Topology,
+    /// Addresses that this node advertises.
+    pub(super) candidates: &'a [Candidate],
+    /// Protects against floods of enrolments.
+    pub(super) limiter: &'a HandshakeLimiter,
+    /// The network time, in seconds since 1970.
+    pub(super) unix_s: u64,
+    /// This machine's own clock, in seconds since 1970.
+    pub(super) system_s: u64,
+    pub(super) random: &'a mut Random,
+}
+
+/// One action. Actions must be carried out in order, before the next input.
+pub(super) enum MembershipOutput {
+    /// Send a message to a peer, if there is a session.
+    Send { to: NodeId, message: Message },
+    /// Send this message with the network secret to a peer.
+    SendSecret { to: NodeId, message: Message },
+    /// Send a datagram to a joiner.
+    Transmit { remote: Remote, bytes: Vec<u8> },
+    /// Establish a session with an admin that we want to ask.
+    NeedSession(NodeId),
+    /// Sign a record with the next sequence and publish it. `with_root` uses the root key, if we have it.
+    Publish { content: Box<Content>, key: Key, with_root: bool },
+    /// Sign a record with this sequence and publish it.
+    Put { content: Box<Content>, sequence: u64 },
+    /// Send a record to a peer.
+    SendRecord { to: NodeId, record: Box<Record> },
+    /// Write this state file now.
+    Write(StateFile),
+    /// Write this state file at the latest at this time.
+    WriteBy(StateFile, Instant),
+    /// This public member has a new lease.
+    LeaseRenewed,
+    /// Write the network's file or that of the invites now. Pass the ticket to [`Membership::handle_ticket`] and the
+    /// result to [`Membership::handle_written`], because something waits for them.
+    WriteFirst { file: StateFile, bytes: Zeroizing<Vec<u8>> },
+    /// A machine was admitted: it may become a peer. `candidate` is its address, unless a member relayed its enrolment.
+    Admitted { node: NodeId, noise_key: NoisePublicKey, candidate: Option<Candidate> },
+    /// The invites that workers accept have changed.
+    InvitesChanged,
+    /// Members or their addresses have changed.
+    RoutesChanged,
+    /// The network secrets have changed.
+    SecretsChanged,
+    /// This node was revoked or reinstated.
+    RevocationChanged,
+    /// The mesh addresses of this node have changed.
+    Addresses(Vec<IpAddr>),
+    /// This node has a new credential.
+    CredentialChanged,
+    /// The regular review of names and credentials has begun.
+    RenewalChecked { is_admin: bool },
+    /// Pass this to [`Membership::handle_step`], after the effects of all earlier outputs.
+    Continue(Step),
+    /// Report this event.
+    Event(Event),
+    /// Count a dropped message.
+    Dropped(DropReason),
+}
+
+/// Work that depends on the effects of earlier outputs: see [`Membership::handle_step`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    FindLosers,
+    Settle(NodeId),
+    FindExpiring,
+    Renew(NodeId),
+    BeginEpoch,
+    BroadcastSecret,
+}
 
 /// The state of membership.
 pub(super) struct Membership {
@@ -107,27 +186,37 @@ impl Membership {
         &self.members
     }
 
-    /// Whether this node was revoked.
     pub(super) fn is_revoked(&self) -> bool {
         self.is_revoked
     }
 
     /// Number of the latest epoch that has a record; 0 if there is none.
     pub(super) fn latest_epoch(&self) -> u32 {
-        self.epochs.latest()
+        self.epochs.latest.as_ref().map_or(0, |epoch| epoch.number)
     }
 
-    /// Invites that this node has issued.
     pub(super) fn invites(&self) -> &[IssuedInvite] {
         &self.invites
+    }
+
+    fn issued(&self, id: &InviteId) -> Option<&IssuedInvite> {
+        self.invites.iter().find(|issued| issued.id == *id)
     }
 
     /// The MAC keys of all invites whose joiners may send us enrolments: our own invites, and those that we relay for.
     pub(super) fn invite_keys(&self) -> impl Iterator<Item = (InviteId, [u8; 32])> + '_ {
         let own = self.invites.iter().map(|issued| (issued.id, wire::invite::mac_key(&issued.secret)));
         let uses_link = self.is_entrance() || self.is_renewing();
-        let link = uses_link.then(|| (wire::open::LINK_ID, self.link_key()));
+        let link_key = || wire::invite::mac_key(&wire::open::link_secret(&self.members.id()));
+        let link = uses_link.then(|| (wire::open::LINK_ID, link_key()));
         own.chain(self.relayed_invites()).chain(link)
+    }
+
+    /// Notes the number of the policy's latest version, and the node names in its rules. Returns whether the network's
+    /// state file has changed.
+    pub(crate) fn handle_policy(&mut self, number: Option<u64>, names: BTreeSet<Name>) -> bool {
+        self.policy_names = names;
+        std::mem::replace(&mut self.members.network.policy_number, number) != number
     }
 
     /// Does what is due. It may be called at any time.
@@ -135,7 +224,8 @@ impl Membership {
         self.run_epochs(context, now);
         self.run_renaming(context, now);
         self.issuing.forget(now);
-        self.run_enrolment_relay(context, now);
+        self.notify_relaying_members(context, now);
+        self.forget_relayed_invites(now);
         self.run_renewal(context, now);
         self.run_lease(context, now);
     }
@@ -144,7 +234,7 @@ impl Membership {
     pub(super) fn deadline(&self) -> Option<(Instant, WaitReason)> {
         let deadlines = [
             (self.epochs.deadline(), WaitReason::Epoch),
-            (self.wanted_name.as_ref().map(WantedName::deadline), WaitReason::Rename),
+            (self.wanted_name.as_ref().map(|wanted| wanted.next), WaitReason::Rename),
             (self.issuing.deadline(), WaitReason::Enrolment),
             (self.relay.deadline(), WaitReason::Enrolment),
             (self.lease.deadline(), WaitReason::Enrolment),

@@ -87,12 +87,8 @@ impl Node {
                 }
                 NamingOutput::Reissue(claims) => {
                     // Only the root key can sign an admin's credential. Without it, we leave this to the founder.
-                    let name = claims.name.clone();
-                    let address = claims.ipv4.addr();
-                    let _ = self.with_membership(
-                        |membership, context| membership.reissue(&claims, name, address, context),
-                        now,
-                    );
+                    let _ =
+                        self.with_membership(|membership, context| membership.reissue(*claims, context), now);
                 }
                 NamingOutput::Zone(zone) => {
                     self.outputs.push_back(Output::Zone(zone));

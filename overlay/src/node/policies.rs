@@ -2,6 +2,7 @@
 
 use super::access::{Placement, PolicyView, RegoRequest, add_service, inventory};
 use super::{CommandError, Node, Output};
+use crate::limits::TAG_SERIAL_STEP;
 use crate::state::StateFile;
 use crate::tables::Tables;
 use policy::{Inventory, RegoResults, Table, files};
@@ -78,9 +79,12 @@ impl Node {
         let machine = inventory.find(selector).map(|at| &inventory.machines[at]);
         let Some(guest) = machine.filter(|machine| machine.host.is_some() && self.select(selector).is_err())
         else {
-            let tagged =
-                self.with_membership(|membership, context| membership.tag(selector, tags, context), now);
-            return Ok(tagged?.name.to_string());
+            let mut claims = self.membership.select_claims(selector, &self.naming)?;
+            if claims.tags != tags {
+                claims.tags = tags;
+                claims.serial = claims.serial.saturating_add(TAG_SERIAL_STEP);
+            }
+            return Ok(self.amend(claims, now)?.name.to_string());
         };
         if guest.tags != tags {
             let PolicyView { history, files, .. } = self.policy().clone();
@@ -199,11 +203,9 @@ impl Node {
     fn publish_chunks(&mut self, chunks: Vec<PolicyChunk>, now: Instant) {
         for chunk in chunks {
             let number = chunk.number;
-            let by = Box::new(self.membership.members().own().clone());
+            let by = Box::new(self.members().own().clone());
             let content = Content::Policy { chunk, by };
-            if let Ok(record) = content.sign(number, self.unix_s(now), &self.identity.signing, None) {
-                self.with_directory(|directory, context| directory.put(record, content, context, now), now);
-            }
+            self.with_directory(|directory, context| directory.put(content, number, context, now), now);
         }
     }
 }

@@ -82,7 +82,7 @@ impl Node {
     /// Publishes our report if it has changed.
     pub(super) fn report_policy(&mut self, now: Instant) {
         let node = self.identity.node();
-        let is_invited = self.credentials(&node).is_some_and(|claims| !claims.roles.is_public());
+        let is_invited = self.members().credentials(&node).is_some_and(|claims| !claims.roles.is_public());
         if is_invited && self.held_report(node).as_ref() != Some(self.access.report()) {
             let content = Content::PolicyReport { node, report: self.access.report().clone() };
             self.publish_record(&content, &key_of_report(node), None, now);

@@ -26,21 +26,19 @@ impl Node {
         now: Instant,
     ) -> T {
         self.report_connections();
-        let unix_s = self.unix_s(now);
-        let own_services = || self.naming.own_names();
         let context = Context {
             members: self.membership.members(),
             is_revoked: self.membership.is_revoked(),
             epoch: self.membership.latest_epoch(),
-            own_services: &own_services,
-            unix_s,
+            own_services: &|| self.naming.own_names(),
+            unix_s: self.clock.unix_s(now),
             system_s: self.clock.system_s(now),
         };
         let result = input(&mut self.directory, &context, &mut self.random);
         // An output can lead to another input. Its outputs come before the remaining ones.
         let outputs: Vec<_> = std::iter::from_fn(|| self.directory.poll_output()).collect();
         for output in outputs {
-            self.carry_out(output, now);
+            self.route_directory(output, now);
         }
         result
     }
@@ -52,11 +50,13 @@ impl Node {
         }
     }
 
-    fn carry_out(&mut self, output: DirectoryOutput, now: Instant) {
+    fn route_directory(&mut self, output: DirectoryOutput, now: Instant) {
         match output {
             DirectoryOutput::Send { to, message } => self.send(&to, &message, now),
             DirectoryOutput::Changed(content) => self.apply(*content, now),
-            DirectoryOutput::LeaseChanged(lease) => self.apply_lease(&lease, now),
+            DirectoryOutput::LeaseChanged { record, content, must_be_written } => {
+                self.apply_lease(&record, &content, must_be_written, now);
+            }
             DirectoryOutput::LeasesEnded(keys) => {
                 self.enter_naming(|naming, around| naming.handle_ends(&keys, around, now), now);
             }
@@ -74,9 +74,7 @@ impl Node {
             DirectoryOutput::NeedNeighbour(node) => {
                 self.transport.peers.need_neighbour(&node, now);
             }
-            DirectoryOutput::ConnectionsChanged => {
-                self.peering.connections.handle_change(now);
-            }
+            DirectoryOutput::ConnectionsChanged => self.peering.connections.handle_change(now),
             DirectoryOutput::KnownShardChanged => self.naming.outdate_zone(),
             DirectoryOutput::NamesLearnt => self.naming.handle_known_names(now),
             DirectoryOutput::Agreed => {
@@ -93,8 +91,6 @@ impl Node {
         }
     }
 
-    /// Signs a record with the next sequence and broadcasts it. Uses the root key if that owns the record, and our own
-    /// key otherwise. Does nothing if the kind is newer than the protocol revisions that we speak.
     pub(super) fn publish_record(
         &mut self,
         content: &Content,
@@ -108,8 +104,6 @@ impl Node {
         );
     }
 
-    /// Signs a lease of ours with the next sequence and broadcasts it. Does nothing if the kind is newer than the
-    /// protocol revisions that we speak.
     pub(super) fn publish_lease(
         &mut self,
         content: &Content,
@@ -124,7 +118,6 @@ impl Node {
         );
     }
 
-    /// Handles a record from a peer, or one of our own if `from` is `None`.
     pub(super) fn consume_record(
         &mut self,
         bytes: &[u8],

@@ -117,10 +117,7 @@ impl Node {
                 && !self.membership.members().network.has_root_copy
                 && peers.iter().any(|peer| peer.state != PeerState::Revoked),
             epoch: self.epoch(),
-            commitment: Commitment::of(
-                &self.membership.members().id(),
-                self.membership.members().network.secrets.current(),
-            ),
+            commitment: self.membership.commitment(),
             is_revoked: self.membership.is_revoked(),
             candidates: self.peering.reachability().advertised.to_vec(),
             held: self.held(),

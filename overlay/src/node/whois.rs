@@ -30,7 +30,7 @@ impl Node {
         let owner = owners.max_by_key(|(prefix, _)| prefix.prefix_len()).map(|(_, node)| node);
         let owns_address =
             |claims: &&Claims| [claims.ipv4.addr().into(), IpAddr::V6(claims.ipv6())].contains(&address);
-        if let Some(claims) = owner.and_then(|node| self.credentials(&node)).filter(owns_address) {
+        if let Some(claims) = owner.and_then(|node| self.members().credentials(&node)).filter(owns_address) {
             return Some(WhoIs::Node(Box::new(claims.clone())));
         }
         // Only IPv4 addresses of guests are in prefixes of their hosts.

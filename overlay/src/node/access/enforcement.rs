@@ -8,15 +8,15 @@ use wire::NodeId;
 
 /// The network, and the nodes behind which its parties are.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::node) struct Placement {
-    pub(in crate::node) inventory: Inventory,
-    pub(in crate::node) own: NodeId,
+pub(crate) struct Placement {
+    pub(crate) inventory: Inventory,
+    pub(crate) own: NodeId,
     /// The exit that this node uses, or the node itself.
-    pub(in crate::node) exit: NodeId,
+    pub(crate) exit: NodeId,
     /// The approved routers of each subnet.
-    pub(in crate::node) routers: BTreeMap<ipnet::IpNet, Vec<NodeId>>,
+    pub(crate) routers: BTreeMap<ipnet::IpNet, Vec<NodeId>>,
     /// Whether this node hosts a member of a workload's etcd, which needs a filter whatever the default is.
-    pub(in crate::node) has_etcd: bool,
+    pub(crate) has_etcd: bool,
 }
 
 pub(super) struct Enforcement {

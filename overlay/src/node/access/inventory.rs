@@ -13,12 +13,7 @@ use wire::service::Protocol;
 use wire::{Claims, Name, NodeId};
 
 /// All machines and subnets, without services. A node whose name belongs to another is left out until it has a new one.
-pub(in crate::node) fn inventory(
-    members: &Members,
-    naming: &Naming,
-    files: &PolicyFiles,
-    unix_s: u64,
-) -> Inventory {
+pub(crate) fn inventory(members: &Members, naming: &Naming, files: &PolicyFiles, unix_s: u64) -> Inventory {
     let mut all: Vec<&Claims> = members.iter().collect();
     all.sort_by_key(|claims| std::cmp::Reverse((claims.precedence(), claims.node)));
     let named: BTreeMap<&Name, &Claims> = all.into_iter().map(|claims| (&claims.name, claims)).collect();

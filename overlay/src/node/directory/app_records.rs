@@ -60,19 +60,19 @@ pub enum AppRecordError {
 }
 
 /// The state of application records.
-pub(in crate::node) struct Applications {
+pub(crate) struct Applications {
     /// Permanent records of this node.
-    own: BTreeMap<AppRecordName, ByteVec>,
+    pub(super) own: BTreeMap<AppRecordName, ByteVec>,
     /// The latest snapshot.
     current: Arc<AppRecords>,
     /// When to build the next one; `None` while nothing has changed.
-    next: Option<Instant>,
+    pub(super) next: Option<Instant>,
     /// When the latest one was built.
     made: Option<Instant>,
 }
 
 impl Applications {
-    pub(in crate::node) fn new(own: Vec<OwnAppRecord>, now: Instant) -> Self {
+    pub(crate) fn new(own: Vec<OwnAppRecord>, now: Instant) -> Self {
         Self {
             own: own.into_iter().map(|record| (record.name, record.value)).collect(),
             current: Arc::new(AppRecords::new(vec![], Shard::NOTHING, BTreeSet::new())),
@@ -81,13 +81,8 @@ impl Applications {
         }
     }
 
-    /// Names of our permanent records.
-    pub(super) fn own_names(&self) -> impl Iterator<Item = &AppRecordName> {
-        self.own.keys()
-    }
-
     /// Schedules a new snapshot.
-    pub(in crate::node) fn handle_change(&mut self, now: Instant) {
+    pub(crate) fn handle_change(&mut self, now: Instant) {
         let count = u32::try_from(self.current.with_prefix("").len()).unwrap_or(u32::MAX);
         let pause = APP_RECORDS_PAUSE + APP_RECORDS_PAUSE_PER_RECORD * count;
         self.next.get_or_insert(self.made.map_or(now, |made| now.max(made + pause)));
@@ -102,18 +97,10 @@ impl Applications {
         }
         is_of_application && (record.ttl().is_none() || record.is_tombstone())
     }
-
-    pub(in crate::node) fn deadline(&self) -> Option<Instant> {
-        self.next
-    }
 }
 
 impl Directory {
-    /// Publishes an application record, or replaces the one with this name. Without a time to live, it is permanent.
-    ///
-    /// # Errors
-    /// [`AppRecordError`]; nothing has changed then.
-    pub(in crate::node) fn put_app_record(
+    pub(crate) fn put_app_record(
         &mut self,
         name: &AppRecordName,
         value: &[u8],
@@ -132,7 +119,8 @@ impl Directory {
         }
         let ttl_s = ttl.map(lease_ttl_s).transpose()?;
         let node = self.own;
-        self.check_name_quotas(name, &key_of_app_record(node, name, ttl.is_some()))?;
+        let key = key_of_app_record(node, name, ttl.is_some());
+        self.check_name_quotas(name, &key)?;
         let Some(ttl_s) = ttl_s else {
             let value = ByteVec::from(value.to_vec());
             let is_new = self.applications.own.insert(name.clone(), value.clone()) != Some(value);
@@ -141,24 +129,13 @@ impl Directory {
             return Ok(());
         };
         let content = Content::AppRecord { node, name: name.clone(), value: value.to_vec(), is_leased: true };
-        self.publish_lease(
-            &content,
-            &key_of_app_record(node, name, true),
-            ttl_s,
-            BTreeMap::new(),
-            context,
-            now,
-        );
+        self.publish_lease(&content, &key, ttl_s, BTreeMap::new(), context, now);
         let was_permanent = self.applications.own.remove(name).is_some();
         self.own_record_changed(name, was_permanent, context, now);
         Ok(())
     }
 
-    /// Deletes an application record of this node.
-    ///
-    /// # Errors
-    /// [`AppRecordError::Revoked`] and [`AppRecordError::NotFound`].
-    pub(in crate::node) fn delete_app_record(
+    pub(crate) fn delete_app_record(
         &mut self,
         name: &AppRecordName,
         context: &Context<'_>,
@@ -177,18 +154,15 @@ impl Directory {
     }
 
     /// The latest snapshot of the application records.
-    pub(in crate::node) fn app_records(&self) -> &Arc<AppRecords> {
+    pub(crate) fn app_records(&self) -> &Arc<AppRecords> {
         &self.applications.current
     }
 
-    /// Whether the latest snapshot contains all changes so far. If not, the next one follows soon.
-    pub(in crate::node) fn has_current_app_records(&self) -> bool {
+    pub(crate) fn has_current_app_records(&self) -> bool {
         self.applications.next.is_none()
     }
 
-    /// Fetches the application records with this name from the nodes of its shard, if they are not all here. Returns
-    /// false if too many lookups are in progress.
-    pub(in crate::node) fn find_app_record(
+    pub(crate) fn find_app_record(
         &mut self,
         name: &AppRecordName,
         context: &Context<'_>,
@@ -201,11 +175,10 @@ impl Directory {
     /// Publishes those of our permanent records that other nodes hold in another version, and withdraws those
     /// that we no longer have. Needed after a start, and when a peer returns a record of ours from before our
     /// state was lost.
-    pub(in crate::node) fn publish_app_records(&mut self, context: &Context<'_>, now: Instant) {
+    pub(crate) fn publish_app_records(&mut self, context: &Context<'_>, now: Instant) {
         let published = self.registry.of_owner(Kind::AppRecord, self.own);
         let published = published.filter_map(|record| record.body().name.parse().ok());
-        let names: BTreeSet<AppRecordName> =
-            published.chain(self.applications.own_names().cloned()).collect();
+        let names: BTreeSet<AppRecordName> = published.chain(self.applications.own.keys().cloned()).collect();
         names.iter().for_each(|name| self.publish_app_record(name, context, now));
     }
 
@@ -279,7 +252,7 @@ impl Directory {
     }
 
     /// Our permanent records, for the state file.
-    pub(in crate::node) fn encoded_app_records(&self) -> Zeroizing<Vec<u8>> {
+    pub(crate) fn encoded_app_records(&self) -> Zeroizing<Vec<u8>> {
         let own = self.applications.own.iter();
         let records = own.map(|(name, value)| OwnAppRecord { name: name.clone(), value: value.clone() });
         state::encode(&records.collect::<Vec<_>>())

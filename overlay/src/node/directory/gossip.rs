@@ -4,6 +4,7 @@
 //! In a full mesh, all connected peers are neighbours, and any of their links can be part of the tree.
 
 use super::Directory;
+use super::records::have_entry;
 use crate::limits::{FORWARDED_RECORDS_MAX, FORWARDED_SEQUENCES_MAX};
 use registry::{Plumtree, PlumtreeOutput, RateLimiter};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,15 +16,15 @@ use wire::{Kind, NodeId, Record};
 
 /// The state of the broadcast tree.
 #[derive(Default)]
-pub(in crate::node) struct Gossip {
+pub(crate) struct Gossip {
     broadcast: Plumtree,
     /// Limits how often new records of other owners are forwarded.
     rate_limiter: RateLimiter,
     neighbours: BTreeSet<NodeId>,
     /// Whether `neighbours` may be out of date.
     neighbours_are_old: bool,
-    next: Option<Instant>,
-    passed_on: ForwardedRecords,
+    pub(super) next: Option<Instant>,
+    forwarded: ForwardedRecords,
 }
 
 /// New records that we forward but do not hold, because other nodes hold them.
@@ -36,12 +37,6 @@ struct ForwardedRecords {
     /// The latest records, with their age on arrival and the time of arrival.
     records: BTreeMap<u64, (Record, Duration, Instant)>,
     latest: VecDeque<u64>,
-}
-
-impl Gossip {
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        self.next
-    }
 }
 
 impl ForwardedRecords {
@@ -82,22 +77,22 @@ impl Directory {
     }
 
     /// Notes a new record that is not forwarded.
-    pub(super) fn keep(&mut self, have: &HaveEntry, now: Instant) {
+    pub(super) fn note_unforwarded(&mut self, have: &HaveEntry, now: Instant) {
         self.gossip.broadcast.handle_unforwarded(have);
         self.gossip.next = Some(now);
     }
 
     /// Forwards a new record.
     pub(super) fn broadcast(&mut self, have: HaveEntry, from: Option<NodeId>, now: Instant) {
-        self.take_gossip_neighbours();
+        self.refresh_gossip_neighbours();
         self.gossip.broadcast.handle_new_record(have, from, now);
         self.gossip.next = Some(now);
     }
 
     /// Sends all further records to every neighbour directly. Called before a shutdown, when neighbours can no longer
     /// request them.
-    pub(in crate::node) fn broadcast_to_all(&mut self) {
-        self.take_gossip_neighbours();
+    pub(crate) fn broadcast_to_all(&mut self) {
+        self.refresh_gossip_neighbours();
         self.gossip.broadcast.send_to_all();
     }
 
@@ -108,31 +103,30 @@ impl Directory {
     }
 
     /// Handles a message about new records.
-    pub(in crate::node) fn handle_gossip(&mut self, node: NodeId, message: &GossipMessage, now: Instant) {
-        self.take_gossip_neighbours();
+    pub(crate) fn handle_gossip(&mut self, node: NodeId, message: &GossipMessage, now: Instant) {
+        self.refresh_gossip_neighbours();
         let registry = &self.registry;
-        let passed_on = &self.gossip.passed_on;
+        let forwarded = &self.gossip.forwarded;
         // If we hold a record, only its latest version counts, even if we have forwarded others.
         let is_others = |have: &HaveEntry| registry.by_hashes(&[have.key]).is_empty();
-        let holds = |have: &HaveEntry| registry.holds(have) || (is_others(have) && passed_on.knows(have));
+        let holds = |have: &HaveEntry| registry.holds(have) || (is_others(have) && forwarded.knows(have));
         self.gossip.broadcast.handle_message(node, message, holds, now);
         self.gossip.next = Some(now);
     }
 
     /// Sends what is due.
-    pub(in crate::node) fn run_gossip(&mut self, now: Instant) {
+    pub(crate) fn run_gossip(&mut self, now: Instant) {
         if self.gossip.next.is_none_or(|at| now < at) {
             return;
         }
-        self.take_gossip_neighbours();
+        self.refresh_gossip_neighbours();
         loop {
             match self.gossip.broadcast.poll_output(now) {
                 PlumtreeOutput::SendRecord(node, have) => {
-                    let Some((record, age_s)) = self.have_entry_of(have.key, now) else {
-                        // The record has expired or was evicted.
-                        continue;
-                    };
-                    self.send_record(&node, &record, age_s);
+                    // The record may have expired or been evicted.
+                    if let Some((record, age_s)) = self.record_with_age(have.key, now) {
+                        self.send_record(&node, &record, age_s);
+                    }
                 }
                 PlumtreeOutput::Send(node, message) => {
                     if let Some(message) = self.known_entry(&node, message) {
@@ -148,11 +142,7 @@ impl Directory {
     }
 
     /// Removes records that the peer's revision does not include from a gossip message; `None` if nothing is left.
-    pub(in crate::node) fn known_entry(
-        &self,
-        node: &NodeId,
-        message: GossipMessage,
-    ) -> Option<GossipMessage> {
+    pub(crate) fn known_entry(&self, node: &NodeId, message: GossipMessage) -> Option<GossipMessage> {
         let GossipMessage::IHave { mut have } = message else { return Some(message) };
         let revision = self.peers.revision_with(node);
         have.retain(|have| self.gossip_kind(have.key).is_some_and(|kind| kind.revision() <= revision));
@@ -164,42 +154,42 @@ impl Directory {
         &mut self,
         record: Record,
         age: Duration,
-        have: HaveEntry,
         from: Option<NodeId>,
         now: Instant,
     ) {
-        self.gossip.passed_on.note(have, record, age, now);
+        let have = have_entry(&record);
+        self.gossip.forwarded.note(have, record, age, now);
         self.broadcast(have, from, now);
     }
 
     /// Whether we have already forwarded this record without holding it.
     pub(super) fn was_forwarded(&self, have: &HaveEntry) -> bool {
-        self.gossip.passed_on.knows(have)
+        self.gossip.forwarded.knows(have)
     }
 
     /// Records about a name that we have recently forwarded, with their ages.
     pub(super) fn forwarded_about(&self, name: &LookupName, now: Instant) -> Vec<(Record, Duration)> {
-        let records = self.gossip.passed_on.records.values();
+        let records = self.gossip.forwarded.records.values();
         let about = records.filter(|(record, ..)| record.key().lookup_name() == name.as_str());
         about.map(|(record, age, at)| (record.clone(), *age + now.saturating_duration_since(*at))).collect()
     }
 
     /// The kind of a record that we hold or have recently forwarded.
     fn gossip_kind(&self, key: u64) -> Option<Kind> {
-        let passed_on = || self.gossip.passed_on.records.get(&key).map(|(record, ..)| record.body().kind);
-        self.registry.kind_of(key).or_else(passed_on)
+        let forwarded = || self.gossip.forwarded.records.get(&key).map(|(record, ..)| record.body().kind);
+        self.registry.kind_of(key).or_else(forwarded)
     }
 
-    fn have_entry_of(&self, key: u64, now: Instant) -> Option<(Record, Option<u32>)> {
+    fn record_with_age(&self, key: u64, now: Instant) -> Option<(Record, Option<u32>)> {
         if let Some(record) = self.registry.by_hashes(&[key]).first() {
             return Some(((*record).clone(), self.age_s(record, now)));
         }
-        let (record, age, since) = self.gossip.passed_on.records.get(&key)?;
+        let (record, age, since) = self.gossip.forwarded.records.get(&key)?;
         let age = *age + now.saturating_duration_since(*since);
         Some((record.clone(), Some(u32::try_from(age.as_secs()).unwrap_or(u32::MAX))))
     }
 
-    fn take_gossip_neighbours(&mut self) {
+    fn refresh_gossip_neighbours(&mut self) {
         if !std::mem::take(&mut self.gossip.neighbours_are_old) {
             return;
         }
@@ -208,7 +198,7 @@ impl Directory {
         } else {
             let edge =
                 self.peers.connected().map(|peer| peer.node).filter(|node| !self.peers.are_listed(node));
-            self.neighbours.active().chain(edge).collect()
+            self.neighbours.views.active().chain(edge).collect()
         };
         for node in self.gossip.neighbours.difference(&neighbours) {
             self.gossip.broadcast.handle_neighbour_left(node);

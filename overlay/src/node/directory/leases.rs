@@ -1,9 +1,8 @@
 //! Leases of all nodes: which nodes may publish them, how old they are, when they expire, and which are written to
 //! disk.
 
-use super::{ChangedLease, Context, Directory, DirectoryOutput};
-use crate::drops::DropReason;
-use crate::limits::{AGE_SLACK, APP_RECORDS_STORED_MAX, LEASE_SLACK, LEASES_DELAY};
+use super::{Context, Directory, DirectoryOutput};
+use crate::limits::{APP_RECORDS_STORED_MAX, LEASE_SLACK, LEASES_DELAY};
 use crate::state::{Leases, StateFile};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,7 +13,7 @@ use wire::{Kind, Record};
 impl Directory {
     /// Signs a lease of ours with the next sequence number and broadcasts it. Does nothing if the kind is newer than
     /// the protocol revisions that we speak.
-    pub(in crate::node) fn publish_lease(
+    pub(crate) fn publish_lease(
         &mut self,
         content: &Content,
         key: &Key,
@@ -28,29 +27,25 @@ impl Directory {
         }
         let lease =
             Lease { sequence: self.next_sequence(key, now), not_before_s: context.unix_s, ttl_s, labels };
-        match content.sign_lease(lease, &self.signing) {
-            Ok(record) => {
-                let contents =
-                    |record: &Record| (record.body().payload.clone(), record.body().labels.clone());
-                let is_equivalent = self.registry.get(key).map(contents) == Some(contents(&record));
-                self.merge(record, Duration::ZERO, content.clone(), None, context, now);
-                if !is_equivalent {
-                    self.check_later(key.lookup_name(), context, now);
-                }
-            }
-            Err(_) => self.push(DirectoryOutput::Dropped(DropReason::Record)),
+        let signed = content.sign_lease(lease, &self.signing);
+        let contents = |record: &Record| (record.body().payload.clone(), record.body().labels.clone());
+        let is_changed =
+            signed.as_ref().is_ok_and(|new| self.registry.get(key).map(contents) != Some(contents(new)));
+        self.merge_own(signed, content.clone(), context, now);
+        if is_changed {
+            self.check_later(key.lookup_name(), context, now);
         }
     }
 
     /// Withdraws a lease of ours on all nodes.
-    pub(in crate::node) fn withdraw(&mut self, key: &Key, context: &Context<'_>, now: Instant) {
+    pub(crate) fn withdraw(&mut self, key: &Key, context: &Context<'_>, now: Instant) {
         let content = Content::Withdrawn { key: key.clone() };
         let ttl_s = key.kind.tombstone_s().unwrap_or_default();
         self.publish_lease(&content, key, ttl_s, BTreeMap::new(), context, now);
     }
 
     /// Age of a record in whole seconds, rounded, to send along with it; `None` if it is not a lease.
-    pub(in crate::node) fn age_s(&self, record: &Record, now: Instant) -> Option<u32> {
+    pub(crate) fn age_s(&self, record: &Record, now: Instant) -> Option<u32> {
         let age = self.registry.age(record, now)?;
         Some(u32::try_from((age.as_millis() + 500) / 1000).unwrap_or(u32::MAX))
     }
@@ -58,8 +53,7 @@ impl Directory {
     /// Announces a lease that has become the latest for its key.
     pub(super) fn lease_changed(&mut self, record: Record, content: Content, was_there: bool, now: Instant) {
         let must_be_written = self.applications.handle_record(&record, now) || !was_there;
-        let lease = ChangedLease { record, content, must_be_written };
-        self.push(DirectoryOutput::LeaseChanged(Box::new(lease)));
+        self.push(DirectoryOutput::LeaseChanged { record, content: Box::new(content), must_be_written });
     }
 
     /// Handles leases that have expired, or that now belong to the shards of other nodes.
@@ -90,7 +84,7 @@ impl Directory {
 
     /// The stored leases and the sequences of all leases, for the state file. `system_s` is the system clock, in seconds since
     /// 1970.
-    pub(in crate::node) fn stored_leases(&self, system_s: u64, now: Instant) -> Leases {
+    pub(crate) fn stored_leases(&self, system_s: u64, now: Instant) -> Leases {
         let lease = |record: &Record| (record.clone(), self.registry.age(record, now).unwrap_or_default());
         let kinds = Kind::all().filter(|kind| kind.can_be_withdrawn() && kind.rules().is_stored);
         // Other nodes hold the application records that do not fit. Tombstones are short, and must not be lost.
@@ -100,18 +94,14 @@ impl Directory {
             app_bytes += if is_limited { record.bytes().len() } else { 0 };
             !is_limited || app_bytes <= APP_RECORDS_STORED_MAX
         };
-        let kept = kinds.flat_map(|kind| self.registry.of_kind(kind)).filter(fits);
-        Leases {
-            places: None,
-            written_s: system_s,
-            claims: kept.map(lease).collect(),
-            sequences: self.registry.sequences().collect(),
-        }
+        let stored = kinds.flat_map(|kind| self.registry.of_kind(kind)).filter(fits);
+        let sequences = self.registry.sequences().collect();
+        Leases { places: None, written_s: system_s, claims: stored.map(lease).collect(), sequences }
     }
 
     /// Restores leases from before the restart. They have aged by the time that the wall clock shows since they were
     /// written, even if the clock was set in between.
-    pub(in crate::node) fn restore_leases(&mut self, leases: Leases, context: &Context<'_>, now: Instant) {
+    pub(crate) fn restore_leases(&mut self, leases: Leases, context: &Context<'_>, now: Instant) {
         let off = Duration::from_secs(context.system_s.saturating_sub(leases.written_s));
         for (record, age) in leases.claims {
             let Ok(content) = record.content(&context.members.id()) else { continue };
@@ -122,8 +112,7 @@ impl Directory {
             if !is_stored || is_stale || !self.supports_kind(kind) {
                 continue;
             }
-            if may_sign(&record, context)
-                && !has_expired(&record, context)
+            if is_acceptable(&record, context)
                 && self.registry.insert(record.clone(), age + off, now).is_new()
             {
                 self.lease_changed(record, content, true, now);
@@ -142,32 +131,20 @@ impl Directory {
     }
 }
 
-/// Whether the owner of a record may publish records of this kind.
-pub(super) fn may_sign(record: &Record, context: &Context<'_>) -> bool {
+/// Whether the owner of a record may publish records of this kind, and the record is not a lease that expired long ago by
+/// the wall clock, which a peer has replayed.
+pub(super) fn is_acceptable(record: &Record, context: &Context<'_>) -> bool {
     let body = record.body();
-    match body.kind.rules().authority {
+    let may_sign = match body.kind.rules().authority {
         Authority::Proven => true,
         // The owner's member record may not have arrived yet. Peers will send this record again.
         Authority::AnyMember => context.members.credentials(&body.owner).is_some_and(|claims| {
             let is_for_all = matches!(body.kind, Kind::LinkState | Kind::Service);
             !claims.roles.is_public() || (is_for_all && context.members.is_listed(&body.owner))
         }),
-        Authority::AnyAdmin => {
-            context.members.credentials(&body.owner).is_some_and(|claims| claims.roles.admin)
-        }
-    }
-}
-
-/// Whether a record is a lease that expired long ago by the wall clock. A peer has replayed it.
-pub(super) fn has_expired(record: &Record, context: &Context<'_>) -> bool {
-    let body = record.body();
+        Authority::AnyAdmin => context.members.is_admin(&body.owner),
+    };
     let end = body.not_before_s.saturating_add(body.ttl_s.into());
-    record.ttl().is_some() && context.unix_s > end.saturating_add(CLOCK_SKEW_S)
-}
-
-/// Age of a lease: the age that the peer reports, but at most the time since the signed date plus [`AGE_SLACK`]. If our
-/// clock is behind the owner's, the lease lives slightly longer.
-pub(super) fn believed_age(record: &Record, reported_s: Option<u32>, unix_s: u64) -> Duration {
-    let signed = Duration::from_secs(unix_s.saturating_sub(record.body().not_before_s));
-    Duration::from_secs(reported_s.unwrap_or(0).into()).min(signed + AGE_SLACK)
+    let has_expired = record.ttl().is_some() && context.unix_s > end.saturating_add(CLOCK_SKEW_S);
+    may_sign && !has_expired
 }

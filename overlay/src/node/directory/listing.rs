@@ -11,18 +11,18 @@ use wire::{Kind, NodeId};
 
 impl Directory {
     /// Adds a peer that must not become a neighbour.
-    pub(in crate::node) fn handle_unlisted(&mut self, node: NodeId) {
+    pub(crate) fn handle_unlisted(&mut self, node: NodeId) {
         self.peers.handle_known(node);
         self.peers.unlisted.insert(node);
     }
 
     /// Notes that a peer joined with the public link.
-    pub(in crate::node) fn handle_public(&mut self, node: NodeId) {
+    pub(crate) fn handle_public(&mut self, node: NodeId) {
         self.peers.public.insert(node);
     }
 
     /// Notes whether a peer or this node is listed. Returns whether that has changed.
-    pub(in crate::node) fn handle_listing(&mut self, node: NodeId, is_listed: bool, now: Instant) -> bool {
+    pub(crate) fn handle_listing(&mut self, node: NodeId, is_listed: bool, now: Instant) -> bool {
         if node == self.own {
             if std::mem::replace(&mut self.peers.are_we_unlisted, !is_listed) != is_listed {
                 return false;
@@ -39,19 +39,19 @@ impl Directory {
     }
 
     /// Deletes the member record and the link state of a public member.
-    pub(in crate::node) fn forget_listing(&mut self, node: NodeId) {
+    pub(crate) fn forget_listing(&mut self, node: NodeId) {
         self.registry.forget_owner(Kind::Member, node);
         self.registry.forget_owner(Kind::LinkState, node);
         self.registry.restrict(node, false);
     }
 
     /// Whether this node keeps sessions with all listed peers.
-    pub(in crate::node) fn is_full_mesh(&self) -> bool {
+    pub(crate) fn is_full_mesh(&self) -> bool {
         self.peers.is_full_mesh()
     }
 
     /// Number of unlisted peers.
-    pub(in crate::node) fn unlisted_count(&self) -> usize {
+    pub(crate) fn unlisted_count(&self) -> usize {
         self.peers.unlisted.len()
     }
 

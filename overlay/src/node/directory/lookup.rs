@@ -13,6 +13,7 @@
 mod answers;
 
 use super::peers::DirectoryPeer;
+use super::records::Verified;
 use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{
     CHECK_DELAY, CLAIM_PATIENCE, CONCURRENT_LOOKUPS_MAX, FOUND_KEPT, LOOKUP_CACHE_NAMES_MAX,
@@ -22,13 +23,13 @@ use crate::limits::{
 };
 use crate::peer::PeerState;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use wire::control::{FOUND_MAX, HaveEntry, Message};
-use wire::record::{AppRecordName, Content, LookupName};
+use wire::record::{AppRecordName, LookupName};
 use wire::{Name, NodeId, Record, ShardKey};
 
 /// Names that are being looked up, and cached ones.
-pub(in crate::node) struct Lookups {
+pub(crate) struct Lookups {
     names: BTreeMap<LookupName, Lookup>,
     nonce: u16,
     next: Option<Instant>,
@@ -39,7 +40,7 @@ pub(in crate::node) struct Lookups {
 
 /// The lookup of one name.
 struct Lookup {
-    ask: Option<Query>,
+    query: Option<Query>,
     /// When the last query ended with a complete answer, and whether that contained any records.
     answered: Option<(Instant, bool)>,
     /// When the name was first looked up.
@@ -70,7 +71,7 @@ struct Queried {
 
 enum LookupState {
     /// Some of its records have arrived, or none yet.
-    Answering(Vec<(Record, Content, Duration)>),
+    Answering(Vec<Verified>),
     /// All of its records have arrived and were merged.
     Complete(Vec<HaveEntry>),
     /// It does not hold the name's shard, or sent an invalid answer.
@@ -78,7 +79,7 @@ enum LookupState {
 }
 
 impl Queried {
-    fn is_under_way(&self, now: Instant) -> bool {
+    fn is_in_progress(&self, now: Instant) -> bool {
         matches!(self.state, LookupState::Answering(_)) && now < self.since + LOOKUP_QUERY_TIMEOUT
     }
 }
@@ -93,18 +94,18 @@ impl Query {
 }
 
 /// A message that answers a query ([`Message::Found`]).
-pub(in crate::node) struct LookupAnswer<'a> {
-    pub(in crate::node) nonce: u16,
+pub(crate) struct LookupAnswer<'a> {
+    pub(crate) nonce: u16,
     /// Number of records in the whole answer; `None` if the peer does not hold the name's shard.
-    pub(in crate::node) count: Option<u8>,
+    pub(crate) count: Option<u8>,
     /// One of these records.
-    pub(in crate::node) record: Option<&'a [u8]>,
+    pub(crate) record: Option<&'a [u8]>,
     /// Its age in seconds, as reported by the peer.
-    pub(in crate::node) age_s: Option<u32>,
+    pub(crate) age_s: Option<u32>,
 }
 
 impl Lookups {
-    pub(in crate::node) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self { names: BTreeMap::new(), nonce: seed as u16, next: None, own_names: None, last_own: None }
     }
 
@@ -122,7 +123,7 @@ impl Lookups {
         self.own_names.get_or_insert(now + OWN_NAMES_PAUSE);
     }
 
-    pub(in crate::node) fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         self.next.into_iter().chain(self.own_names).min()
     }
 
@@ -136,9 +137,7 @@ impl Lookups {
 }
 
 impl Directory {
-    /// Looks up a service name, here or at members that hold its shard. The result is [`DirectoryOutput::Found`], after at
-    /// most two seconds. Returns false if too many lookups are in progress; there is no result then.
-    pub(in crate::node) fn find(&mut self, name: &Name, context: &Context<'_>, now: Instant) -> bool {
+    pub(crate) fn find(&mut self, name: &Name, context: &Context<'_>, now: Instant) -> bool {
         let key = LookupName::from(name);
         if self.knows(name) || self.is_fresh(&key, now) {
             if let Some(lookup) = self.lookups.names.get_mut(&key) {
@@ -148,7 +147,7 @@ impl Directory {
             return true;
         }
         let is_asked = self.start_name_query(&key, context, now);
-        if let (true, Some(lookup)) = (is_asked, self.lookups.names.get_mut(&key)) {
+        if is_asked && let Some(lookup) = self.lookups.names.get_mut(&key) {
             lookup.is_wanted = true;
         }
         is_asked
@@ -162,7 +161,7 @@ impl Directory {
     }
 
     /// Whether a member has answered a lookup of this name, or none has answered for [`CLAIM_PATIENCE`].
-    pub(in crate::node) fn was_asked(&self, name: &Name, now: Instant) -> bool {
+    pub(crate) fn was_asked(&self, name: &Name, now: Instant) -> bool {
         let was_asked = |lookup: &Lookup| lookup.answered.is_some() || now >= lookup.began + CLAIM_PATIENCE;
         self.lookups.names.get(&name.into()).is_some_and(was_asked)
     }
@@ -174,18 +173,21 @@ impl Directory {
         context: &Context<'_>,
         now: Instant,
     ) -> bool {
-        let names = &mut self.lookups.names;
-        let under_way = names.values().filter(|lookup| lookup.ask.is_some()).count();
+        let names = &self.lookups.names;
+        let in_progress = names.values().filter(|lookup| lookup.query.is_some()).count();
         let is_known = names.contains_key(name);
-        if !is_known && names.len() >= LOOKUP_CACHE_NAMES_MAX && !self.forget_a_name(context, now) {
-            return false;
+        if !is_known && names.len() >= LOOKUP_CACHE_NAMES_MAX {
+            // Drop the cached name that would expire first, unless all have queries in progress.
+            let idle = names.iter().filter(|(_, lookup)| lookup.query.is_none());
+            let Some((oldest, _)) = idle.min_by_key(|(_, lookup)| lookup.until) else { return false };
+            self.forget_name(&oldest.clone(), context, now);
         }
         if !self.registry.keep(name) {
             return false;
         }
         let until = now + FOUND_KEPT;
         let lookup = self.lookups.names.entry(name.clone()).or_insert(Lookup {
-            ask: None,
+            query: None,
             answered: None,
             began: now,
             until,
@@ -193,31 +195,21 @@ impl Directory {
             check: None,
         });
         lookup.until = lookup.until.max(until);
-        if lookup.ask.is_none() {
-            if under_way >= CONCURRENT_LOOKUPS_MAX {
+        if lookup.query.is_none() {
+            if in_progress >= CONCURRENT_LOOKUPS_MAX {
                 return false;
             }
-            lookup.ask = Some(Query { began: now, asked: vec![], complete: None });
+            lookup.query = Some(Query { began: now, asked: vec![], complete: None });
         }
         if !is_known {
             // Gossip that we have forwarded may not have reached the members that we query.
             for (record, age) in self.forwarded_about(name, now) {
                 if let Ok(content) = record.content(&context.members.id()) {
-                    self.take_found(record, content, age, context, now);
+                    self.take_found(Verified { record, content, age }, context, now);
                 }
             }
         }
         self.lookups.next = Some(now);
-        true
-    }
-
-    /// Makes room by dropping the cached name that would expire first, unless all have queries in progress.
-    fn forget_a_name(&mut self, context: &Context<'_>, now: Instant) -> bool {
-        let idle = self.lookups.names.iter().filter(|(_, lookup)| lookup.ask.is_none());
-        let Some(name) = idle.min_by_key(|(_, lookup)| lookup.until).map(|(name, _)| name.clone()) else {
-            return false;
-        };
-        self.forget_name(&name, context, now);
         true
     }
 
@@ -235,7 +227,7 @@ impl Directory {
     /// Names of services that we publish or claim, and of our permanent application records.
     pub(super) fn own_names(&self, context: &Context<'_>) -> BTreeSet<LookupName> {
         let services = (context.own_services)().into_iter().map(LookupName::Service);
-        services.chain(self.applications.own_names().cloned().map(LookupName::AppRecord)).collect()
+        services.chain(self.applications.own.keys().cloned().map(LookupName::AppRecord)).collect()
     }
 
     pub(super) fn run_lookups(&mut self, context: &Context<'_>, now: Instant) {
@@ -246,7 +238,7 @@ impl Directory {
             return;
         }
         let names: Vec<LookupName> = self.lookups.names.keys().cloned().collect();
-        let is_due = |lookup: &Lookup| lookup.ask.is_none() && lookup.check.is_some_and(|at| now >= at);
+        let is_due = |lookup: &Lookup| lookup.query.is_none() && lookup.check.is_some_and(|at| now >= at);
         for name in &names {
             if self.lookups.names.get(name).is_some_and(is_due)
                 && self.start_name_query(name, context, now)
@@ -254,16 +246,16 @@ impl Directory {
             {
                 lookup.check = None;
             }
-            self.go_on_asking(name, context, now);
+            self.continue_query(name, context, now);
         }
         let own = self.own_names(context);
         let over = |(name, lookup): &(&LookupName, &Lookup)| {
-            lookup.ask.is_none() && now >= lookup.until && !own.contains(*name)
+            lookup.query.is_none() && now >= lookup.until && !own.contains(*name)
         };
         let old: Vec<LookupName> =
             self.lookups.names.iter().filter(over).map(|(name, _)| name.clone()).collect();
         old.iter().for_each(|name| self.forget_name(name, context, now));
-        let end = |lookup: &Lookup| match lookup.ask {
+        let end = |lookup: &Lookup| match lookup.query {
             Some(_) => now + LOOKUP_SECOND_ANSWER_WAIT,
             None if lookup.until > now => lookup.until,
             // One of our own names, which does not expire.
@@ -311,69 +303,56 @@ impl Directory {
     }
 
     /// Looks up one of our own names, if it is in another shard and has not been looked up yet.
-    pub(in crate::node) fn query_own_name(&mut self, name: &Name, context: &Context<'_>, now: Instant) {
+    pub(crate) fn query_own_name(&mut self, name: &Name, context: &Context<'_>, now: Instant) {
         let name = &LookupName::from(name);
         if !self.knows(name)
-            && self.lookups.names.get(name).is_none_or(|s| s.answered.is_none() && s.ask.is_none())
+            && self.lookups.names.get(name).is_none_or(|s| s.answered.is_none() && s.query.is_none())
         {
             self.lookups.own_names.get_or_insert(now + OWN_NAMES_INTERVAL);
             self.start_name_query(name, context, now);
         }
     }
 
-    fn go_on_asking(&mut self, name: &LookupName, context: &Context<'_>, now: Instant) {
-        let Some(ask) = self.lookups.names.get(name).and_then(|lookup| lookup.ask.as_ref()) else {
+    fn continue_query(&mut self, name: &LookupName, context: &Context<'_>, now: Instant) {
+        let Some(query) = self.lookups.names.get(name).and_then(|lookup| lookup.query.as_ref()) else {
             return;
         };
-        let complete = ask.complete().count();
-        let under_way = ask.asked.iter().filter(|asked| asked.is_under_way(now)).count();
-        let has_records = ask.complete().any(|(_, entries)| !entries.is_empty());
-        let is_late = now >= ask.began + NAME_LOOKUP_TIMEOUT;
+        let complete = query.complete().count();
+        let in_progress = query.asked.iter().filter(|asked| asked.is_in_progress(now)).count();
+        let has_records = query.complete().any(|(_, entries)| !entries.is_empty());
+        let is_late = now >= query.began + NAME_LOOKUP_TIMEOUT;
         // One answer with records is enough if the second member is slow.
-        let is_enough = has_records && ask.complete.is_some_and(|at| now >= at + LOOKUP_SECOND_ANSWER_WAIT);
+        let is_enough = has_records && query.complete.is_some_and(|at| now >= at + LOOKUP_SECOND_ANSWER_WAIT);
         if complete >= LOOKUP_PARALLELISM || is_enough || is_late || self.knows(name) {
-            return self.end_ask(name, context, now);
+            return self.end_query(name, context, now);
         }
         let wanted = LOOKUP_PARALLELISM - complete;
         let mut begun = vec![];
-        if under_way < wanted && ask.asked.len() < QUERIES_PER_LOOKUP_MAX {
-            let asked: BTreeSet<NodeId> = ask.asked.iter().map(|asked| asked.node).collect();
-            begun = self.nearest_to(name, &asked, now, wanted - under_way);
+        if in_progress < wanted && query.asked.len() < QUERIES_PER_LOOKUP_MAX {
+            let asked: BTreeSet<NodeId> = query.asked.iter().map(|asked| asked.node).collect();
+            begun = self.nearest_to(name, &asked, now, wanted - in_progress);
         }
-        if begun.is_empty() && under_way == 0 && complete > 0 {
-            return self.end_ask(name, context, now);
+        if begun.is_empty() && in_progress == 0 && complete > 0 {
+            return self.end_query(name, context, now);
         }
-        for node in &begun {
-            self.lookups.nonce = self.lookups.nonce.wrapping_add(1);
-            let nonce = self.lookups.nonce;
-            let state = LookupState::Answering(vec![]);
-            let asked = Queried { node: *node, nonce, since: now, is_sent: false, state };
-            if let Some(ask) = self.lookups.names.get_mut(name).and_then(|lookup| lookup.ask.as_mut()) {
-                ask.asked.push(asked);
-            }
-            self.push(DirectoryOutput::NeedSession(*node));
-        }
-        self.send_finds(name);
-    }
-
-    /// Sends the query to the chosen members that we have a session with by now.
-    fn send_finds(&mut self, name: &LookupName) {
-        let Some(ask) = self.lookups.names.get_mut(name).and_then(|lookup| lookup.ask.as_mut()) else {
+        let Some(query) = self.lookups.names.get_mut(name).and_then(|lookup| lookup.query.as_mut()) else {
             return;
         };
-        let peers = &self.peers;
+        for node in begun {
+            self.lookups.nonce = self.lookups.nonce.wrapping_add(1);
+            let state = LookupState::Answering(vec![]);
+            query.asked.push(Queried { node, nonce: self.lookups.nonce, since: now, is_sent: false, state });
+            self.outputs.push_back(DirectoryOutput::NeedSession(node));
+        }
+        // Send the query to the chosen members that we have a session with by now.
         let may_answer =
             |peer: &DirectoryPeer| peer.is_connected() && peer.revision() >= Some(name.revision());
-        let is_connected = |node: &NodeId| peers.get(node).is_some_and(may_answer);
-        let send_errors = ask.asked.iter_mut().filter(|asked| !asked.is_sent && is_connected(&asked.node));
-        let finds: Vec<(NodeId, u16)> = send_errors
-            .map(|asked| {
+        for asked in &mut query.asked {
+            if !asked.is_sent && self.peers.get(&asked.node).is_some_and(may_answer) {
                 asked.is_sent = true;
-                (asked.node, asked.nonce)
-            })
-            .collect();
-        for (node, nonce) in finds {
-            self.send(&node, Message::Find { nonce, name: name.clone() });
+                let message = Message::Find { nonce: asked.nonce, name: name.clone() };
+                self.outputs.push_back(DirectoryOutput::Send { to: asked.node, message });
+            }
         }
     }
 
@@ -403,28 +382,28 @@ impl Directory {
     }
 
     /// Ends a query: answers the waiting caller, and sends our records to queried members that lack them.
-    fn end_ask(&mut self, name: &LookupName, context: &Context<'_>, now: Instant) {
+    fn end_query(&mut self, name: &LookupName, context: &Context<'_>, now: Instant) {
         let Some(lookup) = self.lookups.names.get_mut(name) else { return };
-        let Some(ask) = lookup.ask.take() else { return };
-        let has_records = ask.complete().any(|(_, entries)| !entries.is_empty());
-        if ask.complete.is_some() {
+        let Some(query) = lookup.query.take() else { return };
+        let has_records = query.complete().any(|(_, entries)| !entries.is_empty());
+        if query.complete.is_some() {
             lookup.answered = Some((now, has_records));
         }
         let is_wanted = std::mem::take(&mut lookup.is_wanted);
-        self.send_own_leases(name, &ask, context, now);
+        self.send_own_leases(name, &query, context, now);
         let LookupName::Service(name) = name else { return self.applications.handle_change(now) };
         if is_wanted {
-            let is_answered = ask.complete.is_some() || self.knows(name);
+            let is_answered = query.complete.is_some() || self.knows(name);
             self.push(DirectoryOutput::Found { name: name.clone(), is_answered });
         }
         self.push(DirectoryOutput::LookedUp(name.clone()));
     }
 
-    fn send_own_leases(&mut self, name: &LookupName, ask: &Query, context: &Context<'_>, now: Instant) {
+    fn send_own_leases(&mut self, name: &LookupName, query: &Query, context: &Context<'_>, now: Instant) {
         let own: Vec<Record> =
             self.registry.of_name(name).filter(|r| r.body().owner == self.own).cloned().collect();
         let mut has_sent = false;
-        for (node, entries) in ask.complete() {
+        for (node, entries) in query.complete() {
             for record in &own {
                 let knows = |entry: &HaveEntry| {
                     entry.key == record.key_hash() && entry.sequence >= record.body().sequence
@@ -432,8 +411,7 @@ impl Directory {
                 // An answer holds a limited number of records, so the member may have a record that its
                 // answer omits.
                 if !entries.iter().any(knows) && entries.len() < usize::from(FOUND_MAX) {
-                    let age_s = self.age_s(record, now);
-                    self.send_record(&node, record, age_s);
+                    self.send_held(&node, record, now);
                     has_sent = true;
                 }
             }

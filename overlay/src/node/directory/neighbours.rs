@@ -6,7 +6,7 @@
 
 use super::{Directory, DirectoryOutput};
 use crate::limits::{NEIGHBOUR_SUGGESTIONS_MAX, NEIGHBOUR_TRIES};
-use crate::peer::{ConnectState, Connection};
+use crate::peer::ConnectState;
 use crate::random::Random;
 use registry::{HyParView, HyParViewOutput};
 use std::collections::BTreeSet;
@@ -15,8 +15,8 @@ use wire::control::Message;
 use wire::{NodeId, ViewMessage};
 
 /// Our neighbours, and nodes that may become neighbours.
-pub(in crate::node) struct Neighbours {
-    views: HyParView,
+pub(crate) struct Neighbours {
+    pub(super) views: HyParView,
     /// Nodes that we want a session with, to ask them to become neighbours.
     tried: BTreeSet<NodeId>,
     next: Instant,
@@ -25,36 +25,31 @@ pub(in crate::node) struct Neighbours {
 }
 
 impl Neighbours {
-    pub(in crate::node) fn new(own: NodeId, seed: u64, now: Instant) -> Self {
+    pub(crate) fn new(own: NodeId, seed: u64, now: Instant) -> Self {
         Self { views: HyParView::new(own, seed, now), tried: BTreeSet::new(), next: now, is_asked: false }
     }
 
-    /// The neighbours.
-    pub(in crate::node) fn active(&self) -> impl Iterator<Item = NodeId> {
-        self.views.active()
-    }
-
     /// Whether a node is a neighbour.
-    pub(in crate::node) fn is_active(&self, node: &NodeId) -> bool {
+    pub(crate) fn is_active(&self, node: &NodeId) -> bool {
         self.views.is_active(node)
     }
 
     /// Neighbours and candidates, which need sessions.
-    pub(in crate::node) fn wanted(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn wanted(&self) -> impl Iterator<Item = NodeId> {
         self.views.active().chain(self.tried.iter().copied())
     }
 }
 
 impl Directory {
     /// Adds a peer. It may become a neighbour.
-    pub(in crate::node) fn handle_known(&mut self, node: NodeId, now: Instant) {
+    pub(crate) fn handle_known(&mut self, node: NodeId, now: Instant) {
         self.peers.handle_known(node);
         self.neighbours.views.handle_known(node, now);
         self.neighbours.next = now;
     }
 
     /// A peer that had no session is connected.
-    pub(in crate::node) fn handle_connected(&mut self, node: NodeId, now: Instant) {
+    pub(crate) fn handle_connected(&mut self, node: NodeId, now: Instant) {
         self.neighbours.tried.remove(&node);
         if self.peers.are_listed(&node) {
             self.neighbours.views.handle_connected(node, now);
@@ -66,18 +61,12 @@ impl Directory {
     }
 
     /// The session with a peer was lost, or could not be established.
-    pub(in crate::node) fn handle_unreachable(&mut self, node: &NodeId, now: Instant) {
+    pub(crate) fn handle_unreachable(&mut self, node: &NodeId, now: Instant) {
         self.neighbours.tried.remove(node);
         self.neighbours.views.handle_unreachable(node, now);
         self.neighbours.next = now;
         self.gossip_neighbours_changed(now);
         self.handle_peer_change(now);
-    }
-
-    /// Removes a node that is no longer a peer.
-    pub(in crate::node) fn handle_removed(&mut self, node: &NodeId, now: Instant) {
-        self.peers.handle_removed(node);
-        self.forget_neighbour(node, now);
     }
 
     pub(super) fn forget_neighbour(&mut self, node: &NodeId, now: Instant) {
@@ -88,7 +77,7 @@ impl Directory {
     }
 
     /// Handles a message about the active and passive views.
-    pub(in crate::node) fn handle_view(&mut self, node: NodeId, message: &ViewMessage, now: Instant) {
+    pub(crate) fn handle_view(&mut self, node: NodeId, message: &ViewMessage, now: Instant) {
         if !self.peers.are_listed(&node) {
             return;
         }
@@ -148,11 +137,12 @@ impl Directory {
 
     /// Gives up candidates that have not answered several initiations.
     fn give_up_neighbours(&mut self, now: Instant) {
-        let has_given_no_answer = |connection: Connection| matches!(connection.connect_state, ConnectState::Handshaking { attempts, .. } if attempts > NEIGHBOUR_TRIES);
-        let has_given_no_answer =
-            |node: &&NodeId| self.peers.get(node).is_none_or(|peer| has_given_no_answer(peer.connection));
-        let unresponsive: Vec<NodeId> =
-            self.neighbours.tried.iter().filter(has_given_no_answer).copied().collect();
+        let is_silent = |node: &&NodeId| match self.peers.get(node).map(|peer| peer.connection.connect_state)
+        {
+            Some(ConnectState::Handshaking { attempts, .. }) => attempts > NEIGHBOUR_TRIES,
+            state => state.is_none(),
+        };
+        let unresponsive: Vec<NodeId> = self.neighbours.tried.iter().filter(is_silent).copied().collect();
         for node in unresponsive {
             self.handle_unreachable(&node, now);
         }

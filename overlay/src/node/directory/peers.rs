@@ -1,5 +1,6 @@
 //! The peers, as the directory sees them: their connections, what they have reported, and their budgets.
 
+use super::Directory;
 use crate::limits::{FULL_MESH_MAX, REPLY_BURST, REPLY_BYTES_PER_SECOND};
 use crate::peer::Connection;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,23 +21,12 @@ pub(super) struct DirectoryPeer {
     /// When we last sent it a summary.
     pub(super) last_summary: Option<Instant>,
     /// Records that we sent in reply to its lookups in the current second.
-    answers: Window,
+    pub(super) lookup_replies: Window,
     /// Bytes that we may send in reply to its requests.
-    answered: TokenBucket,
+    reply_budget: TokenBucket,
 }
 
 impl DirectoryPeer {
-    fn new(node: NodeId) -> Self {
-        Self {
-            node,
-            connection: Connection::default(),
-            reported: None,
-            last_summary: None,
-            answers: Window::default(),
-            answered: TokenBucket::default(),
-        }
-    }
-
     pub(super) fn is_connected(&self) -> bool {
         self.connection.is_connected
     }
@@ -44,22 +34,6 @@ impl DirectoryPeer {
     /// The protocol revision of the current session.
     pub(super) fn revision(&self) -> Option<Revision> {
         self.connection.revision
-    }
-
-    /// Whether the peer's budget allows us to reply to its requests now.
-    pub(super) fn may_ask(&self, now: Instant) -> bool {
-        self.answered.has(ANSWER_RATE, 0, now)
-    }
-
-    /// Charges the peer for bytes that we sent in reply to its requests.
-    pub(super) fn note_answered(&mut self, bytes: u64, now: Instant) {
-        self.answered.charge(ANSWER_RATE, bytes, now);
-    }
-
-    /// Charges the peer for records that we send in reply to its lookups. Returns false, without charging, if they
-    /// would exceed `per_second`.
-    pub(super) fn charge_lookup_reply(&mut self, records: u32, per_second: u32, now: Instant) -> bool {
-        self.answers.take(records, per_second, now)
     }
 }
 
@@ -78,24 +52,14 @@ pub(super) struct DirectoryPeers {
 
 impl DirectoryPeers {
     pub(super) fn handle_known(&mut self, node: NodeId) {
-        self.by_node.entry(node).or_insert_with(|| DirectoryPeer::new(node));
-    }
-
-    pub(super) fn handle_removed(&mut self, node: &NodeId) {
-        self.by_node.remove(node);
-        self.unlisted.remove(node);
-        self.public.remove(node);
-        self.connected.remove(node);
-    }
-
-    pub(super) fn handle_connection(&mut self, node: &NodeId, connection: Connection) {
-        let Some(peer) = self.by_node.get_mut(node) else { return };
-        peer.connection = connection;
-        if connection.is_connected {
-            self.connected.insert(*node);
-        } else {
-            self.connected.remove(node);
-        }
+        self.by_node.entry(node).or_insert_with(|| DirectoryPeer {
+            node,
+            connection: Connection::default(),
+            reported: None,
+            last_summary: None,
+            lookup_replies: Window::default(),
+            reply_budget: TokenBucket::default(),
+        });
     }
 
     pub(super) fn get(&self, node: &NodeId) -> Option<&DirectoryPeer> {
@@ -139,5 +103,57 @@ impl DirectoryPeers {
     /// The revision of the session with a peer; the first one if there is no session.
     pub(super) fn revision_with(&self, node: &NodeId) -> Revision {
         self.get(node).and_then(DirectoryPeer::revision).unwrap_or(Revision::FIRST)
+    }
+}
+
+impl Directory {
+    /// The connection to a peer may have changed.
+    pub(crate) fn handle_connection(&mut self, node: &NodeId, connection: Connection) {
+        let Some(peer) = self.peers.get_mut(node) else { return };
+        peer.connection = connection;
+        if connection.is_connected {
+            self.peers.connected.insert(*node);
+        } else {
+            self.peers.connected.remove(node);
+        }
+    }
+
+    /// There is a new session with a peer. It may have restarted and have other records now.
+    pub(crate) fn handle_session(&mut self, node: &NodeId, now: Instant) {
+        self.forget_report(node);
+        self.sync.handle_doubt(now);
+    }
+
+    /// The session with a peer was closed.
+    pub(crate) fn handle_disconnected(&mut self, node: &NodeId, now: Instant) {
+        self.forget_report(node);
+        self.handle_unreachable(node, now);
+    }
+
+    fn forget_report(&mut self, node: &NodeId) {
+        if let Some(peer) = self.peers.get_mut(node) {
+            peer.reported = None;
+        }
+    }
+
+    /// Removes a node that is no longer a peer.
+    pub(crate) fn handle_removed(&mut self, node: &NodeId, now: Instant) {
+        self.peers.by_node.remove(node);
+        self.peers.unlisted.remove(node);
+        self.peers.public.remove(node);
+        self.peers.connected.remove(node);
+        self.forget_neighbour(node, now);
+    }
+
+    /// Whether a peer's budget allows us to reply to its requests now.
+    pub(crate) fn may_ask(&self, node: &NodeId, now: Instant) -> bool {
+        self.peers.get(node).is_some_and(|peer| peer.reply_budget.has(ANSWER_RATE, 0, now))
+    }
+
+    /// Charges a peer for bytes that we sent in reply to its requests.
+    pub(crate) fn handle_answered(&mut self, node: &NodeId, bytes: u64, now: Instant) {
+        if let Some(peer) = self.peers.get_mut(node) {
+            peer.reply_budget.charge(ANSWER_RATE, bytes, now);
+        }
     }
 }

@@ -1,9 +1,9 @@
 //! Records: verifies, merges and forwards those of other nodes, and publishes our own.
 
-use super::leases::{believed_age, has_expired, may_sign};
+use super::leases::is_acceptable;
 use super::{Context, Directory, DirectoryOutput};
 use crate::drops::DropReason;
-use crate::limits::PERSIST_DELAY;
+use crate::limits::{AGE_SLACK, PERSIST_DELAY};
 use crate::members::Members;
 use crate::node::membership::is_ahead;
 use crate::state::{StateFile, encode_records};
@@ -11,13 +11,31 @@ use ed25519_dalek::SigningKey;
 use registry::Merge;
 use std::time::{Duration, Instant};
 use wire::control::HaveEntry;
-use wire::record::{Content, Key, Propagation};
+use wire::record::{Content, Key, Propagation, RecordError};
 use wire::{Kind, NodeId, Record};
 use zeroize::Zeroizing;
 
+/// A record with a valid signature, its content, and its age.
+pub(super) struct Verified {
+    pub(super) record: Record,
+    pub(super) content: Content,
+    pub(super) age: Duration,
+}
+
+impl Verified {
+    /// Verifies a record from a peer. Its age is the reported one, but at most the time since the signed date plus
+    /// [`AGE_SLACK`]. If our clock is behind the owner's, a lease lives slightly longer.
+    pub(super) fn parse(bytes: &[u8], age_s: Option<u32>, context: &Context<'_>) -> Option<Self> {
+        let record = Record::verify(bytes).ok()?;
+        let signed = Duration::from_secs(context.unix_s.saturating_sub(record.body().not_before_s));
+        let age = Duration::from_secs(age_s.unwrap_or(0).into()).min(signed + AGE_SLACK);
+        Some(Self { content: record.content(&context.members.id()).ok()?, record, age })
+    }
+}
+
 impl Directory {
     /// Adds a record from the state file, and checks it again: the rules may be stricter since the restart.
-    pub(in crate::node) fn restore(&mut self, record: Record, context: &Context<'_>, now: Instant) {
+    pub(crate) fn restore(&mut self, record: Record, context: &Context<'_>, now: Instant) {
         if let Ok(content) = record.content(&context.members.id())
             && !self.is_invalid(&record, &content, context)
         {
@@ -27,7 +45,7 @@ impl Directory {
     }
 
     /// Handles a record from a peer, or one of our own if `from` is `None`.
-    pub(in crate::node) fn handle_record(
+    pub(crate) fn handle_record(
         &mut self,
         bytes: &[u8],
         age_s: Option<u32>,
@@ -35,26 +53,20 @@ impl Directory {
         context: &Context<'_>,
         now: Instant,
     ) {
-        if let Some(parse_have_entry) = self.parse_have_entry(bytes) {
+        if let Some(have) = self.parse_duplicate(bytes) {
             if let Some(from) = from {
-                self.note_duplicate(&parse_have_entry, from, now);
+                self.note_duplicate(&have, from, now);
             }
-            return;
-        }
-        let judged =
-            Record::verify(bytes).and_then(|record| Ok((record.content(&context.members.id())?, record)));
-        match judged {
-            Ok((content, record)) => {
-                let age = believed_age(&record, age_s, context.unix_s);
-                self.merge(record, age, content, from, context, now);
-            }
-            Err(_) => self.push(DirectoryOutput::Dropped(DropReason::Record)),
+        } else if let Some(verified) = Verified::parse(bytes, age_s, context) {
+            self.merge(verified, from, context, now);
+        } else {
+            self.push(DirectoryOutput::Dropped(DropReason::Record));
         }
     }
 
     /// Key hash and sequence of a record that we hold, have forwarded or know a newer version of. Many records arrive
     /// more than once, and verifying signatures is most of a node's work, so this comes first.
-    fn parse_have_entry(&self, bytes: &[u8]) -> Option<HaveEntry> {
+    fn parse_duplicate(&self, bytes: &[u8]) -> Option<HaveEntry> {
         let (key, sequence) = Record::peek(bytes)?;
         if self.registry.is_old(&key, sequence, bytes) {
             return Some(HaveEntry { key: key.hash(), sequence });
@@ -64,28 +76,26 @@ impl Directory {
         (self.registry.get(&key).is_none() && self.was_forwarded(&have)).then_some(have)
     }
 
-    /// Adds and broadcasts a record that this node has signed.
-    pub(in crate::node) fn put(
-        &mut self,
-        record: Record,
-        content: Content,
-        context: &Context<'_>,
-        now: Instant,
-    ) {
-        self.merge(record, Duration::ZERO, content, None, context, now);
+    /// Signs a record whose sequence is shared by all admins, and broadcasts it.
+    pub(crate) fn put(&mut self, content: Content, sequence: u64, context: &Context<'_>, now: Instant) {
+        self.merge_own(content.sign(sequence, context.unix_s, &self.signing, None), content, context, now);
     }
 
-    pub(super) fn merge(
+    /// Adds and broadcasts a record, if this node could sign it.
+    pub(super) fn merge_own(
         &mut self,
-        record: Record,
-        age: Duration,
+        signed: Result<Record, RecordError>,
         content: Content,
-        from: Option<NodeId>,
         context: &Context<'_>,
         now: Instant,
     ) {
-        if !may_sign(&record, context)
-            || has_expired(&record, context)
+        let Ok(record) = signed else { return self.push(DirectoryOutput::Dropped(DropReason::Record)) };
+        self.merge(Verified { record, content, age: Duration::ZERO }, None, context, now);
+    }
+
+    fn merge(&mut self, verified: Verified, from: Option<NodeId>, context: &Context<'_>, now: Instant) {
+        let Verified { record, content, age } = verified;
+        if !is_acceptable(&record, context)
             || is_ahead(&record, &content, context.system_s)
             || self.is_invalid(&record, &content, context)
             || self.restrain(record.body().owner, &content, context, now)
@@ -93,19 +103,14 @@ impl Directory {
             return self.push(DirectoryOutput::Dropped(DropReason::Record));
         }
         let key = record.key();
-        let have = HaveEntry { key: record.key_hash(), sequence: record.body().sequence };
-        let copy = record.clone();
+        let have = have_entry(&record);
         let was_there = self.registry.get(&key).is_some();
-        match self.registry.insert(record, age, now) {
+        match self.registry.insert(record.clone(), age, now) {
             Merge::New | Merge::Replaced => {}
             Merge::Same => return,
             Merge::Old => return self.send_colliding_record(&key, have.key, from, now),
-            Merge::OtherShard => {
-                if copy.ttl().is_none_or(|ttl| age < ttl) {
-                    self.forward_record(copy, age, have, from, now);
-                }
-                return;
-            }
+            Merge::OtherShard if record.ttl().is_some_and(|ttl| age >= ttl) => return,
+            Merge::OtherShard => return self.forward_record(record, age, from, now),
             Merge::Over | Merge::Refused(_) => {
                 return self.push(DirectoryOutput::Dropped(DropReason::Record));
             }
@@ -122,9 +127,9 @@ impl Directory {
         let is_trusted = !matches!(&content, Content::Revocation { by, .. } if !by.claims().roles.admin);
         let is_limited = !is_flooded || !is_trusted;
         if is_limited && !self.may_forward(key.owner, from, now) {
-            self.keep(&have, now);
+            self.note_unforwarded(&have, now);
         } else if is_flooded {
-            self.flood_record(&copy, from);
+            self.flood_record(&record, from);
         } else {
             self.broadcast(have, from, now);
         }
@@ -138,7 +143,7 @@ impl Directory {
         }
         let is_outdated = from.is_some() && key.owner == self.own;
         if key.kind.can_be_withdrawn() {
-            self.lease_changed(copy, content, was_there, now);
+            self.lease_changed(record, content, was_there, now);
             self.fit(context, now);
         } else {
             self.push(DirectoryOutput::Changed(Box::new(content)));
@@ -187,24 +192,23 @@ impl Directory {
     fn send_colliding_record(&mut self, key: &Key, hash: u64, from: Option<NodeId>, now: Instant) {
         let held = self.registry.by_hashes(&[hash]).first().copied().cloned();
         if let (Some(from), Some(record)) = (from, held.filter(|record| record.key() != *key)) {
-            let age_s = self.age_s(&record, now);
-            self.send_record(&from, &record, age_s);
+            self.send_held(&from, &record, now);
         }
     }
 
     /// Sends a revocation, reissued credentials or an epoch to all connected peers. This happens before the record is
     /// applied, so that a revoked node receives its own revocation.
-    fn flood_record(&mut self, verdict: &Record, from: Option<NodeId>) {
+    fn flood_record(&mut self, record: &Record, from: Option<NodeId>) {
         let others: Vec<NodeId> =
             self.peers.connected().map(|peer| peer.node).filter(|node| Some(*node) != from).collect();
         for node in others {
-            self.send_record(&node, verdict, None);
+            self.send_record(&node, record, None);
         }
     }
 
     /// The sequence for our next record with this key: higher than any that an earlier run may have signed without
     /// writing it.
-    pub(in crate::node) fn next_sequence(&self, key: &Key, now: Instant) -> u64 {
+    pub(crate) fn next_sequence(&self, key: &Key, now: Instant) -> u64 {
         // An expired lease is forgotten at some point. If we reused its sequences, nodes that still remember them would
         // reject our record, and an old record could become valid again.
         let passed = if key.kind.can_be_withdrawn() {
@@ -217,7 +221,7 @@ impl Directory {
 
     /// Signs a record with the next sequence and broadcasts it. Uses the root key if that owns the record, and our own
     /// key otherwise. Does nothing if the kind is newer than the protocol revisions that we speak.
-    pub(in crate::node) fn publish_record(
+    pub(crate) fn publish_record(
         &mut self,
         content: &Content,
         key: &Key,
@@ -233,14 +237,11 @@ impl Directory {
             Some(root) if root.verifying_key().to_bytes() == key.owner.0 => root,
             Some(_) | None => &self.signing,
         };
-        match content.sign(sequence, context.unix_s, key, root) {
-            Ok(record) => self.merge(record, Duration::ZERO, content.clone(), None, context, now),
-            Err(_) => self.push(DirectoryOutput::Dropped(DropReason::Record)),
-        }
+        self.merge_own(content.sign(sequence, context.unix_s, key, root), content.clone(), context, now);
     }
 
     /// The stored records, for the state file. Leases have their own file.
-    pub(in crate::node) fn encoded_records(&self) -> Zeroizing<Vec<u8>> {
+    pub(crate) fn encoded_records(&self) -> Zeroizing<Vec<u8>> {
         let kinds = Kind::all().filter(|kind| kind.rules().is_stored && !kind.can_be_withdrawn());
         encode_records(kinds.flat_map(|kind| self.registry.of_kind(kind)))
     }
@@ -261,4 +262,8 @@ fn write_at(kind: Kind, from: Option<NodeId>, now: Instant) -> Option<Instant> {
     let is_urgent = rules.propagation == Propagation::Flooding && (kind != Kind::Reissue || from.is_none());
     let at = if is_urgent { now } else { now + PERSIST_DELAY };
     (rules.is_stored && !kind.can_be_withdrawn()).then_some(at)
+}
+
+pub(super) fn have_entry(record: &Record) -> HaveEntry {
+    HaveEntry { key: record.key_hash(), sequence: record.body().sequence }
 }

@@ -23,7 +23,7 @@ use wire::record::Key;
 use wire::{Candidate, NodeId, Shard, ShardKey};
 
 /// The state of our shard.
-pub(in crate::node) struct Sharding {
+pub(crate) struct Sharding {
     /// The shard for which we hold all records.
     known: Shard,
     /// Whether we only assume that, because no peer can confirm it.
@@ -33,14 +33,14 @@ pub(in crate::node) struct Sharding {
     alone: Option<Instant>,
     /// Since when there has been room for a larger shard.
     roomy: Option<Instant>,
-    next: Option<Instant>,
+    pub(super) next: Option<Instant>,
     /// Positions in key space of all counted members.
     positions: BTreeMap<NodeId, ShardKey>,
     counted: Option<Instant>,
 }
 
 impl Sharding {
-    pub(in crate::node) fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self {
             known: Shard::NOTHING,
             is_assumed: false,
@@ -56,14 +56,6 @@ impl Sharding {
     fn doubt(&mut self, now: Instant) {
         self.doubted = now;
         self.next = Some(now);
-    }
-
-    fn hasten(&mut self, now: Instant) {
-        self.next = Some(now);
-    }
-
-    pub(in crate::node) fn deadline(&self) -> Option<Instant> {
-        self.next
     }
 }
 
@@ -84,13 +76,13 @@ impl Directory {
     }
 
     /// Builds a ping to a peer.
-    pub(in crate::node) fn ping_to(&self, node: &NodeId, token: u64) -> Message {
+    pub(crate) fn ping_to(&self, node: &NodeId, token: u64) -> Message {
         let (digest, share) = self.summary_for(node);
         Message::Ping { token, digest, share }
     }
 
     /// Builds a pong to a peer.
-    pub(in crate::node) fn pong_to(&self, node: &NodeId, token: u64, observed: Option<Candidate>) -> Message {
+    pub(crate) fn pong_to(&self, node: &NodeId, token: u64, observed: Option<Candidate>) -> Message {
         let (digest, share) = self.summary_for(node);
         Message::Pong { token, digest, observed, share }
     }
@@ -105,19 +97,19 @@ impl Directory {
     }
 
     /// Whether a connected peer has the same records as we have, by its latest report.
-    pub(in crate::node) fn has_agreement(&self) -> bool {
+    pub(crate) fn has_agreement(&self) -> bool {
         self.peers.connected().any(|peer| self.agrees(peer))
     }
 
     /// Whether the network is sharded, as far as we can see: we or a connected peer hold less than everything.
-    pub(in crate::node) fn is_sharded(&self) -> bool {
+    pub(crate) fn is_sharded(&self) -> bool {
         let is_part = |peer: &DirectoryPeer| peer.reported.is_some_and(|(_, share)| share.part.depth() > 0);
         self.registry.part() != Shard::WHOLE || self.peers.trusted().any(is_part)
     }
 
     /// The shard in which a missing record means that it does not exist. Everything if the network is not sharded or no
     /// peer is connected that we could ask.
-    pub(in crate::node) fn known_part(&self) -> Shard {
+    pub(crate) fn known_part(&self) -> Shard {
         if self.is_sharded() && !self.peers.is_alone() { self.shares.known } else { Shard::WHOLE }
     }
 
@@ -132,7 +124,7 @@ impl Directory {
     }
 
     /// Position of a member in key space.
-    pub(in crate::node) fn position_of(&self, node: &NodeId) -> ShardKey {
+    pub(crate) fn position_of(&self, node: &NodeId) -> ShardKey {
         self.shares.positions.get(node).copied().unwrap_or_else(|| ShardKey::of_node(node))
     }
 
@@ -147,13 +139,13 @@ impl Directory {
             self.shares.doubt(now);
         }
         self.push(DirectoryOutput::KnownShardChanged);
-        self.shares.hasten(now);
+        self.shares.next = Some(now);
     }
 
     /// Handles a change in a peer's shard report.
     pub(super) fn note_report(&mut self, before: Option<ShardReport>, share: ShardReport, now: Instant) {
         if before != Some(share) && (before.is_some() || share != ShardReport::ALL) {
-            self.shares.hasten(now);
+            self.shares.next = Some(now);
             self.push(DirectoryOutput::KnownShardChanged);
         }
     }
@@ -176,7 +168,7 @@ impl Directory {
         self.shares.is_assumed &= !part.is_within(share.known);
         if self.shares.known != before {
             self.push(DirectoryOutput::KnownShardChanged);
-            self.shares.hasten(now);
+            self.shares.next = Some(now);
             self.push(DirectoryOutput::NamesLearnt);
         }
     }
@@ -197,7 +189,7 @@ impl Directory {
     /// Handles records that we no longer hold. They still exist on other nodes.
     pub(super) fn given_up(&mut self, keys: Vec<Key>, now: Instant) {
         self.shares.known = self.shares.known.common(self.registry.part());
-        self.shares.hasten(now);
+        self.shares.next = Some(now);
         if !keys.is_empty() {
             self.lookups.check_own_names(now);
         }
@@ -268,7 +260,7 @@ impl Directory {
     fn learn_part(&mut self, context: &Context<'_>, now: Instant) {
         let part = self.registry.part();
         let reported = || self.peers.trusted().filter_map(|peer| peer.reported).map(|(_, share)| share);
-        let somebody_knows = reported().any(|share| part.is_within(share.known));
+        let is_known_to_peer = reported().any(|share| part.is_within(share.known));
         let depths =
             reported().filter(|share| share.known != Shard::NOTHING).map(|share| share.known.depth());
         let widest = depths.min();
@@ -276,17 +268,16 @@ impl Directory {
         if shares.known == part {
             // We were alone and assumed that our records were complete. Now there are peers with smaller shards, and
             // none knows all of ours.
-            if shares.is_assumed && !somebody_knows && widest.is_some_and(|depth| depth > part.depth()) {
-                shares.known = Shard::NOTHING;
-                shares.is_assumed = false;
-                shares.doubt(now);
-                self.push(DirectoryOutput::KnownShardChanged);
-            } else {
+            if !shares.is_assumed || is_known_to_peer || widest.is_none_or(|depth| depth <= part.depth()) {
                 return;
             }
+            shares.known = Shard::NOTHING;
+            shares.is_assumed = false;
+            shares.doubt(now);
+            self.push(DirectoryOutput::KnownShardChanged);
         }
         match widest {
-            _ if somebody_knows => {}
+            _ if is_known_to_peer => {}
             Some(depth) if self.shares.known == Shard::NOTHING && depth > part.depth() => {
                 self.count_members(context, now);
                 self.keep_own_names(context);

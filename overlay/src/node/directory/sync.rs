@@ -12,9 +12,9 @@ use wire::control::{HaveEntry, Message, RangeDigest, ShardReport};
 use wire::{NodeId, Record, Shard};
 
 /// When to compare records.
-pub(in crate::node) struct Sync {
+pub(crate) struct Sync {
     /// The next round; `None` while enough peers have the same records.
-    next: Option<Instant>,
+    pub(super) next: Option<Instant>,
     wait: Duration,
     /// When we last received a new record.
     changed: Instant,
@@ -23,7 +23,7 @@ pub(in crate::node) struct Sync {
 }
 
 impl Sync {
-    pub(in crate::node) fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self { next: None, wait: SYNC_RETRY, changed: now, last_summary: now }
     }
 
@@ -36,17 +36,13 @@ impl Sync {
     }
 
     /// Schedules a comparison, because we do not know whether a peer has the same records.
-    pub(in crate::node) fn handle_doubt(&mut self, now: Instant) {
+    pub(crate) fn handle_doubt(&mut self, now: Instant) {
         self.next.get_or_insert(now + SYNC_RETRY);
     }
 
     /// Whether it is too early to send summaries: while many new records arrive, all nodes differ anyway.
     fn is_early(&self, now: Instant) -> bool {
         now < self.changed + SYNC_RETRY / 2 && now < self.last_summary + SYNC_WHILE_CHANGING
-    }
-
-    pub(in crate::node) fn deadline(&self) -> Option<Instant> {
-        self.next
     }
 }
 
@@ -89,26 +85,14 @@ impl Directory {
     }
 
     /// Stores a peer's digest and shard report.
-    pub(in crate::node) fn handle_report(
-        &mut self,
-        node: NodeId,
-        digest: u64,
-        share: ShardReport,
-        now: Instant,
-    ) {
+    pub(crate) fn handle_report(&mut self, node: NodeId, digest: u64, share: ShardReport, now: Instant) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let before = peer.reported.replace((digest, share)).map(|(_, share)| share);
         self.note_report(before, share, now);
     }
 
     /// Compares a peer's digest with ours for the shard that both hold. If they differ, sends a summary of our records.
-    pub(in crate::node) fn compare_digests(
-        &mut self,
-        node: NodeId,
-        digest: u64,
-        share: ShardReport,
-        now: Instant,
-    ) {
+    pub(crate) fn compare_digests(&mut self, node: NodeId, digest: u64, share: ShardReport, now: Instant) {
         let common = self.compared_part().common(share.part);
         if share.scope != common {
             // The peer does not know our current shard yet. Our next ping or pong contains it.
@@ -144,17 +128,16 @@ impl Directory {
             return self.peers.are_listed(node);
         }
         let is_first = self.sync.last_summary == self.started;
+        let has_waited =
+            |peer: &mut DirectoryPeer| now >= *peer.last_summary.get_or_insert(now) + SYNC_WAIT_MAX;
         is_first
             || now >= self.sync.last_summary + SYNC_RETRY
-            || self
-                .peers
-                .get_mut(node)
-                .is_some_and(|peer| now >= *peer.last_summary.get_or_insert(now) + SYNC_WAIT_MAX)
+            || self.peers.get_mut(node).is_some_and(has_waited)
     }
 
     /// Handles a peer's summary of a range of key hashes: sends the records that it lacks, and requests those that we
     /// lack.
-    pub(in crate::node) fn handle_have(
+    pub(crate) fn handle_have(
         &mut self,
         node: NodeId,
         from: u64,
@@ -164,8 +147,7 @@ impl Directory {
     ) {
         let difference = self.registry.compare(from, to, entries, self.peers.revision_with(&node));
         for record in difference.newer {
-            let age_s = self.age_s(&record, now);
-            self.send_record(&node, &record, age_s);
+            self.send_held(&node, &record, now);
         }
         if !difference.wanted.is_empty() {
             self.send(&node, Message::Want { keys: difference.wanted });
@@ -173,18 +155,17 @@ impl Directory {
     }
 
     /// Handles a peer's digests of ranges of key hashes.
-    pub(in crate::node) fn handle_digests(&mut self, node: NodeId, bits: u8, ranges: &[RangeDigest]) {
+    pub(crate) fn handle_digests(&mut self, node: NodeId, bits: u8, ranges: &[RangeDigest]) {
         for answer in self.registry.compare_digests(bits, ranges, self.peers.revision_with(&node)) {
             self.send(&node, answer);
         }
     }
 
     /// Sends the records that a peer has requested.
-    pub(in crate::node) fn handle_want(&mut self, node: NodeId, keys: &[u64], now: Instant) {
+    pub(crate) fn handle_want(&mut self, node: NodeId, keys: &[u64], now: Instant) {
         let records: Vec<Record> = self.registry.by_hashes(keys).into_iter().cloned().collect();
         for record in records {
-            let age_s = self.age_s(&record, now);
-            self.send_record(&node, &record, age_s);
+            self.send_held(&node, &record, now);
         }
     }
 }

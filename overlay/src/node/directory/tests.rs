@@ -119,7 +119,9 @@ fn a_new_record_is_applied_and_forwarded_and_a_duplicate_is_neither() {
         bench.outputs()
     };
     let outputs = receive(&mut bench, &b);
-    assert!(matches!(&outputs[..], [DirectoryOutput::LeaseChanged(lease)] if lease.record == record));
+    assert!(
+        matches!(&outputs[..], [DirectoryOutput::LeaseChanged { record: changed, .. }] if *changed == record)
+    );
     let message = Message::Record { bytes: record.bytes().to_vec().into(), age_s: Some(0) };
     assert_eq!(sent(bench.run(Duration::ZERO)), [(c.node(), message)]);
     assert_eq!(receive(&mut bench, &c), []);
@@ -169,7 +171,7 @@ fn a_permanent_record_is_written_before_it_is_published() {
     };
     let outputs = put(&mut bench);
     let written = DirectoryOutput::WriteAppRecords { is_changed: true };
-    assert!(outputs[0] == written && matches!(outputs[1..], [DirectoryOutput::LeaseChanged(_)]));
+    assert!(outputs[0] == written && matches!(outputs[1..], [DirectoryOutput::LeaseChanged { .. }]));
     assert_eq!(put(&mut bench), [DirectoryOutput::WriteAppRecords { is_changed: false }]);
     let [DirectoryOutput::AppRecords(records)] = &bench.run(Duration::ZERO)[..] else { panic!() };
     assert_eq!(records.with_name(&name).len(), 1);

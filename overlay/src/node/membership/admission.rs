@@ -11,9 +11,9 @@ use crate::state::StateFile;
 use std::net::Ipv4Addr;
 use std::time::Instant;
 use wire::datagram::Enrolment;
-use wire::enrolment::{Answer, CONTACTS_MAX, EnrolmentRefusal};
+use wire::enrolment::{Answer, CONTACTS_MAX, EnrolmentRefusal, Request};
 use wire::invite::ADDRESSES_MAX;
-use wire::open::{Application, LINK_ID, NONCE_LENGTH};
+use wire::open::{Application, NONCE_LENGTH};
 use wire::{Admission, Chain, Invite, KeyBinding, Name, NodeId, NoisePublicKey, cbor};
 
 /// The settings of an open network, and the places of this admin.
@@ -38,7 +38,7 @@ struct Verified {
 
 impl Membership {
     /// The public link, with addresses of this node if it is an entrance, and of other entrances.
-    pub(in crate::node) fn link(&self, context: &Context<'_>) -> Invite {
+    pub(crate) fn link(&self, context: &Context<'_>) -> Invite {
         let own = context.identity.node();
         let mut entrances: Vec<_> = self.members.invited().filter(|claims| claims.node != own).collect();
         entrances.retain(|claims| claims.roles.admin || can_be_dialled(&claims.node, context));
@@ -54,31 +54,30 @@ impl Membership {
         wire::open::link(self.members.id(), self.members.network.name.clone(), own, addresses)
     }
 
-    pub(in crate::node) fn settings(&self) -> &Settings {
+    pub(crate) fn settings(&self) -> &Settings {
         &self.admitting.settings
     }
 
-    pub(in crate::node) fn handle_settings(&mut self, settings: Settings) {
+    pub(crate) fn handle_settings(&mut self, settings: Settings) {
         self.admitting.settings = settings;
     }
 
     /// This admin's share of the network's addresses and places.
-    pub(in crate::node) fn share(&self) -> Option<Share> {
-        let is_gone =
-            |admin: &NodeId| self.members.chain(admin).is_some_and(|it| self.members.is_revoked(it));
+    pub(crate) fn share(&self) -> Option<Share> {
+        let is_gone = |admin: &NodeId| self.members.is_former(admin);
         let own = self.members.own().claims().node;
         self.settings().share(&own, self.members.range(), is_gone).filter(|_| self.is_admin())
     }
 
-    pub(in crate::node) fn places_taken(&self) -> u32 {
+    pub(crate) fn places_taken(&self) -> u32 {
         self.admitting.places.taken()
     }
 
-    pub(in crate::node) fn restore_places(&mut self, stored: Option<StoredPlaces>, cursor: u32) {
+    pub(crate) fn restore_places(&mut self, stored: Option<StoredPlaces>, cursor: u32) {
         self.admitting.places = stored.map_or_else(|| Places::new(cursor), Places::restore);
     }
 
-    pub(in crate::node) fn stored_places(&self) -> Option<StoredPlaces> {
+    pub(crate) fn stored_places(&self) -> Option<StoredPlaces> {
         (self.members.is_open() && self.is_admin()).then(|| self.admitting.places.stored())
     }
 
@@ -96,38 +95,31 @@ impl Membership {
         if message.stage == 1 {
             return self.begin_enrolment(&message, way, context, now);
         }
-        let (handshake, payload) = self.read_third(&message, way, context)?;
-        let verified = self.verify(cbor::decode(&payload).ok()?, handshake.remote()?, way)?;
-        let keys = handshake.finish().ok()?;
+        let (requester, payload) = self.read_third(&message, way, context)?;
+        let verified = self.verify(cbor::decode(&payload).ok()?, requester.noise_key, way)?;
         let answer = match self.grant(&verified, share, context, now) {
             Ok(chain) => {
                 // Different contacts for each joiner, so that no member serves all of them.
                 let listed = context.topology.states().filter(|(_, state)| state.may_be_dialled());
                 let contacts = context.random.some_of(listed.map(|(node, _)| *node).collect(), CONTACTS_MAX);
-                self.accepted_with(&chain, self.contacts_among(contacts, &way, context))
+                self.accepted(&chain, contacts, way, context)
             }
             Err(refusal) => Answer::Refused { refusal },
         };
-        self.send_answer(&LINK_ID, message.conversation, &keys, &answer, way, context);
+        self.send_answer(&requester, &answer, context);
         Some(())
     }
 
     fn verify(&self, application: Application, noise_key: NoisePublicKey, way: Way) -> Option<Verified> {
         let prefix = match way {
-            Way::Straight(remote) => Prefix::of_remote(remote),
+            Way::Direct(remote) => Prefix::of_remote(remote),
             Way::Through { joiner, .. } => Prefix::of_joiner_number(joiner),
         };
         match application {
-            Application::Join(request) => {
-                request.binding.verify(&self.members.id(), &request.node, &noise_key).ok()?;
-                let applicant = Applicant { node: request.node, prefix, former: None, listing: None };
-                Some(Verified {
-                    applicant,
-                    noise_key,
-                    binding: request.binding,
-                    name: request.name,
-                    serial: 0,
-                })
+            Application::Join(Request { node, binding, name, .. }) => {
+                binding.verify(&self.members.id(), &node, &noise_key).ok()?;
+                let applicant = Applicant { node, prefix, former: None, listing: None };
+                Some(Verified { applicant, noise_key, binding, name, serial: 0 })
             }
             Application::Renew { chain, listing } => {
                 let chain = Chain::verify(&chain, &self.members.id()).ok()?;
@@ -135,13 +127,9 @@ impl Membership {
                     Some(chain.claims()).filter(|it| it.noise_key == noise_key && it.roles.is_public())?;
                 // A revoked admin can still sign credentials, so they prove no former membership.
                 let former = Some(claims).filter(|_| !self.members.signer_is_revoked(&chain));
+                let address = former.map(|it| it.ipv4.addr());
                 Some(Verified {
-                    applicant: Applicant {
-                        node: claims.node,
-                        prefix,
-                        former: former.map(|it| it.ipv4.addr()),
-                        listing,
-                    },
+                    applicant: Applicant { node: claims.node, prefix, former: address, listing },
                     noise_key,
                     binding: chain.binding(),
                     name: claims.name.as_str().rsplit_once('-')?.0.parse().ok()?,
@@ -170,10 +158,8 @@ impl Membership {
         let has_skipped = would_skip && !self.admitting.places.will_skip();
         let is_urgent = has_skipped || self.admitting.granted.is_multiple_of(PLACES_UNWRITTEN_MAX);
         self.admitting.granted = self.admitting.granted.wrapping_add(1);
-        self.push(MembershipOutput::WriteBy(
-            StateFile::Leases,
-            if is_urgent { now } else { now + PLACES_DELAY },
-        ));
+        let write_at = if is_urgent { now } else { now + PLACES_DELAY };
+        self.push(MembershipOutput::WriteBy(StateFile::Leases, write_at));
         let name = self.public_name(verified, grant.address, context);
         let mut claims =
             self.new_claims(node, verified.noise_key, name.clone(), grant.address, false, context);

@@ -13,7 +13,7 @@ use wire::{Chain, Record};
 
 /// Whether a record's number is too high by this clock, in seconds since 1970. All nodes reject such a record, so that
 /// their records do not differ permanently.
-pub(in crate::node) fn is_ahead(record: &Record, content: &Content, system_s: u64) -> bool {
+pub(crate) fn is_ahead(record: &Record, content: &Content, system_s: u64) -> bool {
     let number = record.body().sequence;
     if let Content::Member { chain, .. } | Content::Reissue { chain } = content {
         is_issued_ahead(chain, system_s)

@@ -1,12 +1,14 @@
 //! Credential renewal: an admin renews credentials that older nodes will soon reject, and settles names and addresses that two nodes
 //! claim.
 
+use super::renaming::renamed;
 use super::{Context, Membership, MembershipOutput, Step};
 use crate::limits::{CREDENTIAL_LIFE_S, RENEWAL_CHECK_INTERVAL};
+use ipnet::Ipv4Net;
 use std::collections::BTreeSet;
 use std::time::Instant;
-use wire::NodeId;
 use wire::credential::Claims;
+use wire::{Name, NodeId};
 
 impl Membership {
     /// Runs the periodic review.
@@ -36,27 +38,22 @@ impl Membership {
         let has_lost =
             |claims: &&Claims| context.naming.named_node(&claims.name, &self.members) != Some(claims.node);
         losers.extend(self.members.invited().filter(has_lost).map(|claims| claims.node));
-        for node in losers {
-            self.push(MembershipOutput::Continue(Step::Settle(node)));
-        }
-        self.push(MembershipOutput::Continue(Step::FindExpiring));
+        let steps = losers.into_iter().map(Step::Settle).chain([Step::FindExpiring]);
+        self.outputs.extend(steps.map(MembershipOutput::Continue));
     }
 
     /// Finds credentials that expire soon.
     pub(super) fn find_expiring(&mut self, context: &Context<'_>) {
         let ends_soon = |claims: &&Claims| claims.expires_s < context.unix_s + CREDENTIAL_LIFE_S / 3;
-        let expiring: Vec<NodeId> =
-            self.members.invited().filter(ends_soon).map(|claims| claims.node).collect();
-        for node in expiring {
-            self.push(MembershipOutput::Continue(Step::Renew(node)));
-        }
+        let expiring = self.members.invited().filter(ends_soon);
+        self.outputs.extend(expiring.map(|claims| MembershipOutput::Continue(Step::Renew(claims.node))));
     }
 
     /// Renews a node's credential, if it is our task to sign it.
     pub(super) fn renew(&mut self, node: &NodeId, context: &mut Context<'_>) {
         if let Some(claims) = self.claims_signed_here(node) {
             // Only the root key can renew an admin's credential.
-            let _ = self.reissue(&claims, claims.name.clone(), claims.ipv4.addr(), context);
+            let _ = self.reissue(claims, context);
         }
     }
 
@@ -68,18 +65,16 @@ impl Membership {
 
     /// Gives another name or address to a node that has lost its own, if it is our task to sign its credential.
     pub(super) fn settle(&mut self, node: &NodeId, context: &mut Context<'_>) {
-        let Some(claims) = self.claims_signed_here(node) else { return };
-        let holds_name = context.naming.named_node(&claims.name, &self.members) == Some(claims.node);
-        let free = |n: &u32| self.must_be_free(&claims.name.numbered(*n), context).is_ok();
-        let name = match (2..10_000).find(free) {
-            Some(n) if !holds_name => claims.name.numbered(n),
-            Some(_) | None => claims.name.clone(),
-        };
-        let is_shared =
-            self.members.iter().any(|c| c.node != claims.node && c.ipv4.addr() == claims.ipv4.addr());
-        let address = if is_shared { self.free_address(None, None) } else { Ok(claims.ipv4.addr()) };
-        if let Ok(address) = address {
-            let _ = self.reissue(&claims, name, address, context);
+        let Some(mut claims) = self.claims_signed_here(node) else { return };
+        if self.members.iter().any(|c| c.node != claims.node && c.ipv4.addr() == claims.ipv4.addr()) {
+            let Ok(address) = self.free_address(None, None) else { return };
+            claims.ipv4 = Ipv4Net::new_assert(address, claims.ipv4.prefix_len());
         }
+        let holds_name = context.naming.named_node(&claims.name, &self.members) == Some(claims.node);
+        let is_free = |name: &Name| self.must_be_free(name, context).is_ok();
+        if !holds_name && let Some(name) = (2..10_000).map(|n| claims.name.numbered(n)).find(is_free) {
+            claims = renamed(claims, name, context.unix_s);
+        }
+        let _ = self.reissue(claims, context);
     }
 }

@@ -35,7 +35,7 @@ const MEMBER_ADDRESSES_MIN: usize = 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Way {
     /// Direct.
-    Straight(Remote),
+    Direct(Remote),
     /// Through a member, which identifies the joiner by a number.
     Through { member: NodeId, joiner: u64 },
 }
@@ -45,16 +45,16 @@ impl Way {
     /// LAN from another socket than the one it continues with.
     pub(super) fn bytes(&self) -> Vec<u8> {
         match self {
-            Self::Straight(remote) => address_of(*remote).ip().to_string().into_bytes(),
+            Self::Direct(remote) => address_of(*remote).ip().to_string().into_bytes(),
             Self::Through { member, joiner } => [&member.0[..], &joiner.to_be_bytes()].concat(),
         }
     }
 }
 
-/// When we announced an invite to a member, and when it expires there.
+/// When we announced an invite to a member, and when to repeat or withdraw that.
 struct InviteAnnouncement {
     at: Instant,
-    until: Instant,
+    next: Instant,
 }
 
 /// An invite that an admin has announced to us.
@@ -89,28 +89,15 @@ pub(super) struct EnrolmentRelay {
 impl EnrolmentRelay {
     /// When to announce an invite again, or to remove expired state.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let announced = self
-            .announced
-            .values()
-            .map(|announced| announced.until.min(announced.at + ENROLMENT_RELAY_INTERVAL));
+        let announced = self.announced.values().map(|announced| announced.next);
         let relayed = self.relayed.iter().map(|relayed| relayed.until);
         announced.chain(relayed).chain(self.joiners.iter().map(|joiner| joiner.since + ENROLMENT_LIFE)).min()
-    }
-
-    /// Whether any member relays for this invite of ours.
-    fn is_announced(&self, invite: &InviteId) -> bool {
-        self.announced.keys().any(|(_, announced)| announced == invite)
     }
 }
 
 impl Membership {
-    /// Announces invites to members, and removes expired state.
-    pub(super) fn run_enrolment_relay(&mut self, context: &Context<'_>, now: Instant) {
-        self.notify_relaying_members(context, now);
-        self.forget_relayed_invites(now);
-    }
-
-    fn notify_relaying_members(&mut self, context: &Context<'_>, now: Instant) {
+    /// Announces our open invites to members, and withdraws the others.
+    pub(super) fn notify_relaying_members(&mut self, context: &Context<'_>, now: Instant) {
         let open = self.open_invites(context.system_s);
         if open.is_empty() && self.relay.announced.is_empty() {
             return;
@@ -119,9 +106,8 @@ impl Membership {
         let is_over = |(node, invite): &(NodeId, InviteId)| {
             !members.contains(node) || !open.iter().any(|(id, _)| id == invite)
         };
-        let over: Vec<_> = self.relay.announced.keys().filter(|key| is_over(key)).copied().collect();
-        for (node, invite) in over {
-            self.relay.announced.remove(&(node, invite));
+        let over: Vec<_> = self.relay.announced.extract_if(.., |key, _| is_over(key)).collect();
+        for ((node, invite), _) in over {
             self.send(node, Message::RelayEnrolment { invite, mac_key: [0; 32].into(), open_s: 0 });
         }
         for node in members {
@@ -142,28 +128,27 @@ impl Membership {
         // After a new handshake, the member may have restarted and forgotten the invite.
         let handshake = context.peers.get(&node).and_then(|peer| peer.last_handshake);
         let is_due = |announced: &InviteAnnouncement| {
-            let is_old = now >= announced.until.min(announced.at + ENROLMENT_RELAY_INTERVAL);
-            is_old || handshake.is_some_and(|handshake| handshake > announced.at)
+            now >= announced.next || handshake.is_some_and(|handshake| handshake > announced.at)
         };
         if !self.relay.announced.get(&(node, invite)).is_none_or(is_due) {
             return;
         }
-        let Some(issued) = self.invites.iter().find(|issued| issued.id == invite) else { return };
+        let Some(issued) = self.issued(&invite) else { return };
         let mac_key = wire::invite::mac_key(&issued.secret).into();
         self.send(node, Message::RelayEnrolment { invite, mac_key, open_s });
-        let until = now + Duration::from_secs(open_s);
-        self.relay.announced.insert((node, invite), InviteAnnouncement { at: now, until });
+        let next = now + Duration::from_secs(open_s).min(ENROLMENT_RELAY_INTERVAL);
+        self.relay.announced.insert((node, invite), InviteAnnouncement { at: now, next });
     }
 
     /// Our open invites with the seconds that they remain open: the latest ones, as many as a member accepts.
-    pub(in crate::node) fn open_invites(&self, system_s: u64) -> Vec<(InviteId, u64)> {
+    pub(crate) fn open_invites(&self, system_s: u64) -> Vec<(InviteId, u64)> {
         if !self.is_admin() {
             return vec![];
         }
         let open = self.invites.iter().rev().filter_map(|issued| {
             // A joiner that has just used the invite may have to request its answer again, perhaps through a member.
-            let is_asked = self.relay.is_announced(&issued.id)
-                && self.issuing.lately.iter().any(|enrolment| enrolment.is_of(&issued.id));
+            let is_asked = self.relay.announced.keys().any(|(_, invite)| *invite == issued.id)
+                && self.issuing.used.iter().any(|used| used.invite == issued.id);
             let left_s = if issued.used_by.is_none() { issued.seconds_left(system_s) } else { 0 };
             let open_s = if is_asked { left_s.max(ENROLMENT_LIFE.as_secs()) } else { left_s };
             (open_s > 0).then_some((issued.id, open_s))
@@ -173,7 +158,7 @@ impl Membership {
 
     /// Members that relay enrolments for us: anchors first, then those that already do. Members behind NATs are chosen
     /// only if there are no others, because a joiner would probably not reach them.
-    fn relaying_members(&self, context: &Context<'_>) -> Vec<NodeId> {
+    pub(super) fn relaying_members(&self, context: &Context<'_>) -> Vec<NodeId> {
         let mut links = context.peers.links();
         links.retain(|(node, _)| !self.members.is_public(node));
         if links.iter().any(|(node, _)| can_be_dialled(node, context)) {
@@ -204,22 +189,18 @@ impl Membership {
         public_first(all.copied().take(ADDRESSES_MAX).collect())
     }
 
-    /// The contacts for a new member: the member that relayed its enrolment, and other relays that can be dialled.
+    /// The contacts for a new member: the member that relayed its enrolment, and those of `others` that can be dialled.
     /// Members behind NATs are left out: datagrams that they did not ask for make hole punching harder, and the new
     /// member meets them through the first contact.
-    pub(super) fn contacts_for(&self, way: &Way, context: &Context<'_>) -> Vec<Contact> {
-        self.contacts_among(self.relaying_members(context), way, context)
-    }
-
     pub(super) fn contacts_among(
         &self,
         others: Vec<NodeId>,
-        way: &Way,
+        way: Way,
         context: &Context<'_>,
     ) -> Vec<Contact> {
         let through = match way {
-            Way::Through { member, .. } => Some(*member),
-            Way::Straight(_) => None,
+            Way::Through { member, .. } => Some(member),
+            Way::Direct(_) => None,
         };
         let others =
             others.into_iter().filter(|node| Some(*node) != through && can_be_dialled(node, context));
@@ -244,14 +225,14 @@ impl Membership {
 
     /// Number of invites that we relay for, and the numbers of their joiners.
     #[cfg(test)]
-    pub(in crate::node) fn relays_for(&self) -> (usize, Vec<u64>) {
+    pub(crate) fn relays_for(&self) -> (usize, Vec<u64>) {
         (self.relay.relayed.len(), self.relay.joiners.iter().map(|joiner| joiner.number).collect())
     }
 }
 
 /// Whether a member can be dialled from outside, according to its link state.
 pub(super) fn can_be_dialled(node: &NodeId, context: &Context<'_>) -> bool {
-    context.topology.state(node).is_some_and(|state| state.is_anchor || !state.may_translate())
+    context.topology.state(node).is_some_and(|state| state.may_be_dialled())
 }
 
 /// Sorts public addresses before private ones.

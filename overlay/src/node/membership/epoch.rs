@@ -31,17 +31,17 @@ use wire::{Commitment, Kind, NetworkSecret, NodeId, Record};
 #[derive(Default)]
 pub(super) struct Epochs {
     /// The epoch of the latest record.
-    latest: Option<Epoch>,
+    pub(super) latest: Option<Epoch>,
     /// Revoked nodes that are not covered by a new secret yet: those with the lowest ids, up to [`EPOCH_NODES_MAX`].
     named: BTreeSet<NodeId>,
     /// When we create a new secret, if one is needed.
     due: Option<Instant>,
     /// A new secret that is being written to disk.
-    pending_epoch: Option<PendingEpoch>,
+    pending: Option<PendingEpoch>,
     /// Since when the current secret is in use.
     begun: Option<Instant>,
     /// The secret that we request from our peers.
-    secret_request: Option<SecretRequest>,
+    request: Option<SecretRequest>,
     /// Since when the latest record has counted more revocations than we know.
     overstated: Option<Instant>,
     /// When we last sent the secret to each peer, within [`SECRET_SEND_PAUSE`].
@@ -65,25 +65,20 @@ struct SecretRequest {
 }
 
 impl Epochs {
-    /// Number of the latest epoch; 0 if there is no record of any.
-    pub(super) fn latest(&self) -> u32 {
-        self.latest.as_ref().map_or(0, |epoch| epoch.number)
-    }
-
-    fn cover(&self) -> u32 {
+    fn covered_revocations(&self) -> u32 {
         self.latest.as_ref().map_or(0, |epoch| epoch.revocations)
     }
 
     /// When to create a new secret, or to request the latest one.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let secret_request = self.secret_request.as_ref().map(|secret_request| secret_request.next);
-        [self.due, secret_request].into_iter().flatten().min()
+        let request = self.request.as_ref().map(|request| request.next);
+        [self.due, request].into_iter().flatten().min()
     }
 
     /// Notes the ticket of the write that a new secret waits for.
     pub(super) fn handle_ticket(&mut self, ticket: u64) {
-        if let Some(pending_epoch) = &mut self.pending_epoch {
-            pending_epoch.ticket.get_or_insert(ticket);
+        if let Some(pending) = &mut self.pending {
+            pending.ticket.get_or_insert(ticket);
         }
     }
 }
@@ -91,20 +86,26 @@ impl Epochs {
 impl Membership {
     /// The latest epoch, if we have its record but not its secret.
     fn missing_epoch(&self) -> Option<&Epoch> {
-        let current = self.members.network.secrets.current();
-        let own = || Commitment::of(&self.members.id(), current);
-        let latest = self.epochs.latest.as_ref().filter(|latest| latest.number >= current.epoch())?;
-        (latest.commitment != own()).then_some(latest)
+        let current = self.members.network.secrets.current().epoch();
+        self.epochs
+            .latest
+            .as_ref()
+            .filter(|latest| latest.number >= current && latest.commitment != self.commitment())
+    }
+
+    /// The commitment to the secret that we use.
+    pub(crate) fn commitment(&self) -> Commitment {
+        Commitment::of(&self.members.id(), self.members.network.secrets.current())
     }
 
     /// The number of the missing epoch, if our peers should have sent us its secret by now.
-    pub(in crate::node) fn withheld_epoch(&self, now: Instant) -> Option<u32> {
-        let since = self.epochs.secret_request.as_ref().map(|secret_request| secret_request.since)?;
+    pub(crate) fn withheld_epoch(&self, now: Instant) -> Option<u32> {
+        let since = self.epochs.request.as_ref().map(|request| request.since)?;
         self.missing_epoch().filter(|_| now >= since + SECRET_MISSED_AFTER).map(|epoch| epoch.number)
     }
 
     /// Finds the latest epoch again after its records have changed.
-    pub(in crate::node) fn handle_epoch_records(&mut self, context: &Context<'_>, now: Instant) {
+    pub(crate) fn handle_epoch_records(&mut self, context: &Context<'_>, now: Instant) {
         let network = self.members.id();
         let epoch = |record: &Record| match record.content(&network) {
             Ok(Content::Epoch { epoch, .. }) => Some(epoch),
@@ -113,8 +114,8 @@ impl Membership {
         let rank = |epoch: &Epoch| (epoch.number, std::cmp::Reverse(epoch.commitment));
         self.epochs.latest = context.registry.of_kind(Kind::Epoch).filter_map(epoch).max_by_key(rank);
         let commitment = self.missing_epoch().map(|epoch| epoch.commitment);
-        if self.epochs.secret_request.as_ref().map(|secret_request| secret_request.commitment) != commitment {
-            self.epochs.secret_request = commitment.map(|commitment| SecretRequest {
+        if self.epochs.request.as_ref().map(|request| request.commitment) != commitment {
+            self.epochs.request = commitment.map(|commitment| SecretRequest {
                 commitment,
                 since: now,
                 next: now + SECRET_ASK_DELAY,
@@ -127,7 +128,7 @@ impl Membership {
     }
 
     /// Notes that the next secret must exclude this node, because it was revoked.
-    pub(in crate::node) fn handle_exclusion(&mut self, node: NodeId, now: Instant) {
+    pub(crate) fn handle_exclusion(&mut self, node: NodeId, now: Instant) {
         self.epochs.named.insert(node);
         while self.epochs.named.len() > EPOCH_NODES_MAX {
             self.epochs.named.pop_last();
@@ -142,20 +143,17 @@ impl Membership {
             // Anyone can get the secret of an open network, so a new one would exclude no machine.
             return;
         }
-        let is_covered = self.members.revocation_count() <= self.epochs.cover();
+        let is_covered = self.members.revocation_count() <= self.epochs.covered_revocations();
         if is_covered && self.missing_epoch().is_none() {
             self.epochs.named.clear();
         }
         // If the latest record counts more revocations than there are, no member sends its secret, and further
         // revocations do not cause a new one.
-        let is_overstated = self.members.revocation_count() < self.epochs.cover();
+        let is_overstated = self.members.revocation_count() < self.epochs.covered_revocations();
         self.epochs.overstated = is_overstated.then(|| self.epochs.overstated.unwrap_or(now));
-        let since = [
-            self.epochs.secret_request.as_ref().map(|secret_request| secret_request.since),
-            self.epochs.overstated,
-        ];
+        let since = [self.epochs.request.as_ref().map(|request| request.since), self.epochs.overstated];
         let lost = since.into_iter().flatten().min().map(|since| since + SECRET_LOST_AFTER);
-        let at = match (self.is_admin() && self.epochs.pending_epoch.is_none(), is_covered) {
+        let at = match (self.is_admin() && self.epochs.pending.is_none(), is_covered) {
             (false, _) => None,
             (true, false) => Some(now + EPOCH_PATIENCE),
             (true, true) => lost,
@@ -178,17 +176,16 @@ impl Membership {
     /// Schedules a new secret after we have revoked a node: now, or together with other recent revocations.
     pub(super) fn begin_epoch_soon(&mut self, now: Instant) {
         let at = self.epochs.begun.map_or(now, |begun| begun + EPOCH_PAUSE).max(now);
-        if self.epochs.pending_epoch.is_none() && !self.members.is_open() {
+        if self.epochs.pending.is_none() && !self.members.is_open() {
             self.epochs.due = Some(self.epochs.due.map_or(at, |due| due.min(at)));
         }
     }
 
     pub(super) fn run_epochs(&mut self, context: &mut Context<'_>, now: Instant) {
-        if self.epochs.due.is_some_and(|at| now >= at) {
-            self.epochs.due = None;
+        if self.epochs.due.take_if(|at| now >= *at).is_some() {
             self.make_epoch(context, now);
         }
-        if self.epochs.secret_request.as_ref().is_some_and(|secret_request| now >= secret_request.next) {
+        if self.epochs.request.as_ref().is_some_and(|request| now >= request.next) {
             self.ask_for_secret(context, now);
         }
     }
@@ -196,7 +193,7 @@ impl Membership {
     /// Creates a new secret and queues the write. The secret is not used before it is on disk.
     fn make_epoch(&mut self, context: &mut Context<'_>, now: Instant) {
         let current = self.members.network.secrets.current().epoch();
-        let number = current.max(self.epochs.latest()).saturating_add(1);
+        let number = current.max(self.latest_epoch()).saturating_add(1);
         if u64::from(number) > epoch_max(context.system_s) {
             // An admin has used the highest number that the clock allows. Another number becomes valid every second.
             self.epochs.due = Some(now + PERSIST_RETRY);
@@ -206,18 +203,13 @@ impl Membership {
         let epoch = Epoch {
             number,
             commitment: Commitment::of(&self.members.id(), &secret),
-            nodes: self.epochs.named.iter().copied().filter(|node| self.is_out(node)).collect(),
+            nodes: self.epochs.named.iter().copied().filter(|node| self.members.is_former(node)).collect(),
             revocations: self.members.revocation_count(),
         };
         let mut network = self.members.network.clone();
         network.secrets.replace(secret.clone(), context.unix_s);
         self.push(MembershipOutput::WriteFirst { file: StateFile::Network, bytes: network.encode() });
-        self.epochs.pending_epoch = Some(PendingEpoch { ticket: None, secret, epoch });
-    }
-
-    /// Whether a node is really revoked. If an admin revokes another admin without the root key, that has no effect.
-    fn is_out(&self, node: &NodeId) -> bool {
-        self.members.chain(node).is_some_and(|chain| self.members.is_revoked(chain))
+        self.epochs.pending = Some(PendingEpoch { ticket: None, secret, epoch });
     }
 
     /// Handles the end of a write. If it contained a new secret, we use the secret and publish its epoch.
@@ -229,12 +221,10 @@ impl Membership {
         context: &Context<'_>,
         now: Instant,
     ) {
-        let Some(pending_epoch) =
-            self.epochs.pending_epoch.take_if(|pending_epoch| pending_epoch.ticket == Some(ticket))
-        else {
+        let Some(pending) = self.epochs.pending.take_if(|pending| pending.ticket == Some(ticket)) else {
             return;
         };
-        let PendingEpoch { secret, epoch, .. } = pending_epoch;
+        let PendingEpoch { secret, epoch, .. } = pending;
         let is_latest = self.epochs.latest.as_ref().is_none_or(|latest| latest.number < epoch.number);
         if !written || !is_latest || self.is_revoked {
             // Another admin was faster, or the write has failed.
@@ -248,22 +238,11 @@ impl Membership {
         if !is_last_write {
             self.push(MembershipOutput::Write(StateFile::Network));
         }
-        self.publish_epoch(epoch, context);
+        let sequence = epoch.number.into();
+        let content = Box::new(Content::Epoch { epoch, by: Box::new(self.members.own().clone()) });
+        self.push(MembershipOutput::Put { content, sequence });
         // The record of the epoch decides which peers may have the secret.
         self.push(MembershipOutput::Continue(Step::BroadcastSecret));
-    }
-
-    fn publish_epoch(&mut self, epoch: Epoch, context: &Context<'_>) {
-        let number = u64::from(epoch.number);
-        let content = Content::Epoch { epoch, by: Box::new(self.members.own().clone()) };
-        match content.sign(number, context.unix_s, &context.identity.signing, None) {
-            Ok(record) => {
-                let record = Box::new(record);
-                let content = Box::new(content);
-                self.push(MembershipOutput::Put { record, content });
-            }
-            Err(_) => self.count_drop(DropReason::Record),
-        }
     }
 
     /// Starts to use a secret.
@@ -279,18 +258,15 @@ impl Membership {
     /// that epoch's author knew more revocations than we do, the peer may be one of the revoked nodes, so the answer is
     /// no.
     fn may_have_secret(&self, node: &NodeId, context: &Context<'_>) -> bool {
-        if self.members.revocation_count() < self.epochs.cover() {
+        if self.members.revocation_count() < self.epochs.covered_revocations() {
             return false;
         }
         // An admin cannot revoke another admin, so naming one has no effect.
-        let is_admin = self.members.credentials(node).is_some_and(|claims| claims.roles.admin);
+        let is_admin = self.members.is_admin(node);
         let is_named =
             !is_admin && self.epochs.latest.as_ref().is_some_and(|epoch| epoch.nodes.contains(node));
-        let is_member = self
-            .members
-            .chain(node)
-            .is_some_and(|chain| self.refusal(chain, context.unix_s, context.system_s).is_none());
-        is_member && !is_named
+        let is_accepted = |chain| self.refusal(chain, context.unix_s, context.system_s).is_none();
+        !is_named && self.members.chain(node).is_some_and(is_accepted)
     }
 
     /// Sends the secret to all connected peers that may have it.
@@ -308,17 +284,16 @@ impl Membership {
         }
         self.epochs.sent_at.insert(node, now);
         let current = self.members.network.secrets.current();
-        let epoch = current.epoch();
         let secret = (*current.bytes()).into();
-        let message = Message::Epoch(EpochMessage::Secret { epoch, secret });
+        let message = Message::Epoch(EpochMessage::Secret { epoch: current.epoch(), secret });
         self.push(MembershipOutput::SendSecret { to: node, message });
     }
 
     /// Handles a new session. If the peer's handshake used an earlier secret, it gets the latest record and then the
     /// secret.
-    pub(in crate::node) fn handle_session(&mut self, node: NodeId, context: &Context<'_>, now: Instant) {
-        if let Some(secret_request) = &mut self.epochs.secret_request {
-            secret_request.next = secret_request.next.min(now + SECRET_ASK_DELAY);
+    pub(crate) fn handle_session(&mut self, node: NodeId, context: &Context<'_>, now: Instant) {
+        if let Some(request) = &mut self.epochs.request {
+            request.next = request.next.min(now + SECRET_ASK_DELAY);
         }
         let current = self.members.network.secrets.current();
         let shown = context.peers.get(&node).and_then(|peer| peer.epoch);
@@ -326,7 +301,7 @@ impl Membership {
         if !is_behind || self.missing_epoch().is_some() || !self.may_have_secret(&node, context) {
             return;
         }
-        let own = Commitment::of(&self.members.id(), current).to_string();
+        let own = self.commitment().to_string();
         let record = context.registry.of_kind(Kind::Epoch).find(|record| record.body().name == own);
         if let Some(record) = record {
             self.push(MembershipOutput::SendRecord { to: node, record: Box::new(record.clone()) });
@@ -336,18 +311,18 @@ impl Membership {
 
     fn ask_for_secret(&mut self, context: &mut Context<'_>, now: Instant) {
         if self.is_revoked {
-            self.epochs.secret_request = None;
+            self.epochs.request = None;
             return;
         }
         let peers: Vec<NodeId> = context.peers.connected().map(|peer| peer.node).collect();
         let asked = context.random.some_of(peers, SECRET_ASKED);
-        let Some(secret_request) = &mut self.epochs.secret_request else { return };
-        secret_request.next = now + secret_request.pause;
-        secret_request.pause = (secret_request.pause * 2).min(SECRET_ASK_PAUSE_MAX);
-        let message = Message::Epoch(EpochMessage::Ask { commitment: secret_request.commitment });
+        let Some(request) = &mut self.epochs.request else { return };
+        request.next = now + request.pause;
+        request.pause = (request.pause * 2).min(SECRET_ASK_PAUSE_MAX);
+        let message = Message::Epoch(EpochMessage::Ask { commitment: request.commitment });
         if asked.is_empty() {
             // A secret does not count as withheld while no peer is connected.
-            secret_request.since = now;
+            request.since = now;
         }
         for node in asked {
             self.send(node, message.clone());
@@ -356,7 +331,7 @@ impl Membership {
     }
 
     /// Handles a peer's request for the secret, or its answer to ours.
-    pub(in crate::node) fn handle_epoch(
+    pub(crate) fn handle_epoch(
         &mut self,
         node: NodeId,
         message: EpochMessage,
@@ -365,8 +340,7 @@ impl Membership {
     ) {
         match message {
             EpochMessage::Ask { commitment } => {
-                let current = self.members.network.secrets.current();
-                if commitment == Commitment::of(&self.members.id(), current) {
+                if commitment == self.commitment() {
                     self.send_secret(node, context, now);
                 }
             }

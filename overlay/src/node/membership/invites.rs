@@ -3,14 +3,14 @@
 use super::{Context, Membership, MembershipOutput};
 use crate::limits::{DELEGATED_LENGTH_MAX, INVITE_LIFE_MAX, INVITE_MEMORY_S, INVITES_MAX};
 use crate::members::Members;
+use crate::node::naming::Naming;
 use crate::node::{CommandError, InviteRequest};
 use crate::state::{IssuedInvite, StateFile};
 use routing::Taken;
 use routing::range::{AddressError, allocate_ipv4};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
-use wire::credential::CLOCK_SKEW_S;
-use wire::credential::{Claims, SERVICES_MAX, TAGS_MAX};
+use wire::credential::{CLOCK_SKEW_S, Claims, SERVICES_MAX, TAGS_MAX};
 use wire::invite::InviteRole;
 use wire::{Invite, InviteId, Name, NodeId};
 
@@ -39,7 +39,7 @@ impl Membership {
     }
 
     /// Creates an invite, and writes the state file.
-    pub(in crate::node) fn invite(
+    pub(crate) fn invite(
         &mut self,
         request: &InviteRequest,
         context: &mut Context<'_>,
@@ -55,7 +55,7 @@ impl Membership {
         if let Some(name) = &request.name {
             self.must_be_free(name, context)?;
         }
-        self.check_delegation(&request.services, context)?;
+        self.check_delegation(&request.services, context.naming)?;
         self.check_tags(request, role, context)?;
         let requested = request.address.map(|address| self.requested_ipv4(address)).transpose()?;
         let address = requested.map(|requested| self.free_address(Some(requested), None)).transpose()?;
@@ -92,8 +92,7 @@ impl Membership {
         })
     }
 
-    /// Removes an invite whose state file could not be written.
-    pub(in crate::node) fn forget_invite(&mut self, id: &InviteId) {
+    pub(crate) fn forget_invite(&mut self, id: &InviteId) {
         self.invites.retain(|invite| invite.id != *id);
     }
 
@@ -112,8 +111,8 @@ impl Membership {
         if self.members.is_public(&selected.node) {
             return Err(CommandError::Public(selected.name));
         }
-        let is_admin = self.members.chain(&selected.node).is_some_and(|chain| chain.claims().roles.admin);
-        let role = if is_admin { InviteRole::Admin } else { InviteRole::Member };
+        let role =
+            if self.members.has_admin_role(&selected.node) { InviteRole::Admin } else { InviteRole::Member };
         Ok((Some(selected.node), role))
     }
 
@@ -139,20 +138,15 @@ impl Membership {
         self.sign_claims(claims, own.binding(), context).map(drop)
     }
 
-    pub(super) fn check_delegation(
-        &self,
-        services: &[Name],
-        context: &Context<'_>,
-    ) -> Result<(), CommandError> {
+    pub(crate) fn check_delegation(&self, services: &[Name], naming: &Naming) -> Result<(), CommandError> {
         let length: usize = services.iter().map(|name| name.as_str().len()).sum();
         if services.len() > SERVICES_MAX || length > DELEGATED_LENGTH_MAX {
             return Err(CommandError::TooManyServices);
         }
         // An admin may delegate a service name that another node uses, but not the name of a node or guest.
         let is_taken = |name: &&Name| {
-            let ownership = context.naming.ownership(name, &self.members);
-            context.naming.named_node(name, &self.members).is_some()
-                || ownership.is_some_and(|ownership| ownership.is_guest)
+            let is_guest = naming.ownership(name, &self.members).is_some_and(|ownership| ownership.is_guest);
+            is_guest || naming.named_node(name, &self.members).is_some()
         };
         services.iter().find(is_taken).map_or(Ok(()), |name| Err(CommandError::NameTaken(name.clone())))
     }
@@ -162,7 +156,7 @@ impl Membership {
         context.naming.must_be_free(name, &self.members, &self.invites)
     }
 
-    pub(super) fn requested_ipv4(&self, address: IpAddr) -> Result<Ipv4Addr, CommandError> {
+    pub(crate) fn requested_ipv4(&self, address: IpAddr) -> Result<Ipv4Addr, CommandError> {
         match address {
             IpAddr::V4(address) => Ok(address),
             IpAddr::V6(_) => Err(CommandError::Ipv6(address, self.members.range())),
@@ -171,7 +165,7 @@ impl Membership {
 
     /// A free address of the range: `requested` if given, else the lowest. `own` is the invite that may use the address it
     /// reserves.
-    pub(super) fn free_address(
+    pub(crate) fn free_address(
         &self,
         requested: Option<Ipv4Addr>,
         own: Option<&InviteId>,
@@ -181,7 +175,7 @@ impl Membership {
 }
 
 /// Addresses in use, and those reserved by open invites other than `own`.
-pub(in crate::node) fn taken(members: &Members, invites: &[IssuedInvite], own: Option<&InviteId>) -> Taken {
+pub(crate) fn taken(members: &Members, invites: &[IssuedInvite], own: Option<&InviteId>) -> Taken {
     let mut taken = members.taken();
     let open = invites.iter().filter(|invite| invite.used_by.is_none() && Some(&invite.id) != own);
     taken.addresses.extend(open.filter_map(IssuedInvite::address));
@@ -189,6 +183,6 @@ pub(in crate::node) fn taken(members: &Members, invites: &[IssuedInvite], own: O
 }
 
 /// Whether an open invite reserves a name.
-pub(in crate::node) fn is_promised(name: &Name, invites: &[IssuedInvite]) -> bool {
+pub(crate) fn is_promised(name: &Name, invites: &[IssuedInvite]) -> bool {
     invites.iter().any(|invite| invite.used_by.is_none() && invite.name.as_ref() == Some(name))
 }

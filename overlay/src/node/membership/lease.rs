@@ -8,6 +8,7 @@ use crate::joiner::{JoinError, JoinOutput, Joiner, Renewal};
 use crate::limits::{ENTRANCES_MAX, LEASE_PAUSE, LEASE_RETRY, PUBLIC_MEMBERS_DEFAULT, UPLINK_OFFER_S};
 use crate::members::has_lease_ended;
 use crate::node::DhtEvent;
+use crate::peer::Peer;
 use nat::Remote;
 use std::time::{Duration, Instant};
 use wire::credential::CLOCK_SKEW_S;
@@ -38,28 +39,23 @@ impl Lease {
 
 impl Membership {
     /// Whether this node joined with the public link.
-    pub(in crate::node) fn is_public(&self) -> bool {
+    pub(crate) fn is_public(&self) -> bool {
         self.members.own().claims().roles.is_public()
     }
 
-    pub(in crate::node) fn is_renewing(&self) -> bool {
+    pub(crate) fn is_renewing(&self) -> bool {
         self.lease.attempt.is_some()
     }
 
     /// Passes entrances from the DHT to the renewal.
-    pub(in crate::node) fn handle_dht(&mut self, event: &DhtEvent, now: Instant) {
+    pub(crate) fn handle_dht(&mut self, event: &DhtEvent, now: Instant) {
         if let Some((joiner, _)) = &mut self.lease.attempt {
             joiner.handle_dht(event.clone(), now);
         }
     }
 
     /// Starts a renewal if one is due.
-    pub(in crate::node) fn review_lease(
-        &mut self,
-        listing: Option<Listing>,
-        context: &mut Context<'_>,
-        now: Instant,
-    ) {
+    pub(crate) fn review_lease(&mut self, listing: Option<Listing>, context: &mut Context<'_>, now: Instant) {
         if !self.is_public() || self.is_revoked || self.is_renewing() {
             return;
         }
@@ -93,7 +89,8 @@ impl Membership {
             Joiner::new(link, context.identity.clone(), name.clone(), false, context.random.bytes(), now);
         joiner.handle_renewal(Renewal { chain: chain.clone(), listing, admin, revoked });
         joiner.handle_entrances(self.entrances(admin, context).into_iter().rev());
-        (self.lease.attempt, self.lease.asked) = (Some((Box::new(joiner), now)), listing);
+        self.lease.attempt = Some((Box::new(joiner), now));
+        self.lease.asked = listing;
         self.push(MembershipOutput::InvitesChanged);
     }
 
@@ -103,12 +100,9 @@ impl Membership {
             context.peers.keys().filter(|node| !self.members.is_public(node) && Some(**node) != admin);
         let others = context.random.some_of(others.copied().collect(), ENTRANCES_MAX);
         let peers = admin.iter().chain(&others).filter_map(|node| context.peers.get(node));
-        let remotes = peers.flat_map(|peer| {
-            context
-                .peers
-                .direct_remote(&peer.node)
-                .map_or_else(|| peer.paths.targets(), |remote| vec![remote])
-        });
+        let direct = |peer: &Peer| context.peers.direct_remote(&peer.node);
+        let remotes =
+            peers.flat_map(|peer| direct(peer).map_or_else(|| peer.paths.targets(), |remote| vec![remote]));
         remotes.filter(Remote::is_direct).take(ENTRANCES_MAX).collect()
     }
 
@@ -149,12 +143,13 @@ impl Membership {
     }
 
     fn end_attempt(&mut self, paused_until: Instant) {
-        (self.lease.attempt, self.lease.paused_until) = (None, Some(paused_until));
+        self.lease.attempt = None;
+        self.lease.paused_until = Some(paused_until);
         self.push(MembershipOutput::InvitesChanged);
     }
 
     /// A sentence about a failed renewal or a refused listing.
-    pub(in crate::node) fn lease_problem(&self) -> Option<String> {
+    pub(crate) fn lease_problem(&self) -> Option<String> {
         let is_unlisted = self.members.own().claims().roles.admission == Admission::Unlisted;
         match self.lease.failure {
             Some((JoinError::Refused(refusal), _)) => Some(format!("An admin refuses to renew this membership: {refusal}.")),

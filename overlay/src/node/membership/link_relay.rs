@@ -30,12 +30,8 @@ struct Relayed {
 
 impl Membership {
     /// Whether this node answers joiners with the link.
-    pub(in crate::node) fn is_entrance(&self) -> bool {
+    pub(crate) fn is_entrance(&self) -> bool {
         self.members.own().claims().roles.admission == Admission::Invited && !self.is_revoked
-    }
-
-    pub(super) fn link_key(&self) -> [u8; 32] {
-        wire::invite::mac_key(&wire::open::link_secret(&self.members.id()))
     }
 
     /// Handles a datagram that a worker has admitted. Returns `None` if it is dropped.
@@ -61,7 +57,7 @@ impl Membership {
         let admins: Vec<NodeId> = self.settings().pools.iter().filter(is_ready).copied().collect();
         let admin = admin_for(conversation, &admins)?;
         if admin == own {
-            return self.take_application(message, Way::Straight(remote), context, now);
+            return self.take_application(message, Way::Direct(remote), context, now);
         }
         self.link_relay.0.truncate(LINK_JOINERS_MAX - 1);
         self.link_relay.0.push_front(Relayed { admin, remote, conversation, stage });

@@ -17,31 +17,23 @@ pub(super) struct WantedName {
     /// Number of requests sent to admins.
     asked: usize,
     /// When to ask the next admin.
-    next: Instant,
+    pub(super) next: Instant,
     until: Instant,
 }
 
-impl WantedName {
-    pub(super) fn deadline(&self) -> Instant {
-        self.next
-    }
-}
-
 impl Membership {
-    /// Renames a node, or this one if `selector` is `None`. If this requires another admin, the new name takes effect
-    /// within [`RENAME_PATIENCE`] or not at all.
-    pub(in crate::node) fn rename(
+    pub(crate) fn rename(
         &mut self,
         selector: Option<&str>,
         name: Name,
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<Selected, CommandError> {
-        let own = self.members.own().claims();
-        let (selected, claims) = match selector {
+        let claims = match selector {
             Some(selector) => self.select_claims(selector, context.naming)?,
-            None => (Selected { node: own.node, name: own.name.clone() }, own.clone()),
+            None => self.members.own().claims().clone(),
         };
+        let selected = Selected::from(&claims);
         if claims.name == name {
             return Ok(selected);
         }
@@ -53,19 +45,23 @@ impl Membership {
         if is_own && !self.may_choose(&claims, &name) {
             return Err(CommandError::NameInPolicy(name));
         }
-        match self.rename_node(&claims, name.clone(), context) {
+        match self.reissue(renamed(claims, name.clone(), context.unix_s), context) {
             Err(CommandError::NotAdmin | CommandError::NotRoot) if is_own && !self.is_revoked => {
                 self.wanted_name =
                     Some(WantedName { name, asked: 0, next: now, until: now + RENAME_PATIENCE });
             }
-            renamed => renamed?,
+            reissued => reissued?,
         }
         Ok(selected)
     }
 
-    /// Whether this machine is waiting for a new name.
-    pub(in crate::node) fn wants_name(&self) -> bool {
+    pub(crate) fn wants_name(&self) -> bool {
         self.wanted_name.is_some()
+    }
+
+    /// Whether a node may choose this name itself. Only an admin gives out a name to which rules grant access.
+    fn may_choose(&self, claims: &Claims, name: &Name) -> bool {
+        claims.roles.admin || !self.policy_names.contains(name)
     }
 
     fn must_be_free_for(
@@ -88,19 +84,9 @@ impl Membership {
         if was_its_own && !is_others { Ok(()) } else { self.must_be_free(name, context) }
     }
 
-    fn rename_node(
-        &mut self,
-        claims: &Claims,
-        name: Name,
-        context: &mut Context<'_>,
-    ) -> Result<(), CommandError> {
-        self.must_be_admin()?;
-        self.reissue(claims, name, claims.ipv4.addr(), context)
-    }
-
     /// Handles a member's request for another name. If the name is not available, there is no answer: the member has
     /// already checked that itself.
-    pub(in crate::node) fn handle_rename(&mut self, node: NodeId, name: Name, context: &mut Context<'_>) {
+    pub(crate) fn handle_rename(&mut self, node: NodeId, name: Name, context: &mut Context<'_>) {
         let Some(claims) = self.members.chain(&node).map(|chain| chain.claims().clone()) else {
             return;
         };
@@ -114,7 +100,7 @@ impl Membership {
             && self.must_be_free_for(&claims, &name, context).is_ok()
         {
             // If this fails, another admin may be able to do it.
-            let _refused = self.rename_node(&claims, name, context);
+            let _refused = self.reissue(renamed(claims, name, unix_s), context);
         }
     }
 
@@ -139,10 +125,8 @@ impl Membership {
     }
 }
 
-/// The former name to include in a node's new credentials if `name` is its new name.
-pub(super) fn former_name(old: &Claims, name: &Name, unix_s: u64) -> Option<FormerName> {
-    if old.name == *name {
-        return old.former_name.clone().filter(|former| unix_s < former.until_s);
-    }
-    Some(FormerName { name: old.name.clone(), until_s: unix_s + FORMER_NAME_LIFE_S })
+/// Claims with another name. The current one becomes the former name.
+pub(super) fn renamed(claims: Claims, name: Name, unix_s: u64) -> Claims {
+    let former = FormerName { name: claims.name.clone(), until_s: unix_s + FORMER_NAME_LIFE_S };
+    Claims { name, former_name: Some(former), ..claims }
 }

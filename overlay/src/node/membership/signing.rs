@@ -1,54 +1,16 @@
 //! Signs credentials and revocations, as an admin.
 
-use super::renaming::former_name;
 use super::{Context, Membership, MembershipOutput, Step};
 use crate::limits::CREDENTIAL_LIFE_S;
 use crate::members::serial;
 use crate::node::{CommandError, Event, Selected};
 use ipnet::Ipv4Net;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 use wire::credential::{CHAIN_LENGTH_MAX, Claims, Roles};
 use wire::record::{Content, Key};
 use wire::{Chain, KeyBinding, Kind, Name, NodeId, NoisePublicKey};
 
 impl Membership {
-    /// Assigns an IPv4 mesh address to a node.
-    pub(in crate::node) fn assign(
-        &mut self,
-        selector: &str,
-        address: IpAddr,
-        context: &mut Context<'_>,
-    ) -> Result<Selected, CommandError> {
-        self.must_be_admin()?;
-        let selected = self.select(selector, context.naming)?;
-        let requested = self.requested_ipv4(address)?;
-        let no_such = || CommandError::NoSuchNode(selector.to_owned());
-        let old = self.members.chain(&selected.node).ok_or_else(no_such)?.claims().clone();
-        if old.ipv4.addr() == requested {
-            return Ok(selected);
-        }
-        let address = self.free_address(Some(requested), None)?;
-        self.reissue(&old, old.name.clone(), address, context)?;
-        Ok(selected)
-    }
-
-    /// Replaces the service names that are delegated to a node. No other node can own a delegated name.
-    pub(in crate::node) fn delegate(
-        &mut self,
-        selector: &str,
-        services: Vec<Name>,
-        context: &mut Context<'_>,
-    ) -> Result<Selected, CommandError> {
-        self.must_be_admin()?;
-        self.check_delegation(&services, context)?;
-        let (selected, mut claims) = self.select_claims(selector, context.naming)?;
-        if claims.services != services {
-            claims.services = services;
-            self.reissue(&claims, claims.name.clone(), claims.ipv4.addr(), context)?;
-        }
-        Ok(selected)
-    }
-
     pub(super) fn new_claims(
         &self,
         node: NodeId,
@@ -84,12 +46,6 @@ impl Membership {
         context.unix_s.max(self.members.own().claims().not_before_s)
     }
 
-    /// A node's signature over its Noise key, which each new credential of the node includes.
-    pub(super) fn binding_of(&self, node: &NodeId) -> Result<KeyBinding, CommandError> {
-        let chain = self.members.chain(node).ok_or_else(|| CommandError::NoSuchNode(node.to_string()))?;
-        Ok(chain.binding())
-    }
-
     /// Signs claims: for admins with the root key, for members with our own key.
     pub(super) fn sign_claims(
         &self,
@@ -109,32 +65,25 @@ impl Membership {
         if chain.encode().len() > length_max { Err(CommandError::TooLong) } else { Ok(chain) }
     }
 
-    /// Issues a new credential for a member and publishes it.
-    pub(in crate::node) fn reissue(
-        &mut self,
-        old: &Claims,
-        name: Name,
-        address: Ipv4Addr,
-        context: &Context<'_>,
-    ) -> Result<(), CommandError> {
-        if old.roles.is_public() {
-            return Err(CommandError::Public(old.name.clone()));
+    /// Issues and publishes a new credential for a member, with these claims and the next serial.
+    pub(crate) fn reissue(&mut self, mut claims: Claims, context: &Context<'_>) -> Result<(), CommandError> {
+        if claims.roles.is_public() {
+            return Err(CommandError::Public(claims.name));
         }
         let unix_s = self.signing_time_s(context);
-        let claims = Claims {
-            former_name: former_name(old, &name, context.unix_s),
-            name,
-            ipv4: Ipv4Net::new(address, old.ipv4.prefix_len()).expect("the range's own length"),
-            // Do not use the time: neither a fast clock nor a malicious admin may push serials towards their maximum.
-            serial: old.serial.saturating_add(1),
-            // Keep the old date: with a fast clock, a new one would make older nodes refuse it once the clock is corrected.
-            not_before_s: old.not_before_s.min(unix_s),
-            // Keep a later old date: with a slow clock, the new one may already have passed.
-            expires_s: old.expires_s.max(unix_s + CREDENTIAL_LIFE_S),
-            ..old.clone()
-        };
-        let chain = self.sign_claims(claims, self.binding_of(&old.node)?, context)?;
-        let event = Event::Reissued(old.node, chain.claims().name.clone(), IpAddr::V4(address));
+        claims.former_name.take_if(|former| context.unix_s >= former.until_s);
+        // Do not use the time: neither a fast clock nor a malicious admin may push serials towards their maximum.
+        claims.serial = claims.serial.saturating_add(1);
+        // Keep the old date: with a fast clock, a new one would make older nodes refuse it once the clock is corrected.
+        claims.not_before_s = claims.not_before_s.min(unix_s);
+        // Keep a later old date: with a slow clock, the new one may already have passed.
+        claims.expires_s = claims.expires_s.max(unix_s + CREDENTIAL_LIFE_S);
+        let event = Event::Reissued(claims.node, claims.name.clone(), claims.ipv4.addr().into());
+        let old = self
+            .members
+            .chain(&claims.node)
+            .ok_or_else(|| CommandError::NoSuchNode(claims.node.to_string()))?;
+        let chain = self.sign_claims(claims, old.binding(), context)?;
         self.publish_chain(chain);
         self.push(MembershipOutput::Event(event));
         Ok(())
@@ -148,12 +97,7 @@ impl Membership {
         self.publish(Content::Reissue { chain }, key, true);
     }
 
-    /// Removes a node from the network permanently.
-    pub(in crate::node) fn revoke(
-        &mut self,
-        selector: &str,
-        context: &Context<'_>,
-    ) -> Result<Selected, CommandError> {
+    pub(crate) fn revoke(&mut self, selector: &str, context: &Context<'_>) -> Result<Selected, CommandError> {
         self.must_be_admin()?;
         // Include admins that have left: their signatures stay valid until the root key revokes them.
         let selected = self
@@ -162,8 +106,7 @@ impl Membership {
         if selected.node == context.identity.node() {
             return Err(CommandError::Oneself(selected.name));
         }
-        let is_admin = self.members.chain(&selected.node).is_some_and(|chain| chain.claims().roles.admin);
-        self.revoke_node(selected.node, is_admin, context)?;
+        self.revoke_node(selected.node, self.members.has_admin_role(&selected.node), context)?;
         Ok(selected)
     }
 
@@ -174,18 +117,15 @@ impl Membership {
         context: &Context<'_>,
     ) -> Result<(), CommandError> {
         self.must_be_admin()?;
-        if is_admin && self.members.network.root.is_none() {
-            return Err(CommandError::NotRoot);
-        }
         if is_admin {
+            self.members.network.root.as_ref().ok_or(CommandError::NotRoot)?;
             // The revocation invalidates everything that the admin has signed. Sign it again first.
             for revoked in self.members.revoked_only_by(&node) {
                 self.publish_revocation(revoked, false);
             }
             for chain in self.members.chains_signed_by(node) {
-                let claims = chain.claims().clone();
                 // A credential that no longer fits must not block the revocation. Its node has to join again.
-                let _too_long = self.reissue(&claims, claims.name.clone(), claims.ipv4.addr(), context);
+                let _too_long = self.reissue(chain.claims().clone(), context);
             }
         }
         self.publish_revocation(node, is_admin);
@@ -200,8 +140,7 @@ impl Membership {
         self.publish(Content::Revocation { node, by: Box::new(by), by_root }, key, by_root);
     }
 
-    /// Leaves the network by publishing our own revocation. All peers refuse us afterwards.
-    pub(in crate::node) fn leave(&mut self, force: bool) -> Result<(), CommandError> {
+    pub(crate) fn leave(&mut self, force: bool) -> Result<(), CommandError> {
         let others = self.members.iter().count() > 1;
         if self.members.network.root.is_some() && others && !force {
             return Err(CommandError::LastRoot);

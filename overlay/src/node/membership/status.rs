@@ -13,12 +13,11 @@ use wire::record::{Content, Key};
 use wire::{Chain, Kind, NodeId, Record};
 
 impl Membership {
-    /// Whether this node is an admin.
     pub(super) fn is_admin(&self) -> bool {
         self.members.own().claims().roles.admin && !self.is_revoked
     }
 
-    pub(in crate::node) fn must_be_admin(&self) -> Result<(), CommandError> {
+    pub(crate) fn must_be_admin(&self) -> Result<(), CommandError> {
         if self.is_revoked {
             return Err(CommandError::Revoked);
         }
@@ -28,18 +27,13 @@ impl Membership {
 
     /// Whether we want sessions with a member. Once we are revoked, only with members that may know that we were
     /// reinstated.
-    pub(in crate::node) fn may_be_peer(&self, node: &NodeId) -> bool {
+    pub(crate) fn may_be_peer(&self, node: &NodeId) -> bool {
         !self.is_revoked || self.members.may_know_better(node, &self.members.own().claims().node)
     }
 
     /// Why a node with this credential gets no session. We may know a newer credential of the node than it does.
     /// `unix_s` is the network time, and `system_s` this machine's own clock.
-    pub(in crate::node) fn refusal(
-        &self,
-        shown: &Chain,
-        unix_s: u64,
-        system_s: u64,
-    ) -> Option<HandshakeRefusal> {
+    pub(crate) fn refusal(&self, shown: &Chain, unix_s: u64, system_s: u64) -> Option<HandshakeRefusal> {
         if is_issued_ahead(shown, system_s) {
             return Some(HandshakeRefusal::NotYetValid);
         }
@@ -51,23 +45,23 @@ impl Membership {
     }
 
     /// Stores a verified credential from a handshake or a record. Returns true if it takes precedence over the known one.
-    pub(in crate::node) fn handle_credential(&mut self, chain: Chain) -> bool {
+    pub(crate) fn handle_credential(&mut self, chain: Chain) -> bool {
         self.members.note_chain(chain)
     }
 
     /// Notes the credential in a member record.
-    pub(in crate::node) fn handle_listing(&mut self, chain: &Chain) {
+    pub(crate) fn handle_listing(&mut self, chain: &Chain) {
         self.members.note_listing(chain.claims());
     }
 
     /// Ends the leases of public members that are due. Returns the members that are no longer listed.
-    pub(in crate::node) fn end_leases(&mut self, unix_s: u64) -> Vec<NodeId> {
+    pub(crate) fn end_leases(&mut self, unix_s: u64) -> Vec<NodeId> {
         self.admitting.places.expire(unix_s);
         self.members.end_listings(unix_s)
     }
 
     /// Forgets the credentials of unlisted members that are not peers.
-    pub(in crate::node) fn forget_unlisted(&mut self, context: &Context<'_>) {
+    pub(crate) fn forget_unlisted(&mut self, context: &Context<'_>) {
         self.members.forget_unlisted(|node| context.peers.contains_key(node));
     }
 
@@ -76,7 +70,7 @@ impl Membership {
     /// If we are revoked ourselves, our peers are dropped; if the admins that revoked us were revoked themselves, we
     /// connect again. Nothing changes if only the admin that signed our credentials was revoked, because new credentials
     /// may be on their way.
-    pub(in crate::node) fn handle_revocation(&mut self, node: NodeId, by: NodeId, by_root: bool) {
+    pub(crate) fn handle_revocation(&mut self, node: NodeId, by: NodeId, by_root: bool) {
         self.members.note_revocation(node, by, by_root);
         self.admitting.places.handle_revocation(&node);
         self.push(MembershipOutput::RoutesChanged);
@@ -87,7 +81,7 @@ impl Membership {
     }
 
     /// Signs and broadcasts our member record if its content has changed.
-    pub(in crate::node) fn announce(&mut self, context: &Context<'_>, now: Instant) {
+    pub(crate) fn announce(&mut self, context: &Context<'_>, now: Instant) {
         if self.is_revoked || self.members.own().claims().roles.admission == wire::Admission::Unlisted {
             return;
         }
@@ -107,21 +101,21 @@ impl Membership {
     }
 
     /// Another machine is running with our keys.
-    pub(in crate::node) fn handle_duplicate(&mut self, now: Instant) {
+    pub(crate) fn handle_duplicate(&mut self, now: Instant) {
         self.duplicate = Some(now);
     }
 
     /// Whether another machine has recently been running with our keys.
-    pub(in crate::node) fn has_duplicate(&self, now: Instant) -> bool {
+    pub(crate) fn has_duplicate(&self, now: Instant) -> bool {
         self.duplicate.is_some_and(|at| now < at + DUPLICATE_REPORT_TIME)
     }
 
     /// Adopts new credentials for this node, with another address, name or expiry date. The range and the kind of
     /// membership are what the owner has agreed to, so a credential that changes them is dropped.
-    pub(in crate::node) fn adopt(&mut self, chain: Chain, context: &Context<'_>, now: Instant) {
+    pub(crate) fn adopt(&mut self, chain: Chain, context: &Context<'_>, now: Instant) {
         let terms = |claims: &wire::Claims| (claims.ipv4.trunc(), claims.roles.is_public());
         if terms(chain.claims()) != terms(self.members.own().claims()) {
-            return self.push(MembershipOutput::Dropped(crate::DropReason::Credential));
+            return self.count_drop(crate::DropReason::Credential);
         }
         let moved = chain.claims().ipv4 != self.members.own().claims().ipv4;
         self.members.adopt(chain);

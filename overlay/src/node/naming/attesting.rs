@@ -57,14 +57,14 @@ impl Attestations {
 
 impl Naming {
     /// Schedules a review, because claims, attestations or members have changed.
-    pub(in crate::node) fn names_changed(&mut self, around: NamingContext<'_>, now: Instant) {
+    pub(crate) fn names_changed(&mut self, around: NamingContext<'_>, now: Instant) {
         if around.is_admin() {
             self.attestations.refresh_attestation(now + ATTEST_PAUSE);
         }
     }
 
     /// Notes that a peer has the same records as we have.
-    pub(in crate::node) fn handle_agreement(&mut self, around: NamingContext<'_>, now: Instant) {
+    pub(crate) fn handle_agreement(&mut self, around: NamingContext<'_>, now: Instant) {
         if !std::mem::replace(&mut self.attestations.has_met, true) {
             self.names_changed(around, now);
         }

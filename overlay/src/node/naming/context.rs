@@ -11,21 +11,21 @@ use wire::{Claims, Name, NodeId, Shard, ShardKey};
 
 /// The state of the other components, as far as naming reads it.
 #[derive(Clone, Copy)]
-pub(in crate::node) struct NamingContext<'a> {
+pub(crate) struct NamingContext<'a> {
     /// All credentials and revocations.
-    pub(in crate::node) members: &'a Members,
+    pub(crate) members: &'a Members,
     /// Whether this node was revoked.
-    pub(in crate::node) is_revoked: bool,
+    pub(crate) is_revoked: bool,
     /// Invites that this node has issued. They reserve names and addresses.
-    pub(in crate::node) invites: &'a [IssuedInvite],
+    pub(crate) invites: &'a [IssuedInvite],
     /// All records.
-    pub(in crate::node) registry: &'a Registry,
+    pub(crate) registry: &'a Registry,
     /// All peers.
-    pub(in crate::node) peers: &'a Peers,
+    pub(crate) peers: &'a Peers,
     /// The link states of other members, which tell whether they have IPv6.
-    pub(in crate::node) topology: &'a Topology,
+    pub(crate) topology: &'a Topology,
     /// Whether this node has no IPv6.
-    pub(in crate::node) is_ipv4_only: bool,
+    pub(crate) is_ipv4_only: bool,
 }
 
 impl<'a> NamingContext<'a> {
@@ -52,15 +52,15 @@ impl<'a> NamingContext<'a> {
 
 /// Further inputs that naming needs for the work that is due.
 #[derive(Clone, Copy)]
-pub(in crate::node) struct Facts<'a> {
+pub(crate) struct Facts<'a> {
     /// The wall clock, in seconds since 1970.
-    pub(in crate::node) unix_s: u64,
+    pub(crate) unix_s: u64,
     /// The shard in which a missing record means that it does not exist.
-    pub(in crate::node) known: Shard,
+    pub(crate) known: Shard,
     /// Whether the members that hold a name of another shard have been asked for its records.
-    pub(in crate::node) was_asked: &'a dyn Fn(&Name) -> bool,
+    pub(crate) was_asked: &'a dyn Fn(&Name) -> bool,
     /// Whether a connected peer has the same records.
-    pub(in crate::node) has_agreement: &'a dyn Fn() -> bool,
+    pub(crate) has_agreement: &'a dyn Fn() -> bool,
 }
 
 impl Facts<'_> {

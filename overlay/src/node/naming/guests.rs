@@ -45,7 +45,7 @@ impl Hosting {
 
 impl Naming {
     /// Adds a guest. It has no IPv4 address until an admin has granted us one for it.
-    pub(in crate::node) fn add_guest(
+    pub(crate) fn add_guest(
         &mut self,
         request: GuestRequest,
         around: NamingContext<'_>,
@@ -56,7 +56,7 @@ impl Naming {
     }
 
     /// Adds a guest that is not stored, and returns its position.
-    pub(in crate::node) fn add_transient_guest(
+    pub(crate) fn add_transient_guest(
         &mut self,
         request: GuestRequest,
         around: NamingContext<'_>,
@@ -96,7 +96,7 @@ impl Naming {
     }
 
     /// Removes a guest. It loses access to the whole network at once.
-    pub(in crate::node) fn remove_guest(
+    pub(crate) fn remove_guest(
         &mut self,
         name: &Name,
         around: NamingContext<'_>,
@@ -114,7 +114,7 @@ impl Naming {
     }
 
     /// The guests that we host.
-    pub(in crate::node) fn hosted_guests(&self, around: NamingContext<'_>) -> HostedGuests {
+    pub(crate) fn hosted_guests(&self, around: NamingContext<'_>) -> HostedGuests {
         if around.is_revoked {
             return HostedGuests::new();
         }
@@ -130,17 +130,17 @@ impl Naming {
     }
 
     /// Whether one of our guests is a member of a workload's etcd.
-    pub(in crate::node) fn hosts_etcd(&self) -> bool {
+    pub(crate) fn hosts_etcd(&self) -> bool {
         self.hosting.own.values().any(|guest| policy::is_etcd_member(&guest.name))
     }
 
     /// The guests of all members, sorted by name.
-    pub(in crate::node) fn guests(&self, members: &Members) -> Vec<ZoneGuest> {
+    pub(crate) fn guests(&self, members: &Members) -> Vec<ZoneGuest> {
         self.guests.by_name(|node| members.credentials(node)).into_values().flatten().collect()
     }
 
     /// The content of [`StateFile::Guests`].
-    pub(in crate::node) fn encode_guests(&self) -> Zeroizing<Vec<u8>> {
+    pub(crate) fn encode_guests(&self) -> Zeroizing<Vec<u8>> {
         let stored =
             self.hosting.own.iter().filter(|(position, _)| !self.hosting.transient.contains(position));
         state::encode(&stored.map(|(_, guest)| guest.clone()).collect::<Vec<_>>())
@@ -156,7 +156,7 @@ impl Naming {
     }
 
     /// Publishes records for new and changed guests, and withdraws those of removed ones.
-    pub(in crate::node) fn publish_guest_records(&mut self, around: NamingContext<'_>) {
+    pub(crate) fn publish_guest_records(&mut self, around: NamingContext<'_>) {
         if around.is_revoked {
             return;
         }
@@ -179,7 +179,7 @@ impl Naming {
     }
 
     /// Assigns addresses to our guests again after a change of our credential.
-    pub(in crate::node) fn handle_own_credential(&mut self, around: NamingContext<'_>) {
+    pub(crate) fn handle_own_credential(&mut self, around: NamingContext<'_>) {
         if !self.hosting.own.is_empty() {
             self.guests_changed(true, around);
         }
@@ -210,7 +210,7 @@ impl Naming {
     }
 
     /// Finds hosts that need addresses, after a change of guests or credentials.
-    pub(in crate::node) fn refresh_guest_hosts(&mut self, around: NamingContext<'_>, now: Instant) {
+    pub(crate) fn refresh_guest_hosts(&mut self, around: NamingContext<'_>, now: Instant) {
         self.outdate_routes();
         if !around.is_admin() {
             self.hosting.looks.clear();

@@ -14,14 +14,14 @@ use wire::{Name, NodeId};
 
 impl Naming {
     /// The node with this name, unless the name belongs to a service or a guest.
-    pub(in crate::node) fn named_node(&self, name: &Name, members: &Members) -> Option<NodeId> {
+    pub(crate) fn named_node(&self, name: &Name, members: &Members) -> Option<NodeId> {
         let node = members.holder_of_name(name)?;
         let claims = members.credentials(&node)?;
         (!self.services.outranks_node(claims, |node| members.credentials(node))).then_some(node)
     }
 
     /// The owner of a name among services and guests.
-    pub(in crate::node) fn ownership<'a>(&'a self, name: &Name, members: &Members) -> Option<Ownership<'a>> {
+    pub(crate) fn ownership<'a>(&'a self, name: &Name, members: &Members) -> Option<Ownership<'a>> {
         self.services.ownership(name, |node| members.credentials(node))
     }
 
@@ -31,11 +31,7 @@ impl Naming {
     }
 
     /// Replaces the reserved names. After a change, the reviews of names are due at once.
-    pub(in crate::node) fn handle_reservations(
-        &mut self,
-        reservations: Reservations,
-        around: NamingContext<'_>,
-    ) {
+    pub(crate) fn handle_reservations(&mut self, reservations: Reservations, around: NamingContext<'_>) {
         if self.services.handle_reservations(reservations) {
             self.services_changed(around, self.started);
         }
@@ -43,7 +39,7 @@ impl Naming {
 
     /// The node that uses a name: as its own name or its former name, for a service, a guest or a workload, or because
     /// the name is delegated to it.
-    pub(in crate::node) fn user_of_name(&self, name: &Name, members: &Members) -> Option<NodeId> {
+    pub(crate) fn user_of_name(&self, name: &Name, members: &Members) -> Option<NodeId> {
         let delegated = || members.iter().find(|claims| claims.services.contains(name));
         let former = || {
             let current = self.zone.current.former_names.get(name)?;
@@ -58,7 +54,7 @@ impl Naming {
 
     /// Fails if a name cannot be given to a node or a guest, because it is in use or an open invite
     /// reserves it.
-    pub(in crate::node) fn must_be_free(
+    pub(crate) fn must_be_free(
         &self,
         name: &Name,
         members: &Members,

@@ -11,7 +11,7 @@ use wire::{Claims, Name};
 
 /// One effect. Effects must be carried out in order.
 #[derive(Debug)]
-pub(in crate::node) enum NamingOutput {
+pub(crate) enum NamingOutput {
     /// Sign a record of this node and publish it.
     Publish {
         /// Its content.

@@ -108,12 +108,12 @@ impl PublishedServices {
 
 impl Naming {
     /// Status of a service name that we publish under.
-    pub(in crate::node) fn name_status(&self, name: &Name) -> NameStatus {
+    pub(crate) fn name_status(&self, name: &Name) -> NameStatus {
         self.publishing.name_statuses.get(name).copied().unwrap_or(NameStatus::Waiting)
     }
 
     /// Status of all service names that we publish under.
-    pub(in crate::node) fn name_statuses(&self) -> impl Iterator<Item = (&Name, NameStatus)> {
+    pub(crate) fn name_statuses(&self) -> impl Iterator<Item = (&Name, NameStatus)> {
         self.publishing.name_statuses.iter().map(|(name, name_status)| (name, *name_status))
     }
 
@@ -322,14 +322,14 @@ impl Naming {
     }
 
     /// Withdraws all our instances at shutdown. We keep the names until the claims expire.
-    pub(in crate::node) fn withdraw_instances(&mut self, around: NamingContext<'_>) {
+    pub(crate) fn withdraw_instances(&mut self, around: NamingContext<'_>) {
         let own = around.registry.of_owner(Kind::Service, around.own().node);
         let live = own.filter(|record| !record.is_tombstone());
         self.outputs.extend(live.map(|record| NamingOutput::Withdraw(record.key())));
     }
 
     /// Cancels the next review, which would publish the instances again.
-    pub(in crate::node) fn cancel_refresh(&mut self) {
+    pub(crate) fn cancel_refresh(&mut self) {
         self.publishing.next = None;
     }
 }

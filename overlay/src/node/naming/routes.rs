@@ -89,11 +89,11 @@ pub(super) struct Subnets {
 
 /// The result of [`Naming::refresh_routes`] for the host and the log.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(in crate::node) struct RouteChanges {
+pub(crate) struct RouteChanges {
     /// One event for each prefix that has another router now.
-    pub(in crate::node) events: Vec<Event>,
+    pub(crate) events: Vec<Event>,
     /// The routes of the host, if they have changed.
-    pub(in crate::node) host: Option<HostRoutes>,
+    pub(crate) host: Option<HostRoutes>,
 }
 
 impl Subnets {
@@ -142,22 +142,18 @@ impl Subnets {
 
 impl Naming {
     /// Whether the workers need new routes from [`Naming::refresh_routes`].
-    pub(in crate::node) fn has_new_routes(&self) -> bool {
+    pub(crate) fn has_new_routes(&self) -> bool {
         self.routes_are_old
     }
 
     /// Schedules a new snapshot with new routes.
-    pub(in crate::node) fn outdate_routes(&mut self) {
+    pub(crate) fn outdate_routes(&mut self) {
         self.routes_are_old = true;
     }
 
     /// Sets the routes that this machine advertises: at most [`wire::record::ROUTE_OFFERS_MAX`], all valid, and one for
     /// each prefix.
-    pub(in crate::node) fn handle_offers(
-        &mut self,
-        mut offers: Vec<AdvertisedRoute>,
-        around: NamingContext<'_>,
-    ) {
+    pub(crate) fn handle_offers(&mut self, mut offers: Vec<AdvertisedRoute>, around: NamingContext<'_>) {
         offers.sort_unstable();
         self.subnets.own = offers;
         self.announce_offers(around);
@@ -166,16 +162,12 @@ impl Naming {
     }
 
     /// The addresses that the network may have on this machine.
-    pub(in crate::node) fn consent(&self) -> &Consent {
+    pub(crate) fn consent(&self) -> &Consent {
         &self.subnets.consent
     }
 
     /// See [`crate::Node::inherit_subnets`].
-    pub(in crate::node) fn inherit_subnets(
-        &mut self,
-        saved: Option<Vec<IpNet>>,
-        members: &Members,
-    ) -> Vec<IpNet> {
+    pub(crate) fn inherit_subnets(&mut self, saved: Option<Vec<IpNet>>, members: &Members) -> Vec<IpNet> {
         let approved = members.routers().into_keys().filter(|it| !wire::address::is_private_range(it));
         let used = approved.chain(members.own().claims().network_prefixes());
         self.subnets.consent.inherit(saved.unwrap_or_else(|| used.collect()));
@@ -183,7 +175,7 @@ impl Naming {
         self.subnets.consent.inherited.clone()
     }
 
-    pub(in crate::node) fn handle_consent(&mut self, mut consent: Consent) {
+    pub(crate) fn handle_consent(&mut self, mut consent: Consent) {
         consent.inherit(self.subnets.consent.inherited.clone());
         if consent != self.subnets.consent {
             self.subnets.consent = consent;
@@ -192,7 +184,7 @@ impl Naming {
     }
 
     /// Publishes our advertised routes if they have changed. A node that has never advertised any publishes no record.
-    pub(in crate::node) fn announce_offers(&mut self, around: NamingContext<'_>) {
+    pub(crate) fn announce_offers(&mut self, around: NamingContext<'_>) {
         let node = around.own().node;
         let key = Key { kind: Kind::Routes, owner: node, name: String::new() };
         let content = Content::Routes { node, offers: self.subnets.own.clone() };
@@ -204,7 +196,7 @@ impl Naming {
     }
 
     /// Stores a node's advertised routes. Without approval, they change nothing for the workers.
-    pub(in crate::node) fn handle_advertised_routes(
+    pub(crate) fn handle_advertised_routes(
         &mut self,
         node: NodeId,
         offers: Vec<AdvertisedRoute>,
@@ -229,7 +221,7 @@ impl Naming {
     }
 
     /// A node has become reachable or unreachable. If it is one of several routers, another one may now be the best.
-    pub(in crate::node) fn handle_reachability(&mut self, node: &NodeId) {
+    pub(crate) fn handle_reachability(&mut self, node: &NodeId) {
         self.routes_are_old |= self.subnets.offers.get(node).is_some_and(|offers| !offers.is_empty());
     }
 
@@ -246,17 +238,13 @@ impl Naming {
     }
 
     /// Sends all routes to the host again, whatever it has received before.
-    pub(in crate::node) fn resend_routes(&mut self) {
+    pub(crate) fn resend_routes(&mut self) {
         self.subnets.emitted = HostRoutes::default();
         self.outdate_routes();
     }
 
     /// Decides what to do with every approved prefix, and adds subnets and exits to the workers' new routes.
-    pub(in crate::node) fn refresh_routes(
-        &mut self,
-        routes: &mut Routes,
-        around: NamingContext<'_>,
-    ) -> RouteChanges {
+    pub(crate) fn refresh_routes(&mut self, routes: &mut Routes, around: NamingContext<'_>) -> RouteChanges {
         self.routes_are_old = false;
         let mut changes = RouteChanges { events: self.judge_routes(around), host: None };
         let host = self.host_routes(around);

@@ -88,7 +88,7 @@ pub enum NameStatus {
 
 impl Naming {
     /// Publishes an instance of a service, or changes it.
-    pub(in crate::node) fn publish(
+    pub(crate) fn publish(
         &mut self,
         published: PublishedService,
         around: NamingContext<'_>,
@@ -104,7 +104,7 @@ impl Naming {
 
     /// Like [`Naming::publish`], for services from the configuration. They are not written to disk, and may wait for
     /// their names.
-    pub(in crate::node) fn publish_configured(
+    pub(crate) fn publish_configured(
         &mut self,
         published: PublishedService,
         around: NamingContext<'_>,
@@ -126,7 +126,7 @@ impl Naming {
     }
 
     /// Withdraws an instance.
-    pub(in crate::node) fn unpublish(
+    pub(crate) fn unpublish(
         &mut self,
         name: &Name,
         version: Option<&Version>,
@@ -142,7 +142,7 @@ impl Naming {
     }
 
     /// Sets whether an instance is healthy.
-    pub(in crate::node) fn handle_health(
+    pub(crate) fn handle_health(
         &mut self,
         name: &Name,
         version: Option<&Version>,
@@ -158,12 +158,12 @@ impl Naming {
     }
 
     /// The services that this node publishes.
-    pub(in crate::node) fn published_services(&self) -> impl Iterator<Item = &PublishedService> {
+    pub(crate) fn published_services(&self) -> impl Iterator<Item = &PublishedService> {
         self.publishing.offered.values().map(|offered| &offered.published)
     }
 
     /// The content of [`StateFile::Services`].
-    pub(in crate::node) fn encode_services(&self) -> Zeroizing<Vec<u8>> {
+    pub(crate) fn encode_services(&self) -> Zeroizing<Vec<u8>> {
         let written = self.publishing.offered.values().filter(|offered| offered.is_written);
         state::encode(&written.map(|offered| offered.published.clone()).collect::<Vec<_>>())
     }

@@ -44,7 +44,7 @@ pub(super) enum Step {
 
 impl Naming {
     /// The next deadline and its reason.
-    pub(in crate::node) fn deadline(&self) -> Option<(Instant, WaitReason)> {
+    pub(crate) fn deadline(&self) -> Option<(Instant, WaitReason)> {
         let deadlines = [
             (self.publishing.deadline(), WaitReason::PublishedService),
             (self.attestations.deadline(), WaitReason::Attestation),
@@ -58,7 +58,7 @@ impl Naming {
 
     /// Does the next step of the work that is due. Returns whether there is another one: carry out the outputs, then call
     /// this again.
-    pub(in crate::node) fn handle_timeout(
+    pub(crate) fn handle_timeout(
         &mut self,
         around: NamingContext<'_>,
         facts: Facts<'_>,

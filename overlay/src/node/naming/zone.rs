@@ -81,7 +81,7 @@ impl Naming {
     }
 
     /// Builds the zone, and publishes it if it has changed.
-    pub(in crate::node) fn make_zone(&mut self, around: NamingContext<'_>, known: Shard, unix_s: u64) {
+    pub(crate) fn make_zone(&mut self, around: NamingContext<'_>, known: Shard, unix_s: u64) {
         self.zone.is_old = false;
         let members = around.members.iter().filter(|_| !around.is_revoked);
         let members: BTreeMap<NodeId, &Claims> = members.map(|claims| (claims.node, claims)).collect();
@@ -105,7 +105,7 @@ impl Naming {
     }
 
     /// A zone that contains only this service name.
-    pub(in crate::node) fn zone_of(&mut self, name: &Name, around: NamingContext<'_>) -> Arc<Zone> {
+    pub(crate) fn zone_of(&mut self, name: &Name, around: NamingContext<'_>) -> Arc<Zone> {
         // Include our own node, which serves the zone.
         let own = around.own().node;
         let nodes = self.services.nodes_of(name).chain([own]);

@@ -1,20 +1,21 @@
 //! Answers of peers to our lookups, and ours to theirs.
 
-use super::super::leases::{believed_age, has_expired, may_sign};
-use super::{LookupAnswer, LookupState, Queried};
+use super::super::leases::is_acceptable;
+use super::super::records::{Verified, have_entry};
+use super::{LookupAnswer, LookupState, Query};
 use crate::drops::DropReason;
 use crate::limits::LOOKUP_RECORDS_PER_SECOND;
 use crate::node::directory::{Context, Directory, DirectoryOutput};
 use std::cmp::Reverse;
-use std::time::{Duration, Instant};
-use wire::control::{FOUND_MAX, HaveEntry, Message};
-use wire::record::{Content, LookupName};
+use std::time::Instant;
+use wire::control::{FOUND_MAX, Message};
+use wire::record::LookupName;
 use wire::{NodeId, Record};
 
 impl Directory {
     /// Handles a peer's query for the records of a name. `holder` is the node that owns it, if it is the name of a
     /// service.
-    pub(in crate::node) fn handle_find(
+    pub(crate) fn handle_find(
         &mut self,
         node: NodeId,
         nonce: u16,
@@ -22,26 +23,23 @@ impl Directory {
         holder: Option<NodeId>,
         now: Instant,
     ) {
-        let records =
-            if self.can_answer_for(name) { Some(self.records_about(name, holder, &node)) } else { None };
+        let records = self.can_answer_for(name).then(|| self.records_about(name, holder, &node));
         let length = records.as_ref().map_or(1, |records| records.len().max(1));
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        if !peer.charge_lookup_reply(length as u32, LOOKUP_RECORDS_PER_SECOND, now) {
+        if !peer.lookup_replies.take(length as u32, LOOKUP_RECORDS_PER_SECOND, now) {
             return self.push(DirectoryOutput::Dropped(DropReason::Control));
         }
         let count = records.as_ref().map(|records| records.len() as u8);
-        let none = Message::Found { nonce, count, record: None, age_s: None };
-        let found = |record: &Record| Message::Found {
-            nonce,
-            count,
-            record: Some(record.bytes().to_vec().into()),
-            age_s: self.age_s(record, now),
-        };
         let records = records.unwrap_or_default();
-        let messages: Vec<Message> =
-            if records.is_empty() { vec![none] } else { records.iter().map(found).collect() };
-        for message in messages {
-            self.send(&node, message);
+        if records.is_empty() {
+            self.send(&node, Message::Found { nonce, count, record: None, age_s: None });
+        }
+        for record in records {
+            let age_s = self.age_s(&record, now);
+            self.send(
+                &node,
+                Message::Found { nonce, count, record: Some(record.bytes().to_vec().into()), age_s },
+            );
         }
     }
 
@@ -60,7 +58,7 @@ impl Directory {
     }
 
     /// Handles an answer to one of our queries.
-    pub(in crate::node) fn handle_found(
+    pub(crate) fn handle_found(
         &mut self,
         node: NodeId,
         answer: LookupAnswer<'_>,
@@ -68,14 +66,11 @@ impl Directory {
         now: Instant,
     ) {
         let LookupAnswer { nonce, count, record, age_s } = answer;
-        let matches_query = |asked: &&mut Queried| asked.node == node && asked.nonce == nonce;
-        let asks =
-            self.lookups.names.iter_mut().filter_map(|(name, lookup)| Some((name, lookup.ask.as_mut()?)));
-        let place = asks.into_iter().find_map(|(name, ask)| {
-            let asked = ask.asked.iter_mut().find(matches_query)?;
-            Some((name.clone(), asked))
+        let found = self.lookups.names.iter_mut().find_map(|(name, lookup)| {
+            let Query { asked, complete, .. } = lookup.query.as_mut()?;
+            Some((name, asked.iter_mut().find(|asked| asked.node == node && asked.nonce == nonce)?, complete))
         });
-        let Some((name, asked)) = place else {
+        let Some((name, asked, complete)) = found else {
             return self.push(DirectoryOutput::Dropped(DropReason::Control));
         };
         let LookupState::Answering(records) = &mut asked.state else { return };
@@ -84,48 +79,33 @@ impl Directory {
             return self.lookups.next = Some(now);
         };
         if let Some(bytes) = record {
-            let id = context.members.id();
-            let judged = Record::verify(bytes).and_then(|record| Ok((record.content(&id)?, record)));
-            match judged {
-                Ok((content, record)) if is_about(&record, &name) => {
-                    let age = believed_age(&record, age_s, context.unix_s);
-                    if records.iter().all(|(other, ..)| other.key_hash() != record.key_hash()) {
-                        records.push((record, content, age));
-                    }
-                }
-                Ok(_) | Err(_) => {
-                    // Do not trust the other records of a member that sends an invalid one.
-                    asked.state = LookupState::Declined;
-                    self.lookups.next = Some(now);
-                    return self.push(DirectoryOutput::Dropped(DropReason::Record));
-                }
+            let Some(new) = Verified::parse(bytes, age_s, context).filter(|new| is_about(&new.record, name))
+            else {
+                // Do not trust the other records of a member that sends an invalid one.
+                asked.state = LookupState::Declined;
+                self.lookups.next = Some(now);
+                return self.push(DirectoryOutput::Dropped(DropReason::Record));
+            };
+            if records.iter().all(|other| other.record.key_hash() != new.record.key_hash()) {
+                records.push(new);
             }
         }
         if records.len() >= count.into() {
             let records = std::mem::take(records);
-            let entry =
-                |record: &Record| HaveEntry { key: record.key_hash(), sequence: record.body().sequence };
-            asked.state = LookupState::Complete(records.iter().map(|(record, ..)| entry(record)).collect());
-            if let Some(ask) = self.lookups.names.get_mut(&name).and_then(|lookup| lookup.ask.as_mut()) {
-                ask.complete.get_or_insert(now);
-            }
-            for (record, content, age) in records {
-                self.take_found(record, content, age, context, now);
+            asked.state =
+                LookupState::Complete(records.iter().map(|found| have_entry(&found.record)).collect());
+            complete.get_or_insert(now);
+            for found in records {
+                self.take_found(found, context, now);
             }
             self.lookups.next = Some(now);
         }
     }
 
     /// Merges a record from an answer. It is not gossip, so it is not forwarded.
-    pub(super) fn take_found(
-        &mut self,
-        record: Record,
-        content: Content,
-        age: Duration,
-        context: &Context<'_>,
-        now: Instant,
-    ) {
-        if !may_sign(&record, context) || has_expired(&record, context) {
+    pub(super) fn take_found(&mut self, found: Verified, context: &Context<'_>, now: Instant) {
+        let Verified { record, content, age } = found;
+        if !is_acceptable(&record, context) {
             return self.push(DirectoryOutput::Dropped(DropReason::Record));
         }
         let key = record.key();

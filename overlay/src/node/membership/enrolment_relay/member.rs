@@ -6,7 +6,6 @@ use crate::limits::{
     ENROLMENT_LIFE, ENROLMENT_RELAYED_MAX, ENROLMENT_RELAYED_PER_ADMIN_MAX, ENROLMENTS_PER_INVITE,
     INVITE_LIFE_MAX, JOINERS_MAX, JOINERS_PER_INVITE_MAX, RELAYED_ENROLMENTS_PER_SECOND,
 };
-use crate::members::Members;
 use crate::node::membership::{Context, Membership, MembershipOutput};
 use nat::Remote;
 use std::time::{Duration, Instant};
@@ -18,7 +17,7 @@ use wire::{InviteId, NodeId};
 
 impl Membership {
     /// Handles an admin's announcement of an invite. If `open_s` is 0, the invite is closed.
-    pub(in crate::node) fn handle_relay_enrolment(
+    pub(crate) fn handle_relay_enrolment(
         &mut self,
         admin: NodeId,
         invite: InviteId,
@@ -40,7 +39,7 @@ impl Membership {
             || relayed.iter().any(|v| v.admin != admin && v.invite == invite);
         let of_admin = relayed.iter().filter(|v| v.admin == admin).count();
         let is_full = of_admin >= ENROLMENT_RELAYED_PER_ADMIN_MAX || relayed.len() >= ENROLMENT_RELAYED_MAX;
-        if !is_admin(&self.members, &admin) || is_of_other_admin || (known.is_none() && is_full) {
+        if !self.members.is_admin(&admin) || is_of_other_admin || (known.is_none() && is_full) {
             return self.count_drop(DropReason::Control);
         }
         let new = RelayedInvite { invite, mac_key, admin, until };
@@ -53,11 +52,8 @@ impl Membership {
 
     pub(super) fn forget_relayed_invites(&mut self, now: Instant) {
         let EnrolmentRelay { relayed, joiners, .. } = &mut self.relay;
-        if relayed.is_empty() && joiners.is_empty() {
-            return;
-        }
         let before = relayed.len();
-        relayed.retain(|v| now < v.until && !self.is_revoked && is_admin(&self.members, &v.admin));
+        relayed.retain(|v| now < v.until && !self.is_revoked && self.members.is_admin(&v.admin));
         joiners.retain(|joiner| {
             now < joiner.since + ENROLMENT_LIFE && relayed.iter().any(|v| v.invite == joiner.invite)
         });
@@ -67,15 +63,13 @@ impl Membership {
     }
 
     /// Invites that we relay for other admins, with their MAC keys.
-    pub(in crate::node::membership) fn relayed_invites(
-        &self,
-    ) -> impl Iterator<Item = (InviteId, [u8; 32])> + '_ {
-        let relayed = self.relay.relayed.iter().filter(|v| is_admin(&self.members, &v.admin));
+    pub(crate) fn relayed_invites(&self) -> impl Iterator<Item = (InviteId, [u8; 32])> + '_ {
+        let relayed = self.relay.relayed.iter().filter(|v| self.members.is_admin(&v.admin));
         relayed.map(|v| (v.invite, v.mac_key))
     }
 
     /// Relays a joiner's datagram to the admin that issued the invite. Its MAC has already been verified.
-    pub(in crate::node::membership) fn relay_enrolment(
+    pub(crate) fn relay_enrolment(
         &mut self,
         message: &Enrolment<'_>,
         remote: Remote,
@@ -95,7 +89,7 @@ impl Membership {
     }
 
     /// Handles an enrolment datagram from a session: a joiner's message to us, or an admin's answer to a joiner.
-    pub(in crate::node) fn handle_relayed_enrolment(
+    pub(crate) fn handle_relayed_enrolment(
         &mut self,
         from: NodeId,
         joiner: u64,
@@ -108,14 +102,14 @@ impl Membership {
                 self.handle_relayed_link(from, joiner, &message, context, now)
             }
             Some(Datagram::Enrolment(message)) if matches!(message.stage, 1 | 3) => {
-                let issued = self.invites.iter().find(|issued| issued.id == message.invite);
-                let key = issued.map(|issued| wire::invite::mac_key(&issued.secret));
+                let key = self.issued(&message.invite).map(|issued| wire::invite::mac_key(&issued.secret));
                 // No worker has verified this MAC.
-                key.filter(|key| message.passes(key))
-                    .filter(|_| context.limiter.take_share(message.invite, ENROLMENTS_PER_INVITE))
-                    .and_then(|_| {
-                        self.take_enrolment(&message, Way::Through { member: from, joiner }, context, now)
-                    })
+                let is_valid = key.is_some_and(|key| message.passes(&key));
+                if is_valid && context.limiter.take_share(message.invite, ENROLMENTS_PER_INVITE) {
+                    self.take_enrolment(&message, Way::Through { member: from, joiner }, context, now)
+                } else {
+                    None
+                }
             }
             Some(Datagram::Enrolment(message)) => self.answer_joiner(from, joiner, &message),
             Some(_) | None => None,
@@ -175,14 +169,8 @@ impl EnrolmentRelay {
         if joiners.len() >= JOINERS_MAX {
             joiners.remove(0);
         }
-        let invite = message.invite;
-        let conversation = message.conversation;
+        let Enrolment { invite, conversation, .. } = *message;
         joiners.push(RelayedJoiner { number, invite, conversation, remote, since: now, unanswered: 1 });
         Some(number)
     }
-}
-
-/// Whether a node is an admin.
-fn is_admin(members: &Members, node: &NodeId) -> bool {
-    members.credentials(node).is_some_and(|claims| claims.roles.admin)
 }

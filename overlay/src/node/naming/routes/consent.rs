@@ -102,7 +102,7 @@ impl Consent {
     }
 
     /// Whether a prefix within the network's own may lead into the mesh.
-    pub(in crate::node) fn grants(&self, prefix: &IpNet) -> bool {
+    pub(crate) fn grants(&self, prefix: &IpNet) -> bool {
         self.ceded.iter().all(|part| overlap(part, prefix).is_none())
     }
 

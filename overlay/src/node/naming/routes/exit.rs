@@ -39,23 +39,23 @@ pub struct ExitView {
 
 impl Naming {
     /// Sets the exit for this machine's internet traffic; `None` uses no exit.
-    pub(in crate::node) fn handle_exit(&mut self, exit: Option<NodeId>) {
+    pub(crate) fn handle_exit(&mut self, exit: Option<NodeId>) {
         self.subnets.exit = exit;
         self.outdate_routes();
     }
 
     /// Whether a node advertises itself as an exit.
-    pub(in crate::node) fn is_exit(&self, node: &NodeId) -> bool {
+    pub(crate) fn is_exit(&self, node: &NodeId) -> bool {
         self.families_of(node) != ByFamily::default()
     }
 
     /// The exit that this machine has chosen.
-    pub(in crate::node) fn exit(&self, around: NamingContext<'_>) -> Option<ExitView> {
+    pub(crate) fn exit(&self, around: NamingContext<'_>) -> Option<ExitView> {
         self.subnets.exit.map(|node| self.exit_view(node, around))
     }
 
     /// All exits of other nodes, and the chosen one even if it is unavailable, ordered by name.
-    pub(in crate::node) fn exits(&self, around: NamingContext<'_>) -> Vec<ExitView> {
+    pub(crate) fn exits(&self, around: NamingContext<'_>) -> Vec<ExitView> {
         let own = around.own().node;
         let others = self.subnets.offers.keys().filter(|node| **node != own && self.is_exit(node));
         let mut nodes: Vec<NodeId> = others.copied().collect();
@@ -66,7 +66,7 @@ impl Naming {
     }
 
     /// One sentence if packets to the internet are being dropped.
-    pub(in crate::node) fn exit_problem(&self, around: NamingContext<'_>) -> Option<String> {
+    pub(crate) fn exit_problem(&self, around: NamingContext<'_>) -> Option<String> {
         let ExitView { name, state, .. } = self.exit(around)?;
         let why = match state {
             ExitState::Reached => return None,

@@ -44,7 +44,7 @@ pub struct HostAddresses {
 }
 
 impl Naming {
-    pub(in crate::node) fn host_addresses(&self, claims: &Claims) -> HostAddresses {
+    pub(crate) fn host_addresses(&self, claims: &Claims) -> HostAddresses {
         let consent = &self.subnets.consent;
         let v6 = IpNet::new_assert(claims.ipv6().into(), ipv6_prefix(&claims.network).prefix_len());
         let both = [IpNet::V4(claims.ipv4), v6].into_iter();
@@ -103,7 +103,7 @@ impl Naming {
     /// Whether a datagram to this address would travel through the mesh that it is supposed to carry, or the address is
     /// this machine's in another mesh. An address in the mesh's range may also belong to a host on the local network, for
     /// example in a hotel that uses the same range.
-    pub(in crate::node) fn is_inside(&self, address: SocketAddr, members: &Members) -> bool {
+    pub(crate) fn is_inside(&self, address: SocketAddr, members: &Members) -> bool {
         let ip = address.ip();
         let consent = &self.subnets.consent;
         let is_nearby = || consent.networks.attached.iter().any(|prefix| prefix.contains(&ip));
@@ -114,7 +114,7 @@ impl Naming {
     }
 
     /// One sentence if the mesh overlaps with a network of this machine, or with the internet.
-    pub(in crate::node) fn range_problem(&self, members: &Members) -> Option<String> {
+    pub(crate) fn range_problem(&self, members: &Members) -> Option<String> {
         let consent = &self.subnets.consent;
         let ranges = members.own().claims().network_prefixes();
         let overlap_with = |others: &[IpNet]| {

@@ -35,7 +35,7 @@ pub struct RouterView {
 
 impl Naming {
     /// All prefixes that are advertised or approved, in order.
-    pub(in crate::node) fn routes(&self, members: &Members) -> Vec<RouteView> {
+    pub(crate) fn routes(&self, members: &Members) -> Vec<RouteView> {
         let mut views = BTreeMap::<IpNet, Vec<RouterView>>::new();
         for claims in members.iter() {
             let offers = self.subnets.offers.get(&claims.node).into_iter().flatten();
@@ -66,7 +66,7 @@ impl Naming {
     }
 
     /// One sentence for each approved prefix that is rejected, unless the owner does not want it.
-    pub(in crate::node) fn refused_routes(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn refused_routes(&self) -> impl Iterator<Item = String> {
         self.subnets.judged.iter().filter_map(|(prefix, state)| match state {
             RouteState::Rejected(RouteRefusal::NotAccepted | RouteRefusal::PublicMember)
             | RouteState::Active(_)
