@@ -47,9 +47,8 @@ pub use node::{
     DhtState, DhtView, DialStreams, Event, ExitParams, ExitState, ExitView, Exposure, HeldView, HopParams,
     HostAddresses, HostNetworks, HostRoutes, InviteRequest, Ipv6View, MachinePolicy, MeshNode, MeshView,
     NameStatus, Netcheck, Node, Observed, Output, Params, PathView, PeerView, PolicyView, PortMappingView,
-    PublishError, Reach, RegoRequest, RouteRefusal, RouteState, RouteView, RouterView, Selected, Side,
-    Situation, View, WaitReason, WhoIs, Why, WhyAttempt, WorkloadHead, add_service, advise, nat_words,
-    reason,
+    PublishError, Reach, RegoRequest, RouteRefusal, RouteState, RouteView, RouterView, Selected, View,
+    WaitReason, WhoIs, Why, WhyAttempt, WorkloadHead, add_service, nat_words,
 };
 pub use peer::PeerState;
 pub use registry::claim::OwnershipBasis;

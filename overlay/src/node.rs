@@ -68,8 +68,8 @@ pub use access::{PolicyView, RegoRequest, add_service};
 pub(crate) use clock::ClockReading;
 pub use command::{CommandError, InviteRequest, Selected};
 pub use diagnosis::{
-    AnchorView, DhtView, Ipv6View, Netcheck, Observed, PathView, PortMappingView, Reach, Side, Situation,
-    Why, WhyAttempt, advise, nat_words, reason,
+    AnchorView, DhtView, Ipv6View, Netcheck, Observed, PathView, PortMappingView, Reach, Why, WhyAttempt,
+    nat_words,
 };
 pub use directory::AppRecordError;
 pub use inbound::Exposure;
@@ -216,7 +216,7 @@ impl Node {
     }
 
     fn restore(&mut self, records: Vec<Record>, mut leases: Leases, contacts: &[Contact], now: Instant) {
-        if self.membership.members().is_open() {
+        if self.members().is_open() {
             self.membership.restore_places(leases.places.take(), self.random.u32());
             self.report_listing(self.identity.node(), now);
         }
@@ -229,12 +229,12 @@ impl Node {
             self.learn_contact(contact, Source::Remembered, now);
         }
         self.announce(now);
-        self.enter_naming(|naming, around| naming.publish_guest_records(around), now);
+        self.with_naming(|naming, context| naming.publish_guest_records(context), now);
         self.with_directory(|directory, context| directory.publish_app_records(context, now), now);
         let known = self.directory.known_part();
         let unix_s = self.unix_s(now);
         // Callers may read the zone before the first poll. The next one is due without a pause.
-        self.enter_naming(|naming, around| naming.make_zone(around, known, unix_s), now);
+        self.with_naming(|naming, context| naming.make_zone(context, known, unix_s), now);
         self.run_access(now);
         self.report_policy(now);
         self.start_open_network(now);
@@ -260,7 +260,11 @@ impl Node {
                 self.with_peering(|_, context| context.transport.transmit(remote, bytes), now);
             }
             SlowInput::HopBudgetExhausted => self.peering.relay.refill_budgets(now),
-            SlowInput::ExitBudgetExhausted { peer } => self.refill_exit_budget(peer, now),
+            SlowInput::ExitBudgetExhausted { peer } => {
+                if let Some(node) = self.transport.peers.at(peer) {
+                    self.naming.handle_exhausted_budget(node, now);
+                }
+            }
             SlowInput::Rejected { session, packet, reason } => {
                 self.drops.count(reason);
                 if let Some(node) = self.session_used(session, remote, now) {

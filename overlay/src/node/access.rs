@@ -15,7 +15,7 @@ mod rego;
 
 pub(super) use enforcement::Placement;
 pub use inventory::add_service;
-pub(super) use inventory::inventory;
+pub(super) use inventory::{inventory, traffic_to};
 pub use rego::RegoRequest;
 
 use super::WaitReason;
@@ -243,14 +243,14 @@ impl Access {
         let document = &self.policy.document;
         self.enforcement = Some(match before {
             Some(before) if !has_new_results && before.is_for(document, &placement) => before,
-            _ => Enforcement::new(document.clone(), placement, self.rego.results(), before, random),
+            _ => Enforcement::new(document.clone(), placement, &self.rego.results, before, random),
         });
     }
 
     /// Notes the peers with a session. Rego documents are evaluated for them.
     pub(super) fn handle_sessions(&mut self, peers: impl FnOnce() -> BTreeSet<NodeId>) {
         if let Some(enforcement) = self.enforcement.as_ref().filter(|_| !self.policy.document.allows_all()) {
-            self.rego.handle_sessions(peers, enforcement.own(), &enforcement.table);
+            self.rego.handle_sessions(peers, enforcement.placement.own, &enforcement.table);
         }
     }
 
@@ -265,8 +265,10 @@ impl Access {
 
     /// The filter for the packets of a peer, or between our own ports. `None` if everything is allowed.
     pub(super) fn filter_for(&self, node: &NodeId) -> Option<Arc<Filter>> {
-        let enforcement =
-            self.enforcement.as_ref().filter(|it| !self.policy.document.allows_all() || it.has_etcd())?;
+        let enforcement = self
+            .enforcement
+            .as_ref()
+            .filter(|it| !self.policy.document.allows_all() || it.placement.has_etcd)?;
         (!enforcement.unrestricted.contains(node)).then(|| enforcement.filter.clone())
     }
 

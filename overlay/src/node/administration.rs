@@ -15,7 +15,7 @@ impl Node {
     /// The claims in this node's credential.
     #[must_use]
     pub fn claims(&self) -> &Claims {
-        self.membership.members().own().claims()
+        self.members().own().claims()
     }
 
     /// The name of this machine.
@@ -33,7 +33,7 @@ impl Node {
     /// The number of the epoch whose secret this node uses.
     #[must_use]
     pub fn epoch(&self) -> u32 {
-        self.membership.members().network.secrets.current().epoch()
+        self.members().network.secrets.current().epoch()
     }
 
     /// Leaves the network by publishing our own revocation. All peers refuse us afterwards.
@@ -220,7 +220,7 @@ impl Node {
         holders: Option<[Name; SHARES]>,
     ) -> Result<Vec<RecoveryKey>, CommandError> {
         let keys = self.membership.recovery_keys(holders, &mut self.random)?;
-        self.persist(StateFile::Network, self.membership.members().network.encode());
+        self.persist(StateFile::Network, self.members().network.encode());
         Ok(keys)
     }
 

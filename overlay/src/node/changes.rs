@@ -19,7 +19,7 @@ impl Node {
             matches!(&content, Content::Member { chain, .. } if chain.claims().node != self.identity.node());
         if is_others || matches!(content, Content::Reissue { .. }) {
             // A credential may delegate a name, or replace its owner.
-            self.enter_naming(|naming, around| naming.names_changed(around, now), now);
+            self.with_naming(|naming, context| naming.names_changed(context, now), now);
         }
         match content {
             Content::Member { chain, candidates } => {
@@ -59,9 +59,7 @@ impl Node {
             | Content::Withdrawn { .. } => {}
             Content::Reissue { chain } => {
                 let node = chain.claims().node;
-                if !chain.is_of_root()
-                    && self.membership.members().chain(&node).is_some_and(Chain::is_of_root)
-                {
+                if !chain.is_of_root() && self.members().chain(&node).is_some_and(Chain::is_of_root) {
                     return self.drops.count(DropReason::Authority);
                 }
                 if node != self.identity.node() {
@@ -69,7 +67,7 @@ impl Node {
                     // If the node was revoked together with the admin that had signed it, it is a member again.
                     let candidates = self.announced_candidates(node);
                     self.take_in(node, &candidates, now);
-                } else if self.membership.members().outranks(&chain, self.membership.members().own()) {
+                } else if self.members().outranks(&chain, self.members().own()) {
                     self.with_membership(|membership, context| membership.adopt(chain, context, now), now);
                 }
             }
@@ -85,7 +83,7 @@ impl Node {
         now: Instant,
     ) {
         let names_changed =
-            self.enter_naming(|naming, around| naming.handle_record(record, content, around, now), now);
+            self.with_naming(|naming, context| naming.handle_record(record, content, context, now), now);
         if names_changed || must_be_written {
             // Write our own attestations at once. After a crash, the first node that we meet may claim the same name.
             let body = record.body();
@@ -99,9 +97,9 @@ impl Node {
     pub(super) fn publish_again(&mut self, key: &Key, now: Instant) {
         if matches!(key.kind, Kind::Member | Kind::Routes) {
             self.announce(now);
-            self.enter_naming(|naming, around| naming.announce_offers(around), now);
+            self.with_naming(|naming, context| naming.announce_offers(context), now);
         } else {
-            self.enter_naming(|naming, around| naming.handle_own_lease(key, around, now), now);
+            self.with_naming(|naming, context| naming.handle_own_lease(key, context, now), now);
         }
     }
 
@@ -111,7 +109,7 @@ impl Node {
         for kind in Kind::all().filter(|kind| kind.can_be_withdrawn()) {
             self.directory.forget_owner(kind, node);
         }
-        self.enter_naming(|naming, around| naming.handle_removal(node, around, now), now);
+        self.with_naming(|naming, context| naming.handle_removal(node, context, now), now);
     }
 
     /// Applies reissued credentials again for all nodes whose credentials a revoked admin has signed, because its
@@ -127,20 +125,19 @@ impl Node {
             .collect();
         let of_others = |key: &Key| key.owner != admin && signed.contains(&key.name);
         let held = self.directory.registry().of_kind(Kind::Reissue).filter(|record| of_others(&record.key()));
-        let contents: Vec<_> =
-            held.filter_map(|record| record.content(&self.membership.members().id()).ok()).collect();
+        let contents: Vec<_> = held.filter_map(|record| record.content(&self.members().id()).ok()).collect();
         contents.into_iter().for_each(|content| self.apply(content, now));
     }
 
     /// Reinstates the nodes that only this admin had revoked, because it was revoked itself.
     fn reinstate_revoked_by(&mut self, admin: &NodeId, now: Instant) {
-        if self.membership.members().has_revoked_others(admin) {
+        if self.members().has_revoked_others(admin) {
             self.take_in_members(now);
         }
     }
 
     pub(super) fn take_in_members(&mut self, now: Instant) {
-        let members: Vec<NodeId> = self.membership.members().iter().map(|claims| claims.node).collect();
+        let members: Vec<NodeId> = self.members().iter().map(|claims| claims.node).collect();
         for node in members {
             let candidates = self.announced_candidates(node);
             self.take_in(node, &candidates, now);
@@ -149,9 +146,9 @@ impl Node {
 
     /// Adds a node to the peers, or removes it if it was revoked.
     fn take_in(&mut self, node: NodeId, candidates: &[Candidate], now: Instant) {
-        let Some(chain) = self.membership.members().chain(&node) else { return };
+        let Some(chain) = self.members().chain(&node) else { return };
         let noise_key = chain.claims().noise_key;
-        if self.membership.members().is_revoked(chain) {
+        if self.members().is_revoked(chain) {
             self.expel(node, now);
             return;
         }
@@ -163,7 +160,7 @@ impl Node {
     }
 
     fn announced_candidates(&self, node: NodeId) -> Vec<Candidate> {
-        let network = self.membership.members().id();
+        let network = self.members().id();
         announced_candidates(&node, &self.transport.peers, self.directory.registry(), &network)
     }
 
@@ -180,7 +177,7 @@ impl Node {
     }
 
     fn expel_revoked(&mut self, now: Instant) {
-        let revoked: Vec<NodeId> = self.membership.members().revoked().map(|claims| claims.node).collect();
+        let revoked: Vec<NodeId> = self.members().revoked().map(|claims| claims.node).collect();
         for node in revoked {
             self.expel(node, now);
         }

@@ -115,7 +115,7 @@ impl Node {
     /// Our own vote, and those of the peers with a recent handshake. Anyone can become a public member, so those count
     /// only for another public member that has no invited peer.
     fn votes(&self, now: Instant) -> Vec<Vote> {
-        let members = self.membership.members();
+        let members = self.members();
         let vote = |claims: &Claims, ahead_s: i64| {
             let unix_s = self.clock.system_s(now).saturating_add_signed(ahead_s);
             let is_plausible = unix_s.saturating_add(CLOCK_SKEW_S) >= claims.not_before_s;

@@ -190,7 +190,8 @@ impl Node {
     /// Prepares for a shutdown: withdraws our service instances, writes the state and sends `Close` to every peer.
     pub fn close(&mut self, now: Instant) {
         self.begin_close(now);
-        self.withdraw_instances(now);
+        self.with_naming(|naming, context| naming.withdraw_instances(context), now);
+        self.naming.cancel_refresh();
         // Send the withdrawals before the sessions end.
         self.with_directory(|directory, _| directory.run_gossip(now), now);
         self.write_file(StateFile::Leases, now);

@@ -52,7 +52,7 @@ impl Node {
                 self.transport.peers.need_session(&node, now);
             }
             MembershipOutput::Publish { content, key, with_root } => {
-                let root = self.membership.members().network.root.clone().filter(|_| with_root);
+                let root = self.members().network.root.clone().filter(|_| with_root);
                 self.publish_record(&content, &key, root.as_ref(), now);
             }
             MembershipOutput::Put { content, sequence } => {
@@ -82,7 +82,7 @@ impl Node {
             MembershipOutput::RevocationChanged => self.handle_revocation_change(now),
             MembershipOutput::Addresses(addresses) => self.outputs.push_back(Output::Addresses(addresses)),
             MembershipOutput::CredentialChanged => {
-                self.enter_naming(|naming, around| naming.handle_own_credential(around), now);
+                self.with_naming(|naming, context| naming.handle_own_credential(context), now);
             }
             MembershipOutput::RenewalChecked { is_admin } => {
                 self.review_clock(now);
@@ -90,7 +90,7 @@ impl Node {
                 self.naming.find_exhausted_budgets(now);
                 self.review_open_network(now);
                 if is_admin {
-                    self.enter_naming(|naming, around| naming.refresh_guest_hosts(around, now), now);
+                    self.with_naming(|naming, context| naming.refresh_guest_hosts(context, now), now);
                 }
             }
             MembershipOutput::Continue(step) => {
@@ -177,6 +177,6 @@ impl Node {
     }
 
     pub(super) fn name_of(&self, node: &NodeId) -> Name {
-        self.membership.members().name_of(node)
+        self.members().name_of(node)
     }
 }

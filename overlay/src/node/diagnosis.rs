@@ -6,11 +6,12 @@
 
 mod advice;
 
-pub use advice::{Side, Situation, advise, nat_words, reason};
+pub use advice::nat_words;
 
 use super::Node;
 use crate::limits::STREAM_PORT;
 use crate::peer::{ConnectState, Peer, PeerState};
+use advice::{Side, Situation, advise, reason};
 use nat::{PunchResult, Remote};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -205,51 +206,51 @@ impl Node {
     /// Returns the current state of our NAT, addresses and connectivity.
     #[must_use]
     pub fn netcheck(&self, now: Instant) -> Netcheck {
-        let remotes = || self.transport.peers.values().filter_map(|peer| udp_address(&self.path_of(peer)));
+        let reachability = self.peering.reachability();
+        let peers = &self.transport.peers;
+        let connected = peers.values().filter(|peer| peer.is_connected());
+        let remotes: Vec<Remote> = connected.filter_map(|peer| peer.paths.primary()).collect();
+        let mut addresses = remotes.iter().filter_map(|remote| remote.address()).peekable();
+        let has_stream = remotes.iter().any(|remote| matches!(remote, Remote::Stream(_)));
         let works = |is_so: bool| if is_so { Reach::Works } else { Reach::Unknown };
-        let by_stream = self
-            .transport
-            .peers
-            .values()
-            .any(|peer| peer.is_connected() && matches!(peer.paths.primary(), Some(Remote::Stream(_))));
-        let udp = match (remotes().next().is_some(), by_stream) {
-            (true, _) => Reach::Works,
-            // TCP is tried only after UDP has failed for a while.
-            (false, true) => Reach::Blocked,
-            (false, false) => Reach::Unknown,
-        };
         let observed = |(node, address): (&NodeId, &SocketAddr)| Observed {
             address: *address,
             by: self.name_of(node).to_string(),
         };
+        let anchor = |node: NodeId| {
+            let round_trip = peers.get(&node)?.paths.round_trip();
+            Some(AnchorView {
+                node,
+                name: self.name_of(&node),
+                remote: peers.direct_remote(&node)?,
+                round_trip,
+            })
+        };
         Netcheck {
-            profile: self.peering.reachability().profile,
-            observed: self.peering.reachability().observed_by.iter().map(observed).collect(),
-            reflexive: self.peering.reachability().seen.reflexive(now),
-            tcp: works(by_stream),
-            anchors: self
-                .transport
-                .peers
+            profile: reachability.profile,
+            observed: reachability.observed_by.iter().map(observed).collect(),
+            reflexive: reachability.seen.reflexive(now),
+            candidates: reachability.advertised.to_vec(),
+            udp: match addresses.peek() {
+                Some(_) => Reach::Works,
+                // TCP is tried only after UDP has failed for a while.
+                None if has_stream => Reach::Blocked,
+                None => Reach::Unknown,
+            },
+            tcp: works(has_stream),
+            ipv6: Ipv6View {
+                has_address: reachability.advertised.iter().any(is_global_ipv6),
+                reach: works(addresses.filter_map(Candidate::new).any(|remote| is_global_ipv6(&remote))),
+            },
+            anchors: peers
                 .anchors(self.peering.link_states.topology())
                 .into_iter()
-                .filter_map(|node| self.anchor_view(node))
+                .filter_map(anchor)
                 .collect(),
-            is_anchor: self.peering.reachability().is_anchor,
+            is_anchor: reachability.is_anchor,
+            beacons: None,
             keepalive: self.peering.roster.idle_interval(),
-            candidates: self.peering.reachability().advertised.to_vec(),
-            udp,
-            ipv6: Ipv6View {
-                has_address: self.peering.reachability().advertised.iter().any(is_global_ipv6),
-                reach: works(remotes().filter_map(Candidate::new).any(|remote| is_global_ipv6(&remote))),
-            },
-            ..Netcheck::default()
         }
-    }
-
-    fn anchor_view(&self, node: NodeId) -> Option<AnchorView> {
-        let remote = self.transport.peers.direct_remote(&node)?;
-        let round_trip = self.transport.peers.get(&node)?.paths.round_trip();
-        Some(AnchorView { node, name: self.name_of(&node), remote, round_trip })
     }
 
     /// Explains how a node is reached. `None` for ourselves and for nodes that have never been members.
@@ -259,8 +260,9 @@ impl Node {
         let peer = self.transport.peers.get(node);
         let targets = peer.map(|peer| peer.paths.candidates.targets()).unwrap_or_default();
         let netcheck = self.netcheck(now);
+        let topology = self.peering.link_states.topology();
         let theirs = Side {
-            profile: self.peering.link_states.topology().state(node).map(|state| state.profile),
+            profile: topology.state(node).map(|state| state.profile),
             has_ipv6: targets.iter().any(is_global_ipv6),
             ..Side::default()
         };
@@ -276,21 +278,17 @@ impl Node {
             },
             theirs,
             has_anchor: netcheck.is_anchor || !netcheck.anchors.is_empty(),
-            has_web_port: self
-                .peering
-                .link_states
-                .topology()
-                .states()
-                .any(|(_, state)| state.stream_port == Some(STREAM_PORT)),
+            has_web_port: topology.states().any(|(_, state)| state.stream_port == Some(STREAM_PORT)),
             addresses: targets.len(),
         };
-        let (mut attempts, asked_next) = peer.map_or((vec![], None), |peer| asked(peer, targets.len(), now));
+        let (mut attempts, next_handshake) =
+            peer.map_or((vec![], None), |peer| handshakes(peer, targets.len(), now));
         let escalation = peer.map(|peer| &peer.punching.escalation);
-        attempts.extend(escalation.into_iter().flat_map(|escalation| punched(escalation, now)));
+        attempts.extend(escalation.into_iter().flat_map(|escalation| punch_attempts(escalation, now)));
         let is_relayed = matches!(view.path, PathView::Via { .. });
         let next_punch = escalation.filter(|_| is_relayed).and_then(nat::Escalation::next_try);
-        let next_try = asked_next.or(next_punch.map(|at| at.saturating_duration_since(now)));
-        let (reason, advice) = match peer.and_then(|peer| self.apart(peer, now)) {
+        let next_try = next_handshake.or(next_punch.map(|at| at.saturating_duration_since(now)));
+        let (reason, advice) = match peer.and_then(|peer| self.revision_mismatch(peer, now)) {
             Some((why, what)) => (why, vec![what]),
             None => (reason(&situation), advise(&situation)),
         };
@@ -312,7 +310,7 @@ impl Node {
 }
 
 /// All initiations since the session was lost, as one attempt; and the time until the next one.
-fn asked(peer: &Peer, addresses: usize, now: Instant) -> (Vec<WhyAttempt>, Option<Duration>) {
+fn handshakes(peer: &Peer, addresses: usize, now: Instant) -> (Vec<WhyAttempt>, Option<Duration>) {
     let ConnectState::Handshaking { attempts, since, next } = peer.connect_state else {
         return (vec![], None);
     };
@@ -330,7 +328,7 @@ fn asked(peer: &Peer, addresses: usize, now: Instant) -> (Vec<WhyAttempt>, Optio
 }
 
 /// Attempts at hole punching, latest first.
-fn punched(escalation: &nat::Escalation, now: Instant) -> impl Iterator<Item = WhyAttempt> + '_ {
+fn punch_attempts(escalation: &nat::Escalation, now: Instant) -> impl Iterator<Item = WhyAttempt> + '_ {
     escalation.history().rev().map(move |attempt| WhyAttempt {
         strategy: attempt.strategy.to_string(),
         probes: attempt.probes,
@@ -341,13 +339,6 @@ fn punched(escalation: &nat::Escalation, now: Instant) -> impl Iterator<Item = W
         },
         ago: now.saturating_duration_since(attempt.begun),
     })
-}
-
-fn udp_address(path: &PathView) -> Option<SocketAddr> {
-    match path {
-        PathView::Direct { remote } => remote.address(),
-        PathView::Via { .. } | PathView::None => None,
-    }
 }
 
 fn is_global_ipv6(candidate: &Candidate) -> bool {

@@ -48,7 +48,7 @@ impl Node {
         let bytes = match file {
             StateFile::Records => self.directory.encoded_records(),
             StateFile::Contacts => self.transport.peers.encoded_contacts(),
-            StateFile::Network => self.membership.members().network.encode(),
+            StateFile::Network => self.members().network.encode(),
             StateFile::Invites => state::encode(&self.membership.invites()),
             StateFile::Services => self.naming.encode_services(),
             StateFile::Guests => self.naming.encode_guests(),

@@ -3,13 +3,12 @@
 //! It **must never** depend on records, only on the owner's settings and on the services that this node publishes.
 
 use super::Node;
+use super::access::traffic_to;
 use crate::service::PublishedService;
 use policy::limits::FLOW_AGE_INTERVAL;
 use policy::{FlowTable, InboundFilter, Ports, Traffic};
 use std::sync::Arc;
 use std::time::Instant;
-use wire::packet::protocol::{TCP, UDP};
-use wire::service::Protocol;
 
 /// The traffic that the owner lets other members send to this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,10 +80,6 @@ impl Node {
 
 /// The port of a service, and ping. `None` if it runs on a guest.
 fn ports_of(service: &PublishedService) -> Option<Ports> {
-    let protocol = match service.protocol {
-        Protocol::Tcp => TCP,
-        Protocol::Udp => UDP,
-    };
-    let port = Ports::from(Traffic::new(protocol, service.port));
+    let port = Ports::from(traffic_to(service.protocol, service.port));
     service.guest().is_none().then(|| port.union(&Traffic::PING.into()))
 }

@@ -40,7 +40,15 @@ impl Node {
     /// The current view of the mesh.
     #[must_use]
     pub fn mesh(&self) -> MeshView {
-        let own = self.own_mesh_node();
+        // Our current state is newer than our published record.
+        let own = MeshNode {
+            node: self.identity.node(),
+            name: self.name_of(&self.identity.node()),
+            is_hop: self.peering.relay.is_enabled(),
+            is_anchor: self.peering.reachability().is_anchor,
+            profile: self.peering.reachability().profile,
+            links: BTreeMap::new(),
+        };
         let advertised = |(node, state): (&NodeId, &LinkState)| MeshNode {
             node: *node,
             name: self.name_of(node),
@@ -56,26 +64,13 @@ impl Node {
         let left_out = nodes.len().saturating_sub(MESH_SHOWN_MAX - 1);
         nodes.truncate(MESH_SHOWN_MAX - 1);
         nodes.push(own);
-        self.tie(&mut nodes);
+        self.add_links(&mut nodes);
         nodes.sort_by(|a, b| (&a.name, a.node).cmp(&(&b.name, b.node)));
         MeshView { nodes, left_out }
     }
 
-    /// Our own node, from its current state, which is newer than our published record.
-    fn own_mesh_node(&self) -> MeshNode {
-        let node = self.identity.node();
-        MeshNode {
-            node,
-            name: self.name_of(&node),
-            is_hop: self.peering.relay.is_enabled(),
-            is_anchor: self.peering.reachability().is_anchor,
-            profile: self.peering.reachability().profile,
-            links: BTreeMap::new(),
-        }
-    }
-
     /// Adds the links between these nodes at both ends.
-    fn tie(&self, nodes: &mut [MeshNode]) {
+    fn add_links(&self, nodes: &mut [MeshNode]) {
         let own = self.identity.node();
         let shown: BTreeSet<NodeId> = nodes.iter().map(|node| node.node).collect();
         let mut links = self.links_of_others(&shown);

@@ -3,7 +3,7 @@
 
 use super::directory::Directory;
 use super::membership::Membership;
-use super::naming::{Facts, Naming, NamingContext, NamingOutput};
+use super::naming::{Context, Facts, Naming, NamingOutput};
 use super::peering::Peering;
 use super::{Node, Output};
 use crate::peers::Peers;
@@ -11,7 +11,7 @@ use registry::Ownership;
 use std::time::Instant;
 use wire::Name;
 
-impl<'a> NamingContext<'a> {
+impl<'a> Context<'a> {
     pub(super) fn new(
         membership: &'a Membership,
         directory: &'a Directory,
@@ -32,19 +32,18 @@ impl<'a> NamingContext<'a> {
 
 impl Node {
     /// Naming's view of the other components.
-    pub(super) fn naming_context(&self) -> NamingContext<'_> {
-        NamingContext::new(&self.membership, &self.directory, &self.peering, &self.transport.peers)
+    pub(super) fn naming_context(&self) -> Context<'_> {
+        Context::new(&self.membership, &self.directory, &self.peering, &self.transport.peers)
     }
 
     /// Calls naming, and carries out its outputs at once.
-    pub(super) fn enter_naming<T>(
+    pub(super) fn with_naming<T>(
         &mut self,
-        call: impl FnOnce(&mut Naming, NamingContext<'_>) -> T,
+        call: impl FnOnce(&mut Naming, Context<'_>) -> T,
         now: Instant,
     ) -> T {
-        let around =
-            NamingContext::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
-        let result = call(&mut self.naming, around);
+        let context = Context::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
+        let result = call(&mut self.naming, context);
         self.route_naming(now);
         result
     }
@@ -59,9 +58,9 @@ impl Node {
                 was_asked: &|name| self.directory.was_asked(name, now),
                 has_agreement: &|| self.directory.has_agreement(),
             };
-            let around =
-                NamingContext::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
-            is_due = self.naming.handle_timeout(around, facts, &mut self.random, now);
+            let context =
+                Context::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
+            is_due = self.naming.handle_timeout(context, facts, &mut self.random, now);
             self.route_naming(now);
         }
     }
@@ -103,22 +102,8 @@ impl Node {
         }
     }
 
-    /// Withdraws all instances of our services at shutdown.
-    pub(super) fn withdraw_instances(&mut self, now: Instant) {
-        self.enter_naming(|naming, around| naming.withdraw_instances(around), now);
-        self.naming.cancel_refresh();
-    }
-
-    /// Handles a worker's notice: a budget of the peer at this position is used up, or the packet could not be sent for
-    /// another reason.
-    pub(super) fn refill_exit_budget(&mut self, position: usize, now: Instant) {
-        if let Some(node) = self.transport.peers.at(position) {
-            self.naming.handle_exhausted_budget(node, now);
-        }
-    }
-
     /// The owner of a name among services and guests.
     pub(super) fn ownership(&self, name: &Name) -> Option<Ownership<'_>> {
-        self.naming.ownership(name, self.membership.members())
+        self.naming.ownership(name, self.members())
     }
 }

@@ -11,23 +11,19 @@
 //! * `routes` chooses the router of each subnet and the exit, `exit_budgets` divides the rate of this exit.
 //! * `steps` does the work that has a deadline.
 //!
-//! Naming **must never** change the state of another component: it reads `context`, and asks by an `output`.
+//! Naming **must never** change the state of another component: [`Context`] contains everything that it reads.
 
 mod attesting;
-mod context;
 mod exit_budgets;
 mod guests;
 mod names;
-mod output;
 mod publishing;
 mod routes;
 mod services;
 mod steps;
 mod zone;
 
-pub(super) use context::{Facts, NamingContext};
 pub use exit_budgets::ExitParams;
-pub(super) use output::NamingOutput;
 pub(super) use routes::RouteChanges;
 pub use routes::{
     Consent, ExitState, ExitView, HostAddresses, HostNetworks, HostRoutes, RouteRefusal, RouteState,
@@ -35,21 +31,111 @@ pub use routes::{
 };
 pub use services::{NameStatus, PublishError};
 
-use crate::guest::Guest;
+use crate::guest::{Guest, HostedGuests};
+use crate::members::Members;
+use crate::node::Event;
+use crate::peers::Peers;
 use crate::service::PublishedService;
+use crate::state::{IssuedInvite, StateFile};
 use attesting::Attestations;
 use exit_budgets::ExitBudgets;
 use guests::Hosting;
+use nat::Topology;
 use publishing::PublishedServices;
-use registry::{Guests, Services, Zone};
+use registry::{Guests, Registry, Services, Zone};
 use routes::Subnets;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 use steps::Step;
 use wire::record::{Content, Key};
-use wire::{Kind, Name, NodeId, Record};
+use wire::{Claims, Kind, Name, NodeId, Record, Shard, ShardKey};
 use zone::ZoneState;
+
+/// The state of the other components, as far as naming reads it.
+#[derive(Clone, Copy)]
+pub(super) struct Context<'a> {
+    pub(super) members: &'a Members,
+    pub(super) is_revoked: bool,
+    /// Invites that this node has issued. They reserve names and addresses.
+    pub(super) invites: &'a [IssuedInvite],
+    pub(super) registry: &'a Registry,
+    pub(super) peers: &'a Peers,
+    /// The link states of other members, which tell whether they have IPv6.
+    pub(super) topology: &'a Topology,
+    pub(super) is_ipv4_only: bool,
+}
+
+impl<'a> Context<'a> {
+    fn own(&self) -> &'a Claims {
+        self.members.own().claims()
+    }
+
+    /// The claims in a node's credential; `None` if it is not a member.
+    fn credentials(&self, node: &NodeId) -> Option<&'a Claims> {
+        self.members.credentials(node)
+    }
+
+    fn is_admin(&self) -> bool {
+        !self.is_revoked && self.own().roles.admin
+    }
+
+    /// Whether the quota of its owner allows a record with this key.
+    fn has_room_for(&self, key: &Key) -> bool {
+        self.registry.next_sequence(key) > 1 || self.registry.has_room(key.kind, key.owner)
+    }
+
+    /// The content of the record with this key, if we hold one.
+    fn content_of(&self, key: &Key) -> Option<Content> {
+        self.registry.get(key)?.content(&self.members.id()).ok()
+    }
+}
+
+/// Further inputs that naming needs for the work that is due.
+#[derive(Clone, Copy)]
+pub(super) struct Facts<'a> {
+    /// The wall clock, in seconds since 1970.
+    pub(super) unix_s: u64,
+    /// The shard in which a missing record means that it does not exist.
+    pub(super) known: Shard,
+    /// Whether the members that hold a name of another shard have been asked for its records.
+    pub(super) was_asked: &'a dyn Fn(&Name) -> bool,
+    /// Whether a connected peer has the same records.
+    pub(super) has_agreement: &'a dyn Fn() -> bool,
+}
+
+impl Facts<'_> {
+    /// Whether all records of a name are here.
+    fn knows(&self, name: &Name) -> bool {
+        self.known.covers(ShardKey::of_name(name.as_str()))
+    }
+
+    /// Whether we know enough to decide who owns a name.
+    fn may_judge(&self, name: &Name) -> bool {
+        self.knows(name) || (self.was_asked)(name)
+    }
+}
+
+/// One effect. Effects must be carried out in order.
+#[derive(Debug)]
+pub(super) enum NamingOutput {
+    /// Sign a record of this node and publish it. `ttl_s` is 0 unless it is a lease that expires.
+    Publish { content: Box<Content>, key: Key, ttl_s: u32, labels: BTreeMap<String, String> },
+    /// Withdraw the lease with this key.
+    Withdraw(Key),
+    /// Look up a name of this node, unless all its records are here.
+    LookUp(Name),
+    /// Issue a credential with these claims, which contain more addresses for a host's guests.
+    Reissue(Box<Claims>),
+    /// The zone has changed.
+    Zone(Arc<Zone>),
+    /// The guests of this node have changed.
+    Guests(HostedGuests),
+    /// Write this state file now.
+    Write(StateFile),
+    /// Report this event.
+    Event(Event),
+}
 
 /// The state of naming.
 pub(super) struct Naming {
@@ -98,7 +184,7 @@ impl Naming {
         }
     }
 
-    /// The next effect. Call it after each call that takes [`NamingContext`], until it returns `None`.
+    /// The next effect. Call it after each call that takes [`Context`], until it returns `None`.
     pub(super) fn poll_output(&mut self) -> Option<NamingOutput> {
         self.outputs.pop_front()
     }
@@ -109,29 +195,17 @@ impl Naming {
         &self.services
     }
 
-    /// Service names that this node publishes under or claims.
-    pub(super) fn own_names(&self) -> BTreeSet<Name> {
-        self.publishing.names()
-    }
-
-    /// The current zone.
     pub(super) fn zone(&self) -> &Arc<Zone> {
         &self.zone.current
     }
 
     /// Whether a peer has had the same records since the start, and the zone contains them.
     pub(super) fn is_settled(&self) -> bool {
-        self.attestations.has_met() && !self.zone.is_old
+        self.attestations.has_met && !self.zone.is_old
     }
 
-    /// Schedules a new zone.
     pub(super) fn outdate_zone(&mut self) {
         self.zone.is_old = true;
-    }
-
-    /// Schedules a new zone if `is_old` is set.
-    pub(super) fn outdate_zone_if(&mut self, is_old: bool) {
-        self.zone.is_old |= is_old;
     }
 
     /// Handles a lease that has become the latest for its key. Returns whether names or guests have changed.
@@ -139,77 +213,47 @@ impl Naming {
         &mut self,
         record: &Record,
         content: &Content,
-        around: NamingContext<'_>,
+        context: Context<'_>,
         now: Instant,
     ) -> bool {
         let guests = record.body().kind == Kind::Guest && self.guests.handle_record(content);
         let names = self.services.handle_record(record, content) || guests;
         if names {
-            self.services_changed(around, now);
+            self.services_changed(context, now);
         }
         if guests {
-            self.refresh_guest_hosts(around, now);
+            self.refresh_guest_hosts(context, now);
         }
         names
     }
 
     /// Handles leases that have expired or left our shard.
-    pub(super) fn handle_ends(&mut self, keys: &[Key], around: NamingContext<'_>, now: Instant) {
+    pub(super) fn handle_ends(&mut self, keys: &[Key], context: Context<'_>, now: Instant) {
         if keys.iter().filter(|key| self.services.handle_end(key)).count() > 0 {
-            self.services_changed(around, now);
+            self.services_changed(context, now);
         }
     }
 
     /// Drops the services, guests and routes of a node that is no longer a member.
-    pub(super) fn handle_removal(&mut self, node: NodeId, around: NamingContext<'_>, now: Instant) {
+    pub(super) fn handle_removal(&mut self, node: NodeId, context: Context<'_>, now: Instant) {
         self.forget_offers(&node);
         self.services.forget_owner(node);
         if self.guests.forget_host(&node) {
-            self.refresh_guest_hosts(around, now);
+            self.refresh_guest_hosts(context, now);
         }
-        self.services_changed(around, now);
+        self.services_changed(context, now);
     }
 
     /// Handles a lease of ours that a peer sent back, from before our state was lost or rolled back. Publishes the
     /// current state again.
-    pub(super) fn handle_own_lease(&mut self, key: &Key, around: NamingContext<'_>, now: Instant) {
+    pub(super) fn handle_own_lease(&mut self, key: &Key, context: Context<'_>, now: Instant) {
         if key.kind == Kind::Attestation {
-            self.handle_own_attestation(key, around, now);
+            self.handle_own_attestation(key, context, now);
         } else if key.kind == Kind::Guest {
-            self.publish_guest_records(around);
+            self.publish_guest_records(context);
         } else {
             self.renew_services(now);
         }
-    }
-
-    /// Renews the records of our services, because others may have outdated ones.
-    pub(super) fn renew_services(&mut self, now: Instant) {
-        self.publishing.handle_outdated_record(now);
-    }
-
-    /// Reviews the services of this node, because it knows more names now.
-    pub(super) fn handle_known_names(&mut self, now: Instant) {
-        self.publishing.handle_change(now);
-    }
-
-    /// Reviews a service of this node after a lookup of its name.
-    pub(super) fn handle_looked_up(&mut self, name: &Name, now: Instant) {
-        self.publishing.handle_change_of(name, now);
-    }
-
-    /// Applies other limits for the traffic of this exit.
-    pub(super) fn handle_exit_params(&mut self, exit: ExitParams) {
-        self.routes_are_old |= self.exit_budgets.set_params(exit);
-    }
-
-    /// Handles a worker's notice that a budget of a node that uses this exit is used up.
-    pub(super) fn handle_exhausted_budget(&mut self, node: NodeId, now: Instant) {
-        self.exit_budgets.wake(node, now);
-    }
-
-    /// Finds budgets that are used up although no notice arrived.
-    pub(super) fn find_exhausted_budgets(&mut self, now: Instant) {
-        self.exit_budgets.wake_all(now);
     }
 
     /// Publishes a record of this node without labels.

@@ -84,7 +84,7 @@ impl Node {
     }
 
     fn must_be_open(&self) -> Result<(), CommandError> {
-        if self.membership.members().is_open() { Ok(()) } else { Err(CommandError::NotOpen) }
+        if self.members().is_open() { Ok(()) } else { Err(CommandError::NotOpen) }
     }
 
     fn publish_settings(&mut self, settings: &Settings, now: Instant) -> Result<(), CommandError> {
@@ -98,7 +98,7 @@ impl Node {
 
     /// Signs the first policy of a new open network, or renews a lease that has run out while we were off.
     pub(super) fn start_open_network(&mut self, now: Instant) {
-        let members = self.membership.members();
+        let members = self.members();
         if members.is_open() && members.network.root.is_some() && members.network.policy_number.is_none() {
             // Without a policy, the node denies everything, admits no machine, and reports that in its status.
             let _ = self.set_policy(&first_policy(self.identity.node()), vec![], now);
@@ -108,7 +108,7 @@ impl Node {
 
     /// Does the regular upkeep.
     pub(super) fn review_open_network(&mut self, now: Instant) {
-        if !self.membership.members().is_open() {
+        if !self.members().is_open() {
             return;
         }
         self.assign_pools(now);
@@ -122,7 +122,7 @@ impl Node {
 
     /// Gives each new admin a pool, if we hold the root key. The leases of a revoked admin are void, so its pool is free.
     pub(super) fn assign_pools(&mut self, now: Instant) {
-        let members = self.membership.members();
+        let members = self.members();
         if !members.is_open() || members.network.root.is_none() || self.policy().is_outdated {
             return;
         }

@@ -26,7 +26,7 @@ impl Node {
     #[must_use]
     pub fn inventory(&self) -> Inventory {
         let files = self.policy().files.clone().unwrap_or_default();
-        inventory(self.membership.members(), &self.naming, &files, self.clock.last_set_s())
+        inventory(self.members(), &self.naming, &files, self.clock.last_set_s())
     }
 
     /// The compiled policy, for [`Table::grants`]. It changes only with an [`Output::Publish`] or [`Output::Zone`]. In a
@@ -57,8 +57,7 @@ impl Node {
         let numbers = self.directory.registry().of_kind(Kind::Policy).map(|record| record.body().sequence);
         let number = numbers.chain(self.access.required()).max().unwrap_or(0).saturating_add(1);
         let header = VersionHeader { number, signed_s, parents };
-        let chunks =
-            PolicyVersion::sign(header, files, self.membership.members().own(), &self.identity.signing);
+        let chunks = PolicyVersion::sign(header, files, self.members().own(), &self.identity.signing);
         let chunks = chunks.ok_or(CommandError::PolicyTooLong)?;
         let id = chunks[0].id();
         self.publish_chunks(chunks, now);
@@ -111,19 +110,17 @@ impl Node {
 
     /// Applies new policy records, and does what is due.
     pub(super) fn run_access(&mut self, now: Instant) {
-        let has_changed =
-            self.access.handle_records(self.directory.registry(), &self.membership.members().id(), now);
+        let has_changed = self.access.handle_records(self.directory.registry(), &self.members().id(), now);
         if has_changed {
             self.tables.outdate();
             self.report_policy(now);
-            if let Some(files) = self.policy().files.as_ref().filter(|_| self.membership.members().is_open())
-            {
+            if let Some(files) = self.policy().files.as_ref().filter(|_| self.members().is_open()) {
                 self.membership.handle_settings(crate::open::Settings::read(files));
                 self.peering.connections.handle_change(now);
             }
         }
         // The revocation of an admin can lower the number without changing the rules.
-        if has_changed || self.access.required() < self.membership.members().network.policy_number {
+        if has_changed || self.access.required() < self.members().network.policy_number {
             self.store_policy_number(now);
         }
         if self.access.handle_timeout(now) {
@@ -132,7 +129,7 @@ impl Node {
     }
 
     fn store_policy_number(&mut self, now: Instant) {
-        let is_lower = self.access.required() < self.membership.members().network.policy_number;
+        let is_lower = self.access.required() < self.members().network.policy_number;
         if self.membership.handle_policy(self.access.required(), self.policy().document.node_names()) {
             // In this order, so that a crash does not leave us waiting for a version that is not on disk.
             let mut files = [StateFile::Records, StateFile::Network];
@@ -159,7 +156,7 @@ impl Node {
             let all = document.names_all_services().then(|| zone.services.keys()).into_iter().flatten();
             document.services().chain(all).for_each(|name| add_service(&mut inventory, zone, name));
             let exit = self.exit().map_or(own, |exit| exit.node);
-            let routers = self.membership.members().routers();
+            let routers = self.members().routers();
             self.access
                 .handle_inventory(Placement { inventory, own, exit, routers, has_etcd }, &mut self.random);
             self.reserve_names();

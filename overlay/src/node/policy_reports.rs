@@ -24,7 +24,7 @@ impl Node {
     /// The policy on each invited member, including this one, ordered by name. Public members do not report theirs.
     #[must_use]
     pub fn machine_policies(&self) -> Vec<MachinePolicy> {
-        let invited = self.membership.members().invited();
+        let invited = self.members().invited();
         let mut machines: Vec<MachinePolicy> = invited.map(|claims| self.machine_policy(claims)).collect();
         machines.sort_by(|a, b| a.name.cmp(&b.name));
         machines

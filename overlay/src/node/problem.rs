@@ -35,13 +35,13 @@ impl Node {
         }
         problems.extend(self.names_of_others());
         problems.extend(self.naming.refused_routes());
-        problems.extend(self.naming.range_problem(self.membership.members()));
+        problems.extend(self.naming.range_problem(self.members()));
         problems
     }
 
     /// Reports a clock that is earlier than our own credential, unless a peer confirms it.
     fn own_clock(&self, peers: &[PeerView], now: Instant) -> Option<String> {
-        let issued_s = self.membership.members().own().claims().not_before_s;
+        let issued_s = self.claims().not_before_s;
         let early_s = issued_s.saturating_sub(self.clock.system_s(now));
         let is_confirmed =
             peers.iter().filter_map(|peer| peer.clock_ahead_s).any(|ahead_s| !is_apart(ahead_s));
@@ -53,7 +53,7 @@ impl Node {
 
     /// Warns of the expiry date of our credential. It matters only to peers before [`Revision::FIFTH`].
     fn expiry(&self, peers: &[PeerView], now: Instant) -> Option<String> {
-        let own = self.membership.members().own();
+        let own = self.members().own();
         let expires_s = own.admin().into_iter().chain([own.claims()]).map(|claims| claims.expires_s).min()?;
         let left_s = expires_s.checked_sub(self.unix_s(now))?;
         let is_old =
@@ -119,7 +119,7 @@ impl Node {
     }
 
     /// If a session fails because of revisions: the reason, and which machine to upgrade.
-    pub(super) fn apart(&self, peer: &Peer, now: Instant) -> Option<(String, String)> {
+    pub(super) fn revision_mismatch(&self, peer: &Peer, now: Instant) -> Option<(String, String)> {
         let theirs = peer.revisions.filter(|_| peer.state(now) != PeerState::Connected)?;
         (peer.refusal == Some(HandshakeRefusal::Revision))
             .then(|| self.revision_mismatch_text(&[self.name_of(&peer.node)], theirs))

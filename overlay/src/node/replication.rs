@@ -58,7 +58,7 @@ impl Node {
                 self.apply_lease(&record, &content, must_be_written, now);
             }
             DirectoryOutput::LeasesEnded(keys) => {
-                self.enter_naming(|naming, around| naming.handle_ends(&keys, around, now), now);
+                self.with_naming(|naming, context| naming.handle_ends(&keys, context, now), now);
             }
             DirectoryOutput::Outdated(key) => self.publish_again(&key, now),
             DirectoryOutput::Write { file, at } => self.files.write_by(file, at),
@@ -76,14 +76,14 @@ impl Node {
             }
             DirectoryOutput::ConnectionsChanged => self.peering.connections.handle_change(now),
             DirectoryOutput::KnownShardChanged => self.naming.outdate_zone(),
-            DirectoryOutput::NamesLearnt => self.naming.handle_known_names(now),
+            DirectoryOutput::NamesLearnt => self.naming.review_services(now),
             DirectoryOutput::Agreed => {
-                self.enter_naming(|naming, around| naming.handle_agreement(around, now), now);
+                self.with_naming(|naming, context| naming.handle_agreement(context, now), now);
             }
             DirectoryOutput::LookedUp(name) => self.naming.handle_looked_up(&name, now),
             DirectoryOutput::Found { name, is_answered } => {
                 let zone = is_answered
-                    .then(|| self.enter_naming(|naming, around| naming.zone_of(&name, around), now));
+                    .then(|| self.with_naming(|naming, context| naming.zone_of(&name, context), now));
                 self.outputs.push_back(Output::Found { name, zone });
             }
             DirectoryOutput::AppRecords(records) => self.outputs.push_back(Output::AppRecords(records)),

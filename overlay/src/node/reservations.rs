@@ -1,7 +1,7 @@
 //! Derives the reserved names from the access policy and the workloads, and passes them to naming.
 
 use super::Node;
-use super::naming::NamingContext;
+use super::naming;
 use policy::{Document, Grant, Table};
 use registry::{Reservations, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,9 +52,9 @@ impl Node {
         let in_rules = document.services().cloned().collect();
         let workloads = workload_names(&self.workloads.heads, table, &in_rules);
         let lacks_policy = **document == Document::default();
-        let around =
-            NamingContext::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
-        self.naming.handle_reservations(Reservations { in_rules, lacks_policy, workloads }, around);
+        let context =
+            naming::Context::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
+        self.naming.handle_reservations(Reservations { in_rules, lacks_policy, workloads }, context);
     }
 }
 

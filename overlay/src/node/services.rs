@@ -19,7 +19,7 @@ impl Node {
     /// # Errors
     /// [`PublishError`]; nothing has changed then.
     pub fn publish(&mut self, published: PublishedService, now: Instant) -> Result<(), PublishError> {
-        self.enter_naming(|naming, around| naming.publish(published, around, now), now)?;
+        self.with_naming(|naming, context| naming.publish(published, context, now), now)?;
         self.tables.outdate();
         self.review_lease(now);
         Ok(())
@@ -36,7 +36,7 @@ impl Node {
         now: Instant,
     ) -> Result<(), PublishError> {
         self.tables.outdate();
-        self.enter_naming(|naming, around| naming.publish_configured(published, around, now), now)
+        self.with_naming(|naming, context| naming.publish_configured(published, context, now), now)
     }
 
     /// Withdraws an instance. With the last one this node gives up the name, unless other nodes publish under it
@@ -51,7 +51,7 @@ impl Node {
         now: Instant,
     ) -> Result<(), PublishError> {
         self.tables.outdate();
-        self.enter_naming(|naming, around| naming.unpublish(name, version, around, now), now)
+        self.with_naming(|naming, context| naming.unpublish(name, version, context, now), now)
     }
 
     /// Sets whether an instance is healthy. Other nodes are informed at once.
@@ -93,7 +93,7 @@ impl Node {
     /// [`CommandError`]; the state is unchanged.
     pub fn add_guest(&mut self, request: GuestRequest, now: Instant) -> Result<(), CommandError> {
         self.must_be_invited()?;
-        self.enter_naming(|naming, around| naming.add_guest(request, around), now)
+        self.with_naming(|naming, context| naming.add_guest(request, false, context), now).map(drop)
     }
 
     /// Like [`Node::add_guest`], for a guest that ends with this Node. Returns its position.
@@ -102,7 +102,7 @@ impl Node {
     /// [`CommandError`]; the state is unchanged.
     pub fn add_transient_guest(&mut self, request: GuestRequest, now: Instant) -> Result<u32, CommandError> {
         self.must_be_invited()?;
-        self.enter_naming(|naming, around| naming.add_transient_guest(request, around), now)
+        self.with_naming(|naming, context| naming.add_guest(request, true, context), now)
     }
 
     /// Removes a guest. It loses access to the whole network at once.
@@ -110,7 +110,7 @@ impl Node {
     /// # Errors
     /// [`CommandError::NoSuchGuest`].
     pub fn remove_guest(&mut self, name: &Name, now: Instant) -> Result<(), CommandError> {
-        self.enter_naming(|naming, around| naming.remove_guest(name, around), now)
+        self.with_naming(|naming, context| naming.remove_guest(name, context), now)
     }
 
     /// The guests that we host.
@@ -122,7 +122,7 @@ impl Node {
     /// The guests of all members, sorted by name.
     #[must_use]
     pub fn guests(&self) -> Vec<ZoneGuest> {
-        self.naming.guests(self.membership.members())
+        self.naming.guests(self.members())
     }
 }
 
@@ -131,7 +131,7 @@ impl Node {
     /// Sets the routes that this machine advertises: at most [`wire::record::ROUTE_OFFERS_MAX`], all valid, and one for
     /// each prefix.
     pub fn handle_offers(&mut self, offers: Vec<AdvertisedRoute>, now: Instant) {
-        self.enter_naming(|naming, around| naming.handle_offers(offers, around), now);
+        self.with_naming(|naming, context| naming.handle_offers(offers, context), now);
     }
 
     /// Sets what this machine reaches without the mesh, and `routes.accept` if its owner has set it.
@@ -156,7 +156,7 @@ impl Node {
     /// All prefixes that are advertised or approved, in order.
     #[must_use]
     pub fn routes(&self) -> Vec<RouteView> {
-        self.naming.routes(self.membership.members())
+        self.naming.routes(self.members())
     }
 
     /// Sets the exit for this machine's internet traffic; `None` uses no exit.

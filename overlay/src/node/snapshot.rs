@@ -1,6 +1,6 @@
 //! Builds the snapshot that workers use, whenever its content has changed.
 
-use super::naming::{NamingContext, RouteChanges};
+use super::naming::{self, RouteChanges};
 use super::{Node, Output};
 use crate::tables::{Routes, Tables};
 use ipnet::IpNet;
@@ -53,9 +53,9 @@ impl Node {
     /// Builds the workers' routes, and reports the changes that concern the host.
     fn build_routes(&mut self) -> Routes {
         let mut routes = self.member_routes();
-        let around =
-            NamingContext::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
-        let RouteChanges { events, host } = self.naming.refresh_routes(&mut routes, around);
+        let context =
+            naming::Context::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
+        let RouteChanges { events, host } = self.naming.refresh_routes(&mut routes, context);
         self.outputs.extend(events.into_iter().map(Output::Event));
         self.outputs.extend(host.map(Output::Routes));
         routes
@@ -67,7 +67,7 @@ impl Node {
         if self.membership.is_revoked() {
             return routes;
         }
-        let own = self.membership.members().own().claims();
+        let own = self.claims();
         routes.own = self.host_addresses().own.iter().map(IpNet::addr).collect();
         // An admin can sign any address, also one outside the network's range.
         let is_usable = |prefix: &IpNet| own.is_of_network(prefix) && self.naming.consent().grants(prefix);
@@ -84,7 +84,7 @@ impl Node {
                 }
             }
         }
-        for (prefix, owner) in self.membership.members().owners().filter(|(prefix, _)| is_usable(prefix)) {
+        for (prefix, owner) in self.members().owners().filter(|(prefix, _)| is_usable(prefix)) {
             if let Some(peer) = self.transport.peers.get(&owner) {
                 routes.table.insert(prefix, peer.position);
             }

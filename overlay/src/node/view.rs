@@ -100,21 +100,17 @@ impl Node {
     /// The current status.
     #[must_use]
     pub fn view(&self, now: Instant) -> View {
-        let own = self.membership.members().own().claims().clone();
-        let mut peers: Vec<PeerView> = self
-            .membership
-            .members()
-            .iter()
-            .filter(|c| c.node != own.node)
-            .map(|c| self.peer_view(c, now))
-            .collect();
-        peers.extend(self.membership.members().revoked().filter(|c| c.node != own.node).map(revoked_view));
+        let own = self.claims().clone();
+        let network = &self.members().network;
+        let others =
+            self.members().iter().chain(self.members().revoked()).filter(|claims| claims.node != own.node);
+        let mut peers: Vec<PeerView> = others.map(|claims| self.peer_view(claims, now)).collect();
         peers.sort_by(|a, b| (&a.name, a.node).cmp(&(&b.name, b.node)));
         View {
-            network_name: self.membership.members().network.name.clone(),
-            has_root_key: self.membership.members().network.root.is_some(),
-            is_root_key_only_here: self.membership.members().network.root.is_some()
-                && !self.membership.members().network.has_root_copy
+            network_name: network.name.clone(),
+            has_root_key: network.root.is_some(),
+            is_root_key_only_here: network.root.is_some()
+                && !network.has_root_copy
                 && peers.iter().any(|peer| peer.state != PeerState::Revoked),
             epoch: self.epoch(),
             commitment: self.membership.commitment(),
@@ -130,31 +126,35 @@ impl Node {
     /// Summary of the records that this node holds.
     #[must_use]
     pub fn held(&self) -> HeldView {
+        let registry = self.directory.registry();
         HeldView {
-            records: self.directory.registry().len(),
-            sharded: self.directory.registry().in_shard(),
-            full_replication_max: self.directory.registry().full_replication_max(),
-            shards: 1 << self.directory.registry().part().depth(),
-            overflows: self.directory.registry().overflows(),
-            is_complete: self.directory.registry().part().is_within(self.directory.known_part()),
+            records: registry.len(),
+            sharded: registry.in_shard(),
+            full_replication_max: registry.full_replication_max(),
+            shards: 1 << registry.part().depth(),
+            overflows: registry.overflows(),
+            is_complete: registry.part().is_within(self.directory.known_part()),
         }
     }
 
     fn peer_view(&self, claims: &Claims, now: Instant) -> PeerView {
-        let peer = self.transport.peers.get(&claims.node);
+        let is_revoked = self.members().is_former(&claims.node);
+        let peer = self.transport.peers.get(&claims.node).filter(|_| !is_revoked);
+        let absent = if is_revoked { PeerState::Revoked } else { PeerState::Offline };
         let (rx_bytes, tx_bytes) = peer.map_or((0, 0), |peer| peer.shared.bytes());
         let (rx_packets, tx_packets) = peer.map_or((0, 0), |peer| peer.shared.packets());
         let connected = peer.filter(|peer| peer.is_connected());
+        let mtu = connected.map(|peer| peer.path_mtu.mtu()).filter(|mtu| mtu.is_measured);
         PeerView {
-            state: peer.map_or(PeerState::Offline, |peer| peer.state(now)),
+            node: claims.node,
+            name: claims.name.clone(),
+            addresses: vec![claims.ipv4.addr().into(), claims.ipv6().into()],
+            state: peer.map_or(absent, |peer| peer.state(now)),
             remote: connected.and_then(|peer| peer.paths.primary()),
             path: peer.map_or(PathView::None, |peer| self.path_of(peer)),
             round_trip: connected.and_then(|peer| peer.paths.round_trip()),
             loss_per_mille: connected.and_then(|peer| peer.paths.loss_per_mille()),
-            mtu: connected
-                .map(|peer| peer.path_mtu.mtu())
-                .filter(|mtu| mtu.is_measured)
-                .map(|mtu| mtu.length),
+            mtu: mtu.map(|mtu| mtu.length),
             rx_bytes,
             tx_bytes,
             rx_packets,
@@ -164,30 +164,6 @@ impl Node {
             revision: peer.and_then(Peer::revision),
             revisions: peer.and_then(|peer| peer.revisions),
             is_post_quantum: peer.and_then(Peer::is_post_quantum),
-            ..revoked_view(claims)
         }
-    }
-}
-
-fn revoked_view(claims: &Claims) -> PeerView {
-    PeerView {
-        node: claims.node,
-        name: claims.name.clone(),
-        addresses: vec![IpAddr::V4(claims.ipv4.addr()), IpAddr::V6(claims.ipv6())],
-        state: PeerState::Revoked,
-        remote: None,
-        path: PathView::None,
-        round_trip: None,
-        loss_per_mille: None,
-        mtu: None,
-        rx_bytes: 0,
-        tx_bytes: 0,
-        rx_packets: 0,
-        tx_packets: 0,
-        last_handshake: None,
-        clock_ahead_s: None,
-        revision: None,
-        revisions: None,
-        is_post_quantum: None,
     }
 }

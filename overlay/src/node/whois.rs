@@ -26,7 +26,7 @@ impl Node {
             return None;
         }
         let address = address.to_canonical();
-        let owners = self.membership.members().owners().filter(|(prefix, _)| prefix.contains(&address));
+        let owners = self.members().owners().filter(|(prefix, _)| prefix.contains(&address));
         let owner = owners.max_by_key(|(prefix, _)| prefix.prefix_len()).map(|(_, node)| node);
         let owns_address =
             |claims: &&Claims| [claims.ipv4.addr().into(), IpAddr::V6(claims.ipv6())].contains(&address);

@@ -21,7 +21,7 @@ pub(crate) struct Placement {
 
 pub(super) struct Enforcement {
     document: Arc<Document>,
-    placement: Placement,
+    pub(super) placement: Placement,
     flows: Arc<FlowTable>,
     pub(super) table: Arc<Table>,
     pub(super) filter: Arc<Filter>,
@@ -59,14 +59,6 @@ impl Enforcement {
 
     pub(super) fn is_for(&self, document: &Arc<Document>, placement: &Placement) -> bool {
         self.document == *document && self.placement == *placement
-    }
-
-    pub(super) fn has_etcd(&self) -> bool {
-        self.placement.has_etcd
-    }
-
-    pub(super) fn own(&self) -> NodeId {
-        self.placement.own
     }
 }
 

@@ -59,12 +59,13 @@ pub fn add_service(inventory: &mut Inventory, zone: &Zone, name: &Name) {
         inventory.unknown_services.insert(name.clone());
     }
     for instance in zone.services.get(name).into_iter().flat_map(|service| &service.instances) {
-        let protocol = match instance.protocol {
-            Protocol::Tcp => TCP,
-            Protocol::Udp => UDP,
-        };
-        let traffic = Traffic::new(protocol, instance.port);
+        let traffic = traffic_to(instance.protocol, instance.port);
         let guest = instance.guest().and_then(|guest| guest.parse().ok());
         inventory.services.insert(ServicePort { node: instance.node, guest, name: name.clone(), traffic });
     }
+}
+
+/// The traffic to the port of a service.
+pub(crate) fn traffic_to(protocol: Protocol, port: u16) -> Traffic {
+    Traffic::new(if protocol == Protocol::Tcp { TCP } else { UDP }, port)
 }

@@ -20,7 +20,7 @@ pub struct RegoRequest {
 pub(super) struct RegoCache {
     documents: Arc<PolicyFiles>,
     /// A pair is evaluated again only if a document or one of the machines changes.
-    results: RegoResults,
+    pub(super) results: RegoResults,
     has_new_results: bool,
     /// The peers for which `pending` was computed.
     peers: Option<BTreeSet<NodeId>>,
@@ -29,10 +29,6 @@ pub(super) struct RegoCache {
 }
 
 impl RegoCache {
-    pub(super) fn results(&self) -> &RegoResults {
-        &self.results
-    }
-
     pub(super) fn handle_documents(&mut self, documents: PolicyFiles) {
         if *self.documents != documents {
             let documents = Arc::new(documents);

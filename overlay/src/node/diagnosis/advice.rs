@@ -14,36 +14,31 @@ const BLOCKS_PRODUCT_MAX: u64 = 8_000_000;
 
 /// The facts about one end of a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Side {
+pub(super) struct Side {
     /// The NAT or firewall in front of it; `None` if unknown.
-    pub profile: Option<NatProfile>,
+    pub(super) profile: Option<NatProfile>,
     /// Whether UDP leaves its network.
-    pub udp: Reach,
+    pub(super) udp: Reach,
     /// Whether it has a global IPv6 address.
-    pub has_ipv6: bool,
+    pub(super) has_ipv6: bool,
     /// Whether its router forwards a port to it.
-    pub has_port_mapping: bool,
+    pub(super) has_port_mapping: bool,
 }
 
 /// All facts that the texts depend on.
 #[derive(Debug, Clone, Copy)]
-pub struct Situation<'a> {
-    /// Name of the peer.
-    pub peer: &'a Name,
-    /// The current path.
-    pub path: &'a PathView,
-    /// State of the peer.
-    pub state: PeerState,
-    /// Our end.
-    pub ours: Side,
-    /// The peer's end.
-    pub theirs: Side,
+pub(super) struct Situation<'a> {
+    pub(super) peer: &'a Name,
+    pub(super) path: &'a PathView,
+    pub(super) state: PeerState,
+    pub(super) ours: Side,
+    pub(super) theirs: Side,
     /// Whether we know an anchor or are one.
-    pub has_anchor: bool,
+    pub(super) has_anchor: bool,
     /// Whether a member accepts TCP connections on port 443, which even the most restrictive networks allow.
-    pub has_web_port: bool,
+    pub(super) has_web_port: bool,
     /// Number of addresses at which the peer may be dialled.
-    pub addresses: usize,
+    pub(super) addresses: usize,
 }
 
 /// Behaviour of a NAT or firewall towards a peer that wants to connect.
@@ -135,8 +130,7 @@ pub fn nat_words(profile: &NatProfile) -> &'static str {
 }
 
 /// Explains the current path: one sentence without a full stop.
-#[must_use]
-pub fn reason(situation: &Situation<'_>) -> String {
+pub(super) fn reason(situation: &Situation<'_>) -> String {
     let Situation { peer, path, state, ours, theirs, addresses, .. } = situation;
     match path {
         _ if *state == PeerState::Revoked => return format!("{peer} was removed from the network"),
@@ -172,8 +166,7 @@ pub fn reason(situation: &Situation<'_>) -> String {
 
 /// Ways to get a direct path, or any path at all, one per sentence. Each is sufficient. Empty if the path is direct or
 /// will become direct without help.
-#[must_use]
-pub fn advise(situation: &Situation<'_>) -> Vec<String> {
+pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
     let Situation { peer, path, state, ours, theirs, has_anchor, has_web_port, .. } = situation;
     if *state == PeerState::Revoked {
         return vec![

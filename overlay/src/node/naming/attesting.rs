@@ -14,7 +14,7 @@
 //! claim that the admin does not know yet would lose its name. Attestations stay valid while their admin is offline,
 //! for months if necessary.
 
-use super::{Facts, Naming, NamingContext, NamingOutput, Step};
+use super::{Context, Facts, Naming, NamingOutput, Step};
 use crate::limits::{
     ATTEST_AFTER, ATTEST_AT_ONCE, ATTEST_PAUSE, ATTEST_STEP, ATTEST_STEPS_MAX, ATTESTATION_GRACE,
     ATTESTATION_PATIENCE,
@@ -30,99 +30,90 @@ use wire::{Claims, Kind, Name, NodeId, Record};
 #[derive(Default)]
 pub(super) struct Attestations {
     /// Whether a peer has had the same records since the start, or enough time to send us theirs.
-    has_met: bool,
+    pub(super) has_met: bool,
     /// Names without an attestation: the node that holds the name, and since when.
     waiting: BTreeMap<Name, (NodeId, Instant)>,
     /// Our attestations whose claim is gone, and since when.
     lapsed: BTreeMap<Name, Instant>,
     /// Our attestations that peers had to send to us.
     notified: BTreeSet<Name>,
-    next: Option<Instant>,
+    pub(super) next: Option<Instant>,
 }
 
 impl Attestations {
-    fn refresh_attestation(&mut self, at: Instant) {
+    fn review_by(&mut self, at: Instant) {
         self.next = Some(self.next.map_or(at, |next| next.min(at)));
-    }
-
-    /// Whether a peer has had the same records since the start, or enough time to send us theirs.
-    pub(super) fn has_met(&self) -> bool {
-        self.has_met
-    }
-
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        self.next
     }
 }
 
 impl Naming {
     /// Schedules a review, because claims, attestations or members have changed.
-    pub(crate) fn names_changed(&mut self, around: NamingContext<'_>, now: Instant) {
-        if around.is_admin() {
-            self.attestations.refresh_attestation(now + ATTEST_PAUSE);
+    pub(crate) fn names_changed(&mut self, context: Context<'_>, now: Instant) {
+        if context.is_admin() {
+            self.attestations.review_by(now + ATTEST_PAUSE);
         }
     }
 
     /// Notes that a peer has the same records as we have.
-    pub(crate) fn handle_agreement(&mut self, around: NamingContext<'_>, now: Instant) {
+    pub(crate) fn handle_agreement(&mut self, context: Context<'_>, now: Instant) {
         if !std::mem::replace(&mut self.attestations.has_met, true) {
-            self.names_changed(around, now);
+            self.names_changed(context, now);
         }
     }
 
     /// Handles an attestation of ours that a peer has sent. It is from before we lost our state, or we withdrew it long
     /// ago.
-    pub(super) fn handle_own_attestation(&mut self, key: &Key, around: NamingContext<'_>, now: Instant) {
-        if let (true, Ok(name)) = (around.is_admin(), key.name.parse()) {
+    pub(super) fn handle_own_attestation(&mut self, key: &Key, context: Context<'_>, now: Instant) {
+        if let (true, Ok(name)) = (context.is_admin(), key.name.parse()) {
             self.attestations.notified.insert(name);
-            self.attestations.refresh_attestation(now);
+            self.attestations.review_by(now);
         }
     }
 
     /// If a review is due, withdraws the attestations that no longer apply. New ones follow in the next step.
-    pub(super) fn refresh_attestations(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
+    pub(super) fn refresh_attestations(&mut self, context: Context<'_>, facts: Facts<'_>, now: Instant) {
         if self.attestations.next.is_none_or(|at| now < at) {
             return;
         }
         self.attestations.next = None;
-        if !around.is_admin() || self.services.reservations().lacks_policy {
+        if !context.is_admin() || self.services.reservations().lacks_policy {
             return;
         }
         let patience = self.started + ATTESTATION_PATIENCE;
         if !self.attestations.has_met && now < patience {
-            return self.attestations.refresh_attestation(patience);
+            return self.attestations.review_by(patience);
         }
         // If records never stop changing, a connected peer is enough.
-        self.attestations.has_met |= !around.peers.is_alone();
+        self.attestations.has_met |= !context.peers.is_alone();
         if self.attestations.has_met {
-            self.withdraw_attestations(around, facts, now);
+            self.withdraw_attestations(context, facts, now);
             self.do_next([Step::Attest]);
         }
     }
 
-    fn withdraw_attestations(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
-        let own = around.own().node;
+    fn withdraw_attestations(&mut self, context: Context<'_>, facts: Facts<'_>, now: Instant) {
+        let own = context.own().node;
         let mut lapsed = std::mem::take(&mut self.attestations.lapsed);
         let notified = std::mem::take(&mut self.attestations.notified);
         // Skip names whose records other nodes hold: we cannot tell whether those claims still exist.
-        for (name, node) in attestations(around).into_iter().filter(|(name, _)| facts.knows(name)) {
+        for (name, node) in attestations(context).into_iter().filter(|(name, _)| facts.knows(name)) {
             let is_claimed =
                 self.services.is_claimed_by(&name, &node) || self.services.has_guest(&name, &node);
-            let is_living = is_claimed && around.credentials(&node).is_some();
+            let is_living = is_claimed && context.credentials(&node).is_some();
             let is_over = if self.services.reservations().in_rules.contains(&name) {
-                self.keeper(&name, around).is_none()
-            } else if self.workload(&name, around.members).is_some() {
+                self.keeper(&name, context).is_none()
+            } else if self.workload(&name, context.members).is_some() {
                 true
             } else if is_living {
-                notified.contains(&name) && self.others_attest(&name, node, around)
-            } else if is_given_up(&name, node, around) {
+                notified.contains(&name) && self.others_attest(&name, node, context)
+            } else if is_given_up(&name, node, context) {
                 true
             } else {
                 let since = lapsed.remove(&name).unwrap_or(now);
                 let over = (since + ATTESTATION_GRACE).max(self.started + ATTESTATION_PATIENCE);
                 if now < over {
                     self.attestations.lapsed.insert(name.clone(), since);
-                    self.attestations.refresh_attestation(over);
+                    self.attestations.review_by(over);
                 }
                 now >= over
             };
@@ -133,30 +124,30 @@ impl Naming {
     }
 
     /// Whether the attestations of other admins would give the name to another node.
-    fn others_attest(&self, name: &Name, node: NodeId, around: NamingContext<'_>) -> bool {
-        let own = around.own().node;
-        let others = |of: &NodeId| around.credentials(of).filter(|claims| claims.node != own);
+    fn others_attest(&self, name: &Name, node: NodeId, context: Context<'_>) -> bool {
+        let own = context.own().node;
+        let others = |of: &NodeId| context.credentials(of).filter(|claims| claims.node != own);
         let holder = self.services.ownership(name, others).map(|ownership| ownership.holder);
         holder.is_some_and(|holder| holder.node != node && holder.title() == OwnershipBasis::Attested)
     }
 
     /// Attests claims that have held their names for long enough.
-    pub(super) fn attest_claims(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
+    pub(super) fn attest_claims(&mut self, context: Context<'_>, facts: Facts<'_>, now: Instant) {
         let before = std::mem::take(&mut self.attestations.waiting);
-        let patience = ATTEST_AFTER + ATTEST_STEP * admins_before_us(around);
+        let patience = ATTEST_AFTER + ATTEST_STEP * admins_before_us(context);
         let mut due = vec![];
-        for (name, node) in self.unattested(around, facts, now) {
+        for (name, node) in self.unattested(context, facts, now) {
             let since =
                 before.get(&name).filter(|(holder, _)| *holder == node).map_or(now, |(_, since)| *since);
             // Review again when the attestation is due. If it is due already but there was no room, review soon.
-            self.attestations.refresh_attestation((since + patience).max(now + ATTEST_PAUSE));
+            self.attestations.review_by((since + patience).max(now + ATTEST_PAUSE));
             if now >= since + patience && due.len() < ATTEST_AT_ONCE {
                 due.push((name, node));
             } else {
                 self.attestations.waiting.insert(name, (node, since));
             }
         }
-        let by = around.own().node;
+        let by = context.own().node;
         for (name, node) in due {
             let key = key_of_attestation(by, &name);
             self.publish_record(Content::Attestation { by, node, name }, key, 0);
@@ -164,33 +155,30 @@ impl Naming {
     }
 
     /// Claims that hold their name, lack an attestation and may get ours, as many as there is room for.
-    fn unattested(&self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) -> Vec<(Name, NodeId)> {
-        let own = around.own().node;
-        let attested: BTreeMap<Name, NodeId> = attestations(around).into_iter().collect();
+    fn unattested(&self, context: Context<'_>, facts: Facts<'_>, now: Instant) -> Vec<(Name, NodeId)> {
+        let own = context.own().node;
+        let attested: BTreeMap<Name, NodeId> = attestations(context).into_iter().collect();
         let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
         attested.values().for_each(|node| *counts.entry(*node).or_default() += 1);
-        let members = || around.members.iter();
+        let members = || context.members.iter();
         let reserved: BTreeSet<&Name> = members().flat_map(|c| c.services.iter().chain([&c.name])).collect();
         let mut unattested = vec![];
-        let has_room = |name: &Name| {
-            let key = key_of_attestation(own, name);
-            around.registry.next_sequence(&key) > 1 || around.registry.has_room(key.kind, own)
-        };
+        let has_room = |name: &Name| context.has_room_for(&key_of_attestation(own, name));
         for name in self.services.claimed_names().filter(|name| facts.knows(name)) {
             if self.services.reservations().in_rules.contains(name) {
-                let keeper = self.keeper(name, around).filter(|node| attested.get(name) != Some(node));
+                let keeper = self.keeper(name, context).filter(|node| attested.get(name) != Some(node));
                 unattested.extend(keeper.filter(|_| has_room(name)).map(|node| (name.clone(), node)));
                 continue;
             }
             let ownership =
-                self.ownership(name, around.members).filter(|ownership| ownership.hosts.is_none());
+                self.ownership(name, context.members).filter(|ownership| ownership.hosts.is_none());
             let Some(ownership) = ownership.filter(|_| !reserved.contains(name)) else { continue };
             let node = ownership.holder.node;
             // After a restart, the node that we attested may still have a claim that we have not received yet.
             let may_return = |before: &NodeId| {
                 now < self.started + ATTESTATION_PATIENCE
                     && *before != node
-                    && !is_given_up(name, *before, around)
+                    && !is_given_up(name, *before, context)
             };
             if ownership.holder.title() != OwnershipBasis::Claimed
                 || attested.get(name).is_some_and(may_return)
@@ -207,28 +195,28 @@ impl Naming {
     }
 
     /// The node that keeps a name that the access policy uses.
-    fn keeper(&self, name: &Name, around: NamingContext<'_>) -> Option<NodeId> {
-        if self.named_node(name, around.members).is_some() {
+    fn keeper(&self, name: &Name, context: Context<'_>) -> Option<NodeId> {
+        if self.named_node(name, context.members).is_some() {
             return None;
         }
-        let holder = self.ownership(name, around.members).map(|ownership| ownership.holder.node);
-        let delegates = around.members.iter().filter(|claims| claims.services.contains(name));
+        let holder = self.ownership(name, context.members).map(|ownership| ownership.holder.node);
+        let delegates = context.members.iter().filter(|claims| claims.services.contains(name));
         if let Some(delegate) = delegates.min_by_key(|claims| Some(claims.node) != holder) {
             return Some(delegate.node);
         }
-        let holder = holder.filter(|_| self.workload(name, around.members).is_none())?;
+        let holder = holder.filter(|_| self.workload(name, context.members).is_none())?;
         // A machine with new keys has a new id and the old address.
-        let replaced = around.members.chain(&holder).filter(|_| around.credentials(&holder).is_none());
+        let replaced = context.members.chain(&holder).filter(|_| context.credentials(&holder).is_none());
         let successor =
-            replaced.and_then(|old| around.members.iter().find(|new| new.ipv6() == old.claims().ipv6()));
+            replaced.and_then(|old| context.members.iter().find(|new| new.ipv6() == old.claims().ipv6()));
         Some(successor.map_or(holder, |claims| claims.node))
     }
 }
 
 /// The names that we have attested, each with the node whose claim it is.
-fn attestations(around: NamingContext<'_>) -> Vec<(Name, NodeId)> {
-    let own = around.registry.of_owner(Kind::Attestation, around.own().node);
-    let attested = |record: &Record| match record.content(&around.members.id()) {
+fn attestations(context: Context<'_>) -> Vec<(Name, NodeId)> {
+    let own = context.registry.of_owner(Kind::Attestation, context.own().node);
+    let attested = |record: &Record| match record.content(&context.members.id()) {
         Ok(Content::Attestation { node, name, .. }) => Some((name, node)),
         _ => None,
     };
@@ -236,16 +224,16 @@ fn attestations(around: NamingContext<'_>) -> Vec<(Name, NodeId)> {
 }
 
 /// Whether a node has withdrawn its claim to a name, or is no longer a member.
-fn is_given_up(name: &Name, node: NodeId, around: NamingContext<'_>) -> bool {
-    let is_out = |chain: &wire::Chain| around.members.is_revoked_itself(chain.claims());
+fn is_given_up(name: &Name, node: NodeId, context: Context<'_>) -> bool {
+    let is_out = |chain: &wire::Chain| context.members.is_revoked_itself(chain.claims());
     let keys = [key_of_claim(node, name), key_of_guest(node, name)];
-    keys.iter().any(|key| around.registry.get(key).is_some_and(Record::is_tombstone))
-        || around.members.chain(&node).is_some_and(is_out)
+    keys.iter().any(|key| context.registry.get(key).is_some_and(Record::is_tombstone))
+        || context.members.chain(&node).is_some_and(is_out)
 }
 
-fn admins_before_us(around: NamingContext<'_>) -> u32 {
-    let own = around.own();
+fn admins_before_us(context: Context<'_>) -> u32 {
+    let own = context.own();
     let comes_before = |c: &&Claims| c.roles.admin && (c.not_before_s, c.node) < (own.not_before_s, own.node);
-    let admins = around.members.iter().filter(comes_before).count();
+    let admins = context.members.iter().filter(comes_before).count();
     u32::try_from(admins).map_or(ATTEST_STEPS_MAX, |admins| admins.min(ATTEST_STEPS_MAX))
 }

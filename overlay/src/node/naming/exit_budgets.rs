@@ -10,13 +10,13 @@
 //! the packet to the Node as if there was no session. Without a rate limit, or while we are not an exit, there are no
 //! budgets.
 
+use super::Naming;
 use crate::forwarding::{Budget, ExitShare};
 use crate::limits::{BUDGET_INTERVAL, EXIT_IDLE_BUDGET_DIVISOR};
 use crate::node::budgets::Budgets;
 use crate::peers::Peers;
 use crate::tables::Routes;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Instant;
 use wire::NodeId;
 
@@ -33,7 +33,7 @@ pub(super) struct ExitBudgets {
     users: BTreeMap<NodeId, ExitShare>,
     sent: Budgets,
     got: Budgets,
-    next_refill: Option<Instant>,
+    pub(super) next_refill: Option<Instant>,
 }
 
 impl ExitBudgets {
@@ -42,24 +42,14 @@ impl ExitBudgets {
         Self { params, users: BTreeMap::new(), sent, got, next_refill: None }
     }
 
-    /// Applies new settings and returns whether workers need new budgets. A different rate replaces all budgets.
-    pub(super) fn set_params(&mut self, params: ExitParams) -> bool {
-        let is_other = params != self.params;
-        if is_other {
-            *self = Self::new(params);
-        }
-        is_other
-    }
-
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        self.next_refill
-    }
-
     /// Adds the budgets of all users to the workers' routes, if we are an exit with a rate limit.
     pub(super) fn share(&mut self, routes: &mut Routes, peers: &Peers) {
         let is_exit = routes.is_exit.v4 || routes.is_exit.v6;
         let is_shared = is_exit && self.params.rate_max.is_some();
-        self.retain(|node| is_shared && peers.contains_key(node));
+        let is_user = |node: &NodeId| is_shared && peers.contains_key(node);
+        self.users.retain(|node, _| is_user(node));
+        self.sent.retain(is_user);
+        self.got.retain(is_user);
         if is_shared {
             let share = |node: &Option<NodeId>| node.map(|node| self.of(node));
             routes.shares = peers.positions().iter().map(share).collect();
@@ -78,41 +68,14 @@ impl ExitBudgets {
         self.users.entry(node).or_insert_with(new).clone()
     }
 
-    fn retain(&mut self, is_user: impl Fn(&NodeId) -> bool) {
-        self.users.retain(|node, _| is_user(node));
-        self.sent.retain(&is_user);
-        self.got.retain(&is_user);
-    }
-
-    /// Adds a node's exhausted budgets to the regular refills.
-    pub(super) fn wake(&mut self, node: NodeId, now: Instant) {
-        let Some(user) = self.users.get(&node) else { return };
-        for (budgets, budget) in [(&mut self.sent, &user.sent), (&mut self.got, &user.got)] {
-            if budget.left() <= 0 {
-                budgets.enter(node, budget);
-                self.next_refill.get_or_insert(now + BUDGET_INTERVAL);
-            }
-        }
-    }
-
-    /// Finds budgets that are used up although no notice arrived: a worker sends only one, and its channel may have been
-    /// full.
-    pub(super) fn wake_all(&mut self, now: Instant) {
-        let users: Vec<NodeId> = self.users.keys().copied().collect();
-        users.into_iter().for_each(|node| self.wake(node, now));
-    }
-
     pub(super) fn handle_timeout(&mut self, now: Instant) {
-        if self.next_refill.is_some_and(|at| now >= at) {
-            self.refill(now);
+        if self.next_refill.is_none_or(|at| now < at) {
+            return;
         }
-    }
-
-    fn refill(&mut self, now: Instant) {
         let bytes = self.at_rest();
         for budgets in [&mut self.sent, &mut self.got] {
             budgets.refill(Budget::top_up);
-            budgets.take_quiet().for_each(|budget: Arc<Budget>| budget.refill(bytes));
+            budgets.take_quiet().for_each(|budget| budget.refill(bytes));
         }
         let is_used = !(self.sent.is_empty() && self.got.is_empty());
         self.next_refill = is_used.then_some(now + BUDGET_INTERVAL);
@@ -121,5 +84,34 @@ impl ExitBudgets {
     /// Size of a budget at rest, in bytes.
     fn at_rest(&self) -> i64 {
         self.sent.total() / EXIT_IDLE_BUDGET_DIVISOR
+    }
+}
+
+impl Naming {
+    /// Applies new limits for the traffic of this exit. A different rate replaces all budgets.
+    pub(crate) fn handle_exit_params(&mut self, params: ExitParams) {
+        if params != self.exit_budgets.params {
+            self.exit_budgets = ExitBudgets::new(params);
+            self.outdate_routes();
+        }
+    }
+
+    /// Adds a node's exhausted budgets to the regular refills, after a worker's notice.
+    pub(crate) fn handle_exhausted_budget(&mut self, node: NodeId, now: Instant) {
+        let ExitBudgets { users, sent, got, next_refill, .. } = &mut self.exit_budgets;
+        let Some(user) = users.get(&node) else { return };
+        for (budgets, budget) in [(sent, &user.sent), (got, &user.got)] {
+            if budget.left() <= 0 {
+                budgets.enter(node, budget);
+                next_refill.get_or_insert(now + BUDGET_INTERVAL);
+            }
+        }
+    }
+
+    /// Finds budgets that are used up although no notice arrived: a worker sends only one, and its channel may have been
+    /// full.
+    pub(crate) fn find_exhausted_budgets(&mut self, now: Instant) {
+        let users: Vec<NodeId> = self.exit_budgets.users.keys().copied().collect();
+        users.into_iter().for_each(|node| self.handle_exhausted_budget(node, now));
     }
 }

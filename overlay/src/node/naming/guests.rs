@@ -2,11 +2,12 @@
 //! guest an IPv4 address outside the prefixes in its own credential. If its guests lack addresses, an admin adds
 //! prefixes.
 
-use super::{Naming, NamingContext, NamingOutput, Step};
+use super::{Context, Naming, NamingOutput, Step};
 use crate::guest::{Guest, GuestRequest, HostedGuest, HostedGuests};
 use crate::limits::GRANT_PAUSE;
 use crate::members::Members;
 use crate::node::CommandError;
+use crate::node::membership::taken;
 use crate::state::{self, StateFile};
 use ipnet::{IpNet, Ipv4Net};
 use registry::ZoneGuest;
@@ -29,7 +30,7 @@ pub(super) struct Hosting {
     transient: BTreeSet<u32>,
     /// When we, as an admin, next check the guests of a host. The delay lets the responsible admin act first, and
     /// limits retries.
-    looks: BTreeMap<NodeId, Instant>,
+    pub(super) reviews: BTreeMap<NodeId, Instant>,
 }
 
 impl Hosting {
@@ -37,88 +38,59 @@ impl Hosting {
     pub(super) fn new(guests: Vec<Guest>) -> Self {
         Self { own: (0..).zip(guests.into_iter().take(GUESTS_MAX)).collect(), ..Self::default() }
     }
-
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        self.looks.values().min().copied()
-    }
 }
 
 impl Naming {
-    /// Adds a guest. It has no IPv4 address until an admin has granted us one for it.
+    /// Adds a guest, and returns its position. A transient one is not stored.
     pub(crate) fn add_guest(
         &mut self,
         request: GuestRequest,
-        around: NamingContext<'_>,
-    ) -> Result<(), CommandError> {
-        self.insert_guest(request, false, around)?;
-        self.guests_changed(true, around);
-        Ok(())
-    }
-
-    /// Adds a guest that is not stored, and returns its position.
-    pub(crate) fn add_transient_guest(
-        &mut self,
-        request: GuestRequest,
-        around: NamingContext<'_>,
-    ) -> Result<u32, CommandError> {
-        // A replica that moves has the same name on two hosts for a while.
-        let is_moving = policy::is_replica(&request.name)
-            && self.hosting.own.values().all(|own| own.name != request.name)
-            && self.named_node(&request.name, around.members).is_none()
-            && self.ownership(&request.name, around.members).is_none_or(|ownership| ownership.is_guest);
-        let position = self.insert_guest(request, is_moving, around)?;
-        self.hosting.transient.insert(position);
-        self.guests_changed(false, around);
-        Ok(position)
-    }
-
-    fn insert_guest(
-        &mut self,
-        request: GuestRequest,
-        may_share_name: bool,
-        around: NamingContext<'_>,
+        is_transient: bool,
+        context: Context<'_>,
     ) -> Result<u32, CommandError> {
         let GuestRequest { name, key, address } = request;
-        if around.is_revoked {
+        if context.is_revoked {
             return Err(CommandError::Revoked);
         }
         let position = (0..GUESTS_MAX as u32).find(|position| !self.hosting.own.contains_key(position));
         let position = position.ok_or(CommandError::TooManyGuests)?;
-        if !may_share_name {
-            self.must_be_free(&name, around.members, around.invites)?;
+        // A replica that moves has the same name on two hosts for a while.
+        let is_moving = is_transient
+            && policy::is_replica(&name)
+            && self.hosting.own.values().all(|own| own.name != name)
+            && self.named_node(&name, context.members).is_none()
+            && self.ownership(&name, context.members).is_none_or(|ownership| ownership.is_guest);
+        if !is_moving {
+            self.must_be_free(&name, context.members, context.invites)?;
         }
         if let Some(guest) = self.hosting.own.values().find(|guest| guest.key == key) {
             return Err(CommandError::GuestKeyTaken(guest.name.clone()));
         }
-        let requested = address.map(|address| self.requested_guest_address(address, around)).transpose()?;
+        let requested = address.map(|address| self.requested_guest_address(address, context)).transpose()?;
         self.hosting.own.insert(position, Guest { name, key, ipv4: requested.map(u32::from) });
+        self.hosting.transient.extend(is_transient.then_some(position));
+        self.guests_changed(!is_transient, context);
         Ok(position)
     }
 
-    /// Removes a guest. It loses access to the whole network at once.
-    pub(crate) fn remove_guest(
-        &mut self,
-        name: &Name,
-        around: NamingContext<'_>,
-    ) -> Result<(), CommandError> {
+    pub(crate) fn remove_guest(&mut self, name: &Name, context: Context<'_>) -> Result<(), CommandError> {
         let guest = self.hosting.own.iter().find(|(_, guest)| guest.name == *name);
         let Some(position) = guest.map(|(position, _)| *position) else {
             let host = self.guests.iter().find(|(_, known, _)| *known == name).map(|(host, ..)| host);
-            let host = host.map(|host| around.members.name_of(&host));
+            let host = host.map(|host| context.members.name_of(&host));
             return Err(CommandError::NoSuchGuest(name.clone(), host));
         };
         self.hosting.own.remove(&position);
         let is_stored = !self.hosting.transient.remove(&position);
-        self.guests_changed(is_stored, around);
+        self.guests_changed(is_stored, context);
         Ok(())
     }
 
-    /// The guests that we host.
-    pub(crate) fn hosted_guests(&self, around: NamingContext<'_>) -> HostedGuests {
-        if around.is_revoked {
+    pub(crate) fn hosted_guests(&self, context: Context<'_>) -> HostedGuests {
+        if context.is_revoked {
             return HostedGuests::new();
         }
-        let claims = around.own();
+        let claims = context.own();
         let hosted = |position: &u32, guest: &Guest| HostedGuest {
             name: guest.name.clone(),
             key: guest.key,
@@ -134,7 +106,6 @@ impl Naming {
         self.hosting.own.values().any(|guest| policy::is_etcd_member(&guest.name))
     }
 
-    /// The guests of all members, sorted by name.
     pub(crate) fn guests(&self, members: &Members) -> Vec<ZoneGuest> {
         self.guests.by_name(|node| members.credentials(node)).into_values().flatten().collect()
     }
@@ -147,20 +118,20 @@ impl Naming {
     }
 
     /// Stores and publishes our guests after a change.
-    fn guests_changed(&mut self, must_store: bool, around: NamingContext<'_>) {
-        self.give_addresses(around.own());
+    fn guests_changed(&mut self, must_store: bool, context: Context<'_>) {
+        self.give_addresses(context.own());
         self.outdate_routes();
         self.outputs.extend(must_store.then_some(NamingOutput::Write(StateFile::Guests)));
-        self.outputs.push_back(NamingOutput::Guests(self.hosted_guests(around)));
-        self.publish_guest_records(around);
+        self.outputs.push_back(NamingOutput::Guests(self.hosted_guests(context)));
+        self.publish_guest_records(context);
     }
 
     /// Publishes records for new and changed guests, and withdraws those of removed ones.
-    pub(crate) fn publish_guest_records(&mut self, around: NamingContext<'_>) {
-        if around.is_revoked {
+    pub(crate) fn publish_guest_records(&mut self, context: Context<'_>) {
+        if context.is_revoked {
             return;
         }
-        let host = around.own().node;
+        let host = context.own().node;
         let is_gone = |name: &Name| !self.hosting.own.values().any(|own| own.name == *name);
         let gone = self.guests.of_host(&host).map(|(name, _)| name).filter(|name| is_gone(name));
         self.outputs.extend(gone.map(|name| NamingOutput::Withdraw(key_of_guest(host, name))));
@@ -168,20 +139,16 @@ impl Naming {
         for Guest { name, key, ipv4 } in own {
             let record = key_of_guest(host, &name);
             let content = Content::Guest { host, name, key, ipv4: ipv4.map(Ipv4Addr::from) };
-            let published = around
-                .registry
-                .get(&record)
-                .and_then(|published| published.content(&around.members.id()).ok());
-            if published.as_ref() != Some(&content) {
+            if context.content_of(&record).as_ref() != Some(&content) {
                 self.publish_record(content, record, 0);
             }
         }
     }
 
     /// Assigns addresses to our guests again after a change of our credential.
-    pub(crate) fn handle_own_credential(&mut self, around: NamingContext<'_>) {
+    pub(crate) fn handle_own_credential(&mut self, context: Context<'_>) {
         if !self.hosting.own.is_empty() {
-            self.guests_changed(true, around);
+            self.guests_changed(true, context);
         }
     }
 
@@ -196,51 +163,54 @@ impl Naming {
     fn requested_guest_address(
         &self,
         address: IpAddr,
-        around: NamingContext<'_>,
+        context: Context<'_>,
     ) -> Result<Ipv4Addr, CommandError> {
         let IpAddr::V4(requested) = address else {
-            return Err(CommandError::Ipv6(address, around.members.range()));
+            return Err(CommandError::Ipv6(address, context.members.range()));
         };
-        let claims = around.own();
+        let claims = context.own();
         let is_taken = self.hosting.own.values().any(|guest| guest.address() == Some(requested));
         if is_given(claims, &requested) && !is_taken && routing::range::is_host(claims.ipv4, requested) {
             return Ok(requested);
         }
-        Ok(allocate_ipv4(around.members.range(), &around.taken(), Some(requested))?)
+        Ok(allocate_ipv4(
+            context.members.range(),
+            &taken(context.members, context.invites, None),
+            Some(requested),
+        )?)
     }
 
     /// Finds hosts that need addresses, after a change of guests or credentials.
-    pub(crate) fn refresh_guest_hosts(&mut self, around: NamingContext<'_>, now: Instant) {
+    pub(crate) fn refresh_guest_hosts(&mut self, context: Context<'_>, now: Instant) {
         self.outdate_routes();
-        if !around.is_admin() {
-            self.hosting.looks.clear();
+        if !context.is_admin() {
+            self.hosting.reviews.clear();
             return;
         }
         let wanting: BTreeSet<NodeId> =
-            self.guests.hosts().filter(|host| self.wants_block(host, around)).collect();
-        self.hosting.looks.retain(|host, _| wanting.contains(host));
+            self.guests.hosts().filter(|host| self.wants_block(host, context)).collect();
+        self.hosting.reviews.retain(|host, _| wanting.contains(host));
         for host in wanting {
-            let is_ours = around.members.chain(&host).is_some_and(|chain| around.members.signs(chain));
+            let is_ours = context.members.chain(&host).is_some_and(|chain| context.members.signs(chain));
             let wait = Duration::from_secs(if is_ours { 0 } else { GRANT_DELAY_S });
-            self.hosting.looks.entry(host).or_insert(now + wait);
+            self.hosting.reviews.entry(host).or_insert(now + wait);
         }
     }
 
     /// Begins to assign addresses to the hosts that are due.
     pub(super) fn begin_grants(&mut self, now: Instant) {
-        let due = self.hosting.looks.iter().filter(|(_, at)| **at <= now).map(|(host, _)| *host);
+        let due = self.hosting.reviews.iter().filter(|(_, at)| **at <= now).map(|(host, _)| *host);
         let steps: Vec<Step> = due.flat_map(|host| [Step::Grant(host), Step::Hosts]).collect();
         self.do_next(steps);
     }
 
     /// Grants a host addresses for its guests, if we may and there are any.
-    pub(super) fn grant(&mut self, host: NodeId, around: NamingContext<'_>, now: Instant) {
-        self.hosting.looks.insert(host, now + GRANT_PAUSE);
-        let Some(mut claims) = around.credentials(&host).cloned() else { return };
-        let mut taken = around.taken();
-        let requested_addresses: Vec<Ipv4Addr> = self.requested_addresses(&claims).collect();
+    pub(super) fn grant(&mut self, host: NodeId, context: Context<'_>, now: Instant) {
+        self.hosting.reviews.insert(host, now + GRANT_PAUSE);
+        let Some(mut claims) = context.credentials(&host).cloned() else { return };
+        let mut taken = taken(context.members, context.invites, None);
         let mut given: Vec<Ipv4Net> = vec![];
-        for requested in requested_addresses {
+        for requested in self.requested_addresses(&claims) {
             if !taken.holds(&requested) && routing::range::is_host(claims.ipv4, requested) {
                 given.push(requested.into());
                 taken.blocks.push(requested.into());
@@ -248,7 +218,7 @@ impl Naming {
         }
         let own: Vec<Ipv4Net> = claims.guest_blocks().chain(given.iter().copied()).collect();
         if self.lacks_addresses(&claims) {
-            given.extend(allocate_block(around.members.range(), &own, &taken, GUESTS_MAX as u32));
+            given.extend(allocate_block(context.members.range(), &own, &taken, GUESTS_MAX as u32));
         }
         given.truncate(PREFIXES_MAX - claims.prefixes.len().min(PREFIXES_MAX));
         if !given.is_empty() {
@@ -257,18 +227,17 @@ impl Naming {
         }
     }
 
-    fn wants_block(&self, host: &NodeId, around: NamingContext<'_>) -> bool {
-        let Some(claims) = around.credentials(host) else { return false };
-        let taken = around.taken();
+    fn wants_block(&self, host: &NodeId, context: Context<'_>) -> bool {
+        let Some(claims) = context.credentials(host) else { return false };
+        let taken = taken(context.members, context.invites, None);
         self.lacks_addresses(claims)
             || self.requested_addresses(claims).any(|requested| !taken.holds(&requested))
     }
 
     /// Addresses that a host's guests request, but that the host may not give yet.
     fn requested_addresses<'a>(&'a self, claims: &'a Claims) -> impl Iterator<Item = Ipv4Addr> + 'a {
-        let requested_addresses = self.guests.of_host(&claims.node).filter_map(|(_, guest)| guest.ipv4);
-        requested_addresses
-            .filter(|requested| claims.ipv4.contains(requested) && !is_given(claims, requested))
+        let requested = self.guests.of_host(&claims.node).filter_map(|(_, guest)| guest.ipv4);
+        requested.filter(|requested| claims.ipv4.contains(requested) && !is_given(claims, requested))
     }
 
     /// Whether a host has more guests without an address than free addresses.

@@ -4,7 +4,7 @@
 //! from each other, all nodes resolve the conflict in the same way, through [`registry::Services::ownership`] and
 //! [`registry::Services::outranks_node`]. An admin then renames a node that has lost its name.
 
-use super::{Naming, NamingContext};
+use super::{Context, Naming};
 use crate::members::Members;
 use crate::node::CommandError;
 use crate::node::membership::is_promised;
@@ -31,9 +31,9 @@ impl Naming {
     }
 
     /// Replaces the reserved names. After a change, the reviews of names are due at once.
-    pub(crate) fn handle_reservations(&mut self, reservations: Reservations, around: NamingContext<'_>) {
+    pub(crate) fn handle_reservations(&mut self, reservations: Reservations, context: Context<'_>) {
         if self.services.handle_reservations(reservations) {
-            self.services_changed(around, self.started);
+            self.services_changed(context, self.started);
         }
     }
 

@@ -14,7 +14,7 @@
 //! same records, or until it has waited long enough for a peer.
 
 use super::services::NameStatus;
-use super::{Facts, Naming, NamingContext, NamingOutput, Step};
+use super::{Context, Facts, Naming, NamingOutput, Step};
 use crate::limits::{CLAIM_CHECK_INTERVAL, CLAIM_PATIENCE, PUBLIC_TTL_S_MIN};
 use crate::node::Event;
 use crate::random::Random;
@@ -32,7 +32,7 @@ pub(super) struct PublishedServices {
     claimed: BTreeMap<Name, Claimed>,
     name_statuses: BTreeMap<Name, NameStatus>,
     /// When to review all names again.
-    next: Option<Instant>,
+    pub(super) next: Option<Instant>,
     knows_taken_names: bool,
 }
 
@@ -66,30 +66,6 @@ impl PublishedServices {
         }
     }
 
-    /// Schedules a review of all names.
-    pub(super) fn handle_change(&mut self, now: Instant) {
-        self.next = Some(now);
-    }
-
-    /// Schedules a review if we use this name, because a lookup of it has ended.
-    pub(super) fn handle_change_of(&mut self, name: &Name, now: Instant) {
-        if self.offers_under(name) || self.claimed.contains_key(name) {
-            self.handle_change(now);
-        }
-    }
-
-    /// Renews all records, because a peer still had an outdated one of ours.
-    pub(super) fn handle_outdated_record(&mut self, now: Instant) {
-        self.offered.values_mut().for_each(|offered| offered.renewal = None);
-        self.claimed.values_mut().for_each(|claimed| claimed.renewal = now);
-        self.handle_change(now);
-    }
-
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        self.next
-    }
-
-    /// Whether we publish an instance under a name.
     fn offers_under(&self, name: &Name) -> bool {
         self.offered.keys().any(|(offered, _)| offered == name)
     }
@@ -99,15 +75,9 @@ impl PublishedServices {
         let of_name = self.offered.iter_mut().filter(move |((offered, _), _)| offered == name);
         of_name.map(|((_, version), offered)| (version.as_ref(), offered))
     }
-
-    /// Names that we publish under or claim.
-    pub(super) fn names(&self) -> BTreeSet<Name> {
-        self.offered.keys().map(|(name, _)| name).chain(self.claimed.keys()).cloned().collect()
-    }
 }
 
 impl Naming {
-    /// Status of a service name that we publish under.
     pub(crate) fn name_status(&self, name: &Name) -> NameStatus {
         self.publishing.name_statuses.get(name).copied().unwrap_or(NameStatus::Waiting)
     }
@@ -117,47 +87,68 @@ impl Naming {
         self.publishing.name_statuses.iter().map(|(name, name_status)| (name, *name_status))
     }
 
+    /// Service names that this node publishes under or claims.
+    pub(crate) fn own_names(&self) -> BTreeSet<Name> {
+        let PublishedServices { offered, claimed, .. } = &self.publishing;
+        offered.keys().map(|(name, _)| name).chain(claimed.keys()).cloned().collect()
+    }
+
+    /// Schedules a review of all our names.
+    pub(crate) fn review_services(&mut self, now: Instant) {
+        self.publishing.next = Some(now);
+    }
+
+    /// Schedules a review if we use this name, because a lookup of it has ended.
+    pub(crate) fn handle_looked_up(&mut self, name: &Name, now: Instant) {
+        if self.publishing.offers_under(name) || self.publishing.claimed.contains_key(name) {
+            self.review_services(now);
+        }
+    }
+
+    /// Renews the records of our services, because others may have outdated ones.
+    pub(crate) fn renew_services(&mut self, now: Instant) {
+        self.publishing.offered.values_mut().for_each(|offered| offered.renewal = None);
+        self.publishing.claimed.values_mut().for_each(|claimed| claimed.renewal = now);
+        self.review_services(now);
+    }
+
     /// Schedules reviews and a new zone, because claims, instances or members have changed, ours or others'.
-    pub(super) fn services_changed(&mut self, around: NamingContext<'_>, now: Instant) {
+    pub(super) fn services_changed(&mut self, context: Context<'_>, now: Instant) {
         self.outdate_zone();
-        self.names_changed(around, now);
+        self.names_changed(context, now);
         if !self.publishing.offered.is_empty() || !self.publishing.claimed.is_empty() {
-            self.publishing.handle_change(now);
+            self.review_services(now);
         }
     }
 
     /// Begins a review of all names that we publish under or claim, if it is due.
-    pub(super) fn refresh_services(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
+    pub(super) fn refresh_services(&mut self, context: Context<'_>, facts: Facts<'_>, now: Instant) {
         if self.publishing.next.is_none_or(|at| now < at) {
             return;
         }
         self.publishing.next = None;
-        if around.is_revoked {
+        if context.is_revoked {
             return;
         }
         // Note whether we know enough by now to tell which names are taken.
         self.publishing.knows_taken_names = self.publishing.knows_taken_names
             || now >= self.started + CLAIM_PATIENCE
-            || around.members.iter().nth(1).is_none()
+            || context.members.iter().nth(1).is_none()
             || (facts.has_agreement)();
-        let names = self.publishing.names().into_iter();
+        let names = self.own_names().into_iter();
         let mut steps: Vec<Step> =
             names.flat_map(|name| [Step::LookUp(name.clone()), Step::Claim(name)]).collect();
         steps.extend([Step::WithdrawUnwanted, Step::ScheduleRefresh]);
         self.do_next(steps);
     }
 
-    pub(super) fn look_up(&mut self, name: Name) {
-        self.outputs.push_back(NamingOutput::LookUp(name));
-    }
-
     /// The ownership of a name, from this node's point of view.
-    pub(super) fn name_status_of(&self, name: &Name, around: NamingContext<'_>) -> NameStatus {
-        if let Some(node) = self.named_node(name, around.members) {
+    pub(super) fn name_status_of(&self, name: &Name, context: Context<'_>) -> NameStatus {
+        if let Some(node) = self.named_node(name, context.members) {
             return NameStatus::NodeName(node);
         }
-        let own = around.own();
-        let Some(ownership) = self.ownership(name, around.members) else { return NameStatus::Waiting };
+        let own = context.own();
+        let Some(ownership) = self.ownership(name, context.members) else { return NameStatus::Waiting };
         let holder = ownership.holder.node;
         if ownership.is_guest {
             NameStatus::Taken(holder)
@@ -177,24 +168,24 @@ impl Naming {
     pub(super) fn claim(
         &mut self,
         name: Name,
-        around: NamingContext<'_>,
+        context: Context<'_>,
         facts: Facts<'_>,
         random: &mut Random,
         now: Instant,
     ) {
         let is_offered = self.publishing.offers_under(&name);
-        let status = self.name_status_of(&name, around);
+        let status = self.name_status_of(&name, context);
         let claims = match status {
-            NameStatus::Waiting if around.own().roles.is_public() => false,
+            NameStatus::Waiting if context.own().roles.is_public() => false,
             NameStatus::Waiting => is_offered && self.publishing.knows_taken_names && facts.may_judge(&name),
-            NameStatus::Held => is_offered || self.others_publish_under(&name, around),
+            NameStatus::Held => is_offered || self.others_publish_under(&name, context),
             NameStatus::Taken(_) | NameStatus::Shared(_) => {
-                is_offered && self.services.is_claimed_by(&name, &around.own().node)
+                is_offered && self.services.is_claimed_by(&name, &context.own().node)
             }
             NameStatus::NodeName(_) => false,
         };
         if claims {
-            self.renew_claim(&name, around, random, now);
+            self.renew_claim(&name, context, random, now);
         } else {
             self.publishing.claimed.remove(&name);
         }
@@ -202,10 +193,10 @@ impl Naming {
         self.do_next([Step::Offer(name, (!claims).then_some(status))]);
     }
 
-    fn others_publish_under(&self, name: &Name, around: NamingContext<'_>) -> bool {
+    fn others_publish_under(&self, name: &Name, context: Context<'_>) -> bool {
         let others =
-            |ownership| self.services.has_other_publishers(name, ownership, |node| around.credentials(node));
-        self.ownership(name, around.members).is_some_and(others)
+            |ownership| self.services.has_other_publishers(name, ownership, |node| context.credentials(node));
+        self.ownership(name, context.members).is_some_and(others)
     }
 
     /// Publishes our instances under a name if they count, and notes the status of the name. `status` is `None` if we
@@ -214,7 +205,7 @@ impl Naming {
         &mut self,
         name: &Name,
         status: Option<NameStatus>,
-        around: NamingContext<'_>,
+        context: Context<'_>,
         random: &mut Random,
         now: Instant,
     ) {
@@ -222,33 +213,28 @@ impl Naming {
             self.publishing.name_statuses.remove(name);
             return;
         }
-        let name_status = status.unwrap_or_else(|| self.name_status_of(name, around));
-        self.note_name_status(name, name_status, around);
+        let name_status = status.unwrap_or_else(|| self.name_status_of(name, context));
+        match (self.publishing.name_statuses.insert(name.clone(), name_status), name_status) {
+            (before, _) if before == Some(name_status) => {}
+            (Some(NameStatus::Taken(_) | NameStatus::NodeName(_)), NameStatus::Held) => {
+                self.outputs.push_back(NamingOutput::Event(Event::NameWon(name.clone())));
+            }
+            (_, NameStatus::Taken(holder) | NameStatus::NodeName(holder)) => {
+                let event = Event::NameLost(name.clone(), holder, context.members.name_of(&holder));
+                self.outputs.push_back(NamingOutput::Event(event));
+            }
+            _ => {}
+        }
         if status.is_none_or(|status| matches!(status, NameStatus::Shared(_))) {
-            self.renew_instances(name, around, random, now);
+            self.renew_instances(name, context, random, now);
         } else {
             self.publishing.instances_of(name).for_each(|(_, offered)| offered.renewal = None);
         }
     }
 
-    fn note_name_status(&mut self, name: &Name, name_status: NameStatus, around: NamingContext<'_>) {
-        let before = self.publishing.name_statuses.insert(name.clone(), name_status);
-        match (before, name_status) {
-            (before, now) if before == Some(now) => {}
-            (Some(NameStatus::Taken(_) | NameStatus::NodeName(_)), NameStatus::Held) => {
-                self.outputs.push_back(NamingOutput::Event(Event::NameWon(name.clone())));
-            }
-            (_, NameStatus::Taken(holder) | NameStatus::NodeName(holder)) => {
-                let event = Event::NameLost(name.clone(), holder, around.members.name_of(&holder));
-                self.outputs.push_back(NamingOutput::Event(event));
-            }
-            _ => {}
-        }
-    }
-
     /// Signs our claim to a name if there is none, its content has changed, or its renewal is due.
-    fn renew_claim(&mut self, name: &Name, around: NamingContext<'_>, random: &mut Random, now: Instant) {
-        let node = around.own().node;
+    fn renew_claim(&mut self, name: &Name, context: Context<'_>, random: &mut Random, now: Instant) {
+        let node = context.own().node;
         let offered = self.publishing.offered.values().find(|o| o.published.name == *name);
         let sharing = match (offered, self.publishing.claimed.get(name)) {
             (Some(offered), _) => offered.published.sharing.clone(),
@@ -257,8 +243,8 @@ impl Naming {
             (None, None) => return,
         };
         let is_held = self.services.is_claimed_by(name, &node);
-        let says_it = |claimed: &Claimed| is_held && claimed.sharing == sharing && now < claimed.renewal;
-        if self.publishing.claimed.get(name).is_some_and(says_it) {
+        let is_unchanged = |claimed: &Claimed| is_held && claimed.sharing == sharing && now < claimed.renewal;
+        if self.publishing.claimed.get(name).is_some_and(is_unchanged) {
             return;
         }
         let renewal = now + renewal_pause(TTL_S_MAX, random);
@@ -268,24 +254,24 @@ impl Naming {
     }
 
     /// Signs our instances under a name that are missing, have changed, or are due for renewal.
-    fn renew_instances(&mut self, name: &Name, around: NamingContext<'_>, random: &mut Random, now: Instant) {
-        let node = around.own().node;
-        if !around.members.is_listed(&node) {
+    fn renew_instances(&mut self, name: &Name, context: Context<'_>, random: &mut Random, now: Instant) {
+        let node = context.own().node;
+        if !context.members.is_listed(&node) {
             return self.publishing.instances_of(name).for_each(|(_, offered)| offered.renewal = None);
         }
-        let ttl_s_min = if around.own().roles.is_public() { PUBLIC_TTL_S_MIN } else { 0 };
+        let ttl_s_min = if context.own().roles.is_public() { PUBLIC_TTL_S_MIN } else { 0 };
         for (version, offered) in self.publishing.instances_of(name) {
             let published = &offered.published;
             let ttl_s = offered.published.ttl_s.max(ttl_s_min);
             let key = key_of_service(node, name, version);
             let content = content_of(node, published, offered.is_healthy);
-            let says_it = |record: &Record| {
+            let is_unchanged = |record: &Record| {
                 let body = record.body();
-                record.content(&around.members.id()).as_ref() == Ok(&content)
+                record.content(&context.members.id()).as_ref() == Ok(&content)
                     && (body.ttl_s, &body.labels) == (ttl_s, &published.labels)
             };
             let is_current = offered.renewal.is_some_and(|at| now < at);
-            if is_current && around.registry.get(&key).is_some_and(says_it) {
+            if is_current && context.registry.get(&key).is_some_and(is_unchanged) {
                 continue;
             }
             let labels = published.labels.clone();
@@ -296,9 +282,9 @@ impl Naming {
     }
 
     /// Withdraws records of ours that no longer apply, including those from before a restart.
-    pub(super) fn withdraw_unwanted(&mut self, around: NamingContext<'_>) {
-        let own = around.own().node;
-        let wants = |record: &Record| match record.content(&around.members.id()) {
+    pub(super) fn withdraw_unwanted(&mut self, context: Context<'_>) {
+        let own = context.own().node;
+        let wants = |record: &Record| match record.content(&context.members.id()) {
             Ok(Content::Service { name, version, .. }) => {
                 let offered = self.publishing.offered.get(&(name, version));
                 offered.is_some_and(|offered| offered.renewal.is_some())
@@ -306,7 +292,7 @@ impl Naming {
             Ok(Content::Claim { name, .. }) => self.publishing.claimed.contains_key(&name),
             _ => true,
         };
-        let leases = [Kind::Service, Kind::Claim].map(|kind| around.registry.of_owner(kind, own));
+        let leases = [Kind::Service, Kind::Claim].map(|kind| context.registry.of_owner(kind, own));
         let unwanted = leases.into_iter().flatten().filter(|record| !wants(record));
         self.outputs.extend(unwanted.map(|record| NamingOutput::Withdraw(record.key())));
     }
@@ -322,8 +308,8 @@ impl Naming {
     }
 
     /// Withdraws all our instances at shutdown. We keep the names until the claims expire.
-    pub(crate) fn withdraw_instances(&mut self, around: NamingContext<'_>) {
-        let own = around.registry.of_owner(Kind::Service, around.own().node);
+    pub(crate) fn withdraw_instances(&mut self, context: Context<'_>) {
+        let own = context.registry.of_owner(Kind::Service, context.own().node);
         let live = own.filter(|record| !record.is_tombstone());
         self.outputs.extend(live.map(|record| NamingOutput::Withdraw(record.key())));
     }
@@ -341,13 +327,6 @@ fn renewal_pause(ttl_s: u32, random: &mut Random) -> Duration {
 
 /// The content of an instance's record.
 pub(super) fn content_of(node: NodeId, published: &PublishedService, is_healthy: bool) -> Content {
-    let PublishedService { name, version, protocol, port, .. } = published;
-    Content::Service {
-        node,
-        name: name.clone(),
-        version: version.clone(),
-        protocol: *protocol,
-        port: *port,
-        is_healthy,
-    }
+    let PublishedService { name, version, protocol, port, .. } = published.clone();
+    Content::Service { node, name, version, protocol, port, is_healthy }
 }

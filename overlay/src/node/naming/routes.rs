@@ -23,7 +23,7 @@ pub use exit::{ExitState, ExitView};
 pub use host::{HostAddresses, HostRoutes};
 pub use view::{RouteView, RouterView};
 
-use super::{Naming, NamingContext};
+use super::{Context, Naming};
 use crate::limits::ROUND_TRIP_INTERVAL;
 use crate::members::Members;
 use crate::node::Event;
@@ -80,11 +80,11 @@ pub(super) struct Subnets {
     exit: Option<NodeId>,
     consent: Consent,
     /// The state of all approved prefixes.
-    judged: BTreeMap<IpNet, RouteState>,
+    states: BTreeMap<IpNet, RouteState>,
     emitted: HostRoutes,
     /// Whether any prefix has several routers.
     has_choice: bool,
-    next_look: Instant,
+    next_review: Instant,
 }
 
 /// The result of [`Naming::refresh_routes`] for the host and the log.
@@ -103,16 +103,16 @@ impl Subnets {
             own: vec![],
             exit: None,
             consent: Consent::default(),
-            judged: BTreeMap::new(),
+            states: BTreeMap::new(),
             emitted: HostRoutes::default(),
             has_choice: false,
-            next_look: now,
+            next_review: now,
         }
     }
 
     /// When to look for nearer routers.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.has_choice.then_some(self.next_look)
+        self.has_choice.then_some(self.next_review)
     }
 
     /// Prefixes that this machine reaches without the mesh: those of its own networks, and those that it is a router
@@ -130,7 +130,7 @@ impl Subnets {
     /// Why this machine does not accept a prefix.
     fn refusal_of(&self, prefix: &IpNet) -> Option<RouteRefusal> {
         if !self.consent.accepts(prefix) {
-            return Some(match (self.consent.is_configured(), self.consent.is_public) {
+            return Some(match (self.consent.accept.is_some(), self.consent.is_public) {
                 (true, _) => RouteRefusal::NotAccepted,
                 (false, true) => RouteRefusal::PublicMember,
                 (false, false) => RouteRefusal::PublicAddresses,
@@ -151,12 +151,10 @@ impl Naming {
         self.routes_are_old = true;
     }
 
-    /// Sets the routes that this machine advertises: at most [`wire::record::ROUTE_OFFERS_MAX`], all valid, and one for
-    /// each prefix.
-    pub(crate) fn handle_offers(&mut self, mut offers: Vec<AdvertisedRoute>, around: NamingContext<'_>) {
+    pub(crate) fn handle_offers(&mut self, mut offers: Vec<AdvertisedRoute>, context: Context<'_>) {
         offers.sort_unstable();
         self.subnets.own = offers;
-        self.announce_offers(around);
+        self.announce_offers(context);
         // Some of them need no approval and take effect at once.
         self.outdate_routes();
     }
@@ -166,7 +164,6 @@ impl Naming {
         &self.subnets.consent
     }
 
-    /// See [`crate::Node::inherit_subnets`].
     pub(crate) fn inherit_subnets(&mut self, saved: Option<Vec<IpNet>>, members: &Members) -> Vec<IpNet> {
         let approved = members.routers().into_keys().filter(|it| !wire::address::is_private_range(it));
         let used = approved.chain(members.own().claims().network_prefixes());
@@ -184,13 +181,13 @@ impl Naming {
     }
 
     /// Publishes our advertised routes if they have changed. A node that has never advertised any publishes no record.
-    pub(crate) fn announce_offers(&mut self, around: NamingContext<'_>) {
-        let node = around.own().node;
+    pub(crate) fn announce_offers(&mut self, context: Context<'_>) {
+        let node = context.own().node;
         let key = Key { kind: Kind::Routes, owner: node, name: String::new() };
         let content = Content::Routes { node, offers: self.subnets.own.clone() };
-        let is_equivalent = |record: &Record| record.content(&around.members.id()).as_ref() == Ok(&content);
-        let is_published = around.registry.get(&key).map_or(self.subnets.own.is_empty(), is_equivalent);
-        if !is_published && !around.is_revoked {
+        let is_equivalent = |record: &Record| record.content(&context.members.id()).as_ref() == Ok(&content);
+        let is_published = context.registry.get(&key).map_or(self.subnets.own.is_empty(), is_equivalent);
+        if !is_published && !context.is_revoked {
             self.publish_record(content, key, 0);
         }
     }
@@ -226,14 +223,16 @@ impl Naming {
     }
 
     /// Checks which router is nearest, for prefixes with several.
-    pub(super) fn refresh_routers(&mut self, around: NamingContext<'_>, now: Instant) {
+    pub(super) fn refresh_routers(&mut self, context: Context<'_>, now: Instant) {
         if self.subnets.deadline().is_some_and(|at| now >= at) {
-            self.subnets.next_look = now + ROUND_TRIP_INTERVAL;
+            self.subnets.next_review = now + ROUND_TRIP_INTERVAL;
             let choice = |(prefix, state): (&IpNet, &RouteState)| match state {
-                RouteState::Active(current) => self.nearest(prefix, Some(*current), around) != Some(*current),
+                RouteState::Active(current) => {
+                    self.nearest(prefix, Some(*current), context) != Some(*current)
+                }
                 RouteState::Serving | RouteState::PendingApproval | RouteState::Rejected(_) => false,
             };
-            self.routes_are_old |= self.subnets.judged.iter().any(choice);
+            self.routes_are_old |= self.subnets.states.iter().any(choice);
         }
     }
 
@@ -244,62 +243,64 @@ impl Naming {
     }
 
     /// Decides what to do with every approved prefix, and adds subnets and exits to the workers' new routes.
-    pub(crate) fn refresh_routes(&mut self, routes: &mut Routes, around: NamingContext<'_>) -> RouteChanges {
+    pub(crate) fn refresh_routes(&mut self, routes: &mut Routes, context: Context<'_>) -> RouteChanges {
         self.routes_are_old = false;
-        let mut changes = RouteChanges { events: self.judge_routes(around), host: None };
-        let host = self.host_routes(around);
+        let mut changes = RouteChanges { events: self.judge_routes(context), host: None };
+        let host = self.host_routes(context);
         if host != self.subnets.emitted {
             self.subnets.emitted = host.clone();
             changes.host = Some(host);
         }
-        if !around.is_revoked {
-            self.add_subnets(routes, around);
+        if !context.is_revoked {
+            self.add_subnets(routes, context);
         }
         self.subnets.has_choice = routes.routers.iter().any(|routers| routers.len() > 1);
-        self.exit_budgets.share(routes, around.peers);
+        self.exit_budgets.share(routes, context.peers);
         changes
     }
 
-    fn judge_routes(&mut self, around: NamingContext<'_>) -> Vec<Event> {
-        let routers = if around.is_revoked { BTreeMap::new() } else { around.members.routers() };
-        let before = std::mem::take(&mut self.subnets.judged);
+    fn judge_routes(&mut self, context: Context<'_>) -> Vec<Event> {
+        let routers = if context.is_revoked { BTreeMap::new() } else { context.members.routers() };
+        let before = std::mem::take(&mut self.subnets.states);
         let mut events = vec![];
         for prefix in routers.into_keys() {
             let current = match before.get(&prefix) {
                 Some(RouteState::Active(node)) => Some(*node),
                 _ => None,
             };
-            let state = self.judge(&prefix, current, around);
+            let state = self.judge(&prefix, current, context);
             if let RouteState::Active(node) = &state
                 && current != Some(*node)
             {
-                events.push(Event::Routed(prefix, *node, around.members.name_of(node)));
+                events.push(Event::Routed(prefix, *node, context.members.name_of(node)));
             }
-            self.subnets.judged.insert(prefix, state);
+            self.subnets.states.insert(prefix, state);
         }
         events
     }
 
-    fn judge(&self, prefix: &IpNet, current: Option<NodeId>, around: NamingContext<'_>) -> RouteState {
-        let own = around.own();
+    fn judge(&self, prefix: &IpNet, current: Option<NodeId>, context: Context<'_>) -> RouteState {
+        let own = context.own();
         let is_served = own.prefixes.contains(prefix) && self.subnets.offer(&own.node, prefix).is_some();
-        if around.members.overlapping_network(prefix).is_some() {
+        if context.members.overlapping_network(prefix).is_some() {
             return RouteState::Rejected(RouteRefusal::Network);
         }
         if is_served {
             return RouteState::Serving;
         }
-        let Some(nearest) = self.nearest(prefix, current, around) else { return RouteState::PendingApproval };
+        let Some(nearest) = self.nearest(prefix, current, context) else {
+            return RouteState::PendingApproval;
+        };
         self.subnets.refusal_of(prefix).map_or(RouteState::Active(nearest), RouteState::Rejected)
     }
 
     /// The best router among those that are approved and advertise the prefix: first by how certain it is that a router
     /// answers, then by round trip. The current one stays unless another is clearly nearer.
-    fn nearest(&self, prefix: &IpNet, current: Option<NodeId>, around: NamingContext<'_>) -> Option<NodeId> {
+    fn nearest(&self, prefix: &IpNet, current: Option<NodeId>, context: Context<'_>) -> Option<NodeId> {
         let usable = |node: &NodeId| {
-            let claims = around.members.chain(node)?.claims();
+            let claims = context.members.chain(node)?.claims();
             let is_approved = claims.prefixes.contains(prefix);
-            (is_approved && self.subnets.offer(node, prefix).is_some()).then(|| around.peers.get(node))?
+            (is_approved && self.subnets.offer(node, prefix).is_some()).then(|| context.peers.get(node))?
         };
         let best =
             self.subnets.offers.keys().filter_map(usable).min_by_key(|peer| (nearness(peer), peer.node))?;
@@ -309,13 +310,13 @@ impl Naming {
         }
     }
 
-    fn add_subnets(&self, routes: &mut Routes, around: NamingContext<'_>) {
-        let position = |node: &NodeId| around.peers.get(node).map(|peer| peer.position);
-        let routers = around.members.routers();
+    fn add_subnets(&self, routes: &mut Routes, context: Context<'_>) {
+        let position = |node: &NodeId| context.peers.get(node).map(|peer| peer.position);
+        let routers = context.members.routers();
         let served = self.subnets.emitted.served.iter();
         routes.served = served.filter(|offer| !offer.is_exit()).map(|offer| offer.prefix).collect();
-        self.add_exits(routes, around);
-        for (prefix, state) in &self.subnets.judged {
+        self.add_exits(routes, context);
+        for (prefix, state) in &self.subnets.states {
             let RouteState::Active(node) = state else { continue };
             let Some(nearest) = position(node) else { continue };
             routes.table.insert(*prefix, nearest);

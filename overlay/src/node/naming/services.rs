@@ -1,14 +1,14 @@
 //! Services: the commands that publish and withdraw them on this node.
 
 use super::publishing::{LocalInstance, content_of};
-use super::{Naming, NamingContext, NamingOutput};
+use super::{Context, Naming, NamingOutput};
 use crate::service::PublishedService;
 use crate::state::{self, StateFile};
 use ed25519_dalek::SigningKey;
+use registry::limits::OWNER_SERVICES_MAX;
 use std::time::Instant;
 use wire::record::{
-    Key, LabelError, Lease, SHARED_NODES_MAX, TTL_S_MAX, TTL_S_MIN, check_labels, key_of_claim,
-    key_of_service,
+    LabelError, Lease, SHARED_NODES_MAX, TTL_S_MAX, TTL_S_MIN, check_labels, key_of_claim, key_of_service,
 };
 use wire::service::{Sharing, Version};
 use wire::{Name, NodeId};
@@ -87,14 +87,13 @@ pub enum NameStatus {
 }
 
 impl Naming {
-    /// Publishes an instance of a service, or changes it.
     pub(crate) fn publish(
         &mut self,
         published: PublishedService,
-        around: NamingContext<'_>,
+        context: Context<'_>,
         now: Instant,
     ) -> Result<(), PublishError> {
-        self.check_service(&published, around)?;
+        self.check_service(&published, context)?;
         // The program that runs a guest publishes its services again after a restart.
         let is_written = published.guest().is_none();
         self.offer(published, is_written, now);
@@ -102,15 +101,13 @@ impl Naming {
         Ok(())
     }
 
-    /// Like [`Naming::publish`], for services from the configuration. They are not written to disk, and may wait for
-    /// their names.
     pub(crate) fn publish_configured(
         &mut self,
         published: PublishedService,
-        around: NamingContext<'_>,
+        context: Context<'_>,
         now: Instant,
     ) -> Result<(), PublishError> {
-        match self.check_service(&published, around) {
+        match self.check_service(&published, context) {
             Ok(())
             | Err(
                 PublishError::Taken { .. }
@@ -125,23 +122,21 @@ impl Naming {
         Ok(())
     }
 
-    /// Withdraws an instance.
     pub(crate) fn unpublish(
         &mut self,
         name: &Name,
         version: Option<&Version>,
-        around: NamingContext<'_>,
+        context: Context<'_>,
         now: Instant,
     ) -> Result<(), PublishError> {
         if self.publishing.offered.remove(&(name.clone(), version.cloned())).is_none() {
-            return Err(PublishError::NotPublished(key_of_service(around.own().node, name, version).name));
+            return Err(PublishError::NotPublished(key_of_service(context.own().node, name, version).name));
         }
-        self.publishing.handle_change(now);
+        self.review_services(now);
         self.outputs.push_back(NamingOutput::Write(StateFile::Services));
         Ok(())
     }
 
-    /// Sets whether an instance is healthy.
     pub(crate) fn handle_health(
         &mut self,
         name: &Name,
@@ -153,11 +148,10 @@ impl Naming {
             && offered.is_healthy != is_healthy
         {
             offered.is_healthy = is_healthy;
-            self.publishing.handle_change(now);
+            self.review_services(now);
         }
     }
 
-    /// The services that this node publishes.
     pub(crate) fn published_services(&self) -> impl Iterator<Item = &PublishedService> {
         self.publishing.offered.values().map(|offered| &offered.published)
     }
@@ -178,17 +172,13 @@ impl Naming {
         let is_healthy = self.publishing.offered.get(&key).is_none_or(|offered| offered.is_healthy);
         let offered = LocalInstance { published, is_healthy, is_written, renewal: None };
         self.publishing.offered.insert(key, offered);
-        self.publishing.handle_change(now);
+        self.review_services(now);
     }
 
-    fn check_service(
-        &self,
-        published: &PublishedService,
-        around: NamingContext<'_>,
-    ) -> Result<(), PublishError> {
+    fn check_service(&self, published: &PublishedService, context: Context<'_>) -> Result<(), PublishError> {
         let PublishedService { name, version, port, labels, ttl_s, sharing, .. } = published;
-        let own = around.own().node;
-        if around.is_revoked {
+        let own = context.own().node;
+        if context.is_revoked {
             return Err(PublishError::Revoked);
         }
         if *port == 0 {
@@ -207,43 +197,27 @@ impl Naming {
         if content_of(own, published, true).sign_lease(lease, &key).is_err() {
             return Err(PublishError::TooLong);
         }
-        self.check_room(name, version.as_ref(), around)?;
-        if self.services.excludes(name, &own, |node| around.credentials(node)) {
+        let offered = &self.publishing.offered;
+        let keys = [key_of_service(own, name, version.as_ref()), key_of_claim(own, name)];
+        let has_room = offered.len() < OWNER_SERVICES_MAX && keys.iter().all(|key| context.has_room_for(key));
+        if !has_room && !offered.contains_key(&(name.clone(), version.clone())) {
+            return Err(PublishError::TooMany);
+        }
+        if self.services.excludes(name, &own, |node| context.credentials(node)) {
             return Err(PublishError::WorkloadName(name.clone()));
         }
-        if self.ownership(name, around.members).is_some_and(|ownership| ownership.is_guest) {
+        if self.ownership(name, context.members).is_some_and(|ownership| ownership.is_guest) {
             return Err(PublishError::GuestName(name.clone()));
         }
-        match self.name_status_of(name, around) {
+        match self.name_status_of(name, context) {
             NameStatus::Taken(holder) if !self.services.is_claimed_by(name, &own) => {
-                Err(PublishError::Taken { name: name.clone(), holder: around.members.name_of(&holder) })
+                Err(PublishError::Taken { name: name.clone(), holder: context.members.name_of(&holder) })
             }
-            NameStatus::Waiting if around.own().roles.is_public() && self.is_settled() => {
+            NameStatus::Waiting if context.own().roles.is_public() && self.is_settled() => {
                 Err(PublishError::NotShared(name.clone()))
             }
             NameStatus::NodeName(_) => Err(PublishError::NodeName(name.clone())),
             NameStatus::Waiting | NameStatus::Held | NameStatus::Shared(_) | NameStatus::Taken(_) => Ok(()),
         }
-    }
-
-    /// Fails if the quotas leave no room for another instance.
-    fn check_room(
-        &self,
-        name: &Name,
-        version: Option<&Version>,
-        around: NamingContext<'_>,
-    ) -> Result<(), PublishError> {
-        let own = around.own().node;
-        let offered = &self.publishing.offered;
-        if offered.contains_key(&(name.clone(), version.cloned())) {
-            return Ok(());
-        }
-        let lacks_room =
-            |key: &Key| around.registry.next_sequence(key) == 1 && !around.registry.has_room(key.kind, own);
-        let keys = [key_of_service(own, name, version), key_of_claim(own, name)];
-        if keys.iter().any(lacks_room) || offered.len() >= registry::limits::OWNER_SERVICES_MAX {
-            return Err(PublishError::TooMany);
-        }
-        Ok(())
     }
 }

@@ -4,7 +4,7 @@
 //! published. The work is therefore divided into steps, and the Node carries out the outputs of each step before the next.
 
 use super::services::NameStatus;
-use super::{Facts, Naming, NamingContext};
+use super::{Context, Facts, Naming, NamingOutput};
 use crate::node::WaitReason;
 use crate::random::Random;
 use std::time::Instant;
@@ -12,8 +12,6 @@ use wire::{Name, NodeId};
 
 /// A part of the work.
 pub(super) enum Step {
-    /// Review the names that this node publishes under or claims: the next five steps.
-    Services,
     /// Look up a name before deciding who owns it.
     LookUp(Name),
     /// Claim a name, if this node may.
@@ -28,15 +26,9 @@ pub(super) enum Step {
     Attestations,
     /// Attest the claims of other nodes.
     Attest,
-    /// Rebuild the zone.
-    Zone,
-    /// Look for nearer routers.
-    Routers,
-    /// Refill the budgets of this exit's users.
-    ExitBudgets,
-    /// Assign addresses to hosts that need them for their guests: the next two steps.
-    Grants,
-    /// Assign addresses to one host.
+    /// Rebuild the zone, look for nearer routers, refill the exit's budgets, and begin to assign addresses.
+    Upkeep,
+    /// Assign addresses to one host, for its guests.
     Grant(NodeId),
     /// Find the hosts that still need addresses.
     Hosts,
@@ -46,12 +38,12 @@ impl Naming {
     /// The next deadline and its reason.
     pub(crate) fn deadline(&self) -> Option<(Instant, WaitReason)> {
         let deadlines = [
-            (self.publishing.deadline(), WaitReason::PublishedService),
-            (self.attestations.deadline(), WaitReason::Attestation),
+            (self.publishing.next, WaitReason::PublishedService),
+            (self.attestations.next, WaitReason::Attestation),
             (self.zone_deadline(), WaitReason::Zone),
             (self.subnets.deadline(), WaitReason::Routers),
-            (self.exit_budgets.deadline(), WaitReason::Exit),
-            (self.hosting.deadline(), WaitReason::Grant),
+            (self.exit_budgets.next_refill, WaitReason::Exit),
+            (self.hosting.reviews.values().min().copied(), WaitReason::Grant),
         ];
         deadlines.into_iter().filter_map(|(at, reason)| Some((at?, reason))).min_by_key(|(at, _)| *at)
     }
@@ -60,37 +52,31 @@ impl Naming {
     /// this again.
     pub(crate) fn handle_timeout(
         &mut self,
-        around: NamingContext<'_>,
+        context: Context<'_>,
         facts: Facts<'_>,
         random: &mut Random,
         now: Instant,
     ) -> bool {
-        if self.steps.is_empty() {
-            self.do_next([
-                Step::Services,
-                Step::Attestations,
-                Step::Zone,
-                Step::Routers,
-                Step::ExitBudgets,
-                Step::Grants,
-            ]);
-        }
         match self.steps.pop_front() {
-            Some(Step::Services) => self.refresh_services(around, facts, now),
-            Some(Step::LookUp(name)) => self.look_up(name),
-            Some(Step::Claim(name)) => self.claim(name, around, facts, random, now),
-            Some(Step::Offer(name, status)) => self.offer_instances(&name, status, around, random, now),
-            Some(Step::WithdrawUnwanted) => self.withdraw_unwanted(around),
+            None => {
+                self.do_next([Step::Attestations, Step::Upkeep]);
+                self.refresh_services(context, facts, now);
+            }
+            Some(Step::LookUp(name)) => self.outputs.push_back(NamingOutput::LookUp(name)),
+            Some(Step::Claim(name)) => self.claim(name, context, facts, random, now),
+            Some(Step::Offer(name, status)) => self.offer_instances(&name, status, context, random, now),
+            Some(Step::WithdrawUnwanted) => self.withdraw_unwanted(context),
             Some(Step::ScheduleRefresh) => self.schedule_refresh(facts, now),
-            Some(Step::Attestations) => self.refresh_attestations(around, facts, now),
-            Some(Step::Attest) => self.attest_claims(around, facts, now),
-            Some(Step::Zone) => self.refresh_zone(around, facts, now),
-            Some(Step::Routers) => self.refresh_routers(around, now),
-            Some(Step::ExitBudgets) => self.exit_budgets.handle_timeout(now),
-            Some(Step::Grants) => self.begin_grants(now),
-            Some(Step::Grant(host)) => self.grant(host, around, now),
-            Some(Step::Hosts) => self.refresh_guest_hosts(around, now),
-            None => {}
+            Some(Step::Attestations) => self.refresh_attestations(context, facts, now),
+            Some(Step::Attest) => self.attest_claims(context, facts, now),
+            Some(Step::Upkeep) => {
+                self.refresh_zone(context, facts, now);
+                self.refresh_routers(context, now);
+                self.exit_budgets.handle_timeout(now);
+                self.begin_grants(now);
+            }
+            Some(Step::Grant(host)) => self.grant(host, context, now),
+            Some(Step::Hosts) => self.refresh_guest_hosts(context, now),
         }
         !self.steps.is_empty()
     }

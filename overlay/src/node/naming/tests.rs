@@ -58,10 +58,10 @@ struct Others {
 }
 
 impl Others {
-    fn around(&self) -> NamingContext<'_> {
+    fn context(&self) -> Context<'_> {
         let Self { members, is_revoked, registry, peers, topology } = self;
         let is_revoked = *is_revoked;
-        NamingContext { members, is_revoked, invites: &[], registry, peers, topology, is_ipv4_only: false }
+        Context { members, is_revoked, invites: &[], registry, peers, topology, is_ipv4_only: false }
     }
 }
 
@@ -129,8 +129,8 @@ impl World {
         identity
     }
 
-    fn enter<T>(&mut self, call: impl FnOnce(&mut Naming, NamingContext<'_>, Instant) -> T) -> T {
-        let result = call(&mut self.naming, self.others.around(), self.now);
+    fn enter<T>(&mut self, call: impl FnOnce(&mut Naming, Context<'_>, Instant) -> T) -> T {
+        let result = call(&mut self.naming, self.others.context(), self.now);
         self.carry_out();
         result
     }
@@ -171,7 +171,7 @@ impl World {
         let lease = Lease { sequence, not_before_s: UNIX_S, ttl_s, labels };
         let record = content.sign_lease(lease, &owner.signing).unwrap();
         assert!(self.others.registry.insert(record.clone(), Duration::ZERO, self.now).is_new());
-        self.enter(|naming, around, now| naming.handle_record(&record, content, around, now));
+        self.enter(|naming, context, now| naming.handle_record(&record, content, context, now));
     }
 
     /// Applies another member's claim to a name.
@@ -202,14 +202,14 @@ impl World {
             was_asked: &|_| was_asked,
             has_agreement: &|| has_agreement,
         };
-        let is_more = self.naming.handle_timeout(self.others.around(), facts, &mut self.random, self.now);
+        let is_more = self.naming.handle_timeout(self.others.context(), facts, &mut self.random, self.now);
         self.carry_out();
         is_more
     }
 
     fn refresh_routes(&mut self) -> (Routes, RouteChanges) {
         let mut routes = Routes::default();
-        let changes = self.naming.refresh_routes(&mut routes, self.others.around());
+        let changes = self.naming.refresh_routes(&mut routes, self.others.context());
         (routes, changes)
     }
 
@@ -230,7 +230,7 @@ impl World {
 #[test]
 fn a_node_claims_a_name_and_then_publishes_its_instance() {
     let mut world = World::new();
-    world.enter(|naming, around, now| naming.publish(service("web"), around, now)).unwrap();
+    world.enter(|naming, context, now| naming.publish(service("web"), context, now)).unwrap();
     assert!(matches!(world.outputs[..], [NamingOutput::Write(StateFile::Services)]));
     world.run(SECOND);
     assert!(matches!(&world.outputs[1], NamingOutput::LookUp(web) if *web == name("web")));
@@ -238,7 +238,7 @@ fn a_node_claims_a_name_and_then_publishes_its_instance() {
     assert_eq!(world.naming.name_status(&name("web")), NameStatus::Held);
     let web = &world.naming.zone().services[&name("web")];
     assert_eq!((web.owner, web.instances.len()), (world.own.node(), 1));
-    world.enter(|naming, around, now| naming.unpublish(&name("web"), None, around, now)).unwrap();
+    world.enter(|naming, context, now| naming.unpublish(&name("web"), None, context, now)).unwrap();
     world.run(SECOND);
     assert!(!world.naming.zone().services.contains_key(&name("web")));
     assert!(world.naming.own_names().is_empty());
@@ -248,7 +248,7 @@ fn a_node_claims_a_name_and_then_publishes_its_instance() {
 fn a_node_claims_no_name_before_it_knows_the_records_of_others() {
     let mut world = World::new();
     world.add_member(2, "b", |_| ());
-    world.enter(|naming, around, now| naming.publish(service("web"), around, now)).unwrap();
+    world.enter(|naming, context, now| naming.publish(service("web"), context, now)).unwrap();
     world.run(SECOND);
     assert_eq!(world.published(), []);
     // A peer has the same records, but the name belongs to another shard.
@@ -264,7 +264,7 @@ fn a_node_claims_no_name_before_it_knows_the_records_of_others() {
 #[test]
 fn a_name_is_lost_to_its_delegate_and_regained_when_that_claim_ends() {
     let mut world = World::new();
-    world.enter(|naming, around, now| naming.publish(service("web"), around, now)).unwrap();
+    world.enter(|naming, context, now| naming.publish(service("web"), context, now)).unwrap();
     world.run(SECOND);
     let b = world.add_member(2, "b", |claims| claims.services = vec![name("web")]);
     world.claim(&b, "web");
@@ -272,7 +272,7 @@ fn a_name_is_lost_to_its_delegate_and_regained_when_that_claim_ends() {
     assert_eq!(world.naming.name_status(&name("web")), NameStatus::Taken(b.node()));
     assert!(world.has_reported(&Event::NameLost(name("web"), b.node(), name("b"))));
     let ended = [key_of_claim(b.node(), &name("web"))];
-    world.enter(|naming, around, now| naming.handle_ends(&ended, around, now));
+    world.enter(|naming, context, now| naming.handle_ends(&ended, context, now));
     world.run(SECOND);
     assert!(world.has_reported(&Event::NameWon(name("web"))));
 }
@@ -284,7 +284,7 @@ fn an_admin_attests_claims_only_after_synchronizing() {
     world.claim(&b, "web");
     world.run(10 * SECOND);
     assert_eq!(world.published(), []);
-    world.enter(|naming, around, now| naming.handle_agreement(around, now));
+    world.enter(|naming, context, now| naming.handle_agreement(context, now));
     world.run(10 * SECOND);
     assert_eq!(world.published(), [Kind::Attestation]);
     let ownership = world.naming.ownership(&name("web"), &world.others.members).unwrap();
@@ -295,14 +295,14 @@ fn an_admin_attests_claims_only_after_synchronizing() {
 #[test]
 fn a_new_guest_is_published_and_an_admin_grants_its_host_addresses() {
     let mut world = World::new();
-    world.enter(|naming, around, _| naming.add_guest(phone(), around)).unwrap();
+    world.enter(|naming, context, _| naming.add_guest(phone(), false, context)).unwrap();
     let [NamingOutput::Write(StateFile::Guests), NamingOutput::Guests(hosted), ..] = &world.outputs[..]
     else {
         panic!("{:?}", world.outputs);
     };
     assert_eq!((hosted[&0].name.clone(), hosted[&0].v4), (name("phone"), None));
     assert_eq!(world.published(), [Kind::Guest]);
-    let refused = world.enter(|naming, around, now| naming.publish(service("phone"), around, now));
+    let refused = world.enter(|naming, context, now| naming.publish(service("phone"), context, now));
     assert_eq!(refused, Err(PublishError::GuestName(name("phone"))));
     world.run(SECOND);
     let reissued = |output: &NamingOutput| {
@@ -342,25 +342,25 @@ fn the_chosen_exit_stays_chosen_whatever_its_state() {
     let mut world = World::new();
     let b = world.add_member(2, "b", |_| ());
     world.naming.handle_exit(Some(b.node()));
-    let state = |world: &World| world.naming.exit(world.others.around()).map(|exit| exit.state);
+    let state = |world: &World| world.naming.exit(world.others.context()).map(|exit| exit.state);
     assert_eq!(state(&world), Some(ExitState::NotOffered));
     let offer = AdvertisedRoute::exit(net("0.0.0.0/0"));
     world.naming.handle_advertised_routes(b.node(), vec![offer], &world.others.members);
     assert_eq!(state(&world), Some(ExitState::Silent));
     assert_eq!(world.refresh_routes().0.exit.v4, Some(0));
     world.others.members.note_revocation(b.node(), world.own.node(), false);
-    world.enter(|naming, around, now| naming.handle_removal(b.node(), around, now));
+    world.enter(|naming, context, now| naming.handle_removal(b.node(), context, now));
     assert_eq!(state(&world), Some(ExitState::Gone));
 }
 
 #[test]
 fn a_revoked_node_publishes_nothing() {
     let mut world = World::new();
-    world.enter(|naming, around, now| naming.publish(service("web"), around, now)).unwrap();
+    world.enter(|naming, context, now| naming.publish(service("web"), context, now)).unwrap();
     world.others.is_revoked = true;
-    let refused = world.enter(|naming, around, now| naming.publish(service("db"), around, now));
+    let refused = world.enter(|naming, context, now| naming.publish(service("db"), context, now));
     assert_eq!(refused, Err(PublishError::Revoked));
-    let refused = world.enter(|naming, around, _| naming.add_guest(phone(), around));
+    let refused = world.enter(|naming, context, _| naming.add_guest(phone(), false, context));
     assert_eq!(refused, Err(CommandError::Revoked));
     world.run(SECOND);
     assert_eq!(world.published(), []);

@@ -1,6 +1,6 @@
 //! Rebuilds the DNS zone when names have changed, or the order of instances because round trips have changed.
 
-use super::{Facts, Naming, NamingContext, NamingOutput};
+use super::{Context, Facts, Naming, NamingOutput};
 use crate::limits::{ROUND_TRIP_INTERVAL, ZONE_PAUSE, ZONE_PAUSE_PER_SERVICE};
 use crate::members::Members;
 use crate::peer::PeerState;
@@ -54,18 +54,17 @@ impl ZoneState {
 
 impl Naming {
     /// Measures round trips and rebuilds the zone, if either is due.
-    pub(super) fn refresh_zone(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
+    pub(super) fn refresh_zone(&mut self, context: Context<'_>, facts: Facts<'_>, now: Instant) {
         if self.zone_deadline().is_none_or(|at| now < at) {
             return;
         }
         if now >= self.zone.next_round_trips {
             self.zone.next_round_trips = now + ROUND_TRIP_INTERVAL;
-            let have_changed = self.zone.measure_round_trips(around.peers, now);
-            self.outdate_zone_if(have_changed);
+            self.zone.is_old |= self.zone.measure_round_trips(context.peers, now);
         }
         if self.zone.is_old && self.zone_pause_ends().is_none_or(|at| now >= at) {
             self.zone.made = Some(now);
-            self.make_zone(around, facts.known, facts.unix_s);
+            self.make_zone(context, facts.known, facts.unix_s);
         }
     }
 
@@ -81,21 +80,21 @@ impl Naming {
     }
 
     /// Builds the zone, and publishes it if it has changed.
-    pub(crate) fn make_zone(&mut self, around: NamingContext<'_>, known: Shard, unix_s: u64) {
+    pub(crate) fn make_zone(&mut self, context: Context<'_>, known: Shard, unix_s: u64) {
         self.zone.is_old = false;
-        let members = around.members.iter().filter(|_| !around.is_revoked);
+        let members = context.members.iter().filter(|_| !context.is_revoked);
         let members: BTreeMap<NodeId, &Claims> = members.map(|claims| (claims.node, claims)).collect();
         let mut zone = self.services.zone(ZoneInputs {
-            network: &around.members.network.name,
-            own: around.own().node,
+            network: &context.members.network.name,
+            own: context.own().node,
             members: &members,
             guests: &self.guests,
             round_trips: &self.zone.round_trips,
         });
         zone.known = known;
-        zone.ipv4_only = ipv4_only(around);
-        zone.former_names = former_names(around.members, unix_s);
-        zone.former_names.retain(|name, _| self.workload(name, around.members).is_none());
+        zone.ipv4_only = ipv4_only(context);
+        zone.former_names = former_names(context.members, unix_s);
+        zone.former_names.retain(|name, _| self.workload(name, context.members).is_none());
         zone.serial = self.zone.current.serial;
         if zone != *self.zone.current {
             zone.serial = zone.serial.wrapping_add(1);
@@ -105,33 +104,31 @@ impl Naming {
     }
 
     /// A zone that contains only this service name.
-    pub(crate) fn zone_of(&mut self, name: &Name, around: NamingContext<'_>) -> Arc<Zone> {
+    pub(crate) fn zone_of(&mut self, name: &Name, context: Context<'_>) -> Arc<Zone> {
         // Include our own node, which serves the zone.
-        let own = around.own().node;
+        let own = context.own().node;
         let nodes = self.services.nodes_of(name).chain([own]);
         let members: BTreeMap<NodeId, &Claims> =
-            nodes.filter_map(|node| Some((node, around.credentials(&node)?))).collect();
-        let is_of_node = self.named_node(name, around.members).is_some();
-        let mut zone = self.services.zone_of(
-            (!is_of_node).then_some(name),
-            ZoneInputs {
-                network: &around.members.network.name,
-                own,
-                members: &members,
-                guests: &self.guests,
-                round_trips: &self.zone.round_trips,
-            },
-        );
+            nodes.filter_map(|node| Some((node, context.credentials(&node)?))).collect();
+        let is_of_node = self.named_node(name, context.members).is_some();
+        let inputs = ZoneInputs {
+            network: &context.members.network.name,
+            own,
+            members: &members,
+            guests: &self.guests,
+            round_trips: &self.zone.round_trips,
+        };
+        let mut zone = self.services.zone_of((!is_of_node).then_some(name), inputs);
         zone.serial = self.zone.current.serial;
-        zone.ipv4_only = ipv4_only(around);
+        zone.ipv4_only = ipv4_only(context);
         Arc::new(zone)
     }
 }
 
 /// Members without IPv6, possibly including this node.
-fn ipv4_only(around: NamingContext<'_>) -> BTreeSet<NodeId> {
-    let own = around.is_ipv4_only.then(|| around.own().node);
-    let others = around.topology.states().filter(|(_, state)| state.is_ipv4_only).map(|(node, _)| *node);
+fn ipv4_only(context: Context<'_>) -> BTreeSet<NodeId> {
+    let own = context.is_ipv4_only.then(|| context.own().node);
+    let others = context.topology.states().filter(|(_, state)| state.is_ipv4_only).map(|(node, _)| *node);
     others.chain(own).collect()
 }
 

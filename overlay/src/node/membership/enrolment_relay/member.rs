@@ -50,7 +50,7 @@ impl Membership {
         self.push(MembershipOutput::InvitesChanged);
     }
 
-    pub(super) fn forget_relayed_invites(&mut self, now: Instant) {
+    pub(crate) fn forget_relayed_invites(&mut self, now: Instant) {
         let EnrolmentRelay { relayed, joiners, .. } = &mut self.relay;
         let before = relayed.len();
         relayed.retain(|v| now < v.until && !self.is_revoked && self.members.is_admin(&v.admin));

@@ -41,7 +41,7 @@ pub struct HostNetworks {
 pub struct Consent {
     pub(super) networks: HostNetworks,
     /// `routes.accept`, if the owner has set it.
-    accept: Option<Vec<IpNet>>,
+    pub(super) accept: Option<Vec<IpNet>>,
     /// The network's range and subnets with public addresses, if an earlier version has accepted them. They are accepted by
     /// default.
     pub(super) inherited: Vec<IpNet>,
@@ -109,11 +109,6 @@ impl Consent {
     /// Whether routes to subnets within this prefix are accepted.
     pub(super) fn accepts(&self, prefix: &IpNet) -> bool {
         self.accepted().any(|accepted| accepted.contains(prefix))
-    }
-
-    /// Whether the owner has set `routes.accept`.
-    pub(super) fn is_configured(&self) -> bool {
-        self.accept.is_some()
     }
 
     /// The setting that accepts a prefix in addition to those that are accepted now.

@@ -3,9 +3,8 @@
 //! The choice remains valid while the exit is unavailable; packets to the internet are dropped then. The host decides
 //! which of this machine's packets enter the mesh at all (`src/host`).
 
-use super::{Naming, NamingContext};
+use super::{Context, Naming};
 use crate::tables::{ByFamily, Routes};
-use ipnet::IpNet;
 use wire::record::AdvertisedRoute;
 use wire::{Name, NodeId};
 
@@ -38,7 +37,6 @@ pub struct ExitView {
 }
 
 impl Naming {
-    /// Sets the exit for this machine's internet traffic; `None` uses no exit.
     pub(crate) fn handle_exit(&mut self, exit: Option<NodeId>) {
         self.subnets.exit = exit;
         self.outdate_routes();
@@ -49,25 +47,23 @@ impl Naming {
         self.families_of(node) != ByFamily::default()
     }
 
-    /// The exit that this machine has chosen.
-    pub(crate) fn exit(&self, around: NamingContext<'_>) -> Option<ExitView> {
-        self.subnets.exit.map(|node| self.exit_view(node, around))
+    pub(crate) fn exit(&self, context: Context<'_>) -> Option<ExitView> {
+        self.subnets.exit.map(|node| self.exit_view(node, context))
     }
 
-    /// All exits of other nodes, and the chosen one even if it is unavailable, ordered by name.
-    pub(crate) fn exits(&self, around: NamingContext<'_>) -> Vec<ExitView> {
-        let own = around.own().node;
+    pub(crate) fn exits(&self, context: Context<'_>) -> Vec<ExitView> {
+        let own = context.own().node;
         let others = self.subnets.offers.keys().filter(|node| **node != own && self.is_exit(node));
         let mut nodes: Vec<NodeId> = others.copied().collect();
         nodes.extend(self.subnets.exit.filter(|chosen| !nodes.contains(chosen)));
-        let mut views: Vec<ExitView> = nodes.into_iter().map(|node| self.exit_view(node, around)).collect();
+        let mut views: Vec<ExitView> = nodes.into_iter().map(|node| self.exit_view(node, context)).collect();
         views.sort_by(|one, other| (&one.name, one.node).cmp(&(&other.name, other.node)));
         views
     }
 
     /// One sentence if packets to the internet are being dropped.
-    pub(crate) fn exit_problem(&self, around: NamingContext<'_>) -> Option<String> {
-        let ExitView { name, state, .. } = self.exit(around)?;
+    pub(crate) fn exit_problem(&self, context: Context<'_>) -> Option<String> {
+        let ExitView { name, state, .. } = self.exit(context)?;
         let why = match state {
             ExitState::Reached => return None,
             ExitState::Silent => "does not answer",
@@ -79,10 +75,10 @@ impl Naming {
         ))
     }
 
-    fn exit_view(&self, node: NodeId, around: NamingContext<'_>) -> ExitView {
+    fn exit_view(&self, node: NodeId, context: Context<'_>) -> ExitView {
         let is_reached =
-            around.peers.get(&node).is_some_and(|peer| peer.is_connected() && !peer.paths.is_overdue());
-        let state = if around.credentials(&node).is_none() {
+            context.peers.get(&node).is_some_and(|peer| peer.is_connected() && !peer.paths.is_overdue());
+        let state = if context.credentials(&node).is_none() {
             ExitState::Gone
         } else if !self.is_exit(&node) {
             ExitState::NotOffered
@@ -93,7 +89,7 @@ impl Naming {
         };
         ExitView {
             node,
-            name: around.members.name_of(&node),
+            name: context.members.name_of(&node),
             state,
             families: self.families_of(&node),
             is_chosen: self.subnets.exit == Some(node),
@@ -102,28 +98,22 @@ impl Naming {
 
     /// The address families for which a member advertises itself as an exit.
     fn families_of(&self, node: &NodeId) -> ByFamily<bool> {
-        families(self.subnets.offers.get(node).into_iter().flatten())
+        self.subnets.offers.get(node).map(|offers| families(offers)).unwrap_or_default()
     }
 
     /// Adds to the workers' routes the exit that we use, and the address families for which we are one.
-    pub(super) fn add_exits(&self, routes: &mut Routes, around: NamingContext<'_>) {
-        routes.network = around.own().network_prefixes().to_vec();
-        routes.is_exit = families(self.subnets.emitted.served.iter());
+    pub(super) fn add_exits(&self, routes: &mut Routes, context: Context<'_>) {
+        routes.network = context.own().network_prefixes().to_vec();
+        routes.is_exit = families(&self.subnets.emitted.served);
         // If the node is no longer a member, it has no advertised routes.
         let Some(exit) = self.subnets.exit else { return };
-        let Some(position) = around.peers.get(&exit).map(|peer| peer.position) else { return };
+        let Some(position) = context.peers.get(&exit).map(|peer| peer.position) else { return };
         let ByFamily { v4, v6 } = self.families_of(&exit);
         routes.exit = ByFamily { v4: v4.then_some(position), v6: v6.then_some(position) };
     }
 }
 
-fn families<'a>(offers: impl Iterator<Item = &'a AdvertisedRoute>) -> ByFamily<bool> {
-    let mut families = ByFamily::default();
-    for offer in offers.filter(|offer| offer.is_exit()) {
-        match offer.prefix {
-            IpNet::V4(_) => families.v4 = true,
-            IpNet::V6(_) => families.v6 = true,
-        }
-    }
-    families
+fn families(offers: &[AdvertisedRoute]) -> ByFamily<bool> {
+    let exits = || offers.iter().filter(|offer| offer.is_exit()).map(|offer| offer.prefix.addr());
+    ByFamily { v4: exits().any(|ip| ip.is_ipv4()), v6: exits().any(|ip| ip.is_ipv6()) }
 }

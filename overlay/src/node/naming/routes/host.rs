@@ -7,7 +7,7 @@
 //! approved subnets without a route  ──▶ dropped
 //! ```
 
-use super::{Naming, NamingContext, RouteRefusal, RouteState};
+use super::{Context, Naming, RouteRefusal, RouteState};
 use crate::members::Members;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
@@ -54,13 +54,13 @@ impl Naming {
         HostAddresses { own, ceded }
     }
 
-    pub(super) fn host_routes(&self, around: NamingContext<'_>) -> HostRoutes {
+    pub(super) fn host_routes(&self, context: Context<'_>) -> HostRoutes {
         let of = |wanted: fn(&RouteState) -> bool| {
-            self.subnets.judged.iter().filter(move |(_, state)| wanted(state)).map(|(prefix, _)| *prefix)
+            self.subnets.states.iter().filter(move |(_, state)| wanted(state)).map(|(prefix, _)| *prefix)
         };
-        let own = around.own();
+        let own = context.own();
         let consent = &self.subnets.consent;
-        let exit = self.subnets.own.iter().filter(|offer| offer.is_exit() && !around.is_revoked);
+        let exit = self.subnets.own.iter().filter(|offer| offer.is_exit() && !context.is_revoked);
         // Approved routers of a prefix do not drop packets to it, because they may reach it without the mesh.
         let is_blocked = |prefix: &IpNet| consent.accepts(prefix) && !own.prefixes.contains(prefix);
         let mut blocked: Vec<IpNet> = of(is_lost).filter(is_blocked).collect();
@@ -72,7 +72,7 @@ impl Naming {
         let mut local: BTreeSet<IpNet> = parts.chain(consent.ceded.iter().copied()).collect();
         let mesh = network.into_iter().filter(|prefix| !local.contains(prefix)).collect();
         let is_local = |address: &IpNet| local.iter().any(|part| part.contains(address));
-        let nearby = self.member_prefixes(around.members).filter(|it| own.is_of_network(it) && is_local(it));
+        let nearby = self.member_prefixes(context.members).filter(|it| own.is_of_network(it) && is_local(it));
         let (members, contested): (Vec<IpNet>, Vec<IpNet>) = nearby.partition(|it| consent.grants(it));
         // Neither side gets a contested address: an admin could pose as the router, and a DHCP server as a
         // member. On a public member, the address is not even blocked.
@@ -156,9 +156,5 @@ fn is_lost(state: &RouteState) -> bool {
 
 /// The intersection of two prefixes: the longer one, or `None`.
 pub(super) fn overlap(one: &IpNet, other: &IpNet) -> Option<IpNet> {
-    match (one.contains(other), other.contains(one)) {
-        (true, _) => Some(*other),
-        (false, true) => Some(*one),
-        (false, false) => None,
-    }
+    if one.contains(other) { Some(*other) } else { other.contains(one).then_some(*one) }
 }

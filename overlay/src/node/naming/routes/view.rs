@@ -3,7 +3,7 @@
 use super::{Naming, RouteRefusal, RouteState};
 use crate::members::Members;
 use ipnet::IpNet;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use wire::record::AdvertisedRoute;
 use wire::{Name, NodeId};
 
@@ -34,15 +34,12 @@ pub struct RouterView {
 }
 
 impl Naming {
-    /// All prefixes that are advertised or approved, in order.
     pub(crate) fn routes(&self, members: &Members) -> Vec<RouteView> {
         let mut views = BTreeMap::<IpNet, Vec<RouterView>>::new();
         for claims in members.iter() {
             let offers = self.subnets.offers.get(&claims.node).into_iter().flatten();
             let offered = offers.filter(|offer| !offer.is_exit()).map(|offer| offer.prefix);
-            let mut prefixes: Vec<IpNet> = offered.chain(claims.routed_prefixes()).collect();
-            prefixes.sort_unstable();
-            prefixes.dedup();
+            let prefixes: BTreeSet<IpNet> = offered.chain(claims.routed_prefixes()).collect();
             for prefix in prefixes {
                 views.entry(prefix).or_default().push(RouterView {
                     node: claims.node,
@@ -52,22 +49,16 @@ impl Naming {
                 });
             }
         }
-        let state =
-            |prefix: &IpNet| self.subnets.judged.get(prefix).cloned().unwrap_or(RouteState::PendingApproval);
-        views
-            .into_iter()
-            .map(|(prefix, routers)| RouteView {
-                state: state(&prefix),
-                is_blocked: self.subnets.emitted.blocked.contains(&prefix),
-                prefix,
-                routers,
-            })
-            .collect()
+        let view = |(prefix, routers)| {
+            let state = self.subnets.states.get(&prefix).cloned().unwrap_or(RouteState::PendingApproval);
+            RouteView { prefix, state, is_blocked: self.subnets.emitted.blocked.contains(&prefix), routers }
+        };
+        views.into_iter().map(view).collect()
     }
 
     /// One sentence for each approved prefix that is rejected, unless the owner does not want it.
     pub(crate) fn refused_routes(&self) -> impl Iterator<Item = String> {
-        self.subnets.judged.iter().filter_map(|(prefix, state)| match state {
+        self.subnets.states.iter().filter_map(|(prefix, state)| match state {
             RouteState::Rejected(RouteRefusal::NotAccepted | RouteRefusal::PublicMember)
             | RouteState::Active(_)
             | RouteState::Serving
