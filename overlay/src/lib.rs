@@ -48,7 +48,7 @@ pub use node::{
     HostAddresses, HostNetworks, HostRoutes, InviteRequest, Ipv6View, MachinePolicy, MeshNode, MeshView,
     NameStatus, Netcheck, Node, Observed, Output, Params, PathView, PeerView, PolicyView, PortMappingView,
     PublishError, Reach, RegoRequest, RouteRefusal, RouteState, RouteView, RouterView, Selected, View,
-    WaitReason, WhoIs, Why, WhyAttempt, WorkloadHead, add_service, nat_words,
+    WaitReason, WhoIs, Why, WhyAttempt, WorkloadHead, add_service, describe_nat,
 };
 pub use peer::PeerState;
 pub use registry::claim::OwnershipBasis;

@@ -69,7 +69,7 @@ pub(crate) use clock::ClockReading;
 pub use command::{CommandError, InviteRequest, Selected};
 pub use diagnosis::{
     AnchorView, DhtView, Ipv6View, Netcheck, Observed, PathView, PortMappingView, Reach, Why, WhyAttempt,
-    nat_words,
+    describe_nat,
 };
 pub use directory::AppRecordError;
 pub use inbound::Exposure;
@@ -182,7 +182,11 @@ impl Node {
     #[must_use]
     pub fn new(params: Params, now: Instant) -> Self {
         let mut random = Random::new(params.seed);
-        let zone = first_zone(&params);
+        // The serial starts at the current time in seconds, so that it also grows across restarts.
+        let zone = Zone {
+            serial: params.unix_s as u32,
+            ..Zone::empty(params.network.name.clone(), params.identity.node())
+        };
         let directory = Directory::new(
             &params.identity,
             params.revisions.highest(),
@@ -353,12 +357,6 @@ impl Node {
         let next = deadlines.into_iter().flatten().min_by_key(|(at, _)| *at);
         next.expect("the review of credentials is always due at some time")
     }
-}
-
-/// An empty zone. Its serial starts at the current time in seconds, so that it also grows across restarts.
-fn first_zone(params: &Params) -> Zone {
-    let zone = Zone::empty(params.network.name.clone(), params.identity.node());
-    Zone { serial: params.unix_s as u32, ..zone }
 }
 
 /// A deadline with its reason.

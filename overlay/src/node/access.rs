@@ -10,12 +10,10 @@
 //! has, or denies everything if it has none.
 
 mod enforcement;
-mod inventory;
 mod rego;
 
-pub(super) use enforcement::Placement;
-pub use inventory::add_service;
-pub(super) use inventory::{inventory, traffic_to};
+pub use enforcement::add_service;
+pub(super) use enforcement::{Placement, inventory, traffic_to};
 pub use rego::RegoRequest;
 
 use super::WaitReason;

@@ -26,7 +26,7 @@ impl Node {
                 let node = chain.claims().node;
                 self.membership.handle_listing(&chain);
                 self.learn_chain(chain);
-                self.take_in(node, &candidates, now);
+                self.refresh_peer(node, &candidates, now);
             }
             Content::Revocation { node, by, by_root } => {
                 let by = by.claims().node;
@@ -34,7 +34,10 @@ impl Node {
                 if by_root {
                     self.hand_over_policy(node, by, now);
                     self.reapply_credentials_signed_by(node, now);
-                    self.reinstate_revoked_by(&node, now);
+                    // Reinstate the nodes that only this admin had revoked.
+                    if self.members().has_revoked_others(&node) {
+                        self.refresh_peers(now);
+                    }
                 }
                 self.expel_revoked(now);
                 self.membership.handle_exclusion(node, now);
@@ -66,7 +69,7 @@ impl Node {
                     self.learn_chain(chain);
                     // If the node was revoked together with the admin that had signed it, it is a member again.
                     let candidates = self.announced_candidates(node);
-                    self.take_in(node, &candidates, now);
+                    self.refresh_peer(node, &candidates, now);
                 } else if self.members().outranks(&chain, self.members().own()) {
                     self.with_membership(|membership, context| membership.adopt(chain, context, now), now);
                 }
@@ -116,36 +119,24 @@ impl Node {
     /// signatures now rank lowest. We may have accepted some that it signed after its revocation, before we received
     /// that.
     fn reapply_credentials_signed_by(&mut self, admin: NodeId, now: Instant) {
-        let signed: BTreeSet<String> = self
-            .membership
-            .members()
-            .chains_signed_by(admin)
-            .iter()
-            .map(|chain| chain.claims().node.to_string())
-            .collect();
+        let chains = self.members().chains_signed_by(admin);
+        let signed: BTreeSet<String> = chains.iter().map(|chain| chain.claims().node.to_string()).collect();
         let of_others = |key: &Key| key.owner != admin && signed.contains(&key.name);
         let held = self.directory.registry().of_kind(Kind::Reissue).filter(|record| of_others(&record.key()));
         let contents: Vec<_> = held.filter_map(|record| record.content(&self.members().id()).ok()).collect();
         contents.into_iter().for_each(|content| self.apply(content, now));
     }
 
-    /// Reinstates the nodes that only this admin had revoked, because it was revoked itself.
-    fn reinstate_revoked_by(&mut self, admin: &NodeId, now: Instant) {
-        if self.members().has_revoked_others(admin) {
-            self.take_in_members(now);
-        }
-    }
-
-    pub(super) fn take_in_members(&mut self, now: Instant) {
+    pub(super) fn refresh_peers(&mut self, now: Instant) {
         let members: Vec<NodeId> = self.members().iter().map(|claims| claims.node).collect();
         for node in members {
             let candidates = self.announced_candidates(node);
-            self.take_in(node, &candidates, now);
+            self.refresh_peer(node, &candidates, now);
         }
     }
 
     /// Adds a node to the peers, or removes it if it was revoked.
-    fn take_in(&mut self, node: NodeId, candidates: &[Candidate], now: Instant) {
+    fn refresh_peer(&mut self, node: NodeId, candidates: &[Candidate], now: Instant) {
         let Some(chain) = self.members().chain(&node) else { return };
         let noise_key = chain.claims().noise_key;
         if self.members().is_revoked(chain) {

@@ -127,12 +127,8 @@ impl Node {
             let claims = members.credentials(&peer.node)?;
             (is_recent && ahead_s.unsigned_abs() <= CLOCK_ERROR_S_MAX).then_some((claims, ahead_s))
         };
-        let (public, invited): (Vec<_>, Vec<_>) = self
-            .transport
-            .peers
-            .values()
-            .filter_map(reading)
-            .partition(|(claims, _)| claims.roles.is_public());
+        let readings = self.transport.peers.values().filter_map(reading);
+        let (public, invited): (Vec<_>, Vec<_>) = readings.partition(|(claims, _)| claims.roles.is_public());
         let voters = if invited.is_empty() && self.membership.is_public() { public } else { invited };
         let own = (members.own().claims(), 0);
         voters.into_iter().chain([own]).map(|(claims, ahead_s)| vote(claims, ahead_s)).collect()

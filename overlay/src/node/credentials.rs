@@ -132,7 +132,7 @@ impl Node {
         } else {
             self.outputs.push_back(Output::Event(Event::SelfReinstated));
             self.announce(now);
-            self.take_in_members(now);
+            self.refresh_peers(now);
         }
         self.naming.outdate_routes();
         self.outputs.push_back(Output::Guests(self.hosted_guests()));

@@ -6,7 +6,7 @@
 
 mod advice;
 
-pub use advice::nat_words;
+pub use advice::describe_nat;
 
 use super::Node;
 use crate::limits::STREAM_PORT;

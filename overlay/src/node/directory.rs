@@ -9,9 +9,8 @@
 //! * `gossip` forwards new records to the neighbours that `neighbours` chooses.
 //! * `sync` compares records with peers and finds those that got lost.
 //! * `sharding` decides which shard this node holds, and `lookup` queries the nodes of other shards.
-//! * `listing` keeps the unlisted members of an open network at the edge of the gossip.
 //! * `app_records` publishes records of other programs.
-//! * `peers` stores the state of each peer.
+//! * `peers` stores the state of each peer, and keeps unlisted members of an open network at the edge of the gossip.
 //!
 //! The directory reads the content of a record only to decide how to store and forward it. The other components apply
 //! it. It must not call them: [`Context`] contains everything that it reads from them.
@@ -19,7 +18,6 @@
 mod app_records;
 mod gossip;
 mod leases;
-mod listing;
 mod lookup;
 mod neighbours;
 mod peers;
@@ -118,7 +116,7 @@ pub(super) struct Directory {
     peers: DirectoryPeers,
     registry: Registry,
     sync: Sync,
-    shares: Sharding,
+    sharding: Sharding,
     lookups: Lookups,
     gossip: Gossip,
     /// Limits how often new records of public members are accepted.
@@ -149,7 +147,7 @@ impl Directory {
             peers: DirectoryPeers::default(),
             registry: Registry::of_node(own, full_replication_max),
             sync: Sync::new(now),
-            shares: Sharding::new(now),
+            sharding: Sharding::new(now),
             lookups: Lookups::new(random.u64()),
             gossip: Gossip::default(),
             public_rate: registry::RateLimiter::default(),
@@ -187,7 +185,7 @@ impl Directory {
     pub(super) fn handle_timeout(&mut self, context: &Context<'_>, random: &mut Random, now: Instant) {
         self.run_sync(random, now);
         self.run_neighbours(random, now);
-        self.run_shares(context, now);
+        self.run_sharding(context, now);
         self.run_gossip(now);
         self.run_leases(now);
         self.run_lookups(context, now);
@@ -199,7 +197,7 @@ impl Directory {
         let deadlines = [
             (self.sync.next, WaitReason::Sync),
             (self.neighbours_deadline(), WaitReason::Neighbours),
-            (self.shares.next, WaitReason::Shard),
+            (self.sharding.next, WaitReason::Shard),
             (self.gossip.next, WaitReason::Gossip),
             (self.lease_deadline(), WaitReason::Lease),
             (self.lookups.deadline(), WaitReason::Find),

@@ -150,7 +150,8 @@ pub(super) struct Membership {
     relay: EnrolmentRelay,
     epochs: Epochs,
     admitting: admission::Admitting,
-    link_relay: link_relay::LinkRelay,
+    /// The latest first.
+    link_joiners: VecDeque<link_relay::Relayed>,
     lease: lease::Lease,
     wanted_name: Option<WantedName>,
     /// Node names in the rules of the access policy.
@@ -172,7 +173,7 @@ impl Membership {
             relay: EnrolmentRelay::default(),
             epochs: Epochs::default(),
             admitting: admission::Admitting::default(),
-            link_relay: link_relay::LinkRelay::default(),
+            link_joiners: VecDeque::new(),
             lease: lease::Lease::default(),
             wanted_name: None,
             policy_names: BTreeSet::new(),
@@ -237,7 +238,7 @@ impl Membership {
             (self.wanted_name.as_ref().map(|wanted| wanted.next), WaitReason::Rename),
             (self.issuing.deadline(), WaitReason::Enrolment),
             (self.relay.deadline(), WaitReason::Enrolment),
-            (self.lease.deadline(), WaitReason::Enrolment),
+            (self.lease.attempt.as_ref().map(|(_, next)| *next), WaitReason::Enrolment),
             (Some(self.next_renewal), WaitReason::CredentialRenewal),
         ];
         deadlines.into_iter().filter_map(|(at, reason)| Some((at?, reason))).min_by_key(|(at, _)| *at)

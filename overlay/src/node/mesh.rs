@@ -95,9 +95,8 @@ impl Node {
         let by_prefix: BTreeMap<u64, NodeId> =
             shown.iter().filter(|node| **node != own).map(|node| (prefix_of(node), *node)).collect();
         let mut links = BTreeMap::new();
-        for (node, state) in
-            self.peering.link_states.topology().states().filter(|(node, _)| shown.contains(*node))
-        {
+        let states = self.peering.link_states.topology().states();
+        for (node, state) in states.filter(|(node, _)| shown.contains(*node)) {
             let advertised = state.links.iter().filter_map(|link| Some((*by_prefix.get(&link.node)?, link)));
             for (other, link) in advertised.filter(|(other, _)| other != node && !self.denies(other, node)) {
                 let round_trip = Duration::from_millis(link.round_trip_ms.into());

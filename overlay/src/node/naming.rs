@@ -175,7 +175,7 @@ impl Naming {
             guests: Guests::default(),
             hosting: Hosting::new(guests),
             zone: ZoneState::new(zone, now),
-            subnets: Subnets::new(now),
+            subnets: Subnets::default(),
             exit_budgets: ExitBudgets::new(exit),
             routes_are_old: true,
             outputs: VecDeque::new(),
@@ -187,12 +187,6 @@ impl Naming {
     /// The next effect. Call it after each call that takes [`Context`], until it returns `None`.
     pub(super) fn poll_output(&mut self) -> Option<NamingOutput> {
         self.outputs.pop_front()
-    }
-
-    /// Claims, instances and attestations of all nodes.
-    #[cfg(test)]
-    pub(super) fn services(&self) -> &Services {
-        &self.services
     }
 
     pub(super) fn zone(&self) -> &Arc<Zone> {

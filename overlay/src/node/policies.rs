@@ -88,11 +88,8 @@ impl Node {
         if guest.tags != tags {
             let PolicyView { history, files, .. } = self.policy().clone();
             let text: String = tags.iter().map(|tag| format!("{tag}\n")).collect();
-            let files = files::with(
-                &files.unwrap_or_default(),
-                &files::of_guest(&guest.name, &guest.addresses),
-                &text,
-            );
+            let file = files::of_guest(&guest.name, &guest.addresses);
+            let files = files::with(&files.unwrap_or_default(), &file, &text);
             self.set_policy(&files, history.heads(), now)?;
         }
         Ok(guest.label())

@@ -69,10 +69,8 @@ impl Node {
     /// Machines that run with the same keys at the same time.
     fn duplicates(&self, now: Instant) -> Vec<String> {
         const TO_DO: &str = "one is a copy of the other, such as a cloned virtual machine. On the copy, run `hopmesh down` and `hopmesh leave`, then `hopmesh join` with a new invite.";
-        let own = self
-            .membership
-            .has_duplicate(now)
-            .then(|| format!("Another machine uses the same keys as this one: {TO_DO}"));
+        let own = format!("Another machine uses the same keys as this one: {TO_DO}");
+        let own = self.membership.has_duplicate(now).then_some(own);
         let twice = self.transport.peers.values().filter(|peer| peer.runs.has_duplicate(now));
         let twice = twice.map(|peer| {
             format!("Two machines run as {} with the same keys: {TO_DO}", self.name_of(&peer.node))
@@ -128,18 +126,18 @@ impl Node {
     /// One sentence for each range of revisions that has none in common with ours.
     fn revision_mismatches(&self) -> Vec<String> {
         let mut apart: BTreeMap<Revisions, Vec<Name>> = BTreeMap::new();
-        for peer in
-            self.transport.peers.values().filter(|peer| peer.refusal == Some(HandshakeRefusal::Revision))
-        {
-            if let Some(theirs) = peer.revisions {
+        for peer in self.transport.peers.values() {
+            if peer.refusal == Some(HandshakeRefusal::Revision)
+                && let Some(theirs) = peer.revisions
+            {
                 apart.entry(theirs).or_default().push(self.name_of(&peer.node));
             }
         }
-        let words = |(theirs, names): (&Revisions, &Vec<Name>)| {
+        let sentence = |(theirs, names): (&Revisions, &Vec<Name>)| {
             let (why, what) = self.revision_mismatch_text(names, *theirs);
             format!("{why}, so there is no session. {what}")
         };
-        apart.iter().map(words).collect()
+        apart.iter().map(sentence).collect()
     }
 
     /// The reason, and the solution.
@@ -183,9 +181,10 @@ impl Node {
             }
         }
         let taken = holders.into_iter().map(|(holder, names)| {
-            let [belongs, it] = number(&names);
+            let (noun, belongs, it) = if names.len() == 1 { ("name", "belongs", "it") } else { ("names", "belong", "them") };
+let names = listed(&names);
             let holder = self.name_of(&holder);
-            format!("The service {belongs} to {holder}, so others ignore the instances on this machine. Choose another name, or have {it} shared by {holder} or delegated to this machine by an admin.")
+            format!("The service {noun} {names} {belongs} to {holder}, so others ignore the instances on this machine. Choose another name, or have {it} shared by {holder} or delegated to this machine by an admin.")
         });
         let machines = (!machines.is_empty()).then(|| {
             format!("This machine publishes services under the names of other machines, so others ignore them: {}. Choose other names.", listed(&machines))
@@ -208,14 +207,6 @@ fn is_apart(ahead_s: i64) -> bool {
 /// `2 hours ahead of`.
 fn apart(ahead_s: i64) -> String {
     format!("{} {}", rough_time(ahead_s.unsigned_abs()), if ahead_s > 0 { "ahead of" } else { "behind" })
-}
-
-/// `name web belongs` and `it`, or the plural.
-fn number(names: &[Name]) -> [String; 2] {
-    match names {
-        [name] => [format!("name {name} belongs"), "it".to_owned()],
-        names => [format!("names {} belong", listed(names)), "them".to_owned()],
-    }
 }
 
 /// `a, b, c and 4 more`.

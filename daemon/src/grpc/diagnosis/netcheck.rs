@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hopmesh::driver::Reachability;
-use overlay::{MeshNode, MeshView, Netcheck, PortMappingView, Why, WhyAttempt, nat_words};
+use overlay::{MeshNode, MeshView, Netcheck, PortMappingView, Why, WhyAttempt, describe_nat};
 use wire::{Dependence, NatProfile, NodeId, Ports};
 
 use super::status::path;
@@ -152,7 +152,7 @@ fn nat(profile: &NatProfile) -> api::NatProfile {
         Ports::Random => (api::PortAllocation::Random, None, None),
     };
     api::NatProfile {
-        summary: nat_words(profile).to_owned(),
+        summary: describe_nat(profile).to_owned(),
         translates: profile.translates,
         mapping: dependence(profile.mapping).into(),
         filtering: dependence(profile.filtering).into(),

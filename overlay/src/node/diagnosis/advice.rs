@@ -61,7 +61,7 @@ enum Class {
 
 /// Prospects of a direct path between two classes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Meeting {
+enum Prospects {
     Unknown,
     /// Works as soon as both ends send.
     Plain,
@@ -87,26 +87,26 @@ fn class_of(side: &Side) -> Class {
     if side.has_port_mapping { Class::Open } else { side.profile.as_ref().map_or(Class::Unknown, class) }
 }
 
-fn meeting(ours: &Side, theirs: &Side) -> Meeting {
+fn prospects(ours: &Side, theirs: &Side) -> Prospects {
     if ours.has_ipv6 && theirs.has_ipv6 {
-        return Meeting::Plain;
+        return Prospects::Plain;
     }
     match (class_of(ours), class_of(theirs)) {
-        (Class::Open, _) | (_, Class::Open) => Meeting::Plain,
-        (Class::Unknown, _) | (_, Class::Unknown) => Meeting::Unknown,
-        (Class::Lenient, _) | (_, Class::Lenient) | (Class::Steady, Class::Steady) => Meeting::Plain,
-        (Class::Steady, _) | (_, Class::Steady) | (Class::Stepping, Class::Stepping) => Meeting::Search,
-        (Class::Block(a), Class::Block(b)) if a * b <= BLOCKS_PRODUCT_MAX => Meeting::Search,
+        (Class::Open, _) | (_, Class::Open) => Prospects::Plain,
+        (Class::Unknown, _) | (_, Class::Unknown) => Prospects::Unknown,
+        (Class::Lenient, _) | (_, Class::Lenient) | (Class::Steady, Class::Steady) => Prospects::Plain,
+        (Class::Steady, _) | (_, Class::Steady) | (Class::Stepping, Class::Stepping) => Prospects::Search,
+        (Class::Block(a), Class::Block(b)) if a * b <= BLOCKS_PRODUCT_MAX => Prospects::Search,
         (
             Class::Stepping | Class::Block(_) | Class::Scattered,
             Class::Stepping | Class::Block(_) | Class::Scattered,
-        ) => Meeting::Hopeless,
+        ) => Prospects::Hopeless,
     }
 }
 
 /// Describes a NAT or firewall.
 #[must_use]
-pub fn nat_words(profile: &NatProfile) -> &'static str {
+pub fn describe_nat(profile: &NatProfile) -> &'static str {
     match (class(profile), profile.translates) {
         (Class::Unknown, true) => "a NAT whose behaviour is not known yet",
         (Class::Unknown, false) => "not known yet",
@@ -147,20 +147,20 @@ pub(super) fn reason(situation: &Situation<'_>) -> String {
     if theirs.udp == Reach::Blocked {
         return format!("{peer}'s network blocks UDP");
     }
-    match meeting(ours, theirs) {
-        Meeting::Hopeless => {
+    match prospects(ours, theirs) {
+        Prospects::Hopeless => {
             "the NATs on both sides use a different port for every peer, and neither side can predict the other's"
                 .to_owned()
         }
-        Meeting::Unknown | Meeting::Plain | Meeting::Search if **path == PathView::None => match addresses {
+        Prospects::Unknown | Prospects::Plain | Prospects::Search if **path == PathView::None => match addresses {
             1 => format!("{peer} does not answer at its only known address"),
             _ => format!("{peer} does not answer at any of its {addresses} known addresses"),
         },
-        Meeting::Unknown => "the behaviour of the NATs on both sides is not known yet".to_owned(),
-        Meeting::Search => {
+        Prospects::Unknown => "the behaviour of the NATs on both sides is not known yet".to_owned(),
+        Prospects::Search => {
             "one of the NATs uses a different port for every peer, which has to be found by trying".to_owned()
         }
-        Meeting::Plain => "no obstacle is known, and a direct path is still being tried".to_owned(),
+        Prospects::Plain => "no obstacle is known, and a direct path is still being tried".to_owned(),
     }
 }
 
@@ -191,12 +191,12 @@ pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
         // Nothing else can help while UDP does not get out.
         return advice;
     }
-    let meeting = meeting(ours, theirs);
-    if **path == PathView::None && meeting != Meeting::Hopeless {
+    let prospects = prospects(ours, theirs);
+    if **path == PathView::None && prospects != Prospects::Hopeless {
         advice
             .push(format!("Check that {peer} is up and connected to a network: run `hopmesh status` there."));
     }
-    if matches!(meeting, Meeting::Hopeless | Meeting::Search) {
+    if matches!(prospects, Prospects::Hopeless | Prospects::Search) {
         advice.push(
             "Turn on UPnP, PCP or NAT-PMP on one of the two routers, or forward a UDP port to the machine behind it \
              and add it to `addresses.advertise`."
@@ -208,13 +208,13 @@ pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
             (false, false) => "Enable IPv6 on both machines.".to_owned(),
         });
     }
-    if **path == PathView::None && meeting != Meeting::Hopeless && !has_web_port {
+    if **path == PathView::None && prospects != Prospects::Hopeless && !has_web_port {
         advice.push(
             "If one of the two networks only allows web traffic, set `[stream] listen = 443` on a machine that is reachable from outside."
                 .to_owned(),
         );
     }
-    let needs_anchor = **path == PathView::None || meeting == Meeting::Unknown;
+    let needs_anchor = **path == PathView::None || prospects == Prospects::Unknown;
     if needs_anchor && !has_anchor {
         advice.push(
             "Keep one node running that is reachable from outside, with a public address or a forwarded UDP port: it \

@@ -60,7 +60,7 @@ pub enum AppRecordError {
 }
 
 /// The state of application records.
-pub(crate) struct Applications {
+pub(super) struct Applications {
     /// Permanent records of this node.
     pub(super) own: BTreeMap<AppRecordName, ByteVec>,
     /// The latest snapshot.
@@ -72,7 +72,7 @@ pub(crate) struct Applications {
 }
 
 impl Applications {
-    pub(crate) fn new(own: Vec<OwnAppRecord>, now: Instant) -> Self {
+    pub(super) fn new(own: Vec<OwnAppRecord>, now: Instant) -> Self {
         Self {
             own: own.into_iter().map(|record| (record.name, record.value)).collect(),
             current: Arc::new(AppRecords::new(vec![], Shard::NOTHING, BTreeSet::new())),
@@ -82,7 +82,7 @@ impl Applications {
     }
 
     /// Schedules a new snapshot.
-    pub(crate) fn handle_change(&mut self, now: Instant) {
+    pub(super) fn handle_change(&mut self, now: Instant) {
         let count = u32::try_from(self.current.with_prefix("").len()).unwrap_or(u32::MAX);
         let pause = APP_RECORDS_PAUSE + APP_RECORDS_PAUSE_PER_RECORD * count;
         self.next.get_or_insert(self.made.map_or(now, |made| now.max(made + pause)));

@@ -16,7 +16,7 @@ use wire::{Kind, NodeId, Record};
 
 /// The state of the broadcast tree.
 #[derive(Default)]
-pub(crate) struct Gossip {
+pub(super) struct Gossip {
     broadcast: Plumtree,
     /// Limits how often new records of other owners are forwarded.
     rate_limiter: RateLimiter,
@@ -24,12 +24,12 @@ pub(crate) struct Gossip {
     /// Whether `neighbours` may be out of date.
     neighbours_are_old: bool,
     pub(super) next: Option<Instant>,
-    forwarded: ForwardedRecords,
+    pub(super) forwarded: ForwardedRecords,
 }
 
 /// New records that we forward but do not hold, because other nodes hold them.
 #[derive(Default)]
-struct ForwardedRecords {
+pub(super) struct ForwardedRecords {
     /// Sequence numbers by key hash.
     known: BTreeMap<u64, u64>,
     /// Key hashes in order of arrival.
@@ -59,7 +59,8 @@ impl ForwardedRecords {
         }
     }
 
-    fn knows(&self, have: &HaveEntry) -> bool {
+    /// Whether we have already forwarded this record.
+    pub(super) fn knows(&self, have: &HaveEntry) -> bool {
         self.known.get(&have.key).is_some_and(|sequence| *sequence >= have.sequence)
     }
 }
@@ -160,11 +161,6 @@ impl Directory {
         let have = have_entry(&record);
         self.gossip.forwarded.note(have, record, age, now);
         self.broadcast(have, from, now);
-    }
-
-    /// Whether we have already forwarded this record without holding it.
-    pub(super) fn was_forwarded(&self, have: &HaveEntry) -> bool {
-        self.gossip.forwarded.knows(have)
     }
 
     /// Records about a name that we have recently forwarded, with their ages.

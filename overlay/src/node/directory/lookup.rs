@@ -29,7 +29,7 @@ use wire::record::{AppRecordName, LookupName};
 use wire::{Name, NodeId, Record, ShardKey};
 
 /// Names that are being looked up, and cached ones.
-pub(crate) struct Lookups {
+pub(super) struct Lookups {
     names: BTreeMap<LookupName, Lookup>,
     nonce: u16,
     next: Option<Instant>,
@@ -105,7 +105,7 @@ pub(crate) struct LookupAnswer<'a> {
 }
 
 impl Lookups {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64) -> Self {
         Self { names: BTreeMap::new(), nonce: seed as u16, next: None, own_names: None, last_own: None }
     }
 
@@ -123,7 +123,7 @@ impl Lookups {
         self.own_names.get_or_insert(now + OWN_NAMES_PAUSE);
     }
 
-    pub(crate) fn deadline(&self) -> Option<Instant> {
+    pub(super) fn deadline(&self) -> Option<Instant> {
         self.next.into_iter().chain(self.own_names).min()
     }
 
@@ -314,9 +314,7 @@ impl Directory {
     }
 
     fn continue_query(&mut self, name: &LookupName, context: &Context<'_>, now: Instant) {
-        let Some(query) = self.lookups.names.get(name).and_then(|lookup| lookup.query.as_ref()) else {
-            return;
-        };
+        let Some(Lookup { query: Some(query), .. }) = self.lookups.names.get(name) else { return };
         let complete = query.complete().count();
         let in_progress = query.asked.iter().filter(|asked| asked.is_in_progress(now)).count();
         let has_records = query.complete().any(|(_, entries)| !entries.is_empty());
@@ -335,9 +333,7 @@ impl Directory {
         if begun.is_empty() && in_progress == 0 && complete > 0 {
             return self.end_query(name, context, now);
         }
-        let Some(query) = self.lookups.names.get_mut(name).and_then(|lookup| lookup.query.as_mut()) else {
-            return;
-        };
+        let Some(Lookup { query: Some(query), .. }) = self.lookups.names.get_mut(name) else { return };
         for node in begun {
             self.lookups.nonce = self.lookups.nonce.wrapping_add(1);
             let state = LookupState::Answering(vec![]);

@@ -137,10 +137,10 @@ impl Directory {
 
     /// Gives up candidates that have not answered several initiations.
     fn give_up_neighbours(&mut self, now: Instant) {
-        let is_silent = |node: &&NodeId| match self.peers.get(node).map(|peer| peer.connection.connect_state)
-        {
+        let state = |node: &NodeId| self.peers.get(node).map(|peer| peer.connection.connect_state);
+        let is_silent = |node: &&NodeId| match state(node) {
             Some(ConnectState::Handshaking { attempts, .. }) => attempts > NEIGHBOUR_TRIES,
-            state => state.is_none(),
+            other => other.is_none(),
         };
         let unresponsive: Vec<NodeId> = self.neighbours.tried.iter().filter(is_silent).copied().collect();
         for node in unresponsive {

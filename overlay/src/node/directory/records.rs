@@ -73,7 +73,7 @@ impl Directory {
         }
         let is_others = key.position().is_some_and(|position| !self.registry.part().covers(position));
         let have = is_others.then(|| HaveEntry { key: key.hash(), sequence })?;
-        (self.registry.get(&key).is_none() && self.was_forwarded(&have)).then_some(have)
+        (self.registry.get(&key).is_none() && self.gossip.forwarded.knows(&have)).then_some(have)
     }
 
     /// Signs a record whose sequence is shared by all admins, and broadcasts it.

@@ -23,7 +23,7 @@ use wire::record::Key;
 use wire::{Candidate, NodeId, Shard, ShardKey};
 
 /// The state of our shard.
-pub(crate) struct Sharding {
+pub(super) struct Sharding {
     /// The shard for which we hold all records.
     known: Shard,
     /// Whether we only assume that, because no peer can confirm it.
@@ -40,7 +40,7 @@ pub(crate) struct Sharding {
 }
 
 impl Sharding {
-    pub(crate) fn new(now: Instant) -> Self {
+    pub(super) fn new(now: Instant) -> Self {
         Self {
             known: Shard::NOTHING,
             is_assumed: false,
@@ -71,7 +71,7 @@ impl Directory {
         let part = self.compared_part();
         let theirs = self.peers.get(node).and_then(|peer| peer.reported).map(|(_, share)| share.part);
         let scope = theirs.map_or(part, |theirs| part.common(theirs));
-        let share = ShardReport { part, scope, known: self.shares.known };
+        let share = ShardReport { part, scope, known: self.sharding.known };
         (self.registry.digest_in(scope, self.peers.revision_with(node)), share.unless_all())
     }
 
@@ -110,7 +110,7 @@ impl Directory {
     /// The shard in which a missing record means that it does not exist. Everything if the network is not sharded or no
     /// peer is connected that we could ask.
     pub(crate) fn known_part(&self) -> Shard {
-        if self.is_sharded() && !self.peers.is_alone() { self.shares.known } else { Shard::WHOLE }
+        if self.is_sharded() && !self.peers.is_alone() { self.sharding.known } else { Shard::WHOLE }
     }
 
     /// Whether all records of a name are here.
@@ -120,32 +120,32 @@ impl Directory {
 
     /// Whether we can answer other nodes' queries for a name.
     pub(super) fn can_answer_for(&self, name: &impl AsRef<str>) -> bool {
-        self.shares.known.covers(ShardKey::of_name(name.as_ref()))
+        self.sharding.known.covers(ShardKey::of_name(name.as_ref()))
     }
 
     /// Position of a member in key space.
     pub(crate) fn position_of(&self, node: &NodeId) -> ShardKey {
-        self.shares.positions.get(node).copied().unwrap_or_else(|| ShardKey::of_node(node))
+        self.sharding.positions.get(node).copied().unwrap_or_else(|| ShardKey::of_node(node))
     }
 
     /// A peer was connected or lost.
     pub(super) fn handle_peer_change(&mut self, now: Instant) {
         if self.peers.is_alone() {
-            self.shares.alone.get_or_insert(now);
-        } else if let Some(since) = self.shares.alone.take()
+            self.sharding.alone.get_or_insert(now);
+        } else if let Some(since) = self.sharding.alone.take()
             && now >= since + ISOLATED_AFTER
         {
-            self.shares.known = Shard::NOTHING;
-            self.shares.doubt(now);
+            self.sharding.known = Shard::NOTHING;
+            self.sharding.doubt(now);
         }
         self.push(DirectoryOutput::KnownShardChanged);
-        self.shares.next = Some(now);
+        self.sharding.next = Some(now);
     }
 
     /// Handles a change in a peer's shard report.
     pub(super) fn note_report(&mut self, before: Option<ShardReport>, share: ShardReport, now: Instant) {
         if before != Some(share) && (before.is_some() || share != ShardReport::ALL) {
-            self.shares.next = Some(now);
+            self.sharding.next = Some(now);
             self.push(DirectoryOutput::KnownShardChanged);
         }
     }
@@ -153,9 +153,9 @@ impl Directory {
     /// A peer has the same records as we have in the shard that both hold.
     pub(super) fn note_known(&mut self, share: ShardReport, now: Instant) {
         let part = self.registry.part();
-        let before = self.shares.known;
-        let known = &mut self.shares.known;
-        if *known == part && !self.shares.is_assumed {
+        let before = self.sharding.known;
+        let known = &mut self.sharding.known;
+        if *known == part && !self.sharding.is_assumed {
             return;
         }
         if part.is_within(share.known) {
@@ -165,10 +165,10 @@ impl Directory {
         while *known != part && *known != Shard::NOTHING && known.sibling().is_within(share.known) {
             *known = Shard::around(self.registry.position(), known.depth().saturating_sub(1));
         }
-        self.shares.is_assumed &= !part.is_within(share.known);
-        if self.shares.known != before {
+        self.sharding.is_assumed &= !part.is_within(share.known);
+        if self.sharding.known != before {
             self.push(DirectoryOutput::KnownShardChanged);
-            self.shares.next = Some(now);
+            self.sharding.next = Some(now);
             self.push(DirectoryOutput::NamesLearnt);
         }
     }
@@ -178,7 +178,7 @@ impl Directory {
         if !self.registry.is_full() && !self.registry.is_over_capacity() {
             return;
         }
-        if self.shares.counted.is_none_or(|at| now >= at + SHARD_COUNT_PAUSE) {
+        if self.sharding.counted.is_none_or(|at| now >= at + SHARD_COUNT_PAUSE) {
             self.count_members(context, now);
         }
         self.keep_own_names(context);
@@ -188,8 +188,8 @@ impl Directory {
 
     /// Handles records that we no longer hold. They still exist on other nodes.
     pub(super) fn given_up(&mut self, keys: Vec<Key>, now: Instant) {
-        self.shares.known = self.shares.known.common(self.registry.part());
-        self.shares.next = Some(now);
+        self.sharding.known = self.sharding.known.common(self.registry.part());
+        self.sharding.next = Some(now);
         if !keys.is_empty() {
             self.lookups.check_own_names(now);
         }
@@ -198,11 +198,11 @@ impl Directory {
 
     /// Determines how small our shard may be: every half that we give up must be held by enough other members.
     fn count_members(&mut self, context: &Context<'_>, now: Instant) {
-        self.shares.counted = Some(now);
+        self.sharding.counted = Some(now);
         let members = context.members;
-        self.shares.positions.retain(|node, _| members.chain(node).is_some());
+        self.sharding.positions.retain(|node, _| members.chain(node).is_some());
         for claims in members.iter() {
-            self.shares.positions.entry(claims.node).or_insert_with(|| ShardKey::of_node(&claims.node));
+            self.sharding.positions.entry(claims.node).or_insert_with(|| ShardKey::of_node(&claims.node));
         }
         let own = self.registry.position();
         let has_enough_replicas = |depth: &u8| {
@@ -214,19 +214,19 @@ impl Directory {
         let before = self.registry.part();
         self.registry.allow_depth(u8::try_from(deepest).unwrap_or(DEPTH_MAX));
         if self.registry.part() != before {
-            self.shares.doubt(now);
+            self.sharding.doubt(now);
         }
     }
 
-    pub(super) fn run_shares(&mut self, context: &Context<'_>, now: Instant) {
-        if self.shares.next.is_none_or(|at| now < at) {
+    pub(super) fn run_sharding(&mut self, context: &Context<'_>, now: Instant) {
+        if self.sharding.next.is_none_or(|at| now < at) {
             return;
         }
         if context.members.iter().nth(1).is_none() {
-            self.shares.known = self.registry.part();
+            self.sharding.known = self.registry.part();
         }
         if self.is_sharded() {
-            if self.shares.counted.is_none_or(|at| now >= at + SHARD_INTERVAL) {
+            if self.sharding.counted.is_none_or(|at| now >= at + SHARD_INTERVAL) {
                 self.count_members(context, now);
             }
             self.push(DirectoryOutput::ConnectionsChanged);
@@ -234,24 +234,24 @@ impl Directory {
             self.merge_if_room(now);
         }
         self.learn_part(context, now);
-        let is_known = self.shares.known == self.registry.part();
+        let is_known = self.sharding.known == self.registry.part();
         let waits = !is_known && !self.peers.is_alone();
         let looks = self.registry.part() != Shard::WHOLE || waits;
-        self.shares.next = looks.then_some(now + SHARD_INTERVAL);
+        self.sharding.next = looks.then_some(now + SHARD_INTERVAL);
     }
 
     /// Adds the other half to our shard after there has been room for it for a while.
     fn merge_if_room(&mut self, now: Instant) {
         let part = self.registry.part();
-        if !self.registry.can_grow() || self.shares.known != part {
-            self.shares.roomy = None;
+        if !self.registry.can_grow() || self.sharding.known != part {
+            self.sharding.roomy = None;
             return;
         }
-        let since = *self.shares.roomy.get_or_insert(now);
+        let since = *self.sharding.roomy.get_or_insert(now);
         if now >= since + MERGE_AFTER {
-            self.shares.roomy = None;
+            self.sharding.roomy = None;
             self.registry.merge();
-            self.shares.doubt(now);
+            self.sharding.doubt(now);
             self.sync.handle_new_record(now);
         }
     }
@@ -264,21 +264,21 @@ impl Directory {
         let depths =
             reported().filter(|share| share.known != Shard::NOTHING).map(|share| share.known.depth());
         let widest = depths.min();
-        let shares = &mut self.shares;
-        if shares.known == part {
+        let sharding = &mut self.sharding;
+        if sharding.known == part {
             // We were alone and assumed that our records were complete. Now there are peers with smaller shards, and
             // none knows all of ours.
-            if !shares.is_assumed || is_known_to_peer || widest.is_none_or(|depth| depth <= part.depth()) {
+            if !sharding.is_assumed || is_known_to_peer || widest.is_none_or(|depth| depth <= part.depth()) {
                 return;
             }
-            shares.known = Shard::NOTHING;
-            shares.is_assumed = false;
-            shares.doubt(now);
+            sharding.known = Shard::NOTHING;
+            sharding.is_assumed = false;
+            sharding.doubt(now);
             self.push(DirectoryOutput::KnownShardChanged);
         }
         match widest {
             _ if is_known_to_peer => {}
-            Some(depth) if self.shares.known == Shard::NOTHING && depth > part.depth() => {
+            Some(depth) if self.sharding.known == Shard::NOTHING && depth > part.depth() => {
                 self.count_members(context, now);
                 self.keep_own_names(context);
                 let given_up = self.registry.split_to(depth);
@@ -287,19 +287,19 @@ impl Directory {
             }
             // No connected peer knows this shard: all nodes, or all that hold it, have just started and are waiting for
             // each other.
-            _ if (widest.is_none() || self.shares.known == Shard::NOTHING)
-                && now >= self.shares.doubted + SHARD_SYNC_TIMEOUT =>
+            _ if (widest.is_none() || self.sharding.known == Shard::NOTHING)
+                && now >= self.sharding.doubted + SHARD_SYNC_TIMEOUT =>
             {
-                self.shares.known = part;
-                self.shares.is_assumed = true;
+                self.sharding.known = part;
+                self.sharding.is_assumed = true;
                 self.push(DirectoryOutput::KnownShardChanged);
             }
             // No peer has sent the half that we wanted to add.
             Some(_)
-                if self.shares.known != Shard::NOTHING
-                    && now >= self.shares.doubted + SHARD_MERGE_TIMEOUT =>
+                if self.sharding.known != Shard::NOTHING
+                    && now >= self.sharding.doubted + SHARD_MERGE_TIMEOUT =>
             {
-                let given_up = self.registry.split_to(self.shares.known.depth());
+                let given_up = self.registry.split_to(self.sharding.known.depth());
                 self.given_up(given_up, now);
             }
             Some(_) | None => {}

@@ -12,7 +12,7 @@ use wire::control::{HaveEntry, Message, RangeDigest, ShardReport};
 use wire::{NodeId, Record, Shard};
 
 /// When to compare records.
-pub(crate) struct Sync {
+pub(super) struct Sync {
     /// The next round; `None` while enough peers have the same records.
     pub(super) next: Option<Instant>,
     wait: Duration,
@@ -23,7 +23,7 @@ pub(crate) struct Sync {
 }
 
 impl Sync {
-    pub(crate) fn new(now: Instant) -> Self {
+    pub(super) fn new(now: Instant) -> Self {
         Self { next: None, wait: SYNC_RETRY, changed: now, last_summary: now }
     }
 
@@ -36,7 +36,7 @@ impl Sync {
     }
 
     /// Schedules a comparison, because we do not know whether a peer has the same records.
-    pub(crate) fn handle_doubt(&mut self, now: Instant) {
+    pub(super) fn handle_doubt(&mut self, now: Instant) {
         self.next.get_or_insert(now + SYNC_RETRY);
     }
 
@@ -100,7 +100,8 @@ impl Directory {
         }
         let own = self.registry.digest_in(common, self.peers.revision_with(&node));
         let Some(peer) = self.peers.get(&node) else { return };
-        let lately = peer.last_summary.is_some_and(|last| now.saturating_duration_since(last) < SYNC_RETRY);
+        let is_recent =
+            peer.last_summary.is_some_and(|last| now.saturating_duration_since(last) < SYNC_RETRY);
         if digest == own {
             self.note_known(share, now);
             self.push(DirectoryOutput::Agreed);
@@ -109,7 +110,7 @@ impl Directory {
         self.sync.handle_doubt(now);
         // With few peers, send the summary at once: a peer that could forward a record may be gone in a moment.
         let are_many = self.peers.connected().nth(SYNC_AGREED).is_some();
-        if lately || (are_many && self.sync.is_early(now)) || !self.is_our_turn(&node, now) {
+        if is_recent || (are_many && self.sync.is_early(now)) || !self.is_our_turn(&node, now) {
             return;
         }
         if let Some(peer) = self.peers.get_mut(&node) {

@@ -80,7 +80,7 @@ struct Waiting {
 pub(super) struct Requester {
     invite: InviteId,
     conversation: u32,
-    pub(super) way: Way,
+    way: Way,
     pub(super) noise_key: NoisePublicKey,
     keys: RawKeys,
 }
@@ -264,9 +264,10 @@ impl Membership {
                 let chain = Chain::verify(bytes, &self.members.id()).map_err(|_| EnrolmentRefusal::Unable)?;
                 // An admin may have issued a newer credential for it in the meantime.
                 let chain = self.members.best(&chain);
-                return (!self.members.is_revoked(chain))
-                    .then(|| chain.clone())
-                    .ok_or(EnrolmentRefusal::Revoked);
+                if self.members.is_revoked(chain) {
+                    return Err(EnrolmentRefusal::Revoked);
+                }
+                return Ok(chain.clone());
             }
             (Some(_), _) => return Err(EnrolmentRefusal::Used),
             (None, _) => {}
@@ -275,12 +276,10 @@ impl Membership {
             return Err(EnrolmentRefusal::Expired);
         }
         let claims = match issued.replaces {
-            Some(old) => self.successor_claims(
-                self.replaced_claims(&old, &joiner.node)?,
-                joiner.node,
-                requester.noise_key,
-                context,
-            ),
+            Some(old) => {
+                let old = self.replaced_claims(&old, &joiner.node)?;
+                self.successor_claims(old, joiner.node, requester.noise_key, context)
+            }
             None => self.claims_of_invite(issued, joiner, requester.noise_key, context)?,
         };
         let chain =

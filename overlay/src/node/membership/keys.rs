@@ -70,7 +70,7 @@ impl Membership {
         }
     }
 
-    /// The network's state file must be written afterwards.
+    /// Notes that the root key has a copy, so the network's state file must be written afterwards.
     pub(crate) fn recovery_keys(
         &mut self,
         holders: Option<[Name; SHARES]>,

@@ -19,22 +19,12 @@ use wire::{Admission, Claims, NodeId};
 #[derive(Default)]
 pub(super) struct Lease {
     /// The renewal in progress, and when to poll it.
-    attempt: Option<(Box<Joiner>, Instant)>,
+    pub(super) attempt: Option<(Box<Joiner>, Instant)>,
     /// The listing that the last renewal asked for.
     asked: Option<Listing>,
     paused_until: Option<Instant>,
     /// Why the last renewal failed, and the pause after it.
     failure: Option<(JoinError, Duration)>,
-}
-
-impl Lease {
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        self.attempt.as_ref().map(|(_, next)| *next)
-    }
-
-    pub(super) fn handle_datagram(&mut self, bytes: &[u8], remote: Remote, now: Instant) -> Option<()> {
-        self.attempt.as_mut().map(|(joiner, _)| joiner.handle_datagram(bytes, remote, now))
-    }
 }
 
 impl Membership {
@@ -63,17 +53,15 @@ impl Membership {
         let Claims { not_before_s, expires_s, roles, name, .. } = chain.claims();
         let left_s = expires_s.saturating_sub(context.unix_s);
         let life_s = expires_s.saturating_sub(*not_before_s);
-        let lacks_listing = listing == Some(Listing::Publisher) && roles.admission == Admission::Unlisted;
+        let is_unlisted = roles.admission == Admission::Unlisted;
+        let lacks_listing = listing == Some(Listing::Publisher) && is_unlisted;
         let is_void = self.members.signer_is_revoked(chain);
         let must_renew_at_once =
             (lacks_listing && self.lease.asked != listing) || (is_void && self.lease.failure.is_none());
         let is_paused = self.lease.paused_until.is_some_and(|until| now < until) && !must_renew_at_once;
         let is_large = self.settings().limit > PUBLIC_MEMBERS_DEFAULT;
-        let is_unheard = is_large
-            && roles.admission == Admission::Unlisted
-            && listing.is_some()
-            && self.lease.asked.is_none();
-        let is_offer_due = is_unheard && context.unix_s >= not_before_s.saturating_add(UPLINK_OFFER_S);
+        let has_new_offer = is_large && is_unlisted && listing.is_some() && self.lease.asked.is_none();
+        let is_offer_due = has_new_offer && context.unix_s >= not_before_s.saturating_add(UPLINK_OFFER_S);
         // If the lease seems to lie in the future, our clock cannot tell when it ends.
         let is_due = left_s <= life_s / 2 || context.unix_s.saturating_add(CLOCK_SKEW_S) < *not_before_s;
         if is_paused || !(is_due || is_offer_due || lacks_listing || is_void) {

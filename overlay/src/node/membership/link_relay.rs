@@ -10,18 +10,14 @@ use crate::limits::{LINK_JOINERS_MAX, LINK_WITH_WORK};
 use crate::open::Prefix;
 use crate::peer::Peer;
 use nat::Remote;
-use std::collections::VecDeque;
 use std::time::Instant;
 use wire::control::Message;
 use wire::datagram::Enrolment;
 use wire::enrolment::LENGTH_MAX;
 use wire::{Admission, NodeId};
 
-/// Relayed datagrams that wait for an answer, the latest first.
-#[derive(Default)]
-pub(super) struct LinkRelay(VecDeque<Relayed>);
-
-struct Relayed {
+/// A relayed datagram that waits for an answer.
+pub(super) struct Relayed {
     admin: NodeId,
     remote: Remote,
     conversation: u32,
@@ -45,7 +41,11 @@ impl Membership {
         let Enrolment { conversation, stage, .. } = *message;
         let bytes = [message.covered, &message.mac].concat();
         if !matches!(stage, 1 | 3) {
-            return self.lease.handle_datagram(&bytes, remote, now);
+            return self
+                .lease
+                .attempt
+                .as_mut()
+                .map(|(joiner, _)| joiner.handle_datagram(&bytes, remote, now));
         }
         if !self.is_entrance() || !remote.is_direct() || bytes.len() > LENGTH_MAX {
             return None;
@@ -59,8 +59,8 @@ impl Membership {
         if admin == own {
             return self.take_application(message, Way::Direct(remote), context, now);
         }
-        self.link_relay.0.truncate(LINK_JOINERS_MAX - 1);
-        self.link_relay.0.push_front(Relayed { admin, remote, conversation, stage });
+        self.link_joiners.truncate(LINK_JOINERS_MAX - 1);
+        self.link_joiners.push_front(Relayed { admin, remote, conversation, stage });
         self.send(admin, Message::Enrolment { joiner: Prefix::joiner_number(remote), bytes: bytes.into() });
         Some(())
     }
@@ -83,8 +83,8 @@ impl Membership {
             (it.admin, it.conversation, it.stage + 1) == (from, message.conversation, message.stage)
                 && Prefix::joiner_number(it.remote) == joiner
         };
-        let at = self.link_relay.0.iter().position(is_answered)?;
-        let remote = self.link_relay.0.remove(at)?.remote;
+        let at = self.link_joiners.iter().position(is_answered)?;
+        let remote = self.link_joiners.remove(at)?.remote;
         self.push(MembershipOutput::Transmit { remote, bytes: [message.covered, &message.mac].concat() });
         Some(())
     }

@@ -22,8 +22,8 @@ impl Membership {
         {
             return Ok(Selected { node, name: self.members.name_of(&node) });
         }
-        only_one(self.members.iter().filter(|claims| has_id(claims, selector)), selector)?
-            .ok_or_else(no_such_node)
+        let matching = self.members.iter().filter(|claims| has_id(claims, selector));
+        only_one(matching, selector)?.ok_or_else(no_such_node)
     }
 
     /// The claims in the credential of the selected node.

@@ -79,11 +79,9 @@ impl Membership {
         // Keep a later old date: with a slow clock, the new one may already have passed.
         claims.expires_s = claims.expires_s.max(unix_s + CREDENTIAL_LIFE_S);
         let event = Event::Reissued(claims.node, claims.name.clone(), claims.ipv4.addr().into());
-        let old = self
-            .members
-            .chain(&claims.node)
-            .ok_or_else(|| CommandError::NoSuchNode(claims.node.to_string()))?;
-        let chain = self.sign_claims(claims, old.binding(), context)?;
+        let no_such_node = || CommandError::NoSuchNode(claims.node.to_string());
+        let binding = self.members.chain(&claims.node).ok_or_else(no_such_node)?.binding();
+        let chain = self.sign_claims(claims, binding, context)?;
         self.publish_chain(chain);
         self.push(MembershipOutput::Event(event));
         Ok(())

@@ -16,12 +16,10 @@
 mod consent;
 mod exit;
 mod host;
-mod view;
 
 pub use consent::{Consent, HostNetworks};
 pub use exit::{ExitState, ExitView};
 pub use host::{HostAddresses, HostRoutes};
-pub use view::{RouteView, RouterView};
 
 use super::{Context, Naming};
 use crate::limits::ROUND_TRIP_INTERVAL;
@@ -30,10 +28,10 @@ use crate::node::Event;
 use crate::peer::{ConnectState, Peer};
 use crate::tables::Routes;
 use ipnet::IpNet;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use wire::record::{AdvertisedRoute, Content, Key};
-use wire::{Kind, NodeId, Record};
+use wire::{Kind, Name, NodeId, Record};
 
 /// The state of a route to a prefix on this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,7 +68,34 @@ pub enum RouteRefusal {
     Local(IpNet),
 }
 
+/// A prefix that a node is a router for, or wants to be.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RouteView {
+    /// The prefix.
+    pub prefix: IpNet,
+    /// The state of the route on this machine.
+    pub state: RouteState,
+    /// Whether packets to it are dropped because it has no usable router.
+    pub is_blocked: bool,
+    /// Its routers, ordered by id.
+    pub routers: Vec<RouterView>,
+}
+
+/// A router of a prefix.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RouterView {
+    /// The node.
+    pub node: NodeId,
+    /// Its name.
+    pub name: Name,
+    /// The route that it advertises; `None` if it does not advertise one.
+    pub offer: Option<AdvertisedRoute>,
+    /// Whether an admin has approved it.
+    pub is_approved: bool,
+}
+
 /// Advertised routes, and what this node has decided about them.
+#[derive(Default)]
 pub(super) struct Subnets {
     /// Routes that all nodes advertise, including this one.
     offers: BTreeMap<NodeId, Vec<AdvertisedRoute>>,
@@ -84,7 +109,7 @@ pub(super) struct Subnets {
     emitted: HostRoutes,
     /// Whether any prefix has several routers.
     has_choice: bool,
-    next_review: Instant,
+    next_review: Option<Instant>,
 }
 
 /// The result of [`Naming::refresh_routes`] for the host and the log.
@@ -97,24 +122,6 @@ pub(crate) struct RouteChanges {
 }
 
 impl Subnets {
-    pub(super) fn new(now: Instant) -> Self {
-        Self {
-            offers: BTreeMap::new(),
-            own: vec![],
-            exit: None,
-            consent: Consent::default(),
-            states: BTreeMap::new(),
-            emitted: HostRoutes::default(),
-            has_choice: false,
-            next_review: now,
-        }
-    }
-
-    /// When to look for nearer routers.
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        self.has_choice.then_some(self.next_review)
-    }
-
     /// Prefixes that this machine reaches without the mesh: those of its own networks, and those that it is a router
     /// for.
     fn reached(&self) -> impl Iterator<Item = IpNet> {
@@ -222,10 +229,15 @@ impl Naming {
         self.routes_are_old |= self.subnets.offers.get(node).is_some_and(|offers| !offers.is_empty());
     }
 
+    /// When to look for nearer routers.
+    pub(super) fn routers_deadline(&self) -> Option<Instant> {
+        self.subnets.has_choice.then(|| self.subnets.next_review.unwrap_or(self.started))
+    }
+
     /// Checks which router is nearest, for prefixes with several.
     pub(super) fn refresh_routers(&mut self, context: Context<'_>, now: Instant) {
-        if self.subnets.deadline().is_some_and(|at| now >= at) {
-            self.subnets.next_review = now + ROUND_TRIP_INTERVAL;
+        if self.routers_deadline().is_some_and(|at| now >= at) {
+            self.subnets.next_review = Some(now + ROUND_TRIP_INTERVAL);
             let choice = |(prefix, state): (&IpNet, &RouteState)| match state {
                 RouteState::Active(current) => {
                     self.nearest(prefix, Some(*current), context) != Some(*current)
@@ -323,6 +335,43 @@ impl Naming {
             routes.subnets.insert(*prefix, routes.routers.len());
             routes.routers.push(routers.get(prefix).into_iter().flatten().filter_map(position).collect());
         }
+    }
+
+    pub(crate) fn routes(&self, members: &Members) -> Vec<RouteView> {
+        let mut views = BTreeMap::<IpNet, Vec<RouterView>>::new();
+        for claims in members.iter() {
+            let offers = self.subnets.offers.get(&claims.node).into_iter().flatten();
+            let offered = offers.filter(|offer| !offer.is_exit()).map(|offer| offer.prefix);
+            let prefixes: BTreeSet<IpNet> = offered.chain(claims.routed_prefixes()).collect();
+            for prefix in prefixes {
+                views.entry(prefix).or_default().push(RouterView {
+                    node: claims.node,
+                    name: claims.name.clone(),
+                    offer: self.subnets.offer(&claims.node, &prefix),
+                    is_approved: claims.prefixes.contains(&prefix),
+                });
+            }
+        }
+        let view = |(prefix, routers)| {
+            let state = self.subnets.states.get(&prefix).cloned().unwrap_or(RouteState::PendingApproval);
+            RouteView { prefix, state, is_blocked: self.subnets.emitted.blocked.contains(&prefix), routers }
+        };
+        views.into_iter().map(view).collect()
+    }
+
+    /// One sentence for each approved prefix that is rejected, unless the owner does not want it.
+    pub(crate) fn refused_routes(&self) -> impl Iterator<Item = String> {
+        self.subnets.states.iter().filter_map(|(prefix, state)| match state {
+            RouteState::Rejected(RouteRefusal::NotAccepted | RouteRefusal::PublicMember)
+            | RouteState::Active(_)
+            | RouteState::Serving
+            | RouteState::PendingApproval => None,
+            RouteState::Rejected(RouteRefusal::PublicAddresses) => Some(format!(
+                "The route to {prefix} is rejected, because it contains public addresses. Packets to it do not use the mesh. To accept it, set {} and run `hopmesh reload`.",
+                self.subnets.consent.setting_with(prefix)
+            )),
+            RouteState::Rejected(refusal) => Some(format!("The route to {prefix} is rejected: {refusal}.")),
+        })
     }
 }
 

@@ -41,7 +41,7 @@ impl Naming {
             (self.publishing.next, WaitReason::PublishedService),
             (self.attestations.next, WaitReason::Attestation),
             (self.zone_deadline(), WaitReason::Zone),
-            (self.subnets.deadline(), WaitReason::Routers),
+            (self.routers_deadline(), WaitReason::Routers),
             (self.exit_budgets.next_refill, WaitReason::Exit),
             (self.hosting.reviews.values().min().copied(), WaitReason::Grant),
         ];

@@ -48,6 +48,13 @@ fn phone() -> GuestRequest {
     GuestRequest { name: name("phone"), key: GuestKey([5; 32]), address: None }
 }
 
+impl Naming {
+    /// Claims, instances and attestations of all nodes.
+    pub(crate) fn services(&self) -> &Services {
+        &self.services
+    }
+}
+
 /// The state of the other components.
 struct Others {
     members: Members,
@@ -66,7 +73,7 @@ impl Others {
 }
 
 /// The naming of the founder `a`.
-struct World {
+struct Bench {
     own: Identity,
     others: Others,
     known: Shard,
@@ -79,7 +86,7 @@ struct World {
     outputs: Vec<NamingOutput>,
 }
 
-impl World {
+impl Bench {
     fn new() -> Self {
         #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
         let now = Instant::now();
@@ -229,140 +236,140 @@ impl World {
 
 #[test]
 fn a_node_claims_a_name_and_then_publishes_its_instance() {
-    let mut world = World::new();
-    world.enter(|naming, context, now| naming.publish(service("web"), context, now)).unwrap();
-    assert!(matches!(world.outputs[..], [NamingOutput::Write(StateFile::Services)]));
-    world.run(SECOND);
-    assert!(matches!(&world.outputs[1], NamingOutput::LookUp(web) if *web == name("web")));
-    assert_eq!(world.published(), [Kind::Claim, Kind::Service]);
-    assert_eq!(world.naming.name_status(&name("web")), NameStatus::Held);
-    let web = &world.naming.zone().services[&name("web")];
-    assert_eq!((web.owner, web.instances.len()), (world.own.node(), 1));
-    world.enter(|naming, context, now| naming.unpublish(&name("web"), None, context, now)).unwrap();
-    world.run(SECOND);
-    assert!(!world.naming.zone().services.contains_key(&name("web")));
-    assert!(world.naming.own_names().is_empty());
+    let mut bench = Bench::new();
+    bench.enter(|naming, context, now| naming.publish(service("web"), context, now)).unwrap();
+    assert!(matches!(bench.outputs[..], [NamingOutput::Write(StateFile::Services)]));
+    bench.run(SECOND);
+    assert!(matches!(&bench.outputs[1], NamingOutput::LookUp(web) if *web == name("web")));
+    assert_eq!(bench.published(), [Kind::Claim, Kind::Service]);
+    assert_eq!(bench.naming.name_status(&name("web")), NameStatus::Held);
+    let web = &bench.naming.zone().services[&name("web")];
+    assert_eq!((web.owner, web.instances.len()), (bench.own.node(), 1));
+    bench.enter(|naming, context, now| naming.unpublish(&name("web"), None, context, now)).unwrap();
+    bench.run(SECOND);
+    assert!(!bench.naming.zone().services.contains_key(&name("web")));
+    assert!(bench.naming.own_names().is_empty());
 }
 
 #[test]
 fn a_node_claims_no_name_before_it_knows_the_records_of_others() {
-    let mut world = World::new();
-    world.add_member(2, "b", |_| ());
-    world.enter(|naming, context, now| naming.publish(service("web"), context, now)).unwrap();
-    world.run(SECOND);
-    assert_eq!(world.published(), []);
+    let mut bench = Bench::new();
+    bench.add_member(2, "b", |_| ());
+    bench.enter(|naming, context, now| naming.publish(service("web"), context, now)).unwrap();
+    bench.run(SECOND);
+    assert_eq!(bench.published(), []);
     // A peer has the same records, but the name belongs to another shard.
-    world.has_agreement = true;
-    world.known = Shard::NOTHING;
-    world.run(SECOND);
-    assert_eq!(world.published(), []);
-    world.was_asked = true;
-    world.run(SECOND);
-    assert_eq!(world.published(), [Kind::Claim, Kind::Service]);
+    bench.has_agreement = true;
+    bench.known = Shard::NOTHING;
+    bench.run(SECOND);
+    assert_eq!(bench.published(), []);
+    bench.was_asked = true;
+    bench.run(SECOND);
+    assert_eq!(bench.published(), [Kind::Claim, Kind::Service]);
 }
 
 #[test]
 fn a_name_is_lost_to_its_delegate_and_regained_when_that_claim_ends() {
-    let mut world = World::new();
-    world.enter(|naming, context, now| naming.publish(service("web"), context, now)).unwrap();
-    world.run(SECOND);
-    let b = world.add_member(2, "b", |claims| claims.services = vec![name("web")]);
-    world.claim(&b, "web");
-    world.run(SECOND);
-    assert_eq!(world.naming.name_status(&name("web")), NameStatus::Taken(b.node()));
-    assert!(world.has_reported(&Event::NameLost(name("web"), b.node(), name("b"))));
+    let mut bench = Bench::new();
+    bench.enter(|naming, context, now| naming.publish(service("web"), context, now)).unwrap();
+    bench.run(SECOND);
+    let b = bench.add_member(2, "b", |claims| claims.services = vec![name("web")]);
+    bench.claim(&b, "web");
+    bench.run(SECOND);
+    assert_eq!(bench.naming.name_status(&name("web")), NameStatus::Taken(b.node()));
+    assert!(bench.has_reported(&Event::NameLost(name("web"), b.node(), name("b"))));
     let ended = [key_of_claim(b.node(), &name("web"))];
-    world.enter(|naming, context, now| naming.handle_ends(&ended, context, now));
-    world.run(SECOND);
-    assert!(world.has_reported(&Event::NameWon(name("web"))));
+    bench.enter(|naming, context, now| naming.handle_ends(&ended, context, now));
+    bench.run(SECOND);
+    assert!(bench.has_reported(&Event::NameWon(name("web"))));
 }
 
 #[test]
 fn an_admin_attests_claims_only_after_synchronizing() {
-    let mut world = World::new();
-    let b = world.add_member(2, "b", |_| ());
-    world.claim(&b, "web");
-    world.run(10 * SECOND);
-    assert_eq!(world.published(), []);
-    world.enter(|naming, context, now| naming.handle_agreement(context, now));
-    world.run(10 * SECOND);
-    assert_eq!(world.published(), [Kind::Attestation]);
-    let ownership = world.naming.ownership(&name("web"), &world.others.members).unwrap();
+    let mut bench = Bench::new();
+    let b = bench.add_member(2, "b", |_| ());
+    bench.claim(&b, "web");
+    bench.run(10 * SECOND);
+    assert_eq!(bench.published(), []);
+    bench.enter(|naming, context, now| naming.handle_agreement(context, now));
+    bench.run(10 * SECOND);
+    assert_eq!(bench.published(), [Kind::Attestation]);
+    let ownership = bench.naming.ownership(&name("web"), &bench.others.members).unwrap();
     let basis = registry::claim::OwnershipBasis::Attested;
     assert_eq!((ownership.holder.node, ownership.holder.title()), (b.node(), basis));
 }
 
 #[test]
 fn a_new_guest_is_published_and_an_admin_grants_its_host_addresses() {
-    let mut world = World::new();
-    world.enter(|naming, context, _| naming.add_guest(phone(), false, context)).unwrap();
-    let [NamingOutput::Write(StateFile::Guests), NamingOutput::Guests(hosted), ..] = &world.outputs[..]
+    let mut bench = Bench::new();
+    bench.enter(|naming, context, _| naming.add_guest(phone(), false, context)).unwrap();
+    let [NamingOutput::Write(StateFile::Guests), NamingOutput::Guests(hosted), ..] = &bench.outputs[..]
     else {
-        panic!("{:?}", world.outputs);
+        panic!("{:?}", bench.outputs);
     };
     assert_eq!((hosted[&0].name.clone(), hosted[&0].v4), (name("phone"), None));
-    assert_eq!(world.published(), [Kind::Guest]);
-    let refused = world.enter(|naming, context, now| naming.publish(service("phone"), context, now));
+    assert_eq!(bench.published(), [Kind::Guest]);
+    let refused = bench.enter(|naming, context, now| naming.publish(service("phone"), context, now));
     assert_eq!(refused, Err(PublishError::GuestName(name("phone"))));
-    world.run(SECOND);
+    bench.run(SECOND);
     let reissued = |output: &NamingOutput| {
         let NamingOutput::Reissue(claims) = output else { return None };
         Some(claims.clone())
     };
-    let granted = world.outputs.iter().find_map(reissued).expect("the founder grants itself a block");
-    assert_eq!((granted.node, granted.guest_blocks().count()), (world.own.node(), 1));
+    let granted = bench.outputs.iter().find_map(reissued).expect("the founder grants itself a block");
+    assert_eq!((granted.node, granted.guest_blocks().count()), (bench.own.node(), 1));
 }
 
 #[test]
 fn an_approved_subnet_is_routed_unless_it_overlaps_a_local_network() {
-    let mut world = World::new();
-    let b = world.add_member(2, "b", |claims| claims.prefixes = vec![net(OFFICE)]);
-    world.refresh_routes();
+    let mut bench = Bench::new();
+    let b = bench.add_member(2, "b", |claims| claims.prefixes = vec![net(OFFICE)]);
+    bench.refresh_routes();
     let offer = AdvertisedRoute { prefix: net(OFFICE), behind: None, is_masqueraded: false };
-    world.naming.handle_advertised_routes(b.node(), vec![offer], &world.others.members);
-    assert!(world.naming.has_new_routes());
-    let (routes, changes) = world.refresh_routes();
+    bench.naming.handle_advertised_routes(b.node(), vec![offer], &bench.others.members);
+    assert!(bench.naming.has_new_routes());
+    let (routes, changes) = bench.refresh_routes();
     assert_eq!(changes.events, [Event::Routed(net(OFFICE), b.node(), name("b"))]);
     assert_eq!(changes.host.unwrap().taken, [net(OFFICE)]);
     let printer = "192.168.9.10".parse().unwrap();
     assert_eq!(routes.next(printer), Some(0));
-    assert!(!world.naming.has_new_routes());
-    assert_eq!(world.refresh_routes().1, RouteChanges::default());
+    assert!(!bench.naming.has_new_routes());
+    assert_eq!(bench.refresh_routes().1, RouteChanges::default());
 
     let networks = HostNetworks { attached: vec![net("192.168.0.0/16")], ..HostNetworks::default() };
-    world.naming.handle_consent(Consent::new(networks, None, world.others.members.own().claims()));
-    let (routes, changes) = world.refresh_routes();
+    bench.naming.handle_consent(Consent::new(networks, None, bench.others.members.own().claims()));
+    let (routes, changes) = bench.refresh_routes();
     assert_eq!((routes.next(printer), changes.host.unwrap().blocked), (None, vec![net(OFFICE)]));
     let refusal = RouteRefusal::Local(net("192.168.0.0/16"));
-    assert_eq!(world.naming.routes(&world.others.members)[0].state, RouteState::Rejected(refusal));
+    assert_eq!(bench.naming.routes(&bench.others.members)[0].state, RouteState::Rejected(refusal));
 }
 
 #[test]
 fn the_chosen_exit_stays_chosen_whatever_its_state() {
-    let mut world = World::new();
-    let b = world.add_member(2, "b", |_| ());
-    world.naming.handle_exit(Some(b.node()));
-    let state = |world: &World| world.naming.exit(world.others.context()).map(|exit| exit.state);
-    assert_eq!(state(&world), Some(ExitState::NotOffered));
+    let mut bench = Bench::new();
+    let b = bench.add_member(2, "b", |_| ());
+    bench.naming.handle_exit(Some(b.node()));
+    let state = |bench: &Bench| bench.naming.exit(bench.others.context()).map(|exit| exit.state);
+    assert_eq!(state(&bench), Some(ExitState::NotOffered));
     let offer = AdvertisedRoute::exit(net("0.0.0.0/0"));
-    world.naming.handle_advertised_routes(b.node(), vec![offer], &world.others.members);
-    assert_eq!(state(&world), Some(ExitState::Silent));
-    assert_eq!(world.refresh_routes().0.exit.v4, Some(0));
-    world.others.members.note_revocation(b.node(), world.own.node(), false);
-    world.enter(|naming, context, now| naming.handle_removal(b.node(), context, now));
-    assert_eq!(state(&world), Some(ExitState::Gone));
+    bench.naming.handle_advertised_routes(b.node(), vec![offer], &bench.others.members);
+    assert_eq!(state(&bench), Some(ExitState::Silent));
+    assert_eq!(bench.refresh_routes().0.exit.v4, Some(0));
+    bench.others.members.note_revocation(b.node(), bench.own.node(), false);
+    bench.enter(|naming, context, now| naming.handle_removal(b.node(), context, now));
+    assert_eq!(state(&bench), Some(ExitState::Gone));
 }
 
 #[test]
 fn a_revoked_node_publishes_nothing() {
-    let mut world = World::new();
-    world.enter(|naming, context, now| naming.publish(service("web"), context, now)).unwrap();
-    world.others.is_revoked = true;
-    let refused = world.enter(|naming, context, now| naming.publish(service("db"), context, now));
+    let mut bench = Bench::new();
+    bench.enter(|naming, context, now| naming.publish(service("web"), context, now)).unwrap();
+    bench.others.is_revoked = true;
+    let refused = bench.enter(|naming, context, now| naming.publish(service("db"), context, now));
     assert_eq!(refused, Err(PublishError::Revoked));
-    let refused = world.enter(|naming, context, _| naming.add_guest(phone(), false, context));
+    let refused = bench.enter(|naming, context, _| naming.add_guest(phone(), false, context));
     assert_eq!(refused, Err(CommandError::Revoked));
-    world.run(SECOND);
-    assert_eq!(world.published(), []);
-    assert!(world.naming.zone().nodes.is_empty());
+    bench.run(SECOND);
+    assert_eq!(bench.published(), []);
+    assert!(bench.naming.zone().nodes.is_empty());
 }

@@ -62,7 +62,7 @@ fn said(path: &PathView, ours: Side, theirs: Side) -> (String, Vec<String>) {
 
 #[test]
 fn predictions_for_nat_pairs_match_the_lab() {
-    use Meeting::{Hopeless, Plain, Search, Unknown};
+    use Prospects::{Hopeless, Plain, Search, Unknown};
     for (ours, theirs, expected) in [
         ("open", "sym_random", Plain),
         ("open", "unknown", Plain),
@@ -85,11 +85,11 @@ fn predictions_for_nat_pairs_match_the_lab() {
         ("port_restricted", "unknown", Unknown),
         ("unknown", "sym_random", Unknown),
     ] {
-        assert_eq!(meeting(&side(ours), &side(theirs)), expected, "{ours} x {theirs}");
-        assert_eq!(meeting(&side(theirs), &side(ours)), expected, "{theirs} x {ours}");
+        assert_eq!(prospects(&side(ours), &side(theirs)), expected, "{ours} x {theirs}");
+        assert_eq!(prospects(&side(theirs), &side(ours)), expected, "{theirs} x {ours}");
     }
     let untold = Side::default();
-    assert_eq!(meeting(&side("port_restricted"), &untold), Unknown);
+    assert_eq!(prospects(&side("port_restricted"), &untold), Unknown);
 }
 
 #[test]
@@ -97,9 +97,9 @@ fn a_port_mapping_or_ipv6_on_both_sides_makes_a_direct_path_easy() {
     let hard = side("sym_random");
     let mapped = Side { has_port_mapping: true, ..hard };
     let ipv6 = Side { has_ipv6: true, ..hard };
-    assert_eq!(meeting(&hard, &mapped), Meeting::Plain);
-    assert_eq!(meeting(&ipv6, &ipv6), Meeting::Plain);
-    assert_eq!(meeting(&ipv6, &hard), Meeting::Hopeless, "one side's IPv6 is not enough");
+    assert_eq!(prospects(&hard, &mapped), Prospects::Plain);
+    assert_eq!(prospects(&ipv6, &ipv6), Prospects::Plain);
+    assert_eq!(prospects(&ipv6, &hard), Prospects::Hopeless, "one side's IPv6 is not enough");
 }
 
 #[test]
@@ -114,16 +114,16 @@ fn every_nat_kind_has_a_description_of_its_difficulty() {
         ("sym_random", "different random port"),
         ("unknown", "not known yet"),
     ] {
-        let words = side(kind).profile.map(|profile| nat_words(&profile)).unwrap();
+        let words = side(kind).profile.map(|profile| describe_nat(&profile)).unwrap();
         assert!(words.contains(part), "{kind}: {words}");
     }
     assert_eq!(
-        nat_words(&NatProfile::default()),
+        describe_nat(&NatProfile::default()),
         "not known yet",
         "an unknown profile must not be reported as no NAT"
     );
     let half = NatProfile { mapping: EIM, ..NatProfile::default() };
-    assert!(nat_words(&half).contains("a firewall is possible"));
+    assert!(describe_nat(&half).contains("a firewall is possible"));
 }
 
 #[test]

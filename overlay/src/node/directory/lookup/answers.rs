@@ -36,10 +36,8 @@ impl Directory {
         }
         for record in records {
             let age_s = self.age_s(&record, now);
-            self.send(
-                &node,
-                Message::Found { nonce, count, record: Some(record.bytes().to_vec().into()), age_s },
-            );
+            let record = Some(record.bytes().to_vec().into());
+            self.send(&node, Message::Found { nonce, count, record, age_s });
         }
     }
 
