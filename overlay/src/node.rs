@@ -21,10 +21,8 @@
 //!
 //! The modules beside them connect the components. `sessions` drives peering, `replication` the directory, `credentials`
 //! membership, `names` naming, and `policies` and `policy_reports` access. `open` does the upkeep of an open network, and
-//! `inbound` keeps the owner's filter.
-//! `control` passes on messages of peers, and `changes` new records. `clock`
-//! agrees on the date with peers, `snapshot` builds the workers' tables, and `files` writes
-//! what must survive a restart.
+//! `inbound` keeps the owner's filter. `control` passes on messages of peers, and `changes` new records. `clock` agrees on
+//! the date with peers, `snapshot` builds the workers' tables, and `files` writes what must survive a restart.
 //!
 //! The public functions are in `underlay` (addresses, packets and ways to find peers), `administration` (members, invites
 //! and keys), `services` (services, guests and routes), `vwires` and `programs` (application records and lookups); `command`

@@ -263,10 +263,8 @@ impl Access {
 
     /// The filter for the packets of a peer, or between our own ports. `None` if everything is allowed.
     pub(super) fn filter_for(&self, node: &NodeId) -> Option<Arc<Filter>> {
-        let enforcement = self
-            .enforcement
-            .as_ref()
-            .filter(|it| !self.policy.document.allows_all() || it.placement.has_etcd)?;
+        let is_needed = |it: &&Enforcement| !self.policy.document.allows_all() || it.placement.has_etcd;
+        let enforcement = self.enforcement.as_ref().filter(is_needed)?;
         (!enforcement.unrestricted.contains(node)).then(|| enforcement.filter.clone())
     }
 

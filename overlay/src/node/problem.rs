@@ -181,8 +181,9 @@ impl Node {
             }
         }
         let taken = holders.into_iter().map(|(holder, names)| {
-            let (noun, belongs, it) = if names.len() == 1 { ("name", "belongs", "it") } else { ("names", "belong", "them") };
-let names = listed(&names);
+            let (noun, belongs, it) =
+                if names.len() == 1 { ("name", "belongs", "it") } else { ("names", "belong", "them") };
+            let names = listed(&names);
             let holder = self.name_of(&holder);
             format!("The service {noun} {names} {belongs} to {holder}, so others ignore the instances on this machine. Choose another name, or have {it} shared by {holder} or delegated to this machine by an admin.")
         });

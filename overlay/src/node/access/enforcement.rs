@@ -71,7 +71,10 @@ pub fn add_service(inventory: &mut Inventory, zone: &Zone, name: &Name) {
 
 /// The traffic to the port of a service.
 pub(crate) fn traffic_to(protocol: Protocol, port: u16) -> Traffic {
-    Traffic::new(if protocol == Protocol::Tcp { TCP } else { UDP }, port)
+    match protocol {
+        Protocol::Tcp => Traffic::new(TCP, port),
+        Protocol::Udp => Traffic::new(UDP, port),
+    }
 }
 
 /// The network, and the nodes behind which its parties are.
