@@ -30,8 +30,10 @@ pub mod host;
 mod node;
 pub mod proxy;
 pub mod reach;
+mod socket;
 pub mod store;
 pub mod stream;
+mod sync;
 mod worker;
 
 pub use config::Settings;

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use crate::control_thread::ControlThread;
 use crate::main_loop::Daemon;
-use crate::metrics::{self, EventCounters, Listener, Observed, ProxyCounts};
+use crate::metrics::{self, EventCounters, Listener, Observed};
 
 /// The state of the metrics.
 pub(crate) struct Telemetry {
@@ -49,7 +49,7 @@ impl Telemetry {
         let Some(address) = wanted else { return };
         self.endpoint = match Listener::bind(address).await {
             Ok(listener) => {
-                tracing::info!(address = %listener.address(), "metrics are available");
+                tracing::info!(address = %listener.address, "metrics are available");
                 let (stop, stopped) = oneshot::channel::<()>();
                 let thread = self.thread.clone();
                 let scrape = move || {
@@ -91,11 +91,9 @@ pub(crate) fn render(daemon: &Daemon) -> String {
         handshakes: driver.node.handshakes(),
         events: &telemetry.events,
         dns: report.dns_counters,
-        proxied_services: ProxyCounts {
-            proxied_services: proxy.views().count(),
-            connections: connections + clients,
-            counted: proxy.counted(),
-        },
+        proxied_services: proxy.views().count(),
+        proxied_connections: connections + clients,
+        proxy: proxy.counters(),
         wires: vwires.counts(),
         services: driver.node.zone().services.len(),
         problems: view.problems.len() + daemon.problems(&view).len(),

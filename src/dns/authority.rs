@@ -4,16 +4,14 @@
 //! between queries.
 
 mod answer;
-mod meaning;
-mod text;
-mod wanted;
+mod entry;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hickory_proto::rr::Name;
+use hickory_proto::op::Query;
+use hickory_proto::rr::{DNSClass, Name, RecordType};
 use overlay::{Instance, Zone};
-use wire::Shard;
 use wire::service::Protocol;
 
 use super::domain::Domain;
@@ -65,17 +63,18 @@ impl Authority {
 
     /// Whether we are authoritative for a name, whether or not it exists.
     pub(super) fn is_ours(&self, name: &Name) -> bool {
-        self.place(name).is_some()
-    }
-
-    /// Whether a name that is not in the zone does not exist.
-    pub(super) fn knows_all(&self) -> bool {
-        self.zone.known == Shard::WHOLE
+        self.find(name).is_some()
     }
 
     fn instance(&self, offer: &Offer) -> &Instance {
         &self.zone.services[&offer.service].instances[offer.position]
     }
+}
+
+/// Whether we ever answer this kind of question: we serve only the internet class, and no zone transfers.
+pub(super) fn is_supported(question: &Query) -> bool {
+    question.query_class == DNSClass::IN
+        && !matches!(question.query_type, RecordType::AXFR | RecordType::IXFR)
 }
 
 /// Prepends a label to a name. Returns `None` if the result is too long for DNS.
@@ -90,19 +89,13 @@ fn kinds(zone: &Zone) -> BTreeMap<ServiceType, Vec<Offer>> {
     for (name, service) in &zone.services {
         kinds.entry(ServiceType { protocol: Protocol::Tcp, name: name.to_string() }).or_default();
         for (position, instance) in service.instances.iter().enumerate() {
-            let own = ServiceType { protocol: instance.protocol, name: name.to_string() };
             let second = instance.labels.get("type").and_then(|kind| kind.parse::<wire::Name>().ok());
-            let second = second.filter(|kind| kind != name);
-            let second =
-                second.map(|kind| ServiceType { protocol: instance.protocol, name: kind.to_string() });
-            for kind in std::iter::once(own).chain(second) {
+            for kind in std::iter::once(name).chain(second.as_ref().filter(|kind| *kind != name)) {
+                let kind = ServiceType { protocol: instance.protocol, name: kind.to_string() };
                 let offers = kinds.entry(kind).or_default();
                 if instance.is_healthy {
-                    offers.push(Offer {
-                        label: offer_label(name, instance),
-                        service: name.clone(),
-                        position,
-                    });
+                    let label = offer_label(name, instance);
+                    offers.push(Offer { label, service: name.clone(), position });
                 }
             }
         }

@@ -38,20 +38,21 @@ mod upstreams;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use ipnet::IpNet;
+use platform::{clock, resolver};
 
 use super::counters::Counters;
 use super::limits::UPSTREAM_TIMEOUT;
-use super::message::Transport;
-use exchange::{Question, exchange, is_upstream_failure};
+use super::message::{HEADER_LENGTH, Request};
+use exchange::{exchange, is_upstream_failure};
 use upstreams::Upstreams;
 
-pub(super) use foreign::{Foreign, foreign};
+pub(super) use foreign::may_leave;
 
 /// Which sources we forward for, and to which upstreams. Clones share their state, which survives a restart of the
 /// server.
@@ -67,28 +68,19 @@ struct Inner {
     exit: ArcSwapOption<Vec<SocketAddr>>,
     /// Whether this machine sends us its queries for all names.
     serves_host: AtomicBool,
-    to: To,
+    /// Servers that replace the host's, for tests, whose resolvers have no port 53.
+    fixed_upstreams: Option<Vec<SocketAddr>>,
     timeout: Duration,
 }
 
-/// The upstreams.
-#[derive(Debug)]
-enum To {
-    /// The host's resolvers.
-    Host,
-    /// Fixed servers, for tests.
-    #[cfg_attr(not(test), expect(dead_code, reason = "resolvers of tests have no port 53"))]
-    These(Vec<SocketAddr>),
-}
-
 impl Forwarding {
-    fn to(to: To, timeout: Duration) -> Self {
+    fn new(fixed_upstreams: Option<Vec<SocketAddr>>, timeout: Duration) -> Self {
         Self(Arc::new(Inner {
             permitted: ArcSwap::default(),
             own: ArcSwap::default(),
             exit: ArcSwapOption::empty(),
             serves_host: AtomicBool::new(false),
-            to,
+            fixed_upstreams,
             timeout,
         }))
     }
@@ -97,12 +89,6 @@ impl Forwarding {
     /// addresses only if the prefix itself is a loopback one.
     pub fn permit(&self, prefixes: &[IpNet]) {
         self.0.permitted.store(Arc::new(prefixes.to_vec()));
-    }
-
-    /// The permitted prefixes.
-    #[must_use]
-    pub fn permitted(&self) -> Arc<Vec<IpNet>> {
-        self.0.permitted.load_full()
     }
 
     /// Forwards all queries to the exit's DNS servers at these addresses, including this machine's own. `None` ends
@@ -144,14 +130,14 @@ impl Forwarding {
 impl Default for Forwarding {
     /// Forwards to the host's resolvers. No source is permitted yet.
     fn default() -> Self {
-        Self::to(To::Host, UPSTREAM_TIMEOUT)
+        Self::new(None, UPSTREAM_TIMEOUT)
     }
 }
 
 /// Forwards queries, on the server's thread.
 #[derive(Debug)]
 pub(super) struct Forwarder {
-    forwarding: Forwarding,
+    pub(super) forwarding: Forwarding,
     upstreams: RefCell<Upstreams>,
     /// Questions that we have sent to another server on this machine and that are not answered yet.
     sent_locally: RefCell<BTreeSet<Vec<u8>>>,
@@ -171,62 +157,37 @@ impl Forwarder {
         Self { forwarding, upstreams: RefCell::default(), sent_locally: RefCell::default() }
     }
 
-    /// Whether we have just sent this question to another server on this machine, which now sends it back to us. `end`
-    /// is the end of the question section.
-    pub(super) fn is_forwarding_loop(&self, question: &[u8], end: usize) -> bool {
-        self.sent_locally.borrow().contains(&key_of(question, end))
+    /// Whether we have just sent this question to another server on this machine, which now sends it back to us.
+    pub(super) fn is_forwarding_loop(&self, request: &Request) -> bool {
+        self.sent_locally.borrow().contains(&key_of(request))
     }
 
-    /// Forwards `question`, whose question section ends at `end`, and writes the response into `answer`. Tries the
-    /// upstreams in turn until one returns something other than an error. Returns whether there is a response.
-    pub(super) async fn forward(
-        &self,
-        question: &[u8],
-        end: usize,
-        transport: Transport,
-        counters: &Counters,
-        answer: &mut Vec<u8>,
-    ) -> bool {
-        counters.forwarded();
-        let Inner { own, exit, to, timeout, .. } = &*self.forwarding.0;
-        let upstreams = match (exit.load_full(), to) {
+    /// Tries the upstreams in turn until one returns something other than an error. Returns the last response.
+    pub(super) async fn forward(&self, request: &Request, counters: &Mutex<Counters>) -> Option<Vec<u8>> {
+        let Inner { own, exit, fixed_upstreams, timeout, .. } = &*self.forwarding.0;
+        let upstreams = match (exit.load_full(), fixed_upstreams) {
             (Some(exit), _) => exit.to_vec(),
-            (None, To::Host) => self.upstreams.borrow_mut().of_host(&own.load()),
-            (None, To::These(these)) => these.clone(),
+            (None, Some(fixed)) => fixed.clone(),
+            (None, None) => self.upstreams.borrow_mut().at(resolver::name_servers, &own.load(), clock::now()),
         };
-        let question = Question { bytes: question, end };
         let mut last = None;
         for upstream in upstreams {
-            let _asked_here = upstream.ip().is_loopback().then(|| {
-                let key = key_of(question.bytes, end);
-                self.sent_locally.borrow_mut().insert(key.clone());
-                LoopGuard(self, key)
+            let _loop_guard = upstream.ip().is_loopback().then(|| {
+                self.sent_locally.borrow_mut().insert(key_of(request));
+                LoopGuard(self, key_of(request))
             });
-            let asked = tokio::time::timeout(*timeout, exchange(upstream, transport, &question, counters));
-            match asked.await {
-                Ok(Ok(response)) if !is_upstream_failure(&response) => {
-                    *answer = response;
-                    counters.forward_answered();
-                    return true;
-                }
+            match tokio::time::timeout(*timeout, exchange(upstream, request, counters)).await {
+                Ok(Ok(response)) if !is_upstream_failure(&response) => return Some(response),
                 Ok(Ok(response)) => last = Some(response),
                 Ok(Err(error)) => tracing::debug!(%upstream, %error, "cannot query an upstream"),
                 Err(_) => tracing::debug!(%upstream, "an upstream does not respond"),
             }
         }
-        let Some(response) = last else {
-            counters.forward_failed();
-            return false;
-        };
-        *answer = response;
-        counters.forward_answered();
-        true
+        last
     }
 }
 
 /// The name in lower case, the type and the class.
-fn key_of(question: &[u8], end: usize) -> Vec<u8> {
-    /// Length of the header, in bytes.
-    const HEADER_LENGTH: usize = 12;
-    question[HEADER_LENGTH..end].to_ascii_lowercase()
+fn key_of(request: &Request) -> Vec<u8> {
+    request.bytes[HEADER_LENGTH..request.question_end].to_ascii_lowercase()
 }

@@ -19,8 +19,6 @@ pub(super) const TCP_CONNECTIONS_PER_SOURCE: usize = 8;
 /// How long a connection may be idle, or a message may take to transfer. Resolvers keep connections open for a few
 /// seconds (RFC 7766 section 6.2.3).
 pub(super) const TCP_IDLE: Duration = Duration::from_secs(10);
-/// Delay after a socket error, for example when the process has run out of file descriptors.
-pub(super) const SOCKET_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Queries that may wait for information from other members. Any further query gets SERVFAIL.
 pub(crate) const LOOKUPS_MAX: usize = 256;

@@ -1,7 +1,7 @@
 //! The DNS server: serves the network's zone on the node's own addresses.
 //!
 //! ```text
-//!   zone (arc-swap) ──▶ authority: name → meaning → records ──▶ message: bytes ⇄ records ──▶ server: udp, tcp
+//!   zone (arc-swap) ──▶ authority: name → entry → records ──▶ message: bytes ⇄ records ──▶ server: udp, tcp
 //! ```
 //!
 //! The authority and the message codec are pure. The server runs on its own thread, so that a flood of queries does not
@@ -36,18 +36,19 @@
 //! ```no_run
 //! # use std::{net::SocketAddr, sync::Arc};
 //! # use arc_swap::ArcSwap;
-//! # use hopmesh::dns::{Dns, Domain, loopback_address};
+//! # use hopmesh::dns::{Dns, Domain, Forwarding, loopback_address};
 //! # fn example(zone: overlay::Zone, id: wire::NetworkId, mesh: std::net::IpAddr) -> Result<(), Box<dyn std::error::Error>> {
 //! let domain = Domain::new(&zone.network, "internal", "10.77.0.0/16".parse()?, "fd77::/48".parse()?)?;
 //! let zone = Arc::new(ArcSwap::from_pointee(zone));
 //! let own = [SocketAddr::new(mesh, 53), SocketAddr::new(loopback_address(&id).into(), 53)];
-//! let mut dns = Dns::start(zone.clone(), domain, own)?;
+//! // Without a receiver for lookups, names that the zone does not know get SERVFAIL.
+//! let (lookups, _) = tokio::sync::mpsc::channel(1);
+//! let mut dns = Dns::start(zone.clone(), domain, lookups, Forwarding::default())?;
+//! dns.rebind(own, false);
 //! for problem in dns.problems() {
 //!     tracing::warn!("{problem}");
 //! }
-//! // When a mesh address changes, or to try again where a port was taken; the others are not interrupted:
-//! dns.rebind(own, false);
-//! println!("{:?}: {:?}", dns.addresses(), dns.counted());
+//! println!("{:?}: {:?}", dns.addresses(), dns.counters());
 //! dns.shutdown();
 //! # Ok(())
 //! # }
@@ -69,7 +70,8 @@ pub(crate) mod world;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 use arc_swap::ArcSwap;
@@ -77,12 +79,14 @@ use overlay::Zone;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::LocalSet;
 
+use crate::sync::lock;
 use platform::dns::{DnsBindError, bind, bind_privileged};
 use platform::host::PortRedirect;
-use server::{Listening, Shared, Sockets};
+use server::{Listening, Server, Sockets};
 
-pub use counters::Counted;
+pub use counters::Counters;
 pub use domain::{Domain, DomainError, loopback_address};
 pub use forward::Forwarding;
 pub(crate) use limits::LOOKUPS_MAX;
@@ -101,56 +105,44 @@ pub struct LookupRequest {
 pub struct Dns {
     listening: watch::Sender<Listening>,
     problems: Vec<DnsBindError>,
-    shared: Arc<Shared>,
+    forwarding: Forwarding,
+    counters: Arc<Mutex<Counters>>,
     runtime: Handle,
     thread: JoinHandle<()>,
 }
 
 impl Dns {
-    /// Serves `domain` from the latest `zone` at `addresses`, over UDP and TCP. If an address cannot be bound, it is
-    /// listed in [`Dns::problems`] and the other addresses are served.
+    /// Starts a server for `domain` and the latest `zone`, without addresses. It sends a [`LookupRequest`] for services
+    /// that the zone does not know, and forwards other names according to `forwarding`.
     ///
     /// # Errors
     /// If the runtime or the thread cannot be created.
     pub fn start(
         zone: Arc<ArcSwap<Zone>>,
         domain: Domain,
-        addresses: impl IntoIterator<Item = SocketAddr>,
-    ) -> io::Result<Self> {
-        // The channel has no receiver, so names that the zone does not know get SERVFAIL.
-        let (nobody, _) = mpsc::channel(1);
-        Self::start_with_lookups(zone, domain, addresses, nobody, Forwarding::default())
-    }
-
-    /// Like [`Dns::start`], but sends a [`LookupRequest`] for services that the zone does not know, and forwards other names
-    /// according to `forwarding`.
-    ///
-    /// # Errors
-    /// If the runtime or the thread cannot be created.
-    pub fn start_with_lookups(
-        zone: Arc<ArcSwap<Zone>>,
-        domain: Domain,
-        addresses: impl IntoIterator<Item = SocketAddr>,
         lookups: mpsc::Sender<LookupRequest>,
         forwarding: Forwarding,
     ) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_io().enable_time().build()?;
-        let domain = Arc::new(domain);
-        let counters = Default::default();
-        let shared = Arc::new(Shared { domain, zone, lookups, forwarding, counters });
-        let (listening, to_thread) = watch::channel(Listening::new());
         let handle = runtime.handle().clone();
-        let of_thread = shared.clone();
-        let thread = std::thread::Builder::new().name("dns".to_owned());
-        let thread = thread.spawn(move || server::run(&runtime, of_thread, to_thread))?;
-        let mut dns = Self { listening, problems: vec![], shared, runtime: handle, thread };
-        dns.rebind(addresses, false);
-        Ok(dns)
+        let counters = Arc::<Mutex<Counters>>::default();
+        let (listening, changes) = watch::channel(Listening::new());
+        let thread = std::thread::Builder::new().name("dns".to_owned()).spawn({
+            let forwarding = forwarding.clone();
+            let counters = counters.clone();
+            move || {
+                let server = Server::new(zone, Arc::new(domain), lookups, forwarding, counters);
+                LocalSet::new().block_on(&runtime, server::serve_all(Rc::new(server), changes));
+            }
+        })?;
+        Ok(Self { listening, problems: vec![], forwarding, counters, runtime: handle, thread })
     }
 
-    /// Replaces the set of addresses. Addresses that stay are served without interruption; addresses that could not be
-    /// bound are tried again. With `is_redirected`, the server binds other ports instead, and queries must be
-    /// redirected as listed in [`Dns::port_redirects`].
+    /// Serves exactly these addresses, over UDP and TCP. Addresses that stay are served without interruption. An address
+    /// that cannot be bound is listed in [`Dns::problems`], and the next call tries it again.
+    ///
+    /// With `is_redirected`, the server binds other ports instead, and queries must be redirected as listed in
+    /// [`Dns::port_redirects`].
     pub fn rebind(&mut self, addresses: impl IntoIterator<Item = SocketAddr>, is_redirected: bool) {
         self.problems.clear();
         let mut listening = Listening::new();
@@ -162,7 +154,7 @@ impl Dns {
                 Err(problem) => self.problems.push(problem),
             }
         }
-        self.shared.forwarding.set_own(listening.keys().copied());
+        self.forwarding.set_own(listening.keys().copied());
         self.listening.send_replace(listening);
     }
 
@@ -205,8 +197,8 @@ impl Dns {
 
     /// The counters since the start.
     #[must_use]
-    pub fn counted(&self) -> Counted {
-        self.shared.counters.counted()
+    pub fn counters(&self) -> Counters {
+        *lock(&self.counters)
     }
 
     /// Stops the server. Returns when its sockets are closed.

@@ -3,30 +3,32 @@
 mod tcp;
 mod udp;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
+use hickory_proto::ProtoError;
+use hickory_proto::op::ResponseCode;
 use overlay::Zone;
 use tokio::net::{TcpListener, UdpSocket};
-use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::{AbortHandle, JoinSet, LocalSet};
+use tokio::task::{AbortHandle, JoinSet};
 use wire::limiter::{Permit, Quota};
 
 use super::LookupRequest;
-use super::authority::Authority;
+use super::authority::{Authority, is_supported};
 use super::counters::Counters;
 use super::domain::Domain;
-use super::forward::{Foreign, Forwarder, Forwarding, foreign};
+use super::forward::{Forwarder, Forwarding, may_leave};
 use super::limits::{
     FORWARDS_MAX, FORWARDS_PER_SOURCE_MAX, LOOKUP_TIMEOUT, LOOKUPS_MAX, TCP_CONNECTIONS_MAX,
     TCP_CONNECTIONS_PER_SOURCE,
 };
-use super::message::{ResponseSummary, Transport, respond, respond_nxdomain, respond_servfail, unknown};
+use super::message::{Request, ResponseSummary, Transport, parse};
+use crate::sync::lock;
 
 /// The addresses and their sockets. The map is replaced as a whole, so that a change never waits for the thread.
 pub(super) type Listening = BTreeMap<SocketAddr, Arc<Sockets>>;
@@ -39,22 +41,8 @@ pub(super) struct Sockets {
     pub(super) tcp: TcpListener,
 }
 
-/// State that the thread shares with [`super::Dns`].
-#[derive(Debug)]
-pub(super) struct Shared {
-    pub(super) domain: Arc<Domain>,
-    pub(super) zone: Arc<ArcSwap<Zone>>,
-    pub(super) lookups: mpsc::Sender<LookupRequest>,
-    pub(super) forwarding: Forwarding,
-    pub(super) counters: Counters,
-}
-
 /// Serves until the sender of `listening` is dropped.
-pub(super) fn run(runtime: &Runtime, shared: Arc<Shared>, listening: watch::Receiver<Listening>) {
-    LocalSet::new().block_on(runtime, serve_all(Rc::new(Server::new(shared)), listening));
-}
-
-async fn serve_all(server: Rc<Server>, mut listening: watch::Receiver<Listening>) {
+pub(super) async fn serve_all(server: Rc<Server>, mut listening: watch::Receiver<Listening>) {
     let mut tasks = JoinSet::new();
     let mut open: BTreeMap<SocketAddr, AbortHandle> = BTreeMap::new();
     loop {
@@ -94,176 +82,146 @@ async fn serve(server: Rc<Server>, sockets: Arc<Sockets>) {
 }
 
 /// State that the tasks share.
-struct Server {
-    shared: Arc<Shared>,
+pub(super) struct Server {
+    domain: Arc<Domain>,
+    zone: Arc<ArcSwap<Zone>>,
     /// Built from the latest zone on the first query that needs it.
     authority: RefCell<Rc<Authority>>,
+    lookups: mpsc::Sender<LookupRequest>,
+    forwarder: Forwarder,
+    counters: Arc<Mutex<Counters>>,
     connections: Quota<IpAddr>,
     /// Queries that are being forwarded.
     forwards: Quota<IpAddr>,
-    forwarder: Forwarder,
-    /// Number of queries that wait for information from other members.
-    waiting: Cell<usize>,
+    /// Queries that wait for information from other members.
+    waiting: Quota<()>,
 }
 
 /// How a query is answered.
-#[derive(Debug)]
 enum Response {
-    /// The response is in the buffer.
-    Answer,
-    /// The query gets no response.
-    Nothing,
-    /// The response depends on other servers or members.
-    Later(Later),
+    /// Immediately. `true` if the response is in the buffer, `false` if the query gets none.
+    Now(bool),
+    /// With [`Server::respond_later`].
+    Later(Box<Request>, Dependency),
 }
 
 /// The source that a deferred response depends on.
-#[derive(Debug)]
-enum Later {
+enum Dependency {
     /// Other members, about a service that the zone does not know.
-    Unknown(wire::Name),
-    /// The host's resolvers, about a name outside our domain. The number is the end of the question section, in bytes
-    /// from the start of the message. The permit is `None` if too many queries are being forwarded.
-    Foreign(usize, Option<Permit>),
+    Members(wire::Name),
+    /// The host's resolvers, about a name outside our domain. The permit is `None` if too many queries are being
+    /// forwarded.
+    Upstream(Option<Permit>),
 }
 
 impl Server {
-    fn new(shared: Arc<Shared>) -> Self {
-        let authority = Authority::new(shared.domain.clone(), shared.zone.load_full());
+    pub(super) fn new(
+        zone: Arc<ArcSwap<Zone>>,
+        domain: Arc<Domain>,
+        lookups: mpsc::Sender<LookupRequest>,
+        forwarding: Forwarding,
+        counters: Arc<Mutex<Counters>>,
+    ) -> Self {
         Self {
-            authority: RefCell::new(Rc::new(authority)),
+            authority: RefCell::new(Rc::new(Authority::new(domain.clone(), zone.load_full()))),
+            domain,
+            zone,
+            lookups,
+            forwarder: Forwarder::new(forwarding),
+            counters,
             connections: Quota::with_total(TCP_CONNECTIONS_PER_SOURCE, TCP_CONNECTIONS_MAX),
             forwards: Quota::with_total(FORWARDS_PER_SOURCE_MAX, FORWARDS_MAX),
-            forwarder: Forwarder::new(shared.forwarding.clone()),
-            waiting: Cell::new(0),
-            shared,
+            waiting: Quota::new(LOOKUPS_MAX),
+        }
+    }
+
+    /// Whether a source may send queries. Counts it if not.
+    fn authorize(&self, source: IpAddr) -> bool {
+        let is_authorized = self.domain.may_ask(source) || self.forwarder.forwarding.is_permitted(source);
+        if !is_authorized {
+            lock(&self.counters).unauthorized += 1;
+        }
+        is_authorized
+    }
+
+    /// Writes the response to the message in `bytes` into `answer` if it is available immediately.
+    fn respond(&self, source: IpAddr, transport: Transport, bytes: &[u8], answer: &mut Vec<u8>) -> Response {
+        if !self.authorize(source) {
+            return Response::Now(false);
+        }
+        lock(&self.counters).queries += 1;
+        let request = match parse(bytes, transport) {
+            Some(Ok(request)) => request,
+            Some(Err(fault)) => return Response::Now(self.count(fault.respond(answer))),
+            None => return Response::Now(false),
+        };
+        let question = &request.question;
+        let authority = self.authority();
+        if let Some(service) = authority.unknown(&question.name) {
+            return Response::Later(Box::new(request), Dependency::Members(service));
+        }
+        let forwarding = &self.forwarder.forwarding;
+        let is_for_upstream =
+            forwarding.is_permitted(source) && is_supported(question) && !authority.is_ours(&question.name);
+        // The host's own queries always go to the servers that it used before: its site may have names of one label, or
+        // below `internal`.
+        let is_host = forwarding.is_served_host(source);
+        if !is_for_upstream || (is_host && self.forwarder.is_forwarding_loop(&request)) {
+            Response::Now(self.count(request.respond(&authority, answer)))
+        } else if is_host || may_leave(question) {
+            Response::Later(Box::new(request), Dependency::Upstream(self.forwards.acquire(source)))
+        } else {
+            Response::Now(self.count(request.respond_empty(ResponseCode::NXDomain, answer)))
         }
     }
 
     fn authority(&self) -> Rc<Authority> {
-        let zone = self.shared.zone.load();
+        let zone = self.zone.load();
         let mut authority = self.authority.borrow_mut();
         if !authority.is_of(&zone) {
-            *authority = Rc::new(Authority::new(self.shared.domain.clone(), zone.clone()));
+            *authority = Rc::new(Authority::new(self.domain.clone(), zone.clone()));
         }
         authority.clone()
     }
 
-    /// Writes the response to `request` into `answer` if it is available immediately.
-    fn respond(
-        &self,
-        source: IpAddr,
-        transport: Transport,
-        request: &[u8],
-        answer: &mut Vec<u8>,
-    ) -> Response {
-        let is_permitted = self.shared.forwarding.is_permitted(source);
-        if !is_permitted && !self.shared.domain.may_ask(source) {
-            self.shared.counters.stranger();
-            return Response::Nothing;
-        }
-        self.shared.counters.question();
-        let authority = self.authority();
-        if let Some(name) = unknown(request, &authority) {
-            return Response::Later(Later::Unknown(name));
-        }
-        let is_host = self.shared.forwarding.is_served_host(source);
-        match is_permitted.then(|| foreign(request, &authority, is_host)).flatten() {
-            Some(Foreign::Passes(end)) if is_host && self.forwarder.is_forwarding_loop(request, end) => {
-                self.counted(respond(request, transport, &authority, answer))
-            }
-            Some(Foreign::Passes(end)) => Response::Later(Later::Foreign(end, self.forwards.acquire(source))),
-            Some(Foreign::Stays) => self.counted(respond_nxdomain(request, answer)),
-            None => self.counted(respond(request, transport, &authority, answer)),
-        }
-    }
-
-    fn counted(&self, outcome: Option<ResponseSummary>) -> Response {
-        if self.count(outcome) { Response::Answer } else { Response::Nothing }
-    }
-
-    /// Counts a response. Returns whether there is one.
-    fn count(&self, outcome: Option<ResponseSummary>) -> bool {
-        outcome.is_some_and(|outcome| {
-            self.shared.counters.answered(outcome);
-            true
-        })
-    }
-
     /// Waits for others, then writes the response to `request` into `answer`: SERVFAIL if they do not reply in time or
     /// too many queries are waiting. Returns whether there is a response.
-    async fn respond_later(
-        &self,
-        later: Later,
-        transport: Transport,
-        request: &[u8],
-        answer: &mut Vec<u8>,
-    ) -> bool {
-        let counters = &self.shared.counters;
-        match later {
-            Later::Unknown(name) => self.respond_known(name, transport, request, answer).await,
-            Later::Foreign(_, None) => {
-                counters.forward_refused();
-                self.count(respond_servfail(request, answer))
+    async fn respond_later(&self, request: &Request, dependency: Dependency, answer: &mut Vec<u8>) -> bool {
+        match dependency {
+            Dependency::Members(service) => {
+                if let Some(zone) = self.look_up(service).await {
+                    return self.count(request.respond(&Authority::new(self.domain.clone(), zone), answer));
+                }
             }
-            Later::Foreign(end, Some(_permit)) => {
-                self.forwarder.forward(request, end, transport, counters, answer).await
-                    || self.count(respond_servfail(request, answer))
+            Dependency::Upstream(None) => lock(&self.counters).forward_refused += 1,
+            Dependency::Upstream(Some(_permit)) => {
+                lock(&self.counters).forwarded += 1;
+                if let Some(response) = self.forwarder.forward(request, &self.counters).await {
+                    lock(&self.counters).forward_answered += 1;
+                    *answer = response;
+                    return true;
+                }
+                lock(&self.counters).forward_failed += 1;
             }
         }
+        self.count(request.respond_empty(ResponseCode::ServFail, answer))
     }
 
-    /// Asks other members about a service that the zone does not know. Returns whether there is a response.
-    async fn respond_known(
-        &self,
-        name: wire::Name,
-        transport: Transport,
-        request: &[u8],
-        answer: &mut Vec<u8>,
-    ) -> bool {
-        let found = match self.waiting.get() {
-            waiting if waiting >= LOOKUPS_MAX => None,
-            waiting => {
-                self.waiting.set(waiting + 1);
-                let _permit = Waiting(&self.waiting);
-                self.ask(name).await
-            }
-        };
-        let outcome = match found {
-            Some(zone) => {
-                let authority = Authority::new(self.shared.domain.clone(), zone);
-                respond(request, transport, &authority, answer)
-            }
-            None => respond_servfail(request, answer),
-        };
-        self.count(outcome)
-    }
-
-    async fn ask(&self, name: wire::Name) -> Option<Arc<Zone>> {
+    /// Asks other members about a service that the zone does not know.
+    async fn look_up(&self, name: wire::Name) -> Option<Arc<Zone>> {
+        let _permit = self.waiting.acquire(())?;
         let (reply, answer) = oneshot::channel();
-        self.shared.lookups.try_send(LookupRequest { name, reply }).ok()?;
+        self.lookups.try_send(LookupRequest { name, reply }).ok()?;
         tokio::time::timeout(LOOKUP_TIMEOUT, answer).await.ok()?.ok()?
     }
 
-    /// Accepts a connection unless its source is not allowed to send queries or there are too many connections.
-    fn admit(&self, source: IpAddr) -> Option<Permit> {
-        if !self.shared.domain.may_ask(source) && !self.shared.forwarding.is_permitted(source) {
-            self.shared.counters.stranger();
-            return None;
+    /// Counts a response. Returns whether there is one.
+    fn count(&self, response: Result<ResponseSummary, ProtoError>) -> bool {
+        match &response {
+            Ok(response) => lock(&self.counters).count_response(*response),
+            // Responses are truncated to fit, so this is a bug of ours.
+            Err(error) => tracing::warn!(%error, "a DNS answer cannot be encoded"),
         }
-        let permit = self.connections.acquire(source);
-        if permit.is_none() {
-            self.shared.counters.connection_refused();
-        }
-        permit
-    }
-}
-
-/// A waiting query. Dropping it decrements the counter.
-struct Waiting<'a>(&'a Cell<usize>);
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.set(self.0.get().saturating_sub(1));
+        response.is_ok()
     }
 }

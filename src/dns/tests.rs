@@ -15,7 +15,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use overlay::Zone;
 
-use super::{Dns, Domain, world};
+use super::{Dns, Domain, Forwarding, world};
 
 /// Timeout for answers.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -34,7 +34,9 @@ impl Served {
         let domain =
             Domain::new(&zone.network, "internal", v4.parse().unwrap(), v6.parse().unwrap()).unwrap();
         let zone = Arc::new(ArcSwap::from_pointee(zone));
-        let dns = Dns::start(zone.clone(), domain, ["127.0.0.1:0".parse().unwrap()]).unwrap();
+        let mut dns =
+            Dns::start(zone.clone(), domain, tokio::sync::mpsc::channel(1).0, Forwarding::default()).unwrap();
+        dns.rebind(["127.0.0.1:0".parse().unwrap()], false);
         assert!(dns.problems().is_empty());
         let address = dns.addresses()[0];
         Self { zone, dns, address }

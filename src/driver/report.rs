@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use overlay::{DhtView, PortMappingView};
 
 use super::reachability;
-use crate::dns::Counted;
+use crate::dns;
 use crate::host::{HostManager, NameServiceView};
 use crate::worker::Shared;
 
@@ -30,7 +30,7 @@ pub struct Report {
     /// The DNS server, if it is running.
     pub dns: Option<NameServiceView>,
     /// Its queries since the start.
-    pub dns_counters: Option<Counted>,
+    pub dns_counters: Option<dns::Counters>,
     /// The public key that WireGuard guests use for this machine.
     pub guest_key: wire::GuestKey,
     /// Whether this machine offers itself as an exit.

@@ -13,8 +13,8 @@ use wire::Name;
 use wire::service::Version;
 
 use crate::error::{CallError, CallErrorKind};
-use crate::health::{Checker, Identity, Verdict};
-use crate::proxy::{DialError, ProxyError, ServiceProxy, UpstreamDialer};
+use crate::health::{Checker, Verdict};
+use crate::proxy::{DialError, Identity, ProxyError, ServiceProxy, UpstreamDialer, identity};
 
 /// The result of withdrawing a service.
 #[derive(Debug, Clone, Copy)]
@@ -271,19 +271,15 @@ impl Services {
     }
 }
 
-fn identity(definition: &PublishedService) -> Identity {
-    (definition.name.clone(), definition.version.clone())
-}
-
 fn cannot_proxy(error: &ProxyError) -> CallError {
     let kind = match error {
         ProxyError::UpstreamDialer(DialError::Node(_)) => CallErrorKind::InvalidArgument,
         ProxyError::Thread(_) => CallErrorKind::Internal,
         ProxyError::UpstreamDialer(_)
-        | ProxyError::InUse { .. }
-        | ProxyError::NotPermitted { .. }
+        | ProxyError::InUse(..)
+        | ProxyError::NotPermitted(..)
         | ProxyError::TooMany
-        | ProxyError::Os { .. } => CallErrorKind::Precondition,
+        | ProxyError::Os(..) => CallErrorKind::Precondition,
     };
     CallError::new(kind, error.to_string())
 }

@@ -39,7 +39,7 @@ pub(super) enum CheckFailure {
 pub(super) async fn check(
     health: &HealthCheck,
     at: &CheckTarget,
-    reach: &UpstreamDialer,
+    dialer: &UpstreamDialer,
 ) -> Result<(), CheckFailure> {
     let path = match health {
         HealthCheck::None => return Ok(()),
@@ -49,7 +49,7 @@ pub(super) async fn check(
     let checked = async {
         let (stream, host) = match at {
             CheckTarget::Own(addresses) => (TcpStream::connect(&addresses[..]).await?, None),
-            CheckTarget::Target(target) => (reach.connect(target).await?, Some(target.to_string())),
+            CheckTarget::Target(target) => (dialer.connect(target).await?, Some(target.to_string())),
         };
         match path {
             None => Ok(None),

@@ -20,18 +20,13 @@ use std::time::Duration;
 
 use overlay::{HealthCheck, PublishedService, Target};
 use tokio::sync::{Semaphore, mpsc};
-use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, sleep};
-use wire::Name;
-use wire::service::Version;
 
-use crate::proxy::UpstreamDialer;
+use crate::proxy::{Identity, UpstreamDialer, identity};
+use crate::sync::Task;
 use check::check;
 use judge::Judge;
 use limits::{CHECK_INTERVAL, CHECKS_AT_ONCE_MAX, PHASES, VERDICTS_MAX};
-
-/// Identifies a service: a node has at most one per name and version.
-pub type Identity = (Name, Option<Version>);
 
 /// The result of a health check.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,24 +40,31 @@ pub struct Verdict {
 /// All health checks of a node. Dropping it stops them.
 #[derive(Debug)]
 pub struct Checker {
-    running: BTreeMap<Identity, Running>,
-    tasks: JoinSet<()>,
-    sender: mpsc::Sender<(u32, Verdict)>,
+    running: BTreeMap<Identity, (Arc<Check>, Task)>,
+    shared: Arc<Shared>,
     verdicts: mpsc::Receiver<(u32, Verdict)>,
-    slots: Arc<Semaphore>,
-    reach: UpstreamDialer,
-    interval: Duration,
-    /// Numbers the tasks, so that a late verdict from an aborted task is not attributed to its successor.
+    /// The number of the next check.
     started: u32,
 }
 
-/// A running check task.
+/// State that all checks share.
 #[derive(Debug)]
-struct Running {
+struct Shared {
+    dialer: UpstreamDialer,
+    interval: Duration,
+    slots: Semaphore,
+    verdicts: mpsc::Sender<(u32, Verdict)>,
+}
+
+/// The periodic check of one service.
+#[derive(Debug)]
+struct Check {
+    identity: Identity,
     health: HealthCheck,
     at: CheckTarget,
+    /// Keeps a late verdict from an aborted task from being attributed to its successor.
     number: u32,
-    task: AbortHandle,
+    shared: Arc<Shared>,
 }
 
 /// The address that a check connects to.
@@ -75,25 +77,17 @@ enum CheckTarget {
 }
 
 impl Checker {
-    /// Creates a checker without checks. Later checks connect to targets through `reach`.
+    /// Creates a checker without checks. Later checks connect to targets through `dialer`.
     #[must_use]
-    pub fn new(reach: UpstreamDialer) -> Self {
-        Self::every(CHECK_INTERVAL, reach)
+    pub fn new(dialer: UpstreamDialer) -> Self {
+        Self::every(CHECK_INTERVAL, dialer)
     }
 
     /// Like [`Checker::new`] with another interval, so that tests run faster.
-    fn every(interval: Duration, reach: UpstreamDialer) -> Self {
+    fn every(interval: Duration, dialer: UpstreamDialer) -> Self {
         let (sender, verdicts) = mpsc::channel(VERDICTS_MAX);
-        Self {
-            running: BTreeMap::new(),
-            tasks: JoinSet::new(),
-            sender,
-            verdicts,
-            slots: Arc::new(Semaphore::new(CHECKS_AT_ONCE_MAX)),
-            reach,
-            interval,
-            started: 0,
-        }
+        let shared = Shared { dialer, interval, slots: Semaphore::new(CHECKS_AT_ONCE_MAX), verdicts: sender };
+        Self { running: BTreeMap::new(), shared: Arc::new(shared), verdicts, started: 0 }
     }
 
     /// Replaces the set of checked services. New and changed ones are checked immediately; checks of services that
@@ -104,66 +98,48 @@ impl Checker {
         published_services: impl Iterator<Item = &'a PublishedService>,
         addresses: impl Fn(&PublishedService) -> Vec<IpAddr>,
     ) {
-        while self.tasks.try_join_next().is_some() {}
         let mut before = std::mem::take(&mut self.running);
         for published in published_services.filter(|published| published.health != HealthCheck::None) {
-            let identity = (published.name.clone(), published.version.clone());
+            let identity = identity(published);
             let own = |address: &IpAddr| SocketAddr::new(*address, published.port);
             let at = match &published.target {
                 Some(target) => CheckTarget::Target(target.clone()),
                 None => CheckTarget::Own(addresses(published).iter().map(own).collect()),
             };
-            let running = match before.remove(&identity) {
-                Some(same) if (&same.health, &same.at) == (&published.health, &at) => same,
-                Some(other) => {
-                    other.task.abort();
-                    self.start(&identity, published.health.clone(), at)
-                }
-                None => self.start(&identity, published.health.clone(), at),
-            };
+            let unchanged =
+                before.remove(&identity).filter(|(old, _)| old.health == published.health && old.at == at);
+            let running =
+                unchanged.unwrap_or_else(|| self.start(identity.clone(), published.health.clone(), at));
             self.running.insert(identity, running);
         }
-        before.into_values().for_each(|gone| gone.task.abort());
     }
 
     /// Discards the state of a service. The next [`Checker::keep`] checks it again immediately.
     pub fn forget(&mut self, identity: &Identity) {
-        if let Some(running) = self.running.remove(identity) {
-            running.task.abort();
-        }
+        self.running.remove(identity);
     }
 
     /// Returns the next verdict. Cancel-safe.
     pub async fn next(&mut self) -> Verdict {
         loop {
             let (number, verdict) = self.verdicts.recv().await.expect("`self` also holds a sender");
-            if self.running.get(&verdict.identity).is_some_and(|running| running.number == number) {
+            if self.running.get(&verdict.identity).is_some_and(|(check, _)| check.number == number) {
                 return verdict;
             }
         }
     }
 
-    fn start(&mut self, identity: &Identity, health: HealthCheck, at: CheckTarget) -> Running {
-        let number = self.started;
-        self.started = number.wrapping_add(1);
-        let check_task = CheckTask {
-            identity: identity.clone(),
-            health: health.clone(),
-            at: at.clone(),
-            reach: self.reach.clone(),
-            number,
-            interval: self.interval,
-            slots: self.slots.clone(),
-            verdicts: self.sender.clone(),
-        };
-        let task = self.tasks.spawn(check_task.run());
-        Running { health, at, number, task }
+    fn start(&mut self, identity: Identity, health: HealthCheck, at: CheckTarget) -> (Arc<Check>, Task) {
+        let check =
+            Arc::new(Check { identity, health, at, number: self.started, shared: self.shared.clone() });
+        self.started = self.started.wrapping_add(1);
+        (check.clone(), Task(tokio::spawn(check.run())))
     }
 }
 
 impl CheckTarget {
     /// A hint for the operator when a check fails.
-    fn question(&self) -> String {
+    fn hint(&self) -> String {
         match self {
             Self::Own(_) => "is it running and listening at the mesh address?".to_owned(),
             Self::Target(target) => format!("is {target} running and reachable from this machine?"),
@@ -171,25 +147,13 @@ impl CheckTarget {
     }
 }
 
-/// The check task of one service.
-struct CheckTask {
-    identity: Identity,
-    health: HealthCheck,
-    at: CheckTarget,
-    reach: UpstreamDialer,
-    number: u32,
-    interval: Duration,
-    slots: Arc<Semaphore>,
-    verdicts: mpsc::Sender<(u32, Verdict)>,
-}
-
-impl CheckTask {
-    async fn run(self) {
+impl Check {
+    async fn run(self: Arc<Self>) {
         let mut judge = Judge::default();
         let mut reported = None;
         self.once(&mut judge, &mut reported).await;
-        sleep(self.interval / PHASES * (self.number % PHASES)).await;
-        let mut ticks = interval(self.interval);
+        sleep(self.shared.interval / PHASES * (self.number % PHASES)).await;
+        let mut ticks = interval(self.shared.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // The first tick completes immediately.
         ticks.tick().await;
@@ -202,8 +166,8 @@ impl CheckTask {
     /// Runs one check. Always sends the verdict, even if it has not changed, so that a lost verdict is corrected by the
     /// next one.
     async fn once(&self, judge: &mut Judge, reported: &mut Option<bool>) {
-        let slot = self.slots.acquire().await.expect("the semaphore is never closed");
-        let result = check(&self.health, &self.at, &self.reach).await;
+        let slot = self.shared.slots.acquire().await.expect("the semaphore is never closed");
+        let result = check(&self.health, &self.at, &self.shared.dialer).await;
         drop(slot);
         let is_healthy = judge.judge(result.is_ok());
         let service = &self.identity.0;
@@ -211,12 +175,12 @@ impl CheckTask {
         match result {
             _ if reported.replace(is_healthy) == Some(is_healthy) => {}
             Err(error) if !is_healthy => tracing::warn!(
-                %service, %check, "the service is unhealthy, so other machines do not use it: {error}; {}", self.at.question()
+                %service, %check, "the service is unhealthy, so other machines do not use it: {error}; {}", self.at.hint()
             ),
             Ok(()) | Err(_) => tracing::info!(%service, %check, "the service is healthy"),
         }
         let verdict = Verdict { identity: self.identity.clone(), is_healthy };
         // Sending fails only while the daemon shuts down, which also ends this task.
-        let _gone = self.verdicts.send((self.number, verdict)).await;
+        let _gone = self.shared.verdicts.send((self.number, verdict)).await;
     }
 }

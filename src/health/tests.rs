@@ -36,13 +36,13 @@ fn verdict(name: &str, is_healthy: bool) -> Verdict {
 }
 
 /// A dialer for targets in a network without nodes.
-fn reach() -> UpstreamDialer {
+fn dialer() -> UpstreamDialer {
     let zone = overlay::Zone::empty("home".parse().unwrap(), wire::NodeId([1; 32]));
     UpstreamDialer::new(Arc::new(arc_swap::ArcSwap::from_pointee(zone)))
 }
 
 async fn at(health: &HealthCheck, addresses: &[SocketAddr]) -> Result<(), CheckFailure> {
-    check(health, &CheckTarget::Own(addresses.to_vec()), &reach()).await
+    check(health, &CheckTarget::Own(addresses.to_vec()), &dialer()).await
 }
 
 async fn listener() -> (TcpListener, SocketAddr) {
@@ -139,7 +139,7 @@ fn a_dead_service_is_detected_within_the_promised_time() {
 async fn a_service_that_stops_becomes_unhealthy_and_one_that_comes_back_healthy() {
     let (server, address) = listener().await;
     let web = published("web", address.port(), "tcp");
-    let mut checker = Checker::every(QUICK, reach());
+    let mut checker = Checker::every(QUICK, dialer());
     checker.keep([&web].into_iter(), |_| LOCAL.into());
     assert_eq!(checker.next().await, verdict("web", true));
     drop(server);
@@ -153,7 +153,7 @@ async fn a_removed_service_is_no_longer_checked() {
     let (_server, address) = listener().await;
     let [web, db] = ["web", "db"].map(|name| published(name, address.port(), "tcp"));
     let unchecked = published("plain", 9, "none");
-    let mut checker = Checker::every(QUICK, reach());
+    let mut checker = Checker::every(QUICK, dialer());
     checker.keep([&web, &db, &unchecked].into_iter(), |_| LOCAL.into());
     let mut seen = BTreeSet::new();
     while seen.len() < 2 {
@@ -173,7 +173,7 @@ async fn another_port_and_a_new_publication_are_checked_at_once() {
     let (closed, refused) = listener().await;
     drop(closed);
     let (_server, address) = listener().await;
-    let mut checker = Checker::every(Duration::from_secs(3600), reach());
+    let mut checker = Checker::every(Duration::from_secs(3600), dialer());
     checker.keep([&published("web", refused.port(), "tcp")].into_iter(), |_| LOCAL.into());
     assert_eq!(checker.next().await, verdict("web", false));
     let web = published("web", address.port(), "tcp");
@@ -193,7 +193,7 @@ async fn a_proxied_service_is_checked_at_its_target() {
         target: Some(target.to_string().parse().unwrap()),
         ..published("printer", address.port(), "tcp")
     });
-    let mut checker = Checker::every(QUICK, reach());
+    let mut checker = Checker::every(QUICK, dialer());
     checker.keep([&here].into_iter(), |_| LOCAL.into());
     assert_eq!(
         checker.next().await,
@@ -211,7 +211,7 @@ async fn the_host_header_names_the_target() {
     let (address, mut requests) = serve(b"HTTP/1.1 200 OK\r\n\r\n").await;
     let target = format!("localhost:{}", address.port());
     let place = CheckTarget::Target(target.parse().unwrap());
-    check(&"http:/".parse().unwrap(), &place, &reach()).await.unwrap();
+    check(&"http:/".parse().unwrap(), &place, &dialer()).await.unwrap();
     let request = requests.recv().await.unwrap();
     assert!(request.contains(&format!("\r\nHost: {target}\r\n")), "{request}");
 }

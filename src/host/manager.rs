@@ -18,7 +18,7 @@ use super::exit::Choice;
 use super::guarded::GuardedHost;
 use super::name_service::{self, NameService, NameServiceView, NameSources};
 use super::routes::{Offers, Routes};
-use crate::dns::Counted;
+use crate::dns::Counters;
 use crate::driver::state;
 use crate::store::StateDirectory;
 
@@ -463,8 +463,8 @@ impl HostManager {
     }
 
     /// `None` if the DNS server is not running.
-    pub(crate) fn dns_counters(&self) -> Option<Counted> {
-        self.desired.names.counted()
+    pub(crate) fn dns_counters(&self) -> Option<Counters> {
+        self.desired.names.counters()
     }
 
     /// One sentence per problem.

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use wire::address::ipv6_prefix;
 use wire::credential::Claims;
 
-use crate::dns::{Counted, Dns, Domain, Forwarding, LookupRequest, loopback_address};
+use crate::dns::{Counters, Dns, Domain, Forwarding, LookupRequest, loopback_address};
 
 /// The port that resolvers query. Most cannot use another one.
 pub(super) const PORT: u16 = 53;
@@ -105,7 +105,7 @@ impl NameService {
         let ranges =
             own.network_prefixes().into_iter().filter(|range| !ceded.iter().any(|part| range.contains(part)));
         Ok(Server {
-            dns: Dns::start_with_lookups(zone.clone(), domain, [], lookups.clone(), self.forwarding.clone())?,
+            dns: Dns::start(zone.clone(), domain, lookups.clone(), self.forwarding.clone())?,
             zones: Zone::new(&name).into_iter().chain(ranges.flat_map(Zone::reverse)).collect(),
             domain: name,
             // Configured addresses are bound with exactly their ports, so other programs must leave these free.
@@ -163,8 +163,8 @@ impl NameService {
     }
 
     /// The server's query counters, or `None` if it is not running.
-    pub(super) fn counted(&self) -> Option<Counted> {
-        self.server.as_ref().map(|server| server.dns.counted())
+    pub(super) fn counters(&self) -> Option<Counters> {
+        self.server.as_ref().map(|server| server.dns.counters())
     }
 
     /// `resolver` is the host's description of its resolver, if it has changed it.

@@ -1,9 +1,11 @@
 //! Limits the connections or UDP clients of one service and of the whole node.
 
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use wire::limiter::{self, Quota};
+
+use crate::sync::lock;
 
 /// A quota per source address that the proxy's thread shares with the control thread.
 #[derive(Debug)]
@@ -24,17 +26,13 @@ impl ConnectionLimit {
 
     /// Number of permits in use.
     pub(super) fn taken(&self) -> usize {
-        self.quota().taken()
+        lock(&self.0).taken()
     }
 
     /// Takes a permit that counts against both this limit and `outer`.
     pub(super) fn take_within(&self, outer: &Self, source: IpAddr) -> Option<Permit> {
-        let inner = self.quota().acquire(source)?;
-        Some([inner, outer.quota().acquire(source)?])
-    }
-
-    fn quota(&self) -> MutexGuard<'_, Quota<IpAddr>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        let inner = lock(&self.0).acquire(source)?;
+        Some([inner, lock(&outer.0).acquire(source)?])
     }
 }
 

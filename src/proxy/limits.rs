@@ -41,8 +41,6 @@ pub(super) const RESOLVE_TIMEOUT: Duration = Duration::from_secs(8);
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// Addresses tried for one name.
 pub(super) const ADDRESSES_MAX: usize = 4;
-/// Delay after a socket error, for example when the process has run out of file descriptors.
-pub(super) const SOCKET_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long to wait for a closing socket if its port is needed again: its thread closes it within a millisecond unless
 /// the machine is busy.
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);

@@ -1,41 +1,44 @@
 //! One proxied service: its sockets, each with a task on the thread that all proxied services share.
 
-use std::collections::BTreeMap;
-use std::future::Future;
+use std::collections::btree_map::{BTreeMap, Entry};
+use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
-use std::sync::mpsc;
+use std::sync::{Arc, Weak, mpsc};
 
-use overlay::Target;
+use overlay::PublishedService;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
-use tokio::task::AbortHandle;
 use wire::service::Protocol;
 
-use super::connection_limit::ConnectionLimit;
-use super::counters::Counters;
-use super::limits::{
-    ASSOCIATIONS_PER_SERVICE_MAX, CLOSE_TIMEOUT, CONNECTIONS_PER_SERVICE_MAX, RESOLVING_MAX,
-};
-use super::tcp::{self, Connections};
-use super::udp::{self, Associations};
-use super::{Common, Presence, ProxyError};
+use super::limits::{CLOSE_TIMEOUT, RESOLVING_MAX};
+use super::{ProxyError, Upstream, tcp, udp};
+use crate::sync::Task;
 use platform::proxy::{self, Obstacle, obstacle};
 
 /// The thread that forwards all traffic. Dropping this ends its tasks.
 #[derive(Debug)]
 pub(super) struct Thread {
     runtime: Handle,
-    /// Sockets that are being closed. Each entry disconnects when its socket is closed.
-    closing: mpsc::Receiver<Closing>,
-    closer: mpsc::Sender<Closing>,
+    sockets: Vec<OpenSocket>,
     _end: oneshot::Sender<()>,
 }
 
-/// Disconnects when a socket is closed; never carries a message.
-type Closing = mpsc::Receiver<std::convert::Infallible>;
+/// A socket that may still be open, even if its task has been dropped.
+#[derive(Debug)]
+struct OpenSocket {
+    task: Weak<Task>,
+    /// Disconnects when the socket is closed.
+    closed: mpsc::Receiver<Infallible>,
+}
+
+/// A socket that signals when its port is free again.
+pub(super) struct Bound<S> {
+    pub(super) socket: S,
+    /// Dropped after the socket.
+    _open: mpsc::Sender<Infallible>,
+}
 
 impl Thread {
     pub(super) fn start() -> io::Result<Self> {
@@ -48,171 +51,94 @@ impl Thread {
             // Does not wait for blocked name resolutions.
             runtime.shutdown_background();
         })?;
-        let (closer, closing) = mpsc::channel();
-        Ok(Self { runtime: handle, closing, closer, _end: end })
+        Ok(Self { runtime: handle, sockets: vec![], _end: end })
     }
 
-    /// Opens a socket. If its port is in use, waits for closing sockets and tries once more.
-    fn bind<T>(&self, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
-        let closing: Vec<Closing> = match open() {
-            Err(error) if obstacle(&error) == Obstacle::InUse => self.closing.try_iter().collect(),
-            outcome => return outcome,
+    /// Opens a socket and starts its task. Dropping the task closes the socket.
+    fn serve(
+        &mut self,
+        upstream: Arc<Upstream>,
+        address: SocketAddr,
+        interface: Option<&str>,
+    ) -> io::Result<Arc<Task>> {
+        let _entered = self.runtime.enter();
+        let (open, closed) = mpsc::channel();
+        let task = match upstream.protocol {
+            Protocol::Tcp => {
+                let socket =
+                    TcpListener::from_std(bind(&mut self.sockets, || proxy::listen(address, interface))?)?;
+                tokio::spawn(tcp::serve(Bound { socket, _open: open }, upstream))
+            }
+            Protocol::Udp => {
+                let socket =
+                    UdpSocket::from_std(bind(&mut self.sockets, || proxy::receive(address, interface))?)?;
+                tokio::spawn(udp::serve(Arc::new(Bound { socket, _open: open }), upstream))
+            }
         };
-        for closing in closing {
-            let _closed_or_late = closing.recv_timeout(CLOSE_TIMEOUT);
-        }
-        open()
-    }
-
-    fn spawn<F: Future<Output = ()> + Send + 'static>(&self, serve: impl FnOnce(Presence) -> F) -> Running {
-        let (presence, gone) = mpsc::channel();
-        let still_closing: Vec<Closing> = self.closing.try_iter().filter(is_open).collect();
-        still_closing.into_iter().for_each(|closing| drop(self.closer.send(closing)));
-        let task = self.runtime.spawn(serve(presence));
-        Running { task: task.abort_handle(), gone: Some(gone), closer: self.closer.clone() }
+        let task = Arc::new(Task(task));
+        self.sockets.retain(|socket| socket.closed.try_recv() == Err(mpsc::TryRecvError::Empty));
+        self.sockets.push(OpenSocket { task: Arc::downgrade(&task), closed });
+        Ok(task)
     }
 }
 
-fn is_open(closing: &Closing) -> bool {
-    closing.try_recv() == Err(mpsc::TryRecvError::Empty)
-}
-
-/// A socket and its task. Dropping this closes the socket.
-#[derive(Debug)]
-struct Running {
-    task: AbortHandle,
-    gone: Option<Closing>,
-    closer: mpsc::Sender<Closing>,
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.task.abort();
-        // Fails only if the thread has ended, and then all sockets are closed.
-        let _no_thread = self.gone.take().map(|gone| self.closer.send(gone));
+/// Opens a socket. If its port is in use, waits for the sockets whose task was dropped, and tries once more.
+fn bind<T>(sockets: &mut Vec<OpenSocket>, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    match open() {
+        Err(error) if obstacle(&error) == Obstacle::InUse => {}
+        outcome => return outcome,
     }
+    for closing in sockets.extract_if(.., |socket| socket.task.strong_count() == 0) {
+        let _closed_or_late = closing.closed.recv_timeout(CLOSE_TIMEOUT);
+    }
+    open()
 }
-
-/// Identifies a socket: its address, and the interface that it accepts traffic from.
-type ListenAddress = (IpAddr, Option<String>);
 
 /// A service that is forwarded to a target.
 #[derive(Debug)]
 pub(super) struct ProxiedService {
-    pub(super) protocol: Protocol,
     pub(super) port: u16,
-    pub(super) target: Target,
-    pub(super) counters: Arc<Counters>,
+    pub(super) upstream: Arc<Upstream>,
     /// Why it does not listen on all addresses.
     pub(super) problem: Option<String>,
-    served: Served,
-    sockets: BTreeMap<ListenAddress, Running>,
-}
-
-/// The state of the connections or UDP clients.
-#[derive(Debug)]
-enum Served {
-    Tcp(Arc<Connections>),
-    Udp(Arc<Associations>),
+    /// The task of each socket, by its address and the interface that it accepts traffic from.
+    sockets: BTreeMap<(IpAddr, Option<String>), Arc<Task>>,
 }
 
 impl ProxiedService {
-    pub(super) fn new(protocol: Protocol, port: u16, target: Target, common: Arc<Common>) -> Self {
-        let counters = Arc::<Counters>::default();
-        let to = target.clone();
-        let counted = counters.clone();
-        let served = match protocol {
-            Protocol::Tcp => Served::Tcp(Arc::new(Connections {
-                target: to,
-                common,
-                permits: ConnectionLimit::total(CONNECTIONS_PER_SERVICE_MAX),
-                counters: counted,
-            })),
-            Protocol::Udp => Served::Udp(Arc::new(Associations {
-                target: to,
-                common,
-                permits: ConnectionLimit::total(ASSOCIATIONS_PER_SERVICE_MAX),
-                counters: counted,
-            })),
-        };
-        Self { protocol, port, target, counters, problem: None, served, sockets: BTreeMap::new() }
+    pub(super) fn new(port: u16, upstream: Upstream) -> Self {
+        Self { port, upstream: Arc::new(upstream), problem: None, sockets: BTreeMap::new() }
     }
 
-    /// Whether it matches these properties of a service.
-    pub(super) fn is_for(&self, protocol: Protocol, port: u16, target: &Target) -> bool {
-        (self.protocol, self.port, &self.target) == (protocol, port, target)
-    }
-
-    /// Current number of connections or UDP clients.
-    pub(super) fn taken(&self) -> usize {
-        match &self.served {
-            Served::Tcp(connections) => connections.permits.taken(),
-            Served::Udp(associations) => associations.permits.taken(),
-        }
+    /// Whether it has the protocol, port and target of a service.
+    pub(super) fn is_for(&self, published: &PublishedService) -> bool {
+        (self.upstream.protocol, self.port) == (published.protocol, published.port)
+            && published.target.as_ref() == Some(&self.upstream.target)
     }
 
     /// Listens on exactly these addresses, with one socket per interface. Sockets that are already open stay open.
     pub(super) fn listen(
         &mut self,
-        thread: &Thread,
+        thread: &mut Thread,
         addresses: &[IpAddr],
         interfaces: &[Option<String>],
     ) -> Result<(), ProxyError> {
-        self.sockets.retain(|(address, _), _| addresses.contains(address));
-        for address in addresses {
+        self.sockets.retain(|(ip, _), _| addresses.contains(ip));
+        for ip in addresses {
+            let address = SocketAddr::new(*ip, self.port);
             for interface in interfaces {
-                let place = (*address, interface.clone());
-                if self.sockets.contains_key(&place) {
-                    continue;
-                }
-                if let Some(running) = self.open(thread, *address, interface.as_deref())? {
-                    self.sockets.insert(place, running);
+                let Entry::Vacant(entry) = self.sockets.entry((*ip, interface.clone())) else { continue };
+                match thread.serve(self.upstream.clone(), address, interface.as_deref()) {
+                    Ok(task) => _ = entry.insert(task),
+                    Err(error) => match obstacle(&error) {
+                        Obstacle::NoFamily => {}
+                        Obstacle::InUse => return Err(ProxyError::InUse(address)),
+                        Obstacle::NotPermitted => return Err(ProxyError::NotPermitted(address)),
+                        Obstacle::Other => return Err(ProxyError::Os(address, error)),
+                    },
                 }
             }
         }
         Ok(())
-    }
-
-    /// Opens one socket. Returns `None` if the machine does not support the address family.
-    fn open(
-        &self,
-        thread: &Thread,
-        address: IpAddr,
-        interface: Option<&str>,
-    ) -> Result<Option<Running>, ProxyError> {
-        let address = SocketAddr::new(address, self.port);
-        let opened = match &self.served {
-            Served::Tcp(connections) => {
-                thread.bind(|| proxy::listen(address, interface)).and_then(|listener| {
-                    let _entered = thread.runtime.enter();
-                    let listener = Arc::new(TcpListener::from_std(listener)?);
-                    let connections = connections.clone();
-                    Ok(thread.spawn(|presence| async move {
-                        let _here = presence;
-                        tcp::serve(listener, connections).await;
-                    }))
-                })
-            }
-            Served::Udp(associations) => {
-                thread.bind(|| proxy::receive(address, interface)).and_then(|socket| {
-                    let _entered = thread.runtime.enter();
-                    let socket = Arc::new(UdpSocket::from_std(socket)?);
-                    let associations = associations.clone();
-                    Ok(thread.spawn(|presence| async move {
-                        let _here = presence.clone();
-                        udp::serve(socket, associations, presence).await;
-                    }))
-                })
-            }
-        };
-        match opened {
-            Ok(running) => Ok(Some(running)),
-            Err(error) => match obstacle(&error) {
-                Obstacle::NoFamily => Ok(None),
-                Obstacle::InUse => Err(ProxyError::InUse { address }),
-                Obstacle::NotPermitted => Err(ProxyError::NotPermitted { address }),
-                Obstacle::Other => Err(ProxyError::Os { address, error }),
-            },
-        }
     }
 }

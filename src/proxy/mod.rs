@@ -18,7 +18,6 @@
 //! limits in `limits`.
 
 mod connection_limit;
-mod counters;
 mod limits;
 mod listening;
 mod tcp;
@@ -28,10 +27,9 @@ mod udp;
 mod upstream;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use overlay::{PublishedService, Target};
@@ -39,22 +37,19 @@ use tokio::sync::Semaphore;
 use wire::Name;
 use wire::service::{Protocol, Version};
 
-use connection_limit::ConnectionLimit;
-use counters::Counters;
+use crate::sync::lock;
+use connection_limit::{ConnectionLimit, Permit};
 use limits::{
-    ASSOCIATION_IDLE, ASSOCIATIONS_MAX, ASSOCIATIONS_PER_SOURCE_MAX, CONNECTIONS_MAX,
-    CONNECTIONS_PER_SOURCE_MAX, PROXIED_SERVICES_MAX, WAITING_LENGTH_MAX,
+    ASSOCIATION_IDLE, ASSOCIATIONS_MAX, ASSOCIATIONS_PER_SERVICE_MAX, ASSOCIATIONS_PER_SOURCE_MAX,
+    CONNECTIONS_MAX, CONNECTIONS_PER_SERVICE_MAX, CONNECTIONS_PER_SOURCE_MAX, PROXIED_SERVICES_MAX,
+    WAITING_LENGTH_MAX,
 };
 use listening::{ProxiedService, Thread};
 
-pub use counters::Counted;
 pub use upstream::{DialError, UpstreamDialer};
 
 /// Identifies a service: its name and version are unique on a node.
-type Identity = (Name, Option<Version>);
-
-/// Dropped when a socket is closed and its port is free again.
-type Presence = mpsc::Sender<Infallible>;
+pub type Identity = (Name, Option<Version>);
 
 /// Why a proxied service does not listen, with a solution.
 #[derive(Debug, thiserror::Error)]
@@ -63,18 +58,12 @@ pub enum ProxyError {
     #[error(
         "port {port} of this machine's mesh address {ip} is in use: find the program with `ss -lnp sport = :{port}` and stop it, \
          or choose another --port, which can differ from the target's",
-        port = address.port(), ip = address.ip()
+        port = .0.port(), ip = .0.ip()
     )]
-    InUse {
-        /// The address that could not be bound.
-        address: SocketAddr,
-    },
+    InUse(SocketAddr),
     /// The port is privileged.
-    #[error("port {port} needs root or CAP_NET_BIND_SERVICE: choose another --port, which can differ from the target's", port = address.port())]
-    NotPermitted {
-        /// The address that could not be bound.
-        address: SocketAddr,
-    },
+    #[error("port {port} needs root or CAP_NET_BIND_SERVICE: choose another --port, which can differ from the target's", port = .0.port())]
+    NotPermitted(SocketAddr),
     /// The target is not allowed.
     #[error("{0}")]
     UpstreamDialer(#[from] DialError),
@@ -82,16 +71,22 @@ pub enum ProxyError {
     #[error("a machine can proxy at most {PROXIED_SERVICES_MAX} services: withdraw one first")]
     TooMany,
     /// Any other I/O error.
-    #[error("cannot listen at {address}: {error}")]
-    Os {
-        /// The address that could not be bound.
-        address: SocketAddr,
-        /// The I/O error.
-        error: io::Error,
-    },
+    #[error("cannot listen at {0}: {1}")]
+    Os(SocketAddr, io::Error),
     /// The thread cannot be created.
     #[error("cannot start the thread for proxied services: {0}")]
     Thread(io::Error),
+}
+
+/// The counters of one proxied service since it was created, or of all since the start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Counters {
+    /// Connections and UDP clients that reached their target.
+    pub passed: u64,
+    /// Connections and UDP clients that were rejected, or dropped to make room for another.
+    pub refused: u64,
+    /// Connections and UDP clients whose target could not be reached.
+    pub unreached: u64,
 }
 
 /// Status information about a proxied service.
@@ -110,7 +105,7 @@ pub struct ProxiedServiceView {
     /// Current number of connections or UDP clients.
     pub connections: usize,
     /// The counters of this service.
-    pub counted: Counted,
+    pub counters: Counters,
     /// Why it does not listen on all addresses.
     pub problem: Option<String>,
 }
@@ -118,13 +113,47 @@ pub struct ProxiedServiceView {
 /// State that all proxied services share.
 #[derive(Debug)]
 struct Common {
-    reach: UpstreamDialer,
+    dialer: UpstreamDialer,
     connections: ConnectionLimit,
     associations: ConnectionLimit,
     /// Limits the bytes of all datagrams that wait for a name to be resolved.
     waiting: Arc<Semaphore>,
-    counters: Counters,
+    counters: Mutex<Counters>,
     idle: Duration,
+}
+
+/// State that the connections or UDP clients of one proxied service share.
+#[derive(Debug)]
+struct Upstream {
+    protocol: Protocol,
+    target: Target,
+    permits: ConnectionLimit,
+    counters: Mutex<Counters>,
+    common: Arc<Common>,
+}
+
+impl Upstream {
+    fn new(protocol: Protocol, target: Target, common: Arc<Common>) -> Self {
+        let permits = ConnectionLimit::total(match protocol {
+            Protocol::Tcp => CONNECTIONS_PER_SERVICE_MAX,
+            Protocol::Udp => ASSOCIATIONS_PER_SERVICE_MAX,
+        });
+        Self { protocol, target, permits, counters: Mutex::default(), common }
+    }
+
+    /// A permit for a connection or UDP client, unless the service, the source or the node is at its limit.
+    fn permit(&self, source: IpAddr) -> Option<Permit> {
+        match self.protocol {
+            Protocol::Tcp => self.permits.take_within(&self.common.connections, source),
+            Protocol::Udp => self.permits.take_within(&self.common.associations, source),
+        }
+    }
+
+    /// Updates the counters of this service and those of the node.
+    fn count(&self, update: fn(&mut Counters)) {
+        update(&mut lock(&self.counters));
+        update(&mut lock(&self.common.counters));
+    }
 }
 
 /// All proxied services of a node. Dropping this closes them.
@@ -141,27 +170,21 @@ pub struct ServiceProxy {
 impl ServiceProxy {
     /// Creates an empty proxy. Its services will accept traffic from `interface`, the mesh's, and from this machine.
     #[must_use]
-    pub fn new(interface: &str, reach: UpstreamDialer) -> Self {
-        Self::by(vec![Some(interface.to_owned()), Some("lo".to_owned())], reach, ASSOCIATION_IDLE)
+    pub fn new(interface: &str, dialer: UpstreamDialer) -> Self {
+        Self::by(vec![Some(interface.to_owned()), Some("lo".to_owned())], dialer, ASSOCIATION_IDLE)
     }
 
     /// For tests, which have no mesh interface and need a shorter timeout.
-    fn by(interfaces: Vec<Option<String>>, reach: UpstreamDialer, idle: Duration) -> Self {
+    fn by(interfaces: Vec<Option<String>>, dialer: UpstreamDialer, idle: Duration) -> Self {
         let common = Common {
-            reach,
+            dialer,
             connections: ConnectionLimit::new(CONNECTIONS_MAX, CONNECTIONS_PER_SOURCE_MAX),
             associations: ConnectionLimit::new(ASSOCIATIONS_MAX, ASSOCIATIONS_PER_SOURCE_MAX),
             waiting: Arc::new(Semaphore::new(WAITING_LENGTH_MAX)),
-            counters: Counters::default(),
+            counters: Mutex::default(),
             idle,
         };
         Self { running: BTreeMap::new(), interfaces, common: Arc::new(common), thread: None }
-    }
-
-    /// The dialer, which knows which targets are allowed.
-    #[must_use]
-    pub fn reach(&self) -> &UpstreamDialer {
-        &self.common.reach
     }
 
     /// Proxies a service at these addresses, replacing an earlier one with the same name and version. Does nothing
@@ -176,17 +199,15 @@ impl ServiceProxy {
             self.running.remove(&identity);
             return Ok(());
         };
-        self.common.reach.set_own(addresses);
-        self.common.reach.check(target)?;
-        let protocol = published.protocol;
-        let port = published.port;
-        if !self.running.get(&identity).is_some_and(|proxied| proxied.is_for(protocol, port, target)) {
+        self.common.dialer.set_own(addresses);
+        self.common.dialer.check(target)?;
+        if !self.running.get(&identity).is_some_and(|proxied| proxied.is_for(published)) {
             self.running.remove(&identity);
             if self.running.len() >= PROXIED_SERVICES_MAX {
                 return Err(ProxyError::TooMany);
             }
-            let proxied = ProxiedService::new(protocol, port, target.clone(), self.common.clone());
-            self.running.insert(identity.clone(), proxied);
+            let upstream = Upstream::new(published.protocol, target.clone(), self.common.clone());
+            self.running.insert(identity.clone(), ProxiedService::new(published.port, upstream));
         }
         let thread = match &mut self.thread {
             Some(thread) => thread,
@@ -208,16 +229,12 @@ impl ServiceProxy {
             .filter(|published| published.target.is_some())
             .map(|published| (identity(published), published))
             .collect();
-        self.running.retain(|identity, proxied| {
-            wanted.get(identity).is_some_and(|wanted| {
-                wanted.target.as_ref().is_some_and(|to| proxied.is_for(wanted.protocol, wanted.port, to))
-            })
-        });
+        self.running.retain(|identity, proxied| wanted.get(identity).is_some_and(|it| proxied.is_for(it)));
         for (identity, published) in wanted {
             let problem = self.open(published, addresses).err().map(|error| error.to_string());
             let Some(proxied) = self.running.get_mut(&identity) else { continue };
-            if let Some(problem) =
-                problem.as_ref().filter(|problem| proxied.problem.as_ref() != Some(problem))
+            if problem != proxied.problem
+                && let Some(problem) = &problem
             {
                 tracing::warn!(service = %identity.0, "the service is not proxied: {problem}");
             }
@@ -236,19 +253,19 @@ impl ServiceProxy {
         self.running.iter().map(|((name, version), proxied)| ProxiedServiceView {
             name: name.clone(),
             version: version.clone(),
-            protocol: proxied.protocol,
+            protocol: proxied.upstream.protocol,
             port: proxied.port,
-            target: proxied.target.clone(),
-            connections: proxied.taken(),
-            counted: proxied.counters.counted(),
+            target: proxied.upstream.target.clone(),
+            connections: proxied.upstream.permits.taken(),
+            counters: *lock(&proxied.upstream.counters),
             problem: proxied.problem.clone(),
         })
     }
 
     /// The counters since the start, including those of closed services.
     #[must_use]
-    pub fn counted(&self) -> Counted {
-        self.common.counters.counted()
+    pub fn counters(&self) -> Counters {
+        *lock(&self.common.counters)
     }
 
     /// Current numbers of connections and of UDP clients.
@@ -258,6 +275,7 @@ impl ServiceProxy {
     }
 }
 
-fn identity(published: &PublishedService) -> Identity {
+/// The name and version of a service.
+pub(crate) fn identity(published: &PublishedService) -> Identity {
     (published.name.clone(), published.version.clone())
 }

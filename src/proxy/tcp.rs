@@ -1,68 +1,40 @@
 //! TCP: copies data between each accepted connection and a new one to the target, in both directions, until both sides
 //! have closed.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
-use overlay::Target;
 use tokio::io::copy_bidirectional_with_sizes;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
 
-use super::connection_limit::{ConnectionLimit, Permit};
-use super::limits::{CHUNK_LENGTH, SOCKET_RETRY_DELAY};
-use super::{Common, counters::Counters};
+use super::Upstream;
+use super::connection_limit::Permit;
+use super::limits::CHUNK_LENGTH;
+use super::listening::Bound;
+use crate::socket::accept_all;
 use platform::proxy::{prepare, reset_when_closed};
 
-/// State that the connections of one proxied service share.
-#[derive(Debug)]
-pub(super) struct Connections {
-    pub(super) target: Target,
-    pub(super) common: Arc<Common>,
-    pub(super) permits: ConnectionLimit,
-    pub(super) counters: Arc<Counters>,
-}
-
 /// Accepts connections on one socket, forever. Dropping the future closes them.
-pub(super) async fn serve(listener: Arc<TcpListener>, proxied: Arc<Connections>) {
-    let mut connections = JoinSet::new();
-    loop {
-        tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((stream, source)) => match proxied.admit(source.ip()) {
-                    Some(permit) => drop(connections.spawn(forward_traffic(stream, permit, proxied.clone()))),
-                    None => reset_when_closed(&stream),
-                },
-                Err(_) => tokio::time::sleep(SOCKET_RETRY_DELAY).await,
-            },
-            Some(_) = connections.join_next() => {}
+pub(super) async fn serve(listener: Bound<TcpListener>, upstream: Arc<Upstream>) {
+    accept_all(&listener.socket, |stream, source, tasks| match upstream.permit(source) {
+        Some(permit) => drop(tasks.spawn(forward_traffic(stream, permit, upstream.clone()))),
+        None => {
+            upstream.count(|counters| counters.refused += 1);
+            reset_when_closed(&stream);
         }
-    }
+    })
+    .await;
 }
 
-impl Connections {
-    fn admit(&self, source: IpAddr) -> Option<Permit> {
-        let permit = self.permits.take_within(&self.common.connections, source);
-        if permit.is_none() {
-            self.counters.refused();
-            self.common.counters.refused();
-        }
-        permit
-    }
-}
-
-async fn forward_traffic(client: TcpStream, _permit: Permit, proxied: Arc<Connections>) {
+async fn forward_traffic(client: TcpStream, _permit: Permit, upstream: Arc<Upstream>) {
     let client = ResetOnDrop { stream: client, is_over: false };
-    match proxied.common.reach.connect(&proxied.target).await {
+    match upstream.common.dialer.connect(&upstream.target).await {
         Ok(target) => {
-            proxied.counters.passed();
-            proxied.common.counters.passed();
+            upstream.count(|counters| counters.passed += 1);
             copy(client, ResetOnDrop { stream: target, is_over: false }).await;
         }
         Err(error) => {
-            tracing::debug!(target = %proxied.target, %error, "cannot proxy a connection");
-            proxied.counters.unreached();
-            proxied.common.counters.unreached();
+            tracing::debug!(target = %upstream.target, %error, "cannot proxy a connection");
+            upstream.count(|counters| counters.unreached += 1);
         }
     }
 }

@@ -18,7 +18,7 @@ const MESH_V6: IpAddr = IpAddr::V6(Ipv6Addr::LOCALHOST);
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A dialer in a network of one node, which is called `b` and has the address 127.0.0.9.
-fn reach() -> UpstreamDialer {
+fn dialer() -> UpstreamDialer {
     let mut zone = Zone::empty("home".parse().unwrap(), NodeId([1; 32]));
     let name: Name = "b".parse().unwrap();
     let v4 = [127, 0, 0, 9].into();
@@ -29,7 +29,7 @@ fn reach() -> UpstreamDialer {
 }
 
 fn proxied_services() -> ServiceProxy {
-    ServiceProxy::by(vec![None], reach(), PATIENCE)
+    ServiceProxy::by(vec![None], dialer(), PATIENCE)
 }
 
 fn service(name: &str, protocol: Protocol, port: u16, target: impl ToString) -> PublishedService {
@@ -125,7 +125,7 @@ fn connections_of_both_families_reach_the_target_and_can_half_close() {
         assert_eq!(answer.len(), 1 << 20, "the other direction must deliver all its data");
     }
     until("places are given back", || proxied_services.taken() == (0, 0));
-    assert_eq!(proxied_services.counted(), Counted { passed: 2, ..Counted::default() });
+    assert_eq!(proxied_services.counters(), Counters { passed: 2, ..Counters::default() });
 }
 
 #[test]
@@ -136,7 +136,9 @@ fn a_connection_that_cannot_be_proxied_fails_at_once() {
     let mut proxied_services = proxied_services();
     proxied_services.open(&service("printer", Protocol::Tcp, port, address), &[MESH]).unwrap();
     assert!(is_reset(&mut connect(MESH, port)));
-    until("it is counted", || proxied_services.counted() == Counted { unreached: 1, ..Counted::default() });
+    until("it is counted", || {
+        proxied_services.counters() == Counters { unreached: 1, ..Counters::default() }
+    });
 }
 
 #[test]
@@ -195,7 +197,7 @@ fn the_connection_limit_of_one_source_does_not_affect_others() {
     let mut open: Vec<_> =
         (0..CONNECTIONS_PER_SOURCE_MAX).map(|_| (connect(MESH, port), accept(&listener))).collect();
     assert!(is_reset(&mut connect(MESH, port)));
-    assert_eq!(proxied_services.counted().refused, 1);
+    assert_eq!(proxied_services.counters().refused, 1);
     let other = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     other.bind(&SocketAddr::from(([127, 0, 0, 4], 0)).into()).unwrap();
     other.connect(&SocketAddr::new(MESH, port).into()).unwrap();
@@ -240,7 +242,7 @@ fn idle_clients_expire_and_a_closed_port_is_not_fatal() {
     let printer = udp("127.0.0.1:0");
     let port = free_port();
     let address = printer.local_addr().unwrap();
-    let mut proxied_services = ServiceProxy::by(vec![None], reach(), Duration::from_millis(100));
+    let mut proxied_services = ServiceProxy::by(vec![None], dialer(), Duration::from_millis(100));
     proxied_services.open(&service("syslog", Protocol::Udp, port, address), &[MESH]).unwrap();
     let client = udp("127.0.0.1:0");
     client.send_to(b"one", (MESH, port)).unwrap();
@@ -269,10 +271,10 @@ fn a_source_with_too_many_ports_gives_up_its_oldest() {
         client.send_to(b"x", (MESH, port)).unwrap();
         seen.push(hear(&printer).1);
     }
-    let counted = Counted { passed: clients.len() as u64, refused: 1, unreached: 0 };
+    let counters = Counters { passed: clients.len() as u64, refused: 1, unreached: 0 };
     assert_eq!(
-        (proxied_services.counted(), proxied_services.taken().1),
-        (counted, ASSOCIATIONS_PER_SOURCE_MAX)
+        (proxied_services.counters(), proxied_services.taken().1),
+        (counters, ASSOCIATIONS_PER_SOURCE_MAX)
     );
     clients[1].send_to(b"x", (MESH, port)).unwrap();
     assert_eq!(hear(&printer).1, seen[1], "the second client must keep its socket");
@@ -288,7 +290,7 @@ fn a_port_in_use_is_reported_with_a_remedy_and_retried() {
     let mut proxied_services = proxied_services();
     let printer = service("printer", Protocol::Tcp, port, address);
     let error = proxied_services.open(&printer, &[MESH]).unwrap_err();
-    assert!(matches!(error, ProxyError::InUse { .. }));
+    assert!(matches!(error, ProxyError::InUse(_)));
     let said = error.to_string();
     assert!(said.contains(&format!("ss -lnp sport = :{port}")) && said.contains("another --port"), "{said}");
     let identity = identity(&printer);
@@ -302,7 +304,7 @@ fn a_port_in_use_is_reported_with_a_remedy_and_retried() {
     let _there = accept(&listener);
     let other = service("other", Protocol::Tcp, port, address);
     assert!(
-        matches!(proxied_services.open(&other, &[MESH]), Err(ProxyError::InUse { .. })),
+        matches!(proxied_services.open(&other, &[MESH]), Err(ProxyError::InUse(_))),
         "a port of another of our services must be refused too"
     );
     let beside = service("beside", Protocol::Udp, port, address);
@@ -323,7 +325,7 @@ fn a_mesh_node_is_refused_as_target_by_address_or_name() {
     let port = free_port();
     proxied_services.open(&service("name", Protocol::Tcp, port, format!("localhost:{port}")), &own).unwrap();
     assert!(is_reset(&mut connect(MESH, port)));
-    until("it is counted", || proxied_services.counted().unreached == 1);
+    until("it is counted", || proxied_services.counters().unreached == 1);
 }
 
 #[test]

@@ -6,24 +6,16 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use overlay::Target;
 use tokio::net::UdpSocket;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 
-use super::connection_limit::{ConnectionLimit, Permit};
-use super::limits::{BATCH, DATAGRAM_LENGTH_MAX, SOCKET_RETRY_DELAY, WAITING_MAX};
-use super::{Common, Presence, counters::Counters};
-
-/// State that the UDP clients of one proxied service share.
-#[derive(Debug)]
-pub(super) struct Associations {
-    pub(super) target: Target,
-    pub(super) common: Arc<Common>,
-    pub(super) permits: ConnectionLimit,
-    pub(super) counters: Arc<Counters>,
-}
+use super::Upstream;
+use super::connection_limit::Permit;
+use super::limits::{BATCH, DATAGRAM_LENGTH_MAX, WAITING_MAX};
+use super::listening::Bound;
+use crate::socket::SOCKET_RETRY_DELAY;
 
 /// A datagram for the target, and its share of the memory for waiting datagrams.
 type Waiting = (Vec<u8>, OwnedSemaphorePermit);
@@ -35,34 +27,28 @@ struct Association {
     used: Instant,
     /// Released as soon as this is removed, even if the task ends later.
     _permit: Permit,
-    /// Distinguishes this from earlier associations of the same client.
-    number: u64,
 }
 
 /// The clients of one listening socket.
 struct Table {
-    socket: Arc<UdpSocket>,
-    proxied: Arc<Associations>,
-    presence: Presence,
+    listener: Arc<Bound<UdpSocket>>,
+    upstream: Arc<Upstream>,
     known: BTreeMap<SocketAddr, Association>,
-    tasks: JoinSet<(SocketAddr, u64)>,
-    made: u64,
+    tasks: JoinSet<()>,
 }
 
 /// Forwards the datagrams of one socket, forever. Dropping the future drops its clients.
-pub(super) async fn serve(socket: Arc<UdpSocket>, proxied: Arc<Associations>, presence: Presence) {
-    let known = BTreeMap::new();
-    let tasks = JoinSet::new();
-    let mut table = Table { socket: socket.clone(), proxied, presence, known, tasks, made: 0 };
+pub(super) async fn serve(listener: Arc<Bound<UdpSocket>>, upstream: Arc<Upstream>) {
+    let mut table = Table { listener, upstream, known: BTreeMap::new(), tasks: JoinSet::new() };
     let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
     loop {
         tokio::select! {
-            received = socket.recv_from(&mut buffer) => match received {
-                Ok((length, client)) => table.take(client, &buffer[..length]),
+            received = table.listener.socket.recv_from(&mut buffer) => match received {
+                Ok((length, client)) => table.forward(client, &buffer[..length]),
                 Err(_) => tokio::time::sleep(SOCKET_RETRY_DELAY).await,
             },
-            Some(ended) = table.tasks.join_next() => if let Ok((client, number)) = ended {
-                table.forget(client, number);
+            Some(ended) = table.tasks.join_next_with_id() => if let Ok((id, ())) = ended {
+                table.known.retain(|_, association| association.task.id() != id);
             },
         }
     }
@@ -70,50 +56,33 @@ pub(super) async fn serve(socket: Arc<UdpSocket>, proxied: Arc<Associations>, pr
 
 impl Table {
     /// Forwards a datagram. Drops it if there is no room.
-    fn take(&mut self, client: SocketAddr, datagram: &[u8]) {
-        if !self.known.contains_key(&client) && !self.make(client) {
-            self.proxied.counters.refused();
-            self.proxied.common.counters.refused();
-            return;
+    fn forward(&mut self, client: SocketAddr, datagram: &[u8]) {
+        if !self.known.contains_key(&client) {
+            self.associate(client);
         }
-        let association =
-            self.known.get_mut(&client).expect("the entry was inserted above if it was missing");
+        let Some(association) = self.known.get_mut(&client) else {
+            return self.upstream.count(|counters| counters.refused += 1);
+        };
         association.used = Instant::now();
         let length = u32::try_from(datagram.len()).expect("a datagram has less than 64 KiB");
-        if let Ok(share) = self.proxied.common.waiting.clone().try_acquire_many_owned(length) {
+        if let Ok(share) = self.upstream.common.waiting.clone().try_acquire_many_owned(length) {
             let _full = association.to_target.try_send((datagram.to_vec(), share));
         }
     }
 
-    /// Creates an association for a client. At a limit, the oldest association of the same source address is dropped to
-    /// make room.
-    fn make(&mut self, client: SocketAddr) -> bool {
-        let mut permit = self.permit(client.ip());
-        if permit.is_none() && self.give_up_oldest(client.ip()) {
-            self.proxied.counters.refused();
-            self.proxied.common.counters.refused();
-            permit = self.permit(client.ip());
+    /// Creates an association for a client if there is room. At a limit, the oldest association of the same source
+    /// address is dropped to make room.
+    fn associate(&mut self, address: SocketAddr) {
+        let mut permit = self.upstream.permit(address.ip());
+        if permit.is_none() && self.give_up_oldest(address.ip()) {
+            self.upstream.count(|counters| counters.refused += 1);
+            permit = self.upstream.permit(address.ip());
         }
-        let Some(permit) = permit else { return false };
+        let Some(permit) = permit else { return };
         let (to_target, datagrams) = mpsc::channel(WAITING_MAX);
-        let number = self.made;
-        self.made += 1;
-        let client_of =
-            Client { address: client, socket: self.socket.clone(), proxied: self.proxied.clone() };
-        let presence = self.presence.clone();
-        let forwarding = client_of.forward_traffic(datagrams);
-        let task = self.tasks.spawn(async move {
-            let _here = presence;
-            forwarding.await;
-            (client, number)
-        });
-        self.known
-            .insert(client, Association { to_target, task, used: Instant::now(), _permit: permit, number });
-        true
-    }
-
-    fn permit(&self, source: IpAddr) -> Option<Permit> {
-        self.proxied.permits.take_within(&self.proxied.common.associations, source)
+        let client = Client { address, listener: self.listener.clone(), upstream: self.upstream.clone() };
+        let task = self.tasks.spawn(client.forward_traffic(datagrams));
+        self.known.insert(address, Association { to_target, task, used: Instant::now(), _permit: permit });
     }
 
     fn give_up_oldest(&mut self, source: IpAddr) -> bool {
@@ -125,35 +94,27 @@ impl Table {
         }
         true
     }
-
-    fn forget(&mut self, client: SocketAddr, number: u64) {
-        if self.known.get(&client).is_some_and(|association| association.number == number) {
-            self.known.remove(&client);
-        }
-    }
 }
 
 /// A UDP client, as its own task sees it.
 struct Client {
     address: SocketAddr,
-    socket: Arc<UdpSocket>,
-    proxied: Arc<Associations>,
+    listener: Arc<Bound<UdpSocket>>,
+    upstream: Arc<Upstream>,
 }
 
 impl Client {
     /// Forwards datagrams in both directions until the association has been idle for long enough.
     async fn forward_traffic(self, mut datagrams: mpsc::Receiver<Waiting>) {
-        let common = &self.proxied.common;
-        let target = match common.reach.associate(&self.proxied.target).await {
+        let common = &self.upstream.common;
+        let target = match common.dialer.associate(&self.upstream.target).await {
             Ok(target) => target,
             Err(error) => {
-                tracing::debug!(target = %self.proxied.target, %error, "cannot proxy datagrams");
-                self.proxied.counters.unreached();
-                return common.counters.unreached();
+                tracing::debug!(target = %self.upstream.target, %error, "cannot proxy datagrams");
+                return self.upstream.count(|counters| counters.unreached += 1);
             }
         };
-        self.proxied.counters.passed();
-        common.counters.passed();
+        self.upstream.count(|counters| counters.passed += 1);
         loop {
             let receive = async {
                 tokio::select! {
@@ -161,7 +122,7 @@ impl Client {
                     readable = target.readable() => readable.is_ok() && self.send_to_client(&target).await,
                 }
             };
-            if !timeout_at(Instant::now() + common.idle, receive).await.unwrap_or(false) {
+            if !timeout(common.idle, receive).await.unwrap_or(false) {
                 return;
             }
         }
@@ -170,12 +131,9 @@ impl Client {
     /// Sends a datagram to the target. Returns `false` if the association was removed.
     async fn send_to_target(&self, target: &UdpSocket, datagram: Option<Waiting>) -> bool {
         let Some((datagram, _share)) = datagram else { return false };
-        let is_refused = |sent: &io::Result<usize>| {
-            sent.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
-        };
         // The error reports that an earlier datagram was rejected (ICMP port unreachable), and this one was not sent.
         // Send it again; on other errors it is lost.
-        if is_refused(&target.send(&datagram).await) {
+        if target.send(&datagram).await.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
             let _lost = target.send(&datagram).await;
         }
         true
@@ -186,7 +144,7 @@ impl Client {
         let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
         for _ in 0..BATCH {
             match target.try_recv(&mut buffer) {
-                Ok(length) => drop(self.socket.send_to(&buffer[..length], self.address).await),
+                Ok(length) => drop(self.listener.socket.send_to(&buffer[..length], self.address).await),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return true,
                 // The target's port is closed. A program may open it later.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}

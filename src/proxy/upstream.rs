@@ -1,7 +1,7 @@
 //! Connects to targets: resolves their names, checks the addresses and uses the first one that responds.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -10,6 +10,7 @@ use tokio::net::{TcpStream, UdpSocket, lookup_host};
 use tokio::time::timeout;
 
 use super::limits::{ADDRESSES_MAX, CONNECT_TIMEOUT, RESOLVE_TIMEOUT};
+use crate::socket::connect_udp;
 
 /// Why a target cannot be reached.
 #[derive(Debug, thiserror::Error)]
@@ -56,10 +57,7 @@ impl UpstreamDialer {
     }
 
     /// Checks a target as far as possible without resolving its name.
-    ///
-    /// # Errors
-    /// [`DialError::Node`].
-    pub fn check(&self, target: &Target) -> Result<(), DialError> {
+    pub(super) fn check(&self, target: &Target) -> Result<(), DialError> {
         match target.host() {
             Host::Address(address) => self.check_address(*address).map(drop),
             Host::Name(_) => Ok(()),
@@ -67,10 +65,7 @@ impl UpstreamDialer {
     }
 
     /// The allowed addresses of a target, at least one. A name is resolved with the host's resolver on every call.
-    ///
-    /// # Errors
-    /// [`DialError`].
-    pub async fn addresses(&self, target: &Target) -> Result<Vec<SocketAddr>, DialError> {
+    async fn addresses(&self, target: &Target) -> Result<Vec<SocketAddr>, DialError> {
         let name = match target.host() {
             Host::Address(address) => {
                 return Ok(vec![SocketAddr::new(self.check_address(*address)?, target.port())]);
@@ -117,16 +112,7 @@ impl UpstreamDialer {
     pub(super) async fn associate(&self, target: &Target) -> Result<UdpSocket, DialError> {
         let mut last = None;
         for address in self.addresses(target).await? {
-            let any = match address {
-                SocketAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-                SocketAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
-            };
-            let connected = async {
-                let socket = UdpSocket::bind((any, 0)).await?;
-                socket.connect(address).await?;
-                Ok(socket)
-            };
-            match connected.await {
+            match connect_udp(address).await {
                 Ok(socket) => return Ok(socket),
                 Err(error) => last = Some(DialError::Io(error)),
             }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use hopmesh::dns::{Dns, Domain, loopback_address};
+use hopmesh::dns::{Dns, Domain, Forwarding, loopback_address};
 use overlay::{Zone, ZoneNode};
 use rustix::mount::mount_bind;
 use wire::{NetworkId, NodeId};
@@ -27,7 +27,15 @@ fn serve(addresses: [IpAddr; 2]) -> Dns {
     let ranges = ("10.77.0.0/16".parse().unwrap(), "fd77::/48".parse().unwrap());
     let domain = Domain::new(&zone.network, "internal", ranges.0, ranges.1).unwrap();
     let addresses = addresses.map(|address| SocketAddr::new(address, 53));
-    Dns::start(Arc::new(ArcSwap::from_pointee(zone)), domain, addresses).unwrap()
+    let mut dns = Dns::start(
+        Arc::new(ArcSwap::from_pointee(zone)),
+        domain,
+        tokio::sync::mpsc::channel(1).0,
+        Forwarding::default(),
+    )
+    .unwrap();
+    dns.rebind(addresses, false);
+    dns
 }
 
 /// Runs a program of the system and returns the words of its output.
@@ -58,7 +66,7 @@ fn programs_of_the_machine_find_names() {
         assert_eq!(words("getent hosts 10.77.0.1"), ["10.77.0.1", "laptop.home.internal"]);
         assert_eq!(words("getent hosts fd77::1"), ["fd77::1", "laptop.home.internal"]);
         assert!(words("getent ahosts nobody.home.internal").is_empty());
-        assert!(dns.counted().refused == 0 && dns.counted().not_found > 0);
+        assert!(dns.counters().refused == 0 && dns.counters().not_found > 0);
     });
 }
 
@@ -99,11 +107,11 @@ fn clients_outside_the_mesh_get_no_answer() {
         // The server has processed the earlier query already.
         stranger.set_nonblocking(true).unwrap();
         assert!(stranger.recv(&mut [0; 512]).is_err());
-        assert_eq!((dns.counted().unauthorized, dns.counted().questions), (1, 1));
+        assert_eq!((dns.counters().unauthorized, dns.counters().queries), (1, 1));
         let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
         socket.bind(&SocketAddr::from(([192, 0, 2, 9], 0)).into()).unwrap();
         socket.connect(&SocketAddr::from((V4, 53)).into()).unwrap();
         assert_eq!(TcpStream::from(socket).read(&mut [0; 1]).unwrap_or(0), 0);
-        assert_eq!(dns.counted().unauthorized, 2);
+        assert_eq!(dns.counters().unauthorized, 2);
     });
 }

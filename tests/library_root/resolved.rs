@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use hopmesh::dns::{Dns, Domain};
+use hopmesh::dns::{Dns, Domain, Forwarding};
 use hopmesh::store::StateDirectory;
 use platform::host::ResolverPlan;
 use platform::netlink::Netlink;
@@ -135,7 +135,9 @@ fn the_hosts_dns_sd_client_finds_services() {
         let domain =
             Domain::new(&zone.network, "internal", v4.parse().unwrap(), v6.parse().unwrap()).unwrap();
         let zone = Arc::new(ArcSwap::from_pointee(zone));
-        let dns = Dns::start(zone, domain, [format!("{OURS}:53").parse().unwrap()]).unwrap();
+        let mut dns =
+            Dns::start(zone, domain, tokio::sync::mpsc::channel(1).0, Forwarding::default()).unwrap();
+        dns.rebind([format!("{OURS}:53").parse().unwrap()], false);
         assert!(dns.problems().is_empty());
         detect().await.apply(&plan(tun.index(), &[OURS]), &state()).await.unwrap();
         theirs.asked();

@@ -5,9 +5,9 @@ use overlay::{Event, Remote};
 /// Counts of one event, by kind of path.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct ByPath {
-    pub(super) direct: u64,
-    pub(super) stream: u64,
-    pub(super) hop: u64,
+    direct: u64,
+    stream: u64,
+    hop: u64,
 }
 
 impl ByPath {

@@ -5,15 +5,6 @@ use std::fmt::{Display, Write};
 /// The value of the `Content-Type` header.
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The type of a metric family.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum MetricType {
-    /// Only increases, and starts at zero with the daemon.
-    Counter,
-    /// The current value, which can increase and decrease.
-    Gauge,
-}
-
 /// A text to which metric families are added.
 #[derive(Debug, Default)]
 pub(super) struct Exposition {
@@ -21,25 +12,19 @@ pub(super) struct Exposition {
 }
 
 impl Exposition {
-    /// Starts a metric family. `name` contains letters and underscores; the name of a counter ends in `_total`.
-    pub(super) fn family(&mut self, name: &'static str, kind: MetricType, help: &'static str) -> Family<'_> {
-        let kind = match kind {
-            MetricType::Counter => "counter",
-            MetricType::Gauge => "gauge",
-        };
-        let _infallible = write!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
-        Family { text: &mut self.text, name }
+    /// Starts a family of values that can increase and decrease. `name` contains letters and underscores.
+    pub(super) fn gauge(&mut self, name: &'static str, help: &str) -> Family<'_> {
+        self.family(name, "gauge", help)
     }
 
-    /// Adds a metric family with one sample and no labels.
-    pub(super) fn single(
-        &mut self,
-        name: &'static str,
-        kind: MetricType,
-        help: &'static str,
-        value: impl Display,
-    ) {
-        self.family(name, kind, help).sample(&[], value);
+    /// Starts a family of values that only increase, and start at zero with the daemon. `name` ends in `_total`.
+    pub(super) fn counter(&mut self, name: &'static str, help: &str) -> Family<'_> {
+        self.family(name, "counter", help)
+    }
+
+    fn family(&mut self, name: &'static str, kind: &str, help: &str) -> Family<'_> {
+        let _infallible = write!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
+        Family { text: &mut self.text, name }
     }
 
     /// Returns the complete text.
@@ -55,6 +40,18 @@ pub(super) struct Family<'a> {
 }
 
 impl Family<'_> {
+    /// Adds the only sample, without labels.
+    pub(super) fn value(mut self, value: impl Display) {
+        self.sample(&[], value);
+    }
+
+    /// Adds one sample for each value of `label`.
+    pub(super) fn by<'a>(mut self, label: &str, samples: impl IntoIterator<Item = (&'a str, impl Display)>) {
+        for (label_value, value) in samples {
+            self.sample(&[(label, label_value)], value);
+        }
+    }
+
     /// Adds a sample. `value` is an integer or a finite float.
     pub(super) fn sample(&mut self, labels: &[(&str, &str)], value: impl Display) {
         self.text.push_str(self.name);
@@ -80,8 +77,8 @@ mod tests {
     #[test]
     fn families_use_the_prometheus_text_format() {
         let mut exposition = Exposition::default();
-        exposition.single("a_total", MetricType::Counter, "All of a.", 7);
-        let mut family = exposition.family("b_seconds", MetricType::Gauge, "How long.");
+        exposition.counter("a_total", "All of a.").value(7);
+        let mut family = exposition.gauge("b_seconds", "How long.");
         family.sample(&[("peer", "x\"y\\z\n"), ("kind", "hop")], 0.25);
         assert_eq!(
             exposition.finish(),

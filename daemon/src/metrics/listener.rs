@@ -3,11 +3,10 @@
 //! Any program on this machine can connect to a loopback port. It can read node names and counters, but change nothing.
 //! Each scrape is one call to the control thread, with the same limits as calls from the control socket.
 
-use std::future::Future;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use anyhow::anyhow;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
@@ -18,39 +17,24 @@ use platform::loopback::{self, HttpResponse, has_allowed_host, hosts, text, with
 
 const PLAIN: &str = "text/plain; charset=utf-8";
 
-/// The port for metrics cannot be opened.
-#[derive(Debug, thiserror::Error)]
-#[error("cannot serve metrics at {address}: {error}; set `listen` in [metrics] to another loopback port")]
-pub(crate) struct ListenerError {
-    address: SocketAddr,
-    error: io::Error,
-}
-
 /// The listening port for metrics.
 #[derive(Debug)]
 pub(crate) struct Listener {
     socket: TcpListener,
-    address: SocketAddr,
+    /// The address of the port.
+    pub(crate) address: SocketAddr,
 }
 
 impl Listener {
     /// Opens the port.
     ///
     /// # Errors
-    /// [`ListenerError`], for example if another program uses the port.
-    pub(crate) async fn bind(address: SocketAddr) -> Result<Self, ListenerError> {
-        let bind = async {
-            let socket = TcpListener::bind(address).await?;
-            let address = socket.local_addr()?;
-            Ok(Self { socket, address })
-        };
-        bind.await.map_err(|error| ListenerError { address, error })
-    }
-
-    /// The address of the port.
-    #[must_use]
-    pub(crate) fn address(&self) -> SocketAddr {
-        self.address
+    /// For example if another program uses the port.
+    pub(crate) async fn bind(address: SocketAddr) -> anyhow::Result<Self> {
+        let bound = TcpListener::bind(address).await;
+        bound.and_then(|socket| Ok(Self { address: socket.local_addr()?, socket })).map_err(|error| {
+            anyhow!("cannot serve metrics at {address}: {error}; set `listen` in [metrics] to another loopback port")
+        })
     }
 }
 

@@ -15,4 +15,4 @@ pub(crate) mod tests;
 
 pub(crate) use event_counters::EventCounters;
 pub(crate) use listener::{Listener, serve};
-pub(crate) use node::{Observed, ProxyCounts, VwireCounts, render};
+pub(crate) use node::{Observed, VwireCounts, render};

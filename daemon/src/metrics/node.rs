@@ -1,29 +1,16 @@
 //! The metrics of a node.
 
 use std::cmp::Reverse;
-use std::time::Duration;
 
 use overlay::{Drops, Handshakes, PathView, PeerState, PeerView, Remote, TrafficStats, View};
 
 use super::event_counters::EventCounters;
-use super::exposition::{Exposition, MetricType};
-use hopmesh::dns::Counted;
-use hopmesh::proxy;
+use super::exposition::Exposition;
+use hopmesh::{dns, proxy};
 
 /// Maximum number of peers with individual samples; those with the most traffic are included. A network can have
 /// thousands of nodes, and Prometheus stores seven series for each.
 pub(crate) const PEERS_MAX: usize = 1000;
-
-/// Counters of the services that are proxied to other hosts.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct ProxyCounts {
-    /// Proxied services.
-    pub(crate) proxied_services: usize,
-    /// Open connections, including UDP clients.
-    pub(crate) connections: usize,
-    /// Totals since the start.
-    pub(crate) counted: proxy::Counted,
-}
 
 /// Counters of wires.
 #[derive(Debug, Clone, Copy, Default)]
@@ -50,9 +37,13 @@ pub(crate) struct Observed<'a> {
     /// Counted events.
     pub(crate) events: &'a EventCounters,
     /// Counters of the DNS server; `None` if it is disabled.
-    pub(crate) dns: Option<Counted>,
-    /// Counters of proxied services.
-    pub(crate) proxied_services: ProxyCounts,
+    pub(crate) dns: Option<dns::Counters>,
+    /// Services that are proxied to other hosts.
+    pub(crate) proxied_services: usize,
+    /// Their open connections, including UDP clients.
+    pub(crate) proxied_connections: usize,
+    /// Their totals since the start.
+    pub(crate) proxy: proxy::Counters,
     /// Counters of wires.
     pub(crate) wires: VwireCounts,
     /// Services with a name in the network.
@@ -71,70 +62,37 @@ pub(crate) fn render(observed: &Observed<'_>) -> String {
     let mut out = Exposition::default();
     node(&mut out, observed);
     peers(&mut out, &observed.view.peers);
-    traffic(&mut out, &observed.view.peers);
+    busiest_peers(&mut out, &observed.view.peers);
     changes(&mut out, observed);
     control(&mut out, observed.sent);
-    let mut drops = out.family(
-        "hopmesh_drops_total",
-        MetricType::Counter,
-        "Packets, datagrams and messages that were dropped, by reason.",
-    );
-    observed.drops.all().for_each(|(reason, count)| drops.sample(&[("reason", reason)], count));
+    out.counter("hopmesh_drops_total", "Packets, datagrams and messages that were dropped, by reason.")
+        .by("reason", observed.drops.all());
     registry(&mut out, observed);
     proxied_services(&mut out, observed);
-    wires(&mut out, observed.wires);
-    if let Some(counted) = &observed.dns {
-        dns(&mut out, counted);
+    vwires(&mut out, observed.wires);
+    if let Some(counters) = &observed.dns {
+        dns(&mut out, counters);
     }
     out.finish()
 }
 
 fn node(out: &mut Exposition, observed: &Observed<'_>) {
     let view = observed.view;
-    let version = env!("CARGO_PKG_VERSION");
-    out.family("hopmesh_build_info", MetricType::Gauge, "Always 1; the label is the version of the daemon.")
-        .sample(&[("version", version)], 1);
-    let labels = [("network", view.network_name.as_str()), ("node", view.own.name.as_str())];
-    out.family(
-        "hopmesh_node_info",
-        MetricType::Gauge,
-        "Always 1; the labels are the names of the network and of this node.",
-    )
-    .sample(&labels, 1);
-    let start = observed.started_unix_s;
-    out.single(
-        "hopmesh_start_time_seconds",
-        MetricType::Gauge,
-        "Start time of the node, in seconds since 1970.",
-        start,
-    );
-    let problems = observed.problems;
-    out.single("hopmesh_problems", MetricType::Gauge, "Problems that `hopmesh status` reports.", problems);
-    out.single("hopmesh_interface_mtu_bytes", MetricType::Gauge, "MTU of the interface.", observed.mtu);
-    out.single(
-        "hopmesh_epoch",
-        MetricType::Gauge,
-        "Number of the epoch whose network secret is in use.",
-        view.epoch,
-    );
+    out.gauge("hopmesh_build_info", "Always 1; the label is the version of the daemon.")
+        .sample(&[("version", env!("CARGO_PKG_VERSION"))], 1);
+    out.gauge("hopmesh_node_info", "Always 1; the labels are the names of the network and of this node.")
+        .sample(&[("network", view.network_name.as_str()), ("node", view.own.name.as_str())], 1);
+    out.gauge("hopmesh_start_time_seconds", "Start time of the node, in seconds since 1970.")
+        .value(observed.started_unix_s);
+    out.gauge("hopmesh_problems", "Problems that `hopmesh status` reports.").value(observed.problems);
+    out.gauge("hopmesh_interface_mtu_bytes", "MTU of the interface.").value(observed.mtu);
+    out.gauge("hopmesh_epoch", "Number of the epoch whose network secret is in use.").value(view.epoch);
 }
 
-fn wires(out: &mut Exposition, counts: VwireCounts) {
-    out.single("hopmesh_wires", MetricType::Gauge, "Open ends of wires on this node.", counts.ends);
-    let help = "Bytes that left or entered wires on this node.";
-    let mut bytes = out.family("hopmesh_wire_bytes_total", MetricType::Counter, help);
-    bytes.sample(&[("direction", "received")], counts.rx_bytes);
-    bytes.sample(&[("direction", "sent")], counts.tx_bytes);
-}
-
-fn state_of(state: PeerState) -> &'static str {
-    match state {
-        PeerState::Connected => "connected",
-        PeerState::Connecting => "connecting",
-        PeerState::Idle => "idle",
-        PeerState::Offline => "offline",
-        PeerState::Revoked => "revoked",
-    }
+fn vwires(out: &mut Exposition, counts: VwireCounts) {
+    out.gauge("hopmesh_wires", "Open ends of wires on this node.").value(counts.ends);
+    out.counter("hopmesh_wire_bytes_total", "Bytes that left or entered wires on this node.")
+        .by("direction", [("received", counts.rx_bytes), ("sent", counts.tx_bytes)]);
 }
 
 fn path_of(path: &PathView) -> &'static str {
@@ -147,63 +105,43 @@ fn path_of(path: &PathView) -> &'static str {
 }
 
 fn peers(out: &mut Exposition, peers: &[PeerView]) {
-    let mut states = out.family("hopmesh_peers", MetricType::Gauge, "Other nodes of the network, by state.");
-    let all = [
-        PeerState::Connected,
-        PeerState::Connecting,
-        PeerState::Idle,
-        PeerState::Offline,
-        PeerState::Revoked,
+    let in_state = |state| peers.iter().filter(move |peer| peer.state == state);
+    let states = [
+        ("connected", PeerState::Connected),
+        ("connecting", PeerState::Connecting),
+        ("idle", PeerState::Idle),
+        ("offline", PeerState::Offline),
+        ("revoked", PeerState::Revoked),
     ];
-    for state in all {
-        let count = peers.iter().filter(|peer| peer.state == state).count();
-        states.sample(&[("state", state_of(state))], count);
-    }
-    let connected = || peers.iter().filter(|peer| peer.state == PeerState::Connected);
-    let mut paths = out.family("hopmesh_paths", MetricType::Gauge, "Connected peers, by kind of path.");
-    for kind in ["direct", "stream", "hop", "none"] {
-        paths.sample(&[("kind", kind)], connected().filter(|peer| path_of(&peer.path) == kind).count());
-    }
-    let chosen = chosen(peers);
-    let mut trips = out.family(
-        "hopmesh_peer_round_trip_seconds",
-        MetricType::Gauge,
-        "Latest round trip of the path to a connected peer.",
-    );
-    for peer in chosen.iter().filter(|peer| peer.state == PeerState::Connected) {
-        if let Some(round_trip) = peer.round_trip {
-            trips.sample(&[("peer", peer.name.as_str())], round_trip.as_secs_f64());
-        }
-    }
-    let mut losses = out.family(
-        "hopmesh_peer_loss_ratio",
-        MetricType::Gauge,
-        "Share of recent probes of the path to a connected peer that were not answered.",
-    );
-    for peer in chosen.iter().filter(|peer| peer.state == PeerState::Connected) {
-        if let Some(loss) = peer.loss_per_mille {
-            losses.sample(&[("peer", peer.name.as_str())], f64::from(loss) / 1000.0);
-        }
-    }
-    let mut ages = out.family(
-        "hopmesh_peer_last_handshake_age_seconds",
-        MetricType::Gauge,
-        "Time since the last handshake with a peer.",
-    );
-    for peer in &chosen {
-        if let Some(age) = peer.last_handshake {
-            ages.sample(&[("peer", peer.name.as_str())], Duration::as_secs_f64(&age));
-        }
-    }
+    out.gauge("hopmesh_peers", "Other nodes of the network, by state.")
+        .by("state", states.map(|(label, state)| (label, in_state(state).count())));
+    let on_path = |kind| in_state(PeerState::Connected).filter(|peer| path_of(&peer.path) == kind).count();
+    out.gauge("hopmesh_paths", "Connected peers, by kind of path.")
+        .by("kind", ["direct", "stream", "hop", "none"].map(|kind| (kind, on_path(kind))));
 }
 
-/// The peers with individual samples, sorted by name.
-fn chosen(peers: &[PeerView]) -> Vec<&PeerView> {
-    let mut chosen: Vec<&PeerView> = peers.iter().filter(|peer| peer.state != PeerState::Revoked).collect();
-    chosen.sort_by_key(|peer| Reverse(peer.rx_bytes.saturating_add(peer.tx_bytes)));
-    chosen.truncate(PEERS_MAX);
-    chosen.sort_by(|one, other| one.name.cmp(&other.name));
-    chosen
+/// The samples of individual peers, sorted by name.
+fn busiest_peers(out: &mut Exposition, peers: &[PeerView]) {
+    let mut peers: Vec<&PeerView> = peers.iter().filter(|peer| peer.state != PeerState::Revoked).collect();
+    peers.sort_by_key(|peer| Reverse(peer.rx_bytes.saturating_add(peer.tx_bytes)));
+    peers.truncate(PEERS_MAX);
+    peers.sort_by(|one, other| one.name.cmp(&other.name));
+
+    let connected = || peers.iter().filter(|peer| peer.state == PeerState::Connected);
+    let round_trips =
+        connected().filter_map(|peer| Some((peer.name.as_str(), peer.round_trip?.as_secs_f64())));
+    out.gauge("hopmesh_peer_round_trip_seconds", "Latest round trip of the path to a connected peer.")
+        .by("peer", round_trips);
+    let losses =
+        connected().filter_map(|peer| Some((peer.name.as_str(), f64::from(peer.loss_per_mille?) / 1000.0)));
+    let help = "Share of recent probes of the path to a connected peer that were not answered.";
+    out.gauge("hopmesh_peer_loss_ratio", help).by("peer", losses);
+    let ages = peers.iter().filter_map(|peer| Some((peer.name.as_str(), peer.last_handshake?.as_secs_f64())));
+    out.gauge("hopmesh_peer_last_handshake_age_seconds", "Time since the last handshake with a peer.")
+        .by("peer", ages);
+    for (name, help, counter) in TRAFFIC {
+        out.counter(name, help).by("peer", peers.iter().map(|peer| (peer.name.as_str(), counter(peer))));
+    }
 }
 
 /// Reads one of a peer's counters.
@@ -217,187 +155,83 @@ const TRAFFIC: [(&str, &str, Counter); 4] = [
     ("hopmesh_peer_sent_packets_total", "Packets sent to a peer.", |peer| peer.tx_packets),
 ];
 
-fn traffic(out: &mut Exposition, peers: &[PeerView]) {
-    let chosen = chosen(peers);
-    for (name, help, counter) in TRAFFIC {
-        let mut family = out.family(name, MetricType::Counter, help);
-        chosen.iter().for_each(|peer| family.sample(&[("peer", peer.name.as_str())], counter(peer)));
-    }
-}
-
 fn changes(out: &mut Exposition, observed: &Observed<'_>) {
-    let events = observed.events;
-    let mut family = out.family(
-        "hopmesh_connects_total",
-        MetricType::Counter,
-        "Peers that became connected, by kind of their first path.",
-    );
-    events.connected.each().into_iter().for_each(|(kind, count)| family.sample(&[("kind", kind)], count));
-    let mut family = out.family(
-        "hopmesh_path_changes_total",
-        MetricType::Counter,
-        "Changes of the path to a connected peer, by kind of the new path.",
-    );
-    events.moved.each().into_iter().for_each(|(kind, count)| family.sample(&[("kind", kind)], count));
-    let mut family = out.family(
-        "hopmesh_disconnects_total",
-        MetricType::Counter,
-        "Peers that disconnected, by reason: no response (silent), or closed by the peer.",
-    );
-    family.sample(&[("reason", "silent")], events.lost);
-    family.sample(&[("reason", "closed")], events.closed);
-    let mut family = out.family(
-        "hopmesh_handshakes_total",
-        MetricType::Counter,
-        "Handshakes including rekeys, by outcome: session initiated by this node, by the peer, or refused by the peer.",
-    );
-    family.sample(&[("outcome", "initiated")], observed.handshakes.initiated);
-    family.sample(&[("outcome", "answered")], observed.handshakes.answered);
-    family.sample(&[("outcome", "refused")], events.refused);
-    out.single(
-        "hopmesh_enrolments_total",
-        MetricType::Counter,
-        "Nodes that joined with an invite of this node.",
-        events.enrolled,
-    );
-    out.single("hopmesh_revocations_total", MetricType::Counter, "Nodes that were revoked.", events.revoked);
+    let Observed { events, handshakes, .. } = observed;
+    out.counter("hopmesh_connects_total", "Peers that became connected, by kind of their first path.")
+        .by("kind", events.connected.each());
+    let help = "Changes of the path to a connected peer, by kind of the new path.";
+    out.counter("hopmesh_path_changes_total", help).by("kind", events.moved.each());
+    let help = "Peers that disconnected, by reason: no response (silent), or closed by the peer.";
+    out.counter("hopmesh_disconnects_total", help)
+        .by("reason", [("silent", events.lost), ("closed", events.closed)]);
+    let help = "Handshakes including rekeys, by outcome: session initiated by this node, by the peer, or refused by the peer.";
+    let outcomes =
+        [("initiated", handshakes.initiated), ("answered", handshakes.answered), ("refused", events.refused)];
+    out.counter("hopmesh_handshakes_total", help).by("outcome", outcomes);
+    out.counter("hopmesh_enrolments_total", "Nodes that joined with an invite of this node.")
+        .value(events.enrolled);
+    out.counter("hopmesh_revocations_total", "Nodes that were revoked.").value(events.revoked);
 }
 
 fn control(out: &mut Exposition, sent: &TrafficStats) {
-    let mut family = out.family(
-        "hopmesh_control_datagrams_total",
-        MetricType::Counter,
-        "Control datagrams that the node has sent, by kind.",
-    );
-    sent.iter().for_each(|(kind, events)| family.sample(&[("kind", kind)], events.datagrams));
-    let mut family = out.family(
-        "hopmesh_control_bytes_total",
-        MetricType::Counter,
-        "UDP payload of these control datagrams in bytes, by kind.",
-    );
-    sent.iter().for_each(|(kind, events)| family.sample(&[("kind", kind)], events.bytes));
+    out.counter("hopmesh_control_datagrams_total", "Control datagrams that the node has sent, by kind.")
+        .by("kind", sent.iter().map(|(kind, sent)| (kind, sent.datagrams)));
+    out.counter("hopmesh_control_bytes_total", "UDP payload of these control datagrams in bytes, by kind.")
+        .by("kind", sent.iter().map(|(kind, sent)| (kind, sent.bytes)));
 }
 
 fn registry(out: &mut Exposition, observed: &Observed<'_>) {
     let held = &observed.view.held;
-    out.single(
-        "hopmesh_registry_records",
-        MetricType::Gauge,
-        "Registry records that this node holds.",
-        held.records,
-    );
-    out.single(
-        "hopmesh_registry_sharded",
-        MetricType::Gauge,
-        "Records of services and claims that this node holds.",
-        held.sharded,
-    );
-    out.single(
-        "hopmesh_registry_sharded_max",
-        MetricType::Gauge,
-        "Maximum number of records of services and claims before this node holds a smaller part.",
-        held.full_replication_max,
-    );
-    out.single(
-        "hopmesh_registry_shards",
-        MetricType::Gauge,
-        "Number of shards into which services and claims are split. This node holds one.",
-        held.shards,
-    );
-    out.single(
-        "hopmesh_registry_complete",
-        MetricType::Gauge,
-        "1 if this node knows that its part is complete, otherwise 0.",
-        u8::from(held.is_complete),
-    );
-    out.single(
-        "hopmesh_services",
-        MetricType::Gauge,
-        "Services with a name in the network that this node knows.",
-        observed.services,
-    );
+    out.gauge("hopmesh_registry_records", "Registry records that this node holds.").value(held.records);
+    out.gauge("hopmesh_registry_sharded", "Records of services and claims that this node holds.")
+        .value(held.sharded);
+    let help = "Maximum number of records of services and claims before this node holds a smaller part.";
+    out.gauge("hopmesh_registry_sharded_max", help).value(held.full_replication_max);
+    let help = "Number of shards into which services and claims are split. This node holds one.";
+    out.gauge("hopmesh_registry_shards", help).value(held.shards);
+    out.gauge("hopmesh_registry_complete", "1 if this node knows that its part is complete, otherwise 0.")
+        .value(u8::from(held.is_complete));
+    out.gauge("hopmesh_services", "Services with a name in the network that this node knows.")
+        .value(observed.services);
 }
 
 fn proxied_services(out: &mut Exposition, observed: &Observed<'_>) {
-    let ProxyCounts { proxied_services, connections, counted } = observed.proxied_services;
-    out.single(
-        "hopmesh_proxied_services",
-        MetricType::Gauge,
-        "Services that are proxied to other hosts.",
-        proxied_services,
-    );
-    out.single(
-        "hopmesh_proxied_connections",
-        MetricType::Gauge,
-        "Open connections of proxied services, including UDP clients.",
-        connections,
-    );
-    let mut family = out.family(
-        "hopmesh_proxied_connections_total",
-        MetricType::Counter,
-        "Connections of proxied services, by outcome: passed, refused because of a limit, or target unreachable.",
-    );
-    let outcomes =
-        [("passed", counted.passed), ("refused", counted.refused), ("unreached", counted.unreached)];
-    outcomes.into_iter().for_each(|(outcome, count)| family.sample(&[("outcome", outcome)], count));
+    out.gauge("hopmesh_proxied_services", "Services that are proxied to other hosts.")
+        .value(observed.proxied_services);
+    out.gauge("hopmesh_proxied_connections", "Open connections of proxied services, including UDP clients.")
+        .value(observed.proxied_connections);
+    let proxy::Counters { passed, refused, unreached } = observed.proxy;
+    let help = "Connections of proxied services, by outcome: passed, refused because of a limit, or target unreachable.";
+    out.counter("hopmesh_proxied_connections_total", help)
+        .by("outcome", [("passed", passed), ("refused", refused), ("unreached", unreached)]);
 }
 
-fn dns(out: &mut Exposition, counted: &Counted) {
-    out.single(
-        "hopmesh_dns_queries_total",
-        MetricType::Counter,
-        "Queries that were received.",
-        counted.questions,
-    );
-    let mut family =
-        out.family("hopmesh_dns_answers_total", MetricType::Counter, "Answers to queries, by outcome.");
+fn dns(out: &mut Exposition, counters: &dns::Counters) {
+    out.counter("hopmesh_dns_queries_total", "Queries that were received.").value(counters.queries);
     let outcomes = [
-        ("found", counted.found),
-        ("no_data", counted.without_data),
-        ("nxdomain", counted.not_found),
-        ("refused", counted.refused),
-        ("faulty", counted.faulty),
+        ("found", counters.found),
+        ("no_data", counters.without_data),
+        ("nxdomain", counters.not_found),
+        ("refused", counters.refused),
+        ("faulty", counters.faulty),
     ];
-    outcomes.into_iter().for_each(|(outcome, count)| family.sample(&[("outcome", outcome)], count));
-    let mut family = out.family(
-        "hopmesh_dns_forwarded_total",
-        MetricType::Counter,
-        "Queries for the host's resolvers, by outcome: answered, failed, or refused because of a limit.",
-    );
+    out.counter("hopmesh_dns_answers_total", "Answers to queries, by outcome.").by("outcome", outcomes);
+    let help =
+        "Queries for the host's resolvers, by outcome: answered, failed, or refused because of a limit.";
     let outcomes = [
-        ("answered", counted.forward_answered),
-        ("failed", counted.forward_failed),
-        ("refused", counted.forward_refused),
+        ("answered", counters.forward_answered),
+        ("failed", counters.forward_failed),
+        ("refused", counters.forward_refused),
     ];
-    outcomes.into_iter().for_each(|(outcome, count)| family.sample(&[("outcome", outcome)], count));
-    out.single(
-        "hopmesh_dns_upstream_invalid_total",
-        MetricType::Counter,
-        "Invalid answers from the host's resolvers.",
-        counted.upstream_invalid,
-    );
-    out.single(
-        "hopmesh_dns_truncated_total",
-        MetricType::Counter,
-        "Answers that did not fit into a datagram.",
-        counted.truncated,
-    );
-    out.single(
-        "hopmesh_dns_send_errors_total",
-        MetricType::Counter,
-        "Answers that could not be sent.",
-        counted.send_errors,
-    );
-    out.single(
-        "hopmesh_dns_unauthorized_total",
-        MetricType::Counter,
-        "Queries and connections from unauthorized sources.",
-        counted.unauthorized,
-    );
-    out.single(
-        "hopmesh_dns_connections_refused_total",
-        MetricType::Counter,
-        "Connections that were refused because of a limit.",
-        counted.connections_refused,
-    );
+    out.counter("hopmesh_dns_forwarded_total", help).by("outcome", outcomes);
+    out.counter("hopmesh_dns_upstream_invalid_total", "Invalid answers from the host's resolvers.")
+        .value(counters.upstream_invalid);
+    out.counter("hopmesh_dns_truncated_total", "Answers that did not fit into a datagram.")
+        .value(counters.truncated);
+    out.counter("hopmesh_dns_send_errors_total", "Answers that could not be sent.")
+        .value(counters.send_errors);
+    out.counter("hopmesh_dns_unauthorized_total", "Queries and connections from unauthorized sources.")
+        .value(counters.unauthorized);
+    out.counter("hopmesh_dns_connections_refused_total", "Connections that were refused because of a limit.")
+        .value(counters.connections_refused);
 }

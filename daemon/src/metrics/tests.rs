@@ -14,8 +14,8 @@ use tokio::sync::oneshot;
 use wire::Name;
 
 use super::node::PEERS_MAX;
-use super::{EventCounters, Listener, Observed, ProxyCounts, VwireCounts, render, serve};
-use hopmesh::dns::Counted;
+use super::{EventCounters, Listener, Observed, VwireCounts, render, serve};
+use hopmesh::dns::Counters;
 use platform::clock;
 
 fn name(text: &str) -> Name {
@@ -96,12 +96,10 @@ fn text(peers: u64) -> String {
         sent: node.sent(),
         handshakes: Handshakes { initiated: 5, answered: 6 },
         events: &events,
-        dns: Some(Counted { questions: 8, forward_failed: 4, upstream_invalid: 5, ..Counted::default() }),
-        proxied_services: ProxyCounts {
-            proxied_services: 2,
-            connections: 9,
-            counted: hopmesh::proxy::Counted { passed: 40, refused: 7, unreached: 1 },
-        },
+        dns: Some(Counters { queries: 8, forward_failed: 4, upstream_invalid: 5, ..Counters::default() }),
+        proxied_services: 2,
+        proxied_connections: 9,
+        proxy: hopmesh::proxy::Counters { passed: 40, refused: 7, unreached: 1 },
         wires: VwireCounts { ends: 2, rx_bytes: 70, tx_bytes: 80 },
         services: 3,
         problems: 1,
@@ -249,7 +247,7 @@ fn the_dashboard_queries_only_existing_metrics() {
 /// Serves a constant text. Returns the address, and a channel that stops the server when dropped.
 async fn exporter() -> (SocketAddr, oneshot::Sender<()>) {
     let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
-    let address = listener.address();
+    let address = listener.address;
     let (running, end) = oneshot::channel::<()>();
     let scrape = || async { Some("hopmesh_problems 0\n".to_owned()) };
     tokio::spawn(serve(listener, scrape, async move {

@@ -1,20 +1,18 @@
-//! Builds the records of a response from the meaning of a name and the requested type.
+//! Builds the records of a response from the entry of a name and the requested type.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use hickory_proto::op::{Query, ResponseCode};
-use hickory_proto::rr::rdata::{HINFO, NS, PTR, SOA, SRV};
-use hickory_proto::rr::{DNSClass, Name, RData, Record};
+use hickory_proto::rr::rdata::{HINFO, NS, PTR, SOA, SRV, TXT};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
 use overlay::Instance;
 use wire::NodeId;
 
-use super::meaning::{LocalName, Meaning};
-use super::text::text;
-use super::wanted::Wanted;
-use super::{Authority, Offer, below};
+use super::entry::Entry;
+use super::{Authority, Offer, below, is_supported};
 use crate::dns::limits::{
     BROWSED_MAX, DESCRIBED_MAX, INSTANCES_MAX, NEGATIVE_TTL_S, NODE_TTL_S, SOA_EXPIRE_S, SOA_REFRESH_S,
-    SOA_RETRY_S, TTL_MAX_S,
+    SOA_RETRY_S, TTL_MAX_S, TXT_LENGTH_MAX, TXT_STRING_LENGTH_MAX,
 };
 
 /// The content of a response.
@@ -30,28 +28,17 @@ pub(in crate::dns) struct Answer {
     pub(in crate::dns) additionals: Vec<Record>,
 }
 
-/// The addresses at which programs can reach a member.
-#[derive(Clone, Copy)]
-struct Usable {
-    /// `None` if the address is ceded, or the guest has none.
-    v4: Option<Ipv4Addr>,
-    /// `None` if the address is ceded, or the member's machine has no IPv6.
-    v6: Option<Ipv6Addr>,
-}
-
 impl Authority {
     /// Answers a question. The records repeat the name in the case of the query.
     pub(in crate::dns) fn answer(&self, question: &Query) -> Answer {
         let owner = &question.name;
-        let wanted = Wanted::from(question.query_type);
-        let is_answered = question.query_class == DNSClass::IN && wanted != Wanted::Transfer;
-        let Some(LocalName { apex, meaning }) = self.place(owner).filter(|_| is_answered) else {
+        let Some((apex, entry)) = self.find(owner).filter(|_| is_supported(question)) else {
             return Answer::empty(ResponseCode::Refused);
         };
-        let mut answer = match (meaning, wanted) {
-            (Meaning::Nothing, _) => Answer::empty(ResponseCode::NXDomain),
-            (_, Wanted::Any) => minimal(owner),
-            (meaning, wanted) => self.records(&apex, &meaning, owner, wanted),
+        let mut answer = match (entry, question.query_type) {
+            (Entry::Nothing, _) => Answer::empty(ResponseCode::NXDomain),
+            (_, RecordType::ANY) => minimal(owner),
+            (entry, wanted) => self.records(&apex, &entry, owner, wanted),
         };
         if answer.answers.is_empty() {
             answer.authorities.push(Record::from_rdata(apex, NEGATIVE_TTL_S, self.soa()));
@@ -59,32 +46,31 @@ impl Authority {
         answer
     }
 
-    fn records(&self, apex: &Name, meaning: &Meaning<'_>, owner: &Name, wanted: Wanted) -> Answer {
-        match (meaning, wanted) {
-            (Meaning::Apex, Wanted::Soa) => {
+    fn records(&self, apex: &Name, entry: &Entry<'_>, owner: &Name, wanted: RecordType) -> Answer {
+        let is_wanted = |record: &Record| record.record_type() == wanted;
+        match (entry, wanted) {
+            (Entry::Apex, RecordType::SOA) => {
                 Answer::of([Record::from_rdata(owner.clone(), NEGATIVE_TTL_S, self.soa())])
             }
-            (Meaning::Apex, Wanted::Ns) => self.servers(owner),
-            (Meaning::Node(node), _) => {
-                Answer::of(address(owner, NODE_TTL_S, self.usable(&node.node, node.v4, node.v6), wanted))
+            (Entry::Apex, RecordType::NS) => self.servers(owner),
+            (Entry::Node(node), _) => Answer::of(
+                addresses(owner, NODE_TTL_S, self.usable(&node.node, node.v4, node.v6)).filter(is_wanted),
+            ),
+            (Entry::Guest(guest), _) => {
+                let usable = self.without_ceded(guest.v4, Some(guest.v6));
+                Answer::of(addresses(owner, NODE_TTL_S, usable).filter(is_wanted))
             }
-            (Meaning::Guest(guest), _) => Answer::of(address(
-                owner,
-                NODE_TTL_S,
-                self.usable_addresses(guest.v4, Some(guest.v6)),
-                wanted,
-            )),
-            (Meaning::Instances(instances), _) => self.instances(instances, owner, wanted),
-            (Meaning::ServiceType(offers), Wanted::Ptr) => self.browse(offers, owner),
-            (Meaning::ServiceType(offers), Wanted::Srv) => {
-                self.instances(&self.behind(*offers), owner, wanted)
+            (Entry::Instances(instances), _) => self.instances(instances, owner, wanted),
+            (Entry::ServiceType(offers), RecordType::PTR) => self.browse(offers, owner),
+            (Entry::ServiceType(offers), RecordType::SRV) => {
+                self.instances(&self.instances_of(*offers), owner, wanted)
             }
-            (Meaning::Offers(offers), Wanted::Srv | Wanted::Txt) => {
-                self.instances(&self.behind(offers.iter().copied()), owner, wanted)
+            (Entry::Offers(offers), RecordType::SRV | RecordType::TXT) => {
+                self.instances(&self.instances_of(offers.iter().copied()), owner, wanted)
             }
-            (Meaning::Kinds, Wanted::Ptr) => pointers(owner, self.kind_names()),
-            (Meaning::BrowsingDomain, Wanted::Ptr) => pointers(owner, [apex.clone()]),
-            (Meaning::Address(node), Wanted::Ptr) => {
+            (Entry::Kinds, RecordType::PTR) => pointers(owner, self.kind_names()),
+            (Entry::BrowsingDomain, RecordType::PTR) => pointers(owner, [apex.clone()]),
+            (Entry::Address(node), RecordType::PTR) => {
                 pointers(owner, below(node.as_str(), self.domain.apex()))
             }
             _ => Answer::empty(ResponseCode::NoError),
@@ -97,36 +83,34 @@ impl Authority {
             Answer::of([Record::from_rdata(owner.clone(), NODE_TTL_S, RData::NS(NS(self.server.clone())))]);
         if let Some(node) = self.zone.nodes.values().find(|node| node.node == self.zone.own) {
             let usable = self.usable(&node.node, node.v4, node.v6);
-            answer.add_additionals(addresses(&self.server, NODE_TTL_S, usable));
+            add(&mut answer.additionals, addresses(&self.server, NODE_TTL_S, usable));
         }
         answer
     }
 
-    /// The addresses at which programs can reach a member.
-    fn usable(&self, node: &NodeId, v4: Ipv4Addr, v6: Ipv6Addr) -> Usable {
-        self.usable_addresses(Some(v4), self.zone.usable_ipv6(node, v6))
+    /// The addresses at which programs can reach a member. Its machine may have no IPv6.
+    fn usable(&self, node: &NodeId, v4: Ipv4Addr, v6: Ipv6Addr) -> impl Iterator<Item = IpAddr> {
+        self.without_ceded(Some(v4), self.zone.usable_ipv6(node, v6))
     }
 
-    fn usable_addresses(&self, v4: Option<Ipv4Addr>, v6: Option<Ipv6Addr>) -> Usable {
-        Usable {
-            v4: v4.filter(|v4| !self.domain.is_ceded((*v4).into())),
-            v6: v6.filter(|v6| !self.domain.is_ceded((*v6).into())),
-        }
+    fn without_ceded(&self, v4: Option<Ipv4Addr>, v6: Option<Ipv6Addr>) -> impl Iterator<Item = IpAddr> {
+        v4.map(IpAddr::V4).into_iter().chain(v6.map(IpAddr::V6)).filter(|ip| !self.domain.is_ceded(*ip))
     }
 
     /// Address, SRV or TXT records of instances.
-    fn instances(&self, instances: &[&Instance], owner: &Name, wanted: Wanted) -> Answer {
+    fn instances(&self, instances: &[&Instance], owner: &Name, wanted: RecordType) -> Answer {
         let instances = &instances[..instances.len().min(INSTANCES_MAX)];
         let ttl_s = ttl_s(instances);
         let mut answer = Answer::empty(ResponseCode::NoError);
         for instance in instances {
-            if wanted == Wanted::Srv {
+            if wanted == RecordType::SRV {
                 self.add_service(&mut answer, owner, ttl_s, instance);
-            } else if wanted == Wanted::Txt {
-                answer.add([Record::from_rdata(owner.clone(), ttl_s, RData::TXT(text(instance)))]);
+            } else if wanted == RecordType::TXT {
+                add(&mut answer.answers, [Record::from_rdata(owner.clone(), ttl_s, text(instance))]);
             } else {
                 let usable = self.usable(&instance.node, instance.v4, instance.v6);
-                answer.add(address(owner, ttl_s, usable, wanted));
+                let records = addresses(owner, ttl_s, usable).filter(|record| record.record_type() == wanted);
+                add(&mut answer.answers, records);
             }
         }
         answer
@@ -145,7 +129,7 @@ impl Authority {
         }
         let priority = u16::try_from(answer.answers.len()).expect("at most INSTANCES_MAX");
         let usable = self.usable(&instance.node, instance.v4, instance.v6);
-        answer.add_additionals(addresses(&target, NODE_TTL_S, usable));
+        add(&mut answer.additionals, addresses(&target, NODE_TTL_S, usable));
         let service = RData::SRV(SRV::new(priority, 0, instance.port, target));
         answer.answers.push(Record::from_rdata(owner.clone(), ttl_s, service));
     }
@@ -154,7 +138,7 @@ impl Authority {
     fn browse(&self, offers: &[Offer], owner: &Name) -> Answer {
         let mut answer = Answer::empty(ResponseCode::NoError);
         let listed = &offers[..offers.len().min(BROWSED_MAX)];
-        let instances = self.behind(listed);
+        let instances = self.instances_of(listed);
         let ttl_s = ttl_s(&instances);
         for (offer, instance) in listed.iter().zip(instances) {
             let Some(name) = below(&offer.label, owner) else { continue };
@@ -162,15 +146,15 @@ impl Authority {
                 let mut described = Answer::empty(ResponseCode::NoError);
                 self.add_service(&mut described, &name, ttl_s, instance);
                 answer.additionals.append(&mut described.answers);
-                answer.additionals.push(Record::from_rdata(name.clone(), ttl_s, RData::TXT(text(instance))));
-                answer.add_additionals(described.additionals);
+                answer.additionals.push(Record::from_rdata(name.clone(), ttl_s, text(instance)));
+                add(&mut answer.additionals, described.additionals);
             }
             answer.answers.push(Record::from_rdata(owner.clone(), ttl_s, RData::PTR(PTR(name))));
         }
         answer
     }
 
-    fn behind<'a>(&'a self, offers: impl IntoIterator<Item = &'a Offer>) -> Vec<&'a Instance> {
+    fn instances_of<'a>(&'a self, offers: impl IntoIterator<Item = &'a Offer>) -> Vec<&'a Instance> {
         offers.into_iter().map(|offer| self.instance(offer)).collect()
     }
 
@@ -185,12 +169,18 @@ impl Authority {
 
     fn soa(&self) -> RData {
         let apex = self.domain.apex();
-        let person = below("hostmaster", apex).unwrap_or_else(|| apex.clone());
-        let refresh = SOA_REFRESH_S;
-        let retry = SOA_RETRY_S;
-        let expire = SOA_EXPIRE_S;
+        let contact = below("hostmaster", apex).unwrap_or_else(|| apex.clone());
+        let server = self.server.clone();
         let serial = self.zone.serial;
-        RData::SOA(SOA::new(self.server.clone(), person, serial, refresh, retry, expire, NEGATIVE_TTL_S))
+        RData::SOA(SOA::new(
+            server,
+            contact,
+            serial,
+            SOA_REFRESH_S,
+            SOA_RETRY_S,
+            SOA_EXPIRE_S,
+            NEGATIVE_TTL_S,
+        ))
     }
 }
 
@@ -203,21 +193,13 @@ impl Answer {
     fn of(records: impl IntoIterator<Item = Record>) -> Self {
         Self { answers: records.into_iter().collect(), ..Self::empty(ResponseCode::NoError) }
     }
+}
 
-    /// Adds records that are not there yet: two instances may have the same address (RFC 2181 section 5).
-    fn add(&mut self, records: impl IntoIterator<Item = Record>) {
-        for record in records {
-            if !self.answers.contains(&record) {
-                self.answers.push(record);
-            }
-        }
-    }
-
-    fn add_additionals(&mut self, records: impl IntoIterator<Item = Record>) {
-        for record in records {
-            if !self.additionals.contains(&record) {
-                self.additionals.push(record);
-            }
+/// Adds records that are not there yet: two instances may have the same address (RFC 2181 section 5).
+fn add(section: &mut Vec<Record>, records: impl IntoIterator<Item = Record>) {
+    for record in records {
+        if !section.contains(&record) {
+            section.push(record);
         }
     }
 }
@@ -239,13 +221,27 @@ fn ttl_s(instances: &[&Instance]) -> u32 {
     instances.iter().map(|instance| instance.ttl_s).min().unwrap_or(NODE_TTL_S).min(TTL_MAX_S)
 }
 
-fn address(owner: &Name, ttl_s: u32, usable: Usable, wanted: Wanted) -> Option<Record> {
-    let v4 = usable.v4.filter(|_| wanted == Wanted::A).map(|v4| RData::A(v4.into()));
-    let address =
-        v4.or_else(|| usable.v6.filter(|_| wanted == Wanted::Aaaa).map(|v6| RData::AAAA(v6.into())))?;
-    Some(Record::from_rdata(owner.clone(), ttl_s, address))
+fn addresses(owner: &Name, ttl_s: u32, usable: impl Iterator<Item = IpAddr>) -> impl Iterator<Item = Record> {
+    usable.map(move |address| Record::from_rdata(owner.clone(), ttl_s, RData::from(address)))
 }
 
-fn addresses(owner: &Name, ttl_s: u32, usable: Usable) -> impl Iterator<Item = Record> {
-    [Wanted::A, Wanted::Aaaa].into_iter().filter_map(move |wanted| address(owner, ttl_s, usable, wanted))
+/// The TXT record of an instance: its version and labels, each in a string `key=value` (RFC 6763 section 6). Strings that
+/// are too long are skipped; the record ends before it exceeds its maximum length.
+fn text(instance: &Instance) -> RData {
+    let version = instance.version.iter().map(|version| format!("version={version}"));
+    let labels = instance.labels.iter().filter(|(key, _)| instance.version.is_none() || *key != "version");
+    let labels = labels.map(|(key, value)| format!("{key}={value}"));
+    let mut length = 0;
+    let strings = version.chain(labels).filter(|string| string.len() <= TXT_STRING_LENGTH_MAX);
+    let mut strings: Vec<String> = strings
+        .take_while(|string| {
+            length += 1 + string.len();
+            length <= TXT_LENGTH_MAX
+        })
+        .collect();
+    if strings.is_empty() {
+        // A TXT record has at least one string, which may be empty.
+        strings.push(String::new());
+    }
+    RData::TXT(TXT::new(strings))
 }

@@ -15,7 +15,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use hopmesh::dns::{Dns, Domain};
+use hopmesh::dns::{Dns, Domain, Forwarding};
 
 /// Number of nodes in the zone.
 const NODES: u16 = 1000;
@@ -46,8 +46,14 @@ fn main() {
     let ranges = (v4.parse().expect("the range is valid"), v6.parse().expect("the range is valid"));
     let domain = Domain::new(&zone.network, "internal", ranges.0, ranges.1).expect("the domain is valid");
     let address = "127.0.0.1:0".parse().expect("the literal is a valid address");
-    let dns =
-        Dns::start(Arc::new(ArcSwap::from_pointee(zone)), domain, [address]).expect("the server must start");
+    let mut dns = Dns::start(
+        Arc::new(ArcSwap::from_pointee(zone)),
+        domain,
+        tokio::sync::mpsc::channel(1).0,
+        Forwarding::default(),
+    )
+    .expect("the server must start");
+    dns.rebind([address], false);
     let port = dns.addresses()[0].port();
     println!(
         "{:<28} {:>10} {:>14} {:>9} {:>9} {:>9}",
@@ -59,7 +65,7 @@ fn main() {
     for (what, questions) in &questions {
         measure(what, questions, port, "dns");
     }
-    println!("{:?}", dns.counted());
+    println!("{:?}", dns.counters());
     dns.shutdown();
 }
 

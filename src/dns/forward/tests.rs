@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 
 use super::*;
 use crate::dns::limits::FORWARDS_PER_SOURCE_MAX;
-use crate::dns::{Counted, Dns, Domain, world};
+use crate::dns::{Counters, Dns, Domain, world};
 
 /// Longer than any step takes unless something is broken.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -20,7 +20,7 @@ const REFUSED: u8 = 5;
 /// A server that forwards for the guest to these upstreams, with this timeout for each.
 fn server(upstreams: &[&UdpSocket], timeout: Duration) -> (Dns, SocketAddr, Forwarding) {
     let these = upstreams.iter().map(|upstream| upstream.local_addr().unwrap()).collect();
-    let forwarding = Forwarding::to(To::These(these), timeout);
+    let forwarding = Forwarding::new(Some(these), timeout);
     forwarding.permit(&["127.0.0.5/32".parse().unwrap()]);
     let (v4, v6) = world::RANGES;
     let zone = world::home();
@@ -28,7 +28,8 @@ fn server(upstreams: &[&UdpSocket], timeout: Duration) -> (Dns, SocketAddr, Forw
     let zone = Arc::new(ArcSwap::from_pointee(zone));
     let (nobody, _) = mpsc::channel(1);
     let own = ["127.0.0.1:0".parse().unwrap()];
-    let dns = Dns::start_with_lookups(zone, domain, own, nobody, forwarding.clone()).unwrap();
+    let mut dns = Dns::start(zone, domain, nobody, forwarding.clone()).unwrap();
+    dns.rebind(own, false);
     let address = dns.addresses()[0];
     (dns, address, forwarding)
 }
@@ -74,9 +75,9 @@ fn code(answer: &[u8]) -> u8 {
     answer[3] & 15
 }
 
-fn counted(dns: &Dns) -> (u64, u64, u64, u64, u64) {
-    let Counted { forwarded, forward_answered, forward_failed, forward_refused, upstream_invalid, .. } =
-        dns.counted();
+fn counters(dns: &Dns) -> (u64, u64, u64, u64, u64) {
+    let Counters { forwarded, forward_answered, forward_failed, forward_refused, upstream_invalid, .. } =
+        dns.counters();
     (forwarded, forward_answered, forward_failed, forward_refused, upstream_invalid)
 }
 
@@ -101,7 +102,7 @@ fn a_guests_query_is_forwarded_unchanged_except_for_its_id() {
     assert!(ids.len() > 15, "IDs must be random: {ids:?}");
     let ports: BTreeSet<_> = seen.iter().map(|(_, port)| port).collect();
     assert!(ports.len() > 5, "ports must be random: {ports:?}");
-    assert_eq!(counted(&dns), (20, 20, 0, 0, 0));
+    assert_eq!(counters(&dns), (20, 20, 0, 0, 0));
 }
 
 #[test]
@@ -142,7 +143,7 @@ fn all_questions_go_to_the_exit_while_there_is_one() {
     let (heard, from) = hear(&host);
     host.send_to(&answer(&heard, 0), from).unwrap();
     assert_eq!(code(&hear(&guest).0), 0);
-    assert_eq!(counted(&dns), (5, 4, 1, 0, 0));
+    assert_eq!(counters(&dns), (5, 4, 1, 0, 0));
 }
 
 #[test]
@@ -163,7 +164,7 @@ fn invalid_upstream_responses_are_ignored() {
     }
     upstream.send_to(&good, from).unwrap();
     assert_eq!(hear(&guest).0[2..], good[2..]);
-    assert_eq!(counted(&dns), (1, 1, 0, 0, 4));
+    assert_eq!(counters(&dns), (1, 1, 0, 0, 4));
     guest.send(&question(8, "example.org")).unwrap();
     let (_, from) = hear(&upstream);
     for _ in 0..crate::dns::limits::INVALID_ANSWERS_MAX {
@@ -196,7 +197,7 @@ fn a_silent_or_failing_upstream_falls_back_to_the_next() {
     guest.send(&question(9, "example.org")).unwrap();
     let (got, _) = hear(&guest);
     assert_eq!((got[1], code(&got)), (9, SERVFAIL));
-    assert_eq!(counted(&dns), (3, 2, 1, 0, 0));
+    assert_eq!(counters(&dns), (3, 2, 1, 0, 0));
 }
 
 #[test]
@@ -217,7 +218,7 @@ fn local_and_mesh_names_are_answered_without_forwarding() {
     }
     upstream.set_nonblocking(true).unwrap();
     assert!(upstream.recv(&mut [0; 8]).is_err());
-    assert_eq!(counted(&dns).0, 0);
+    assert_eq!(counters(&dns).0, 0);
     upstream.set_nonblocking(false).unwrap();
     guest.send(&question(2, "1.0.168.192.in-addr.arpa")).unwrap();
     let (heard, from) = hear(&upstream);
@@ -238,11 +239,11 @@ fn clients_need_explicit_permission_and_this_machine_never_has_it() {
     for everybody in [&["0.0.0.0/0", "::/0"][..], &["127.0.0.1/32"], &[]] {
         let prefixes: Vec<IpNet> = everybody.iter().map(|prefix| prefix.parse().unwrap()).collect();
         forwarding.permit(&prefixes);
-        assert_eq!(*forwarding.permitted(), prefixes);
+        assert_eq!(**forwarding.0.permitted.load(), prefixes);
         assert!(refused("127.0.0.1:0"), "queries from our own address must be refused: {everybody:?}");
         assert!(refused(GUEST), "loopback clients must be refused unless they are listed: {everybody:?}");
     }
-    assert_eq!(counted(&dns).0, 0);
+    assert_eq!(counters(&dns).0, 0);
     let permits = |source: &str| forwarding.is_permitted(source.parse().unwrap());
     forwarding.permit(&["10.77.0.0/16".parse().unwrap(), "fd77::/48".parse().unwrap()]);
     forwarding.set_own(["10.77.0.1:53".parse().unwrap(), "[fd77::1]:53".parse().unwrap()].into_iter());
@@ -288,7 +289,7 @@ fn a_tcp_query_is_forwarded_over_tcp() {
     forged[1] ^= 1;
     say(&mut there, &forged);
     assert_eq!(code(&hear(&mut guest)), SERVFAIL);
-    assert_eq!(counted(&dns), (3, 2, 1, 0, 1));
+    assert_eq!(counters(&dns), (3, 2, 1, 0, 1));
 }
 
 #[test]
@@ -314,7 +315,7 @@ fn pending_queries_per_source_are_limited() {
     }
     assert_eq!((answered.len(), code(&hear(&other).0)), (FORWARDS_PER_SOURCE_MAX, 0));
     let all = FORWARDS_PER_SOURCE_MAX as u64 + 1;
-    assert_eq!(counted(&dns), (all, all, 0, 1, 0));
+    assert_eq!(counters(&dns), (all, all, 0, 1, 0));
     guest.send(&question(2, "example.org")).unwrap();
     let (heard, from) = hear(&upstream);
     upstream.send_to(&answer(&heard, 0), from).unwrap();

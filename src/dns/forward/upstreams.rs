@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use ipnet::Ipv4Net;
 
 use crate::dns::limits::UPSTREAMS_MAX;
-use platform::{clock, resolver};
 
 /// The port of the upstreams.
 const PORT: u16 = 53;
@@ -25,12 +24,8 @@ pub(super) struct Upstreams {
 }
 
 impl Upstreams {
-    /// The host's servers except for `own` addresses, in the host's order.
-    pub(super) fn of_host(&mut self, own: &BTreeSet<IpAddr>) -> Vec<SocketAddr> {
-        self.at(resolver::name_servers, own, clock::now())
-    }
-
-    fn at(
+    /// The host's servers except for `own` addresses, in the host's order. Calls `read` if the list is too old.
+    pub(super) fn at(
         &mut self,
         read: impl FnOnce() -> Vec<IpAddr>,
         own: &BTreeSet<IpAddr>,
@@ -50,6 +45,7 @@ impl Upstreams {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use platform::clock;
 
     #[test]
     fn upstreams_are_reloaded_periodically_and_exclude_our_addresses() {

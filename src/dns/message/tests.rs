@@ -8,7 +8,7 @@ use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode}
 use hickory_proto::rr::{Name, RecordType};
 use overlay::Instance;
 
-use super::{HEADER_LENGTH, Transport, respond};
+use super::{HEADER_LENGTH, ResponseSummary, Transport, parse};
 use crate::dns::authority::Authority;
 use crate::dns::domain::Domain;
 use crate::dns::world::{self, RANGES};
@@ -40,6 +40,20 @@ fn question(name: &str, kind: RecordType, payload_max: Option<u16>) -> Message {
         message.set_edns(edns);
     }
     message
+}
+
+/// Writes the response to `bytes` into `into`. Returns `None` if there is none.
+fn respond(
+    bytes: &[u8],
+    transport: Transport,
+    authority: &Authority,
+    into: &mut Vec<u8>,
+) -> Option<ResponseSummary> {
+    let response = match parse(bytes, transport)? {
+        Ok(request) => request.respond(authority, into),
+        Err(fault) => fault.respond(into),
+    };
+    Some(response.expect("a response must fit its buffer"))
 }
 
 /// The bytes of the response, and the parsed message.

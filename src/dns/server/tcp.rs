@@ -6,27 +6,26 @@ use std::rc::Rc;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::{Permit, Response, Server};
-use crate::dns::limits::{QUESTION_LENGTH_MAX, SOCKET_RETRY_DELAY, TCP_IDLE};
+use crate::dns::limits::{QUESTION_LENGTH_MAX, TCP_IDLE};
 use crate::dns::message::Transport;
+use crate::socket::accept_all;
+use crate::sync::lock;
 
 /// Accepts connections on one socket, forever. Dropping the future closes them.
 pub(super) async fn serve(server: &Rc<Server>, listener: &TcpListener) {
-    let mut connections = JoinSet::new();
-    loop {
-        tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((stream, source)) => if let Some(permit) = server.admit(source.ip()) {
-                    connections.spawn_local(serve_connection(server.clone(), stream, source.ip(), permit));
-                },
-                Err(_) => tokio::time::sleep(SOCKET_RETRY_DELAY).await,
-            },
-            Some(_) = connections.join_next() => {}
+    accept_all(listener, |stream, source, tasks| {
+        if !server.authorize(source) {
+            return;
         }
-    }
+        match server.connections.acquire(source) {
+            Some(permit) => drop(tasks.spawn_local(serve_connection(server.clone(), stream, source, permit))),
+            None => lock(&server.counters).connections_refused += 1,
+        }
+    })
+    .await;
 }
 
 /// Answers queries until the client is idle, disconnects, or sends a query that gets no response.
@@ -35,10 +34,9 @@ async fn serve_connection(server: Rc<Server>, mut stream: TcpStream, source: IpA
     let mut answer = Vec::new();
     while let Ok(Ok(())) = timeout(TCP_IDLE, receive(&mut stream, &mut question)).await {
         let is_answered = match server.respond(source, Transport::Tcp, &question, &mut answer) {
-            Response::Answer => true,
-            Response::Nothing => false,
-            Response::Later(later) => {
-                server.respond_later(later, Transport::Tcp, &question, &mut answer).await
+            Response::Now(is_answered) => is_answered,
+            Response::Later(request, dependency) => {
+                server.respond_later(&request, dependency, &mut answer).await
             }
         };
         if !is_answered {
@@ -61,8 +59,5 @@ async fn receive(stream: &mut TcpStream, question: &mut Vec<u8>) -> io::Result<(
 /// Sends the length and the response in one write, because some resolvers do not wait for a second packet.
 async fn send(stream: &mut TcpStream, answer: &[u8]) -> io::Result<()> {
     let length = u16::try_from(answer.len()).expect("an answer is at most 64 KiB");
-    let mut bytes = Vec::with_capacity(2 + answer.len());
-    bytes.extend(length.to_be_bytes());
-    bytes.extend(answer);
-    stream.write_all(&bytes).await
+    stream.write_all(&[&length.to_be_bytes(), answer].concat()).await
 }

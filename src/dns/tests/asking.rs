@@ -21,14 +21,8 @@ fn served() -> (Served, mpsc::Receiver<LookupRequest>) {
     let domain = Domain::new(&zone.network, "internal", v4.parse().unwrap(), v6.parse().unwrap()).unwrap();
     let zone = Arc::new(ArcSwap::from_pointee(zone));
     let (asks, asked) = mpsc::channel(256);
-    let dns = Dns::start_with_lookups(
-        zone.clone(),
-        domain,
-        ["127.0.0.1:0".parse().unwrap()],
-        asks,
-        Forwarding::default(),
-    )
-    .unwrap();
+    let mut dns = Dns::start(zone.clone(), domain, asks, Forwarding::default()).unwrap();
+    dns.rebind(["127.0.0.1:0".parse().unwrap()], false);
     let address = dns.addresses()[0];
     (Served { zone, dns, address }, asked)
 }

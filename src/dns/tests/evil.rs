@@ -83,8 +83,8 @@ fn hostile_names_get_no_records() {
     }
     assert_eq!(asked, 200);
     assert_eq!(outcome(&ask(&socket, &laptop(9))), (0, 1));
-    let counted = served.dns.counted();
-    assert_eq!((counted.questions, counted.found, counted.not_found, counted.refused), (401, 1, 300, 100));
+    let counters = served.dns.counters();
+    assert_eq!((counters.queries, counters.found, counters.not_found, counters.refused), (401, 1, 300, 100));
 }
 
 #[test]

@@ -40,7 +40,7 @@ fn connections_per_source_are_limited() {
         assert_eq!(outcome(&hear(stream)), (0, 1));
     }
     assert_eq!(served.tcp().read(&mut [0; 1]).unwrap_or(0), 0);
-    assert_eq!(served.dns.counted().connections_refused, 1);
+    assert_eq!(served.dns.counters().connections_refused, 1);
     // UDP is not affected, and closing a connection makes room for another.
     assert_eq!(outcome(&ask(&served.udp(), &laptop(2))), (0, 1));
     held.pop();

@@ -53,8 +53,8 @@ fn foreign_names_are_refused() {
         assert!(printed.contains("ANSWER: 0, AUTHORITY: 0"), "{printed}");
     }
     assert!(served.dig("home.internal AXFR").contains("Transfer failed."));
-    let counted = served.dns.counted();
-    assert_eq!((counted.questions, counted.refused), (7, 7));
+    let counters = served.dns.counters();
+    assert_eq!((counters.queries, counters.refused), (7, 7));
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn a_long_answer_is_truncated_over_udp_and_complete_over_tcp() {
         // Without `+ignore`, dig repeats the query over TCP.
         assert_eq!(served.found(&format!("{how} many.home.internal SRV")).len(), 25);
     }
-    assert!(served.dns.counted().truncated >= 4);
+    assert!(served.dns.counters().truncated >= 4);
 }
 
 #[test]

@@ -77,9 +77,9 @@ fn proxied_service(service: ProxiedServiceView) -> api::ProxiedService {
         port: service.port.into(),
         to: service.target.to_string(),
         connections: u32::try_from(service.connections).unwrap_or(u32::MAX),
-        proxied: service.counted.passed,
-        refused: service.counted.refused,
-        unreachable: service.counted.unreached,
+        proxied: service.counters.passed,
+        refused: service.counters.refused,
+        unreachable: service.counters.unreached,
     }
 }
 

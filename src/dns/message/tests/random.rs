@@ -4,8 +4,9 @@ use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::RecordType;
 use wire::SplitMix64;
 
+use super::respond;
 use super::{authority, question};
-use crate::dns::message::{Transport, respond};
+use crate::dns::message::Transport;
 
 /// Number of messages.
 const ROUNDS: u32 = 100_000;

@@ -2,21 +2,14 @@
 
 use hickory_proto::rr::Name;
 use overlay::{Instance, ZoneGuest, ZoneNode, ZoneService};
+use wire::Shard;
 use wire::service::Protocol;
 
 use super::{Authority, Offer, ServiceType};
 use crate::dns::reverse::Reverse;
 
-/// A name that we are authoritative for.
-pub(super) struct LocalName<'a> {
-    /// The apex of the zone that contains the name.
-    pub(super) apex: Name,
-    /// The meaning of the name.
-    pub(super) meaning: Meaning<'a>,
-}
-
-/// The meaning of a name.
-pub(super) enum Meaning<'a> {
+/// The content of the zone at a name.
+pub(super) enum Entry<'a> {
     /// The name does not exist, and nor does any name below it (RFC 8020).
     Nothing,
     /// The name has no records, but names below it may exist (an empty non-terminal).
@@ -42,24 +35,24 @@ pub(super) enum Meaning<'a> {
 }
 
 impl Authority {
-    /// Looks up `name`. Returns `None` if we are not authoritative for it.
-    pub(super) fn place(&self, name: &Name) -> Option<LocalName<'_>> {
-        let Some(labels) = lower_case(name) else {
-            // No name in our zone contains non-ASCII bytes.
-            let is_ours = ends_in(name, self.domain.apex());
-            return is_ours.then(|| self.forward(Meaning::Nothing));
-        };
-        let labels: Vec<&str> = labels.iter().map(String::as_str).collect();
-        if ends_in(name, self.domain.apex()) {
-            let own = labels.len() - self.domain.apex().iter().len();
-            return Some(self.forward(self.meaning(&labels[..own])));
+    /// The apex of the zone that contains `name`, and its entry. Returns `None` if we are not authoritative for it.
+    pub(super) fn find(&self, name: &Name) -> Option<(Name, Entry<'_>)> {
+        let labels = lower_case(name);
+        let labels: Option<Vec<&str>> =
+            labels.as_ref().map(|labels| labels.iter().map(String::as_str).collect());
+        let apex = self.domain.apex();
+        if !ends_in(name, apex) {
+            return self.reverse(&labels?, name);
         }
-        self.reverse(&labels, name)
+        // No name in our zone contains non-ASCII bytes.
+        let entry =
+            labels.map_or(Entry::Nothing, |labels| self.entry(&labels[..labels.len() - apex.iter().len()]));
+        Some((apex.clone(), entry))
     }
 
     /// The service that a name depends on, if the zone does not know it.
     pub(in crate::dns) fn unknown(&self, name: &Name) -> Option<wire::Name> {
-        if !ends_in(name, self.domain.apex()) {
+        if self.zone.known == Shard::WHOLE || !ends_in(name, self.domain.apex()) {
             return None;
         }
         let labels = lower_case(name)?;
@@ -85,19 +78,15 @@ impl Authority {
         guest.is_ok_and(|guest| node.is_ok_and(|node| self.zone.guest(&guest, Some(&node)).is_some()))
     }
 
-    fn forward<'a>(&self, meaning: Meaning<'a>) -> LocalName<'a> {
-        LocalName { apex: self.domain.apex().clone(), meaning }
-    }
-
-    /// The meaning of the labels below the domain.
-    fn meaning(&self, labels: &[&str]) -> Meaning<'_> {
+    /// The entry for the labels below the domain.
+    fn entry(&self, labels: &[&str]) -> Entry<'_> {
         match labels {
-            [] => Meaning::Apex,
-            ["_tcp" | "_udp"] | ["_dns-sd", "_udp"] => Meaning::EmptyNonTerminal,
-            ["_services", "_dns-sd", "_udp"] => Meaning::Kinds,
-            ["b" | "lb", "_dns-sd", "_udp"] => Meaning::BrowsingDomain,
+            [] => Entry::Apex,
+            ["_tcp" | "_udp"] | ["_dns-sd", "_udp"] => Entry::EmptyNonTerminal,
+            ["_services", "_dns-sd", "_udp"] => Entry::Kinds,
+            ["b" | "lb", "_dns-sd", "_udp"] => Entry::BrowsingDomain,
             [kind, protocol @ ("_tcp" | "_udp")] => {
-                self.kind(kind, protocol).map_or(Meaning::Nothing, Meaning::ServiceType)
+                self.kind(kind, protocol).map_or(Entry::Nothing, Entry::ServiceType)
             }
             [offer, kind, protocol @ ("_tcp" | "_udp")] => self.offers(offer, kind, protocol),
             [below @ .., parent] => self.named(below, parent),
@@ -111,75 +100,75 @@ impl Authority {
         self.kinds.get(&kind).map(Vec::as_slice)
     }
 
-    fn offers(&self, label: &str, kind: &str, protocol: &str) -> Meaning<'_> {
+    fn offers(&self, label: &str, kind: &str, protocol: &str) -> Entry<'_> {
         let offers = self.kind(kind, protocol).unwrap_or_default().iter();
         let offers: Vec<&Offer> = offers.filter(|offer| offer.label.eq_ignore_ascii_case(label)).collect();
-        if offers.is_empty() { Meaning::Nothing } else { Meaning::Offers(offers) }
+        if offers.is_empty() { Entry::Nothing } else { Entry::Offers(offers) }
     }
 
     /// A node, a service, a guest, or a name below one. A node hides a service of the same name, and both hide a guest.
-    fn named(&self, below: &[&str], parent: &str) -> Meaning<'_> {
-        let Ok(name) = parent.parse::<wire::Name>() else { return Meaning::Nothing };
+    fn named(&self, below: &[&str], parent: &str) -> Entry<'_> {
+        let Ok(name) = parent.parse::<wire::Name>() else { return Entry::Nothing };
         if let Some(node) = self.zone.node(&name) {
             return match below {
-                [] => Meaning::Node(node),
+                [] => Entry::Node(node),
                 [service] => self.on_node(service, &name),
-                _ => Meaning::Nothing,
+                _ => Entry::Nothing,
             };
         }
         match (self.zone.services.get(&name), below) {
-            (None, []) => self.zone.guest(&name, None).map_or(Meaning::Nothing, Meaning::Guest),
-            (None, _) => Meaning::Nothing,
-            (Some(service), []) => Meaning::Instances(service.healthy().collect()),
+            (None, []) => self.zone.guest(&name, None).map_or(Entry::Nothing, Entry::Guest),
+            (None, _) => Entry::Nothing,
+            (Some(service), []) => Entry::Instances(service.healthy().collect()),
             (Some(service), [hosts @ .., nearest]) => below_service(service, hosts, nearest),
         }
     }
 
     /// `<service>.<node>` and `<guest>.<node>`: exists if that node publishes the service or hosts the guest.
-    fn on_node(&self, label: &str, node: &wire::Name) -> Meaning<'_> {
-        let Ok(name) = label.parse::<wire::Name>() else { return Meaning::Nothing };
+    fn on_node(&self, label: &str, node: &wire::Name) -> Entry<'_> {
+        let Ok(name) = label.parse::<wire::Name>() else { return Entry::Nothing };
         let service = self.zone.services.get(&name);
         let on_node = service.and_then(|service| selected(service, |i| i.node_name == *node));
-        let guest = || self.zone.guest(&name, Some(node)).map(Meaning::Guest);
-        on_node.or_else(guest).unwrap_or(Meaning::Nothing)
+        let guest = || self.zone.guest(&name, Some(node)).map(Entry::Guest);
+        on_node.or_else(guest).unwrap_or(Entry::Nothing)
     }
 
     /// Looks up a reverse name in our ranges. Returns `None` for any other name.
-    fn reverse(&self, labels: &[&str], name: &Name) -> Option<LocalName<'_>> {
-        let reverse = Reverse::parse(labels)?;
-        let bits = reverse.bits;
-        let apex_bits = self.domain.reverse_bits(reverse.address.is_ipv6());
-        if bits < apex_bits || !self.domain.contains(reverse.address) {
+    fn reverse(&self, labels: &[&str], name: &Name) -> Option<(Name, Entry<'_>)> {
+        let Reverse { prefix, has_more } = Reverse::parse(labels)?;
+        let bits = prefix.prefix_len();
+        let apex_bits = self.domain.reverse_bits(prefix.addr().is_ipv6());
+        if bits < apex_bits || !self.domain.contains(prefix.addr()) {
             return None;
         }
-        let bits_per_label = if reverse.address.is_ipv6() { 4 } else { 8 };
+        let bits_per_label = if prefix.addr().is_ipv6() { 4 } else { 8 };
         let apex_labels = usize::from(apex_bits / bits_per_label) + 2;
         let apex = Name::from_labels(name.iter().skip(labels.len() - apex_labels)).ok()?;
-        let mut addresses = self.zone.addresses.range(reverse.address..=reverse.last());
-        let meaning = match addresses.next() {
-            _ if reverse.has_more => Meaning::Nothing,
-            _ if bits == apex_bits => Meaning::Apex,
-            None => Meaning::Nothing,
-            Some((_, node)) if reverse.is_whole() => Meaning::Address(node),
-            Some(_) => Meaning::EmptyNonTerminal,
+        let mut addresses = self.zone.addresses.range(prefix.addr()..=prefix.broadcast());
+        let entry = match addresses.next() {
+            _ if has_more => Entry::Nothing,
+            _ if bits == apex_bits => Entry::Apex,
+            None => Entry::Nothing,
+            Some((_, node)) if bits == prefix.max_prefix_len() => Entry::Address(node),
+            Some(_) => Entry::EmptyNonTerminal,
         };
-        Some(LocalName { apex, meaning })
+        Some((apex, entry))
     }
 }
 
 /// A name below a service: its instance on a node (`laptop.web`) or those of a version (`v2.web`). Any other host name
 /// stands for the service itself, so that a service can host several sites by name. This is the wildcard of RFC 4592,
 /// limited to host names.
-fn below_service<'a>(service: &'a ZoneService, hosts: &[&str], nearest: &str) -> Meaning<'a> {
+fn below_service<'a>(service: &'a ZoneService, hosts: &[&str], nearest: &str) -> Entry<'a> {
     let is_host = |label: &str| label.parse::<wire::Name>().is_ok();
     if !hosts.iter().all(|label| is_host(label)) {
-        return Meaning::Nothing;
+        return Entry::Nothing;
     }
     // The version of a replica is its ordinal, and a missing replica must not resolve to another one.
     if nearest.parse::<u32>().is_ok() && service.instances.iter().any(|instance| instance.guest().is_some()) {
         let is_requested =
             |instance: &Instance| instance.version.as_ref().is_some_and(|it| it.as_str() == nearest);
-        return selected(service, is_requested).unwrap_or(Meaning::Nothing);
+        return selected(service, is_requested).unwrap_or(Entry::Nothing);
     }
     selected(service, |instance| instance.node_name.as_str() == nearest)
         .or_else(|| selected(service, |instance| version_label(instance).as_deref() == Some(nearest)))
@@ -188,20 +177,20 @@ fn below_service<'a>(service: &'a ZoneService, hosts: &[&str], nearest: &str) ->
             let is_version =
                 nearest.strip_prefix('v').is_some_and(|v| v.starts_with(|c: char| c.is_ascii_digit()));
             if is_host(nearest) && !is_version {
-                Meaning::Instances(service.healthy().collect())
+                Entry::Instances(service.healthy().collect())
             } else {
-                Meaning::Nothing
+                Entry::Nothing
             }
         })
 }
 
 /// The healthy ones of the selected instances. Returns `None` if none is selected.
-fn selected(service: &ZoneService, is_chosen: impl Fn(&Instance) -> bool) -> Option<Meaning<'_>> {
+fn selected(service: &ZoneService, is_chosen: impl Fn(&Instance) -> bool) -> Option<Entry<'_>> {
     let chosen: Vec<&Instance> = service.instances.iter().filter(|instance| is_chosen(instance)).collect();
     if chosen.is_empty() {
         return None;
     }
-    Some(Meaning::Instances(chosen.into_iter().filter(|instance| instance.is_healthy).collect()))
+    Some(Entry::Instances(chosen.into_iter().filter(|instance| instance.is_healthy).collect()))
 }
 
 /// A version as a label: `v` and the version, with hyphens for dots and without trailing hyphens.

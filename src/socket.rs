@@ -1,0 +1,35 @@
+//! Socket operations that the DNS server and the service proxy share.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::task::JoinSet;
+
+/// Delay after a socket error, for example when the process has run out of file descriptors.
+pub(crate) const SOCKET_RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// Accepts connections forever. `serve` gets each of them with its source, and may spawn a task for it. Dropping the
+/// future aborts these tasks.
+pub(crate) async fn accept_all(listener: &TcpListener, serve: impl Fn(TcpStream, IpAddr, &mut JoinSet<()>)) {
+    let mut tasks = JoinSet::new();
+    loop {
+        tokio::select! {
+            accepted = listener.accept() => match accepted {
+                Ok((stream, source)) => serve(stream, source.ip(), &mut tasks),
+                Err(_) => tokio::time::sleep(SOCKET_RETRY_DELAY).await,
+            },
+            Some(_) = tasks.join_next() => {}
+        }
+    }
+}
+
+/// A UDP socket on a random port. The kernel drops datagrams from other sources than `remote`.
+pub(crate) async fn connect_udp(remote: SocketAddr) -> io::Result<UdpSocket> {
+    let any: IpAddr =
+        if remote.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).await?;
+    socket.connect(remote).await?;
+    Ok(socket)
+}
