@@ -6,7 +6,6 @@
 //! the DHT id, so that a machine cannot be tracked by it, and ends queries that hang.
 
 pub(super) mod entries;
-mod message;
 mod operation;
 mod polling;
 
@@ -17,12 +16,12 @@ use config::HostPort;
 use mainline::async_dht::AsyncDht;
 use platform::mark::{mark, socket_at};
 use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-pub use message::{Busy, Ended, Event, State};
-use operation::{OperationOutcome, Operations};
-use overlay::DhtRequest;
+use crate::sync::Task;
+use operation::{OperationOutcome, Operations, poll_state};
+use overlay::{DhtEvent, DhtRequest, DhtState};
 use polling::Polling;
 
 /// Queued commands: room for all lookups that a Node starts at once. It retries rejected ones.
@@ -39,7 +38,7 @@ const NODE_AGE_MAX: Duration = Duration::from_secs(14 * 60);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(750);
 /// How long to try to bootstrap before the network counts as cut off. The crate sends four requests per second
 /// meanwhile.
-const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Shortest and longest delay between attempts to bootstrap: short after a brief outage, long on an isolated network.
 const RETRY_MIN: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(300);
@@ -58,12 +57,24 @@ pub struct Settings {
     pub bind: Ipv4Addr,
 }
 
+/// An event of the client. All of its content comes from unauthenticated sources. It contains secret seeds, so it must not
+/// be logged.
+pub enum Event {
+    /// A result or a change of state. Values and peers are reported as soon as one DHT node returns them, each only once
+    /// per command.
+    ForNode(DhtEvent),
+    /// An announcement has finished; `true` if at least one DHT node accepted it.
+    Announced(bool),
+    /// A lookup of peers has finished.
+    LookupEnded,
+}
+
 /// A running client. Dropping it stops the client.
 #[derive(Debug)]
 pub struct Dht {
     commands: mpsc::Sender<DhtRequest>,
     events: mpsc::Receiver<Event>,
-    task: JoinHandle<()>,
+    _task: Task,
 }
 
 impl Dht {
@@ -72,25 +83,22 @@ impl Dht {
     #[must_use]
     pub fn start(mut settings: Settings) -> Self {
         settings.contacts.truncate(CONTACTS_MAX);
-        let (commands, commanded) = mpsc::channel(COMMANDS_MAX);
+        let (commands, queued) = mpsc::channel(COMMANDS_MAX);
         let (to_control, events) = mpsc::channel(EVENTS_MAX);
         let actor = Actor {
-            operations: Operations::new(to_control.clone()),
+            operations: Operations::new(to_control),
             settings,
-            commands: commanded,
-            events: to_control,
+            commands: queued,
             running: JoinSet::new(),
-            state: State::default(),
+            state: DhtState::default(),
         };
-        Self { commands, events, task: tokio::spawn(actor.run()) }
+        Self { commands, events, _task: Task(tokio::spawn(actor.run())) }
     }
 
-    /// Starts an operation. Its results arrive as events.
-    ///
-    /// # Errors
-    /// [`Busy`] if the queue is full. Retry later.
-    pub fn command(&self, command: DhtRequest) -> Result<(), Busy> {
-        self.commands.try_send(command).map_err(|_| Busy)
+    /// Starts an operation. Its results arrive as events. Returns `false` if the queue is full.
+    pub fn command(&self, command: DhtRequest) -> bool {
+        let queued = self.commands.try_send(command);
+        queued.inspect_err(|_| tracing::debug!("the DHT client is overloaded")).is_ok()
     }
 
     /// Waits for the next event. Cancel-safe.
@@ -103,19 +111,12 @@ impl Dht {
     }
 }
 
-impl Drop for Dht {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
 struct Actor {
     settings: Settings,
     commands: mpsc::Receiver<DhtRequest>,
-    events: mpsc::Sender<Event>,
     operations: Operations,
     running: JoinSet<OperationOutcome>,
-    state: State,
+    state: DhtState,
 }
 
 /// Why a DHT node is replaced.
@@ -125,26 +126,21 @@ enum RestartReason {
     Renewed,
     /// It cannot bootstrap. Start a new one after a delay.
     CutOff,
-    /// The command channel is closed.
-    Stopped,
 }
 
 impl Actor {
     async fn run(mut self) {
         let mut pause = RETRY_MIN;
         loop {
-            let given_up = match self.enter().await {
+            let reason = match self.start_node().await {
                 Some((node, polling)) => self.serve(node, polling).await,
                 None => RestartReason::CutOff,
             };
-            match given_up {
-                RestartReason::Stopped => return,
+            match reason {
                 RestartReason::Renewed => pause = RETRY_MIN,
                 RestartReason::CutOff => {
-                    self.report(State::default());
-                    if !self.wait(pause).await {
-                        return;
-                    }
+                    self.report(DhtState::default());
+                    self.wait(pause).await;
                     pause = (pause * 2).min(RETRY_MAX);
                 }
             }
@@ -153,7 +149,7 @@ impl Actor {
 
     /// Starts a DHT node with addresses for its bootstrap. Returns `None` if no name can be resolved or no socket can
     /// be opened.
-    async fn enter(&self) -> Option<(AsyncDht, Option<Polling>)> {
+    async fn start_node(&self) -> Option<(AsyncDht, Option<Polling>)> {
         let entries = entries::resolve(self.settings.bootstrap.as_deref(), &self.settings.contacts).await;
         // Without bootstrap nodes, the crate would trust any node that sends it a request.
         if entries.is_empty() {
@@ -182,25 +178,26 @@ impl Actor {
 
     /// Executes commands until the DHT node must be replaced. Running operations continue with the old one.
     async fn serve(&mut self, node: AsyncDht, polling: Option<Polling>) -> RestartReason {
-        let born = Instant::now();
-        let mut entered = false;
-        let mut look = born + BOOTSTRAP_POLL_INTERVAL;
+        let started = Instant::now();
+        let mut is_bootstrapped = false;
+        let mut next_poll = started + BOOTSTRAP_POLL_INTERVAL;
         loop {
             if let Some(polling) = &polling {
-                let _only_slower = polling.set_idle(entered && self.running.is_empty());
+                let _only_slower = polling.set_idle(is_bootstrapped && self.running.is_empty());
             }
             tokio::select! {
-                command = self.commands.recv(), if self.running.len() < OPERATIONS_MAX => match command {
-                    None => return RestartReason::Stopped,
-                    Some(DhtRequest::Refresh) => return RestartReason::Renewed,
-                    Some(command) => self.operations.spawn(&mut self.running, &node, command),
-                },
+                Some(command) = self.commands.recv(), if self.running.len() < OPERATIONS_MAX => {
+                    if command == DhtRequest::Refresh {
+                        return RestartReason::Renewed;
+                    }
+                    self.running.spawn(self.operations.clone().run(node.clone(), command));
+                }
                 Some(outcome) = self.running.join_next() => match outcome {
                     Ok(OperationOutcome::Done) => {}
-                    Ok(OperationOutcome::Polled(of, state)) if of == born => {
-                        entered |= state.bootstrapped;
+                    Ok(OperationOutcome::Polled(of, state)) if of == started => {
+                        is_bootstrapped |= state.is_entered;
                         // A new DHT node has no contacts at first. Do not report that as a change.
-                        if entered {
+                        if is_bootstrapped {
                             self.report(state);
                         }
                     }
@@ -208,48 +205,48 @@ impl Actor {
                     // A query hangs or the crate has panicked. Replace the DHT node.
                     Ok(OperationOutcome::TimedOut) | Err(_) => return RestartReason::Renewed,
                 },
-                () = sleep_until(look) => {
-                    if !entered && born.elapsed() > ENTRY_TIMEOUT {
+                () = sleep_until(next_poll) => {
+                    if !is_bootstrapped && started.elapsed() > BOOTSTRAP_TIMEOUT {
                         return RestartReason::CutOff;
                     }
-                    look = Instant::now() + if entered { STATE_POLL_INTERVAL } else { BOOTSTRAP_POLL_INTERVAL };
-                    self.operations.look(&mut self.running, &node, born);
+                    next_poll = Instant::now() + if is_bootstrapped { STATE_POLL_INTERVAL } else { BOOTSTRAP_POLL_INTERVAL };
+                    self.running.spawn(poll_state(node.clone(), started));
                 },
-                () = sleep_until(born + NODE_AGE_MAX) => return RestartReason::Renewed,
+                () = sleep_until(started + NODE_AGE_MAX) => return RestartReason::Renewed,
             }
         }
     }
 
-    /// Waits before the next bootstrap. Commands fail immediately in the meantime. Returns `false` if the command
-    /// channel is closed.
-    async fn wait(&mut self, pause: Duration) -> bool {
+    /// Waits before the next bootstrap. Commands fail immediately in the meantime.
+    async fn wait(&mut self, pause: Duration) {
         let end = Instant::now() + pause;
         loop {
             tokio::select! {
-                command = self.commands.recv() => match command {
-                    None => return false,
-                    Some(DhtRequest::Refresh) => return true,
-                    Some(command) => self.operations.fail(&command),
-                },
+                Some(command) = self.commands.recv() => {
+                    if command == DhtRequest::Refresh {
+                        return;
+                    }
+                    self.operations.fail(&command);
+                }
                 // Operations that are still running with replaced DHT nodes.
                 Some(_) = self.running.join_next() => {}
-                () = sleep_until(end) => return true,
+                () = sleep_until(end) => return,
             }
         }
     }
 
     /// Stores the state, and reports it if it has changed.
-    fn report(&mut self, mut state: State) {
+    fn report(&mut self, mut state: DhtState) {
         state.contacts.truncate(CONTACTS_MAX);
         if !state.contacts.is_empty() {
             self.settings.contacts.clone_from(&state.contacts);
         }
         if state != self.state {
-            if state.bootstrapped != self.state.bootstrapped {
-                tracing::info!(bootstrapped = state.bootstrapped, "DHT");
+            if state.is_entered != self.state.is_entered {
+                tracing::info!(bootstrapped = state.is_entered, "DHT");
             }
             self.state = state.clone();
-            let _lost = self.events.try_send(Event::State(state));
+            self.operations.report(DhtEvent::State(state));
         }
     }
 }

@@ -4,7 +4,7 @@
 //! Members use it if it is in their `dht.bootstrap`.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
@@ -16,6 +16,7 @@ use wire::limiter::{PrefixLimiter, PrefixLimits};
 
 use super::dht::entries;
 use super::seeds;
+use crate::sync::lock;
 use platform::{clock, entropy};
 
 /// Requests per second: a member sends about 100 in its busiest second.
@@ -72,7 +73,7 @@ impl Budget {
     }
 
     fn allows(&self, from: Ipv4Addr, now: Instant) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take(from.into(), now)
+        lock(&self.0).take(from.into(), now)
     }
 }
 

@@ -81,6 +81,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::LocalSet;
 
+use crate::error::CallError;
 use crate::sync::lock;
 use platform::dns::{DnsBindError, bind, bind_privileged};
 use platform::host::PortRedirect;
@@ -96,8 +97,8 @@ pub(crate) use limits::LOOKUPS_MAX;
 pub struct LookupRequest {
     /// The name.
     pub name: wire::Name,
-    /// Receives a zone that covers the name, or `None` if no member replied.
-    pub reply: oneshot::Sender<Option<Arc<Zone>>>,
+    /// Receives a zone that covers the name, or an error if no member replied.
+    pub reply: oneshot::Sender<Result<Arc<Zone>, CallError>>,
 }
 
 /// The running DNS server. Dropping it stops the server.

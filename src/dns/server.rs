@@ -212,7 +212,7 @@ impl Server {
         let _permit = self.waiting.acquire(())?;
         let (reply, answer) = oneshot::channel();
         self.lookups.try_send(LookupRequest { name, reply }).ok()?;
-        tokio::time::timeout(LOOKUP_TIMEOUT, answer).await.ok()?.ok()?
+        tokio::time::timeout(LOOKUP_TIMEOUT, answer).await.ok()?.ok()?.ok()
     }
 
     /// Counts a response. Returns whether there is one.

@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 use overlay::{Carriers, DhtEvent, DhtRequest, DhtState, DhtView, Node, PeerState, PeerView, View};
 
 use super::state;
-use crate::discovery::dht::{self, Dht, Ended};
+use crate::discovery::dht::{self, Dht};
 use crate::discovery::seeds::Seeds;
 use crate::store::StateDirectory;
+use crate::sync::or_pending;
 use platform::clock;
 use platform::multicast::{Multicast, ReceivedBeacon};
 use platform::underlay::{Interface, Underlay};
@@ -32,7 +33,7 @@ pub(super) struct Discovery {
     buffer: Box<[u8]>,
     state: DhtState,
     /// The DHT contacts that were saved last, and when.
-    kept: (Vec<SocketAddrV4>, Option<Instant>),
+    saved: (Vec<SocketAddrV4>, Option<Instant>),
     interfaces: Vec<Interface>,
 }
 
@@ -67,7 +68,7 @@ impl Discovery {
             dht,
             buffer: vec![0; RECEIVE_BUFFER_SIZE].into(),
             state: DhtState::default(),
-            kept: (contacts, None),
+            saved: (contacts, None),
             interfaces: vec![],
         }
     }
@@ -98,10 +99,11 @@ impl Discovery {
     /// Waits for the next event. Cancel-safe.
     pub(super) async fn next(&mut self) -> DiscoveryEvent {
         let Self { lan, seeds, dht, buffer, .. } = self;
+        let beacon = or_pending(lan.as_mut().map(|lan| lan.receive(buffer)));
         tokio::select! {
-            ReceivedBeacon { from, length, .. } = receive_beacon(lan, buffer) => DiscoveryEvent::ReceivedBeacon(from, buffer[..length].to_vec()),
-            resolved = seeds.next() => DiscoveryEvent::Seed(resolved.addresses),
-            event = next_dht_event(dht) => DiscoveryEvent::Dht(event),
+            ReceivedBeacon { from, length, .. } = beacon => DiscoveryEvent::ReceivedBeacon(from, buffer[..length].to_vec()),
+            addresses = seeds.next() => DiscoveryEvent::Seed(addresses),
+            event = or_pending(dht.as_mut().map(Dht::next)) => DiscoveryEvent::Dht(event),
         }
     }
 
@@ -116,37 +118,31 @@ impl Discovery {
         match event {
             DiscoveryEvent::ReceivedBeacon(from, bytes) => node.handle_group(&bytes, from, now),
             DiscoveryEvent::Seed(addresses) => node.handle_seed(&addresses, now),
-            DiscoveryEvent::Dht(event) => {
-                if let Some(event) = self.event(event) {
-                    node.handle_dht(event, now);
+            DiscoveryEvent::Dht(dht::Event::ForNode(event)) => {
+                if let DhtEvent::State(state) = &event {
+                    self.state.clone_from(state);
                 }
+                node.handle_dht(event, now);
             }
+            DiscoveryEvent::Dht(dht::Event::Announced(_) | dht::Event::LookupEnded) => {}
         }
-        if let Some(contacts) = self.contacts_to_keep(now)
+        if let Some(contacts) = self.contacts_to_save(now)
             && let Err(error) = state::save_dht(directory, contacts)
         {
             tracing::debug!(%error, "cannot save the DHT contacts");
         }
     }
 
-    fn event(&mut self, event: dht::Event) -> Option<DhtEvent> {
-        let event = dht_event(event)?;
-        if let DhtEvent::State(state) = &event {
-            self.state.clone_from(state);
-        }
-        Some(event)
-    }
-
     /// The DHT contacts to save now, if any.
-    fn contacts_to_keep(&mut self, now: Instant) -> Option<&[SocketAddrV4]> {
-        let (kept, at) = &mut self.kept;
+    fn contacts_to_save(&mut self, now: Instant) -> Option<&[SocketAddrV4]> {
+        let (saved, at) = &mut self.saved;
         let found = &self.state.contacts;
-        let is_due = found.len() > kept.len() || at.is_none_or(|at| now >= at + CONTACTS_INTERVAL);
-        if found.is_empty() || found == kept || !is_due {
+        let is_due = found.len() > saved.len() || at.is_none_or(|at| now >= at + CONTACTS_INTERVAL);
+        if found.is_empty() || found == saved || !is_due {
             return None;
         }
-        (*kept, *at) = (found.clone(), Some(now));
-        Some(kept)
+        (*saved, *at) = (found.clone(), Some(now));
+        Some(saved)
     }
 
     /// Sends a datagram to the multicast group.
@@ -160,8 +156,8 @@ impl Discovery {
         if request == DhtRequest::Refresh {
             self.seeds.refresh();
         }
-        if self.dht.as_ref().is_some_and(|dht| dht.command(request).is_err()) {
-            tracing::debug!("the DHT client is overloaded");
+        if let Some(dht) = &self.dht {
+            dht.command(request);
         }
     }
 
@@ -192,34 +188,4 @@ pub(super) fn dht_settings(
 ) -> Option<dht::Settings> {
     let bootstrap = settings.dht.bootstrap.clone();
     settings.dht.enabled.then_some(dht::Settings { bootstrap, contacts, bind: Ipv4Addr::UNSPECIFIED })
-}
-
-/// Converts an event of the DHT client for the Node, or returns `None` if the Node does not need it.
-pub(super) fn dht_event(event: dht::Event) -> Option<DhtEvent> {
-    Some(match event {
-        dht::Event::Value { seed, bytes, .. } => DhtEvent::Value { seed, bytes },
-        dht::Event::Peers { addresses, .. } => DhtEvent::Peers(addresses),
-        dht::Event::Ended(Ended::Put { seed, nodes }) => DhtEvent::Put { seed, nodes },
-        dht::Event::Ended(Ended::Get { seed, .. }) => DhtEvent::Got { seed },
-        dht::Event::Ended(Ended::Announce { .. } | Ended::Lookup { .. }) => return None,
-        dht::Event::State(state) => DhtEvent::State(DhtState {
-            is_entered: state.bootstrapped,
-            nodes: u32::try_from(state.nodes).unwrap_or(u32::MAX),
-            contacts: state.contacts,
-        }),
-    })
-}
-
-async fn receive_beacon(lan: &mut Option<Multicast>, buffer: &mut [u8]) -> ReceivedBeacon {
-    match lan {
-        Some(lan) => lan.receive(buffer).await,
-        None => std::future::pending().await,
-    }
-}
-
-async fn next_dht_event(dht: &mut Option<Dht>) -> dht::Event {
-    match dht {
-        Some(dht) => dht.next().await,
-        None => std::future::pending().await,
-    }
 }

@@ -16,7 +16,9 @@ use tokio::time::sleep_until;
 use wire::{Invite, Name};
 
 use super::progress::{Progress, Steps};
+use crate::discovery::dht;
 use crate::stream::{StreamEvent, Streams};
+use crate::sync::or_pending;
 use platform::multicast::MulticastClient;
 use platform::udp::{Family, ReceiveBuffers, SocketId, TEST, Udp};
 use platform::{clock, entropy};
@@ -61,11 +63,11 @@ pub(super) async fn enrol(
     invite: Invite,
     identity: Identity,
     name: Name,
-    name_is_firm: bool,
+    requires_name: bool,
     on_progress: impl FnMut(&Progress),
 ) -> Result<Joined> {
-    let is_lost = invite.addresses.is_empty() && lan.is_empty();
-    if is_lost && dht.is_none() {
+    let has_only_dht = invite.addresses.is_empty() && lan.is_empty();
+    if has_only_dht && dht.is_none() {
         bail!(
             "the invite contains no address of the machine that created it: connect that machine to a network, and create a new invite there"
         );
@@ -77,15 +79,15 @@ pub(super) async fn enrol(
         streams: None,
         to: addresses(&invite),
     };
-    let dht_after = if is_lost { Duration::ZERO } else { JOINER_DHT_AFTER };
+    let dht_after = if has_only_dht { Duration::ZERO } else { JOINER_DHT_AFTER };
     let mut rendezvous = Rendezvous::new(dht, clock::now() + dht_after);
-    let mut joiner = Joiner::new(invite, identity, name, name_is_firm, entropy::seed(), clock::now());
+    let mut joiner = Joiner::new(invite, identity, name, requires_name, entropy::seed(), clock::now());
     let mut by_tcp = false;
     loop {
         match joiner.poll_output(clock::now()) {
             JoinOutput::Transmit { remote, bytes } => {
                 if let Some(address) = remote.address() {
-                    steps.asking(address);
+                    steps.report(Progress::Asking(address));
                     rendezvous.send(udp, remote, &bytes);
                 } else {
                     tcp.send(remote, bytes);
@@ -95,7 +97,7 @@ pub(super) async fn enrol(
             JoinOutput::Dht(request) => rendezvous.ask(request),
             JoinOutput::Group(bytes) => {
                 if lan.send(&bytes) > 0 {
-                    steps.looking_on_lan();
+                    steps.report(Progress::LookingOnLan);
                 }
             }
             JoinOutput::Done(network, contacts) => {
@@ -107,7 +109,7 @@ pub(super) async fn enrol(
                 if joiner.answered_by().is_none() {
                     tcp.dial_if_due(clock::now());
                     if rendezvous.begin_if_due(&mut joiner, udp, clock::now()) {
-                        steps.asking_dht();
+                        steps.report(Progress::AskingDht);
                         continue;
                     }
                 }
@@ -142,9 +144,9 @@ async fn wait(
     }
     tokio::select! {
         readable = udp.readable() => readable?,
-        event = tcp.next() => handle_stream_event(joiner, event),
+        event = or_pending(tcp.streams.as_mut().map(Streams::next_event)) => handle_stream_event(joiner, event),
         event = rendezvous.next() => {
-            if let Some(event) = event? {
+            if let Some(dht::Event::ForNode(event)) = event? {
                 joiner.handle_dht(event, clock::now());
             }
         }
@@ -208,14 +210,6 @@ impl Tcp {
                 let _full = streams.dial(*address);
             }
             self.streams = Some(streams);
-        }
-    }
-
-    /// Waits for the next event of a stream. Cancel-safe.
-    async fn next(&mut self) -> StreamEvent {
-        match &mut self.streams {
-            Some(streams) => streams.next_event().await,
-            None => std::future::pending().await,
         }
     }
 }

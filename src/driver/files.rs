@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::state::{self, GuestEndpoint};
-use crate::store::StateDirectory;
+use crate::store::{StateDirectory, StoreError};
 
 /// The state directory while the node runs.
 pub(super) struct StateFiles {
@@ -56,7 +56,7 @@ impl StateFiles {
     /// Saves a file for the Node. Returns whether it is on the disk. If not, the write is deferred, so that a revocation
     /// or a policy still applies after a restart of the node.
     pub(super) fn write(&mut self, file: overlay::state::StateFile, bytes: &[u8]) -> bool {
-        let written = state::write(&self.directory, file, bytes);
+        let written = self.directory.write(state::store_file(file), bytes);
         if file == overlay::state::StateFile::Records {
             let reserved = match written {
                 Ok(()) => self.directory.reserve(bytes.len()),
@@ -111,11 +111,7 @@ impl StateFiles {
     }
 
     /// Deletes the node's state.
-    pub(super) fn wipe(self) -> anyhow::Result<()> {
-        let wiped = self.directory.wipe()?;
-        if !wiped.left.is_empty() {
-            tracing::warn!(left = ?wiped.left, "kept files in the state directory that do not belong to Hopmesh");
-        }
-        Ok(())
+    pub(super) fn wipe(self) -> Result<(), StoreError> {
+        state::wipe(self.directory)
     }
 }

@@ -8,56 +8,39 @@ use tokio::sync::oneshot;
 use wire::Name;
 
 use crate::dns::{LOOKUPS_MAX, LookupRequest};
-use crate::error::{CallError, CallErrorKind, Pending, ReplySender};
+use crate::error::{CallError, CallErrorKind, Pending};
 
-/// The requests that wait, at most `LOOKUPS_MAX`.
+/// The requests of commands and of the DNS server that wait, at most `LOOKUPS_MAX`.
 #[derive(Default)]
-pub struct Lookups(Vec<(Name, Waiter)>);
-
-enum Waiter {
-    Command(ReplySender<Arc<Zone>>),
-    DnsServer(LookupRequest),
-}
+pub struct Lookups(Vec<LookupRequest>);
 
 impl Lookups {
     /// Looks up a service on other nodes. The result is a zone that knows the name, or an error if no node answers.
     pub fn find(&mut self, node: &mut Node, name: Name) -> Pending<Arc<Zone>> {
         let (reply, pending) = oneshot::channel();
-        self.start(node, name, Waiter::Command(reply));
+        self.handle_query(node, LookupRequest { name, reply });
         pending
     }
 
-    /// Handles a query of the DNS server for an unknown name.
     pub(super) fn handle_query(&mut self, node: &mut Node, request: LookupRequest) {
-        self.start(node, request.name.clone(), Waiter::DnsServer(request));
+        if self.0.len() < LOOKUPS_MAX && node.find(&request.name, clock::now()) {
+            self.0.push(request);
+        } else {
+            answer(request, Err("too many lookups are in progress"));
+        }
     }
 
     /// Answers the requests for `name`. `zone` is `None` if no node has answered.
     pub(super) fn handle_found(&mut self, name: &Name, zone: Option<&Arc<Zone>>) {
-        for (_, waiter) in self.0.extract_if(.., |(wanted, _)| wanted == name) {
-            waiter.answer(name, zone.cloned().ok_or("none of them answers"));
-        }
-    }
-
-    fn start(&mut self, node: &mut Node, name: Name, waiter: Waiter) {
-        if self.0.len() < LOOKUPS_MAX && node.find(&name, clock::now()) {
-            self.0.push((name, waiter));
-        } else {
-            waiter.answer(&name, Err("too many lookups are in progress"));
+        for request in self.0.extract_if(.., |request| request.name == *name) {
+            answer(request, zone.cloned().ok_or("none of them answers"));
         }
     }
 }
 
-impl Waiter {
-    /// The waiter may be gone, so a failed send is ignored.
-    fn answer(self, name: &Name, zone: Result<Arc<Zone>, &str>) {
-        let unknown = |why| {
-            let message = format!("{name} is stored on other machines, and {why}: try again in a moment");
-            CallError::new(CallErrorKind::Timeout, message)
-        };
-        match self {
-            Self::Command(reply) => drop(reply.send(zone.map_err(unknown))),
-            Self::DnsServer(request) => drop(request.reply.send(zone.ok())),
-        }
-    }
+fn answer(LookupRequest { name, reply }: LookupRequest, zone: Result<Arc<Zone>, &str>) {
+    let _gone = reply.send(zone.map_err(|why| {
+        let message = format!("{name} is stored on other machines, and {why}: try again in a moment");
+        CallError::new(CallErrorKind::Timeout, message)
+    }));
 }

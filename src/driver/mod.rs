@@ -104,7 +104,7 @@ impl Driver {
     /// Configures the host, and starts to move packets.
     ///
     /// # Errors
-    /// If the interface cannot be configured, or the system has no more threads or file descriptors.
+    /// If the interface cannot be configured, or a thread or a file descriptor cannot be created.
     pub async fn start<D: Device>(member: Member<D>) -> Result<Self> {
         let Member { directory, loaded, udp, interface, underlay, settings, host, .. } = member;
         let Interface { device, index: interface_index } = interface;
@@ -121,17 +121,11 @@ impl Driver {
         let snapshots = Snapshots::new(&node);
         let names = NameSources { zone: snapshots.zone(), lookups: lookup };
         let params = HostParams { network_name, offers, settings: &settings, interface_index, port, names };
+        let shared = Shared::new(&mut node, udp, reach.sender(), guests.clone(), to_worker, &settings)?;
         let mut driver = Self {
             inputs: Inputs::new(from_worker, lookups, &*underlay)?,
             host: HostManager::new(host, node.claims(), params),
-            shared: Arc::new(Shared::new(
-                &mut node,
-                udp,
-                reach.sender(),
-                guests.clone(),
-                to_worker,
-                &settings,
-            )?),
+            shared: Arc::new(shared),
             services: Services::new(device.name(), snapshots.zone()),
             lookups: Lookups::default(),
             pings: Pings::default(),
@@ -380,10 +374,8 @@ impl Driver {
         let invite = self.node.invite(request, clock::now())?;
         if let Err(failure) = self.write_outputs() {
             self.node.forget_invite(&invite.id);
-            return Err(CallError::new(
-                CallErrorKind::Internal,
-                format!("cannot save the invite: {failure}"),
-            ));
+            let message = format!("cannot save the invite: {failure}");
+            return Err(CallError::new(CallErrorKind::Internal, message));
         }
         Ok(invite)
     }

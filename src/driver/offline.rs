@@ -28,19 +28,10 @@ pub async fn leave_offline(machine: &mut dyn Host, state_dir: &Path, force: bool
     }
     StateDirectory::take_over(state_dir)?;
     let directory = StateDirectory::open(state_dir)?;
-    if !force {
-        match state::load(&directory)? {
-            Some(loaded) if loaded.network.root.is_some() => {
-                return Err(overlay::CommandError::LastRoot.into());
-            }
-            Some(_) | None => {}
-        }
+    if !force && state::load(&directory)?.is_some_and(|loaded| loaded.network.root.is_some()) {
+        return Err(overlay::CommandError::LastRoot.into());
     }
     // Only this directory records the changes that a killed node made to the machine, so undo them first.
     host::release(machine, &directory).await?;
-    let wiped = directory.wipe()?;
-    if !wiped.left.is_empty() {
-        tracing::warn!(left = ?wiped.left, "kept files in the state directory that do not belong to Hopmesh");
-    }
-    Ok(())
+    Ok(state::wipe(directory)?)
 }

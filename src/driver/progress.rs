@@ -12,114 +12,79 @@ use std::time::{Duration, Instant};
 const STILL_WAITING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// One step. Its text is one line for the user.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Progress {
-    /// A network is created.
-    Creating {
-        /// Its name.
-        network: String,
-    },
-    /// This machine is a member and connects to the peers that it knows.
-    LookingForPeers {
-        /// The number of known peers.
-        known: usize,
-    },
+    /// A network with this name is created.
+    Creating(String),
+    /// This machine is a member and connects to this number of known peers.
+    LookingForPeers(usize),
     /// A request is sent to this address.
-    Asking {
-        /// The address.
-        remote: SocketAddr,
-    },
+    Asking(SocketAddr),
     /// Beacons are sent to the local network.
     LookingOnLan,
     /// The node looks for the issuer of its invite in the DHT.
     AskingDht,
-    /// A node has answered.
-    Answered {
-        /// Its address.
-        remote: SocketAddr,
-    },
-    /// There is no answer yet.
-    StillWaiting {
-        /// The time since the start.
-        waited: Duration,
-    },
+    /// The node at this address has answered.
+    Answered(SocketAddr),
+    /// There is no answer yet, this long after the start.
+    StillWaiting(Duration),
 }
 
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Creating { network } => write!(f, "creating the network {network}"),
-            Self::LookingForPeers { known: 1 } => f.write_str("connecting to the last known peer …"),
-            Self::LookingForPeers { known } => write!(f, "connecting to {known} known peers …"),
-            Self::Asking { remote } => write!(f, "contacting {remote} …"),
+            Self::Creating(network) => write!(f, "creating the network {network}"),
+            Self::LookingForPeers(1) => f.write_str("connecting to the last known peer …"),
+            Self::LookingForPeers(known) => write!(f, "connecting to {known} known peers …"),
+            Self::Asking(remote) => write!(f, "contacting {remote} …"),
             Self::LookingOnLan => f.write_str("searching the local network …"),
             Self::AskingDht => f.write_str("searching the DHT for the machine that invited you …"),
-            Self::Answered { remote } => write!(f, "{remote} answered"),
-            Self::StillWaiting { waited } => write!(f, "no answer after {} s …", waited.as_secs()),
+            Self::Answered(remote) => write!(f, "{remote} answered"),
+            Self::StillWaiting(waited) => write!(f, "no answer after {} s …", waited.as_secs()),
         }
     }
 }
 
 /// Reports the steps of one enrolment, each only once.
 pub(super) struct Steps<F> {
-    report: F,
-    asked: BTreeSet<SocketAddr>,
-    has_answer: bool,
-    on_lan: bool,
-    in_dht: bool,
+    on_progress: F,
+    /// This set stays small: the addresses are those of an invite, and one that answered.
+    reported: BTreeSet<Progress>,
     started: Instant,
-    next: Instant,
+    /// When to report that there is no answer; `None` after the first answer.
+    next_wait: Option<Instant>,
 }
 
 impl<F: FnMut(&Progress)> Steps<F> {
-    pub(super) fn new(report: F, now: Instant) -> Self {
-        let next = now + STILL_WAITING_INTERVAL;
+    pub(super) fn new(on_progress: F, now: Instant) -> Self {
         Self {
-            report,
-            asked: BTreeSet::new(),
-            has_answer: false,
-            on_lan: false,
-            in_dht: false,
+            on_progress,
+            reported: BTreeSet::new(),
             started: now,
-            next,
+            next_wait: Some(now + STILL_WAITING_INTERVAL),
         }
     }
 
-    /// Reports a request to this address. The set of addresses stays small: those of an invite, and one that
-    /// answered.
-    pub(super) fn asking(&mut self, remote: SocketAddr) {
-        if self.asked.insert(remote) {
-            (self.report)(&Progress::Asking { remote });
-        }
-    }
-
-    /// Reports a request to the multicast group of the LAN.
-    pub(super) fn looking_on_lan(&mut self) {
-        if !std::mem::replace(&mut self.on_lan, true) {
-            (self.report)(&Progress::LookingOnLan);
-        }
-    }
-
-    /// Reports a request to the DHT.
-    pub(super) fn asking_dht(&mut self) {
-        if !std::mem::replace(&mut self.in_dht, true) {
-            (self.report)(&Progress::AskingDht);
+    /// Reports a step, unless it was reported before.
+    pub(super) fn report(&mut self, step: Progress) {
+        if self.reported.insert(step.clone()) {
+            (self.on_progress)(&step);
         }
     }
 
     /// Reports the first answer.
     pub(super) fn answered(&mut self, remote: SocketAddr) {
-        if !std::mem::replace(&mut self.has_answer, true) {
-            self.asked.insert(remote);
-            (self.report)(&Progress::Answered { remote });
+        if self.next_wait.take().is_some() {
+            self.reported.insert(Progress::Asking(remote));
+            (self.on_progress)(&Progress::Answered(remote));
         }
     }
 
     /// Reports that there is no answer yet, if it is time to do so.
     pub(super) fn waiting(&mut self, now: Instant) {
-        if now >= self.next && !self.has_answer {
-            self.next = now + STILL_WAITING_INTERVAL;
-            (self.report)(&Progress::StillWaiting { waited: now.saturating_duration_since(self.started) });
+        if self.next_wait.is_some_and(|at| now >= at) {
+            self.next_wait = Some(now + STILL_WAITING_INTERVAL);
+            (self.on_progress)(&Progress::StillWaiting(now.saturating_duration_since(self.started)));
         }
     }
 }
@@ -137,22 +102,22 @@ mod tests {
     fn each_step_is_reported_once() {
         let a = address("192.0.2.1:7");
         let b = address("192.0.2.2:7");
-        let mut told = vec![];
-        let mut report = |step: &Progress| told.push(step.to_string());
+        let mut reported = vec![];
+        let mut report = |step: &Progress| reported.push(step.to_string());
         let start = clock::now();
         let mut steps = Steps::new(&mut report, start);
         for s in 0..=11 {
-            steps.asking(a);
-            steps.asking(b);
+            steps.report(Progress::Asking(a));
+            steps.report(Progress::Asking(b));
             steps.waiting(start + Duration::from_secs(s));
         }
         for s in 12..=40 {
             steps.answered(b);
-            steps.asking(b);
+            steps.report(Progress::Asking(b));
             steps.waiting(start + Duration::from_secs(s));
         }
         assert_eq!(
-            told,
+            reported,
             [
                 "contacting 192.0.2.1:7 …",
                 "contacting 192.0.2.2:7 …",
@@ -166,9 +131,9 @@ mod tests {
     #[test]
     fn every_step_has_a_message() {
         for (step, line) in [
-            (Progress::Creating { network: "home".to_owned() }, "creating the network home"),
-            (Progress::LookingForPeers { known: 1 }, "connecting to the last known peer …"),
-            (Progress::LookingForPeers { known: 2 }, "connecting to 2 known peers …"),
+            (Progress::Creating("home".to_owned()), "creating the network home"),
+            (Progress::LookingForPeers(1), "connecting to the last known peer …"),
+            (Progress::LookingForPeers(2), "connecting to 2 known peers …"),
             (Progress::LookingOnLan, "searching the local network …"),
             (Progress::AskingDht, "searching the DHT for the machine that invited you …"),
         ] {

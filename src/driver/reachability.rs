@@ -3,27 +3,25 @@
 //! Each mechanism has its own module. This one passes their events to the Node, and collects what `netcheck` shows.
 
 use std::collections::BTreeMap;
-use std::future::pending;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Instant;
 
-use overlay::{DropReason, Node, PortMappingView, Remote};
+use overlay::{DhtView, DropReason, Node, PortMappingView, Remote};
 use platform::clock;
 use platform::udp::Udp;
 use platform::underlay::Underlay;
-use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use wire::Candidate;
 
+use super::report;
 use crate::reach::port_mapping::{Event, GatewayLink, MappingOutcome, Params, PortMapping, Report};
 use crate::reach::resolve::resolve;
 use crate::reach::stun_client::{self, StunClient};
 use crate::stream::{StreamEvent, StreamSender, StreamServer, Streams};
+use crate::sync::{or_pending, sleep_until};
 use crate::worker::Shared;
-
-/// Resolved names of STUN servers that may wait for the control thread.
-const RESOLVES_MAX: usize = 8;
 
 /// The state of all mechanisms. Methods that take the Node may cause outputs, which the caller must carry out.
 pub(super) struct Reachability {
@@ -37,9 +35,10 @@ pub(super) struct Reachability {
     stun: StunClient,
     /// When the STUN client must be polled again.
     stun_at: Option<Instant>,
-    resolved_sender: mpsc::Sender<Resolved>,
-    resolved: mpsc::Receiver<Resolved>,
+    /// Lookups of the names of STUN servers, at most one for each.
+    resolving: JoinSet<Resolved>,
     streams: Option<Streams>,
+    /// The remote addresses of the open streams, by stream number.
     stream_remotes: BTreeMap<u32, SocketAddr>,
 }
 
@@ -69,7 +68,6 @@ impl Reachability {
         let stream = &settings.stream;
         let server = stream.enabled.then(|| StreamServer::on_port(stream.listen.unwrap_or(port), port));
         let mapping = settings.port_mapping.enabled.then(|| NonZeroU16::new(port)).flatten();
-        let (resolved_sender, resolved) = mpsc::channel(RESOLVES_MAX);
         Self {
             underlay,
             interface: interface.to_owned(),
@@ -78,8 +76,7 @@ impl Reachability {
             mapping_view: if mapping.is_some() { PortMappingView::Asking } else { PortMappingView::Off },
             stun: StunClient::new(&settings.stun.servers, clock::now()),
             stun_at: None,
-            resolved_sender,
-            resolved,
+            resolving: JoinSet::new(),
             streams: stream.enabled.then(|| Streams::new(server.flatten())),
             stream_remotes: BTreeMap::new(),
         }
@@ -95,17 +92,14 @@ impl Reachability {
         &self.advertised
     }
 
-    pub(super) fn port_mapping(&self) -> &PortMappingView {
-        &self.mapping_view
-    }
-
-    /// The remote addresses of the open streams, by stream number.
-    pub(super) fn stream_remotes(&self) -> &BTreeMap<u32, SocketAddr> {
-        &self.stream_remotes
+    /// The state of all mechanisms, for reports.
+    pub(super) fn view(&self, dht: DhtView) -> report::Reachability {
+        let streams = self.stream_remotes.clone();
+        report::Reachability { port_mapping: self.mapping_view.clone(), dht: Some(dht), streams }
     }
 
     /// Sends datagrams over streams. `None` if streams are disabled.
-    pub(super) fn sender(&self) -> Option<StreamSender> {
+    pub(super) fn sender(&self) -> Option<Arc<StreamSender>> {
         self.streams.as_ref().map(Streams::sender)
     }
 
@@ -157,30 +151,13 @@ impl Reachability {
 
     /// Waits for the next event. Cancel-safe.
     pub(super) async fn next(&mut self) -> ReachabilityEvent {
-        let stun_at = self.stun_at;
-        let mapping = async {
-            match &mut self.mapping {
-                Some(mapping) => mapping.next_event().await,
-                None => pending().await,
-            }
-        };
-        let stream = async {
-            match &mut self.streams {
-                Some(streams) => streams.next_event().await,
-                None => pending().await,
-            }
-        };
-        let stun = async {
-            match stun_at {
-                Some(at) => tokio::time::sleep_until(at.into()).await,
-                None => pending().await,
-            }
-        };
+        let mapping = or_pending(self.mapping.as_mut().map(PortMapping::next_event));
+        let stream = or_pending(self.streams.as_mut().map(Streams::next_event));
         tokio::select! {
             event = mapping => ReachabilityEvent::Mapping(event),
             event = stream => ReachabilityEvent::Stream(event),
-            Some(resolved) = self.resolved.recv() => ReachabilityEvent::Resolved(resolved),
-            () = stun => ReachabilityEvent::StunIsDue,
+            Some(Ok(resolved)) = self.resolving.join_next() => ReachabilityEvent::Resolved(resolved),
+            () = sleep_until(self.stun_at) => ReachabilityEvent::StunIsDue,
         }
     }
 
@@ -228,10 +205,9 @@ impl Reachability {
         self.stun_at = loop {
             match self.stun.poll_output(now) {
                 stun_client::Output::Resolve(name) => {
-                    let sender = self.resolved_sender.clone();
-                    tokio::spawn(async move {
+                    self.resolving.spawn(async move {
                         let addresses = resolve(&name).await;
-                        let _ended = sender.send((name, addresses)).await;
+                        (name, addresses)
                     });
                 }
                 stun_client::Output::Send { to, bytes } => workers.send(to.into(), &bytes),

@@ -66,11 +66,7 @@ impl Report {
             port: shared.udp.port(),
             listen: shared.udp.local_addresses(),
             advertised: reach.advertised().iter().map(wire::Candidate::socket_address).collect(),
-            reachability: Reachability {
-                port_mapping: reach.port_mapping().clone(),
-                dht: Some(dht),
-                streams: reach.stream_remotes().clone(),
-            },
+            reachability: reach.view(dht),
             dns: host.name_service(),
             dns_counters: host.dns_counters(),
             guest_key: shared.guests.public_key(),

@@ -22,6 +22,7 @@ use super::enrol::{self, Joined, Transports};
 use super::state::{self, Rotation};
 use crate::error::{CallError, CallErrorKind, Pending, ReplySender};
 use crate::store::StateDirectory;
+use crate::sync::Task;
 
 /// The result of a request for new keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +53,8 @@ enum State {
 /// A request that the admin has not answered yet.
 struct Request {
     next: Identity,
-    outcome: oneshot::Receiver<Result<Joined>>,
+    /// If the node stops before the answer, its next start repeats the request.
+    task: Task<Result<Joined>>,
     reply: ReplySender<Rotated>,
 }
 
@@ -105,24 +107,16 @@ impl KeyRotation {
     }
 
     fn ask_admin(&mut self, node: &Node, invite: Invite, next: Identity) -> Pending<Rotated> {
-        let (mut sender, outcome) = oneshot::channel();
         let asking = ask(self.underlay.clone(), invite, next.clone(), node.name().clone(), self.may_stream);
-        tokio::spawn(async move {
-            // If the node stops before the answer, its next start repeats the request.
-            tokio::select! {
-                outcome = asking => drop(sender.send(outcome)),
-                () = sender.closed() => {}
-            }
-        });
         let (reply, pending) = oneshot::channel();
-        self.state = State::Asking(Box::new(Request { next, outcome, reply }));
+        self.state = State::Asking(Box::new(Request { next, task: Task(tokio::spawn(asking)), reply }));
         pending
     }
 
     /// Waits for the admin's answer, or forever if no new keys were requested. Cancel-safe.
     pub(super) async fn next_answer(&mut self) -> Result<Joined> {
         let State::Asking(request) = &mut self.state else { return std::future::pending().await };
-        (&mut request.outcome).await.unwrap_or_else(|_| Err(anyhow!("the attempt was interrupted")))
+        (&mut request.task.0).await.unwrap_or_else(|_| Err(anyhow!("the attempt was interrupted")))
     }
 
     /// Handles the result of [`Self::next_answer`].

@@ -1,20 +1,24 @@
 //! Services that the user or the configuration publishes: their proxies and health checks.
 
-mod configured;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use overlay::{HealthCheck, HostedGuest, HostedGuests, Node, PublishError, PublishedService, Sharing, Zone};
+use overlay::{
+    HealthCheck, HostedGuest, HostedGuests, Node, PublishError, PublishedService, Sharing, Target, Zone,
+};
 use platform::clock;
 use wire::Name;
-use wire::service::Version;
+use wire::service::{Protocol, Version};
 
 use crate::error::{CallError, CallErrorKind};
 use crate::health::{Checker, Verdict};
 use crate::proxy::{DialError, Identity, ProxyError, ServiceProxy, UpstreamDialer, identity};
+
+/// The value in the configuration that lets every member publish under the same name.
+const ANY: &str = "any";
 
 /// The result of withdrawing a service.
 #[derive(Debug, Clone, Copy)]
@@ -23,13 +27,6 @@ pub struct Withdrawn {
     pub versions: usize,
     /// Whether the configuration declares one of them, so that it returns at the next start.
     pub is_configured: bool,
-}
-
-/// The source of a service.
-#[derive(Clone, Copy)]
-enum Origin {
-    Command,
-    Configuration,
 }
 
 /// Service state that the Node does not track.
@@ -72,7 +69,7 @@ impl Services {
         sharing_nodes: &[String],
     ) -> Result<(), CallError> {
         let identity = identity(&definition);
-        self.offer(node, definition, sharing_nodes, Origin::Command)?;
+        self.offer(node, definition, sharing_nodes, Node::publish)?;
         self.configured.remove(&identity);
         self.refresh(node);
         Ok(())
@@ -126,7 +123,7 @@ impl Services {
 
     /// Publishes the services that the configuration declares now, and withdraws those that it no longer declares.
     pub(super) fn reconfigure(&mut self, node: &mut Node, declared: Vec<config::Service>) {
-        let parsed = declared.iter().filter_map(|service| configured::parse(service).ok());
+        let parsed = declared.iter().filter_map(|service| parse_declared(service).ok());
         let wanted: BTreeSet<Identity> = parsed.map(|(definition, _)| identity(&definition)).collect();
         for (name, version) in self.configured.extract_if(.., |ours| !wanted.contains(ours)) {
             // The user may have withdrawn it already.
@@ -188,9 +185,9 @@ impl Services {
 
     fn publish_declared(&mut self, node: &mut Node, services: Vec<config::Service>) {
         for service in services {
-            let published = configured::parse(&service).and_then(|(definition, nodes)| {
+            let published = parse_declared(&service).and_then(|(definition, nodes)| {
                 let identity = identity(&definition);
-                self.offer(node, definition, &nodes, Origin::Configuration).map_err(|error| error.message)?;
+                self.offer(node, definition, &nodes, Node::publish_configured)?;
                 self.configured.insert(identity);
                 Ok(())
             });
@@ -204,15 +201,15 @@ impl Services {
         self.refresh(node);
     }
 
-    /// Starts the service's proxy if it needs one, then passes the service to the Node. A new service with a
-    /// health check counts as unhealthy until the first check succeeds, so that its name never resolves to an
+    /// Starts the service's proxy if it needs one, then passes the service to the Node with `publish`. A new service
+    /// with a health check counts as unhealthy until the first check succeeds, so that its name never resolves to an
     /// untested instance.
     fn offer(
         &mut self,
         node: &mut Node,
         mut definition: PublishedService,
         sharing_nodes: &[String],
-        origin: Origin,
+        publish: fn(&mut Node, PublishedService, Instant) -> Result<(), PublishError>,
     ) -> Result<(), CallError> {
         if let Some(guest) = self.missing_guest(&definition) {
             let message = format!("this machine has no guest {guest}: `hopmesh guest list` shows all guests");
@@ -229,13 +226,8 @@ impl Services {
         let is_checked = definition.health != HealthCheck::None;
         let is_new = !node.published_services().any(|ours| identity(ours) == offered);
         let now = clock::now();
-        let published = match (self.proxy.open(&definition, &self.addresses), origin) {
-            (Err(error), _) => Err(cannot_proxy(&error)),
-            (Ok(()), Origin::Configuration) => {
-                node.publish_configured(definition, now).map_err(CallError::from)
-            }
-            (Ok(()), Origin::Command) => node.publish(definition, now).map_err(CallError::from),
-        };
+        let proxied = self.proxy.open(&definition, &self.addresses).map_err(|error| cannot_proxy(&error));
+        let published = proxied.and_then(|()| Ok(publish(node, definition, now)?));
         // An earlier service with this name and version is still valid, so restore its proxy.
         published.inspect_err(|_| self.proxy.keep(node.published_services(), &self.addresses))?;
         if is_new || !is_checked {
@@ -269,6 +261,36 @@ impl Services {
             ours.guest().and_then(|guest| self.guests.get(guest)).unwrap_or(&self.addresses).clone()
         });
     }
+}
+
+/// Converts a declaration to a service, and lists the nodes that may publish under the same name.
+fn parse_declared(service: &config::Service) -> anyhow::Result<(PublishedService, Vec<String>)> {
+    let (sharing, nodes) = match &service.with[..] {
+        [] => (Sharing::Owner, vec![]),
+        with if with.iter().any(|node| node == ANY) => (Sharing::Members, vec![]),
+        with => (Sharing::Nodes(vec![]), with.to_vec()),
+    };
+    let version = service.version.as_ref().map(|version| version.parse());
+    let target: Option<Target> = service.to.as_ref().map(|to| to.to_string().parse()).transpose()?;
+    let protocol = match service.protocol {
+        config::Protocol::Tcp => Protocol::Tcp,
+        config::Protocol::Udp => Protocol::Udp,
+    };
+    let published = PublishedService {
+        name: service.name.parse()?,
+        version: version.transpose()?,
+        protocol,
+        port: service.port,
+        labels: service.labels.clone(),
+        ttl_s: service.ttl_s,
+        sharing,
+        health: match &service.health {
+            Some(health) => health.parse()?,
+            None => HealthCheck::usual(protocol, target.as_ref()),
+        },
+        target,
+    };
+    Ok((published, nodes))
 }
 
 fn cannot_proxy(error: &ProxyError) -> CallError {

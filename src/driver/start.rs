@@ -13,7 +13,7 @@ use wire::{Admission, Invite, Name};
 
 use super::discovery::dht_settings;
 use super::enrol::{DhtParams, Joined, Transports};
-use super::state::{self, Loaded};
+use super::state::{self, Loaded, store_file};
 use super::{Progress, enrol};
 use crate::host::{self, GuardedHost, consent};
 use crate::store::StateDirectory;
@@ -150,7 +150,7 @@ impl<D: Device> Opened<D> {
         let mut loaded = match (loaded, invite) {
             (Some(loaded), _) => {
                 if !loaded.contacts.is_empty() {
-                    on_progress(&Progress::LookingForPeers { known: loaded.contacts.len() });
+                    on_progress(&Progress::LookingForPeers(loaded.contacts.len()));
                 }
                 loaded
             }
@@ -177,7 +177,7 @@ impl<D: Device> Opened<D> {
                 loaded
             }
             (None, None) => {
-                on_progress(&Progress::Creating { network: network_name.to_string() });
+                on_progress(&Progress::Creating(network_name.to_string()));
                 create(&directory, &params, network_name, &*underlay).await?
             }
         };
@@ -307,7 +307,7 @@ fn identity_of(directory: &StateDirectory) -> Result<Identity> {
     let identity = state::load_identity(directory)?.unwrap_or_else(|| Identity::generate(entropy::seed()));
     // Save the keys before another node sees them, so that an interrupted joiner retries as the same node. This also
     // keeps a machine with a full disk from using up an invite.
-    state::write(directory, StateFile::Identity, &identity.encode())?;
+    directory.write(store_file(StateFile::Identity), &identity.encode())?;
     Ok(identity)
 }
 
@@ -336,7 +336,7 @@ async fn create(
     let found = if is_open { found_open } else { found };
     let network = found(network_name, name, range, &identity, clock::unix_s(), entropy::seed());
     state::save_inherited(directory, &[]);
-    state::write(directory, StateFile::Network, &network.encode())?;
+    directory.write(store_file(StateFile::Network), &network.encode())?;
     Ok(fresh(identity, network, vec![]))
 }
 
@@ -349,18 +349,18 @@ async fn join(
     on_progress: impl FnMut(&Progress),
 ) -> Result<(Loaded, Option<Udp>)> {
     consent::check_network(&invite, &reached, &params.settings)?;
-    let (name, is_firm) = node_name(params)?;
+    let (name, requires_name) = node_name(params)?;
     let identity = identity_of(directory)?;
     tracing::info!(network = %invite.network_name, "joining");
     let Joined { network, contacts, sockets, by_tcp } =
-        enrol::enrol(transports, invite, identity.clone(), name, is_firm, on_progress)
+        enrol::enrol(transports, invite, identity.clone(), name, requires_name, on_progress)
             .await
             .context("cannot join")?;
     consent::check_range(network.chain.claims(), reached, &params.settings)?;
     // Otherwise, this would look like an upgrade, and the prefixes in the new credentials would be accepted.
     state::save_inherited(directory, &[]);
-    state::write(directory, StateFile::Network, &network.encode())?;
-    directory.write_or_defer(state::store_file(StateFile::Contacts), &overlay::state::encode(&contacts))?;
+    directory.write(store_file(StateFile::Network), &network.encode())?;
+    directory.write_or_defer(store_file(StateFile::Contacts), &overlay::state::encode(&contacts))?;
     Ok((Loaded { by_tcp, ..fresh(identity, network, contacts) }, sockets))
 }
 

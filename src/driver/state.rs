@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, bail};
 use ipnet::IpNet;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
@@ -156,54 +156,28 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
     take_new_keys(directory)?;
     let identity = load_identity(directory)?;
     let network = directory.read(store_file(state::StateFile::Network))?;
-    let (identity, network) = match (identity, network) {
-        (_, None) => return Ok(None),
-        (None, Some(_)) => {
-            return Err(anyhow!(
-                "{} contains a membership but no keys: restore identity.state from a backup, or run `hopmesh leave --force` and join again",
-                directory.path().display()
-            ));
-        }
-        (Some(identity), Some(bytes)) => {
-            let network =
-                Network::decode(&bytes, &identity).map_err(|e| unreadable(directory, "network", e))?;
-            (identity, network)
-        }
+    let Some(network) = network else { return Ok(None) };
+    let Some(identity) = identity else {
+        bail!(
+            "{} contains a membership but no keys: restore identity.state from a backup, or run `hopmesh leave --force` and join again",
+            directory.path().display()
+        );
     };
-    let invites = match directory.read(store_file(state::StateFile::Invites))? {
-        Some(bytes) => state::decode(&bytes).map_err(|e| unreadable(directory, "invites", e))?,
-        None => vec![],
-    };
-    let published_services = match directory.read(store_file(state::StateFile::Services))? {
-        Some(bytes) => state::decode(&bytes).map_err(|e| unreadable(directory, "services", e))?,
-        None => vec![],
-    };
-    let guests = match directory.read(store_file(state::StateFile::Guests))? {
-        Some(bytes) => state::decode(&bytes).map_err(|e| unreadable(directory, "guests", e))?,
-        None => vec![],
-    };
-    let app_records = match directory.read(store_file(state::StateFile::AppRecords))? {
-        Some(bytes) => state::decode(&bytes).map_err(|e| unreadable(directory, "app-records", e))?,
-        None => vec![],
-    };
-    let leases = load_rebuildable(directory, state::StateFile::Leases, state::decode_leases)?;
-    directory.resume_reserve(store_file(state::StateFile::Records));
-    let records = load_rebuildable(directory, state::StateFile::Records, state::decode_records)?;
-    let contacts = load_rebuildable(directory, state::StateFile::Contacts, state::decode)?;
-    let offers = load_offers(directory)?;
-    let by_tcp = false;
     Ok(Some(Loaded {
+        network: Network::decode(&network, &identity).map_err(|e| unreadable(directory, "network", e))?,
         identity,
-        network,
-        invites,
-        records,
-        contacts,
-        published_services,
-        guests,
-        app_records,
-        leases,
-        offers,
-        by_tcp,
+        invites: load_precious(directory, state::StateFile::Invites, state::decode)?,
+        published_services: load_precious(directory, state::StateFile::Services, state::decode)?,
+        guests: load_precious(directory, state::StateFile::Guests, state::decode)?,
+        app_records: load_precious(directory, state::StateFile::AppRecords, state::decode)?,
+        leases: load_rebuildable(directory, state::StateFile::Leases, state::decode_leases)?,
+        records: {
+            directory.resume_reserve(store_file(state::StateFile::Records));
+            load_rebuildable(directory, state::StateFile::Records, state::decode_records)?
+        },
+        contacts: load_rebuildable(directory, state::StateFile::Contacts, state::decode)?,
+        offers: load_offers(directory)?,
+        by_tcp: false,
     }))
 }
 
@@ -235,8 +209,18 @@ pub(crate) fn save_offers(
 
 /// Reads the node's keys. Returns `None` if there are none yet.
 pub(super) fn load_identity(directory: &StateDirectory) -> Result<Option<Identity>> {
-    let Some(bytes) = directory.read(store_file(state::StateFile::Identity))? else { return Ok(None) };
-    Identity::decode(&bytes).map(Some).map_err(|e| unreadable(directory, "identity", e))
+    load_precious(directory, state::StateFile::Identity, |bytes| Identity::decode(bytes).map(Some))
+}
+
+/// Reads a file that can only be restored from a backup. A missing one counts as empty.
+fn load_precious<T: Default>(
+    directory: &StateDirectory,
+    file: state::StateFile,
+    decode: impl Fn(&[u8]) -> Result<T, StateError>,
+) -> Result<T> {
+    let file = store_file(file);
+    let Some(bytes) = directory.read(file)? else { return Ok(T::default()) };
+    decode(&bytes).map_err(|error| unreadable(directory, file.name(), error))
 }
 
 fn unreadable(directory: &StateDirectory, file: &str, error: StateError) -> anyhow::Error {
@@ -266,23 +250,21 @@ fn load_rebuildable<T: Default>(
     };
     match directory.set_aside(stored) {
         Ok(aside) => {
-            tracing::warn!(
-                "{why}; the file was moved to {} and will be rebuilt from other nodes",
-                aside.display()
-            );
+            let aside = aside.display();
+            tracing::warn!("{why}; the file was moved to {aside} and will be rebuilt from other nodes");
         }
         Err(error) => tracing::warn!("{why}; the file will be rebuilt from other nodes, but {error}"),
     }
     Ok(T::default())
 }
 
-/// Writes one state file.
-pub(super) fn write(
-    directory: &StateDirectory,
-    file: state::StateFile,
-    bytes: &[u8],
-) -> Result<(), StoreError> {
-    directory.write(store_file(file), bytes)
+/// Deletes the node's state.
+pub(super) fn wipe(directory: StateDirectory) -> Result<(), StoreError> {
+    let left = directory.wipe()?;
+    if !left.is_empty() {
+        tracing::warn!(?left, "kept files in the state directory that do not belong to Hopmesh");
+    }
+    Ok(())
 }
 
 /// Increments the start counter and saves it. This must happen before anything is signed or sent, because handshake

@@ -1,17 +1,18 @@
 //! One guest: its tunnel and its last known address.
 
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use boringtun::noise::{Tunn, TunnResult};
 use overlay::Remote;
 use wire::GuestKey;
 
 use super::{GuestState, Scratch};
+use crate::sync::lock;
 
 /// A guest's key and tunnel.
 pub(super) struct Guest {
-    key: GuestKey,
+    pub(super) key: GuestKey,
     inner: Mutex<Inner>,
 }
 
@@ -26,14 +27,6 @@ impl Guest {
         Self { key, inner: Mutex::new(Inner { tunnel, remote: None }) }
     }
 
-    pub(super) fn key(&self) -> &GuestKey {
-        &self.key
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Decrypts a data message into `scratch`. Returns the length of the packet, 0 for a keepalive, or `None` if the
     /// message is invalid.
     pub(super) fn open(
@@ -43,7 +36,7 @@ impl Guest {
         scratch: &mut Scratch,
         send: &mut dyn FnMut(Remote, &[u8]),
     ) -> Option<usize> {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         let length = match inner.tunnel.decapsulate(None, datagram, &mut scratch.packet) {
             TunnResult::WriteToTunnelV4(packet, _) | TunnResult::WriteToTunnelV6(packet, _) => packet.len(),
             TunnResult::Done => 0,
@@ -60,14 +53,14 @@ impl Guest {
         message: &[u8],
         remote: Remote,
         ip: Option<IpAddr>,
-        room: &mut [u8],
+        buffer: &mut [u8],
         send: &mut dyn FnMut(Remote, &[u8]),
     ) -> bool {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         // A tunnel uses the time of its last tick. Without a tick now, the new session would start with that age.
-        inner.tick(room, send);
+        inner.tick(buffer, send);
         let is_answer = message.first() != Some(&1);
-        match inner.tunnel.decapsulate(ip, message, room) {
+        match inner.tunnel.decapsulate(ip, message, buffer) {
             TunnResult::WriteToNetwork(reply) => send(remote, reply),
             TunnResult::Done => {}
             TunnResult::WriteToTunnelV4(..) | TunnResult::WriteToTunnelV6(..) | TunnResult::Err(_) => {
@@ -76,17 +69,17 @@ impl Guest {
         }
         if is_answer && inner.tunnel.time_since_last_handshake().is_some() {
             inner.remote = Some(remote);
-            inner.send_queued(room, send);
+            inner.send_queued(buffer, send);
         }
         true
     }
 
     /// Encrypts and sends a packet, or stages it and starts a handshake. Returns `false` if the guest's address is
     /// unknown.
-    pub(super) fn seal(&self, packet: &[u8], room: &mut [u8], send: &mut dyn FnMut(Remote, &[u8])) -> bool {
-        let mut inner = self.lock();
+    pub(super) fn seal(&self, packet: &[u8], buffer: &mut [u8], send: &mut dyn FnMut(Remote, &[u8])) -> bool {
+        let mut inner = lock(&self.inner);
         let Some(remote) = inner.remote else { return false };
-        match inner.tunnel.encapsulate(packet, room) {
+        match inner.tunnel.encapsulate(packet, buffer) {
             TunnResult::WriteToNetwork(message) => send(remote, message),
             TunnResult::Done => {}
             TunnResult::WriteToTunnelV4(..) | TunnResult::WriteToTunnelV6(..) | TunnResult::Err(_) => {
@@ -98,11 +91,11 @@ impl Guest {
 
     /// Starts a handshake with the address from before a restart, unless the guest has sent something since. The
     /// restart ended the session, but the guest does not know that.
-    pub(super) fn begin(&self, remote: Remote, room: &mut [u8], send: &mut dyn FnMut(Remote, &[u8])) {
-        let mut inner = self.lock();
+    pub(super) fn begin(&self, remote: Remote, buffer: &mut [u8], send: &mut dyn FnMut(Remote, &[u8])) {
+        let mut inner = lock(&self.inner);
         if inner.remote.is_none()
             && let TunnResult::WriteToNetwork(initiation) =
-                inner.tunnel.format_handshake_initiation(room, false)
+                inner.tunnel.format_handshake_initiation(buffer, false)
         {
             send(remote, initiation);
             inner.remote = Some(remote);
@@ -110,12 +103,12 @@ impl Guest {
     }
 
     /// Runs the timers of the tunnel.
-    pub(super) fn tick(&self, room: &mut [u8], send: &mut dyn FnMut(Remote, &[u8])) {
-        self.lock().tick(room, send);
+    pub(super) fn tick(&self, buffer: &mut [u8], send: &mut dyn FnMut(Remote, &[u8])) {
+        lock(&self.inner).tick(buffer, send);
     }
 
     pub(super) fn state(&self) -> GuestState {
-        let inner = self.lock();
+        let inner = lock(&self.inner);
         let (last_handshake, tx_bytes, rx_bytes, ..) = inner.tunnel.stats();
         GuestState {
             remote: inner.remote,
@@ -127,17 +120,17 @@ impl Guest {
 }
 
 impl Inner {
-    fn tick(&mut self, room: &mut [u8], send: &mut dyn FnMut(Remote, &[u8])) {
-        let result = self.tunnel.update_timers(room);
+    fn tick(&mut self, buffer: &mut [u8], send: &mut dyn FnMut(Remote, &[u8])) {
+        let result = self.tunnel.update_timers(buffer);
         if let (TunnResult::WriteToNetwork(message), Some(remote)) = (result, self.remote) {
             send(remote, message);
         }
     }
 
     /// Sends the packets that were staged until there was a session.
-    fn send_queued(&mut self, room: &mut [u8], send: &mut dyn FnMut(Remote, &[u8])) {
+    fn send_queued(&mut self, buffer: &mut [u8], send: &mut dyn FnMut(Remote, &[u8])) {
         while let (TunnResult::WriteToNetwork(message), Some(remote)) =
-            (self.tunnel.decapsulate(None, &[], room), self.remote)
+            (self.tunnel.decapsulate(None, &[], buffer), self.remote)
         {
             send(remote, message);
         }

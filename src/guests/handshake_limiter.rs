@@ -5,7 +5,7 @@ use std::sync::mpsc::SyncSender;
 
 use boringtun::noise::TunnResult;
 use boringtun::noise::rate_limiter::RateLimiter;
-use boringtun::x25519::{PublicKey, StaticSecret};
+use boringtun::x25519::PublicKey;
 use overlay::Remote;
 use platform::entropy;
 use wire::limiter::PrefixLimiter;
@@ -25,50 +25,25 @@ pub(crate) enum GuestThreadMessage {
     Stop,
 }
 
-/// The host's key pair, and the limits for handshake messages.
+/// The limits for handshake messages.
 pub(super) struct HandshakeLimiter {
-    secret: StaticSecret,
-    public: PublicKey,
-    limiter: Arc<RateLimiter>,
+    /// The tunnels share it.
+    pub(super) limiter: Arc<RateLimiter>,
     budgets: PrefixLimiter,
-    queue: SyncSender<GuestThreadMessage>,
+    /// The queue of the [`super::GuestThread`].
+    pub(super) queue: SyncSender<GuestThreadMessage>,
 }
 
 impl HandshakeLimiter {
-    pub(super) fn new(secret: StaticSecret, queue: SyncSender<GuestThreadMessage>) -> Self {
-        let public = PublicKey::from(&secret);
-        let limiter = Arc::new(RateLimiter::new(&public, WITHOUT_COOKIE_PER_SECOND));
-        Self { secret, public, limiter, budgets: PrefixLimiter::new(PREFIX_LIMITS, entropy::seed()), queue }
-    }
-
-    pub(super) fn secret(&self) -> &StaticSecret {
-        &self.secret
-    }
-
-    pub(super) fn public(&self) -> &PublicKey {
-        &self.public
-    }
-
-    /// The rate limiter that the tunnels share.
-    pub(super) fn limiter(&self) -> &Arc<RateLimiter> {
-        &self.limiter
+    pub(super) fn new(public: &PublicKey, queue: SyncSender<GuestThreadMessage>) -> Self {
+        let limiter = Arc::new(RateLimiter::new(public, WITHOUT_COOKIE_PER_SECOND));
+        Self { limiter, budgets: PrefixLimiter::new(PREFIX_LIMITS, entropy::seed()), queue }
     }
 
     /// Resets the limits. Called once per second.
     pub(super) fn renew(&self) {
         self.limiter.reset_count();
         self.budgets.renew();
-    }
-
-    /// Notifies the thread that the set of guests has changed. If the queue is full, the thread will notice soon
-    /// anyway.
-    pub(super) fn wake(&self) {
-        let _full = self.queue.try_send(GuestThreadMessage::Changed);
-    }
-
-    /// Stops the thread.
-    pub(super) fn stop(&self) {
-        let _has_ended = self.queue.send(GuestThreadMessage::Stop);
     }
 
     /// Checks a handshake message and queues it if it is valid. Its prefix must have budget left. The first MAC proves

@@ -38,6 +38,9 @@ type Table = Vec<Option<Arc<Guest>>>;
 
 /// The guests of a node, for its workers.
 pub(crate) struct Guests {
+    /// The host's key pair.
+    secret: StaticSecret,
+    public: PublicKey,
     table: ArcSwap<Table>,
     handshake_limiter: HandshakeLimiter,
     drops: Arc<Drops>,
@@ -83,13 +86,16 @@ impl Guests {
     /// An empty set of guests for a host with this secret key, and the queue for [`GuestThread::start`].
     pub(crate) fn new(secret: [u8; 32], drops: Arc<Drops>) -> (Arc<Self>, Receiver<GuestThreadMessage>) {
         let (queue, queued_handshakes) = sync_channel(QUEUED_HANDSHAKES_MAX);
-        let handshake_limiter = HandshakeLimiter::new(StaticSecret::from(secret), queue);
-        (Arc::new(Self { table: ArcSwap::default(), handshake_limiter, drops }), queued_handshakes)
+        let secret = StaticSecret::from(secret);
+        let public = PublicKey::from(&secret);
+        let handshake_limiter = HandshakeLimiter::new(&public, queue);
+        let guests = Self { secret, public, table: ArcSwap::default(), handshake_limiter, drops };
+        (Arc::new(guests), queued_handshakes)
     }
 
     /// The host's public key, for the guests' configuration.
     pub(crate) fn public_key(&self) -> GuestKey {
-        GuestKey(self.handshake_limiter.public().to_bytes())
+        GuestKey(self.public.to_bytes())
     }
 
     /// Replaces the set of guests. The tunnels of removed guests stop working immediately.
@@ -98,23 +104,18 @@ impl Guests {
         let mut table = Table::new();
         for (position, hosted) in hosted {
             let at = *position as usize;
-            let known = before.get(at).cloned().flatten().filter(|guest| *guest.key() == hosted.key);
+            let known = before.get(at).cloned().flatten().filter(|guest| guest.key == hosted.key);
             table.resize(table.len().max(at + 1), None);
             table[at] = Some(known.unwrap_or_else(|| Arc::new(self.tunnel(*position, hosted.key))));
         }
         self.table.store(Arc::new(table));
-        self.handshake_limiter.wake();
+        // If the queue is full, the thread will notice the change soon anyway.
+        let _full = self.handshake_limiter.queue.try_send(GuestThreadMessage::Changed);
     }
 
     fn tunnel(&self, position: u32, key: GuestKey) -> Guest {
-        let tunnel = Tunn::new(
-            self.handshake_limiter.secret().clone(),
-            PublicKey::from(key.0),
-            None,
-            None,
-            position,
-            Some(self.handshake_limiter.limiter().clone()),
-        );
+        let limiter = Some(self.handshake_limiter.limiter.clone());
+        let tunnel = Tunn::new(self.secret.clone(), PublicKey::from(key.0), None, None, position, limiter);
         Guest::new(key, tunnel)
     }
 
@@ -167,20 +168,19 @@ impl Guests {
 
     /// The state of the guest at a position.
     pub(crate) fn state(&self, position: u32) -> GuestState {
-        let table = self.table.load();
-        table.get(position as usize).and_then(Option::as_ref).map(|guest| guest.state()).unwrap_or_default()
+        self.at(position).map(|guest| guest.state()).unwrap_or_default()
     }
 
     /// The last known address of each guest.
     pub(crate) fn places(&self) -> Vec<(GuestKey, Candidate)> {
         let table = self.table.load();
-        let place = |guest: &Arc<Guest>| Some((*guest.key(), guest.state().remote?.candidate()?));
+        let place = |guest: &Arc<Guest>| Some((guest.key, guest.state().remote?.candidate()?));
         table.iter().flatten().filter_map(place).collect()
     }
 
     /// The guest with this public key.
     fn by_key(&self, key: &[u8; 32]) -> Option<Arc<Guest>> {
-        self.table.load().iter().flatten().find(|guest| guest.key().0 == *key).cloned()
+        self.table.load().iter().flatten().find(|guest| guest.key.0 == *key).cloned()
     }
 
     fn at(&self, position: u32) -> Option<Arc<Guest>> {

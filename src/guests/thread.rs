@@ -33,31 +33,32 @@ impl GuestThread {
         places: Vec<(GuestKey, Candidate)>,
         send: impl FnMut(Remote, &[u8]) + Send + 'static,
     ) -> std::io::Result<Self> {
-        let mut keeper = Keeper { guests: guests.clone(), send, room: [0; QUEUED_LENGTH_MAX], budget: 0 };
+        let mut handshaker =
+            Handshaker { guests: guests.clone(), send, buffer: [0; QUEUED_LENGTH_MAX], budget: 0 };
         let thread = Builder::new().name("guests".into()).spawn(move || {
-            keeper.begin(&places);
-            keeper.run(&datagrams);
+            handshaker.begin(&places);
+            handshaker.run(&datagrams);
         })?;
         Ok(Self { guests, thread })
     }
 
     /// Stops the thread and waits for its end.
     pub(crate) fn stop(self) {
-        self.guests.handshake_limiter.stop();
+        let _has_ended = self.guests.handshake_limiter.queue.send(GuestThreadMessage::Stop);
         // A panic has already been logged, and nothing else depends on the thread.
         let _failed = self.thread.join();
     }
 }
 
-struct Keeper<S> {
+struct Handshaker<S> {
     guests: Arc<Guests>,
     send: S,
-    room: [u8; QUEUED_LENGTH_MAX],
+    buffer: [u8; QUEUED_LENGTH_MAX],
     /// Handshakes that may still be processed in this second.
     budget: u32,
 }
 
-impl<S: FnMut(Remote, &[u8])> Keeper<S> {
+impl<S: FnMut(Remote, &[u8])> Handshaker<S> {
     fn run(mut self, queued_handshakes: &Receiver<GuestThreadMessage>) {
         let mut next_tick = clock::now();
         let mut next_second = clock::now();
@@ -83,7 +84,7 @@ impl<S: FnMut(Remote, &[u8])> Keeper<S> {
     fn begin(&mut self, places: &[(GuestKey, Candidate)]) {
         for (key, place) in places {
             if let Some(guest) = self.guests.by_key(&key.0) {
-                guest.begin(Remote::udp(place.socket_address()), &mut self.room, &mut self.send);
+                guest.begin(Remote::udp(place.socket_address()), &mut self.buffer, &mut self.send);
             }
         }
     }
@@ -102,7 +103,7 @@ impl<S: FnMut(Remote, &[u8])> Keeper<S> {
 
     fn tick(&mut self) {
         for guest in self.guests.table.load().iter().flatten() {
-            guest.tick(&mut self.room, &mut self.send);
+            guest.tick(&mut self.buffer, &mut self.send);
         }
     }
 
@@ -112,7 +113,7 @@ impl<S: FnMut(Remote, &[u8])> Keeper<S> {
         let guest = if is_within { self.guest_of(message) } else { None };
         let ip = remote.address().map(|address| address.ip());
         let is_taken =
-            guest.is_some_and(|g| g.process_handshake(message, remote, ip, &mut self.room, &mut self.send));
+            guest.is_some_and(|g| g.process_handshake(message, remote, ip, &mut self.buffer, &mut self.send));
         if !is_taken {
             self.guests.drops.count(DropReason::Guest);
         }
@@ -120,12 +121,10 @@ impl<S: FnMut(Remote, &[u8])> Keeper<S> {
 
     /// The guest that sent an initiation, or whose handshake the message continues.
     fn guest_of(&self, message: &[u8]) -> Option<Arc<Guest>> {
-        let handshake_limiter = &self.guests.handshake_limiter;
         match Tunn::parse_incoming_packet(message).ok()? {
             Packet::HandshakeInit(initiation) => {
                 let half =
-                    parse_handshake_anon(handshake_limiter.secret(), handshake_limiter.public(), &initiation)
-                        .ok()?;
+                    parse_handshake_anon(&self.guests.secret, &self.guests.public, &initiation).ok()?;
                 self.guests.by_key(&half.peer_static_public)
             }
             Packet::HandshakeResponse(response) => self.guests.at(response.receiver_idx >> 8),

@@ -11,8 +11,6 @@
 //! a mapping works: it is a candidate like any other.
 
 mod actor;
-mod nat_pmp;
-mod pcp;
 mod report;
 mod router;
 mod upnp;
@@ -21,12 +19,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::num::NonZeroU16;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinHandle;
+use tokio::sync::{mpsc, watch};
 
 pub use report::{MappingOutcome, Report, RouterResponse};
 
 use super::limits::{CLOSE_WAIT, EVENTS_MAX, LEASE};
+use crate::sync::Task;
 
 /// A protocol for port mappings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -119,10 +117,9 @@ pub enum Event {
 #[derive(Debug)]
 pub struct PortMapping {
     network: watch::Sender<Option<GatewayLink>>,
+    /// Closing this makes the actor release the mapping and stop.
     events: mpsc::Receiver<Event>,
-    /// Dropping this stops the actor.
-    closing: Option<oneshot::Sender<()>>,
-    task: JoinHandle<()>,
+    task: Task,
 }
 
 impl PortMapping {
@@ -132,9 +129,7 @@ impl PortMapping {
     pub fn start(params: Params) -> Self {
         let (network, network_updates) = watch::channel(None);
         let (events_out, events) = mpsc::channel(EVENTS_MAX);
-        let (closing, closed) = oneshot::channel();
-        let task = tokio::spawn(actor::run(params, network_updates, events_out, closed));
-        Self { network, events, closing: Some(closing), task }
+        Self { network, events, task: Task(tokio::spawn(actor::run(params, network_updates, events_out))) }
     }
 
     /// Sets the network. Call this at the start and after each change of addresses or routes, with `None` if there is
@@ -156,15 +151,8 @@ impl PortMapping {
     /// Releases the mapping and stops the actor. Takes at most 2 s, or 4 s if a request is in progress.
     pub async fn close(mut self) {
         self.events.close();
-        drop(self.closing.take());
         // Twice: for a request in progress, and for the release.
-        let _late = tokio::time::timeout(CLOSE_WAIT * 2, &mut self.task).await;
-    }
-}
-
-impl Drop for PortMapping {
-    fn drop(&mut self) {
-        self.task.abort();
+        let _late = tokio::time::timeout(CLOSE_WAIT * 2, &mut self.task.0).await;
     }
 }
 

@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use platform::durable::{self, sync_directory};
 use zeroize::Zeroizing;
 
-use super::erase::{erase, is_temporary};
-use super::error::{Precaution, StoreError};
+use super::error::StoreError;
 use super::reserve::RESERVE_FILE;
 use super::{CONTENT_SIZE_MAX, EXTENSION, StateFile, frame};
 use platform::file::{give_to_root, is_open_to_others, make_directory_private, mode, owner};
@@ -29,15 +28,6 @@ pub struct StateDirectory {
     _lock: StateLock,
 }
 
-/// The result of [`StateDirectory::wipe`].
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Wiped {
-    /// Names of the files that were overwritten and removed.
-    pub removed: Vec<String>,
-    /// Names of files that are not ours. They were kept, and so was the directory.
-    pub left: Vec<String>,
-}
-
 impl StateDirectory {
     /// Opens the directory at `path`. Creates it and its parents with mode 0700 if they do not exist, and removes
     /// temporary files of interrupted writes.
@@ -49,7 +39,7 @@ impl StateDirectory {
         durable::create_directory(path, 0o700).map_err(|error| {
             // `path` is a file.
             if error.kind() == io::ErrorKind::AlreadyExists {
-                StoreError::NotADirectory { path: path.to_owned() }
+                StoreError::NotADirectory(path.to_owned())
             } else {
                 StoreError::new(path, error)
             }
@@ -61,7 +51,9 @@ impl StateDirectory {
         }
         let lock = StateLock::acquire(path).map_err(|error| StoreError::of_lock(path, error))?;
         let directory = Self { path: path.to_owned(), _lock: lock };
-        directory.remove_leftovers()?;
+        for name in directory.names()?.iter().filter(|name| is_temporary(name)) {
+            let _disk_may_be_read_only = erase(&path.join(name));
+        }
         Ok(directory)
     }
 
@@ -99,11 +91,10 @@ impl StateDirectory {
     pub fn refuse_later(&self) -> Result<(), StoreError> {
         for name in self.names()?.into_iter().filter(|name| name.ends_with(EXTENSION)) {
             let path = self.path.join(name);
-            let mut beginning = [0; frame::BEGINNING_SIZE];
-            let read = File::open(&path).and_then(|mut file| read_up_to(&mut file, &mut beginning));
+            let beginning = File::open(&path).and_then(|file| read_up_to(file, frame::BEGINNING_SIZE));
             // Ignore unreadable files here. [`StateDirectory::read`] reports them when they are needed.
-            if read.is_ok_and(|length| frame::is_later(&beginning[..length])) {
-                return Err(StoreError::Later { path });
+            if beginning.is_ok_and(|beginning| frame::is_later(&beginning)) {
+                return Err(StoreError::Later(path));
             }
         }
         Ok(())
@@ -116,7 +107,7 @@ impl StateDirectory {
     pub fn read(&self, file: StateFile) -> Result<Option<Zeroizing<Vec<u8>>>, StoreError> {
         let path = self.copy_of(file).unwrap_or_else(|| self.path_of(file));
         let os = |error| StoreError::new(&path, error);
-        let mut opened = match File::open(&path) {
+        let opened = match File::open(&path) {
             Ok(opened) => opened,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(os(error)),
@@ -124,16 +115,12 @@ impl StateDirectory {
         let metadata = opened.metadata().map_err(os)?;
         check_owner(&path, &metadata)?;
         if is_open_to_others(&metadata) {
-            return Err(too_open(&path, &metadata, Precaution::File));
+            return Err(too_open(&path, &metadata));
         }
-        // One extra byte detects a file that grows while it is read. The vector must never be reallocated, because that
-        // would leave copies of keys in memory.
-        let size = usize::try_from(metadata.len()).unwrap_or(usize::MAX).min(frame::FRAME_SIZE_MAX) + 1;
-        let mut bytes = Zeroizing::new(vec![0; size]);
-        let length = read_up_to(&mut opened, &mut bytes).map_err(os)?;
+        let bytes = read_frame(opened, &metadata).map_err(os)?;
         let corrupt =
             |damage| StoreError::Corrupt { path: path.clone(), damage, is_precious: file.is_precious };
-        frame::open(file, &bytes[..length]).map(Some).map_err(corrupt)
+        frame::open(file, &bytes).map(Some).map_err(corrupt)
     }
 
     /// Atomically replaces the content of `file`. After an error, a crash or a power failure, the file has either the
@@ -144,7 +131,7 @@ impl StateDirectory {
     pub fn write(&self, file: StateFile, content: &[u8]) -> Result<(), StoreError> {
         let path = self.path_of(file);
         if content.len() > CONTENT_SIZE_MAX {
-            return Err(StoreError::TooLarge { path, size: content.len() });
+            return Err(StoreError::TooLarge(path, content.len()));
         }
         durable::write(&path, &frame::seal(file, content), durable::PRIVATE)
             .map_err(|error| StoreError::new(&path, error))
@@ -157,7 +144,7 @@ impl StateDirectory {
     pub fn set_aside(&self, file: StateFile) -> Result<PathBuf, StoreError> {
         let path = self.path_of(file);
         if file.is_precious {
-            return Err(StoreError::Precious { path });
+            return Err(StoreError::Precious(path));
         }
         let numbered = |n| self.path.join(format!("{}{CORRUPT}{n}", file.file_name()));
         let aside =
@@ -184,19 +171,19 @@ impl StateDirectory {
     }
 
     /// Removes all our files, including damaged copies and the lock. Removes the directory too if nothing else is in
-    /// it. File contents are overwritten first, although the file system may still keep copies.
+    /// it. File contents are overwritten first, although the file system may still keep copies. Returns the names of
+    /// the files that are not ours.
     ///
     /// # Errors
     /// [`StoreError`]; files that were not reached are kept.
-    pub fn wipe(self) -> Result<Wiped, StoreError> {
-        let mut wiped = Wiped::default();
+    pub fn wipe(self) -> Result<Vec<String>, StoreError> {
+        let mut left = Vec::new();
         for name in self.names()? {
             if is_ours(&name) || name == RESERVE_FILE {
                 let path = self.path.join(&name);
                 erase(&path).map_err(|error| StoreError::new(&path, error))?;
-                wiped.removed.push(name);
             } else if name != LOCK_FILE {
-                wiped.left.push(name);
+                left.push(name);
             }
         }
         for copy in self.copies() {
@@ -206,26 +193,18 @@ impl StateDirectory {
         let lock = self.path.join(LOCK_FILE);
         if lock.exists() {
             fs::remove_file(&lock).map_err(|error| StoreError::new(&lock, error))?;
-            wiped.removed.push(LOCK_FILE.to_owned());
         }
-        if wiped.left.is_empty() {
+        if left.is_empty() {
             // A mount point, or a directory whose parent belongs to another user, cannot be removed. It is left empty.
             let _ = fs::remove_dir(&self.path);
         } else {
             sync_directory(&self.path).map_err(|error| StoreError::new(&self.path, error))?;
         }
-        Ok(wiped)
+        Ok(left)
     }
 
     fn path_of(&self, file: StateFile) -> PathBuf {
         file.path_in(&self.path)
-    }
-
-    fn remove_leftovers(&self) -> Result<(), StoreError> {
-        for name in self.names()?.iter().filter(|name| is_temporary(name)) {
-            let _disk_may_be_read_only = erase(&self.path.join(name));
-        }
-        Ok(())
     }
 
     /// Sorted names of all directory entries. Invalid UTF-8 is replaced.
@@ -248,6 +227,23 @@ pub(super) fn is_ours(name: &str) -> bool {
     name.ends_with(EXTENSION) || is_set_aside() || is_temporary(name)
 }
 
+/// Whether `name` is that of a temporary file.
+pub(super) fn is_temporary(name: &str) -> bool {
+    name.starts_with('.') && name.contains(&format!("{EXTENSION}{}", durable::TEMPORARY))
+}
+
+/// Overwrites a file with zeros before removing it. The file system may still keep copies.
+fn erase(path: &Path) -> io::Result<()> {
+    if let Ok(mut file) = File::options().write(true).open(path) {
+        let length = file.metadata()?.len();
+        let zeros = io::copy(&mut io::repeat(0).take(length), &mut file);
+        if zeros.is_ok() {
+            let _ = file.sync_all();
+        }
+    }
+    fs::remove_file(path)
+}
+
 fn check_owner(path: &Path, metadata: &fs::Metadata) -> Result<(), StoreError> {
     let owner = owner(metadata);
     let us = effective_uid();
@@ -258,27 +254,36 @@ fn check_owner(path: &Path, metadata: &fs::Metadata) -> Result<(), StoreError> {
 fn restrict_to_owner(path: &Path, metadata: &fs::Metadata) -> Result<(), StoreError> {
     let os = |error| StoreError::new(path, error);
     if fs::read_dir(path).map_err(os)?.next().is_some() {
-        return Err(too_open(path, metadata, Precaution::Directory));
+        return Err(too_open(path, metadata));
     }
     make_directory_private(path).map_err(os)
 }
 
-fn too_open(path: &Path, metadata: &fs::Metadata, precaution: Precaution) -> StoreError {
-    StoreError::TooOpen { path: path.to_owned(), mode: mode(metadata) & 0o777, precaution }
+fn too_open(path: &Path, metadata: &fs::Metadata) -> StoreError {
+    let wanted = if metadata.is_dir() { 0o700 } else { 0o600 };
+    StoreError::TooOpen { path: path.to_owned(), mode: mode(metadata) & 0o777, wanted }
 }
 
-/// Reads until `buffer` is full or the file ends. Returns the number of bytes read.
-pub(super) fn read_up_to(file: &mut File, buffer: &mut [u8]) -> io::Result<usize> {
+/// Reads a state file, up to the maximum size of a frame. One extra byte detects a file that grows while it is read.
+pub(super) fn read_frame(file: File, metadata: &fs::Metadata) -> io::Result<Zeroizing<Vec<u8>>> {
+    read_up_to(file, usize::try_from(metadata.len()).unwrap_or(usize::MAX).min(frame::FRAME_SIZE_MAX) + 1)
+}
+
+/// Reads until the file ends, or `size` bytes are read.
+fn read_up_to(mut file: File, size: usize) -> io::Result<Zeroizing<Vec<u8>>> {
+    // The vector must never be reallocated, because that would leave copies of keys in memory.
+    let mut bytes = Zeroizing::new(vec![0; size]);
     let mut length = 0;
-    while length < buffer.len() {
-        match file.read(&mut buffer[length..]) {
+    while length < size {
+        match file.read(&mut bytes[length..]) {
             Ok(0) => break,
             Ok(n) => length += n,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
     }
-    Ok(length)
+    bytes.truncate(length);
+    Ok(bytes)
 }
 
 #[cfg(test)]

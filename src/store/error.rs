@@ -15,13 +15,12 @@ pub enum StoreError {
     #[error(transparent)]
     AlreadyRunning(LockError),
     /// The path, or a parent of it, is a file.
-    #[error("{} is not a directory: choose another --state-dir", .path.display())]
-    NotADirectory {
-        /// The requested path.
-        path: PathBuf,
-    },
+    #[error("{0} is not a directory: choose another --state-dir")]
+    NotADirectory(PathBuf),
     /// The directory or a file in it belongs to another user.
-    #[error("{} belongs to user {owner}, but hopmesh runs as user {us}: run hopmesh as that user, or change the owner with `chown`", .path.display())]
+    #[error(
+        "{path} belongs to user {owner}, but hopmesh runs as user {us}: run hopmesh as that user, or change the owner with `chown`"
+    )]
     WrongOwner {
         /// The directory or file.
         path: PathBuf,
@@ -31,31 +30,23 @@ pub enum StoreError {
         us: u32,
     },
     /// Other users can access the directory or file, which contains keys.
-    #[error("{} is accessible to other users (mode {mode:03o}): run `chmod {} {}`", .path.display(), .precaution.mode(), .path.display())]
+    #[error("{path} is accessible to other users (mode {mode:03o}): run `chmod {wanted:o} {path}`")]
     TooOpen {
         /// The directory or file.
         path: PathBuf,
         /// Its permission bits.
         mode: u32,
-        /// Determines the mode that it should have.
-        precaution: Precaution,
+        /// The bits that it should have.
+        wanted: u32,
     },
-    /// Permissions or a read-only file system prevent writing.
-    #[error("{} is not writable: {source}; {}", .path.display(), unlock(.source))]
-    Unwritable {
-        /// The directory or file.
-        path: PathBuf,
-        /// The system error.
-        source: io::Error,
-    },
+    /// Permissions or a read-only file system prevent writing to the path.
+    #[error("{0} is not writable: {1}; {remedy}", remedy = unlock(.1))]
+    Unwritable(PathBuf, #[source] io::Error),
     /// The disk or the quota is full. The previous content is kept.
-    #[error("no space is left to write {}: free some; the previous state is kept", .path.display())]
-    Full {
-        /// The directory or file.
-        path: PathBuf,
-    },
+    #[error("no space is left to write {0}: free some; the previous state is kept")]
+    Full(PathBuf),
     /// The content of the file differs from what was written.
-    #[error("{} is damaged ({damage}): {}", .path.display(), advice(*.is_precious))]
+    #[error("{path} is damaged ({damage}): {}", advice(*.is_precious))]
     Corrupt {
         /// The file.
         path: PathBuf,
@@ -65,51 +56,19 @@ pub enum StoreError {
         is_precious: bool,
     },
     /// A later version of Hopmesh wrote the file.
-    #[error("{} was written by a later version of Hopmesh: install that version again, or a later one; nothing was changed", .path.display())]
-    Later {
-        /// The file.
-        path: PathBuf,
-    },
+    #[error(
+        "{0} was written by a later version of Hopmesh: install that version again, or a later one; nothing was changed"
+    )]
+    Later(PathBuf),
     /// The file can only be restored from a backup, so it is not set aside.
-    #[error("{} can only be restored from a backup, so it is not set aside", .path.display())]
-    Precious {
-        /// The file.
-        path: PathBuf,
-    },
-    /// The content exceeds [`super::CONTENT_SIZE_MAX`].
-    #[error("{} would have {size} bytes, which is too large for a state file", .path.display())]
-    TooLarge {
-        /// The file.
-        path: PathBuf,
-        /// Size of the content, in bytes.
-        size: usize,
-    },
-    /// Any other system error.
-    #[error("cannot use {}: {source}; check `dmesg` for the reason", .path.display())]
-    Os {
-        /// The directory or file.
-        path: PathBuf,
-        /// The system error.
-        source: io::Error,
-    },
-}
-
-/// A part of the state that must be protected from other users.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Precaution {
-    /// The directory: mode 0700.
-    Directory,
-    /// A file in it: mode 0600.
-    File,
-}
-
-impl Precaution {
-    fn mode(self) -> &'static str {
-        match self {
-            Self::Directory => "700",
-            Self::File => "600",
-        }
-    }
+    #[error("{0} can only be restored from a backup, so it is not set aside")]
+    Precious(PathBuf),
+    /// The file's content would have this many bytes, which exceeds [`super::CONTENT_SIZE_MAX`].
+    #[error("{0} would have {1} bytes, which is too large for a state file")]
+    TooLarge(PathBuf, usize),
+    /// Any other system error at the path.
+    #[error("cannot use {0}: {1}; check `dmesg` for the reason")]
+    Os(PathBuf, #[source] io::Error),
 }
 
 fn advice(is_precious: bool) -> &'static str {
@@ -133,13 +92,13 @@ impl StoreError {
     pub(super) fn new(path: &Path, source: io::Error) -> Self {
         let path = path.to_owned();
         if source.kind() == NotADirectory {
-            Self::NotADirectory { path }
+            Self::NotADirectory(path)
         } else if matches!(source.kind(), StorageFull | QuotaExceeded) {
-            Self::Full { path }
+            Self::Full(path)
         } else if matches!(source.kind(), PermissionDenied | ReadOnlyFilesystem) {
-            Self::Unwritable { path, source }
+            Self::Unwritable(path, source)
         } else {
-            Self::Os { path, source }
+            Self::Os(path, source)
         }
     }
 

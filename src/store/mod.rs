@@ -8,7 +8,6 @@
 
 mod deferred;
 mod directory;
-mod erase;
 mod error;
 mod frame;
 mod journal;
@@ -19,8 +18,8 @@ use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
 
-pub use directory::{StateDirectory, Wiped};
-pub use error::{Precaution, StoreError};
+pub use directory::StateDirectory;
+pub use error::StoreError;
 pub use frame::Damage;
 pub use journal::open_journal;
 pub use survey::{Found, survey};

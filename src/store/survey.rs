@@ -5,11 +5,9 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use super::directory::is_ours;
-use super::erase::is_temporary;
+use super::directory::{is_ours, is_temporary, read_frame};
 use super::{Damage, EXTENSION, frame};
 use platform::file::{is_open_to_others, mode};
-use zeroize::Zeroizing;
 
 /// Maximum number of directory entries to inspect. A node has about a dozen.
 const ENTRIES_MAX: usize = 1000;
@@ -46,7 +44,7 @@ pub fn survey(path: &Path) -> io::Result<Vec<(String, Found)>> {
         if !is_ours(&name) {
             continue;
         }
-        match look(&entry.path(), &name) {
+        match inspect(&entry.path(), &name) {
             Ok(Some(file)) => found.push((name, file)),
             // A temporary file that is still being written.
             Ok(None) => {}
@@ -58,7 +56,7 @@ pub fn survey(path: &Path) -> io::Result<Vec<(String, Found)>> {
     Ok(found)
 }
 
-fn look(path: &Path, name: &str) -> io::Result<Option<Found>> {
+fn inspect(path: &Path, name: &str) -> io::Result<Option<Found>> {
     let metadata = fs::symlink_metadata(path)?;
     if is_temporary(name) {
         // After the clock was set back, files can have a modification time in the future. They are not being written.
@@ -69,10 +67,8 @@ fn look(path: &Path, name: &str) -> io::Result<Option<Found>> {
     if is_open_to_others(&metadata) {
         return Ok(Some(Found::Exposed(mode(&metadata))));
     }
-    let size = usize::try_from(metadata.len()).unwrap_or(usize::MAX).min(frame::FRAME_SIZE_MAX) + 1;
-    let mut bytes = Zeroizing::new(vec![0; size]);
-    let length = super::directory::read_up_to(&mut File::open(path)?, &mut bytes)?;
-    Ok(Some(match frame::open_named(stem.as_bytes(), &bytes[..length]) {
+    let bytes = read_frame(File::open(path)?, &metadata)?;
+    Ok(Some(match frame::open_named(stem.as_bytes(), &bytes) {
         Ok(_content) => Found::Whole,
         Err(damage) => Found::Damaged(damage),
     }))

@@ -14,17 +14,15 @@ mod outbound;
 mod server;
 mod upgrade;
 
-use std::fmt;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 
+use crate::sync::{Task, lock};
 use admission::Ledger;
 use limits::{EVENTS_MAX, Timing};
-use outbound::Outbound;
 
 pub use limits::{ACCEPTED_MAX, ACCEPTED_PER_PREFIX_MAX, DATAGRAM_LENGTH_MAX, DIALLED_MAX};
 pub use outbound::{SendError, StreamSender};
@@ -61,52 +59,41 @@ pub enum StreamEvent {
 }
 
 /// The reason why a stream has closed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CloseReason {
     /// The other end has closed it.
+    #[error("the other end closed the stream")]
     Ended,
     /// Nothing has arrived for too long, not even the answer to a ping.
+    #[error("nothing was received for too long")]
     Idle,
     /// The other end has accepted no data for too long.
+    #[error("the other end does not read")]
     Stuck,
     /// The other end has sent something other than datagrams: text, an oversized message, or an invalid WebSocket
     /// frame.
+    #[error("the received data is not a datagram")]
     NoDatagrams,
     /// Dialled, but no node has answered in time.
+    #[error("no answer")]
     NoAnswer,
     /// Dialled, but the server is not a node that accepts streams.
+    #[error("the server is not a Hopmesh node")]
     NoNode,
     /// A system error.
+    #[error("{0}")]
     Os(io::ErrorKind),
-}
-
-impl fmt::Display for CloseReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Ended => "the other end closed the stream",
-            Self::Idle => "nothing was received for too long",
-            Self::Stuck => "the other end does not read",
-            Self::NoDatagrams => "the received data is not a datagram",
-            Self::NoAnswer => "no answer",
-            Self::NoNode => "the server is not a Hopmesh node",
-            Self::Os(kind) => return write!(f, "{kind}"),
-        })
-    }
 }
 
 /// The state that the tasks of all connections share.
 struct Shared {
-    outbound: Arc<Outbound>,
+    outbound: Arc<StreamSender>,
     ledger: Mutex<Ledger>,
     events: mpsc::Sender<StreamEvent>,
     timing: Timing,
 }
 
 impl Shared {
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sends an event to the owner, and waits if the queue is full. The event is lost if there is no owner.
     async fn emit(&self, event: StreamEvent) {
         let _no_owner = self.events.send(event).await;
@@ -116,8 +103,9 @@ impl Shared {
 /// All streams of this node. Requires a tokio runtime. Dropping this closes all streams.
 pub struct Streams {
     shared: Arc<Shared>,
+    /// When this is dropped, the tasks of the streams end by themselves.
     events: mpsc::Receiver<StreamEvent>,
-    accepting: Option<JoinHandle<()>>,
+    _accepting: Option<Task>,
     port: Option<u16>,
 }
 
@@ -129,16 +117,12 @@ impl Streams {
     }
 
     fn with_timing(server: Option<StreamServer>, timing: Timing) -> Self {
-        let (to_events, events) = mpsc::channel(EVENTS_MAX);
-        let shared = Arc::new(Shared {
-            outbound: Arc::default(),
-            ledger: Mutex::default(),
-            events: to_events,
-            timing,
-        });
+        let (sender, events) = mpsc::channel(EVENTS_MAX);
+        let shared = Shared { outbound: Arc::default(), ledger: Mutex::default(), events: sender, timing };
+        let shared = Arc::new(shared);
         let port = server.as_ref().map(StreamServer::port);
-        let accepting = server.map(|server| tokio::spawn(server.serve(Arc::clone(&shared))));
-        Self { shared, events, accepting, port }
+        let accepting = server.map(|server| Task(tokio::spawn(server.serve(Arc::clone(&shared)))));
+        Self { shared, events, _accepting: accepting, port }
     }
 
     /// Waits for the next event. Cancel-safe.
@@ -150,7 +134,7 @@ impl Streams {
     /// wait in its queue. Returns `None` if there are [`DIALLED_MAX`] dialled streams already.
     #[must_use]
     pub fn dial(&self, remote: SocketAddr) -> Option<u32> {
-        let permit = self.shared.ledger().dial()?;
+        let permit = lock(&self.shared.ledger).dial()?;
         let stream = self.shared.outbound.register();
         let number = stream.number;
         tokio::spawn(connection::dial(Arc::clone(&self.shared), permit, stream, remote));
@@ -165,8 +149,8 @@ impl Streams {
 
     /// Returns a handle with which any thread can send datagrams.
     #[must_use]
-    pub fn sender(&self) -> StreamSender {
-        StreamSender::new(Arc::clone(&self.shared.outbound))
+    pub fn sender(&self) -> Arc<StreamSender> {
+        Arc::clone(&self.shared.outbound)
     }
 
     /// The TCP port on which streams are accepted, if any.
@@ -178,16 +162,7 @@ impl Streams {
     /// The numbers of accepted and of dialled streams, including those that are not open yet.
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
-        self.shared.ledger().counts()
-    }
-}
-
-impl Drop for Streams {
-    fn drop(&mut self) {
-        if let Some(accepting) = &self.accepting {
-            accepting.abort();
-        }
-        // The tasks of the streams end by themselves, because the receiver of their events is gone.
+        lock(&self.shared.ledger).counts()
     }
 }
 

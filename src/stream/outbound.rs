@@ -26,28 +26,26 @@ pub enum SendError {
     TooLong,
 }
 
-/// Sends datagrams over streams from any thread.
-#[derive(Clone)]
+/// The queues of all streams, which any thread may fill.
+#[derive(Default)]
 pub struct StreamSender {
-    outbound: Arc<Outbound>,
+    table: ArcSwap<BTreeMap<u32, Queue>>,
+    last_number: AtomicU32,
+    dropped: AtomicU64,
 }
 
 impl StreamSender {
-    pub(super) fn new(outbound: Arc<Outbound>) -> Self {
-        Self { outbound }
-    }
-
     /// Queues a datagram for the stream with this number. Never waits.
     ///
     /// # Errors
     /// [`SendError`]. The datagram is dropped and counted.
     pub fn try_send(&self, number: u32, bytes: Vec<u8>) -> Result<(), SendError> {
-        let queued = match self.outbound.table.load().get(&number) {
+        let queued = match self.table.load().get(&number) {
             Some(queue) => queue.push(bytes),
             None => Err(SendError::NoStream),
         };
         if queued.is_err() {
-            self.outbound.dropped.fetch_add(1, Relaxed);
+            self.dropped.fetch_add(1, Relaxed);
         }
         queued
     }
@@ -55,16 +53,34 @@ impl StreamSender {
     /// The number of datagrams that [`StreamSender::try_send`] has rejected, on all streams since the start.
     #[must_use]
     pub fn dropped(&self) -> u64 {
-        self.outbound.dropped.load(Relaxed)
+        self.dropped.load(Relaxed)
     }
-}
 
-/// The queues of all streams.
-#[derive(Default)]
-pub(super) struct Outbound {
-    table: ArcSwap<BTreeMap<u32, Queue>>,
-    last_number: AtomicU32,
-    dropped: AtomicU64,
+    /// Registers a new stream with an unused number.
+    pub(super) fn register(self: &Arc<Self>) -> Registered {
+        let (to_datagrams, datagrams) = mpsc::channel(QUEUE_LENGTH_MAX);
+        let queue = Queue { datagrams: to_datagrams, bytes: Arc::default(), stop: Arc::default() };
+        let number = loop {
+            let number = self.last_number.fetch_add(1, Relaxed).wrapping_add(1);
+            if number != 0 && !self.table.load().contains_key(&number) {
+                break number;
+            }
+        };
+        self.table.rcu(|table| {
+            let mut table = BTreeMap::clone(table);
+            table.insert(number, queue.clone());
+            table
+        });
+        let Queue { bytes, stop, .. } = queue;
+        Registered { number, datagrams, bytes, stop, outbound: Arc::clone(self) }
+    }
+
+    /// Signals the task of a stream to end.
+    pub(super) fn close(&self, number: u32) {
+        if let Some(queue) = self.table.load().get(&number) {
+            queue.stop.notify_one();
+        }
+    }
 }
 
 /// The sender's side of one queue.
@@ -99,41 +115,13 @@ fn refusal(error: mpsc::error::TrySendError<Vec<u8>>) -> SendError {
     }
 }
 
-impl Outbound {
-    /// Registers a new stream with an unused number.
-    pub(super) fn register(self: &Arc<Self>) -> Registered {
-        let (to_datagrams, datagrams) = mpsc::channel(QUEUE_LENGTH_MAX);
-        let queue = Queue { datagrams: to_datagrams, bytes: Arc::default(), stop: Arc::default() };
-        let number = loop {
-            let number = self.last_number.fetch_add(1, Relaxed).wrapping_add(1);
-            if number != 0 && !self.table.load().contains_key(&number) {
-                break number;
-            }
-        };
-        self.table.rcu(|table| {
-            let mut table = BTreeMap::clone(table);
-            table.insert(number, queue.clone());
-            table
-        });
-        let Queue { bytes, stop, .. } = queue;
-        Registered { number, datagrams, bytes, stop, outbound: Arc::clone(self) }
-    }
-
-    /// Signals the task of a stream to end.
-    pub(super) fn close(&self, number: u32) {
-        if let Some(queue) = self.table.load().get(&number) {
-            queue.stop.notify_one();
-        }
-    }
-}
-
 /// The stream's side of its queue. Dropping it removes the stream from the table.
 pub(super) struct Registered {
     pub(super) number: u32,
     datagrams: mpsc::Receiver<Vec<u8>>,
     bytes: Arc<AtomicUsize>,
     stop: Arc<Notify>,
-    outbound: Arc<Outbound>,
+    outbound: Arc<StreamSender>,
 }
 
 impl Registered {
@@ -173,9 +161,9 @@ impl Drop for Registered {
 mod tests {
     use super::*;
 
-    fn stream() -> (StreamSender, Registered) {
-        let outbound = Arc::new(Outbound::default());
-        (StreamSender::new(Arc::clone(&outbound)), outbound.register())
+    fn stream() -> (Arc<StreamSender>, Registered) {
+        let outbound = Arc::new(StreamSender::default());
+        (outbound.clone(), outbound.register())
     }
 
     #[test]
@@ -215,7 +203,7 @@ mod tests {
 
     #[test]
     fn stream_numbers_in_use_are_skipped_after_wrapping() {
-        let outbound = Arc::new(Outbound::default());
+        let outbound = Arc::new(StreamSender::default());
         let first = outbound.register();
         let second = outbound.register();
         assert_eq!((first.number, second.number), (1, 2));

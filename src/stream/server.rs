@@ -9,6 +9,7 @@ use tokio::net::TcpListener;
 use super::Shared;
 use super::connection;
 use super::limits::{ACCEPT_PAUSE, BACKLOG};
+use crate::sync::lock;
 use platform::clock;
 
 /// A TCP socket that accepts streams.
@@ -69,7 +70,7 @@ impl StreamServer {
             match self.listener.accept().await {
                 Ok((stream, remote)) => {
                     let remote = SocketAddr::new(remote.ip().to_canonical(), remote.port());
-                    let admitted = shared.ledger().accept(remote.ip(), clock::now());
+                    let admitted = lock(&shared.ledger).accept(remote.ip(), clock::now());
                     match admitted {
                         Ok(permit) => {
                             tokio::spawn(connection::accept(Arc::clone(&shared), permit, stream, remote));

@@ -4,12 +4,12 @@
 use overlay::fastpath::{Coalescer, Inbound, inbound};
 use overlay::{DropReason, Port, Remote, SocketId, Tables};
 use std::ops::Range;
-use std::sync::PoisonError;
 use wire::datagram::is_measure;
 use wire::offload::Offload;
 
 use super::{Buffers, Lane, READ_BYTES_MAX, READS_MAX, ToNode, Worker};
 use crate::reach::stun::{self, looks_like_stun};
+use crate::sync::lock;
 use platform::clock;
 use platform::device::{Device, Offloads};
 use platform::udp::{Family, SEGMENT_BATCHES_MAX};
@@ -135,10 +135,7 @@ impl<D: Device> Worker<D> {
     /// clock read and a lock.
     fn take_stun(&self, datagram: &[u8], remote: Remote) {
         let Some(from) = remote.address() else { return };
-        let answer = {
-            let mut budget = self.shared.stun_budget.lock().unwrap_or_else(PoisonError::into_inner);
-            stun::answer(datagram, from, &mut budget, clock::now())
-        };
+        let answer = stun::answer(datagram, from, &mut lock(&self.shared.stun_budget), clock::now());
         if let Some(answer) = answer {
             self.shared.send(remote, &answer);
         } else if self.shared.asks_stun && stun::response_transaction(datagram).is_some() {

@@ -90,7 +90,7 @@ pub(crate) struct Shared {
     pub(crate) tables: ArcSwap<Tables>,
     pub(crate) drops: Arc<Drops>,
     /// Sends datagrams over TCP.
-    pub(crate) streams: Option<StreamSender>,
+    pub(crate) streams: Option<Arc<StreamSender>>,
     /// Set by a worker when it reports fragmentation, cleared when the Node handles the report.
     pub(crate) too_long_reported: AtomicBool,
     /// Whether we query STUN servers. If not, their answers are unexpected.
@@ -117,11 +117,12 @@ impl Shared {
     pub(crate) fn new(
         node: &mut Node,
         udp: Udp,
-        streams: Option<StreamSender>,
+        streams: Option<Arc<StreamSender>>,
         guests: Arc<Guests>,
         to_worker: mpsc::SyncSender<ToWorker>,
         settings: &config::Settings,
     ) -> io::Result<Self> {
+        let workers = count(settings.interface.workers).get();
         Ok(Self {
             udp,
             tables: ArcSwap::new(node.snapshot()),
@@ -130,14 +131,12 @@ impl Shared {
             too_long_reported: AtomicBool::new(false),
             guests,
             to_worker,
-            devices: Arc::new(Devices::new(count(settings.interface.workers).get())?),
+            devices: Arc::new(Devices::new(workers)?),
             asks_stun: !settings.stun.servers.is_empty(),
             is_realtime: settings.interface.realtime,
             stun_budget: Mutex::new(stun::budget()),
             report_budget: Mutex::new(stun::budget()),
-            wakes: (0..count(settings.interface.workers).get())
-                .map(|_| Wake::new())
-                .collect::<io::Result<_>>()?,
+            wakes: (0..workers).map(|_| Wake::new()).collect::<io::Result<_>>()?,
             stop: AtomicBool::new(false),
         })
     }

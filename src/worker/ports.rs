@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 use std::ops::Range;
-use std::sync::PoisonError;
 
 use overlay::fastpath::{Coalescer, Opened, Outbound, SegmentBatch, for_guest, outbound, sum, whole_packets};
 use overlay::{DropReason, Port, Remote, Tables};
@@ -12,6 +11,7 @@ use wire::packet::Packet;
 use wire::reset::tcp_reset;
 
 use super::{Buffers, Sending, ToNode, Worker};
+use crate::sync::lock;
 use platform::clock;
 use platform::device::Device;
 
@@ -180,6 +180,6 @@ impl<D: Device> Worker<D> {
     }
 
     fn may_report(&self, to: IpAddr) -> bool {
-        self.shared.report_budget.lock().unwrap_or_else(PoisonError::into_inner).take(to, clock::now())
+        lock(&self.shared.report_budget).take(to, clock::now())
     }
 }

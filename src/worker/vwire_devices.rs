@@ -4,12 +4,13 @@
 
 use std::io;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use arc_swap::ArcSwapOption;
 use overlay::{Port, VwireEnd};
 use wire::record::GUESTS_MAX;
 
+use crate::sync::lock;
 use platform::vwire::{DeviceSet, VwireDevice};
 
 /// Ends on one node. systemd passes the names of their descriptors in one variable of at most 128 KiB. It must agree with
@@ -83,11 +84,7 @@ enum Reading {
 impl Attached {
     /// Whether it was removed, or a worker has found it deleted.
     pub fn is_stopped(&self) -> bool {
-        *self.reading() == Reading::Stopped
-    }
-
-    fn reading(&self) -> MutexGuard<'_, Reading> {
-        self.reading.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.reading) == Reading::Stopped
     }
 }
 
@@ -112,7 +109,7 @@ impl Devices {
     /// An empty set for this number of workers.
     ///
     /// # Errors
-    /// If the system has no more file descriptors.
+    /// If the process has run out of file descriptors.
     pub fn new(workers: usize) -> io::Result<Self> {
         let sets = (0..workers).map(|_| DeviceSet::new()).collect::<io::Result<_>>()?;
         Ok(Self { slots: OnceLock::new(), sets, workers: AtomicUsize::new(1) })
@@ -191,7 +188,7 @@ impl Devices {
     /// Changes the worker that reads a device, or whether it does. A stopped device stays stopped.
     #[cold]
     fn change(&self, attached: &Attached, worker: Option<usize>, next: Option<Reading>) {
-        let mut reading = attached.reading();
+        let mut reading = lock(&attached.reading);
         if *reading == Reading::Stopped {
             return;
         }

@@ -28,7 +28,7 @@ fn a_full_disk_keeps_the_old_content() {
         let directory = StateDirectory::open(path).unwrap();
         directory.write(PEERS, &[1; 10_000]).unwrap();
         let error = directory.write(PEERS, &[2; 100_000]).unwrap_err();
-        assert!(matches!(error, StoreError::Full { .. }), "{error}");
+        assert!(matches!(error, StoreError::Full(..)), "{error}");
         assert!(error.to_string().contains("no space is left"), "{error}");
         assert_eq!(directory.read(PEERS).unwrap().unwrap().as_slice(), [1; 10_000]);
         assert_eq!(fs::read_dir(path).unwrap().count(), 2, "no partial file may be left");
@@ -49,7 +49,7 @@ fn a_read_only_disk_is_read_and_locked_even_without_a_lock_file() {
         for error in
             [directory.write(PEERS, b"").unwrap_err(), StateDirectory::open(&path.join("below")).unwrap_err()]
         {
-            assert!(matches!(error, StoreError::Unwritable { .. }), "{error}");
+            assert!(matches!(error, StoreError::Unwritable(..)), "{error}");
             assert!(error.to_string().contains(&path.display().to_string()), "{error}");
         }
         mount_remount(path, MountFlags::empty(), c"").unwrap();
@@ -71,7 +71,7 @@ fn a_deferred_write_is_read_and_saved_later_unless_the_file_was_replaced() {
         drop(directory);
 
         let directory = StateDirectory::open(path).unwrap();
-        assert!(matches!(directory.catch_up(), Err(StoreError::Full { .. })));
+        assert!(matches!(directory.catch_up(), Err(StoreError::Full(..))));
         assert_eq!(directory.deferred(), ["identity", "peers"]);
         assert_eq!(read(&directory, IDENTITY), b"new");
         fs::remove_file(path.join("filler")).unwrap();

@@ -152,11 +152,11 @@ mod tests {
     #[test]
     fn progress_is_printed_as_clean_lines_unless_json_is_requested() {
         let mut err = Vec::new();
-        let step = Progress::Asking { remote: "203.0.113.5:41820".parse().unwrap() };
+        let step = Progress::Asking("203.0.113.5:41820".parse().unwrap());
         show(&step, true, &mut err);
         assert_eq!(err, b"");
         show(&step, false, &mut err);
-        show(&Progress::Creating { network: "a\x1bb".to_owned() }, false, &mut err);
+        show(&Progress::Creating("a\x1bb".to_owned()), false, &mut err);
         assert_eq!(
             String::from_utf8(err).unwrap(),
             "contacting 203.0.113.5:41820 …\ncreating the network ab\n"

@@ -46,14 +46,14 @@ async fn one_node_forms_a_dht_and_a_second_keeps_it_alive() {
     assert_eq!(seen, ours);
     let mut a = client(std::slice::from_ref(&first.address));
     assert_eq!(put(&mut a, [1; 32], b"x", 1).await, 1);
-    assert_eq!(get(&mut a, [1; 32]).await, [(1, b"x".to_vec())]);
+    assert_eq!(get(&mut a, [1; 32]).await, [b"x"]);
 
     let second = DhtNode::start(&["--bootstrap", &first.address]);
     let mut b = client(std::slice::from_ref(&second.address));
-    assert_eq!(get(&mut b, [1; 32]).await, [(1, b"x".to_vec())], "the second node must know the first");
+    assert_eq!(get(&mut b, [1; 32]).await, [b"x"], "the second node must know the first");
     assert_eq!(put(&mut b, [1; 32], b"y", 2).await, 2);
     assert_eq!(first.end(Signal::TERM), Some(0));
-    assert_eq!(get(&mut b, [1; 32]).await, [(2, b"y".to_vec())]);
+    assert_eq!(get(&mut b, [1; 32]).await, [b"y"]);
     assert_eq!(second.end(Signal::INT), Some(0));
 }
 

@@ -4,7 +4,8 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
-use hopmesh::discovery::dht::{Ended, Event};
+use hopmesh::discovery::dht::Event;
+use overlay::DhtEvent;
 use wire::rendezvous::{Slot, rendezvous};
 use wire::{NetworkSecret, NodeId};
 
@@ -116,19 +117,19 @@ async fn libtorrent_keeps_what_we_store_and_announce() {
     let seed = *slot().seed();
     assert_eq!(put(&mut a, seed, b"one", 1).await, 1, "the only node must store the value");
     assert_eq!(put(&mut b, seed, b"two", 2).await, 1);
-    assert_eq!(get(&mut a, seed).await, [(2, b"two".to_vec())]);
+    assert_eq!(get(&mut a, seed).await, [b"two"]);
     assert_eq!(put(&mut a, seed, b"one", 1).await, 0, "the node must refuse a value that is not newer");
 
     let info_hash = rendezvous(&NetworkSecret::new(1, [7; 32]), 1);
-    a.command(overlay::DhtRequest::Announce { info_hash, port: 41_820 }).unwrap();
+    assert!(a.command(overlay::DhtRequest::Announce { info_hash, port: 41_820 }));
     let announced = |event: &Event| match event {
-        Event::Ended(Ended::Announce { announced, .. }) => Some(*announced),
+        Event::Announced(announced) => Some(*announced),
         _ => None,
     };
     assert!(until(&mut a, announced).await);
-    b.command(overlay::DhtRequest::Lookup { info_hash }).unwrap();
+    assert!(b.command(overlay::DhtRequest::Lookup { info_hash }));
     let addresses = until(&mut b, |event| match event {
-        Event::Peers { addresses, .. } => Some(addresses.clone()),
+        Event::ForNode(DhtEvent::Peers(addresses)) => Some(addresses.clone()),
         _ => None,
     });
     assert_eq!(addresses.await[0].to_string(), "127.0.0.1:41820");

@@ -4,9 +4,9 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use config::HostPort;
-use hopmesh::discovery::dht::{Dht, Ended, Event, Settings};
+use hopmesh::discovery::dht::{Dht, Event, Settings};
 use mainline::Testnet;
-use overlay::DhtRequest;
+use overlay::{DhtEvent, DhtRequest};
 use wire::bep5::{PingAnswer, write_ping};
 
 /// Number of nodes: the size of the closest set of a lookup, so that most nodes store each value.
@@ -39,24 +39,24 @@ pub(crate) async fn until<T>(dht: &mut Dht, mut wanted: impl FnMut(&Event) -> Op
 
 /// Stores a value and returns the number of nodes that accepted it.
 pub(crate) async fn put(dht: &mut Dht, seed: [u8; 32], value: &[u8], sequence: u64) -> u32 {
-    dht.command(DhtRequest::Put { seed, value: value.to_vec(), sequence }).unwrap();
+    assert!(dht.command(DhtRequest::Put { seed, value: value.to_vec(), sequence }));
     until(dht, |event| match event {
-        Event::Ended(Ended::Put { seed: of, nodes }) if *of == seed => Some(*nodes),
+        Event::ForNode(DhtEvent::Put { seed: of, nodes }) if *of == seed => Some(*nodes),
         _ => None,
     })
     .await
 }
 
-/// All values of a slot with their sequence numbers, sorted.
-pub(crate) async fn get(dht: &mut Dht, seed: [u8; 32]) -> Vec<(u64, Vec<u8>)> {
-    dht.command(DhtRequest::Get { seed }).unwrap();
+/// All values of a slot, sorted.
+pub(crate) async fn get(dht: &mut Dht, seed: [u8; 32]) -> Vec<Vec<u8>> {
+    assert!(dht.command(DhtRequest::Get { seed }));
     let mut values = Vec::new();
     until(dht, |event| match event {
-        Event::Value { seed: of, sequence, bytes } if *of == seed => {
-            values.push((*sequence, bytes.clone()));
+        Event::ForNode(DhtEvent::Value { seed: of, bytes }) if *of == seed => {
+            values.push(bytes.clone());
             None
         }
-        Event::Ended(Ended::Get { seed: of, values }) if *of == seed => Some(*values),
+        Event::ForNode(DhtEvent::Got { seed: of }) if *of == seed => Some(()),
         _ => None,
     })
     .await;

@@ -100,7 +100,7 @@ fn a_router_with_only_upnp_is_found_after_the_other_protocols() {
     let answers = [
         (Protocol::Pcp, RouterResponse::Silent),
         (Protocol::NatPmp, RouterResponse::Silent),
-        (Protocol::Upnp, RouterResponse::Given),
+        (Protocol::Upnp, RouterResponse::Granted),
     ];
     assert_eq!(report.answers, answers, "{report}");
     house.expect_open(SocketAddr::from((OUTSIDE, PORT)));

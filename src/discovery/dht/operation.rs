@@ -1,7 +1,6 @@
 //! Executes one command in the DHT and reports its events.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,13 +8,12 @@ use futures_util::StreamExt;
 use mainline::async_dht::AsyncDht;
 use mainline::{Id, MutableItem, SigningKey};
 use tokio::sync::{Mutex, mpsc};
-use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use wire::Candidate;
 use wire::rendezvous::VALUE_LENGTH_MAX;
 
-use super::message::{Ended, Event, State};
-use overlay::DhtRequest;
+use super::Event;
+use overlay::{DhtEvent, DhtRequest, DhtState};
 
 /// Timeout of an operation: slow ones take 5 s, and longer ones never finish.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(20);
@@ -29,7 +27,7 @@ pub(super) enum OperationOutcome {
     /// All its events have been sent.
     Done,
     /// The state of the DHT, as seen by the DHT node that was started at this time.
-    Polled(Instant, State),
+    Polled(Instant, DhtState),
     /// The operation timed out.
     TimedOut,
 }
@@ -47,106 +45,77 @@ impl Operations {
         Self { events, rendezvous: Arc::default() }
     }
 
-    /// Starts a command.
-    pub(super) fn spawn(
-        &self,
-        running: &mut JoinSet<OperationOutcome>,
-        node: &AsyncDht,
-        command: DhtRequest,
-    ) {
-        let operations = self.clone();
-        let node = node.clone();
-        running.spawn(async move {
-            let carried_out = operations.carry_out(&node, &command);
-            if tokio::time::timeout(OPERATION_TIMEOUT, carried_out).await.is_ok() {
-                return OperationOutcome::Done;
-            }
-            operations.fail(&command);
-            OperationOutcome::TimedOut
-        });
-    }
-
-    /// Starts a check of the DHT's state. `born` identifies the DHT node.
-    pub(super) fn look(&self, running: &mut JoinSet<OperationOutcome>, node: &AsyncDht, born: Instant) {
-        let node = node.clone();
-        running.spawn(async move {
-            match tokio::time::timeout(OPERATION_TIMEOUT, look(&node)).await {
-                Ok(state) => OperationOutcome::Polled(born, state),
-                Err(_) => OperationOutcome::TimedOut,
-            }
-        });
+    /// Executes a command.
+    pub(super) async fn run(self, node: AsyncDht, command: DhtRequest) -> OperationOutcome {
+        if timeout(OPERATION_TIMEOUT, self.execute(&node, &command)).await.is_ok() {
+            return OperationOutcome::Done;
+        }
+        self.fail(&command);
+        OperationOutcome::TimedOut
     }
 
     /// Reports a command as failed.
     pub(super) fn fail(&self, command: &DhtRequest) {
         match *command {
-            DhtRequest::Put { seed, .. } => self.report(Event::Ended(Ended::Put { seed, nodes: 0 })),
-            DhtRequest::Get { seed } => self.report(Event::Ended(Ended::Get { seed, values: 0 })),
-            DhtRequest::Announce { info_hash, .. } => {
-                self.report(Event::Ended(Ended::Announce { info_hash, announced: false }));
-            }
-            DhtRequest::Lookup { info_hash } => {
-                self.report(Event::Ended(Ended::Lookup { info_hash, addresses: 0 }));
-            }
+            DhtRequest::Put { seed, .. } => self.report(DhtEvent::Put { seed, nodes: 0 }),
+            DhtRequest::Get { seed } => self.report(DhtEvent::Got { seed }),
+            DhtRequest::Announce { .. } => self.send(Event::Announced(false)),
+            DhtRequest::Lookup { .. } => self.send(Event::LookupEnded),
             DhtRequest::Refresh => {}
         }
     }
 
-    async fn carry_out(&self, node: &AsyncDht, command: &DhtRequest) {
-        let ended = match *command {
+    async fn execute(&self, node: &AsyncDht, command: &DhtRequest) {
+        match *command {
             DhtRequest::Put { seed, ref value, sequence } => {
-                Ended::Put { seed, nodes: put(node, &seed, value, sequence).await }
+                self.report(DhtEvent::Put { seed, nodes: put(node, &seed, value, sequence).await });
             }
-            DhtRequest::Get { seed } => Ended::Get { seed, values: self.get(node, seed).await },
+            DhtRequest::Get { seed } => self.get(node, seed).await,
             DhtRequest::Announce { info_hash, port } => {
                 let _one_at_a_time = self.rendezvous.lock().await;
-                let announced = node.announce_peer(Id::from(info_hash), Some(port)).await.is_ok();
-                Ended::Announce { info_hash, announced }
+                self.send(Event::Announced(
+                    node.announce_peer(Id::from(info_hash), Some(port)).await.is_ok(),
+                ));
             }
-            DhtRequest::Lookup { info_hash } => {
-                let _one_at_a_time = self.rendezvous.lock().await;
-                Ended::Lookup { info_hash, addresses: self.lookup(node, info_hash).await }
-            }
-            DhtRequest::Refresh => return,
-        };
-        self.report(Event::Ended(ended));
+            DhtRequest::Lookup { info_hash } => self.lookup(node, info_hash).await,
+            DhtRequest::Refresh => {}
+        }
     }
 
-    async fn get(&self, node: &AsyncDht, seed: [u8; 32]) -> usize {
+    async fn get(&self, node: &AsyncDht, seed: [u8; 32]) {
         let public_key = SigningKey::from_bytes(&seed).verifying_key().to_bytes();
         let mut items = node.get_mutable(&public_key, None, None);
         let mut seen = BTreeSet::new();
         while let Some(item) = items.next().await {
-            let (Ok(sequence), bytes) = (u64::try_from(item.seq()), item.value().to_vec()) else { continue };
-            if seen.len() < VALUES_MAX
-                && bytes.len() <= VALUE_LENGTH_MAX
-                && seen.insert((sequence, bytes.clone()))
-            {
-                self.report(Event::Value { seed, sequence, bytes });
+            let is_valid = item.seq() >= 0 && item.value().len() <= VALUE_LENGTH_MAX;
+            if is_valid && seen.len() < VALUES_MAX && seen.insert((item.seq(), item.value().to_vec())) {
+                self.report(DhtEvent::Value { seed, bytes: item.value().to_vec() });
             }
         }
-        seen.len()
+        self.report(DhtEvent::Got { seed });
     }
 
-    async fn lookup(&self, node: &AsyncDht, info_hash: [u8; 20]) -> usize {
+    async fn lookup(&self, node: &AsyncDht, info_hash: [u8; 20]) {
+        let _one_at_a_time = self.rendezvous.lock().await;
         let mut responses = node.get_peers(Id::from(info_hash));
         let mut seen = BTreeSet::new();
         while let Some(addresses) = responses.next().await {
-            let mut new = Vec::new();
-            for candidate in addresses.into_iter().filter_map(|a| Candidate::new(SocketAddr::V4(a))) {
-                if seen.len() < ADDRESSES_MAX && seen.insert(candidate) {
-                    new.push(candidate);
-                }
-            }
+            let candidates = addresses.into_iter().filter_map(|address| Candidate::new(address.into()));
+            let new: Vec<_> =
+                candidates.filter(|it| seen.len() < ADDRESSES_MAX && seen.insert(*it)).collect();
             if !new.is_empty() {
-                self.report(Event::Peers { info_hash, addresses: new });
+                self.report(DhtEvent::Peers(new));
             }
         }
-        seen.len()
+        self.send(Event::LookupEnded);
+    }
+
+    pub(super) fn report(&self, event: DhtEvent) {
+        self.send(Event::ForNode(event));
     }
 
     /// Never waits for the control thread: losing an event is better than blocking.
-    fn report(&self, event: Event) {
+    fn send(&self, event: Event) {
         if self.events.try_send(event).is_err() {
             tracing::debug!("an event of the DHT is lost");
         }
@@ -165,12 +134,15 @@ async fn put(node: &AsyncDht, seed: &[u8; 32], value: &[u8], sequence: u64) -> u
     }
 }
 
-async fn look(node: &AsyncDht) -> State {
-    let nodes = node.to_bootstrap().await;
-    State {
-        nodes: nodes.len(),
-        bootstrapped: !nodes.is_empty(),
+/// Checks the state of the DHT. `started` identifies the DHT node.
+pub(super) async fn poll_state(node: AsyncDht, started: Instant) -> OperationOutcome {
+    let Ok(nodes) = timeout(OPERATION_TIMEOUT, node.to_bootstrap()).await else {
+        return OperationOutcome::TimedOut;
+    };
+    let state = DhtState {
+        is_entered: !nodes.is_empty(),
+        nodes: u32::try_from(nodes.len()).unwrap_or(u32::MAX),
         contacts: nodes.iter().filter_map(|address| address.parse().ok()).collect(),
-        observed: node.info().await.public_address(),
-    }
+    };
+    OperationOutcome::Polled(started, state)
 }

@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 
 use super::{Served, ask, hear, laptop, outcome, question, say, world};
 use crate::dns::{Dns, Domain, Forwarding, LookupRequest};
+use crate::{CallError, CallErrorKind};
 
 const SERVFAIL: u8 = 2;
 const NXDOMAIN: u8 = 3;
@@ -28,15 +29,15 @@ fn served() -> (Served, mpsc::Receiver<LookupRequest>) {
 }
 
 /// A zone with a service that the server does not know.
-fn found(service: &str) -> Option<Arc<Zone>> {
+fn found(service: &str) -> Result<Arc<Zone>, CallError> {
     let mut zone = world::home();
     zone.services.clear();
     world::add_service(&mut zone, service, [world::instance("nas", 80)]);
-    Some(Arc::new(zone))
+    Ok(Arc::new(zone))
 }
 
-fn nothing() -> Option<Arc<Zone>> {
-    Some(Arc::new(Zone { services: [].into(), ..world::home() }))
+fn nothing() -> Result<Arc<Zone>, CallError> {
+    Ok(Arc::new(Zone { services: [].into(), ..world::home() }))
 }
 
 fn service(id: u16, name: &[u8]) -> Vec<u8> {
@@ -82,7 +83,12 @@ fn a_negative_lookup_gives_nxdomain_and_a_failed_one_servfail() {
     let length = udp.recv(&mut answer).unwrap();
     assert_eq!(outcome(&answer[..length]), (NXDOMAIN, 0));
     udp.send(&service(2, b"unclear")).unwrap();
-    asked.blocking_recv().unwrap().reply.send(None).unwrap();
+    asked
+        .blocking_recv()
+        .unwrap()
+        .reply
+        .send(Err(CallError::new(CallErrorKind::Timeout, "no answer")))
+        .unwrap();
     let length = udp.recv(&mut answer).unwrap();
     assert_eq!(outcome(&answer[..length]), (SERVFAIL, 0));
     // No answer arrives.

@@ -146,24 +146,20 @@ fn a_joiner_reports_the_contacted_and_the_answering_nodes() {
     let mut invite = issuer.invite.clone();
     invite.addresses.insert(0, Candidate::new(deaf.local_addr().unwrap()).unwrap());
     let udp = Udp::bind(0).unwrap();
-    let mut told = vec![];
+    let mut reported = vec![];
     let transports = Transports { udp: &udp, lan: &MulticastClient::default(), tcp: false, dht: None };
     let identity = Identity::generate([7; 32]);
     let Joined { network, contacts, .. } =
         block_on(enrol(transports, invite, identity, name("b"), true, |step| {
-            told.push(step.clone());
+            reported.push(step.clone());
         }))
         .unwrap();
     assert_eq!((network.name, contacts[0].node), (name("home"), issuer.invite.issuer));
     // A busy machine may be slow enough to report this.
-    told.retain(|step| !matches!(step, Progress::StillWaiting { .. }));
+    reported.retain(|step| !matches!(step, Progress::StillWaiting(..)));
     assert_eq!(
-        told,
-        [
-            Progress::Asking { remote: deaf.local_addr().unwrap() },
-            Progress::Asking { remote: there },
-            Progress::Answered { remote: there },
-        ]
+        reported,
+        [Progress::Asking(deaf.local_addr().unwrap()), Progress::Asking(there), Progress::Answered(there),]
     );
 }
 
@@ -173,14 +169,14 @@ fn an_invite_without_addresses_fails_with_a_remedy() {
     let mut invite = issuer.invite.clone();
     invite.addresses.clear();
     let udp = Udp::bind(0).unwrap();
-    let mut told = 0;
+    let mut reported = 0;
     let identity = Identity::generate([7; 32]);
     let transports = Transports { udp: &udp, lan: &MulticastClient::default(), tcp: false, dht: None };
-    let Err(error) = block_on(enrol(transports, invite, identity, name("b"), true, |_| told += 1)) else {
+    let Err(error) = block_on(enrol(transports, invite, identity, name("b"), true, |_| reported += 1)) else {
         panic!("joined by nobody")
     };
     assert!(error.to_string().contains("contains no address"), "{error}");
-    assert_eq!(told, 0);
+    assert_eq!(reported, 0);
 }
 
 #[test]

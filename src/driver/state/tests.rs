@@ -13,7 +13,7 @@ fn member(directory: &StateDirectory) {
     let range = "10.7.0.0/24".parse().unwrap();
     let name = |name: &str| name.parse().unwrap();
     let network = overlay::found(name("home"), name("a"), range, &identity, 1_700_000_000, [2; 32]);
-    let put = |file, bytes: &[u8]| write(directory, file, bytes).unwrap();
+    let put = |file, bytes: &[u8]| directory.write(store_file(file), bytes).unwrap();
     put(state::StateFile::Identity, &identity.encode());
     put(state::StateFile::Network, &network.encode());
     put(state::StateFile::Invites, &state::encode(&[0_u8; 0]));

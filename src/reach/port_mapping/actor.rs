@@ -1,222 +1,169 @@
 //! The actor's task and its state machine.
 //!
-//! [`Actor::wait`] is the only place that waits for a deadline, a change of network or the end. A change of network
-//! interrupts a request. When the actor is closed, it waits a limited time for the response, so that a new mapping can
-//! be released.
+//! A change of network interrupts a request. When the actor is closed, it waits a limited time for the response, so that
+//! a new mapping can be released.
 
-use std::ops::ControlFlow;
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
-use super::report::{MappingOutcome, Report, RouterResponse};
-use super::router::{self, Given, Question, sleep_until};
-use super::{Event, GatewayLink, Mapping, Params, Protocol};
+use super::router::Lease;
+use super::{Event, GatewayLink, MappingOutcome, Params, Protocol, Report, RouterResponse};
 use crate::reach::limits::{
     CLOSE_WAIT, RECHECK_AFTER_MIN, RENEW_AFTER_MAX, RENEW_AFTER_MIN, RENEW_FAILURES_MAX, RENEW_RETRY_DELAY,
     RETRY_FIRST, RETRY_MAX,
 };
+use crate::sync::sleep_until;
 use platform::clock;
 
-/// The state of the actor.
-enum ActorState {
-    /// There is no gateway.
-    NoGateway,
-    /// There is no mapping. Request one at `ask`. `retry` is the delay after the next failure.
-    Idle { ask: Instant, retry: Duration },
-    /// There is a mapping. Renew it at `renew`.
-    Mapped { given: Box<Given>, mapping: Mapping, renew: Instant, failures: u32 },
-}
+/// The router's response to each protocol that was tried.
+type Answers = Vec<(Protocol, RouterResponse)>;
 
-/// Why [`Actor::wait`] returned.
-enum WakeReason {
-    Deadline,
-    GatewayLink,
-    End,
+enum State {
+    /// There is no mapping. `retry` is the delay after the next failure.
+    Unmapped { retry: Duration },
+    /// There is a mapping, whose renewal has failed `failures` times in a row.
+    Mapped { lease: Box<Lease>, failures: u32 },
 }
 
 struct Actor {
     params: Params,
     networks: watch::Receiver<Option<GatewayLink>>,
     events: mpsc::Sender<Event>,
-    closed: oneshot::Receiver<()>,
     network: Option<GatewayLink>,
-    answers: Vec<(Protocol, RouterResponse)>,
+    answers: Answers,
     asked_at: Instant,
-    state: ActorState,
+    /// When to request or renew the mapping, if there is a network.
+    due: Instant,
+    state: State,
 }
 
-/// Runs until the sender of `closed` is dropped, then releases the mapping.
+/// Runs until the receiver of `events` is closed, then releases the mapping.
 pub(super) async fn run(
     params: Params,
     networks: watch::Receiver<Option<GatewayLink>>,
     events: mpsc::Sender<Event>,
-    closed: oneshot::Receiver<()>,
 ) {
-    let mut actor = Actor {
-        params,
-        networks,
-        events,
-        closed,
-        network: None,
-        answers: Vec::new(),
-        asked_at: clock::now(),
-        state: ActorState::NoGateway,
-    };
+    let now = clock::now();
+    let state = State::Unmapped { retry: RETRY_FIRST };
+    let mut actor =
+        Actor { params, networks, events, network: None, answers: vec![], asked_at: now, due: now, state };
     loop {
-        match actor.wait().await {
-            WakeReason::GatewayLink => actor.take_network().await,
-            WakeReason::Deadline => {
-                if actor.ask_or_renew().await.is_break() {
-                    break;
-                }
-            }
-            WakeReason::End => break,
+        tokio::select! {
+            biased;
+            () = actor.events.closed() => break,
+            Ok(()) = actor.networks.changed() => actor.handle_network().await,
+            () = sleep_until(actor.network.map(|_| actor.due)) => actor.request_or_renew().await,
         }
     }
-    if let ActorState::Mapped { given, mapping, .. } = actor.state {
-        match timeout(CLOSE_WAIT, router::release(given.lease)).await {
-            Ok(Ok(())) => tracing::info!("the router removed the mapping of {}", mapping.external),
-            Ok(Err(answer)) => {
-                tracing::debug!("cannot remove the mapping of {}: {answer:?}", mapping.external)
-            }
-            Err(_) => tracing::debug!("removing the mapping of {} took too long", mapping.external),
+    if let State::Mapped { lease, .. } = actor.state {
+        let external = lease.mapping.external;
+        match timeout(CLOSE_WAIT, lease.release()).await {
+            Ok(Ok(())) => tracing::info!("the router removed the mapping of {external}"),
+            Ok(Err(answer)) => tracing::debug!("cannot remove the mapping of {external}: {answer:?}"),
+            Err(_) => tracing::debug!("removing the mapping of {external} took too long"),
         }
     }
 }
 
 impl Actor {
-    async fn wait(&mut self) -> WakeReason {
-        let deadline = match &self.state {
-            ActorState::NoGateway => None,
-            ActorState::Idle { ask, .. } => Some(*ask),
-            ActorState::Mapped { renew, .. } => Some(*renew),
-        };
-        tokio::select! {
-            biased;
-            _ = &mut self.closed => WakeReason::End,
-            changed = self.networks.changed() => if changed.is_ok() { WakeReason::GatewayLink } else { WakeReason::End },
-            () = sleep_until(deadline) => WakeReason::Deadline,
-        }
-    }
-
     /// Handles a reported network. If it has changed, the mapping is lost. If not, checks soon whether the mapping
     /// still exists.
-    async fn take_network(&mut self) {
+    async fn handle_network(&mut self) {
         let network = *self.networks.borrow_and_update();
         if network == self.network {
-            let at = (self.asked_at + RECHECK_AFTER_MIN).max(clock::now());
-            match &mut self.state {
-                ActorState::NoGateway => {}
-                ActorState::Idle { ask, .. } => *ask = at.min(*ask),
-                ActorState::Mapped { renew, .. } => *renew = at.min(*renew),
-            }
+            self.due = self.due.min(self.asked_at + RECHECK_AFTER_MIN);
             return;
         }
         self.network = network;
-        self.answers.clear();
-        self.lose("the network changed").await;
-        match network {
-            None => {
-                self.state = ActorState::NoGateway;
-                self.report(MappingOutcome::NoGateway).await;
-            }
-            Some(_) => self.state = ActorState::Idle { ask: clock::now(), retry: RETRY_FIRST },
+        self.start_over("the network changed").await;
+        if network.is_none() {
+            self.report(MappingOutcome::NoGateway).await;
         }
     }
 
-    /// Forgets the mapping without releasing it: either its router is no longer reachable, or it does not renew the
-    /// mapping.
-    async fn lose(&mut self, why: &str) {
-        let idle = ActorState::Idle { ask: clock::now(), retry: RETRY_FIRST };
-        if let ActorState::Mapped { mapping, .. } = std::mem::replace(&mut self.state, idle) {
-            tracing::info!("the mapping of {} was lost: {why}", mapping.external);
-            self.answers.clear();
+    /// Schedules a new request. Forgets the mapping without releasing it: either its router is no longer reachable, or it
+    /// does not renew the mapping.
+    async fn start_over(&mut self, why: &str) {
+        self.answers.clear();
+        self.due = clock::now();
+        let before = std::mem::replace(&mut self.state, State::Unmapped { retry: RETRY_FIRST });
+        if let State::Mapped { lease, .. } = before {
+            tracing::info!("the mapping of {} was lost: {why}", lease.mapping.external);
             self.emit(Event::Lost).await;
         }
     }
 
-    async fn ask_or_renew(&mut self) -> ControlFlow<()> {
-        let Some(network) = self.network else { return ControlFlow::Continue(()) };
-        let question = Question { network, port: self.params.port, lease: self.params.lease };
+    async fn request_or_renew(&mut self) {
+        let Some(network) = self.network else { return };
         self.asked_at = clock::now();
-        if matches!(self.state, ActorState::Idle { .. }) && self.answers.is_empty() {
+        let before = match &self.state {
+            State::Unmapped { .. } => None,
+            State::Mapped { lease, .. } => Some(&**lease),
+        };
+        if before.is_none() && self.answers.is_empty() {
             self.report(MappingOutcome::Asking).await;
         }
-        let end = {
-            let asking = attempt(&self.params.protocols, question, &self.state);
-            tokio::pin!(asking);
+        let (lease, answers) = {
+            let mut attempt = pin!(attempt(&self.params, network, before));
+            let has_changed = async { self.networks.wait_for(|now| *now != Some(network)).await.is_ok() };
             tokio::select! {
                 biased;
-                completed = &mut asking => RequestEnd::Completed(completed),
-                // The next wait handles the change. If the router has already created a mapping, it expires.
-                () = another(&mut self.networks, network) => RequestEnd::GatewayLink,
-                _ = &mut self.closed => RequestEnd::Closed(timeout(CLOSE_WAIT, &mut asking).await.ok()),
+                completed = &mut attempt => completed,
+                // The main loop handles the change. If the router has already created a mapping, it expires.
+                true = has_changed => return self.networks.mark_changed(),
+                () = self.events.closed() => match timeout(CLOSE_WAIT, attempt).await {
+                    Ok(granted @ (Some(_), _)) => granted,
+                    Ok((None, _)) | Err(_) => return,
+                },
             }
         };
-        match end {
-            RequestEnd::Completed(completed) => self.take_result(completed).await,
-            RequestEnd::GatewayLink => {}
-            RequestEnd::Closed(completed) => {
-                if let Some(given) = completed.and_then(|completed| completed.result.ok()) {
-                    let mapping = given.mapping();
-                    self.state = ActorState::Mapped {
-                        given: Box::new(given),
-                        mapping,
-                        renew: clock::now(),
-                        failures: 0,
-                    };
-                }
-                return ControlFlow::Break(());
-            }
-        }
-        ControlFlow::Continue(())
-    }
-
-    async fn take_result(&mut self, completed: RequestResult) {
-        match (completed.result, &mut self.state) {
-            (Ok(given), _) => {
-                self.answers = completed.answers;
-                self.take_mapping(given).await;
-            }
-            (Err(answer), ActorState::Mapped { given, mapping, renew, failures }) => {
-                *failures += 1;
-                let now = clock::now();
-                let over = mapping.expires.is_some_and(|expires| expires <= now);
-                if over || *failures >= RENEW_FAILURES_MAX {
-                    self.lose(&format!("the router did not renew it ({answer:?})")).await;
-                } else {
-                    let share = given.life.unwrap_or(RENEW_AFTER_MAX) / 8;
-                    *renew = now + share.clamp(RENEW_AFTER_MIN, RENEW_RETRY_DELAY);
-                }
-            }
-            (Err(_), ActorState::Idle { ask, retry }) => {
-                *ask = clock::now() + *retry;
-                *retry = (*retry * 2).min(RETRY_MAX);
-                let next_try = *ask;
-                self.answers = completed.answers;
-                self.report(MappingOutcome::Failed { next_try }).await;
-            }
-            (Err(_), ActorState::NoGateway) => {}
+        match lease {
+            Some(lease) => self.handle_lease(lease, answers).await,
+            None => self.handle_failure(answers).await,
         }
     }
 
-    async fn take_mapping(&mut self, given: Given) {
-        let mapping = given.mapping();
-        let known = matches!(&self.state, ActorState::Mapped { mapping: old, .. } if old.external == mapping.external);
-        let half = given.life.map_or(RENEW_AFTER_MAX, |life| life / 2);
-        let renew = clock::now() + half.clamp(RENEW_AFTER_MIN, RENEW_AFTER_MAX);
-        self.state = ActorState::Mapped { given: Box::new(given), mapping, renew, failures: 0 };
-        if !known {
+    async fn handle_lease(&mut self, lease: Lease, answers: Answers) {
+        let mapping = lease.mapping;
+        if !matches!(&self.state, State::Mapped { lease: old, .. } if old.mapping.external == mapping.external)
+        {
             tracing::info!(
                 "the router forwards {} to this machine ({})",
                 mapping.external,
                 mapping.protocol.as_str()
             );
         }
+        let half = lease.life.map_or(RENEW_AFTER_MAX, |life| life / 2);
+        self.due = clock::now() + half.clamp(RENEW_AFTER_MIN, RENEW_AFTER_MAX);
+        self.state = State::Mapped { lease: Box::new(lease), failures: 0 };
+        self.answers = answers;
         self.emit(Event::Mapped(mapping)).await;
         self.report(MappingOutcome::Mapped(mapping)).await;
+    }
+
+    async fn handle_failure(&mut self, answers: Answers) {
+        let now = clock::now();
+        match &mut self.state {
+            State::Mapped { lease, failures } => {
+                *failures += 1;
+                if *failures >= RENEW_FAILURES_MAX || lease.mapping.expires.is_some_and(|end| end <= now) {
+                    let (_, answer) = &answers[0];
+                    self.start_over(&format!("the router did not renew it ({answer:?})")).await;
+                } else {
+                    let share = lease.life.unwrap_or(RENEW_AFTER_MAX) / 8;
+                    self.due = now + share.clamp(RENEW_AFTER_MIN, RENEW_RETRY_DELAY);
+                }
+            }
+            State::Unmapped { retry } => {
+                self.due = now + *retry;
+                *retry = (*retry * 2).min(RETRY_MAX);
+                self.answers = answers;
+                self.report(MappingOutcome::Failed { next_try: self.due }).await;
+            }
+        }
     }
 
     async fn report(&self, outcome: MappingOutcome) {
@@ -231,45 +178,19 @@ impl Actor {
     }
 }
 
-/// How a request ended.
-enum RequestEnd {
-    Completed(RequestResult),
-    GatewayLink,
-    /// The actor was closed. Contains the result if it arrived in time.
-    Closed(Option<RequestResult>),
-}
-
-/// The result of a request.
-struct RequestResult {
-    result: Result<Given, RouterResponse>,
-    answers: Vec<(Protocol, RouterResponse)>,
-}
-
-/// Renews the mapping, or tries the protocols in order until one succeeds.
-async fn attempt(protocols: &[Protocol], question: Question, state: &ActorState) -> RequestResult {
-    if let ActorState::Mapped { given, mapping, .. } = state {
-        let result = router::renew(question, &given.lease).await;
-        return RequestResult { result, answers: vec![(mapping.protocol, RouterResponse::Given)] };
-    }
+/// Renews the mapping in `before` with its protocol, or tries the protocols in order until one succeeds.
+async fn attempt(params: &Params, network: GatewayLink, before: Option<&Lease>) -> (Option<Lease>, Answers) {
+    let protocols =
+        before.map_or(&params.protocols[..], |lease| std::slice::from_ref(&lease.mapping.protocol));
     let mut answers = Vec::new();
     for protocol in protocols {
-        match router::ask(question, *protocol).await {
-            Ok(given) => {
-                answers.push((*protocol, RouterResponse::Given));
-                return RequestResult { result: Ok(given), answers };
+        match Lease::request(params, network, *protocol, before).await {
+            Ok(lease) => {
+                answers.push((*protocol, RouterResponse::Granted));
+                return (Some(lease), answers);
             }
             Err(answer) => answers.push((*protocol, answer)),
         }
     }
-    RequestResult { result: Err(RouterResponse::Silent), answers }
-}
-
-/// Waits until the network changes, and leaves the change marked as unseen in `networks`.
-async fn another(networks: &mut watch::Receiver<Option<GatewayLink>>, network: GatewayLink) {
-    let has_changed = networks.wait_for(|now| *now != Some(network)).await.is_ok();
-    if !has_changed {
-        // The sender was dropped, so the actor is about to be closed.
-        return std::future::pending().await;
-    }
-    networks.mark_changed();
+    (None, answers)
 }

@@ -1,7 +1,7 @@
 //! The status of the port mapping, for users.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::time::Instant;
 
 use super::{GatewayLink, Mapping, Protocol};
@@ -26,7 +26,7 @@ pub enum RouterResponse {
     /// A rejection, with the error message.
     Refused(String),
     /// A mapping.
-    Given,
+    Granted,
 }
 
 /// The overall result.
@@ -47,42 +47,34 @@ pub enum MappingOutcome {
 
 impl RouterResponse {
     /// A rejection. The message is shortened and stripped of control characters, because it may come from the router.
-    pub(super) fn refused(words: impl fmt::Display) -> Self {
-        let words = words.to_string();
-        Self::Refused(words.chars().filter(|c| !c.is_control()).take(ERROR_TEXT_LENGTH_MAX).collect())
+    pub(super) fn refused(text: impl fmt::Display) -> Self {
+        let text = text.to_string();
+        Self::Refused(text.chars().filter(|c| !c.is_control()).take(ERROR_TEXT_LENGTH_MAX).collect())
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (&self.outcome, &self.network) {
-            (MappingOutcome::NoGateway, _) | (_, None) => {
-                f.write_str("there is no IPv4 router that could map a port")
-            }
-            (MappingOutcome::Asking, Some(network)) => {
-                write!(f, "requesting a port from {}", network.gateway)
-            }
-            (MappingOutcome::Mapped(mapping), Some(network)) => {
-                write!(
-                    f,
-                    "{} forwards {} to this machine ({})",
-                    network.gateway,
-                    mapping.external,
-                    mapping.protocol.as_str()
-                )?;
+        const NO_ROUTER: &str = "there is no IPv4 router that could map a port";
+        let Some(GatewayLink { gateway, .. }) = self.network else { return f.write_str(NO_ROUTER) };
+        match &self.outcome {
+            MappingOutcome::NoGateway => f.write_str(NO_ROUTER),
+            MappingOutcome::Asking => write!(f, "requesting a port from {gateway}"),
+            MappingOutcome::Mapped(mapping @ Mapping { external, protocol, .. }) => {
+                write!(f, "{gateway} forwards {external} to this machine ({})", protocol.as_str())?;
                 if mapping.is_behind_another_nat() {
                     f.write_str("; this is not a public address: another NAT is in front of the router")?;
                 }
                 Ok(())
             }
-            (MappingOutcome::Failed { .. }, Some(network)) => {
-                write!(f, "{} did not map a port", network.gateway)?;
+            MappingOutcome::Failed { .. } => {
+                write!(f, "{gateway} did not map a port")?;
                 for (n, (protocol, answer)) in self.answers.iter().enumerate() {
                     f.write_str(if n == 0 { ": " } else { "; " })?;
                     match answer {
                         RouterResponse::Silent => write!(f, "{}: no answer", protocol.as_str())?,
-                        RouterResponse::Refused(words) => write!(f, "{}: {words}", protocol.as_str())?,
-                        RouterResponse::Given => write!(f, "{}: the mapping was lost", protocol.as_str())?,
+                        RouterResponse::Refused(text) => write!(f, "{}: {text}", protocol.as_str())?,
+                        RouterResponse::Granted => write!(f, "{}: the mapping was lost", protocol.as_str())?,
                     }
                 }
                 Ok(())
@@ -95,11 +87,6 @@ impl fmt::Display for Report {
 pub(super) fn is_public(ip: IpAddr) -> bool {
     let ip = ip.to_canonical();
     ip.is_ipv4() && wire::address::is_internet(ip)
-}
-
-/// Whether an address can be an external address at all.
-pub(super) fn is_usable(ip: Ipv4Addr) -> bool {
-    !(ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || ip.is_broadcast())
 }
 
 #[cfg(test)]
@@ -136,10 +123,10 @@ mod tests {
 
     #[test]
     fn a_routers_error_text_is_truncated() {
-        let RouterResponse::Refused(words) = RouterResponse::refused("x".repeat(10_000)) else {
+        let RouterResponse::Refused(text) = RouterResponse::refused("x".repeat(10_000)) else {
             panic!("it refused")
         };
-        assert_eq!(words.len(), ERROR_TEXT_LENGTH_MAX);
+        assert_eq!(text.len(), ERROR_TEXT_LENGTH_MAX);
     }
 
     #[test]

@@ -169,7 +169,7 @@ async fn the_protocols_are_tried_in_order() {
     assert!(mapping.is_behind_another_nat());
     assert_eq!(report.answers.len(), 2);
     assert!(matches!(&report.answers[0], (Protocol::Pcp, RouterResponse::Refused(_))), "{report:?}");
-    assert_eq!(report.answers[1], (Protocol::NatPmp, RouterResponse::Given));
+    assert_eq!(report.answers[1], (Protocol::NatPmp, RouterResponse::Granted));
 }
 
 #[tokio::test]

@@ -2,9 +2,7 @@
 //!
 //! Any device on the LAN can claim to be a gateway. Only the gateway of our default route is used.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
-use std::num::NonZeroU16;
-use std::time::Duration;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use igd_next::aio::Gateway;
 use igd_next::aio::tokio::{Tokio, search_gateway};
@@ -13,9 +11,8 @@ use igd_next::{
 };
 use tokio::time::timeout;
 
-use super::GatewayLink;
-use super::report::{RouterResponse, is_usable};
-use super::router::{Given, Lease, Question};
+use super::router::{Handle, Lease, Request, usable};
+use super::{GatewayLink, Protocol, RouterResponse};
 use crate::reach::limits::{SEARCH_WAIT, UPNP_WAIT};
 
 /// The port on which devices listen for searches.
@@ -29,32 +26,9 @@ const PERMANENT_LEASE: u32 = 0;
 /// Error codes of routers that only support permanent mappings: invalid arguments, action failed.
 const NO_LEASES: [u16; 2] = [402, 501];
 
-/// A mapping that was created with UPnP.
-#[derive(Debug)]
-pub(super) struct UpnpLease {
-    gateway: Gateway<Tokio>,
-    external_port: NonZeroU16,
-}
-
-impl UpnpLease {
-    pub(super) async fn ask(question: Question) -> Result<Given, RouterResponse> {
-        let gateway = find(question.network).await?;
-        with_timeout(map(gateway, question, question.port)).await
-    }
-
-    pub(super) async fn renew(&self, question: Question) -> Result<Given, RouterResponse> {
-        with_timeout(map(self.gateway.clone(), question, self.external_port)).await
-    }
-
-    pub(super) async fn release(self) -> Result<(), RouterResponse> {
-        let port = self.external_port.get();
-        self.gateway.remove_port(PortMappingProtocol::UDP, port).await.map_err(RouterResponse::refused)
-    }
-}
-
 /// Searches by multicast, then by unicast: some access points block multicast, and some routers ignore unicast
 /// searches.
-async fn find(network: GatewayLink) -> Result<Gateway<Tokio>, RouterResponse> {
+pub(super) async fn find(network: GatewayLink) -> Result<Gateway<Tokio>, RouterResponse> {
     let mut answer = RouterResponse::Silent;
     for target in [SSDP_GROUP, network.gateway] {
         let mut options = SearchOptions::default();
@@ -65,10 +39,8 @@ async fn find(network: GatewayLink) -> Result<Gateway<Tokio>, RouterResponse> {
         match search_gateway(options).await {
             Ok(gateway) if gateway.addr.ip() == IpAddr::V4(network.gateway) => return Ok(gateway),
             Ok(gateway) => {
-                answer = RouterResponse::refused(format_args!(
-                    "{} responded, which is not our router",
-                    gateway.addr.ip()
-                ));
+                let other = gateway.addr.ip();
+                answer = RouterResponse::refused(format!("{other} responded, which is not our router"));
             }
             Err(SearchError::NoResponseWithinTimeout) => {}
             Err(error) => answer = RouterResponse::refused(error),
@@ -77,72 +49,44 @@ async fn find(network: GatewayLink) -> Result<Gateway<Tokio>, RouterResponse> {
     Err(answer)
 }
 
-/// Limits the time of a request. A timeout counts as no response.
-async fn with_timeout(
-    asking: impl Future<Output = Result<Given, RouterResponse>>,
-) -> Result<Given, RouterResponse> {
-    timeout(UPNP_WAIT, asking).await.unwrap_or(Err(RouterResponse::Silent))
-}
-
-async fn map(
-    gateway: Gateway<Tokio>,
-    question: Question,
-    requested: NonZeroU16,
-) -> Result<Given, RouterResponse> {
-    let IpAddr::V4(ip) = gateway.get_external_ip().await.map_err(RouterResponse::refused)? else {
-        return Err(RouterResponse::refused("the router's external address is not IPv4"));
-    };
-    if !is_usable(ip) {
-        return Err(RouterResponse::refused("the router has no external address"));
-    }
-    let local = SocketAddr::from(SocketAddrV4::new(question.network.local, question.port.get()));
-    let lease_s = question.lease_s();
-    let (port, lease_s) = match map_port(&gateway, local, requested, lease_s).await {
-        Err(UpnpError::OnlyPermanent) => {
-            (map_port(&gateway, local, requested, PERMANENT_LEASE).await, PERMANENT_LEASE)
+/// Requests or renews a mapping. A timeout counts as no response.
+pub(super) async fn map(gateway: Gateway<Tokio>, request: Request) -> Result<Lease, RouterResponse> {
+    let mapping = async {
+        let ip = usable(gateway.get_external_ip().await.map_err(RouterResponse::refused)?)?;
+        for lease_s in [request.lease_s, PERMANENT_LEASE] {
+            if let Some(port) = map_port(&gateway, request, lease_s).await? {
+                return Ok(Lease::new(Protocol::Upnp, (ip, port).into(), lease_s, Handle::Upnp(gateway)));
+            }
         }
-        other => (other, lease_s),
+        Err(RouterResponse::refused("the router offers neither temporary nor permanent mappings"))
     };
-    let external_port = port.map_err(|refusal| match refusal {
-        UpnpError::OnlyPermanent => {
-            RouterResponse::refused("the router offers neither temporary nor permanent mappings")
-        }
-        UpnpError::Other(answer) => answer,
-    })?;
-    let external = SocketAddr::from((ip, external_port.get()));
-    let life = (lease_s != PERMANENT_LEASE).then(|| Duration::from_secs(lease_s.into()));
-    Ok(Given { lease: Lease::Upnp(UpnpLease { gateway, external_port }), external, life })
+    timeout(UPNP_WAIT, mapping).await.unwrap_or(Err(RouterResponse::Silent))
 }
 
-/// Why a router does not map a port.
-enum UpnpError {
-    OnlyPermanent,
-    Other(RouterResponse),
-}
-
-/// Maps the requested port, or any other if it is in use.
+/// Maps the requested port, or any other if it is in use. Returns `None` if the router supports only permanent mappings.
 async fn map_port(
     gateway: &Gateway<Tokio>,
-    local: SocketAddr,
-    requested: NonZeroU16,
+    request: Request,
     lease_s: u32,
-) -> Result<NonZeroU16, UpnpError> {
+) -> Result<Option<u16>, RouterResponse> {
     let udp = PortMappingProtocol::UDP;
-    match gateway.add_port(udp, requested.get(), local, lease_s, DESCRIPTION).await {
-        Ok(()) => return Ok(requested),
+    let local = SocketAddr::from((request.network.local, request.port.get()));
+    let port = request.external_port.get();
+    match gateway.add_port(udp, port, local, lease_s, DESCRIPTION).await {
+        Ok(()) => return Ok(Some(port)),
         Err(AddPortError::PortInUse | AddPortError::SamePortValuesRequired) => {}
-        Err(AddPortError::OnlyPermanentLeasesSupported) => return Err(UpnpError::OnlyPermanent),
+        Err(AddPortError::OnlyPermanentLeasesSupported) => return Ok(None),
         Err(AddPortError::RequestError(RequestError::ErrorCode(code, _)))
             if lease_s != PERMANENT_LEASE && NO_LEASES.contains(&code) =>
         {
-            return Err(UpnpError::OnlyPermanent);
+            return Ok(None);
         }
-        Err(error) => return Err(UpnpError::Other(RouterResponse::refused(error))),
+        Err(error) => return Err(RouterResponse::refused(error)),
     }
     match gateway.add_any_port(udp, local, lease_s, DESCRIPTION).await {
-        Ok(port) => NonZeroU16::new(port)
-            .ok_or_else(|| UpnpError::Other(RouterResponse::refused("the router mapped port 0"))),
-        Err(AddAnyPortError::OnlyPermanentLeasesSupported) => Err(UpnpError::OnlyPermanent),
-        Err(error) => Err(UpnpError::Other(RouterResponse::refused(error))),
+        Ok(0) => Err(RouterResponse::refused("the router mapped port 0")),
+        Ok(port) => Ok(Some(port)),
+        Err(AddAnyPortError::OnlyPermanentLeasesSupported) => Ok(None),
+        Err(error) => Err(RouterResponse::refused(error)),
     }
 }

@@ -120,7 +120,7 @@ fn only_what_can_be_rebuilt_is_set_aside() {
     let (_parent, path) = temporary();
     let directory = StateDirectory::open(&path).unwrap();
     directory.write(IDENTITY, b"key").unwrap();
-    assert!(matches!(directory.set_aside(IDENTITY), Err(StoreError::Precious { .. })));
+    assert!(matches!(directory.set_aside(IDENTITY), Err(StoreError::Precious(..))));
     assert!(directory.read(IDENTITY).unwrap().is_some());
     for n in 1..=12 {
         fs::write(path.join("peers.state"), b"damage").unwrap();
@@ -160,7 +160,7 @@ fn a_path_that_is_or_lies_below_a_file_is_rejected() {
     fs::write(&file, b"").unwrap();
     for path in [file.clone(), file.join("below")] {
         let error = StateDirectory::open(&path).unwrap_err();
-        assert!(matches!(error, StoreError::NotADirectory { .. }), "{}: {error}", path.display());
+        assert!(matches!(error, StoreError::NotADirectory(..)), "{}: {error}", path.display());
     }
 }
 
@@ -197,11 +197,11 @@ fn a_write_that_fails_keeps_the_old_content_and_leaves_nothing() {
     let directory = StateDirectory::open(&path).unwrap();
     // A directory in place of the file makes the final rename fail, even for root.
     fs::create_dir(path.join("peers.state")).unwrap();
-    assert!(matches!(directory.write(PEERS, b"new"), Err(StoreError::Os { .. })));
+    assert!(matches!(directory.write(PEERS, b"new"), Err(StoreError::Os(..))));
     assert_eq!(directory.names().unwrap(), ["lock", "peers.state"]);
     let too_large = vec![0; CONTENT_SIZE_MAX + 1];
     directory.write(IDENTITY, b"old").unwrap();
-    assert!(matches!(directory.write(IDENTITY, &too_large), Err(StoreError::TooLarge { .. })));
+    assert!(matches!(directory.write(IDENTITY, &too_large), Err(StoreError::TooLarge(..))));
     assert_eq!(directory.read(IDENTITY).unwrap().unwrap().as_slice(), b"old");
 }
 
@@ -217,7 +217,7 @@ fn a_directory_of_a_later_version_is_refused_and_left_unchanged() {
     bytes[7] = b'2';
     fs::write(&peers, &bytes).unwrap();
     let refused = directory.refuse_later().unwrap_err();
-    assert!(matches!(&refused, StoreError::Later { path } if *path == peers), "{refused}");
+    assert!(matches!(&refused, StoreError::Later(path) if *path == peers), "{refused}");
     assert!(refused.to_string().contains("later version"), "{refused}");
     assert_eq!(fs::read(&peers).unwrap(), bytes);
     assert!(matches!(directory.read(PEERS), Err(StoreError::Corrupt { damage: Damage::Later, .. })));
@@ -242,14 +242,14 @@ fn wiping_removes_only_our_files() {
     fs::write(path.join("peers.state"), b"damage").unwrap();
     directory.set_aside(PEERS).unwrap();
     fs::write(path.join("notes.txt"), b"theirs").unwrap();
-    let wiped = directory.wipe().unwrap();
-    assert_eq!(wiped.removed, ["identity.state", "peers.state.corrupt-1", "lock"]);
-    assert_eq!(wiped.left, ["notes.txt"]);
+    assert_eq!(directory.names().unwrap(), ["identity.state", "lock", "notes.txt", "peers.state.corrupt-1"]);
+    assert_eq!(directory.wipe().unwrap(), ["notes.txt"]);
+    assert_eq!(fs::read_dir(&path).unwrap().count(), 1, "all our files must be removed");
     fs::remove_file(path.join("notes.txt")).unwrap();
 
     let directory = StateDirectory::open(&path).unwrap();
     directory.write(IDENTITY, b"key").unwrap();
-    assert_eq!(directory.wipe().unwrap().left, [""; 0]);
+    assert_eq!(directory.wipe().unwrap(), [""; 0]);
     assert!(!path.exists() && parent.path().join("hopmesh").exists());
 }
 
