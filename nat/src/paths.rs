@@ -14,7 +14,6 @@
 //! the current one.
 
 mod challenge;
-mod poll;
 mod primary;
 
 use crate::candidates::Candidates;

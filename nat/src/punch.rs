@@ -11,7 +11,6 @@
 //! strategy allows.
 
 mod plan;
-mod probe_sequence;
 mod side;
 mod strategy;
 
@@ -19,8 +18,7 @@ pub use side::Side;
 pub use strategy::{EscalationLevel, Reason, Role, Strategy, strategy_on};
 
 use crate::limits::{ANSWERED_GAP, ANSWERED_MAX, ANSWERED_PROBES, LINGER};
-use plan::PunchPlan;
-use probe_sequence::{ProbeSequence, later};
+use plan::{ProbeSequence, PunchPlan, later};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Instant;

@@ -34,8 +34,7 @@ impl AddressRecordLimiter {
             // Beacons are only received by the multicast socket.
             AddressRecordStage::Beacon => &[],
         };
-        let opens = |key: &SealKey| key.mark() == message.mark && key.opens(message.sealed);
-        match keys.iter().position(opens) {
+        match keys.iter().position(|key| opens(key, message)) {
             None => Err(DropReason::BadMac1),
             Some(place) if place > 0 && message.stage == AddressRecordStage::Ask => {
                 self.take_room(EARLIER_HANDED_OVER_MAX)
@@ -58,4 +57,9 @@ impl AddressRecordLimiter {
         let is_free = self.handed_over.fetch_add(1, Relaxed) < most;
         if is_free { Ok(()) } else { Err(DropReason::AddressRecordFlood) }
     }
+}
+
+/// Whether a message was sealed with this key.
+pub(crate) fn opens(key: &SealKey, message: &AddressRecordMessage<'_>) -> bool {
+    key.mark() == message.mark && key.opens(message.sealed)
 }

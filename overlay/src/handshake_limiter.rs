@@ -133,7 +133,7 @@ impl HandshakeLimiter {
     ) -> Verdict {
         let macs = &initiation.macs;
         let shows_cookie = macs.mac2 != [0; MAC_LENGTH];
-        let has_too_many_copies = self.copies_of(&macs.mac1) >= COPIES_PER_SECOND;
+        let has_too_many_copies = self.counts.copies.of(&macs.mac1, self.second()) >= COPIES_PER_SECOND;
         // Replays are dropped here, before any cryptography. A message that was already processed is useless even with
         // a cookie.
         if self.counts.copies.is_processed(&macs.mac1) || (has_too_many_copies && !shows_cookie) {
@@ -175,7 +175,7 @@ impl HandshakeLimiter {
         mac: &[u8; MAC_LENGTH],
         passes: impl FnOnce() -> Result<(), DropReason>,
     ) -> Result<(), DropReason> {
-        if self.copies_of(mac) >= COPIES_PER_SECOND {
+        if self.counts.copies.of(mac, self.second()) >= COPIES_PER_SECOND {
             return Err(DropReason::Handshake);
         }
         passes()?;
@@ -191,10 +191,6 @@ impl HandshakeLimiter {
     /// Notes that the Node has processed this initiation. Copies of it are dropped from now on.
     pub(crate) fn note_processed(&self, mac1: &[u8; MAC_LENGTH]) {
         self.counts.copies.note_processed(mac1, self.second());
-    }
-
-    fn copies_of(&self, mac: &[u8; MAC_LENGTH]) -> u64 {
-        self.counts.copies.of(mac, self.second())
     }
 
     fn note_copy(&self, mac: &[u8; MAC_LENGTH]) {

@@ -221,19 +221,15 @@ impl Joiner {
             None => cbor::encode(&request),
         });
         let issuer = handshake.remote();
-        let Stage::AwaitSecond { handshake, first } = std::mem::replace(&mut self.stage, Stage::Over) else {
-            return;
-        };
-        self.stage = match (third, issuer, handshake.finish()) {
-            (Ok(third), Some(issuer), Ok(keys)) => {
-                // The issuer stores no state for the first message, so the third one repeats it.
-                Stage::AwaitAnswer { keys, issuer, third: [first, third].concat(), remote, since: now }
-            }
-            _ => {
-                self.outputs.push_back(JoinOutput::Failed(JoinError::Unusable));
-                Stage::Over
-            }
-        };
+        if let Stage::AwaitSecond { handshake, first } = std::mem::replace(&mut self.stage, Stage::Over)
+            && let (Ok(third), Some(issuer), Ok(keys)) = (third, issuer, handshake.finish())
+        {
+            // The issuer stores no state for the first message, so the third one repeats it.
+            let third = [first, third].concat();
+            self.stage = Stage::AwaitAnswer { keys, issuer, third, remote, since: now };
+        } else {
+            self.outputs.push_back(JoinOutput::Failed(JoinError::Unusable));
+        }
         self.next = now;
     }
 

@@ -19,7 +19,8 @@ pub struct Counter {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TrafficStats {
     kinds: BTreeMap<&'static str, Counter>,
-    bytes: u64,
+    /// Total bytes.
+    pub(crate) bytes: u64,
 }
 
 impl TrafficStats {
@@ -28,11 +29,6 @@ impl TrafficStats {
         let counter = self.kinds.entry(kind).or_default();
         counter.datagrams += 1;
         counter.bytes += length as u64;
-    }
-
-    /// Total bytes.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
     }
 
     /// All kinds, in alphabetical order.

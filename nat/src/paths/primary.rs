@@ -1,8 +1,10 @@
-//! The primary path: its liveness, round trip and loss.
+//! The liveness, round trip and loss of the primary path, and its deadlines: traffic checks, probes and retries.
 
+use super::{Output, Paths, WaitReason};
 use crate::limits::{
-    CHALLENGE_MARGIN, CHALLENGE_TIME, PROBE_MARGIN, PROBE_TIMEOUT, PROBE_TIMEOUT_MIN, SILENCE_MARGIN,
-    SILENCE_TIMEOUT_MIN,
+    CHALLENGE_MARGIN, CHALLENGE_TIME, PROBE_ACTIVE_INTERVAL, PROBE_ALL_EVERY, PROBE_IDLE_INTERVAL,
+    PROBE_IDLE_PAUSE, PROBE_MARGIN, PROBE_TIMEOUT, PROBE_TIMEOUT_MIN, PROBE_TRIES, SILENCE_MARGIN,
+    SILENCE_TIMEOUT_MIN, TRAFFIC_CHECK_ACTIVE, TRAFFIC_CHECK_IDLE, TRAFFIC_CHECK_SLACK,
 };
 use crate::remote::Remote;
 use std::time::{Duration, Instant};
@@ -64,7 +66,7 @@ pub(super) struct Primary {
 
 impl Primary {
     /// How long an answer may take, based on the last round trip.
-    pub(super) fn timeout(&self) -> Duration {
+    fn timeout(&self) -> Duration {
         let usual = self.round_trip.map_or(PROBE_TIMEOUT, |round_trip| round_trip * 2 + PROBE_MARGIN);
         usual.clamp(PROBE_TIMEOUT_MIN, PROBE_TIMEOUT)
     }
@@ -79,5 +81,132 @@ impl Primary {
     pub(super) fn challenge_time(&self) -> Duration {
         let usual = self.round_trip.map_or(CHALLENGE_TIME, |usual| usual * 3 / 2 + CHALLENGE_MARGIN);
         usual.min(CHALLENGE_TIME)
+    }
+}
+
+impl Paths {
+    /// When to call [`Paths::poll_output`] next, which may be now, and why; `None` if there is no path.
+    #[must_use]
+    pub fn deadline(&self, now: Instant) -> Option<(Instant, WaitReason)> {
+        if self.suspicion || !self.queue.is_empty() {
+            return Some((now, WaitReason::NextProbe));
+        }
+        let (next, reason) = match self.primary?.liveness {
+            Liveness::Alive { next } => (next, WaitReason::NextProbe),
+            Liveness::Suspect { next, .. } => (next, WaitReason::ProbeAnswer),
+        };
+        Some(self.before_challenge_ends(next, reason))
+    }
+
+    /// Whether a check that is due soon can be done now, because nothing has been sent or received.
+    fn can_check_early(&self, next: Instant, traffic: Traffic, now: Instant) -> bool {
+        let is_soon = next.saturating_duration_since(now) <= TRAFFIC_CHECK_SLACK;
+        is_soon && !self.has_flowed && !self.is_flowing && self.traffic == traffic
+    }
+
+    /// Returns the next action.
+    pub fn poll_output(&mut self, traffic: Traffic, now: Instant) -> Output {
+        if std::mem::take(&mut self.suspicion) {
+            return Output::Suspect;
+        }
+        if let Some(remote) = self.queue.pop_front() {
+            return self.probe(remote, now);
+        }
+        if let Some(remote) = self.finish_challenge(now) {
+            return Output::Promoted(remote);
+        }
+        let Some(mut primary) = self.primary else { return Output::Wait };
+        let idle_due = primary.last_probe + self.idle_interval.unwrap_or(PROBE_IDLE_INTERVAL);
+        match primary.liveness {
+            Liveness::Alive { next } if now < next => {
+                if self.can_check_early(next, traffic, now) {
+                    primary.liveness =
+                        Liveness::Alive { next: idle_due.min(now + TRAFFIC_CHECK_IDLE).max(next) };
+                    self.primary = Some(primary);
+                }
+                Output::Wait
+            }
+            Liveness::Alive { .. } => self.check_traffic(primary, idle_due, traffic, now),
+            // The path was only slow, so it gets the normal timeout.
+            Liveness::Suspect { unanswered: 0, urgency: RetryUrgency::Silent, .. }
+                if traffic.received != self.traffic.received =>
+            {
+                let next = primary.last_probe + primary.timeout();
+                primary.liveness = Liveness::Suspect { unanswered: 0, next, urgency: RetryUrgency::InUse };
+                self.primary = Some(primary);
+                self.poll_output(traffic, now)
+            }
+            Liveness::Suspect { next, .. } if now < next => Output::Wait,
+            Liveness::Suspect { unanswered, .. } if unanswered >= PROBE_TRIES => {
+                self.handle_close();
+                Output::Lost
+            }
+            Liveness::Suspect { unanswered, urgency, .. } => {
+                let is_idle = urgency == RetryUrgency::Idle && traffic.sent == self.traffic.sent;
+                self.miss(unanswered, is_idle, now);
+                self.poll_output(traffic, now)
+            }
+        }
+    }
+
+    /// Compares the traffic counters with the previous check, and probes the path if necessary.
+    fn check_traffic(
+        &mut self,
+        mut primary: Primary,
+        idle_due: Instant,
+        traffic: Traffic,
+        now: Instant,
+    ) -> Output {
+        let before = std::mem::replace(&mut self.traffic, traffic);
+        let receives = traffic.received != before.received;
+        let sends = traffic.sent != before.sent;
+        let flowed = std::mem::replace(&mut self.is_flowing, receives || sends);
+        self.has_flowed |= self.is_flowing;
+        let is_silent = flowed && sends && !receives;
+        // Traffic may have stopped because the path failed.
+        let active_due = primary.last_probe + PROBE_ACTIVE_INTERVAL;
+        if is_silent || now >= idle_due || (self.has_flowed && now >= active_due) {
+            let (urgency, timeout) = match (is_silent, self.has_flowed) {
+                (true, _) => (RetryUrgency::Silent, primary.silence_timeout()),
+                (false, true) => (RetryUrgency::InUse, primary.timeout()),
+                (false, false) => (RetryUrgency::Idle, PROBE_TIMEOUT),
+            };
+            self.has_flowed = false;
+            primary.last_probe = now;
+            primary.liveness = Liveness::Suspect { unanswered: 0, next: now + timeout, urgency };
+            self.primary = Some(primary);
+            return self.probe(primary.remote, now);
+        }
+        let next = match (self.is_flowing, self.has_flowed) {
+            (true, _) => now + TRAFFIC_CHECK_ACTIVE,
+            (false, true) => active_due,
+            (false, false) => now + TRAFFIC_CHECK_IDLE,
+        };
+        self.primary = Some(Primary { liveness: Liveness::Alive { next: next.min(idle_due) }, ..primary });
+        Output::Wait
+    }
+
+    /// An answer from the primary path is overdue: probes it again, along with the alternatives.
+    fn miss(&mut self, unanswered: u32, is_idle: bool, now: Instant) {
+        let Some(primary) = &mut self.primary else { return };
+        primary.answers.note(false);
+        let (urgency, pause) = if is_idle {
+            (RetryUrgency::Idle, PROBE_IDLE_PAUSE)
+        } else {
+            (RetryUrgency::InUse, primary.silence_timeout() / 2)
+        };
+        primary.liveness = Liveness::Suspect { unanswered: unanswered + 1, next: now + pause, urgency };
+        self.suspicion = unanswered == 0;
+        let is_direct = primary.remote.is_direct();
+        let asks_all = unanswered.is_multiple_of(PROBE_ALL_EVERY);
+        // A relayed path is only replaced by another relayed path or a stream. Unsolicited probes to the peer's NAT
+        // could spoil a later hole punch.
+        let is_asked = |remote: &Remote| match remote {
+            Remote::Udp { .. } => is_direct && (asks_all || self.primary() == Some(*remote)),
+            Remote::Stream(_) | Remote::Circuit(_) => true,
+        };
+        let mut asked: Vec<Remote> = self.targets().into_iter().filter(is_asked).collect();
+        self.limit_unverified(&mut asked, 1, false, now);
+        self.queue.extend(asked);
     }
 }

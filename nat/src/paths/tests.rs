@@ -1,6 +1,5 @@
 use super::*;
 use crate::Source;
-use crate::limits::PROBE_IDLE_INTERVAL;
 use crate::limits::*;
 
 struct Fixture {

@@ -1,17 +1,16 @@
-//! Turns a strategy into the probes and sockets of our side.
+//! Turns a strategy into the probes and sockets of our side: series of probes with their sockets, destinations and pace.
 
 use super::PunchParams;
-use super::probe_sequence::{ProbeSequence, Schedule};
 use super::side::{Side, targets, targets_beside};
 use super::strategy::{Role, Strategy, is_refused};
 use crate::limits::{
-    BIRTHDAY_PORTS, BIRTHDAY_SOCKETS, BLOCK_SOCKETS_MAX, OPENER_GAP, OPENER_LEAD, PACES, ROUNDS_PER_PACE,
-    SEQUENCE_AIM, SEQUENCE_GAP, SEQUENCE_HOLD, SEQUENCE_PASSES, SEQUENCE_PORTS, SEQUENCE_ROUNDS,
-    SEQUENCE_SOCKETS, SPRAY_GAP,
+    BIRTHDAY_PORTS, BIRTHDAY_SOCKETS, BLOCK_SOCKETS_MAX, CATCH_UP, OPENER_GAP, OPENER_LEAD, OPENER_TTL,
+    PACES, ROUNDS_PER_PACE, SEQUENCE_AIM, SEQUENCE_GAP, SEQUENCE_HOLD, SEQUENCE_PASSES, SEQUENCE_PORTS,
+    SEQUENCE_ROUNDS, SEQUENCE_SOCKETS, SPRAY_GAP,
 };
-use std::net::SocketAddr;
-use std::time::Duration;
-use wire::{Ports, SplitMix64};
+use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
+use wire::{Ports, SocketId, SplitMix64};
 
 /// The sockets and probes of one attempt.
 #[derive(Debug)]
@@ -141,4 +140,118 @@ fn following(side: &Side, count: u16) -> Vec<u16> {
         port
     };
     (0..count).map(next).filter(|port| *port != 0).collect()
+}
+
+/// The sockets and destinations of a series of probes.
+#[derive(Debug, Clone)]
+enum Schedule {
+    /// From the main socket to each of these addresses.
+    Each(Vec<SocketAddr>),
+    /// From the main socket to each of these ports.
+    Ports(IpAddr, Vec<u16>),
+    /// From each socket of a range, given by its first number and its length, to one address.
+    Sockets(SocketId, u16, SocketAddr),
+    /// From one socket to each of these ports, then from the next socket.
+    Block(SocketId, IpAddr, Vec<u16>),
+}
+
+impl Schedule {
+    /// Number of probes until the schedule repeats.
+    fn length(&self) -> u32 {
+        let length = match self {
+            Self::Each(targets) => targets.len(),
+            Self::Ports(_, ports) | Self::Block(_, _, ports) => ports.len(),
+            Self::Sockets(_, count, _) => usize::from(*count),
+        };
+        u32::try_from(length).expect("there are at most 65,536 ports")
+    }
+
+    fn probe(&self, number: u32) -> (SocketId, SocketAddr) {
+        let place = number % self.length();
+        let round = u16::try_from(number / self.length()).unwrap_or(u16::MAX);
+        match self {
+            Self::Each(targets) => (SocketId::MAIN, targets[place as usize]),
+            Self::Ports(ip, ports) => (SocketId::MAIN, SocketAddr::new(*ip, ports[place as usize])),
+            Self::Sockets(first, _, target) => {
+                let place = u16::try_from(place).expect("the index is less than the number of sockets");
+                (later(*first, place), *target)
+            }
+            Self::Block(first, ip, ports) => {
+                (later(*first, round), SocketAddr::new(*ip, ports[place as usize]))
+            }
+        }
+    }
+}
+
+/// The socket number `count` after `first`.
+pub(crate) fn later(first: SocketId, count: u16) -> SocketId {
+    SocketId(first.0.saturating_add(count))
+}
+
+/// A series of probes.
+#[derive(Debug)]
+pub(crate) struct ProbeSequence {
+    schedule: Schedule,
+    /// Interval between probes. `None` sends the whole schedule at once, and repeats it at growing intervals.
+    gap: Option<Duration>,
+    ttl: Option<u8>,
+    /// `None` means at the next poll.
+    due: Option<Instant>,
+    sent: u32,
+    count: u32,
+}
+
+impl ProbeSequence {
+    /// Probes all targets in [`PACES`] rounds, from `start`.
+    fn rounds(targets: Vec<SocketAddr>, start: Instant) -> Self {
+        let rounds = ROUNDS_PER_PACE * u32::try_from(PACES.len()).expect("PACES has three entries");
+        let schedule = Schedule::Each(targets);
+        let count = schedule.length() * rounds;
+        Self { schedule, gap: None, ttl: None, due: Some(start), sent: 0, count }
+    }
+
+    /// Sends `count` probes at this interval, from `start` or else from the next poll.
+    fn paced(schedule: Schedule, gap: Duration, count: u32, start: Option<Instant>) -> Self {
+        let count = if schedule.length() == 0 { 0 } else { count };
+        Self { schedule, gap: Some(gap), ttl: None, due: start, sent: 0, count }
+    }
+
+    /// Runs through the schedule once.
+    fn once(schedule: Schedule, gap: Duration, start: Option<Instant>) -> Self {
+        let count = schedule.length();
+        Self::paced(schedule, gap, count, start)
+    }
+
+    /// Runs through the schedule once, with a TTL so low that the probes expire on the way.
+    fn openers(schedule: &Schedule, start: Option<Instant>) -> Self {
+        Self { ttl: Some(OPENER_TTL), ..Self::once(schedule.clone(), OPENER_GAP, start) }
+    }
+
+    /// When the next probe is due; `None` if all have been sent.
+    pub(crate) fn due(&self, now: Instant) -> Option<Instant> {
+        (self.sent < self.count).then(|| self.due.unwrap_or(now))
+    }
+
+    /// Returns the next probe. Call it only when one is due.
+    pub(crate) fn next(&mut self, now: Instant) -> (SocketId, SocketAddr, Option<u8>) {
+        let (socket, address) = self.schedule.probe(self.sent);
+        self.sent += 1;
+        // After a late poll, catch up on only a few probes: bursts cause packet loss.
+        let oldest = now.checked_sub(CATCH_UP).unwrap_or(now);
+        let due = self.due.unwrap_or(now).max(oldest);
+        self.due = Some(due + self.gap());
+        (socket, address, self.ttl)
+    }
+
+    fn gap(&self) -> Duration {
+        match self.gap {
+            Some(gap) => gap,
+            None if !self.sent.is_multiple_of(self.schedule.length()) => Duration::ZERO,
+            None => {
+                let round = self.sent / self.schedule.length() - 1;
+                let pace = (round / ROUNDS_PER_PACE) as usize;
+                PACES[pace.min(PACES.len() - 1)]
+            }
+        }
+    }
 }

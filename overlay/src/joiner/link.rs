@@ -119,7 +119,8 @@ impl Link {
     }
 
     pub(super) fn begin_again(&mut self, silent: Option<Remote>, seed: [u8; 32]) {
-        (self.seed, self.rounds) = (seed.into(), 0);
+        self.seed = seed.into();
+        self.rounds = 0;
         self.silent.extend(silent.map(Prefix::of_remote));
     }
 

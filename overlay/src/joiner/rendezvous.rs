@@ -196,7 +196,7 @@ impl Rendezvous {
         if self.seen.is_empty() { self.entered + REFLEXIVE_ADDRESS_TIMEOUT } else { self.entered }
     }
 
-    /// The DHT request that is due now, if any.
+    /// The DHT request that is due now, if any: to publish our record, or else to look for a reply.
     pub(super) fn request(
         &mut self,
         invite: &Invite,
@@ -204,24 +204,12 @@ impl Rendezvous {
         random: &mut Random,
         now: Instant,
     ) -> Option<DhtRequest> {
-        if self.rendezvous_due().is_some_and(|at| now >= at) {
-            return Some(self.publish_rendezvous(invite, identity, random, now));
-        }
-        if self.look_due().is_some_and(|at| now >= at) {
+        if self.rendezvous_due().is_none_or(|at| now < at) {
+            self.look_due().filter(|at| now >= *at)?;
             // Wait until the end of this lookup is reported, or until it times out.
             self.next_look = now + DHT_LOOKUP_TIME;
             return Some(DhtRequest::Get { seed: *self.to_joiner.seed() });
         }
-        None
-    }
-
-    fn publish_rendezvous(
-        &mut self,
-        invite: &Invite,
-        identity: &Identity,
-        random: &mut Random,
-        now: Instant,
-    ) -> DhtRequest {
         let candidates = self.candidates();
         let unix_s = self.params.unix_s + now.saturating_duration_since(self.began).as_secs();
         let sequence = self.record.as_ref().map_or(unix_s, |last| unix_s.max(last.sequence + 1));
@@ -241,7 +229,7 @@ impl Rendezvous {
         self.answers.push_back(self.to_joiner.seal_key().answer_to(&nonce));
         self.record = Some(RendezvousRecord { candidates, at: now, sequence, is_refused: false });
         let value = address_record.seal(self.to_issuer.seal_key(), nonce);
-        DhtRequest::Put { seed: *self.to_issuer.seed(), value, sequence }
+        Some(DhtRequest::Put { seed: *self.to_issuer.seed(), value, sequence })
     }
 
     fn ping_due(&self) -> Option<Instant> {

@@ -43,6 +43,10 @@ impl Node {
         self.with_directory(|directory, _| directory.handle_find(node, nonce, name, holder, now), now);
     }
 
+    fn consume_found(&mut self, node: NodeId, answer: LookupAnswer<'_>, now: Instant) {
+        self.with_directory(|directory, context| directory.handle_found(node, answer, context, now), now);
+    }
+
     fn consume_close(&mut self, node: NodeId, now: Instant) {
         let name = self.name_of(&node);
         self.disconnect(node, now);
@@ -59,9 +63,9 @@ impl Node {
         if !self.directory.may_ask(&node, now) {
             return self.drops.count(DropReason::Control);
         }
-        let before = self.transport.sent().bytes();
+        let before = self.transport.sent().bytes;
         self.take_message(node, message, remote, now);
-        let caused = self.transport.sent().bytes() - before;
+        let caused = self.transport.sent().bytes - before;
         if caused > 0 {
             self.directory.handle_answered(&node, caused, now);
         }
@@ -108,11 +112,7 @@ impl Node {
             Message::Find { nonce, name } => self.consume_find(node, nonce, &name, now),
             Message::Found { nonce, count, record, age_s } => {
                 let record = record.as_ref().map(|bytes| &bytes[..]);
-                let answer = LookupAnswer { nonce, count, record, age_s };
-                self.with_directory(
-                    |directory, context| directory.handle_found(node, answer, context, now),
-                    now,
-                );
+                self.consume_found(node, LookupAnswer { nonce, count, record, age_s }, now);
             }
             // A stranger must not make us advise the user to leave the network.
             Message::Duplicate if self.membership.members().is_public(&node) => {}

@@ -29,7 +29,7 @@ pub(crate) use dht::DhtPings;
 pub use dht::{DhtEvent, DhtRequest, DhtState};
 
 use super::{Context, PeeringOutput, Reachability};
-use crate::address_record_limiter::AddressRecordLimiter;
+use crate::address_record_limiter::{AddressRecordLimiter, opens};
 use crate::drops::DropReason;
 use crate::limits::{ADDRESS_RECORD_LIMITS, SEARCH_PAUSES};
 use crate::node::Output;
@@ -91,8 +91,9 @@ impl Received {
 /// Sends and receives address records over all carriers.
 pub(crate) struct Discovery {
     carriers: Carriers,
-    /// Keys of asks, in the order of the network secrets that they are derived from.
+    /// Keys of asks and of beacons, in the order of the network secrets that they are derived from.
     ask_keys: Vec<SealKey>,
+    beacon_keys: Vec<SealKey>,
     /// Datagrams that workers have queued since the Node last ran.
     handed_over: Arc<AtomicU32>,
     rate_limiter: PrefixLimiter,
@@ -110,9 +111,10 @@ impl Discovery {
         Self {
             carriers: Carriers::default(),
             ask_keys: secrets.all().map(SealKey::who).collect(),
+            beacon_keys: secrets.all().map(SealKey::lan).collect(),
             handed_over: Arc::default(),
             rate_limiter: PrefixLimiter::new(ADDRESS_RECORD_LIMITS, table_key),
-            beacons: Beacons::new(secrets),
+            beacons: Beacons::default(),
             asks: Asks::default(),
             dht: Dht::default(),
             entrance: Entrance::default(),
@@ -139,7 +141,7 @@ impl Discovery {
     /// earlier ones.
     pub(super) fn handle_secrets(&mut self, context: &mut Context<'_>) {
         let secrets = context.secrets();
-        self.beacons.handle_secrets(secrets);
+        self.beacon_keys = secrets.all().map(SealKey::lan).collect();
         self.ask_keys = secrets.all().map(SealKey::who).collect();
         context.transport.push(PeeringOutput::PublishTables);
         // Answers to the last round still arrive under the old secret.
@@ -202,7 +204,7 @@ impl Discovery {
         context: &Context<'_>,
         now: Instant,
     ) -> Opened {
-        let key = self.beacons.key_of(message).ok_or(DropReason::BadMac1)?;
+        let key = self.beacon_keys.iter().find(|key| opens(key, message)).ok_or(DropReason::BadMac1)?;
         if !self.rate_limiter.take(from.ip(), now) {
             return Err(DropReason::AddressRecordFlood);
         }

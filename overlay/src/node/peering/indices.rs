@@ -6,16 +6,23 @@ use crate::tables::{SESSIONS_MAX, index_at, position_of};
 use std::sync::Arc;
 use wire::NodeId;
 
+/// The user of an index.
 enum Slot {
-    Free,
-    SentInitiation { index: u32, peer: NodeId },
+    /// An initiation to this peer.
+    Initiation(NodeId),
     Session(Arc<Session>),
+}
+
+impl Slot {
+    fn session(&self) -> Option<&Arc<Session>> {
+        if let Self::Session(session) = self { Some(session) } else { None }
+    }
 }
 
 /// The table of all receiver indices.
 #[derive(Default)]
 pub(super) struct Indices {
-    slots: Vec<Slot>,
+    slots: Vec<Option<(u32, Slot)>>,
     free: Vec<usize>,
 }
 
@@ -25,59 +32,48 @@ impl Indices {
         let position = match self.free.pop() {
             Some(position) => position,
             None if self.slots.len() < SESSIONS_MAX => {
-                self.slots.push(Slot::Free);
+                self.slots.push(None);
                 self.slots.len() - 1
             }
             None => return None,
         };
         let index = index_at(position, random.u32());
-        self.slots[position] = Slot::SentInitiation { index, peer };
+        self.slots[position] = Some((index, Slot::Initiation(peer)));
         Some(index)
     }
 
     /// Installs a session in place of the initiation that led to it.
     pub(super) fn install(&mut self, session: Arc<Session>) {
-        let position = position_of(session.local_index);
-        self.slots[position] = Slot::Session(session);
+        let index = session.local_index;
+        self.slots[position_of(index)] = Some((index, Slot::Session(session)));
     }
 
     /// Frees an index of a session or an initiation. Outdated indices have no effect.
     pub(super) fn free(&mut self, index: u32) {
-        let position = position_of(index);
-        let holds = match self.slots.get(position) {
-            Some(Slot::SentInitiation { index: held, .. }) => *held == index,
-            Some(Slot::Session(session)) => session.local_index == index,
-            Some(Slot::Free) | None => false,
-        };
-        if holds {
-            self.slots[position] = Slot::Free;
-            self.free.push(position);
+        if self.get(index).is_some() {
+            self.slots[position_of(index)] = None;
+            self.free.push(position_of(index));
         }
     }
 
     /// The peer to which the initiation with this index was sent.
     pub(super) fn attempt(&self, index: u32) -> Option<NodeId> {
-        match self.slots.get(position_of(index))? {
-            Slot::SentInitiation { index: held, peer } if *held == index => Some(*peer),
-            Slot::SentInitiation { .. } | Slot::Free | Slot::Session(_) => None,
-        }
+        if let Slot::Initiation(peer) = self.get(index)? { Some(*peer) } else { None }
     }
 
     /// The session with this index.
     pub(super) fn session(&self, index: u32) -> Option<&Arc<Session>> {
-        match self.slots.get(position_of(index))? {
-            Slot::Session(session) if session.local_index == index => Some(session),
-            Slot::Session(_) | Slot::Free | Slot::SentInitiation { .. } => None,
-        }
+        self.get(index)?.session()
     }
 
     /// All sessions by position, for the workers' tables.
     pub(super) fn sessions(&self) -> Vec<Option<Arc<Session>>> {
-        let session = |slot: &Slot| match slot {
-            Slot::Session(session) => Some(session.clone()),
-            Slot::Free | Slot::SentInitiation { .. } => None,
-        };
-        self.slots.iter().map(session).collect()
+        self.slots.iter().map(|slot| slot.as_ref().and_then(|(_, slot)| slot.session()).cloned()).collect()
+    }
+
+    fn get(&self, index: u32) -> Option<&Slot> {
+        let (held, slot) = self.slots.get(position_of(index))?.as_ref()?;
+        (*held == index).then_some(slot)
     }
 }
 

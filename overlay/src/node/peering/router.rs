@@ -12,9 +12,8 @@ use super::{
     SessionTable, Staging, Streams, Transport, Vwires, connections, path_mtu, secrecy, session,
 };
 use crate::drops::DropReason;
-use crate::node::due;
 use crate::node::membership::Membership;
-use crate::node::{Output, Params, WaitReason};
+use crate::node::{Output, Params, WaitReason, due};
 use crate::random::Random;
 use crate::tables::{Routes, Tables};
 use nat::{Remote, Side, TRAFFIC_CHECK_SLACK};
@@ -344,7 +343,7 @@ impl Peering {
             Message::DialBack { token, port, is_same_port } => {
                 self.prober.handle_dial_back(node, token, port, is_same_port, remote, context);
             }
-            Message::OtherPort { port } => self.prober.handle_other_port(node, port, remote),
+            Message::OtherPort { port } => self.prober.sampler.handle_other_port(node, port, remote),
             Message::Measure { token, .. } => {
                 transport.send(&node, &Message::Measured { token }, Some(remote))
             }

@@ -13,15 +13,12 @@
 //! responder uses it only if it knows the one that the initiation names, and the initiator recognizes from the response
 //! which secret was used. So no session is lost through a restart, packet loss or simultaneous handshakes.
 
-use super::Context;
-use super::transport::Transport;
+use super::{Context, Transport};
 use crate::drops::DropReason;
-use crate::noise::Handshake;
 use crate::peer::{ConnectState, Peer};
 use std::time::{Duration, Instant};
+use wire::NodeId;
 use wire::control::Message;
-use wire::handshake::InitiationPayload;
-use wire::{NetworkSecret, NodeId};
 
 /// Sends our encapsulation key to a peer if it is due.
 pub(super) fn exchange_if_due(node: NodeId, rekey_after: Duration, context: &mut Context<'_>, now: Instant) {
@@ -58,20 +55,6 @@ pub(super) fn handle_ciphertext(
     if peer.is_wanted(now) {
         peer.start_handshake(now);
     }
-}
-
-/// Mixes the secret that an initiation names into the response, if we have it. Returns whether we do.
-pub(super) fn choose_psk(
-    peer: &mut Peer,
-    asked: &InitiationPayload,
-    secret: &NetworkSecret,
-    handshake: &mut Handshake,
-) -> bool {
-    let named = asked.secret.and_then(|id| peer.secrecy.named(id));
-    if let Some(shared) = named {
-        handshake.set_psk(&secret.hybrid_psk(shared));
-    }
-    named.is_some()
 }
 
 /// When to send our encapsulation key to a peer; `None` if no exchange is due.

@@ -5,6 +5,7 @@
 //! traffic.
 
 use super::{AddressRecordSource, Pace, Received, own_address_record};
+use crate::address_record_limiter::opens;
 use crate::limits::{ASK_AGAIN, ASK_ROUND_TIME, ASKED_MAX, SEED_ADDRESSES_MAX};
 use crate::node::peering::{Context, PeeringOutput, Reachability};
 use crate::peers::Peers;
@@ -153,9 +154,8 @@ pub(super) fn answer(
     context: &mut Context<'_>,
     now: Instant,
 ) -> Option<Received> {
-    let opens = |key: &&SealKey| key.mark() == message.mark && key.opens(message.sealed);
-    let who = keys.iter().find(opens)?.clone();
-    let address_record = AddressRecord::open(&who, &context.members.id(), message.sealed).ok()?;
+    let who = keys.iter().find(|key| opens(key, message))?;
+    let address_record = AddressRecord::open(who, &context.members.id(), message.sealed).ok()?;
     let node = address_record.body().node;
     if context.membership.is_revoked() || context.is_revoked(&node) || node == context.own {
         return None;

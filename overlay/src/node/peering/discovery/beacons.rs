@@ -5,18 +5,16 @@ use crate::limits::{BEACON_INTERVAL, BEACON_INTERVAL_IDLE};
 use crate::node::Output;
 use crate::node::peering::{Context, Reachability};
 use crate::peers::Peers;
-use crate::secrets::Secrets;
 use std::time::{Duration, Instant};
 use wire::address_record::SealKey;
-use wire::datagram::{AddressRecordMessage, AddressRecordStage, write_address_record};
+use wire::datagram::{AddressRecordStage, write_address_record};
 
 /// Delays between the first beacons after a start or a change of addresses: interfaces are not ready at once.
 const BEACON_BURST: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(6)];
 
-/// The keys and the schedule of beacons.
+/// The schedule of beacons.
+#[derive(Default)]
 pub(super) struct Beacons {
-    /// In the order of the network secrets that they are derived from.
-    keys: Vec<SealKey>,
     /// Beacons since the start or the last change of addresses.
     count: usize,
     /// When to send the next beacon: the first time applies while a peer is missing, the second otherwise.
@@ -24,22 +22,9 @@ pub(super) struct Beacons {
 }
 
 impl Beacons {
-    pub(super) fn new(secrets: &Secrets) -> Self {
-        Self { keys: secrets.all().map(SealKey::lan).collect(), count: 0, next: None }
-    }
-
-    pub(super) fn handle_secrets(&mut self, secrets: &Secrets) {
-        self.keys = secrets.all().map(SealKey::lan).collect();
-    }
-
     pub(super) fn restart(&mut self, is_enabled: bool, now: Instant) {
         self.count = 0;
         self.next = is_enabled.then_some((now, now));
-    }
-
-    /// The key that opens a beacon.
-    pub(super) fn key_of(&self, message: &AddressRecordMessage<'_>) -> Option<&SealKey> {
-        self.keys.iter().find(|key| key.mark() == message.mark && key.opens(message.sealed))
     }
 
     pub(super) fn handle_timeout(

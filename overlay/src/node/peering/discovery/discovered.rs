@@ -91,7 +91,11 @@ impl DiscoveredPeers {
         let at = last_received.filter(|last| last.unix_s == body.unix_s).map_or(now, |last| last.at);
         let mut last_received = LastReceived { unix_s: body.unix_s, at, urgent_since, stream: body.stream };
         if peer.is_connected() {
-            try_lan(peer, source, &candidates);
+            if source == AddressRecordSource::Lan && peer.primary_circuit().is_some() {
+                for candidate in candidates.iter().take(LAN_PROBES_MAX) {
+                    peer.paths.handle_reached(Remote::udp(candidate.socket_address()));
+                }
+            }
         } else {
             let pause = if peer.paths.targets() == before {
                 ADDRESS_RECORD_URGENT_PAUSE
@@ -168,14 +172,4 @@ fn advertised_candidates(
     };
     let all = from.iter().chain(&body.candidates).copied();
     distinct(all.filter(|candidate| !context.is_inside(candidate.socket_address())), usize::MAX)
-}
-
-/// Probes the addresses in a neighbour's beacon, if the neighbour is reached over hops.
-fn try_lan(peer: &mut Peer, source: AddressRecordSource, candidates: &[Candidate]) {
-    let is_relayed = peer.primary_circuit().is_some();
-    if source == AddressRecordSource::Lan && is_relayed {
-        for candidate in candidates.iter().take(LAN_PROBES_MAX) {
-            peer.paths.handle_reached(Remote::udp(candidate.socket_address()));
-        }
-    }
 }

@@ -4,7 +4,7 @@ use crate::drops::DropReason;
 use crate::handshake_limiter::HandshakeLimiter;
 use crate::limits::UNLISTED_PEERS_MAX;
 use crate::mac1_keys::Mac1Keys;
-use crate::node::peering::{Context, PeeringOutput, Roster, SessionTable, secrecy};
+use crate::node::peering::{Context, PeeringOutput, Roster, SessionTable};
 use crate::node::{ClockReading, Params};
 use crate::noise::{Handshake, Noise};
 use crate::random::Random;
@@ -118,8 +118,7 @@ impl Responder {
             Err(refusal) => {
                 let latest = is_stale.then_some(latest);
                 let unix_s = context.system_s;
-                let revisions = self.revisions;
-                let answer = ResponsePayload::Refused { refusal, unix_s, revisions, latest };
+                let answer = ResponsePayload::Refused { refusal, unix_s, revisions: self.revisions, latest };
                 let bytes = write_answer(&mut handshake, &answer, 0, initiation.sender, &keys)?;
                 context.transport.transmit(remote, bytes);
                 return Err(drop_reason(refusal));
@@ -136,7 +135,12 @@ impl Responder {
         peer.epoch = Some(secret.epoch());
         peer.revisions = Some(payload.revisions);
         let position = peer.position;
-        let is_post_quantum = secrecy::choose_psk(peer, &payload, secret, &mut handshake);
+        // Mix the ML-KEM secret that the initiation names into the response, if we have it.
+        let named = payload.secret.and_then(|id| peer.secrecy.named(id));
+        if let Some(shared) = named {
+            handshake.set_psk(&secret.hybrid_psk(shared));
+        }
+        let is_post_quantum = named.is_some();
         let local_index = sessions.indices.reserve(node, context.random).ok_or(DropReason::HandshakeFlood)?;
         let suite = choose_suite(&self.suites, &payload.suites);
         let answer = ResponsePayload::Accepted {

@@ -187,8 +187,8 @@ impl Puncher {
 /// Handles an authenticated ping, which may be one of the peer's probes.
 pub(crate) fn handle_ping(node: NodeId, remote: Remote, peers: &mut Peers, now: Instant) {
     let Some(peer) = peers.get_mut(&node) else { return };
-    if let (PunchingState::Running(running), Remote::Udp { socket, address }) =
-        (&mut peer.punching.state, remote)
+    if let PunchingState::Running(running) = &mut peer.punching.state
+        && let Remote::Udp { socket, address } = remote
     {
         running.punch.handle_probe(socket, address, now);
         running.next = now;
@@ -198,11 +198,8 @@ pub(crate) fn handle_ping(node: NodeId, remote: Remote, peers: &mut Peers, now: 
 /// Handles a pong. Returns whether it answers a probe of an attempt.
 pub(crate) fn handle_pong(node: NodeId, token: u64, remote: Remote, peers: &mut Peers, now: Instant) -> bool {
     let Some(peer) = peers.get_mut(&node) else { return false };
-    let (PunchingState::Running(running), Remote::Udp { socket, address }) =
-        (&mut peer.punching.state, remote)
-    else {
-        return false;
-    };
+    let PunchingState::Running(running) = &mut peer.punching.state else { return false };
+    let Remote::Udp { socket, address } = remote else { return false };
     if running.token != token {
         return false;
     }

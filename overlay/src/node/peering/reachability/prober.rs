@@ -18,7 +18,7 @@ use wire::{Candidate, Dependence, NatProfile, NodeId, Ports, Revision};
 pub(crate) struct Prober {
     reachability: Reachability,
     changes: Changes,
-    sampler: Sampler,
+    pub(in crate::node::peering) sampler: Sampler,
     /// UDP port of [`SocketId::TEST`].
     test_port: u16,
     /// Members whose dial-back arrived, with their address and the time.
@@ -288,11 +288,6 @@ impl Prober {
     /// Measures our NAT before a punch, if necessary. Returns whether a measurement is in progress.
     pub(crate) fn sample(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
         self.sampler.start(&mut self.reachability, context, now)
-    }
-
-    /// Stores the other port of a peer, which we can use for measurements.
-    pub(crate) fn handle_other_port(&mut self, node: NodeId, port: u16, remote: Remote) {
-        self.sampler.handle_other_port(node, port, remote);
     }
 
     /// Updates our filtering class and whether we are an anchor, after a dial-back has arrived or timed out.

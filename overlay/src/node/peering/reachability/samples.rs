@@ -17,7 +17,7 @@ const SAMPLE_FIRST: u16 = 2;
 
 /// The measurement in progress, and the ports of members that it can use.
 #[derive(Default)]
-pub(super) struct Sampler {
+pub(crate) struct Sampler {
     /// Other ports of members, and when we last sent to them.
     other_ports: BTreeMap<NodeId, (SocketAddr, Option<Instant>)>,
     /// Pings from fresh sockets that wait for an answer, by token.
@@ -96,7 +96,7 @@ impl Sampler {
     }
 
     /// Stores the other port of a peer, which we can use for measurements.
-    pub(super) fn handle_other_port(&mut self, node: NodeId, port: u16, remote: Remote) {
+    pub(crate) fn handle_other_port(&mut self, node: NodeId, port: u16, remote: Remote) {
         let Remote::Udp { socket: SocketId::MAIN, address } = remote else { return };
         if port != 0 && port != address.port() && !is_local(address.ip()) {
             let other = SocketAddr::new(address.ip(), port);
