@@ -91,13 +91,8 @@ impl Escalation {
         let known = Known { ours: Fingerprint::new(ours), theirs: Fingerprint::new(theirs), strategies };
         if self.known.as_ref() != Some(&known) {
             self.known = Some(known);
-            self.begin(now);
+            self.restart(now);
         }
-    }
-
-    /// Our own network has changed.
-    pub fn handle_local_change(&mut self, now: Instant) {
-        self.begin(now);
     }
 
     /// Packets to this peer are being relayed, so the next search for a direct path starts sooner.
@@ -212,7 +207,7 @@ impl Escalation {
 
     /// Restarts at the first usable level. The pause after the last attempt still applies, because the addresses of a
     /// side may change continuously.
-    fn begin(&mut self, now: Instant) {
+    pub fn restart(&mut self, now: Instant) {
         let hopeful =
             |level: &EscalationLevel| !matches!(self.strategy(*level), None | Some(Strategy::Hopeless(_)));
         self.level = EscalationLevel::ALL.into_iter().find(hopeful);

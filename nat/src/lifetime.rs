@@ -100,7 +100,8 @@ impl Lifetime {
         self.held = self.tested;
         self.is_proved = true;
         if self.tested + 1 < KEEPALIVES.len() {
-            self.measure(self.tested + 1, now);
+            self.tested += 1;
+            self.state = LifetimeState::Closing { until: now };
         } else {
             self.rest(now);
         }
@@ -155,11 +156,7 @@ impl Lifetime {
         if self.tested == 0 {
             return self.rest(now);
         }
-        self.measure(below, now);
-    }
-
-    fn measure(&mut self, position: usize, now: Instant) {
-        self.tested = position;
+        self.tested = below;
         self.state = LifetimeState::Closing { until: now };
     }
 

@@ -132,7 +132,7 @@ impl Observations {
     pub fn public(&self, now: Instant) -> Option<Candidate> {
         let family = self.profiled(now);
         let ip = agreed_ip(family, now)?;
-        agreed(family, now).or_else(|| self.latest(family, ip, now).map(|latest| latest.observed))
+        agreed(family, now).or_else(|| latest_mapping(family, ip, now).map(|latest| latest.observed))
     }
 
     /// The latest port of a sequential NAT; `None` for other NATs.
@@ -141,7 +141,7 @@ impl Observations {
         let family = self.profiled(now);
         let ip = likely_public_ip(family, now)?;
         let Ports::Sequential { step } = self.ports(family, now) else { return None };
-        let latest = self.latest(family, ip, now)?;
+        let latest = latest_mapping(family, ip, now)?;
         // Answers within one round of samples may have been reordered.
         let round = all(family, ip, now).filter(|other| other.since + SAMPLES_ROUND >= latest.since);
         let farther = |best: u16, port: u16| {
@@ -183,18 +183,16 @@ impl Observations {
         let asked_within = |time: Duration| {
             self.samples_asked.is_some_and(|asked| now.saturating_duration_since(asked) < time)
         };
-        let is_known = match self.ports(family, now) {
-            Ports::Unknown => false,
+        let ports = self.ports(family, now);
+        if let Ports::Sequential { .. } = ports {
             // The next port also depends on other hosts behind the NAT, so the sample must be recent.
-            Ports::Sequential { .. } => {
-                if asked_within(SEQUENCE_FRESH) {
-                    return None;
-                }
-                self.samples_asked = Some(now);
-                return Some(SAMPLES_FEW);
+            if asked_within(SEQUENCE_FRESH) {
+                return None;
             }
-            Ports::Preserved | Ports::Fixed | Ports::Block { .. } | Ports::Random => true,
-        };
+            self.samples_asked = Some(now);
+            return Some(SAMPLES_FEW);
+        }
+        let is_known = ports != Ports::Unknown;
         let was_asked = asked_within(SAMPLES_INTERVAL);
         let sockets: BTreeSet<_> = live(&family.samples, now).map(|sample| sample.socket).collect();
         let has_few = sockets.len() >= usize::from(SAMPLES_FEW);
@@ -209,11 +207,6 @@ impl Observations {
     /// The address family that the profile describes.
     fn profiled(&self, now: Instant) -> &Family {
         if live(&self.v4.main, now).next().is_some() { &self.v4 } else { &self.v6 }
-    }
-
-    /// The latest mapping of any of our sockets at this address.
-    fn latest<'a>(&self, family: &'a Family, ip: IpAddr, now: Instant) -> Option<&'a Observation> {
-        all(family, ip, now).max_by_key(|observation| observation.since)
     }
 
     fn ports(&self, family: &Family, now: Instant) -> Ports {
@@ -242,6 +235,11 @@ fn all(family: &Family, ip: IpAddr, now: Instant) -> impl Iterator<Item = &Obser
 
 fn live(list: &VecDeque<Observation>, now: Instant) -> impl DoubleEndedIterator<Item = &Observation> {
     list.iter().filter(move |observation| now < observation.at + OBSERVATION_LIFE)
+}
+
+/// The latest mapping of any of our sockets at this address.
+fn latest_mapping(family: &Family, ip: IpAddr, now: Instant) -> Option<&Observation> {
+    all(family, ip, now).max_by_key(|observation| observation.since)
 }
 
 /// The latest observations, at most one per observer and per network, so that no observer counts twice.

@@ -114,7 +114,7 @@ fn a_change_on_either_side_restarts_escalation_at_a_limited_rate() {
     f.theirs.profile = port_restricted();
     f.learn();
     assert_eq!(f.attempt(PunchResult::Failed), (0, Strategy::LowTtl));
-    f.escalation.handle_local_change(f.now);
+    f.escalation.restart(f.now);
     assert_eq!(f.escalation.next_try(), Some(f.now + EASY_PAUSE));
 }
 

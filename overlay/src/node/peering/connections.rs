@@ -212,13 +212,10 @@ fn propose_rest(life: Duration, transport: &mut Transport, now: Instant) {
 pub(super) fn handle_rest(node: NodeId, is_agreed: bool, transport: &mut Transport, now: Instant) -> bool {
     let Some(peer) = transport.peers.get(&node) else { return false };
     let is_wanted = peer.is_wanted(now) || peer.keep_reason.traffic != peer.shared.traffic();
-    if is_wanted && !is_agreed {
-        return false;
-    }
-    if !is_agreed {
+    if !is_agreed && !is_wanted {
         transport.send(&node, &Message::Rest { is_agreed: true }, None);
     }
-    true
+    is_agreed || !is_wanted
 }
 
 /// Why we want a session with a peer.

@@ -149,7 +149,7 @@ impl Discovery {
         self.dht.handle_secrets();
     }
 
-    /// Sets the carriers for address records. Without any, this node sends no records but still answers asks.
+    /// Starts discovery on these carriers. Without any, this node sends no records but still answers asks.
     pub(crate) fn handle_carriers(
         &mut self,
         carriers: Carriers,
@@ -158,7 +158,12 @@ impl Discovery {
         now: Instant,
     ) {
         self.carriers = carriers;
-        self.begin(reachability, context, now);
+        self.beacons.restart(carriers.lan, now);
+        self.entrance = Entrance::default();
+        self.asks.restart(now);
+        self.dht.restart(carriers.dht, now);
+        self.handle_addresses(reachability, context, now);
+        self.rendezvous_points.restart(now);
     }
 
     /// Restarts discovery after a change of network or addresses.
@@ -166,16 +171,7 @@ impl Discovery {
         if self.carriers.dht {
             context.transport.emit(Output::Dht(DhtRequest::Refresh));
         }
-        self.begin(reachability, context, now);
-    }
-
-    fn begin(&mut self, reachability: &Reachability, context: &Context<'_>, now: Instant) {
-        self.beacons.restart(self.carriers.lan, now);
-        self.entrance = Entrance::default();
-        self.asks.restart(now);
-        self.dht.restart(self.carriers.dht, now);
-        self.handle_addresses(reachability, context, now);
-        self.rendezvous_points.restart(now);
+        self.handle_carriers(self.carriers, reachability, context, now);
     }
 
     /// Updates the addresses for our record in the DHT, because they may have changed.

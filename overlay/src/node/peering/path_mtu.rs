@@ -60,7 +60,14 @@ impl InterfaceMtu {
 
 /// Sends a probe of the path MTU to a peer, if one is due.
 pub(super) fn probe_if_due(node: NodeId, transport: &mut Transport, now: Instant) {
-    let Some(snapshot) = transport.peers.get(&node).map(|peer| snapshot_of(peer, transport)) else { return };
+    let Some(peer) = transport.peers.get(&node) else { return };
+    let remote = peer.sessions.current().and_then(|_| peer.paths.primary());
+    let snapshot = PathSnapshot {
+        path: remote.and_then(|remote| Some(Measured { remote, overhead: overhead_of(remote, transport)? })),
+        traffic: peer.shared.traffic(),
+        round_trip: peer.paths.round_trip(),
+        is_overdue: peer.paths.is_overdue(),
+    };
     let probe = change_mtu(&node, |path_mtu| path_mtu.poll(&snapshot, now), transport).flatten();
     if let (Some(probe), Some(path)) = (probe, snapshot.path)
         && let Some(bytes) =
@@ -84,16 +91,6 @@ fn change_mtu<R>(
         transport.push(PeeringOutput::TablesChanged);
     }
     Some(result)
-}
-
-fn snapshot_of(peer: &Peer, transport: &Transport) -> PathSnapshot {
-    let path = peer.sessions.current().and_then(|_| peer.paths.primary());
-    PathSnapshot {
-        path: path.and_then(|remote| Some(Measured { remote, overhead: overhead_of(remote, transport)? })),
-        traffic: peer.shared.traffic(),
-        round_trip: peer.paths.round_trip(),
-        is_overdue: peer.paths.is_overdue(),
-    }
 }
 
 /// Bytes of headers around a packet on this path; `None` for TCP, where the length does not matter.

@@ -69,11 +69,10 @@ impl Pings {
         transport: &mut Transport,
         now: Instant,
     ) -> bool {
-        let pending = &mut self.pending;
-        let Some(at) = pending.iter().position(|ping| ping.peer == node && ping.token == token) else {
+        let Some(at) = self.pending.iter().position(|ping| ping.peer == node && ping.token == token) else {
             return false;
         };
-        let ping = pending.swap_remove(at);
+        let ping = self.pending.swap_remove(at);
         let outcome = ping.sent.map(|sent| (now.saturating_duration_since(sent), remote));
         transport.emit(Output::PingDone { ticket: ping.ticket, outcome });
         true

@@ -242,7 +242,11 @@ fn request_if_due(
     now: Instant,
 ) {
     let ours = prober.reachability().own_side(context, now);
-    let theirs = side_of(&node, topology, context);
+    // The peer has not sent a request yet, so its records describe its side.
+    let registry = context.directory.registry();
+    let candidates = announced_candidates(&node, &context.transport.peers, registry, &context.members.id());
+    let profile = topology.state(&node).map(|state| state.profile).unwrap_or_default();
+    let theirs = Side { profile, candidates, public: None, predicted: None };
     let Some(peer) = context.transport.peers.get_mut(&node) else { return };
     let punching = &mut peer.punching;
     punching.escalation.handle_sides(&ours, &theirs, now);
@@ -276,15 +280,6 @@ fn request_message(nonce: u64, is_answer: bool, level: EscalationLevel, ours: Si
     Message::PunchRequest { nonce, is_answer, level: level.number(), profile, candidates, public, last_port }
 }
 
-/// The peer's side as its records describe it, before it has sent a request.
-fn side_of(node: &NodeId, topology: &Topology, context: &Context<'_>) -> Side {
-    let registry = context.directory.registry();
-    let network = context.members.id();
-    let candidates = announced_candidates(node, &context.transport.peers, registry, &network);
-    let profile = topology.state(node).map(|state| state.profile).unwrap_or_default();
-    Side { profile, candidates, public: None, predicted: None }
-}
-
 /// Whether the strategy depends on measurements with fresh sockets or with other ports of members.
 fn needs_sample(strategy: Strategy, reachability: &Reachability) -> bool {
     let profile = reachability.profile;
@@ -305,7 +300,7 @@ fn is_punching_hard(except: &NodeId, peers: &Peers) -> bool {
 /// Starts the search again for all peers after a change of network or addresses.
 pub(super) fn restart(peers: &mut Peers, now: Instant) {
     for peer in peers.values_mut() {
-        peer.punching.escalation.handle_local_change(now);
+        peer.punching.escalation.restart(now);
         peer.punching.next_request = None;
         peer.punching.next_evaluation = None;
     }

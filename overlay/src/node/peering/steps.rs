@@ -6,8 +6,7 @@
 
 use super::circuit::search;
 use super::{SessionTable, Transport};
-use crate::node::WaitReason;
-use crate::peer::Peer;
+use crate::node::{WaitReason, due};
 use nat::Topology;
 use std::time::Instant;
 use wire::NodeId;
@@ -70,27 +69,17 @@ pub(super) fn next_of_peers(
     now: Instant,
 ) -> Option<(Instant, WaitReason)> {
     for node in transport.peers.take_touched() {
-        let next =
-            transport.peers.get(&node).and_then(|peer| deadline_of(peer, sessions, topology, transport, now));
-        transport.peers.plan(&node, next);
+        let Some(peer) = transport.peers.get(&node) else { continue };
+        let deadlines = [
+            sessions.next_handshake(peer, now),
+            due(peer.sessions.expiry(), WaitReason::Session),
+            due(peer.staged.front().map(|staged| staged.until), WaitReason::StagedPacket),
+            peer.paths.deadline(now).map(|(at, reason)| (at, WaitReason::Path(reason))),
+            due(peer.path_mtu.deadline(), WaitReason::Mtu),
+            due(peer.punching.deadline(now), WaitReason::Punch),
+            due(search::deadline(peer, topology, transport), WaitReason::Circuit),
+        ];
+        transport.peers.plan(&node, deadlines.into_iter().flatten().min_by_key(|(at, _)| *at));
     }
     transport.peers.next()
-}
-
-/// The next deadline of a peer and its reason.
-fn deadline_of(
-    peer: &Peer,
-    sessions: &SessionTable,
-    topology: &Topology,
-    transport: &Transport,
-    now: Instant,
-) -> Option<(Instant, WaitReason)> {
-    let session = sessions.next_handshake(peer, now);
-    let expiry = peer.sessions.expiry().map(|at| (at, WaitReason::Session));
-    let staged = peer.staged.front().map(|staged| (staged.until, WaitReason::StagedPacket));
-    let path = peer.paths.deadline(now).map(|(at, reason)| (at, WaitReason::Path(reason)));
-    let mtu = peer.path_mtu.deadline().map(|at| (at, WaitReason::Mtu));
-    let punch = peer.punching.deadline(now).map(|at| (at, WaitReason::Punch));
-    let circuit = search::deadline(peer, topology, transport).map(|at| (at, WaitReason::Circuit));
-    [session, expiry, staged, path, mtu, punch, circuit].into_iter().flatten().min_by_key(|(at, _)| *at)
 }

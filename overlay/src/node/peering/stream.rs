@@ -96,16 +96,13 @@ impl Streams {
 
     /// Returns the streams to close: those that no connected peer uses, including those that never authenticated.
     pub(super) fn take_unused(&mut self, peers: &Peers, now: Instant) -> Vec<u32> {
-        let serves = |stream| peers.connected().any(|peer| peer.paths.uses(stream));
-        let due = self.accepted.iter_mut().filter(|(_, check)| now >= **check);
-        let mut unused = vec![];
-        for (number, check) in due {
+        let mut due = vec![];
+        for (number, check) in self.accepted.iter_mut().filter(|(_, check)| now >= **check) {
             *check = now + STREAM_CHECK_INTERVAL;
-            if !serves(Remote::Stream(*number)) {
-                unused.push(*number);
-            }
+            due.push(*number);
         }
-        unused
+        due.retain(|number| !peers.connected().any(|peer| peer.paths.uses(Remote::Stream(*number))));
+        due
     }
 
     /// Dials peers or retries UDP. `port_of` returns the TCP port that a node advertises.

@@ -24,7 +24,7 @@ use crate::node::peering::{Context, Reachability, Transport};
 use nat::Remote;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use wire::address_record::{AddressRecord, NONCE_LENGTH};
 use wire::rendezvous::Slot;
 use wire::{Candidate, InviteId};
@@ -132,7 +132,12 @@ impl RendezvousPoints {
     ) {
         self.update_invites(context, now);
         for rendezvous in self.0.values_mut() {
-            rendezvous.poll(context, now);
+            if now >= rendezvous.next {
+                let is_urgent = now < rendezvous.since + NEW_INVITE_TIME || rendezvous.is_awaited(now);
+                let interval = if is_urgent { NEW_INVITE_POLL_INTERVAL } else { OLD_INVITE_POLL_INTERVAL };
+                rendezvous.next = now + context.random.jitter(interval);
+                context.transport.emit(Output::Dht(DhtRequest::Get { seed: *rendezvous.to_issuer.seed() }));
+            }
             // First open our NAT, then publish the address to which the joiner will send.
             rendezvous.send_openers(context.transport, now);
             rendezvous.answer(own, reachability, context, now);
@@ -173,19 +178,6 @@ impl RendezvousPoints {
 impl Rendezvous {
     fn is_awaited(&self, now: Instant) -> bool {
         self.record.as_ref().is_some_and(|record| now < record.until)
-    }
-
-    fn poll_interval(&self, now: Instant) -> Duration {
-        let is_new = now < self.since + NEW_INVITE_TIME;
-        if is_new || self.is_awaited(now) { NEW_INVITE_POLL_INTERVAL } else { OLD_INVITE_POLL_INTERVAL }
-    }
-
-    fn poll(&mut self, context: &mut Context<'_>, now: Instant) {
-        if now >= self.next {
-            self.next = now + context.random.jitter(self.poll_interval(now));
-            let seed = *self.to_issuer.seed();
-            context.transport.emit(Output::Dht(DhtRequest::Get { seed }));
-        }
     }
 
     fn send_openers(&mut self, transport: &mut Transport, now: Instant) {

@@ -269,7 +269,7 @@ impl Prober {
         context: &mut Context<'_>,
         now: Instant,
     ) -> bool {
-        let Some((socket, address)) = self.sampler.take(token) else { return false };
+        let Some((socket, address)) = self.sampler.samples.remove(&token) else { return false };
         if remote != (Remote::Udp { socket, address }) {
             return true;
         }
@@ -281,7 +281,9 @@ impl Prober {
         } else {
             self.handle_member_report(node, remote, observed, context, now);
         }
-        self.sampler.finish_if_answered(context.transport);
+        if self.sampler.samples.is_empty() {
+            self.sampler.finish(context.transport);
+        }
         true
     }
 

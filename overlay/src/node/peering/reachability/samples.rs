@@ -21,7 +21,7 @@ pub(crate) struct Sampler {
     /// Other ports of members, and when we last sent to them.
     other_ports: BTreeMap<NodeId, (SocketAddr, Option<Instant>)>,
     /// Pings from fresh sockets that wait for an answer, by token.
-    samples: BTreeMap<u64, (SocketId, SocketAddr)>,
+    pub(super) samples: BTreeMap<u64, (SocketId, SocketAddr)>,
     /// The number of fresh sockets, and when to close them.
     sampling: Option<(u16, Instant)>,
 }
@@ -71,17 +71,6 @@ impl Sampler {
         }
         self.sampling = Some((count, now + SAMPLE_TIME));
         true
-    }
-
-    /// The socket and the destination of the ping with this token, which is now answered.
-    pub(super) fn take(&mut self, token: u64) -> Option<(SocketId, SocketAddr)> {
-        self.samples.remove(&token)
-    }
-
-    pub(super) fn finish_if_answered(&mut self, transport: &mut Transport) {
-        if self.samples.is_empty() {
-            self.finish(transport);
-        }
     }
 
     pub(super) fn finish(&mut self, transport: &mut Transport) {
