@@ -76,7 +76,6 @@ async fn status(
         Some(host) => host,
         None => stream.peer_addr()?.to_string(),
     };
-    let path = path.as_str();
     let version = env!("CARGO_PKG_VERSION");
     let request = format!(
         "GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: hopmesh/{version}\r\nAccept: */*\r\nConnection: close\r\n\r\n"

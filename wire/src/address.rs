@@ -6,10 +6,10 @@ pub use class::{
     BlockSize, NOT_INTERNET, PRIVATE, is_internet, is_lan_range, is_local, is_private, is_private_range,
 };
 
+use crate::secret::sha256;
 use crate::{GuestKey, NetworkId, NodeId};
-use ipnet::Ipv6Net;
-use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use ipnet::{IpNet, Ipv6Net};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 /// The network's /48 prefix in the unique local address range (RFC 4193): `fd` and 40 bits of the network id.
 #[must_use]
@@ -37,17 +37,16 @@ pub fn guest_ipv6_address(network: &NetworkId, host: Ipv6Addr, key: &GuestKey) -
 }
 
 fn mesh_address(network: &NetworkId, hashed: &[&[u8]]) -> Ipv6Addr {
-    let mut hash = ring::digest::Context::new(&ring::digest::SHA256);
-    hashed.iter().for_each(|part| hash.update(part));
     let mut octets = ipv6_prefix(network).addr().octets();
-    octets[6..].copy_from_slice(&hash.finish().as_ref()[..10]);
+    octets[6..].copy_from_slice(&sha256::<10>(hashed));
     octets.into()
 }
 
 /// An underlay IP address and UDP port where a node may be reached (a candidate in RFC 8445).
 ///
 /// An IPv4-mapped IPv6 address is converted to IPv4.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug, derive_more::Display)]
+#[debug("{_0}")]
 pub struct Candidate(SocketAddr);
 
 impl Candidate {
@@ -56,11 +55,17 @@ impl Candidate {
     #[must_use]
     pub fn new(address: SocketAddr) -> Option<Self> {
         let ip = address.ip().to_canonical();
-        let dialled = match ip {
+        let is_dialable = match ip {
             IpAddr::V4(ip) => !(ip.is_unspecified() || ip.is_multicast() || ip.is_broadcast()),
             IpAddr::V6(ip) => !(ip.is_unspecified() || ip.is_multicast() || ip.is_unicast_link_local()),
         };
-        (dialled && address.port() != 0).then(|| Self(SocketAddr::new(ip, address.port())))
+        (is_dialable && address.port() != 0).then(|| Self(SocketAddr::new(ip, address.port())))
+    }
+
+    /// Parses 4 or 16 bytes of IP address, followed by 2 bytes of port. BEP 5 and BEP 32 use the same form.
+    pub(crate) fn from_compact(bytes: &[u8]) -> Option<Self> {
+        let (ip, port) = bytes.split_last_chunk()?;
+        Self::new(SocketAddr::new(parse_ip(ip)?, u16::from_be_bytes(*port)))
     }
 
     /// The address to send to.
@@ -70,57 +75,42 @@ impl Candidate {
     }
 }
 
-impl fmt::Display for Candidate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl fmt::Debug for Candidate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
 impl<C> minicbor::Encode<C> for Candidate {
     fn encode<W: minicbor::encode::Write>(
         &self,
         e: &mut minicbor::Encoder<W>,
         _: &mut C,
     ) -> Result<(), minicbor::encode::Error<W::Error>> {
-        let mut bytes = [0; 18];
-        let length = match self.0.ip() {
-            IpAddr::V4(ip) => {
-                bytes[..4].copy_from_slice(&ip.octets());
-                4
-            }
-            IpAddr::V6(ip) => {
-                bytes[..16].copy_from_slice(&ip.octets());
-                16
-            }
-        };
-        bytes[length..length + 2].copy_from_slice(&self.0.port().to_be_bytes());
-        e.bytes(&bytes[..length + 2])?.ok()
+        e.bytes(&ip_with_suffix(self.0.ip(), &self.0.port().to_be_bytes()))?.ok()
     }
 }
 
 impl<'b, C> minicbor::Decode<'b, C> for Candidate {
     fn decode(d: &mut minicbor::Decoder<'b>, _: &mut C) -> Result<Self, minicbor::decode::Error> {
-        let address = match d.bytes()? {
-            [a, b, c, d, p, q] => {
-                SocketAddr::new(Ipv4Addr::new(*a, *b, *c, *d).into(), u16::from_be_bytes([*p, *q]))
-            }
-            bytes => {
-                let bytes: [u8; 18] = bytes
-                    .try_into()
-                    .map_err(|_| minicbor::decode::Error::message("wrong length of address"))?;
-                let (ip, port) = bytes.split_at(16);
-                let ip: [u8; 16] = ip.try_into().expect("the slice has 16 bytes");
-                SocketAddr::new(Ipv6Addr::from(ip).into(), u16::from_be_bytes([port[0], port[1]]))
-            }
-        };
-        Self::new(address).ok_or_else(|| minicbor::decode::Error::message("no address to dial"))
+        Self::from_compact(d.bytes()?).ok_or_else(|| minicbor::decode::Error::message("no address to dial"))
     }
+}
+
+/// Encodes a prefix as the bytes of its address, followed by its length.
+pub(crate) fn prefix_bytes(prefix: &IpNet) -> Vec<u8> {
+    ip_with_suffix(prefix.addr(), &[prefix.prefix_len()])
+}
+
+pub(crate) fn parse_prefix(bytes: &[u8]) -> Option<IpNet> {
+    let (length, ip) = bytes.split_last()?;
+    IpNet::new(parse_ip(ip)?, *length).ok()
+}
+
+fn ip_with_suffix(ip: IpAddr, suffix: &[u8]) -> Vec<u8> {
+    match ip {
+        IpAddr::V4(ip) => [&ip.octets(), suffix].concat(),
+        IpAddr::V6(ip) => [&ip.octets(), suffix].concat(),
+    }
+}
+
+fn parse_ip(octets: &[u8]) -> Option<IpAddr> {
+    let ipv4 = <[u8; 4]>::try_from(octets).map(IpAddr::from);
+    ipv4.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from)).ok()
 }
 
 #[cfg(test)]

@@ -4,11 +4,10 @@
 //! records have the same length and a fresh nonce, so an observer learns neither the node nor its addresses. An address
 //! record is only an unverified candidate, even if it opens. It must never change a path.
 
-use crate::credential::verify_signature;
-use crate::secret::derive;
+use crate::record::Signed;
+use crate::secret::{cipher, derive};
 use crate::{Candidate, NetworkId, NetworkSecret, NodeId, NoisePublicKey, cbor};
-use ed25519_dalek::{Signer, SigningKey};
-use minicbor::bytes::{ByteArray, ByteVec};
+use ed25519_dalek::SigningKey;
 use minicbor::{Decode, Encode};
 use ring::aead;
 use zeroize::{Zeroize, ZeroizeOnDrop};
@@ -51,7 +50,8 @@ impl From<cbor::CborError> for AddressRecordError {
 }
 
 /// A symmetric key that seals address records and other rendezvous data for all readers that can derive it.
-#[derive(Clone, Zeroize, ZeroizeOnDrop)]
+#[derive(Clone, Zeroize, ZeroizeOnDrop, derive_more::Debug)]
+#[debug("SealKey")]
 pub struct SealKey {
     key: [u8; 32],
     mark: u8,
@@ -87,11 +87,6 @@ impl SealKey {
         self.mark
     }
 
-    fn cipher(&self) -> aead::LessSafeKey {
-        let key = aead::UnboundKey::new(&aead::CHACHA20_POLY1305, &self.key).expect("the key has 32 bytes");
-        aead::LessSafeKey::new(key)
-    }
-
     /// Seals a text and returns `nonce ‖ ciphertext ‖ tag`. The nonce must be fresh and random: the holders of a key
     /// share no counter.
     #[must_use]
@@ -100,8 +95,7 @@ impl SealKey {
         bytes.extend(nonce);
         bytes.extend(text);
         let unique = aead::Nonce::assume_unique_for_key(nonce);
-        let tag = self
-            .cipher()
+        let tag = cipher(&self.key)
             .seal_in_place_separate_tag(unique, aead::Aad::empty(), &mut bytes[NONCE_LENGTH..])
             .expect("the plaintext is within the limit of ChaCha20-Poly1305");
         bytes.extend(tag.as_ref());
@@ -114,7 +108,7 @@ impl SealKey {
         let (nonce, sealed) = bytes.split_first_chunk::<NONCE_LENGTH>()?;
         let mut text = sealed.to_vec();
         let nonce = aead::Nonce::assume_unique_for_key(*nonce);
-        let length = self.cipher().open_in_place(nonce, aead::Aad::empty(), &mut text).ok()?.len();
+        let length = cipher(&self.key).open_in_place(nonce, aead::Aad::empty(), &mut text).ok()?.len();
         text.truncate(length);
         Some(text)
     }
@@ -128,13 +122,7 @@ impl SealKey {
         let Some(text) = room.get_mut(..sealed.len()) else { return false };
         text.copy_from_slice(sealed);
         let nonce = aead::Nonce::assume_unique_for_key(*nonce);
-        self.cipher().open_in_place(nonce, aead::Aad::empty(), text).is_ok()
-    }
-}
-
-impl std::fmt::Debug for SealKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("SealKey")
+        cipher(&self.key).open_in_place(nonce, aead::Aad::empty(), text).is_ok()
     }
 }
 
@@ -158,14 +146,6 @@ pub struct AddressRecordBody {
     pub stream: Option<u16>,
 }
 
-#[derive(Encode, Decode)]
-struct Signed {
-    #[n(0)]
-    body: ByteVec,
-    #[n(1)]
-    signature: ByteArray<64>,
-}
-
 /// An address record with a verified signature.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddressRecord {
@@ -184,9 +164,7 @@ impl AddressRecord {
         network: &NetworkId,
         key: &SigningKey,
     ) -> Result<Self, AddressRecordError> {
-        let encoded = cbor::encode(body);
-        let signature = key.sign(&message(network, &encoded)).to_bytes();
-        Self::verify(&cbor::encode(&Signed { body: encoded.into(), signature: signature.into() }), network)
+        Self::verify(&Signed::sign(&[SIGNED_PREFIX, &network.0].concat(), body, key), network)
     }
 
     /// Opens a sealed address record, from an ask or any other source, and verifies its signature.
@@ -232,8 +210,9 @@ impl AddressRecord {
         if body.candidates.len() > ADDRESS_RECORD_CANDIDATES_MAX || body.stream == Some(0) {
             return Err(AddressRecordError::Malformed);
         }
-        verify_signature(&body.node.0, &message(network, &signed.body), &signed.signature[..])
-            .map_err(|_| AddressRecordError::Signature)?;
+        if !signed.verifies(&[SIGNED_PREFIX, &network.0].concat(), &body.node) {
+            return Err(AddressRecordError::Signature);
+        }
         Ok(Self { body, bytes: bytes.to_vec() })
     }
 
@@ -245,10 +224,6 @@ impl AddressRecord {
         text.resize(room, 0);
         key.seal(nonce, &text)
     }
-}
-
-fn message(network: &NetworkId, body: &[u8]) -> Vec<u8> {
-    [SIGNED_PREFIX, &network.0, body].concat()
 }
 
 #[cfg(test)]

@@ -7,7 +7,6 @@
 
 use crate::Candidate;
 use crate::bencode::Value;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Length of a transaction id in bytes. Our pings use random ids, so an off-path attacker cannot forge a response.
 pub const TRANSACTION_LENGTH: usize = 4;
@@ -50,21 +49,9 @@ impl PingAnswer {
         let _responder: [u8; NODE_ID_LENGTH] = message.field("r")?.field("id")?.array()?;
         Some(Self {
             transaction: message.field("t")?.array()?,
-            observed: compact_address(message.field("ip")?.bytes()?)?,
+            observed: Candidate::from_compact(message.field("ip")?.bytes()?)?,
         })
     }
-}
-
-/// Parses a compact address (BEP 5, BEP 32): 4 or 16 bytes of IP address, then 2 bytes of port.
-fn compact_address(bytes: &[u8]) -> Option<Candidate> {
-    let (ip, port) = bytes.split_last_chunk::<2>()?;
-    let port = u16::from_be_bytes(*port);
-    let address = match ip.len() {
-        4 => SocketAddr::new(Ipv4Addr::from(<[u8; 4]>::try_from(ip).ok()?).into(), port),
-        16 => SocketAddr::new(Ipv6Addr::from(<[u8; 16]>::try_from(ip).ok()?).into(), port),
-        _ => return None,
-    };
-    Candidate::new(address)
 }
 
 #[cfg(test)]

@@ -61,7 +61,7 @@ pub struct RangeDigest {
 }
 
 /// Identifies one version of a record: the hash of its key, and its sequence.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct HaveEntry {
     /// The record's [`key_hash`](crate::record::Record::key_hash).
     #[n(0)]

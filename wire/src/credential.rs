@@ -4,20 +4,18 @@
 //! has been verified or was signed here; there is no other way to construct one. Non-canonical encodings are rejected.
 //! Revocation must use node ids and serials, never a hash of the encoded bytes.
 
-mod binding;
 mod claims;
 
-pub use binding::KeyBinding;
 pub use claims::{
     Admission, Claims, FormerName, PREFIXES_MAX, Roles, SERIAL_BITS, SERVICES_MAX, TAGS_MAX, is_routable,
 };
-pub(crate) use claims::{parse_prefix, prefix_bytes};
 
 use crate::cbor::CborError;
-use crate::{NetworkId, NodeId};
+use crate::{NetworkId, NodeId, NoisePublicKey};
 use coset::{CborSerializable, CoseSign1, CoseSign1Builder, HeaderBuilder, iana};
 use ed25519_dalek::{Signature, Signer, SigningKey, VerifyingKey};
-use minicbor::bytes::ByteVec;
+use minicbor::bytes::{ByteArray, ByteVec};
+use minicbor::{Decode, Encode};
 
 /// Tolerated clock difference in seconds when the end of a lease is checked.
 pub const CLOCK_SKEW_S: u64 = 3600;
@@ -50,26 +48,18 @@ pub enum CredentialError {
 }
 
 /// Claims with a verified signature.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Credential {
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("{claims:?}")]
+struct Credential {
     claims: Claims,
     bytes: Vec<u8>,
 }
 
 impl Credential {
-    /// Signs claims.
-    ///
-    /// # Panics
-    /// Never for claims made by [`Claims`]' own constructors: their encoding cannot fail.
-    #[must_use]
-    pub fn sign(claims: Claims, key: &SigningKey) -> Self {
-        let sign1 = CoseSign1Builder::new()
-            .protected(HeaderBuilder::new().algorithm(iana::Algorithm::EdDSA).build())
-            .payload(claims.encode())
-            .create_signature(&claims.network.0, |message| key.sign(message).to_bytes().to_vec())
-            .build();
-        let bytes = sign1.to_vec().expect("plain claims always encode");
-        Self { claims, bytes }
+    fn sign(claims: Claims, key: &SigningKey) -> Self {
+        let sign = |message: &[u8]| key.sign(message).to_bytes().to_vec();
+        let sign1 = unsigned(&claims).create_signature(&claims.network.0, sign).build();
+        Self { claims, bytes: sign1.to_vec().expect("plain claims always encode") }
     }
 
     /// Verifies a credential. The signature covers the network id as external data, so the credential does not contain
@@ -77,12 +67,9 @@ impl Credential {
     fn verify(bytes: &[u8], signer: &[u8; 32], network: NetworkId) -> Result<Self, CredentialError> {
         let sign1 = CoseSign1::from_slice(bytes).map_err(|_| CredentialError::Malformed)?;
         let payload = sign1.payload.as_deref().ok_or(CredentialError::Malformed)?;
-        let claims = Claims::decode(payload, network)?;
-        let canonical = CoseSign1Builder::new()
-            .protected(HeaderBuilder::new().algorithm(iana::Algorithm::EdDSA).build())
-            .payload(claims.encode())
-            .signature(sign1.signature.clone())
-            .build();
+        let claims = Claims::decode(payload, network).ok_or(CredentialError::Malformed)?;
+        // This also rejects unknown claims, and claims in another order.
+        let canonical = unsigned(&claims).signature(sign1.signature.clone()).build();
         if canonical.to_vec().map_err(|_| CredentialError::Malformed)? != bytes {
             return Err(CredentialError::NotCanonical);
         }
@@ -91,18 +78,11 @@ impl Credential {
         })?;
         Ok(Self { claims, bytes: bytes.to_vec() })
     }
-
-    /// The signed claims.
-    #[must_use]
-    pub fn claims(&self) -> &Claims {
-        &self.claims
-    }
 }
 
-impl std::fmt::Debug for Credential {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.claims.fmt(f)
-    }
+fn unsigned(claims: &Claims) -> CoseSign1Builder {
+    let header = HeaderBuilder::new().algorithm(iana::Algorithm::EdDSA).build();
+    CoseSign1Builder::new().protected(header).payload(claims.encode())
 }
 
 /// Verifies an Ed25519 signature strictly: weak keys and malleable encodings are rejected.
@@ -113,6 +93,40 @@ pub fn verify_signature(key: &[u8; 32], message: &[u8], signature: &[u8]) -> Res
     let key = VerifyingKey::from_bytes(key).map_err(|_| CredentialError::Signature)?;
     let signature = Signature::from_slice(signature).map_err(|_| CredentialError::Signature)?;
     key.verify_strict(message, &signature).map_err(|_| CredentialError::Signature)
+}
+
+/// A node's signature over its Noise key.
+///
+/// Every chain contains the binding of its subject, so an admin cannot bind another node's id to a Noise key of its
+/// own. The admin does not sign the binding, so it remains valid when a credential is reissued.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(transparent)]
+pub struct KeyBinding(#[n(0)] ByteArray<64>);
+
+impl KeyBinding {
+    /// Signs a Noise key with the node's own key.
+    #[must_use]
+    pub fn sign(network: &NetworkId, noise_key: &NoisePublicKey, node: &SigningKey) -> Self {
+        Self(node.sign(&binding_message(network, noise_key)).to_bytes().into())
+    }
+
+    /// Verifies that the node signed the Noise key for this network.
+    ///
+    /// # Errors
+    /// [`CredentialError::KeyBinding`] if it did not.
+    pub fn verify(
+        &self,
+        network: &NetworkId,
+        node: &NodeId,
+        noise_key: &NoisePublicKey,
+    ) -> Result<(), CredentialError> {
+        verify_signature(&node.0, &binding_message(network, noise_key), &self.0[..])
+            .map_err(|_| CredentialError::KeyBinding)
+    }
+}
+
+fn binding_message(network: &NetworkId, noise_key: &NoisePublicKey) -> Vec<u8> {
+    [b"hopmesh noise key ", &network.0[..], &noise_key.0[..]].concat()
 }
 
 /// A node's credential with the node's signature over its Noise key, and the credential of the admin that signed it. An
@@ -183,7 +197,8 @@ impl Chain {
         let admin = admin.map(|bytes| Credential::verify(bytes, &root, network)).transpose()?;
         let signer = admin.as_ref().map_or(root, |admin| admin.claims.node.0);
         let leaf = Credential::verify(leaf, &signer, network)?;
-        let chain = Self { root, admin, leaf, binding: KeyBinding::from_bytes(binding)? };
+        let binding: [u8; 64] = binding.as_slice().try_into().map_err(|_| CredentialError::Malformed)?;
+        let chain = Self { root, admin, leaf, binding: KeyBinding(binding.into()) };
         chain.check()?;
         let Claims { node, noise_key, .. } = chain.claims();
         chain.binding.verify(&network, node, noise_key)?;
@@ -193,10 +208,8 @@ impl Chain {
     /// Checks the rules between the credentials of a chain.
     fn check(&self) -> Result<(), CredentialError> {
         let network = NetworkId::of_root(&self.root);
-        for credential in self.admin.iter().chain([&self.leaf]) {
-            if credential.claims.network != network {
-                return Err(CredentialError::WrongNetwork);
-            }
+        if self.admin.iter().chain([&self.leaf]).any(|credential| credential.claims.network != network) {
+            return Err(CredentialError::WrongNetwork);
         }
         match &self.admin {
             None if !self.leaf.claims.roles.admin => Err(CredentialError::Authority),
@@ -225,7 +238,7 @@ impl Chain {
     /// The claims of the admin that signed the node's credential; `None` if the root key signed it.
     #[must_use]
     pub fn admin(&self) -> Option<&Claims> {
-        self.admin.as_ref().map(Credential::claims)
+        self.admin.as_ref().map(|admin| &admin.claims)
     }
 
     /// The node's signature over its Noise key. An admin needs it to reissue the credential.
@@ -256,7 +269,7 @@ impl Chain {
 
     fn parts(&self) -> impl Iterator<Item = ByteVec> + '_ {
         let credentials = self.admin.iter().chain([&self.leaf]).map(|credential| credential.bytes.clone());
-        credentials.chain([self.binding.bytes().to_vec()]).map(ByteVec::from)
+        credentials.chain([self.binding.0.to_vec()]).map(ByteVec::from)
     }
 
     /// Whether a credential of the chain belongs to this node. Revocation uses this.

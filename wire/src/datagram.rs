@@ -12,6 +12,7 @@ pub use address_record::{
 pub use vwire::{VwireAddress, VwireForm, VwireHeader};
 
 use crate::mac::{COOKIE_NONCE_LENGTH, Cookie, MAC_LENGTH, MacKeys, SEALED_COOKIE_LENGTH};
+use crate::open::{FIRST_BODY_LENGTH, FIRST_DATAGRAM_LENGTH};
 use crate::{InviteId, mac};
 
 /// The first byte of each datagram type.
@@ -65,6 +66,7 @@ pub(crate) const ENROLMENT_HEADER: usize = 4 + InviteId::LENGTH + 4 + 2;
 pub const INITIATION_NOISE_LENGTH_MAX: usize = INITIATION_LENGTH - INITIATION_HEADER - 2 * MAC_LENGTH;
 /// Length of the first enrolment message. It is padded to more than twice the length of its answer.
 pub const ENROLMENT_FIRST_LENGTH: usize = 512;
+
 /// A parsed UDP payload. Nothing in it is authenticated yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Datagram<'a> {
@@ -290,28 +292,18 @@ impl<'a> Datagram<'a> {
             kind::DATA | kind::CHECKSUM_OFFLOADED | kind::FIRST_HALF | kind::SECOND_HALF
                 if rest.first() != Some(&0) =>
             {
-                return VwireHeader::parse(bytes).map(Self::Vwire);
+                VwireHeader::parse(bytes).map(Self::Vwire)
             }
-            kind::DATA => return Sealed::parse(bytes).map(Self::Data),
-            kind::CHECKSUM_OFFLOADED => return Sealed::parse(bytes).map(Self::ChecksumOffloaded),
-            kind::FIRST_HALF => {
-                return Sealed::parse(bytes).map(|sealed| Self::Fragment(sealed, Fragment::First));
-            }
-            kind::SECOND_HALF => {
-                return Sealed::parse(bytes).map(|sealed| Self::Fragment(sealed, Fragment::Second));
-            }
-            kind::CONTROL => return Sealed::parse(bytes).map(Self::Control),
-            kind::LABELLED => return Labelled::parse(bytes).map(Self::Labelled),
+            kind::DATA => Sealed::parse(bytes).map(Self::Data),
+            kind::CHECKSUM_OFFLOADED => Sealed::parse(bytes).map(Self::ChecksumOffloaded),
+            kind::FIRST_HALF => Sealed::parse(bytes).map(|sealed| Self::Fragment(sealed, Fragment::First)),
+            kind::SECOND_HALF => Sealed::parse(bytes).map(|sealed| Self::Fragment(sealed, Fragment::Second)),
+            kind::CONTROL => Sealed::parse(bytes).map(Self::Control),
+            kind::LABELLED => Labelled::parse(bytes).map(Self::Labelled),
             kind::WIREGUARD_FIRST..=kind::WIREGUARD_LAST => {
-                return (bytes.len() >= OVERHEAD && rest.starts_with(&[0; 3])).then_some(Self::WireGuard);
+                (bytes.len() >= OVERHEAD && rest.starts_with(&[0; 3])).then_some(Self::WireGuard)
             }
-            _ => {}
-        }
-        let known_version = rest.first() == Some(&VERSION);
-        if !known_version || bytes.len() > SLOW_LENGTH_MAX {
-            return None;
-        }
-        match first {
+            _ if rest.first() != Some(&VERSION) || bytes.len() > SLOW_LENGTH_MAX => None,
             kind::INITIATION => parse_initiation(bytes),
             kind::RESPONSE => parse_response(bytes),
             kind::COOKIE_REPLY => parse_cookie_reply(bytes),
@@ -319,15 +311,6 @@ impl<'a> Datagram<'a> {
             kind::ADDRESS_RECORD => address_record::parse(bytes),
             _ => None,
         }
-    }
-
-    /// Whether a UDP payload starts like a sealed packet or half of one.
-    #[must_use]
-    pub fn is_data(bytes: &[u8]) -> bool {
-        matches!(
-            bytes.first(),
-            Some(&(kind::DATA | kind::CHECKSUM_OFFLOADED | kind::FIRST_HALF | kind::SECOND_HALF))
-        )
     }
 }
 
@@ -446,11 +429,7 @@ fn parse_enrolment(bytes: &[u8]) -> Option<Datagram<'_>> {
 
 /// The length of the first datagram of an enrolment with this body.
 fn first_length(body: &[u8]) -> usize {
-    if body.len() == crate::open::FIRST_BODY_LENGTH {
-        crate::open::FIRST_DATAGRAM_LENGTH
-    } else {
-        ENROLMENT_FIRST_LENGTH
-    }
+    if body.len() == FIRST_BODY_LENGTH { FIRST_DATAGRAM_LENGTH } else { ENROLMENT_FIRST_LENGTH }
 }
 
 /// Writes an initiation with padding and MACs. `cookie` is the latest cookie from the receiver, if any.
@@ -511,8 +490,7 @@ pub fn write_enrolment(
     if stage == 1 {
         bytes.resize(first_length(body) - MAC_LENGTH, 0);
     }
-    let mac = mac::mac(key, &[&bytes]);
-    bytes.extend(mac);
+    bytes.extend(mac::mac(key, &[&bytes]));
     bytes
 }
 

@@ -1,6 +1,7 @@
 //! Epochs of the network secret. A record commits to a secret without containing it; the secret itself is only sent
 //! inside sessions.
 
+use crate::secret::sha256;
 use crate::{Commitment, NetworkId, NetworkSecret};
 use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
@@ -12,21 +13,16 @@ impl Commitment {
     /// Commits to a network's secret and its epoch number.
     #[must_use]
     pub fn of(network: &NetworkId, secret: &NetworkSecret) -> Self {
-        let mut context = ring::digest::Context::new(&ring::digest::SHA256);
-        for part in [COMMITMENT_LABEL, &network.0, &secret.epoch().to_le_bytes(), secret.bytes()] {
-            context.update(part);
-        }
-        let mut commitment = [0; 32];
-        commitment.copy_from_slice(context.finish().as_ref());
-        Self(commitment)
+        Self(sha256(&[COMMITMENT_LABEL, &network.0, &secret.epoch().to_le_bytes(), secret.bytes()]))
     }
 }
 
 /// A message about the network secret, exchanged by two members inside a session.
-#[derive(Clone, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Encode, Decode, derive_more::Debug)]
 pub enum EpochMessage {
     /// Requests the secret. The sender holds the record of this epoch but not its secret.
     #[n(0)]
+    #[debug("Ask({commitment:?})")]
     Ask {
         /// The commitment in the record.
         #[n(0)]
@@ -34,6 +30,7 @@ pub enum EpochMessage {
     },
     /// The secret. The receiver accepts it only if it holds a record that commits to it.
     #[n(1)]
+    #[debug("Secret(epoch {epoch})")]
     Secret {
         /// The epoch number.
         #[n(0)]
@@ -42,15 +39,6 @@ pub enum EpochMessage {
         #[n(1)]
         secret: ByteArray<32>,
     },
-}
-
-impl std::fmt::Debug for EpochMessage {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Ask { commitment } => write!(f, "Ask({commitment:?})"),
-            Self::Secret { epoch, .. } => write!(f, "Secret(epoch {epoch})"),
-        }
-    }
 }
 
 #[cfg(test)]

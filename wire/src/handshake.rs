@@ -3,8 +3,8 @@
 //! Neither node knows the other's revision yet. Only here does a receiver therefore skip fields that a later revision
 //! has appended. Noise authenticates the payloads, so an attacker cannot force a lower revision.
 
+use crate::Revisions;
 use crate::cbor::{CborError, decode_longer};
-use crate::{Revisions, cbor};
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
@@ -78,12 +78,6 @@ impl InitiationPayload {
     pub fn decode(bytes: &[u8]) -> Result<Self, CborError> {
         decode_longer(bytes, 0)
     }
-
-    /// Encodes the payload.
-    #[must_use]
-    pub fn encode(&self) -> Vec<u8> {
-        cbor::encode(self)
-    }
 }
 
 /// The payload of a response.
@@ -135,12 +129,6 @@ impl ResponsePayload {
     pub fn decode(bytes: &[u8]) -> Result<Self, CborError> {
         decode_longer(bytes, 2)
     }
-
-    /// Encodes the payload.
-    #[must_use]
-    pub fn encode(&self) -> Vec<u8> {
-        cbor::encode(self)
-    }
 }
 
 /// Why a responder rejects a session with a member.
@@ -172,6 +160,7 @@ pub enum HandshakeRefusal {
 mod tests {
     use super::*;
     use crate::Revision;
+    use crate::cbor;
 
     fn initiation() -> InitiationPayload {
         InitiationPayload {
@@ -217,10 +206,10 @@ mod tests {
     fn payloads_round_trip() {
         let without = InitiationPayload { secret: None, run: None, ..initiation() };
         for payload in [initiation(), without] {
-            assert_eq!(InitiationPayload::decode(&payload.encode()), Ok(payload));
+            assert_eq!(InitiationPayload::decode(&cbor::encode(&payload)), Ok(payload));
         }
         for payload in responses() {
-            assert_eq!(ResponsePayload::decode(&payload.encode()), Ok(payload));
+            assert_eq!(ResponsePayload::decode(&cbor::encode(&payload)), Ok(payload));
         }
     }
 
@@ -234,20 +223,20 @@ mod tests {
 
     #[test]
     fn fields_of_later_revisions_are_ignored() {
-        assert_eq!(InitiationPayload::decode(&longer(&initiation().encode(), 0)), Ok(initiation()));
+        assert_eq!(InitiationPayload::decode(&longer(&cbor::encode(&initiation()), 0)), Ok(initiation()));
         for mut payload in responses() {
             if let ResponsePayload::Refused { latest, .. } = &mut payload {
                 // An encoder writes null for an absent field only if other fields follow, as they do in a later
                 // revision.
                 *latest = Some(7);
             }
-            assert_eq!(ResponsePayload::decode(&longer(&payload.encode(), 2)), Ok(payload));
+            assert_eq!(ResponsePayload::decode(&longer(&cbor::encode(&payload), 2)), Ok(payload));
         }
     }
 
     #[test]
     fn truncated_and_non_canonical_payloads_are_rejected() {
-        let whole = initiation().encode();
+        let whole = cbor::encode(&initiation());
         for bytes in [whole.clone(), longer(&whole, 0)] {
             for length in 0..bytes.len() {
                 assert!(InitiationPayload::decode(&bytes[..length]).is_err(), "truncated to {length}");
@@ -269,7 +258,7 @@ mod tests {
             "a non-canonical encoding of a known field must be rejected"
         );
         for payload in responses() {
-            for bytes in [payload.encode(), longer(&payload.encode(), 2)] {
+            for bytes in [cbor::encode(&payload), longer(&cbor::encode(&payload), 2)] {
                 for length in 0..bytes.len() {
                     assert!(ResponsePayload::decode(&bytes[..length]).is_err(), "truncated to {length}");
                 }

@@ -79,15 +79,15 @@ fn answer(offending: &[u8], reporter: IpAddr, ipv4: &Error, ipv6: &Error) -> Opt
         IpAddr::V4(_) => (ipv4, protocol::ICMP, IPV4_ERROR_LENGTH_MAX - IPV4_HEADER_LENGTH),
         IpAddr::V6(_) => (ipv6, protocol::ICMPV6, IPV6_ERROR_LENGTH_MAX - IPV6_HEADER_LENGTH),
     };
-    let quoted = quote(offending, room);
-    let length = ICMP_HEADER_LENGTH + quoted.len();
-    let mut bytes = ip_header(reporter, packet.source, protocol, length)?;
+    let quoted = &offending[..offending.len().min(room - ICMP_HEADER_LENGTH)];
+    let mut icmp = [&[error.kind, error.code, 0, 0], &error.rest, quoted].concat();
     let pseudo_header = match reporter {
         IpAddr::V4(_) => Sum::default(),
-        IpAddr::V6(_) => Sum::of_pseudo_header(reporter, packet.source, protocol, length),
+        IpAddr::V6(_) => Sum::of_pseudo_header(reporter, packet.source, protocol, icmp.len()),
     };
-    push_icmp(&mut bytes, error, quoted, pseudo_header);
-    Some(bytes)
+    let checksum = pseudo_header.with(&icmp).checksum();
+    icmp[2..4].copy_from_slice(&checksum);
+    Some([ip_header(reporter, packet.source, protocol, icmp.len())?, icmp].concat())
 }
 
 /// Applies RFC 1122 section 3.2.2 and RFC 4443 section 2.4 e. Later IPv6 fragments are not answered either, because the
@@ -146,21 +146,6 @@ pub fn ip_header(
         }
         (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => None,
     }
-}
-
-/// The part of the offending packet that fits into an error after its ICMP header.
-fn quote(offending: &[u8], room: usize) -> &[u8] {
-    &offending[..offending.len().min(room - ICMP_HEADER_LENGTH)]
-}
-
-/// Appends the ICMP header and the quoted packet. `seed` is the sum of everything else that the checksum covers.
-fn push_icmp(bytes: &mut Vec<u8>, error: &Error, quoted: &[u8], seed: Sum) {
-    let start = bytes.len();
-    bytes.extend([error.kind, error.code, 0, 0]);
-    bytes.extend(error.rest);
-    bytes.extend(quoted);
-    let icmp_checksum = seed.with(&bytes[start..]).checksum();
-    bytes[start + 2..start + 4].copy_from_slice(&icmp_checksum);
 }
 
 #[cfg(test)]

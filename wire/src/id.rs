@@ -1,6 +1,7 @@
 //! Ids: fixed-length byte strings that identify nodes, networks, invites and keys.
 
-use data_encoding::{BASE32_NOPAD, Specification};
+use data_encoding::Specification;
+use minicbor::{Decode, Encode};
 use std::fmt;
 use std::sync::LazyLock;
 
@@ -16,7 +17,6 @@ static BASE32_LOWER: LazyLock<data_encoding::Encoding> = LazyLock::new(|| {
 /// Encodes bytes as lower-case base32 without padding, the printed form of ids.
 #[must_use]
 pub(crate) fn base32(bytes: &[u8]) -> String {
-    debug_assert_eq!(BASE32_NOPAD.encode_len(bytes.len()), BASE32_LOWER.encode_len(bytes.len()));
     BASE32_LOWER.encode(bytes)
 }
 
@@ -29,18 +29,14 @@ pub(crate) fn unbase32(text: &str) -> Option<Vec<u8>> {
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident, $length:literal) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub struct $name(pub [u8; $length]);
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode, derive_more::Display)]
+        #[cbor(transparent)]
+        #[display("{}", base32(&self.0))]
+        pub struct $name(#[cbor(n(0), with = "minicbor::bytes")] pub [u8; $length]);
 
         impl $name {
             /// Length in bytes.
             pub const LENGTH: usize = $length;
-
-            /// The bytes of the id.
-            #[must_use]
-            pub fn as_bytes(&self) -> &[u8; $length] {
-                &self.0
-            }
         }
 
         impl TryFrom<&[u8]> for $name {
@@ -51,32 +47,9 @@ macro_rules! id {
             }
         }
 
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(&base32(&self.0))
-            }
-        }
-
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, concat!(stringify!($name), "({:.8})"), base32(&self.0))
-            }
-        }
-
-        impl<C> minicbor::Encode<C> for $name {
-            fn encode<W: minicbor::encode::Write>(
-                &self,
-                e: &mut minicbor::Encoder<W>,
-                _: &mut C,
-            ) -> Result<(), minicbor::encode::Error<W::Error>> {
-                e.bytes(&self.0)?.ok()
-            }
-        }
-
-        impl<'b, C> minicbor::Decode<'b, C> for $name {
-            fn decode(d: &mut minicbor::Decoder<'b>, _: &mut C) -> Result<Self, minicbor::decode::Error> {
-                Self::try_from(d.bytes()?)
-                    .map_err(|_| minicbor::decode::Error::message(concat!("wrong length of ", stringify!($name))))
             }
         }
     };
@@ -122,9 +95,7 @@ impl NodeId {
     /// The first ten characters of the printed id, for people. It is not unique.
     #[must_use]
     pub fn short(&self) -> String {
-        let mut text = self.to_string();
-        text.truncate(10);
-        text
+        format!("{:.10}", base32(&self.0))
     }
 }
 
@@ -132,10 +103,7 @@ impl NetworkId {
     /// The id of the network with this root public key.
     #[must_use]
     pub fn of_root(root: &[u8; 32]) -> Self {
-        let digest = ring::digest::digest(&ring::digest::SHA256, root);
-        let mut id = [0; 16];
-        id.copy_from_slice(&digest.as_ref()[..16]);
-        Self(id)
+        Self(crate::secret::sha256(&[root]))
     }
 }
 

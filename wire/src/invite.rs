@@ -29,7 +29,8 @@ pub enum InviteRole {
 }
 
 /// An invite as the joiner receives it. Anyone who reads the line can use it, but it admits only one machine.
-#[derive(Clone, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Encode, Decode, derive_more::Debug)]
+#[debug("Invite({id:?} to {network_name})")]
 pub struct Invite {
     /// The network.
     #[n(0)]
@@ -103,12 +104,6 @@ pub fn psk(secret: &[u8; 16]) -> [u8; 32] {
 impl fmt::Display for Invite {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&FORMAT.write(&cbor::encode(self)))
-    }
-}
-
-impl fmt::Debug for Invite {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Invite({:?} to {})", self.id, self.network_name)
     }
 }
 

@@ -52,7 +52,7 @@ pub mod view;
 
 pub use address::Candidate;
 pub use address_record::{AddressRecord, AddressRecordError, SealKey};
-pub use credential::{Admission, Chain, Claims, Credential, CredentialError, KeyBinding, Roles};
+pub use credential::{Admission, Chain, Claims, CredentialError, KeyBinding, Roles};
 pub use id::{ChunkId, Commitment, GuestKey, InviteId, NetworkId, NodeId, NoisePublicKey};
 pub use invite::{Invite, InviteError};
 pub use name::{Name, NameError};

@@ -2,6 +2,7 @@
 //! base32.
 
 use crate::id::{base32, unbase32};
+use crate::secret::sha256;
 use zeroize::Zeroizing;
 
 /// Number of SHA-256 bytes after the content. They detect truncated or mistyped lines.
@@ -33,7 +34,7 @@ pub(crate) enum LineError {
 impl Format {
     /// Encodes content as a line. The content may be secret, and so is the line then.
     pub(crate) fn write(&self, content: &[u8]) -> Zeroizing<String> {
-        let bytes = Zeroizing::new([content, &checksum(content)].concat());
+        let bytes = Zeroizing::new([content, &sha256::<CHECKSUM_LENGTH>(&[content])].concat());
         let body = Zeroizing::new(base32(&bytes));
         let mut line = Zeroizing::new(String::with_capacity(self.family.len() + 1 + body.len()));
         line.push_str(self.family);
@@ -74,15 +75,10 @@ impl Format {
 fn content(body: &str) -> Option<Zeroizing<Vec<u8>>> {
     let mut bytes = Zeroizing::new(unbase32(body)?);
     let (content, sum) = bytes.split_last_chunk::<CHECKSUM_LENGTH>()?;
-    if checksum(content) != *sum {
+    if sha256(&[content]) != *sum {
         return None;
     }
     let length = content.len();
     bytes.truncate(length);
     Some(bytes)
-}
-
-fn checksum(content: &[u8]) -> [u8; CHECKSUM_LENGTH] {
-    let digest = ring::digest::digest(&ring::digest::SHA256, content);
-    digest.as_ref()[..CHECKSUM_LENGTH].try_into().expect("SHA-256 has 32 bytes")
 }

@@ -4,6 +4,7 @@
 //! therefore costs one HMAC and a counter. The key of `mac2` is a cookie that the receiver has sent to the sender's
 //! address, so a valid `mac2` proves that the sender can receive there. Both are HMAC-SHA256, truncated to 16 bytes.
 
+use crate::secret::{cipher, derive};
 use crate::{NetworkSecret, NoisePublicKey};
 use ring::{aead, hmac};
 use subtle::ConstantTimeEq;
@@ -23,9 +24,7 @@ pub type Cookie = [u8; MAC_LENGTH];
 pub fn mac(key: &[u8], parts: &[&[u8]]) -> [u8; MAC_LENGTH] {
     let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
     parts.iter().for_each(|part| context.update(part));
-    let mut mac = [0; MAC_LENGTH];
-    mac.copy_from_slice(&context.sign().as_ref()[..MAC_LENGTH]);
-    mac
+    *context.sign().as_ref().first_chunk().expect("HMAC-SHA256 has 32 bytes")
 }
 
 /// Compares MACs in constant time.
@@ -51,7 +50,7 @@ impl MacKeys {
         Self {
             mark: secret.mark(),
             mac1: mac(mac_base_key, &[b"mac1", &receiver.0]),
-            cookie: crate::secret::derive(mac_base_key, &[b"cookie", &receiver.0[..]].concat()),
+            cookie: derive(mac_base_key, &[b"cookie", &receiver.0[..]].concat()),
             reply: mac(mac_base_key, &[b"cookie reply"]),
         }
     }
@@ -110,9 +109,7 @@ impl MacKeys {
     /// Derives a single-use key from each random nonce. This makes a 16-byte nonce safe with a cipher that takes 12
     /// bytes.
     fn cookie_key(&self, nonce: &[u8; COOKIE_NONCE_LENGTH]) -> aead::LessSafeKey {
-        let key = crate::secret::derive(&self.cookie, nonce);
-        let key = aead::UnboundKey::new(&aead::CHACHA20_POLY1305, &key).expect("the key has 32 bytes");
-        aead::LessSafeKey::new(key)
+        cipher(&derive(&self.cookie, nonce))
     }
 }
 

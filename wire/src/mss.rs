@@ -2,13 +2,11 @@
 
 use crate::checksum::Sum;
 use crate::packet::{IPV4_HEADER_LENGTH, IPV6_HEADER_LENGTH, Packet, protocol};
-use crate::transport::{Transport, TransportKind};
+use crate::transport::tcp_flag::SYN;
+use crate::transport::{TCP_LENGTH, Transport, TransportKind};
 
-/// Length of a TCP header without options in bytes. The segment size does not include it.
-const TCP_LENGTH: usize = 20;
-/// Offset of the flags in the TCP header, and the SYN flag.
+/// Offset of the flags in the TCP header.
 const FLAGS_AT: usize = 13;
-const SYN: u8 = 0x02;
 
 const OPTION_END: u8 = 0;
 const OPTION_NONE: u8 = 1;
@@ -32,14 +30,14 @@ pub fn clamp_mss(packet: &Packet, bytes: &mut [u8], mtu: u16, has_checksum: bool
         return false;
     };
     let ip = if packet.source.is_ipv4() { IPV4_HEADER_LENGTH } else { IPV6_HEADER_LENGTH };
-    let most = usize::from(mtu).saturating_sub(ip + TCP_LENGTH) as u16;
+    let mss_max = usize::from(mtu).saturating_sub(ip + TCP_LENGTH) as u16;
     let header = &mut bytes[transport.start..transport.headers];
     let Some(at) = find_mss(header) else { return false };
     let before = [header[at], header[at + 1]];
-    if u16::from_be_bytes(before) <= most {
+    if u16::from_be_bytes(before) <= mss_max {
         return false;
     }
-    let after = most.to_be_bytes();
+    let after = mss_max.to_be_bytes();
     header[at..at + 2].copy_from_slice(&after);
     if has_checksum {
         // The checksum adds 16-bit words from the start of the header. At an odd offset, the value spans two words with

@@ -1,13 +1,13 @@
 //! Names of nodes and networks: one DNS label each (RFC 1035 section 2.3.1, RFC 1123 section 2.1).
 
-use std::fmt;
 use std::str::FromStr;
 
 /// Longest DNS label, in bytes (RFC 1035 section 2.3.4).
 const LABEL_LENGTH_MAX: usize = 63;
 
 /// A valid DNS label in lower case: letters, digits and inner hyphens.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug, derive_more::Display)]
+#[debug("{_0:?}")]
 pub struct Name(String);
 
 /// Why a text is not a valid [`Name`].
@@ -76,18 +76,6 @@ impl FromStr for Name {
 impl AsRef<str> for Name {
     fn as_ref(&self) -> &str {
         &self.0
-    }
-}
-
-impl fmt::Display for Name {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for Name {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
     }
 }
 

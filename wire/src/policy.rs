@@ -8,7 +8,6 @@ use crate::{Chain, ChunkId, NetworkId, cbor};
 use ed25519_dalek::{Signer, SigningKey};
 use minicbor::bytes::{ByteArray, ByteVec};
 use minicbor::{Decode, Encode};
-use ring::digest::{SHA256, digest};
 use std::collections::BTreeMap;
 
 /// Maximum number of bytes in a chunk, so that it fits into a record beside the longest credential of an admin.
@@ -46,7 +45,7 @@ impl PolicyChunk {
     /// SHA-256 of the encoded chunk.
     #[must_use]
     pub fn id(&self) -> ChunkId {
-        digest(&SHA256, &cbor::encode(self)).as_ref().try_into().expect("SHA-256 has 32 bytes")
+        ChunkId(crate::secret::sha256(&[&cbor::encode(self)]))
     }
 
     /// The name of the chunk's record. Later versions sort first, so a full quota displaces the oldest.

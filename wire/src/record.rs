@@ -5,13 +5,11 @@
 
 mod app;
 mod content;
-mod epoch;
-mod guest;
 mod kind;
 mod labels;
 mod lease;
 mod lookup_name;
-mod policy;
+mod payload;
 mod route;
 
 pub use app::{
@@ -19,21 +17,21 @@ pub use app::{
     key_of_app_record,
 };
 pub use content::{
-    CANDIDATES_MAX, Content, LINKS_ADVERTISED_MAX, LINKS_MAX, Link, LinkState, revocation_of_admin_message,
+    CANDIDATES_MAX, Content, EPOCH_NODES_MAX, Epoch, GRANT_DELAY_S, LINKS_ADVERTISED_MAX, LINKS_MAX, Link,
+    LinkState, PolicyReport, REPORTED_VERSIONS_MAX,
 };
-pub use epoch::{EPOCH_NODES_MAX, Epoch};
-pub use guest::{GRANT_DELAY_S, GUESTS_MAX, key_of_guest};
 pub use kind::{
-    Authority, Component, EPOCHS_MAX, Holders, KIND_RECORDS_MAX, Kind, Life, OWNER_APP_LEASES_MAX,
-    OWNER_APP_RECORDS_MAX, OWNER_ATTESTATIONS_MAX, OWNER_CLAIMS_MAX, OWNER_EPOCHS_MAX, OWNER_POLICIES_MAX,
-    OWNER_RECORDS_MAX, OWNER_SERVICES_MAX, OWNER_VERDICTS_MAX, Propagation, Rules,
+    Authority, Component, EPOCHS_MAX, GUESTS_MAX, Holders, KIND_RECORDS_MAX, Kind, Life,
+    OWNER_APP_LEASES_MAX, OWNER_APP_RECORDS_MAX, OWNER_ATTESTATIONS_MAX, OWNER_CLAIMS_MAX, OWNER_EPOCHS_MAX,
+    OWNER_POLICIES_MAX, OWNER_RECORDS_MAX, OWNER_SERVICES_MAX, OWNER_VERDICTS_MAX, Propagation, Rules,
 };
 pub use labels::{LABEL_KEY_LENGTH_MAX, LABEL_VALUE_LENGTH_MAX, LABELS_MAX, LabelError, check_labels};
 pub use lease::{
-    Lease, SHARED_NODES_MAX, TTL_S_MAX, TTL_S_MIN, key_of_attestation, key_of_claim, key_of_service,
+    Lease, SHARED_NODES_MAX, TTL_S_MAX, TTL_S_MIN, key_of_attestation, key_of_claim, key_of_guest,
+    key_of_service,
 };
 pub use lookup_name::LookupName;
-pub use policy::{PolicyReport, REPORTED_VERSIONS_MAX};
+pub use payload::revocation_of_admin_message;
 pub use route::{AdvertisedRoute, ROUTE_OFFERS_MAX};
 
 use crate::credential::verify_signature;
@@ -112,12 +110,25 @@ pub struct Body {
     pub payload: ByteVec,
 }
 
+/// An encoded body with its signature. The signature also covers a prefix, which separates the uses of a key.
 #[derive(Encode, Decode)]
-struct Signed {
+pub(crate) struct Signed {
     #[n(0)]
-    body: ByteVec,
+    pub(crate) body: ByteVec,
     #[n(1)]
-    signature: ByteArray<64>,
+    pub(crate) signature: ByteArray<64>,
+}
+
+impl Signed {
+    pub(crate) fn sign(prefix: &[u8], body: &impl Encode<()>, key: &SigningKey) -> Vec<u8> {
+        let body = cbor::encode(body);
+        let signature = key.sign(&[prefix, &body].concat()).to_bytes();
+        cbor::encode(&Self { body: body.into(), signature: signature.into() })
+    }
+
+    pub(crate) fn verifies(&self, prefix: &[u8], signer: &NodeId) -> bool {
+        verify_signature(&signer.0, &[prefix, &self.body].concat(), &self.signature[..]).is_ok()
+    }
 }
 
 /// A record with a verified signature. Clones share its content.
@@ -137,9 +148,7 @@ impl Record {
     /// [`RecordError::Malformed`] if the record would be longer than [`RECORD_LENGTH_MAX`] or exceed another limit,
     /// [`RecordError::Signature`] if `key` does not belong to the owner.
     pub fn sign(body: Body, key: &SigningKey) -> Result<Self, RecordError> {
-        let encoded = cbor::encode(&body);
-        let signature = key.sign(&[SIGNED_PREFIX, &encoded].concat()).to_bytes();
-        Self::verify(&cbor::encode(&Signed { body: encoded.into(), signature: signature.into() }))
+        Self::verify(&Signed::sign(SIGNED_PREFIX, &body, key))
     }
 
     /// Parses a record and verifies its signature.
@@ -155,8 +164,9 @@ impl Record {
         if body.name.len() > NAME_LENGTH_MAX || check_labels(&body.labels).is_err() {
             return Err(RecordError::Malformed);
         }
-        verify_signature(&body.owner.0, &[SIGNED_PREFIX, &signed.body].concat(), &signed.signature[..])
-            .map_err(|_| RecordError::Signature)?;
+        if !signed.verifies(SIGNED_PREFIX, &body.owner) {
+            return Err(RecordError::Signature);
+        }
         Ok(Self { body: body.into(), bytes: bytes.into() })
     }
 
@@ -250,10 +260,7 @@ fn lookup_name(kind: Kind, name: &str) -> &str {
 }
 
 pub(crate) fn hash(parts: &[&[u8]]) -> u64 {
-    let mut context = ring::digest::Context::new(&ring::digest::SHA256);
-    parts.iter().for_each(|part| context.update(part));
-    let digest = context.finish();
-    u64::from_be_bytes(digest.as_ref()[..8].try_into().expect("SHA-256 has 32 bytes"))
+    u64::from_be_bytes(crate::secret::sha256(parts))
 }
 
 #[cfg(test)]

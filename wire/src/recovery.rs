@@ -9,7 +9,6 @@ use crate::{Name, NetworkId, cbor};
 use ed25519_dalek::SigningKey;
 use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
-use std::fmt;
 use std::str::FromStr;
 use zeroize::{Zeroize, Zeroizing};
 
@@ -22,7 +21,8 @@ pub const SHARES: usize = 3;
 const INVERSES: [u8; SHARES] = [0x01, 0x8d, 0xf6];
 
 /// A network's root key, or a share of it, for printing.
-#[derive(Clone, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Encode, Decode, derive_more::Debug)]
+#[debug("RecoveryKey({network:?}, holder {:?})", self.holder())]
 pub struct RecoveryKey {
     #[n(0)]
     network: NetworkId,
@@ -200,12 +200,6 @@ impl FromStr for RecoveryKey {
 impl Drop for RecoveryKey {
     fn drop(&mut self) {
         self.secret.zeroize();
-    }
-}
-
-impl fmt::Debug for RecoveryKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "RecoveryKey({:?}, holder {:?})", self.network, self.holder())
     }
 }
 

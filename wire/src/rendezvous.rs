@@ -47,7 +47,8 @@ pub fn days(unix_s: u64) -> Vec<u64> {
 }
 
 /// A slot for one value: the key under which it is stored, and the key with which it is sealed.
-#[derive(Clone, Zeroize, ZeroizeOnDrop)]
+#[derive(Clone, Zeroize, ZeroizeOnDrop, derive_more::Debug)]
+#[debug("Slot")]
 pub struct Slot {
     seed: [u8; 32],
     seal: SealKey,
@@ -99,12 +100,6 @@ impl Slot {
     #[must_use]
     pub fn seal_key(&self) -> &SealKey {
         &self.seal
-    }
-}
-
-impl std::fmt::Debug for Slot {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Slot")
     }
 }
 

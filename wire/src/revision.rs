@@ -6,12 +6,12 @@
 //! [`crate::Kind::revision`].
 
 use minicbor::decode::{Decoder, Error};
-use minicbor::encode::{Encoder, Write};
 use minicbor::{Decode, Encode};
 
 /// The number of a revision, starting with 1.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Revision(u16);
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display, Encode)]
+#[cbor(transparent)]
+pub struct Revision(#[n(0)] u16);
 
 impl Revision {
     /// The original protocol, with records of kinds 1 to 9.
@@ -44,16 +44,12 @@ impl Revision {
     }
 }
 
-impl std::fmt::Display for Revision {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
 /// The revisions that a node supports: all from the lowest to the highest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode)]
 pub struct Revisions {
+    #[n(0)]
     lowest: Revision,
+    #[n(1)]
     highest: Revision,
 }
 
@@ -98,17 +94,6 @@ impl std::fmt::Display for Revisions {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { lowest, highest } = self;
         if lowest == highest { lowest.fmt(f) } else { write!(f, "{lowest} to {highest}") }
-    }
-}
-
-/// Encodes the range as `[lowest, highest]`.
-impl<C> Encode<C> for Revisions {
-    fn encode<W: Write>(
-        &self,
-        e: &mut Encoder<W>,
-        _: &mut C,
-    ) -> Result<(), minicbor::encode::Error<W::Error>> {
-        e.array(2)?.u16(self.lowest.0)?.u16(self.highest.0)?.ok()
     }
 }
 

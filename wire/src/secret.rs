@@ -1,10 +1,11 @@
-//! The network secret and the keys derived from it.
+//! The network secret, the keys derived from it, and the cryptographic functions that the formats share.
 
-use ring::hkdf;
+use ring::{aead, digest, hkdf};
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
 /// 32 random bytes that only members know, with the number of their epoch.
-#[derive(Clone, Zeroize, ZeroizeOnDrop)]
+#[derive(Clone, Zeroize, ZeroizeOnDrop, derive_more::Debug)]
+#[debug("NetworkSecret(epoch {epoch})")]
 pub struct NetworkSecret {
     epoch: u32,
     bytes: [u8; 32],
@@ -57,12 +58,6 @@ impl NetworkSecret {
     }
 }
 
-impl std::fmt::Debug for NetworkSecret {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "NetworkSecret(epoch {})", self.epoch)
-    }
-}
-
 /// Derives the X25519 secret key of a member's WireGuard tunnels to its guests from its Noise secret key. A separate
 /// key makes messages of one protocol useless in the other.
 #[must_use]
@@ -87,6 +82,19 @@ pub fn derive(secret: &[u8], label: &[u8]) -> [u8; 32] {
         .and_then(|okm| okm.fill(&mut key))
         .expect("32 bytes are within what HKDF-SHA256 expands to");
     key
+}
+
+/// The first `N` bytes of SHA-256 over the concatenated parts.
+pub(crate) fn sha256<const N: usize>(parts: &[&[u8]]) -> [u8; N] {
+    let mut context = digest::Context::new(&digest::SHA256);
+    parts.iter().for_each(|part| context.update(part));
+    *context.finish().as_ref().first_chunk().expect("callers need at most 32 bytes")
+}
+
+/// ChaCha20-Poly1305 with this key.
+pub(crate) fn cipher(key: &[u8; 32]) -> aead::LessSafeKey {
+    let key = aead::UnboundKey::new(&aead::CHACHA20_POLY1305, key).expect("the key has 32 bytes");
+    aead::LessSafeKey::new(key)
 }
 
 #[cfg(test)]

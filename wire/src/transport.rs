@@ -9,7 +9,7 @@ use crate::offload::{PartialChecksum, SegmentKind};
 use crate::packet::{Packet, protocol};
 
 /// Length of a TCP header without options in bytes.
-const TCP_LENGTH: usize = 20;
+pub(crate) const TCP_LENGTH: usize = 20;
 /// Length of a UDP header in bytes.
 const UDP_LENGTH: usize = 8;
 

@@ -1,4 +1,5 @@
 use super::*;
+use ed25519_dalek::Signer;
 
 const NETWORK: NetworkId = NetworkId([7; 16]);
 

@@ -1,14 +1,13 @@
 //! The claims of a credential and their CWT encoding.
 
-use super::CredentialError;
-use crate::address::{ipv6_address, ipv6_prefix};
+use crate::address::{ipv6_address, ipv6_prefix, parse_prefix, prefix_bytes};
 use crate::packet::Forbidden;
 use crate::{Name, NetworkId, NodeId, NoisePublicKey};
 use coset::cbor::Value;
 use coset::cwt::{ClaimName, ClaimsSet, ClaimsSetBuilder, Timestamp};
 use coset::{CborSerializable, RegisteredLabelWithPrivate};
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use std::net::{Ipv4Addr, Ipv6Addr};
+use ipnet::{IpNet, Ipv4Net};
+use std::net::Ipv6Addr;
 
 /// Maximum number of prefixes in a credential, in addition to the node's own addresses.
 pub const PREFIXES_MAX: usize = 8;
@@ -147,16 +146,6 @@ impl Claims {
         self.serial >> SERIAL_BITS
     }
 
-    /// All prefixes that the node may use as a source and receive packets for: its two addresses and its other
-    /// prefixes.
-    #[must_use]
-    pub fn owned_prefixes(&self) -> Vec<IpNet> {
-        [IpNet::V4(self.ipv4.addr().into()), IpNet::V6(self.ipv6().into())]
-            .into_iter()
-            .chain(self.prefixes.iter().copied())
-            .collect()
-    }
-
     /// Blocks in the network's IPv4 range from which the node addresses its guests.
     pub fn guest_blocks(&self) -> impl Iterator<Item = Ipv4Net> {
         let range = self.ipv4.trunc();
@@ -186,7 +175,8 @@ impl Claims {
     /// Prefixes that belong to this node alone: its two addresses, and its prefixes inside the network's own.
     #[must_use]
     pub fn exclusive_prefixes(&self) -> Vec<IpNet> {
-        self.owned_prefixes().into_iter().filter(|prefix| self.is_of_network(prefix)).collect()
+        let addresses = [IpNet::V4(self.ipv4.addr().into()), IpNet::V6(self.ipv6().into())];
+        addresses.iter().chain(&self.prefixes).copied().filter(|prefix| self.is_of_network(prefix)).collect()
     }
 
     /// Whether the explicit IPv6 address, if any, is valid: inside the network's prefix, and different from the derived
@@ -202,6 +192,8 @@ impl Claims {
 
     pub(super) fn encode(&self) -> Vec<u8> {
         let bytes = |bytes: &[u8]| Value::Bytes(bytes.to_vec());
+        let seconds = |unix_s: u64| Timestamp::WholeSeconds(unix_s.try_into().unwrap_or(i64::MAX));
+        let text = |name: &Name| Value::Text(name.to_string());
         let mut set = ClaimsSetBuilder::new()
             .subject(self.name.as_str().to_owned())
             .expiration_time(seconds(self.expires_s))
@@ -214,44 +206,34 @@ impl Claims {
             set = set.private_claim(IPV6, bytes(&ipv6.octets()));
         }
         set = set.private_claim(ROLES, Value::Integer(self.roles.to_bits().into()));
-        if !self.prefixes.is_empty() {
-            let prefixes = self.prefixes.iter().map(|p| bytes(&prefix_bytes(p))).collect();
-            set = set.private_claim(PREFIXES, Value::Array(prefixes));
-        }
-        if !self.tags.is_empty() {
-            let tags = self.tags.iter().map(|t| Value::Text(t.as_str().to_owned())).collect();
-            set = set.private_claim(TAGS, Value::Array(tags));
-        }
-        if !self.services.is_empty() {
-            let services = self.services.iter().map(|s| Value::Text(s.as_str().to_owned())).collect();
-            set = set.private_claim(SERVICES, Value::Array(services));
+        let prefixes: Vec<Value> = self.prefixes.iter().map(|prefix| bytes(&prefix_bytes(prefix))).collect();
+        let tags = self.tags.iter().map(text).collect();
+        let services = self.services.iter().map(text).collect();
+        for (number, values) in [(PREFIXES, prefixes), (TAGS, tags), (SERVICES, services)] {
+            if !values.is_empty() {
+                set = set.private_claim(number, Value::Array(values));
+            }
         }
         if let Some(FormerName { name, until_s }) = &self.former_name {
-            let former = vec![Value::Text(name.as_str().to_owned()), Value::Integer((*until_s).into())];
-            set = set.private_claim(FORMER_NAME, Value::Array(former));
+            set = set.private_claim(FORMER_NAME, Value::Array(vec![text(name), (*until_s).into()]));
         }
         set.build().to_vec().expect("integers, text and bytes always encode")
     }
 
-    pub(super) fn decode(payload: &[u8], network: NetworkId) -> Result<Self, CredentialError> {
-        let set = ClaimsSet::from_slice(payload).map_err(|_| CredentialError::Malformed)?;
-        let claims = Self::from_set(&set, network).ok_or(CredentialError::Malformed)?;
-        // The caller compares the whole credential with its canonical encoding. That rejects unknown claims and claims
-        // in another order.
-        Ok(claims)
-    }
-
-    fn from_set(set: &ClaimsSet, network: NetworkId) -> Option<Self> {
+    /// Ignores unknown claims, so the caller must compare the credential with its canonical encoding.
+    pub(super) fn decode(payload: &[u8], network: NetworkId) -> Option<Self> {
+        let set = &ClaimsSet::from_slice(payload).ok()?;
+        let bytes = |number| set_claim(set, number)?.as_bytes().map(Vec::as_slice);
         let claims = Self {
             network,
-            node: set_bytes(set, NODE)?.try_into().ok()?,
-            noise_key: set_bytes(set, NOISE_KEY)?.try_into().ok()?,
+            node: bytes(NODE)?.try_into().ok()?,
+            noise_key: bytes(NOISE_KEY)?.try_into().ok()?,
             name: set.subject.as_ref()?.parse().ok()?,
             former_name: match set_claim(set, FORMER_NAME) {
                 None => None,
                 Some(value) => Some(parse_former_name(value)?),
             },
-            ipv4: match parse_prefix(set_bytes(set, IPV4)?)? {
+            ipv4: match parse_prefix(bytes(IPV4)?)? {
                 IpNet::V4(net) if net.prefix_len() <= 30 => net,
                 IpNet::V4(_) | IpNet::V6(_) => return None,
             },
@@ -288,10 +270,6 @@ pub fn is_routable(prefix: &IpNet) -> bool {
     prefix.trunc() == *prefix && prefix.prefix_len() >= length_min && Forbidden::of(prefix.addr()).is_none()
 }
 
-fn seconds(unix_s: u64) -> Timestamp {
-    Timestamp::WholeSeconds(i64::try_from(unix_s).unwrap_or(i64::MAX))
-}
-
 fn unix(timestamp: &Timestamp) -> Option<u64> {
     match timestamp {
         Timestamp::WholeSeconds(s) => u64::try_from(*s).ok(),
@@ -302,10 +280,6 @@ fn unix(timestamp: &Timestamp) -> Option<u64> {
 fn set_claim(set: &ClaimsSet, number: i64) -> Option<&Value> {
     let label: ClaimName = RegisteredLabelWithPrivate::PrivateUse(number);
     set.rest.iter().find(|(name, _)| *name == label).map(|(_, value)| value)
-}
-
-fn set_bytes(set: &ClaimsSet, number: i64) -> Option<&[u8]> {
-    set_claim(set, number)?.as_bytes().map(Vec::as_slice)
 }
 
 fn parse_former_name(value: &Value) -> Option<FormerName> {
@@ -325,22 +299,4 @@ fn set_array<T>(
         None => Some(Vec::new()),
         Some(value) => value.as_array().filter(|a| a.len() <= max)?.iter().map(read).collect(),
     }
-}
-
-pub(crate) fn prefix_bytes(prefix: &IpNet) -> Vec<u8> {
-    let mut bytes = match prefix {
-        IpNet::V4(net) => net.addr().octets().to_vec(),
-        IpNet::V6(net) => net.addr().octets().to_vec(),
-    };
-    bytes.push(prefix.prefix_len());
-    bytes
-}
-
-pub(crate) fn parse_prefix(bytes: &[u8]) -> Option<IpNet> {
-    let (length, address) = bytes.split_last()?;
-    if let Ok(v4) = <[u8; 4]>::try_from(address) {
-        return Ipv4Net::new(Ipv4Addr::from(v4), *length).ok().map(IpNet::V4);
-    }
-    let v6 = <[u8; 16]>::try_from(address).ok()?;
-    Ipv6Net::new(Ipv6Addr::from(v6), *length).ok().map(IpNet::V6)
 }

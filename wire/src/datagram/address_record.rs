@@ -10,29 +10,19 @@ pub const ASK_LENGTH: usize = HEADER_LENGTH + SEALED_ASK_LENGTH;
 /// Length of every answer and every beacon.
 pub const ADDRESS_RECORD_LENGTH: usize = HEADER_LENGTH + SEALED_ADDRESS_RECORD_LENGTH;
 
-/// The purpose of a datagram with a sealed address record.
+/// The purpose of a datagram with a sealed address record, which is its third byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AddressRecordStage {
     /// Asks which node is at an address. The sender does not know the node there yet.
-    Ask,
+    Ask = 1,
     /// Answers an ask.
-    Answer,
+    Answer = 2,
     /// Announces a node to all members on the LAN.
-    Beacon,
+    Beacon = 3,
 }
 
 impl AddressRecordStage {
     const ALL: [Self; 3] = [Self::Ask, Self::Answer, Self::Beacon];
-
-    /// The third byte of the datagram.
-    #[must_use]
-    pub fn number(self) -> u8 {
-        match self {
-            Self::Ask => 1,
-            Self::Answer => 2,
-            Self::Beacon => 3,
-        }
-    }
 
     /// Length of the datagram in bytes.
     #[must_use]
@@ -69,7 +59,7 @@ impl AddressRecordMessage<'_> {
 /// Parses a datagram with an address record.
 pub(super) fn parse(bytes: &[u8]) -> Option<Datagram<'_>> {
     let (header, sealed) = bytes.split_first_chunk::<HEADER_LENGTH>()?;
-    let stage = AddressRecordStage::ALL.into_iter().find(|stage| stage.number() == header[2])?;
+    let stage = AddressRecordStage::ALL.into_iter().find(|stage| *stage as u8 == header[2])?;
     let fits = bytes.len() == stage.length();
     fits.then_some(Datagram::AddressRecord(AddressRecordMessage { stage, mark: header[3], sealed }))
 }
@@ -81,10 +71,6 @@ pub(super) fn parse(bytes: &[u8]) -> Option<Datagram<'_>> {
 /// If the length of `sealed` does not match the stage.
 #[must_use]
 pub fn write_address_record(stage: AddressRecordStage, mark: u8, sealed: &[u8]) -> Vec<u8> {
-    assert_eq!(
-        HEADER_LENGTH + sealed.len(),
-        stage.length(),
-        "a sealed address record has the length of its stage"
-    );
-    [&[kind::ADDRESS_RECORD, VERSION, stage.number(), mark], sealed].concat()
+    assert_eq!(HEADER_LENGTH + sealed.len(), stage.length(), "each stage has a fixed length");
+    [&[kind::ADDRESS_RECORD, VERSION, stage as u8, mark], sealed].concat()
 }

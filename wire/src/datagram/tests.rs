@@ -74,7 +74,6 @@ fn sealed_headers_round_trip() {
     let sealed = Sealed { receiver: 0xdead_beef, counter: 1 << 40 };
     let data = [&sealed.data_header()[..], &[0; TAG_LENGTH]].concat();
     assert_eq!(Datagram::parse(&data), Some(Datagram::Data(sealed)));
-    assert!(Datagram::is_data(&data));
     let control = [&sealed.control_header()[..], &[0; TAG_LENGTH]].concat();
     assert_eq!(Datagram::parse(&control), Some(Datagram::Control(sealed)));
     assert_eq!(Datagram::parse(&data[..OVERHEAD - 1]), None);

@@ -7,7 +7,6 @@
 use super::{Content, Key, Kind, NAME_LENGTH_MAX, Record, RecordError};
 use crate::{Name, NodeId, cbor};
 use minicbor::bytes::{ByteSlice, ByteVec};
-use std::fmt;
 use std::str::FromStr;
 
 /// Maximum length of an application record's name and value together, in bytes: the space that a record has for them. A
@@ -25,7 +24,8 @@ pub const APP_RECORD_MEMORY_S: u32 = 400 * 24 * 3600;
 ///
 /// The namespace is a DNS label in lower case. The rest consists of printable ASCII characters without spaces. The whole
 /// name has at most [`NAME_LENGTH_MAX`] bytes.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug, derive_more::Display)]
+#[debug("{_0:?}")]
 pub struct AppRecordName(String);
 
 /// Why a text is not a valid [`AppRecordName`].
@@ -76,18 +76,6 @@ impl FromStr for AppRecordName {
     }
 }
 
-impl fmt::Display for AppRecordName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for AppRecordName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
-    }
-}
-
 crate::cbor_as_text!(AppRecordName, AppRecordName::as_str, "not the name of an application record");
 
 /// The key of an application record.
@@ -95,10 +83,6 @@ crate::cbor_as_text!(AppRecordName, AppRecordName::as_str, "not the name of an a
 pub fn key_of_app_record(owner: NodeId, name: &AppRecordName, is_leased: bool) -> Key {
     let kind = if is_leased { Kind::AppLease } else { Kind::AppRecord };
     Key { kind, owner, name: name.to_string() }
-}
-
-pub(super) fn encode_value(value: &[u8]) -> Vec<u8> {
-    cbor::encode(&ByteVec::from(value.to_vec()))
 }
 
 impl Record {

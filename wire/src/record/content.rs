@@ -1,27 +1,19 @@
-//! The content of each kind of record, and the rules for who may publish it.
+//! The content of each kind of record. `payload.rs` encodes and checks it.
 
-use super::app::encode_value;
-use super::epoch::{Epoch, EpochPayload};
-use super::guest::GuestPayload;
-use super::lease::{AttestationPayload, ClaimPayload, ServicePayload, split_name};
-use super::policy::{PolicyPayload, PolicyReport};
-use super::route::{AdvertisedRoute, RoutesPayload};
-use super::{
-    AppRecordName, Body, Key, Kind, Lease, Record, RecordError, key_of_app_record, key_of_attestation,
-    key_of_claim, key_of_guest, key_of_service,
-};
-use crate::credential::verify_signature;
+use super::{AdvertisedRoute, AppRecordName, Body, Key, Lease, Record, RecordError};
 use crate::policy::PolicyChunk;
 use crate::service::{Protocol, Sharing, Version};
-use crate::{Candidate, Chain, Dependence, GuestKey, Name, NatProfile, NetworkId, NodeId, cbor};
-use ed25519_dalek::{Signer, SigningKey};
-use minicbor::bytes::{ByteArray, ByteVec};
+use crate::{Candidate, Chain, ChunkId, Commitment, Dependence, GuestKey, Name, NatProfile, NodeId};
+use ed25519_dalek::SigningKey;
 use minicbor::{Decode, Encode};
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 /// Maximum number of candidates in a member record: two of each kind (host IPv4 and IPv6, reflexive, port-mapped).
 pub const CANDIDATES_MAX: usize = 8;
+/// If another admin signed a member's credential, an admin waits this many seconds before it allocates addresses to the
+/// member's guests. The other admin acts first.
+pub const GRANT_DELAY_S: u64 = 3;
 
 /// The validated content of a record. The reader must check whether the lease of a public member has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -189,24 +181,6 @@ pub struct LinkState {
     pub is_ipv4_only: bool,
 }
 
-#[derive(Encode, Decode)]
-struct MemberPayload {
-    #[n(0)]
-    chain: ByteVec,
-    #[n(1)]
-    candidates: Vec<Candidate>,
-}
-
-#[derive(Encode, Decode)]
-struct RevocationPayload {
-    #[n(0)]
-    node: NodeId,
-    #[n(1)]
-    by: ByteVec,
-    #[n(2)]
-    root_signature: Option<ByteArray<64>>,
-}
-
 impl LinkState {
     /// Whether unrelated nodes can probably dial this node: either others have done so, or it is not behind a NAT.
     #[must_use]
@@ -221,59 +195,45 @@ impl LinkState {
     }
 }
 
-/// The message that the root key signs to revoke an admin.
-#[must_use]
-pub fn revocation_of_admin_message(network: &NetworkId, node: &NodeId) -> Vec<u8> {
-    [b"hopmesh revocation of admin ", &network.0[..], &node.0[..]].concat()
+/// Maximum number of revoked nodes in an epoch record, so that it fits with the longest admin credentials. Further
+/// nodes are only named by their own revocations.
+pub const EPOCH_NODES_MAX: usize = 8;
+
+/// An epoch that an admin starts. Its record must never contain the secret itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Epoch {
+    /// The epoch number, which is also the sequence of the record.
+    pub number: u32,
+    /// The commitment to the epoch's secret.
+    pub commitment: Commitment,
+    /// The revoked nodes that caused this epoch. No node sends them the secret, even if it has not received their
+    /// revocations yet. At most [`EPOCH_NODES_MAX`], in ascending order.
+    pub nodes: Vec<NodeId>,
+    /// The number of revocations that the admin knew. A node that knows more of them knows that another epoch is due.
+    pub revocations: u32,
+}
+
+/// Maximum number of versions in a [`PolicyReport`]: as many as nodes merge.
+pub const REPORTED_VERSIONS_MAX: usize = 16;
+
+/// A node's statement about the access policy that it applies. It is only informational, and grants nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct PolicyReport {
+    /// The versions that the node applies, latest first: none without a policy, several if it merges them.
+    #[n(0)]
+    pub versions: Vec<ChunkId>,
+    /// Whether the node denies all traffic, because it lacks the policy or cannot read it.
+    #[n(1)]
+    pub is_closed: bool,
+    /// Whether the node can evaluate Rego documents.
+    #[n(2)]
+    pub has_rego: bool,
+    /// The highest protocol revision that the node supports. It determines which rules the node can read.
+    #[n(3)]
+    pub revision: u16,
 }
 
 impl Content {
-    fn encode(&self, root: Option<&SigningKey>) -> (Kind, String, Vec<u8>) {
-        match self {
-            Self::Member { chain, candidates } => {
-                let payload = MemberPayload { chain: chain.encode().into(), candidates: candidates.clone() };
-                (Kind::Member, String::new(), cbor::encode(&payload))
-            }
-            Self::Revocation { node, by, .. } => {
-                let message = revocation_of_admin_message(&by.claims().network, node);
-                let root_signature = root.map(|root| root.sign(&message).to_bytes().into());
-                let payload = RevocationPayload { node: *node, by: by.encode().into(), root_signature };
-                (Kind::Revocation, node.to_string(), cbor::encode(&payload))
-            }
-            Self::LinkState { state, .. } => (Kind::LinkState, String::new(), cbor::encode(state)),
-            Self::Reissue { chain } => (Kind::Reissue, chain.claims().node.to_string(), chain.encode()),
-            Self::Service { node, name, version, protocol, port, is_healthy } => {
-                let payload = ServicePayload { protocol: *protocol, port: *port, is_healthy: *is_healthy };
-                (Kind::Service, key_of_service(*node, name, version.as_ref()).name, cbor::encode(&payload))
-            }
-            Self::Claim { node, name, sharing } => {
-                (Kind::Claim, key_of_claim(*node, name).name, cbor::encode(&ClaimPayload::of(sharing)))
-            }
-            Self::Epoch { epoch, by } => {
-                (Kind::Epoch, epoch.commitment.to_string(), cbor::encode(&EpochPayload::of(epoch, by)))
-            }
-            Self::Policy { chunk, by } => {
-                (Kind::Policy, chunk.record_name(), cbor::encode(&PolicyPayload::of(chunk, by)))
-            }
-            Self::PolicyReport { report, .. } => (Kind::PolicyReport, String::new(), cbor::encode(report)),
-            Self::Attestation { by, node, name } => {
-                let payload = AttestationPayload { node: *node };
-                (Kind::Attestation, key_of_attestation(*by, name).name, cbor::encode(&payload))
-            }
-            Self::Guest { host, name, key, ipv4 } => {
-                (Kind::Guest, key_of_guest(*host, name).name, GuestPayload::encode(key, *ipv4))
-            }
-            Self::Routes { offers, .. } => {
-                (Kind::Routes, String::new(), cbor::encode(&RoutesPayload { offers: offers.clone() }))
-            }
-            Self::AppRecord { node, name, value, is_leased } => {
-                let key = key_of_app_record(*node, name, *is_leased);
-                (key.kind, key.name, encode_value(value))
-            }
-            Self::Withdrawn { key } => (key.kind, key.name.clone(), vec![]),
-        }
-    }
-
     /// Signs a record with this content that is valid until it is replaced. `root` is the network's root key; it adds
     /// the root signature to the revocation of an admin.
     ///
@@ -304,116 +264,10 @@ impl Content {
         key: &SigningKey,
         root: Option<&SigningKey>,
     ) -> Result<Record, RecordError> {
-        let (kind, name, payload) = self.encode(root);
+        let (kind, name) = self.kind_and_name();
         let Lease { sequence, not_before_s, ttl_s, labels } = lease;
         let owner = NodeId(key.verifying_key().to_bytes());
-        let payload = payload.into();
+        let payload = self.payload(root).into();
         Record::sign(Body { kind, owner, name, sequence, not_before_s, ttl_s, labels, payload }, key)
-    }
-}
-
-impl Record {
-    /// Decodes the record's content. Checks the credentials that it contains, and whether its owner may publish it if
-    /// these prove that ([`super::Authority::Proven`]). For all other kinds, the caller must check the owner.
-    ///
-    /// # Errors
-    /// [`RecordError::Malformed`] if the payload does not match the kind or contains an invalid credential chain,
-    /// [`RecordError::Authority`] if the owner is not authorized, [`RecordError::Signature`] if the root signature of a
-    /// revocation is invalid.
-    pub fn content(&self, network: &NetworkId) -> Result<Content, RecordError> {
-        let Body { kind, owner, name, payload, .. } = &*self.body;
-        self.check_lease()?;
-        if self.is_tombstone() {
-            self.check_withdrawn_name()?;
-            return Ok(Content::Withdrawn { key: self.key() });
-        }
-        let chain = |bytes: &[u8]| Chain::verify(bytes, network).map_err(|_| RecordError::Malformed);
-        let (content, may, proper_name) = match kind {
-            Kind::Member => {
-                let MemberPayload { chain: bytes, candidates } = cbor::decode(payload)?;
-                if candidates.len() > CANDIDATES_MAX {
-                    return Err(RecordError::Malformed);
-                }
-                let chain = chain(&bytes)?;
-                let own = chain.claims().node == *owner;
-                (Content::Member { chain, candidates }, own, String::new())
-            }
-            Kind::Revocation => self.revocation(network)?,
-            Kind::LinkState => {
-                let state: LinkState = cbor::decode(payload)?;
-                if state.links.len() > LINKS_MAX || !state.links.is_sorted() {
-                    return Err(RecordError::Malformed);
-                }
-                (Content::LinkState { node: *owner, state }, true, String::new())
-            }
-            Kind::Service => (self.service()?, true, name.clone()),
-            Kind::Claim => {
-                let (service, _) = split_name(*kind, name)?;
-                let sharing = cbor::decode::<ClaimPayload>(payload)?.sharing()?;
-                (Content::Claim { node: *owner, name: service, sharing }, true, name.clone())
-            }
-            Kind::Epoch => self.epoch(network)?,
-            Kind::Policy => self.policy(network)?,
-            Kind::PolicyReport => {
-                let report = self.policy_report().ok_or(RecordError::Malformed)?;
-                (Content::PolicyReport { node: *owner, report }, true, String::new())
-            }
-            Kind::Attestation => {
-                let (service, _) = split_name(*kind, name)?;
-                let AttestationPayload { node } = cbor::decode(payload)?;
-                (Content::Attestation { by: *owner, node, name: service }, true, name.clone())
-            }
-            Kind::Guest => {
-                let (guest, _) = split_name(*kind, name)?;
-                let (key, ipv4) = GuestPayload::decode(payload)?;
-                (Content::Guest { host: *owner, name: guest, key, ipv4 }, true, name.clone())
-            }
-            Kind::Routes => {
-                let offers = cbor::decode::<RoutesPayload>(payload)?.offers()?;
-                (Content::Routes { node: *owner, offers }, true, String::new())
-            }
-            Kind::AppLease | Kind::AppRecord => (self.app_record()?, true, name.clone()),
-            Kind::Reissue => {
-                let chain = chain(payload)?;
-                // The record must be signed by the key that signed the credentials: the admin's key or the root key.
-                let may = chain.admin().map_or(chain.root(), |admin| &admin.node.0) == &owner.0;
-                let name = chain.claims().node.to_string();
-                (Content::Reissue { chain }, may, name)
-            }
-        };
-        match (may, *name == proper_name) {
-            (true, true) => Ok(content),
-            (false, _) => Err(RecordError::Authority),
-            (true, false) => Err(RecordError::Malformed),
-        }
-    }
-
-    /// The instance in a service record.
-    fn service(&self) -> Result<Content, RecordError> {
-        let Body { kind, owner, name, payload, .. } = &*self.body;
-        let (name, version) = split_name(*kind, name)?;
-        let ServicePayload { protocol, port, is_healthy } = cbor::decode(payload)?;
-        if port == 0 {
-            return Err(RecordError::Malformed);
-        }
-        Ok(Content::Service { node: *owner, name, version, protocol, port, is_healthy })
-    }
-
-    /// The revocation in the record, whether the owner is authorized to publish it, and the name that the record must
-    /// have.
-    fn revocation(&self, network: &NetworkId) -> Result<(Content, bool, String), RecordError> {
-        let Body { owner, payload, .. } = &*self.body;
-        let RevocationPayload { node, by, root_signature } = cbor::decode(payload)?;
-        let by = Box::new(Chain::verify(&by, network).map_err(|_| RecordError::Malformed)?);
-        let message = revocation_of_admin_message(network, &node);
-        let by_root = match root_signature {
-            None => false,
-            Some(signature) => verify_signature(by.root(), &message, &signature[..])
-                .map(|()| true)
-                .map_err(|_| RecordError::Signature)?,
-        };
-        let claims = by.claims();
-        let may = claims.node == *owner && (node == *owner || claims.roles.admin);
-        Ok((Content::Revocation { node, by, by_root }, may, node.to_string()))
     }
 }

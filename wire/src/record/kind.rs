@@ -1,13 +1,12 @@
 //! The kinds of records. The table `KINDS` describes each kind once, and all other code looks its rules up there.
 //!
-//! A new kind needs a variant of [`Kind`], a row of the table, and the format of its payload in `content.rs` and in
+//! A new kind needs a variant of [`Kind`], a row of the table, and the format of its payload in `payload.rs` and in
 //! `PROTOCOL.md`, which contains the same table. `overlay/src/node/changes.rs` passes it to the component that applies
 //! it.
 //!
 //! Only the owner can replace or withdraw a record of any kind, because the owner is part of the record's key.
 
 use super::app::{APP_LEASE_TTL_S_MAX, APP_RECORD_MEMORY_S};
-use super::guest::GUESTS_MAX;
 use super::lease::TTL_S_MAX;
 use crate::Revision;
 use minicbor::{Decode, Encode};
@@ -38,6 +37,8 @@ pub const OWNER_SERVICES_MAX: usize = 256;
 pub const OWNER_CLAIMS_MAX: usize = OWNER_SERVICES_MAX;
 /// Maximum number of attestations per admin: enough for all claims of 16 members.
 pub const OWNER_ATTESTATIONS_MAX: usize = 4096;
+/// Maximum number of guests of one member. Every node holds a record for each guest.
+pub const GUESTS_MAX: usize = 256;
 /// Maximum number of leased application records per owner: four namespaces that are full. An ended one counts for up to
 /// two days.
 pub const OWNER_APP_LEASES_MAX: usize = 1024;
@@ -242,12 +243,6 @@ impl Kind {
     #[must_use]
     pub fn can_be_withdrawn(self) -> bool {
         self.tombstone_s().is_some()
-    }
-
-    /// Whether records of this kind expire unless their owner renews them.
-    #[must_use]
-    pub fn ends(self) -> bool {
-        matches!(self.rules().life, Leased(_))
     }
 
     /// Whether records of this kind are sharded in large networks.

@@ -4,9 +4,8 @@
 //! lease, it publishes a tombstone, which is valid as long as the longest lease.
 
 use super::{AppRecordName, Body, Key, Kind, Life, Record, RecordError};
-use crate::service::{Protocol, Sharing, Version};
+use crate::service::Version;
 use crate::{Name, NodeId};
-use minicbor::{Decode, Encode};
 use std::collections::BTreeMap;
 
 /// Minimum lifetime of a lease in seconds. It is renewed at half of its lifetime, so one lost datagram does no harm.
@@ -49,56 +48,10 @@ pub fn key_of_claim(owner: NodeId, name: &Name) -> Key {
     Key { kind: Kind::Claim, owner, name: name.to_string() }
 }
 
-#[derive(Encode, Decode)]
-pub(super) struct ServicePayload {
-    #[n(0)]
-    pub(super) protocol: Protocol,
-    #[n(1)]
-    pub(super) port: u16,
-    #[n(2)]
-    pub(super) is_healthy: bool,
-}
-
-/// The node that owns the name.
-#[derive(Encode, Decode)]
-pub(super) struct AttestationPayload {
-    #[n(0)]
-    pub(super) node: NodeId,
-}
-
-/// The other nodes that may publish under a name: all members, or the listed ones. If `members` is false and the list
-/// is empty, only the owner may.
-#[derive(Encode, Decode)]
-pub(super) struct ClaimPayload {
-    #[n(0)]
-    members: bool,
-    #[n(1)]
-    nodes: Vec<NodeId>,
-}
-
-impl ClaimPayload {
-    pub(super) fn of(sharing: &Sharing) -> Self {
-        match sharing {
-            Sharing::Owner => Self { members: false, nodes: vec![] },
-            Sharing::Members => Self { members: true, nodes: vec![] },
-            Sharing::Nodes(nodes) => {
-                let mut nodes = nodes.clone();
-                nodes.sort_unstable();
-                nodes.dedup();
-                Self { members: false, nodes }
-            }
-        }
-    }
-
-    pub(super) fn sharing(self) -> Result<Sharing, RecordError> {
-        let ascend = self.nodes.is_sorted_by(|a, b| a < b);
-        match (self.members, self.nodes) {
-            (false, nodes) if nodes.is_empty() => Ok(Sharing::Owner),
-            (true, nodes) if nodes.is_empty() => Ok(Sharing::Members),
-            (false, nodes) if ascend && nodes.len() <= SHARED_NODES_MAX => Ok(Sharing::Nodes(nodes)),
-            _ => Err(RecordError::Malformed),
-        }
-    }
+/// The key of a guest's record.
+#[must_use]
+pub fn key_of_guest(host: NodeId, name: &Name) -> Key {
+    Key { kind: Kind::Guest, owner: host, name: name.to_string() }
 }
 
 impl Record {

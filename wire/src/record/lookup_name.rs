@@ -58,18 +58,4 @@ impl FromStr for LookupName {
     }
 }
 
-impl<C> minicbor::Encode<C> for LookupName {
-    fn encode<W: minicbor::encode::Write>(
-        &self,
-        e: &mut minicbor::Encoder<W>,
-        _: &mut C,
-    ) -> Result<(), minicbor::encode::Error<W::Error>> {
-        e.str(self.as_str())?.ok()
-    }
-}
-
-impl<'b, C> minicbor::Decode<'b, C> for LookupName {
-    fn decode(d: &mut minicbor::Decoder<'b>, _: &mut C) -> Result<Self, minicbor::decode::Error> {
-        d.str()?.parse().map_err(|_| minicbor::decode::Error::message("not a name that can be looked up"))
-    }
-}
+crate::cbor_as_text!(LookupName, LookupName::as_str, "not a name that can be looked up");

@@ -5,7 +5,8 @@
 //! exit.
 
 use super::RecordError;
-use crate::credential::{PREFIXES_MAX, is_routable, parse_prefix, prefix_bytes};
+use crate::address::{parse_prefix, prefix_bytes};
+use crate::credential::{PREFIXES_MAX, is_routable};
 use ipnet::IpNet;
 use minicbor::decode::{self, Decoder};
 use minicbor::encode::{self, Encoder, Write};
@@ -19,11 +20,11 @@ pub const ROUTE_OFFERS_MAX: usize = PREFIXES_MAX + 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct AdvertisedRoute {
     /// The prefix that other members use.
-    #[cbor(n(0), with = "prefix")]
+    #[cbor(n(0), encode_with = "encode_prefix", decode_with = "decode_prefix")]
     pub prefix: IpNet,
     /// The subnet's real prefix if it differs from `prefix`. Both have the same length, and addresses are translated
     /// one to one.
-    #[cbor(n(1), with = "prefix_or_none")]
+    #[cbor(n(1), encode_with = "encode_optional", decode_with = "decode_optional")]
     pub behind: Option<IpNet>,
     /// Whether the router replaces the source addresses of members with its own. The subnet then needs no return route.
     #[n(2)]
@@ -34,14 +35,14 @@ impl AdvertisedRoute {
     /// Advertises an exit for one address family: `0.0.0.0/0` or `::/0`.
     #[must_use]
     pub fn exit(default: IpNet) -> Self {
-        debug_assert!(is_default(&default));
+        debug_assert!(default.prefix_len() == 0);
         Self { prefix: default, behind: None, is_masqueraded: true }
     }
 
     /// Whether this route advertises an exit.
     #[must_use]
     pub fn is_exit(&self) -> bool {
-        is_default(&self.prefix)
+        self.prefix.prefix_len() == 0
     }
 
     /// The subnet's real prefix.
@@ -70,10 +71,6 @@ impl AdvertisedRoute {
     }
 }
 
-fn is_default(prefix: &IpNet) -> bool {
-    prefix.prefix_len() == 0
-}
-
 /// The payload of a route record.
 #[derive(Encode, Decode)]
 pub(super) struct RoutesPayload {
@@ -91,48 +88,28 @@ impl RoutesPayload {
     }
 }
 
-/// Encodes a prefix as the bytes of its address, followed by its length.
-mod prefix {
-    use super::{Decoder, Encoder, IpNet, Write, decode, encode, parse_prefix, prefix_bytes};
+type Encoded<W> = Result<(), encode::Error<<W as Write>::Error>>;
 
-    pub(super) fn encode<C, W: Write>(
-        prefix: &IpNet,
-        encoder: &mut Encoder<W>,
-        _: &mut C,
-    ) -> Result<(), encode::Error<W::Error>> {
-        encoder.bytes(&prefix_bytes(prefix))?.ok()
-    }
+fn encode_prefix<C, W: Write>(prefix: &IpNet, e: &mut Encoder<W>, _: &mut C) -> Encoded<W> {
+    e.bytes(&prefix_bytes(prefix))?.ok()
+}
 
-    pub(super) fn decode<C>(decoder: &mut Decoder<'_>, _: &mut C) -> Result<IpNet, decode::Error> {
-        parse_prefix(decoder.bytes()?).ok_or_else(|| decode::Error::message("no prefix"))
+fn decode_prefix<C>(d: &mut Decoder<'_>, _: &mut C) -> Result<IpNet, decode::Error> {
+    parse_prefix(d.bytes()?).ok_or_else(|| decode::Error::message("no prefix"))
+}
+
+fn encode_optional<C, W: Write>(prefix: &Option<IpNet>, e: &mut Encoder<W>, context: &mut C) -> Encoded<W> {
+    match prefix {
+        Some(prefix) => encode_prefix(prefix, e, context),
+        None => e.null()?.ok(),
     }
 }
 
-/// Encodes an optional prefix; null if absent.
-mod prefix_or_none {
-    use super::{Decoder, Encoder, IpNet, Write, decode, encode, prefix};
-
-    pub(super) fn encode<C, W: Write>(
-        value: &Option<IpNet>,
-        encoder: &mut Encoder<W>,
-        context: &mut C,
-    ) -> Result<(), encode::Error<W::Error>> {
-        match value {
-            Some(value) => prefix::encode(value, encoder, context),
-            None => encoder.null()?.ok(),
-        }
+fn decode_optional<C>(d: &mut Decoder<'_>, context: &mut C) -> Result<Option<IpNet>, decode::Error> {
+    if d.datatype()? == minicbor::data::Type::Null {
+        return d.null().map(|()| None);
     }
-
-    pub(super) fn decode<C>(
-        decoder: &mut Decoder<'_>,
-        context: &mut C,
-    ) -> Result<Option<IpNet>, decode::Error> {
-        if decoder.datatype()? == minicbor::data::Type::Null {
-            decoder.null()?;
-            return Ok(None);
-        }
-        prefix::decode(decoder, context).map(Some)
-    }
+    decode_prefix(d, context).map(Some)
 }
 
 #[cfg(test)]

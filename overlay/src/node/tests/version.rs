@@ -113,7 +113,7 @@ fn ask_as_later(lab: &mut Lab, revisions: Revisions) -> ResponsePayload {
         secret: Some(1),
         run: Some(1),
     };
-    let mut payload = [&payload.encode()[..], &[0x82, 1, 0x61, b'x', 0xf6]].concat();
+    let mut payload = [&wire::cbor::encode(&payload)[..], &[0x82, 1, 0x61, b'x', 0xf6]].concat();
     payload[0] += 2;
     let secret = network.secrets.current();
     let id = network.chain.claims().network;
@@ -172,7 +172,7 @@ fn an_accepting_response_without_a_common_revision_creates_no_session() {
             unix_s: super::lab::UNIX_S,
             revisions: range(revisions.0, revisions.1),
         };
-        let message = handshake.write(&answer.encode()).unwrap();
+        let message = handshake.write(&wire::cbor::encode(&answer)).unwrap();
         let keys = MacKeys::of_receiver(secret, &lab.machines[0].noise_key());
         let bytes = write_response(7, initiation.sender, &message, &keys);
         let from = to;

@@ -56,7 +56,7 @@ fn check(chain: &Chain, bytes: &[u8]) {
     assert!(chain.admin().is_none_or(|admin| admin.roles.admin && !claims.roles.admin));
     assert!(claims.not_before_s < claims.expires_s);
     assert!(
-        claims.owned_prefixes().iter().all(|prefix| prefix.prefix_len() > 0),
+        claims.prefixes.iter().all(|prefix| prefix.prefix_len() > 0),
         "the default route must be rejected"
     );
 }

@@ -16,7 +16,6 @@ pub(crate) fn datagram(bytes: &[u8]) -> bool {
             Datagram::Data(_) | Datagram::ChecksumOffloaded(_) | Datagram::Fragment(..) | Datagram::Vwire(_)
         )
     );
-    assert!(!is_data || Datagram::is_data(bytes), "the fast path must recognise every data datagram");
     let Some(parsed) = parsed else { return false };
     let keys =
         |mark: u8| MacKeys::of_receiver(&NetworkSecret::new(mark.into(), [1; 32]), &NoisePublicKey([2; 32]));

@@ -4,6 +4,10 @@ use crate::{NetworkId, Revision, ShardKey};
 use ed25519_dalek::SigningKey;
 use std::collections::BTreeMap;
 
+fn encode_value(value: &[u8]) -> Vec<u8> {
+    cbor::encode(&ByteVec::from(value.to_vec()))
+}
+
 const NETWORK: NetworkId = NetworkId([7; 16]);
 
 fn key() -> SigningKey {

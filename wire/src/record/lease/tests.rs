@@ -1,5 +1,7 @@
 use super::*;
-use crate::record::{Body, Content, RECORD_LENGTH_MAX, key_of_guest};
+use crate::record::payload::{AttestationPayload, ClaimPayload, ServicePayload};
+use crate::record::{Body, Content, RECORD_LENGTH_MAX};
+use crate::service::{Protocol, Sharing};
 use crate::{GuestKey, NetworkId};
 use ed25519_dalek::SigningKey;
 use std::net::Ipv4Addr;

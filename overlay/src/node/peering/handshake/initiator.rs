@@ -133,7 +133,7 @@ impl Initiator {
         };
         let noise = Noise::session(&context.identity.noise, &context.members.id(), secret.psk());
         let mut handshake = noise.initiator(Some(&peer.noise_key), context.random);
-        let Ok(message) = handshake.write(&payload.encode()) else { return };
+        let Ok(message) = handshake.write(&wire::cbor::encode(&payload)) else { return };
         let Some(local_index) = sessions.indices.reserve(node, context.random) else { return };
         let macs = MacKeys::of_receiver(secret, &peer.noise_key);
         let bytes = write_initiation(local_index, &message, &macs, peer.fresh_cookie(now).as_ref());

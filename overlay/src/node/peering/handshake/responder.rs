@@ -253,7 +253,7 @@ fn write_answer(
     receiver: u32,
     keys: &MacKeys,
 ) -> Result<Vec<u8>, DropReason> {
-    let message = handshake.write(&answer.encode()).map_err(|_| DropReason::Handshake)?;
+    let message = handshake.write(&wire::cbor::encode(answer)).map_err(|_| DropReason::Handshake)?;
     let bytes = write_response(sender, receiver, &message, keys);
     debug_assert!(bytes.len() < INITIATION_LENGTH, "a response must be shorter than its initiation");
     Ok(bytes)

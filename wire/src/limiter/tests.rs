@@ -1,10 +1,5 @@
 use super::*;
 
-fn start() -> Instant {
-    #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
-    Instant::now()
-}
-
 fn limiter(block: BlockSize) -> PrefixLimiter {
     PrefixLimiter::new(PrefixLimits { block, per_block: 10, total: 100, counters: 1024 }, [7; 32])
 }
@@ -70,4 +65,62 @@ fn a_shared_limiter_refills_when_it_is_renewed() {
     assert_eq!([taken(), taken()], [10, 0]);
     limiter.renew();
     assert_eq!(taken(), 10);
+}
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn start() -> Instant {
+    #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+    Instant::now()
+}
+
+#[test]
+fn allows_the_burst_and_then_the_rate() {
+    let rate = Rate::every(SECOND / 4, 10);
+    let now = start();
+    let mut bucket = TokenBucket::default();
+    let mut taken = |now| (0..100).filter(|_| bucket.take(rate, 1, now)).count();
+    assert_eq!([now, now + SECOND, now + 3600 * SECOND].map(&mut taken), [10, 4, 10]);
+}
+
+#[test]
+fn an_overdraft_is_paid_off_first() {
+    let rate = Rate::per_second(1000, 2000);
+    let now = start();
+    let mut bucket = TokenBucket::default();
+    assert!(!bucket.take(rate, 2001, now) && bucket.is_full(now));
+    bucket.charge(rate, 3000, now);
+    assert!(!bucket.has(rate, 0, now));
+    assert!(bucket.has(rate, 0, now + SECOND) && !bucket.has(rate, 1, now + SECOND));
+    assert!(bucket.is_full(now + 3 * SECOND));
+}
+
+#[test]
+fn each_key_has_its_own_maximum() {
+    let quota = Quota::new(2);
+    let first = quota.acquire("a").unwrap();
+    let _second = quota.acquire("a").unwrap();
+    assert!(quota.acquire("a").is_none() && quota.acquire("b").is_some());
+    drop(first);
+    assert!(quota.acquire("a").is_some());
+}
+
+#[test]
+fn the_total_limits_all_keys_together() {
+    let quota = Quota::with_total(2, 3);
+    let mut held: Vec<_> = ["a", "a", "a", "b", "c"].iter().filter_map(|key| quota.acquire(*key)).collect();
+    assert_eq!((quota.taken(), quota.taken_by(&"a"), quota.taken_by(&"c")), (3, 2, 0));
+    held.pop();
+    assert!(quota.acquire("c").is_some());
+}
+
+#[test]
+fn keys_without_permits_are_forgotten() {
+    let quota = Quota::new(1);
+    let _held = quota.acquire(0).unwrap();
+    for key in 1..1000 {
+        drop(quota.acquire(key).unwrap());
+        assert!(quota.keys.borrow().len() <= 3);
+    }
+    assert!(quota.acquire(0).is_none());
 }

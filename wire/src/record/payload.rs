@@ -1,0 +1,312 @@
+//! The payload of each kind of record, and the rules for who may publish it.
+
+use super::lease::split_name;
+use super::route::RoutesPayload;
+use super::{
+    Body, CANDIDATES_MAX, Content, EPOCH_NODES_MAX, Epoch, Kind, LINKS_MAX, LinkState, PolicyReport,
+    REPORTED_VERSIONS_MAX, Record, RecordError, SHARED_NODES_MAX, key_of_service,
+};
+use crate::credential::verify_signature;
+use crate::policy::{CHUNK_LENGTH_MAX, PolicyChunk};
+use crate::service::{Protocol, Sharing};
+use crate::{Candidate, Chain, Commitment, GuestKey, NetworkId, NodeId, cbor};
+use ed25519_dalek::{Signer, SigningKey};
+use minicbor::bytes::{ByteArray, ByteVec};
+use minicbor::{Decode, Encode};
+use std::net::Ipv4Addr;
+
+#[derive(Encode, Decode)]
+struct MemberPayload {
+    #[n(0)]
+    chain: ByteVec,
+    #[n(1)]
+    candidates: Vec<Candidate>,
+}
+
+#[derive(Encode, Decode)]
+struct RevocationPayload {
+    #[n(0)]
+    node: NodeId,
+    #[n(1)]
+    by: ByteVec,
+    #[n(2)]
+    root_signature: Option<ByteArray<64>>,
+}
+
+#[derive(Encode, Decode)]
+struct EpochPayload {
+    #[n(0)]
+    commitment: Commitment,
+    #[n(1)]
+    nodes: Vec<NodeId>,
+    #[n(2)]
+    revocations: u32,
+    #[n(3)]
+    by: ByteVec,
+}
+
+#[derive(Encode, Decode)]
+struct PolicyPayload {
+    #[n(0)]
+    chunk: PolicyChunk,
+    #[n(1)]
+    by: ByteVec,
+}
+
+#[derive(Encode, Decode)]
+struct GuestPayload {
+    #[n(0)]
+    key: GuestKey,
+    #[n(1)]
+    ipv4: Option<ByteArray<4>>,
+}
+
+#[derive(Encode, Decode)]
+pub(super) struct ServicePayload {
+    #[n(0)]
+    pub(super) protocol: Protocol,
+    #[n(1)]
+    pub(super) port: u16,
+    #[n(2)]
+    pub(super) is_healthy: bool,
+}
+
+/// The node that owns the name.
+#[derive(Encode, Decode)]
+pub(super) struct AttestationPayload {
+    #[n(0)]
+    pub(super) node: NodeId,
+}
+
+/// The other nodes that may publish under a name: all members, or the listed ones. If `members` is false and the list
+/// is empty, only the owner may.
+#[derive(Encode, Decode)]
+pub(super) struct ClaimPayload {
+    #[n(0)]
+    pub(super) members: bool,
+    #[n(1)]
+    pub(super) nodes: Vec<NodeId>,
+}
+
+impl ClaimPayload {
+    pub(super) fn of(sharing: &Sharing) -> Self {
+        match sharing {
+            Sharing::Owner => Self { members: false, nodes: vec![] },
+            Sharing::Members => Self { members: true, nodes: vec![] },
+            Sharing::Nodes(nodes) => {
+                let mut nodes = nodes.clone();
+                nodes.sort_unstable();
+                nodes.dedup();
+                Self { members: false, nodes }
+            }
+        }
+    }
+
+    fn sharing(self) -> Result<Sharing, RecordError> {
+        let ascend = self.nodes.is_sorted_by(|a, b| a < b);
+        match (self.members, self.nodes) {
+            (false, nodes) if nodes.is_empty() => Ok(Sharing::Owner),
+            (true, nodes) if nodes.is_empty() => Ok(Sharing::Members),
+            (false, nodes) if ascend && nodes.len() <= SHARED_NODES_MAX => Ok(Sharing::Nodes(nodes)),
+            _ => Err(RecordError::Malformed),
+        }
+    }
+}
+
+/// The message that the root key signs to revoke an admin.
+#[must_use]
+pub fn revocation_of_admin_message(network: &NetworkId, node: &NodeId) -> Vec<u8> {
+    [b"hopmesh revocation of admin ", &network.0[..], &node.0[..]].concat()
+}
+
+impl Content {
+    /// The kind and the name of the record with this content.
+    pub(super) fn kind_and_name(&self) -> (Kind, String) {
+        match self {
+            Self::Member { .. } => (Kind::Member, String::new()),
+            Self::Revocation { node, .. } => (Kind::Revocation, node.to_string()),
+            Self::Reissue { chain } => (Kind::Reissue, chain.claims().node.to_string()),
+            Self::LinkState { .. } => (Kind::LinkState, String::new()),
+            Self::Service { node, name, version, .. } => {
+                (Kind::Service, key_of_service(*node, name, version.as_ref()).name)
+            }
+            Self::Claim { name, .. } => (Kind::Claim, name.to_string()),
+            Self::Epoch { epoch, .. } => (Kind::Epoch, epoch.commitment.to_string()),
+            Self::Policy { chunk, .. } => (Kind::Policy, chunk.record_name()),
+            Self::PolicyReport { .. } => (Kind::PolicyReport, String::new()),
+            Self::Attestation { name, .. } => (Kind::Attestation, name.to_string()),
+            Self::Guest { name, .. } => (Kind::Guest, name.to_string()),
+            Self::Routes { .. } => (Kind::Routes, String::new()),
+            Self::AppRecord { name, is_leased: true, .. } => (Kind::AppLease, name.to_string()),
+            Self::AppRecord { name, is_leased: false, .. } => (Kind::AppRecord, name.to_string()),
+            Self::Withdrawn { key } => (key.kind, key.name.clone()),
+        }
+    }
+
+    /// Encodes the content. `root` signs a revocation too.
+    pub(super) fn payload(&self, root: Option<&SigningKey>) -> Vec<u8> {
+        match self {
+            Self::Member { chain, candidates } => {
+                cbor::encode(&MemberPayload { chain: chain.encode().into(), candidates: candidates.clone() })
+            }
+            Self::Revocation { node, by, .. } => {
+                let message = revocation_of_admin_message(&by.claims().network, node);
+                let root_signature = root.map(|root| root.sign(&message).to_bytes().into());
+                cbor::encode(&RevocationPayload { node: *node, by: by.encode().into(), root_signature })
+            }
+            Self::Reissue { chain } => chain.encode(),
+            Self::LinkState { state, .. } => cbor::encode(state),
+            &Self::Service { protocol, port, is_healthy, .. } => {
+                cbor::encode(&ServicePayload { protocol, port, is_healthy })
+            }
+            Self::Claim { sharing, .. } => cbor::encode(&ClaimPayload::of(sharing)),
+            Self::Epoch { epoch, by } => {
+                let Epoch { commitment, nodes, revocations, .. } = epoch.clone();
+                cbor::encode(&EpochPayload { commitment, nodes, revocations, by: by.encode().into() })
+            }
+            Self::Policy { chunk, by } => {
+                cbor::encode(&PolicyPayload { chunk: chunk.clone(), by: by.encode().into() })
+            }
+            Self::PolicyReport { report, .. } => cbor::encode(report),
+            Self::Attestation { node, .. } => cbor::encode(&AttestationPayload { node: *node }),
+            Self::Guest { key, ipv4, .. } => {
+                cbor::encode(&GuestPayload { key: *key, ipv4: ipv4.map(|ipv4| ipv4.octets().into()) })
+            }
+            Self::Routes { offers, .. } => cbor::encode(&RoutesPayload { offers: offers.clone() }),
+            Self::AppRecord { value, .. } => cbor::encode(&ByteVec::from(value.clone())),
+            Self::Withdrawn { .. } => vec![],
+        }
+    }
+}
+
+impl Record {
+    /// Decodes the record's content. Checks the credentials that it contains, and whether its owner may publish it if
+    /// these prove that ([`super::Authority::Proven`]). For all other kinds, the caller must check the owner.
+    ///
+    /// # Errors
+    /// [`RecordError::Malformed`] if the payload does not match the kind or contains an invalid credential chain,
+    /// [`RecordError::Authority`] if the owner is not authorized, [`RecordError::Signature`] if the root signature of a
+    /// revocation is invalid.
+    pub fn content(&self, network: &NetworkId) -> Result<Content, RecordError> {
+        self.check_lease()?;
+        if self.is_tombstone() {
+            self.check_withdrawn_name()?;
+            return Ok(Content::Withdrawn { key: self.key() });
+        }
+        let content = self.decode_payload(network)?;
+        let (_, proper_name) = content.kind_and_name();
+        check_form(self.body.name == proper_name)?;
+        Ok(content)
+    }
+
+    /// The report in a record; `None` if the record is of another kind or malformed.
+    #[must_use]
+    pub fn policy_report(&self) -> Option<PolicyReport> {
+        let report: PolicyReport = cbor::decode(&self.body.payload).ok()?;
+        (self.body.kind == Kind::PolicyReport && report.versions.len() <= REPORTED_VERSIONS_MAX)
+            .then_some(report)
+    }
+
+    /// The chunk in a policy record. Unlike [`Record::content`], this does not verify the owner's authority.
+    #[must_use]
+    pub fn policy_chunk(&self) -> Option<PolicyChunk> {
+        let payload: PolicyPayload = cbor::decode(&self.body.payload).ok()?;
+        (self.body.kind == Kind::Policy).then_some(payload.chunk)
+    }
+
+    fn decode_payload(&self, network: &NetworkId) -> Result<Content, RecordError> {
+        let Body { kind, owner, ref name, sequence, ref payload, .. } = *self.body;
+        Ok(match kind {
+            Kind::Member => {
+                let MemberPayload { chain, candidates } = cbor::decode(payload)?;
+                check_form(candidates.len() <= CANDIDATES_MAX)?;
+                let chain = verify_chain(&chain, network)?;
+                check_authority(chain.claims().node == owner)?;
+                Content::Member { chain, candidates }
+            }
+            Kind::Revocation => self.revocation(network)?,
+            Kind::Reissue => {
+                let chain = verify_chain(payload, network)?;
+                // The record must be signed by the key that signed the credentials: the admin's key or the root key.
+                check_authority(chain.admin().map_or(chain.root(), |admin| &admin.node.0) == &owner.0)?;
+                Content::Reissue { chain }
+            }
+            Kind::LinkState => {
+                let state: LinkState = cbor::decode(payload)?;
+                check_form(state.links.len() <= LINKS_MAX && state.links.is_sorted())?;
+                Content::LinkState { node: owner, state }
+            }
+            Kind::Service => {
+                let (name, version) = split_name(kind, name)?;
+                let ServicePayload { protocol, port, is_healthy } = cbor::decode(payload)?;
+                check_form(port != 0)?;
+                Content::Service { node: owner, name, version, protocol, port, is_healthy }
+            }
+            Kind::Claim => {
+                let sharing = cbor::decode::<ClaimPayload>(payload)?.sharing()?;
+                Content::Claim { node: owner, name: split_name(kind, name)?.0, sharing }
+            }
+            Kind::Epoch => {
+                let EpochPayload { commitment, nodes, revocations, by } = cbor::decode(payload)?;
+                let number = u32::try_from(sequence).map_err(|_| RecordError::Malformed)?;
+                check_form(number > 0 && nodes.len() <= EPOCH_NODES_MAX && nodes.is_sorted_by(|a, b| a < b))?;
+                let epoch = Epoch { number, commitment, nodes, revocations };
+                Content::Epoch { epoch, by: self.verify_admin(&by, network)? }
+            }
+            Kind::Policy => {
+                let PolicyPayload { chunk, by } = cbor::decode(payload)?;
+                // Name and sequence follow from the chunk, so not even the owner can replace it with other content.
+                check_form(chunk.bytes.len() <= CHUNK_LENGTH_MAX && chunk.number == sequence)?;
+                Content::Policy { chunk, by: self.verify_admin(&by, network)? }
+            }
+            Kind::PolicyReport => {
+                let report = self.policy_report().ok_or(RecordError::Malformed)?;
+                Content::PolicyReport { node: owner, report }
+            }
+            Kind::Attestation => {
+                let AttestationPayload { node } = cbor::decode(payload)?;
+                Content::Attestation { by: owner, node, name: split_name(kind, name)?.0 }
+            }
+            Kind::Guest => {
+                let GuestPayload { key, ipv4 } = cbor::decode(payload)?;
+                let ipv4 = ipv4.map(|octets| Ipv4Addr::from(*octets));
+                Content::Guest { host: owner, name: split_name(kind, name)?.0, key, ipv4 }
+            }
+            Kind::Routes => {
+                Content::Routes { node: owner, offers: cbor::decode::<RoutesPayload>(payload)?.offers()? }
+            }
+            Kind::AppLease | Kind::AppRecord => self.app_record()?,
+        })
+    }
+
+    fn revocation(&self, network: &NetworkId) -> Result<Content, RecordError> {
+        let RevocationPayload { node, by, root_signature } = cbor::decode(&self.body.payload)?;
+        let by = Box::new(verify_chain(&by, network)?);
+        if let Some(signature) = root_signature {
+            let message = revocation_of_admin_message(network, &node);
+            verify_signature(by.root(), &message, &signature[..]).map_err(|_| RecordError::Signature)?;
+        }
+        let claims = by.claims();
+        check_authority(claims.node == self.body.owner && (node == claims.node || claims.roles.admin))?;
+        Ok(Content::Revocation { node, by, by_root: root_signature.is_some() })
+    }
+
+    /// Verifies that a chain belongs to the record's owner, and makes it an admin.
+    fn verify_admin(&self, chain: &[u8], network: &NetworkId) -> Result<Box<Chain>, RecordError> {
+        let chain = verify_chain(chain, network)?;
+        check_authority(chain.claims().node == self.body.owner && chain.claims().roles.admin)?;
+        Ok(Box::new(chain))
+    }
+}
+
+fn verify_chain(bytes: &[u8], network: &NetworkId) -> Result<Chain, RecordError> {
+    Chain::verify(bytes, network).map_err(|_| RecordError::Malformed)
+}
+
+fn check_form(is_valid: bool) -> Result<(), RecordError> {
+    if is_valid { Ok(()) } else { Err(RecordError::Malformed) }
+}
+
+fn check_authority(is_authorized: bool) -> Result<(), RecordError> {
+    if is_authorized { Ok(()) } else { Err(RecordError::Authority) }
+}
