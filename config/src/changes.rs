@@ -16,32 +16,18 @@ pub enum Effect {
     AtJoining,
 }
 
-/// Tables and keys that a running node can reload. The others affect sockets, threads and devices that are created at
-/// the start.
-const AT_ONCE: [(&str, Option<&str>); 10] = [
-    ("hop", None),
-    ("exit", None),
-    ("addresses", None),
-    ("session", None),
-    ("routes", None),
-    ("inbound", None),
-    ("log", None),
-    ("dns", None),
-    ("metrics", None),
-    ("service", None),
-];
-const AT_JOINING: [(&str, Option<&str>); 2] = [("node", Some("name")), ("network", Some("ipv4_range"))];
+/// Tables that a running node can reload. The others affect sockets, threads and devices that are created at the start.
+const AT_ONCE: [&str; 10] =
+    ["hop", "exit", "addresses", "session", "routes", "inbound", "log", "dns", "metrics", "service"];
+const AT_JOINING: [&str; 2] = ["node", "network"];
 
 impl Key {
     /// When a change of this key takes effect.
     #[must_use]
     pub fn effect(&self) -> Effect {
-        let is_in = |list: &[(&str, Option<&str>)]| {
-            list.iter().any(|(table, key)| *table == self.table && key.is_none_or(|key| key == self.name))
-        };
-        if is_in(&AT_ONCE) {
+        if AT_ONCE.contains(&self.table) {
             Effect::AtOnce
-        } else if is_in(&AT_JOINING) {
+        } else if AT_JOINING.contains(&self.table) {
             Effect::AtJoining
         } else {
             Effect::AtStart
@@ -94,9 +80,8 @@ mod tests {
 
     #[test]
     fn reload_rules_name_only_known_keys() {
-        for (table, name) in AT_ONCE.iter().chain(&AT_JOINING) {
-            let known = |key: &&Key| key.table == *table && name.is_none_or(|name| name == key.name);
-            assert!(KEYS.iter().any(|key| known(&key)), "{table} {name:?}");
+        for table in AT_ONCE.iter().chain(&AT_JOINING) {
+            assert!(KEYS.iter().any(|key| key.table == *table), "{table}");
         }
         let effect =
             |table, name| KEYS.iter().find(|key| (key.table, key.name) == (table, name)).map(Key::effect);

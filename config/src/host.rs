@@ -6,10 +6,10 @@ use std::str::FromStr;
 
 use serde::de::{Deserialize, Deserializer, Error, Visitor};
 
-use crate::value::LABEL_LENGTH_MAX;
+use crate::value::is_label;
 
 /// Maximum length of a DNS name in text form, in bytes (RFC 1035 section 2.3.4).
-pub const NAME_LENGTH_MAX: usize = 253;
+const NAME_LENGTH_MAX: usize = 253;
 
 /// The address of a remote host: `host.example:41820`, `192.0.2.1:41820` or `[2001:db8::1]:41820`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
@@ -42,9 +42,9 @@ impl FromStr for HostPort {
         let port =
             port.and_then(|digits| digits.parse().ok()).filter(|port| *port != 0).ok_or(HostPortError)?;
         let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
-            Some(inner) => dialled(IpAddr::V6(inner.parse().map_err(|_| HostPortError)?)),
+            Some(inner) => dialable(IpAddr::V6(inner.parse().map_err(|_| HostPortError)?)),
             None => match host.parse::<std::net::Ipv4Addr>() {
-                Ok(address) => dialled(IpAddr::V4(address)),
+                Ok(address) => dialable(IpAddr::V4(address)),
                 Err(_) => is_name(host).then(|| host.to_ascii_lowercase()),
             },
         };
@@ -53,7 +53,7 @@ impl FromStr for HostPort {
 }
 
 /// The text form of an address, or `None` if no host can have it.
-fn dialled(address: IpAddr) -> Option<String> {
+fn dialable(address: IpAddr) -> Option<String> {
     (!address.is_unspecified() && !address.is_multicast()).then(|| address.to_string())
 }
 
@@ -61,12 +61,6 @@ fn dialled(address: IpAddr) -> Option<String> {
 /// the name cannot be confused with an address.
 fn is_name(text: &str) -> bool {
     let text = text.strip_suffix('.').unwrap_or(text);
-    let is_label = |label: &str| {
-        (1..=LABEL_LENGTH_MAX).contains(&label.len())
-            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-            && !label.starts_with('-')
-            && !label.ends_with('-')
-    };
     let last = text.rsplit('.').next().unwrap_or_default();
     text.len() <= NAME_LENGTH_MAX
         && text.split('.').all(is_label)
@@ -121,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn rejects_hosts_and_ports_that_cannot_be_dialled() {
+    fn rejects_hosts_and_ports_that_cannot_be_dialable() {
         let label = "a".repeat(64);
         let name = "a.".repeat(128);
         for host in [

@@ -106,44 +106,34 @@ pub(crate) fn heading(table: &'static str) -> &'static str {
 
 /// Returns an error for the first unknown table or key, or missing required key, in the order of the text.
 pub(crate) fn check(text: &str, document: &DeTable<'_>) -> Result<(), ConfigError> {
-    let mut unknown: Vec<(usize, ConfigError)> = Vec::new();
+    let mut mistakes: Vec<(usize, String)> = Vec::new();
     for (table, value) in document {
         let at = table.span().start;
         let name = table.get_ref().as_ref();
-        let line = error::line(text, at);
-        let known = tables().find(|known| *known == name);
-        match (known, tables_in(name, value.get_ref())) {
+        match (tables().find(|known| *known == name), tables_in(name, value.get_ref())) {
             (Some(name), Some(tables)) => {
-                for table in tables {
-                    unknown.extend(wrong_keys(text, name, at, table));
-                }
+                mistakes.extend(tables.iter().flat_map(|it| wrong_keys(name, at, it)))
             }
             (Some(name), None) => {
-                unknown.push((at, ConfigError::NoTable { line, name, heading: heading(name) }));
+                let message = format!("`{name}` is a table: write [{}] and its keys below it", heading(name));
+                mistakes.push((at, message));
             }
-            (None, Some(_)) => unknown.push((at, unknown_table(line, name))),
-            (None, None) => unknown.push((at, stray_key(line, name))),
+            (None, Some(_)) => mistakes.push((at, unknown_table(name))),
+            (None, None) => mistakes.push((at, stray_key(name))),
         }
     }
-    unknown.into_iter().min_by_key(|(at, _)| *at).map_or(Ok(()), |(_, error)| Err(error))
+    let first = mistakes.into_iter().min_by_key(|(at, _)| *at);
+    first.map_or(Ok(()), |(at, message)| Err(error::at_offset(text, at, message)))
 }
 
-/// The unknown and missing keys of one table, each with its position in the text.
-fn wrong_keys(text: &str, name: &'static str, at: usize, table: &DeTable<'_>) -> Vec<(usize, ConfigError)> {
-    let mut wrong = Vec::new();
-    for found in table.keys() {
-        let at = found.span().start;
-        let key = found.get_ref().as_ref();
-        if !keys_of(name).any(|known| known == key) {
-            wrong.push((at, unknown_key(error::line(text, at), name, key)));
-        }
-    }
-    let required = REQUIRED.into_iter().filter(|_| name == LIST);
+/// Describes the unknown and missing keys of one table, each with its position in the text.
+fn wrong_keys(name: &'static str, at: usize, table: &DeTable<'_>) -> Vec<(usize, String)> {
+    let unknown = table.keys().filter(|key| !keys_of(name).any(|known| known == key.get_ref()));
+    let unknown = unknown.map(|key| (key.span().start, unknown_key(name, key.get_ref())));
     let first = table.keys().map(|key| key.span().start).min().unwrap_or(at);
-    let missing = required.filter(|key| !table.contains_key(*key));
-    let line = error::line(text, first);
-    wrong.extend(missing.map(|key| (first, ConfigError::Missing { line, key, heading: heading(name) })));
-    wrong
+    let missing = REQUIRED.into_iter().filter(|key| name == LIST && !table.contains_key(*key));
+    let missing = missing.map(|key| (first, format!("this [{}] has no `{key}`: add it", heading(name))));
+    unknown.chain(missing).collect()
 }
 
 /// Positions of a key's values in the text, in bytes.
@@ -162,38 +152,29 @@ fn tables_in<'d, 'i>(name: &str, value: &'d DeValue<'i>) -> Option<Vec<&'d DeTab
     }
 }
 
-fn unknown_key(line: usize, table: &'static str, name: &str) -> ConfigError {
-    let here = nearest(name, keys_of(table)).map(|known| format!(": did you mean `{known}`?"));
-    let elsewhere = KEYS.iter().find(|key| key.name == name);
-    let elsewhere = elsewhere.map(|key| format!(": it belongs in [{}].", heading(key.table)));
-    ConfigError::UnknownKey {
-        line,
-        key: error::shown(name),
-        heading: heading(table),
-        suggestion: here.or(elsewhere).unwrap_or_else(no_hint),
-        known: keys_of(table).map(|known| format!("`{known}`")).collect::<Vec<_>>().join(", "),
-    }
+fn unknown_key(table: &'static str, name: &str) -> String {
+    let hint = match (nearest(name, keys_of(table)), KEYS.iter().find(|key| key.name == name)) {
+        (Some(known), _) => format!(": did you mean `{known}`?"),
+        (None, Some(elsewhere)) => format!(": it belongs in [{}].", heading(elsewhere.table)),
+        (None, None) => ".".to_owned(),
+    };
+    let known = keys_of(table).map(|known| format!("`{known}`")).collect::<Vec<_>>().join(", ");
+    let heading = heading(table);
+    format!("unknown key `{}` in [{heading}]{hint} Keys of [{heading}]: {known}", error::shown(name))
 }
 
-fn unknown_table(line: usize, name: &str) -> ConfigError {
-    let suggestion = nearest(name, tables())
-        .map(|known| format!(": did you mean [{}]?", heading(known)))
-        .unwrap_or_else(no_hint);
+fn unknown_table(name: &str) -> String {
+    let hint = nearest(name, tables()).map(|known| format!(": did you mean [{}]?", heading(known)));
     let known = tables().map(|known| format!("[{}]", heading(known))).collect::<Vec<_>>().join(", ");
-    ConfigError::UnknownTable { line, table: error::shown(name), suggestion, known }
+    format!("unknown table [{}]{} The tables are {known}", error::shown(name), hint.as_deref().unwrap_or("."))
 }
 
-/// The error for a key before the first table.
-fn stray_key(line: usize, name: &str) -> ConfigError {
-    let suggestion = nearest(name, KEYS.iter().map(|key| key.name));
-    let suggestion = suggestion.and_then(|known| KEYS.iter().find(|key| key.name == known));
-    let suggestion =
-        suggestion.map(|key| format!(": did you mean `{}` in [{}]?", key.name, heading(key.table)));
-    ConfigError::StrayKey { line, key: error::shown(name), suggestion: suggestion.unwrap_or_else(no_hint) }
-}
-
-fn no_hint() -> String {
-    ".".to_owned()
+/// Describes a key before the first table.
+fn stray_key(name: &str) -> String {
+    let known = nearest(name, KEYS.iter().map(|key| key.name));
+    let key = KEYS.iter().find(|key| Some(key.name) == known);
+    let hint = key.map(|key| format!(": did you mean `{}` in [{}]?", key.name, heading(key.table)));
+    format!("`{}` is not in a table{}", error::shown(name), hint.as_deref().unwrap_or("."))
 }
 
 fn keys_of(table: &str) -> impl Iterator<Item = &'static str> {
@@ -209,21 +190,8 @@ fn tables() -> impl Iterator<Item = &'static str> {
 /// letters count as two.
 fn nearest(wanted: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
     known
-        .map(|word| (distance(wanted, word), word))
+        .map(|word| (strsim::levenshtein(wanted, word), word))
         .filter(|(distance, word)| *distance <= (word.len() / 3).max(2))
         .min_by_key(|(distance, _)| *distance)
         .map(|(_, word)| word)
-}
-
-/// Number of letters to insert, delete or replace to turn one word into the other (Levenshtein distance).
-fn distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.bytes().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, y) in b.bytes().enumerate() {
-            let best = (diagonal + usize::from(x != y)).min(row[j] + 1).min(row[j + 1] + 1);
-            diagonal = std::mem::replace(&mut row[j + 1], best);
-        }
-    }
-    row[b.len()]
 }

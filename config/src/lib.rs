@@ -5,10 +5,8 @@
 //! read the environment or depend on our other crates.
 
 mod changes;
-mod dns;
 mod error;
 mod host;
-mod inbound;
 mod key;
 mod program;
 mod service;
@@ -16,24 +14,16 @@ mod settings;
 mod value;
 
 pub use changes::{Effect, changes};
-pub use dns::{Dns, DnsHost};
 pub use error::ConfigError;
-pub use host::{HostPort, HostPortError, NAME_LENGTH_MAX};
-pub use inbound::Inbound;
+pub use host::{HostPort, HostPortError};
 pub use key::{KEYS, Key};
 pub use program::{Permission, Program};
 pub use service::{Protocol, Service};
 pub use settings::{
-    Addresses, Dht, Hop, Interface, Lan, Listen, Log, LogLevel, Metrics, NetworkSettings, Node, PortMapping,
-    Registry, Routes, Session, Settings, Stream, Stun,
+    Addresses, Dht, Dns, DnsHost, Hop, Inbound, Interface, Listen, Log, LogLevel, Metrics, NetworkSettings,
+    Node, Rate, Registry, Routes, Session, Settings, Stream, Stun, Switch,
 };
-pub use value::{
-    ADVERTISE_LENGTH_MAX, BOOTSTRAP_LENGTH_MAX, DNS_LISTEN_LENGTH_MAX, HEALTH_PATH_LENGTH_MAX,
-    INTERFACE_NAME_LENGTH_MAX, LABEL_KEY_LENGTH_MAX, LABEL_LENGTH_MAX, LABEL_VALUE_LENGTH_MAX,
-    LABELS_LENGTH_MAX, MTU_MAX, MTU_MIN, PREFIX_LENGTH_MAX, PREFIX_LENGTH_MIN, REKEY_AFTER_S_MAX,
-    REKEY_AFTER_S_MIN, SEEDS_LENGTH_MAX, STUN_SERVERS_LENGTH_MAX, TTL_S_MAX, TTL_S_MIN, VERSION_LENGTH_MAX,
-    WITH_LENGTH_MAX, WORKERS_MAX,
-};
+pub use value::MTU_MIN;
 
 use toml::de::DeTable;
 

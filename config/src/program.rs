@@ -1,7 +1,6 @@
 //! The permissions of a program that uses the daemon's API. The program's package installs them as a small TOML file.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use serde::Deserialize;
 use serde::de::{Deserializer, Error};
@@ -23,7 +22,8 @@ pub struct Program {
 }
 
 /// One thing that a program may need.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 #[serde(rename_all = "lowercase")]
 pub enum Permission {
     /// Identify the machine behind a mesh address.
@@ -44,13 +44,6 @@ pub enum Permission {
     Metrics,
     /// Open wires, and see and change the program's own.
     Wires,
-}
-
-/// The name in the file.
-impl fmt::Display for Permission {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&format!("{self:?}").to_lowercase())
-    }
 }
 
 impl Program {

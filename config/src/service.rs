@@ -68,8 +68,9 @@ pub(crate) fn check(text: &str, document: &DeTable<'_>, services: &[Service]) ->
     let version = version.map_or_else(String::new, |version| format!(" version {version}"));
     let key = KEYS.iter().find(|key| key.table == "service" && key.name == "name");
     let span = key.and_then(|key| key::spans(document, key).into_iter().nth(position));
-    let line = error::line(text, span.map_or(0, |span| span.start));
-    Err(ConfigError::Twice { line, service: format!("{name}{version}") })
+    let message =
+        format!("service {name}{version} is defined twice: give one of them a different name or version");
+    Err(error::at_offset(text, span.map_or(0, |span| span.start), message))
 }
 
 impl Service {

@@ -1,16 +1,13 @@
 //! The settings: one struct per table. Values are validated as they are parsed. Defaults are defined next to the
 //! structs and nowhere else.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 
 use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
 
-use crate::dns::Dns;
 use crate::host::HostPort;
-use crate::inbound::Inbound;
 use crate::service::Service;
 use crate::value;
 
@@ -38,12 +35,12 @@ pub struct Settings {
     pub session: Session,
     /// `[log]`
     pub log: Log,
-    /// `[lan]`
-    pub lan: Lan,
+    /// `[lan]`: discovery of members on the machine's local networks
+    pub lan: Switch,
     /// `[dht]`
     pub dht: Dht,
-    /// `[port_mapping]`
-    pub port_mapping: PortMapping,
+    /// `[port_mapping]` on the router. Safe by default: it opens only our own port, on which all traffic is authenticated.
+    pub port_mapping: Switch,
     /// `[stun]`
     pub stun: Stun,
     /// `[registry]`
@@ -126,21 +123,13 @@ impl Default for Stream {
 pub struct Hop {
     /// Whether this node relays.
     pub enabled: bool,
-    /// Maximum total rate in Mbit/s. 0: no limit.
-    pub max_rate: u32,
-}
-
-impl Hop {
-    /// The maximum rate in bytes per second. `None` without a limit.
-    #[must_use]
-    pub fn bytes_per_second(&self) -> Option<u64> {
-        bytes_per_second(self.max_rate)
-    }
+    /// Maximum total rate.
+    pub max_rate: Rate,
 }
 
 impl Default for Hop {
     fn default() -> Self {
-        Self { enabled: true, max_rate: 0 }
+        Self { enabled: true, max_rate: Rate(0) }
     }
 }
 
@@ -148,20 +137,21 @@ impl Default for Hop {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Exit {
-    /// Maximum total rate in Mbit/s, for each direction separately. 0: no limit.
-    pub max_rate: u32,
+    /// Maximum total rate, for each direction separately.
+    pub max_rate: Rate,
 }
 
-impl Exit {
-    /// The maximum rate in bytes per second. `None` without a limit.
+/// A limit in Mbit/s. 0: no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, Serialize)]
+#[serde(transparent)]
+pub struct Rate(pub u32);
+
+impl Rate {
+    /// The limit in bytes per second, if there is one.
     #[must_use]
-    pub fn bytes_per_second(&self) -> Option<u64> {
-        bytes_per_second(self.max_rate)
+    pub fn bytes_per_second(self) -> Option<u64> {
+        (self.0 > 0).then_some(u64::from(self.0) * 1_000_000 / 8)
     }
-}
-
-fn bytes_per_second(max_rate: u32) -> Option<u64> {
-    (max_rate > 0).then_some(u64::from(max_rate) * 1_000_000 / 8)
 }
 
 /// `[interface]`: the TUN device.
@@ -231,8 +221,11 @@ pub struct Log {
     pub level: LogLevel,
 }
 
-/// Severity of a log message, the most severe first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Deserialize, Serialize)]
+/// Severity of a log message, the most severe first. Its text is also the name of the level in the `tracing` crate.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Deserialize, Serialize, derive_more::Display,
+)]
+#[display(rename_all = "lowercase")]
 #[serde(rename_all = "lowercase")]
 pub enum LogLevel {
     /// An operation failed and the daemon cannot continue it.
@@ -248,35 +241,15 @@ pub enum LogLevel {
     Trace,
 }
 
-impl LogLevel {
-    /// The name of the level in the configuration and in the `tracing` crate.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Error => "error",
-            Self::Warn => "warn",
-            Self::Info => "info",
-            Self::Debug => "debug",
-            Self::Trace => "trace",
-        }
-    }
-}
-
-impl fmt::Display for LogLevel {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-/// `[lan]`: discovery of members on the machine's local networks.
+/// A table for a feature that can only be switched off.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Lan {
-    /// Whether beacons are sent and received.
+pub struct Switch {
+    /// Whether the feature is used.
     pub enabled: bool,
 }
 
-impl Default for Lan {
+impl Default for Switch {
     fn default() -> Self {
         Self { enabled: true }
     }
@@ -299,21 +272,6 @@ impl Default for Dht {
     }
 }
 
-/// `[port_mapping]`: port mappings on the router.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct PortMapping {
-    /// Whether to request a port mapping.
-    pub enabled: bool,
-}
-
-impl Default for PortMapping {
-    fn default() -> Self {
-        // Safe by default: it opens only our own port, on which all traffic is authenticated.
-        Self { enabled: true }
-    }
-}
-
 /// `[stun]`: third-party servers that report this machine's public address.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
@@ -322,6 +280,58 @@ pub struct Stun {
     /// not used.
     #[serde(deserialize_with = "value::stun_servers")]
     pub servers: Vec<String>,
+}
+
+/// `[inbound]`: what other members may reach on this machine, whatever the access policy allows.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Inbound {
+    /// Each entry is [`Self::PUBLISHED`], [`Self::EVERYTHING`], or one protocol with ports as in the access policy. `None`:
+    /// what is published on a public member, and everything on other members.
+    #[serde(deserialize_with = "value::inbound")]
+    pub allow: Option<Vec<String>>,
+}
+
+impl Inbound {
+    /// The entry for the services that this machine publishes.
+    pub const PUBLISHED: &str = "published";
+    /// The entry for all traffic.
+    pub const EVERYTHING: &str = "everything";
+}
+
+/// `[dns]`: the DNS server, and how the host uses it.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Dns {
+    /// Whether the DNS server runs.
+    pub enabled: bool,
+    /// The parent domain of the network's domain.
+    #[serde(deserialize_with = "value::suffix")]
+    pub suffix: String,
+    /// Addresses of the DNS server. `None`: port 53 at the mesh addresses and at a loopback address that is specific to
+    /// the network.
+    #[serde(deserialize_with = "value::dns_listen")]
+    pub listen: Option<Vec<SocketAddr>>,
+    /// Whether the host's resolver is configured to use our server.
+    pub host: DnsHost,
+}
+
+/// Whether to configure the host's resolver.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DnsHost {
+    /// Configure any supported resolver to send us queries for the network's names.
+    #[default]
+    Auto,
+    /// Do not change the host's resolver.
+    Off,
+}
+
+impl Default for Dns {
+    fn default() -> Self {
+        // ICANN has reserved this domain for private networks.
+        Self { enabled: true, suffix: "internal".to_owned(), listen: None, host: DnsHost::Auto }
+    }
 }
 
 /// `[metrics]`: counters for Prometheus.

@@ -3,43 +3,47 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
+use std::ops::RangeBounds;
 
 use ipnet::{IpNet, Ipv4Net};
 use serde::de::{Deserialize, Deserializer, Error};
 
 use crate::host::HostPort;
+use crate::settings::Inbound;
 
 /// Maximum length of a node's name, in bytes: one DNS label (RFC 1035 section 2.3.4).
-pub const LABEL_LENGTH_MAX: usize = 63;
+const LABEL_LENGTH_MAX: usize = 63;
 /// Maximum length of a network interface's name, in bytes: Linux's `IFNAMSIZ` without the final NUL.
-pub const INTERFACE_NAME_LENGTH_MAX: usize = 15;
+const INTERFACE_NAME_LENGTH_MAX: usize = 15;
 /// Minimum MTU, in bytes: the smallest that IPv6 allows (RFC 8200 section 5).
 pub const MTU_MIN: u16 = 1280;
 /// Maximum MTU, in bytes: the payload of a UDP datagram over IPv4 (65507) less our header and tag (32).
-pub const MTU_MAX: u16 = 65475;
+const MTU_MAX: u16 = 65475;
 /// Maximum number of worker threads: each has a queue, sockets and buffers.
-pub const WORKERS_MAX: NonZeroUsize = NonZeroUsize::new(16).expect("16 is not zero");
+const WORKERS_MAX: NonZeroUsize = NonZeroUsize::new(16).expect("16 is not zero");
 /// Minimum prefix length of the IPv4 range: no network needs more than a /8.
-pub const PREFIX_LENGTH_MIN: u8 = 8;
+const PREFIX_LENGTH_MIN: u8 = 8;
 /// Maximum prefix length of the IPv4 range: the smallest with addresses for two machines.
-pub const PREFIX_LENGTH_MAX: u8 = 30;
+const PREFIX_LENGTH_MAX: u8 = 30;
 /// Minimum time between rekeys, in seconds. With less, distant nodes would be permanently rekeying.
-pub const REKEY_AFTER_S_MIN: u64 = 2;
+const REKEY_AFTER_S_MIN: u64 = 2;
 /// Maximum time between rekeys, in seconds: keys older than 180 s are rejected, and a rekey needs time to succeed.
-pub const REKEY_AFTER_S_MAX: u64 = 120;
+pub(crate) const REKEY_AFTER_S_MAX: u64 = 120;
 /// Maximum number of manually advertised addresses: peers do not probe more of one kind.
-pub const ADVERTISE_LENGTH_MAX: usize = 6;
+const ADVERTISE_LENGTH_MAX: usize = 6;
 /// Maximum number of seeds: each is resolved periodically and contacted.
-pub const SEEDS_LENGTH_MAX: usize = 16;
+const SEEDS_LENGTH_MAX: usize = 16;
 /// Maximum number of DHT bootstrap nodes: each is contacted at every start.
-pub const BOOTSTRAP_LENGTH_MAX: usize = 8;
+const BOOTSTRAP_LENGTH_MAX: usize = 8;
 
 /// Maximum number of STUN servers: three are enough to detect the type of NAT, and each is queried every 25 s.
-pub const STUN_SERVERS_LENGTH_MAX: usize = 8;
+const STUN_SERVERS_LENGTH_MAX: usize = 8;
 /// Maximum number of accepted prefixes: each route is compared with all of them.
 const ACCEPT_LENGTH_MAX: usize = 64;
+/// Maximum number of entries in `[inbound]`. One entry can list many ports.
+const INBOUND_LENGTH_MAX: usize = 64;
 /// Maximum number of DNS server addresses: each needs two sockets.
-pub const DNS_LISTEN_LENGTH_MAX: usize = 8;
+const DNS_LISTEN_LENGTH_MAX: usize = 8;
 /// Minimum of `full_replication_max`: even if members publish as much as they may, each record still has two replicas.
 const FULL_REPLICATION_MIN: usize = 1000;
 /// Maximum of `full_replication_max`: about half a gigabyte of memory.
@@ -47,26 +51,25 @@ const FULL_REPLICATION_MAX: usize = 1_000_000;
 /// Maximum length of the DNS suffix, in bytes: names below it must not exceed DNS limits.
 const SUFFIX_LENGTH_MAX: usize = 62;
 /// Maximum length of a service's version, in bytes: the space in a record next to the name.
-pub const VERSION_LENGTH_MAX: usize = 16;
+const VERSION_LENGTH_MAX: usize = 16;
 /// Maximum number of labels per service: each is sent to every member.
-pub const LABELS_LENGTH_MAX: usize = 16;
+const LABELS_LENGTH_MAX: usize = 16;
 /// Maximum length of a label's key, in bytes: that of a DNS label.
-pub const LABEL_KEY_LENGTH_MAX: usize = 63;
+const LABEL_KEY_LENGTH_MAX: usize = 63;
 /// Maximum length of a label's value, in bytes: key and value share one string of a TXT record, which has at most 255.
-pub const LABEL_VALUE_LENGTH_MAX: usize = 191;
+const LABEL_VALUE_LENGTH_MAX: usize = 191;
 /// Maximum length of a health check's path, in bytes: the request fits one small segment.
-pub const HEALTH_PATH_LENGTH_MAX: usize = 255;
+const HEALTH_PATH_LENGTH_MAX: usize = 255;
 /// Minimum TTL of a service, in seconds: it is renewed several times within this period, and each renewal is sent to
 /// all members.
-pub const TTL_S_MIN: u32 = 5;
+const TTL_S_MIN: u32 = 5;
 /// Maximum TTL of a service, in seconds: a crashed service may remain visible for this long.
-pub const TTL_S_MAX: u32 = 3600;
+const TTL_S_MAX: u32 = 3600;
 /// Maximum number of nodes in `with`. For more, use `any`.
-pub const WITH_LENGTH_MAX: usize = 24;
+const WITH_LENGTH_MAX: usize = 24;
 
 pub(crate) fn label<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
-    let text = String::deserialize(input)?;
-    allowed(is_label(&text), Some(text))
+    name(input).map(Some)
 }
 
 pub(crate) fn interface_name<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
@@ -78,26 +81,19 @@ pub(crate) fn interface_name<'de, D: Deserializer<'de>>(input: D) -> Result<Opti
 }
 
 pub(crate) fn mtu<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u16>, D::Error> {
-    let mtu = u16::deserialize(input)?;
-    allowed((MTU_MIN..=MTU_MAX).contains(&mtu), Some(mtu))
+    within(input, MTU_MIN..=MTU_MAX).map(Some)
 }
 
 pub(crate) fn workers<'de, D: Deserializer<'de>>(input: D) -> Result<Option<NonZeroUsize>, D::Error> {
-    let workers = NonZeroUsize::deserialize(input)?;
-    allowed(workers <= WORKERS_MAX, Some(workers))
+    within(input, ..=WORKERS_MAX).map(Some)
 }
 
 pub(crate) fn accept<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Vec<IpNet>>, D::Error> {
-    let list: Vec<IpNet> = Vec::deserialize(input)?;
-    allowed(
-        list.iter().all(|prefix| prefix.trunc() == *prefix) && list.len() <= ACCEPT_LENGTH_MAX,
-        Some(list),
-    )
+    list(input, ..=ACCEPT_LENGTH_MAX, |prefix: &IpNet| prefix.trunc() == *prefix).map(Some)
 }
 
 pub(crate) fn full_replication_max<'de, D: Deserializer<'de>>(input: D) -> Result<usize, D::Error> {
-    let records = usize::deserialize(input)?;
-    allowed((FULL_REPLICATION_MIN..=FULL_REPLICATION_MAX).contains(&records), records)
+    within(input, FULL_REPLICATION_MIN..=FULL_REPLICATION_MAX)
 }
 
 pub(crate) fn ipv4_range<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Ipv4Net>, D::Error> {
@@ -110,28 +106,23 @@ pub(crate) fn ipv4_range<'de, D: Deserializer<'de>>(input: D) -> Result<Option<I
 }
 
 pub(crate) fn advertise<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<SocketAddr>, D::Error> {
-    let list = Vec::<SocketAddr>::deserialize(input)?;
-    allowed(list.iter().all(is_dialable) && list.len() <= ADVERTISE_LENGTH_MAX, list)
+    list(input, ..=ADVERTISE_LENGTH_MAX, is_dialable)
 }
 
 pub(crate) fn seeds<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<HostPort>, D::Error> {
-    let list = Vec::<HostPort>::deserialize(input)?;
-    allowed(list.len() <= SEEDS_LENGTH_MAX, list)
+    list(input, ..=SEEDS_LENGTH_MAX, |_| true)
 }
 
 pub(crate) fn bootstrap<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Vec<HostPort>>, D::Error> {
-    let list = Vec::<HostPort>::deserialize(input)?;
-    allowed((1..=BOOTSTRAP_LENGTH_MAX).contains(&list.len()), Some(list))
+    list(input, 1..=BOOTSTRAP_LENGTH_MAX, |_| true).map(Some)
 }
 
 pub(crate) fn rekey_after_s<'de, D: Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
-    let seconds = u64::deserialize(input)?;
-    allowed((REKEY_AFTER_S_MIN..=REKEY_AFTER_S_MAX).contains(&seconds), seconds)
+    within(input, REKEY_AFTER_S_MIN..=REKEY_AFTER_S_MAX)
 }
 
 pub(crate) fn stun_servers<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
-    let list = Vec::<String>::deserialize(input)?;
-    allowed(list.iter().all(|text| is_server(text)) && list.len() <= STUN_SERVERS_LENGTH_MAX, list)
+    list(input, ..=STUN_SERVERS_LENGTH_MAX, |text: &String| text.parse::<HostPort>().is_ok())
 }
 
 pub(crate) fn suffix<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {
@@ -140,8 +131,7 @@ pub(crate) fn suffix<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::E
 }
 
 pub(crate) fn dns_listen<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Vec<SocketAddr>>, D::Error> {
-    let list = Vec::<SocketAddr>::deserialize(input)?;
-    allowed(list.iter().all(is_dialable) && (1..=DNS_LISTEN_LENGTH_MAX).contains(&list.len()), Some(list))
+    list(input, 1..=DNS_LISTEN_LENGTH_MAX, is_dialable).map(Some)
 }
 
 pub(crate) fn metrics_listen<'de, D: Deserializer<'de>>(input: D) -> Result<Option<SocketAddr>, D::Error> {
@@ -155,8 +145,7 @@ pub(crate) fn name<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Err
 }
 
 pub(crate) fn port<'de, D: Deserializer<'de>>(input: D) -> Result<u16, D::Error> {
-    let port = u16::deserialize(input)?;
-    allowed(port != 0, port)
+    within(input, 1..)
 }
 
 pub(crate) fn version<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
@@ -189,14 +178,16 @@ pub(crate) fn health<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Strin
 }
 
 pub(crate) fn ttl_s<'de, D: Deserializer<'de>>(input: D) -> Result<u32, D::Error> {
-    let seconds = u32::deserialize(input)?;
-    allowed((TTL_S_MIN..=TTL_S_MAX).contains(&seconds), seconds)
+    within(input, TTL_S_MIN..=TTL_S_MAX)
 }
 
 pub(crate) fn with<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
-    let list = Vec::<String>::deserialize(input)?;
     // Names, ids and prefixes of ids all have the form of a label.
-    allowed(list.iter().all(|text| is_label(text)) && list.len() <= WITH_LENGTH_MAX, list)
+    list(input, ..=WITH_LENGTH_MAX, |text: &String| is_label(text))
+}
+
+pub(crate) fn inbound<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Vec<String>>, D::Error> {
+    list(input, ..=INBOUND_LENGTH_MAX, |entry: &String| is_inbound_entry(entry)).map(Some)
 }
 
 pub(crate) fn is_label(text: &str) -> bool {
@@ -205,13 +196,39 @@ pub(crate) fn is_label(text: &str) -> bool {
     inner && length && !text.starts_with('-') && !text.ends_with('-')
 }
 
-/// Whether a text is a valid `host:port` of a remote server.
-fn is_server(text: &str) -> bool {
-    text.parse::<HostPort>().is_ok()
+fn is_inbound_entry(entry: &str) -> bool {
+    match entry.split_once('/') {
+        None => [Inbound::PUBLISHED, Inbound::EVERYTHING, "ping", "icmp", "tcp", "udp"].contains(&entry),
+        Some(("proto", number)) => number.parse::<u8>().is_ok(),
+        Some(("tcp" | "udp", list)) => list.split(',').all(is_port_range),
+        Some(_) => false,
+    }
+}
+
+fn is_port_range(text: &str) -> bool {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    matches!((first.parse::<u16>(), last.parse::<u16>()), (Ok(first), Ok(last)) if (1..=last).contains(&first))
 }
 
 fn is_dialable(address: &SocketAddr) -> bool {
     address.port() != 0 && !address.ip().is_unspecified() && !address.ip().is_multicast()
+}
+
+fn within<'de, D: Deserializer<'de>, T: Deserialize<'de> + Ord>(
+    input: D,
+    range: impl RangeBounds<T>,
+) -> Result<T, D::Error> {
+    let number = T::deserialize(input)?;
+    allowed(range.contains(&number), number)
+}
+
+fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    input: D,
+    lengths: impl RangeBounds<usize>,
+    is_valid: impl Fn(&T) -> bool,
+) -> Result<Vec<T>, D::Error> {
+    let list = Vec::<T>::deserialize(input)?;
+    allowed(lengths.contains(&list.len()) && list.iter().all(is_valid), list)
 }
 
 fn allowed<T, E: Error>(yes: bool, value: T) -> Result<T, E> {

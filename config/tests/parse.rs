@@ -25,8 +25,8 @@ fn every_key_is_read() {
     assert_eq!(settings.node.name.as_deref(), Some("laptop-2"));
     assert_eq!(settings.listen.port, 51820);
     assert_eq!((settings.stream.enabled, settings.stream.listen), (false, Some(8443)));
-    assert_eq!((settings.hop.enabled, settings.hop.bytes_per_second()), (false, Some(6_250_000)));
-    assert_eq!(settings.exit.bytes_per_second(), Some(1_000_000));
+    assert_eq!((settings.hop.enabled, settings.hop.max_rate.bytes_per_second()), (false, Some(6_250_000)));
+    assert_eq!(settings.exit.max_rate.bytes_per_second(), Some(1_000_000));
     assert_eq!(settings.interface.name.as_deref(), Some("hm0"));
     assert_eq!((settings.interface.mtu, settings.interface.workers), (Some(9000), NonZeroUsize::new(3)));
     assert_eq!(settings.network.ipv4_range, Some("10.8.0.0/24".parse().unwrap()));
@@ -58,8 +58,8 @@ fn omitted_keys_have_their_defaults() {
     assert_eq!((settings.interface.mtu, settings.session.rekey_after_s), (None, 120));
     assert_eq!((settings.listen.port, settings.log.level), (0, LogLevel::Info));
     assert_eq!((settings.stream.enabled, settings.stream.listen), (true, None));
-    assert_eq!((settings.hop.enabled, settings.hop.bytes_per_second()), (true, None));
-    assert_eq!(settings.exit.bytes_per_second(), None);
+    assert_eq!((settings.hop.enabled, settings.hop.max_rate.bytes_per_second()), (true, None));
+    assert_eq!(settings.exit.max_rate.bytes_per_second(), None);
     assert!(settings.port_mapping.enabled && settings.stun.servers.is_empty());
     assert_eq!((settings.lan.enabled, settings.dht.enabled, settings.dht.bootstrap), (true, true, None));
 }

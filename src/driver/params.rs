@@ -50,12 +50,12 @@ pub(super) fn apply(node: &mut Node, settings: &config::Settings) {
 
 /// Limits for the traffic that this machine relays for other members.
 fn hop_params(settings: &config::Settings) -> overlay::HopParams {
-    overlay::HopParams { enabled: settings.hop.enabled, rate_max: settings.hop.bytes_per_second() }
+    overlay::HopParams { enabled: settings.hop.enabled, rate_max: settings.hop.max_rate.bytes_per_second() }
 }
 
 /// Limits for the internet traffic that this machine forwards for other members when it is an exit.
 fn exit_params(settings: &config::Settings) -> overlay::ExitParams {
-    overlay::ExitParams { rate_max: settings.exit.bytes_per_second() }
+    overlay::ExitParams { rate_max: settings.exit.max_rate.bytes_per_second() }
 }
 
 /// The cipher suites that are fast on this machine, best first.
