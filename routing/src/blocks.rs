@@ -57,14 +57,12 @@ pub fn allocate_block(range: Ipv4Net, own: &[Ipv4Net], taken: &Taken, most: u32)
 
 /// The highest free block of this length that contains neither the first nor the last address of the range.
 fn highest_free(range: Ipv4Net, length: u8, taken: &Taken) -> Option<Ipv4Net> {
-    let first = u32::from(range.network());
-    let last = u32::from(range.broadcast());
     let size = 1_u64 << (32 - length);
     let block = |number: u64| {
-        let network = u32::try_from(u64::from(first) + number * size).ok()?;
+        let network = u32::try_from(u64::from(range.network().to_bits()) + number * size).ok()?;
         Ipv4Net::new(network.into(), length).ok()
     };
-    let count = (u64::from(last - first) + 1) / size;
+    let count = (1_u64 << (32 - range.prefix_len())) / size;
     let is_inside =
         |block: &Ipv4Net| !block.contains(&range.network()) && !block.contains(&range.broadcast());
     (0..count).rev().filter_map(block).find(|block| is_inside(block) && taken.is_free(*block))

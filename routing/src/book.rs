@@ -27,31 +27,10 @@ struct Claim {
     prefixes: BTreeSet<IpNet>,
 }
 
-/// A node's claim to a prefix. The lowest claim wins the prefix: serials are compared first, then nodes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct PrefixClaim<N> {
-    serial: u64,
-    node: N,
-}
-
-/// A prefix that several nodes claim.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Conflict<N> {
-    /// The disputed prefix.
-    pub prefix: IpNet,
-    /// The node that keeps the prefix.
-    pub owner: N,
-    /// A node that needs a different prefix.
-    pub loser: N,
-}
+/// A node's claim to a prefix: its serial, and the node. The lowest claim wins the prefix.
+type PrefixClaim<N> = (u64, N);
 
 impl<N: Ord + Copy> AddressBook<N> {
-    /// Creates an address book without claims.
-    #[must_use]
-    pub fn new() -> Self {
-        Self { claims: BTreeMap::new(), prefix_claims: BTreeMap::new() }
-    }
-
     /// Replaces a node's claim with the prefixes of its credential with this serial.
     ///
     /// Returns whether the claim is new. The address book does not change unless the claim is newer than the node's
@@ -63,7 +42,7 @@ impl<N: Ord + Copy> AddressBook<N> {
         }
         self.remove(node);
         for prefix in &claim.prefixes {
-            self.prefix_claims.entry(*prefix).or_default().insert(PrefixClaim { serial, node });
+            self.prefix_claims.entry(*prefix).or_default().insert((serial, node));
         }
         self.claims.insert(node, claim);
         true
@@ -73,13 +52,11 @@ impl<N: Ord + Copy> AddressBook<N> {
     ///
     /// The serial is forgotten too, so the caller must prevent an old claim from being added again.
     pub fn remove(&mut self, node: N) -> bool {
-        let Some(Claim { serial, prefixes }) = self.claims.remove(&node) else {
-            return false;
-        };
+        let Some(Claim { serial, prefixes }) = self.claims.remove(&node) else { return false };
         for prefix in &prefixes {
             let prefix_claims =
                 self.prefix_claims.get_mut(prefix).expect("each prefix of a claim has claimants");
-            prefix_claims.remove(&PrefixClaim { serial, node });
+            prefix_claims.remove(&(serial, node));
             if prefix_claims.is_empty() {
                 self.prefix_claims.remove(prefix);
             }
@@ -97,27 +74,15 @@ impl<N: Ord + Copy> AddressBook<N> {
     pub fn iter(&self) -> impl Iterator<Item = (IpNet, N)> + '_ {
         self.prefix_claims.iter().map(|(prefix, prefix_claims)| (*prefix, owner_of(prefix_claims)))
     }
-
-    /// All losing claims, ordered by prefix. Admins use them to issue credentials with other addresses.
-    pub fn conflicts(&self) -> impl Iterator<Item = Conflict<N>> + '_ {
-        self.prefix_claims.iter().flat_map(|(prefix, prefix_claims)| {
-            let owner = owner_of(prefix_claims);
-            prefix_claims.iter().skip(1).map(move |loser| Conflict {
-                prefix: *prefix,
-                owner,
-                loser: loser.node,
-            })
-        })
-    }
 }
 
 fn owner_of<N: Ord + Copy>(prefix_claims: &BTreeSet<PrefixClaim<N>>) -> N {
-    prefix_claims.first().expect("no set of claimants is empty").node
+    prefix_claims.first().expect("no set of claimants is empty").1
 }
 
 impl<N: Ord + Copy> Default for AddressBook<N> {
     fn default() -> Self {
-        Self::new()
+        Self { claims: BTreeMap::new(), prefix_claims: BTreeMap::new() }
     }
 }
 
@@ -137,22 +102,19 @@ mod tests {
 
     #[test]
     fn the_lower_serial_keeps_a_prefix_and_ties_go_to_the_lower_node() {
-        let mut book = AddressBook::new();
+        let mut book = AddressBook::default();
         assert!(book.claim('b', 7, &prefixes(&["10.0.0.5/32", "fd00::b/128"])));
         assert!(book.claim('a', 9, &prefixes(&["10.0.0.5/32", "fd00::a/128"])));
         assert_eq!(book.owner(net("10.0.0.5/32")), Some('b'), "the lower serial must win");
-        let conflict = Conflict { prefix: net("10.0.0.5/32"), owner: 'b', loser: 'a' };
-        assert_eq!(book.conflicts().collect::<Vec<_>>(), [conflict]);
         assert!(book.claim('0', 7, &prefixes(&["10.0.0.5/32"])));
         assert_eq!(book.owner(net("10.0.0.5/32")), Some('0'), "the lower node must win a tie");
-        assert_eq!(book.conflicts().map(|conflict| conflict.loser).collect::<String>(), "ba");
         let all: Vec<_> = book.iter().collect();
         assert_eq!(all, [(net("10.0.0.5/32"), '0'), (net("fd00::a/128"), 'a'), (net("fd00::b/128"), 'b')]);
     }
 
     #[test]
     fn a_newer_claim_replaces_and_an_older_one_changes_nothing() {
-        let mut book = AddressBook::new();
+        let mut book = AddressBook::default();
         assert!(book.claim('a', 2, &prefixes(&["10.0.0.1/32", "10.0.0.2/32"])));
         assert!(!book.claim('a', 1, &prefixes(&["10.0.0.9/32"])));
         assert!(
@@ -165,25 +127,23 @@ mod tests {
 
     #[test]
     fn removing_the_owner_passes_the_prefix_to_the_next_claimant() {
-        let mut book = AddressBook::new();
+        let mut book = AddressBook::default();
         book.claim('a', 1, &prefixes(&["10.0.0.1/32"]));
         book.claim('b', 2, &prefixes(&["10.0.0.1/32"]));
         assert!(book.remove('a'));
         assert!(!book.remove('a'));
         assert_eq!(book.owner(net("10.0.0.1/32")), Some('b'));
-        assert_eq!(book.conflicts().count(), 0);
         assert!(book.remove('b'));
         assert_eq!((book.owner(net("10.0.0.1/32")), book.iter().count()), (None, 0));
     }
 
     #[test]
     fn host_bits_and_duplicates_are_ignored() {
-        let mut book = AddressBook::new();
+        let mut book = AddressBook::default();
         book.claim('a', 1, &prefixes(&["10.1.2.3/16", "10.1.0.0/16"]));
         book.claim('b', 2, &prefixes(&["10.1.9.9/16", "10.1.9.9/32"]));
         assert_eq!(book.owner(net("10.1.7.7/16")), Some('a'));
         assert_eq!(book.owner(net("10.1.9.9/32")), Some('b'), "a longer prefix is no conflict");
-        assert_eq!(book.conflicts().count(), 1);
     }
 
     type Event = (u32, u64, Vec<IpNet>);
@@ -230,14 +190,11 @@ mod tests {
             conflicts += losers.len();
             for _ in 0..4 {
                 random.shuffle(&mut events);
-                let mut book = AddressBook::new();
+                let mut book = AddressBook::default();
                 for (node, serial, prefixes) in &events {
                     book.claim(*node, *serial, prefixes);
                 }
                 assert!(book.iter().eq(owners.iter().map(|(prefix, node)| (*prefix, *node))), "{events:?}");
-                let found: BTreeSet<_> = book.conflicts().map(|c| (c.prefix, c.loser)).collect();
-                assert_eq!(found, losers, "{events:?}");
-                assert!(book.conflicts().all(|c| owners[&c.prefix] == c.owner && c.owner != c.loser));
                 for (prefix, node) in &owners {
                     assert_eq!(book.owner(*prefix), Some(*node));
                 }
@@ -250,8 +207,8 @@ mod tests {
     fn a_removed_node_leaves_no_state() {
         let mut random = SplitMix64::new(12);
         for _ in 0..200 {
-            let mut book = AddressBook::new();
-            let mut without = AddressBook::new();
+            let mut book = AddressBook::default();
+            let mut without = AddressBook::default();
             for serial in 0..20 {
                 let node = random.below(5);
                 let prefixes: Vec<IpNet> = (0..random.below(4)).map(|_| random_prefix(&mut random)).collect();
@@ -262,7 +219,6 @@ mod tests {
             }
             book.remove(3);
             assert!(book.iter().eq(without.iter()));
-            assert!(book.conflicts().eq(without.conflicts()));
         }
     }
 }

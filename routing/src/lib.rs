@@ -16,6 +16,6 @@ mod table;
 mod testing;
 
 pub use blocks::{Taken, allocate_block};
-pub use book::{AddressBook, Conflict};
+pub use book::AddressBook;
 pub use range::{AddressError, RangeError};
 pub use table::RouteTable;

@@ -27,50 +27,29 @@ const POPULAR_172: [u8; 7] = [16, 17, 18, 19, 20, 21, 31];
 const POPULAR_192: [u8; 22] =
     [0, 1, 2, 3, 4, 8, 10, 11, 15, 20, 30, 31, 42, 43, 49, 50, 56, 86, 88, 100, 122, 137];
 
-/// Why no range can be chosen.
+/// Every candidate range overlaps a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum RangeError {
-    /// Every candidate range overlaps a route.
-    #[error(
-        "every private IPv4 range overlaps a route of this machine: set `ipv4_range` in the configuration to an \
-         unused range"
-    )]
-    Exhausted,
-}
+#[error(
+    "every private IPv4 range overlaps a route of this machine: set `ipv4_range` in the configuration to an unused range"
+)]
+pub struct RangeError;
 
-/// Why no address, or not the requested one, can be allocated.
+/// Why no address, or not the requested one, can be allocated. The variants contain the requested address and the
+/// network's range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     /// The requested address is outside the network's range.
-    #[error("{address} is not in this network's range {range}: choose an address inside it")]
-    OutsideRange {
-        /// The requested address.
-        address: Ipv4Addr,
-        /// The network's range.
-        range: Ipv4Net,
-    },
+    #[error("{0} is not in this network's range {1}: choose an address inside it")]
+    OutsideRange(Ipv4Addr, Ipv4Net),
     /// The requested address is the network or broadcast address of the range.
-    #[error("{address} is the network or broadcast address of {range}: choose one between them")]
-    Reserved {
-        /// The requested address.
-        address: Ipv4Addr,
-        /// The network's range.
-        range: Ipv4Net,
-    },
+    #[error("{0} is the network or broadcast address of {1}: choose one between them")]
+    Reserved(Ipv4Addr, Ipv4Net),
     /// The requested address is already allocated.
-    #[error("{address} is taken: choose another address in {range}, or none to get a free one")]
-    Taken {
-        /// The requested address.
-        address: Ipv4Addr,
-        /// The network's range.
-        range: Ipv4Net,
-    },
+    #[error("{0} is taken: choose another address in {1}, or none to get a free one")]
+    Taken(Ipv4Addr, Ipv4Net),
     /// The range has no free address.
-    #[error("{range} has no free address: revoke a node that is no longer needed")]
-    Full {
-        /// The network's range.
-        range: Ipv4Net,
-    },
+    #[error("{0} has no free address: revoke a node that is no longer needed")]
+    Full(Ipv4Net),
 }
 
 /// Chooses an IPv4 range for a new network that overlaps none of this machine's `routes`.
@@ -81,16 +60,16 @@ pub enum AddressError {
 /// ignored.
 ///
 /// # Errors
-/// [`RangeError::Exhausted`] if every candidate overlaps a route.
+/// [`RangeError`] if every candidate overlaps a route.
 pub fn choose_ipv4_range(routes: &[IpNet], seed: u64) -> Result<Ipv4Net, RangeError> {
-    candidates(seed).into_iter().find(|range| !overlaps(routes, *range)).ok_or(RangeError::Exhausted)
+    candidates(seed).into_iter().find(|range| !overlaps(routes, *range)).ok_or(RangeError)
 }
 
 /// Like [`choose_ipv4_range`], for an open network: a /12 in 10.0.0.0/8 with as few popular ranges as possible, or an
 /// ordinary range if none is free.
 ///
 /// # Errors
-/// [`RangeError::Exhausted`] if every candidate overlaps a route.
+/// [`RangeError`] if every candidate overlaps a route.
 pub fn choose_large_ipv4_range(routes: &[IpNet], seed: u64) -> Result<Ipv4Net, RangeError> {
     let popular =
         |range: &Ipv4Net| POPULAR_10.iter().filter(|x| range.contains(&Ipv4Addr::new(10, **x, 0, 0))).count();
@@ -154,16 +133,16 @@ pub fn allocate_ipv4(
 ) -> Result<Ipv4Addr, AddressError> {
     let range = range.trunc();
     let Some(address) = requested else {
-        return range.hosts().find(|address| !taken.holds(address)).ok_or(AddressError::Full { range });
+        return range.hosts().find(|address| !taken.holds(address)).ok_or(AddressError::Full(range));
     };
     if !range.contains(&address) {
-        return Err(AddressError::OutsideRange { address, range });
+        return Err(AddressError::OutsideRange(address, range));
     }
     if !is_host(range, address) {
-        return Err(AddressError::Reserved { address, range });
+        return Err(AddressError::Reserved(address, range));
     }
     if taken.holds(&address) {
-        return Err(AddressError::Taken { address, range });
+        return Err(AddressError::Taken(address, range));
     }
     Ok(address)
 }

@@ -19,17 +19,6 @@ pub struct RouteTable<T> {
 }
 
 impl<T: Copy> RouteTable<T> {
-    /// Creates a table without routes.
-    #[must_use]
-    pub fn new() -> Self {
-        Self {
-            ipv4: PrefixMap::new(),
-            ipv6: PrefixMap::new(),
-            ipv4_hosts: Hosts(vec![]),
-            ipv6_hosts: Hosts(vec![]),
-        }
-    }
-
     /// Adds a route and returns the previous target of the same prefix. Host bits of the prefix are ignored.
     pub fn insert(&mut self, prefix: IpNet, to: T) -> Option<T> {
         match prefix.addr() {
@@ -67,18 +56,6 @@ impl<T: Copy> RouteTable<T> {
         let ipv6 = self.ipv6.iter().map(|(prefix, to)| (IpNet::V6(prefix), *to));
         ipv4.chain(ipv6)
     }
-
-    /// The number of routes.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.ipv4.len() + self.ipv6.len()
-    }
-
-    /// Whether the table has no routes.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
 }
 
 /// Addresses in ascending order, with their targets.
@@ -100,13 +77,18 @@ impl<A: Copy + Ord, T: Copy> Hosts<A, T> {
 
 impl<T: Copy> Default for RouteTable<T> {
     fn default() -> Self {
-        Self::new()
+        Self {
+            ipv4: PrefixMap::new(),
+            ipv6: PrefixMap::new(),
+            ipv4_hosts: Hosts(vec![]),
+            ipv6_hosts: Hosts(vec![]),
+        }
     }
 }
 
 impl<T: Copy> FromIterator<(IpNet, T)> for RouteTable<T> {
     fn from_iter<I: IntoIterator<Item = (IpNet, T)>>(routes: I) -> Self {
-        let mut table = Self::new();
+        let mut table = Self::default();
         for (prefix, to) in routes {
             table.insert(prefix, to);
         }
@@ -158,7 +140,7 @@ mod tests {
     fn inserting_a_prefix_again_replaces_it_regardless_of_host_bits() {
         let mut table = table(&[("10.1.0.0/16", 1)]);
         assert_eq!(table.insert("10.1.2.3/16".parse().unwrap(), 2), Some(1));
-        assert_eq!(table.len(), 1);
+        assert_eq!(table.iter().count(), 1);
         assert_eq!(table.iter().collect::<Vec<_>>(), [("10.1.0.0/16".parse().unwrap(), 2)]);
         assert_eq!(format!("{table:?}"), "{10.1.0.0/16: 2}");
     }
@@ -192,12 +174,12 @@ mod tests {
         let mut random = SplitMix64::new(5);
         for _ in 0..200 {
             let mut naive = BTreeMap::new();
-            let mut table = RouteTable::new();
+            let mut table = RouteTable::default();
             for to in 0..random.below(40) {
                 let prefix = random_prefix(&mut random);
                 assert_eq!(table.insert(prefix, to), naive.insert(prefix.trunc(), to));
             }
-            assert_eq!(table.len(), naive.len());
+            assert_eq!(table.iter().count(), naive.len());
             assert!(
                 table.iter().eq(naive.iter().map(|(prefix, to)| (*prefix, *to))),
                 "iteration must be in prefix order"
@@ -216,8 +198,8 @@ mod tests {
         let all = table(&[("0.0.0.0/0", 1), ("::/0", 2), ("255.255.255.255/32", 3)]);
         assert_eq!(all.lookup(Ipv6Addr::from(u128::MAX).into()), Some(2));
         assert_eq!(all.lookup("255.255.255.255".parse().unwrap()), Some(3));
-        assert_eq!(RouteTable::<u32>::new().lookup("10.0.0.1".parse().unwrap()), None);
-        assert!(RouteTable::<u32>::new().is_empty());
+        assert_eq!(RouteTable::<u32>::default().lookup("10.0.0.1".parse().unwrap()), None);
+        assert_eq!(RouteTable::<u32>::default().iter().count(), 0);
     }
 
     #[test]

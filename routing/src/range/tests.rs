@@ -47,7 +47,7 @@ fn routes_are_avoided_tier_by_tier() {
         assert!(!is_popular(range), "{range}");
     }
     let all = nets(&["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16"]);
-    assert_eq!(choose_ipv4_range(&all, 1), Err(RangeError::Exhausted));
+    assert_eq!(choose_ipv4_range(&all, 1), Err(RangeError));
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn allocates_the_lowest_free_address() {
         taken.addresses.insert(given);
     }
     let full = allocate_ipv4(net("10.5.0.8/29"), &taken, None).unwrap_err();
-    assert_eq!(full, AddressError::Full { range: net("10.5.0.8/29") });
+    assert_eq!(full, AddressError::Full(net("10.5.0.8/29")));
     taken.addresses.remove(&address("10.5.0.11"));
     assert_eq!(allocate_ipv4(net("10.5.0.8/29"), &taken, None), Ok(address("10.5.0.11")));
 }
@@ -138,8 +138,5 @@ fn host_bits_of_the_range_are_ignored() {
     let range = net("10.5.0.77/24");
     assert_eq!(allocate_ipv4(range, &Taken::default(), None), Ok(address("10.5.0.1")));
     let outside = allocate_ipv4(range, &Taken::default(), Some(address("10.6.0.1")));
-    assert_eq!(
-        outside,
-        Err(AddressError::OutsideRange { address: address("10.6.0.1"), range: net("10.5.0.0/24") })
-    );
+    assert_eq!(outside, Err(AddressError::OutsideRange(address("10.6.0.1"), net("10.5.0.0/24"))));
 }
