@@ -28,6 +28,8 @@ use wire::packet::Packet;
 use wire::packet::protocol::{TCP, UDP};
 
 /// Filters the packets that arrive at one node.
+#[derive(derive_more::Debug)]
+#[debug("Filter {{ .. }}")]
 pub struct Filter {
     table: Arc<Table>,
     /// The internet behind this node, or behind the exit that it uses.
@@ -145,12 +147,6 @@ impl Filter {
 
     fn party_at(&self, address: IpAddr) -> Option<usize> {
         self.table.party_at(address, self.internet)
-    }
-}
-
-impl std::fmt::Debug for Filter {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Filter").finish_non_exhaustive()
     }
 }
 

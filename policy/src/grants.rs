@@ -7,12 +7,7 @@ use crate::table::Origin;
 use crate::{AccessChange, Explanation, Grant, Ports, Resource, Table};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A grant, and why a machine has it.
-struct Held<'a> {
-    grant: Grant,
-    cause: Cause<'a>,
-}
-
+/// Why a machine has a grant.
 #[derive(Clone, Copy)]
 enum Cause<'a> {
     Default,
@@ -24,7 +19,7 @@ impl Table {
     /// The grants of the machine at a position of the inventory.
     #[must_use]
     pub fn grants(&self, machine: usize) -> BTreeSet<Grant> {
-        self.held(machine).into_iter().map(|held| held.grant).collect()
+        self.held(machine).into_iter().map(|(grant, _)| grant).collect()
     }
 
     /// Whether [`Table::with_rego`] has added an answer about the grants of a machine.
@@ -69,31 +64,31 @@ impl Table {
                 let answer = self.explain_use(machine, from.uid(), to);
                 return (!answer.is_allowed).then_some(answer.reason);
             }
-            let overlaps = |held: &Held<'_>| wanted.iter().any(|it| it.overlaps(&held.grant));
-            let held = self.held(machine).into_iter().find(overlaps)?;
-            Some(format!("{} → {to}: {}", self.user(machine, from.uid()), self.cause(held.cause, machine).0))
+            let overlaps = |grant: &Grant| wanted.iter().any(|it| it.overlaps(grant));
+            let (_, cause) = self.held(machine).into_iter().find(|(grant, _)| overlaps(grant))?;
+            Some(format!("{} → {to}: {}", self.user(machine, from.uid()), self.cause(cause, machine).0))
         })
     }
 
-    fn held(&self, machine: usize) -> Vec<Held<'_>> {
+    fn held(&self, machine: usize) -> Vec<(Grant, Cause<'_>)> {
         let Some(holder) = self.inventory.machines.get(machine) else { return vec![] };
         let allows_all = self.document.allows_all;
         // Workloads run programs and hold secrets, so no default gives them to every member.
         let is_default = |grant: &Grant| allows_all && (holder.is_admin || !grant.is_for_workloads());
         let defaults = Grant::everything().filter(is_default);
-        let mut held: Vec<_> = defaults.map(|grant| Held { grant, cause: Cause::Default }).collect();
+        let mut held: Vec<_> = defaults.map(|grant| (grant, Cause::Default)).collect();
         for rule in self.document.rules().filter(|rule| rule.resources().next().is_some()) {
             for from in rule.from.iter().filter(|from| self.is_source(from, machine)) {
                 for to in rule.resources().filter(|to| !allows_all || to.is_for_workloads()) {
                     let cause = Cause::Rule { line: rule.line, from, to };
-                    held.extend(to.grants(from.uid()).map(|grant| Held { grant, cause }));
+                    held.extend(to.grants(from.uid()).map(|grant| (grant, cause)));
                 }
             }
         }
         if let Some(result) = self.rego_grants.get(&machine).filter(|_| !allows_all) {
             let grants =
                 result.grants.iter().filter(|grant| holder.host.is_none() || grant.uid.is_none()).cloned();
-            held.extend(grants.map(|grant| Held { grant, cause: Cause::Rego(&result.document) }));
+            held.extend(grants.map(|grant| (grant, Cause::Rego(&result.document))));
         }
         held
     }
@@ -106,8 +101,8 @@ impl Table {
 
     fn explain_use(&self, machine: usize, uid: Option<u32>, to: &Resource) -> Explanation {
         let held = self.held(machine);
-        let cause = |wanted: Grant| match held.iter().find(|held| held.grant.covers(&wanted)) {
-            Some(held) => Ok(self.cause(held.cause, machine)),
+        let cause = |wanted: Grant| match held.iter().find(|(grant, _)| grant.covers(&wanted)) {
+            Some((_, cause)) => Ok(self.cause(*cause, machine)),
             None => Err(wanted),
         };
         let causes: Result<Vec<_>, Grant> = to.grants(uid).map(cause).collect();

@@ -146,16 +146,4 @@ impl Inventory {
             .iter()
             .filter(move |service| service.node == machine.node && service.guest.as_ref() == guest)
     }
-
-    /// The display name of a party.
-    pub(crate) fn label(&self, party: Party) -> String {
-        match party {
-            Party::Machine(at) => self.machines[at].label(),
-            Party::Subnet(prefix) if prefix.prefix_len() == prefix.max_prefix_len() => {
-                prefix.addr().to_string()
-            }
-            Party::Subnet(prefix) => prefix.to_string(),
-            Party::Internet(at) => format!("exit:{}", self.machines[at].name),
-        }
-    }
 }

@@ -112,10 +112,9 @@ impl Table {
         let parties = inventory.parties(document.prefixes().chain(prefixes.iter().copied()));
         let mut matches = BTreeMap::<Selector, Vec<usize>>::new();
         for (number, party) in parties.iter().enumerate() {
-            inventory
-                .selectors(*party)
-                .into_iter()
-                .for_each(|it| matches.entry(it).or_default().push(number));
+            for selector in inventory.selectors(*party) {
+                matches.entry(selector).or_default().push(number);
+            }
         }
         matches.values_mut().for_each(Vec::dedup);
         let mut table = Self {
@@ -301,8 +300,16 @@ impl Table {
         groups
     }
 
+    /// The display name of a party.
     pub(crate) fn label(&self, party: usize) -> String {
-        self.inventory.label(self.parties[party])
+        match self.parties[party] {
+            Party::Machine(at) => self.inventory.machines[at].label(),
+            Party::Subnet(prefix) if prefix.prefix_len() == prefix.max_prefix_len() => {
+                prefix.addr().to_string()
+            }
+            Party::Subnet(prefix) => prefix.to_string(),
+            Party::Internet(at) => format!("exit:{}", self.inventory.machines[at].name),
+        }
     }
 }
 

@@ -11,8 +11,10 @@ use wire::packet::protocol::TCP;
 
 /// Accepts packets to open ports, and replies to what this machine has sent. Like [`super::Filter`], it takes no lock,
 /// reads no clock and allocates nothing.
+#[derive(derive_more::Debug)]
 pub struct InboundFilter {
     open: Ports,
+    #[debug(skip)]
     tracker: Tracker,
 }
 
@@ -86,11 +88,5 @@ impl InboundFilter {
         let is_from_client = request.protocol == TCP && request.source_port >= EPHEMERAL_PORT_MIN;
         self.tracker.flows.was_sent(request)
             || (is_from_client && !self.tracker.flows.was_accepted(&request.reversed()))
-    }
-}
-
-impl std::fmt::Debug for InboundFilter {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("InboundFilter").field("open", &self.open).finish_non_exhaustive()
     }
 }
