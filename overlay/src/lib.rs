@@ -53,7 +53,7 @@ pub use node::{
 pub use peer::PeerState;
 pub use registry::claim::OwnershipBasis;
 pub use registry::zone::{Instance, Zone, ZoneNode, ZoneService};
-pub use registry::zone_change::{ZoneChange, ZoneChangeKind, changes};
+pub use registry::zone_change::{ZoneChange, changes};
 pub use registry::{Sequence, ZoneGuest};
 pub use replay::{ReplayWindow, WINDOW};
 pub use routing::range::{RangeError, choose_ipv4_range, choose_large_ipv4_range};

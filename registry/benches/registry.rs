@@ -61,7 +61,7 @@ fn leases(count: usize, sequence: u64) -> Vec<(Record, Content)> {
 }
 
 fn filled(leases: &[(Record, Content)], now: Instant) -> Registry {
-    let mut registry = Registry::new();
+    let mut registry = Registry::default();
     for (record, _) in leases {
         let _ = registry.insert(record.clone(), Duration::ZERO, now);
     }

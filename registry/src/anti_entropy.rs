@@ -68,7 +68,7 @@ impl Registry {
             }
             match self.have(range, revision) {
                 Some(have) => answers.push(have),
-                None => parts.extend(range.parts()),
+                None => parts.extend(range.steps()),
             }
         }
         let digests = parts.chunks(DIGESTS_MAX).map(|parts| self.digests(parts, revision));
@@ -124,7 +124,7 @@ impl Registry {
             .collect();
         let wanted = theirs
             .into_iter()
-            .filter(|(hash, sequence)| self.is_in_shard(*hash) && !self.has_seen(*hash, *sequence))
+            .filter(|&(key, sequence)| self.is_in_shard(key) && !self.holds(&HaveEntry { key, sequence }))
             .map(|(hash, _)| hash)
             .take(WANT_KEYS_MAX)
             .collect();

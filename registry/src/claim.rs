@@ -93,12 +93,12 @@ pub fn holder(name_claims: impl Iterator<Item = NameClaim>) -> Option<NameClaim>
 /// Whether instances of this node are valid under a name that `holder` owns.
 #[must_use]
 pub fn may_publish(node: &NameClaim, holder: NodeId, sharing: &Sharing) -> bool {
-    let is_let = match sharing {
+    let is_shared = match sharing {
         Sharing::Owner => false,
         Sharing::Nodes(nodes) => nodes.contains(&node.node),
         Sharing::Members => true,
     };
-    node.node == holder || node.is_delegated || is_let
+    node.node == holder || node.is_delegated || is_shared
 }
 
 #[cfg(test)]

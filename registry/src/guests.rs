@@ -3,6 +3,7 @@
 //! The index contains unverified claims from records. Whether a guest is valid and may use its IPv4 address is checked
 //! at each query, against the current credentials.
 
+use crate::services::remove_nested;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use wire::address::guest_ipv6_address;
@@ -65,16 +66,8 @@ impl Guests {
 
     /// The record of a key has ended. Returns whether this changed anything.
     pub fn handle_end(&mut self, key: &Key) -> bool {
-        if key.kind != Kind::Guest {
-            return false;
-        }
-        let Ok(name) = key.name.parse::<Name>() else { return false };
-        let Some(guests) = self.hosts.get_mut(&key.owner) else { return false };
-        let was_there = guests.remove(&name).is_some();
-        if guests.is_empty() {
-            self.hosts.remove(&key.owner);
-        }
-        was_there
+        key.kind == Kind::Guest
+            && key.name.parse().is_ok_and(|name| remove_nested(&mut self.hosts, &key.owner, &name))
     }
 
     /// A node is no longer a member. Returns whether it had guests.
@@ -110,7 +103,7 @@ impl Guests {
         let mut all: BTreeMap<Name, Vec<ZoneGuest>> = BTreeMap::new();
         for claims in hosts {
             for (name, guest) in self.of_host(&claims.node) {
-                all.entry(name.clone()).or_default().push(guest.seen(name, claims));
+                all.entry(name.clone()).or_default().push(guest.with_addresses(name, claims));
             }
         }
         all
@@ -121,7 +114,7 @@ impl Guest {
     /// The guest with its addresses, for a host with this credential. The IPv4 address is valid only if it is in one of
     /// the host's guest blocks.
     #[must_use]
-    pub fn seen(&self, name: &Name, host: &Claims) -> ZoneGuest {
+    pub fn with_addresses(&self, name: &Name, host: &Claims) -> ZoneGuest {
         ZoneGuest {
             name: name.clone(),
             host: host.node,

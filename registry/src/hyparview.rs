@@ -26,22 +26,18 @@
 //! After [`HyParViewOutput::Connect`], the caller reports [`HyParView::handle_connected`] (at once if there is already
 //! a session) or [`HyParView::handle_unreachable`].
 
-mod active;
-mod attempts;
 mod links;
-mod pace;
 mod passive;
 mod random_walk;
 mod timers;
 
 use crate::limits::LOST_MAX;
-use active::Active;
-use attempts::{Attempts, Purpose};
-use pace::{Mixing, Search};
+use links::{Attempt, Link, Purpose};
 use passive::{Entry, Passive};
 use random_walk::Shuffles;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
+use timers::{Mixing, Search};
 use wire::limiter::TokenBucket;
 use wire::{NodeId, SplitMix64, ViewMessage};
 
@@ -69,9 +65,9 @@ pub struct HyParView {
     own: NodeId,
     started: Instant,
     random: SplitMix64,
-    active: Active,
+    active: BTreeMap<NodeId, Link>,
     passive: Passive,
-    attempts: Attempts,
+    attempts: BTreeMap<NodeId, Attempt>,
     /// The latest neighbours and other contacts that became unreachable. They are tried again when there are no other
     /// candidates.
     lost: VecDeque<Entry>,
@@ -94,9 +90,9 @@ impl HyParView {
             own,
             started: now,
             random,
-            active: Active::default(),
+            active: BTreeMap::new(),
             passive: Passive::default(),
-            attempts: Attempts::default(),
+            attempts: BTreeMap::new(),
             lost: VecDeque::new(),
             has_joined: false,
             search: Search::new(now),
@@ -109,13 +105,13 @@ impl HyParView {
 
     /// Adds a member from another source, such as records or a state file.
     pub fn handle_known(&mut self, node: NodeId, now: Instant) {
-        if node == self.own || self.active.contains(&node) {
+        if node == self.own || self.active.contains_key(&node) {
             return;
         }
         self.resume_search(now);
         self.passive.insert_known(node, &mut self.random);
         if self.mixing.take(&mut self.random, now) {
-            self.attempt(node, Purpose::Mix, now);
+            self.start_attempt(node, Purpose::Mix, now);
         }
     }
 
@@ -131,11 +127,7 @@ impl HyParView {
     pub fn handle_connected(&mut self, node: NodeId, now: Instant) {
         self.resume_search(now);
         self.lost.retain(|entry| entry.node != node);
-        if let Some(purpose) = self.attempts.connecting(&node) {
-            let question = self.question(purpose);
-            self.attempts.ask(&node, question.clone(), now);
-            self.send(node, question);
-        }
+        self.send_first_request(node, now);
         self.meet(node, 0, now);
     }
 
@@ -146,7 +138,7 @@ impl HyParView {
         let link = self.unlink(node, now);
         if link.is_some() {
             // Further neighbours may have been lost, and the passive view is less reliable than before.
-            self.shuffles.hasten(&mut self.random, now);
+            self.shuffles.reset(&mut self.random, now);
         }
         let entry = link.map(|link| Entry::met(*node, link.age, link.since)).or(known);
         if let Some(entry) = entry.filter(|entry| entry.met.is_some() || self.lost.is_empty()) {
@@ -169,67 +161,43 @@ impl HyParView {
                 self.handle_neighbour(from, *is_high_priority, now)
             }
             ViewMessage::NeighbourAnswer { is_accepted } => self.handle_answer(from, *is_accepted, now),
-            ViewMessage::Disconnect => {
-                if let Some(link) = self.unlink(&from, now) {
-                    self.meet(from, link.age, link.since);
-                }
-            }
-            ViewMessage::ForwardJoin { .. }
-            | ViewMessage::Shuffle { .. }
-            | ViewMessage::ShuffleAnswer { .. } => self.handle_walk(from, message, now),
-        }
-    }
-
-    /// Random walks are accepted only from neighbours. They also confirm that the sender considers us its neighbour.
-    fn handle_walk(&mut self, from: NodeId, message: &ViewMessage, now: Instant) {
-        if !self.active.contains(&from) {
-            // The sender considers us its neighbour. Correct that, unless our own request is pending and this message
-            // has overtaken its answer.
-            if !self.attempts.contains(&from) {
-                self.send(from, ViewMessage::Disconnect);
-            }
-            return;
-        }
-        self.active.confirm(&from, &mut self.random, now);
-        match message {
+            ViewMessage::Disconnect => self.demote(from, now),
             ViewMessage::ForwardJoin { node, ttl } => self.handle_forward_join(from, *node, *ttl, now),
-            ViewMessage::Shuffle { origin, ttl, sample } => self.handle_shuffle(from, *origin, *ttl, sample),
-            ViewMessage::ShuffleAnswer { origin, sample } => {
-                self.handle_shuffle_answer(from, *origin, sample)
+            ViewMessage::Shuffle { origin, ttl, sample } => {
+                self.handle_shuffle(from, *origin, *ttl, sample, now)
             }
-            ViewMessage::Join
-            | ViewMessage::Neighbour { .. }
-            | ViewMessage::NeighbourAnswer { .. }
-            | ViewMessage::Disconnect => {}
+            ViewMessage::ShuffleAnswer { origin, sample } => {
+                self.handle_shuffle_answer(from, *origin, sample, now)
+            }
         }
     }
 
     /// The neighbours, ordered by id.
     pub fn active(&self) -> impl Iterator<Item = NodeId> {
-        self.active.nodes()
+        self.active.keys().copied()
     }
 
     /// Whether a node is a neighbour.
     #[must_use]
     pub fn is_active(&self, node: &NodeId) -> bool {
-        self.active.contains(node)
+        self.active.contains_key(node)
     }
 
     /// The passive view.
     pub fn passive(&self) -> impl Iterator<Item = NodeId> {
-        self.passive.iter().map(|entry| entry.node)
+        self.passive.entries.iter().map(|entry| entry.node)
     }
 
     /// Whether we wait for a session with a node or an answer from it. Its session should not be closed now.
     #[must_use]
     pub fn is_wanted(&self, node: &NodeId) -> bool {
-        self.attempts.contains(node)
+        self.attempts.contains_key(node)
     }
 
     /// A new contact exists: if there were no candidates until now, search again at once.
     fn resume_search(&mut self, now: Instant) {
         if self.needs_peers() {
-            self.search.hasten(now);
+            self.search.reset(now);
         }
     }
 

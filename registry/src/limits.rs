@@ -3,17 +3,14 @@
 //! Each kind has its own quota ([`Kind::rules`]), so that no kind can displace another. In particular, a flood of member
 //! records cannot displace a revocation, which would readmit a removed node.
 //!
-//! Quotas count records; [`RECORD_LENGTH_MAX`] bounds their size in bytes. This way, the keys alone determine which
+//! Quotas count records; [`wire::record::RECORD_LENGTH_MAX`] bounds their size in bytes. This way, the keys alone determine which
 //! records are kept. With a quota in bytes, the result would depend on the order of versions, and nodes would disagree.
 
 use std::time::Duration;
 use wire::Kind;
-use wire::record::{Holders, Life, RECORD_LENGTH_MAX, TTL_S_MAX};
+use wire::record::{Holders, Life, TTL_S_MAX};
 
 pub use wire::record::{KIND_RECORDS_MAX, OWNER_CLAIMS_MAX, OWNER_SERVICES_MAX};
-
-/// The resulting maximum of encoded bytes per kind. A node uses about twice as much memory.
-pub const KIND_BYTES_MAX: usize = KIND_RECORDS_MAX * RECORD_LENGTH_MAX;
 /// Maximum number of records sent in answer to one summary, so that a small datagram does not cause megabytes of
 /// traffic. A node that lacks more sends another summary.
 pub const NEWER_RECORDS_MAX: usize = 128;
@@ -23,13 +20,13 @@ pub const NEWER_RECORDS_MAX: usize = 128;
 pub const DIGESTS_ANSWERS_MAX: usize = 16;
 /// Number of key hash bits for whose ranges digests are stored: with 100,000 records, about 50 share one. Digests of
 /// smaller ranges are computed on demand.
-pub(crate) const KEPT_BITS: u8 = DEPTH_MAX + 1;
+pub(crate) const DIGEST_BITS: u8 = DEPTH_MAX + 1;
 
 /// Default maximum number of sharded records, from all owners, that a node holds in full. Every machine can be expected
 /// to hold 100,000 leases of 250 bytes, which take 50 MB of memory. If there are more, the node holds a shard.
 pub const FULL_REPLICATION_MAX: usize = 100_000;
 /// Maximum number of times that a shard is halved: 1 of 2048 shards allows for 2 million records with 1000 per node.
-/// Digests are stored for ranges down to this size (`KEPT_BITS`).
+/// Digests are stored for ranges down to this size (`DIGEST_BITS`).
 pub const DEPTH_MAX: u8 = 11;
 /// Minimum number of members that must hold half of a shard, according to their records, before a node drops that half.
 /// One of three is likely to survive random failures, and a query to two nodes cannot be answered by a single liar

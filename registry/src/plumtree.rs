@@ -40,8 +40,7 @@ pub struct Plumtree {
     /// New records since the last announcement, and their senders.
     offers: Vec<(HaveEntry, Option<NodeId>)>,
     offer_at: Option<Instant>,
-    /// By key hash and sequence.
-    missing: BTreeMap<(u64, u64), Missing>,
+    missing: BTreeMap<HaveEntry, Missing>,
     outputs: VecDeque<PlumtreeOutput>,
 }
 
@@ -55,12 +54,6 @@ struct Missing {
 }
 
 impl Plumtree {
-    /// Starts without neighbours.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
     /// Adds a neighbour. It is eager until it proves redundant.
     pub fn handle_neighbour_joined(&mut self, node: NodeId) {
         self.neighbours.insert(node, true);
@@ -80,7 +73,7 @@ impl Plumtree {
 
     /// A new record was received from a node, or created here.
     pub fn handle_new_record(&mut self, have: HaveEntry, from: Option<NodeId>, now: Instant) {
-        self.found(&have);
+        self.handle_arrival(&have);
         if let Some(is_eager) = from.and_then(|from| self.neighbours.get_mut(&from)) {
             *is_eager = true;
         }
@@ -97,14 +90,15 @@ impl Plumtree {
         }
     }
 
-    /// A new record was received, but is not forwarded. Nodes that lack it find it through anti-entropy.
-    pub fn handle_unforwarded(&mut self, have: &HaveEntry) {
-        self.found(have);
+    /// A record has arrived, so it and older versions are no longer missing. This alone does not forward it; nodes that
+    /// lack it then find it through anti-entropy.
+    pub fn handle_arrival(&mut self, have: &HaveEntry) {
+        self.missing.retain(|missing, _| missing.key != have.key || missing.sequence > have.sequence);
     }
 
     /// A record arrived of which we already hold this version or a newer one.
     pub fn handle_duplicate(&mut self, have: &HaveEntry, from: NodeId) {
-        self.found(have);
+        self.handle_arrival(have);
         if let Some(is_eager) = self.neighbours.get_mut(&from).filter(|is_eager| **is_eager) {
             *is_eager = false;
             self.outputs.push_back(PlumtreeOutput::Send(from, GossipMessage::Prune));
@@ -144,13 +138,8 @@ impl Plumtree {
             }
             self.graft(now);
         }
-        self.outputs.pop_front().unwrap_or_else(|| PlumtreeOutput::Wait(self.deadline()))
-    }
-
-    /// Whether a neighbour receives records at once, without an announcement.
-    #[must_use]
-    pub fn is_eager(&self, node: &NodeId) -> bool {
-        self.neighbours.get(node).is_some_and(|is_eager| *is_eager)
+        let deadlines = self.missing.values().map(|missing| missing.deadline).chain(self.offer_at);
+        self.outputs.pop_front().unwrap_or_else(|| PlumtreeOutput::Wait(deadlines.min()))
     }
 
     /// Announces new records to the lazy neighbours.
@@ -168,7 +157,7 @@ impl Plumtree {
 
     /// A neighbour announced a record that we lack.
     fn miss(&mut self, have: &HaveEntry, from: NodeId, now: Instant) {
-        if let Some(missing) = self.missing.get_mut(&place(have)) {
+        if let Some(missing) = self.missing.get_mut(have) {
             if !missing.offered_by.contains(&from) {
                 missing.offered_by.push_back(from);
             }
@@ -177,25 +166,20 @@ impl Plumtree {
         let of_sender = self.missing.values().filter(|missing| missing.offered_by.contains(&from)).count();
         if of_sender < MISSING_PER_NEIGHBOUR {
             let missing = Missing { offered_by: [from].into(), deadline: now + GRAFT_DELAY };
-            self.missing.insert(place(have), missing);
+            self.missing.insert(*have, missing);
         }
-    }
-
-    /// A record has arrived, so it and older versions are no longer missing.
-    fn found(&mut self, have: &HaveEntry) {
-        self.missing.retain(|(key, sequence), _| *key != have.key || *sequence > have.sequence);
     }
 
     /// Requests overdue records from the neighbours that announced them, one neighbour at a time.
     fn graft(&mut self, now: Instant) {
         let mut asked: BTreeMap<NodeId, Vec<HaveEntry>> = BTreeMap::new();
-        self.missing.retain(|(key, sequence), missing| {
+        self.missing.retain(|have, missing| {
             if missing.deadline > now {
                 return true;
             }
             missing.deadline = now + GRAFT_DELAY;
             let Some(node) = missing.offered_by.pop_front() else { return false };
-            asked.entry(node).or_default().push(HaveEntry { key: *key, sequence: *sequence });
+            asked.entry(node).or_default().push(*have);
             true
         });
         for (node, have) in asked {
@@ -206,14 +190,6 @@ impl Plumtree {
             }
         }
     }
-
-    fn deadline(&self) -> Option<Instant> {
-        self.missing.values().map(|missing| missing.deadline).chain(self.offer_at).min()
-    }
-}
-
-fn place(have: &HaveEntry) -> (u64, u64) {
-    (have.key, have.sequence)
 }
 
 #[cfg(test)]

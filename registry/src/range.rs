@@ -1,7 +1,5 @@
-//! Ranges of key hashes, each divided into sixteen, and the digests of their records.
+//! Ranges of key hashes, each divided into sixteen.
 
-use crate::limits::KEPT_BITS;
-use std::collections::BTreeMap;
 use wire::Shard;
 
 /// Bits per division: each range has sixteen parts.
@@ -53,36 +51,6 @@ impl Range {
     pub(crate) fn last(self) -> u64 {
         self.first() | u64::MAX.checked_shr(self.bits.into()).unwrap_or(0)
     }
-
-    /// The sixteen parts in order; none if the range is a single hash.
-    pub(crate) fn parts(self) -> impl Iterator<Item = Self> {
-        let parts = if self.bits < 64 { 1 << STEP_BITS } else { 0 };
-        (0..parts)
-            .map(move |part| Self { bits: self.bits + STEP_BITS, prefix: (self.prefix << STEP_BITS) | part })
-    }
-}
-
-/// XOR of version hashes for each range of [`KEPT_BITS`]. Empty ranges have no entry, so a small registry needs little
-/// memory.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Digests(BTreeMap<u64, u64>);
-
-impl Digests {
-    /// Adds or removes a record.
-    pub(crate) fn toggle(&mut self, key_hash: u64, version_hash: u64) {
-        let place = key_hash >> (64 - KEPT_BITS);
-        let digest = self.0.entry(place).or_default();
-        *digest ^= version_hash;
-        if *digest == 0 {
-            self.0.remove(&place);
-        }
-    }
-
-    /// The digest of a range; `None` if it is smaller than the stored ranges.
-    pub(crate) fn of(&self, range: Range) -> Option<u64> {
-        let kept = range.first() >> (64 - KEPT_BITS)..=range.last() >> (64 - KEPT_BITS);
-        (range.bits <= KEPT_BITS).then(|| self.0.range(kept).fold(0, |digest, (_, part)| digest ^ part))
-    }
 }
 
 #[cfg(test)]
@@ -92,13 +60,13 @@ mod tests {
     #[test]
     fn parts_cover_a_range_without_a_gap() {
         for range in [Range::ALL, Range::new(4, 15).unwrap(), Range::new(60, 7).unwrap()] {
-            let parts: Vec<Range> = range.parts().collect();
+            let parts: Vec<Range> = range.steps();
             assert_eq!((parts.len(), parts[0].first(), parts[15].last()), (16, range.first(), range.last()));
             assert!(parts.windows(2).all(|pair| pair[0].last() + 1 == pair[1].first()));
         }
         assert_eq!((Range::ALL.first(), Range::ALL.last()), (0, u64::MAX));
         let one = Range::new(64, u64::MAX).unwrap();
-        assert_eq!((one.first(), one.last(), one.parts().count()), (u64::MAX, u64::MAX, 0));
+        assert_eq!((one.first(), one.last(), one.steps()), (u64::MAX, u64::MAX, vec![one]));
     }
 
     #[test]
@@ -108,7 +76,7 @@ mod tests {
         assert_eq!(steps, [0b1100, 0b1101, 0b1110, 0b1111]);
         assert!(part.steps().iter().all(|step| step.bits == 4 && step.is_within(part)));
         assert_eq!(Range::UNSHARDED.steps().len(), 8);
-        assert!(Range::ALL.steps().into_iter().eq(Range::ALL.parts()));
+        assert_eq!(Range::ALL.steps().len(), 16);
         assert!(part.is_within(Range::ALL) && !Range::ALL.is_within(part));
         assert!(!part.is_within(Range::UNSHARDED));
         assert_eq!(Range::of_part(Shard::WHOLE), Range { bits: 1, prefix: 1 });

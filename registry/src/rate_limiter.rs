@@ -18,22 +18,14 @@ pub struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// Takes one record from the owner's allowance. Returns whether it may be forwarded.
-    pub fn take(&mut self, owner: NodeId, now: Instant) -> bool {
-        self.take_weighted(owner, 1, now)
-    }
-
-    /// Like [`RateLimiter::take`], for a record that counts `weight` times.
-    pub fn take_weighted(&mut self, owner: NodeId, weight: u32, now: Instant) -> bool {
+    /// Takes a record that counts `weight` times from the owner's allowance. Returns whether it may be forwarded.
+    pub fn take(&mut self, owner: NodeId, weight: u32, now: Instant) -> bool {
         self.prune(now);
         if !self.buckets.contains_key(&owner) && self.buckets.len() >= RATE_LIMIT_OWNERS_MAX {
             return false;
         }
-        self.buckets.entry(owner).or_default().take(
-            Rate::every(GOSSIP_INTERVAL, GOSSIP_BURST),
-            weight.into(),
-            now,
-        )
+        let rate = Rate::every(GOSSIP_INTERVAL, GOSSIP_BURST);
+        self.buckets.entry(owner).or_default().take(rate, weight.into(), now)
     }
 
     /// Removes owners with a full allowance.
@@ -65,7 +57,7 @@ mod tests {
     fn each_owner_gets_a_burst_and_then_a_steady_rate() {
         let mut rate_limiter = RateLimiter::default();
         let now = start();
-        let mut taken = |owner, now| (0..10_000).filter(|_| rate_limiter.take(node(owner), now)).count();
+        let mut taken = |owner, now| (0..10_000).filter(|_| rate_limiter.take(node(owner), 1, now)).count();
         assert_eq!(taken(1, now), GOSSIP_BURST as usize);
         assert_eq!(taken(2, now), GOSSIP_BURST as usize, "another owner must have its own budget");
         assert_eq!(taken(1, now + Duration::from_secs(1)), 20);
@@ -82,8 +74,11 @@ mod tests {
         let mut rate_limiter = RateLimiter::default();
         let now = start();
         let most = RATE_LIMIT_OWNERS_MAX as u32;
-        assert_eq!((0..most + 5).filter(|n| rate_limiter.take(node(*n), now)).count(), RATE_LIMIT_OWNERS_MAX);
-        assert!(rate_limiter.take(node(most), now + RATE_LIMIT_PRUNING));
+        assert_eq!(
+            (0..most + 5).filter(|n| rate_limiter.take(node(*n), 1, now)).count(),
+            RATE_LIMIT_OWNERS_MAX
+        );
+        assert!(rate_limiter.take(node(most), 1, now + RATE_LIMIT_PRUNING));
         assert_eq!(rate_limiter.buckets.len(), 1);
     }
 }

@@ -9,6 +9,7 @@ pub use lease::Sequence;
 
 use crate::limits::{FULL_REPLICATION_MAX, Quota, RESTRICTED_RECORDS_MAX, quota};
 use crate::range::Range;
+use crate::services::remove_nested;
 use entry::Entry;
 use revision_digests::RevisionDigests;
 use shard_state::ShardState;
@@ -21,7 +22,7 @@ use wire::{Kind, NodeId, Record, Revision, Shard};
 /// The records that one node holds.
 ///
 /// ```
-/// let registry = registry::Registry::new();
+/// let registry = registry::Registry::default();
 /// assert!(registry.is_empty());
 /// assert_eq!(registry.digest(), 0);
 /// ```
@@ -34,7 +35,7 @@ pub struct Registry {
     /// owner over its quota, but never adds a record.
     entries: BTreeMap<u64, Entry>,
     /// When entries expire.
-    agenda: BTreeSet<(Instant, u64)>,
+    deadlines: BTreeSet<(Instant, u64)>,
     totals: BTreeMap<Kind, usize>,
     records: usize,
     revision_digests: RevisionDigests,
@@ -82,37 +83,28 @@ pub enum RefusalReason {
     TotalQuota,
 }
 
+/// An empty set with the default maximum of sharded records.
 impl Default for Registry {
     fn default() -> Self {
-        Self::new()
+        Self::of_node(NodeId([0; 32]), FULL_REPLICATION_MAX)
     }
 }
 
 impl Registry {
-    /// An empty set with the quotas of [`crate::limits`] and the default maximum of sharded records.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::with_quota(quota)
-    }
-
-    /// As [`Registry::new`], for a node that holds at most `full_replication_max` sharded records in full, and a shard
+    /// An empty set for a node that holds at most `full_replication_max` sharded records in full, and a shard
     /// if there are more.
     #[must_use]
     pub fn of_node(own: NodeId, full_replication_max: usize) -> Self {
-        Self { shard_state: ShardState::new(own, full_replication_max), ..Self::new() }
-    }
-
-    pub(crate) fn with_quota(quota: fn(Kind) -> Quota) -> Self {
         Self {
             owners: BTreeMap::new(),
             entries: BTreeMap::new(),
-            agenda: BTreeSet::new(),
+            deadlines: BTreeSet::new(),
             totals: BTreeMap::new(),
             records: 0,
             restricted: BTreeSet::new(),
             revision_digests: RevisionDigests::default(),
             quota,
-            shard_state: ShardState::new(NodeId([0; 32]), FULL_REPLICATION_MAX),
+            shard_state: ShardState::new(own, full_replication_max),
         }
     }
 
@@ -127,32 +119,32 @@ impl Registry {
         self.put(record.key_hash(), Entry::Held { record, ends })
     }
 
-    fn put(&mut self, hash: u64, place: Entry) -> Merge {
-        if !self.is_in_shard(hash) && !self.shard_state.keeps(&place.key()) {
+    fn put(&mut self, hash: u64, entry: Entry) -> Merge {
+        if !self.is_in_shard(hash) && !self.shard_state.keeps(&entry.key()) {
             return Merge::OtherShard;
         }
         if let Some(known) = self.entries.get(&hash) {
-            if known.record().is_some_and(|held| Some(held) == place.record()) {
+            if known.record().is_some_and(|held| Some(held) == entry.record()) {
                 return Merge::Same;
             }
-            if known.outranks(&place) {
+            if known.outranks(&entry) {
                 return Merge::Old;
             }
             self.remove(hash);
-            self.add(hash, place);
+            self.add(hash, entry);
             return Merge::Replaced;
         }
-        if !self.is_in_shard(hash) && !self.shard_state.has_room_outside_shard(&place.key(), self.sharded()) {
+        if !self.is_in_shard(hash) && !self.shard_state.has_room_outside_shard(&entry.key(), self.sharded()) {
             return Merge::OtherShard;
         }
-        let room = self.room_for(&place.key(), hash);
+        let room = self.room_for(&entry.key(), hash);
         self.shard_state.overflows |= self.is_full() && room != Ok(None);
         match room {
             Ok(None) => {}
             Ok(Some(displaced)) => self.remove(displaced),
             Err(reason) => return Merge::Refused(reason),
         }
-        self.add(hash, place);
+        self.add(hash, entry);
         Merge::New
     }
 
@@ -207,44 +199,34 @@ impl Registry {
         self.totals.iter().filter(|(kind, _)| kind.is_sharded()).map(|(_, total)| total).sum()
     }
 
-    fn add(&mut self, hash: u64, place: Entry) {
-        let key = place.key();
-        if let Some(record) = place.record() {
-            self.toggle(hash, record);
+    fn add(&mut self, hash: u64, entry: Entry) {
+        let key = entry.key();
+        if let Some(record) = entry.record() {
+            self.revision_digests.toggle(hash, record);
             self.records += 1;
         }
-        if let Some(at) = place.deadline() {
-            self.agenda.insert((at, hash));
+        if let Some(at) = entry.deadline() {
+            self.deadlines.insert((at, hash));
         }
         *self.totals.entry(key.kind).or_default() += 1;
         self.shard_state.count(key.kind, hash);
         self.owners.entry((key.kind, key.owner)).or_default().insert(key.name, hash);
-        self.entries.insert(hash, place);
+        self.entries.insert(hash, entry);
     }
 
     fn remove(&mut self, hash: u64) {
-        let place = self.entries.remove(&hash).expect("the caller has just found the entry");
-        if let Some(record) = place.record() {
-            self.toggle(hash, record);
+        let entry = self.entries.remove(&hash).expect("the caller has just found the entry");
+        if let Some(record) = entry.record() {
+            self.revision_digests.toggle(hash, record);
             self.records -= 1;
         }
-        if let Some(at) = place.deadline() {
-            self.agenda.remove(&(at, hash));
+        if let Some(at) = entry.deadline() {
+            self.deadlines.remove(&(at, hash));
         }
-        let key = place.key();
-        let owner = (key.kind, key.owner);
-        let names = self.owners.get_mut(&owner).expect("every entry has an owner");
-        names.remove(&key.name);
-        if names.is_empty() {
-            self.owners.remove(&owner);
-        }
+        let key = entry.key();
+        remove_nested(&mut self.owners, &(key.kind, key.owner), &key.name);
         *self.totals.get_mut(&key.kind).expect("the entry was counted when it was added") -= 1;
         self.shard_state.discount(key.kind, hash);
-    }
-
-    /// Updates the digests after a record was added or removed.
-    fn toggle(&mut self, hash: u64, record: &Record) {
-        self.revision_digests.toggle(record.body().kind, hash, record.version_hash());
     }
 
     /// Removes the record of a key. Returns whether there was one. The caller must also reject this record from now on,
@@ -264,10 +246,10 @@ impl Registry {
     /// The record of a key.
     #[must_use]
     pub fn get(&self, key: &Key) -> Option<&Record> {
-        self.place(key)?.record()
+        self.entry(key)?.record()
     }
 
-    fn place(&self, key: &Key) -> Option<&Entry> {
+    fn entry(&self, key: &Key) -> Option<&Entry> {
         self.entries.get(self.owners.get(&(key.kind, key.owner))?.get(&key.name)?)
     }
 
@@ -285,8 +267,8 @@ impl Registry {
     pub fn with_ends(&self, kind: Kind) -> impl Iterator<Item = (&Record, Option<Instant>)> {
         let hashes = self.owners.range(all_owners(kind)).flat_map(|(_, names)| names.values());
         hashes.filter_map(|hash| {
-            let place = self.entries.get(hash)?;
-            Some((place.record()?, place.deadline()))
+            let entry = self.entries.get(hash)?;
+            Some((entry.record()?, entry.deadline()))
         })
     }
 
@@ -303,7 +285,7 @@ impl Registry {
     /// sequence never exceeds its maximum, which only the owner itself can reach.
     #[must_use]
     pub fn next_sequence(&self, key: &Key) -> u64 {
-        self.place(key).map_or(1, |place| place.sequence().saturating_add(1))
+        self.entry(key).map_or(1, |entry| entry.sequence().saturating_add(1))
     }
 
     /// XOR of [`Record::version_hash`] over all records. It is equal if the summaries are equal.
@@ -337,16 +319,16 @@ impl Registry {
     /// Whether merging a record with this key, sequence and content would change nothing.
     #[must_use]
     pub fn is_old(&self, key: &Key, sequence: u64, bytes: &[u8]) -> bool {
-        self.place(key).is_some_and(|place| match place.record() {
+        self.entry(key).is_some_and(|entry| match entry.record() {
             Some(held) => held.body().sequence > sequence || held.bytes() == bytes,
-            None => place.sequence() >= sequence,
+            None => entry.sequence() >= sequence,
         })
     }
 
     /// Whether we hold this record or a newer one with the same key, or have seen it expire.
     #[must_use]
     pub fn holds(&self, named: &HaveEntry) -> bool {
-        self.has_seen(named.key, named.sequence)
+        self.entries.get(&named.key).is_some_and(|entry| entry.sequence() >= named.sequence)
     }
 
     /// The kind of the record, or of the ended lease, with this key hash.
@@ -378,15 +360,10 @@ impl Registry {
         self.entries.get(&hash)?.record()
     }
 
-    /// Whether this version of a key, or a later one, is stored or has expired.
-    pub(crate) fn has_seen(&self, hash: u64, sequence: u64) -> bool {
-        self.entries.get(&hash).is_some_and(|place| place.sequence() >= sequence)
-    }
-
     /// Records with key hashes in a range, in ascending order; none if `from` is above `to`.
     pub(crate) fn in_range(&self, from: u64, to: u64) -> impl Iterator<Item = (u64, &Record)> {
         let range = (from <= to).then(|| self.entries.range(from..=to));
-        range.into_iter().flatten().filter_map(|(hash, place)| Some((*hash, place.record()?)))
+        range.into_iter().flatten().filter_map(|(hash, entry)| Some((*hash, entry.record()?)))
     }
 }
 

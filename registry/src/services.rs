@@ -4,10 +4,8 @@
 //! The index contains unverified claims from records. Whether a claim or an instance is valid is checked at each query,
 //! against the current credentials.
 
-mod reservations;
 mod zone;
 
-pub use reservations::{Reservations, WorkloadName};
 pub use zone::ZoneInputs;
 
 use crate::claim::{NameClaim, OwnershipBasis, holder, may_publish};
@@ -27,10 +25,12 @@ pub struct Services {
     offers: BTreeMap<Name, BTreeMap<(NodeId, Option<Version>), Offer>>,
     /// Number of all instances.
     count: usize,
-    /// The instance in use for each service. It stays first as long as it is healthy.
-    chosen: BTreeMap<(Name, Option<Version>), NodeId>,
+    chosen: Chosen,
     reservations: Reservations,
 }
+
+/// The instance in use for each service. It stays first as long as it is healthy.
+type Chosen = BTreeMap<(Name, Option<Version>), NodeId>;
 
 /// An instance, as its publisher describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,13 +96,13 @@ impl Services {
         };
         let Ok(name) = name.parse::<Name>() else { return false };
         if key.kind == Kind::Claim {
-            remove(&mut self.claims, &name, &key.owner)
+            remove_nested(&mut self.claims, &name, &key.owner)
         } else if key.kind == Kind::Guest {
-            remove(&mut self.guests, &name, &key.owner)
+            remove_nested(&mut self.guests, &name, &key.owner)
         } else if key.kind == Kind::Attestation {
-            remove(&mut self.attestations, &name, &key.owner)
+            remove_nested(&mut self.attestations, &name, &key.owner)
         } else if key.kind == Kind::Service {
-            let was_there = remove(&mut self.offers, &name, &(key.owner, version));
+            let was_there = remove_nested(&mut self.offers, &name, &(key.owner, version));
             self.count -= usize::from(was_there);
             was_there
         } else {
@@ -275,7 +275,7 @@ impl Services {
     }
 }
 
-impl<'a> Ownership<'a> {
+impl Ownership<'_> {
     /// Whether instances of the member with this credential are valid.
     #[must_use]
     pub fn admits(&self, claims: &Claims, name: &Name) -> bool {
@@ -287,7 +287,52 @@ impl<'a> Ownership<'a> {
     }
 }
 
-fn remove<K: Ord, V>(names: &mut BTreeMap<Name, BTreeMap<K, V>>, name: &Name, key: &K) -> bool {
+/// The names that not every member may claim. All nodes derive them from the policy and the records of workloads.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Reservations {
+    /// The service names in the policy. Each stays with its attested owner, even while the owner has no claim.
+    pub in_rules: BTreeSet<Name>,
+    /// Whether the policy is missing or unreadable, so that `in_rules` is incomplete.
+    pub lacks_policy: bool,
+    /// The names of workloads, of their etcds, and of the Services that select them.
+    pub workloads: BTreeMap<Name, WorkloadName>,
+}
+
+/// A name under which only the hosts of a workload may publish.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WorkloadName {
+    /// The node that has published the workload.
+    pub publisher: NodeId,
+    /// Whether that node may deploy it. A host's report alone does not take a name from an attested owner.
+    pub is_deployed: bool,
+    /// Whether the names `NAME-0`, `NAME-1` and so on are reserved too.
+    pub has_replicas: bool,
+    /// The nodes that may host the workload.
+    pub hosts: BTreeSet<NodeId>,
+}
+
+impl Reservations {
+    /// The workload with this name, or with a replica of this name.
+    fn workload(&self, name: &Name) -> Option<&WorkloadName> {
+        if self.workloads.is_empty() {
+            return None;
+        }
+        let of_replica = name.as_str().rsplit_once('-').and_then(|(prefix, ordinal)| {
+            let workload = self.workloads.get(&prefix.parse::<Name>().ok()?)?;
+            (workload.has_replicas && ordinal.bytes().all(|byte| byte.is_ascii_digit())).then_some(workload)
+        });
+        // The host of any workload can report a Service, even one with the name of another workload's replica.
+        let candidates = of_replica.into_iter().chain(self.workloads.get(name));
+        candidates.max_by_key(|workload| (workload.is_deployed, workload.has_replicas))
+    }
+}
+
+/// Removes an entry of an inner map, and that map if it becomes empty. Returns whether there was an entry.
+pub(crate) fn remove_nested<N: Ord, K: Ord, V>(
+    names: &mut BTreeMap<N, BTreeMap<K, V>>,
+    name: &N,
+    key: &K,
+) -> bool {
     let Some(all) = names.get_mut(name) else { return false };
     let was_there = all.remove(key).is_some();
     if all.is_empty() {

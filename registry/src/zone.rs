@@ -117,9 +117,7 @@ impl Zone {
             known: Shard::WHOLE,
         }
     }
-}
 
-impl Zone {
     /// The member with this name, or with this former name.
     #[must_use]
     pub fn node(&self, name: &Name) -> Option<&ZoneNode> {

@@ -11,16 +11,7 @@ use crate::zone::{Instance, Zone, ZoneService};
 
 /// A change to a service name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ZoneChange<'a> {
-    /// The name.
-    pub service: &'a Name,
-    /// The type of change.
-    pub kind: ZoneChangeKind<'a>,
-}
-
-/// The type of a change to a service name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ZoneChangeKind<'a> {
+pub enum ZoneChange<'a> {
     /// It has a new owner.
     Owned(NodeId),
     /// It no longer has an owner.
@@ -36,37 +27,37 @@ pub enum ZoneChangeKind<'a> {
 /// The changes from `before` to `after`, ordered by name. For each name, the owner comes first, then removed instances,
 /// then added and changed ones.
 #[must_use]
-pub fn changes<'a>(before: &'a Zone, after: &'a Zone) -> Vec<ZoneChange<'a>> {
+pub fn changes<'a>(before: &'a Zone, after: &'a Zone) -> Vec<(&'a Name, ZoneChange<'a>)> {
     let mut changes = Vec::new();
     let gone = before.services.iter().filter(|(name, _)| !after.services.contains_key(*name));
     for (service, old) in gone {
-        let removed = old.instances.iter().map(ZoneChangeKind::Removed);
-        let kinds = removed.chain([ZoneChangeKind::Released]);
-        changes.extend(kinds.map(|kind| ZoneChange { service, kind }));
+        let removed = old.instances.iter().map(ZoneChange::Removed);
+        let kinds = removed.chain([ZoneChange::Released]);
+        changes.extend(kinds.map(|change| (service, change)));
     }
     for (service, new) in &after.services {
         let kinds = service_changes(before.services.get(service), new);
-        changes.extend(kinds.into_iter().map(|kind| ZoneChange { service, kind }));
+        changes.extend(kinds.into_iter().map(|change| (service, change)));
     }
     // The sort is stable, so the order within a name is preserved.
-    changes.sort_by_key(|change| change.service);
+    changes.sort_by_key(|(service, _)| *service);
     changes
 }
 
-fn service_changes<'a>(old: Option<&'a ZoneService>, new: &'a ZoneService) -> Vec<ZoneChangeKind<'a>> {
+fn service_changes<'a>(old: Option<&'a ZoneService>, new: &'a ZoneService) -> Vec<ZoneChange<'a>> {
     let mut kinds = Vec::new();
     if old.is_none_or(|old| old.owner != new.owner) {
-        kinds.push(ZoneChangeKind::Owned(new.owner));
+        kinds.push(ZoneChange::Owned(new.owner));
     }
     let before = old.map(by_identity).unwrap_or_default();
     let after = by_identity(new);
     let gone = before.iter().filter(|(identity, _)| !after.contains_key(identity));
-    kinds.extend(gone.map(|(_, instance)| ZoneChangeKind::Removed(instance)));
+    kinds.extend(gone.map(|(_, instance)| ZoneChange::Removed(instance)));
     for (identity, instance) in after {
         match before.get(&identity) {
-            None => kinds.push(ZoneChangeKind::Added(instance)),
+            None => kinds.push(ZoneChange::Added(instance)),
             Some(earlier) if !is_equivalent(earlier, instance) => {
-                kinds.push(ZoneChangeKind::Changed(instance));
+                kinds.push(ZoneChange::Changed(instance));
             }
             Some(_) => {}
         }
@@ -81,23 +72,7 @@ fn by_identity(service: &ZoneService) -> BTreeMap<(NodeId, Option<&Version>), &I
 
 /// Whether two states of an instance differ only in their round trip.
 fn is_equivalent(a: &Instance, b: &Instance) -> bool {
-    // Destructured, so that the compiler reports new fields.
-    let Instance {
-        node,
-        node_name,
-        v4,
-        v6,
-        version,
-        protocol,
-        port,
-        labels,
-        is_healthy,
-        round_trip: _,
-        ttl_s,
-    } = a;
-    (*node, *v4, *v6, *protocol, *port, *is_healthy, *ttl_s)
-        == (b.node, b.v4, b.v6, b.protocol, b.port, b.is_healthy, b.ttl_s)
-        && (node_name, version, labels) == (&b.node_name, &b.version, &b.labels)
+    a == b || Instance { round_trip: b.round_trip, ..a.clone() } == *b
 }
 
 #[cfg(test)]
@@ -141,8 +116,8 @@ mod tests {
         Zone { services: services.into_iter().map(service).collect(), ..Zone::empty(name("home"), node(1)) }
     }
 
-    fn kinds<'a>(changes: &[ZoneChange<'a>]) -> Vec<ZoneChangeKind<'a>> {
-        changes.iter().map(|change| change.kind).collect()
+    fn kinds<'a>(changes: &[(&Name, ZoneChange<'a>)]) -> Vec<ZoneChange<'a>> {
+        changes.iter().map(|(_, change)| *change).collect()
     }
 
     #[test]
@@ -154,20 +129,20 @@ mod tests {
         assert_eq!(
             changes(&empty, &full),
             [
-                ZoneChange { service: &name("db"), kind: ZoneChangeKind::Owned(node(2)) },
-                ZoneChange { service: &name("web"), kind: ZoneChangeKind::Owned(node(1)) },
-                ZoneChange { service: &name("web"), kind: ZoneChangeKind::Added(&first) },
-                ZoneChange { service: &name("web"), kind: ZoneChangeKind::Added(&second) },
+                (&name("db"), ZoneChange::Owned(node(2))),
+                (&name("web"), ZoneChange::Owned(node(1))),
+                (&name("web"), ZoneChange::Added(&first)),
+                (&name("web"), ZoneChange::Added(&second)),
             ]
         );
         assert_eq!(changes(&full, &full), []);
         assert_eq!(
             kinds(&changes(&full, &empty)),
             [
-                ZoneChangeKind::Released,
-                ZoneChangeKind::Removed(&second),
-                ZoneChangeKind::Removed(&first),
-                ZoneChangeKind::Released,
+                ZoneChange::Released,
+                ZoneChange::Removed(&second),
+                ZoneChange::Removed(&first),
+                ZoneChange::Released,
             ]
         );
     }
@@ -179,7 +154,7 @@ mod tests {
         assert_eq!(changes(&before, &zone([("web", 1, vec![nearer, instance(1, "1")])])), []);
         let sick = Instance { is_healthy: false, ..instance(2, "1") };
         let after = zone([("web", 1, vec![instance(1, "1"), sick.clone()])]);
-        assert_eq!(kinds(&changes(&before, &after)), [ZoneChangeKind::Changed(&sick)]);
+        assert_eq!(kinds(&changes(&before, &after)), [ZoneChange::Changed(&sick)]);
     }
 
     #[test]
@@ -190,7 +165,7 @@ mod tests {
         let new = instance(1, "2");
         assert_eq!(
             kinds(&changes(&before, &after)),
-            [ZoneChangeKind::Owned(node(2)), ZoneChangeKind::Removed(&old), ZoneChangeKind::Added(&new)]
+            [ZoneChange::Owned(node(2)), ZoneChange::Removed(&old), ZoneChange::Added(&new)]
         );
     }
 }

@@ -14,23 +14,13 @@ pub(super) struct Entry {
     /// When we first had a session with it.
     pub(super) met: Option<Instant>,
     /// The neighbour that reported it.
-    source: Option<NodeId>,
+    pub(super) source: Option<NodeId>,
 }
 
 impl Entry {
-    /// A member known from other sources than samples.
-    pub(super) fn known(node: NodeId) -> Self {
-        Self { node, age: 0, met: None, source: None }
-    }
-
     /// A member with which we have had a session.
     pub(super) fn met(node: NodeId, age: u8, at: Instant) -> Self {
         Self { node, age, met: Some(at), source: None }
-    }
-
-    /// A member that a neighbour reported.
-    pub(super) fn learned(node: NodeId, age: u8, source: NodeId) -> Self {
-        Self { node, age, met: None, source: Some(source) }
     }
 
     /// Sort key, ascending. Members that we have met rank above reported ones, then earlier contacts above later ones,
@@ -43,20 +33,12 @@ impl Entry {
 /// The passive view.
 #[derive(Debug, Default)]
 pub(super) struct Passive {
-    entries: Vec<Entry>,
+    pub(super) entries: Vec<Entry>,
     /// Number of members ever added from other sources. It gives each of them the same chance to be kept.
     known: usize,
 }
 
 impl Passive {
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Entry> {
-        self.entries.iter()
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.entries.len()
-    }
-
     fn position(&self, node: &NodeId) -> Option<usize> {
         self.entries.iter().position(|entry| entry.node == *node)
     }
@@ -79,13 +61,14 @@ impl Passive {
         if self.position(&node).is_some() {
             return;
         }
+        let entry = Entry { node, age: 0, met: None, source: None };
         self.known = self.known.saturating_add(1);
-        if self.len() < PASSIVE_MAX {
-            self.entries.push(Entry::known(node));
+        if self.entries.len() < PASSIVE_MAX {
+            self.entries.push(entry);
         } else if random.below(self.known) < PASSIVE_MAX {
             let is_known = |entry: &Entry| entry.met.is_none() && entry.source.is_none();
             if let Some(at) = self.random_matching(is_known, random) {
-                self.entries[at] = Entry::known(node);
+                self.entries[at] = entry;
             }
         }
     }
@@ -103,7 +86,7 @@ impl Passive {
         let is_of_source = |held: &Entry| entry.source.is_some() && held.source == entry.source;
         let victim = if self.entries.iter().filter(|held| is_of_source(held)).count() >= PER_SOURCE_MAX {
             self.random_matching(is_of_source, random)
-        } else if self.len() >= PASSIVE_MAX {
+        } else if self.entries.len() >= PASSIVE_MAX {
             let was_given = |held: &Entry| held.met.is_none() && given.contains(&held.node);
             self.random_matching(was_given, random).or_else(|| self.lowest_ranking(random))
         } else {
@@ -116,13 +99,14 @@ impl Passive {
     }
 
     fn random_matching(&self, is_match: impl Fn(&Entry) -> bool, random: &mut SplitMix64) -> Option<usize> {
-        let matching: Vec<usize> = (0..self.len()).filter(|at| is_match(&self.entries[*at])).collect();
+        let matching: Vec<usize> =
+            (0..self.entries.len()).filter(|at| is_match(&self.entries[*at])).collect();
         random.one_of(&matching)
     }
 
     /// The lowest-ranking of some random entries. Members that we met long ago are rarely dropped.
     fn lowest_ranking(&self, random: &mut SplitMix64) -> Option<usize> {
-        let drawn = random.some_of((0..self.len()).collect(), DISPLACEMENT_DRAWS);
+        let drawn = random.some_of((0..self.entries.len()).collect(), DISPLACEMENT_DRAWS);
         drawn.into_iter().min_by_key(|at| self.entries[*at].rank())
     }
 

@@ -3,7 +3,7 @@
 //! A walk only passes from neighbour to neighbour. Each received message causes at most one other, except for a join.
 
 use super::HyParView;
-use super::attempts::Purpose;
+use super::links::Purpose;
 use super::passive::Entry;
 use crate::limits::{
     JOIN_BURST, JOIN_INTERVAL, SAMPLE_ACTIVE, SAMPLE_PASSIVE, SHUFFLE_INTERVAL, SHUFFLE_INTERVAL_MIN,
@@ -41,28 +41,9 @@ impl Shuffles {
     }
 
     /// The views have changed considerably, so exchange samples soon.
-    pub(super) fn hasten(&mut self, random: &mut SplitMix64, now: Instant) {
+    pub(super) fn reset(&mut self, random: &mut SplitMix64, now: Instant) {
         self.interval = SHUFFLE_INTERVAL_MIN;
         self.next = self.next.min(now + random.jitter(self.interval));
-    }
-
-    fn wait(&mut self, random: &mut SplitMix64, now: Instant) {
-        self.next = now + random.jitter(self.interval);
-        self.interval = (self.interval * 2).min(SHUFFLE_INTERVAL);
-    }
-
-    /// A walk that passes twice leaves two trails. The answer uses the later one first, and so retraces the whole path.
-    fn note(&mut self, trail: Trail) {
-        self.trails.push_back(trail);
-        if self.trails.len() > TRAILS_MAX {
-            self.trails.pop_front();
-        }
-    }
-
-    /// The next node on the return path of an answer.
-    fn follow(&mut self, origin: &NodeId, to: &NodeId) -> Option<NodeId> {
-        let at = self.trails.iter().rposition(|trail| trail.origin == *origin && trail.to == *to)?;
-        self.trails.remove(at).map(|trail| trail.from)
     }
 }
 
@@ -72,14 +53,14 @@ impl HyParView {
         if !self.announcements.take(Rate::every(JOIN_INTERVAL, JOIN_BURST), 1, now) {
             return;
         }
-        let others: Vec<NodeId> = self.active.nodes().filter(|other| *other != node).collect();
+        let others: Vec<NodeId> = self.active().filter(|other| *other != node).collect();
         for other in others {
             self.send(other, ViewMessage::ForwardJoin { node, ttl: WALK_TTL });
         }
     }
 
     pub(super) fn handle_forward_join(&mut self, from: NodeId, node: NodeId, ttl: u8, now: Instant) {
-        if node == self.own || self.active.contains(&node) {
+        if !self.accept_walk(from, now) || node == self.own || self.active.contains_key(&node) {
             return;
         }
         let ttl = ttl.min(WALK_TTL);
@@ -88,13 +69,14 @@ impl HyParView {
         }
         match self.step(&[from, node]) {
             Some(next) if ttl > 0 => self.send(next, ViewMessage::ForwardJoin { node, ttl: ttl - 1 }),
-            _ => self.attempt(node, Purpose::WalkEnd, now),
+            _ => self.start_attempt(node, Purpose::WalkEnd, now),
         }
     }
 
     /// Sends our own sample on a random walk.
     pub(super) fn shuffle(&mut self, now: Instant) {
-        self.shuffles.wait(&mut self.random, now);
+        self.shuffles.next = now + self.random.jitter(self.shuffles.interval);
+        self.shuffles.interval = (self.shuffles.interval * 2).min(SHUFFLE_INTERVAL);
         let Some(to) = self.step(&[]) else { return };
         let neighbours = self.active.iter().map(|(node, link)| Sampled { node: *node, age: link.age });
         let neighbours = neighbours.filter(|sampled| sampled.node != to).collect();
@@ -105,16 +87,25 @@ impl HyParView {
         self.send(to, ViewMessage::Shuffle { origin: self.own, ttl: WALK_TTL, sample });
     }
 
-    pub(super) fn handle_shuffle(&mut self, from: NodeId, origin: NodeId, ttl: u8, sample: &[Sampled]) {
-        if origin == self.own || sample.len() > SAMPLE_MAX {
+    pub(super) fn handle_shuffle(
+        &mut self,
+        from: NodeId,
+        origin: NodeId,
+        ttl: u8,
+        sample: &[Sampled],
+        now: Instant,
+    ) {
+        if !self.accept_walk(from, now) || origin == self.own || sample.len() > SAMPLE_MAX {
             return;
         }
         let ttl = ttl.min(WALK_TTL);
         match self.step(&[from, origin]) {
             Some(to) if ttl > 0 => {
-                self.shuffles.note(Trail { origin, from, to });
-                let sample = sample.to_vec();
-                self.send(to, ViewMessage::Shuffle { origin, ttl: ttl - 1, sample });
+                self.shuffles.trails.push_back(Trail { origin, from, to });
+                if self.shuffles.trails.len() > TRAILS_MAX {
+                    self.shuffles.trails.pop_front();
+                }
+                self.send(to, ViewMessage::Shuffle { origin, ttl: ttl - 1, sample: sample.to_vec() });
             }
             _ => {
                 let answer = self.sample(sample.len());
@@ -125,30 +116,50 @@ impl HyParView {
         }
     }
 
-    pub(super) fn handle_shuffle_answer(&mut self, from: NodeId, origin: NodeId, sample: &[Sampled]) {
-        if sample.len() > SAMPLE_MAX {
+    pub(super) fn handle_shuffle_answer(
+        &mut self,
+        from: NodeId,
+        origin: NodeId,
+        sample: &[Sampled],
+        now: Instant,
+    ) {
+        if !self.accept_walk(from, now) || sample.len() > SAMPLE_MAX {
             return;
         }
         if origin == self.own {
             if let Some(given) = self.shuffles.given.take() {
                 self.add_sample(from, sample, &given);
             }
-        } else if let Some(next) = self.shuffles.follow(&origin, &from)
-            && self.active.contains(&next)
-        {
-            self.send(next, ViewMessage::ShuffleAnswer { origin, sample: sample.to_vec() });
+            return;
         }
+        // A walk that passes twice leaves two trails. The answer uses the later one first, and so retraces the whole path.
+        let at = self.shuffles.trails.iter().rposition(|trail| trail.origin == origin && trail.to == from);
+        let trail = at.and_then(|at| self.shuffles.trails.remove(at));
+        if let Some(trail) = trail.filter(|trail| self.is_active(&trail.from)) {
+            self.send(trail.from, ViewMessage::ShuffleAnswer { origin, sample: sample.to_vec() });
+        }
+    }
+
+    /// Walks are accepted only from neighbours. They also confirm that the sender considers us its neighbour.
+    fn accept_walk(&mut self, from: NodeId, now: Instant) -> bool {
+        let is_neighbour = self.confirm(&from, now);
+        // Correct the sender, unless our own request is pending and this message has overtaken its answer.
+        if !is_neighbour && !self.is_wanted(&from) {
+            self.send(from, ViewMessage::Disconnect);
+        }
+        is_neighbour
     }
 
     /// A random neighbour that is not excluded.
     fn step(&mut self, excluded: &[NodeId]) -> Option<NodeId> {
-        let free: Vec<NodeId> = self.active.nodes().filter(|node| !excluded.contains(node)).collect();
+        let free: Vec<NodeId> = self.active().filter(|node| !excluded.contains(node)).collect();
         self.random.one_of(&free)
     }
 
     /// Random members of the passive view.
     fn sample(&mut self, count: usize) -> Vec<Sampled> {
-        let all = self.passive.iter().map(|entry| Sampled { node: entry.node, age: entry.age }).collect();
+        let all =
+            self.passive.entries.iter().map(|entry| Sampled { node: entry.node, age: entry.age }).collect();
         self.random.some_of(all, count)
     }
 
@@ -161,8 +172,12 @@ impl HyParView {
     /// Attributes a reported member to the neighbour that sent the message, because the claimed origin of a walk is not
     /// authenticated.
     fn add_reported(&mut self, node: NodeId, age: u8, source: NodeId, given: &[NodeId]) {
-        if node != self.own && !self.active.contains(&node) {
-            self.passive.insert(Entry::learned(node, age, source), given, &mut self.random);
+        if node != self.own && !self.active.contains_key(&node) {
+            self.passive.insert(
+                Entry { node, age, met: None, source: Some(source) },
+                given,
+                &mut self.random,
+            );
         }
     }
 }

@@ -15,7 +15,7 @@ fn have(key: u64) -> HaveEntry {
 }
 
 fn with_neighbours(count: u8) -> Plumtree {
-    let mut broadcast = Plumtree::new();
+    let mut broadcast = Plumtree::default();
     (1..=count).for_each(|number| broadcast.handle_neighbour_joined(node(number)));
     broadcast
 }
@@ -59,7 +59,7 @@ fn the_sender_of_a_duplicate_is_pruned_once() {
     broadcast.handle_duplicate(&have(8), node(9));
     let prune = PlumtreeOutput::Send(node(1), GossipMessage::Prune);
     assert_eq!(outputs(&mut broadcast, beginning()), [prune]);
-    assert!(!broadcast.is_eager(&node(1)) && broadcast.is_eager(&node(2)));
+    assert!(!broadcast.neighbours[&node(1)] && broadcast.neighbours[&node(2)]);
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn a_missing_record_is_requested_from_its_announcers_in_turn() {
     let graft = |to| PlumtreeOutput::Send(node(to), GossipMessage::Graft { have: vec![have(7)] });
     assert_eq!(outputs(&mut broadcast, now), []);
     assert_eq!(outputs(&mut broadcast, now + GRAFT_DELAY), [graft(2)]);
-    assert!(broadcast.is_eager(&node(2)) && !broadcast.is_eager(&node(3)));
+    assert!(broadcast.neighbours[&node(2)] && !broadcast.neighbours[&node(3)]);
     assert_eq!(outputs(&mut broadcast, now + GRAFT_DELAY * 2), [graft(3)]);
     assert_eq!(outputs(&mut broadcast, now + GRAFT_DELAY * 3), []);
     assert_eq!(
@@ -109,7 +109,7 @@ fn a_graft_is_answered_with_the_stored_records() {
     broadcast.handle_message(node(1), &graft, |held| held.key == 8, now);
     broadcast.handle_message(node(2), &graft, |_| true, now);
     assert_eq!(outputs(&mut broadcast, now), [PlumtreeOutput::SendRecord(node(1), have(8))]);
-    assert!(broadcast.is_eager(&node(1)));
+    assert!(broadcast.neighbours[&node(1)]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The entry of a key: a record, or the remembered sequence of an ended lease.
 
 use crate::limits::sequence_life;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use wire::record::Key;
 use wire::{Kind, NodeId, Record, Revision};
 
@@ -29,17 +29,19 @@ impl Entry {
     }
 
     pub(crate) fn key(&self) -> Key {
+        let (kind, owner, name) = self.key_parts();
+        Key { kind, owner, name: name.to_owned() }
+    }
+
+    pub(crate) fn key_parts(&self) -> (Kind, NodeId, &str) {
         match self {
-            Self::Held { record, .. } => record.key(),
-            Self::Ended { key, .. } => key.clone(),
+            Self::Held { record, .. } => (record.body().kind, record.body().owner, &record.body().name),
+            Self::Ended { key, .. } => (key.kind, key.owner, &key.name),
         }
     }
 
     pub(crate) fn kind(&self) -> Kind {
-        match self {
-            Self::Held { record, .. } => record.body().kind,
-            Self::Ended { key, .. } => key.kind,
-        }
+        self.key_parts().0
     }
 
     /// The highest known sequence.
@@ -78,17 +80,8 @@ impl Entry {
 
     /// Sort key for two keys with the same hash; the lower one wins.
     fn rank(&self) -> (Revision, usize, Kind, NodeId, &str) {
-        let (kind, owner, name) = match self {
-            Self::Held { record, .. } => (record.body().kind, record.body().owner, &record.body().name),
-            Self::Ended { key, .. } => (key.kind, key.owner, &key.name),
-        };
+        let (kind, owner, name) = self.key_parts();
         (kind.revision(), name.len(), kind, owner, name)
-    }
-
-    /// Time since the lease was signed.
-    pub(crate) fn age(&self, now: Instant) -> Option<Duration> {
-        let Self::Held { record, ends: Some(ends) } = self else { return None };
-        Some(record.ttl()?.saturating_sub(ends.saturating_duration_since(now)))
     }
 }
 

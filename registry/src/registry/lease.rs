@@ -22,11 +22,11 @@ impl Registry {
     /// Ends all expired leases and returns their keys.
     pub fn end_leases(&mut self, now: Instant) -> Vec<Key> {
         let mut ended = vec![];
-        while let Some((at, hash)) = self.agenda.first().copied().filter(|(at, _)| *at <= now) {
-            let place = self.entries.get(&hash).expect("every scheduled expiry has an entry");
-            let key = place.key();
-            let sequence = place.sequence();
-            let is_held = place.record().is_some();
+        while let Some((at, hash)) = self.deadlines.first().copied().filter(|(at, _)| *at <= now) {
+            let entry = self.entries.get(&hash).expect("every scheduled expiry has an entry");
+            let key = entry.key();
+            let sequence = entry.sequence();
+            let is_held = entry.record().is_some();
             self.remove(hash);
             if is_held {
                 self.add(hash, Entry::ended(key.clone(), sequence, at));
@@ -39,23 +39,24 @@ impl Registry {
     /// The next time at which a lease expires or an ended one is forgotten.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        self.agenda.first().map(|(at, _)| *at)
+        self.deadlines.first().map(|(at, _)| *at)
     }
 
     /// Time since this lease was signed; `None` for other records.
     #[must_use]
     pub fn age(&self, record: &Record, now: Instant) -> Option<Duration> {
         record.ttl()?;
-        self.entries.get(&record.key_hash())?.age(now)
+        let Entry::Held { record, ends } = self.entries.get(&record.key_hash())? else { return None };
+        Some(record.ttl()?.saturating_sub((*ends)?.saturating_duration_since(now)))
     }
 
     /// The sequences of all leases, to be stored across restarts.
     pub fn sequences(&self) -> impl Iterator<Item = Sequence> {
-        let leases = self.entries.values().filter(|place| place.deadline().is_some());
-        leases.map(|place| {
+        let leases = self.entries.values().filter(|entry| entry.deadline().is_some());
+        leases.map(|entry| {
             // After a restart, a valid lease may be received again, but an ended one may not.
-            let floor = place.sequence().saturating_add(u64::from(place.record().is_none()));
-            Sequence { key: place.key(), floor }
+            let floor = entry.sequence().saturating_add(u64::from(entry.record().is_none()));
+            Sequence { key: entry.key(), floor }
         })
     }
 

@@ -1,51 +1,56 @@
 //! Separate digests for the record kinds of each protocol revision. The XOR of those that a peer knows gives a common
 //! digest, so unknown kinds are neither sent to the peer nor considered missing.
 
-use crate::range::{Digests, Range};
-use wire::{Kind, Revision};
-
-/// Number of digests: one for each revision up to the latest.
-const COUNT: usize = Revision::CURRENT.number() as usize;
+use crate::limits::DIGEST_BITS;
+use crate::range::Range;
+use std::collections::BTreeMap;
+use wire::{Record, Revision};
 
 /// Digests by the revision that introduced the kind of a record.
 #[derive(Debug, Clone, Default)]
-pub(super) struct RevisionDigests([RevisionDigest; COUNT]);
+pub(super) struct RevisionDigests([Digests; Revision::CURRENT.number() as usize]);
 
 #[derive(Debug, Clone, Default)]
-struct RevisionDigest {
+struct Digests {
     /// XOR of all version hashes.
-    digest: u64,
-    /// The same by range.
-    digests: Digests,
+    total: u64,
+    /// The same for each range of [`DIGEST_BITS`]. Empty ranges have no entry, so a small registry needs little memory.
+    ranges: BTreeMap<u64, u64>,
 }
 
 impl RevisionDigests {
     /// Adds or removes a record.
-    pub(super) fn toggle(&mut self, kind: Kind, key_hash: u64, version_hash: u64) {
-        let revision_digest = &mut self.0[place(kind.revision())];
-        revision_digest.digest ^= version_hash;
-        revision_digest.digests.toggle(key_hash, version_hash);
+    pub(super) fn toggle(&mut self, key_hash: u64, record: &Record) {
+        let version_hash = record.version_hash();
+        let digests = &mut self.0[usize::from(record.body().kind.revision().number()) - 1];
+        digests.total ^= version_hash;
+        let digest = digests.ranges.entry(prefix(key_hash)).or_default();
+        *digest ^= version_hash;
+        if *digest == 0 {
+            digests.ranges.remove(&prefix(key_hash));
+        }
     }
 
     /// The digest of all kinds that a revision knows.
     pub(super) fn digest(&self, revision: Revision) -> u64 {
-        self.known(revision).fold(0, |digest, revision_digest| digest ^ revision_digest.digest)
+        self.known(revision).fold(0, |digest, digests| digest ^ digests.total)
     }
 
     /// The same for a range; `None` if it is smaller than the stored ranges.
     pub(super) fn digest_of(&self, range: Range, revision: Revision) -> Option<u64> {
-        self.known(revision)
-            .try_fold(0, |digest, revision_digest| Some(digest ^ revision_digest.digests.of(range)?))
+        let prefixes = prefix(range.first())..=prefix(range.last());
+        let parts = self.known(revision).flat_map(|digests| digests.ranges.range(prefixes.clone()));
+        (range.bits <= DIGEST_BITS).then(|| parts.fold(0, |digest, (_, part)| digest ^ part))
     }
 
     /// The digests of a revision and all earlier ones. Revisions later than ours know all our kinds.
-    fn known(&self, revision: Revision) -> impl Iterator<Item = &RevisionDigest> {
-        self.0.iter().take(place(revision) + 1)
+    fn known(&self, revision: Revision) -> impl Iterator<Item = &Digests> {
+        self.0.iter().take(revision.number().into())
     }
 }
 
-fn place(revision: Revision) -> usize {
-    usize::from(revision.number()) - 1
+fn prefix(key_hash: u64) -> u64 {
+    key_hash >> (64 - DIGEST_BITS)
 }
 
 #[cfg(test)]

@@ -65,10 +65,8 @@ impl ShardState {
     }
 
     pub(crate) fn discount(&mut self, kind: Kind, hash: u64) {
-        if self.part.covers_hash(hash)
-            && let Some(count) = self.counts.get_mut(&kind)
-        {
-            *count -= 1;
+        if self.part.covers_hash(hash) {
+            self.counts.entry(kind).and_modify(|count| *count -= 1);
         }
         self.overflows &= self.total() >= self.max - self.max / 8;
     }
@@ -135,12 +133,6 @@ impl Registry {
         self.part() == Shard::WHOLE || self.part().covers(ShardKey::of_name(name.as_ref()))
     }
 
-    /// Whether received records about a name are stored, inside or outside the shard.
-    #[must_use]
-    pub fn takes(&self, name: &impl AsRef<str>) -> bool {
-        self.shard_state.kept.contains(name.as_ref()) || self.covers(name)
-    }
-
     /// Keeps records about a name from now on. Returns `false` if there are too many such names.
     pub fn keep(&mut self, name: &impl AsRef<str>) -> bool {
         let kept = &mut self.shard_state.kept;
@@ -153,8 +145,7 @@ impl Registry {
         if !self.shard_state.kept.remove(name.as_ref()) || self.covers(name) {
             return vec![];
         }
-        let part = Shard::around(ShardKey::of_name(name.as_ref()), u8::MAX);
-        self.give_up(Range::of_part(part))
+        self.give_up(Range::of_part(Shard::around(ShardKey::of_name(name.as_ref()), u8::MAX)))
     }
 
     /// Sets the maximum depth, which must leave enough replicas of every shard. A deeper shard grows at once.
@@ -168,9 +159,7 @@ impl Registry {
     /// Halves the shard until it fits. Returns the removed keys.
     pub fn split(&mut self) -> Vec<Key> {
         let mut given_up = vec![];
-        while self.shard_state.total() > self.shard_state.max
-            && self.part().depth() < self.shard_state.deepest
-        {
+        while self.is_over_capacity() && self.part().depth() < self.shard_state.deepest {
             given_up.extend(self.split_to(self.part().depth() + 1));
         }
         given_up
@@ -207,15 +196,15 @@ impl Registry {
         self.shard_state.overflows = false;
         self.shard_state.counts.clear();
         let range = Range::of_part(self.part());
-        for (hash, place) in self.entries.range(range.first()..=range.last()) {
-            self.shard_state.count(place.kind(), *hash);
+        for (hash, entry) in self.entries.range(range.first()..=range.last()) {
+            self.shard_state.count(entry.kind(), *hash);
         }
     }
 
     /// Removes the records of a range, except those that are kept for another reason.
     fn give_up(&mut self, range: Range) -> Vec<Key> {
-        let places = self.entries.range(range.first()..=range.last());
-        let keys = places.map(|(hash, place): (&u64, &Entry)| (*hash, place.key()));
+        let entries = self.entries.range(range.first()..=range.last());
+        let keys = entries.map(|(hash, entry): (&u64, &Entry)| (*hash, entry.key()));
         let unkept: Vec<_> = keys.filter(|(_, key)| !self.shard_state.keeps(key)).collect();
         unkept.iter().for_each(|(hash, _)| self.remove(*hash));
         unkept.into_iter().map(|(_, key)| key).collect()
@@ -231,12 +220,12 @@ impl Registry {
         if !self.part().covers_hash(hash) || !self.is_full() || self.shard_state.keeps(key) {
             return Ok(None);
         }
-        let is_outside_shard = |kind: &Kind| {
+        let exceeds_share = |kind: &Kind| {
             let count = self.shard_state.counts.get(kind).copied().unwrap_or(0);
             count > 0 && count >= self.shard_state.max * tenths(*kind) / 10
         };
-        let others = self.shard_state.counts.keys().copied().find(is_outside_shard);
-        let kind = if is_outside_shard(&key.kind) { key.kind } else { others.unwrap_or(key.kind) };
+        let others = self.shard_state.counts.keys().copied().find(exceeds_share);
+        let kind = if exceeds_share(&key.kind) { key.kind } else { others.unwrap_or(key.kind) };
         let highest = self.highest_in_part(kind).ok_or(RefusalReason::TotalQuota)?;
         if kind != key.kind || *key < highest.0 {
             Ok(Some(highest.1))

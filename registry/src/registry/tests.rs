@@ -55,7 +55,7 @@ fn tight(_: Kind) -> Quota {
 }
 
 fn filled(quota: fn(Kind) -> Quota, records: impl IntoIterator<Item = Record>) -> Registry {
-    let mut registry = Registry::with_quota(quota);
+    let mut registry = Registry { quota, ..Registry::default() };
     insert_all(&mut registry, records);
     registry
 }
@@ -164,7 +164,7 @@ fn keeps_the_highest_version_of_a_key() {
     let first = record(Kind::Member, 1, "", 1, b"first");
     let second = record(Kind::Member, 1, "", 2, b"second");
     let key = first.key();
-    let mut registry = Registry::new();
+    let mut registry = Registry::default();
     assert_eq!(registry.next_sequence(&key), 1);
     assert_eq!(insert(&mut registry, first.clone()), Merge::New);
     assert_eq!(insert(&mut registry, second.clone()), Merge::Replaced);
@@ -228,7 +228,8 @@ fn large_registries_converge_whatever_each_has_missed() {
 #[test]
 fn an_empty_registry_catches_up_in_bounded_steps() {
     let records = many_records(3000);
-    let (rounds, both) = rounds(Registry::with_quota(many), filled(many, records.clone()));
+    let (rounds, both) =
+        rounds(Registry { quota: many, ..Registry::default() }, filled(many, records.clone()));
     assert_eq!(both.len(), records.len());
     assert!(rounds <= 12, "{rounds}");
 }

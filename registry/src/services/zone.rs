@@ -1,6 +1,6 @@
 //! Builds the zone from members, claims and instances.
 
-use super::{Ownership, Services};
+use super::{Chosen, Ownership, Services};
 use crate::claim::OwnershipBasis;
 use crate::guests::Guests;
 use crate::limits::ANSWER_TTL_S_MAX;
@@ -38,19 +38,13 @@ fn name_guests(zone: &mut Zone) {
     }
 }
 
-/// The name of a workload is as safe as an attested one, although no admin attests it.
-fn service(ownership: Ownership<'_>, instances: Vec<Instance>) -> ZoneService {
-    let weakest = if ownership.hosts.is_some() { OwnershipBasis::Attested } else { OwnershipBasis::Claimed };
-    ZoneService { owner: ownership.holder.node, title: ownership.holder.title().min(weakest), instances }
-}
-
 impl Services {
     /// Builds the current zone. The caller sets the serial.
-    pub fn zone(&mut self, around: ZoneInputs<'_>) -> Zone {
-        let mut zone = Zone::empty(around.network.clone(), around.own);
-        let mut members: Vec<&Claims> = around.members.values().copied().collect();
+    pub fn zone(&mut self, inputs: ZoneInputs<'_>) -> Zone {
+        let mut zone = Zone::empty(inputs.network.clone(), inputs.own);
+        let mut members: Vec<&Claims> = inputs.members.values().copied().collect();
         members.sort_unstable_by_key(|claims| (claims.precedence(), claims.node));
-        let credentials = |node: &NodeId| around.members.get(node).copied();
+        let credentials = |node: &NodeId| inputs.members.get(node).copied();
         for claims in members {
             let node = ZoneNode { node: claims.node, v4: claims.ipv4.addr(), v6: claims.ipv6() };
             for address in [IpAddr::V4(node.v4), IpAddr::V6(node.v6)] {
@@ -60,12 +54,12 @@ impl Services {
                 zone.nodes.entry(claims.name.clone()).or_insert(node);
             }
         }
-        zone.guests = around.guests.by_name(credentials);
+        zone.guests = inputs.guests.by_name(credentials);
         for (name, guests) in &mut zone.guests {
             guests.retain(|guest| !self.excludes(name, &guest.host, credentials));
         }
         zone.guests.retain(|_, guests| !guests.is_empty());
-        let mut chosen = BTreeMap::new();
+        let mut chosen = Chosen::new();
         for name in self.claimed_names().filter(|name| !zone.nodes.contains_key(*name)) {
             let Some(ownership) = self.ownership(name, credentials) else { continue };
             if ownership.is_guest {
@@ -73,9 +67,7 @@ impl Services {
                 guests.for_each(|guests| guests.sort_by_key(|guest| guest.host != ownership.holder.node));
                 continue;
             }
-            let mut instances = self.instances(name, ownership, around);
-            self.order(name, &mut instances, &mut chosen);
-            zone.services.insert(name.clone(), service(ownership, instances));
+            zone.services.insert(name.clone(), self.service(name, ownership, inputs, &mut chosen));
         }
         self.chosen = chosen;
         name_guests(&mut zone);
@@ -83,49 +75,58 @@ impl Services {
     }
 
     /// Builds a zone with all nodes and at most one service. The caller sets the serial.
-    pub fn zone_of(&mut self, name: Option<&Name>, around: ZoneInputs<'_>) -> Zone {
-        let mut zone = Zone::empty(around.network.clone(), around.own);
-        for claims in around.members.values() {
+    pub fn zone_of(&mut self, name: Option<&Name>, inputs: ZoneInputs<'_>) -> Zone {
+        let mut zone = Zone::empty(inputs.network.clone(), inputs.own);
+        for claims in inputs.members.values() {
             let node = ZoneNode { node: claims.node, v4: claims.ipv4.addr(), v6: claims.ipv6() };
             zone.nodes.insert(claims.name.clone(), node);
         }
-        let credentials = |node: &NodeId| around.members.get(node).copied();
-        let Some(name) = name else { return zone };
-        let Some(ownership) = self.ownership(name, credentials).filter(|ownership| !ownership.is_guest)
-        else {
-            return zone;
-        };
-        let mut instances = self.instances(name, ownership, around);
-        let mut chosen = BTreeMap::new();
-        self.order(name, &mut instances, &mut chosen);
-        zone.services.insert(name.clone(), service(ownership, instances));
-        self.chosen.extend(chosen);
+        let credentials = |node: &NodeId| inputs.members.get(node).copied();
+        if let Some(name) = name
+            && let Some(ownership) = self.ownership(name, credentials).filter(|ownership| !ownership.is_guest)
+        {
+            let mut chosen = Chosen::new();
+            zone.services.insert(name.clone(), self.service(name, ownership, inputs, &mut chosen));
+            self.chosen.extend(chosen);
+        }
         zone
     }
 
+    fn service(
+        &self,
+        name: &Name,
+        ownership: Ownership<'_>,
+        inputs: ZoneInputs<'_>,
+        chosen: &mut Chosen,
+    ) -> ZoneService {
+        let mut instances = self.instances(name, ownership, inputs);
+        self.order(name, &mut instances, chosen);
+        // The name of a workload is as safe as an attested one, although no admin attests it.
+        let weakest =
+            if ownership.hosts.is_some() { OwnershipBasis::Attested } else { OwnershipBasis::Claimed };
+        ZoneService { owner: ownership.holder.node, title: ownership.holder.title().min(weakest), instances }
+    }
+
     /// The valid instances, nearest first.
-    fn instances(&self, name: &Name, ownership: Ownership<'_>, around: ZoneInputs<'_>) -> Vec<Instance> {
+    fn instances(&self, name: &Name, ownership: Ownership<'_>, inputs: ZoneInputs<'_>) -> Vec<Instance> {
         let offers = self.offers.get(name).into_iter().flatten();
         let instance = |((node, version), offer): (&(NodeId, Option<Version>), &super::Offer)| {
-            let claims = around.members.get(node).filter(|claims| ownership.admits(claims, name))?;
-            let round_trip = if *node == around.own {
-                Some(Duration::ZERO)
-            } else {
-                around.round_trips.get(node).copied()
-            };
+            let claims = inputs.members.get(node).filter(|claims| ownership.admits(claims, name))?;
+            let measured = inputs.round_trips.get(node).copied();
+            let round_trip = if *node == inputs.own { Some(Duration::ZERO) } else { measured };
             let (v4, v6) = match offer.labels.get(GUEST_LABEL) {
                 None => (claims.ipv4.addr(), claims.ipv6()),
                 Some(wanted) => {
                     let (name, guest) =
-                        around.guests.of_host(node).find(|(name, _)| name.as_str() == wanted)?;
-                    let guest = guest.seen(name, claims);
+                        inputs.guests.of_host(node).find(|(name, _)| name.as_str() == wanted)?;
+                    let guest = guest.with_addresses(name, claims);
                     (guest.v4?, guest.v6)
                 }
             };
             // This label would add the instance to `_NAME._tcp`.
             let mut labels = offer.labels.clone();
             let kind = labels.get(TYPE_LABEL).and_then(|kind| kind.parse().ok());
-            if kind.is_some_and(|kind| self.excludes(&kind, node, |node| around.members.get(node).copied())) {
+            if kind.is_some_and(|kind| self.excludes(&kind, node, |node| inputs.members.get(node).copied())) {
                 labels.remove(TYPE_LABEL);
             }
             Some(Instance {
@@ -152,12 +153,7 @@ impl Services {
 
     /// Moves the instances in use ahead of other healthy ones, and records them. For each version, this is the previous
     /// instance while it stays healthy, or else the nearest reachable one.
-    fn order(
-        &self,
-        name: &Name,
-        instances: &mut [Instance],
-        chosen: &mut BTreeMap<(Name, Option<Version>), NodeId>,
-    ) {
+    fn order(&self, name: &Name, instances: &mut [Instance], chosen: &mut Chosen) {
         for instance in instances.iter().filter(|instance| instance.is_healthy) {
             let service = (name.clone(), instance.version.clone());
             if self.chosen.get(&service) == Some(&instance.node) {

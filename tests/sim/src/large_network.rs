@@ -70,7 +70,7 @@ fn id(number: u32) -> NodeId {
 }
 
 fn number(id: &NodeId) -> u32 {
-    let bytes: [u8; 4] = id.as_bytes()[28..].try_into().expect("the slice has four bytes");
+    let bytes: [u8; 4] = id.0[28..].try_into().expect("the slice has four bytes");
     u32::from_be_bytes(bytes)
 }
 
@@ -235,7 +235,7 @@ impl LargeNetwork {
     fn begin(&mut self, at: u32) {
         self.joined = at + 1;
         let views = HyParView::new(id(at), self.random.u64(), self.now);
-        let member = Member { views, broadcast: Plumtree::new(), held: BTreeSet::new(), timer: None };
+        let member = Member { views, broadcast: Plumtree::default(), held: BTreeSet::new(), timer: None };
         self.members[at as usize] = Some(Box::new(member));
         self.drain_outputs(at);
     }

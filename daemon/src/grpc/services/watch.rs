@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::try_unfold;
-use overlay::{Zone, ZoneChange, ZoneChangeKind, changes};
+use overlay::{Zone, ZoneChange, changes};
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::time::Interval;
 use tonic::Status;
@@ -95,7 +95,7 @@ impl Watcher {
 
 fn replies(before: &Zone, after: &Zone, name: Option<&Name>) -> Vec<api::WatchReply> {
     let owners = names_of(after);
-    let wanted = |change: &ZoneChange<'_>| name.is_none_or(|name| change.service == name);
+    let wanted = |(service, _): &(&Name, _)| name.is_none_or(|name| *service == name);
     let owned = |service, owner: NodeId| api::WatchReply {
         owner: owners.get(&owner).map_or_else(String::new, ToString::to_string),
         owner_id: owner.to_string(),
@@ -103,14 +103,14 @@ fn replies(before: &Zone, after: &Zone, name: Option<&Name>) -> Vec<api::WatchRe
     };
     let of_instance =
         |kind, service, what| api::WatchReply { instance: Some(instance(what)), ..reply(kind, service) };
-    let message = |ZoneChange { service, kind }| {
+    let message = |(service, kind): (&Name, _)| {
         let service = service.to_string();
         match kind {
-            ZoneChangeKind::Owned(owner) => owned(service, owner),
-            ZoneChangeKind::Released => reply(api::ChangeKind::Released, service),
-            ZoneChangeKind::Added(what) => of_instance(api::ChangeKind::Added, service, what),
-            ZoneChangeKind::Changed(what) => of_instance(api::ChangeKind::Changed, service, what),
-            ZoneChangeKind::Removed(what) => of_instance(api::ChangeKind::Removed, service, what),
+            ZoneChange::Owned(owner) => owned(service, owner),
+            ZoneChange::Released => reply(api::ChangeKind::Released, service),
+            ZoneChange::Added(what) => of_instance(api::ChangeKind::Added, service, what),
+            ZoneChange::Changed(what) => of_instance(api::ChangeKind::Changed, service, what),
+            ZoneChange::Removed(what) => of_instance(api::ChangeKind::Removed, service, what),
         }
     };
     changes(before, after).into_iter().filter(wanted).map(message).collect()

@@ -74,12 +74,12 @@ impl Directory {
 
     /// Whether to forward a new record of an owner. Our own records are always forwarded.
     pub(super) fn may_forward(&mut self, owner: NodeId, from: Option<NodeId>, now: Instant) -> bool {
-        from.is_none() || (!self.peers.are_we_unlisted && self.gossip.rate_limiter.take(owner, now))
+        from.is_none() || (!self.peers.are_we_unlisted && self.gossip.rate_limiter.take(owner, 1, now))
     }
 
     /// Notes a new record that is not forwarded.
     pub(super) fn note_unforwarded(&mut self, have: &HaveEntry, now: Instant) {
-        self.gossip.broadcast.handle_unforwarded(have);
+        self.gossip.broadcast.handle_arrival(have);
         self.gossip.next = Some(now);
     }
 

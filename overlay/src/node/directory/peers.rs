@@ -221,6 +221,6 @@ impl Directory {
             return false;
         }
         self.registry.restrict(owner, true);
-        owner != self.own && !self.public_rate.take_weighted(owner, PUBLIC_RECORD_WEIGHT, now)
+        owner != self.own && !self.public_rate.take(owner, PUBLIC_RECORD_WEIGHT, now)
     }
 }

@@ -38,7 +38,7 @@ fn of_kind(kind: Kind, owner: u8, name: &str, sequence: u64, ttl_s: u32, payload
 fn leases_expire_and_do_not_return() {
     let now = start();
     let record = lease(1, "web", 5, 60, b"x");
-    let mut registry = Registry::new();
+    let mut registry = Registry::default();
     assert_eq!(registry.insert(record.clone(), 20 * SECOND, now), Merge::New);
     assert_eq!(registry.age(&record, now + 5 * SECOND), Some(25 * SECOND));
     assert_eq!(registry.deadline(), Some(now + 40 * SECOND));
@@ -69,7 +69,7 @@ fn leases_expire_and_do_not_return() {
 fn an_ended_lease_is_forgotten_when_no_node_can_still_hold_it() {
     let now = start();
     let record = lease(1, "web", 5, 60, b"x");
-    let mut registry = Registry::new();
+    let mut registry = Registry::default();
     let _ = registry.insert(record.clone(), Duration::ZERO, now);
     let end = now + 60 * SECOND;
     let _ = registry.end_leases(end);
@@ -84,7 +84,7 @@ fn an_ended_lease_is_forgotten_when_no_node_can_still_hold_it() {
 fn a_peer_cannot_end_a_lease_by_reporting_it_as_expired() {
     let now = start();
     let record = lease(1, "web", 5, 60, b"x");
-    let mut registry = Registry::new();
+    let mut registry = Registry::default();
     assert_eq!(registry.insert(record.clone(), 60 * SECOND, now), Merge::Over);
     assert_eq!(registry.insert(record.clone(), SECOND, now), Merge::New);
     assert_eq!(registry.insert(record.clone(), 60 * SECOND, now), Merge::Over);
@@ -97,12 +97,12 @@ fn sequences_are_remembered_over_a_restart() {
     let now = start();
     let held = lease(1, "held", 5, 600, b"x");
     let ended = lease(1, "ended", 7, 60, b"x");
-    let mut registry = Registry::new();
+    let mut registry = Registry::default();
     for record in [&held, &ended] {
         let _ = registry.insert(record.clone(), Duration::ZERO, now);
     }
     let _ = registry.end_leases(now + 60 * SECOND);
-    let mut again = Registry::new();
+    let mut again = Registry::default();
     for sequence in registry.sequences() {
         again.remember(sequence, now);
     }
@@ -123,8 +123,8 @@ fn sequences_are_remembered_over_a_restart() {
 fn different_expiry_times_cause_no_record_transfer() {
     let now = start();
     let record = lease(1, "web", 5, 60, b"x");
-    let mut early = Registry::new();
-    let mut late = Registry::new();
+    let mut early = Registry::default();
+    let mut late = Registry::default();
     let _ = early.insert(record.clone(), 2 * SECOND, now);
     let _ = late.insert(record.clone(), Duration::ZERO, now);
     assert_eq!(early.digest(), late.digest());
@@ -155,7 +155,7 @@ fn leases_converge_in_any_order_of_arrival() {
         })
         .collect();
     let filled = |order: &[Record]| {
-        let mut registry = Registry::new();
+        let mut registry = Registry::default();
         order.iter().for_each(|record| {
             let _ = registry.insert(record.clone(), SECOND, now);
         });
@@ -176,7 +176,7 @@ fn leases_converge_in_any_order_of_arrival() {
 #[test]
 fn a_flooding_member_exhausts_only_its_own_quota() {
     let now = start();
-    let mut registry = Registry::new();
+    let mut registry = Registry::default();
     let theirs: Vec<Record> =
         (2..=9).flat_map(|owner| (0..8).map(move |n| lease(owner, &n.to_string(), 1, 60, b"x"))).collect();
     theirs.iter().for_each(|record| {
@@ -201,7 +201,7 @@ fn a_flooding_member_exhausts_only_its_own_quota() {
     assert!(!registry.has_room(Kind::Service, owner(1)) && registry.has_room(Kind::Service, owner(2)));
     // In the end, neither accepted nor rejected records leave anything behind.
     let _ = registry.end_leases(now + 3 * SEQUENCE_LIFE);
-    assert_eq!((registry.len(), registry.entries.len(), registry.agenda.len()), (0, 0, 0));
+    assert_eq!((registry.len(), registry.entries.len(), registry.deadlines.len()), (0, 0, 0));
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn an_application_lease_of_a_day_does_not_return_after_a_shorter_one() {
     let of_app = |sequence, ttl_s| of_kind(Kind::AppLease, 1, "hub/x", sequence, ttl_s, b"x");
     let long = of_app(1, APP_LEASE_TTL_S_MAX);
     let short = of_app(2, TTL_S_MIN);
-    let mut registry = Registry::new();
+    let mut registry = Registry::default();
     let _ = registry.insert(long.clone(), Duration::ZERO, now);
     let _ = registry.insert(short, Duration::ZERO, now);
     let end = now + SECOND * TTL_S_MIN;
@@ -230,7 +230,7 @@ fn a_deleted_application_record_stays_deleted_for_400_days() {
     let memory = SECOND * APP_RECORD_MEMORY_S;
     let put = of_kind(Kind::AppRecord, 1, "hub/x", 1, 0, b"x");
     let deleted = of_kind(Kind::AppRecord, 1, "hub/x", 2, APP_RECORD_MEMORY_S, b"");
-    let mut registry = Registry::new();
+    let mut registry = Registry::default();
     assert_eq!(registry.insert(put.clone(), Duration::ZERO, now), Merge::New);
     assert_eq!(
         (registry.deadline(), registry.age(&put, now)),
@@ -248,7 +248,7 @@ fn a_deleted_application_record_stays_deleted_for_400_days() {
 #[test]
 fn application_records_have_a_quota_of_their_own() {
     let now = start();
-    let mut registry = Registry::new();
+    let mut registry = Registry::default();
     let _ = registry.insert(lease(1, "web", 1, 60, b"x"), Duration::ZERO, now);
     let put = |n: usize| of_kind(Kind::AppRecord, 1, &format!("hub/{n:05}"), 1, 0, b"x");
     for n in 0..OWNER_APP_RECORDS_MAX {

@@ -26,7 +26,7 @@ fn record(kind: Kind, number: usize) -> Record {
 }
 
 fn with_large_quota() -> Registry {
-    Registry::with_quota(|_| Quota { per_owner: 1000, total: 1000 })
+    Registry { quota: |_| Quota { per_owner: 1000, total: 1000 }, ..Registry::default() }
 }
 
 /// `each` records of every kind that a revision knows.

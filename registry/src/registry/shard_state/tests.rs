@@ -118,7 +118,7 @@ fn the_shard_splits_when_records_exceed_the_limit() {
     for (n, record) in records.iter().enumerate() {
         let depth = registry.part().depth();
         let (merge, given_up) = take(&mut registry, record);
-        assert_eq!(merge == Merge::OtherShard, !registry.takes(&name(n)) && given_up.is_empty());
+        assert_eq!(merge == Merge::OtherShard, !registry.covers(&name(n)) && given_up.is_empty());
         assert!(registry.in_shard() <= 100);
         assert_eq!(given_up.is_empty(), registry.part().depth() == depth);
         assert!(n >= 100 || registry.part() == Shard::WHOLE);
@@ -129,14 +129,14 @@ fn the_shard_splits_when_records_exceed_the_limit() {
     assert!(expected.iter().all(|record| registry.get(&record.key()) == Some(record)));
     assert_eq!(registry.part(), Shard::around(registry.position(), registry.part().depth()));
     let total: usize = registry.totals.values().sum();
-    assert_eq!((registry.agenda.len(), total), (registry.len(), registry.len()));
+    assert_eq!((registry.deadlines.len(), total), (registry.len(), registry.len()));
 }
 
 #[test]
 fn records_up_to_the_limit_are_fully_replicated() {
     let registry = of_node(1, 100, &claims(100));
     assert_eq!((registry.part(), registry.len(), registry.overflows()), (Shard::WHOLE, 100, false));
-    assert_eq!(Registry::new().shard_state.max, FULL_REPLICATION_MAX);
+    assert_eq!(Registry::default().shard_state.max, FULL_REPLICATION_MAX);
 }
 
 #[test]
@@ -146,7 +146,10 @@ fn an_evicted_record_is_accepted_again_after_a_merge() {
     assert_eq!(registry.part().depth(), 1);
     let beyond = records.iter().find(|record| !registry.is_in_shard(record.key_hash())).unwrap();
     assert_eq!(take(&mut registry, beyond).0, Merge::OtherShard);
-    assert!(!registry.has_seen(beyond.key_hash(), 1) && registry.next_sequence(&beyond.key()) == 1);
+    assert!(
+        !registry.holds(&wire::control::HaveEntry { key: beyond.key_hash(), sequence: 1 })
+            && registry.next_sequence(&beyond.key()) == 1
+    );
     registry.merge();
     assert_eq!(registry.part(), Shard::WHOLE);
     assert_eq!(take(&mut registry, beyond).0, Merge::New);
@@ -162,7 +165,7 @@ fn own_and_pinned_records_are_never_evicted() {
     records.iter().for_each(|record| drop(take(&mut registry, record)));
     assert!(registry.part().depth() >= 2);
     assert!(own.iter().all(|record| registry.get(&record.key()).is_some()));
-    assert!(registry.get(&records[7].key()).is_some() && registry.takes(&kept));
+    assert!(registry.get(&records[7].key()).is_some() && registry.shard_state.kept.contains(kept.as_str()));
     let beside = registry.len() - all_in(&registry, registry.part()).len();
     let in_shard = registry.in_shard();
     assert!(in_shard <= 50 && (8..=21).contains(&beside), "{in_shard} {beside}");

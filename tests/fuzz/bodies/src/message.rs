@@ -66,7 +66,7 @@ pub(crate) fn control(bytes: &[u8]) -> bool {
 
 /// A registry as a node of the network would have it.
 fn registry() -> Registry {
-    let mut registry = Registry::new();
+    let mut registry = Registry::default();
     for (chain, key) in [(world::admin_chain(), world::admin()), (world::member_chain(), world::member())] {
         let content = Content::Member { chain, candidates: vec![] };
         let record = content.sign(2, world::NOT_BEFORE_S, &key, None).expect("a plain record is short");
@@ -82,13 +82,13 @@ pub(crate) fn handshake(bytes: &[u8]) -> bool {
     let response = ResponsePayload::decode(bytes);
     if let Ok(payload) = &initiation {
         // Fields that a later revision appended are ignored. The other fields keep their meaning.
-        assert!(payload.encode().len() <= bytes.len());
-        assert_eq!(InitiationPayload::decode(&payload.encode()).as_ref(), Ok(payload));
+        assert!(cbor::encode(payload).len() <= bytes.len());
+        assert_eq!(InitiationPayload::decode(&cbor::encode(payload)).as_ref(), Ok(payload));
         credential::chain(&payload.chain);
     }
     if let Ok(payload) = &response {
-        assert!(payload.encode().len() <= bytes.len());
-        assert_eq!(ResponsePayload::decode(&payload.encode()).as_ref(), Ok(payload));
+        assert!(cbor::encode(payload).len() <= bytes.len());
+        assert_eq!(ResponsePayload::decode(&cbor::encode(payload)).as_ref(), Ok(payload));
         if let ResponsePayload::Accepted { chain, .. } = payload {
             credential::chain(chain);
         }
