@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use clap::Args;
 use cmdline::configuration::{ConfigFile, Configuration};
 use cmdline::{Context, Failure};
-use platform::private;
+use platform::file::create_private;
 use serde_json::json;
 
 use super::text::clean;
@@ -45,7 +45,7 @@ impl BugReport {
         let inputs = doctor::inputs(context, settings)?;
         let text = report(sections(&inputs, &configuration), &redactor(&inputs));
         // Create the file last, so that an interrupted command leaves nothing behind.
-        let written = private::create_file(&path)
+        let written = create_private(&path)
             .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()));
         if let Err(error) = written {
             let exists = error.kind() == io::ErrorKind::AlreadyExists;

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use cmdline::Failure;
-use platform::program::{LIBEXEC, is_executable, replace_process};
+use platform::process::{LIBEXEC, is_executable, replace_process};
 
 /// The prefix of these programs' names.
 const PREFIX: &str = "hopmesh-";

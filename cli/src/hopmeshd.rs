@@ -4,14 +4,14 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use cmdline::{Context, Failure};
-use platform::program;
+use platform::process;
 
 /// The path of `hopmeshd`. The PATH is not searched, because a daemon there may have another version. The error is a
 /// message for the user.
 pub(super) fn find() -> Result<PathBuf, String> {
     let own = std::env::current_exe().map_err(|error| format!("cannot find hopmeshd: {error}"))?;
-    let daemon = program::daemon_beside(&own);
-    if !program::is_executable(&daemon) {
+    let daemon = process::daemon_beside(&own);
+    if !process::is_executable(&daemon) {
         return Err(format!(
             "{} is missing or not executable: install hopmeshd in the same directory as hopmesh",
             daemon.display()
@@ -36,7 +36,7 @@ pub(super) fn run(context: &mut Context<'_>, command: &[&str]) -> Result<(), Fai
 /// Runs `hopmeshd` and returns its standard output. If it fails, its messages and its exit status become ours.
 pub(super) fn output(context: &mut Context<'_>, arguments: &[OsString]) -> Result<Vec<u8>, Failure> {
     let daemon = find().map_err(Failure::Failed)?;
-    let output = program::delegate(&daemon, arguments)
+    let output = process::delegate(&daemon, arguments)
         .map_err(|error| Failure::Failed(format!("{} cannot be run: {error}", daemon.display())))?;
     match output.status.code().and_then(|code| u8::try_from(code).ok()) {
         Some(0) => Ok(output.stdout),

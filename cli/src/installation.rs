@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use cmdline::{Context, Failure};
-use platform::systemd::{self, InstallError};
+use platform::systemd;
 use serde_json::json;
 
 use super::hopmeshd;
@@ -32,7 +32,7 @@ impl Service {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let (word, paths) = match self {
             Self::Install(place) => ("installed", install(&place.root)?),
-            Self::Uninstall(place) => ("removed", systemd::uninstall(&place.root).map_err(failure)?),
+            Self::Uninstall(place) => ("removed", systemd::uninstall(&place.root)?),
         };
         let paths: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
         context.print(&json!({ word: paths }), paths.iter().map(|path| format!("{word} {path}")))
@@ -44,11 +44,7 @@ fn install(root: &Path) -> Result<Vec<PathBuf>, Failure> {
     // In an image, the image's builder is responsible for the binaries and their permissions.
     if root == Path::new("/") {
         let daemon = hopmeshd::find().map_err(Failure::Failed)?;
-        systemd::check_binary(&binary).and_then(|()| systemd::check_binary(&daemon)).map_err(failure)?;
+        systemd::check_binary(&binary).and_then(|()| systemd::check_binary(&daemon))?;
     }
-    systemd::install(root, &binary).map_err(failure)
-}
-
-fn failure(error: InstallError) -> Failure {
-    Failure::Failed(error.to_string())
+    Ok(systemd::install(root, &binary)?)
 }

@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use api::PolicyState;
 use clap::Subcommand;
 use cmdline::{Context, Failure};
-use platform::{clock, entropy, private, terminal};
+use platform::{clock, entropy, file, terminal};
 use policy::files::RULES;
 use wire::policy::FILES_LENGTH_MAX;
 
@@ -298,7 +298,7 @@ impl Draft {
         let unique = data_encoding::HEXLOWER.encode(&entropy::seed()[..6]);
         let folder = std::env::temp_dir().join(format!("hopmesh-{unique}"));
         let path = folder.join(name);
-        let written = private::create_directory(&folder).and_then(|()| fs::write(&path, text));
+        let written = file::create_private_directory(&folder).and_then(|()| fs::write(&path, text));
         written.with_context(|| format!("cannot write {}", path.display()))?;
         Ok(Self { folder, path })
     }

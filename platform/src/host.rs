@@ -11,65 +11,52 @@ mod state;
 mod unmanaged;
 
 pub use dns::{PortRedirect, ResolverPlan, Zone};
+pub(crate) use journal::JournalFile;
 pub use journal::{Journal, JournalError};
 #[cfg(test)]
 pub(crate) use plain_journal::PlainJournal;
 pub use state::{HostState, Interface, KillSwitch, Routing, Table, everything, table_number};
 pub use unmanaged::Unmanaged;
 
-use std::error::Error;
+use anyhow::Result;
+pub use async_trait::async_trait;
 
-pub use futures_util::future::BoxFuture;
-
-/// Applies a desired state to the machine, repairs it, and undoes it.
+/// Applies a desired state to the machine, repairs it, and undoes it. The text of an error says what to do.
 ///
 /// **Must never** make a change that outlives the process before it is in the journal, or open the kill switch anywhere
 /// but in [`Host::open_kill_switch`].
+#[async_trait]
 pub trait Host: Send + Sync {
     /// Applies the parts of `desired` that differ from the last call, in the order of its fields.
     ///
     /// # Errors
     /// [`HostError::Interface`] if the interface cannot be set up for the first time; nothing else is tried then.
     /// [`HostError::KillSwitch`] after trying the other parts. Other failures only appear in [`Host::status`].
-    fn apply<'a>(
-        &'a mut self,
-        desired: &'a HostState,
-        journal: &'a dyn Journal,
-    ) -> BoxFuture<'a, Result<(), HostError>>;
+    async fn apply(&mut self, desired: &HostState, journal: &dyn Journal) -> Result<(), HostError>;
 
     /// Waits until [`Host::repair`] may have work, usually because another program has changed the machine. Cancel-safe.
-    fn changed(&mut self) -> BoxFuture<'_, ()>;
+    async fn changed(&mut self);
 
     /// Restores the applied state where it may have been changed.
-    fn repair<'a>(&'a mut self, journal: &'a dyn Journal) -> BoxFuture<'a, ()>;
+    async fn repair(&mut self, journal: &dyn Journal);
 
-    /// The abilities of the machine, and the parts of the desired state that are not in effect.
+    /// The abilities of the machine, and the parts of the desired state that are not in effect. Makes no system call.
     fn status(&self) -> HostStatus;
 
     /// Undoes the applied state when the node ends, and logs failures. With `is_restart`, packets for the mesh are still
     /// dropped afterwards.
-    fn undo<'a>(&'a mut self, is_restart: bool, journal: &'a dyn Journal) -> BoxFuture<'a, ()>;
+    async fn undo(&mut self, is_restart: bool, journal: &dyn Journal);
 
     /// Like [`Host::undo`], for the changes that a killed node left in the journal. Returns a name, such as "resolver
-    /// configuration", or an error for each part that had changes.
-    fn recover<'a>(
-        &'a mut self,
-        is_restart: bool,
-        journal: &'a dyn Journal,
-    ) -> BoxFuture<'a, Vec<Result<&'static str, HostError>>>;
+    /// configuration", or an error for each part that had changes. Changes that cannot be undone stay in the journal.
+    async fn recover(&mut self, is_restart: bool, journal: &dyn Journal) -> Vec<Result<&'static str>>;
 
     /// Closes a kill switch after a reboot, before there is a node. One that is still in place keeps its exceptions. Needs
     /// no journal, because the state directory may be damaged.
-    ///
-    /// # Errors
-    /// [`HostError::KillSwitch`].
-    fn close_kill_switch<'a>(&'a mut self, plan: &'a KillSwitch) -> BoxFuture<'a, Result<(), HostError>>;
+    async fn close_kill_switch(&mut self, plan: &KillSwitch) -> Result<()>;
 
     /// Opens the kill switch with this [`KillSwitch::name`], whichever process has closed it.
-    ///
-    /// # Errors
-    /// [`HostError::KillSwitch`].
-    fn open_kill_switch<'a>(&'a mut self, name: &'a str) -> BoxFuture<'a, Result<(), HostError>>;
+    async fn open_kill_switch(&mut self, name: &str) -> Result<()>;
 }
 
 /// The abilities of a machine, and the parts of the desired state that are not in effect.
@@ -91,16 +78,13 @@ pub struct HostStatus {
     pub problems: Vec<String>,
 }
 
-/// Why a host could not be changed. The message says what to do.
+/// Why a desired state could not be applied.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
     /// The interface cannot be set up.
     #[error(transparent)]
-    Interface(Box<dyn Error + Send + Sync>),
-    /// The kill switch cannot be closed, updated or opened.
+    Interface(anyhow::Error),
+    /// The kill switch cannot be closed or updated.
     #[error(transparent)]
-    KillSwitch(Box<dyn Error + Send + Sync>),
-    /// A change of a killed node cannot be undone. It stays in the journal.
-    #[error(transparent)]
-    Recovery(Box<dyn Error + Send + Sync>),
+    KillSwitch(anyhow::Error),
 }

@@ -47,9 +47,7 @@ impl Outcome {
 
     /// Combines all outcomes of the worst kind in `found`. Returns `otherwise` if `found` is empty.
     pub fn worst(found: Vec<Self>, otherwise: impl FnOnce() -> Self) -> Self {
-        let rank = found.iter().map(Self::rank).max();
-        let worst = found.into_iter().filter(|outcome| Some(outcome.rank()) == rank);
-        worst.reduce(Self::and).unwrap_or_else(otherwise)
+        found.into_iter().reduce(Self::and).unwrap_or_else(otherwise)
     }
 
     /// Combines two outcomes of the same kind. If the kinds differ, returns the worse one.
@@ -64,13 +62,7 @@ impl Outcome {
             (Self::Skipped(one), Self::Skipped(other)) => Self::Skipped(join(one, other)),
             (Self::Warning(one), Self::Warning(other)) => Self::Warning(both(one, other)),
             (Self::Failed(one), Self::Failed(other)) => Self::Failed(both(one, other)),
-            (one, other) => {
-                if one.rank() >= other.rank() {
-                    one
-                } else {
-                    other
-                }
-            }
+            (one, other) => std::cmp::max_by_key(other, one, Self::rank),
         }
     }
 

@@ -4,18 +4,17 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
-use std::pin::Pin;
 
+use async_trait::async_trait;
 use ipnet::IpNet;
 
 use crate::udp::{BindError, Udp};
 
-/// The pending answer to a query. The text of an error names the failed action.
-pub type Query<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
-
 /// Opens UDP sockets, and reports how the machine is connected. [`crate::open_underlay`] returns the one of this system.
 ///
-/// `interface` is the name of the node's own device. The system need not have such an interface.
+/// `interface` is the name of the node's own device. The system need not have such an interface. The text of an error
+/// names the failed action.
+#[async_trait]
 pub trait Underlay: Send + Sync {
     /// Opens the node's sockets on `port` of every address; 0 selects a free port. Their datagrams bypass the routes
     /// of the mesh.
@@ -27,23 +26,23 @@ pub trait Underlay: Send + Sync {
     /// The addresses at which other machines may dial this one: usable, of global scope, and on interfaces that are
     /// up, except for `interface` and those of other meshes. The addresses that this machine uses towards the internet
     /// come first, because there may be dozens of container networks.
-    fn local_addresses<'a>(&'a self, interface: &'a str) -> Query<'a, Vec<LocalAddress>>;
+    async fn local_addresses(&self, interface: &str) -> io::Result<Vec<LocalAddress>>;
 
     /// The interfaces that are up and have neighbours that can receive multicast, ordered by index. Excludes
     /// loopback, and tunnels, because the operator of the remote end would see the beacons.
-    fn lan_interfaces(&self) -> Query<'_, Vec<Interface>>;
+    async fn lan_interfaces(&self) -> io::Result<Vec<Interface>>;
 
     /// Every prefix that the machine has a route to or an address in, sorted. A new network must not overlap with
     /// them. Excludes default routes, loopback, link-local and multicast prefixes, and routes to the internet, from
     /// which no network is chosen.
-    fn routes(&self) -> Query<'_, Vec<IpNet>>;
+    async fn routes(&self) -> io::Result<Vec<IpNet>>;
 
     /// The networks that this machine reaches through interfaces other than `interface`.
-    fn reached_beside<'a>(&'a self, interface: &'a str) -> Query<'a, Reached>;
+    async fn reached_beside(&self, interface: &str) -> io::Result<Reached>;
 
     /// The gateway of the best IPv4 default route. `None` if there is no default route, or if the best one has no
     /// gateway, as with a tunnel: then our traffic does not pass a router on the local network.
-    fn default_gateway(&self) -> Query<'_, Option<DefaultGateway>>;
+    async fn default_gateway(&self) -> io::Result<Option<DefaultGateway>>;
 
     /// Subscribes to changes of addresses, links and routes. Must be called in a tokio runtime.
     ///
@@ -53,9 +52,10 @@ pub trait Underlay: Send + Sync {
 }
 
 /// A subscription to changes of the machine's network. It does not say what has changed: query the [`Underlay`] again.
+#[async_trait]
 pub trait NetworkChanges: Send + Sync {
     /// Waits for the next change. A burst of changes counts as one. Cancel-safe.
-    fn next(&mut self) -> Query<'_, ()>;
+    async fn next(&mut self) -> io::Result<()>;
 }
 
 /// An address of this machine.
@@ -87,7 +87,8 @@ pub struct DefaultGateway {
     pub local: Ipv4Addr,
 }
 
-/// The networks that this machine reaches through interfaces other than ours. All lists are sorted.
+/// The networks that this machine reaches through interfaces other than ours, and its name servers. The lists of networks
+/// are sorted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reached {
     /// All prefixes that have a route.
@@ -108,4 +109,8 @@ pub struct Reached {
     pub mesh_addresses: Vec<IpAddr>,
     /// The addresses of our interface.
     pub own_addresses: Vec<IpAddr>,
+    /// The name servers that the machine queries, and those behind a resolver that runs on it. Ours may be among them.
+    pub name_servers: Vec<IpAddr>,
+    /// The domains that the machine appends to short names, in lower case and without a final dot.
+    pub search_domains: Vec<String>,
 }

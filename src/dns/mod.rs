@@ -83,7 +83,7 @@ use tokio::task::LocalSet;
 
 use crate::error::CallError;
 use crate::sync::lock;
-use platform::dns::{DnsBindError, bind, bind_privileged};
+use platform::dns::{bind, bind_privileged, explain};
 use platform::host::PortRedirect;
 use server::{Listening, Server, Sockets};
 
@@ -105,7 +105,7 @@ pub struct LookupRequest {
 #[derive(Debug)]
 pub struct Dns {
     listening: watch::Sender<Listening>,
-    problems: Vec<DnsBindError>,
+    problems: Vec<io::Error>,
     forwarding: Forwarding,
     counters: Arc<Mutex<Counters>>,
     runtime: Handle,
@@ -159,11 +159,7 @@ impl Dns {
         self.listening.send_replace(listening);
     }
 
-    fn open(
-        &self,
-        address: SocketAddr,
-        is_redirected: bool,
-    ) -> Result<(SocketAddr, Arc<Sockets>), DnsBindError> {
+    fn open(&self, address: SocketAddr, is_redirected: bool) -> io::Result<(SocketAddr, Arc<Sockets>)> {
         let (udp, tcp) = if is_redirected { bind_privileged(address.ip()) } else { bind(address) }?;
         let _entered = self.runtime.enter();
         let register = || {
@@ -173,7 +169,7 @@ impl Dns {
             let asked = if is_redirected { address } else { bound };
             Ok((asked, Arc::new(Sockets { port: bound.port(), udp, tcp })))
         };
-        register().map_err(|error| DnsBindError::Os { address, error })
+        register().map_err(|error| explain(&error, address))
     }
 
     /// The redirects that queries need to reach us.
@@ -192,7 +188,7 @@ impl Dns {
 
     /// The addresses that could not be bound, and what to do about them.
     #[must_use]
-    pub fn problems(&self) -> &[DnsBindError] {
+    pub fn problems(&self) -> &[io::Error] {
         &self.problems
     }
 

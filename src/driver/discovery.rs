@@ -63,7 +63,7 @@ impl Discovery {
         let dht = dht_settings(settings, contacts.clone()).map(Dht::start);
         Self {
             underlay,
-            lan: settings.lan.enabled.then(Multicast::new),
+            lan: settings.lan.enabled.then(Multicast::default),
             seeds: Seeds::new(settings.addresses.seeds.clone()),
             dht,
             buffer: vec![0; RECEIVE_BUFFER_SIZE].into(),

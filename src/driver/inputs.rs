@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use platform::timer::Timer;
+use platform::poll::Timer;
 use platform::underlay::{NetworkChanges, Underlay};
 use tokio::sync::mpsc::Receiver;
 use tokio::time::Interval;

@@ -13,7 +13,6 @@ use wire::{Claims, Invite, NetworkId};
 
 use crate::driver::state::store_file;
 use platform::host::table_number;
-use platform::resolver;
 use platform::underlay::Reached;
 
 /// The leading bits of a network's IPv6 prefix that also select its routing table and its loopback address: `fd` and two
@@ -34,7 +33,7 @@ pub(crate) fn check_network(invite: &Invite, reached: &Reached, settings: &Setti
     let is_resolved = settings.dns.enabled && settings.dns.host == DnsHost::Auto;
     let is_taken =
         |domain: &&String| format!(".{domain}").ends_with(&format!(".{zone}").to_ascii_lowercase());
-    if is_resolved && let Some(domain) = resolver::search_domains().iter().find(is_taken) {
+    if is_resolved && let Some(domain) = reached.search_domains.iter().find(is_taken) {
         bail!(
             "this network would answer for the names below {zone}, but this machine already uses the domain {domain}: set another `dns.suffix` in the configuration"
         );
@@ -53,12 +52,13 @@ pub(crate) fn check_range(own: &Claims, reached: Reached, settings: &Settings) -
 
 /// The networks and name servers that the machine reaches without this mesh.
 pub(super) fn host_networks(reached: Reached, network: &NetworkId) -> HostNetworks {
-    let Reached { mut attached, held, local, routed, mesh_addresses, own_addresses, .. } = reached;
+    let Reached { mut attached, held, local, routed, mesh_addresses, own_addresses, name_servers, .. } =
+        reached;
     attached.extend(
         held.into_iter().filter(|(number, _)| *number != table_number(network)).map(|(_, prefix)| prefix),
     );
     // This node may be among the name servers.
-    let servers = resolver::all_name_servers().into_iter().filter(|server| !own_addresses.contains(server));
+    let servers = name_servers.into_iter().filter(|server| !own_addresses.contains(server));
     HostNetworks { attached, local, routed, name_servers: servers.collect(), mesh_addresses }
 }
 
@@ -108,6 +108,23 @@ mod tests {
         assert_eq!(of(""), Exposure { has_published: false, ports: Ports::default() });
         assert_eq!(of("'published'"), Exposure { has_published: true, ports: Ports::default() });
         assert!(of("'everything'").ports.is_all());
+    }
+
+    #[test]
+    fn the_resolver_settings_come_from_the_underlay() {
+        let network = NetworkId([7; 16]);
+        let link = wire::open::link(network, "garden".parse().unwrap(), wire::NodeId([1; 32]), vec![]);
+        let settings = Settings::default();
+        let [own, other] = ["10.77.0.1", "192.0.2.1"].map(|address| address.parse().unwrap());
+        let reached = Reached {
+            search_domains: vec![format!("lab.garden.{}", settings.dns.suffix.trim_end_matches('.'))],
+            name_servers: vec![own, other],
+            own_addresses: vec![own],
+            ..Reached::default()
+        };
+        let error = check_network(&link, &reached, &settings).unwrap_err();
+        assert!(error.to_string().contains("already uses the domain lab.garden."), "{error}");
+        assert_eq!(host_networks(reached, &network).name_servers, [other]);
     }
 
     #[test]

@@ -2,7 +2,6 @@
 
 use ipnet::IpNet;
 use overlay::CommandError;
-use platform::host::HostError;
 use wire::credential::PREFIXES_MAX;
 
 use crate::store::StoreError;
@@ -43,5 +42,5 @@ pub enum RequestError {
     Store(#[from] StoreError),
     /// The kill switch cannot be changed.
     #[error(transparent)]
-    Host(#[from] HostError),
+    Host(anyhow::Error),
 }

@@ -10,21 +10,55 @@
 //! **Must never** open a kill switch that the user has closed. Neither a stop nor a crash nor
 //! [`super::restore_host`] opens it.
 
-mod record;
-
-pub(super) use record::{Choice, exists as may_be_chosen};
+use std::path::Path;
 
 use ipnet::IpNet;
+use minicbor::{Decode, Encode};
 use platform::host::{Host, HostState, KillSwitch};
 use platform::underlay::Reached;
+use wire::NodeId;
 
 use super::RequestError;
-use crate::store::StateDirectory;
-use record::{Record, Saved};
+use crate::store::{StateDirectory, StateFile, StoreError};
 
 /// The problem of a kill switch whose saved choice cannot be read.
 const CHOICE_LOST: &str = "The kill switch blocks all traffic outside the mesh, because exit.state is damaged or cannot \
     be read: run `hopmesh exit use NODE`, or `hopmesh exit use none`.";
+
+/// The file is precious: the choice cannot be recovered from elsewhere, and without it, a reboot would open the kill
+/// switch. The file is absent if no exit is chosen, so that damage cannot close the kill switch in that case. Older
+/// versions left it empty instead.
+const EXIT: StateFile = StateFile::precious("exit");
+
+/// The user's choice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Choice {
+    /// The exit node.
+    #[n(0)]
+    pub(super) node: NodeId,
+    /// Whether local networks may be reached directly.
+    #[n(1)]
+    pub(super) allow_lan: bool,
+}
+
+/// The choice, and the change that was made for it.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+struct Record {
+    #[n(0)]
+    choice: Choice,
+    /// Name of the kill switch.
+    #[n(1)]
+    table: String,
+}
+
+/// The saved state of the kill switch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Saved {
+    Open,
+    Chosen(Record),
+    /// The file is damaged or cannot be read. The kill switch is closed, but the exit is unknown.
+    Unreadable,
+}
 
 /// The user's choice of an exit, and the local networks that may bypass it.
 pub(super) struct Exit {
@@ -40,7 +74,7 @@ pub(super) struct Exit {
 impl Exit {
     /// Loads the user's choice for `network`.
     pub(super) fn load(directory: &StateDirectory, network: &str) -> Self {
-        let mut exit = Self { saved: record::read(directory), ..Self::unreadable(network) };
+        let mut exit = Self { saved: read(directory), ..Self::unreadable(network) };
         if let Saved::Chosen(record) = &exit.saved {
             exit.name.clone_from(&record.table);
         }
@@ -109,7 +143,7 @@ impl Exit {
         directory: &StateDirectory,
     ) -> Result<(), RequestError> {
         let chosen = Saved::Chosen(Record { choice, table: self.name.clone() });
-        record::write(directory, &chosen)?;
+        write(directory, &chosen)?;
         let before = std::mem::replace(&mut self.saved, chosen);
         state.kill_switch = self.kill_switch(state.interface.as_ref().map(|interface| &*interface.name));
         let Err(error) = host.apply(&state, directory).await else { return Ok(()) };
@@ -118,8 +152,8 @@ impl Exit {
             // If this fails too, there were no rules.
             let _never_there = host.open_kill_switch(&self.name).await;
         }
-        record::write(directory, &self.saved)?;
-        Err(error.into())
+        write(directory, &self.saved)?;
+        Err(RequestError::Host(error.into()))
     }
 
     /// Opens the kill switch, even if the choice is damaged or was deleted. After a failure, the choice is still saved.
@@ -131,8 +165,8 @@ impl Exit {
         let opened = host.open_kill_switch(&self.name).await;
         // A machine that never chose an exit need not have a firewall.
         if self.is_closed() {
-            opened?;
-            record::write(directory, &Saved::Open)?;
+            opened.map_err(RequestError::Host)?;
+            write(directory, &Saved::Open)?;
         }
         self.saved = Saved::Open;
         Ok(())
@@ -141,6 +175,37 @@ impl Exit {
     pub(super) fn problem(&self) -> Option<String> {
         (self.saved == Saved::Unreadable).then(|| CHOICE_LOST.to_owned())
     }
+}
+
+/// Whether the state directory has a choice, intact or not. This needs neither its lock nor a working disk for writes.
+pub(super) fn may_be_chosen(state_dir: &Path) -> bool {
+    EXIT.path_in(state_dir).symlink_metadata().is_ok()
+        && EXIT.peek(state_dir).is_none_or(|content| !content.is_empty())
+}
+
+fn read(state: &StateDirectory) -> Saved {
+    match state.read(EXIT) {
+        Ok(None) => Saved::Open,
+        Ok(Some(bytes)) if bytes.is_empty() => {
+            let _retried_at_the_next_start = state.remove(EXIT);
+            Saved::Open
+        }
+        Ok(Some(bytes)) => minicbor::decode(&bytes).map_or(Saved::Unreadable, Saved::Chosen),
+        Err(_) => Saved::Unreadable,
+    }
+}
+
+fn write(state: &StateDirectory, saved: &Saved) -> Result<(), StoreError> {
+    match saved {
+        // The owner may need the internet to repair the disk. A reboot before that closes the kill switch again.
+        Saved::Open => state.remove(EXIT).or_else(|error| state.defer(EXIT, &[]).map_err(|_| error))?,
+        Saved::Chosen(record) => {
+            state.write(EXIT, &minicbor::to_vec(record).expect("writing to memory does not fail"))?;
+        }
+        // Any file keeps the kill switch closed.
+        Saved::Unreadable => {}
+    }
+    Ok(())
 }
 
 /// The prefixes that belong to local networks. Any other route may lead to the internet, even if a router calls it local.
@@ -156,7 +221,7 @@ mod tests {
     fn a_routers_local_prefixes_count_only_in_private_ranges() {
         let prefixes =
             |text: &[&str]| -> Vec<IpNet> { text.iter().map(|text| text.parse().unwrap()).collect() };
-        let told = [
+        let offered = [
             "0.0.0.0/1",
             "128.0.0.0/1",
             "8.8.8.0/24",
@@ -166,6 +231,37 @@ mod tests {
             "fd00:9::/64",
             "2a00::/16",
         ];
-        assert_eq!(lan(&prefixes(&told)), prefixes(&["192.168.1.0/24", "10.1.0.0/16", "fd00:9::/64"]));
+        assert_eq!(lan(&prefixes(&offered)), prefixes(&["192.168.1.0/24", "10.1.0.0/16", "fd00:9::/64"]));
+    }
+
+    #[test]
+    fn no_damage_turns_a_choice_into_an_open_kill_switch() {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join("state");
+        let state = StateDirectory::open(&path).unwrap();
+        assert_eq!(read(&state), Saved::Open);
+        let choice = Choice { node: NodeId([7; 32]), allow_lan: true };
+        let chosen = Saved::Chosen(Record { choice, table: "hopmesh-home-exit".to_owned() });
+        write(&state, &chosen).unwrap();
+        assert_eq!(read(&state), chosen);
+        let file = EXIT.path_in(&path);
+        let intact = std::fs::read(&file).unwrap();
+        for length in 0..intact.len() {
+            let mut flipped = intact.clone();
+            flipped[length] ^= 1;
+            for damaged in [&intact[..length], &flipped] {
+                std::fs::write(&file, damaged).unwrap();
+                assert_eq!(read(&state), Saved::Unreadable, "{damaged:?}");
+                assert!(may_be_chosen(&path), "{damaged:?}");
+            }
+        }
+        state.write(EXIT, b"nonsense").unwrap();
+        assert_eq!(read(&state), Saved::Unreadable);
+        write(&state, &Saved::Open).unwrap();
+        assert!(!may_be_chosen(&path));
+        state.write(EXIT, b"").unwrap();
+        assert!(!may_be_chosen(&path), "a directory that cannot be opened must not close the kill switch");
+        assert_eq!(read(&state), Saved::Open, "the format of older versions must be readable");
+        assert!(!file.exists());
     }
 }

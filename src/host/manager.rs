@@ -15,8 +15,8 @@ use super::RequestError;
 use super::consent::{host_networks, invited_ranges};
 use super::desired::{Desired, MeshInterface, Stage};
 use super::exit::Choice;
-use super::guarded::GuardedHost;
 use super::name_service::{self, NameService, NameServiceView, NameSources};
+use super::offline::GuardedHost;
 use super::routes::{Offers, Routes};
 use crate::dns::Counters;
 use crate::driver::state;
@@ -61,7 +61,8 @@ pub struct HostManager {
     has_new_addresses: bool,
     /// Whether the Node was told that IPv6 is switched off on this machine.
     is_ipv4_only: bool,
-    offers: Offers,
+    /// The routes that this machine advertises.
+    pub offers: Offers,
     /// Subnet routes of other members are accepted within these prefixes, if the configuration sets any.
     accept: Option<Vec<IpNet>>,
     exit_change: Option<ExitChange>,
@@ -118,9 +119,7 @@ impl HostManager {
         self.desired.stage = Stage::Addressed;
         self.set_up_interface(directory).await?;
         self.report_ipv6(node);
-        node.handle_exit(self.desired.exit.choice().map(|choice| choice.node));
-        self.desired.routes.exit_bypass = self.desired.exit.bypass();
-        self.refresh_exit_servers(node);
+        self.resume_exit(node);
         self.start_names(node);
         Ok(())
     }
@@ -128,7 +127,7 @@ impl HostManager {
     async fn set_up_interface(&mut self, directory: &StateDirectory) -> Result<(), HostError> {
         match self.host.apply(&self.desired.state(), directory).await {
             Ok(()) | Err(HostError::KillSwitch(_)) => Ok(()),
-            Err(error @ (HostError::Interface(_) | HostError::Recovery(_))) => Err(error),
+            Err(error @ HostError::Interface(_)) => Err(error),
         }
     }
 
@@ -325,6 +324,15 @@ impl HostManager {
         Ok(())
     }
 
+    /// Makes the Node, the routes and DNS follow the saved choice of an exit.
+    fn resume_exit(&mut self, node: &mut Node) {
+        let choice = self.desired.exit.choice();
+        node.handle_exit(choice.map(|choice| choice.node));
+        self.desired.routes.exit_bypass = self.desired.exit.bypass();
+        self.desired.names.resolves_all_names = choice.is_some();
+        self.refresh_exit_servers(node);
+    }
+
     /// Follows a change of the mesh addresses, by an admin or because this machine's other networks have changed.
     async fn readdress(&mut self, addresses: HostAddresses, node: &Node, directory: &StateDirectory) {
         let has_other_zones = addresses.ceded != self.desired.interface.addresses.ceded;
@@ -342,7 +350,6 @@ impl HostManager {
     }
 
     fn start_names(&mut self, node: &Node) {
-        self.desired.names.resolves_all_names = self.desired.exit.choice().is_some();
         self.desired.names.start(node.claims(), &self.desired.interface.addresses);
         self.refresh_dns_clients(node);
     }
@@ -367,26 +374,6 @@ impl HostManager {
 
 /// Requests and questions of the user.
 impl HostManager {
-    /// Advertises a subnet.
-    pub fn advertise_route(
-        &mut self,
-        offer: AdvertisedRoute,
-        node: &mut Node,
-        directory: &StateDirectory,
-    ) -> Result<(), RequestError> {
-        self.offers.advertise(offer, node, directory)
-    }
-
-    /// Stops advertising a subnet.
-    pub fn withdraw_route(
-        &mut self,
-        prefix: IpNet,
-        node: &mut Node,
-        directory: &StateDirectory,
-    ) -> Result<(), RequestError> {
-        self.offers.withdraw(prefix, node, directory)
-    }
-
     /// Starts or stops advertising this machine as an exit.
     pub fn offer_exit(
         &mut self,

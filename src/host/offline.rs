@@ -1,13 +1,42 @@
-//! Changes to the host while no node is running.
+//! Changes to the host while no Node is running.
 
 use std::path::Path;
 
-use platform::host::Host;
+use platform::host::{Host, HostState};
 use platform::paths::{DEFAULT_NETWORK, Paths};
+use platform::underlay::Underlay;
 
 use super::exit::{Exit, may_be_chosen};
 use crate::driver::state;
 use crate::store::{StateDirectory, StoreError};
+
+/// A host whose kill switch is in place, before there is a Node.
+pub(crate) struct GuardedHost {
+    pub(super) host: Box<dyn Host>,
+    pub(super) exit: Exit,
+    pub(super) interface: String,
+}
+
+impl GuardedHost {
+    /// Closes the kill switch if it was closed before the start, and lets `interface` pass. Runs before the node sends
+    /// anything.
+    pub(crate) async fn new(
+        mut host: Box<dyn Host>,
+        interface: &str,
+        network: &str,
+        underlay: &dyn Underlay,
+        directory: &StateDirectory,
+    ) -> anyhow::Result<Self> {
+        let mut exit = Exit::load(directory, network);
+        if exit.is_closed() {
+            exit.handle_networks(&underlay.reached_beside(interface).await?);
+        }
+        let state = HostState { kill_switch: exit.kill_switch(Some(interface)), ..HostState::default() };
+        // A failure must not stop the node, which may be the only way to this machine.
+        let _shown_in_status = host.apply(&state, directory).await;
+        Ok(Self { host, exit, interface: interface.to_owned() })
+    }
+}
 
 /// Undoes the changes that a killed node left on this machine. Returns whether there were any. If the node is about
 /// to start again (`is_restart`), packets for the mesh are still dropped until then.

@@ -13,7 +13,7 @@ use crate::driver::state;
 use crate::store::StateDirectory;
 
 /// The routes that this machine advertises, as chosen by the user.
-pub(super) struct Offers(pub(super) Vec<AdvertisedRoute>);
+pub struct Offers(pub(super) Vec<AdvertisedRoute>);
 
 impl Offers {
     /// Whether this machine advertises itself as an exit.
@@ -21,7 +21,8 @@ impl Offers {
         self.0.iter().any(AdvertisedRoute::is_exit)
     }
 
-    pub(super) fn advertise(
+    /// Advertises a subnet.
+    pub fn advertise(
         &mut self,
         offer: AdvertisedRoute,
         node: &mut Node,
@@ -40,7 +41,8 @@ impl Offers {
         self.replace(offers, node, directory)
     }
 
-    pub(super) fn withdraw(
+    /// Stops advertising a subnet.
+    pub fn withdraw(
         &mut self,
         prefix: IpNet,
         node: &mut Node,
@@ -83,6 +85,7 @@ impl Offers {
 }
 
 /// The inputs of the machine's routing.
+#[derive(Default)]
 pub(super) struct Routes {
     network: String,
     table_number: u32,
@@ -99,15 +102,7 @@ pub(super) struct Routes {
 
 impl Routes {
     pub(super) fn new(network: String, id: &NetworkId, port: u16) -> Self {
-        Self {
-            network,
-            table_number: table_number(id),
-            port,
-            wanted: HostRoutes::default(),
-            exit_bypass: None,
-            port_redirects: vec![],
-            dns_clients: vec![],
-        }
+        Self { network, table_number: table_number(id), port, ..Self::default() }
     }
 
     pub(super) fn desired(&self) -> Routing {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use platform::{clock, priority};
+use platform::{clock, process};
 
 /// A sender counts as streaming after this many packets without a datagram in the other direction.
 const STREAM_PACKETS: usize = 4;
@@ -65,7 +65,7 @@ pub(super) struct Priority {
 
 impl Priority {
     pub(super) fn set(is_realtime: bool) -> Self {
-        priority::set_realtime(is_realtime);
+        process::set_realtime(is_realtime);
         let since = clock::now();
         let cpu_before = clock::thread_cpu();
         Self { is_realtime, since, cpu_before, rounds: 0, saturated_rounds: 0, other_datagrams: 0 }

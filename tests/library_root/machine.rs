@@ -38,11 +38,11 @@ pub(crate) fn alone<F: Future>(packages: &[&str], body: impl FnOnce(Netlink) -> 
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let netlink = Netlink::open().unwrap();
-            let _ = netlink.configure("lo", &[], &[], 65_536, true).await.unwrap();
+            netlink.configure("lo", &[], 65_536).await.unwrap();
             run("ip", "link add eth0 type veth peer name eth0-peer");
             run("ip", "link set eth0-peer up");
             let address = format!("{THEIRS}/24").parse().unwrap();
-            let _ = netlink.configure("eth0", &[address], &[], 1500, true).await.unwrap();
+            netlink.configure("eth0", &[address], 1500).await.unwrap();
             body(netlink).await;
         });
     };
@@ -132,7 +132,7 @@ pub(crate) fn link_resolv_conf(target: &str) {
 pub(crate) async fn join_mesh(netlink: &Netlink) -> Tun {
     let tun = Tun::create(INTERFACE, Queues::One).unwrap();
     let address = format!("{OURS}/16").parse().unwrap();
-    let _ = netlink.configure(INTERFACE, &[address], &[], 1420, true).await.unwrap();
+    netlink.configure(INTERFACE, &[address], 1420).await.unwrap();
     tun
 }
 

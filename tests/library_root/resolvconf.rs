@@ -5,7 +5,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use hopmesh::store::StateDirectory;
-use platform::resolver::{Resolver, ResolverError, ResolverKind, System, restore};
+use platform::resolver::{Resolver, ResolverKind, System, restore};
 
 use crate::machine::{
     OURS, OURS_ON_LOOPBACK, THEIRS, alone, link_resolv_conf, look_up, plan, put_resolv_conf,
@@ -67,7 +67,7 @@ async fn check_apply_and_revert() {
     // With only our loopback address, resolvconf would remove the other servers.
     let mut resolver = Resolver::detect(host).await;
     let error = resolver.apply(&plan(7, &[OURS_ON_LOOPBACK]), &state).await.unwrap_err();
-    assert!(matches!(error, ResolverError::NoServer { .. }), "{error}");
+    assert!(error.to_string().contains("has no address that resolvconf can use"), "{error}");
     assert_eq!(resolv_conf(), found);
 }
 
@@ -114,7 +114,7 @@ fn a_resolver_on_the_machine_keeps_its_place() {
             let state = StateDirectory::open("/run/state".as_ref()).unwrap();
             let mut resolver = Resolver::detect(System::default()).await;
             let error = resolver.apply(&plan(7, &[OURS]), &state).await.unwrap_err();
-            assert!(matches!(error, ResolverError::NotFirst { .. }), "{package}: {error}");
+            assert!(error.to_string().contains("does not list our server first"), "{package}: {error}");
             assert_eq!(resolv_conf(), found, "{package}");
             assert!(
                 !restore(&System::default(), &state).await.unwrap(),

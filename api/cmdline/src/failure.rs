@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use clap::error::ErrorKind;
-use platform::systemd::{SystemdError, journal};
+use platform::systemd::journal;
 use sdk::clean;
 
 /// Exit status of a command that failed.
@@ -90,12 +90,6 @@ impl From<io::Error> for Failure {
 impl From<anyhow::Error> for Failure {
     fn from(error: anyhow::Error) -> Self {
         Self::Failed(format!("{error:#}"))
-    }
-}
-
-impl From<SystemdError> for Failure {
-    fn from(error: SystemdError) -> Self {
-        Self::Failed(error.to_string())
     }
 }
 

@@ -67,7 +67,7 @@ pub use platform::accounts::Accounts;
 pub use platform::durable;
 pub use platform::notify::Notifier;
 pub use platform::paths::{DEFAULT_NETWORK, Paths};
-pub use platform::socket::{Socket, SocketError};
+pub use platform::socket::Socket;
 pub use process::{LocalExecutor, print_line, random, run, serve, unix_time};
 pub use text::{Table, clean, printable};
 pub use wire::address::{BlockSize, NOT_INTERNET, is_internet, is_private};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use platform::{doctor, program};
+use platform::{doctor, process};
 use wire::Revision;
 
 use super::{Inputs, Outcome};
@@ -57,7 +57,7 @@ fn judge(facts: &Facts) -> Outcome {
     // Units of earlier versions start the command, which becomes the daemon beside it.
     if let (Some(unit), Some(called)) = (unit, called)
         && unit != called
-        && *unit != program::daemon_beside(called)
+        && *unit != process::daemon_beside(called)
     {
         found.push(Outcome::warning(
             format!("the unit starts {}, but this command is {}", unit.display(), called.display()),

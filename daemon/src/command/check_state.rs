@@ -6,10 +6,9 @@ use std::path::Path;
 
 use hopmesh::store::{self, Damage, Found};
 use platform::doctor::advice::CHECK_DISK;
-use platform::inspect;
 use platform::outcome::Outcome;
-use platform::private::Ownership;
 use platform::process::effective_uid;
+use platform::{file, inspect};
 
 /// Minimum free space, in bytes. The largest state files need a few MB.
 const FREE_SPACE_MIN: u64 = 64 << 20;
@@ -33,7 +32,8 @@ pub(super) fn check(path: &Path, user: Option<u32>) -> Outcome {
         Ok(metadata) => metadata,
         Err(error) => return absent(&path_text, &error),
     };
-    let Ownership { owner, mode } = Ownership::of(&metadata);
+    let owner = file::owner(&metadata);
+    let mode = file::mode(&metadata);
     // While the daemon is not running, the correct owner is unknown: a service takes over the directory when it starts.
     let user = user.unwrap_or(owner);
     if !metadata.is_dir() {

@@ -11,9 +11,8 @@ use cmdline::{Context, Failure};
 use hopmesh::driver::{self, Launch, Progress};
 use hopmesh::host;
 use hopmesh::store::StateDirectory;
-use platform::private::Ownership;
 use platform::systemd::Systemd;
-use platform::{process, system_host};
+use platform::{file, process, system_host};
 use wire::Invite;
 
 use super::{block_on, log};
@@ -110,7 +109,7 @@ fn network_of(context: &Context<'_>, invite: Option<&str>) -> Result<String, Fai
 /// Fails if root runs this node in the foreground. If such a node was killed, undoes its changes to the host, because
 /// the service has no permission to do so.
 fn clean_up_foreground_run(state_dir: &Path) -> Result<(), Failure> {
-    if state_dir.metadata().is_ok_and(|metadata| Ownership::of(&metadata).owner == 0) {
+    if state_dir.metadata().is_ok_and(|metadata| file::owner(&metadata) == 0) {
         block_on(host::restore_host(&mut *system_host(), state_dir, true))?;
     }
     Ok(())

@@ -16,7 +16,7 @@ impl api::routes_server::Routes for ControlThread {
         let offer = parse_offer(&call.into_inner())?;
         let advertised = self.run(move |driver| {
             driver
-                .with_host(|host, node, directory| host.advertise_route(offer, node, directory))
+                .with_host(|host, node, directory| host.offers.advertise(offer, node, directory))
                 .map_err(status)?;
             let own = driver.node.claims();
             let is_approved = own.prefixes.contains(&offer.prefix);
@@ -33,7 +33,7 @@ impl api::routes_server::Routes for ControlThread {
         let prefix = parse_prefix(&call.into_inner().prefix)?;
         self.run(move |driver| {
             driver
-                .with_host(|host, node, directory| host.withdraw_route(prefix, node, directory))
+                .with_host(|host, node, directory| host.offers.withdraw(prefix, node, directory))
                 .map_err(status)
         })
         .await?;

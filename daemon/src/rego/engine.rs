@@ -4,7 +4,7 @@
 use std::io::{Write, stdin, stdout};
 
 use anyhow::{Result, ensure};
-use platform::child::{limit_further_cpu, limit_memory};
+use platform::process::{limit_further_cpu, limit_memory};
 use serde_json::Value;
 
 use super::{Batch, CPU_S_MAX, Line, MEMORY_MIB_MAX};

@@ -115,7 +115,7 @@ async fn run(documents: &PolicyFiles, inputs: &[Value]) -> Vec<Line> {
 }
 
 async fn run_child(batch: &Batch) -> std::io::Result<Vec<Line>> {
-    let mut command = platform::child::this_program();
+    let mut command = platform::process::this_program();
     command.arg("eval-rego").env_clear().kill_on_drop(true);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     let exchange = async {

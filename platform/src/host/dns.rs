@@ -1,7 +1,7 @@
 //! The settings that the host's resolver needs to send us queries: zones, server addresses and interface.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -108,21 +108,14 @@ impl ResolverPlan {
 
 /// The reverse name of a prefix whose length is a whole number of labels.
 fn reverse_name(prefix: IpNet) -> String {
-    let count = usize::from(prefix.prefix_len());
-    let (labels, zone) = match prefix.addr() {
-        IpAddr::V4(address) => (octets(address, count / usize::from(OCTET)), "in-addr.arpa"),
-        IpAddr::V6(address) => (nibbles(address, count / usize::from(NIBBLE)), "ip6.arpa"),
+    let (mut labels, bits, zone): (Vec<String>, _, _) = match prefix.addr() {
+        IpAddr::V4(ip) => (ip.octets().iter().map(u8::to_string).collect(), OCTET, "in-addr.arpa"),
+        IpAddr::V6(ip) => {
+            (format!("{:032x}", ip.to_bits()).chars().map(String::from).collect(), NIBBLE, "ip6.arpa")
+        }
     };
-    labels.into_iter().rev().chain([zone.to_owned()]).collect::<Vec<_>>().join(".")
-}
-
-fn octets(address: Ipv4Addr, count: usize) -> Vec<String> {
-    address.octets().into_iter().take(count).map(|octet| octet.to_string()).collect()
-}
-
-fn nibbles(address: Ipv6Addr, count: usize) -> Vec<String> {
-    let both = address.octets().into_iter().flat_map(|octet| [octet >> NIBBLE, octet & 0xf]);
-    both.take(count).map(|nibble| format!("{nibble:x}")).collect()
+    labels.truncate((prefix.prefix_len() / bits).into());
+    labels.iter().rev().map(|label| format!("{label}.")).collect::<String>() + zone
 }
 
 #[cfg(test)]

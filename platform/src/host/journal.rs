@@ -4,6 +4,8 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
+use minicbor::{Decode, Encode};
+
 /// A locked directory of small files that are replaced atomically. A name has 1 to 32 lower-case letters, digits and
 /// hyphens.
 pub trait Journal: Send + Sync {
@@ -47,4 +49,45 @@ pub enum JournalError {
     /// Any other error, with a message that says what to do.
     #[error(transparent)]
     Storage(Box<dyn Error + Send + Sync>),
+}
+
+/// The file of a journal that records one kind of changes, as CBOR. An empty file stands for none. It is not deleted:
+/// deletion overwrites it first, and a kill in between would leave a damaged file.
+pub(crate) struct JournalFile {
+    pub(crate) name: &'static str,
+    /// Completes "the record of earlier changes" in the error about a damaged file.
+    pub(crate) subject: &'static str,
+    /// Tells the user how to undo these changes by hand.
+    pub(crate) remedy: &'static str,
+}
+
+impl JournalFile {
+    /// The changes that an earlier run has not undone. Moves a damaged file aside, so that it does not block the next
+    /// start.
+    pub(crate) fn read<T: for<'a> Decode<'a, ()>>(&self, journal: &dyn Journal) -> anyhow::Result<Option<T>> {
+        let Self { name, subject, remedy } = self;
+        let changes = match journal.read(name) {
+            Ok(Some(content)) if !content.is_empty() => minicbor::decode(&content).ok(),
+            Ok(_) => return Ok(None),
+            Err(JournalError::Corrupt) => None,
+            Err(error) => return Err(error.into()),
+        };
+        if changes.is_none() {
+            let aside = journal.set_aside(name)?.display().to_string();
+            anyhow::bail!(
+                "the record of earlier changes {subject} is damaged and was moved to {aside}: {remedy}"
+            );
+        }
+        Ok(changes)
+    }
+
+    /// Records changes. Must be called before they are made.
+    pub(crate) fn write(&self, journal: &dyn Journal, changes: &impl Encode<()>) -> Result<(), JournalError> {
+        journal.write(self.name, &minicbor::to_vec(changes).expect("writing to memory does not fail"))
+    }
+
+    /// Records that everything is undone. Creates no file on a machine that was never changed.
+    pub(crate) fn clear(&self, journal: &dyn Journal) -> Result<(), JournalError> {
+        if matches!(journal.read(self.name), Ok(None)) { Ok(()) } else { journal.write(self.name, &[]) }
+    }
 }

@@ -1,8 +1,8 @@
 //! The host of a node that is embedded in a program.
 
-use std::future::{pending, ready};
+use anyhow::{Result, bail};
 
-use super::{BoxFuture, Host, HostError, HostState, HostStatus, Journal, KillSwitch};
+use super::{Host, HostError, HostState, HostStatus, Journal, KillSwitch, async_trait};
 
 /// A host that changes nothing and needs no privileges.
 #[derive(Debug, Default)]
@@ -10,53 +10,37 @@ pub struct Unmanaged {
     mtu: u32,
 }
 
+#[async_trait]
 impl Host for Unmanaged {
-    fn apply<'a>(
-        &'a mut self,
-        desired: &'a HostState,
-        _: &'a dyn Journal,
-    ) -> BoxFuture<'a, Result<(), HostError>> {
+    async fn apply(&mut self, desired: &HostState, _: &dyn Journal) -> Result<(), HostError> {
         self.mtu = desired.interface.as_ref().map_or(0, |interface| interface.mtu);
-        match &desired.kill_switch {
-            Some(plan) => self.close_kill_switch(plan),
-            None => Box::pin(ready(Ok(()))),
-        }
+        let Some(plan) = &desired.kill_switch else { return Ok(()) };
+        self.close_kill_switch(plan).await.map_err(HostError::KillSwitch)
     }
 
-    fn changed(&mut self) -> BoxFuture<'_, ()> {
-        Box::pin(pending())
+    async fn changed(&mut self) {
+        std::future::pending().await
     }
 
-    fn repair<'a>(&'a mut self, _: &'a dyn Journal) -> BoxFuture<'a, ()> {
-        Box::pin(ready(()))
-    }
+    async fn repair(&mut self, _: &dyn Journal) {}
 
     fn status(&self) -> HostStatus {
         HostStatus { mtu: self.mtu, ..HostStatus::default() }
     }
 
-    fn undo<'a>(&'a mut self, _: bool, _: &'a dyn Journal) -> BoxFuture<'a, ()> {
-        Box::pin(ready(()))
+    async fn undo(&mut self, _: bool, _: &dyn Journal) {}
+
+    async fn recover(&mut self, _: bool, _: &dyn Journal) -> Vec<Result<&'static str>> {
+        vec![]
     }
 
-    fn recover<'a>(
-        &'a mut self,
-        _: bool,
-        _: &'a dyn Journal,
-    ) -> BoxFuture<'a, Vec<Result<&'static str, HostError>>> {
-        Box::pin(ready(vec![]))
-    }
-
-    fn close_kill_switch<'a>(&'a mut self, _: &'a KillSwitch) -> BoxFuture<'a, Result<(), HostError>> {
+    async fn close_kill_switch(&mut self, _: &KillSwitch) -> Result<()> {
         // This must fail, because success would tell the user that traffic outside the mesh is blocked.
-        let refusal =
-            "this node does not manage its machine, so it has no kill switch: use an exit with hopmeshd";
-        Box::pin(ready(Err(HostError::KillSwitch(refusal.into()))))
+        bail!("this node does not manage its machine, so it has no kill switch: use an exit with hopmeshd")
     }
 
-    fn open_kill_switch<'a>(&'a mut self, _: &'a str) -> BoxFuture<'a, Result<(), HostError>> {
+    async fn open_kill_switch(&mut self, _: &str) -> Result<()> {
         // Success would erase the saved choice, while a kill switch that hopmeshd has closed stays closed.
-        let refusal = "this node does not manage its machine: run `hopmesh exit use none`";
-        Box::pin(ready(Err(HostError::KillSwitch(refusal.into()))))
+        bail!("this node does not manage its machine: run `hopmesh exit use none`")
     }
 }

@@ -22,50 +22,36 @@ impl Accounts {
 
     /// The ID of the group `name`.
     pub fn group_id(&self, name: &str) -> Option<u32> {
-        groups(&self.group).find(|group| group.name == name).map(|group| group.id)
+        entries(&self.group).find(|group| group.name == name).map(|group| group.id)
     }
 
-    /// All names of user `uid`.
+    /// All names of user `uid`. Several names may share a UID.
     pub fn names_of(&self, uid: u32) -> Vec<&str> {
-        user_names(&self.passwd, uid).collect()
+        let users = entries(&self.passwd).filter(|user| user.id == uid && !user.name.is_empty());
+        users.map(|user| user.name).collect()
     }
 
     /// The IDs of the groups that list any user name of `uid` as a member.
     pub fn groups_of(&self, uid: u32) -> Vec<u32> {
         let names = self.names_of(uid);
-        groups(&self.group)
-            .filter(|group| group.members.split(',').any(|member| names.contains(&member)))
-            .map(|group| group.id)
-            .collect()
+        let has_user = |group: &Entry<'_>| group.members.split(',').any(|member| names.contains(&member));
+        entries(&self.group).filter(has_user).map(|group| group.id).collect()
     }
 }
 
-struct Group<'a> {
+/// A user or a group.
+struct Entry<'a> {
     name: &'a str,
     id: u32,
+    /// Only meaningful for a group.
     members: &'a str,
 }
 
-/// Parses lines of the form `name:password:id:member,member`. Skips all others.
-fn groups(text: &str) -> impl Iterator<Item = Group<'_>> {
+/// Parses lines that begin like `name:password:id:member,member`. Skips all others.
+fn entries(text: &str) -> impl Iterator<Item = Entry<'_>> {
     text.lines().filter_map(|line| {
-        let mut fields = line.split(':');
-        let name = fields.next()?;
-        let _password = fields.next()?;
-        let id = fields.next()?;
-        let members = fields.next()?;
-        Some(Group { name, id: id.parse().ok()?, members })
-    })
-}
-
-/// The names of user `uid`, from lines of the form `name:password:uid:…`. Several names may share a UID.
-fn user_names(text: &str, uid: u32) -> impl Iterator<Item = &str> {
-    text.lines().filter_map(move |line| {
-        let mut fields = line.split(':');
-        let name = fields.next()?;
-        let _password = fields.next()?;
-        let id = fields.next()?;
-        (!name.is_empty() && id.parse() == Ok(uid)).then_some(name)
+        let [name, _password, id, members, ..] = line.split(':').collect::<Vec<_>>()[..] else { return None };
+        Some(Entry { name, id: id.parse().ok()?, members })
     })
 }
 

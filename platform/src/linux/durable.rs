@@ -35,6 +35,12 @@ pub fn write(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     replacement.commit().map(drop)
 }
 
+/// Writes a file of the system's configuration, which all users may read, and creates its directory if necessary.
+pub(super) fn install(path: &Path, text: &str) -> io::Result<()> {
+    create_directory(directory_of(path), 0o755)?;
+    write(path, text.as_bytes(), PUBLIC)
+}
+
 /// The next content of a file, for callers that need more than [`write()`]. Dropping it leaves the file as it was.
 #[derive(Debug)]
 pub struct Replacement {

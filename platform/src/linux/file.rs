@@ -1,9 +1,9 @@
 //! Owners, permissions and disk space of files, and files in memory.
 
-use std::fs::{self, File, Metadata, Permissions};
+use std::fs::{self, DirBuilder, File, Metadata, Permissions};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, lchown};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, lchown};
 use std::path::Path;
 
 use rustix::fs::{Access, FallocateFlags, MemfdFlags, OFlags, access, fallocate, memfd_create};
@@ -53,6 +53,22 @@ pub fn is_on_read_only_disk(path: &Path) -> bool {
 /// The system's.
 pub fn make_directory_private(path: &Path) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(0o700))
+}
+
+/// Creates a private file, and opens it for writing.
+///
+/// # Errors
+/// If it exists, or any other system error.
+pub fn create_private(path: &Path) -> io::Result<File> {
+    File::options().write(true).create_new(true).mode(PRIVATE).open(path)
+}
+
+/// Creates a private directory.
+///
+/// # Errors
+/// If it exists, or any other system error.
+pub fn create_private_directory(path: &Path) -> io::Result<()> {
+    DirBuilder::new().mode(0o700).create(path)
 }
 
 /// Makes root the owner of a file. Does not follow a link.

@@ -1,14 +1,12 @@
 //! Information about the machine for `doctor` and `bug-report`: processes, sockets, interfaces, disk and clock. Never
 //! changes anything.
 
-use std::fs::{self, File};
-use std::io;
 use std::mem::MaybeUninit;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use super::netlink::Netlink;
-use super::tun::DEVICE;
 use nix::libc;
 use rustix::fs::statvfs;
 use rustix::net::sockopt::socket_peercred;
@@ -19,32 +17,11 @@ const OPEN_FILES_MAX: usize = 4096;
 /// Maximum number of processes, and of sockets of one protocol, to check.
 const LISTED_MAX: usize = 65_536;
 
-/// The error when the TUN device is opened, or `None` if that works.
-#[must_use]
-pub fn tun_obstacle() -> Option<io::Error> {
-    File::options().read(true).write(true).open(DEVICE).err()
-}
-
 /// The process that listens on a unix socket, and its user id. `None` if there is none, or if we lack permission.
 #[must_use]
 pub fn listener(socket: &Path) -> Option<(u32, u32)> {
     let credentials = socket_peercred(UnixStream::connect(socket).ok()?).ok()?;
     Some((u32::try_from(credentials.pid.as_raw_nonzero().get()).ok()?, credentials.uid.as_raw()))
-}
-
-/// The effective capabilities of a process, one bit each.
-#[must_use]
-pub fn capabilities(pid: u32) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("CapEff:"))?;
-    u64::from_str_radix(line.trim(), 16).ok()
-}
-
-/// The executable of a process. If the file was replaced, the kernel appends ` (deleted)`. `None` if we lack
-/// permission.
-#[must_use]
-pub fn executable(pid: u32) -> Option<PathBuf> {
-    fs::read_link(format!("/proc/{pid}/exe")).ok()
 }
 
 /// The inodes of the UDP sockets that are bound to `port`, in both families.
@@ -118,22 +95,6 @@ pub fn is_clock_synchronised() -> Option<bool> {
     (result >= 0).then_some(result != libc::TIME_ERROR && state.status & libc::STA_UNSYNC == 0)
 }
 
-/// The tables of legacy iptables, which `nft` does not show. `None` if we lack permission.
-#[must_use]
-pub fn legacy_firewall_tables() -> Option<Vec<String>> {
-    let mut tables = Vec::new();
-    for file in ["/proc/net/ip_tables_names", "/proc/net/ip6_tables_names"] {
-        match fs::read_to_string(file) {
-            Ok(text) => tables.extend(text.lines().map(str::to_owned)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(_) => return None,
-        }
-    }
-    tables.sort();
-    tables.dedup();
-    Some(tables)
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::UdpSocket;
@@ -158,8 +119,6 @@ mod tests {
     #[test]
     fn reads_information_about_the_own_process() {
         let own = std::process::id();
-        assert!(capabilities(own).is_some());
-        assert_eq!(executable(own), std::env::current_exe().ok());
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("socket");
         assert_eq!(listener(&path), None);

@@ -3,14 +3,13 @@
 //! A daemon locks the lock file exclusively, and the directory in shared mode. If a full or read-only disk has no lock
 //! file, it locks the directory exclusively instead.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{File, OpenOptions, TryLockError};
 use std::io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
 use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 
@@ -70,22 +69,20 @@ impl StateLock {
                 Some(file) => (file, false),
                 None => (whole.try_clone().map_err(os)?, true),
             };
-            let locked = match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-                Ok(()) if !is_directory => share(&whole),
-                locked => locked,
+            let is_taken = match file.try_lock() {
+                // Other errors do not count: some network file systems cannot lock directories.
+                Ok(()) => !is_directory && matches!(whole.try_lock_shared(), Err(TryLockError::WouldBlock)),
+                Err(TryLockError::WouldBlock) => true,
+                Err(TryLockError::Error(error)) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(TryLockError::Error(error)) => return Err(os(error)),
             };
-            match locked {
-                Ok(()) => {}
-                Err(Errno::WOULDBLOCK) => {
-                    let pid = read_pid(&mut file);
-                    if pid.is_some_and(is_running) || clock::now() >= deadline {
-                        return Err(LockError::AlreadyRunning { pid });
-                    }
-                    std::thread::sleep(RETRY_INTERVAL);
-                    continue;
+            if is_taken {
+                let pid = read_pid(&mut file);
+                if pid.is_some_and(is_running) || clock::now() >= deadline {
+                    return Err(LockError::AlreadyRunning { pid });
                 }
-                Err(Errno::INTR) => continue,
-                Err(error) => return Err(os(error.into())),
+                std::thread::sleep(RETRY_INTERVAL);
+                continue;
             }
             // A node that leaves its network removes the lock file while it holds the lock. A lock on a file that is
             // no longer in the directory protects nothing, so try again.
@@ -115,19 +112,9 @@ fn open(path: &Path) -> io::Result<Option<File>> {
     }
 }
 
-/// Fails only if another daemon has locked the directory: some network file systems cannot lock directories.
-fn share(directory: &File) -> Result<(), Errno> {
-    match flock(directory, FlockOperation::NonBlockingLockShared) {
-        Err(Errno::WOULDBLOCK) => Err(Errno::WOULDBLOCK),
-        Ok(()) | Err(_) => Ok(()),
-    }
-}
-
 fn is_running(pid: u32) -> bool {
-    i32::try_from(pid)
-        .ok()
-        .and_then(Pid::from_raw)
-        .is_some_and(|pid| test_kill_process(pid) != Err(Errno::SRCH))
+    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
+    pid.is_some_and(|pid| test_kill_process(pid) != Err(Errno::SRCH))
 }
 
 fn is_same_file(file: &File, path: &Path) -> bool {

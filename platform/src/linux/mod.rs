@@ -1,22 +1,19 @@
 //! The platform on Linux. `lib.rs` groups these modules by their purpose.
 
 pub mod accounts;
-pub mod child;
+mod changes;
 pub mod clock;
-pub mod connections;
 pub mod descriptor_store;
 pub mod descriptors;
 pub mod dns;
 pub mod doctor;
 pub mod durable;
 pub mod entropy;
-mod epoll;
 pub mod file;
-pub mod forwarding;
+mod forwarding;
 pub mod inspect;
 mod kill_switch;
 pub mod lock;
-pub mod loopback;
 pub mod mark;
 pub mod multicast;
 pub mod netlink;
@@ -24,10 +21,7 @@ mod nftables;
 pub mod notify;
 pub mod paths;
 pub mod poll;
-pub mod priority;
-pub mod private;
 pub mod process;
-pub mod program;
 pub mod proxy;
 mod reconciler;
 pub mod resolver;
@@ -38,10 +32,8 @@ pub mod stream;
 pub mod subprocess;
 pub mod systemd;
 pub mod terminal;
-pub mod timer;
 pub mod tun;
 pub mod udp;
 pub mod vwire;
-mod watch;
 
 pub use reconciler::system_host;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::task::{Context, Poll};
 
 use socket2::{Domain, InterfaceIndexOrAddress, Protocol, SockRef, Socket, Type};
@@ -52,17 +52,11 @@ pub struct Multicast {
 #[derive(Debug)]
 struct Joined {
     name: String,
-    v4: io::Result<UdpSocket>,
-    v6: io::Result<UdpSocket>,
+    /// For IPv4 and IPv6.
+    sockets: [io::Result<UdpSocket>; 2],
 }
 
 impl Multicast {
-    /// Creates a membership without interfaces.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
     /// Joins the group on these interfaces, up to [`INTERFACES_MAX`], and leaves it on all others. Must be called in
     /// a tokio runtime, at the start and whenever links or addresses change. If joining fails in one family, the next
     /// call tries again: a new interface often has no address yet. Returns the interfaces on which neither family
@@ -74,14 +68,16 @@ impl Multicast {
         });
         let mut failed = Vec::new();
         for interface in wanted {
-            let joined = self.joined.entry(interface.index).or_insert_with(|| Joined::none(&interface.name));
-            if joined.v4.is_err() {
-                joined.v4 = open_v4(interface);
+            let joined = self.joined.entry(interface.index).or_insert_with(|| Joined {
+                name: interface.name.clone(),
+                sockets: std::array::from_fn(|_| Err(io::ErrorKind::NotConnected.into())),
+            });
+            for (socket, group) in joined.sockets.iter_mut().zip(groups(interface.index)) {
+                if socket.is_err() {
+                    *socket = open_member(interface, group);
+                }
             }
-            if joined.v6.is_err() {
-                joined.v6 = open_v6(interface);
-            }
-            if let Joined { v4: Err(error), v6: Err(_), .. } = joined {
+            if let [Err(error), Err(_)] = &joined.sockets {
                 let error = error.raw_os_error().map_or(error.kind().into(), io::Error::from_raw_os_error);
                 failed.push((interface.clone(), error));
             }
@@ -91,11 +87,8 @@ impl Multicast {
 
     /// The interfaces on which the group is joined in at least one family, with their index.
     pub fn interfaces(&self) -> impl Iterator<Item = (u32, &str)> {
-        let works = |joined: &Joined| joined.v4.is_ok() || joined.v6.is_ok();
-        self.joined
-            .iter()
-            .filter(move |(_, joined)| works(joined))
-            .map(|(i, joined)| (*i, joined.name.as_str()))
+        let working = self.joined.iter().filter(|(_, joined)| joined.sockets.iter().any(Result::is_ok));
+        working.map(|(index, joined)| (*index, joined.name.as_str()))
     }
 
     /// Sends a datagram to the group on every interface, in both families. Returns how many were sent. Single
@@ -103,9 +96,7 @@ impl Multicast {
     pub fn send(&self, bytes: &[u8]) -> usize {
         let mut sent = 0;
         for (index, joined) in &self.joined {
-            let v4 = SocketAddr::from((GROUP_V4, PORT));
-            let v6 = SocketAddr::V6(SocketAddrV6::new(GROUP_V6, PORT, 0, *index));
-            for (socket, group) in [(&joined.v4, v4), (&joined.v6, v6)] {
+            for (socket, group) in joined.sockets.iter().zip(groups(*index)) {
                 let Ok(socket) = socket else { continue };
                 // Do not use tokio's method: it waits for a notification that a new socket is writable, but an idle
                 // socket always is.
@@ -124,7 +115,7 @@ impl Multicast {
     fn poll(&mut self, context: &mut Context<'_>, buffer: &mut [u8]) -> Poll<ReceivedBeacon> {
         let behind = self.joined.range(self.first..);
         for (&interface, joined) in behind.chain(self.joined.range(..self.first)) {
-            for socket in [&joined.v4, &joined.v6].into_iter().flatten() {
+            for socket in joined.sockets.iter().flatten() {
                 if let Poll::Ready((length, from)) = poll_one(socket, context, buffer) {
                     self.first = interface.wrapping_add(1);
                     return Poll::Ready(ReceivedBeacon { from, interface, length });
@@ -144,15 +135,13 @@ impl MulticastClient {
     /// Opens sockets on these interfaces, up to [`INTERFACES_MAX`]. Skips those that fail.
     #[must_use]
     pub fn new(interfaces: &[Interface]) -> Self {
-        let open = |interface: &Interface| {
-            let v6 = SocketAddr::V6(SocketAddrV6::new(GROUP_V6, PORT, 0, interface.index));
-            [
-                (SocketAddr::from((GROUP_V4, PORT)), Ipv4Addr::UNSPECIFIED.into()),
-                (v6, Ipv6Addr::UNSPECIFIED.into()),
-            ]
-            .map(|(group, any)| open_client(interface, group, any).map(|socket| (socket, group)))
-        };
-        Self(interfaces.iter().take(INTERFACES_MAX).flat_map(open).filter_map(io::Result::ok).collect())
+        let mut sockets = vec![];
+        for interface in interfaces.iter().take(INTERFACES_MAX) {
+            for group in groups(interface.index) {
+                sockets.extend(open_client(interface, group).map(|socket| (socket, group)));
+            }
+        }
+        Self(sockets)
     }
 
     /// Whether no socket could be opened.
@@ -173,29 +162,6 @@ impl MulticastClient {
     }
 }
 
-fn open_client(interface: &Interface, group: SocketAddr, any: IpAddr) -> io::Result<std::net::UdpSocket> {
-    let socket = Socket::new(Domain::for_address(group), Type::DGRAM, Some(Protocol::UDP))?;
-    mark(&socket)?;
-    socket.set_nonblocking(true)?;
-    socket.bind_device(Some(interface.name.as_bytes()))?;
-    if group.is_ipv4() {
-        socket.set_multicast_ttl_v4(TTL)?;
-    } else {
-        socket.set_only_v6(true)?;
-        socket.set_multicast_if_v6(interface.index)?;
-        socket.set_multicast_hops_v6(TTL)?;
-    }
-    socket.bind(&SocketAddr::new(any, 0).into())?;
-    Ok(socket.into())
-}
-
-impl Joined {
-    fn none(name: &str) -> Self {
-        let unopened = || Err(io::ErrorKind::NotConnected.into());
-        Self { name: name.to_owned(), v4: unopened(), v6: unopened() }
-    }
-}
-
 /// Skips pending socket errors, so that the waker is registered in the end.
 fn poll_one(socket: &UdpSocket, context: &mut Context<'_>, buffer: &mut [u8]) -> Poll<(usize, SocketAddr)> {
     /// Maximum number of consecutive errors to skip: one if the device is gone, and some in reserve.
@@ -212,32 +178,46 @@ fn poll_one(socket: &UdpSocket, context: &mut Context<'_>, buffer: &mut [u8]) ->
     Poll::Pending
 }
 
-fn open_v4(interface: &Interface) -> io::Result<UdpSocket> {
-    let socket = Socket::new(Domain::IPV4, Type::DGRAM, Some(Protocol::UDP))?;
-    // Bind to the group's address, so that the socket receives only datagrams to the group.
-    prepare(&socket, interface, SocketAddr::V4(SocketAddrV4::new(GROUP_V4, PORT)))?;
-    let index = InterfaceIndexOrAddress::Index(interface.index);
-    socket.join_multicast_v4_n(&GROUP_V4, &index)?;
-    socket.set_multicast_ttl_v4(TTL)?;
-    UdpSocket::from_std(socket.into())
+/// The addresses of both groups on an interface.
+fn groups(interface: u32) -> [SocketAddr; 2] {
+    [(GROUP_V4, PORT).into(), SocketAddrV6::new(GROUP_V6, PORT, 0, interface).into()]
 }
 
-fn open_v6(interface: &Interface) -> io::Result<UdpSocket> {
-    let socket = Socket::new(Domain::IPV6, Type::DGRAM, Some(Protocol::UDP))?;
-    socket.set_only_v6(true)?;
-    prepare(&socket, interface, SocketAddr::V6(SocketAddrV6::new(GROUP_V6, PORT, 0, interface.index)))?;
-    socket.join_multicast_v6(&GROUP_V6, interface.index)?;
-    socket.set_multicast_if_v6(interface.index)?;
-    socket.set_multicast_hops_v6(TTL)?;
-    UdpSocket::from_std(socket.into())
-}
-
-/// Binds a socket to the group and the device. With address reuse, each program receives its own copy of a multicast
-/// datagram. Binding to a device needs no privilege since Linux 5.7.
-fn prepare(socket: &Socket, interface: &Interface, group: SocketAddr) -> io::Result<()> {
-    mark(socket)?;
-    socket.set_nonblocking(true)?;
+fn open_member(interface: &Interface, group: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = open(interface, group)?;
+    // With address reuse, each program receives its own copy of a multicast datagram.
     socket.set_reuse_address(true)?;
+    // Bind to the group's address, so that the socket receives only datagrams to the group.
+    socket.bind(&group.into())?;
+    match group.ip() {
+        IpAddr::V4(ip) => {
+            socket.join_multicast_v4_n(&ip, &InterfaceIndexOrAddress::Index(interface.index))?
+        }
+        IpAddr::V6(ip) => socket.join_multicast_v6(&ip, interface.index)?,
+    }
+    UdpSocket::from_std(socket.into())
+}
+
+fn open_client(interface: &Interface, group: SocketAddr) -> io::Result<std::net::UdpSocket> {
+    let socket = open(interface, group)?;
+    let any: IpAddr =
+        if group.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    socket.bind(&SocketAddr::new(any, 0).into())?;
+    Ok(socket.into())
+}
+
+/// A socket that sends to `group` through this interface only. Binding to a device needs no privilege since Linux 5.7.
+fn open(interface: &Interface, group: SocketAddr) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(group), Type::DGRAM, Some(Protocol::UDP))?;
+    mark(&socket)?;
+    socket.set_nonblocking(true)?;
     socket.bind_device(Some(interface.name.as_bytes()))?;
-    socket.bind(&group.into())
+    if group.is_ipv4() {
+        socket.set_multicast_ttl_v4(TTL)?;
+    } else {
+        socket.set_only_v6(true)?;
+        socket.set_multicast_if_v6(interface.index)?;
+        socket.set_multicast_hops_v6(TTL)?;
+    }
+    Ok(socket)
 }

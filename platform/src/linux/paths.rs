@@ -1,9 +1,10 @@
 //! The paths of a network's files on this machine. The command line and the daemon both use them, so that they agree.
 
+use std::io;
 use std::io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
 use std::path::{Path, PathBuf};
 
-use super::socket::{Socket, SocketError};
+use super::socket::Socket;
 use super::spare;
 
 /// The network that a command uses if none is named.
@@ -59,9 +60,9 @@ impl Paths {
     ///
     /// # Errors
     /// Like [`Socket::bind`].
-    pub fn bind(&mut self) -> Result<Socket, SocketError> {
+    pub fn bind(&mut self) -> io::Result<Socket> {
         let bound = Socket::bind(&self.socket);
-        if let Err(SocketError::Os { error, .. }) = &bound
+        if let Err(error) = &bound
             && matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem)
             && self.socket.starts_with(&self.state_dir)
             && let Ok(spare) = spare::create(&self.state_dir)

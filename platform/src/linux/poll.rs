@@ -1,4 +1,5 @@
-//! Lets a worker wait until its device or a UDP socket is readable, a [`Wake`] is triggered, or a timeout has passed.
+//! Lets a worker wait until its device or a UDP socket is readable, a [`Wake`] is triggered, or a timeout has passed; and
+//! the control thread until a [`Timer`] expires.
 //!
 //! [`Udp`] maintains the set of its sockets, because another thread opens and closes spare ones. A [`Poll`] adds the
 //! device and the wake to that set. Each round takes one system call, whose cost depends on the number of ready
@@ -6,18 +7,27 @@
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use rustix::event::{EventfdFlags, eventfd};
+use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
+use rustix::event::{EventfdFlags, Timespec, eventfd};
+use rustix::io::Errno;
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime,
+};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use wire::SocketId;
 
-use super::epoll::{Epoll, Events, Token};
+use super::clock;
 use super::udp::{Family, Lane, SPARES_MAX, Udp};
 use super::vwire::DeviceSet;
 
 /// Space for the device, vwires, the wake, the main and test sockets in both families, and [`SPARES_MAX`] spares, so that one
 /// wait can report them all.
 const EVENTS_MAX: usize = SPARES_MAX + 7;
+/// A [`Timer`] is late by this time, so that deadlines that are close together share a wake-up.
+const TIMER_SLACK: Duration = Duration::from_micros(500);
 
 /// Ends another thread's wait. If that thread is awake, its next wait ends at once. Several wakes count as one.
 #[derive(Debug)]
@@ -76,7 +86,7 @@ pub struct Poll<'a> {
     device: Option<Readiness<'a>>,
     epoll: &'a Epoll,
     wake: &'a Wake,
-    events: Events,
+    events: Vec<Event>,
     sockets: Vec<(SocketId, Family)>,
 }
 
@@ -86,7 +96,7 @@ impl<'a> Poll<'a> {
     /// # Errors
     /// When the kernel has no memory for it.
     pub fn new(device: Option<Readiness<'a>>, udp: &'a Udp, wake: &'a Wake) -> io::Result<Self> {
-        Self::on(udp.epoll(), device, wake)
+        Self::on(&udp.epoll, device, wake)
     }
 
     /// Like [`Poll::new`], for the thread of an additional lane.
@@ -94,11 +104,11 @@ impl<'a> Poll<'a> {
     /// # Errors
     /// When the kernel has no memory for it.
     pub fn new_on_lane(device: Readiness<'a>, lane: &'a Lane, wake: &'a Wake) -> io::Result<Self> {
-        Self::on(lane.epoll(), Some(device), wake)
+        Self::on(&lane.epoll, Some(device), wake)
     }
 
     fn on(epoll: &'a Epoll, device: Option<Readiness<'a>>, wake: &'a Wake) -> io::Result<Self> {
-        let events = Events::with_room_for(EVENTS_MAX);
+        let events = vec![Event { flags: EventFlags::empty(), data: EventData::new_u64(0) }; EVENTS_MAX];
         let sockets = Vec::with_capacity(EVENTS_MAX);
         let poll = Self { device, epoll, wake, events, sockets };
         poll.epoll.add(&wake.event, Token::Wake)?;
@@ -121,15 +131,22 @@ impl<'a> Poll<'a> {
     /// # Errors
     /// Any error of the kernel. A signal is not an error: it ends the wait with nothing ready.
     pub fn wait(&mut self, timeout: Option<Duration>) -> io::Result<Ready<'_>> {
+        // If the timeout is too long for the kernel, wait without one.
+        let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
+        let count = match epoll::wait(&self.epoll.0, &mut *self.events, timeout.as_ref()) {
+            Err(Errno::INTR) => 0,
+            count => count?,
+        };
         let mut ready = Ready::default();
-        let sockets = &mut self.sockets;
-        sockets.clear();
-        self.epoll.wait(&mut self.events, timeout, |token| match token {
-            Token::Device => ready.device = true,
-            Token::Vwires => ready.vwires = true,
-            Token::Wake => ready.wake = true,
-            Token::Udp(socket, family) => sockets.push((socket, family)),
-        })?;
+        self.sockets.clear();
+        for &Event { data, .. } in &self.events[..count] {
+            match Token::from_u64(data.u64()) {
+                Token::Device => ready.device = true,
+                Token::Vwires => ready.vwires = true,
+                Token::Wake => ready.wake = true,
+                Token::Udp(socket, family) => self.sockets.push((socket, family)),
+            }
+        }
         if ready.wake {
             self.wake.clear();
         }
@@ -144,6 +161,118 @@ impl Drop for Poll<'_> {
             self.epoll.remove(device);
         }
     }
+}
+
+/// A timer of the current tokio runtime that wakes its thread once (timerfd_create(2)). Tokio's timer wakes it at each
+/// level of its wheel, so twice in a sleep of one second. Wake-ups are most of an idle node's CPU time.
+#[derive(Debug)]
+pub struct Timer(AsyncFd<OwnedFd>);
+
+impl Timer {
+    /// Creates a timer. Fails if the process has no free descriptors.
+    pub fn new() -> io::Result<Self> {
+        let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
+        Ok(Self(register(timerfd_create(TimerfdClockId::Monotonic, flags)?)?))
+    }
+
+    /// Waits until `deadline`. Cancel-safe.
+    pub async fn sleep_until(&mut self, deadline: Instant) {
+        let wait = deadline.saturating_duration_since(clock::now());
+        // Even a deadline in the past must let the other tasks of the runtime run, which tokio's timer ensures.
+        if wait.is_zero() || self.sleep(wait + TIMER_SLACK).await.is_err() {
+            tokio::time::sleep_until(deadline.into()).await;
+        }
+    }
+
+    async fn sleep(&self, time: Duration) -> io::Result<usize> {
+        let it_value = time.try_into().map_err(io::Error::other)?;
+        let once = Itimerspec { it_value, it_interval: Timespec::default() };
+        // This also discards an expiry that a cancelled call has not read.
+        timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &once)?;
+        self.0.async_io(Interest::READABLE, |timer| Ok(rustix::io::read(timer, &mut [0; 8])?)).await
+    }
+}
+
+/// The source that is readable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Token {
+    /// The queue of the node's device.
+    Device,
+    /// The `Wake` of the sleeping thread.
+    Wake,
+    /// The set with the devices of vwires.
+    Vwires,
+    /// One of the UDP sockets.
+    Udp(SocketId, Family),
+}
+
+/// Larger than any value that a socket's id and family bit can have.
+const DEVICE: u64 = 1 << 32;
+const WAKE: u64 = 2 << 32;
+const VWIRES: u64 = 3 << 32;
+
+impl Token {
+    fn to_u64(self) -> u64 {
+        match self {
+            Self::Device => DEVICE,
+            Self::Wake => WAKE,
+            Self::Vwires => VWIRES,
+            Self::Udp(SocketId(id), family) => u64::from(id) << 1 | u64::from(family == Family::V6),
+        }
+    }
+
+    fn from_u64(data: u64) -> Self {
+        match data {
+            DEVICE => Self::Device,
+            WAKE => Self::Wake,
+            VWIRES => Self::Vwires,
+            udp => {
+                let id = u16::try_from(udp >> 1).expect("only what `to_u64` gave is in a set");
+                Self::Udp(SocketId(id), if udp & 1 == 1 { Family::V6 } else { Family::V4 })
+            }
+        }
+    }
+}
+
+/// A set of descriptors that reports which of them are readable. The cost depends on the number of ready descriptors,
+/// not on the size of the set.
+///
+/// The set is level-triggered: it reports a descriptor again until all its data has been read. Any thread can add and
+/// remove descriptors, even while another thread sleeps on the set. The set never owns its descriptors, and a report
+/// only means that a read is worth a try.
+#[derive(Debug)]
+pub(super) struct Epoll(OwnedFd);
+
+impl Epoll {
+    /// Creates an empty set. Fails if the process has no free descriptors.
+    pub(super) fn new() -> io::Result<Self> {
+        Ok(Self(epoll::create(CreateFlags::CLOEXEC)?))
+    }
+
+    /// Adds `source`, and wakes a thread that sleeps on the set if it is readable. Fails if `source` is in the set
+    /// already, or if the kernel has no memory for it.
+    pub(super) fn add(&self, source: impl AsFd, token: Token) -> io::Result<()> {
+        Ok(epoll::add(&self.0, source, EventData::new_u64(token.to_u64()), EventFlags::IN)?)
+    }
+
+    /// Removes `source` from the set, if it is there.
+    pub(super) fn remove(&self, source: impl AsFd) {
+        let _absent = epoll::delete(&self.0, source);
+    }
+
+    /// Waits in the current tokio runtime until a descriptor is ready. Cancel-safe.
+    pub(super) async fn readable(&self) -> io::Result<()> {
+        // Tokio reports only changes, so register a copy each time: that also reports data that is already waiting.
+        register(self.0.try_clone()?)?.readable().await.map(drop)
+    }
+}
+
+/// Lets the current tokio runtime wait until a descriptor is readable.
+#[expect(unsafe_code, reason = "tokio asks that the descriptor stays open while it is registered")]
+pub(super) fn register(descriptor: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
+    // SAFETY: the `AsyncFd` owns the descriptor from here on, and an `OwnedFd` refers to the same open file until it is
+    // dropped.
+    Ok(unsafe { AsyncFd::register_with_interest(descriptor, Interest::READABLE) }?)
 }
 
 #[cfg(test)]

@@ -1,14 +1,25 @@
-//! The daemon's own process and machine: host name, user, memory protection and descriptor limit.
+//! This process: its user, its limits and its priority, and the other programs of Hopmesh that it runs.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
 
-use rustix::process::{
-    DumpableBehavior, Resource, Rlimit, geteuid, getrlimit, set_dumpable_behavior, setrlimit,
+use nix::libc::{
+    SCHED_OTHER, SCHED_RESET_ON_FORK, SCHED_RR, sched_getscheduler, sched_param, sched_setscheduler,
 };
+use rustix::process::{DumpableBehavior, Resource, Rlimit, Signal};
+use rustix::process::{
+    geteuid, getrlimit, set_dumpable_behavior, set_parent_process_death_signal, setrlimit,
+};
+use rustix::time::{ClockId, clock_gettime};
 
+use super::systemd::AFTER_SERVICE;
+
+/// Packages install programs here that should not be on the PATH.
+pub const LIBEXEC: &str = "/usr/libexec/hopmesh";
 /// The file that contains the machine's name.
 const HOSTNAME: &str = "/proc/sys/kernel/hostname";
 /// The number of descriptors that we want. Wires can use half of them.
@@ -83,6 +94,87 @@ pub fn raise_descriptor_limit() {
         // If this fails, the old limit remains.
         let _refused = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit });
     }
+}
+
+/// Lets this process allocate at most `bytes`, and end without a core file if it needs more.
+///
+/// # Errors
+/// The system's, with the name of the limit.
+pub fn limit_memory(bytes: u64) -> io::Result<()> {
+    limit(Resource::Core, 0)?;
+    limit(Resource::Data, bytes)
+}
+
+/// Ends this process after it has used `seconds` of further CPU time. The kernel counts whole seconds, so the time that
+/// is already used is rounded up.
+///
+/// # Errors
+/// The system's, with the name of the limit.
+pub fn limit_further_cpu(seconds: u64) -> io::Result<()> {
+    let used_s = clock_gettime(ClockId::ProcessCPUTime).tv_sec.unsigned_abs() + 1;
+    limit(Resource::Cpu, used_s + seconds)
+}
+
+fn limit(resource: Resource, value: u64) -> io::Result<()> {
+    let limit = Rlimit { current: Some(value), ..getrlimit(resource) };
+    setrlimit(resource, limit)
+        .map_err(|error| io::Error::other(format!("cannot limit {resource:?}: {error}")))
+}
+
+/// Gives the calling thread the lowest real-time priority, or the normal one (sched(7)). Its children do not inherit it.
+///
+/// Nothing changes if the thread has neither `CAP_SYS_NICE` nor an `RLIMIT_RTPRIO`, or if the administrator has chosen
+/// another policy.
+#[expect(unsafe_code, reason = "neither rustix nor nix wraps these calls")]
+pub fn set_realtime(is_realtime: bool) {
+    let [normal, realtime] = [SCHED_OTHER, SCHED_RR].map(|policy| policy | SCHED_RESET_ON_FORK);
+    let parameters = sched_param { sched_priority: is_realtime.into() };
+    // SAFETY: the calls only read `parameters`, which outlives them.
+    unsafe {
+        if [SCHED_OTHER, normal, realtime].contains(&sched_getscheduler(0)) {
+            sched_setscheduler(0, if is_realtime { realtime } else { normal }, &raw const parameters);
+        }
+    }
+}
+
+/// A command that runs this program. It still works after an upgrade has replaced the program's file.
+#[must_use]
+pub fn this_program() -> tokio::process::Command {
+    tokio::process::Command::new("/proc/self/exe")
+}
+
+/// The path of the daemon that belongs to the command `hopmesh` at this path.
+#[must_use]
+pub fn daemon_beside(command: &Path) -> PathBuf {
+    command.with_file_name("hopmeshd")
+}
+
+/// Whether there is an executable file at `path`.
+#[must_use]
+pub fn is_executable(path: &Path) -> bool {
+    path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
+}
+
+/// Replaces this process with `program`, which keeps its ID, environment and inherited descriptors. Returns only if the
+/// program cannot be run.
+#[must_use]
+pub fn replace_process(program: &Path, arguments: &[OsString]) -> io::Error {
+    Command::new(program).args(arguments).exec()
+}
+
+/// Runs `program` for a part of this process's work, without a time limit, and collects its standard output. It shares
+/// standard input and standard error with this process, and gets SIGTERM if this process ends first.
+///
+/// # Errors
+/// If the program cannot be run.
+#[expect(unsafe_code, reason = "only the child can ask for a signal at the end of its parent")]
+pub fn delegate(program: &Path, arguments: &[OsString]) -> io::Result<Output> {
+    let mut command = Command::new(program);
+    // The variable describes how systemd has started this process, and not the child.
+    command.args(arguments).env_remove(AFTER_SERVICE).stdin(Stdio::inherit()).stderr(Stdio::inherit());
+    // SAFETY: the closure makes one system call. It neither allocates nor locks, so it may run between fork and exec.
+    unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::TERM))?)) };
+    command.output()
 }
 
 #[cfg(test)]

@@ -25,11 +25,19 @@ const KEEPALIVE_RETRIES: u32 = 4;
 /// # Errors
 /// Any system error.
 pub fn listen(address: SocketAddr, interface: Option<&str>) -> io::Result<TcpListener> {
+    listen_with_backlog(address, interface, BACKLOG)
+}
+
+pub(super) fn listen_with_backlog(
+    address: SocketAddr,
+    interface: Option<&str>,
+    backlog: i32,
+) -> io::Result<TcpListener> {
     let socket = open(address, interface, Type::STREAM, Protocol::TCP)?;
     // Remaining connections of an earlier run must not block the port.
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
+    socket.listen(backlog)?;
     Ok(socket.into())
 }
 
@@ -96,7 +104,7 @@ pub enum Obstacle {
 /// The obstacle that an error of [`listen`] or [`receive`] means.
 #[must_use]
 pub fn obstacle(error: &io::Error) -> Obstacle {
-    match error.raw_os_error().map(Errno::from_raw_os_error) {
+    match Errno::from_io_error(error) {
         Some(Errno::ADDRINUSE) => Obstacle::InUse,
         Some(Errno::ACCESS) => Obstacle::NotPermitted,
         Some(Errno::AFNOSUPPORT) => Obstacle::NoFamily,

@@ -2,27 +2,31 @@
 
 mod dns;
 mod link;
-mod notices;
 mod upkeep;
 
-use std::error::Error;
+use std::future::pending;
+use std::io;
+use std::path::Path;
 
-use super::forwarding::{self, ForwardingError};
-use super::kill_switch::{self, KillSwitchError};
-use super::netlink::NetlinkError;
-use super::{clock, resolver};
+use anyhow::Result;
+
+use super::changes::Changes;
+use super::{clock, forwarding, kill_switch, resolver};
 use crate::host::{
-    BoxFuture, Host, HostError, HostState, HostStatus, Interface, Journal, KillSwitch, Routing,
+    Host, HostError, HostState, HostStatus, Interface, Journal, KillSwitch, Routing, async_trait,
 };
+use crate::underlay::NetworkChanges;
 use dns::HostDns;
 use link::Link;
-use notices::Notices;
 use upkeep::{Part, Upkeep};
+
+/// The host's resolver configuration, whichever program manages it.
+const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// The host that manages this machine. Changes nothing until it is given a state.
 #[must_use]
 pub fn system_host() -> Box<dyn Host> {
-    Box::<Reconciler>::default()
+    Box::new(Reconciler { can_forward_ipv6: forwarding::has_ipv6(), ..Reconciler::default() })
 }
 
 #[derive(Default)]
@@ -35,144 +39,117 @@ struct Reconciler {
     link: Option<Link>,
     routing_problem: Option<String>,
     dns: HostDns,
-    notices: Option<Notices>,
+    can_forward_ipv6: bool,
+    /// Notices that another program may have changed our settings. `None` before there is a link, or if the machine
+    /// cannot report them.
+    network_changes: Option<Changes>,
+    firewall_changes: Option<Changes>,
+    resolver_changes: Option<Changes>,
     /// The parts that the next repair checks.
     suspects: &'static [Part],
     upkeep: Upkeep,
 }
 
+#[async_trait]
 impl Host for Reconciler {
-    fn apply<'a>(
-        &'a mut self,
-        desired: &'a HostState,
-        journal: &'a dyn Journal,
-    ) -> BoxFuture<'a, Result<(), HostError>> {
-        Box::pin(async move {
-            let before = std::mem::replace(&mut self.desired, desired.clone());
-            let closed = self.apply_kill_switch().await;
-            let mut is_readdressed = false;
-            if let Some(interface) =
-                desired.interface.as_ref().filter(|_| desired.interface != before.interface)
-            {
-                is_readdressed = self
-                    .apply_interface(interface)
-                    .await
-                    .map_err(|error| HostError::Interface(error.into()))?;
-            }
-            if let Some(routing) =
-                desired.routing.as_ref().filter(|_| is_readdressed || desired.routing != before.routing)
-            {
-                self.apply_routing(routing, journal).await;
-            }
-            if desired.dns != before.dns {
-                self.dns.apply(desired.dns.clone(), journal).await;
-            }
-            closed.map_err(|error| HostError::KillSwitch(error.into()))
-        })
+    async fn apply(&mut self, desired: &HostState, journal: &dyn Journal) -> Result<(), HostError> {
+        let before = std::mem::replace(&mut self.desired, desired.clone());
+        let closed = self.apply_kill_switch().await;
+        let mut is_readdressed = false;
+        if let Some(interface) = desired.interface.as_ref().filter(|_| desired.interface != before.interface)
+        {
+            is_readdressed = self.apply_interface(interface).await.map_err(HostError::Interface)?;
+        }
+        let is_rerouted = is_readdressed || desired.routing != before.routing;
+        if is_rerouted && let Some(routing) = &desired.routing {
+            self.apply_routing(routing, journal).await;
+        }
+        if desired.dns != before.dns {
+            self.dns.apply(desired.dns.clone(), journal).await;
+        }
+        closed.map_err(HostError::KillSwitch)
     }
 
-    fn changed(&mut self) -> BoxFuture<'_, ()> {
-        Box::pin(async {
-            let Some(notices) = &mut self.notices else { return std::future::pending().await };
-            tokio::select! {
-                parts = notices.next() => self.suspects = parts,
-                () = self.dns.retry_due() => {}
-            }
-        })
+    async fn changed(&mut self) {
+        self.suspects = tokio::select! {
+            Ok(()) = next(&mut self.network_changes) => &[Part::Interface, Part::Routes, Part::Forwarding],
+            Ok(()) = next(&mut self.firewall_changes) => &[Part::Firewall],
+            Ok(()) = next(&mut self.resolver_changes) => &[Part::Resolver],
+            () = self.dns.retry_due() => self.suspects,
+        };
     }
 
-    fn repair<'a>(&'a mut self, journal: &'a dyn Journal) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            for part in std::mem::take(&mut self.suspects) {
-                if !self.upkeep.is_kept(*part, clock::now()) {
-                    continue;
-                }
-                match self.restore(*part, journal).await {
-                    Ok(false) => {}
-                    Ok(true) => {
-                        tracing::warn!(
-                            "another program changed {}: restored the original state",
-                            part.name()
-                        );
-                        self.upkeep.record_repair(*part, clock::now());
-                    }
-                    Err(error) => tracing::error!("cannot restore {}: {error}", part.name()),
-                }
+    async fn repair(&mut self, journal: &dyn Journal) {
+        for part in std::mem::take(&mut self.suspects) {
+            if self.upkeep.is_paused(*part, clock::now()) {
+                continue;
             }
-            self.dns.retry(journal).await;
-        })
+            match self.restore(*part, journal).await {
+                Ok(false) => {}
+                Ok(true) => {
+                    tracing::warn!("another program changed {}: restored the original state", part.name());
+                    self.upkeep.record_repair(*part, clock::now());
+                }
+                Err(error) => tracing::error!("cannot restore {}: {error}", part.name()),
+            }
+        }
+        self.dns.retry(journal).await;
+        self.dns.refresh_description();
+        self.can_forward_ipv6 = forwarding::has_ipv6();
     }
 
     fn status(&self) -> HostStatus {
         let link = self.link.as_ref();
-        let problems = [
-            link.and_then(Link::problem),
-            self.dns.problem(),
-            self.routing_problem.as_deref(),
-            self.kill_switch_problem.as_deref(),
-        ];
-        let problems = problems.into_iter().flatten().map(str::to_owned);
+        let problems = [&self.dns.problem, &self.routing_problem, &self.kill_switch_problem];
+        let problems = link.map(|link| &link.problem).into_iter().chain(problems).flatten().cloned();
         HostStatus {
-            mtu: link.map_or(0, Link::mtu),
-            is_ipv4_only: link.is_some_and(Link::is_ipv4_only),
-            can_forward_ipv6: forwarding::has_ipv6(),
-            redirects_ports: link.is_some_and(|link| link.forwarding().has_rules()),
+            mtu: link.map_or(0, |link| link.mtu),
+            is_ipv4_only: link.is_some_and(|link| link.is_ipv4_only),
+            can_forward_ipv6: self.can_forward_ipv6,
+            redirects_ports: link.is_some_and(|link| link.forwarding.has_rules()),
             sends_all_queries: self.dns.sends_all_queries(),
-            resolver: self.dns.describe(),
+            resolver: self.dns.description.clone(),
             problems: problems.chain(self.upkeep.problems(clock::now())).collect(),
         }
     }
 
-    fn undo<'a>(&'a mut self, is_restart: bool, journal: &'a dyn Journal) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            self.desired.dns = None;
-            self.dns.apply(None, journal).await;
-            if let (Some(link), Some(routing)) = (&mut self.link, self.desired.routing.take()) {
-                link.undo_routing(&routing, is_restart, journal).await;
-            }
-        })
+    async fn undo(&mut self, is_restart: bool, journal: &dyn Journal) {
+        self.desired.dns = None;
+        self.dns.apply(None, journal).await;
+        if let (Some(link), Some(routing)) = (&mut self.link, self.desired.routing.take()) {
+            link.undo_routing(&routing, is_restart, journal).await;
+        }
     }
 
-    fn recover<'a>(
-        &'a mut self,
-        is_restart: bool,
-        journal: &'a dyn Journal,
-    ) -> BoxFuture<'a, Vec<Result<&'static str, HostError>>> {
-        Box::pin(async move {
-            let names = resolver::restore(&resolver::System::default(), journal).await;
-            let routes = match is_restart {
-                true => forwarding::restore_rules(journal).await,
-                false => forwarding::restore(journal).await,
-            };
-            let outcomes = [
-                ("resolver configuration", names.map_err(Into::into)),
-                ("forwarding settings", routes.map_err(Into::into)),
-            ];
-            let outcomes = outcomes.map(|(part, outcome)| {
-                outcome.map(|had_changes| had_changes.then_some(part)).map_err(HostError::Recovery)
-            });
-            outcomes.into_iter().filter_map(Result::transpose).collect()
-        })
+    async fn recover(&mut self, is_restart: bool, journal: &dyn Journal) -> Vec<Result<&'static str>> {
+        let names = resolver::restore(&resolver::System::default(), journal).await;
+        let routes = forwarding::restore(journal, is_restart).await;
+        let outcomes = [("resolver configuration", names), ("forwarding settings", routes)];
+        let outcomes = outcomes.map(|(part, outcome)| outcome.map(|had_changes| had_changes.then_some(part)));
+        outcomes.into_iter().filter_map(Result::transpose).collect()
     }
 
-    fn close_kill_switch<'a>(&'a mut self, plan: &'a KillSwitch) -> BoxFuture<'a, Result<(), HostError>> {
-        Box::pin(async move {
-            kill_switch::close_again(plan).await.map_err(|error| HostError::KillSwitch(error.into()))
-        })
+    async fn close_kill_switch(&mut self, plan: &KillSwitch) -> Result<()> {
+        kill_switch::close_again(plan).await
     }
 
-    fn open_kill_switch<'a>(&'a mut self, name: &'a str) -> BoxFuture<'a, Result<(), HostError>> {
+    async fn open_kill_switch(&mut self, name: &str) -> Result<()> {
         self.desired.kill_switch = None;
         self.kill_switch = None;
         self.kill_switch_problem = None;
-        Box::pin(
-            async move { kill_switch::open(name).await.map_err(|error| HostError::KillSwitch(error.into())) },
-        )
+        kill_switch::open(name).await
+    }
+}
+
+async fn next(changes: &mut Option<Changes>) -> io::Result<()> {
+    match changes {
+        Some(changes) => changes.next().await,
+        None => pending().await,
     }
 }
 
 impl Reconciler {
-    async fn apply_kill_switch(&mut self) -> Result<(), KillSwitchError> {
+    async fn apply_kill_switch(&mut self) -> Result<()> {
         self.kill_switch_problem = None;
         let Some(plan) = &self.desired.kill_switch else { return Ok(()) };
         if self.kill_switch.as_ref() != Some(plan) {
@@ -186,12 +163,14 @@ impl Reconciler {
     }
 
     /// Returns whether the addresses have changed.
-    async fn apply_interface(&mut self, interface: &Interface) -> Result<bool, NetlinkError> {
+    async fn apply_interface(&mut self, interface: &Interface) -> Result<bool> {
         if let Some(link) = &mut self.link {
             return link.update(interface).await;
         }
         let link = self.link.insert(Link::label(interface).await?);
-        self.notices = Some(Notices::subscribe()?);
+        self.resolver_changes = Changes::of_file(Path::new(RESOLV_CONF)).ok();
+        self.network_changes = Some(Changes::of_routing()?);
+        self.firewall_changes = Changes::of_firewall().ok();
         // The first repair restores anything that has changed before the subscription.
         self.suspects = &[Part::Interface, Part::Routes, Part::Forwarding, Part::Resolver];
         link.update(interface).await
@@ -201,8 +180,7 @@ impl Reconciler {
         let Some(link) = &mut self.link else { return };
         let routed = link.apply_routing(routing, journal).await;
         let blocked = self.hold_kill_switch_routes().await;
-        let outcome = routed.and(blocked.map(drop).map_err(ForwardingError::from));
-        self.routing_problem = outcome.err().map(|error| {
+        self.routing_problem = routed.and(blocked).err().map(|error| {
             let problem = format!("Cannot configure all routes: {error}.");
             tracing::error!("{problem}");
             problem
@@ -211,21 +189,16 @@ impl Reconciler {
 
     /// Sets the routes of a closed kill switch, with the same exceptions as the table of the mesh. Returns whether any
     /// was missing.
-    async fn hold_kill_switch_routes(&self) -> Result<bool, NetlinkError> {
-        let (Some(plan), Some(routing), Some(link)) =
-            (&self.desired.kill_switch, &self.desired.routing, &self.link)
-        else {
+    async fn hold_kill_switch_routes(&self) -> Result<bool> {
+        let HostState { kill_switch: Some(plan), routing: Some(routing), .. } = &self.desired else {
             return Ok(false);
         };
-        kill_switch::hold_routes(&plan.name, &routing.table.beside, link.netlink()).await
+        let Some(link) = &self.link else { return Ok(false) };
+        Ok(kill_switch::hold_routes(&plan.name, &routing.table.beside, &link.netlink).await?)
     }
 
     /// Restores a part if necessary, the kill switch first. Returns whether it was necessary.
-    async fn restore(
-        &mut self,
-        part: Part,
-        journal: &dyn Journal,
-    ) -> Result<bool, Box<dyn Error + Send + Sync>> {
+    async fn restore(&mut self, part: Part, journal: &dyn Journal) -> Result<bool> {
         let kill_switch = match (part, &self.kill_switch) {
             // The routes of the mesh are restored even if this fails.
             (Part::Routes, _) => self.hold_kill_switch_routes().await,
@@ -234,14 +207,47 @@ impl Reconciler {
         };
         let Some(link) = &mut self.link else { return Ok(false) };
         let mesh = match (part, &self.desired.routing) {
-            (Part::Interface, _) => link.hold_addresses().await.map_err(Box::from),
-            (Part::Routes, Some(routing)) => link.hold_routes(routing).await.map_err(Box::from),
+            (Part::Interface, _) => link.hold_addresses().await,
+            (Part::Routes, Some(routing)) => link.hold_routes(routing).await,
             (Part::Routes, None) => Ok(false),
-            (Part::Firewall, _) => link.forwarding().hold_rules().await.map_err(Box::from),
-            (Part::Forwarding, _) => link.forwarding().hold_switches().map_err(Box::from),
+            (Part::Firewall, _) => link.forwarding.hold_rules().await,
+            (Part::Forwarding, _) => link.forwarding.hold_switches(),
             (Part::Resolver, _) => Ok(self.dns.hold(journal).await),
         };
         let is_kill_switch_restored = kill_switch?;
         mesh.map(|is_restored| is_restored || is_kill_switch_restored)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::host::{PlainJournal, ResolverPlan, Zone};
+    use resolver::{Resolver, System};
+
+    #[tokio::test]
+    async fn the_status_reads_no_files_and_follows_repairs() {
+        let root = tempfile::tempdir().unwrap();
+        let journal = PlainJournal::open(&root.path().join("etc")).unwrap();
+        let overwrite =
+            || std::fs::write(root.path().join("etc/resolv.conf"), "nameserver 192.0.2.1\n").unwrap();
+        overwrite();
+        let system = System { root: root.path().into(), bus: "unix:path=/nonexistent".into() };
+        let plan = ResolverPlan {
+            interface: "hm0".into(),
+            index: 7,
+            servers: vec!["127.0.0.77".parse().unwrap()],
+            zones: vec![Zone::new("home.internal").unwrap()],
+            is_everything: false,
+        };
+        let mut host = Reconciler::default();
+        host.dns.managed = Some((Resolver::detect(system).await, plan.clone()));
+        host.apply(&HostState { dns: Some(plan), ..HostState::default() }, &journal).await.unwrap();
+        let applied = host.status();
+        assert!(applied.resolver.as_ref().unwrap().contains("home.internal"), "{applied:?}");
+        overwrite();
+        assert_eq!(host.status(), applied);
+        host.repair(&journal).await;
+        assert!(host.status().resolver.unwrap().contains("overwritten"));
     }
 }

@@ -3,6 +3,7 @@
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
+use std::io::ErrorKind::{AddrInUse, AlreadyExists, ConnectionRefused, NotFound};
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixStream as StdStream;
 use std::path::{Path, PathBuf};
@@ -15,26 +16,6 @@ use super::descriptors::DescriptorStream;
 const SOCKET_MODE: u32 = 0o666;
 /// All users may enter the directory.
 const DIRECTORY_MODE: u32 = 0o755;
-
-/// Why the socket could not be created.
-#[derive(Debug, thiserror::Error)]
-pub enum SocketError {
-    /// Another daemon is listening at this path.
-    #[error("a daemon is already running: {} is in use", .0.display())]
-    InUse(PathBuf),
-    /// The path exists but is not a socket, so we do not remove it.
-    #[error("{} exists but is not a socket: remove it", .0.display())]
-    NotASocket(PathBuf),
-    /// The system returned an error.
-    #[error("cannot create the control socket {}: {error}", path.display())]
-    Os {
-        /// The path of the socket.
-        path: PathBuf,
-        /// The system error.
-        #[source]
-        error: io::Error,
-    },
-}
 
 /// The listening control socket. Dropping it removes the file, unless another socket has replaced it.
 #[derive(Debug)]
@@ -51,21 +32,44 @@ impl Socket {
     /// listens. Must be called within a tokio runtime.
     ///
     /// # Errors
-    ///
-    /// See [`SocketError`].
-    pub fn bind(path: &Path) -> Result<Self, SocketError> {
-        let os = |error| SocketError::Os { path: path.to_owned(), error };
-        check_free(path)?;
+    /// If a daemon listens there, if the path exists but is not a socket, or the system's. The text names the path.
+    pub fn bind(path: &Path) -> io::Result<Self> {
+        let shown = path.display();
+        let os = |error: io::Error| {
+            io::Error::new(error.kind(), format!("cannot create the control socket {shown}: {error}"))
+        };
+        if fs::symlink_metadata(path).is_ok_and(|file| !file.file_type().is_socket()) {
+            return Err(io::Error::new(
+                AlreadyExists,
+                format!("{shown} exists but is not a socket: remove it"),
+            ));
+        }
+        match StdStream::connect(path) {
+            Ok(_) => {
+                Err(io::Error::new(AddrInUse, format!("a daemon is already running: {shown} is in use")))
+            }
+            Err(error) if matches!(error.kind(), ConnectionRefused | NotFound) => {
+                Self::replace(path).map_err(os)
+            }
+            Err(error) => Err(os(error)),
+        }
+    }
+
+    fn replace(path: &Path) -> io::Result<Self> {
         if let Some(directory) = path.parent() {
-            create_directory(directory).map_err(os)?;
+            create_directory(directory)?;
         }
         // Bind to a temporary path and rename it, so that the socket never exists with another mode at its final path.
         let fresh = beside(path);
-        remove_if_there(&fresh).map_err(os)?;
-        let listener = UnixListener::bind(&fresh).map_err(os)?;
-        fs::set_permissions(&fresh, Permissions::from_mode(SOCKET_MODE)).map_err(os)?;
-        let file = identity(&fresh).map_err(os)?;
-        super::durable::rename(&fresh, path).map_err(os)?;
+        if let Err(error) = fs::remove_file(&fresh)
+            && error.kind() != NotFound
+        {
+            return Err(error);
+        }
+        let listener = UnixListener::bind(&fresh)?;
+        fs::set_permissions(&fresh, Permissions::from_mode(SOCKET_MODE))?;
+        let file = identity(&fresh)?;
+        super::durable::rename(&fresh, path)?;
         Ok(Self { listener, path: path.to_owned(), file })
     }
 
@@ -129,24 +133,6 @@ impl Drop for Socket {
     }
 }
 
-/// Rejects a path at which a daemon listens, or which is not a socket.
-fn check_free(path: &Path) -> Result<(), SocketError> {
-    match fs::symlink_metadata(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(SocketError::Os { path: path.to_owned(), error }),
-        Ok(metadata) if !metadata.file_type().is_socket() => {
-            return Err(SocketError::NotASocket(path.to_owned()));
-        }
-        Ok(_) => {}
-    }
-    match StdStream::connect(path) {
-        Ok(_) => Err(SocketError::InUse(path.to_owned())),
-        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Ok(()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(SocketError::Os { path: path.to_owned(), error }),
-    }
-}
-
 pub(crate) fn create_directory(directory: &Path) -> io::Result<()> {
     if directory.as_os_str().is_empty() || directory.is_dir() {
         return Ok(());
@@ -161,13 +147,6 @@ fn beside(path: &Path) -> PathBuf {
     let mut text = path.as_os_str().to_owned();
     text.push("~");
     text.into()
-}
-
-fn remove_if_there(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
-    }
 }
 
 fn identity(path: &Path) -> io::Result<(u64, u64)> {
@@ -210,11 +189,11 @@ mod tests {
         drop(std::os::unix::net::UnixListener::bind(beside(&path)).unwrap());
         let living = Socket::bind(&path).unwrap();
         let error = Socket::bind(&path).unwrap_err();
-        assert!(matches!(error, SocketError::InUse(_)), "{error}");
+        assert_eq!(error.kind(), AddrInUse, "{error}");
         assert!(error.to_string().starts_with("a daemon is already running"), "{error}");
         drop(living);
         fs::write(&path, "precious").unwrap();
-        assert!(matches!(Socket::bind(&path), Err(SocketError::NotASocket(_))));
+        assert_eq!(Socket::bind(&path).unwrap_err().kind(), AlreadyExists);
         assert_eq!(fs::read(&path).unwrap(), b"precious");
     }
 

@@ -3,7 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Read};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use super::clock;
 const TIME_MAX: Duration = Duration::from_secs(5);
 /// Maximum size of its output in bytes. The rest is discarded.
 const OUTPUT_SIZE_MAX: u64 = 8 << 20;
-/// Includes the directories of administrative programs, which the `PATH` of an ordinary user lacks.
-const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
+/// `PATH` includes the directories of administrative programs, which that of an ordinary user lacks.
+const ENVIRONMENT: [(&str, &str); 2] = [("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"), ("LC_ALL", "C")];
 /// Maximum length of a program's error message in our own errors, in characters.
-const ERROR_TEXT_LENGTH_MAX: usize = 200;
+pub(super) const ERROR_TEXT_LENGTH_MAX: usize = 200;
 /// Polling interval while the program is running.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -39,40 +39,38 @@ pub fn run_path(program: &Path, arguments: &[OsString]) -> Result<String, String
     run_within(program, arguments, TIME_MAX)
 }
 
-/// Runs `program` with `input` on its standard input. Does not block the thread.
-///
-/// # Errors
-/// A sentence for the user.
-pub async fn feed(program: &str, arguments: &[&str], input: &str) -> Result<(), String> {
+/// Like [`run`], with `input` on its standard input and without its output. Does not block the thread.
+pub(super) async fn feed(program: &str, arguments: &[&str], input: &str) -> Result<(), String> {
     let mut command = tokio::process::Command::new(program);
-    command.args(arguments).env("PATH", PATH).env("LC_ALL", "C").kill_on_drop(true);
-    let spawned = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
-    let mut child = spawned.map_err(|error| not_run(program, &error))?;
-    let ended = tokio::time::timeout(TIME_MAX, async {
-        let mut stdin = child.stdin.take().expect("stdin was configured as a pipe");
-        // A program that does not read its input may have ended already. Only its exit status matters.
-        let _ = stdin.write_all(input.as_bytes()).await;
-        drop(stdin);
-        child.wait_with_output().await
-    });
-    match ended.await {
+    command.args(arguments).envs(ENVIRONMENT);
+    match tokio::time::timeout(TIME_MAX, output(&mut command, input)).await {
         Ok(Ok(output)) if output.status.success() => Ok(()),
-        Ok(Ok(output)) => {
-            let complaint = String::from_utf8_lossy(&output.stderr).into_owned();
-            Err(format!("{program} failed: {}", first_error_line(&complaint, ERROR_TEXT_LENGTH_MAX)))
-        }
+        Ok(Ok(output)) => Err(failed(program, &output.stderr)),
         Ok(Err(error)) => Err(not_run(program, &error)),
         Err(_) => Err(format!("{program} did not exit within {} s", TIME_MAX.as_secs())),
     }
 }
 
+/// Runs a command with `input` on its standard input, and collects its error output. Cancelling this kills the program.
+pub(super) async fn output(command: &mut tokio::process::Command, input: &str) -> io::Result<Output> {
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut child = command.kill_on_drop(true).spawn()?;
+    let mut stdin = child.stdin.take().expect("stdin was configured as a pipe");
+    // A program that does not read its input may have ended already. Only its exit status matters.
+    let _ = stdin.write_all(input.as_bytes()).await;
+    drop(stdin);
+    child.wait_with_output().await
+}
+
+fn failed(program: &str, stderr: &[u8]) -> String {
+    format!("{program} failed: {}", first_error_line(stderr, ERROR_TEXT_LENGTH_MAX))
+}
+
 fn not_run(program: &str, error: &io::Error) -> String {
-    let is_absent = error.kind() == io::ErrorKind::NotFound;
-    if is_absent {
-        format!("{program} is not installed")
-    } else {
-        format!("{program} cannot be run: {error}")
+    if error.kind() == io::ErrorKind::NotFound {
+        return format!("{program} is not installed");
     }
+    format!("{program} cannot be run: {error}")
 }
 
 fn run_within(
@@ -82,11 +80,11 @@ fn run_within(
 ) -> Result<String, String> {
     let mut command = Command::new(&program);
     let program = &program.as_ref().to_string_lossy();
-    command.args(arguments).env("PATH", PATH).env("LC_ALL", "C");
+    command.args(arguments).envs(ENVIRONMENT);
     let spawned = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut child = spawned.map_err(|error| not_run(program, &error))?;
-    let stdout_text = child.stdout.take().map(listen);
-    let complaint = child.stderr.take().map(listen);
+    let stdout = collect(child.stdout.take().expect("stdout was configured as a pipe"));
+    let stderr = collect(child.stderr.take().expect("stderr was configured as a pipe"));
     let deadline = clock::now() + time_max;
     let status = loop {
         match child.try_wait() {
@@ -99,33 +97,29 @@ fn run_within(
             }
         }
     };
-    let text =
-        |receiver: Option<mpsc::Receiver<String>>| receiver.and_then(|text| text.recv_timeout(TIME_MAX).ok());
-    if status.success() {
-        return text(stdout_text).ok_or_else(|| format!("{program} printed nothing"));
+    if !status.success() {
+        return Err(failed(program, &stderr.recv_timeout(TIME_MAX).unwrap_or_default()));
     }
-    Err(format!(
-        "{program} failed: {}",
-        first_error_line(&text(complaint).unwrap_or_default(), ERROR_TEXT_LENGTH_MAX)
-    ))
+    let stdout = stdout.recv_timeout(TIME_MAX).map_err(|_| format!("{program} printed nothing"))?;
+    Ok(String::from_utf8_lossy(&stdout).into_owned())
 }
 
 /// The first non-empty line of a program's error output, truncated to `length_max` characters.
-#[must_use]
-pub fn first_error_line(complaint: &str, length_max: usize) -> String {
-    let first = complaint.lines().find(|line| !line.trim().is_empty()).unwrap_or("it gave no reason");
-    first.trim().chars().take(length_max).collect()
+pub(super) fn first_error_line(stderr: &[u8], length_max: usize) -> String {
+    let stderr = String::from_utf8_lossy(stderr);
+    let first = stderr.lines().map(str::trim).find(|line| !line.is_empty());
+    first.unwrap_or("it gave no reason").chars().take(length_max).collect()
 }
 
 /// Reads a stream to its end and discards everything beyond the limit, so that the program never blocks on its
 /// output.
-fn listen(mut stream: impl Read + Send + 'static) -> mpsc::Receiver<String> {
+fn collect(mut stream: impl Read + Send + 'static) -> mpsc::Receiver<Vec<u8>> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
         let mut bytes = Vec::new();
         let _ended = stream.by_ref().take(OUTPUT_SIZE_MAX).read_to_end(&mut bytes);
         let _ended = io::copy(&mut stream, &mut io::sink());
-        let _nobody_waits = sender.send(String::from_utf8_lossy(&bytes).into_owned());
+        let _nobody_waits = sender.send(bytes);
     });
     receiver
 }

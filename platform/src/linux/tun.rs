@@ -14,7 +14,9 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
+use anyhow::{anyhow, ensure};
 use rustix::io::Errno;
+use rustix::net::netdevice::name_to_index;
 use tun_rs::{DeviceBuilder, DeviceBuilderGuard, SyncDevice};
 use wire::offload::{OFFLOAD_LENGTH, Offload};
 
@@ -52,55 +54,29 @@ pub struct Tun {
     index: u32,
 }
 
-/// The reason why there is no TUN interface.
-#[derive(Debug, thiserror::Error)]
-pub enum TunError {
-    /// The kernel has no TUN support, or the container lacks the device.
-    #[error(
-        "{DEVICE} is missing: load it with `modprobe tun`, or add it to the container (`--device {DEVICE}`)"
-    )]
-    NoDevice,
-    /// The process lacks permission to create interfaces.
-    #[error("creating a network interface needs root or CAP_NET_ADMIN: run hopmesh with sudo")]
-    NotPermitted,
-    /// There is already an interface with this name, which was not changed.
-    #[error(
-        "an interface named {name} already exists: set another `interface.name` in the configuration, or remove it with `ip link del {name}`"
-    )]
-    NameInUse {
-        /// The requested name.
-        name: String,
-    },
-    /// The kernel would reject the name or treat it as a pattern.
-    #[error(
-        "{name:?} is not a valid interface name: use 1 to {NAME_LENGTH_MAX} characters without spaces, `/`, `:` or `%`"
-    )]
-    BadName {
-        /// The requested name.
-        name: String,
-    },
-    /// Any other system error.
-    #[error("cannot create a TUN interface: {0}")]
-    Os(#[from] io::Error),
-}
-
 impl Tun {
     /// Creates the interface `name` in the network namespace of the calling thread. It is down and has no addresses.
     ///
     /// # Errors
-    /// [`TunError`].
-    pub fn create(name: &str, queues: Queues) -> Result<Self, TunError> {
-        if !is_name(name) {
-            return Err(TunError::BadName { name: name.to_owned() });
-        }
+    /// A sentence with a solution. An existing interface with this name is not changed.
+    pub fn create(name: &str, queues: Queues) -> anyhow::Result<Self> {
+        ensure!(
+            is_name(name),
+            "{name:?} is not a valid interface name: use 1 to {NAME_LENGTH_MAX} characters without spaces, `/`, `:` or `%`"
+        );
+        Self::open(name, queues).map_err(|error| refusal(&error, name))
+    }
+
+    fn open(name: &str, queues: Queues) -> io::Result<Self> {
         // Check this first, because tun-rs would create a missing device file.
         if !Path::new(DEVICE).exists() {
-            return Err(TunError::NoDevice);
+            return Err(Errno::NOENT.into());
         }
         // Otherwise, the kernel would give us an existing persistent TUN with this name, whichever program has
-        // created it.
-        if index_of(name)?.is_some() {
-            return Err(TunError::NameInUse { name: name.to_owned() });
+        // created it. Any socket will do: it only identifies the network namespace.
+        match name_to_index(UnixDatagram::unbound()?, name) {
+            Err(Errno::NODEV) => {}
+            found => return Err(found.err().unwrap_or(Errno::EXIST).into()),
         }
         let build = |offload: bool| {
             let builder = DeviceBuilder::new().name(name).packet_information(false).inherit_enable_state();
@@ -112,8 +88,7 @@ impl Tun {
         let device = match build(true) {
             Err(error) if refuses_offload(&error) => build(false),
             built => built,
-        };
-        let device = device.map_err(|error| refusal(error, name))?;
+        }?;
         device.set_nonblocking(true)?;
         let index = device.if_index()?;
         Ok(Self { device, name: name.to_owned(), index })
@@ -164,11 +139,8 @@ impl Device for Tun {
 
     /// Fails with `InvalidInput` if this is not an IP packet, and with EIO while the interface is down.
     fn send<'a>(&self, offload: Offload, parts: impl Iterator<Item = &'a [u8]>) -> io::Result<usize> {
-        super::vwire::write(
-            self.device.as_fd(),
-            (self.offloads() != Offloads::None).then_some(offload),
-            parts,
-        )
+        let header = (self.offloads() != Offloads::None).then_some(offload);
+        super::vwire::write(self.device.as_fd(), header, parts)
     }
 }
 
@@ -188,30 +160,23 @@ pub fn is_name(name: &str) -> bool {
         && !name.contains(|c: char| c.is_whitespace() || c.is_control() || "/:%".contains(c))
 }
 
-fn index_of(name: &str) -> io::Result<Option<u32>> {
-    // Any socket will do: it only identifies the network namespace.
-    let socket = UnixDatagram::unbound()?;
-    match rustix::net::netdevice::name_to_index(&socket, name) {
-        Ok(index) => Ok(Some(index)),
-        Err(Errno::NODEV) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
-}
-
 /// Whether the error means that the kernel may provide the device without offload.
 fn refuses_offload(error: &io::Error) -> bool {
-    matches!(
-        error.raw_os_error().map(Errno::from_raw_os_error),
-        Some(Errno::INVAL | Errno::NOTTY | Errno::OPNOTSUPP)
-    )
+    matches!(Errno::from_io_error(error), Some(Errno::INVAL | Errno::NOTTY | Errno::OPNOTSUPP))
 }
 
-fn refusal(error: io::Error, name: &str) -> TunError {
-    match error.raw_os_error().map(Errno::from_raw_os_error) {
-        Some(Errno::PERM | Errno::ACCESS) => TunError::NotPermitted,
-        Some(Errno::BUSY | Errno::EXIST) => TunError::NameInUse { name: name.to_owned() },
-        Some(Errno::NODEV | Errno::NXIO | Errno::NOENT) => TunError::NoDevice,
-        _ => TunError::Os(error),
+fn refusal(error: &io::Error, name: &str) -> anyhow::Error {
+    match Errno::from_io_error(error) {
+        Some(Errno::PERM | Errno::ACCESS) => {
+            anyhow!("creating a network interface needs root or CAP_NET_ADMIN: run hopmesh with sudo")
+        }
+        Some(Errno::BUSY | Errno::EXIST) => anyhow!(
+            "an interface named {name} already exists: set another `interface.name` in the configuration, or remove it with `ip link del {name}`"
+        ),
+        Some(Errno::NODEV | Errno::NXIO | Errno::NOENT) => anyhow!(
+            "{DEVICE} is missing: load it with `modprobe tun`, or add it to the container (`--device {DEVICE}`)"
+        ),
+        _ => anyhow!("cannot create a TUN interface: {error}"),
     }
 }
 
@@ -225,7 +190,10 @@ mod tests {
             ["", "a-name-of-16-chr", ".", "..", "a b", "a/b", "a:b", "hm%d", "a\tb", "a\0b", "é\u{a0}"]
         {
             assert!(
-                matches!(Tun::create(name, Queues::One), Err(TunError::BadName { .. })),
+                Tun::create(name, Queues::One)
+                    .unwrap_err()
+                    .to_string()
+                    .contains("not a valid interface name"),
                 "{name:?} must be refused"
             );
         }
@@ -237,16 +205,15 @@ mod tests {
     #[test]
     fn an_interface_that_exists_is_left_alone() {
         let error = Tun::create("lo", Queues::One).unwrap_err();
-        assert!(matches!(&error, TunError::NameInUse { name } if name == "lo"), "{error}");
         assert!(error.to_string().contains("interface named lo already exists"), "{error}");
     }
 
     #[test]
     fn kernel_errors_map_to_specific_errors() {
-        let of = |errno: Errno| refusal(errno.into(), "hm-x");
-        assert!(matches!(of(Errno::PERM), TunError::NotPermitted));
-        assert!(matches!(of(Errno::BUSY), TunError::NameInUse { .. }));
-        assert!(matches!(of(Errno::NODEV), TunError::NoDevice));
-        assert!(matches!(of(Errno::NOMEM), TunError::Os(_)));
+        let of = |errno: Errno| refusal(&errno.into(), "hm-x").to_string();
+        assert!(of(Errno::PERM).contains("needs root"));
+        assert!(of(Errno::BUSY).contains("already exists"));
+        assert!(of(Errno::NODEV).contains("is missing"));
+        assert!(of(Errno::NOMEM).starts_with("cannot create"));
     }
 }

@@ -9,11 +9,8 @@
 
 mod family_socket;
 mod fragmenting;
-mod lane;
 mod pair;
-mod remote;
 mod spares;
-mod ttl;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -21,17 +18,15 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use rustix::io::Errno;
 
-use super::epoll::Epoll;
-use family_socket::{FamilySocket, SOCKET_BUFFER_SIZE, is_too_long, send_in_batches};
+use super::poll::Epoll;
+use family_socket::{FamilySocket, SOCKET_BUFFER_SIZE, Use, is_too_long, send_in_batches, set_buffers};
 use fragmenting::Fragmenting;
 use pair::Pair;
-use remote::{canonical, is_reachable};
 use spares::Spares;
 
 pub use wire::SocketId;
 
 pub use family_socket::{ReceiveBuffers, ReceivedSegments, SEGMENT_BATCHES_MAX, SendMode};
-pub use lane::Lane;
 pub use spares::{SPARE_FIRST, SPARES_MAX};
 
 /// The pair of sockets on the test port. The main pair is [`SocketId::MAIN`].
@@ -54,7 +49,8 @@ pub struct Udp {
     main: Pair,
     test: Pair,
     spares: Spares,
-    epoll: Epoll,
+    /// The set that contains all sockets.
+    pub(super) epoll: Epoll,
 }
 
 /// The reason why the sockets could not be opened.
@@ -87,7 +83,7 @@ impl Udp {
         let main = Pair::bind_free(port, SOCKET_BUFFER_SIZE)?;
         let next = main.v4.local.port().checked_add(1);
         let test = next
-            .and_then(|next| Pair::bind(next, TEST_BUFFER_SIZE).ok())
+            .and_then(|next| Pair::bind(next, Use::Alone, TEST_BUFFER_SIZE).ok())
             .map_or_else(|| Pair::bind_free(0, TEST_BUFFER_SIZE), Ok)?;
         let epoll = Epoll::new()?;
         for (id, pair) in [(SocketId::MAIN, &main), (TEST, &test)] {
@@ -146,7 +142,7 @@ impl Udp {
         let remote = reachable(remote)?;
         let send = |half: &FamilySocket| match ttl {
             None => half.send(remote, bytes, None),
-            Some(ttl) => ttl::send(&half.socket, remote, bytes, ttl),
+            Some(ttl) => half.send_with_ttl(remote, bytes, ttl),
         };
         self.with(socket, remote, send)
     }
@@ -253,6 +249,21 @@ impl Udp {
         half.map_or(Ok(0), receive)
     }
 
+    /// Opens an additional lane of the main port. The caller must receive from it from now on, because the datagrams
+    /// of some remotes arrive only there.
+    ///
+    /// # Errors
+    /// [`BindError`]. The existing lanes keep working.
+    pub fn open_lane(&self) -> Result<Lane, BindError> {
+        // The first lane was bound without SO_REUSEPORT, which proves that no other program had the port. The kernel
+        // still rejects programs that do not set this option, and those of other users.
+        self.main.share()?;
+        let pair = Pair::bind(self.port(), Use::Shared, SOCKET_BUFFER_SIZE)?;
+        let epoll = Epoll::new()?;
+        pair.add_to(&epoll, SocketId::MAIN)?;
+        Ok(Lane { pair, epoll })
+    }
+
     /// Opens a spare IPv4 socket on a free port. The caller chooses its id, from [`SPARE_FIRST`] on. A thread that
     /// sleeps on these sockets ([`super::poll::Poll`]) includes the new one immediately.
     ///
@@ -283,12 +294,12 @@ impl Udp {
     /// Gives a spare socket buffers as large as the main ones, because it will carry data after a successful hole
     /// punch. Does nothing if there is no such socket.
     pub fn enlarge_spare(&self, id: SocketId) {
-        let _absent = self.spares.with(id, |half| half.set_buffers(SOCKET_BUFFER_SIZE));
+        let _absent = self.spares.with(id, |half| set_buffers(&half.socket, SOCKET_BUFFER_SIZE));
     }
 
     /// Tries segmentation again on interfaces that have refused it.
     pub fn retry_segmentation(&self) {
-        self.main_sockets().for_each(FamilySocket::retry_segmentation);
+        self.main.sockets().for_each(FamilySocket::retry_segmentation);
     }
 
     /// The number of open spare sockets, including those for single addresses.
@@ -322,28 +333,56 @@ impl Udp {
     /// The addresses of the main sockets: `0.0.0.0:PORT`, and `[::]:PORT` if the machine has IPv6.
     #[must_use]
     pub fn local_addresses(&self) -> Vec<SocketAddr> {
-        self.main_sockets().map(|half| half.local).collect()
+        self.main.sockets().map(|half| half.local).collect()
     }
 
     /// The descriptors of the main sockets.
     pub fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.main_sockets().map(|half| half.socket.as_fd())
-    }
-
-    fn main_sockets(&self) -> impl Iterator<Item = &FamilySocket> {
-        std::iter::once(&self.main.v4).chain(&self.main.v6)
-    }
-
-    /// The set that contains all sockets.
-    pub(super) fn epoll(&self) -> &Epoll {
-        &self.epoll
+        self.main.sockets().map(|half| half.socket.as_fd())
     }
 }
 
-/// Converts `remote` to the form that the sockets expect. Fails if no datagram can be sent there.
+/// An additional lane of the main port. It is only for receiving. All threads send through the first lane, because
+/// that takes no lock and the source port is the same.
+///
+/// The kernel distributes datagrams among the lanes by their source and destination (SO_REUSEPORT), so that all datagrams
+/// of a remote arrive at the same lane, in order.
+#[derive(Debug)]
+pub struct Lane {
+    pair: Pair,
+    pub(super) epoll: Epoll,
+}
+
+impl Lane {
+    /// Receives one batch. Returns the number of segment batches in `buffers`, or 0 if the socket is empty.
+    ///
+    /// # Errors
+    /// Any error of the kernel. The socket remains usable.
+    pub fn receive_batch(&self, family: Family, buffers: &mut ReceiveBuffers) -> io::Result<usize> {
+        self.pair.of(family).map_or(Ok(0), |half| half.receive_batch(buffers))
+    }
+}
+
+/// Converts `remote` to the form that the sockets expect. Fails if the kernel would reject it as a destination: sending
+/// would fail with EINVAL, which quinn-udp takes as a sign that the socket does not support segmentation. An
+/// unauthenticated sender could disable segmentation with such a candidate.
 fn reachable(remote: SocketAddr) -> io::Result<SocketAddr> {
     let remote = canonical(remote);
-    if is_reachable(remote) { Ok(remote) } else { Err(io::ErrorKind::InvalidInput.into()) }
+    let valid = match remote {
+        SocketAddr::V4(remote) => remote.ip().octets()[0] != 0,
+        SocketAddr::V6(remote) => {
+            !remote.ip().is_unspecified() && (!remote.ip().is_unicast_link_local() || remote.scope_id() != 0)
+        }
+    };
+    if valid && remote.port() != 0 { Ok(remote) } else { Err(io::ErrorKind::InvalidInput.into()) }
+}
+
+/// Converts an IPv4-mapped IPv6 address to IPv4. Returns other addresses unchanged.
+fn canonical(address: SocketAddr) -> SocketAddr {
+    match address.ip().to_canonical() {
+        IpAddr::V4(ip) => SocketAddr::from((ip, address.port())),
+        IpAddr::V6(_) => address,
+    }
 }
 
 fn no_such_socket(socket: SocketId) -> io::Error {

@@ -11,7 +11,7 @@ pub(crate) fn alone_with_netlink<F: Future>(body: impl FnOnce(Netlink) -> F + Se
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let netlink = Netlink::open().unwrap();
-            let _ = netlink.configure("lo", &[], &[], 65_536, true).await.unwrap();
+            netlink.configure("lo", &[], 65_536).await.unwrap();
             body(netlink).await;
         });
     });

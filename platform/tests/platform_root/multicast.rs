@@ -61,7 +61,7 @@ fn every_program_receives_a_beacon_in_both_families() {
     alone_with_netlink(async |netlink| {
         cable();
         let ends = ends(&netlink).await;
-        let [mut a, mut b] = [Multicast::new(), Multicast::new()];
+        let [mut a, mut b] = [Multicast::default(), Multicast::default()];
         assert!(a.join(&ends).is_empty() && b.join(&ends).is_empty());
         assert_eq!(a.interfaces().count(), 2);
         assert_eq!(a.send(b"beacon"), 4, "expected one datagram per interface and family");
@@ -82,7 +82,7 @@ fn a_datagram_stays_on_its_interface() {
     alone_with_netlink(async |netlink| {
         cable();
         let ends = ends(&netlink).await;
-        let [mut all, mut one] = [Multicast::new(), Multicast::new()];
+        let [mut all, mut one] = [Multicast::default(), Multicast::default()];
         let only = ends.iter().filter(|end| end.name == "eth7").cloned().collect::<Vec<_>>();
         assert!(all.join(&ends).is_empty() && one.join(&only).is_empty());
         assert_eq!(one.send(b"beacon"), 2);
@@ -104,7 +104,7 @@ fn a_datagram_stays_on_its_interface() {
 fn interfaces_come_go_and_get_addresses_late() {
     alone_with_netlink(async |netlink| {
         add_interface("eth7");
-        let mut multicast = Multicast::new();
+        let mut multicast = Multicast::default();
         assert_eq!(netlink.lan_interfaces().await.unwrap().len(), 1, "eth7 is down and must not be listed");
         ip("link set eth7 up");
         let before = ends(&netlink).await;

@@ -1,11 +1,12 @@
 //! Tests netlink: compares its results with iproute2, and checks the notifications about changes.
 
+use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use ipnet::IpNet;
 use platform::host::Table;
-use platform::netlink::{Applied, Netlink, NetlinkError};
+use platform::netlink::Netlink;
 use platform::underlay::{DefaultGateway, NetworkChanges, Underlay};
 use rustix::thread::CapabilitySet;
 use tokio::time::timeout;
@@ -22,65 +23,32 @@ fn prefixes<const N: usize>(texts: [&str; N]) -> [IpNet; N] {
 }
 
 #[test]
-fn an_interface_gets_mtu_addresses_and_routes() {
+fn an_interface_gets_its_mtu_and_addresses() {
     alone_with_netlink(|netlink| async move {
         add_interface("hm-a");
         let addresses = prefixes(["10.77.0.1/16", "fd77::1/48"]);
-        // Host bits of a route are ignored, and a route that already exists because of the address is accepted.
-        let routes = prefixes(["10.78.1.1/16", "fd78::9/48", "10.77.0.0/16"]);
         for _ in 0..2 {
-            let applied = netlink.configure("hm-a", &addresses, &routes, 1340, true).await.unwrap();
-            assert_eq!(applied, Applied { ipv6: true });
+            assert!(netlink.configure("hm-a", &addresses, 1340).await.unwrap());
         }
         let link = ip("-o address show hm-a");
         assert!(link.contains("10.77.0.1/16") && link.contains("fd77::1/48"), "{link}");
         assert!(!link.contains("tentative") && !link.contains("fe80"), "{link}");
         assert!(ip("link show hm-a").contains("mtu 1340"));
-        assert!(ip("route show").contains("10.78.0.0/16 dev hm-a"), "{}", ip("route show"));
-        assert!(ip("-6 route show").contains("fd78::/48 dev hm-a"), "{}", ip("-6 route show"));
-
-        let _ = netlink.configure("hm-a", &[], &[], 1340, false).await.unwrap();
-        assert!(!ip("link show hm-a").contains("UP"));
     });
 }
 
 #[test]
-fn a_route_of_another_interface_is_not_taken_over() {
-    alone_with_netlink(|netlink| async move {
-        add_interface("eth7");
-        ip("link set eth7 up");
-        ip("route add 10.80.0.0/16 dev eth7");
-        add_interface("hm-a");
-        let error =
-            netlink.configure("hm-a", &[], &prefixes(["10.80.0.0/16"]), 1340, true).await.unwrap_err();
-        assert!(matches!(error, NetlinkError::RouteTaken { .. }), "{error}");
-        assert!(error.to_string().contains("10.80.0.0/16"), "{error}");
-        assert!(ip("route show").contains("10.80.0.0/16 dev eth7"));
-    });
-}
-
-#[test]
-fn replacing_an_address_removes_the_old_one_and_keeps_the_routes() {
+fn replacing_an_address_removes_the_old_one() {
     alone_with_netlink(|netlink| async move {
         add_interface("hm-a");
-        let routes = prefixes(["10.90.0.0/16", "fd90::/48"]);
-        let _ = netlink
-            .configure("hm-a", &prefixes(["10.77.0.1/16", "fd77::1/48"]), &routes, 1340, true)
-            .await
-            .unwrap();
+        netlink.configure("hm-a", &prefixes(["10.77.0.1/16", "fd77::1/48"]), 1340).await.unwrap();
         // First use the same prefix, where the kernel makes the new address a secondary one that it would remove with
         // the first. Then use another prefix.
         for new in [["10.77.0.2/16", "fd77::2/48"], ["10.79.0.1/16", "fd79::1/48"]] {
-            let applied = netlink.replace_addresses("hm-a", &prefixes(new), &routes).await.unwrap();
-            assert!(applied.ipv6);
+            assert!(netlink.replace_addresses("hm-a", &prefixes(new)).await.unwrap());
             let addresses = ip("-o address show hm-a");
-            let routes = ip("route show") + &ip("-6 route show");
             assert_eq!(addresses.lines().count(), 2, "{addresses}");
             assert!(new.iter().all(|address| addresses.contains(address)), "{addresses}");
-            assert!(
-                routes.contains("10.90.0.0/16 dev hm-a") && routes.contains("fd90::/48 dev hm-a"),
-                "{routes}"
-            );
         }
     });
 }
@@ -89,10 +57,10 @@ fn replacing_an_address_removes_the_old_one_and_keeps_the_routes() {
 fn routes_exist_throughout_a_change() {
     alone_with_netlink(|netlink| async move {
         add_interface("hm-a");
-        let _ = netlink.configure("hm-a", &prefixes(["10.77.0.1/16"]), &[], 1340, true).await.unwrap();
+        netlink.configure("hm-a", &prefixes(["10.77.0.1/16"]), 1340).await.unwrap();
         // This is not one of our routes, so it remains only if the kernel never removed it.
         ip("route add 10.91.0.0/16 dev hm-a");
-        let _ = netlink.replace_addresses("hm-a", &prefixes(["10.79.0.1/16"]), &[]).await.unwrap();
+        netlink.replace_addresses("hm-a", &prefixes(["10.79.0.1/16"])).await.unwrap();
         assert!(ip("route show").contains("10.91.0.0/16 dev hm-a"), "{}", ip("route show"));
         assert!(!ip("route show").contains("10.77"));
     });
@@ -105,11 +73,11 @@ fn where_ipv6_is_switched_off_ipv4_works() {
         std::fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1").unwrap();
         add_interface("hm-a");
         let addresses = prefixes(["10.77.0.1/16", "fd77::1/48"]);
-        let routes = prefixes(["10.78.0.0/16", "fd78::/48"]);
-        let applied = netlink.configure("hm-a", &addresses, &routes, 1340, true).await.unwrap();
-        assert_eq!(applied, Applied { ipv6: false });
+        assert!(!netlink.configure("hm-a", &addresses, 1340).await.unwrap());
         assert!(ip("-o address show hm-a").contains("10.77.0.1/16"));
-        assert!(ip("route show").contains("10.78.0.0/16 dev hm-a"));
+        let routes = prefixes(["10.78.0.0/16", "fd78::/48"]);
+        netlink.fill_table(7, "hm-a", &through(&routes)).await.unwrap();
+        assert!(ip("route show table 7").contains("10.78.0.0/16 dev hm-a"));
     });
 }
 
@@ -303,7 +271,7 @@ fn a_table_blocks_packets_without_its_interface_until_it_is_removed() {
         add_interface("hm-a");
         let mesh = prefixes(["10.77.0.0/16", "fd77::/48"]);
         let own = prefixes(["10.77.0.1/16", "fd77::1/48"]);
-        assert!(netlink.configure("hm-a", &own, &[], 1400, true).await.is_ok());
+        assert!(netlink.configure("hm-a", &own, 1400).await.is_ok());
         assert!(!ip("route show").contains("dev hm-a"), "the main table must have no route to the mesh");
         let content = Table {
             blocked: prefixes(["192.168.9.0/24"]).to_vec(),
@@ -362,7 +330,7 @@ fn a_strangers_mesh_yields_to_other_meshes_and_none_is_dialable() {
         for (interface, address, is_public) in meshes {
             add_interface(interface);
             netlink.label(interface, is_public).await.unwrap();
-            let _applied = netlink.configure(interface, &prefixes([address]), &[], 1400, true).await.unwrap();
+            netlink.configure(interface, &prefixes([address]), 1400).await.unwrap();
         }
         let seen_by = async |interface| netlink.reached_beside(interface).await.unwrap();
         let ranges = |attached: Vec<IpNet>| {
@@ -398,7 +366,7 @@ fn unmarked_packets_are_diverted_to_a_table_until_the_diversion_ends() {
         ip("address add 192.0.2.1/24 dev eth7");
         ip("link set eth7 up");
         add_interface("hm-a");
-        let configured = netlink.configure("hm-a", &prefixes(["10.7.0.1/16"]), &[], 1400, true).await;
+        let configured = netlink.configure("hm-a", &prefixes(["10.7.0.1/16"]), 1400).await;
         assert!(configured.is_ok());
         let rules = || [ip("-4 rule"), ip("-6 rule")];
         let before = rules();
@@ -448,10 +416,10 @@ fn missing_privileges_suggest_sudo() {
         add_interface("hm-a");
         drop_capability(CapabilitySet::NET_ADMIN);
         let netlink = Netlink::open().unwrap();
-        let error = netlink.configure("hm-a", &[], &[], 1340, true).await.unwrap_err();
-        assert!(matches!(error, NetlinkError::NotPermitted { .. }), "{error}");
+        let error = netlink.configure("hm-a", &[], 1340).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::PermissionDenied, "{error}");
         assert!(error.to_string().contains("hm-a") && error.to_string().contains("sudo"), "{error}");
-        let error = netlink.configure("hm-none", &[], &[], 1340, true).await.unwrap_err();
-        assert!(matches!(error, NetlinkError::NoInterface { .. }), "{error}");
+        let error = netlink.configure("hm-none", &[], 1340).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::NotFound, "{error}");
     });
 }

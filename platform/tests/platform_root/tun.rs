@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use platform::device::{Device, Offloads};
 use platform::poll::{Poll, Ready, Wake};
-use platform::tun::{Queues, Tun, TunError};
+use platform::tun::{Queues, Tun};
 use platform::udp::Udp;
 use rustix::mount::{MountFlags, mount};
 use rustix::thread::CapabilitySet;
@@ -47,8 +47,8 @@ fn flows_are_spread_over_the_queues() {
         let first = Tun::create("hm-test", Queues::Several).unwrap();
         let second = first.another_queue().unwrap();
         let addresses = ["10.77.0.1/24".parse().unwrap()];
-        let routes = ["10.77.0.0/24".parse().unwrap()];
-        let _applied = netlink.configure("hm-test", &addresses, &routes, 1380, true).await.unwrap();
+        netlink.configure("hm-test", &addresses, 1380).await.unwrap();
+        ip("route add 10.77.0.0/24 dev hm-test");
         let us = Ipv4Addr::new(10, 77, 0, 1);
         let them = Ipv4Addr::new(10, 77, 0, 2);
         for _ in 0..32 {
@@ -75,9 +75,8 @@ fn packets_cross_both_ways_and_nothing_is_sent_unasked() {
         assert_eq!(tun.name(), "hm-test");
         assert!(ip("-o link show hm-test").starts_with(&format!("{}: hm-test:", tun.index())));
         let addresses = ["10.77.0.1/24".parse().unwrap(), "fd77::1/64".parse().unwrap()];
-        let routes = ["10.77.0.0/24".parse().unwrap()];
-        let applied = netlink.configure("hm-test", &addresses, &routes, 1380, true).await.unwrap();
-        assert!(applied.ipv6);
+        assert!(netlink.configure("hm-test", &addresses, 1380).await.unwrap());
+        ip("route add 10.77.0.0/24 dev hm-test");
 
         let udp = Udp::bind(0).unwrap();
         let wake = Wake::new().unwrap();
@@ -114,8 +113,8 @@ fn superpackets_cross_both_ways() {
         let tun = Tun::create("hm-test", Queues::One).unwrap();
         assert_eq!(tun.offloads(), Offloads::TcpAndUdp, "the kernel must support all offloads");
         let addresses = ["10.77.0.1/24".parse().unwrap()];
-        let routes = ["10.77.0.0/24".parse().unwrap()];
-        let _applied = netlink.configure("hm-test", &addresses, &routes, 1380, true).await.unwrap();
+        netlink.configure("hm-test", &addresses, 1380).await.unwrap();
+        ip("route add 10.77.0.0/24 dev hm-test");
         let us = Ipv4Addr::new(10, 77, 0, 1);
         let them = Ipv4Addr::new(10, 77, 0, 2);
         let program = UdpSocket::bind((us, 0)).unwrap();
@@ -149,7 +148,7 @@ fn an_existing_interface_of_any_kind_is_left_alone() {
         let before = ip("-d link show");
         for name in ["eth7", "hm-persist", "hm-first", "lo"] {
             let error = Tun::create(name, Queues::One).unwrap_err();
-            assert!(matches!(&error, TunError::NameInUse { name: used } if used == name), "{name}: {error}");
+            assert!(error.to_string().contains(&format!("named {name} already exists")), "{name}: {error}");
         }
         assert_eq!(ip("-d link show"), before);
         drop(first);
@@ -178,7 +177,7 @@ fn missing_privileges_suggest_sudo() {
     alone(|| {
         drop_capability(CapabilitySet::NET_ADMIN);
         let error = Tun::create("hm-denied", Queues::One).unwrap_err();
-        assert!(matches!(error, TunError::NotPermitted), "{error}");
+        assert!(error.to_string().contains("needs root"), "{error}");
         assert!(error.to_string().contains("CAP_NET_ADMIN"), "{error}");
     });
 }
@@ -188,7 +187,7 @@ fn a_missing_device_suggests_modprobe_and_is_not_created() {
     alone(|| {
         mount("tmpfs", "/dev/net", "tmpfs", MountFlags::empty(), None).unwrap();
         let error = Tun::create("hm-nodev", Queues::One).unwrap_err();
-        assert!(matches!(error, TunError::NoDevice), "{error}");
+        assert!(error.to_string().contains("is missing"), "{error}");
         assert!(error.to_string().contains("modprobe tun"), "{error}");
         assert_eq!(std::fs::read_dir("/dev/net").unwrap().count(), 0);
     });

@@ -1,8 +1,8 @@
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
-use platform::host::{BoxFuture, Host, HostError, HostStatus, Journal, KillSwitch, Unmanaged, everything};
+use platform::host::{Host, HostError, HostStatus, Journal, KillSwitch, Unmanaged, async_trait, everything};
 use platform::underlay::Reached;
 use wire::{NetworkId, NodeId};
 
@@ -13,42 +13,31 @@ use crate::store::StateDirectory;
 
 const CHOICE: Choice = Choice { node: NodeId([7; 32]), allow_lan: true };
 
-/// A host that accepts every state, and cannot open its kill switch.
-struct StuckClosed;
+/// A host that accepts and records every state, and cannot open its kill switch.
+#[derive(Default)]
+struct StuckClosed(Arc<Mutex<HostState>>);
 
+#[async_trait]
 impl Host for StuckClosed {
-    fn apply<'a>(
-        &'a mut self,
-        _: &'a HostState,
-        journal: &'a dyn Journal,
-    ) -> BoxFuture<'a, Result<(), HostError>> {
+    async fn apply(&mut self, state: &HostState, journal: &dyn Journal) -> Result<(), HostError> {
         assert!(journal.read("exit").unwrap().is_some(), "the choice must be saved before the host changes");
-        Box::pin(async { Ok(()) })
+        *self.0.lock().unwrap() = state.clone();
+        Ok(())
     }
-    fn changed(&mut self) -> BoxFuture<'_, ()> {
-        unreachable!()
-    }
-    fn repair<'a>(&'a mut self, _: &'a dyn Journal) -> BoxFuture<'a, ()> {
-        unreachable!()
-    }
+    async fn changed(&mut self) {}
+    async fn repair(&mut self, _: &dyn Journal) {}
     fn status(&self) -> HostStatus {
-        unreachable!()
+        HostStatus::default()
     }
-    fn undo<'a>(&'a mut self, _: bool, _: &'a dyn Journal) -> BoxFuture<'a, ()> {
-        unreachable!()
+    async fn undo(&mut self, _: bool, _: &dyn Journal) {}
+    async fn recover(&mut self, _: bool, _: &dyn Journal) -> Vec<anyhow::Result<&'static str>> {
+        vec![]
     }
-    fn recover<'a>(
-        &'a mut self,
-        _: bool,
-        _: &'a dyn Journal,
-    ) -> BoxFuture<'a, Vec<Result<&'static str, HostError>>> {
-        unreachable!()
+    async fn close_kill_switch(&mut self, _: &KillSwitch) -> anyhow::Result<()> {
+        Ok(())
     }
-    fn close_kill_switch<'a>(&'a mut self, _: &'a KillSwitch) -> BoxFuture<'a, Result<(), HostError>> {
-        unreachable!()
-    }
-    fn open_kill_switch<'a>(&'a mut self, _: &'a str) -> BoxFuture<'a, Result<(), HostError>> {
-        Box::pin(async { Err(HostError::KillSwitch("stuck".into())) })
+    async fn open_kill_switch(&mut self, _: &str) -> anyhow::Result<()> {
+        anyhow::bail!("stuck")
     }
 }
 
@@ -112,7 +101,7 @@ async fn an_exit_gets_all_traffic_except_that_for_local_networks() {
         gateways: vec![gateway],
         ..Reached::default()
     });
-    desired.exit.close(CHOICE, desired.state(), &mut StuckClosed, &directory).await.unwrap();
+    desired.exit.close(CHOICE, desired.state(), &mut StuckClosed::default(), &directory).await.unwrap();
     desired.routes.exit_bypass = desired.exit.bypass();
     assert_eq!(desired.state().kill_switch.unwrap().lan, Some(vec![lan]));
     let routing = desired.state().routing.unwrap();
@@ -133,8 +122,8 @@ async fn a_choice_is_dropped_if_the_kill_switch_cannot_close() {
 #[tokio::test]
 async fn a_choice_is_kept_if_the_kill_switch_cannot_open() {
     let (mut desired, directory, _parent) = running();
-    desired.exit.close(CHOICE, desired.state(), &mut StuckClosed, &directory).await.unwrap();
-    desired.exit.open(&mut StuckClosed, &directory).await.unwrap_err();
+    desired.exit.close(CHOICE, desired.state(), &mut StuckClosed::default(), &directory).await.unwrap();
+    desired.exit.open(&mut StuckClosed::default(), &directory).await.unwrap_err();
     assert!(desired.state().kill_switch.is_some());
     assert_eq!(Exit::load(&directory, "home").choice(), Some(CHOICE));
 }

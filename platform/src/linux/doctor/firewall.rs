@@ -8,11 +8,13 @@
 mod packet;
 mod ruleset;
 
+use std::collections::BTreeSet;
+
 use packet::{Carried, Direction, Family, Packet};
-use ruleset::{HookResult, Ruleset};
+use ruleset::Ruleset;
 
 use super::default_interface;
-use crate::linux::{inspect, subprocess};
+use crate::linux::subprocess;
 use crate::outcome::Outcome;
 
 /// Facts about the firewall.
@@ -39,9 +41,17 @@ pub fn check_firewall(network: &str, port: u16, interface: &str) -> Outcome {
         port,
         interface: interface.to_owned(),
         underlay: default_interface(),
-        legacy: inspect::legacy_firewall_tables().unwrap_or_default(),
+        legacy: legacy_tables(),
     };
     judge(&facts, &ruleset)
+}
+
+/// The tables of legacy iptables, which `nft` does not show, as far as we have permission to see them.
+fn legacy_tables() -> Vec<String> {
+    let files = ["/proc/net/ip_tables_names", "/proc/net/ip6_tables_names"];
+    let text = files.map(|file| std::fs::read_to_string(file).unwrap_or_default()).concat();
+    let tables: BTreeSet<&str> = text.lines().collect();
+    tables.into_iter().map(str::to_owned).collect()
 }
 
 fn judge(facts: &Facts, ruleset: &Ruleset) -> Outcome {
@@ -49,24 +59,20 @@ fn judge(facts: &Facts, ruleset: &Ruleset) -> Outcome {
     let mut found = Vec::new();
     for family in [Family::V4, Family::V6] {
         for direction in [Direction::Input, Direction::Output] {
-            let udp = |is_new| Packet {
+            let udp = Packet {
                 family,
                 direction,
                 arrives: underlay.as_deref(),
                 leaves: underlay.as_deref(),
                 not_interface: interface,
                 carries: Carried::Udp(*port),
-                is_new,
+                is_new: true,
             };
-            let mesh = |is_new| Packet {
-                arrives: Some(interface),
-                leaves: Some(interface),
-                carries: Carried::Ping,
-                not_interface: "",
-                ..udp(is_new)
-            };
+            let mesh = Some(interface.as_str());
+            let ping =
+                Packet { arrives: mesh, leaves: mesh, carries: Carried::Ping, not_interface: "", ..udp };
             found.extend(judge_udp(&udp, ruleset, *port));
-            found.extend(judge_mesh(&mesh, ruleset, interface));
+            found.extend(judge_mesh(&ping, ruleset, interface));
         }
         if ruleset.forwards(network)
             && let Some(underlay) = underlay
@@ -83,63 +89,55 @@ fn judge(facts: &Facts, ruleset: &Ruleset) -> Outcome {
     Outcome::worst(found, || Outcome::ok("no nftables rule is known to drop our packets"))
 }
 
-fn judge_udp<'a>(packet: &dyn Fn(bool) -> Packet<'a>, ruleset: &Ruleset, port: u16) -> Option<Outcome> {
-    let first = packet(true);
-    let later = packet(false);
+/// Evaluates the `first` packet of a flow, and the later ones.
+fn judge_udp(first: &Packet<'_>, ruleset: &Ruleset, port: u16) -> Option<Outcome> {
+    let family = first.family.name();
     // IPv4 still works without IPv6, so a problem with IPv6 is only a warning.
     let severity = if first.family == Family::V4 { Outcome::failed } else { Outcome::warning };
-    match (first.direction, ruleset.evaluate(&first), ruleset.evaluate(&later)) {
-        (Direction::Input, _, HookResult::Dropped(rule)) => Some(severity(
-            format!("{rule} drops packets to UDP port {port} ({})", first.family.word()),
-            format!("remove it, or add this rule before it: `udp dport {port} accept`"),
-        )),
-        (Direction::Input, HookResult::Dropped(rule), _) => Some(Outcome::warning(
-            format!(
-                "{rule} drops packets that others send first to UDP port {port} ({})",
-                first.family.word()
-            ),
-            format!(
-                "add this rule before it: `udp dport {port} accept`; until then, others reach this machine only after it has sent to them"
-            ),
-        )),
-        (Direction::Output, HookResult::Dropped(rule), _)
-        | (Direction::Output, _, HookResult::Dropped(rule)) => Some(severity(
-            format!("{rule} drops packets from UDP port {port} ({})", first.family.word()),
-            format!("remove it, or add this rule before it: `udp sport {port} accept`"),
-        )),
-        (Direction::Forward, _, _)
-        | (_, HookResult::Passed | HookResult::Unknown, HookResult::Passed | HookResult::Unknown) => None,
+    let accept = |key| format!("remove it, or add this rule before it: `udp {key} {port} accept`");
+    let drops_later = ruleset.dropping_rule(&Packet { is_new: false, ..*first });
+    if first.direction == Direction::Output {
+        let rule = ruleset.dropping_rule(first).or(drops_later)?;
+        return Some(severity(
+            format!("{rule} drops packets from UDP port {port} ({family})"),
+            accept("sport"),
+        ));
     }
+    if let Some(rule) = drops_later {
+        return Some(severity(
+            format!("{rule} drops packets to UDP port {port} ({family})"),
+            accept("dport"),
+        ));
+    }
+    let rule = ruleset.dropping_rule(first)?;
+    Some(Outcome::warning(
+        format!("{rule} drops packets that others send first to UDP port {port} ({family})"),
+        format!(
+            "add this rule before it: `udp dport {port} accept`; until then, others reach this machine only after it has sent to them"
+        ),
+    ))
 }
 
-fn judge_mesh<'a>(
-    packet: &dyn Fn(bool) -> Packet<'a>,
-    ruleset: &Ruleset,
-    interface: &str,
-) -> Option<Outcome> {
-    let first = packet(true);
-    let later = packet(false);
-    let word = first.family.word();
+fn judge_mesh(first: &Packet<'_>, ruleset: &Ruleset, interface: &str) -> Option<Outcome> {
+    let place = format!("{interface} ({})", first.family.name());
     let accept = |key| format!("remove it, or add this rule before it: `{key} \"{interface}\" accept`");
-    match (first.direction, ruleset.evaluate(&first), ruleset.evaluate(&later)) {
-        (Direction::Input, _, HookResult::Dropped(rule)) => Some(Outcome::failed(
-            format!("{rule} drops pings that arrive on {interface} ({word}), and the replies to our own"),
-            accept("iifname"),
-        )),
-        (Direction::Input, HookResult::Dropped(rule), _) => Some(Outcome::warning(
-            format!(
-                "{rule} drops pings from other nodes on {interface} ({word}), and possibly all connections that they open"
-            ),
-            accept("iifname"),
-        )),
-        (Direction::Output, HookResult::Dropped(rule), _)
-        | (Direction::Output, _, HookResult::Dropped(rule)) => Some(Outcome::failed(
-            format!("{rule} drops pings that leave through {interface} ({word})"),
+    let drops_later = ruleset.dropping_rule(&Packet { is_new: false, ..*first });
+    if first.direction == Direction::Output {
+        let rule = ruleset.dropping_rule(first).or(drops_later)?;
+        return Some(Outcome::failed(
+            format!("{rule} drops pings that leave through {place}"),
             accept("oifname"),
-        )),
-        (Direction::Forward, _, _)
-        | (_, HookResult::Passed | HookResult::Unknown, HookResult::Passed | HookResult::Unknown) => None,
+        ));
     }
+    if let Some(rule) = drops_later {
+        let reason = format!("{rule} drops pings that arrive on {place}, and the replies to our own");
+        return Some(Outcome::failed(reason, accept("iifname")));
+    }
+    let rule = ruleset.dropping_rule(first)?;
+    let reason = format!(
+        "{rule} drops pings from other nodes on {place}, and possibly all connections that they open"
+    );
+    Some(Outcome::warning(reason, accept("iifname")))
 }
 
 /// Evaluates packets that members send through this machine to other networks, and the replies.
@@ -154,18 +152,14 @@ fn judge_forwarding(family: Family, ruleset: &Ruleset, mesh: &str, underlay: &st
         is_new: true,
     };
     let back = Packet { arrives: Some(underlay), leaves: Some(mesh), is_new: false, ..there };
-    let dropped =
-        [(there, mesh, underlay), (back, underlay, mesh)].into_iter().find_map(|(packet, from, to)| {
-            match ruleset.evaluate(&packet) {
-                HookResult::Dropped(rule) => Some((rule, from, to)),
-                HookResult::Passed | HookResult::Unknown => None,
-            }
-        });
-    let (rule, from, to) = dropped?;
+    let (rule, from, to) = match ruleset.dropping_rule(&there) {
+        Some(rule) => (rule, mesh, underlay),
+        None => (ruleset.dropping_rule(&back)?, underlay, mesh),
+    };
     Some(Outcome::failed(
         format!(
             "{rule} drops packets forwarded from {from} to {to} ({}), so members cannot reach anything behind this machine",
-            family.word()
+            family.name()
         ),
         format!(
             "accept packets from and to {mesh} before it: with Docker, `iptables -I DOCKER-USER -i {mesh} -j ACCEPT` and the same with `-o`; with ufw, \

@@ -4,18 +4,12 @@
 //! never** change anything, or send anything to other machines.
 
 pub mod advice;
-mod capability;
-mod executable;
+mod daemon;
 mod firewall;
-mod nsswitch;
-mod report;
+mod machine;
 mod route;
-mod tun;
 
-pub use capability::check_capabilities;
-pub use executable::{is_replaced, service_program};
+pub use daemon::{check_capabilities, is_replaced, service_program};
 pub use firewall::check_firewall;
-pub use nsswitch::dns_obstacle;
-pub use report::describe_system;
+pub use machine::{check_tun, describe_system, dns_obstacle};
 pub use route::{check_routes, default_interface};
-pub use tun::check_tun;

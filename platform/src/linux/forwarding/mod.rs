@@ -14,60 +14,78 @@
 //! except our own traffic. If it was on, they only affect packets from and to the mesh. Even if the process is killed
 //! at any moment, [`restore`] leaves the machine as it was found.
 
-mod error;
-mod journal;
 mod ruleset;
 mod switch;
 
-pub use error::ForwardingError;
-pub use switch::{has_ipv6, is_strict};
+pub(super) use switch::{has_ipv6, is_strict};
 
 use std::net::IpAddr;
 use std::path::Path;
 
+use anyhow::{Error, Result, anyhow};
 use ipnet::IpNet;
+use minicbor::{Decode, Encode};
 use wire::record::AdvertisedRoute;
 
-use crate::host::{Journal, PortRedirect};
-use crate::linux::netlink::Netlink;
-use crate::linux::nftables;
-use journal::Undo;
+use super::netlink::Netlink;
+use super::nftables;
+use crate::host::{Journal, JournalFile, PortRedirect};
 use switch::Switch;
+
+const JOURNAL: JournalFile = JournalFile {
+    name: "forwarding",
+    subject: "for forwarding",
+    remedy: "check `nft list tables`, `ip rule` and `sysctl net.ipv4.ip_forward`",
+};
 
 /// The packets that the machine accepts and forwards.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ForwardingPlan {
+pub(super) struct ForwardingPlan {
     /// Name of the network, which is part of our nftables table's name.
-    pub network: String,
+    pub(super) network: String,
     /// The mesh interface.
-    pub interface: String,
+    pub(super) interface: String,
     /// Our mesh addresses. Packets for them are accepted only from the mesh.
-    pub own: Vec<IpAddr>,
+    pub(super) own: Vec<IpAddr>,
     /// DNS addresses whose port may belong to another program.
-    pub port_redirects: Vec<PortRedirect>,
+    pub(super) port_redirects: Vec<PortRedirect>,
     /// Mesh addresses whose DNS queries are redirected, in addition to this machine's own.
-    pub askers: Vec<IpNet>,
+    pub(super) dns_clients: Vec<IpNet>,
     /// The port on which peers' datagrams arrive, if they must be marked. This is necessary if the kernel checks source
     /// addresses and the route to some of these sources otherwise leads into the mesh.
-    pub marked_port: Option<u16>,
+    pub(super) marked_port: Option<u16>,
     /// The subnets to forward packets to.
-    pub served: Vec<AdvertisedRoute>,
+    pub(super) served: Vec<AdvertisedRoute>,
     /// Prefixes whose packets may leave only through the mesh interface.
-    pub confined: Vec<IpNet>,
+    pub(super) confined: Vec<IpNet>,
     /// Exceptions from `confined`: networks that this machine reaches without the mesh.
-    pub beside: Vec<IpNet>,
+    pub(super) beside: Vec<IpNet>,
 }
 
 /// Our changes on this machine.
 #[derive(Debug, Default)]
-pub struct Forwarding {
+pub(super) struct Forwarding {
     applied: Option<ForwardingPlan>,
     undo: Undo,
 }
 
+/// The changes to undo.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+struct Undo {
+    /// Name of our nftables table.
+    #[n(0)]
+    rules: Option<String>,
+    /// The files of changed kernel switches with their original values, in the order of the changes.
+    #[n(1)]
+    switches: Vec<(String, String)>,
+    /// The routing table that packets for the mesh use.
+    #[n(2)]
+    table: Option<u32>,
+}
+
 /// The name of a network's nftables table. `hopmesh-NETWORK-exit` is a kill switch, and strangers choose the names of
 /// their networks, so such a name gets a character that no network's name contains.
-pub fn table_name(network: &str) -> String {
+pub(super) fn table_name(network: &str) -> String {
     let end = if network.ends_with("-exit") { "_" } else { "" };
     format!("hopmesh-{network}{end}")
 }
@@ -89,23 +107,21 @@ impl ForwardingPlan {
 }
 
 impl Forwarding {
-    /// Applies `plan`, replacing the previous one. Does nothing if both are the same.
-    ///
-    /// # Errors
-    /// [`ForwardingError`]; no subnet is forwarded then.
-    pub async fn apply(&mut self, plan: ForwardingPlan, state: &dyn Journal) -> Result<(), ForwardingError> {
+    /// Applies `plan`, replacing the previous one. Does nothing if both are the same. After a failure, no subnet is
+    /// forwarded.
+    pub(super) async fn apply(&mut self, plan: ForwardingPlan, state: &dyn Journal) -> Result<()> {
         if self.applied.as_ref() == Some(&plan) {
             return Ok(());
         }
         // Restore a switch as soon as it is no longer needed, even if other subnets remain.
         if Switch::ALL.iter().any(|s| self.undo.has(*s) && plan.switches().all(|needed| needed != *s)) {
-            restore_switches(&mut self.undo)?;
+            self.undo.restore_switches()?;
         }
         if let Err(error) = self.change(&plan, state).await {
             self.applied = None;
             // Changes that cannot be undone now remain in the journal. Return the first error, because it explains
             // more.
-            if let Err(second) = restore_switches(&mut self.undo) {
+            if let Err(second) = self.undo.restore_switches() {
                 tracing::warn!("{second}");
             }
             let bare = ForwardingPlan { served: vec![], marked_port: None, ..plan };
@@ -119,47 +135,35 @@ impl Forwarding {
     }
 
     /// Whether our rules are in place. They are not on a machine without nftables.
-    #[must_use]
-    pub fn has_rules(&self) -> bool {
+    pub(super) fn has_rules(&self) -> bool {
         self.applied.is_some()
     }
 
     /// Stops forwarding and removes our rules. The machine is then as it was found, except for the routing table.
-    ///
-    /// # Errors
-    /// [`ForwardingError`]; remaining changes are undone by [`restore`].
-    pub async fn revert(&mut self, state: &dyn Journal) -> Result<(), ForwardingError> {
+    /// After a failure, [`restore`] undoes the remaining changes.
+    pub(super) async fn revert(&mut self, state: &dyn Journal) -> Result<()> {
         self.applied = None;
-        undo_forwarding(&mut self.undo).await?;
-        journal::write(state, &self.undo)
+        self.undo.revert_forwarding(state).await
     }
 
-    /// Records our routing table in the journal, or that there is none.
-    ///
-    /// # Errors
-    /// [`ForwardingError::Store`]; the next call tries again.
-    pub fn note_table(&mut self, table: Option<u32>, state: &dyn Journal) -> Result<(), ForwardingError> {
+    /// Records our routing table in the journal, or that there is none. After a failure, the next call tries again.
+    pub(super) fn note_table(&mut self, table: Option<u32>, state: &dyn Journal) -> Result<()> {
         if self.undo.table != table {
             let before = std::mem::replace(&mut self.undo.table, table);
-            journal::write(state, &self.undo).inspect_err(|_| self.undo.table = before)?;
+            self.undo.save(state).inspect_err(|_| self.undo.table = before)?;
         }
         Ok(())
     }
 
-    /// Restores our nftables rules if another program has removed them. Returns whether this was necessary.
-    ///
-    /// # Errors
-    /// [`ForwardingError`]; the next change of any nftables rules is an opportunity to retry.
-    pub async fn hold_rules(&self) -> Result<bool, ForwardingError> {
+    /// Restores our nftables rules if another program has removed them. Returns whether this was necessary. After a
+    /// failure, the next change of any nftables rules is an opportunity to retry.
+    pub(super) async fn hold_rules(&self) -> Result<bool> {
         let Some(plan) = &self.applied else { return Ok(false) };
-        nftables::reapply_if_missing(&plan.table(), &self.rules(plan)).await.map_err(ForwardingError::Nft)
+        nftables::reapply_if_missing(&plan.table(), &self.rules(plan)).await.map_err(rules_error)
     }
 
     /// Turns forwarding on again if another program has turned it off. Returns whether this was necessary.
-    ///
-    /// # Errors
-    /// [`ForwardingError::Switch`].
-    pub fn hold_switches(&self) -> Result<bool, ForwardingError> {
+    pub(super) fn hold_switches(&self) -> Result<bool> {
         let Some(plan) = &self.applied else { return Ok(false) };
         let mut is_off = false;
         for switch in plan.switches() {
@@ -171,7 +175,7 @@ impl Forwarding {
         Ok(is_off)
     }
 
-    async fn change(&mut self, plan: &ForwardingPlan, state: &dyn Journal) -> Result<(), ForwardingError> {
+    async fn change(&mut self, plan: &ForwardingPlan, state: &dyn Journal) -> Result<()> {
         for switch in plan.switches() {
             // If we turned it on earlier, the journal already has the original value.
             if !self.undo.has(switch) && !switch.is_on()? {
@@ -179,12 +183,12 @@ impl Forwarding {
             }
         }
         let before = self.undo.rules.replace(plan.table());
-        journal::write(state, &self.undo)?;
+        self.undo.save(state)?;
         if let Err(error) = nftables::apply(&self.rules(plan)).await {
             // Either all rules were rejected or there is no `nft`, so there is nothing to remove.
             self.undo.rules = before;
-            journal::write(state, &self.undo)?;
-            return Err(ForwardingError::Nft(error));
+            self.undo.save(state)?;
+            return Err(rules_error(error));
         }
         self.turned_on(plan).iter().try_for_each(|switch| switch.turn_on())
     }
@@ -200,48 +204,94 @@ impl Forwarding {
 }
 
 /// Undoes the changes that a killed run made on this machine for the network of `state`. Returns whether there were
-/// any. Calling it again does nothing.
-///
-/// # Errors
-/// [`ForwardingError`]; changes that were not undone stay in the journal.
-pub async fn restore(state: &dyn Journal) -> Result<bool, ForwardingError> {
-    let restored = restore_rules(state).await?;
-    let Some(table) = journal::read(state)?.table else { return Ok(restored) };
+/// any. Calling it again does nothing, and changes that were not undone stay in the journal. With `is_restart`, keeps
+/// the routing table: the node is about to start, and until then packets for the mesh must be dropped.
+pub(super) async fn restore(state: &dyn Journal, is_restart: bool) -> Result<bool> {
+    let mut undo = Undo::load(state)?;
+    let has_rules = undo.rules.is_some() || !undo.switches.is_empty();
+    if has_rules {
+        undo.revert_forwarding(state).await?;
+    }
+    let Some(table) = undo.table.filter(|_| !is_restart) else { return Ok(has_rules) };
     Netlink::open()?.undivert(table).await?;
-    journal::write(state, &Undo::default())?;
+    JOURNAL.clear(state)?;
     Ok(true)
 }
 
-/// Like [`restore`], but keeps the routing table: the node is about to start, and until then packets for the mesh must
-/// be dropped.
-///
-/// # Errors
-/// [`ForwardingError`]; changes that were not undone stay in the journal.
-pub async fn restore_rules(state: &dyn Journal) -> Result<bool, ForwardingError> {
-    let mut undo = journal::read(state)?;
-    let is_clean = undo.rules.is_none() && undo.switches.is_empty();
-    if !is_clean {
-        undo_forwarding(&mut undo).await?;
-        journal::write(state, &undo)?;
+impl Undo {
+    fn load(state: &dyn Journal) -> Result<Self> {
+        Ok(JOURNAL.read(state)?.unwrap_or_default())
     }
-    Ok(!is_clean)
+
+    fn save(&self, state: &dyn Journal) -> Result<()> {
+        Ok(if *self == Self::default() { JOURNAL.clear(state) } else { JOURNAL.write(state, self) }?)
+    }
+
+    /// Whether we have changed a switch.
+    fn has(&self, switch: Switch) -> bool {
+        self.switches.iter().any(|(path, _)| path == switch.path())
+    }
+
+    /// Turns forwarding off before removing the rules that restrict it.
+    async fn revert_forwarding(&mut self, state: &dyn Journal) -> Result<()> {
+        self.restore_switches()?;
+        if let Some(table) = &self.rules {
+            nftables::apply(&nftables::removal(table)).await.map_err(rules_error)?;
+            self.rules = None;
+        }
+        self.save(state)
+    }
+
+    fn restore_switches(&mut self) -> Result<()> {
+        while let Some((path, before)) = self.switches.last() {
+            switch::set(Path::new(path), before)?;
+            self.switches.pop();
+        }
+        Ok(())
+    }
 }
 
-/// Turns forwarding off before removing the rules that restrict it.
-async fn undo_forwarding(undo: &mut Undo) -> Result<(), ForwardingError> {
-    restore_switches(undo)?;
-    if let Some(table) = &undo.rules {
-        nftables::apply(&nftables::removal(table)).await.map_err(ForwardingError::Nft)?;
-        undo.rules = None;
-    }
-    Ok(())
+fn rules_error(reason: String) -> Error {
+    anyhow!(
+        "cannot set nftables rules: {reason}; install nftables (`apt install nftables`). Until then, neighbours on local networks can reach services at this machine's mesh addresses, and nothing is forwarded"
+    )
 }
 
-/// Restores the kernel's switches.
-fn restore_switches(undo: &mut Undo) -> Result<(), ForwardingError> {
-    while let Some((path, before)) = undo.switches.last() {
-        switch::set(Path::new(path), before)?;
-        undo.switches.pop();
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::host::PlainJournal;
+
+    #[test]
+    fn the_journal_is_readable_until_it_is_undone() {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join("state");
+        let state = PlainJournal::open(&path).unwrap();
+        Undo::default().save(&state).unwrap();
+        assert!(!path.join("forwarding.state").exists());
+        assert_eq!(Undo::load(&state).unwrap(), Undo::default());
+        let undo = Undo {
+            rules: Some("hopmesh-home".to_owned()),
+            switches: vec![("/proc/sys/net/ipv4/ip_forward".to_owned(), "0".to_owned())],
+            table: Some(7),
+        };
+        undo.save(&state).unwrap();
+        assert_eq!(Undo::load(&state).unwrap(), undo);
+        Undo::default().save(&state).unwrap();
+        assert_eq!(Undo::load(&state).unwrap(), Undo::default());
     }
-    Ok(())
+
+    #[test]
+    fn a_damaged_journal_is_reported_once() {
+        let parent = tempfile::tempdir().unwrap();
+        let path = parent.path().join("state");
+        let state = PlainJournal::open(&path).unwrap();
+        for damage in [b"HOPMESH1".as_slice(), b"\0\0\0\0"] {
+            Undo { table: Some(1), ..Undo::default() }.save(&state).unwrap();
+            std::fs::write(path.join("forwarding.state"), damage).unwrap();
+            let error = Undo::load(&state).unwrap_err();
+            assert!(error.to_string().contains("forwarding.state.corrupt-"), "{error}");
+            assert_eq!(Undo::load(&state).unwrap(), Undo::default());
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! Generates our nftables rules as input for `nft -f -`: a single table, always replaced as a whole.
+//! Generates our nftables rules.
 //!
 //! Linux accepts packets for any of its addresses on any interface (the weak host model of RFC 1122 section 3.3.4.2).
 //! Without our rules, neighbours on a local network could connect to services at a mesh address.
@@ -8,7 +8,7 @@
 //! ```
 
 use std::collections::BTreeSet;
-use std::fmt::Write;
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 use wire::record::AdvertisedRoute;
@@ -17,180 +17,135 @@ use super::ForwardingPlan;
 use super::switch::Switch;
 use crate::host::PortRedirect;
 use crate::linux::mark::MARK;
-use crate::linux::nftables::removal;
+use crate::linux::nftables::{self, chain};
 
 /// The rules for a plan. `off` lists the families for which forwarding was off: for them, only our own traffic is
 /// forwarded.
 pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch]) -> String {
-    let table = plan.table();
-    let mut text = removal(&table);
-    // Writing to a `String` cannot fail.
-    let _ = writeln!(text, "table inet {table} {{");
-    arrive(&mut text, plan);
-    confine(&mut text, plan);
-    answer_names(&mut text, plan);
-    if !plan.served.is_empty() {
-        forward(&mut text, plan, off);
-        translate(&mut text, plan);
+    let mut chains = vec![arrive(plan)];
+    if plan.marked_port.is_some() {
+        let remember_mark = format!("meta mark {MARK:#x} ct mark set {MARK:#x}");
+        chains.push(chain("leaving", "filter hook output priority mangle", [remember_mark]));
     }
-    text.push_str("}\n");
-    text
+    if !plan.confined.is_empty() {
+        chains.push(confine(plan));
+    }
+    if !plan.port_redirects.is_empty() {
+        chains.push(redirect_dns(plan));
+    }
+    if !plan.served.is_empty() {
+        chains.extend([forward(plan, off), translate(plan)]);
+    }
+    nftables::table(&plan.table(), &chains)
 }
 
 /// Filters and marks packets on arrival, before destination NAT: container engines redirect packets for any address of
 /// this machine to containers.
-fn arrive(text: &mut String, plan: &ForwardingPlan) {
-    text.push_str("\tchain arriving {\n\t\ttype filter hook prerouting priority mangle; policy accept;\n");
-    for address in &plan.own {
-        let word = family_word(&IpNet::from(*address));
-        let mesh = &plan.interface;
-        let _ = writeln!(text, "\t\tiifname != {{ \"lo\", \"{mesh}\" }} {word} daddr {address} drop");
+fn arrive(plan: &ForwardingPlan) -> String {
+    let mesh = &plan.interface;
+    let only_from_mesh =
+        |own: &IpAddr| format!("iifname != {{ \"lo\", \"{mesh}\" }} {} daddr {own} drop", family(*own));
+    let mut rules: Vec<String> = plan.own.iter().map(only_from_mesh).collect();
+    if let Some(port) = plan.marked_port {
+        rules.push(format!("ct mark {MARK:#x} meta mark set {MARK:#x}"));
+        rules.push(format!("fib daddr type local udp dport {port} meta mark set {MARK:#x}"));
     }
-    let Some(port) = plan.marked_port else { return text.push_str("\t}\n") };
-    let _ = write!(
-        text,
-        "\t\tct mark {MARK:#x} meta mark set {MARK:#x}
-\t\tfib daddr type local udp dport {port} meta mark set {MARK:#x}
-\t}}
-\tchain leaving {{
-\t\ttype filter hook output priority mangle; policy accept;
-\t\tmeta mark {MARK:#x} ct mark set {MARK:#x}
-\t}}
-"
-    );
+    chain("arriving", "filter hook prerouting priority mangle", rules)
 }
 
 /// Drops packets for the mesh and its subnets that were routed elsewhere. That happens when another VPN puts its
 /// routing rules before ours, until the node has moved ours.
-fn confine(text: &mut String, plan: &ForwardingPlan) {
-    if plan.confined.is_empty() {
-        return;
-    }
-    text.push_str("\tchain astray {\n\t\ttype filter hook postrouting priority filter; policy accept;\n");
-    let _ = writeln!(text, "\t\toifname {{ \"lo\", \"{}\" }} accept", plan.interface);
-    let _ = writeln!(text, "\t\tmeta mark {MARK:#x} accept");
+fn confine(plan: &ForwardingPlan) -> String {
+    let mesh = &plan.interface;
+    let mut rules =
+        vec![format!("oifname {{ \"lo\", \"{mesh}\" }} accept"), format!("meta mark {MARK:#x} accept")];
     for (prefixes, verdict) in [(&plan.beside, "accept"), (&plan.confined, "drop")] {
         // The elements of a set must not overlap.
-        for family in IpNet::aggregate(prefixes).chunk_by(|a, b| family_word(a) == family_word(b)) {
-            let elements: Vec<String> = family.iter().map(IpNet::to_string).collect();
-            let word = family_word(&family[0]);
-            let _ = writeln!(text, "\t\t{word} daddr {{ {} }} {verdict}", elements.join(", "));
+        for set in IpNet::aggregate(prefixes).chunk_by(|a, b| family(a.addr()) == family(b.addr())) {
+            let elements: Vec<String> = set.iter().map(IpNet::to_string).collect();
+            rules.push(format!("{} daddr {{ {} }} {verdict}", family(set[0].addr()), elements.join(", ")));
         }
     }
-    text.push_str("\t}\n");
+    chain("astray", "filter hook postrouting priority filter", rules)
 }
 
 /// Redirects DNS queries to the port of our server. Many machines run another DNS server that occupies port 53 at every
 /// address. The port is rewritten between the sockets and all other rules, so that firewalls and connection tracking
 /// see port 53.
-fn answer_names(text: &mut String, plan: &ForwardingPlan) {
-    if plan.port_redirects.is_empty() {
-        return;
-    }
-    text.push_str("\tchain asked {\n\t\ttype filter hook input priority security + 10; policy accept;\n");
-    skip_other_ports(text, "dport", plan.port_redirects.iter().map(|redirect| redirect.asked.port()));
-    for PortRedirect { asked, port } in &plan.port_redirects {
-        let word = family_word(&IpNet::from(asked.ip()));
-        let ip = asked.ip();
-        let asked_port = asked.port();
-        let askers =
-            plan.askers.iter().filter(|asker| asker.addr().is_ipv4() == ip.is_ipv4() && !ip.is_loopback());
-        let from_mesh = askers.map(|asker| format!("iifname \"{}\" {word} saddr {asker}", plan.interface));
+fn redirect_dns(plan: &ForwardingPlan) -> String {
+    let redirects = &plan.port_redirects;
+    let mut queries = vec![skip_other_ports("dport", redirects.iter().map(|it| it.asked.port()))];
+    let mut replies = vec![skip_other_ports("sport", redirects.iter().map(|it| it.port))];
+    for PortRedirect { asked, port } in redirects {
+        let own = asked.ip();
+        let ip = family(own);
+        let asked = asked.port();
+        let clients = plan.dns_clients.iter().filter(|it| family(it.addr()) == ip && !own.is_loopback());
+        let from_mesh = clients.map(|client| format!("iifname \"{}\" {ip} saddr {client}", plan.interface));
         for from in from_mesh.chain(["iifname \"lo\"".to_owned()]) {
-            for transport in ["udp", "tcp"] {
-                let _ = writeln!(
-                    text,
-                    "\t\t{from} {word} daddr {ip} {transport} dport {asked_port} {transport} dport set {port}"
-                );
-            }
+            let query = |l4| format!("{from} {ip} daddr {own} {l4} dport {asked} {l4} dport set {port}");
+            queries.extend(["udp", "tcp"].map(query));
         }
+        let reply = |l4| format!("{ip} saddr {own} {l4} sport {port} {l4} sport set {asked}");
+        replies.extend(["udp", "tcp"].map(reply));
     }
-    text.push_str("\t}\n\tchain answered {\n\t\ttype filter hook output priority raw; policy accept;\n");
-    skip_other_ports(text, "sport", plan.port_redirects.iter().map(|redirect| redirect.port));
-    for PortRedirect { asked, port } in &plan.port_redirects {
-        let word = family_word(&IpNet::from(asked.ip()));
-        let ip = asked.ip();
-        let asked_port = asked.port();
-        for transport in ["udp", "tcp"] {
-            let _ = writeln!(
-                text,
-                "\t\t{word} saddr {ip} {transport} sport {port} {transport} sport set {asked_port}"
-            );
-        }
-    }
-    text.push_str("\t}\n");
+    chain("asked", "filter hook input priority security + 10", queries)
+        + &chain("answered", "filter hook output priority raw", replies)
 }
 
 /// Every packet of the machine passes these chains, so the first rule ends them for all that cannot be DNS.
-fn skip_other_ports(text: &mut String, field: &str, ports: impl Iterator<Item = u16>) {
+fn skip_other_ports(field: &str, ports: impl Iterator<Item = u16>) -> String {
     let ports: BTreeSet<u16> = ports.collect();
     let others: Vec<String> = ports.iter().map(|port| format!("th {field} != {port}")).collect();
-    let _ = writeln!(text, "\t\t{} accept", others.join(" "));
+    format!("{} accept", others.join(" "))
 }
 
 /// Accepts and marks our forwarded packets. The mark prevents the rules of another network on this machine from
 /// dropping them.
-fn forward(text: &mut String, plan: &ForwardingPlan, off: &[Switch]) {
+fn forward(plan: &ForwardingPlan, off: &[Switch]) -> String {
     let mesh = &plan.interface;
     let accept = format!("meta mark set {MARK:#x} accept");
-    text.push_str("\tchain forward {\n\t\ttype filter hook forward priority filter; policy accept;\n");
+    let mut rules = vec![];
     for offer in subnets(plan).chain(exits(plan)) {
-        let word = family_word(&offer.prefix);
         let subnet = offer.subnet();
-        let _ = writeln!(text, "\t\tiifname \"{mesh}\" oifname != \"{mesh}\" {word} daddr {subnet} {accept}");
+        let ip = family(offer.prefix.addr());
+        rules.push(format!("iifname \"{mesh}\" oifname != \"{mesh}\" {ip} daddr {subnet} {accept}"));
         // Without masquerading, the subnet has a route to the mesh and may open connections. Its replies may also take
         // another router than the requests did.
-        let begun = if offer.is_masqueraded { "ct state established,related " } else { "" };
-        let _ = writeln!(
-            text,
-            "\t\tiifname != \"{mesh}\" oifname \"{mesh}\" {word} saddr {subnet} {begun}{accept}"
-        );
+        let state = if offer.is_masqueraded { "ct state established,related " } else { "" };
+        rules.push(format!("iifname != \"{mesh}\" oifname \"{mesh}\" {ip} saddr {subnet} {state}{accept}"));
     }
     // ICMP errors from routers on the path to a subnet.
-    let _ = writeln!(text, "\t\tiifname != \"{mesh}\" oifname \"{mesh}\" ct state related {accept}");
-    let _ = writeln!(text, "\t\tiifname \"{mesh}\" drop\n\t\toifname \"{mesh}\" drop\n\t}}");
-    text.push_str("\tchain others {\n\t\ttype filter hook forward priority filter + 10; policy accept;\n");
-    for family in off.iter().filter_map(|switch| switch.family()) {
-        let _ = writeln!(text, "\t\tmeta mark != {MARK:#x} meta nfproto {family} drop");
-    }
-    text.push_str("\t}\n");
+    rules.push(format!("iifname != \"{mesh}\" oifname \"{mesh}\" ct state related {accept}"));
+    rules.extend([format!("iifname \"{mesh}\" drop"), format!("oifname \"{mesh}\" drop")]);
+    let were_off = off.iter().filter_map(|switch| switch.family());
+    let others = were_off.map(|family| format!("meta mark != {MARK:#x} meta nfproto {family} drop"));
+    chain("forward", "filter hook forward priority filter", rules)
+        + &chain("others", "filter hook forward priority filter + 10", others)
 }
 
-fn translate(text: &mut String, plan: &ForwardingPlan) {
+fn translate(plan: &ForwardingPlan) -> String {
     let mesh = &plan.interface;
-    let mapped: Vec<(&AdvertisedRoute, IpNet)> =
-        plan.served.iter().filter_map(|offer| Some((offer, offer.behind?))).collect();
-    text.push_str("\tchain prerouting {\n\t\ttype nat hook prerouting priority dstnat; policy accept;\n");
-    for (AdvertisedRoute { prefix, .. }, behind) in &mapped {
-        let word = family_word(prefix);
-        let _ = writeln!(
-            text,
-            "\t\tiifname \"{mesh}\" dnat {word} prefix to {word} daddr map {{ {prefix} : {behind} }}"
-        );
-    }
-    text.push_str(
-        "\t}\n\tchain postrouting {\n\t\ttype nat hook postrouting priority srcnat; policy accept;\n",
-    );
+    let mut dnat = vec![];
+    let mut snat = vec![];
     for offer in subnets(plan).chain(exits(plan)) {
-        let word = family_word(&offer.prefix);
         let subnet = offer.subnet();
+        let ip = family(offer.prefix.addr());
         let verdict = match offer.is_masqueraded {
             true => "masquerade",
             // Exempt it from the masquerading of an exit, whose prefix may contain it.
             false if exits(plan).next().is_some() => "accept",
             false => continue,
         };
-        let _ =
-            writeln!(text, "\t\tiifname \"{mesh}\" oifname != \"{mesh}\" {word} daddr {subnet} {verdict}");
+        snat.push(format!("iifname \"{mesh}\" oifname != \"{mesh}\" {ip} daddr {subnet} {verdict}"));
     }
-    for (AdvertisedRoute { prefix, .. }, behind) in &mapped {
-        let word = family_word(prefix);
-        let _ = writeln!(
-            text,
-            "\t\toifname \"{mesh}\" snat {word} prefix to {word} saddr map {{ {behind} : {prefix} }}"
-        );
+    for (prefix, behind) in plan.served.iter().filter_map(|offer| Some((offer.prefix, offer.behind?))) {
+        let ip = family(prefix.addr());
+        dnat.push(format!("iifname \"{mesh}\" dnat {ip} prefix to {ip} daddr map {{ {prefix} : {behind} }}"));
+        snat.push(format!("oifname \"{mesh}\" snat {ip} prefix to {ip} saddr map {{ {behind} : {prefix} }}"));
     }
-    text.push_str("\t}\n");
+    chain("prerouting", "nat hook prerouting priority dstnat", dnat)
+        + &chain("postrouting", "nat hook postrouting priority srcnat", snat)
 }
 
 fn subnets(plan: &ForwardingPlan) -> impl Iterator<Item = &AdvertisedRoute> {
@@ -203,9 +158,9 @@ fn exits(plan: &ForwardingPlan) -> impl Iterator<Item = &AdvertisedRoute> {
     plan.served.iter().filter(|offer| offer.is_exit())
 }
 
-/// The address family of a prefix, as nft names it.
-fn family_word(prefix: &IpNet) -> &'static str {
-    if prefix.addr().is_ipv4() { "ip" } else { "ip6" }
+/// The address family, as nft names it.
+fn family(address: IpAddr) -> &'static str {
+    if address.is_ipv4() { "ip" } else { "ip6" }
 }
 
 #[cfg(test)]
@@ -223,7 +178,7 @@ mod tests {
             interface: "hm-home".to_owned(),
             own: vec!["10.77.0.1".parse().unwrap(), "fd77::1".parse().unwrap()],
             port_redirects: vec![],
-            askers: vec![],
+            dns_clients: vec![],
             marked_port: None,
             served: offers.iter().map(offer).collect(),
             confined: vec![],
@@ -290,7 +245,11 @@ table inet hopmesh-home {
         let door = |asked: &str| PortRedirect { asked: asked.parse().unwrap(), port: 4053 };
         let port_redirects = ["10.77.0.1:53", "127.77.1.2:53"].map(door).to_vec();
         let rules = ruleset(
-            &ForwardingPlan { port_redirects, askers: vec!["10.77.9.0/24".parse().unwrap()], ..plan(&[]) },
+            &ForwardingPlan {
+                port_redirects,
+                dns_clients: vec!["10.77.9.0/24".parse().unwrap()],
+                ..plan(&[])
+            },
             &[],
         );
         let asked: Vec<&str> =

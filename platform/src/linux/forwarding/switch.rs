@@ -5,10 +5,10 @@
 //! advertisements by default, and would lose its own default route. We therefore enable them explicitly on each
 //! interface that accepted them before.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use super::error::ForwardingError;
+use anyhow::{Error, Result, anyhow};
 
 const IPV4: &str = "/proc/sys/net/ipv4/ip_forward";
 const IPV4_INTERFACES: &str = "/proc/sys/net/ipv4/conf";
@@ -18,14 +18,12 @@ const IPV6: &str = "/proc/sys/net/ipv6/conf/all/forwarding";
 const IPV6_INTERFACES: &str = "/proc/sys/net/ipv6/conf";
 
 /// Whether the kernel supports IPv6.
-#[must_use]
-pub fn has_ipv6() -> bool {
+pub(in crate::linux) fn has_ipv6() -> bool {
     Path::new(IPV6).exists()
 }
 
 /// Whether an interface accepts only packets whose replies would leave through it (`rp_filter`, RFC 3704).
-#[must_use]
-pub fn is_strict() -> bool {
+pub(in crate::linux) fn is_strict() -> bool {
     with_one(IPV4_INTERFACES, "rp_filter").next().is_some()
 }
 
@@ -61,13 +59,13 @@ impl Switch {
     }
 
     /// Whether the switch is on.
-    pub(super) fn is_on(self) -> Result<bool, ForwardingError> {
+    pub(super) fn is_on(self) -> Result<bool> {
         Ok(read(Path::new(self.path()))? != "0")
     }
 
     /// The files that [`Switch::turn_on`] changes, and their current values. The switch itself is the last. It is
     /// restored first, because changing it also changes the others.
-    pub(super) fn changes(self) -> Result<Vec<(String, String)>, ForwardingError> {
+    pub(super) fn changes(self) -> Result<Vec<(String, String)>> {
         let change = |path: PathBuf| Ok((path.display().to_string(), read(&path)?));
         let mut changes: Vec<PathBuf> = match self {
             Self::V4 => with_one(IPV4_INTERFACES, "forwarding").chain([IPV4_REDIRECTS.into()]).collect(),
@@ -79,7 +77,7 @@ impl Switch {
     }
 
     /// Turns it on.
-    pub(super) fn turn_on(self) -> Result<(), ForwardingError> {
+    pub(super) fn turn_on(self) -> Result<()> {
         if self == Self::V6 {
             accept_ra_files().try_for_each(|path| set(&path, "2"))?;
         }
@@ -99,17 +97,19 @@ fn with_one(interfaces: &str, name: &'static str) -> impl Iterator<Item = PathBu
     files.filter(|path| read(path).is_ok_and(|value| value == "1"))
 }
 
-fn read(path: &Path) -> Result<String, ForwardingError> {
-    match fs::read_to_string(path) {
-        Ok(text) => Ok(text.trim_end().to_owned()),
-        Err(source) => Err(ForwardingError::Switch { path: path.to_owned(), source }),
-    }
+fn read(path: &Path) -> Result<String> {
+    Ok(fs::read_to_string(path).map_err(|error| failure(path, &error))?.trim_end().to_owned())
 }
 
 /// Sets a switch. Ignores switches of interfaces that no longer exist.
-pub(super) fn set(path: &Path, value: &str) -> Result<(), ForwardingError> {
+pub(super) fn set(path: &Path, value: &str) -> Result<()> {
     match fs::write(path, value) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        outcome => outcome.map_err(|source| ForwardingError::Switch { path: path.to_owned(), source }),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        outcome => outcome.map_err(|error| failure(path, &error)),
     }
+}
+
+fn failure(path: &Path, error: &io::Error) -> Error {
+    let remedy = "if hopmesh runs as a service, its unit must allow this (`hopmesh service install` creates one that does)";
+    anyhow!("cannot set {}: {error}; {remedy}", path.display())
 }

@@ -10,7 +10,8 @@
 //! example from a DHCP server, are in tables that the kernel consults later.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::io;
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 use rtnetlink::RouteMessageBuilder;
@@ -18,7 +19,8 @@ use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::route::{RouteAttribute, RouteHeader, RouteMessage, RouteScope, RouteType};
 use rustix::io::Errno;
 
-use super::{Netlink, NetlinkError, destination, errno, failure, is_cached, is_ipv6_off};
+use super::rules::blocking_rules;
+use super::{Netlink, destination, errno, failure, is_ipv6_off, output_of, table_of};
 use crate::host::{Table, everything};
 
 /// The metric of `unreachable` routes. It gives them the lowest priority.
@@ -31,7 +33,7 @@ const NO_INTERFACE: u32 = 0;
 /// The effect of a route in our table. Routes are added in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum RouteAction {
-    Nowhere,
+    Reject,
     Beside,
     Through,
 }
@@ -46,11 +48,11 @@ impl Table {
         // Default routes need no fallback: the kill switch has a table of its own.
         let backed = through().filter(|prefix| prefix.prefix_len() > 0).chain(&self.blocked);
         let own = backed
-            .map(|prefix| (RouteAction::Nowhere, prefix))
+            .map(|prefix| (RouteAction::Reject, prefix))
             .chain(self.beside.iter().map(|prefix| (RouteAction::Beside, prefix)))
             .chain(through().map(|prefix| (RouteAction::Through, prefix)))
-            .map(|(way, prefix)| (way, number, prefix.trunc()));
-        own.chain(self.mesh.iter().map(|prefix| (RouteAction::Nowhere, MAIN, prefix.trunc()))).collect()
+            .map(|(action, prefix)| (action, number, prefix.trunc()));
+        own.chain(self.mesh.iter().map(|prefix| (RouteAction::Reject, MAIN, prefix.trunc()))).collect()
     }
 
     /// Whether we added this route to the main table for the mesh. If another network has since taken its prefix, only
@@ -64,24 +66,18 @@ impl Table {
 impl Netlink {
     /// Rejects packets without `mark` that the mesh does not take, except to the prefixes in `beside`. Uses `table`,
     /// and needs no interface. Returns whether a route or a rule was missing.
-    ///
-    /// # Errors
-    /// [`NetlinkError`].
-    pub async fn block(&self, table: u32, mark: u32, beside: &[IpNet]) -> Result<bool, NetlinkError> {
+    pub async fn block(&self, table: u32, mark: u32, beside: &[IpNet]) -> io::Result<bool> {
         // Use a route instead of a rejecting rule, because the kernel skips a route when it checks the gateway of a new
         // one.
         let content = Table { blocked: everything().into(), beside: beside.to_vec(), ..Table::default() };
         let is_filled = self.fill(table, NO_INTERFACE, &content).await?;
-        Ok(self.set_blocking_rules(table, mark).await? | is_filled)
+        Ok(self.set_rules(table, |all| blocking_rules(all, mark)).await? | is_filled)
     }
 
     /// Removes all rules for `table`, and its routes. Does nothing if there are none.
-    ///
-    /// # Errors
-    /// [`NetlinkError`].
-    pub async fn undivert(&self, table: u32) -> Result<(), NetlinkError> {
+    pub async fn undivert(&self, table: u32) -> io::Result<()> {
         self.set_rules(table, |_| vec![]).await?;
-        let routes: Vec<_> = self.dump_routes()?.into_iter().filter(|route| !is_cached(route)).collect();
+        let routes = self.dump_routes()?;
         let (own, others): (Vec<_>, Vec<_>) = routes.into_iter().partition(|route| table_of(route) == table);
         let blocked: Vec<_> =
             own.iter().filter(|r| r.header.kind == RouteType::Unreachable).map(prefix_of).collect();
@@ -93,20 +89,13 @@ impl Netlink {
         Ok(())
     }
 
-    /// Makes `content` the exact content of the table with this number. Returns whether any route was missing.
-    ///
-    /// # Errors
-    /// [`NetlinkError`]. Routes set before the failure remain.
-    pub async fn fill_table(
-        &self,
-        number: u32,
-        interface: &str,
-        content: &Table,
-    ) -> Result<bool, NetlinkError> {
+    /// Makes `content` the exact content of the table with this number. Returns whether any route was missing. Routes set
+    /// before a failure remain.
+    pub async fn fill_table(&self, number: u32, interface: &str, content: &Table) -> io::Result<bool> {
         self.fill(number, self.index(interface).await?, content).await
     }
 
-    async fn fill(&self, number: u32, index: u32, content: &Table) -> Result<bool, NetlinkError> {
+    async fn fill(&self, number: u32, index: u32, content: &Table) -> io::Result<bool> {
         let mut missing = content.entries(number);
         let mut stale = vec![];
         let routes = self.dump_routes()?;
@@ -115,11 +104,11 @@ impl Netlink {
         let backed: Vec<IpNet> = routes.iter().filter(is_fallback).filter_map(prefix_of).collect();
         for route in routes {
             let table = table_of(&route);
-            if is_cached(&route) || (table != number && !content.is_own_route(&route, &backed)) {
+            if table != number && !content.is_own_route(&route, &backed) {
                 continue;
             }
             let entry = action_of(&route, index).zip(prefix_of(&route));
-            if !entry.is_some_and(|(way, prefix)| missing.remove(&(way, table, prefix))) {
+            if !entry.is_some_and(|(action, prefix)| missing.remove(&(action, table, prefix))) {
                 stale.push(route);
             }
         }
@@ -127,7 +116,7 @@ impl Netlink {
         // Add the fallbacks first. While a prefix has no other route, its packets are rejected instead of leaving
         // unencrypted.
         let (first, then): (Vec<_>, Vec<_>) =
-            missing.into_iter().partition(|(way, ..)| *way == RouteAction::Nowhere);
+            missing.into_iter().partition(|(action, ..)| *action == RouteAction::Reject);
         for entry in first {
             is_changed |= self.add_route(index, entry).await?;
         }
@@ -142,16 +131,14 @@ impl Netlink {
 
     /// Returns whether the route was added. It is not if it exists already, or if the machine does not have the
     /// address family.
-    async fn add_route(&self, interface: u32, (way, table, prefix): Entry) -> Result<bool, NetlinkError> {
-        let what = || format!("setting the route to {prefix}");
-        let invalid = |_| NetlinkError::Os { what: what(), source: std::io::ErrorKind::InvalidInput.into() };
+    async fn add_route(&self, interface: u32, (action, table, prefix): Entry) -> io::Result<bool> {
         let builder = RouteMessageBuilder::<IpAddr>::new()
             .destination_prefix(prefix.network(), prefix.prefix_len())
-            .map_err(invalid)?
+            .map_err(io::Error::other)?
             .table_id(table);
         let scope = if prefix.addr().is_ipv4() { RouteScope::Link } else { RouteScope::Universe };
-        let route = match way {
-            RouteAction::Nowhere => {
+        let route = match action {
+            RouteAction::Reject => {
                 builder.kind(RouteType::Unreachable).scope(RouteScope::Universe).priority(LAST)
             }
             RouteAction::Beside => builder.kind(RouteType::Throw).scope(RouteScope::Universe),
@@ -159,29 +146,28 @@ impl Netlink {
         };
         match self.handle.route().add(route.build()).execute().await {
             Ok(()) => Ok(true),
-            Err(error) if errno(&error) == Some(Errno::EXIST) => Ok(false),
-            Err(error) if is_ipv6_off(&prefix, &error) => Ok(false),
-            Err(error) => Err(failure(what(), error)),
+            Err(error) if errno(&error) == Some(Errno::EXIST) || is_ipv6_off(&prefix, &error) => Ok(false),
+            Err(error) => Err(failure(&format!("setting the route to {prefix}"), &error)),
         }
     }
 
-    async fn remove_route(&self, route: RouteMessage) -> Result<(), NetlinkError> {
+    async fn remove_route(&self, route: RouteMessage) -> io::Result<()> {
         let what =
             prefix_of(&route).map_or("removing a route".to_owned(), |p| format!("removing the route to {p}"));
         match self.handle.route().del(route).execute().await {
             Ok(()) => Ok(()),
             Err(error) if errno(&error) == Some(Errno::SRCH) => Ok(()),
-            Err(error) => Err(failure(what, error)),
+            Err(error) => Err(failure(&what, &error)),
         }
     }
 }
 
 fn action_of(route: &RouteMessage, interface: u32) -> Option<RouteAction> {
-    let ways = [(RouteType::Unreachable, RouteAction::Nowhere), (RouteType::Throw, RouteAction::Beside)];
+    let actions = [(RouteType::Unreachable, RouteAction::Reject), (RouteType::Throw, RouteAction::Beside)];
     if route.header.kind == RouteType::Unicast {
         return (output_of(route) == Some(interface)).then_some(RouteAction::Through);
     }
-    ways.into_iter().find(|(kind, _)| *kind == route.header.kind).map(|(_, way)| way)
+    actions.into_iter().find(|(kind, _)| *kind == route.header.kind).map(|(_, action)| action)
 }
 
 /// Whether this is a fallback route in the main table, like the ones that we add.
@@ -191,28 +177,12 @@ fn is_last_in_main(route: &RouteMessage) -> bool {
         && route.attributes.contains(&RouteAttribute::Priority(LAST))
 }
 
-pub(super) fn output_of(route: &RouteMessage) -> Option<u32> {
-    route
-        .attributes
-        .iter()
-        .find_map(|attribute| if let RouteAttribute::Oif(index) = attribute { Some(*index) } else { None })
-}
-
 /// The prefix of a route. The kernel omits the destination of a default route.
 fn prefix_of(route: &RouteMessage) -> Option<IpNet> {
-    destination(route).or_else(|| {
-        match (route.header.destination_prefix_length, route.header.address_family) {
-            (0, AddressFamily::Inet) => Some(IpNet::new_assert(Ipv4Addr::UNSPECIFIED.into(), 0)),
-            (0, AddressFamily::Inet6) => Some(IpNet::new_assert(Ipv6Addr::UNSPECIFIED.into(), 0)),
-            _ => None,
-        }
-    })
-}
-
-pub(super) fn table_of(route: &RouteMessage) -> u32 {
-    let long = route
-        .attributes
-        .iter()
-        .find_map(|attribute| if let RouteAttribute::Table(table) = attribute { Some(*table) } else { None });
-    long.unwrap_or(route.header.table.into())
+    let [v4, v6] = everything();
+    match (route.header.destination_prefix_length, route.header.address_family) {
+        (0, AddressFamily::Inet) => Some(v4),
+        (0, AddressFamily::Inet6) => Some(v6),
+        _ => destination(route),
+    }
 }

@@ -4,6 +4,7 @@
 //! members that start later, so that a stranger's network yields to all others, and two of them never yield to each other.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -11,12 +12,10 @@ use rtnetlink::LinkUnspec;
 use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
 use rtnetlink::packet_route::route::{RouteMessage, RouteType};
 
-use super::diversion::{output_of, table_of};
-use super::links::{has_neighbours, is_tun, name_of};
 use super::{
-    Netlink, NetlinkError, address_of, destination, failure, is_cached, is_choosable, prefix_of_address,
+    Netlink, address_of, destination, has_neighbours, is_choosable, is_tun, name_of, output_of, table_of,
 };
-use crate::underlay::Reached;
+use crate::underlay::{Reached, Underlay};
 
 /// The alias of a mesh interface, and that of a public member's.
 const ALIAS: &str = "hopmesh";
@@ -44,44 +43,40 @@ enum InterfaceRole {
 
 impl Netlink {
     /// Labels `interface` as that of a mesh, for the other nodes on this machine. Call it before it gets addresses.
-    ///
-    /// # Errors
-    /// [`NetlinkError`].
-    pub async fn label(&self, interface: &str, is_public_member: bool) -> Result<(), NetlinkError> {
+    pub async fn label(&self, interface: &str, is_public_member: bool) -> io::Result<()> {
         let alias = LinkAttribute::IfAlias(if is_public_member { PUBLIC_ALIAS } else { ALIAS }.to_owned());
         let link = LinkUnspec::new_with_index(self.index(interface).await?).append_extra_attribute(alias);
-        let labelled = self.handle.link().set(link.build()).execute().await;
-        labelled.map_err(|error| failure(format!("setting the alias of {interface}"), error))
+        self.set_link(link.build(), &format!("setting the alias of {interface}")).await
     }
 
-    /// See [`crate::underlay::Underlay::reached_beside`].
-    pub(super) async fn read_reached(&self, interface: &str) -> Result<Reached, NetlinkError> {
+    /// The networks of [`Underlay::reached_beside`].
+    pub(super) async fn networks_beside(&self, interface: &str) -> io::Result<Reached> {
         let links = self.dump_links().await?;
         let own = links.iter().find(|link| name_of(link) == Some(interface));
-        let standing_of = |index: Option<u32>| {
+        let role_of = |index: Option<u32>| {
             let link = links.iter().find(|link| Some(link.header.index) == index);
             link.map_or(InterfaceRole::Lan, |link| interface_role(link, own))
         };
         let mut reached = Reached::default();
-        let routes: Vec<RouteMessage> = self.dump_routes()?.into_iter().filter(|it| !is_cached(it)).collect();
+        let routes = self.dump_routes()?;
         for route in
             routes.iter().filter(|it| matches!(it.header.kind, RouteType::Unicast | RouteType::Local))
         {
             if let Some(prefix) = destination(route) {
-                reached.add_route(prefix, standing_of(output_of(route)));
+                reached.add_route(prefix, role_of(output_of(route)));
             }
         }
         for message in self.dump_addresses().await? {
-            if let Some((address, prefix)) = address_of(&message).zip(prefix_of_address(&message)) {
-                reached.add_address(address, prefix, standing_of(Some(message.header.index)));
+            if let Some(own) = address_of(&message) {
+                reached.add_address(own.addr(), own.trunc(), role_of(Some(message.header.index)));
             }
         }
-        let counts_not = |route: &&RouteMessage| {
-            matches!(standing_of(output_of(route)), InterfaceRole::Own | InterfaceRole::YieldingMesh)
+        let is_ignored = |route: &&RouteMessage| {
+            matches!(role_of(output_of(route)), InterfaceRole::Own | InterfaceRole::YieldingMesh)
         };
-        let ignored = routes.iter().filter(counts_not).map(table_of).collect();
+        let ignored = routes.iter().filter(is_ignored).map(table_of).collect();
         reached.held = held(&routes, &ignored);
-        let gateway = self.read_default_gateway().await?.map(|found| IpAddr::from(found.gateway));
+        let gateway = self.default_gateway().await?.map(|found| IpAddr::from(found.gateway));
         reached.local.extend(gateway.map(IpNet::from));
         reached.gateways.extend(gateway.map(IpNet::from));
         Ok(reached.sorted())
@@ -89,14 +84,14 @@ impl Netlink {
 }
 
 impl Reached {
-    fn add_route(&mut self, prefix: IpNet, interface_role: InterfaceRole) {
-        if interface_role != InterfaceRole::Own {
+    fn add_route(&mut self, prefix: IpNet, role: InterfaceRole) {
+        if role != InterfaceRole::Own {
             self.routes.push(prefix);
         }
         if prefix.prefix_len() < NETWORK_LENGTH_MIN[usize::from(prefix.addr().is_ipv6())] {
             return;
         }
-        match interface_role {
+        match role {
             InterfaceRole::Own | InterfaceRole::YieldingMesh => {}
             InterfaceRole::Lan => self.routed.push(prefix),
             InterfaceRole::Tunnel => self.add_local(prefix),
@@ -104,8 +99,8 @@ impl Reached {
         }
     }
 
-    fn add_address(&mut self, address: IpAddr, prefix: IpNet, interface_role: InterfaceRole) {
-        match interface_role {
+    fn add_address(&mut self, address: IpAddr, prefix: IpNet, role: InterfaceRole) {
+        match role {
             InterfaceRole::Own => return self.own_addresses.push(address),
             InterfaceRole::Lan | InterfaceRole::Tunnel => self.add_local(prefix),
             InterfaceRole::Mesh => {
@@ -173,7 +168,5 @@ pub(super) fn is_mesh(link: &LinkMessage) -> bool {
 }
 
 fn has_alias(link: &LinkMessage, alias: &str) -> bool {
-    link.attributes
-        .iter()
-        .any(|attribute| matches!(attribute, LinkAttribute::IfAlias(found) if found == alias))
+    attribute!(link, LinkAttribute::IfAlias).is_some_and(|found| found == alias)
 }

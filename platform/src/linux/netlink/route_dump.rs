@@ -27,7 +27,7 @@ const VIA: u16 = 18;
 const PUBLIC_PREFIX_LENGTH_MIN: u8 = 16;
 
 /// A route via a gateway, other than a default route.
-pub(super) struct GatewayRoute {
+struct GatewayRoute {
     destination: IpAddr,
     prefix_length: u8,
     table: u8,
@@ -35,7 +35,7 @@ pub(super) struct GatewayRoute {
 
 impl GatewayRoute {
     /// Reads a netlink message. `None` for all other messages and routes.
-    pub(super) fn read(message: &[u8]) -> Option<Self> {
+    fn read(message: &[u8]) -> Option<Self> {
         let (headers, mut attributes) = message.split_first_chunk::<HEADERS_LENGTH>()?;
         let prefix_length = headers[17];
         let table = headers[20];
@@ -67,6 +67,12 @@ impl GatewayRoute {
             && self.prefix_length >= PUBLIC_PREFIX_LENGTH_MIN
             && is_internet(self.destination)
     }
+}
+
+/// Whether a message is about a route via a gateway, except for default routes. Such routes do not affect us, and a
+/// machine that speaks BGP has thousands of changes a minute.
+pub(in crate::linux) fn is_route_of_others(notice: &[u8]) -> bool {
+    GatewayRoute::read(notice).is_some()
 }
 
 /// Opens a socket for [`dump`].
@@ -101,5 +107,43 @@ pub(super) fn dump(socket: &OwnedFd, request: RouteMessage) -> io::Result<Vec<Ro
                 Ok(_) | Err(_) => {}
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use rtnetlink::RouteMessageBuilder;
+
+    use super::*;
+
+    #[test]
+    fn route_changes_of_other_programs_are_ignored() {
+        let notice = |prefix: (Ipv4Addr, u8), router: Option<Ipv4Addr>| {
+            let builder = RouteMessageBuilder::<IpAddr>::new().destination_prefix(prefix.0.into(), prefix.1);
+            let builder = builder.unwrap().output_interface(2);
+            let route = match router {
+                Some(router) => builder.gateway(router.into()).unwrap().build(),
+                None => builder.build(),
+            };
+            let mut message = NetlinkMessage::from(RouteNetlinkMessage::NewRoute(route));
+            message.finalize();
+            let mut bytes = vec![0; message.buffer_len()];
+            message.serialize(&mut bytes);
+            bytes
+        };
+        let net = Ipv4Addr::new(198, 18, 7, 0);
+        let router = Ipv4Addr::new(192, 0, 2, 2);
+        assert!(is_route_of_others(&notice((net, 24), Some(router))));
+        assert!(
+            !is_route_of_others(&notice((net, 24), None)),
+            "a route to a directly connected network must matter"
+        );
+        assert!(
+            !is_route_of_others(&notice((Ipv4Addr::UNSPECIFIED, 0), Some(router))),
+            "a default route must matter"
+        );
+        assert!(!is_route_of_others(b"something else"));
     }
 }

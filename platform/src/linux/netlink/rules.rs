@@ -8,13 +8,15 @@
 //! 32766   the main table
 //! ```
 
+use std::io;
+
 use futures_util::TryStreamExt;
 use rtnetlink::IpVersion;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage, RulePortRange};
 use rustix::io::Errno;
 
-use super::{Netlink, NetlinkError, errno, failure};
+use super::{Netlink, errno, failure, is_family_off};
 
 /// Priority of the rule for the mesh, unless a rule of another VPN comes earlier.
 const MESH: u32 = 30_000;
@@ -33,16 +35,8 @@ const DHCP_SERVER: u16 = 67;
 impl Netlink {
     /// Makes packets without `mark` look for a route in `table` first, also before the tables of other VPNs. Returns
     /// whether a rule was missing.
-    ///
-    /// # Errors
-    /// [`NetlinkError`].
-    pub async fn divert(&self, table: u32, mark: u32) -> Result<bool, NetlinkError> {
+    pub async fn divert(&self, table: u32, mark: u32) -> io::Result<bool> {
         self.set_rules(table, |all| vec![unmarked(before_rivals(all, mark).unwrap_or(MESH), mark)]).await
-    }
-
-    /// Sets the rules of a kill switch whose routes are in `table`. Returns whether they were missing.
-    pub(super) async fn set_blocking_rules(&self, table: u32, mark: u32) -> Result<bool, NetlinkError> {
-        self.set_rules(table, |all| blocking_rules(all, mark)).await
     }
 
     /// Replaces the rules for `table` with the result of `wanted`, which gets all rules of one address family. Returns
@@ -52,15 +46,15 @@ impl Netlink {
         &self,
         table: u32,
         wanted: impl Fn(&[RuleMessage]) -> Vec<RuleMessage>,
-    ) -> Result<bool, NetlinkError> {
+    ) -> io::Result<bool> {
         let mut is_new = false;
         for (version, family) in [(IpVersion::V4, AddressFamily::Inet), (IpVersion::V6, AddressFamily::Inet6)]
         {
             let mut all: Vec<RuleMessage> =
                 match self.handle.rule().get(version).execute().try_collect().await {
                     Ok(rules) => rules,
-                    Err(error) if is_family_off(&error) => continue,
-                    Err(error) => return Err(failure("listing the rules".to_owned(), error)),
+                    Err(error) if is_family_off(errno(&error)) => continue,
+                    Err(error) => return Err(failure("listing the rules", &error)),
                 };
             // A kernel without this family answers with the rules of all others.
             all.retain(|rule| rule.header.family == family);
@@ -78,7 +72,7 @@ impl Netlink {
                 match self.handle.rule().del(rule).execute().await {
                     Ok(()) => {}
                     Err(error) if errno(&error) == Some(Errno::NOENT) => {}
-                    Err(error) => return Err(failure(format!("removing a rule for table {table}"), error)),
+                    Err(error) => return Err(failure(&format!("removing a rule for table {table}"), &error)),
                 }
             }
         }
@@ -86,26 +80,21 @@ impl Netlink {
     }
 
     /// Returns whether the rule was added. It is not if it exists already, or if the machine does not have the family.
-    async fn add_rule(
-        &self,
-        family: AddressFamily,
-        table: u32,
-        mut rule: RuleMessage,
-    ) -> Result<bool, NetlinkError> {
+    async fn add_rule(&self, family: AddressFamily, table: u32, mut rule: RuleMessage) -> io::Result<bool> {
         rule.header.family = family;
         rule.attributes.push(RuleAttribute::Table(table));
         let mut request = self.handle.rule().add();
         *request.message_mut() = rule;
         match request.execute().await {
             Ok(()) => Ok(true),
-            Err(error) if errno(&error) == Some(Errno::EXIST) || is_family_off(&error) => Ok(false),
-            Err(error) => Err(failure(format!("adding a rule for table {table}"), error)),
+            Err(error) if errno(&error) == Some(Errno::EXIST) || is_family_off(errno(&error)) => Ok(false),
+            Err(error) => Err(failure(&format!("adding a rule for table {table}"), &error)),
         }
     }
 }
 
 /// The rules of a kill switch. Like its nftables rules, they pass DHCP, and reject DNS even for local networks.
-fn blocking_rules(all: &[RuleMessage], mark: u32) -> Vec<RuleMessage> {
+pub(super) fn blocking_rules(all: &[RuleMessage], mark: u32) -> Vec<RuleMessage> {
     let only = |port| RulePortRange { start: port, end: port };
     let dhcp = [
         RuleAttribute::SourcePortRange(only(DHCP_CLIENT)),
@@ -173,21 +162,11 @@ fn is_rival(rule: &RuleMessage, mark: u32) -> bool {
 
 /// The kernel omits the priority 0.
 fn priority_of(rule: &RuleMessage) -> u32 {
-    let priority = |attribute: &RuleAttribute| {
-        if let RuleAttribute::Priority(priority) = attribute { Some(*priority) } else { None }
-    };
-    rule.attributes.iter().find_map(priority).unwrap_or(0)
+    attribute!(rule, RuleAttribute::Priority).copied().unwrap_or(0)
 }
 
 fn table_of(rule: &RuleMessage) -> Option<u32> {
-    rule.attributes
-        .iter()
-        .find_map(|attribute| if let RuleAttribute::Table(table) = attribute { Some(*table) } else { None })
-}
-
-/// Whether the kernel does not support rules for the address family.
-fn is_family_off(error: &rtnetlink::Error) -> bool {
-    matches!(errno(error), Some(Errno::OPNOTSUPP | Errno::AFNOSUPPORT))
+    attribute!(rule, RuleAttribute::Table).copied()
 }
 
 #[cfg(test)]

@@ -1,59 +1,146 @@
 //! The [`Underlay`] of Linux.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use ipnet::IpNet;
+use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, AddressScope};
+use rtnetlink::packet_route::link::{LinkFlags, LinkMessage};
+use rtnetlink::packet_route::route::{RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteType};
+use wire::address::is_private;
 
-use super::{Changes, Netlink, NetlinkError};
+use super::reached::is_mesh;
+use super::{Netlink, address_of, destination, has_neighbours, ip_of, is_choosable, name_of, output_of};
+use crate::linux::changes::Changes;
+use crate::linux::mark::addresses_to_internet;
+use crate::linux::resolver::System;
 use crate::udp::{BindError, Udp};
-use crate::underlay::{DefaultGateway, Interface, LocalAddress, NetworkChanges, Query, Reached, Underlay};
+use crate::underlay::{DefaultGateway, Interface, LocalAddress, NetworkChanges, Reached, Underlay};
 
 /// Opens the [`Underlay`] of this system. Must be called in a tokio runtime.
 ///
 /// # Errors
 /// If the system provides no way to read its network.
 pub fn open_underlay() -> io::Result<Arc<dyn Underlay>> {
-    Ok(Arc::new(Netlink::open().map_err(io::Error::other)?))
+    Ok(Arc::new(Netlink::open()?))
 }
 
+#[async_trait]
 impl Underlay for Netlink {
     fn bind(&self, port: u16) -> Result<Udp, BindError> {
         Udp::bind(port)
     }
 
-    fn local_addresses<'a>(&'a self, interface: &'a str) -> Query<'a, Vec<LocalAddress>> {
-        query(self.read_local_addresses(interface))
+    async fn local_addresses(&self, interface: &str) -> io::Result<Vec<LocalAddress>> {
+        let is_wanted = |link: &&LinkMessage| {
+            link.header.flags.contains(LinkFlags::Up) && name_of(link) != Some(interface) && !is_mesh(link)
+        };
+        let links = self.dump_links().await?;
+        let up: BTreeMap<u32, bool> =
+            links.iter().filter(is_wanted).map(|link| (link.header.index, has_neighbours(link))).collect();
+        let outward = addresses_to_internet();
+        let mut addresses = Vec::<LocalAddress>::new();
+        let mut firsts = BTreeSet::new();
+        for message in self.dump_addresses().await? {
+            let Some(has_neighbours) = up.get(&message.header.index) else { continue };
+            let Some(ip) = dialable_address(&message) else { continue };
+            if addresses.iter().any(|known| known.ip == ip) {
+                continue;
+            }
+            let is_first = firsts.insert((message.header.index, ip.is_ipv4()));
+            // Without a route to the internet, only neighbours can send datagrams.
+            let is_nearby = || is_private(ip) || !outward.iter().any(|other| other.is_ipv4() == ip.is_ipv4());
+            let is_answered_from = outward.contains(&ip) || (is_first && *has_neighbours && is_nearby());
+            addresses.push(LocalAddress { ip, is_answered_from });
+        }
+        addresses.sort_by_key(|address| !outward.contains(&address.ip));
+        Ok(addresses)
     }
 
-    fn lan_interfaces(&self) -> Query<'_, Vec<Interface>> {
-        query(self.read_lan_interfaces())
+    async fn lan_interfaces(&self) -> io::Result<Vec<Interface>> {
+        let mut interfaces: Vec<_> = self.dump_links().await?.iter().filter_map(lan_interface).collect();
+        interfaces.sort();
+        Ok(interfaces)
     }
 
-    fn routes(&self) -> Query<'_, Vec<IpNet>> {
-        query(self.read_prefixes())
+    /// Reads all tables.
+    async fn routes(&self) -> io::Result<Vec<IpNet>> {
+        let mut routes = self.dump_routes()?;
+        routes.retain(|it| {
+            !matches!(it.header.kind, RouteType::Broadcast | RouteType::Anycast | RouteType::Multicast)
+        });
+        let mut prefixes: BTreeSet<IpNet> = routes.iter().filter_map(destination).collect();
+        prefixes.extend(self.dump_addresses().await?.iter().filter_map(address_of).map(|own| own.trunc()));
+        Ok(prefixes.into_iter().filter(is_choosable).collect())
     }
 
-    fn reached_beside<'a>(&'a self, interface: &'a str) -> Query<'a, Reached> {
-        query(self.read_reached(interface))
+    async fn reached_beside(&self, interface: &str) -> io::Result<Reached> {
+        let networks = self.networks_beside(interface).await?;
+        let system = System::default();
+        Ok(Reached {
+            name_servers: system.all_servers(),
+            search_domains: system.search_domains(),
+            ..networks
+        })
     }
 
-    fn default_gateway(&self) -> Query<'_, Option<DefaultGateway>> {
-        query(self.read_default_gateway())
+    /// Reads the main table.
+    async fn default_gateway(&self) -> io::Result<Option<DefaultGateway>> {
+        let metric = |route: &RouteMessage| attribute!(route, RouteAttribute::Priority).copied().unwrap_or(0);
+        // If two routes have the same metric, the kernel uses the first, and so does `min_by_key`.
+        let best = self.dump_routes()?.into_iter().filter(is_usable_default).min_by_key(metric);
+        let Some(route) = best else { return Ok(None) };
+        let Some(gateway) = attribute!(route, RouteAttribute::Gateway).and_then(ip_of) else {
+            return Ok(None);
+        };
+        let local = match attribute!(route, RouteAttribute::PrefSource) {
+            Some(preferred) => ip_of(preferred),
+            None => source(&self.dump_addresses().await?, output_of(&route), gateway),
+        };
+        let (IpAddr::V4(gateway), Some(IpAddr::V4(local))) = (gateway, local) else { return Ok(None) };
+        Ok(Some(DefaultGateway { gateway, local }))
     }
 
     fn changes(&self) -> io::Result<Box<dyn NetworkChanges>> {
-        let changes = Changes::of_routing().map_err(NetlinkError::Unavailable).map_err(io::Error::other)?;
-        Ok(Box::new(changes))
+        Ok(Box::new(Changes::of_routing()?))
     }
 }
 
-impl NetworkChanges for Changes {
-    fn next(&mut self) -> Query<'_, ()> {
-        Box::pin(Changes::next(self))
+fn dialable_address(message: &AddressMessage) -> Option<IpAddr> {
+    let address = address_of(message)?.addr();
+    let short_flags = AddressFlags::from_bits_retain(message.header.flags.bits().into());
+    let flags = attribute!(message, AddressAttribute::Flags).unwrap_or(&short_flags);
+    let mut unusable = AddressFlags::Tentative | AddressFlags::Dadfailed | AddressFlags::Deprecated;
+    // For IPv6, this bit marks temporary privacy addresses, which are meant for outgoing connections.
+    if address.is_ipv6() {
+        unusable |= AddressFlags::Secondary;
     }
+    let is_global = matches!(message.header.scope, AddressScope::Universe | AddressScope::Site);
+    (is_global && !flags.intersects(unusable) && is_choosable(&address.into())).then_some(address)
 }
 
-fn query<'a, T>(read: impl Future<Output = Result<T, NetlinkError>> + Send + 'a) -> Query<'a, T> {
-    Box::pin(async { read.await.map_err(io::Error::other) })
+fn lan_interface(link: &LinkMessage) -> Option<Interface> {
+    if !link.header.flags.contains(LinkFlags::Up | LinkFlags::Multicast) || !has_neighbours(link) {
+        return None;
+    }
+    Some(Interface { index: link.header.index, name: name_of(link)?.to_owned() })
+}
+
+fn is_usable_default(route: &RouteMessage) -> bool {
+    route.header.destination_prefix_length == 0
+        && route.header.kind == RouteType::Unicast
+        && route.header.table == RouteHeader::RT_TABLE_MAIN
+        && !route.header.flags.intersects(RouteFlags::Dead | RouteFlags::Linkdown)
+        && output_of(route).is_some()
+}
+
+/// The source address that the kernel uses for IPv4 packets to a gateway: the interface's first address in the gateway's
+/// network, or its first address if none is in that network.
+fn source(addresses: &[AddressMessage], interface: Option<u32>, gateway: IpAddr) -> Option<IpAddr> {
+    let on_interface = addresses.iter().filter(|message| Some(message.header.index) == interface);
+    let own: Vec<IpNet> = on_interface.filter_map(address_of).filter(|own| own.addr().is_ipv4()).collect();
+    own.iter().find(|network| network.contains(&gateway)).or(own.first()).map(IpNet::addr)
 }

@@ -4,7 +4,6 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use super::*;
-use crate::linux::clock;
 use crate::linux::udp::{ReceiveBuffers, SPARE_FIRST, TEST};
 
 /// Maximum time to wait for a datagram at a spare socket that another thread has opened.
@@ -143,4 +142,27 @@ fn a_closed_spare_is_not_waited_for() {
     udp.send(loopback(&udp, SPARE_FIRST), b"x").unwrap();
     udp.close_spare(SPARE_FIRST);
     assert_eq!(poll.wait(Some(Duration::ZERO)).unwrap(), Ready::default());
+}
+
+#[test]
+fn tokens_round_trip() {
+    let sockets = [0, 1, 2, 301, u16::MAX].map(SocketId);
+    let udp = sockets.into_iter().flat_map(|id| [Family::V4, Family::V6].map(|f| Token::Udp(id, f)));
+    for token in [Token::Device, Token::Wake, Token::Vwires].into_iter().chain(udp) {
+        assert_eq!(Token::from_u64(token.to_u64()), token);
+    }
+}
+
+#[tokio::test]
+async fn a_cancelled_sleep_does_not_end_the_next_one_early() {
+    use futures_util::FutureExt;
+
+    const STEP: Duration = Duration::from_millis(20);
+    let mut timer = Timer::new().unwrap();
+    let _cancelled = timer.sleep_until(clock::now() + STEP).now_or_never();
+    tokio::time::sleep(2 * STEP).await;
+    let deadline = clock::now() + STEP;
+    timer.sleep_until(deadline).await;
+    assert!(clock::now() >= deadline);
+    timer.sleep_until(deadline).await;
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 use crate::host::{Journal, ResolverPlan};
-use crate::linux::resolver::{Resolver, ResolverError, ResolverKind, System};
+use crate::linux::resolver::{Resolver, ResolverKind, System, may_be_disk};
 
 /// The first wait after a disk may have prevented a change. Nothing reports that a disk is writable again.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(10);
@@ -16,9 +16,11 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(320);
 /// The machine's resolver, while the node uses it.
 #[derive(Default)]
 pub(super) struct HostDns {
-    managed: Option<(Resolver, ResolverPlan)>,
+    pub(super) managed: Option<(Resolver, ResolverPlan)>,
     /// Why the machine does not use our server.
-    problem: Option<String>,
+    pub(super) problem: Option<String>,
+    /// How the machine resolves names of the mesh. It is stored, because finding that out reads files.
+    pub(super) description: Option<String>,
     retry: Option<Retry>,
 }
 
@@ -44,6 +46,7 @@ impl HostDns {
             (None, None) => {}
         }
         self.configure(journal).await;
+        self.refresh_description();
     }
 
     /// Restores the settings if another program has overwritten them. Returns whether it had.
@@ -90,12 +93,8 @@ impl HostDns {
             self.problem =
                 Some("This machine cannot resolve names of the mesh, because its resolver only queries port 53: add an address with port 53 to `dns.listen`.".to_owned());
         } else if let Err(error) = resolver.apply(plan, journal).await {
-            let may_be_disk = matches!(
-                error,
-                ResolverError::File { .. } | ResolverError::Store(_) | ResolverError::Helper { .. }
-            );
-            self.retry =
-                may_be_disk.then(|| Retry { at: Instant::now() + RETRY_DELAY_MIN, delay: RETRY_DELAY_MIN });
+            let retry = Retry { at: Instant::now() + RETRY_DELAY_MIN, delay: RETRY_DELAY_MIN };
+            self.retry = may_be_disk(&error).then_some(retry);
             self.problem = Some(format!("This machine does not resolve names of the mesh: {error}."));
         }
         if let Some(problem) = &self.problem {
@@ -107,11 +106,7 @@ impl HostDns {
         self.managed.as_ref().is_some_and(|(resolver, _)| resolver.kind().sends_all_to_first_server())
     }
 
-    pub(super) fn describe(&self) -> Option<String> {
-        self.managed.as_ref().map(|(resolver, _)| resolver.describe())
-    }
-
-    pub(super) fn problem(&self) -> Option<&str> {
-        self.problem.as_deref()
+    pub(super) fn refresh_description(&mut self) {
+        self.description = self.managed.as_ref().map(|(resolver, _)| resolver.describe());
     }
 }

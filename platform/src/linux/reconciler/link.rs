@@ -1,29 +1,30 @@
 //! The mesh interface: its addresses and MTU, the routes into it, and forwarding.
 
+use anyhow::Result;
 use ipnet::IpNet;
 
 use crate::host::{Interface, Journal, Routing};
-use crate::linux::forwarding::{self, Forwarding, ForwardingError, ForwardingPlan};
+use crate::linux::forwarding::{self, Forwarding, ForwardingPlan};
 use crate::linux::mark::MARK;
-use crate::linux::netlink::{Netlink, NetlinkError};
+use crate::linux::netlink::Netlink;
 
 /// The mesh interface and its settings.
 pub(super) struct Link {
-    netlink: Netlink,
+    pub(super) netlink: Netlink,
     name: String,
     /// The addresses that it should have. `None` until it is up.
     addresses: Option<Vec<IpNet>>,
     /// The MTU that it has, in bytes.
-    mtu: u32,
-    is_ipv4_only: bool,
+    pub(super) mtu: u32,
+    pub(super) is_ipv4_only: bool,
     /// Why the interface lacks an address.
-    problem: Option<String>,
-    forwarding: Forwarding,
+    pub(super) problem: Option<String>,
+    pub(super) forwarding: Forwarding,
 }
 
 impl Link {
     /// Labels the interface for the other nodes on this machine.
-    pub(super) async fn label(interface: &Interface) -> Result<Self, NetlinkError> {
+    pub(super) async fn label(interface: &Interface) -> Result<Self> {
         let netlink = Netlink::open()?;
         netlink.label(&interface.name, interface.is_public_member).await?;
         Ok(Self {
@@ -39,20 +40,18 @@ impl Link {
 
     /// Sets the MTU and the addresses. Returns whether the addresses have changed. Fails only if the interface cannot be
     /// brought up: later failures must not stop the node.
-    pub(super) async fn update(&mut self, interface: &Interface) -> Result<bool, NetlinkError> {
+    pub(super) async fn update(&mut self, interface: &Interface) -> Result<bool> {
         let Some(addresses) = &interface.addresses else { return Ok(false) };
         let is_readdressed = self.addresses != interface.addresses;
         if self.addresses.replace(addresses.clone()).is_none() {
             self.mtu = interface.mtu;
-            self.is_ipv4_only =
-                !self.netlink.configure(&self.name, addresses, &[], self.mtu, true).await?.ipv6;
+            self.is_ipv4_only = !self.netlink.configure(&self.name, addresses, self.mtu).await?;
             return Ok(true);
         }
         if interface.mtu != self.mtu {
             self.set_mtu(interface.mtu).await;
         }
-        if is_readdressed && let Err(error) = self.netlink.replace_addresses(&self.name, addresses, &[]).await
-        {
+        if is_readdressed && let Err(error) = self.netlink.replace_addresses(&self.name, addresses).await {
             let problem = format!(
                 "Cannot assign the new addresses to the interface: {error}. Restart the node to try again."
             );
@@ -72,17 +71,13 @@ impl Link {
         }
     }
 
-    pub(super) async fn apply_routing(
-        &mut self,
-        routing: &Routing,
-        journal: &dyn Journal,
-    ) -> Result<(), ForwardingError> {
+    pub(super) async fn apply_routing(&mut self, routing: &Routing, journal: &dyn Journal) -> Result<()> {
         let plan = ForwardingPlan {
             network: routing.network.clone(),
             interface: self.name.clone(),
             own: self.addresses.iter().flatten().map(IpNet::addr).collect(),
             port_redirects: routing.port_redirects.clone(),
-            askers: routing.dns_clients.clone(),
+            dns_clients: routing.dns_clients.clone(),
             marked_port: routing.underlay_port.filter(|_| forwarding::is_strict()),
             served: routing.served.clone(),
             confined: routing.confined.clone(),
@@ -93,14 +88,14 @@ impl Link {
         let noted = self.forwarding.note_table(Some(routing.table_number), journal);
         let forwarded = self.forwarding.apply(plan, journal).await;
         let routed = self.hold_routes(routing).await;
-        noted.and(forwarded).and(routed.map(drop).map_err(ForwardingError::from))
+        noted.and(forwarded).and(routed.map(drop))
     }
 
     /// Restores the machine's routing. With `is_restart`, our table stays and drops packets for the mesh.
     pub(super) async fn undo_routing(&mut self, routing: &Routing, is_restart: bool, journal: &dyn Journal) {
         let mut undone = vec![self.forwarding.revert(journal).await];
         if !is_restart {
-            undone.push(self.netlink.undivert(routing.table_number).await.map_err(ForwardingError::from));
+            undone.push(self.netlink.undivert(routing.table_number).await.map_err(Into::into));
             undone.push(self.forwarding.note_table(None, journal));
         }
         for error in undone.into_iter().filter_map(Result::err) {
@@ -109,7 +104,7 @@ impl Link {
     }
 
     /// Brings the interface up and restores missing addresses. Returns whether this was necessary.
-    pub(super) async fn hold_addresses(&mut self) -> Result<bool, NetlinkError> {
+    pub(super) async fn hold_addresses(&mut self) -> Result<bool> {
         let Some(addresses) = &self.addresses else { return Ok(false) };
         let held = self.netlink.hold_interface(&self.name, addresses).await?;
         self.is_ipv4_only = !held.ipv6;
@@ -117,29 +112,9 @@ impl Link {
     }
 
     /// Restores missing routes in our table, and the rule that selects the table. Returns whether anything was missing.
-    pub(super) async fn hold_routes(&self, routing: &Routing) -> Result<bool, NetlinkError> {
+    pub(super) async fn hold_routes(&self, routing: &Routing) -> Result<bool> {
         // Fill the table before the rule selects it.
         let is_filled = self.netlink.fill_table(routing.table_number, &self.name, &routing.table).await?;
         Ok(self.netlink.divert(routing.table_number, MARK).await? | is_filled)
-    }
-
-    pub(super) fn netlink(&self) -> &Netlink {
-        &self.netlink
-    }
-
-    pub(super) fn forwarding(&self) -> &Forwarding {
-        &self.forwarding
-    }
-
-    pub(super) fn mtu(&self) -> u32 {
-        self.mtu
-    }
-
-    pub(super) fn is_ipv4_only(&self) -> bool {
-        self.is_ipv4_only
-    }
-
-    pub(super) fn problem(&self) -> Option<&str> {
-        self.problem.as_deref()
     }
 }

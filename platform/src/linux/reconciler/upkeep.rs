@@ -1,6 +1,6 @@
 //! Counts repairs. If another program keeps changing a setting, the node pauses for a while and reports the problem.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// If a part was restored more often than this...
@@ -40,35 +40,31 @@ impl Part {
 
 /// The recent restorations of each part.
 #[derive(Debug, Default)]
-pub(super) struct Upkeep(BTreeMap<Part, RepairHistory>);
-
-#[derive(Debug, Default)]
-struct RepairHistory {
-    /// The times of recent restorations.
-    repairs: VecDeque<Instant>,
-    /// The end of the pause, if there is one.
-    paused_until: Option<Instant>,
+pub(super) struct Upkeep {
+    repairs: BTreeMap<Part, Vec<Instant>>,
+    paused_until: BTreeMap<Part, Instant>,
 }
 
 impl Upkeep {
-    /// Whether the node maintains this part at the moment.
-    pub(super) fn is_kept(&self, part: Part, now: Instant) -> bool {
-        self.0.get(&part).and_then(|history| history.paused_until).is_none_or(|until| now >= until)
+    /// Whether the node leaves this part alone at the moment.
+    pub(super) fn is_paused(&self, part: Part, now: Instant) -> bool {
+        self.paused_until.get(&part).is_some_and(|until| now < *until)
     }
 
     /// Records that a part was restored. Starts a pause if this happened too often.
     pub(super) fn record_repair(&mut self, part: Part, now: Instant) {
-        let history = self.0.entry(part).or_default();
-        history.repairs.retain(|at| now < *at + REPAIR_WINDOW);
-        history.repairs.push_back(now);
-        if history.repairs.len() > REPAIRS_MAX {
-            *history = RepairHistory { repairs: VecDeque::new(), paused_until: Some(now + REPAIR_PAUSE) };
+        let repairs = self.repairs.entry(part).or_default();
+        repairs.retain(|at| now < *at + REPAIR_WINDOW);
+        repairs.push(now);
+        if repairs.len() > REPAIRS_MAX {
+            repairs.clear();
+            self.paused_until.insert(part, now + REPAIR_PAUSE);
         }
     }
 
     /// One sentence for each part that another program keeps changing.
     pub(super) fn problems(&self, now: Instant) -> Vec<String> {
-        let lost = self.0.keys().filter(|part| !self.is_kept(**part, now));
+        let lost = self.paused_until.keys().filter(|part| self.is_paused(**part, now));
         lost.map(|part| {
             format!(
                 "Another program keeps changing {}. This node has stopped restoring it, and will try again in some minutes: find that program, and stop it from making these changes.",
@@ -93,15 +89,15 @@ mod tests {
             now += REPAIR_WINDOW / 4;
         }
         assert!(
-            upkeep.is_kept(Part::Routes, now) && upkeep.problems(now).is_empty(),
+            !upkeep.is_paused(Part::Routes, now) && upkeep.problems(now).is_empty(),
             "occasional repairs must not cause a pause"
         );
         for _ in 0..=REPAIRS_MAX {
             upkeep.record_repair(Part::Resolver, now);
         }
-        assert!(!upkeep.is_kept(Part::Resolver, now) && upkeep.is_kept(Part::Routes, now));
+        assert!(upkeep.is_paused(Part::Resolver, now) && !upkeep.is_paused(Part::Routes, now));
         assert!(upkeep.problems(now)[0].contains("DNS"));
         now += REPAIR_PAUSE;
-        assert!(upkeep.is_kept(Part::Resolver, now) && upkeep.problems(now).is_empty());
+        assert!(!upkeep.is_paused(Part::Resolver, now) && upkeep.problems(now).is_empty());
     }
 }

@@ -1,11 +1,11 @@
 //! The system bus: calls with a timeout, and errors that name the service and the method.
 
+use anyhow::{Result, anyhow};
 use serde::Serialize;
 use tokio::time::timeout;
 use zbus::connection::Builder;
 use zbus::{Connection, DynamicType, Message};
 
-use super::error::ResolverError;
 use super::limits::BUS_WAIT;
 use super::system::System;
 
@@ -19,31 +19,39 @@ pub(super) struct Object {
     pub(super) unit: &'static str,
 }
 
+/// A service has rejected a call or has not responded.
+#[derive(Debug, thiserror::Error)]
+#[error("{method} of {} failed: {error}; see `journalctl --unit {}`", object.service, object.unit)]
+pub(super) struct CallError {
+    object: &'static Object,
+    method: &'static str,
+    pub(super) error: zbus::Error,
+}
+
 /// A short-lived connection to the host's system bus.
 pub(super) struct Bus(Connection);
 
 impl Bus {
-    pub(super) async fn connect(host: &System) -> Result<Self, ResolverError> {
+    pub(super) async fn connect(host: &System) -> Result<Self> {
         let builder = Builder::address(host.bus.as_str()).method_timeout(BUS_WAIT);
-        let no_bus = |source| ResolverError::NoBus { address: host.bus.clone(), source };
+        let no_bus = |error: zbus::Error| {
+            anyhow!("the system bus ({}) does not answer: {error}; start dbus", host.bus)
+        };
         match timeout(BUS_WAIT, builder.build()).await {
             Ok(connection) => connection.map(Self).map_err(no_bus),
             Err(elapsed) => Err(no_bus(zbus::Error::Failure(elapsed.to_string()))),
         }
     }
 
-    pub(super) async fn call<B>(
+    pub(super) async fn call(
         &self,
-        object: Object,
+        object: &'static Object,
         method: &'static str,
-        body: &B,
-    ) -> Result<Message, ResolverError>
-    where
-        B: Serialize + DynamicType,
-    {
-        let Object { service, path, interface, unit } = object;
-        let answer = self.0.call_method(Some(service), path, Some(interface), method, body).await;
-        answer.map_err(|source| ResolverError::Call { service, method, unit, source })
+        body: &(impl Serialize + DynamicType),
+    ) -> Result<Message, CallError> {
+        let answer =
+            self.0.call_method(Some(object.service), object.path, Some(object.interface), method, body).await;
+        answer.map_err(|error| CallError { object, method, error })
     }
 
     /// Whether `service` is on the bus. The call does not start it.
@@ -54,13 +62,7 @@ impl Bus {
             interface: "org.freedesktop.DBus",
             unit: "dbus",
         };
-        let answer = self.call(BUS, "NameHasOwner", &(service,)).await;
+        let answer = self.call(&BUS, "NameHasOwner", &(service,)).await;
         answer.is_ok_and(|answer| answer.body().deserialize().unwrap_or(false))
     }
-}
-
-/// Whether a service rejected a method as unknown, because its version is too old.
-pub(super) fn is_unknown_method(error: &ResolverError) -> bool {
-    let ResolverError::Call { source: zbus::Error::FDO(answer), .. } = error else { return false };
-    matches!(**answer, zbus::fdo::Error::UnknownMethod(_))
 }

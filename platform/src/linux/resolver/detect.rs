@@ -1,6 +1,5 @@
 //! Detects how this host resolves names, and reasons not to change its DNS settings.
 
-use std::fmt;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
@@ -54,51 +53,33 @@ impl ResolverKind {
 }
 
 /// Why a host's DNS settings are not changed.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
     /// systemd-resolved should resolve names, but does not respond.
+    #[error(
+        "/etc/resolv.conf refers to systemd-resolved, which does not respond: run `systemctl start systemd-resolved`"
+    )]
     ResolvedSilent,
     /// systemd-resolved is running, but programs do not use it.
+    #[error(
+        "/etc/resolv.conf bypasses systemd-resolved: run `ln -sf ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf`"
+    )]
     ResolvedBypassed,
-    /// Another program manages the file.
-    Managed {
-        /// Name of the program.
-        by: &'static str,
-    },
-    /// The file is a link with an unknown target.
-    Link {
-        /// Target of the link.
-        target: PathBuf,
-    },
+    /// The program with this name manages the file.
+    #[error("/etc/resolv.conf is managed by {0}: install systemd-resolved{other}", other = other_remedy(.0))]
+    Managed(&'static str),
+    /// The file is a link to this unknown target.
+    #[error("/etc/resolv.conf links to {}, which hopmesh does not support: install systemd-resolved", .0.display())]
+    Link(PathBuf),
     /// The file does not exist.
+    #[error(
+        "there is no /etc/resolv.conf: create it with your network's DNS server, or install systemd-resolved"
+    )]
     Missing,
 }
 
-impl fmt::Display for Obstacle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::ResolvedSilent => f.write_str(
-                "/etc/resolv.conf refers to systemd-resolved, which does not respond: run `systemctl start systemd-resolved`",
-            ),
-            Self::ResolvedBypassed => f.write_str(
-                "/etc/resolv.conf bypasses systemd-resolved: run `ln -sf ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf`",
-            ),
-            Self::Managed { by: "NetworkManager" } => f.write_str(
-                "/etc/resolv.conf is managed by NetworkManager: install systemd-resolved, or set `dns=dnsmasq` in its configuration",
-            ),
-            Self::Managed { by } => {
-                write!(f, "/etc/resolv.conf is managed by {by}: install systemd-resolved")
-            }
-            Self::Link { target } => write!(
-                f,
-                "/etc/resolv.conf links to {}, which hopmesh does not support: install systemd-resolved",
-                target.display()
-            ),
-            Self::Missing => f.write_str(
-                "there is no /etc/resolv.conf: create it with your network's DNS server, or install systemd-resolved",
-            ),
-        }
-    }
+fn other_remedy(manager: &str) -> &'static str {
+    if manager == "NetworkManager" { ", or set `dns=dnsmasq` in its configuration" } else { "" }
 }
 
 /// Detects how `host` resolves names.
@@ -124,15 +105,15 @@ pub(super) async fn detect(host: &System) -> ResolverKind {
         return ResolverKind::NetworkManager;
     }
     let Some(text) = host.resolv_conf_text() else {
-        return ResolverKind::Nothing(link.map_or(Obstacle::Missing, |target| Obstacle::Link { target }));
+        return ResolverKind::Nothing(link.map_or(Obstacle::Missing, Obstacle::Link));
     };
     let writer = writer(&text);
     if host.resolvconf().is_some() && (leads_to(RESOLVCONF) || writer == Some(RESOLVCONF)) {
         return ResolverKind::Resolvconf;
     }
     match (writer, link) {
-        (Some(by), _) => ResolverKind::Nothing(Obstacle::Managed { by }),
-        (None, Some(target)) => ResolverKind::Nothing(Obstacle::Link { target }),
+        (Some(by), _) => ResolverKind::Nothing(Obstacle::Managed(by)),
+        (None, Some(target)) => ResolverKind::Nothing(Obstacle::Link(target)),
         (None, None) => ResolverKind::File,
     }
 }
@@ -140,9 +121,9 @@ pub(super) async fn detect(host: &System) -> ResolverKind {
 /// The program that a comment in the file names as its manager.
 fn writer(text: &[u8]) -> Option<&'static str> {
     let text = String::from_utf8_lossy(text).to_ascii_lowercase();
-    let says_so =
+    let is_notice =
         |line: &str| line.contains("generated") || line.contains("managed") || line.contains("dynamic");
-    let claims = |line: &&str| line.starts_with(['#', ';']) && says_so(line);
+    let claims = |line: &&str| line.starts_with(['#', ';']) && is_notice(line);
     let claim = |line: &str| WRITERS.into_iter().find(|(word, _)| line.contains(word));
     text.lines().filter(claims).find_map(claim).map(|(_, writer)| writer)
 }

@@ -10,16 +10,17 @@ use std::net::IpAddr;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
-use crate::linux::durable::{self, Replacement};
+use anyhow::{Context, Result, anyhow};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
-use super::error::ResolverError;
-use super::journal::{self, Lines, Undo};
+use super::error::file_error;
+use super::journal::{JOURNAL, Lines, Undo};
 use super::limits::{EDITS_MAX, FILE_SIZE_MAX};
 use super::system::System;
-use super::text::{self, InsertError};
+use super::text;
 use crate::host::{Journal, ResolverPlan};
+use crate::linux::durable::{self, Replacement};
 
 /// The content and metadata of the file.
 struct Found {
@@ -33,21 +34,22 @@ pub(super) fn server(plan: &ResolverPlan) -> Option<IpAddr> {
     plan.loopback_server().or(plan.mesh_server())
 }
 
-pub(super) fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journal) -> Result<(), ResolverError> {
+pub(super) fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journal) -> Result<()> {
     let path = host.resolv_conf();
-    let place = "on this machine";
-    let server = server(plan).ok_or(ResolverError::NoServer { resolver: "/etc/resolv.conf", place })?;
+    let server = server(plan).context(
+        "our DNS server has no address that /etc/resolv.conf can use: it needs one on this machine",
+    )?;
     edit(&path, |found| {
         let before = text::remove(found, &plan.interface);
-        let after =
-            text::insert(&before, &plan.interface, server).map_err(|refusal| refused(refusal, &path))?;
+        let after = text::insert(&before, &plan.interface, server)
+            .map_err(|refusal| anyhow!("{} {refusal}", path.display()))?;
         let interface = plan.interface.clone();
-        journal::write(state, &Undo::Lines(Lines { interface, server, before, after: after.clone() }))?;
+        JOURNAL.write(state, &Undo::Lines(Lines { interface, server, before, after: after.clone() }))?;
         Ok(after)
     })
 }
 
-pub(super) fn undo(host: &System, lines: &Lines) -> Result<(), ResolverError> {
+pub(super) fn undo(host: &System, lines: &Lines) -> Result<()> {
     edit(&host.resolv_conf(), |found| {
         // If the file is written in place, we may have been killed in the middle.
         if lines.after.starts_with(found) || found.trim_ascii_end() == lines.before.trim_ascii_end() {
@@ -60,40 +62,27 @@ pub(super) fn undo(host: &System, lines: &Lines) -> Result<(), ResolverError> {
 }
 
 /// Removes all lines that are marked with an interface, without a journal.
-pub(super) fn remove_marked(host: &System, interface: &str) -> Result<(), ResolverError> {
+pub(super) fn remove_marked(host: &System, interface: &str) -> Result<()> {
     edit(&host.resolv_conf(), |found| Ok(text::remove(found, interface)))
 }
 
-fn refused(refusal: InsertError, path: &Path) -> ResolverError {
-    let path = path.to_owned();
-    match refusal {
-        InsertError::NoOtherServer => ResolverError::NoOtherServer { path },
-        InsertError::Rotates => ResolverError::Rotates { path },
-        InsertError::TooManyNetworks => ResolverError::TooManyNetworks { path },
-    }
-}
-
 /// Replaces the content of the file with the result of `change`. Does nothing if it is not a regular file.
-fn edit(
-    path: &Path,
-    mut change: impl FnMut(&[u8]) -> Result<Vec<u8>, ResolverError>,
-) -> Result<(), ResolverError> {
-    let os = |source| ResolverError::File { path: path.to_owned(), source };
+fn edit(path: &Path, mut change: impl FnMut(&[u8]) -> Result<Vec<u8>>) -> Result<()> {
+    let os = |error| file_error(path, &error);
+    let unfit =
+        |why| anyhow!("{} {why}: check which program writes it, then restart hopmesh", path.display());
     durable::remove_leftovers(path);
     for _ in 0..EDITS_MAX {
         let Some(found) = read(path).map_err(os)? else { return Ok(()) };
         if found.text.len() > FILE_SIZE_MAX {
-            return Err(ResolverError::Unfit { path: path.to_owned(), what: "is too large" });
+            return Err(unfit("is too large"));
         }
         let text = change(&found.text)?;
-        if text == found.text {
-            return Ok(());
-        }
-        if replace(path, &found, &text).map_err(os)? {
+        if text == found.text || replace(path, &found, &text).map_err(os)? {
             return Ok(());
         }
     }
-    Err(ResolverError::Unfit { path: path.to_owned(), what: "is constantly changed by another program" })
+    Err(unfit("is constantly changed by another program"))
 }
 
 /// Reads the file, at most one byte more than [`FILE_SIZE_MAX`]. Returns `None` if there is no regular file.
@@ -119,7 +108,7 @@ fn replace(path: &Path, found: &Found, text: &[u8]) -> io::Result<bool> {
 }
 
 fn is_fixed_in_place(error: &io::Error) -> bool {
-    let errno = error.raw_os_error().map(Errno::from_raw_os_error);
+    let errno = Errno::from_io_error(error);
     matches!(errno, Some(Errno::BUSY | Errno::XDEV | Errno::ROFS | Errno::NOSPC | Errno::DQUOT))
 }
 
@@ -152,14 +141,6 @@ fn rename_over(path: &Path, found: &Found, text: &[u8]) -> io::Result<bool> {
     }
     replacement.commit()?;
     Ok(true)
-}
-
-pub(super) fn remove_if_there(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        // On a read-only file system, the kernel returns an error even if the file does not exist.
-        Err(error) if fs::symlink_metadata(path).is_ok() => Err(error),
-        Ok(()) | Err(_) => Ok(()),
-    }
 }
 
 #[cfg(test)]

@@ -12,17 +12,17 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use futures_util::future::BoxFuture;
-use rustix::fs::{FlockOperation, flock};
+use anyhow::{Error, Result, anyhow, bail};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
-use super::error::ResolverError;
+use super::error::{DiskError, file_error};
+use super::journal::{JOURNAL, Undo};
 use super::limits::{HELPER_INTERFACES_MAX, HELPER_MESSAGE_LENGTH_MAX, HELPER_WAIT};
 use super::system::System;
-use super::{Resolver, file, journal, network_manager, resolvconf, restore};
+use super::{Resolver, file, network_manager, resolvconf, restore};
 use crate::host::{Journal, JournalError, ResolverPlan};
 use crate::linux::process::effective_uid;
 use crate::linux::tun;
@@ -50,50 +50,30 @@ pub(super) enum Request {
     },
 }
 
-impl Request {
-    fn interface(&self) -> &str {
-        match self {
-            Self::Apply(plan) => &plan.interface,
-            Self::Restore { interface } => interface,
-        }
-    }
-}
-
 /// Whether the node needs the helper and `host` has one.
 pub(super) fn is_used(host: &System) -> bool {
     effective_uid() != 0 && host.root.join(SOCKET).exists()
 }
 
 /// Sends a request to the helper. As root, carries it out directly, with the helper's journal.
-pub(super) fn ask<'a>(
-    host: &'a System,
-    request: Request,
-    state: &'a dyn Journal,
-) -> BoxFuture<'a, Result<(), ResolverError>> {
-    // Boxed, because the future contains itself: `carry_out` can call this function.
-    Box::pin(async move {
-        match effective_uid() {
-            0 => {
-                carry_out(host.clone(), &host.root.join(STATE), &|path| state.open_another(path), request)
-                    .await
-            }
-            _ => send(host, &request).await,
-        }
-    })
-}
-
-async fn send(host: &System, request: &Request) -> Result<(), ResolverError> {
-    let request = serde_json::to_vec(request).expect("writing to memory does not fail");
-    let answer = match timeout(HELPER_WAIT, exchange(&host.root.join(SOCKET), &request)).await {
-        Ok(answer) => answer,
-        Err(elapsed) => Err(elapsed.into()),
-    };
-    match answer {
+pub(super) async fn ask(host: &System, request: Request, state: &dyn Journal) -> Result<()> {
+    if effective_uid() == 0 {
+        let open = |path: &Path| state.open_another(path);
+        // Boxed, because the future contains itself: `carry_out` can call this function.
+        return Box::pin(carry_out(host.clone(), &host.root.join(STATE), &open, request)).await;
+    }
+    let request = serde_json::to_vec(&request).expect("writing to memory does not fail");
+    let answer = timeout(HELPER_WAIT, exchange(&host.root.join(SOCKET), &request)).await;
+    match answer.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         Ok(answer) if answer == DONE => Ok(()),
         // systemd accepted the connection, but could not start the helper or has ended it.
-        Ok(answer) if answer.is_empty() => Err(ResolverError::HelperSilent),
-        Ok(sentence) => Err(ResolverError::Helper { sentence }),
-        Err(source) => Err(ResolverError::NoHelper { source }),
+        Ok(answer) if answer.is_empty() => bail!(
+            "the helper that changes the resolver for nodes without root did not respond: see `journalctl --unit 'hopmesh-resolver@*'`"
+        ),
+        Ok(sentence) => Err(DiskError(sentence).into()),
+        Err(error) => bail!(
+            "cannot reach the helper that changes the resolver for nodes without root ({error}): run `systemctl start hopmesh-resolver.socket`"
+        ),
     }
 }
 
@@ -120,65 +100,63 @@ pub async fn serve(
 ) -> io::Result<()> {
     let outcome = match serde_json::from_reader(input.take(HELPER_MESSAGE_LENGTH_MAX)) {
         Ok(request) => carry_out(host, states, open, request).await,
-        Err(error) => Err(ResolverError::Request { what: error.to_string() }),
+        Err(error) => Err(rejection(&error.to_string())),
     };
     let answer = outcome.map_or_else(|error| error.to_string(), |()| DONE.to_owned());
     output.write_all(answer.as_bytes())
 }
 
-async fn carry_out(
-    host: System,
-    states: &Path,
-    open: OpenJournal<'_>,
-    request: Request,
-) -> Result<(), ResolverError> {
-    let interface = request.interface().to_owned();
-    if !tun::is_name(&interface) {
-        return Err(ResolverError::Request { what: format!("{interface:?} is not a valid interface name") });
+async fn carry_out(host: System, states: &Path, open: OpenJournal<'_>, request: Request) -> Result<()> {
+    let (Request::Apply(ResolverPlan { interface, .. }) | Request::Restore { interface }) = &request;
+    if !tun::is_name(interface) {
+        return Err(rejection(&format!("{interface:?} is not a valid interface name")));
     }
-    let os = |source| ResolverError::File { path: states.to_owned(), source };
+    let os = |error| file_error(states, &error);
     // Held until the end. If two networks edited a file at the same time, one could restore lines that the other has
     // just removed.
     let _turn = lock_exclusively(states).map_err(os)?;
-    let path = states.join(&interface);
-    let outcome = match request {
+    let path = states.join(interface);
+    let outcome = match &request {
         Request::Apply(plan) => {
             if !path.exists() && read_dir(states).map_err(os)?.count() >= HELPER_INTERFACES_MAX {
-                return Err(ResolverError::TooManyInterfaces);
+                bail!(
+                    "the helper cannot serve more networks on this machine: leave one of them with `hopmesh leave`"
+                );
             }
             let state = open(&path)?;
-            Resolver::detect(host).await.apply(&plan, &*state).await
+            Resolver::detect(host).await.apply(plan, &*state).await
         }
         Request::Restore { .. } if path.exists() => restore(&host, &*open(&path)?).await.map(drop),
-        Request::Restore { .. } => remove_all(&host, &interface).await,
+        Request::Restore { .. } => remove_all(&host, interface).await,
     };
-    forget_if_undone(&path, open)?;
+    // Journals exist only for interfaces with changes.
+    if path.exists() {
+        let state = open(&path)?;
+        if JOURNAL.read::<Undo>(&*state)?.is_none() {
+            state.wipe()?;
+        }
+    }
     outcome
+}
+
+fn rejection(reason: &str) -> Error {
+    anyhow!(
+        "the helper rejected the request of this node ({reason}): restart the node, as it may have another version"
+    )
 }
 
 fn lock_exclusively(states: &Path) -> io::Result<File> {
     DirBuilder::new().recursive(true).mode(0o700).create(states)?;
     let directory = File::open(states)?;
-    flock(&directory, FlockOperation::LockExclusive)?;
+    directory.lock()?;
     Ok(directory)
-}
-
-/// Removes a journal that is empty, so that journals exist only for interfaces with changes.
-fn forget_if_undone(path: &Path, open: OpenJournal<'_>) -> Result<(), ResolverError> {
-    if path.exists() {
-        let state = open(path)?;
-        if journal::read(&*state)?.is_none() {
-            state.wipe()?;
-        }
-    }
-    Ok(())
 }
 
 /// Removes all settings that are marked with this interface, without a journal. A node that ran as root and was killed
 /// left them.
-async fn remove_all(host: &System, interface: &str) -> Result<(), ResolverError> {
+async fn remove_all(host: &System, interface: &str) -> Result<()> {
     file::remove_marked(host, interface)?;
-    if network_manager::is_configured(host, interface) {
+    if network_manager::path(host, interface).exists() {
         network_manager::undo(host, interface).await?;
     }
     resolvconf::undo(host, &resolvconf::record(interface)).await

@@ -1,17 +1,18 @@
 //! The journal of changes to the host's resolver. It is written to disk before each change, so that the next run can
 //! undo the change after a kill -9.
-//!
-//! The file is cleared, not deleted: deletion overwrites it first, and a kill in between would leave a damaged file.
 
 use std::net::IpAddr;
 
 use minicbor::{Decode, Encode};
 
-use super::error::ResolverError;
 use super::resolvconf;
-use crate::host::{Journal, JournalError};
+use crate::host::JournalFile;
 
-const JOURNAL: &str = "resolver";
+pub(super) const JOURNAL: JournalFile = JournalFile {
+    name: "resolver",
+    subject: "to the host's DNS",
+    remedy: "if /etc/resolv.conf has lines marked `hopmesh`, or /etc/NetworkManager/dnsmasq.d has a file named after it, remove them",
+};
 
 /// A change to undo. Settings of systemd-resolved are not listed: they disappear with the link, and the link with our
 /// process.
@@ -71,38 +72,6 @@ pub(super) struct Lines {
     pub(super) after: Vec<u8>,
 }
 
-/// The change that an earlier run has not undone.
-pub(super) fn read(state: &dyn Journal) -> Result<Option<Undo>, ResolverError> {
-    let content = match state.read(JOURNAL) {
-        Ok(content) => content,
-        Err(JournalError::Corrupt) => return Err(damaged(state)?),
-        Err(error) => return Err(error.into()),
-    };
-    match content {
-        Some(content) if !content.is_empty() => match minicbor::decode(&content) {
-            Ok(undo) => Ok(Some(undo)),
-            Err(_) => Err(damaged(state)?),
-        },
-        Some(_) | None => Ok(None),
-    }
-}
-
-/// Records a change. Must be called before the change is made.
-pub(super) fn write(state: &dyn Journal, undo: &Undo) -> Result<(), ResolverError> {
-    let content = minicbor::to_vec(undo).expect("writing to memory does not fail");
-    Ok(state.write(JOURNAL, &content)?)
-}
-
-/// Records that everything is undone.
-pub(super) fn clear(state: &dyn Journal) -> Result<(), ResolverError> {
-    Ok(state.write(JOURNAL, &[])?)
-}
-
-/// Moves a damaged journal aside, so that it does not block the next start.
-fn damaged(state: &dyn Journal) -> Result<ResolverError, ResolverError> {
-    Ok(ResolverError::JournalDamaged { aside: state.set_aside(JOURNAL)? })
-}
-
 /// Encodes addresses as text.
 mod address {
     use std::net::IpAddr;
@@ -132,9 +101,9 @@ mod tests {
     fn the_journal_is_readable_until_it_is_cleared() {
         let parent = tempfile::tempdir().unwrap();
         let state = PlainJournal::open(&parent.path().join("state")).unwrap();
-        assert_eq!(read(&state).unwrap(), None);
-        clear(&state).unwrap();
-        assert_eq!(read(&state).unwrap(), None);
+        assert_eq!(JOURNAL.read::<Undo>(&state).unwrap(), None);
+        JOURNAL.clear(&state).unwrap();
+        assert_eq!(JOURNAL.read::<Undo>(&state).unwrap(), None);
         let lines = Lines {
             interface: "hm0".into(),
             server: "fd77::1".parse().unwrap(),
@@ -147,11 +116,11 @@ mod tests {
             Undo::Record { name: "vpn.hm0".into() },
             Undo::ByHelper { interface: "hm0".into() },
         ] {
-            write(&state, &undo).unwrap();
-            assert_eq!(read(&state).unwrap(), Some(undo));
+            JOURNAL.write(&state, &undo).unwrap();
+            assert_eq!(JOURNAL.read::<Undo>(&state).unwrap(), Some(undo));
         }
-        clear(&state).unwrap();
-        assert_eq!(read(&state).unwrap(), None);
+        JOURNAL.clear(&state).unwrap();
+        assert_eq!(JOURNAL.read::<Undo>(&state).unwrap(), None);
     }
 
     #[test]
@@ -160,12 +129,12 @@ mod tests {
         let path = parent.path().join("state");
         let state = PlainJournal::open(&path).unwrap();
         for damage in [b"HOPMESH1".as_slice(), b"\0\0\0\0"] {
-            write(&state, &Undo::Record { name: "vpn.hm0".into() }).unwrap();
+            JOURNAL.write(&state, &Undo::Record { name: "vpn.hm0".into() }).unwrap();
             std::fs::write(path.join("resolver.state"), damage).unwrap();
-            let error = read(&state).unwrap_err();
-            assert!(matches!(error, ResolverError::JournalDamaged { .. }), "{error}");
+            let error = JOURNAL.read::<Undo>(&state).unwrap_err();
+            assert!(error.to_string().contains("is damaged"), "{error}");
             assert!(error.to_string().contains("resolver.state.corrupt-"), "{error}");
-            assert_eq!(read(&state).unwrap(), None);
+            assert_eq!(JOURNAL.read::<Undo>(&state).unwrap(), None);
         }
     }
 }

@@ -24,15 +24,16 @@ mod system;
 mod text;
 
 pub use detect::{Obstacle, ResolverKind};
-pub use error::ResolverError;
+pub(super) use error::may_be_disk;
 pub use helper::{OpenJournal, serve};
 pub use system::System;
 
 use std::net::IpAddr;
 
+use anyhow::Result;
 use bus::Bus;
 use helper::Request;
-use journal::Undo;
+use journal::{JOURNAL, Undo};
 
 use crate::host::{Journal, ResolverPlan, Zone};
 
@@ -61,29 +62,26 @@ impl Resolver {
     /// DNS is managed by another program ([`ResolverKind::Nothing`]).
     ///
     /// # Errors
-    /// [`ResolverError`]; the host is then as it was before.
-    pub async fn apply(&mut self, plan: &ResolverPlan, state: &dyn Journal) -> Result<(), ResolverError> {
+    /// A sentence with a solution. The host is then as it was before.
+    pub async fn apply(&mut self, plan: &ResolverPlan, state: &dyn Journal) -> Result<()> {
         self.applied = None;
         restore(&self.host, state).await?;
-        match self.change(plan, state).await {
-            Ok(()) => self.applied = Some(plan.clone()),
-            Err(error) => {
-                // Changes that cannot be undone now remain in the journal. Return the first error, because it explains
-                // more.
-                if let Err(second) = self.take_back(plan, state).await {
-                    tracing::warn!("{second}");
-                }
-                return Err(error);
+        if let Err(error) = self.change(plan, state).await {
+            // Changes that cannot be undone now remain in the journal. Return the first error, because it explains more.
+            if let Err(second) = self.take_back(plan, state).await {
+                tracing::warn!("{second}");
             }
+            return Err(error);
         }
+        self.applied = Some(plan.clone());
         Ok(())
     }
 
     /// Restores the host's settings.
     ///
     /// # Errors
-    /// [`ResolverError`]; remaining changes are undone by [`restore`], or disappear with the link.
-    pub async fn revert(&mut self, state: &dyn Journal) -> Result<(), ResolverError> {
+    /// Remaining changes are undone by [`restore`], or disappear with the link.
+    pub async fn revert(&mut self, state: &dyn Journal) -> Result<()> {
         match self.applied.take() {
             Some(plan) => self.take_back(&plan, state).await,
             None => restore(&self.host, state).await.map(drop),
@@ -138,13 +136,13 @@ impl Resolver {
         }
     }
 
-    async fn change(&self, plan: &ResolverPlan, state: &dyn Journal) -> Result<(), ResolverError> {
+    async fn change(&self, plan: &ResolverPlan, state: &dyn Journal) -> Result<()> {
         match self.kind {
             ResolverKind::NetworkManager | ResolverKind::Resolvconf | ResolverKind::File
                 if helper::is_used(&self.host) =>
             {
                 let interface = plan.interface.clone();
-                journal::write(state, &Undo::ByHelper { interface })?;
+                JOURNAL.write(state, &Undo::ByHelper { interface })?;
                 helper::ask(&self.host, Request::Apply(plan.clone()), state).await
             }
             ResolverKind::Resolved => resolved::apply(&Bus::connect(&self.host).await?, plan).await,
@@ -155,7 +153,7 @@ impl Resolver {
         }
     }
 
-    async fn take_back(&self, plan: &ResolverPlan, state: &dyn Journal) -> Result<(), ResolverError> {
+    async fn take_back(&self, plan: &ResolverPlan, state: &dyn Journal) -> Result<()> {
         if self.kind == ResolverKind::Resolved {
             resolved::revert(&Bus::connect(&self.host).await?, plan).await?;
         }
@@ -167,9 +165,9 @@ impl Resolver {
 /// Calling it again does nothing.
 ///
 /// # Errors
-/// [`ResolverError`]; changes that were not undone stay in the journal.
-pub async fn restore(host: &System, state: &dyn Journal) -> Result<bool, ResolverError> {
-    let Some(undo) = journal::read(state)? else { return Ok(false) };
+/// Changes that were not undone stay in the journal.
+pub async fn restore(host: &System, state: &dyn Journal) -> Result<bool> {
+    let Some(undo) = JOURNAL.read::<Undo>(state)? else { return Ok(false) };
     match undo {
         // The journal may be from a run as root, whose changes only the helper can undo.
         undo if helper::is_used(host) => {
@@ -180,7 +178,7 @@ pub async fn restore(host: &System, state: &dyn Journal) -> Result<bool, Resolve
         Undo::ByHelper { interface } => helper::ask(host, Request::Restore { interface }, state).await?,
         Undo::Record { name } => resolvconf::undo(host, &name).await?,
     }
-    journal::clear(state)?;
+    JOURNAL.clear(state)?;
     Ok(true)
 }
 
@@ -188,16 +186,4 @@ pub async fn restore(host: &System, state: &dyn Journal) -> Result<bool, Resolve
 #[must_use]
 pub fn name_servers() -> Vec<IpAddr> {
     System::default().servers()
-}
-
-/// Like [`name_servers`], and also the servers behind a resolver that runs on this machine.
-#[must_use]
-pub fn all_name_servers() -> Vec<IpAddr> {
-    System::default().all_servers()
-}
-
-/// The domains that this machine appends to short names, in lower case and without a final dot.
-#[must_use]
-pub fn search_domains() -> Vec<String> {
-    System::default().search_domains()
 }

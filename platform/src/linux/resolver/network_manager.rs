@@ -2,19 +2,18 @@
 //!
 //! If the file remains after our process has ended, mesh names fail to resolve and all others still work.
 
-use std::fmt::Write as _;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::PathBuf;
 
-use crate::linux::durable;
+use anyhow::Result;
 use zbus::wire::OwnedVariant;
 
 use super::bus::{Bus, Object};
-use super::error::ResolverError;
-use super::file::remove_if_there;
-use super::journal::{self, Undo};
+use super::error::file_error;
+use super::journal::{JOURNAL, Undo};
 use super::system::System;
 use crate::host::{Journal, ResolverPlan};
+use crate::linux::durable;
 
 const MANAGER: Object = Object {
     service: "org.freedesktop.NetworkManager",
@@ -36,67 +35,58 @@ pub(super) async fn has_dnsmasq(bus: &Bus) -> bool {
     if !bus.has_owner(MANAGER.service).await {
         return false;
     }
-    let Ok(answer) = bus.call(DNS_PROPERTIES, "Get", &(DNS_MANAGER, "Mode")).await else { return false };
+    let Ok(answer) = bus.call(&DNS_PROPERTIES, "Get", &(DNS_MANAGER, "Mode")).await else { return false };
     let mode = answer.body().deserialize::<OwnedVariant>();
     mode.is_ok_and(|mode| String::try_from(mode).is_ok_and(|mode| mode == "dnsmasq"))
 }
 
-pub(super) async fn apply(
-    host: &System,
-    plan: &ResolverPlan,
-    state: &dyn Journal,
-) -> Result<(), ResolverError> {
-    journal::write(state, &Undo::Dnsmasq { interface: plan.interface.clone() })?;
+pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journal) -> Result<()> {
+    JOURNAL.write(state, &Undo::Dnsmasq { interface: plan.interface.clone() })?;
     let path = path(host, &plan.interface);
-    write(&path, &settings(plan)).map_err(|source| ResolverError::File { path, source })?;
+    // dnsmasq must never read half a file: it refuses to start if a line is cut short.
+    durable::install(&path, &settings(plan)).map_err(|error| file_error(&path, &error))?;
     reload(&Bus::connect(host).await?).await
 }
 
-/// Whether our settings file for an interface exists.
-pub(super) fn is_configured(host: &System, interface: &str) -> bool {
-    path(host, interface).exists()
-}
-
-pub(super) async fn undo(host: &System, interface: &str) -> Result<(), ResolverError> {
+pub(super) async fn undo(host: &System, interface: &str) -> Result<()> {
     let path = path(host, interface);
     durable::remove_leftovers(&path);
-    remove_if_there(&path).map_err(|source| ResolverError::File { path, source })?;
+    // On a read-only file system, the kernel returns an error even if the file does not exist.
+    if let Err(error) = fs::remove_file(&path)
+        && fs::symlink_metadata(&path).is_ok()
+    {
+        return Err(file_error(&path, &error));
+    }
     // If the bus or NetworkManager is not running, no dnsmasq has read the file.
     let Ok(bus) = Bus::connect(host).await else { return Ok(()) };
     if bus.has_owner(MANAGER.service).await { reload(&bus).await } else { Ok(()) }
 }
 
-async fn reload(bus: &Bus) -> Result<(), ResolverError> {
-    bus.call(MANAGER, "Reload", &(RELOAD_DNS_FULL,)).await.map(drop)
+async fn reload(bus: &Bus) -> Result<()> {
+    Ok(bus.call(&MANAGER, "Reload", &(RELOAD_DNS_FULL,)).await.map(drop)?)
 }
 
 fn settings(plan: &ResolverPlan) -> String {
+    let interface = &plan.interface;
     let mut text =
-        format!("# Names of the mesh on {}, written by hopmesh; removed when it stops.\n", plan.interface);
+        format!("# Names of the mesh on {interface}, written by hopmesh; removed when it stops.\n");
     for zone in &plan.zones {
-        for server in &plan.servers {
-            writeln!(text, "server=/{zone}/{server}").expect("writing to memory does not fail");
-        }
+        text.extend(plan.servers.iter().map(|server| format!("server=/{zone}/{server}\n")));
         // dnsmasq may be set up to reject private addresses in responses (DNS rebinding protection). Allow them for our
         // zones.
-        writeln!(text, "rebind-domain-ok=/{zone}/").expect("writing to memory does not fail");
+        text += &format!("rebind-domain-ok=/{zone}/\n");
     }
     // Added to the servers of other links, which are unreachable while an exit is in use. dnsmasq prefers servers that
     // respond.
-    for server in plan.servers.iter().filter(|_| plan.is_everything) {
-        writeln!(text, "server={server}").expect("writing to memory does not fail");
-    }
+    text.extend(
+        plan.servers.iter().filter(|_| plan.is_everything).map(|server| format!("server={server}\n")),
+    );
     text
 }
 
-fn path(host: &System, interface: &str) -> PathBuf {
-    host.dnsmasq_directory().join(format!("hopmesh-{interface}.conf"))
-}
-
-/// dnsmasq must never read half a file: it refuses to start if a line is cut short.
-fn write(path: &Path, text: &str) -> io::Result<()> {
-    durable::create_directory(path.parent().expect("the file is in dnsmasq's directory"), 0o755)?;
-    durable::write(path, text.as_bytes(), durable::PUBLIC)
+/// Our settings file for an interface.
+pub(super) fn path(host: &System, interface: &str) -> PathBuf {
+    host.root.join(format!("etc/NetworkManager/dnsmasq.d/hopmesh-{interface}.conf"))
 }
 
 #[cfg(test)]

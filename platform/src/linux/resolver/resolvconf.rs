@@ -4,45 +4,41 @@
 //! mesh address. After a kill -9 it does not respond, so each lookup takes one timeout longer until the record is
 //! removed.
 
-use std::path::{Path, PathBuf};
-use std::process::{Output, Stdio};
+use std::path::Path;
 
-use tokio::io::AsyncWriteExt;
+use anyhow::{Context, Result, bail, ensure};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::error::ResolverError;
-use super::journal::{self, Undo};
+use super::journal::{JOURNAL, Undo};
 use super::limits::{ERROR_TEXT_LENGTH_MAX, PROGRAM_WAIT};
 use super::system::System;
+use super::text::InsertError;
 use crate::host::{Journal, ResolverPlan};
-use crate::linux::subprocess::first_error_line;
+use crate::linux::subprocess::{first_error_line, output};
 
 /// Prefix of our records' names.
 const RECORD: &str = "vpn.";
 
-pub(super) async fn apply(
-    host: &System,
-    plan: &ResolverPlan,
-    state: &dyn Journal,
-) -> Result<(), ResolverError> {
-    let place = "in the mesh";
-    let server = plan.mesh_server().ok_or(ResolverError::NoServer { resolver: "resolvconf", place })?;
+pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journal) -> Result<()> {
+    let server = plan
+        .mesh_server()
+        .context("our DNS server has no address that resolvconf can use: it needs one in the mesh")?;
     let Some(program) = host.resolvconf() else { return Ok(()) };
     let name = record(&plan.interface);
-    journal::write(state, &Undo::Record { name: name.clone() })?;
+    JOURNAL.write(state, &Undo::Record { name: name.clone() })?;
     run(&program, &["-a", &name], &format!("nameserver {server}\n")).await?;
     let servers = host.servers();
-    let path = host.resolv_conf();
-    match servers.first() {
-        Some(first) if *first != server => Err(ResolverError::NotFirst { path }),
-        Some(_) if servers.len() == 1 => Err(ResolverError::NoOtherServer { path }),
-        Some(_) => Ok(()),
-        None => Err(ResolverError::NotFirst { path }),
-    }
+    let path = host.resolv_conf().display().to_string();
+    ensure!(
+        servers.first() == Some(&server),
+        "{path} does not list our server first, perhaps because of a resolver on this machine or another VPN: configure that one to forward names of the mesh to our server"
+    );
+    ensure!(servers.len() > 1, "{path} {}", InsertError::NoOtherServer);
+    Ok(())
 }
 
-pub(super) async fn undo(host: &System, name: &str) -> Result<(), ResolverError> {
+pub(super) async fn undo(host: &System, name: &str) -> Result<()> {
     // If the program was uninstalled, its records are gone too.
     let Some(program) = host.resolvconf() else { return Ok(()) };
     // `-f` makes openresolv ignore a missing record. Debian's version ignores everything after the name.
@@ -60,29 +56,12 @@ pub(super) fn interface(record: &str) -> &str {
     record.strip_prefix(RECORD).unwrap_or(record)
 }
 
-async fn run(program: &Path, arguments: &[&str], input: &str) -> Result<(), ResolverError> {
-    let failed = |words: String| ResolverError::Program { program: program.to_owned(), words };
-    let output = match timeout(PROGRAM_WAIT, output(program.to_owned(), arguments, input)).await {
-        Ok(output) => output.map_err(|error| failed(error.to_string()))?,
-        Err(_) => return Err(failed(format!("it did not exit within {} s", PROGRAM_WAIT.as_secs()))),
+async fn run(program: &Path, arguments: &[&str], input: &str) -> Result<()> {
+    let reason = match timeout(PROGRAM_WAIT, output(Command::new(program).args(arguments), input)).await {
+        Ok(Ok(output)) if output.status.success() => return Ok(()),
+        Ok(Ok(output)) => first_error_line(&output.stderr, ERROR_TEXT_LENGTH_MAX),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("it did not exit within {} s", PROGRAM_WAIT.as_secs()),
     };
-    if output.status.success() {
-        return Ok(());
-    }
-    Err(failed(first_error_line(&String::from_utf8_lossy(&output.stderr), ERROR_TEXT_LENGTH_MAX)))
-}
-
-async fn output(program: PathBuf, arguments: &[&str], input: &str) -> std::io::Result<Output> {
-    let mut child = Command::new(program)
-        .args(arguments)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()?;
-    let mut stdin = child.stdin.take().expect("stdin was configured as a pipe");
-    // The program may exit without reading its input. Only its exit status matters.
-    let _ = stdin.write_all(input.as_bytes()).await;
-    drop(stdin);
-    child.wait_with_output().await
+    bail!("{0} failed: {reason}; `{0} -l` shows its records", program.display())
 }

@@ -6,17 +6,19 @@
 
 use std::net::IpAddr;
 
-use super::bus::{Bus, Object, is_unknown_method};
-use super::error::ResolverError;
+use anyhow::Result;
+use serde::Serialize;
+use zbus::DynamicType;
+use zbus::fdo::Error::UnknownMethod;
+
+use super::bus::{Bus, Object};
 use crate::host::{ResolverPlan, Zone};
 
-const SERVICE: &str = "org.freedesktop.resolve1";
-const UNIT: &str = "systemd-resolved";
 const MANAGER: Object = Object {
-    service: SERVICE,
+    service: "org.freedesktop.resolve1",
     path: "/org/freedesktop/resolve1",
     interface: "org.freedesktop.resolve1.Manager",
-    unit: UNIT,
+    unit: "systemd-resolved",
 };
 /// The interface that every D-Bus service implements.
 const PEER: Object = Object { interface: "org.freedesktop.DBus.Peer", ..MANAGER };
@@ -32,49 +34,41 @@ const SWITCHED_OFF: [&str; 4] = ["SetLinkDNSSEC", "SetLinkDNSOverTLS", "SetLinkL
 
 /// Whether systemd-resolved is running, or is started by the call.
 pub(super) async fn answers(bus: &Bus) -> bool {
-    bus.call(PEER, "Ping", &()).await.is_ok()
+    bus.call(&PEER, "Ping", &()).await.is_ok()
 }
 
-pub(super) async fn apply(bus: &Bus, plan: &ResolverPlan) -> Result<(), ResolverError> {
+pub(super) async fn apply(bus: &Bus, plan: &ResolverPlan) -> Result<()> {
     let index = index(plan);
     // Set the zones before the servers: systemd-resolved would send every query to a link that has servers but no
     // zones. The root zone takes precedence over other links that are used by default only because no link has it.
     let everything = plan.is_everything.then_some(".");
     let zones = plan.zones.iter().map(Zone::as_str).chain(everything);
     let zones: Vec<(&str, bool)> = zones.map(|zone| (zone, true)).collect();
-    bus.call(MANAGER, "SetLinkDomains", &(index, zones)).await?;
+    bus.call(&MANAGER, "SetLinkDomains", &(index, zones)).await?;
     set_if_known(bus, "SetLinkDefaultRoute", &(index, plan.is_everything)).await?;
     for method in SWITCHED_OFF {
         set_if_known(bus, method, &(index, "no")).await?;
     }
     // Not SetLinkDNSEx: the port is always 53, and every version supports this method.
     let servers: Vec<(i32, Vec<u8>)> = plan.servers.iter().map(bytes).collect();
-    bus.call(MANAGER, "SetLinkDNS", &(index, servers)).await?;
+    bus.call(&MANAGER, "SetLinkDNS", &(index, servers)).await?;
     // The cache may contain negative responses of other servers for our names.
-    bus.call(MANAGER, "FlushCaches", &()).await?;
+    bus.call(&MANAGER, "FlushCaches", &()).await?;
     Ok(())
 }
 
-pub(super) async fn revert(bus: &Bus, plan: &ResolverPlan) -> Result<(), ResolverError> {
-    match bus.call(MANAGER, "RevertLink", &(index(plan),)).await {
-        Err(error) if !is_no_such_link(&error) => Err(error),
-        Ok(_) | Err(_) => Ok(()),
-    }
+pub(super) async fn revert(bus: &Bus, plan: &ResolverPlan) -> Result<()> {
+    let Err(failed) = bus.call(&MANAGER, "RevertLink", &(index(plan),)).await else { return Ok(()) };
+    let is_gone =
+        matches!(&failed.error, zbus::Error::MethodError(name, ..) if name.as_str() == NO_SUCH_LINK);
+    if is_gone { Ok(()) } else { Err(failed.into()) }
 }
 
-async fn set_if_known<B>(bus: &Bus, method: &'static str, body: &B) -> Result<(), ResolverError>
-where
-    B: serde::Serialize + zbus::DynamicType,
-{
-    match bus.call(MANAGER, method, body).await {
-        Err(error) if !is_unknown_method(&error) => Err(error),
-        Ok(_) | Err(_) => Ok(()),
-    }
-}
-
-fn is_no_such_link(error: &ResolverError) -> bool {
-    let ResolverError::Call { source: zbus::Error::MethodError(name, ..), .. } = error else { return false };
-    name.as_str() == NO_SUCH_LINK
+/// Calls a method that old versions do not have.
+async fn set_if_known(bus: &Bus, method: &'static str, body: &(impl Serialize + DynamicType)) -> Result<()> {
+    let Err(failed) = bus.call(&MANAGER, method, body).await else { return Ok(()) };
+    let is_unknown = matches!(&failed.error, zbus::Error::FDO(it) if matches!(**it, UnknownMethod(_)));
+    if is_unknown { Ok(()) } else { Err(failed.into()) }
 }
 
 fn index(plan: &ResolverPlan) -> i32 {

@@ -38,11 +38,9 @@ impl System {
     /// not exist.
     pub(super) fn resolv_conf_text(&self) -> Option<Vec<u8>> {
         let path = self.resolv_conf();
-        match fs::read_link(&path) {
-            // Absolute links are relative to the host's root, which is not `/` in tests.
-            Ok(target) if target.is_absolute() => fs::read(self.inside(&target)).ok(),
-            Ok(_) | Err(_) => fs::read(path).ok(),
-        }
+        // Absolute links are relative to the host's root, which is not `/` in tests.
+        let inside = |target: PathBuf| Some(self.root.join(target.strip_prefix("/").ok()?));
+        fs::read(fs::read_link(&path).ok().and_then(inside).unwrap_or(path)).ok()
     }
 
     /// The servers that the C library uses, in order.
@@ -51,12 +49,12 @@ impl System {
     }
 
     /// The servers that the C library uses, and those behind systemd-resolved and NetworkManager's dnsmasq.
-    pub(super) fn all_servers(&self) -> Vec<IpAddr> {
+    pub(in crate::linux) fn all_servers(&self) -> Vec<IpAddr> {
         self.all_texts().flat_map(|text| text::servers(&text).collect::<Vec<_>>()).collect()
     }
 
     /// The domains that the host appends to short names, in lower case and without a final dot.
-    pub(super) fn search_domains(&self) -> Vec<String> {
+    pub(in crate::linux) fn search_domains(&self) -> Vec<String> {
         self.all_texts().flat_map(|text| text::search_domains(&text)).collect()
     }
 
@@ -72,11 +70,6 @@ impl System {
         hosts.is_some_and(|sources| sources.split_ascii_whitespace().any(|source| source == "resolve"))
     }
 
-    /// The directory with additional settings for NetworkManager's dnsmasq.
-    pub(super) fn dnsmasq_directory(&self) -> PathBuf {
-        self.root.join("etc/NetworkManager/dnsmasq.d")
-    }
-
     /// The program `resolvconf`, unless it is a link to systemd's `resolvectl`.
     pub(super) fn resolvconf(&self) -> Option<PathBuf> {
         let is_resolvectl = |path: &Path| {
@@ -85,9 +78,5 @@ impl System {
         };
         let found = RESOLVCONF.iter().map(|path| self.root.join(path)).find(|path| path.exists());
         found.filter(|path| !is_resolvectl(path))
-    }
-
-    fn inside(&self, absolute: &Path) -> PathBuf {
-        self.root.join(absolute.strip_prefix("/").unwrap_or(absolute))
     }
 }

@@ -13,14 +13,19 @@ const MARK: &str = "# hopmesh ";
 /// The end of the marker line: an explanation for readers of the file.
 const REASON: &str = ": the next server resolves names of the mesh and forwards others to the servers below; removed when hopmesh stops";
 
-/// Why our server cannot be the first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Why our server cannot be the first. The message follows the path of the file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum InsertError {
-    /// There is no other server to resolve names outside the mesh.
+    #[error("lists no server except ours, which only knows names of the mesh: add your network's DNS server")]
     NoOtherServer,
-    /// The servers are used in rotation, so other servers would receive queries for mesh names.
+    #[error(
+        "has `options rotate`, so other servers would receive queries for names of the mesh: remove this option, or install systemd-resolved"
+    )]
     Rotates,
     /// The servers of other mesh networks leave no room for an ordinary server within the C library's limit.
+    #[error(
+        "has room for the servers of only two networks: install systemd-resolved, which has no such limit"
+    )]
     TooManyNetworks,
 }
 
@@ -45,7 +50,7 @@ pub(super) fn insert(text: &[u8], interface: &str, server: IpAddr) -> Result<Vec
     if ours + 2 > SERVERS_MAX {
         return Err(InsertError::TooManyNetworks);
     }
-    let mut edited = format!("{}\n{}\n", mark(interface), server_line(server)).into_bytes();
+    let mut edited = format!("{}\nnameserver {server}\n", mark(interface)).into_bytes();
     edited.extend_from_slice(text);
     Ok(edited)
 }
@@ -56,7 +61,7 @@ pub(super) fn remove(text: &[u8], interface: &str) -> Vec<u8> {
     let mut after_mark = false;
     let mut rest = Vec::with_capacity(text.len());
     for line in lines(text) {
-        let is_mark = trimmed(line) == mark.as_bytes();
+        let is_mark = line.trim_ascii_end() == mark.as_bytes();
         let is_ours = is_mark || (after_mark && is_server(line));
         after_mark = is_mark;
         if !is_ours {
@@ -68,12 +73,12 @@ pub(super) fn remove(text: &[u8], interface: &str) -> Vec<u8> {
 
 /// Removes all lines with `server`, for a file that a program has rewritten with our server but without the marker.
 pub(super) fn remove_server(text: &[u8], server: IpAddr) -> Vec<u8> {
-    lines(text).filter(|line| !names(line, server)).collect::<Vec<_>>().concat()
+    lines(text).filter(|line| address(line) != Some(server)).collect::<Vec<_>>().concat()
 }
 
 /// Whether `text` lists `server`.
 pub(super) fn has_server(text: &[u8], server: IpAddr) -> bool {
-    lines(text).any(|line| names(line, server))
+    servers(text).any(|listed| listed == server)
 }
 
 /// The servers that `text` lists, in order.
@@ -92,17 +97,9 @@ fn mark(interface: &str) -> String {
     format!("{MARK}{interface}{REASON}")
 }
 
-fn server_line(server: IpAddr) -> String {
-    format!("nameserver {server}")
-}
-
 /// The lines of `text`, including their line breaks.
 fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split_inclusive(|b| *b == b'\n')
-}
-
-fn trimmed(line: &[u8]) -> &[u8] {
-    line.trim_ascii_end()
 }
 
 /// Matches like the C library: the keyword starts the line and is followed by a blank.
@@ -114,10 +111,6 @@ fn is_server(line: &[u8]) -> bool {
 fn rotates(line: &[u8]) -> bool {
     let options = line.strip_prefix(b"options").unwrap_or_default();
     options.split(u8::is_ascii_whitespace).any(|option| option == b"rotate")
-}
-
-fn names(line: &[u8], server: IpAddr) -> bool {
-    address(line) == Some(server)
 }
 
 fn address(line: &[u8]) -> Option<IpAddr> {

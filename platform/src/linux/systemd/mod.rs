@@ -8,13 +8,15 @@ pub mod journal;
 #[cfg(test)]
 mod tests;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::{fs, io};
 
-use crate::linux::subprocess::first_error_line;
+use anyhow::{Result, bail, ensure};
 
-pub use installation::{InstallError, check_binary, install, uninstall};
+use crate::linux::subprocess::{ERROR_TEXT_LENGTH_MAX, first_error_line};
+
+pub use installation::{check_binary, install, uninstall};
 
 /// The template of the node units.
 const UNIT: &str = "hopmesh@.service";
@@ -25,8 +27,6 @@ const UNIT_FOLDERS: [&str; 4] =
 const WANTED_AT_BOOT: &str = "etc/systemd/system/multi-user.target.wants";
 /// This directory exists if systemd booted the machine (sd_booted(3)).
 const BOOTED: &str = "run/systemd/system";
-/// Maximum length of a program's error message in our own errors, in characters.
-const ERROR_TEXT_LENGTH_MAX: usize = 200;
 /// The directories that contain the systemd programs.
 const PROGRAM_FOLDERS: [&str; 2] = ["usr/bin", "bin"];
 /// systemd sets this variable for commands that run after a service (systemd.exec(5)).
@@ -36,33 +36,6 @@ pub(super) const AFTER_SERVICE: &str = "SERVICE_RESULT";
 #[derive(Debug, Clone)]
 pub struct Systemd {
     root: PathBuf,
-}
-
-/// Why a systemd program failed.
-#[derive(Debug, thiserror::Error)]
-pub enum SystemdError {
-    /// The program is missing or cannot be started.
-    #[error("{program} cannot be run: {source}")]
-    NotRun {
-        /// The name of the program.
-        program: &'static str,
-        /// The system error.
-        source: std::io::Error,
-    },
-    /// The program returned an error.
-    #[error("`{command}` failed: {stderr}")]
-    Refused {
-        /// The command line.
-        command: String,
-        /// The first line of its error output.
-        stderr: String,
-    },
-    /// The unit did not start.
-    #[error("{unit} did not start: see `journalctl --unit {unit} --lines 20`")]
-    NotStarted {
-        /// The name of the unit.
-        unit: String,
-    },
 }
 
 impl Systemd {
@@ -99,30 +72,27 @@ impl Systemd {
     /// Enables the unit of `network` at boot, starts it, and waits until it is running.
     ///
     /// # Errors
-    /// [`SystemdError`]. A unit that was not enabled before is disabled again.
-    pub fn start(&self, network: &str) -> Result<(), SystemdError> {
+    /// If `systemctl` fails. A unit that was not enabled before is disabled again.
+    pub fn start(&self, network: &str) -> Result<()> {
         let unit = unit(network);
         let was_enabled = self.is_enabled(network);
         self.run("systemctl", &["enable", "--quiet", &unit])?;
-        self.run("systemctl", &["start", &unit]).map_err(|error| {
-            // Otherwise systemd would restart the failing unit again and again.
-            if !was_enabled
-                && let Err(second) = self.run("systemctl", &["disable", "--quiet", "--now", &unit])
-            {
-                tracing::warn!("{second}");
-            }
-            match error {
-                SystemdError::Refused { .. } => SystemdError::NotStarted { unit },
-                SystemdError::NotRun { .. } | SystemdError::NotStarted { .. } => error,
-            }
-        })
+        let Err(error) = self.run("systemctl", &["start", &unit]) else { return Ok(()) };
+        // Otherwise systemd would restart the failing unit again and again.
+        if !was_enabled && let Err(second) = self.run("systemctl", &["disable", "--quiet", "--now", &unit]) {
+            tracing::warn!("{second}");
+        }
+        if error.is::<io::Error>() {
+            return Err(error);
+        }
+        bail!("{unit} did not start: see `journalctl --unit {unit} --lines 20`")
     }
 
     /// Disables the unit of `network` at boot. A running unit keeps running.
     ///
     /// # Errors
-    /// [`SystemdError`].
-    pub fn disable(&self, network: &str) -> Result<(), SystemdError> {
+    /// If `systemctl` fails.
+    pub fn disable(&self, network: &str) -> Result<()> {
         self.run("systemctl", &["disable", "--quiet", &unit(network)])
     }
 
@@ -141,23 +111,18 @@ impl Systemd {
     }
 
     /// Runs a systemd program and waits for it. If the root directory is that of an image instead of the running
-    /// machine, a missing program is not an error.
-    fn run(&self, program: &'static str, arguments: &[&str]) -> Result<(), SystemdError> {
+    /// machine, a missing program is not an error. The error is an [`io::Error`] if the program cannot be run.
+    fn run(&self, program: &str, arguments: &[&str]) -> Result<()> {
         let places = PROGRAM_FOLDERS.map(|folder| self.root.join(folder).join(program));
-        let place = places.into_iter().find(|place| place.is_file());
-        let Some(place) = place else {
-            let source = std::io::ErrorKind::NotFound.into();
-            let is_image = self.root != Path::new("/");
-            return if is_image { Ok(()) } else { Err(SystemdError::NotRun { program, source }) };
+        let output = match places.into_iter().find(|place| place.is_file()) {
+            Some(place) => Command::new(place).args(arguments).stdin(Stdio::null()).output(),
+            None if self.root != Path::new("/") => return Ok(()),
+            None => Err(io::ErrorKind::NotFound.into()),
         };
-        let mut command = Command::new(place);
-        command.args(arguments).stdin(Stdio::null());
-        let output = command.output().map_err(|source| SystemdError::NotRun { program, source })?;
-        if output.status.success() {
-            return Ok(());
-        }
-        let stderr = first_error_line(&String::from_utf8_lossy(&output.stderr), ERROR_TEXT_LENGTH_MAX);
-        Err(SystemdError::Refused { command: format!("{program} {}", arguments.join(" ")), stderr })
+        let output = output.map_err(|error| io::Error::other(format!("{program} cannot be run: {error}")))?;
+        let stderr = first_error_line(&output.stderr, ERROR_TEXT_LENGTH_MAX);
+        ensure!(output.status.success(), "`{program} {}` failed: {stderr}", arguments.join(" "));
+        Ok(())
     }
 }
 

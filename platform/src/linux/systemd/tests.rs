@@ -6,7 +6,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{InstallError, Systemd, SystemdError, check_binary, install, uninstall, unit};
+use super::{Systemd, check_binary, install, uninstall, unit};
 
 const BINARY: &str = "/usr/local/bin/hopmesh";
 
@@ -91,7 +91,7 @@ fn a_unit_that_does_not_come_up_is_not_left_enabled() {
     machine.program("systemctl", "[ \"$1\" != start ] || { echo Job failed. >&2; exit 1; }");
     let systemd = Systemd::at(machine.root());
     let error = systemd.start("home").unwrap_err();
-    assert!(matches!(&error, SystemdError::NotStarted { unit } if unit == "hopmesh@home.service"), "{error}");
+    assert!(error.to_string().starts_with("hopmesh@home.service did not start"), "{error}");
     assert!(error.to_string().contains("journalctl"), "{error}");
     assert_eq!(machine.calls().last().unwrap(), "systemctl disable --quiet --now hopmesh@home.service");
 
@@ -154,7 +154,7 @@ fn uninstalling_removes_only_the_installed_files() {
         fs::remove_file(wanted.join(name)).unwrap();
     }
     assert_eq!(machine.etc(), before);
-    assert!(matches!(uninstall(machine.root()), Err(InstallError::NotInstalled)));
+    assert_eq!(uninstall(machine.root()).unwrap_err().to_string(), "the service is not installed");
 }
 
 #[test]
@@ -163,13 +163,23 @@ fn files_installed_by_others_are_left_alone() {
     let packaged = machine.put("usr/lib/systemd/system/hopmesh@.service", "[Unit]\n");
     let binary = Path::new(BINARY);
     for refused in [install(machine.root(), binary), uninstall(machine.root())] {
-        assert!(matches!(refused, Err(InstallError::Packaged(path)) if path == packaged));
+        assert!(
+            refused
+                .unwrap_err()
+                .to_string()
+                .starts_with(&format!("{} exists: a package", packaged.display()))
+        );
     }
     fs::remove_file(&packaged).unwrap();
     let foreign = machine.put("etc/polkit-1/rules.d/50-hopmesh.rules", "// mine\n");
     let before = machine.etc();
     for refused in [install(machine.root(), binary), uninstall(machine.root())] {
-        assert!(matches!(refused, Err(InstallError::Foreign(path)) if path == foreign));
+        assert!(
+            refused
+                .unwrap_err()
+                .to_string()
+                .starts_with(&format!("{} exists, but was not", foreign.display()))
+        );
     }
     assert_eq!(machine.etc(), before);
     assert!(machine.calls().is_empty());
@@ -190,7 +200,7 @@ fn a_binary_that_others_can_replace_is_not_installed_as_a_service() {
     for binary in [path.as_path(), Path::new("/home/ada/hopmesh"), Path::new("/root/target/release/hopmesh")]
     {
         let error = check_binary(binary).unwrap_err();
-        assert!(matches!(error, InstallError::Binary { .. }), "{error}");
+        assert!(error.to_string().contains("copy both programs"), "{error}");
         assert!(error.to_string().contains("/usr/local/bin/hopmesh service install"), "{error}");
     }
 }

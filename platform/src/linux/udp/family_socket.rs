@@ -1,19 +1,20 @@
 //! One socket of one address family, and the buffers for received datagrams.
 
-use std::io::{self, IoSliceMut};
+use std::io::{self, IoSlice, IoSliceMut};
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::sync::Arc;
+use std::os::fd::AsRawFd;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
+use nix::sys::socket::{ControlMessage, MsgFlags, SockaddrStorage, sendmsg};
 use quinn_udp::{RecvMeta, Transmit, UdpSockRef, UdpSocketState};
 use rustix::io::Errno;
 use rustix::net::sockopt::{set_socket_recv_buffer_size_force, set_socket_send_buffer_size_force};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::BindError;
-use super::fragmenting::{self, Fragmenting, OptionLock};
-use super::remote::canonical;
+use super::fragmenting::Fragmenting;
+use super::{BindError, canonical};
 use crate::linux::mark::mark;
 
 /// Buffer size in bytes of a socket that carries data. 4 MiB hold the traffic of 30 ms at 1 Gbit/s, while a worker is
@@ -105,7 +106,8 @@ pub(super) struct FamilySocket {
     state: ArcSwap<UdpSocketState>,
     /// Whether the kernel supports segmentation.
     has_segmentation: bool,
-    turn: OptionLock,
+    /// Serialises changes to the socket's options.
+    changing: Mutex<()>,
 }
 
 impl FamilySocket {
@@ -126,20 +128,15 @@ impl FamilySocket {
             socket.local_addr()?.as_socket().expect("a socket of an internet family has such an address");
         let state = UdpSocketState::new(UdpSockRef::from(&socket))?;
         // quinn-udp forbids fragmentation, which would lose datagrams that are too long for a path of unknown MTU.
-        fragmenting::set(&socket, local.is_ipv4(), Fragmenting::WhereKnown)?;
+        Fragmenting::WhereKnown.set(&socket, local)?;
         let has_segmentation = state.max_gso_segments() > 1;
         Ok(Self {
             socket,
             local,
             state: ArcSwap::from_pointee(state),
             has_segmentation,
-            turn: OptionLock::default(),
+            changing: Mutex::default(),
         })
-    }
-
-    /// Permits other sockets of this node to use the same port.
-    pub(super) fn share(&self) -> io::Result<()> {
-        self.socket.set_reuse_port(true)
     }
 
     /// Sends one datagram, or several of `segment_size` bytes. The kernel must accept `remote` as a destination.
@@ -161,9 +158,44 @@ impl FamilySocket {
         contents: &[u8],
         segment_size: usize,
     ) -> io::Result<()> {
-        self.turn.with(&self.socket, self.local.is_ipv4(), fragmenting, || {
+        self.with_fragmenting(fragmenting, || {
             contents.chunks(segment_size.max(1)).try_for_each(|datagram| self.send(remote, datagram, None))
         })
+    }
+
+    /// Sends one datagram, which the router that is `ttl` hops away drops. The TTL is passed with the datagram, because
+    /// the socket option would affect other threads that are sending at the same time.
+    pub(super) fn send_with_ttl(&self, remote: SocketAddr, bytes: &[u8], ttl: u8) -> io::Result<()> {
+        if ttl == 0 {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+        let hops = i32::from(ttl);
+        let control = if remote.is_ipv4() {
+            ControlMessage::Ipv4Ttl(&hops)
+        } else {
+            ControlMessage::Ipv6HopLimit(&hops)
+        };
+        let address = SockaddrStorage::from(remote);
+        sendmsg(
+            self.socket.as_raw_fd(),
+            &[IoSlice::new(bytes)],
+            &[control],
+            MsgFlags::empty(),
+            Some(&address),
+        )?;
+        Ok(())
+    }
+
+    /// Calls `act` while the socket has this treatment, then restores the default.
+    fn with_fragmenting(
+        &self,
+        fragmenting: Fragmenting,
+        act: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = fragmenting.set(&self.socket, self.local).and_then(|()| act());
+        Fragmenting::WhereKnown.set(&self.socket, self.local)?;
+        result
     }
 
     /// The maximum number of segments in one system call.
@@ -177,7 +209,7 @@ impl FamilySocket {
         if !self.has_segmentation || self.segments_max() > 1 {
             return;
         }
-        let renewed = self.turn.with(&self.socket, self.local.is_ipv4(), Fragmenting::WhereKnown, || {
+        let renewed = self.with_fragmenting(Fragmenting::WhereKnown, || {
             self.state.store(Arc::new(UdpSocketState::new(UdpSockRef::from(&self.socket))?));
             Ok(())
         });
@@ -196,11 +228,6 @@ impl FamilySocket {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
             received => received,
         }
-    }
-
-    /// Sets the size of both socket buffers, in bytes.
-    pub(super) fn set_buffers(&self, size: usize) {
-        set_buffers(&self.socket, size);
     }
 }
 
@@ -243,12 +270,12 @@ pub(super) fn send_in_batches(
 }
 
 pub(super) fn is_too_long(error: &io::Error) -> bool {
-    error.raw_os_error().map(Errno::from_raw_os_error) == Some(Errno::MSGSIZE)
+    Errno::from_io_error(error) == Some(Errno::MSGSIZE)
 }
 
 /// Requests buffers beyond the administrator's limit if the process has the privilege. Any size that the kernel
 /// grants is sufficient.
-fn set_buffers(socket: &Socket, size: usize) {
+pub(super) fn set_buffers(socket: &Socket, size: usize) {
     if set_socket_recv_buffer_size_force(socket, size).is_err() {
         let _ = socket.set_recv_buffer_size(size);
     }
@@ -258,7 +285,7 @@ fn set_buffers(socket: &Socket, size: usize) {
 }
 
 fn refusal(error: io::Error, port: u16) -> BindError {
-    match error.raw_os_error().map(Errno::from_raw_os_error) {
+    match Errno::from_io_error(&error) {
         Some(Errno::ADDRINUSE) => BindError::PortInUse { port },
         Some(Errno::ACCESS | Errno::PERM) => BindError::NotPermitted { port },
         _ => BindError::Os(error),

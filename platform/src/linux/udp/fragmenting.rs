@@ -6,7 +6,7 @@
 //! meantime. This does no harm, because the length of those was chosen to fit the path.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
+use std::net::SocketAddr;
 
 use nix::sys::socket::{setsockopt, sockopt};
 use rustix::net::sockopt::{
@@ -27,41 +27,23 @@ pub(super) enum Fragmenting {
     Anywhere,
 }
 
-/// Serialises changes to a socket's options.
-#[derive(Debug, Default)]
-pub(super) struct OptionLock(Mutex<()>);
-
-impl OptionLock {
-    /// Calls `act` while the socket has this treatment, then restores the default.
-    pub(super) fn with<T>(
-        &self,
-        socket: &Socket,
-        is_ipv4: bool,
-        fragmenting: Fragmenting,
-        act: impl FnOnce() -> io::Result<T>,
-    ) -> io::Result<T> {
-        let _turn = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let result = set(socket, is_ipv4, fragmenting).and_then(|()| act());
-        set(socket, is_ipv4, Fragmenting::WhereKnown)?;
-        result
-    }
-}
-
-/// Sets the treatment for all further datagrams of a socket.
-pub(super) fn set(socket: &Socket, is_ipv4: bool, fragmenting: Fragmenting) -> io::Result<()> {
-    if is_ipv4 {
-        let discovery = match fragmenting {
-            Fragmenting::WhereKnown => Ipv4PathMtuDiscovery::WANT,
-            Fragmenting::Never => Ipv4PathMtuDiscovery::PROBE,
-            Fragmenting::Anywhere => Ipv4PathMtuDiscovery::DONT,
+impl Fragmenting {
+    /// Sets the treatment for all further datagrams of the socket at `local`.
+    pub(super) fn set(self, socket: &Socket, local: SocketAddr) -> io::Result<()> {
+        if local.is_ipv4() {
+            let discovery = match self {
+                Self::WhereKnown => Ipv4PathMtuDiscovery::WANT,
+                Self::Never => Ipv4PathMtuDiscovery::PROBE,
+                Self::Anywhere => Ipv4PathMtuDiscovery::DONT,
+            };
+            return Ok(set_ip_mtu_discover(socket, discovery)?);
+        }
+        let (discovery, is_whole) = match self {
+            // Routers never fragment IPv6. Only the kernel does, if it knows the path MTU.
+            Self::WhereKnown | Self::Anywhere => (Ipv6PathMtuDiscovery::WANT, false),
+            Self::Never => (Ipv6PathMtuDiscovery::PROBE, true),
         };
-        return Ok(set_ip_mtu_discover(socket, discovery)?);
+        set_ipv6_mtu_discover(socket, discovery)?;
+        Ok(setsockopt(socket, sockopt::Ipv6DontFrag, &is_whole)?)
     }
-    let (discovery, is_whole) = match fragmenting {
-        // Routers never fragment IPv6. Only the kernel does, if it knows the path MTU.
-        Fragmenting::WhereKnown | Fragmenting::Anywhere => (Ipv6PathMtuDiscovery::WANT, false),
-        Fragmenting::Never => (Ipv6PathMtuDiscovery::PROBE, true),
-    };
-    set_ipv6_mtu_discover(socket, discovery)?;
-    Ok(setsockopt(socket, sockopt::Ipv6DontFrag, &is_whole)?)
 }

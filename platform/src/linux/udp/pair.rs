@@ -6,7 +6,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use rustix::io::Errno;
 
 use super::family_socket::{FamilySocket, Use};
-use super::{BindError, Family};
+use super::{BindError, Family, SocketId};
+use crate::linux::poll::{Epoll, Token};
 
 /// Number of attempts to find a port that is free in both families.
 pub(super) const FREE_PORT_ATTEMPTS: usize = 16;
@@ -23,31 +24,32 @@ impl Pair {
     /// Binds to `port`. 0 selects a port that is free in both families.
     pub(super) fn bind_free(port: u16, buffer_size: usize) -> Result<Self, BindError> {
         for _ in 1..FREE_PORT_ATTEMPTS {
-            match Self::bind(port, buffer_size) {
+            match Self::bind(port, Use::Alone, buffer_size) {
                 // The port is free for IPv4 but not for IPv6. Try another one.
                 Err(BindError::PortInUse { .. }) if port == 0 => {}
                 done => return done,
             }
         }
-        Self::bind(port, buffer_size)
-    }
-
-    /// Binds to `port` in both families.
-    pub(super) fn bind(port: u16, buffer_size: usize) -> Result<Self, BindError> {
-        Self::bind_as(Use::Alone, port, buffer_size)
-    }
-
-    /// Binds to the port of another pair, which must be shared ([`Pair::share`]).
-    pub(super) fn bind_beside(other: &Self, buffer_size: usize) -> Result<Self, BindError> {
-        Self::bind_as(Use::Shared, other.v4.local.port(), buffer_size)
+        Self::bind(port, Use::Alone, buffer_size)
     }
 
     /// Permits other pairs to use the same port.
     pub(super) fn share(&self) -> io::Result<()> {
-        [Some(&self.v4), self.v6.as_ref()].into_iter().flatten().try_for_each(FamilySocket::share)
+        self.sockets().try_for_each(|half| half.socket.set_reuse_port(true))
     }
 
-    fn bind_as(use_of_port: Use, port: u16, buffer_size: usize) -> Result<Self, BindError> {
+    /// Adds both sockets to a set.
+    pub(super) fn add_to(&self, epoll: &Epoll, id: SocketId) -> io::Result<()> {
+        epoll.add(&self.v4.socket, Token::Udp(id, Family::V4))?;
+        self.v6.as_ref().map_or(Ok(()), |v6| epoll.add(&v6.socket, Token::Udp(id, Family::V6)))
+    }
+
+    pub(super) fn sockets(&self) -> impl Iterator<Item = &FamilySocket> {
+        std::iter::once(&self.v4).chain(&self.v6)
+    }
+
+    /// Binds to `port` in both families.
+    pub(super) fn bind(port: u16, use_of_port: Use, buffer_size: usize) -> Result<Self, BindError> {
         let bind = |local: SocketAddr| FamilySocket::bind(local, use_of_port, buffer_size);
         let v4 = bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)))?;
         let port = v4.local.port();
@@ -75,6 +77,8 @@ impl Pair {
 }
 
 fn has_no_ipv6(error: &io::Error) -> bool {
-    let errno = error.raw_os_error().map(Errno::from_raw_os_error);
-    matches!(errno, Some(Errno::AFNOSUPPORT | Errno::PROTONOSUPPORT | Errno::ADDRNOTAVAIL))
+    matches!(
+        Errno::from_io_error(error),
+        Some(Errno::AFNOSUPPORT | Errno::PROTONOSUPPORT | Errno::ADDRNOTAVAIL)
+    )
 }

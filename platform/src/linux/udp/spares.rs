@@ -12,7 +12,7 @@ use wire::SocketId;
 
 use super::family_socket::{FamilySocket, SOCKET_BUFFER_SIZE, Use};
 use super::{BindError, Family};
-use crate::linux::epoll::{Epoll, Token};
+use crate::linux::poll::{Epoll, Token};
 
 /// Maximum number of spare sockets: the 256 of a birthday attack on a NAT's ports, and some that are in use. This is
 /// less than a third of the default `ulimit -n` of 1024.
@@ -53,9 +53,7 @@ impl Spares {
         if now.len() >= SPARES_MAX {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
-        let half = FamilySocket::bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)), Use::Alone, BUFFER_SIZE);
-        let half = Arc::new(half.map_err(into_io)?);
-        epoll.add(&half.socket, Token::Udp(id, Family::V4))?;
+        let half = open(id, (Ipv4Addr::UNSPECIFIED, 0).into(), Use::Alone, BUFFER_SIZE, epoll)?;
         let mut table = Table::clone(&now);
         table.insert(id, half);
         self.table.store(Arc::new(table));
@@ -82,12 +80,9 @@ impl Spares {
             else {
                 continue;
             };
-            let opened =
-                FamilySocket::bind((*ip, port).into(), Use::Shared, SOCKET_BUFFER_SIZE).map_err(into_io);
-            let family = if ip.is_ipv4() { Family::V4 } else { Family::V6 };
-            match opened.and_then(|half| epoll.add(&half.socket, Token::Udp(id, family)).map(|()| half)) {
+            match open(id, (*ip, port).into(), Use::Shared, SOCKET_BUFFER_SIZE, epoll) {
                 Ok(half) => {
-                    table.insert(id, Arc::new(half));
+                    table.insert(id, half);
                     is_changed = true;
                 }
                 Err(error) => tracing::debug!(%ip, %error, "cannot open a separate socket for an address"),
@@ -119,9 +114,18 @@ impl Spares {
     }
 }
 
-fn into_io(error: BindError) -> io::Error {
-    match error {
+/// Binds a socket, and adds it to a set.
+fn open(
+    id: SocketId,
+    local: SocketAddr,
+    use_of_port: Use,
+    buffer_size: usize,
+    epoll: &Epoll,
+) -> io::Result<Arc<FamilySocket>> {
+    let half = FamilySocket::bind(local, use_of_port, buffer_size).map_err(|error| match error {
         BindError::Os(error) => error,
         other @ (BindError::PortInUse { .. } | BindError::NotPermitted { .. }) => io::Error::other(other),
-    }
+    })?;
+    epoll.add(&half.socket, Token::Udp(id, if local.is_ipv4() { Family::V4 } else { Family::V6 }))?;
+    Ok(Arc::new(half))
 }

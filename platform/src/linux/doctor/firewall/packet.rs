@@ -40,16 +40,8 @@ pub(super) enum Carried {
     Tcp,
 }
 
-/// Whether a match applies to a packet.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum MatchResult {
-    Yes,
-    No,
-    Unknown,
-}
-
 impl Family {
-    pub(super) fn word(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Self::V4 => "IPv4",
             Self::V6 => "IPv6",
@@ -65,21 +57,19 @@ impl Family {
     }
 }
 
-/// Evaluates the nftables match `asked` for `packet`.
-pub(super) fn answer(asked: &Value, packet: &Packet<'_>) -> MatchResult {
-    let left = &asked["left"];
-    let right = &asked["right"];
-    let is = match text_of(asked, "op") {
-        "==" | "in" => one_of(left, right, packet),
-        "!=" => match one_of(left, right, packet) {
-            MatchResult::Yes => MatchResult::No,
-            MatchResult::No => MatchResult::Yes,
-            MatchResult::Unknown => MatchResult::Unknown,
-        },
-        _ => MatchResult::Unknown,
-    };
+/// Whether the nftables match `condition` applies to `packet`. Here and below, `None` means that this is unknown.
+pub(super) fn applies(condition: &Value, packet: &Packet<'_>) -> Option<bool> {
+    let left = &condition["left"];
     // If the packet does not have the header, the match fails, even with `!=`.
-    if is_foreign(left, packet) { MatchResult::No } else { is }
+    if is_foreign(left, packet) {
+        return Some(false);
+    }
+    let is_listed = one_of(left, &condition["right"], packet)?;
+    match text_of(condition, "op") {
+        "==" | "in" => Some(is_listed),
+        "!=" => Some(!is_listed),
+        _ => None,
+    }
 }
 
 /// Whether the packet lacks the header that the match refers to.
@@ -99,105 +89,64 @@ fn is_foreign(left: &Value, packet: &Packet<'_>) -> bool {
     }
 }
 
-fn one_of(left: &Value, right: &Value, packet: &Packet<'_>) -> MatchResult {
+fn one_of(left: &Value, right: &Value, packet: &Packet<'_>) -> Option<bool> {
     let all = match (right, right.get("set")) {
         (Value::Array(all), _) | (_, Some(Value::Array(all))) => all.as_slice(),
         _ => std::slice::from_ref(right),
     };
-    let answers: Vec<MatchResult> = all.iter().map(|value| equals(left, value, packet)).collect();
-    if answers.contains(&MatchResult::Yes) {
-        MatchResult::Yes
-    } else if answers.contains(&MatchResult::Unknown) {
-        MatchResult::Unknown
-    } else {
-        MatchResult::No
-    }
+    let results: Vec<Option<bool>> = all.iter().map(|value| equals(left, value, packet)).collect();
+    if results.contains(&Some(true)) { Some(true) } else { (!results.contains(&None)).then_some(false) }
 }
 
-fn equals(left: &Value, value: &Value, packet: &Packet<'_>) -> MatchResult {
-    let payload = &left["payload"];
-    let field = (text_of(payload, "protocol"), text_of(payload, "field"));
-    let meta = text_of(&left["meta"], "key");
+fn equals(left: &Value, value: &Value, packet: &Packet<'_>) -> Option<bool> {
     if text_of(&left["ct"], "key") == "state" {
-        return known(
-            value.as_str().map(|state| if packet.is_new { state == "new" } else { state == "established" }),
-        );
+        return Some(value.as_str()? == if packet.is_new { "new" } else { "established" });
     }
-    match (meta, packet.direction) {
-        ("l4proto", _) => return protocol(value, packet),
-        ("nfproto", _) => {
-            return known(value.as_str().map(|word| (word == "ipv4") == (packet.family == Family::V4)));
+    let meta = text_of(&left["meta"], "key");
+    let field = (text_of(&left["payload"], "protocol"), text_of(&left["payload"], "field"));
+    match (meta, field, packet.direction) {
+        ("l4proto", ..) | (_, ("ip", "protocol") | ("ip6", "nexthdr"), _) => protocol(value, packet),
+        ("nfproto", ..) => Some((value.as_str()? == "ipv4") == (packet.family == Family::V4)),
+        ("iifname" | "iif", _, Direction::Input | Direction::Forward) => {
+            interface(value.as_str()?, packet.arrives, packet)
         }
-        ("iifname" | "iif", Direction::Input | Direction::Forward) => {
-            return value
-                .as_str()
-                .map_or(MatchResult::Unknown, |name| interface(name, packet.arrives, packet));
+        ("oifname" | "oif", _, Direction::Output | Direction::Forward) => {
+            interface(value.as_str()?, packet.leaves, packet)
         }
-        ("oifname" | "oif", Direction::Output | Direction::Forward) => {
-            return value
-                .as_str()
-                .map_or(MatchResult::Unknown, |name| interface(name, packet.leaves, packet));
+        (_, ("udp" | "th", "dport"), Direction::Input) | (_, ("udp" | "th", "sport"), Direction::Output) => {
+            let Carried::Udp(port) = packet.carries else { return None };
+            port_in(value, port.into())
         }
-        _ => {}
-    }
-    match (field, packet.direction) {
-        (("ip", "protocol") | ("ip6", "nexthdr"), _) => protocol(value, packet),
-        (("udp" | "th", "dport"), Direction::Input) | (("udp" | "th", "sport"), Direction::Output) => {
-            match packet.carries {
-                Carried::Udp(port) => port_in(value, port.into()),
-                Carried::Ping | Carried::Tcp => MatchResult::Unknown,
-            }
-        }
-        _ => MatchResult::Unknown,
+        _ => None,
     }
 }
 
-fn known(answer: Option<bool>) -> MatchResult {
-    match answer {
-        Some(true) => MatchResult::Yes,
-        Some(false) => MatchResult::No,
-        None => MatchResult::Unknown,
-    }
-}
-
-fn protocol(value: &Value, packet: &Packet<'_>) -> MatchResult {
+fn protocol(value: &Value, packet: &Packet<'_>) -> Option<bool> {
     let (names, number): (&[&str], u64) = match (packet.carries, packet.family) {
         (Carried::Udp(_), _) => (&["udp"], 17),
         (Carried::Tcp, _) => (&["tcp"], 6),
         (Carried::Ping, Family::V4) => (&["icmp"], 1),
         (Carried::Ping, Family::V6) => (&["icmpv6", "ipv6-icmp"], 58),
     };
-    known(
-        value
-            .as_str()
-            .map(|name| names.contains(&name))
-            .or_else(|| value.as_u64().map(|asked| asked == number)),
-    )
+    value.as_str().map(|name| names.contains(&name)).or_else(|| Some(value.as_u64()? == number))
 }
 
-fn port_in(value: &Value, port: u64) -> MatchResult {
+fn port_in(value: &Value, port: u64) -> Option<bool> {
     if let Some([low, high]) = value.get("range").and_then(Value::as_array).map(Vec::as_slice) {
-        return known(low.as_u64().zip(high.as_u64()).map(|(low, high)| (low..=high).contains(&port)));
+        return Some((low.as_u64()?..=high.as_u64()?).contains(&port));
     }
-    known(value.as_u64().map(|number| number == port))
+    Some(value.as_u64()? == port)
 }
 
 /// Whether `name` is the packet's inbound or outbound interface `own`.
-fn interface(name: &str, own: Option<&str>, packet: &Packet<'_>) -> MatchResult {
-    let fits = |own: &str| match name.strip_suffix('*') {
-        Some(beginning) => own.starts_with(beginning),
-        None => own == name,
-    };
+fn interface(name: &str, own: Option<&str>, packet: &Packet<'_>) -> Option<bool> {
     if name == "lo" || name == packet.not_interface {
-        return MatchResult::No;
+        return Some(false);
     }
-    match own {
-        Some(own) if fits(own) => MatchResult::Yes,
-        // Underlay packets may use other interfaces than that of the default route.
-        Some(_) if matches!(packet.carries, Carried::Udp(_)) => MatchResult::Unknown,
-        Some(_) => MatchResult::No,
-        None => MatchResult::Unknown,
-    }
+    let own = own?;
+    let fits = name.strip_suffix('*').map_or(own == name, |beginning| own.starts_with(beginning));
+    // Underlay packets may use other interfaces than that of the default route.
+    (fits || !matches!(packet.carries, Carried::Udp(_))).then_some(fits)
 }
 
 pub(super) fn text_of<'a>(json: &'a Value, key: &str) -> &'a str {

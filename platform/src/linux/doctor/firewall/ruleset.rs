@@ -1,10 +1,8 @@
 //! Evaluates the rules of nftables for one packet.
 
-use std::fmt;
-
 use serde_json::Value;
 
-use super::packet::{Direction, MatchResult, Packet, answer, text_of};
+use super::packet::{Direction, Packet, applies, text_of};
 
 /// Maximum depth of nested jumps. The kernel allows 16.
 const DEPTH_MAX: usize = 16;
@@ -13,32 +11,14 @@ const STEPS_MAX: usize = 20_000;
 /// Statements that apply to every packet and do not affect the verdict.
 const HARMLESS: [&str; 5] = ["counter", "log", "comment", "mangle", "notrack"];
 
-/// The result for a packet on its hook.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum HookResult {
-    Passed,
-    Dropped(RuleLocation),
-    /// The result depends on unknown properties of the packet.
-    Unknown,
-}
-
-/// The rule or policy that drops a packet.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct RuleLocation {
-    table: String,
-    chain: String,
-    /// The handle of the rule; `None` for the policy of the chain.
-    handle: Option<u64>,
-}
-
-/// The result of a rule or a chain for a packet.
+/// The decision of a rule or a chain about a packet. Without one, the packet continues with the next rule.
 enum Verdict {
     Accept,
-    Drop(RuleLocation),
-    /// Continue with the next rule of the chain.
-    Continue,
+    /// Names the rule that drops the packet.
+    Drop(String),
     /// Return to the calling chain.
     Return,
+    /// The decision depends on unknown properties of the packet.
     Unknown,
 }
 
@@ -58,16 +38,6 @@ struct Chain {
     drops_by_policy: bool,
     /// Handle and statements of each rule.
     rules: Vec<(u64, Vec<Value>)>,
-}
-
-impl fmt::Display for RuleLocation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { table, chain, handle } = self;
-        match handle {
-            Some(handle) => write!(f, "rule {handle} of chain {chain} in table {table}"),
-            None => write!(f, "the policy of chain {chain} in table {table}"),
-        }
-    }
 }
 
 impl Ruleset {
@@ -95,8 +65,8 @@ impl Ruleset {
         self.chains.iter().any(|chain| chain.table == table && chain.hook.as_deref() == Some("forward"))
     }
 
-    /// Evaluates all base chains of the packet's hook. The packet is dropped if any of them drops it.
-    pub(super) fn evaluate(&self, packet: &Packet<'_>) -> HookResult {
+    /// Evaluates all base chains of the packet's hook. Names the first rule or policy that certainly drops it.
+    pub(super) fn dropping_rule(&self, packet: &Packet<'_>) -> Option<String> {
         let hook = match packet.direction {
             Direction::Input => "input",
             Direction::Output => "output",
@@ -106,19 +76,14 @@ impl Ruleset {
             chain.hook.as_deref() == Some(hook)
                 && (chain.family == "inet" || chain.family == packet.family.table())
         };
-        let mut result = HookResult::Passed;
         let mut walk = Walk { ruleset: self, packet, steps: 0 };
-        for chain in self.chains.iter().filter(sees) {
-            match walk.follow(chain, 0) {
-                Verdict::Drop(place) => return HookResult::Dropped(place),
-                Verdict::Unknown => result = HookResult::Unknown,
-                Verdict::Continue | Verdict::Return if chain.drops_by_policy => {
-                    return HookResult::Dropped(chain.place(None));
-                }
-                Verdict::Accept | Verdict::Continue | Verdict::Return => {}
+        self.chains.iter().filter(sees).find_map(|chain| match walk.follow(chain, 0) {
+            Some(Verdict::Drop(rule)) => Some(rule),
+            Some(Verdict::Accept | Verdict::Unknown) => None,
+            Some(Verdict::Return) | None => {
+                chain.drops_by_policy.then(|| format!("the policy of {}", chain.place()))
             }
-        }
-        result
+        })
     }
 }
 
@@ -131,84 +96,64 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    fn follow(&mut self, chain: &Chain, depth: usize) -> Verdict {
-        for (handle, statements) in &chain.rules {
+    fn follow(&mut self, chain: &Chain, depth: usize) -> Option<Verdict> {
+        chain.rules.iter().find_map(|(handle, statements)| {
             self.steps += 1;
             if depth > DEPTH_MAX || self.steps > STEPS_MAX {
-                return Verdict::Unknown;
+                return Some(Verdict::Unknown);
             }
-            match self.rule(chain, *handle, statements, depth) {
-                Verdict::Continue => {}
-                verdict @ (Verdict::Accept | Verdict::Drop(_) | Verdict::Return | Verdict::Unknown) => {
-                    return verdict;
-                }
-            }
-        }
-        Verdict::Continue
+            self.rule(chain, *handle, statements, depth)
+        })
     }
 
-    fn rule(&mut self, chain: &Chain, handle: u64, statements: &[Value], depth: usize) -> Verdict {
+    fn rule(&mut self, chain: &Chain, handle: u64, statements: &[Value], depth: usize) -> Option<Verdict> {
         let mut is_certain = true;
         for statement in statements {
             let is = |key: &str| statement.get(key).is_some();
-            if let Some(asked) = statement.get("match") {
-                match answer(asked, self.packet) {
-                    MatchResult::Yes => {}
-                    MatchResult::No => return Verdict::Continue,
-                    MatchResult::Unknown => is_certain = false,
+            let verdict = if let Some(condition) = statement.get("match") {
+                match applies(condition, self.packet) {
+                    Some(true) => {}
+                    Some(false) => return None,
+                    None => is_certain = false,
                 }
+                continue;
             } else if is("vmap") || is("queue") {
-                return Verdict::Unknown;
-            } else if let Some(verdict) = self.verdict(chain, handle, statement, depth) {
-                return match verdict {
-                    // An uncertain drop does not decide. A later rule may drop or accept the packet for certain.
-                    Verdict::Drop(_) if !is_certain => Verdict::Continue,
-                    Verdict::Accept | Verdict::Return | Verdict::Unknown if !is_certain => Verdict::Unknown,
-                    verdict @ (Verdict::Accept
-                    | Verdict::Drop(_)
-                    | Verdict::Continue
-                    | Verdict::Return
-                    | Verdict::Unknown) => verdict,
-                };
-            } else if !HARMLESS.iter().any(|key| is(key)) {
+                Verdict::Unknown
+            } else if is("accept") {
+                Verdict::Accept
+            } else if is("drop") || is("reject") {
+                Verdict::Drop(format!("rule {handle} of {}", chain.place()))
+            } else if is("return") {
+                Verdict::Return
+            } else if let Some(to) = statement.get("jump").or(statement.get("goto")) {
+                self.jump(chain, text_of(to, "target"), is("goto"), depth)?
+            } else {
                 // A rate limit or an iptables extension may or may not match this packet.
-                is_certain = false;
+                is_certain &= HARMLESS.iter().any(|key| is(key));
+                continue;
+            };
+            if is_certain {
+                return Some(verdict);
             }
+            // An uncertain drop does not decide. A later rule may drop or accept the packet for certain.
+            return (!matches!(verdict, Verdict::Drop(_))).then_some(Verdict::Unknown);
         }
-        Verdict::Continue
+        None
     }
 
-    /// The verdict of a terminal statement; `None` for all other statements.
-    fn verdict(&mut self, chain: &Chain, handle: u64, statement: &Value, depth: usize) -> Option<Verdict> {
-        let is = |key: &str| statement.get(key).is_some();
-        if is("accept") {
-            Some(Verdict::Accept)
-        } else if is("drop") || is("reject") {
-            Some(Verdict::Drop(chain.place(Some(handle))))
-        } else if is("return") {
-            Some(Verdict::Return)
-        } else {
-            let to = statement.get("jump").or_else(|| statement.get("goto"))?;
-            Some(self.jump(chain, text_of(to, "target"), is("goto"), depth))
-        }
-    }
-
-    fn jump(&mut self, from: &Chain, target: &str, is_final: bool, depth: usize) -> Verdict {
+    fn jump(&mut self, from: &Chain, target: &str, is_final: bool, depth: usize) -> Option<Verdict> {
         let mut chains = self.ruleset.chains.iter();
         let Some(to) = chains.find(|chain| chain.table == from.table && chain.name == target) else {
-            return Verdict::Unknown;
+            return Some(Verdict::Unknown);
         };
-        match self.follow(to, depth + 1) {
-            Verdict::Continue | Verdict::Return if is_final => Verdict::Return,
-            Verdict::Continue | Verdict::Return => Verdict::Continue,
-            verdict @ (Verdict::Accept | Verdict::Drop(_) | Verdict::Unknown) => verdict,
-        }
+        let verdict = self.follow(to, depth + 1).filter(|verdict| !matches!(verdict, Verdict::Return));
+        verdict.or(is_final.then_some(Verdict::Return))
     }
 }
 
 impl Chain {
-    fn place(&self, handle: Option<u64>) -> RuleLocation {
-        RuleLocation { table: self.table.clone(), chain: self.name.clone(), handle }
+    fn place(&self) -> String {
+        format!("chain {} in table {}", self.name, self.table)
     }
 }
 

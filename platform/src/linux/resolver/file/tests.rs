@@ -31,7 +31,7 @@ impl Machine {
         Self { directory, host, state, resolver }
     }
 
-    async fn apply(&mut self) -> Result<(), ResolverError> {
+    async fn apply(&mut self) -> Result<()> {
         self.resolver.apply(&plan("hm0"), &self.state).await
     }
 
@@ -137,7 +137,7 @@ async fn a_symlink_that_replaced_the_file_is_left_alone() {
 async fn a_file_without_another_server_is_not_changed() {
     let mut machine = Machine::new("search lan\n").await;
     let error = machine.apply().await.unwrap_err();
-    assert!(matches!(error, ResolverError::NoOtherServer { .. }), "{error}");
+    assert!(error.to_string().contains("lists no server except ours"), "{error}");
     assert_eq!(machine.text(), "search lan\n");
     assert!(!machine.resolver.is_in_effect());
 }
@@ -165,6 +165,6 @@ async fn an_oversized_file_is_left_alone() {
     let text = format!("{FOUND}{}", "# padding\n".repeat(FILE_SIZE_MAX / 10));
     let mut machine = Machine::new(&text).await;
     let error = machine.apply().await.unwrap_err();
-    assert!(matches!(error, ResolverError::Unfit { .. }), "{error}");
+    assert!(error.to_string().contains("is too large"), "{error}");
     assert_eq!(machine.text(), text);
 }
