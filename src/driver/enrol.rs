@@ -225,4 +225,4 @@ fn handle_stream_event(joiner: &mut Joiner, event: StreamEvent) {
 }
 
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;

@@ -14,7 +14,7 @@
 //! state in its own file; this file only routes between them. Most programs use [`crate::Node`] instead.
 
 mod discovery;
-mod enrol;
+pub(crate) mod enrol;
 mod events;
 mod files;
 mod inputs;

@@ -246,8 +246,13 @@ impl HostManager {
                 self.exit_change = Some(ExitChange { is_announced: true, ..change });
                 return Some(HostOutput::ExitChanged);
             }
+            let is_half_done = change.is_announced && outcome.is_err();
             let _caller_may_be_gone = change.done.send(outcome);
             self.is_outdated = true;
+            if is_half_done {
+                self.resume_exit(node);
+                return Some(HostOutput::ExitChanged);
+            }
         }
         if self.is_outdated {
             self.reconcile(node, directory).await;

@@ -68,7 +68,7 @@ impl Drop for Issuer {
 }
 
 /// The founder of a network, with keys from this seed.
-pub(in crate::driver) fn node(seed: u8) -> Node {
+pub(crate) fn node(seed: u8) -> Node {
     let identity = Identity::generate([seed; 32]);
     let range = "10.7.0.0/24".parse().unwrap();
     let network = found(name("home"), name("a"), range, &identity, clock::unix_s(), [2; 32]);

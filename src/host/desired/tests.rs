@@ -7,8 +7,8 @@ use platform::underlay::Reached;
 use wire::{NetworkId, NodeId};
 
 use super::*;
-use crate::host::NameSources;
 use crate::host::exit::{Choice, may_be_chosen};
+use crate::host::{GuardedHost, HostManager, HostParams, NameSources};
 use crate::store::StateDirectory;
 
 const CHOICE: Choice = Choice { node: NodeId([7; 32]), allow_lan: true };
@@ -126,6 +126,34 @@ async fn a_choice_is_kept_if_the_kill_switch_cannot_open() {
     desired.exit.open(&mut StuckClosed::default(), &directory).await.unwrap_err();
     assert!(desired.state().kill_switch.is_some());
     assert_eq!(Exit::load(&directory, "home").choice(), Some(CHOICE));
+}
+
+#[tokio::test]
+async fn the_routes_to_the_exit_return_if_the_kill_switch_cannot_open() {
+    let (mut desired, directory, _parent) = running();
+    desired.exit.close(CHOICE, desired.state(), &mut StuckClosed::default(), &directory).await.unwrap();
+    let applied = Arc::<Mutex<HostState>>::default();
+    let host = Box::new(StuckClosed(applied.clone()));
+    let guarded = GuardedHost { host, exit: desired.exit, interface: "hm-home".to_owned() };
+    let zone = Arc::new(ArcSwap::from_pointee(crate::dns::world::home()));
+    let params = HostParams {
+        network_name: "home".to_owned(),
+        offers: vec![],
+        settings: &config::Settings::default(),
+        interface_index: 7,
+        port: 41820,
+        names: NameSources { zone, lookups: tokio::sync::mpsc::channel(1).0 },
+    };
+    let mut node = crate::driver::enrol::tests::node(1);
+    let mut manager = HostManager::new(guarded, node.claims(), params);
+    let (done, outcome) = tokio::sync::oneshot::channel();
+    manager.use_exit(None, false, done, &node).unwrap();
+    while manager.apply(&mut node, &directory).await.is_some() {}
+    outcome.await.unwrap().unwrap_err();
+    let applied = applied.lock().unwrap();
+    assert!(applied.kill_switch.is_some());
+    assert_eq!(applied.routing.as_ref().unwrap().table.through, everything());
+    assert!(node.exit().is_some());
 }
 
 #[test]
