@@ -95,6 +95,9 @@ pub use work::Work;
 
 /// Polling interval for conditions outside this process.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A long wait polls after a tenth of its duration so far, up to this interval. Most polls start a program, so a test
+/// that always polled at [`POLL_INTERVAL`] would occupy half a core while it waits.
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
 /// Calls `look` until it returns a value, and returns that value.
 ///
@@ -112,6 +115,6 @@ pub fn wait_for<T>(patience: Duration, mut look: impl FnMut() -> Option<T>) -> O
         if found.is_some() || start.elapsed() >= patience {
             return found;
         }
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep((start.elapsed() / 10).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX));
     }
 }
