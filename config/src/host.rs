@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn rejects_hosts_and_ports_that_cannot_be_dialable() {
+    fn rejects_hosts_and_ports_that_are_not_dialable() {
         let label = "a".repeat(64);
         let name = "a.".repeat(128);
         for host in [

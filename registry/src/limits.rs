@@ -3,8 +3,9 @@
 //! Each kind has its own quota ([`Kind::rules`]), so that no kind can displace another. In particular, a flood of member
 //! records cannot displace a revocation, which would readmit a removed node.
 //!
-//! Quotas count records; [`wire::record::RECORD_LENGTH_MAX`] bounds their size in bytes. This way, the keys alone determine which
-//! records are kept. With a quota in bytes, the result would depend on the order of versions, and nodes would disagree.
+//! Quotas count records; [`wire::record::RECORD_LENGTH_MAX`] bounds their size in bytes. This way, the keys alone
+//! determine which records are kept. With a quota in bytes, the result would depend on the order of versions, and nodes
+//! would disagree.
 
 use std::time::Duration;
 use wire::Kind;

@@ -195,6 +195,11 @@ mod tests {
                     book.claim(*node, *serial, prefixes);
                 }
                 assert!(book.iter().eq(owners.iter().map(|(prefix, node)| (*prefix, *node))), "{events:?}");
+                let found = book
+                    .prefix_claims
+                    .iter()
+                    .flat_map(|(prefix, claims)| claims.iter().skip(1).map(|(_, loser)| (*prefix, *loser)));
+                assert_eq!(found.collect::<BTreeSet<_>>(), losers, "{events:?}");
                 for (prefix, node) in &owners {
                     assert_eq!(book.owner(*prefix), Some(*node));
                 }
@@ -218,7 +223,7 @@ mod tests {
                 }
             }
             book.remove(3);
-            assert!(book.iter().eq(without.iter()));
+            assert_eq!(book.prefix_claims, without.prefix_claims);
         }
     }
 }

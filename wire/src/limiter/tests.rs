@@ -67,8 +67,6 @@ fn a_shared_limiter_refills_when_it_is_renewed() {
     assert_eq!(taken(), 10);
 }
 
-const SECOND: Duration = Duration::from_secs(1);
-
 fn start() -> Instant {
     #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
     Instant::now()
