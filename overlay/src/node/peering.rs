@@ -147,11 +147,6 @@ impl<'a> Context<'a> {
         self.naming.is_inside(address, self.members)
     }
 
-    /// Whether we hold a credential of this node that is revoked.
-    fn is_revoked(&self, node: &NodeId) -> bool {
-        self.members.chain(node).is_some_and(|chain| self.members.is_revoked(chain))
-    }
-
     /// Sends a ping to a peer, over its primary path unless `to` is given.
     fn ping(&mut self, node: &NodeId, token: u64, to: Option<Remote>) {
         self.transport.send(node, &self.directory.ping_to(node, token), to);

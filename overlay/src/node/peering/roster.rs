@@ -40,7 +40,7 @@ impl Roster {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        if !context.is_revoked(&contact.node)
+        if !context.members.is_former(&contact.node)
             && let Some(peer) = self.ensure_peer(contact.node, contact.noise_key, context, now)
         {
             peer.paths.candidates.replace(source, &contact.candidates);

@@ -271,3 +271,40 @@ pub(super) fn close_twin(relayed: &RelayedCircuit, reason: CircuitEnd, transport
         transport.send(&relayed.next, &Message::CircuitClosed { label, reason }, None);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn traffic_in_either_direction_keeps_a_circuit_open() {
+        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        let start = Instant::now();
+        for used in [0, 1] {
+            let mut relay = Relay::new(HopParams::default(), start);
+            let mut transport = Transport::default();
+            let counters: [Arc<Relayed>; 2] = Default::default();
+            for side in [0, 1] {
+                let direction = RelayedCircuit {
+                    from: NodeId([side; 32]),
+                    next: NodeId([1 - side; 32]),
+                    forward: Some(7),
+                    // Without random bits, a label is its position in the table.
+                    twin: u64::from(1 - side),
+                    position: 0,
+                    is_from_end: true,
+                    budget: Arc::default(),
+                    carried: counters[usize::from(side)].clone(),
+                    seen_bytes: 0,
+                    last_used: start,
+                };
+                assert_eq!(transport.circuits.insert(Circuit::Relayed(direction), 0), Some(side.into()));
+            }
+            counters[used].note(None, 100);
+            relay.handle_timeout(&mut transport, start + RELAY_IDLE_TIME);
+            assert_eq!(transport.circuits.relayed().count(), 2, "direction {used} has carried a datagram");
+            relay.handle_timeout(&mut transport, start + RELAY_IDLE_TIME * 2);
+            assert_eq!(transport.circuits.relayed().count(), 0);
+        }
+    }
+}

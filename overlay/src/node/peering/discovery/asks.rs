@@ -157,7 +157,7 @@ pub(super) fn answer(
     let who = keys.iter().find(|key| opens(key, message))?;
     let address_record = AddressRecord::open(who, &context.members.id(), message.sealed).ok()?;
     let node = address_record.body().node;
-    if context.membership.is_revoked() || context.is_revoked(&node) || node == context.own {
+    if context.membership.is_revoked() || context.members.is_former(&node) || node == context.own {
         return None;
     }
     let key = who.answer_to(&message.nonce());

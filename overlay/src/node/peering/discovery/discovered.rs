@@ -55,7 +55,7 @@ impl DiscoveredPeers {
         if context.membership.is_revoked() || body.node == context.own {
             return;
         }
-        if context.is_revoked(&body.node) {
+        if context.members.is_former(&body.node) {
             return context.transport.count_drop(DropReason::Revoked);
         }
         let known = context.transport.peers.get(&body.node).map(|peer| peer.noise_key);
