@@ -134,6 +134,19 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_failed_lookup_is_retried_after_a_delay() {
+        static FAILURES: Semaphore = Semaphore::const_new(1);
+        let mut seeds = Seeds::with_lookup(vec!["192.0.2.1:5".parse().unwrap()], |host| {
+            Box::pin(
+                async move { if FAILURES.forget_permits(1) == 1 { Ok(vec![]) } else { lookup(&host).await } },
+            )
+        });
+        let started = platform::clock::now();
+        next(&mut seeds).await;
+        assert!(platform::clock::now() >= started + RETRY_MIN);
+    }
+
+    #[tokio::test]
     async fn a_network_change_repeats_all_lookups_including_running_ones() {
         static STARTED: Semaphore = Semaphore::const_new(0);
         static MAY_END: Semaphore = Semaphore::const_new(0);
