@@ -16,17 +16,39 @@
 //! # Porting to another system
 //!
 //! Add a folder beside `linux/`, and select it in this file with `cfg(target_os)`. It must export the names below, with
-//! the same functions. Each step gives something that runs:
+//! the same public items. No trait describes them, so the module in `linux/` is the specification.
 //!
-//! 1. **An embedded node** needs [`open_underlay`], [`process`] and the modules for packets, sockets, files and time.
-//!    Most of them use only POSIX. The exceptions are [`poll`] (epoll and timerfd; use kqueue), [`udp`] (segmentation
-//!    is optional) and [`mark`], which keeps the node's own datagrams out of the mesh's routes.
-//! 2. **A VPN** also needs [`tun`] and [`system_host`]. A TUN device without offloads will do, and a [`host::Host`] may
-//!    report the parts that it cannot apply.
-//! 3. **The daemon and the command line** also need the modules for processes and services. [`vwire`] and
-//!    [`descriptor_store`] may fail with `Unsupported`, or store nothing.
+//! **The library** compiles only with all of these, even for a node without a TUN device:
+//!
+//! | name | what is specific to Linux |
+//! |---|---|
+//! | `open_underlay` | netlink |
+//! | `system_host` | netlink, nftables and the resolver. Return [`host::Unmanaged`] at first; a VPN needs a real one. |
+//! | `tun` | queues and offloads, which are optional. Only a VPN needs a device that works. |
+//! | `poll` | epoll, eventfd and timerfd; use kqueue |
+//! | `udp` | options for buffers and fragmentation; segmentation, which is optional |
+//! | `mark` | `SO_MARK`, which keeps the node's own datagrams out of the mesh's routes; `/proc/self/fd` |
+//! | `vwire` | TUN ioctls and epoll. `VwireDevice::adopt` may fail with `Unsupported`; `DeviceSet::new` must succeed. |
+//! | `dns`, `multicast`, `proxy`, `stream` | binding to an interface or to an absent address; `TCP_NOTSENT_LOWAT` |
+//! | `clock`, `file`, `process` | `CLOCK_BOOTTIME`; memfd and fallocate; `/proc`, prctl and real-time scheduling |
+//! | `paths`, `spare` | the directories, such as `/run` |
+//! | `durable`, `entropy`, `lock` | little or nothing |
+//! | `resolver` | The library calls only `name_servers`. |
+//!
+//! **The daemon and the command line**, with `api/` and `api/cmdline/`, also need:
+//!
+//! | name | what is specific to Linux |
+//! |---|---|
+//! | `accounts`, `descriptors`, `signal`, `socket`, `subprocess`, `terminal` | little or nothing |
+//! | `systemd`, `notify`, `descriptor_store` | systemd. A port may report that it is absent, and store nothing. |
+//! | `doctor`, `inspect` | `/proc`, netlink, `ip`, `nft`, and the text of the advice |
+//! | `resolver` | `System` and `serve`: the root helper that changes the resolver |
+//!
+//! A port needs no `netlink`: outside this crate, only tests use it. In this crate's `Cargo.toml`, make `rtnetlink` and
+//! `zbus` dependencies of Linux only. The service files in `systemd/`, the packages, `xtask/`, the tests that need root,
+//! and the add-ons with `api/sdk/` assume Linux too.
 
-// These modules are the same on every system.
+// These modules are the same on every system. They use `poll` and `udp` from below.
 pub mod connections;
 pub mod device;
 pub mod host;
