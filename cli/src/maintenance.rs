@@ -42,7 +42,7 @@ fn sentences(reply: &api::ReloadReply) -> Vec<String> {
         ("takes effect only when a network is created or joined: ", &reply.at_joining),
     ];
     let groups = groups.into_iter().filter(|(_, keys)| !keys.is_empty());
-    let lines: Vec<String> = groups.map(|(words, keys)| format!("{words}{}", keys.join(", "))).collect();
+    let lines: Vec<String> = groups.map(|(heading, keys)| format!("{heading}{}", keys.join(", "))).collect();
     if lines.is_empty() { vec!["the configuration has not changed".to_owned()] } else { lines }
 }
 

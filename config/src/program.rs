@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_line_and_the_text() {
-        for (text, line, words) in [
+        for (text, line, expected_text) in [
             ("allow = [\"whois\"]", 1, "user"),
             ("user = \"x\"", 1, "allow"),
             ("user = \"x\"\nallow = [\"fly\"]", 2, "fly"),
@@ -90,7 +90,10 @@ mod tests {
             ("user = \"x\"\nallow = whois", 2, ""),
         ] {
             let error = Program::parse(text).unwrap_err().to_string();
-            assert!(error.starts_with(&format!("line {line}: ")) && error.contains(words), "{text}: {error}");
+            assert!(
+                error.starts_with(&format!("line {line}: ")) && error.contains(expected_text),
+                "{text}: {error}"
+            );
         }
     }
 }

@@ -41,7 +41,7 @@ pub struct Attempt {
 /// The attempts to punch to one peer.
 #[derive(Debug, Default)]
 pub struct Escalation {
-    known: Option<Known>,
+    known: Option<Baseline>,
     level: Option<EscalationLevel>,
     hard_failures: usize,
     /// Failed easy attempts for which there was no higher level to try.
@@ -55,7 +55,7 @@ pub struct Escalation {
 
 /// Both sides as they were when the escalation started.
 #[derive(Debug, PartialEq, Eq)]
-struct Known {
+struct Baseline {
     ours: Fingerprint,
     theirs: Fingerprint,
     strategies: [Strategy; 4],
@@ -88,7 +88,7 @@ impl Escalation {
     /// Updates both sides. If either has changed, the escalation restarts.
     pub fn handle_sides(&mut self, ours: &Side, theirs: &Side, now: Instant) {
         let strategies = EscalationLevel::ALL.map(|level| strategy_on(level, ours, theirs));
-        let known = Known { ours: Fingerprint::new(ours), theirs: Fingerprint::new(theirs), strategies };
+        let known = Baseline { ours: Fingerprint::new(ours), theirs: Fingerprint::new(theirs), strategies };
         if self.known.as_ref() != Some(&known) {
             self.known = Some(known);
             self.restart(now);
@@ -208,9 +208,9 @@ impl Escalation {
     /// Restarts at the first usable level. The pause after the last attempt still applies, because the addresses of a
     /// side may change continuously.
     pub fn restart(&mut self, now: Instant) {
-        let hopeful =
+        let is_viable =
             |level: &EscalationLevel| !matches!(self.strategy(*level), None | Some(Strategy::Hopeless(_)));
-        self.level = EscalationLevel::ALL.into_iter().find(hopeful);
+        self.level = EscalationLevel::ALL.into_iter().find(is_viable);
         self.hard_failures = 0;
         self.easy_failures = 0;
         self.next_easy = Some(self.last_easy.map_or(now, |last| now.max(last + EASY_PAUSE)));

@@ -16,12 +16,12 @@ use wire::address::BlockSize;
 /// Datagrams sent to the networks that a peer has announced.
 #[derive(Debug, Default)]
 pub(crate) struct UnverifiedAddressBudget {
-    asked: VecDeque<Asked>,
+    asked: VecDeque<ProbedNetwork>,
     renewed: Option<Instant>,
 }
 
 #[derive(Debug)]
-struct Asked {
+struct ProbedNetwork {
     /// Limits apply to a whole [`BlockSize::SITE`], because a victim may have several addresses.
     network: IpAddr,
     datagrams: u32,
@@ -36,7 +36,7 @@ impl UnverifiedAddressBudget {
         let at_once = if is_alone { UNVERIFIED_BURST_ISOLATED } else { UNVERIFIED_BURST };
         let Some(asked) = self.asked.iter_mut().find(|asked| asked.network == network) else {
             self.asked.truncate(UNVERIFIED_NETWORKS_MAX - 1);
-            self.asked.push_front(Asked { network, datagrams, last: now });
+            self.asked.push_front(ProbedNetwork { network, datagrams, last: now });
             return true;
         };
         if asked.datagrams >= at_once {

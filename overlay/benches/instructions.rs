@@ -109,9 +109,9 @@ fn report(counted: &[u64]) -> ExitCode {
     let mut verdict = ExitCode::SUCCESS;
     for ((what, ..), counted) in CASES.iter().zip(counted) {
         let known = known_of(what).unwrap_or(0);
-        let is_dearer = *counted * 100 > known * (100 + TOLERANCE_PERCENT);
-        println!("{what:<44} {counted:>12} {known:>8}{}", if is_dearer { "  too many" } else { "" });
-        if is_dearer {
+        let has_regressed = *counted * 100 > known * (100 + TOLERANCE_PERCENT);
+        println!("{what:<44} {counted:>12} {known:>8}{}", if has_regressed { "  too many" } else { "" });
+        if has_regressed {
             verdict = ExitCode::FAILURE;
         }
     }

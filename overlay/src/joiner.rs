@@ -14,7 +14,7 @@ pub use rendezvous::RendezvousParams;
 use crate::answer::open_answer;
 use crate::identity::Identity;
 use crate::limits::{
-    ENROLMENT_PATIENCE, ENROLMENT_RESTART_AFTER, ENROLMENT_RETRY, RENDEZVOUS_PATIENCE, STREAM_DIALS_MAX,
+    ENROLMENT_RESTART_AFTER, ENROLMENT_RETRY, ENROLMENT_TIMEOUT, RENDEZVOUS_TIMEOUT, STREAM_DIALS_MAX,
 };
 use crate::node::{DhtEvent, DhtRequest};
 use crate::noise::{Handshake, Noise, RawKeys};
@@ -99,7 +99,7 @@ pub struct Joiner {
     socket: SocketId,
     identity: Identity,
     name: Name,
-    name_is_firm: bool,
+    requires_exact_name: bool,
     random: Random,
     conversation: u32,
     /// How often the enrolment has started over.
@@ -111,13 +111,13 @@ pub struct Joiner {
 }
 
 impl Joiner {
-    /// Starts an enrolment. `name` is the requested name of this machine; if `name_is_firm`, the joiner accepts no other.
+    /// Starts an enrolment that requests `name`. If `requires_exact_name`, the joiner accepts no other name.
     #[must_use]
     pub fn new(
         invite: Invite,
         identity: Identity,
         name: Name,
-        name_is_firm: bool,
+        requires_exact_name: bool,
         seed: [u8; 32],
         now: Instant,
     ) -> Self {
@@ -136,7 +136,7 @@ impl Joiner {
             socket: SocketId::MAIN,
             identity,
             name,
-            name_is_firm,
+            requires_exact_name,
             started: now,
             next: now,
             outputs: VecDeque::new(),
@@ -161,7 +161,7 @@ impl Joiner {
         if let DhtEvent::Peers(addresses) = &event {
             let socket = self.rendezvous.as_ref().map_or(SocketId::MAIN, |it| it.params.socket);
             let remote = |it: &Candidate| Remote::Udp { socket, address: it.socket_address() };
-            self.handle_entrances(addresses.iter().map(remote));
+            self.handle_entry_nodes(addresses.iter().map(remote));
         }
         let Some(rendezvous) = &mut self.rendezvous else { return };
         if rendezvous.handle_dht(event, &self.invite, now) {
@@ -214,7 +214,7 @@ impl Joiner {
             node: self.identity.node(),
             binding: self.identity.binding(&self.invite.network),
             name: self.name.clone(),
-            name_is_firm: self.name_is_firm,
+            requires_exact_name: self.requires_exact_name,
         };
         let third = handshake.write(&match &self.link {
             Some(link) => cbor::encode(&link.application(request)),
@@ -314,15 +314,15 @@ impl Joiner {
             return output;
         }
         if matches!(self.stage, Stage::Over) {
-            return JoinOutput::Wait(now + ENROLMENT_PATIENCE);
+            return JoinOutput::Wait(now + ENROLMENT_TIMEOUT);
         }
         if let Some(refusal) = self.link.as_ref().and_then(|link| link.final_refusal(&self.stage, now)) {
             self.stage = Stage::Over;
             return JoinOutput::Failed(refusal.into());
         }
         let (patience, error) = match &self.rendezvous {
-            Some(rendezvous) if rendezvous.has_published => (RENDEZVOUS_PATIENCE, JoinError::NoRendezvous),
-            Some(_) | None => (ENROLMENT_PATIENCE, JoinError::NoAnswer),
+            Some(rendezvous) if rendezvous.has_published => (RENDEZVOUS_TIMEOUT, JoinError::NoRendezvous),
+            Some(_) | None => (ENROLMENT_TIMEOUT, JoinError::NoAnswer),
         };
         let end = self.started + patience;
         if now >= end {
@@ -360,7 +360,7 @@ impl Joiner {
 
     /// Queues the current message for all remotes.
     fn transmit(&mut self) {
-        let entrances = self.link.as_mut().map(|link| link.next_round(&self.stage)).unwrap_or_default();
+        let entry_nodes = self.link.as_mut().map(|link| link.next_round(&self.stage)).unwrap_or_default();
         let remotes: Vec<Remote> = match self.answered_by() {
             // The third message proves our address to the remote that replied, and to no other.
             Some(remote) => vec![remote],
@@ -368,7 +368,7 @@ impl Joiner {
                 self.outputs.extend(self.datagram(None).map(JoinOutput::Group));
                 let named = self.invite.addresses.iter().map(|c| Remote::udp(c.socket_address()));
                 let met = self.rendezvous.iter().flat_map(Rendezvous::remotes);
-                named.chain(self.streams.iter().copied()).chain(met).chain(entrances).collect()
+                named.chain(self.streams.iter().copied()).chain(met).chain(entry_nodes).collect()
             }
         };
         remotes.into_iter().for_each(|remote| self.transmit_to(remote));

@@ -33,7 +33,7 @@ pub const EXCHANGE_TIME: Duration = Duration::from_secs(8);
 pub const KEM_RETRY: Duration = Duration::from_secs(1);
 /// An encapsulation key is sent at most this many times in a session. These attempts span over four minutes, so a
 /// temporarily bad path does not matter.
-pub const KEM_ASKS_MAX: u32 = 9;
+pub const KEM_ATTEMPTS_MAX: u32 = 9;
 /// Encapsulation keys of a peer that we answer in one session. An answer costs 20 µs, a twentieth of the preceding handshake.
 pub const KEM_ANSWERS_MAX: u32 = 4;
 
@@ -62,9 +62,9 @@ pub const FORMER_NAME_LIFE_S: u64 = 30 * 24 * 3600;
 /// Minimum time between two renames of a member, in seconds.
 pub const RENAME_PAUSE_S: u64 = 60;
 /// A node that wants another name asks one admin after the other, at this interval.
-pub const RENAME_ASK_INTERVAL: Duration = Duration::from_secs(1);
+pub const RENAME_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// A rename fails after this long: a user is waiting for it.
-pub const RENAME_PATIENCE: Duration = Duration::from_secs(10);
+pub const RENAME_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Previous runs remembered for each peer, to recognise two machines that use the same keys and alternate.
 pub const RUNS_REMEMBERED: usize = 8;
@@ -122,18 +122,18 @@ pub const EARLIER_IN_USE_AFTER: usize = 3;
 pub const EPOCH_PAUSE: Duration = Duration::from_secs(10);
 /// An admin that learns of a revocation without a new epoch waits this long before it creates one. Normally the
 /// revoking admin does that, and after an absence records arrive in any order.
-pub const EPOCH_PATIENCE: Duration = Duration::from_secs(3);
+pub const EPOCH_GRACE_PERIOD: Duration = Duration::from_secs(3);
 /// Admins take turns by node id, each this much later than the one before, so that only one creates the epoch. Its
 /// record reaches all nodes within this time.
-pub const EPOCH_TURN: Duration = Duration::from_secs(2);
+pub const EPOCH_STAGGER: Duration = Duration::from_secs(2);
 /// Upper limit for the turns that an admin waits.
-pub const EPOCH_TURNS_MAX: u32 = 15;
+pub const EPOCH_STAGGER_STEPS_MAX: u32 = 15;
 /// A node that has the record of an epoch but not its secret requests it from this many peers at a time.
-pub const SECRET_ASKED: usize = 2;
+pub const SECRET_REQUEST_FANOUT: usize = 2;
 /// Delay before the first of these requests: usually the admin that created the secret sends it by then.
-pub const SECRET_ASK_DELAY: Duration = Duration::from_millis(150);
+pub const SECRET_REQUEST_DELAY: Duration = Duration::from_millis(150);
 /// The delay doubles with each request, up to this.
-pub const SECRET_ASK_PAUSE_MAX: Duration = Duration::from_secs(8);
+pub const SECRET_REQUEST_DELAY_MAX: Duration = Duration::from_secs(8);
 /// Minimum time between two transmissions of the secret to one peer.
 pub const SECRET_SEND_PAUSE: Duration = Duration::from_millis(100);
 /// After requesting the secret for this long without success, a node reports that it is missing.
@@ -179,11 +179,11 @@ pub const ENROLMENT_RETRY: Duration = Duration::from_millis(500);
 /// addresses. The wait grows with each attempt.
 pub const ENROLMENT_RESTART_AFTER: Duration = Duration::from_secs(2);
 /// The joiner gives up after this long without any reply.
-pub const ENROLMENT_PATIENCE: Duration = Duration::from_secs(20);
+pub const ENROLMENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The interface's MTU is lowered only after this delay, so that a peer that keeps reconnecting does not change it each
 /// time. Meanwhile, packets that are too long are segmented or rejected.
-pub const INTERFACE_MTU_KEPT: Duration = Duration::from_secs(600);
+pub const INTERFACE_MTU_HOLD_TIME: Duration = Duration::from_secs(600);
 
 /// Interval at which an admin looks for credentials to renew, and for names or addresses that two nodes have.
 pub const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -206,7 +206,7 @@ pub const SYNC_AGREED: usize = 8;
 pub const SYNC_WHILE_CHANGING: Duration = Duration::from_secs(2);
 /// A node that has just started claims no names until a peer has the same records, or until this time has passed: any
 /// reachable peer would have replied by then.
-pub const CLAIM_PATIENCE: Duration = Duration::from_secs(10);
+pub const CLAIM_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which that condition is checked.
 pub const CLAIM_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval at which a node checks its shard, while it holds less than the whole registry or may lack records.
@@ -222,7 +222,7 @@ pub const MERGE_AFTER: Duration = Duration::from_secs(60);
 /// If no peer has supplied the records of the sibling shard after this long, the node splits its shard again.
 pub const SHARD_MERGE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Connected replicas for each half of our shard. If several members have just died, one of three is probably still alive.
-pub const REPLICAS_KEPT: usize = 3;
+pub const REPLICAS_TARGET: usize = 3;
 /// Forwarded records of other shards that are stored, so that neighbours can request them: as many as arrive within
 /// seconds when very many services are published.
 pub const FORWARDED_RECORDS_MAX: usize = 1024;
@@ -244,7 +244,7 @@ pub const CONCURRENT_LOOKUPS_MAX: usize = 64;
 /// Names of other shards whose lookup results are stored.
 pub const LOOKUP_CACHE_NAMES_MAX: usize = 1024;
 /// Lookup results are stored for this long after their last use.
-pub const FOUND_KEPT: Duration = Duration::from_secs(30);
+pub const LOOKUP_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A lookup result is reused for this long. Changes arrive by gossip anyway.
 pub const LOOKUP_RESULT_TTL: Duration = Duration::from_secs(10);
 /// A negative lookup result is reused for this long: a new service must be found everywhere within 3 s.
@@ -284,7 +284,7 @@ pub const ATTEST_AT_ONCE: usize = 16;
 pub const ATTESTATION_GRACE: Duration = Duration::from_secs(60);
 /// An admin that was offline knows only the claims that it receives. For this long after its start, it treats no claim
 /// as ended unless it was withdrawn.
-pub const ATTESTATION_PATIENCE: Duration = Duration::from_secs(600);
+pub const ATTESTATION_GRACE_PERIOD: Duration = Duration::from_secs(600);
 /// Leases that expire within this time of each other are processed together, to save wake-ups.
 pub const LEASE_SLACK: Duration = Duration::from_millis(500);
 /// An admin checks a host again after this long if its guests still lack addresses.
@@ -337,7 +337,7 @@ pub const DIAL_BACKS_MAX: usize = 3;
 /// again before it ends.
 pub const ANCHOR_LIFE: Duration = Duration::from_secs(900);
 /// Anchors with which a node keeps sessions.
-pub const ANCHORS_KEPT: usize = 3;
+pub const ANCHORS_TARGET: usize = 3;
 /// Up to this many peers, a node keeps sessions with all of them: a small network is ready for every packet and shows
 /// all machines in `status`. 20 idle peers cost 110 bytes per second.
 pub const FULL_MESH_MAX: usize = 20;

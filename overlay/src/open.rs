@@ -9,7 +9,7 @@ mod settings;
 mod uplinks;
 
 pub use places::{Applicant, Grant, Places, StoredPlaces};
-pub use settings::{Settings, Share};
+pub use settings::{AdminAllocation, Settings};
 pub(crate) use settings::{first_policy, pools};
 pub use uplinks::Uplinks;
 

@@ -35,9 +35,9 @@ pub(crate) struct Terms {
 
 /// A session and the creation time of its keys.
 #[derive(Debug, Clone)]
-pub(crate) struct Held {
+pub(crate) struct TimedSession {
     pub(crate) session: Arc<Session>,
-    pub(crate) born: Instant,
+    pub(crate) created_at: Instant,
     /// The peer's traffic counters at that time.
     traffic: Traffic,
     /// When we first noticed that it had carried packets.
@@ -47,25 +47,25 @@ pub(crate) struct Held {
     terms: Terms,
 }
 
-impl Held {
+impl TimedSession {
     /// Wraps a session whose keys were just created.
     pub(crate) fn new(session: Arc<Session>, terms: Terms, traffic: Traffic, now: Instant) -> Self {
-        Self { session, born: now, traffic, used: None, is_awaited: false, terms }
+        Self { session, created_at: now, traffic, used: None, is_awaited: false, terms }
     }
 
     /// When its initiator must replace it.
     fn rekey(&self, rekey_after: Duration) -> Instant {
         match self.used {
-            Some(used) => used.max(self.born + rekey_after),
-            None => self.born + rekey_after.max(IDLE_REKEY_AFTER),
+            Some(used) => used.max(self.created_at + rekey_after),
+            None => self.created_at + rekey_after.max(IDLE_REKEY_AFTER),
         }
     }
 
     /// When it stops encrypting and decrypting.
     pub(crate) fn end(&self) -> Instant {
         match self.used {
-            Some(used) => (self.born + REJECT_AFTER).max(used + REJECT_AFTER - REKEY_AFTER),
-            None => self.born + IDLE_REKEY_AFTER + REJECT_AFTER - REKEY_AFTER,
+            Some(used) => (self.created_at + REJECT_AFTER).max(used + REJECT_AFTER - REKEY_AFTER),
+            None => self.created_at + IDLE_REKEY_AFTER + REJECT_AFTER - REKEY_AFTER,
         }
     }
 }
@@ -74,30 +74,30 @@ impl Held {
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
     /// The session that encrypts. It also decrypts.
-    current: Option<Held>,
+    current: Option<TimedSession>,
     /// Sessions that only decrypt, in the order in which they were added. The peer may still encrypt with any of them:
     /// if both nodes initiate at once, there are two sessions, and an ML-KEM exchange can add a third before each node
     /// knows which one the other uses.
-    others: Vec<Held>,
+    others: Vec<TimedSession>,
 }
 
 impl Sessions {
-    pub(crate) fn current(&self) -> Option<&Held> {
+    pub(crate) fn current(&self) -> Option<&TimedSession> {
         self.current.as_ref()
     }
 
     /// Adds a session that encrypts from now on. Returns the session that must be removed for it, if any.
-    pub(crate) fn install_current(&mut self, held: Held) -> Option<Held> {
+    pub(crate) fn install_current(&mut self, held: TimedSession) -> Option<TimedSession> {
         let before = self.current.replace(held)?;
         self.keep(before)
     }
 
     /// Adds a session that waits for the peer's first datagram. Returns the session that must be removed for it, if any.
-    pub(crate) fn install_next(&mut self, held: Held) -> Option<Held> {
-        self.keep(Held { is_awaited: true, ..held })
+    pub(crate) fn install_next(&mut self, held: TimedSession) -> Option<TimedSession> {
+        self.keep(TimedSession { is_awaited: true, ..held })
     }
 
-    fn keep(&mut self, held: Held) -> Option<Held> {
+    fn keep(&mut self, held: TimedSession) -> Option<TimedSession> {
         let oldest = (self.others.len() == OTHER_SESSIONS_MAX).then(|| self.others.remove(0));
         self.others.push(held);
         oldest
@@ -109,12 +109,13 @@ impl Sessions {
     /// If both nodes initiated at once, there are two new sessions. Both nodes must encrypt with the same one, or they
     /// would also rekey at the same instant. `we_go_first` selects the one that we initiated.
     pub(crate) fn confirm(&mut self, index: u32, we_go_first: bool) -> bool {
-        let is_next = |held: &Held| held.is_awaited && held.session.local_index == index;
+        let is_next = |held: &TimedSession| held.is_awaited && held.session.local_index == index;
         let Some(place) = self.others.iter().position(is_next) else { return false };
         // The peer created the earlier sessions before this one, and does not return to them.
         self.others[..=place].iter_mut().for_each(|held| held.is_awaited = false);
         let next = &mut self.others[place];
-        let crossed = |ours: &Held| ours.session.role == Role::Initiator && ours.born >= next.born;
+        let crossed =
+            |ours: &TimedSession| ours.session.role == Role::Initiator && ours.created_at >= next.created_at;
         if we_go_first && self.current.as_ref().is_some_and(crossed) {
             return true;
         }
@@ -126,7 +127,7 @@ impl Sessions {
     }
 
     /// Removes and returns the sessions that `gone` selects.
-    pub(crate) fn take(&mut self, gone: impl Fn(&Held) -> bool) -> Vec<Held> {
+    pub(crate) fn take(&mut self, gone: impl Fn(&TimedSession) -> bool) -> Vec<TimedSession> {
         let current = self.current.take_if(|held| gone(held));
         self.others.extract_if(.., |held| gone(held)).chain(current).collect()
     }
@@ -142,7 +143,7 @@ impl Sessions {
 
     /// When the first session expires.
     pub(crate) fn expiry(&self) -> Option<Instant> {
-        self.current.iter().chain(&self.others).map(Held::end).min()
+        self.current.iter().chain(&self.others).map(TimedSession::end).min()
     }
 
     /// When to rekey the current session.
@@ -161,7 +162,7 @@ impl Sessions {
     /// When we may start an ML-KEM exchange for the next session; `None` if the peer starts it.
     pub(crate) fn exchange(&self, rekey_after: Duration) -> Option<Instant> {
         let held = self.current.as_ref().filter(|held| held.terms.leads)?;
-        Some(if held.terms.is_post_quantum { held.rekey(rekey_after) } else { held.born })
+        Some(if held.terms.is_post_quantum { held.rekey(rekey_after) } else { held.created_at })
     }
 }
 

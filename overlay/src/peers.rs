@@ -4,7 +4,7 @@
 //! Mutable access marks a peer as modified, so no change can be missed. In the same way, the sets of connected and
 //! missing peers are kept up to date without iterating over all peers, most of which are idle.
 
-use crate::limits::{ANCHORS_KEPT, UNUSED_SESSION_LIFE};
+use crate::limits::{ANCHORS_TARGET, UNUSED_SESSION_LIFE};
 use crate::node::WaitReason;
 use crate::peer::{Connection, Peer};
 use crate::state::{self, Contact};
@@ -49,7 +49,7 @@ impl Modified {
 pub(crate) struct Peers {
     by_node: BTreeMap<NodeId, Peer>,
     modified: Modified,
-    agenda: BTreeSet<(Instant, NodeId)>,
+    deadlines: BTreeSet<(Instant, NodeId)>,
     /// Connected peers and missing peers. Both sets are only valid for peers that were not modified since.
     connected: BTreeSet<NodeId>,
     missing: BTreeSet<NodeId>,
@@ -97,7 +97,7 @@ impl Peers {
         let peer = self.by_node.remove(node)?;
         self.positions[peer.position] = None;
         if let Some((at, _)) = peer.plan.next {
-            self.agenda.remove(&(at, *node));
+            self.deadlines.remove(&(at, *node));
         }
         self.modified.touched.retain(|touched| touched != node);
         self.modified.unreported.retain(|unreported| unreported != node);
@@ -138,7 +138,7 @@ impl Peers {
         let mut links = self.links();
         links.retain(|(node, _)| topology.is_anchor(node));
         links.sort_by_key(|(_, ms)| *ms);
-        links.into_iter().map(|(node, _)| node).take(ANCHORS_KEPT).collect()
+        links.into_iter().map(|(node, _)| node).take(ANCHORS_TARGET).collect()
     }
 
     /// The address of a connected peer that we reach without a hop.
@@ -271,7 +271,7 @@ impl Peers {
             matches!(next, Some((_, WaitReason::Path(nat::WaitReason::NextProbe))))
         };
         let due_by =
-            |end: Instant| self.agenda.iter().take_while(move |(at, _)| *at <= end).map(|(_, node)| *node);
+            |end: Instant| self.deadlines.iter().take_while(move |(at, _)| *at <= end).map(|(_, node)| *node);
         due.extend(due_by(now));
         if due_by(now).any(|node| is_probe_due(&node)) {
             due.extend(due_by(now + early).filter(is_probe_due));
@@ -287,16 +287,16 @@ impl Peers {
             return;
         }
         if let Some((at, _)) = before {
-            self.agenda.remove(&(at, *node));
+            self.deadlines.remove(&(at, *node));
         }
         if let Some((at, _)) = next {
-            self.agenda.insert((at, *node));
+            self.deadlines.insert((at, *node));
         }
     }
 
     /// The earliest deadline of all peers, and its reason.
     pub(crate) fn next(&self) -> Option<(Instant, WaitReason)> {
-        let (_, node) = self.agenda.first()?;
+        let (_, node) = self.deadlines.first()?;
         self.by_node.get(node)?.plan.next
     }
 }

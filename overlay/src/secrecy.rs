@@ -4,7 +4,7 @@
 //! X25519 in the future still lacks them. They are never written to disk: after a restart, the first session does
 //! without one, and another exchange follows. `node/peering/secrecy.rs` decides when they are exchanged and used.
 
-use crate::limits::{KEM_ANSWERS_MAX, KEM_ASKS_MAX, KEM_RETRY};
+use crate::limits::{KEM_ANSWERS_MAX, KEM_ATTEMPTS_MAX, KEM_RETRY};
 use crate::random::Random;
 use ml_kem::{Decapsulate, DecapsulationKey768, Encapsulate, EncapsulationKey768, KeyExport, TryKeyInit};
 use std::time::Instant;
@@ -12,7 +12,7 @@ use wire::secret::shared_secret_id;
 use zeroize::Zeroizing;
 
 /// A secret shared with one peer.
-struct Agreed {
+struct SharedSecret {
     id: u32,
     key: Zeroizing<[u8; 32]>,
     /// Whether the peer has proved that it has the secret.
@@ -30,7 +30,7 @@ struct Encapsulation {
 #[derive(Default)]
 pub(crate) struct Secrecy {
     /// At most two, the latest last: the one in use and its successor.
-    agreed: Vec<Agreed>,
+    agreed: Vec<SharedSecret>,
     /// Seed of our key pair, until the peer replies to its public key.
     seed: Option<Zeroizing<[u8; 64]>>,
     answer: Option<Encapsulation>,
@@ -50,7 +50,7 @@ impl Secrecy {
     /// When to send our key next, if an exchange may start at `begin`. `None` after the last attempt.
     pub(crate) fn next_ask(&self, begin: Instant) -> Option<Instant> {
         let again = |asked: Instant| begin.max(asked + KEM_RETRY * (1 << self.asks.saturating_sub(1)));
-        (self.asks < KEM_ASKS_MAX).then(|| self.asked.map_or(begin, again))
+        (self.asks < KEM_ATTEMPTS_MAX).then(|| self.asked.map_or(begin, again))
     }
 
     /// Returns our encapsulation key and counts it as sent. The key stays the same until the peer replies.
@@ -89,7 +89,7 @@ impl Secrecy {
         let id = shared_secret_id(&key);
         // The new secret replaces any that the peer has not proved to have.
         self.agreed.retain(|agreed| agreed.is_shared);
-        self.agreed.push(Agreed { id, key, is_shared });
+        self.agreed.push(SharedSecret { id, key, is_shared });
         if self.agreed.len() > 2 {
             self.agreed.remove(0);
         }

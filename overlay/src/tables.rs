@@ -233,7 +233,7 @@ impl Tables {
 
     /// Number of slots for sessions, used or free: the highest number of simultaneous sessions and handshakes so far.
     #[must_use]
-    pub fn places(&self) -> usize {
+    pub fn session_slots(&self) -> usize {
         self.sessions.len()
     }
 
@@ -241,7 +241,7 @@ impl Tables {
     /// the peer that owns `receiver`. This simulates a malicious member, to test the checks at the other end.
     #[doc(hidden)]
     #[must_use]
-    pub fn lying(&self, source: IpAddr, destination: IpAddr, receiver: IpAddr) -> Self {
+    pub fn with_spoofed_route(&self, source: IpAddr, destination: IpAddr, receiver: IpAddr) -> Self {
         let mut table = self.routes.table.clone();
         if let Some(position) = table.lookup(receiver) {
             table.insert(destination.into(), position);

@@ -70,7 +70,7 @@ impl NameClaim {
 
     /// The basis of the claim.
     #[must_use]
-    pub fn title(&self) -> OwnershipBasis {
+    pub fn basis(&self) -> OwnershipBasis {
         match self.attested_by {
             _ if self.is_delegated => OwnershipBasis::Delegated,
             Some(_) => OwnershipBasis::Attested,
@@ -80,7 +80,7 @@ impl NameClaim {
 
     fn rank(&self) -> (OwnershipBasis, Option<Seniority>, Seniority) {
         let attested_by = self.attested_by.filter(|_| !self.is_delegated);
-        (self.title(), attested_by, (self.since_s, self.node))
+        (self.basis(), attested_by, (self.since_s, self.node))
     }
 }
 
@@ -133,7 +133,7 @@ mod tests {
         let old = name_claim(9, 1, false);
         let young = name_claim(1, 2, false);
         let named = name_claim(5, 9, true);
-        let of = |all: &[NameClaim]| holder(all.iter().copied()).map(|one| (one.node.0[0], one.title()));
+        let of = |all: &[NameClaim]| holder(all.iter().copied()).map(|one| (one.node.0[0], one.basis()));
         assert_eq!(of(&[old, by(young, 7, 7)]), Some((1, OwnershipBasis::Attested)));
         assert_eq!(
             of(&[by(old, 8, 1), by(young, 7, 7)]),

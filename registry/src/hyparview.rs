@@ -37,7 +37,7 @@ use passive::{Entry, Passive};
 use random_walk::Shuffles;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
-use timers::{Mixing, Search};
+use timers::{Search, ShuffleTimer};
 use wire::limiter::TokenBucket;
 use wire::{NodeId, SplitMix64, ViewMessage};
 
@@ -74,7 +74,7 @@ pub struct HyParView {
     has_joined: bool,
     search: Search,
     shuffles: Shuffles,
-    mixing: Mixing,
+    mixing: ShuffleTimer,
     announcements: TokenBucket,
     outputs: VecDeque<HyParViewOutput>,
 }
@@ -84,7 +84,7 @@ impl HyParView {
     #[must_use]
     pub fn new(own: NodeId, seed: u64, now: Instant) -> Self {
         let mut random = SplitMix64::new(seed);
-        let mixing = Mixing::new(&mut random, now);
+        let mixing = ShuffleTimer::new(&mut random, now);
         let shuffles = Shuffles::new(&mut random, now);
         Self {
             own,

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 use wire::Kind;
-use wire::record::{Holders, Life, TTL_S_MAX};
+use wire::record::{Holders, TTL_S_MAX, Validity};
 
 pub use wire::record::{KIND_RECORDS_MAX, OWNER_CLAIMS_MAX, OWNER_SERVICES_MAX};
 /// Maximum number of records sent in answer to one summary, so that a small datagram does not cause megabytes of
@@ -88,8 +88,8 @@ pub(crate) fn tenths(kind: Kind) -> usize {
 /// honest nodes no longer hold the lease, and the wall clock shows that any remaining copy has expired.
 pub(crate) fn sequence_life(kind: Kind) -> Duration {
     match kind.rules().life {
-        Life::Leased(ttl_s_max) => Duration::from_secs(ttl_s_max.into()),
-        Life::Withdrawn(_) | Life::Replaced => SEQUENCE_LIFE,
+        Validity::Leased(ttl_s_max) => Duration::from_secs(ttl_s_max.into()),
+        Validity::Withdrawn(_) | Validity::Replaced => SEQUENCE_LIFE,
     }
 }
 
@@ -140,7 +140,7 @@ pub(crate) const PROMOTION_PAUSE_MAX: Duration = Duration::from_secs(120);
 pub(crate) const PROMOTION_PAUSE_FEW: Duration = Duration::from_secs(5);
 /// With this many neighbours, a node is in no hurry to find the last one, since another node will probably ask it. If
 /// all nodes searched at the same time, most would ask nodes without room, and each request costs a session.
-pub(crate) const ACTIVE_PLENTY: usize = ACTIVE_MAX - 1;
+pub(crate) const ACTIVE_SUFFICIENT: usize = ACTIVE_MAX - 1;
 /// Three neighbours keep a large network connected; two form chains.
 pub(crate) const ACTIVE_ENOUGH: usize = 3;
 /// A neighbour that has not confirmed the link for this long is asked to.

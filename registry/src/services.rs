@@ -25,12 +25,12 @@ pub struct Services {
     offers: BTreeMap<Name, BTreeMap<(NodeId, Option<Version>), Offer>>,
     /// Number of all instances.
     count: usize,
-    chosen: Chosen,
+    chosen: SelectedInstances,
     reservations: Reservations,
 }
 
 /// The instance in use for each service. It stays first as long as it is healthy.
-type Chosen = BTreeMap<(Name, Option<Version>), NodeId>;
+type SelectedInstances = BTreeMap<(Name, Option<Version>), NodeId>;
 
 /// An instance, as its publisher describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -155,7 +155,7 @@ impl Services {
         };
         let mut holder =
             holder(claims().map(|(node, _)| node).chain(hosts).filter_map(name_claim).filter(counts));
-        let is_open = holder.is_none_or(|holder| holder.title() == OwnershipBasis::Claimed);
+        let is_open = holder.is_none_or(|holder| holder.basis() == OwnershipBasis::Claimed);
         if is_open && workload.is_none() && self.reservations.in_rules.contains(name) {
             holder = self.attested(name, &credentials).or(holder);
         }
@@ -216,7 +216,7 @@ impl Services {
         node: &Claims,
         credentials: impl Fn(&NodeId) -> Option<&'b Claims>,
     ) -> bool {
-        let is_settled = |ownership: Ownership<'_>| ownership.holder.title() != OwnershipBasis::Claimed;
+        let is_settled = |ownership: Ownership<'_>| ownership.holder.basis() != OwnershipBasis::Claimed;
         !node.roles.admin && self.ownership(&node.name, credentials).is_some_and(is_settled)
     }
 

@@ -54,7 +54,7 @@ pub struct ZoneService {
     /// The owner of the name.
     pub owner: NodeId,
     /// The basis of the ownership.
-    pub title: OwnershipBasis,
+    pub basis: OwnershipBasis,
     /// All valid instances. Healthy ones come first, starting with the one in use, then ordered by round trip.
     pub instances: Vec<Instance>,
 }

@@ -111,7 +111,7 @@ mod tests {
 
     fn zone<const N: usize>(services: [(&str, u8, Vec<Instance>); N]) -> Zone {
         let service = |(text, owner, instances): (&str, u8, Vec<Instance>)| {
-            (name(text), ZoneService { owner: node(owner), title: OwnershipBasis::Claimed, instances })
+            (name(text), ZoneService { owner: node(owner), basis: OwnershipBasis::Claimed, instances })
         };
         Zone { services: services.into_iter().map(service).collect(), ..Zone::empty(name("home"), node(1)) }
     }

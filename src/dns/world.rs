@@ -53,7 +53,7 @@ pub(crate) fn add_service(zone: &mut Zone, service: &str, instances: impl IntoIt
     let instances = instances.into_iter().collect();
     zone.services.insert(
         name(service),
-        ZoneService { owner: NodeId([1; 32]), title: OwnershipBasis::Claimed, instances },
+        ZoneService { owner: NodeId([1; 32]), basis: OwnershipBasis::Claimed, instances },
     );
 }
 

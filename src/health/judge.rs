@@ -4,12 +4,12 @@ use super::limits::FAILURES_MAX;
 
 /// The check history of one instance.
 #[derive(Debug, Default)]
-pub(super) struct Judge {
+pub(super) struct CheckHistory {
     was_healthy: bool,
     failures: u32,
 }
 
-impl Judge {
+impl CheckHistory {
     /// Whether the instance is healthy after this result. The first check decides alone, so that a name never resolves
     /// to a service that was not running when it was published. After that, [`FAILURES_MAX`] failures in a row are
     /// needed.
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     fn verdicts(results: &[bool]) -> Vec<bool> {
-        let mut judge = Judge::default();
+        let mut judge = CheckHistory::default();
         results.iter().map(|passed| judge.judge(*passed)).collect()
     }
 

@@ -25,7 +25,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use crate::proxy::{Identity, UpstreamDialer, identity};
 use crate::sync::Task;
 use check::check;
-use judge::Judge;
+use judge::CheckHistory;
 use limits::{CHECK_INTERVAL, CHECKS_AT_ONCE_MAX, PHASES, VERDICTS_MAX};
 
 /// The result of a health check.
@@ -149,7 +149,7 @@ impl CheckTarget {
 
 impl Check {
     async fn run(self: Arc<Self>) {
-        let mut judge = Judge::default();
+        let mut judge = CheckHistory::default();
         let mut reported = None;
         self.once(&mut judge, &mut reported).await;
         sleep(self.shared.interval / PHASES * (self.number % PHASES)).await;
@@ -165,7 +165,7 @@ impl Check {
 
     /// Runs one check. Always sends the verdict, even if it has not changed, so that a lost verdict is corrected by the
     /// next one.
-    async fn once(&self, judge: &mut Judge, reported: &mut Option<bool>) {
+    async fn once(&self, judge: &mut CheckHistory, reported: &mut Option<bool>) {
         let slot = self.shared.slots.acquire().await.expect("the semaphore is never closed");
         let result = check(&self.health, &self.at, &self.shared.dialer).await;
         drop(slot);

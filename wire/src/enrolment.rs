@@ -54,7 +54,7 @@ pub struct Request {
     pub name: Name,
     /// Whether the joiner insists on this name. Otherwise it also accepts a numbered one.
     #[n(3)]
-    pub name_is_firm: bool,
+    pub requires_exact_name: bool,
 }
 
 /// A member that the joiner can connect to first.
@@ -168,7 +168,7 @@ mod tests {
             node: NodeId([1; 32]),
             binding: KeyBinding::sign(&NetworkId([1; 16]), &NoisePublicKey([2; 32]), &[3; 32].into()),
             name: "b".parse().unwrap(),
-            name_is_firm: true,
+            requires_exact_name: true,
         };
         assert_eq!(cbor::decode(&cbor::encode(&request)), Ok(request));
         let accepted = Answer::Accepted {

@@ -81,7 +81,7 @@ pub fn link_secret(network: &NetworkId) -> [u8; 16] {
 
 /// The BEP 5 info hash under which admins and invited members announce themselves on a given day.
 #[must_use]
-pub fn entrances(network: &NetworkId, day: u64) -> [u8; 20] {
+pub fn entry_nodes(network: &NetworkId, day: u64) -> [u8; 20] {
     derived(network, &[b"hopmesh open entrances ", &day.to_le_bytes()])
 }
 

@@ -30,12 +30,12 @@ pub struct RecoveryKey {
     #[n(1)]
     secret: ByteArray<32>,
     #[n(2)]
-    share: Option<Share>,
+    share: Option<KeyShare>,
 }
 
 /// Distinguishes the shares of a root key.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-struct Share {
+struct KeyShare {
     /// The same for the three shares that were created together.
     #[n(0)]
     set: ByteArray<4>,
@@ -106,7 +106,7 @@ impl RecoveryKey {
             for (byte, (seed, slope)) in secret.iter_mut().zip(seed.iter().zip(slope)) {
                 *byte = seed ^ multiply(*slope, number);
             }
-            Self { network, secret, share: Some(Share { set: set.into(), number, holder }) }
+            Self { network, secret, share: Some(KeyShare { set: set.into(), number, holder }) }
         })
     }
 
@@ -150,9 +150,9 @@ fn network_of(root: &SigningKey) -> NetworkId {
 
 /// The value at 0 of the line through two points (Lagrange interpolation).
 fn join(
-    first: &Share,
+    first: &KeyShare,
     first_secret: &[u8; 32],
-    second: &Share,
+    second: &KeyShare,
     second_secret: &[u8; 32],
 ) -> Result<Zeroizing<[u8; 32]>, RecoveryError> {
     if first.set != second.set {

@@ -18,7 +18,7 @@ use wire::gossip::{GossipMessage, OFFER_MAX};
 use wire::handshake::{InitiationPayload, ResponsePayload, Suite};
 use wire::invite::InviteRole;
 use wire::mac::{self, MacKeys};
-use wire::record::{self, AdvertisedRoute, Content, Holders, Lease, Life, Link, LinkState, Propagation};
+use wire::record::{self, AdvertisedRoute, Content, Holders, Lease, Link, LinkState, Propagation, Validity};
 use wire::rendezvous::{self, Slot};
 use wire::service::{Protocol, Sharing};
 use wire::view::{SAMPLE_MAX, Sampled, ViewMessage};
@@ -424,7 +424,7 @@ fn example_payloads() -> Vec<(&'static str, Vec<u8>)> {
         node: NodeId([6; 32]),
         binding: key_binding(),
         name: "b".parse().unwrap(),
-        name_is_firm: true,
+        requires_exact_name: true,
     };
     let answer = enrolment::Answer::Accepted {
         network_name: "home".parse().unwrap(),
@@ -659,9 +659,9 @@ fn documented_record_rules_match_the_code() {
     let cells = |kind: Kind| {
         let rules = kind.rules();
         let valid = match rules.life {
-            Life::Replaced => "until replaced".to_owned(),
-            Life::Withdrawn(tombstone_s) => format!("until withdrawn, {tombstone_s} s"),
-            Life::Leased(ttl_s_max) => format!("{} to {ttl_s_max} s", record::TTL_S_MIN),
+            Validity::Replaced => "until replaced".to_owned(),
+            Validity::Withdrawn(tombstone_s) => format!("until withdrawn, {tombstone_s} s"),
+            Validity::Leased(ttl_s_max) => format!("{} to {ttl_s_max} s", record::TTL_S_MIN),
         };
         let holders = match rules.holders {
             Holders::Everyone(total) => format!("all, {total}"),

@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use crate::privilege::Privilege;
-use crate::process::{Failure, build_hopmesh, words};
+use crate::process::{Failure, build_hopmesh, command_line};
 use crate::setup::packages;
 
 /// The prefix of every invite.
@@ -28,7 +28,7 @@ pub(crate) fn run(what: &str, arguments: &[String]) -> Result<(), Failure> {
     let mut command = privilege.command(binary);
     command.arg(what).args(arguments).env_remove("RUST_BACKTRACE");
     let error = command.exec();
-    Err(Failure::Failed(format!("`{}` cannot be run: {error}", words(&command))))
+    Err(Failure::Failed(format!("`{}` cannot be run: {error}", command_line(&command))))
 }
 
 /// Restarts this program with the invite on standard input, from which `hopmesh join -` reads it. As an argument of

@@ -85,19 +85,19 @@ fn is_preserved(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::process::words;
+    use crate::process::command_line;
 
     #[test]
     fn only_a_user_goes_through_sudo() {
-        assert_eq!(words(Privilege::Root.command("apt-get").arg("update")), "apt-get update");
-        assert_eq!(words(Privilege::Sudo.command("apt-get").arg("update")), "sudo -- apt-get update");
+        assert_eq!(command_line(Privilege::Root.command("apt-get").arg("update")), "apt-get update");
+        assert_eq!(command_line(Privilege::Sudo.command("apt-get").arg("update")), "sudo -- apt-get update");
     }
 
     #[test]
     fn an_elevated_command_keeps_its_variables() {
         let mut command = Command::new("apt-get");
         command.arg("update").env("A", "b").env_remove("C");
-        let elevated = words(&Privilege::Sudo.elevate(command));
+        let elevated = command_line(&Privilege::Sudo.elevate(command));
         assert!(
             elevated.starts_with("sudo ") && elevated.ends_with(" -- env A=b apt-get update"),
             "{elevated}"

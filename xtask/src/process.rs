@@ -82,7 +82,7 @@ pub(crate) fn run(command: &mut Command) -> Result<(), Failure> {
     if status.success() {
         return Ok(());
     }
-    Err(Failure::Failed(format!("`{}` failed ({status})", words(command))))
+    Err(Failure::Failed(format!("`{}` failed ({status})", command_line(command))))
 }
 
 /// Runs a command between a heading and its duration. Passes each line of its output, including errors, to `read`.
@@ -90,7 +90,7 @@ pub(crate) fn run(command: &mut Command) -> Result<(), Failure> {
 /// # Errors
 /// If the command cannot be started or fails.
 pub(crate) fn run_step(step: &str, mut command: Command, mut read: impl FnMut(&str)) -> Result<(), Failure> {
-    announce(&format!("{step}: {}", words(&command)));
+    announce(&format!("{step}: {}", command_line(&command)));
     let began = Instant::now();
     let mut start = || {
         let (reader, writer) = std::io::pipe()?;
@@ -145,7 +145,7 @@ pub(crate) fn announce(what: &str) {
 }
 
 /// The command line of a command, as a user would type it.
-pub(crate) fn words(command: &Command) -> String {
+pub(crate) fn command_line(command: &Command) -> String {
     let program = PathBuf::from(command.get_program());
     let program = program.file_name().unwrap_or(command.get_program());
     let words = std::iter::once(program).chain(command.get_args());
@@ -177,5 +177,5 @@ pub(crate) fn unusable(path: &Path, error: &std::io::Error) -> Failure {
 }
 
 fn not_started(command: &Command, error: &std::io::Error) -> Failure {
-    Failure::Failed(format!("`{}` cannot be run: {error}", words(command)))
+    Failure::Failed(format!("`{}` cannot be run: {error}", command_line(command)))
 }

@@ -18,7 +18,7 @@ const NAMED_MAX: usize = 3;
 
 /// Facts about the clock.
 #[derive(Debug, Clone)]
-struct Facts {
+struct ClockFacts {
     /// The current time, in seconds since 1970.
     now_s: u64,
     /// Modification time of the newest of our own files, in seconds since 1970. The true time cannot be earlier.
@@ -31,7 +31,7 @@ struct Facts {
 
 pub(super) fn check(inputs: &Inputs) -> Outcome {
     let peers = inputs.answers().map_or(vec![], |answers| reported_offsets(&answers.status));
-    judge(&Facts {
+    judge(&ClockFacts {
         now_s: clock::unix_s(),
         written_s: written_s(inputs),
         is_synchronised: inspect::is_clock_synchronised(),
@@ -52,8 +52,8 @@ fn written_s(inputs: &Inputs) -> u64 {
     times.filter_map(|time| time.duration_since(UNIX_EPOCH).ok()).map(|age| age.as_secs()).max().unwrap_or(0)
 }
 
-fn judge(facts: &Facts) -> Outcome {
-    let Facts { now_s, written_s, is_synchronised, peers } = facts;
+fn judge(facts: &ClockFacts) -> Outcome {
+    let ClockFacts { now_s, written_s, is_synchronised, peers } = facts;
     if now_s.saturating_add(CLOCK_SKEW_S) < *written_s {
         return Outcome::failed(
             format!(
@@ -126,13 +126,13 @@ mod tests {
     /// A time in autumn 2026.
     const DAY: u64 = 1_790_000_000;
 
-    fn facts(now_s: u64, written_s: u64, is_synchronised: Option<bool>) -> Facts {
-        Facts { now_s, written_s, is_synchronised, peers: vec![] }
+    fn facts(now_s: u64, written_s: u64, is_synchronised: Option<bool>) -> ClockFacts {
+        ClockFacts { now_s, written_s, is_synchronised, peers: vec![] }
     }
 
     fn beside(peers: &[(&str, i64)]) -> Outcome {
         let peers = peers.iter().map(|&(name, ahead_s)| (name.to_owned(), ahead_s)).collect();
-        judge(&Facts { peers, ..facts(DAY, 0, Some(true)) })
+        judge(&ClockFacts { peers, ..facts(DAY, 0, Some(true)) })
     }
 
     #[test]

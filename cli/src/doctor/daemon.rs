@@ -80,8 +80,8 @@ mod tests {
     #[test]
     fn the_daemons_problems_are_repeated_up_to_a_limit() {
         let outcome = judge(&up(&["UDP is blocked: open a port.", "b", "c", "d"]), "home", "hopmesh");
-        let words = "the daemon reports: UDP is blocked: open a port; b; c; and 1 more";
-        assert_eq!((outcome.word(), outcome.reason()), ("warning", words));
+        let expected_text = "the daemon reports: UDP is blocked: open a port; b; c; and 1 more";
+        assert_eq!((outcome.word(), outcome.reason()), ("warning", expected_text));
     }
 
     #[test]

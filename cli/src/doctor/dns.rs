@@ -23,7 +23,7 @@ const ANSWER_LENGTH_MAX: usize = 4096;
 
 /// The results of each part of name resolution.
 #[derive(Debug)]
-struct Facts {
+struct DnsFacts {
     name: String,
     /// The node's own addresses.
     own: BTreeSet<IpAddr>,
@@ -45,7 +45,7 @@ pub(super) fn check(inputs: &Inputs, status: &api::StatusReply) -> Outcome {
     };
     let node = status.node.clone().unwrap_or_default();
     let name = format!("{}.{}", node.name, dns.domain);
-    judge(&Facts {
+    judge(&DnsFacts {
         own: node.addresses.iter().filter_map(|address| address.parse().ok()).collect(),
         server: ask_server(&dns.listen, &name),
         is_host_off: inputs.settings.as_ref().ok().map(|settings| settings.dns.host == DnsHost::Off),
@@ -97,8 +97,8 @@ fn ask_host(name: &str) -> Result<BTreeSet<IpAddr>, String> {
         .unwrap_or(Err(format!("no answer within {} s", HOST_TIME_MAX.as_secs())))
 }
 
-fn judge(facts: &Facts) -> Outcome {
-    let Facts { name, own, server, is_host_off, obstacle, host, described } = facts;
+fn judge(facts: &DnsFacts) -> Outcome {
+    let DnsFacts { name, own, server, is_host_off, obstacle, host, described } = facts;
     match server {
         Err(why) => {
             return Outcome::failed(
@@ -157,9 +157,9 @@ mod tests {
         addresses.iter().map(|address| address.parse().unwrap()).collect()
     }
 
-    fn healthy() -> Facts {
+    fn healthy() -> DnsFacts {
         let own = set(&["10.77.0.1", "fd12::1"]);
-        Facts {
+        DnsFacts {
             name: "a.home.internal".to_owned(),
             server: Ok(own.clone()),
             is_host_off: Some(false),
@@ -175,17 +175,20 @@ mod tests {
         let unknown = || Err("Name or service not known".to_owned());
         let no_dns = Trouble { reason: "nsswitch.conf has no DNS".to_owned(), to_do: String::new() };
         assert_eq!(judge(&healthy()).word(), "ok");
-        assert_eq!(judge(&Facts { host: Ok(set(&["10.77.0.1"])), ..healthy() }).word(), "ok");
+        assert_eq!(judge(&DnsFacts { host: Ok(set(&["10.77.0.1"])), ..healthy() }).word(), "ok");
         for (facts, word) in [
-            (Facts { server: Err("10.77.0.1:53: no answer".to_owned()), ..healthy() }, "no answer"),
-            (Facts { server: Ok(set(&[])), ..healthy() }, "returns nothing"),
-            (Facts { host: unknown(), obstacle: Some(no_dns), ..healthy() }, "nsswitch"),
-            (Facts { host: unknown(), ..healthy() }, "systemd-resolved"),
-            (Facts { host: Ok(set(&["192.0.2.1"])), ..healthy() }, "192.0.2.1"),
+            (DnsFacts { server: Err("10.77.0.1:53: no answer".to_owned()), ..healthy() }, "no answer"),
+            (DnsFacts { server: Ok(set(&[])), ..healthy() }, "returns nothing"),
+            (DnsFacts { host: unknown(), obstacle: Some(no_dns), ..healthy() }, "nsswitch"),
+            (DnsFacts { host: unknown(), ..healthy() }, "systemd-resolved"),
+            (DnsFacts { host: Ok(set(&["192.0.2.1"])), ..healthy() }, "192.0.2.1"),
         ] {
             let outcome = judge(&facts);
             assert!(outcome.word() == "failed" && outcome.reason().contains(word), "{word}: {outcome:?}");
         }
-        assert_eq!(judge(&Facts { host: unknown(), is_host_off: Some(true), ..healthy() }).word(), "skipped");
+        assert_eq!(
+            judge(&DnsFacts { host: unknown(), is_host_off: Some(true), ..healthy() }).word(),
+            "skipped"
+        );
     }
 }

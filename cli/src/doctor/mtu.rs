@@ -15,7 +15,7 @@ const UNDERLAY_MTU_MIN: u32 = MESH_MTU_MIN + OVERHEAD as u32 + 8 + 20;
 
 /// Facts about MTUs, in bytes.
 #[derive(Debug, Default)]
-struct Facts {
+struct MtuFacts {
     interface: String,
     /// The MTU that the daemon has set.
     wanted: u32,
@@ -30,7 +30,7 @@ struct Facts {
 pub(super) fn check(status: &api::StatusReply) -> Outcome {
     let api::Interface { name, mtu } = status.interface.clone().unwrap_or_default();
     let found = status.peers.iter().filter_map(|peer| peer.path.as_ref()?.mtu);
-    judge(&Facts {
+    judge(&MtuFacts {
         actual: inspect::interface_mtu(&name),
         interface: name,
         wanted: mtu,
@@ -40,8 +40,8 @@ pub(super) fn check(status: &api::StatusReply) -> Outcome {
     })
 }
 
-fn judge(facts: &Facts) -> Outcome {
-    let Facts { interface, wanted, actual, widest, underlay } = facts;
+fn judge(facts: &MtuFacts) -> Outcome {
+    let MtuFacts { interface, wanted, actual, widest, underlay } = facts;
     let mut found = Vec::new();
     match actual {
         None => found.push(Outcome::failed(
@@ -79,9 +79,9 @@ fn judge(facts: &Facts) -> Outcome {
 mod tests {
     use super::*;
 
-    fn facts(wanted: u32, actual: Option<u32>, widest: Option<u32>, underlay: u32) -> Facts {
+    fn facts(wanted: u32, actual: Option<u32>, widest: Option<u32>, underlay: u32) -> MtuFacts {
         let underlay = Some(("eth0".to_owned(), underlay));
-        Facts { interface: "hm-home".to_owned(), wanted, actual, widest, underlay }
+        MtuFacts { interface: "hm-home".to_owned(), wanted, actual, widest, underlay }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::{Inputs, Outcome};
 
 /// Facts about the port.
 #[derive(Debug)]
-struct Facts {
+struct PortFacts {
     port: u16,
     /// Number of sockets bound to the port.
     sockets: usize,
@@ -32,7 +32,7 @@ pub(super) fn check(inputs: &Inputs) -> Outcome {
         }
     };
     match inspect::udp_sockets(port) {
-        Ok(sockets) => judge(&Facts {
+        Ok(sockets) => judge(&PortFacts {
             port,
             sockets: sockets.len(),
             holders: if sockets.is_empty() { vec![] } else { inspect::holders(&sockets) },
@@ -47,8 +47,8 @@ pub(super) fn listening_port(status: &api::StatusReply) -> Option<u16> {
     status.listen.first()?.rsplit_once(':')?.1.parse().ok()
 }
 
-fn judge(facts: &Facts) -> Outcome {
-    let Facts { port, sockets, holders, daemon } = facts;
+fn judge(facts: &PortFacts) -> Outcome {
+    let PortFacts { port, sockets, holders, daemon } = facts;
     let others: Vec<String> = holders
         .iter()
         .filter(|(pid, _)| Some(*pid) != *daemon)
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn the_owner_of_the_port_is_named() {
-        let facts = |sockets, holders: &[(u32, &str)], daemon| Facts {
+        let facts = |sockets, holders: &[(u32, &str)], daemon| PortFacts {
             port: 41641,
             sockets,
             holders: holders.iter().map(|&(pid, name)| (pid, name.to_owned())).collect(),

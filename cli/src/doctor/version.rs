@@ -12,7 +12,7 @@ const NAMED_MAX: usize = 3;
 
 /// Facts about programs; `None` if unknown.
 #[derive(Debug, Default)]
-struct Facts {
+struct VersionFacts {
     ours: &'static str,
     /// The version of the daemon.
     daemon: Option<String>,
@@ -29,7 +29,7 @@ struct Facts {
 pub(super) fn check(inputs: &Inputs) -> Outcome {
     let status = inputs.answers().ok().map(|answers| &answers.status);
     let revision_of = |peer: &api::Peer| Some((peer.name.clone(), peer.revision_highest?));
-    judge(&Facts {
+    judge(&VersionFacts {
         ours: env!("CARGO_PKG_VERSION"),
         daemon: status.map(|status| status.version.clone()),
         peers: status.into_iter().flat_map(|status| status.peers.iter().filter_map(revision_of)).collect(),
@@ -39,8 +39,8 @@ pub(super) fn check(inputs: &Inputs) -> Outcome {
     })
 }
 
-fn judge(facts: &Facts) -> Outcome {
-    let Facts { ours, daemon, is_replaced, unit, called, peers } = facts;
+fn judge(facts: &VersionFacts) -> Outcome {
+    let VersionFacts { ours, daemon, is_replaced, unit, called, peers } = facts;
     let mut found = Vec::new();
     if let Some(daemon) = daemon.as_ref().filter(|daemon| daemon != ours) {
         found.push(Outcome::warning(
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn reports_version_skew_between_command_daemon_and_unit() {
-        let facts = |daemon: &str, is_replaced, unit: &str| Facts {
+        let facts = |daemon: &str, is_replaced, unit: &str| VersionFacts {
             ours: "0.2.0",
             daemon: Some(daemon.to_owned()),
             is_replaced,
@@ -114,7 +114,7 @@ mod tests {
             "the unit of an earlier version must pass"
         );
         assert_eq!(judge(&facts("0.2.0", false, bin)).word(), "ok");
-        assert_eq!(judge(&Facts { ours: "0.2.0", ..Facts::default() }).word(), "ok");
+        assert_eq!(judge(&VersionFacts { ours: "0.2.0", ..VersionFacts::default() }).word(), "ok");
         assert!(judge(&facts("0.1.0", false, bin)).reason().contains("0.1.0"));
         assert!(judge(&facts("0.2.0", true, bin)).reason().contains("replaced"));
         assert!(judge(&facts("0.2.0", false, "/usr/local/bin/hopmeshd")).reason().contains("/usr/local/bin"));
@@ -124,14 +124,20 @@ mod tests {
     fn peers_of_a_later_version_are_named() {
         let beside = |peers: &[(&str, u32)]| {
             let peers = peers.iter().map(|(name, revision)| ((*name).to_owned(), *revision)).collect();
-            judge(&Facts { ours: "0.2.0", daemon: Some("0.2.0".to_owned()), peers, ..Facts::default() })
+            judge(&VersionFacts {
+                ours: "0.2.0",
+                daemon: Some("0.2.0".to_owned()),
+                peers,
+                ..VersionFacts::default()
+            })
         };
         let ours = u32::from(Revision::CURRENT.number());
         let same = beside(&[("b", ours), ("c", 1)]);
         assert!(same.word() == "ok" && same.reason().contains("no peer has a later"), "{same:?}");
         let late = beside(&[("b", ours), ("c", 900), ("d", 901)]);
-        let words = format!("older than c, d: they support protocol revision 901, this machine {ours}");
-        assert!(late.word() == "warning" && late.reason().contains(&words), "{late:?}");
+        let expected_text =
+            format!("older than c, d: they support protocol revision 901, this machine {ours}");
+        assert!(late.word() == "warning" && late.reason().contains(&expected_text), "{late:?}");
         let many: Vec<(&str, u32)> = ["b", "c", "d", "e", "f"].map(|name| (name, 900)).to_vec();
         assert!(beside(&many).reason().contains("older than b, c, d and 2 more"));
     }

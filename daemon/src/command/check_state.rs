@@ -15,7 +15,7 @@ const FREE_SPACE_MIN: u64 = 64 << 20;
 
 /// Facts about the state directory.
 #[derive(Debug)]
-struct Facts {
+struct DirectoryFacts {
     path: String,
     mode: u32,
     owner: u32,
@@ -42,7 +42,7 @@ pub(super) fn check(path: &Path, user: Option<u32>) -> Outcome {
             "move it away, and hopmesh creates a directory",
         );
     }
-    let facts = |free, files| Facts { path: path_text.clone(), mode, owner, user, free, files };
+    let facts = |free, files| DirectoryFacts { path: path_text.clone(), mode, owner, user, free, files };
     match store::survey(path) {
         Ok(files) => judge(&facts(inspect::free_space(path).ok(), files)),
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied && effective_uid() != 0 => {
@@ -66,8 +66,8 @@ fn absent(path: &str, error: &io::Error) -> Outcome {
     Outcome::failed(format!("cannot access {path}: {error}"), CHECK_DISK)
 }
 
-fn judge(facts: &Facts) -> Outcome {
-    let Facts { path, mode, owner, user, free, files } = facts;
+fn judge(facts: &DirectoryFacts) -> Outcome {
+    let DirectoryFacts { path, mode, owner, user, free, files } = facts;
     let mut found = Vec::new();
     if mode & 0o077 != 0 {
         found.push(Outcome::failed(
@@ -126,9 +126,9 @@ fn judge_file(path: &str, name: &str, file: &Found) -> Option<Outcome> {
 mod tests {
     use super::*;
 
-    fn facts(mode: u32, files: &[(&str, Found)]) -> Facts {
+    fn facts(mode: u32, files: &[(&str, Found)]) -> DirectoryFacts {
         let files = files.iter().map(|(name, found)| ((*name).to_owned(), found.clone())).collect();
-        Facts {
+        DirectoryFacts {
             path: "/var/lib/hopmesh/home".to_owned(),
             mode,
             owner: 0,
@@ -144,9 +144,9 @@ mod tests {
         assert_eq!(judge(&facts(0o700, std::slice::from_ref(&whole))).word(), "ok");
         let open = judge(&facts(0o755, std::slice::from_ref(&whole)));
         assert!(open.word() == "failed" && open.reason().contains("0755"), "{open:?}");
-        let theirs = judge(&Facts { user: 998, ..facts(0o700, std::slice::from_ref(&whole)) });
+        let theirs = judge(&DirectoryFacts { user: 998, ..facts(0o700, std::slice::from_ref(&whole)) });
         assert!(theirs.word() == "failed" && theirs.reason().contains("998"), "{theirs:?}");
-        let full = judge(&Facts { free: Some(3_000_000), ..facts(0o700, &[]) });
+        let full = judge(&DirectoryFacts { free: Some(3_000_000), ..facts(0o700, &[]) });
         assert!(full.word() == "warning" && full.reason().contains("3 MB"), "{full:?}");
         for (found, word) in [
             (Found::Damaged(Damage::Truncated), "failed"),

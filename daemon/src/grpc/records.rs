@@ -39,7 +39,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// may take another second.
 const FIND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which a watch looks its name up again. The Node keeps the records of a name for 30 s after each lookup
-/// (`overlay::limits::FOUND_KEPT`).
+/// (`overlay::limits::LOOKUP_IDLE_TIMEOUT`).
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The latest snapshot, and all later ones. The channel closes when the daemon stops.

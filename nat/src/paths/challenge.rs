@@ -51,8 +51,8 @@ impl Paths {
             return;
         }
         self.challengers.retain(|(_, since)| now.saturating_duration_since(*since) < CHALLENGE_INTERVAL);
-        let lately = self.challengers.iter().any(|(challenger, _)| *challenger == remote);
-        if lately || self.challengers.len() >= CHALLENGERS_MAX {
+        let is_recent = self.challengers.iter().any(|(challenger, _)| *challenger == remote);
+        if is_recent || self.challengers.len() >= CHALLENGERS_MAX {
             return;
         }
         self.challengers.push((remote, now));
@@ -61,8 +61,8 @@ impl Paths {
     }
 
     fn has_lost_challenge(&self, remote: Remote, now: Instant) -> bool {
-        let lately = |since: Instant| now.saturating_duration_since(since) < FAILED_CHALLENGER_PAUSE;
-        self.failed_challengers.iter().any(|(challenger, since)| *challenger == remote && lately(*since))
+        let is_recent = |since: Instant| now.saturating_duration_since(since) < FAILED_CHALLENGER_PAUSE;
+        self.failed_challengers.iter().any(|(challenger, since)| *challenger == remote && is_recent(*since))
     }
 
     fn record_lost_challenge(&mut self, remote: Remote, now: Instant) {

@@ -125,7 +125,7 @@ impl Coalescer {
             payload,
             step: None,
             flags,
-            is_closed: payload == 0 || flow::ends_run(flags) || flow::stands_alone(flags),
+            is_closed: payload == 0 || flow::ends_run(flags) || flow::is_never_coalesced(flags),
         });
     }
 

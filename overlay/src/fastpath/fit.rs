@@ -9,7 +9,7 @@
 //!
 //! TCP is a byte stream, so other segment boundaries do no harm. If a packet is sent whole although its datagram is too
 //! long, the host or a router fragments the datagram where it can. On a narrow path, the packet is split into two
-//! datagrams instead ([`goes_in_halves`]).
+//! datagrams instead ([`needs_two_datagrams`]).
 
 use super::Outbound;
 use super::fragment::Fragments;
@@ -36,7 +36,7 @@ pub(super) enum Form {
 
 /// The room for an IP packet on a path, in bytes.
 #[derive(Clone, Copy)]
-pub(super) struct Room {
+pub(super) struct PacketLimits {
     /// The longest packet, which may need two datagrams.
     pub(super) length: u16,
     /// The longest packet in one datagram.
@@ -44,7 +44,7 @@ pub(super) struct Room {
     pub(super) is_measured: bool,
 }
 
-impl From<Mtu> for Room {
+impl From<Mtu> for PacketLimits {
     fn from(mtu: Mtu) -> Self {
         Self { length: mtu.length, whole: mtu.whole(), is_measured: mtu.is_measured }
     }
@@ -53,7 +53,12 @@ impl From<Mtu> for Room {
 pub(super) const MALFORMED: Outbound = Outbound::Drop(DropReason::MalformedPacket);
 
 /// Chooses the form in which a packet or superpacket fits the path.
-pub(super) fn fit(offload: Offload, parsed: Packet, packet: &mut [u8], mtu: Room) -> Result<Form, Outbound> {
+pub(super) fn fit(
+    offload: Offload,
+    parsed: Packet,
+    packet: &mut [u8],
+    mtu: PacketLimits,
+) -> Result<Form, Outbound> {
     let longest = usize::from(mtu.length);
     let whole = usize::from(mtu.whole);
     if offload.segments.is_some() {
@@ -67,11 +72,11 @@ pub(super) fn fit(offload: Offload, parsed: Packet, packet: &mut [u8], mtu: Room
 }
 
 /// Whether a packet of this length is split into two datagrams.
-pub(super) fn goes_in_halves(length: usize, mtu: Mtu) -> bool {
+pub(super) fn needs_two_datagrams(length: usize, mtu: Mtu) -> bool {
     mtu.is_narrow && (WHOLE_LENGTH_MIN + 1..=2 * WHOLE_LENGTH_MIN).contains(&length)
 }
 
-fn fit_split(split: Segmenter, mtu: Room) -> Result<Form, Outbound> {
+fn fit_split(split: Segmenter, mtu: PacketLimits) -> Result<Form, Outbound> {
     match split.within(mtu.whole.into()) {
         Some(split) => Ok(Form::Segments(split)),
         None if mtu.is_measured && split.longest() > mtu.length.into() => Err(Outbound::TooBig(mtu.length)),
@@ -79,7 +84,12 @@ fn fit_split(split: Segmenter, mtu: Room) -> Result<Form, Outbound> {
     }
 }
 
-fn fit_long(offload: Offload, parsed: Packet, packet: &mut [u8], mtu: Room) -> Result<Form, Outbound> {
+fn fit_long(
+    offload: Offload,
+    parsed: Packet,
+    packet: &mut [u8],
+    mtu: PacketLimits,
+) -> Result<Form, Outbound> {
     let longest = usize::from(mtu.whole);
     if mtu.is_measured {
         let fragments = Fragments::of(&parsed, packet, longest).ok_or(Outbound::TooBig(mtu.length))?;

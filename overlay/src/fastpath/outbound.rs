@@ -1,6 +1,6 @@
 //! From a port to the network: packets become encrypted datagrams.
 
-use super::fit::{Form, fit, goes_in_halves};
+use super::fit::{Form, fit, needs_two_datagrams};
 use super::segment_batch::{Destination, SegmentBatch, SegmentBatches};
 use super::segmenter::Segmenter;
 use super::{GUEST_MTU, Outbound};
@@ -18,14 +18,14 @@ use wire::packet::{Forbidden, Packet};
 use wire::transport::Transport;
 
 /// The session and path to a peer.
-pub(super) struct Way<'a> {
+pub(super) struct PeerRoute<'a> {
     pub(super) session: &'a Session,
     pub(super) to: Destination,
     pub(super) mtu: Mtu,
     pub(super) shared: &'a PeerShared,
 }
 
-impl<'a> Way<'a> {
+impl<'a> PeerRoute<'a> {
     /// `None` if the peer has no session or no path.
     #[inline]
     pub(super) fn to(peer: &'a PeerRow) -> Option<Self> {
@@ -132,7 +132,12 @@ fn take_share(tables: &Tables, receiver: usize, parsed: &Packet, length: usize) 
 
 /// Finds the peer that owns the packet's destination, and the path to it. Notes the flow if the peer's replies are filtered.
 #[inline]
-fn way<'a>(tables: &'a Tables, from: Port, parsed: &Packet, packet: &[u8]) -> Result<Way<'a>, Outbound> {
+fn way<'a>(
+    tables: &'a Tables,
+    from: Port,
+    parsed: &Packet,
+    packet: &[u8],
+) -> Result<PeerRoute<'a>, Outbound> {
     let destination = parsed.destination;
     // The kernel has already routed packets from the host, so they never return to it.
     if from != Port::Host && tables.routes.is_behind_host(destination) {
@@ -146,7 +151,7 @@ fn way<'a>(tables: &'a Tables, from: Port, parsed: &Packet, packet: &[u8]) -> Re
         );
     };
     let row = tables.peer(position).ok_or(Outbound::Stage(position))?;
-    let way = Way::to(row).ok_or(Outbound::Stage(position))?;
+    let way = PeerRoute::to(row).ok_or(Outbound::Stage(position))?;
     if let Some(filter) = &row.filter {
         filter.note_sent(parsed, packet);
     }
@@ -171,7 +176,7 @@ fn deliver(tables: &Tables, from: Port, to: Port, parsed: &Packet, packet: &[u8]
 /// Encrypts `count` packets. For each of them, `length` returns the length and `write` writes the content. Returns the
 /// number of packets.
 fn seal_pieces(
-    way: &Way<'_>,
+    way: &PeerRoute<'_>,
     kind: PlaintextKind,
     count: usize,
     length: impl Fn(usize) -> usize,
@@ -185,7 +190,7 @@ fn seal_pieces(
     for number in 0..count {
         let counter = first + number as u64 * step;
         let length = length(number);
-        if goes_in_halves(length, way.mtu) {
+        if needs_two_datagrams(length, way.mtu) {
             seal_halves(way, kind, counter, length, |into| write(number, into), batches, send)?;
             continue;
         }
@@ -198,7 +203,7 @@ fn seal_pieces(
 /// so it is computed here.
 #[cold]
 fn seal_halves(
-    way: &Way<'_>,
+    way: &PeerRoute<'_>,
     kind: PlaintextKind,
     counter: u64,
     length: usize,
@@ -226,7 +231,7 @@ fn seal_halves(
 /// Encrypts one datagram into the batch for its destination. `write` writes the plaintext, which is `length` bytes long.
 #[inline]
 fn seal_slot(
-    way: &Way<'_>,
+    way: &PeerRoute<'_>,
     kind: PlaintextKind,
     counter: u64,
     length: usize,

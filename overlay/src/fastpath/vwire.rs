@@ -3,9 +3,9 @@
 //! An IP wire fits packets to the path like the mesh. An Ethernet wire also carries longer frames, in two halves, because
 //! the machines of a bridged LAN do not know its MTU.
 
-use super::fit::{Form, MALFORMED, Room, fit};
+use super::fit::{Form, MALFORMED, PacketLimits, fit};
 use super::inbound::{notice, open};
-use super::outbound::{Way, complete};
+use super::outbound::{PeerRoute, complete};
 use super::{Inbound, Opened, Outbound, SegmentBatch, SegmentBatches, sum};
 use crate::drops::DropReason;
 use crate::session::PlaintextKind;
@@ -43,7 +43,7 @@ pub fn outbound_vwire(
             port.map_or(no_vwire, |port| Outbound::Deliver(Port::Vwire(port)))
         }
         Some(VwireRoute::Peer(position)) => {
-            let Some(way) = tables.peer(*position).and_then(Way::to) else { return OFFLINE };
+            let Some(way) = tables.peer(*position).and_then(PeerRoute::to) else { return OFFLINE };
             Sealer { way, from, batches, send }.frame(offload, frame).err().unwrap_or(Outbound::Sealed)
         }
     }
@@ -51,7 +51,7 @@ pub fn outbound_vwire(
 
 /// Encrypts the frames of one end.
 struct Sealer<'a> {
-    way: Way<'a>,
+    way: PeerRoute<'a>,
     from: &'a VwireEnd,
     batches: &'a mut SegmentBatches,
     send: &'a mut dyn FnMut(&SegmentBatch),
@@ -166,9 +166,13 @@ impl Sealer<'_> {
 }
 
 /// The room for an IP packet behind a link header of this length.
-fn room(mtu: Mtu, link: usize) -> Room {
+fn room(mtu: Mtu, link: usize) -> PacketLimits {
     let length = if link == 0 { mtu.length } else { mtu.length.max(HALVED_MAX as u16) };
-    Room { length: length - link as u16, whole: mtu.whole() - link as u16, is_measured: mtu.is_measured }
+    PacketLimits {
+        length: length - link as u16,
+        whole: mtu.whole() - link as u16,
+        is_measured: mtu.is_measured,
+    }
 }
 
 /// Decrypts a wire's datagram in place. A peer reaches only the ends that were opened for it.

@@ -48,18 +48,18 @@ impl Copies {
     }
 
     fn set(&self, mac: &[u8; MAC_LENGTH], second: u32, count: u64) {
-        let free = || self.places(mac).iter().find(|entry| count_of(entry.load(Relaxed), second) == 0);
+        let free = || self.bucket(mac).iter().find(|entry| count_of(entry.load(Relaxed), second) == 0);
         // If no slot is free, any other is overwritten. The MAC is as good as random.
-        let any = || &self.places(mac)[usize::from(mac[MAC_LENGTH - 1]) % WAYS];
+        let any = || &self.bucket(mac)[usize::from(mac[MAC_LENGTH - 1]) % WAYS];
         let entry = tag(mac) | u64::from(second as u16) << SECOND_SHIFT | count;
         self.find(mac).or_else(free).unwrap_or_else(any).store(entry, Relaxed);
     }
 
     fn find(&self, mac: &[u8; MAC_LENGTH]) -> Option<&AtomicU64> {
-        self.places(mac).iter().find(|entry| entry.load(Relaxed) & TAG == tag(mac))
+        self.bucket(mac).iter().find(|entry| entry.load(Relaxed) & TAG == tag(mac))
     }
 
-    fn places(&self, mac: &[u8; MAC_LENGTH]) -> &[AtomicU64] {
+    fn bucket(&self, mac: &[u8; MAC_LENGTH]) -> &[AtomicU64] {
         let group = usize::from(u16::from_le_bytes([mac[8], mac[9]])) % (self.0.len() / WAYS);
         &self.0[group * WAYS..][..WAYS]
     }

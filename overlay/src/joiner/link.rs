@@ -5,7 +5,8 @@
 
 use super::{Joiner, Stage};
 use crate::limits::{
-    CHALLENGES_SOLVED_MAX, ENROLMENT_RESTART_AFTER, ENTRANCES_AT_ONCE, ENTRANCES_MAX, REFUSALS_DOUBTED_MAX,
+    CHALLENGES_SOLVED_MAX, ENROLMENT_RESTART_AFTER, ENTRY_NODES_AT_ONCE, ENTRY_NODES_MAX,
+    REFUSALS_DOUBTED_MAX,
 };
 use crate::open::Prefix;
 use crate::random::Random;
@@ -34,7 +35,7 @@ pub(super) struct Link {
     seed: Zeroizing<[u8; 32]>,
     renewal: Option<Renewal>,
     /// Unverified addresses, the next to contact first.
-    entrances: VecDeque<Remote>,
+    entry_nodes: VecDeque<Remote>,
     /// Prefixes of remotes that passed on an admin's reply and then fell silent.
     silent: Vec<Prefix>,
     /// Retries of the first message in this attempt.
@@ -42,13 +43,13 @@ pub(super) struct Link {
     solutions: VecDeque<(Remote, [u8; NONCE_LENGTH])>,
     /// Remotes whose challenges we have solved since the last retry.
     challengers: Vec<Remote>,
-    /// Admins that have refused us: through entrances in one prefix, or through any.
+    /// Admins that have refused us: through entry nodes in one prefix, or through any.
     refused_by: Vec<(NodeId, Option<Prefix>)>,
     /// The latest refusal, and when it becomes final.
     refusal: Option<(EnrolmentRefusal, Instant)>,
 }
 
-/// The admin to which an entrance relays a conversation: the one whose id begins with the upper 16 bits, or
+/// The admin to which an entry node relays a conversation: the one whose id begins with the upper 16 bits, or
 /// else the one whose index the lower 16 bits select.
 pub(crate) fn admin_for(conversation: u32, admins: &[NodeId]) -> Option<NodeId> {
     let named = admins.iter().find(|admin| number_of(admin) == conversation >> u16::BITS);
@@ -69,12 +70,12 @@ impl Joiner {
     }
 
     /// Adds addresses at which an admin or a relaying member may be.
-    pub(crate) fn handle_entrances(&mut self, remotes: impl Iterator<Item = Remote>) {
+    pub(crate) fn handle_entry_nodes(&mut self, remotes: impl Iterator<Item = Remote>) {
         let Some(link) = &mut self.link else { return };
         for remote in remotes {
-            if !link.entrances.contains(&remote) {
-                link.entrances.truncate(ENTRANCES_MAX - 1);
-                link.entrances.push_front(remote);
+            if !link.entry_nodes.contains(&remote) {
+                link.entry_nodes.truncate(ENTRY_NODES_MAX - 1);
+                link.entry_nodes.push_front(remote);
             }
         }
     }
@@ -89,13 +90,13 @@ impl Joiner {
             return;
         }
         link.challengers.push(remote);
-        link.solutions.truncate(ENTRANCES_MAX - 1);
+        link.solutions.truncate(ENTRY_NODES_MAX - 1);
         link.solutions.push_front((remote, solve(challenge)));
         self.transmit_to(remote);
     }
 
     pub(super) fn try_other_admins(&mut self, refusal: EnrolmentRefusal, now: Instant) {
-        // A false entrance can relay our messages as its own, from a prefix whose places it has used up.
+        // A false entry node can relay our messages as its own, from a prefix whose places it has used up.
         let is_unnamed = |it: &Remote| it.candidate().is_some_and(|it| !self.invite.addresses.contains(&it));
         let suspect = self.answered_by().filter(|it| refusal == EnrolmentRefusal::Crowded && is_unnamed(it));
         if let Some(link) = &mut self.link {
@@ -130,24 +131,24 @@ impl Link {
         wanted.map_or(random, number_of) << u16::BITS | u32::from((last as u16).wrapping_add(1))
     }
 
-    /// Whether all entrances have had their turn twice without a useful reply. The chosen admin may have just failed.
+    /// Whether all entry nodes have had their turn twice without a useful reply. The chosen admin may have just failed.
     pub(super) fn is_stuck(&self, stage: &Stage) -> bool {
         matches!(stage, Stage::AwaitSecond { .. }) && self.rounds > 2 * self.rounds_for_all()
     }
 
     fn rounds_for_all(&self) -> usize {
-        self.entrances.len() / ENTRANCES_AT_ONCE + 1
+        self.entry_nodes.len() / ENTRY_NODES_AT_ONCE + 1
     }
 
-    /// Begins a retry, and returns the entrances to contact in it.
+    /// Begins a retry, and returns the entry nodes to contact in it.
     pub(super) fn next_round(&mut self, stage: &Stage) -> Vec<Remote> {
         self.challengers.clear();
         if !matches!(stage, Stage::AwaitSecond { .. }) {
             return vec![];
         }
         self.rounds += 1;
-        let chosen: Vec<Remote> = self.entrances.iter().take(ENTRANCES_AT_ONCE).copied().collect();
-        self.entrances.rotate_left(chosen.len());
+        let chosen: Vec<Remote> = self.entry_nodes.iter().take(ENTRY_NODES_AT_ONCE).copied().collect();
+        self.entry_nodes.rotate_left(chosen.len());
         chosen
     }
 
@@ -172,9 +173,10 @@ impl Link {
         let chain = Chain::verify(payload, network).ok()?;
         let node = chain.claims().node;
         let is_admin = chain.claims().roles.admin && key == Some(chain.claims().noise_key);
-        let suits = |it: &Renewal| it.admin.is_none_or(|admin| admin == node) && !it.revoked.contains(&node);
+        let is_eligible =
+            |it: &Renewal| it.admin.is_none_or(|admin| admin == node) && !it.revoked.contains(&node);
         let has_refused = [None, Some(prefix)].iter().any(|way| self.refused_by.contains(&(node, *way)));
-        (is_admin && self.renewal.as_ref().is_none_or(suits) && !has_refused).then_some(node)
+        (is_admin && self.renewal.as_ref().is_none_or(is_eligible) && !has_refused).then_some(node)
     }
 
     pub(super) fn application(&self, request: Request) -> Application {

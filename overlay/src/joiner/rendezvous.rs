@@ -55,10 +55,10 @@ pub(super) struct Rendezvous {
     /// Keys of the replies to our latest records, the most recent last.
     answers: VecDeque<SealKey>,
     /// When to look for a reply again.
-    next_look: Instant,
+    next_poll: Instant,
     /// The issuer's reply: when it was created, and the issuer's addresses.
     answer: Option<(u64, Vec<Candidate>)>,
-    /// With a public link: when to announce us and look for entrances again.
+    /// With a public link: when to announce us and look for entry nodes again.
     next_meeting: Option<Instant>,
 }
 
@@ -86,7 +86,7 @@ impl Rendezvous {
             record: None,
             has_published: false,
             answers: VecDeque::new(),
-            next_look: now,
+            next_poll: now,
             answer: None,
             next_meeting: (invite.id == open::LINK_ID).then_some(now),
         }
@@ -116,7 +116,7 @@ impl Rendezvous {
                 }
             }
             DhtEvent::Got { seed } if seed == *self.to_joiner.seed() => {
-                self.next_look = now + JOINER_POLL_INTERVAL;
+                self.next_poll = now + JOINER_POLL_INTERVAL;
             }
             DhtEvent::Value { seed, bytes } if seed == *self.to_joiner.seed() => {
                 return self.take_answer(&bytes, invite);
@@ -181,7 +181,7 @@ impl Rendezvous {
         let unix_s = self.params.unix_s + now.saturating_duration_since(self.began).as_secs();
         let info_hash = open::joiners(&invite.network, day(unix_s));
         let port = self.candidates().first().map(|own| own.socket_address().port());
-        let lookup = |day| DhtRequest::Lookup { info_hash: open::entrances(&invite.network, day) };
+        let lookup = |day| DhtRequest::Lookup { info_hash: open::entry_nodes(&invite.network, day) };
         let announcement = port.map(|port| DhtRequest::Announce { info_hash, port });
         days(unix_s).into_iter().map(lookup).chain(announcement).collect()
     }
@@ -207,7 +207,7 @@ impl Rendezvous {
         if self.rendezvous_due().is_none_or(|at| now < at) {
             self.look_due().filter(|at| now >= *at)?;
             // Wait until the end of this lookup is reported, or until it times out.
-            self.next_look = now + DHT_LOOKUP_TIME;
+            self.next_poll = now + DHT_LOOKUP_TIME;
             return Some(DhtRequest::Get { seed: *self.to_joiner.seed() });
         }
         let candidates = self.candidates();
@@ -248,7 +248,7 @@ impl Rendezvous {
     }
 
     fn look_due(&self) -> Option<Instant> {
-        (self.state.is_entered && self.has_published && self.next_meeting.is_none()).then_some(self.next_look)
+        (self.state.is_entered && self.has_published && self.next_meeting.is_none()).then_some(self.next_poll)
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {

@@ -64,7 +64,7 @@ pub const RENDEZVOUS_POINTS_MAX: usize = 4;
 pub const NEW_INVITE_TIME: Duration = Duration::from_secs(600);
 /// The interval during that time and while a joiner is present: as long as a lookup takes.
 pub const NEW_INVITE_POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// The interval afterwards. It fits into [`RENDEZVOUS_PATIENCE`], which is how long a joiner waits.
+/// The interval afterwards. It fits into [`RENDEZVOUS_TIMEOUT`], which is how long a joiner waits.
 pub const OLD_INVITE_POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum time between two rendezvous records: DHT nodes limit how much an address stores.
 pub const RENDEZVOUS_PUT_PAUSE: Duration = Duration::from_secs(5);
@@ -89,4 +89,4 @@ pub const JOINER_REPUBLISH_INTERVAL: Duration = Duration::from_secs(20);
 /// A joiner accepts replies to this many of its latest rendezvous records.
 pub const RENDEZVOUS_RECORDS_MAX: usize = 3;
 /// A joiner that has published a rendezvous record gives up after this long.
-pub const RENDEZVOUS_PATIENCE: Duration = Duration::from_secs(120);
+pub const RENDEZVOUS_TIMEOUT: Duration = Duration::from_secs(120);

@@ -49,7 +49,7 @@ pub const PLACES_UNWRITTEN_MAX: u32 = 1024;
 pub const PLACES_DELAY: Duration = Duration::from_secs(60);
 
 /// Listed members with which an unlisted one keeps sessions: one may leave at any time.
-pub const UPLINKS_KEPT: usize = 2;
+pub const UPLINKS_TARGET: usize = 2;
 /// Stored contacts that a node dials while it is alone: all that an enrolment provides, and a few more.
 pub const CONTACTS_DIALLED_MAX: usize = 8;
 /// Unlisted peers of one node. The rest of [`super::PEERS_MAX`] is reserved for listed members.
@@ -77,7 +77,7 @@ pub const LINK_PER_WIDE_PREFIX: u32 = 32;
 pub const LINK_PER_PROOF: u32 = 2;
 /// Replies to a renewal share [`LINK_WITH_WORK`] in this many groups of sources, so that one sender exhausts only one.
 pub const LINK_REPLY_GROUPS: u32 = 8;
-/// Refusals that a joiner blames on an entrance. An honest refusal still becomes final within seconds.
+/// Refusals that a joiner blames on an entry node. An honest refusal still becomes final within seconds.
 pub const REFUSALS_DOUBTED_MAX: usize = 4;
 /// Challenges change after this many seconds, and the previous one still counts, so work cannot be saved up.
 pub const CHALLENGE_LIFE_S: u32 = 4;
@@ -86,10 +86,10 @@ pub const CHALLENGES_SOLVED_MAX: usize = 3;
 /// Joiners with the public link that a member relays for at once: two seconds of [`LINK_WITH_WORK`].
 pub const LINK_JOINERS_MAX: usize = 512;
 /// Addresses from the DHT that a joiner remembers: the result of one lookup.
-pub const ENTRANCES_MAX: usize = 64;
+pub const ENTRY_NODES_MAX: usize = 64;
 /// Of those, it contacts this many per retry, in turn. Anyone can announce an address.
-pub const ENTRANCES_AT_ONCE: usize = 8;
-/// Interval at which entrances announce themselves: DHT nodes forget announcements after 15 to 30 minutes.
-pub const ENTRANCE_INTERVAL: Duration = Duration::from_secs(600);
+pub const ENTRY_NODES_AT_ONCE: usize = 8;
+/// Interval at which entry nodes announce themselves: DHT nodes forget announcements after 15 to 30 minutes.
+pub const ENTRY_NODE_ANNOUNCE_INTERVAL: Duration = Duration::from_secs(600);
 /// Interval at which joiners and admins behind NATs look for each other: shorter than any NAT's timeout.
 pub const MEETING_INTERVAL: Duration = Duration::from_secs(10);

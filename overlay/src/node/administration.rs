@@ -71,7 +71,7 @@ impl Node {
     }
 
     /// Renames a node, or this one if `selector` is `None`. If this requires another admin, the new name takes effect
-    /// within [`crate::limits::RENAME_PATIENCE`] or not at all: see [`Node::name`].
+    /// within [`crate::limits::RENAME_TIMEOUT`] or not at all: see [`Node::name`].
     ///
     /// # Errors
     /// [`CommandError`]; nothing has changed then.

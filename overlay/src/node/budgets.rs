@@ -12,7 +12,7 @@ use std::time::Duration;
 use wire::NodeId;
 
 /// One node's part of the rate.
-struct Share {
+struct NodeBudget {
     budget: Arc<Budget>,
     /// Bytes given at the last refill.
     given: i64,
@@ -20,7 +20,7 @@ struct Share {
     quiet_intervals: u32,
 }
 
-impl Share {
+impl NodeBudget {
     fn is_quiet(&self) -> bool {
         self.quiet_intervals >= BUDGET_IDLE_INTERVALS
     }
@@ -30,7 +30,7 @@ impl Share {
 pub(super) struct Budgets {
     /// Bytes per second; `None` means unlimited.
     rate_max: Option<u64>,
-    shares: BTreeMap<NodeId, Share>,
+    shares: BTreeMap<NodeId, NodeBudget>,
 }
 
 impl Budgets {
@@ -56,7 +56,7 @@ impl Budgets {
         let share = self.shares.entry(node).or_insert_with(|| {
             let budget = Arc::<Budget>::default();
             budget.refill(total);
-            Share { budget, given: total, quiet_intervals: 0 }
+            NodeBudget { budget, given: total, quiet_intervals: 0 }
         });
         share.given = total;
         share.budget.clone()
@@ -68,7 +68,7 @@ impl Budgets {
         let given = self.total() / (self.shares.len() as i64 + 1);
         self.shares.entry(node).or_insert_with(|| {
             budget.top_up(given);
-            Share { budget: budget.clone(), given, quiet_intervals: 0 }
+            NodeBudget { budget: budget.clone(), given, quiet_intervals: 0 }
         });
     }
 
@@ -87,7 +87,7 @@ impl Budgets {
 
     /// Whether no node has used its budget for [`BUDGET_IDLE_INTERVALS`].
     pub(super) fn is_quiet(&self) -> bool {
-        self.shares.values().all(Share::is_quiet)
+        self.shares.values().all(NodeBudget::is_quiet)
     }
 
     /// Marks all budgets as used, because a node has started to send again.
@@ -98,7 +98,7 @@ impl Budgets {
     /// Gives each node its bytes for the next interval, with [`Budget::refill`] or [`Budget::top_up`]. Nodes that need
     /// little get what they need; the others share the rest equally.
     pub(super) fn refill(&mut self, give: impl Fn(&Budget, i64)) {
-        let want = |(node, share): (&NodeId, &mut Share)| {
+        let want = |(node, share): (&NodeId, &mut NodeBudget)| {
             let left = share.budget.left();
             // A node that has used up its bytes may need any amount.
             let want = if left <= 0 { i64::MAX } else { share.given.saturating_sub(left) };

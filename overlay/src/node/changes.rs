@@ -39,7 +39,7 @@ impl Node {
                         self.refresh_peers(now);
                     }
                 }
-                self.expel_revoked(now);
+                self.evict_revoked(now);
                 self.membership.handle_exclusion(node, now);
             }
             Content::Epoch { by, .. } => {
@@ -140,7 +140,7 @@ impl Node {
         let Some(chain) = self.members().chain(&node) else { return };
         let noise_key = chain.claims().noise_key;
         if self.members().is_revoked(chain) {
-            self.expel(node, now);
+            self.evict(node, now);
             return;
         }
         self.with_peering(
@@ -167,15 +167,15 @@ impl Node {
         self.with_membership(|membership, context| membership.handle_epoch_records(context, now), now);
     }
 
-    fn expel_revoked(&mut self, now: Instant) {
+    fn evict_revoked(&mut self, now: Instant) {
         let revoked: Vec<NodeId> = self.members().revoked().map(|claims| claims.node).collect();
         for node in revoked {
-            self.expel(node, now);
+            self.evict(node, now);
         }
     }
 
     /// Drops all state of a node that is no longer a member.
-    fn expel(&mut self, node: NodeId, now: Instant) {
+    fn evict(&mut self, node: NodeId, now: Instant) {
         if node == self.identity.node() {
             return;
         }

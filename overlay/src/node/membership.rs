@@ -45,7 +45,7 @@ use crate::random::Random;
 use crate::state::{IssuedInvite, Network, StateFile};
 use enrolment_relay::EnrolmentRelay;
 use epoch::Epochs;
-use issuer::Issuing;
+use issuer::IssuerState;
 use nat::{Remote, Topology};
 use registry::Registry;
 use renaming::WantedName;
@@ -146,10 +146,10 @@ pub(super) struct Membership {
     announced: Option<Instant>,
     /// Invites that this node has issued.
     invites: Vec<IssuedInvite>,
-    issuing: Issuing,
+    issuer_state: IssuerState,
     relay: EnrolmentRelay,
     epochs: Epochs,
-    admitting: admission::Admitting,
+    admissions: admission::Admissions,
     /// The latest first.
     link_joiners: VecDeque<link_relay::Relayed>,
     lease: lease::Lease,
@@ -169,10 +169,10 @@ impl Membership {
             duplicate: None,
             announced: None,
             invites,
-            issuing: Issuing::default(),
+            issuer_state: IssuerState::default(),
             relay: EnrolmentRelay::default(),
             epochs: Epochs::default(),
-            admitting: admission::Admitting::default(),
+            admissions: admission::Admissions::default(),
             link_joiners: VecDeque::new(),
             lease: lease::Lease::default(),
             wanted_name: None,
@@ -207,7 +207,7 @@ impl Membership {
     /// The MAC keys of all invites whose joiners may send us enrolments: our own invites, and those that we relay for.
     pub(super) fn invite_keys(&self) -> impl Iterator<Item = (InviteId, [u8; 32])> + '_ {
         let own = self.invites.iter().map(|issued| (issued.id, wire::invite::mac_key(&issued.secret)));
-        let uses_link = self.is_entrance() || self.is_renewing();
+        let uses_link = self.is_entry_node() || self.is_renewing();
         let link_key = || wire::invite::mac_key(&wire::open::link_secret(&self.members.id()));
         let link = uses_link.then(|| (wire::open::LINK_ID, link_key()));
         own.chain(self.relayed_invites()).chain(link)
@@ -224,7 +224,7 @@ impl Membership {
     pub(super) fn handle_timeout(&mut self, context: &mut Context<'_>, now: Instant) {
         self.run_epochs(context, now);
         self.run_renaming(context, now);
-        self.issuing.forget(now);
+        self.issuer_state.forget(now);
         self.notify_relaying_members(context, now);
         self.forget_relayed_invites(now);
         self.run_renewal(context, now);
@@ -236,7 +236,7 @@ impl Membership {
         let deadlines = [
             (self.epochs.deadline(), WaitReason::Epoch),
             (self.wanted_name.as_ref().map(|wanted| wanted.next), WaitReason::Rename),
-            (self.issuing.deadline(), WaitReason::Enrolment),
+            (self.issuer_state.deadline(), WaitReason::Enrolment),
             (self.relay.deadline(), WaitReason::Enrolment),
             (self.lease.attempt.as_ref().map(|(_, next)| *next), WaitReason::Enrolment),
             (Some(self.next_renewal), WaitReason::CredentialRenewal),
@@ -261,7 +261,7 @@ impl Membership {
         if file == StateFile::Network {
             self.epochs.handle_ticket(ticket);
         } else {
-            self.issuing.handle_ticket(ticket);
+            self.issuer_state.handle_ticket(ticket);
         }
     }
 

@@ -3,7 +3,7 @@
 
 use super::directory::Directory;
 use super::membership::Membership;
-use super::naming::{Context, Facts, Naming, NamingOutput};
+use super::naming::{Context, Naming, NamingInputs, NamingOutput};
 use super::peering::Peering;
 use super::{Node, Output};
 use crate::peers::Peers;
@@ -52,7 +52,7 @@ impl Node {
     pub(super) fn run_naming(&mut self, now: Instant) {
         let mut is_due = self.naming.deadline().is_some_and(|(at, _)| now >= at);
         while is_due {
-            let facts = Facts {
+            let facts = NamingInputs {
                 unix_s: self.unix_s(now),
                 known: self.directory.known_part(),
                 was_asked: &|name| self.directory.was_asked(name, now),

@@ -93,7 +93,7 @@ impl<'a> Context<'a> {
 
 /// Further inputs that naming needs for the work that is due.
 #[derive(Clone, Copy)]
-pub(super) struct Facts<'a> {
+pub(super) struct NamingInputs<'a> {
     /// The wall clock, in seconds since 1970.
     pub(super) unix_s: u64,
     /// The shard in which a missing record means that it does not exist.
@@ -104,7 +104,7 @@ pub(super) struct Facts<'a> {
     pub(super) has_agreement: &'a dyn Fn() -> bool,
 }
 
-impl Facts<'_> {
+impl NamingInputs<'_> {
     /// Whether all records of a name are here.
     fn knows(&self, name: &Name) -> bool {
         self.known.covers(ShardKey::of_name(name.as_str()))

@@ -7,7 +7,7 @@
 //! Addresses are handed out in a circle. An address whose lease was lost in a crash is therefore the last to be used
 //! again, and its member gets it back with the next renewal.
 
-use super::{Prefix, Share};
+use super::{AdminAllocation, Prefix};
 use crate::limits::{
     ADDRESS_REST_S, LEASE_GROWTH, LEASE_S_MAX, LEASE_S_MIN, PLACES_PER_UPLINK, PLACES_UNWRITTEN_MAX,
     PREFIX_PART, PREFIX_PLACES_MAX, PREFIX_PLACES_MIN, PREFIX_PUBLISHERS_MAX, PREFIX_UPLINKS_MAX,
@@ -46,7 +46,7 @@ pub struct Grant {
 
 /// The place of one member.
 #[derive(Debug, Clone, Copy, Encode, Decode)]
-struct Place {
+struct MemberPlace {
     #[n(0)]
     node: NodeId,
     #[n(1)]
@@ -91,15 +91,15 @@ pub struct StoredPlaces {
     #[n(0)]
     cursor: u32,
     #[n(1)]
-    places: Vec<Place>,
+    places: Vec<MemberPlace>,
 }
 
 /// All places of an admin: at most one for each address of its pool.
 #[derive(Debug, Default)]
 pub struct Places {
-    by_node: BTreeMap<NodeId, Place>,
+    by_node: BTreeMap<NodeId, MemberPlace>,
     by_address: BTreeMap<u32, NodeId>,
-    agenda: BTreeSet<(u64, NodeId)>,
+    deadlines: BTreeSet<(u64, NodeId)>,
     counts: BTreeMap<Group, u32>,
     /// The last bits select the next address to try.
     cursor: u32,
@@ -131,7 +131,7 @@ impl Places {
     pub fn admit(
         &mut self,
         applicant: Applicant,
-        share: Share,
+        share: AdminAllocation,
         unix_s: u64,
     ) -> Result<Grant, EnrolmentRefusal> {
         self.expire(unix_s);
@@ -158,10 +158,10 @@ impl Places {
     fn new_place(
         &mut self,
         applicant: Applicant,
-        ended: Option<Place>,
-        share: Share,
+        ended: Option<MemberPlace>,
+        share: AdminAllocation,
         unix_s: u64,
-    ) -> Result<Place, EnrolmentRefusal> {
+    ) -> Result<MemberPlace, EnrolmentRefusal> {
         let Applicant { node, prefix, former, .. } = applicant;
         if !share.is_open && former.is_none() && ended.is_none() {
             return Err(EnrolmentRefusal::Closed);
@@ -179,7 +179,7 @@ impl Places {
         let kept = ended.map(|place| place.address).or(former.map(u32::from));
         let address = kept.or_else(|| self.free_address(share.pool)).ok_or(EnrolmentRefusal::Full)?;
         let expires_s = ended.map_or(0, |place| place.expires_s);
-        Ok(Place {
+        Ok(MemberPlace {
             node,
             address,
             prefix,
@@ -202,7 +202,7 @@ impl Places {
         Some(address)
     }
 
-    fn may_list(&self, listing: Listing, prefix: Prefix, share: Share) -> bool {
+    fn may_list(&self, listing: Listing, prefix: Prefix, share: AdminAllocation) -> bool {
         let (most, most_of_prefix) = match listing {
             Listing::Publisher => (share.listings, PREFIX_PUBLISHERS_MAX),
             Listing::Uplink => (share.listings.min(self.taken() / PLACES_PER_UPLINK), PREFIX_UPLINKS_MAX),
@@ -214,15 +214,15 @@ impl Places {
     /// Frees the place of a revoked member.
     pub(crate) fn handle_revocation(&mut self, node: &NodeId) {
         if let Some(place) = self.by_node.get(node).filter(|place| place.state == PlaceState::Leased) {
-            self.put(Place { state: PlaceState::Revoked, ..*place });
+            self.put(MemberPlace { state: PlaceState::Revoked, ..*place });
         }
     }
 
     /// Ends leases and frees addresses that are due at this time, in seconds since 1970.
     pub fn expire(&mut self, unix_s: u64) {
-        while let Some((_, node)) = self.agenda.first().copied().filter(|(due_s, _)| *due_s < unix_s) {
+        while let Some((_, node)) = self.deadlines.first().copied().filter(|(due_s, _)| *due_s < unix_s) {
             if let Some(place) = self.remove(&node).filter(|place| place.state != PlaceState::Ended) {
-                self.put(Place { state: PlaceState::Ended, ..place });
+                self.put(MemberPlace { state: PlaceState::Ended, ..place });
             }
         }
     }
@@ -247,18 +247,18 @@ impl Places {
         self.counts.get(&group).copied().unwrap_or(0)
     }
 
-    fn put(&mut self, place: Place) {
+    fn put(&mut self, place: MemberPlace) {
         self.remove(&place.node);
         place.groups().into_iter().for_each(|group| *self.counts.entry(group).or_default() += 1);
-        self.agenda.insert((place.due_s(), place.node));
+        self.deadlines.insert((place.due_s(), place.node));
         self.by_address.insert(place.address, place.node);
         self.by_node.insert(place.node, place);
     }
 
-    fn remove(&mut self, node: &NodeId) -> Option<Place> {
+    fn remove(&mut self, node: &NodeId) -> Option<MemberPlace> {
         let place = self.by_node.remove(node)?;
         self.by_address.remove(&place.address);
-        self.agenda.remove(&(place.due_s(), place.node));
+        self.deadlines.remove(&(place.due_s(), place.node));
         for group in place.groups() {
             if let Some(count) = self.counts.remove(&group).filter(|count| *count > 1) {
                 self.counts.insert(group, count - 1);
@@ -268,7 +268,7 @@ impl Places {
     }
 }
 
-impl Place {
+impl MemberPlace {
     fn due_s(&self) -> u64 {
         self.expires_s.saturating_add(if self.state == PlaceState::Ended { ADDRESS_REST_S } else { 0 })
     }

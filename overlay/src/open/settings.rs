@@ -32,7 +32,7 @@ pub struct Settings {
 
 /// The part of an open network that one admin hands out. Admins therefore need no agreement about single members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Share {
+pub struct AdminAllocation {
     /// Whether new machines may join.
     pub is_open: bool,
     /// Its addresses.
@@ -62,14 +62,19 @@ impl Settings {
 
     /// An admin's share of a network with this range; `None` if it has no pool. Admins that are gone get no places.
     #[must_use]
-    pub fn share(&self, admin: &NodeId, range: Ipv4Net, is_gone: impl Fn(&NodeId) -> bool) -> Option<Share> {
+    pub fn share(
+        &self,
+        admin: &NodeId,
+        range: Ipv4Net,
+        is_gone: impl Fn(&NodeId) -> bool,
+    ) -> Option<AdminAllocation> {
         let pool = pools(range).nth(self.pools.iter().position(|owner| owner == admin)?)?;
         let admins = || self.pools.iter().filter(|owner| !is_gone(owner));
         let rank = admins().position(|owner| owner == admin)? as u32;
         let count = admins().count() as u32;
         let places = self.limit / count + u32::from(rank < self.limit % count);
         let places = places.min(pool.hostmask().to_bits() + 1);
-        Some(Share { is_open: self.is_open, pool, places, listings: LISTED_MAX / count })
+        Some(AdminAllocation { is_open: self.is_open, pool, places, listings: LISTED_MAX / count })
     }
 }
 

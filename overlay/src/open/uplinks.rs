@@ -3,7 +3,7 @@
 //! Each member ranks them by a hash with its own secret (rendezvous hashing). The load is then even, a new uplink takes
 //! over only its share, and an attacker cannot choose its victims.
 
-use crate::limits::UPLINKS_KEPT;
+use crate::limits::UPLINKS_TARGET;
 use std::collections::BTreeMap;
 use wire::{NodeId, SplitMix64};
 
@@ -26,13 +26,13 @@ impl Uplinks {
     /// The best of these listed members, each given with whether it can be dialled.
     #[must_use]
     pub fn choose(&self, listed: impl Iterator<Item = (NodeId, bool)>) -> Vec<NodeId> {
-        let mut best = Vec::with_capacity(UPLINKS_KEPT + 1);
+        let mut best = Vec::with_capacity(UPLINKS_TARGET + 1);
         for (node, can_be_dialled) in listed {
             let hash = SplitMix64::new(self.secret ^ nat::prefix_of(&node)).draw();
             let rank = (self.failed.get(&node).copied(), !can_be_dialled, hash, node);
-            if best.get(UPLINKS_KEPT - 1).is_none_or(|last| rank < *last) {
+            if best.get(UPLINKS_TARGET - 1).is_none_or(|last| rank < *last) {
                 best.insert(best.partition_point(|other| *other < rank), rank);
-                best.truncate(UPLINKS_KEPT);
+                best.truncate(UPLINKS_TARGET);
             }
         }
         best.into_iter().map(|(.., node)| node).collect()

@@ -133,14 +133,14 @@ mod tests {
         notifier.tick("up");
         notifier.tick("up\nREADY=0");
         notifier.stopping();
-        let said = [
+        let expected = [
             "READY=1\nSTATUS=up",
             "WATCHDOG=1",
             "WATCHDOG=1",
             "STATUS=up READY=0",
             "STOPPING=1\nSTATUS=shutting down",
         ];
-        assert_eq!(heard(&manager), said);
+        assert_eq!(heard(&manager), expected);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use rustix::io::Errno;
 
 use super::poll::Epoll;
-use family_socket::{FamilySocket, SOCKET_BUFFER_SIZE, Use, is_too_long, send_in_batches, set_buffers};
+use family_socket::{FamilySocket, PortUse, SOCKET_BUFFER_SIZE, is_too_long, send_in_batches, set_buffers};
 use fragmenting::Fragmenting;
 use pair::Pair;
 use spares::Spares;
@@ -83,7 +83,7 @@ impl Udp {
         let main = Pair::bind_free(port, SOCKET_BUFFER_SIZE)?;
         let next = main.v4.local.port().checked_add(1);
         let test = next
-            .and_then(|next| Pair::bind(next, Use::Alone, TEST_BUFFER_SIZE).ok())
+            .and_then(|next| Pair::bind(next, PortUse::Alone, TEST_BUFFER_SIZE).ok())
             .map_or_else(|| Pair::bind_free(0, TEST_BUFFER_SIZE), Ok)?;
         let epoll = Epoll::new()?;
         for (id, pair) in [(SocketId::MAIN, &main), (TEST, &test)] {
@@ -258,7 +258,7 @@ impl Udp {
         // The first lane was bound without SO_REUSEPORT, which proves that no other program had the port. The kernel
         // still rejects programs that do not set this option, and those of other users.
         self.main.share()?;
-        let pair = Pair::bind(self.port(), Use::Shared, SOCKET_BUFFER_SIZE)?;
+        let pair = Pair::bind(self.port(), PortUse::Shared, SOCKET_BUFFER_SIZE)?;
         let epoll = Epoll::new()?;
         pair.add_to(&epoll, SocketId::MAIN)?;
         Ok(Lane { pair, epoll })

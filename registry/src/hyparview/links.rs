@@ -4,7 +4,8 @@ use super::passive::Entry;
 use super::timers::Retry;
 use super::{HyParView, HyParViewOutput};
 use crate::limits::{
-    ACTIVE_ENOUGH, ACTIVE_MAX, ACTIVE_PLENTY, ANSWER_TIMEOUT, ATTEMPTS_MAX, CONFIRM_INTERVAL, CONNECT_TIMEOUT,
+    ACTIVE_ENOUGH, ACTIVE_MAX, ACTIVE_SUFFICIENT, ANSWER_TIMEOUT, ATTEMPTS_MAX, CONFIRM_INTERVAL,
+    CONNECT_TIMEOUT,
 };
 use std::cmp::Reverse;
 use std::time::Instant;
@@ -156,7 +157,7 @@ impl HyParView {
     pub(super) fn unlink(&mut self, node: &NodeId, now: Instant) -> Option<Link> {
         let link = self.active.remove(node)?;
         self.outputs.push_back(HyParViewOutput::Left(*node));
-        if self.active.len() < ACTIVE_PLENTY {
+        if self.active.len() < ACTIVE_SUFFICIENT {
             self.search.reset(now);
         } else {
             self.search.postpone(&mut self.random, now);

@@ -23,12 +23,12 @@ pub(super) struct Shuffles {
     /// The members in our last sample; `None` once it has been answered.
     given: Option<Vec<NodeId>>,
     /// The latest samples of other nodes that we have forwarded.
-    trails: VecDeque<Trail>,
+    trails: VecDeque<ReturnPath>,
 }
 
 /// A forwarded sample, whose answer returns along the same path.
 #[derive(Debug)]
-struct Trail {
+struct ReturnPath {
     origin: NodeId,
     from: NodeId,
     to: NodeId,
@@ -101,7 +101,7 @@ impl HyParView {
         let ttl = ttl.min(WALK_TTL);
         match self.step(&[from, origin]) {
             Some(to) if ttl > 0 => {
-                self.shuffles.trails.push_back(Trail { origin, from, to });
+                self.shuffles.trails.push_back(ReturnPath { origin, from, to });
                 if self.shuffles.trails.len() > TRAILS_MAX {
                     self.shuffles.trails.pop_front();
                 }

@@ -157,14 +157,14 @@ impl Search {
 /// The schedule of attempts outside the current neighbours, which merge separate groups. The candidate is a member that
 /// the caller supplies, or else one from the passive view.
 #[derive(Debug)]
-pub(super) struct Mixing {
+pub(super) struct ShuffleTimer {
     next: Instant,
     interval: Duration,
     /// Whether we are waiting for the caller to supply a member.
     awaits_candidate: bool,
 }
 
-impl Mixing {
+impl ShuffleTimer {
     pub(super) fn new(random: &mut SplitMix64, now: Instant) -> Self {
         let interval = MIX_INTERVAL_MIN;
         Self { next: now + random.jitter(interval), interval, awaits_candidate: false }

@@ -205,9 +205,9 @@ impl Registry {
     fn give_up(&mut self, range: Range) -> Vec<Key> {
         let entries = self.entries.range(range.first()..=range.last());
         let keys = entries.map(|(hash, entry): (&u64, &Entry)| (*hash, entry.key()));
-        let unkept: Vec<_> = keys.filter(|(_, key)| !self.shard_state.keeps(key)).collect();
-        unkept.iter().for_each(|(hash, _)| self.remove(*hash));
-        unkept.into_iter().map(|(_, key)| key).collect()
+        let evicted: Vec<_> = keys.filter(|(_, key)| !self.shard_state.keeps(key)).collect();
+        evicted.iter().for_each(|(hash, _)| self.remove(*hash));
+        evicted.into_iter().map(|(_, key)| key).collect()
     }
 
     /// Whether the record with this key hash is replicated globally or belongs to our shard.

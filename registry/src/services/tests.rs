@@ -67,8 +67,8 @@ impl Stage {
         self.services.handle_record(&record, &content)
     }
 
-    fn title(&mut self) -> Option<OwnershipBasis> {
-        self.zone().services.get(&name("web")).map(|service| service.title)
+    fn basis(&mut self) -> Option<OwnershipBasis> {
+        self.zone().services.get(&name("web")).map(|service| service.basis)
     }
 
     fn make_admin(&mut self, n: u8) {
@@ -145,11 +145,11 @@ fn an_attested_name_is_not_taken_over_by_an_older_member() {
     let mut stage = Stage::new();
     stage.make_admin(4);
     stage.claim(3, Sharing::Owner);
-    assert_eq!(stage.title(), Some(OwnershipBasis::Claimed));
+    assert_eq!(stage.basis(), Some(OwnershipBasis::Claimed));
     assert!(stage.attest(4, 3) && !stage.attest(4, 3), "a repeated attestation must change nothing");
     stage.claim(1, Sharing::Owner);
     assert_eq!(
-        (stage.web().map(|(owner, _)| owner), stage.title()),
+        (stage.web().map(|(owner, _)| owner), stage.basis()),
         (Some(3), Some(OwnershipBasis::Attested))
     );
     assert!(stage.attest(2, 1), "a non-admin's attestation must be stored");
@@ -160,7 +160,7 @@ fn an_attested_name_is_not_taken_over_by_an_older_member() {
     assert_eq!(stage.web().map(|(owner, _)| owner), Some(3));
     assert!(stage.services.handle_end(&key_of_claim(node(3), &name("web"))));
     assert_eq!(
-        (stage.web().map(|(owner, _)| owner), stage.title()),
+        (stage.web().map(|(owner, _)| owner), stage.basis()),
         (Some(1), Some(OwnershipBasis::Claimed)),
         "the name must no longer be attested"
     );

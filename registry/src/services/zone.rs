@@ -1,6 +1,6 @@
 //! Builds the zone from members, claims and instances.
 
-use super::{Chosen, Ownership, Services};
+use super::{Ownership, SelectedInstances, Services};
 use crate::claim::OwnershipBasis;
 use crate::guests::Guests;
 use crate::limits::ANSWER_TTL_S_MAX;
@@ -59,7 +59,7 @@ impl Services {
             guests.retain(|guest| !self.excludes(name, &guest.host, credentials));
         }
         zone.guests.retain(|_, guests| !guests.is_empty());
-        let mut chosen = Chosen::new();
+        let mut chosen = SelectedInstances::new();
         for name in self.claimed_names().filter(|name| !zone.nodes.contains_key(*name)) {
             let Some(ownership) = self.ownership(name, credentials) else { continue };
             if ownership.is_guest {
@@ -85,7 +85,7 @@ impl Services {
         if let Some(name) = name
             && let Some(ownership) = self.ownership(name, credentials).filter(|ownership| !ownership.is_guest)
         {
-            let mut chosen = Chosen::new();
+            let mut chosen = SelectedInstances::new();
             zone.services.insert(name.clone(), self.service(name, ownership, inputs, &mut chosen));
             self.chosen.extend(chosen);
         }
@@ -97,14 +97,14 @@ impl Services {
         name: &Name,
         ownership: Ownership<'_>,
         inputs: ZoneInputs<'_>,
-        chosen: &mut Chosen,
+        chosen: &mut SelectedInstances,
     ) -> ZoneService {
         let mut instances = self.instances(name, ownership, inputs);
         self.order(name, &mut instances, chosen);
         // The name of a workload is as safe as an attested one, although no admin attests it.
         let weakest =
             if ownership.hosts.is_some() { OwnershipBasis::Attested } else { OwnershipBasis::Claimed };
-        ZoneService { owner: ownership.holder.node, title: ownership.holder.title().min(weakest), instances }
+        ZoneService { owner: ownership.holder.node, basis: ownership.holder.basis().min(weakest), instances }
     }
 
     /// The valid instances, nearest first.
@@ -153,7 +153,7 @@ impl Services {
 
     /// Moves the instances in use ahead of other healthy ones, and records them. For each version, this is the previous
     /// instance while it stays healthy, or else the nearest reachable one.
-    fn order(&self, name: &Name, instances: &mut [Instance], chosen: &mut Chosen) {
+    fn order(&self, name: &Name, instances: &mut [Instance], chosen: &mut SelectedInstances) {
         for instance in instances.iter().filter(|instance| instance.is_healthy) {
             let service = (name.clone(), instance.version.clone());
             if self.chosen.get(&service) == Some(&instance.node) {

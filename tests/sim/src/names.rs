@@ -301,7 +301,7 @@ impl History {
             let is_same = |zone: &Zone| {
                 let other = zone.services.get(name);
                 other.is_some_and(|other| {
-                    (other.owner, other.title) == (service.owner, OwnershipBasis::Attested)
+                    (other.owner, other.basis) == (service.owner, OwnershipBasis::Attested)
                 })
             };
             // A name may remain visible for a moment after its owner has withdrawn it.

@@ -14,8 +14,8 @@ use minicbor::{Decode, Encode};
 use Authority::{AnyAdmin, AnyMember, Proven};
 use Component::{Access, Applications, Membership, Naming, Peering};
 use Holders::{Everyone, Shard};
-use Life::{Leased, Replaced, Withdrawn};
 use Propagation::{Flooding, Gossip};
+use Validity::{Leased, Replaced, Withdrawn};
 
 /// Maximum number of member records per owner. It needs one.
 pub const OWNER_RECORDS_MAX: usize = 64;
@@ -109,7 +109,7 @@ pub struct Rules {
     /// The nodes that may sign the records.
     pub authority: Authority,
     /// How long a record is valid.
-    pub life: Life,
+    pub life: Validity,
     /// Which nodes hold the records.
     pub holders: Holders,
     /// Maximum number of records per owner, including ended ones that are still remembered. With 1, the record has a
@@ -136,7 +136,7 @@ pub enum Authority {
 
 /// How long records of a kind are valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Life {
+pub enum Validity {
     /// Until the owner replaces them.
     Replaced,
     /// Until the owner replaces or withdraws them. A tombstone lives this many seconds.
@@ -181,7 +181,7 @@ pub enum Component {
     Applications,
 }
 
-type Row = (Kind, Revision, Authority, Life, Holders, usize, bool, Propagation, Component);
+type Row = (Kind, Revision, Authority, Validity, Holders, usize, bool, Propagation, Component);
 
 const FIRST: Revision = Revision::FIRST;
 const SECOND: Revision = Revision::SECOND;

@@ -3,7 +3,7 @@
 //! A publisher renews its leases while it is running, so they disappear some time after it has crashed. To withdraw a
 //! lease, it publishes a tombstone, which is valid as long as the longest lease.
 
-use super::{AppRecordName, Body, Key, Kind, Life, Record, RecordError};
+use super::{AppRecordName, Body, Key, Kind, Record, RecordError, Validity};
 use crate::service::Version;
 use crate::{Name, NodeId};
 use std::collections::BTreeMap;
@@ -66,11 +66,11 @@ impl Record {
         let ttl_s = self.body.ttl_s;
         let has_labels = !self.body.labels.is_empty();
         let fits = match self.body.kind.rules().life {
-            Life::Withdrawn(tombstone_s) | Life::Leased(tombstone_s) if self.is_tombstone() => {
+            Validity::Withdrawn(tombstone_s) | Validity::Leased(tombstone_s) if self.is_tombstone() => {
                 ttl_s == tombstone_s && !has_labels
             }
-            Life::Leased(ttl_s_max) => (TTL_S_MIN..=ttl_s_max).contains(&ttl_s),
-            Life::Replaced | Life::Withdrawn(_) => ttl_s == 0 && !has_labels,
+            Validity::Leased(ttl_s_max) => (TTL_S_MIN..=ttl_s_max).contains(&ttl_s),
+            Validity::Replaced | Validity::Withdrawn(_) => ttl_s == 0 && !has_labels,
         };
         if fits { Ok(()) } else { Err(RecordError::Malformed) }
     }

@@ -11,7 +11,7 @@ use crate::why::{active, obstacle};
 use crate::{Machine, Planner, Presence, Resources, Slot, SlotState, Spec, View};
 
 /// This machine's part of a workload.
-struct Share {
+struct LocalAllocation {
     /// The machines that have replicas or can take one.
     machines: usize,
     /// The position of this machine among them.
@@ -81,7 +81,7 @@ impl Planner {
         }
     }
 
-    fn share(&self, view: &View, name: &str, spec: &Spec) -> Share {
+    fn share(&self, view: &View, name: &str, spec: &Spec) -> LocalAllocation {
         let mut machines = 1;
         let mut position = 0;
         let mut fewest = usize::MAX;
@@ -98,7 +98,7 @@ impl Planner {
             position += usize::from(*node < self.node);
         }
         let replicas = (spec.replicas as usize / machines).max(fewest.saturating_add(1));
-        Share { machines, position, replicas }
+        LocalAllocation { machines, position, replicas }
     }
 
     fn wait_ms(&self, round: &Round<'_>, name: &str) -> u64 {

@@ -168,13 +168,13 @@ impl Planner {
         let fits = shortage(spec.needs, machine, reserved).is_none();
         let is_due = slot.revision != spec.revision
             && (slot.state != SlotState::Ready || self.is_rolled_out_below(round, spec, &slot));
-        let is_cramped = !fits && (is_due || slot.revision == spec.revision);
+        let lacks_capacity = !fits && (is_due || slot.revision == spec.revision);
         let is_unable = spec.unable.contains(&self.node);
         let is_stuck = is_unable && !spec.is_checking && (is_due || slot.state != SlotState::Ready);
         let is_misplaced = mismatch(spec, &self.node, machine).is_some()
             || (is_stuck && why(view, &slot.workload).iter().any(|other| other.obstacle.is_none()));
         let is_home = has_volume || view.has_volume(&slot.workload, spec, slot.ordinal);
-        slot.is_leaving = (!is_home || spec.is_etcd()) && (is_cramped || is_misplaced);
+        slot.is_leaving = (!is_home || spec.is_etcd()) && (lacks_capacity || is_misplaced);
         let rival = self
             .holder(round, spec, &slot.workload, slot.ordinal, Some(&slot))
             .filter(|holder| holder.node != self.node);

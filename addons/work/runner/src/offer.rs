@@ -114,7 +114,7 @@ pub(crate) fn require_room(network: &str) -> Result<u64> {
 /// offer had left.
 pub(crate) async fn enforce(pods: Rc<Pods>) {
     let mut changes = pods.all.subscribe();
-    let mut reviews = BTreeMap::<String, Review>::new();
+    let mut reviews = BTreeMap::<String, PreviousUsage>::new();
     while changes.wait_for(|all| !all.is_empty()).await.is_ok() {
         let began = Instant::now();
         let free = FreeSpace::now();
@@ -140,12 +140,12 @@ pub(crate) async fn enforce(pods: Rc<Pods>) {
 
 /// The results of the previous measurement of a network.
 #[derive(Default)]
-struct Review {
+struct PreviousUsage {
     usage: BTreeMap<Name, u64>,
     files_mib: u64,
 }
 
-impl Review {
+impl PreviousUsage {
     async fn run(&mut self, pods: &Rc<Pods>, network: &str, offer: &Offer) -> Result<()> {
         let files_mib = files_bytes(network) >> 20;
         if std::mem::replace(&mut self.files_mib, files_mib) != files_mib {

@@ -62,15 +62,15 @@ fn problems(view: &Netcheck, reachability: &Reachability) -> Vec<String> {
         (_, _) => {}
     }
     let is_mapped = matches!(reachability.port_mapping, PortMappingView::Mapped { .. });
-    let lets_all_in = is_mapped || profile.filtering == Dependence::EndpointIndependent;
+    let accepts_any_source = is_mapped || profile.filtering == Dependence::EndpointIndependent;
     let is_hard =
         matches!(profile.mapping, Dependence::AddressDependent | Dependence::AddressAndPortDependent);
-    if is_hard && !lets_all_in {
+    if is_hard && !accepts_any_source {
         report(
             "The NAT uses a different port for every peer, so connections to peers behind such NATs are relayed: turn on UPnP, PCP or NAT-PMP on the router, or forward a UDP port and add it to `addresses.advertise`.",
         );
     }
-    let is_closed = profile.mapping != Dependence::Unknown && !lets_all_in;
+    let is_closed = profile.mapping != Dependence::Unknown && !accepts_any_source;
     if is_closed && view.anchors.is_empty() && !view.is_anchor {
         report(
             "No anchor is known: keep at least one node running that is reachable from outside, with a public address or a forwarded UDP port.",

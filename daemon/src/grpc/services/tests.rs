@@ -52,8 +52,8 @@ fn zone() -> Zone {
         instance("a", 1, "1", Some(0)),
         ill,
     ];
-    let web = ZoneService { owner: node(1), title: OwnershipBasis::Attested, instances };
-    let db = ZoneService { owner: node(9), title: OwnershipBasis::Claimed, instances: vec![] };
+    let web = ZoneService { owner: node(1), basis: OwnershipBasis::Attested, instances };
+    let db = ZoneService { owner: node(9), basis: OwnershipBasis::Claimed, instances: vec![] };
     zone.services.extend([(name("web"), web), (name("db"), db)]);
     zone
 }

@@ -55,8 +55,8 @@ struct Watcher {
     again: Interval,
 }
 
-/// The Node keeps a looked-up name for 30 s (`overlay::limits::FOUND_KEPT`). Looking it up more often keeps it in the
-/// zone.
+/// The Node keeps a looked-up name for 30 s (`overlay::limits::LOOKUP_IDLE_TIMEOUT`). Looking it up more often keeps it
+/// in the zone.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Watcher {

@@ -22,7 +22,7 @@ pub(super) fn services(zone: &Zone, targets: &Targets) -> api::ListServicesReply
         owner: owners.get(&service.owner).map_or_else(String::new, ToString::to_string),
         owner_id: service.owner.to_string(),
         instances: service.instances.iter().map(|one| with_target(zone, targets, name, one)).collect(),
-        ownership_basis: ownership_basis(service.title).into(),
+        ownership_basis: ownership_basis(service.basis).into(),
     };
     api::ListServicesReply {
         services: zone.services.iter().map(service).collect(),

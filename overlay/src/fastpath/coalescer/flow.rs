@@ -14,7 +14,7 @@ pub(super) fn ends_run(flags: u8) -> bool {
 }
 
 /// Whether a packet with these flags is never joined with others.
-pub(super) fn stands_alone(flags: u8) -> bool {
+pub(super) fn is_never_coalesced(flags: u8) -> bool {
     flags & (SYN | RST | URG | CWR) != 0
 }
 
@@ -53,11 +53,11 @@ pub(super) fn continuity(run: &Run, opened: &Opened, bytes: &[u8]) -> Continuity
     let next = &bytes[opened.range.clone()];
     let (first_ip, first_transport) = first[..theirs.headers].split_at(theirs.start);
     let (next_ip, next_transport) = next[..ours.headers].split_at(ours.start);
-    let goes_on = match theirs.kind {
+    let continues = match theirs.kind {
         TransportKind::Tcp => tcp_continues_run(first_transport, next_transport, run.payload),
         TransportKind::Udp => true,
     };
-    if !goes_on {
+    if !continues {
         return Continuity::None;
     }
     if opened.packet.source.is_ipv4() {
@@ -87,8 +87,8 @@ fn ipv4_step(first: &[u8], next: &[u8], run: &Run) -> Option<u16> {
         grown if usize::from(grown) == run.count => 1,
         _ => return None,
     };
-    let goes_on = run.step.is_none_or(|known| known == step);
-    (is_same && goes_on && is_right(next) && (run.count > 1 || is_right(first))).then_some(step)
+    let continues = run.step.is_none_or(|known| known == step);
+    (is_same && continues && is_right(next) && (run.count > 1 || is_right(first))).then_some(step)
 }
 
 /// Whether a TCP header continues a run with this many bytes of payload: ports, acknowledgement number, window, options
@@ -100,7 +100,7 @@ fn tcp_continues_run(first: &[u8], next: &[u8], payload: usize) -> bool {
         && first[..4] == next[..4]
         && first[8..13] == next[8..13]
         && flags(first) == flags(next)
-        && !stands_alone(next[13])
+        && !is_never_coalesced(next[13])
         && first[14..16] == next[14..16]
         && first[18..] == next[18..]
 }

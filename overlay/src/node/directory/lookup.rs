@@ -16,7 +16,7 @@ use super::peers::DirectoryPeer;
 use super::records::Verified;
 use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{
-    CHECK_DELAY, CLAIM_PATIENCE, CONCURRENT_LOOKUPS_MAX, FOUND_KEPT, LOOKUP_CACHE_NAMES_MAX,
+    CHECK_DELAY, CLAIM_SYNC_TIMEOUT, CONCURRENT_LOOKUPS_MAX, LOOKUP_CACHE_NAMES_MAX, LOOKUP_IDLE_TIMEOUT,
     LOOKUP_NEGATIVE_TTL, LOOKUP_PARALLELISM, LOOKUP_QUERY_TIMEOUT, LOOKUP_RESULT_TTL,
     LOOKUP_SECOND_ANSWER_WAIT, NAME_LOOKUP_TIMEOUT, OWN_NAMES_INTERVAL, OWN_NAMES_PAUSE,
     QUERIES_PER_LOOKUP_MAX,
@@ -141,7 +141,7 @@ impl Directory {
         let key = LookupName::from(name);
         if self.knows(name) || self.is_fresh(&key, now) {
             if let Some(lookup) = self.lookups.names.get_mut(&key) {
-                lookup.until = lookup.until.max(now + FOUND_KEPT);
+                lookup.until = lookup.until.max(now + LOOKUP_IDLE_TIMEOUT);
             }
             self.push(DirectoryOutput::Found { name: name.clone(), is_answered: true });
             return true;
@@ -160,9 +160,10 @@ impl Directory {
         })
     }
 
-    /// Whether a member has answered a lookup of this name, or none has answered for [`CLAIM_PATIENCE`].
+    /// Whether a member has answered a lookup of this name, or none has answered for [`CLAIM_SYNC_TIMEOUT`].
     pub(crate) fn was_asked(&self, name: &Name, now: Instant) -> bool {
-        let was_asked = |lookup: &Lookup| lookup.answered.is_some() || now >= lookup.began + CLAIM_PATIENCE;
+        let was_asked =
+            |lookup: &Lookup| lookup.answered.is_some() || now >= lookup.began + CLAIM_SYNC_TIMEOUT;
         self.lookups.names.get(&name.into()).is_some_and(was_asked)
     }
 
@@ -185,7 +186,7 @@ impl Directory {
         if !self.registry.keep(name) {
             return false;
         }
-        let until = now + FOUND_KEPT;
+        let until = now + LOOKUP_IDLE_TIMEOUT;
         let lookup = self.lookups.names.entry(name.clone()).or_insert(Lookup {
             query: None,
             answered: None,
@@ -259,10 +260,10 @@ impl Directory {
             Some(_) => now + LOOKUP_SECOND_ANSWER_WAIT,
             None if lookup.until > now => lookup.until,
             // One of our own names, which does not expire.
-            None => now + FOUND_KEPT,
+            None => now + LOOKUP_IDLE_TIMEOUT,
         };
         let check = |lookup: &Lookup| {
-            lookup.check.map_or(now + FOUND_KEPT, |at| at.max(now + LOOKUP_SECOND_ANSWER_WAIT))
+            lookup.check.map_or(now + LOOKUP_IDLE_TIMEOUT, |at| at.max(now + LOOKUP_SECOND_ANSWER_WAIT))
         };
         self.lookups.next = self.lookups.names.values().map(|lookup| check(lookup).min(end(lookup))).min();
     }
@@ -279,7 +280,7 @@ impl Directory {
         if let Some(lookup) = self.lookups.names.get_mut(&name) {
             let at = now + CHECK_DELAY;
             lookup.check = Some(at);
-            lookup.until = lookup.until.max(at + FOUND_KEPT);
+            lookup.until = lookup.until.max(at + LOOKUP_IDLE_TIMEOUT);
             self.lookups.next = Some(self.lookups.next.map_or(at, |next| next.min(at)));
         }
     }
@@ -366,10 +367,10 @@ impl Directory {
         let place = |peer: &DirectoryPeer| {
             let reported = peer.reported.filter(|_| peer.is_connected()).map(|(_, share)| share.known);
             let is_outdated = peer.revision().is_some_and(|revision| revision < name.revision());
-            let is_ignorant = is_outdated || reported.is_some_and(|known| !known.covers(position));
+            let lacks_shard = is_outdated || reported.is_some_and(|known| !known.covers(position));
             let is_offline = peer.connection.state(now) == PeerState::Offline;
             let distance = self.position_of(&peer.node).distance(position);
-            (is_ignorant, is_offline, reported.is_none(), distance)
+            (lacks_shard, is_offline, reported.is_none(), distance)
         };
         let others = self.peers.values().filter(|peer| !but.contains(&peer.node));
         let mut others: Vec<_> = others.map(|peer| (place(peer), peer.node)).collect();

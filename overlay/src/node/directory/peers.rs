@@ -125,7 +125,7 @@ impl Directory {
     /// There is a new session with a peer. It may have restarted and have other records now.
     pub(crate) fn handle_session(&mut self, node: &NodeId, now: Instant) {
         self.forget_report(node);
-        self.sync.handle_doubt(now);
+        self.sync.schedule_comparison(now);
     }
 
     /// The session with a peer was closed.
@@ -208,7 +208,7 @@ impl Directory {
 
     /// Applies the quota for public members to the owner of a valid record, and returns whether it exceeds their rate.
     /// Unlike other owners' records, such a record is not even stored, because anti-entropy would spread it.
-    pub(super) fn restrain(
+    pub(super) fn apply_public_quota(
         &mut self,
         owner: NodeId,
         content: &Content,

@@ -98,7 +98,7 @@ impl Directory {
         if !is_acceptable(&record, context)
             || is_ahead(&record, &content, context.system_s)
             || self.is_invalid(&record, &content, context)
-            || self.restrain(record.body().owner, &content, context, now)
+            || self.apply_public_quota(record.body().owner, &content, context, now)
         {
             return self.push(DirectoryOutput::Dropped(DropReason::Record));
         }

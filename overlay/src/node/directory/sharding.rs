@@ -29,10 +29,10 @@ pub(super) struct Sharding {
     /// Whether we only assume that, because no peer can confirm it.
     is_assumed: bool,
     /// Since when `known` has been smaller than the shard that we hold.
-    doubted: Instant,
+    incomplete_since: Instant,
     alone: Option<Instant>,
     /// Since when there has been room for a larger shard.
-    roomy: Option<Instant>,
+    has_room_since: Option<Instant>,
     pub(super) next: Option<Instant>,
     /// Positions in key space of all counted members.
     positions: BTreeMap<NodeId, ShardKey>,
@@ -44,9 +44,9 @@ impl Sharding {
         Self {
             known: Shard::NOTHING,
             is_assumed: false,
-            doubted: now,
+            incomplete_since: now,
             alone: Some(now),
-            roomy: None,
+            has_room_since: None,
             next: Some(now),
             positions: BTreeMap::new(),
             counted: None,
@@ -54,7 +54,7 @@ impl Sharding {
     }
 
     fn doubt(&mut self, now: Instant) {
-        self.doubted = now;
+        self.incomplete_since = now;
         self.next = Some(now);
     }
 }
@@ -244,12 +244,12 @@ impl Directory {
     fn merge_if_room(&mut self, now: Instant) {
         let part = self.registry.part();
         if !self.registry.can_grow() || self.sharding.known != part {
-            self.sharding.roomy = None;
+            self.sharding.has_room_since = None;
             return;
         }
-        let since = *self.sharding.roomy.get_or_insert(now);
+        let since = *self.sharding.has_room_since.get_or_insert(now);
         if now >= since + MERGE_AFTER {
-            self.sharding.roomy = None;
+            self.sharding.has_room_since = None;
             self.registry.merge();
             self.sharding.doubt(now);
             self.sync.handle_new_record(now);
@@ -283,12 +283,12 @@ impl Directory {
                 self.keep_own_names(context);
                 let given_up = self.registry.split_to(depth);
                 self.given_up(given_up, now);
-                self.sync.handle_doubt(now);
+                self.sync.schedule_comparison(now);
             }
             // No connected peer knows this shard: all nodes, or all that hold it, have just started and are waiting for
             // each other.
             _ if (widest.is_none() || self.sharding.known == Shard::NOTHING)
-                && now >= self.sharding.doubted + SHARD_SYNC_TIMEOUT =>
+                && now >= self.sharding.incomplete_since + SHARD_SYNC_TIMEOUT =>
             {
                 self.sharding.known = part;
                 self.sharding.is_assumed = true;
@@ -297,7 +297,7 @@ impl Directory {
             // No peer has sent the half that we wanted to add.
             Some(_)
                 if self.sharding.known != Shard::NOTHING
-                    && now >= self.sharding.doubted + SHARD_MERGE_TIMEOUT =>
+                    && now >= self.sharding.incomplete_since + SHARD_MERGE_TIMEOUT =>
             {
                 let given_up = self.registry.split_to(self.sharding.known.depth());
                 self.given_up(given_up, now);

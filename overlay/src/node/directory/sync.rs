@@ -36,7 +36,7 @@ impl Sync {
     }
 
     /// Schedules a comparison, because we do not know whether a peer has the same records.
-    pub(super) fn handle_doubt(&mut self, now: Instant) {
+    pub(super) fn schedule_comparison(&mut self, now: Instant) {
         self.next.get_or_insert(now + SYNC_RETRY);
     }
 
@@ -96,7 +96,7 @@ impl Directory {
         let common = self.compared_part().common(share.part);
         if share.scope != common {
             // The peer does not know our current shard yet. Our next ping or pong contains it.
-            return self.sync.handle_doubt(now);
+            return self.sync.schedule_comparison(now);
         }
         let own = self.registry.digest_in(common, self.peers.revision_with(&node));
         let Some(peer) = self.peers.get(&node) else { return };
@@ -107,7 +107,7 @@ impl Directory {
             self.push(DirectoryOutput::Agreed);
             return;
         }
-        self.sync.handle_doubt(now);
+        self.sync.schedule_comparison(now);
         // With few peers, send the summary at once: a peer that could forward a record may be gone in a moment.
         let are_many = self.peers.connected().nth(SYNC_AGREED).is_some();
         if is_recent || (are_many && self.sync.is_early(now)) || !self.is_our_turn(&node, now) {

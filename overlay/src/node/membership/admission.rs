@@ -2,11 +2,11 @@
 //!
 //! The admin publishes nothing about the new member, and does not add it to its peers.
 
-use super::enrolment_relay::{Way, can_be_dialled, public_first};
+use super::enrolment_relay::{JoinerPath, can_be_dialled, public_first};
 use super::{Context, Membership, MembershipOutput};
 use crate::limits::{PLACES_DELAY, PLACES_UNWRITTEN_MAX};
 use crate::node::{Event, Selected};
-use crate::open::{Applicant, Places, Prefix, Settings, Share, StoredPlaces};
+use crate::open::{AdminAllocation, Applicant, Places, Prefix, Settings, StoredPlaces};
 use crate::state::StateFile;
 use std::net::Ipv4Addr;
 use std::time::Instant;
@@ -18,7 +18,7 @@ use wire::{Admission, Chain, Invite, KeyBinding, Name, NodeId, NoisePublicKey, c
 
 /// The settings of an open network, and the places of this admin.
 #[derive(Default)]
-pub(super) struct Admitting {
+pub(super) struct Admissions {
     settings: Settings,
     pub(super) places: Places,
     /// Leases since the start.
@@ -37,16 +37,16 @@ struct Verified {
 }
 
 impl Membership {
-    /// The public link, with addresses of this node if it is an entrance, and of other entrances.
+    /// The public link, with addresses of this node if it is an entry node, and of other entry nodes.
     pub(crate) fn link(&self, context: &Context<'_>) -> Invite {
         let own = context.identity.node();
-        let mut entrances: Vec<_> = self.members.invited().filter(|claims| claims.node != own).collect();
-        entrances.retain(|claims| claims.roles.admin || can_be_dialled(&claims.node, context));
-        entrances.sort_by_key(|claims| claims.precedence());
+        let mut entry_nodes: Vec<_> = self.members.invited().filter(|claims| claims.node != own).collect();
+        entry_nodes.retain(|claims| claims.roles.admin || can_be_dialled(&claims.node, context));
+        entry_nodes.sort_by_key(|claims| claims.precedence());
         let mut lists: Vec<_> =
-            self.is_entrance().then(|| public_first(context.candidates.to_vec())).into_iter().collect();
+            self.is_entry_node().then(|| public_first(context.candidates.to_vec())).into_iter().collect();
         lists.extend(
-            entrances.iter().take(ADDRESSES_MAX).map(|claims| self.dialled_at(&claims.node, context)),
+            entry_nodes.iter().take(ADDRESSES_MAX).map(|claims| self.dialled_at(&claims.node, context)),
         );
         let in_turn = (0..ADDRESSES_MAX).flat_map(|at| lists.iter().filter_map(move |list| list.get(at)));
         let mut addresses = public_first(in_turn.copied().collect());
@@ -55,37 +55,37 @@ impl Membership {
     }
 
     pub(crate) fn settings(&self) -> &Settings {
-        &self.admitting.settings
+        &self.admissions.settings
     }
 
     pub(crate) fn handle_settings(&mut self, settings: Settings) {
-        self.admitting.settings = settings;
+        self.admissions.settings = settings;
     }
 
     /// This admin's share of the network's addresses and places.
-    pub(crate) fn share(&self) -> Option<Share> {
+    pub(crate) fn share(&self) -> Option<AdminAllocation> {
         let is_gone = |admin: &NodeId| self.members.is_former(admin);
         let own = self.members.own().claims().node;
         self.settings().share(&own, self.members.range(), is_gone).filter(|_| self.is_admin())
     }
 
     pub(crate) fn places_taken(&self) -> u32 {
-        self.admitting.places.taken()
+        self.admissions.places.taken()
     }
 
     pub(crate) fn restore_places(&mut self, stored: Option<StoredPlaces>, cursor: u32) {
-        self.admitting.places = stored.map_or_else(|| Places::new(cursor), Places::restore);
+        self.admissions.places = stored.map_or_else(|| Places::new(cursor), Places::restore);
     }
 
     pub(crate) fn stored_places(&self) -> Option<StoredPlaces> {
-        (self.members.is_open() && self.is_admin()).then(|| self.admitting.places.stored())
+        (self.members.is_open() && self.is_admin()).then(|| self.admissions.places.stored())
     }
 
     /// Handles a joiner's message with the link.
     pub(super) fn take_application(
         &mut self,
         message: &Enrolment<'_>,
-        way: Way,
+        way: JoinerPath,
         context: &mut Context<'_>,
         now: Instant,
     ) -> Option<()> {
@@ -110,10 +110,15 @@ impl Membership {
         Some(())
     }
 
-    fn verify(&self, application: Application, noise_key: NoisePublicKey, way: Way) -> Option<Verified> {
+    fn verify(
+        &self,
+        application: Application,
+        noise_key: NoisePublicKey,
+        way: JoinerPath,
+    ) -> Option<Verified> {
         let prefix = match way {
-            Way::Direct(remote) => Prefix::of_remote(remote),
-            Way::Through { joiner, .. } => Prefix::of_joiner_number(joiner),
+            JoinerPath::Direct(remote) => Prefix::of_remote(remote),
+            JoinerPath::Through { joiner, .. } => Prefix::of_joiner_number(joiner),
         };
         match application {
             Application::Join(Request { node, binding, name, .. }) => {
@@ -142,7 +147,7 @@ impl Membership {
     fn grant(
         &mut self,
         verified: &Verified,
-        share: Share,
+        share: AdminAllocation,
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<Chain, EnrolmentRefusal> {
@@ -152,12 +157,12 @@ impl Membership {
         if was_invited || self.members.is_revoked_by_others(&node, false) {
             return Err(EnrolmentRefusal::Revoked);
         }
-        let would_skip = self.admitting.places.will_skip();
-        let grant = self.admitting.places.admit(verified.applicant, share, context.unix_s)?;
+        let would_skip = self.admissions.places.will_skip();
+        let grant = self.admissions.places.admit(verified.applicant, share, context.unix_s)?;
         // Unless the skip is written, a second crash would lead to the same addresses again.
-        let has_skipped = would_skip && !self.admitting.places.will_skip();
-        let is_urgent = has_skipped || self.admitting.granted.is_multiple_of(PLACES_UNWRITTEN_MAX);
-        self.admitting.granted = self.admitting.granted.wrapping_add(1);
+        let has_skipped = would_skip && !self.admissions.places.will_skip();
+        let is_urgent = has_skipped || self.admissions.granted.is_multiple_of(PLACES_UNWRITTEN_MAX);
+        self.admissions.granted = self.admissions.granted.wrapping_add(1);
         let write_at = if is_urgent { now } else { now + PLACES_DELAY };
         self.push(MembershipOutput::WriteBy(StateFile::Leases, write_at));
         let name = self.public_name(verified, grant.address, context);
@@ -190,7 +195,7 @@ impl Membership {
         let number = selector.rsplit_once('-').and_then(|(_, number)| number.parse::<u32>().ok());
         let address = number.map(|number| self.members.range().network() | Ipv4Addr::from(number));
         let admitted =
-            address.or(selector.parse().ok()).and_then(|address| self.admitting.places.holder(address));
+            address.or(selector.parse().ok()).and_then(|address| self.admissions.places.holder(address));
         let node = admitted.or(NodeId::parse(selector)).filter(|_| self.members.is_open())?;
         let name = number.and_then(|_| selector.parse().ok()).unwrap_or_else(|| self.members.name_of(&node));
         Some(Selected { node, name })

@@ -33,14 +33,14 @@ const MEMBER_ADDRESSES_MIN: usize = 2;
 
 /// The path between an admin and a joiner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum JoinerPath {
     /// Direct.
     Direct(Remote),
     /// Through a member, which identifies the joiner by a number.
     Through { member: NodeId, joiner: u64 },
 }
 
-impl Way {
+impl JoinerPath {
     /// The address that a joiner proves by using this path. It excludes the port: a joiner sends to the group of its
     /// LAN from another socket than the one it continues with.
     pub(super) fn bytes(&self) -> Vec<u8> {
@@ -148,7 +148,7 @@ impl Membership {
         let open = self.invites.iter().rev().filter_map(|issued| {
             // A joiner that has just used the invite may have to request its answer again, perhaps through a member.
             let is_asked = self.relay.announced.keys().any(|(_, invite)| *invite == issued.id)
-                && self.issuing.used.iter().any(|used| used.invite == issued.id);
+                && self.issuer_state.used.iter().any(|used| used.invite == issued.id);
             let left_s = if issued.used_by.is_none() { issued.seconds_left(system_s) } else { 0 };
             let open_s = if is_asked { left_s.max(ENROLMENT_LIFE.as_secs()) } else { left_s };
             (open_s > 0).then_some((issued.id, open_s))
@@ -195,12 +195,12 @@ impl Membership {
     pub(super) fn contacts_among(
         &self,
         others: Vec<NodeId>,
-        way: Way,
+        way: JoinerPath,
         context: &Context<'_>,
     ) -> Vec<Contact> {
         let through = match way {
-            Way::Through { member, .. } => Some(member),
-            Way::Direct(_) => None,
+            JoinerPath::Through { member, .. } => Some(member),
+            JoinerPath::Direct(_) => None,
         };
         let others =
             others.into_iter().filter(|node| Some(*node) != through && can_be_dialled(node, context));

@@ -15,8 +15,9 @@ use super::counters::epoch_max;
 use super::{Context, Membership, MembershipOutput, Step};
 use crate::drops::DropReason;
 use crate::limits::{
-    EPOCH_PATIENCE, EPOCH_PAUSE, EPOCH_TURN, EPOCH_TURNS_MAX, PERSIST_RETRY, SECRET_ASK_DELAY,
-    SECRET_ASK_PAUSE_MAX, SECRET_ASKED, SECRET_LOST_AFTER, SECRET_MISSED_AFTER, SECRET_SEND_PAUSE,
+    EPOCH_GRACE_PERIOD, EPOCH_PAUSE, EPOCH_STAGGER, EPOCH_STAGGER_STEPS_MAX, PERSIST_RETRY,
+    SECRET_LOST_AFTER, SECRET_MISSED_AFTER, SECRET_REQUEST_DELAY, SECRET_REQUEST_DELAY_MAX,
+    SECRET_REQUEST_FANOUT, SECRET_SEND_PAUSE,
 };
 use crate::node::Event;
 use crate::state::StateFile;
@@ -118,8 +119,8 @@ impl Membership {
             self.epochs.request = commitment.map(|commitment| SecretRequest {
                 commitment,
                 since: now,
-                next: now + SECRET_ASK_DELAY,
-                pause: SECRET_ASK_DELAY,
+                next: now + SECRET_REQUEST_DELAY,
+                pause: SECRET_REQUEST_DELAY,
             });
         }
         // Cancel the scheduled epoch, which did not take the new records into account.
@@ -155,22 +156,22 @@ impl Membership {
         let lost = since.into_iter().flatten().min().map(|since| since + SECRET_LOST_AFTER);
         let at = match (self.is_admin() && self.epochs.pending.is_none(), is_covered) {
             (false, _) => None,
-            (true, false) => Some(now + EPOCH_PATIENCE),
+            (true, false) => Some(now + EPOCH_GRACE_PERIOD),
             (true, true) => lost,
         };
         let earliest = self.epochs.begun.map_or(now, |begun| begun + EPOCH_PAUSE);
-        let at = at.map(|at| at.max(earliest) + EPOCH_TURN * self.stagger());
+        let at = at.map(|at| at.max(earliest) + EPOCH_STAGGER * self.stagger());
         self.epochs.due = match (self.epochs.due, at) {
             (Some(due), Some(at)) => Some(due.min(at)),
             (_, at) => at,
         };
     }
 
-    /// Number of admins with a lower id, up to [`EPOCH_TURNS_MAX`].
+    /// Number of admins with a lower id, up to [`EPOCH_STAGGER_STEPS_MAX`].
     fn stagger(&self) -> u32 {
         let own = self.members.own().claims().node;
         let before = self.members.iter().filter(|claims| claims.roles.admin && claims.node < own).count();
-        u32::try_from(before).unwrap_or(EPOCH_TURNS_MAX).min(EPOCH_TURNS_MAX)
+        u32::try_from(before).unwrap_or(EPOCH_STAGGER_STEPS_MAX).min(EPOCH_STAGGER_STEPS_MAX)
     }
 
     /// Schedules a new secret after we have revoked a node: now, or together with other recent revocations.
@@ -293,7 +294,7 @@ impl Membership {
     /// secret.
     pub(crate) fn handle_session(&mut self, node: NodeId, context: &Context<'_>, now: Instant) {
         if let Some(request) = &mut self.epochs.request {
-            request.next = request.next.min(now + SECRET_ASK_DELAY);
+            request.next = request.next.min(now + SECRET_REQUEST_DELAY);
         }
         let current = self.members.network.secrets.current();
         let shown = context.peers.get(&node).and_then(|peer| peer.epoch);
@@ -315,10 +316,10 @@ impl Membership {
             return;
         }
         let peers: Vec<NodeId> = context.peers.connected().map(|peer| peer.node).collect();
-        let asked = context.random.some_of(peers, SECRET_ASKED);
+        let asked = context.random.some_of(peers, SECRET_REQUEST_FANOUT);
         let Some(request) = &mut self.epochs.request else { return };
         request.next = now + request.pause;
-        request.pause = (request.pause * 2).min(SECRET_ASK_PAUSE_MAX);
+        request.pause = (request.pause * 2).min(SECRET_REQUEST_DELAY_MAX);
         let message = Message::Epoch(EpochMessage::Ask { commitment: request.commitment });
         if asked.is_empty() {
             // A secret does not count as withheld while no peer is connected.

@@ -10,7 +10,7 @@
 //! write fails, the mark is removed and the joiner is refused. If a member relays the enrolment (`enrolment_relay`),
 //! only the address for the answers differs.
 
-use super::enrolment_relay::Way;
+use super::enrolment_relay::JoinerPath;
 use super::{Context, Membership, MembershipOutput, is_promised};
 use crate::answer::seal_answer;
 use crate::limits::{ENROLMENT_LIFE, ENROLMENTS_PER_SECOND};
@@ -32,14 +32,14 @@ use zeroize::Zeroizing;
 
 /// An issuer's state for enrolments.
 #[derive(Default)]
-pub(super) struct Issuing {
+pub(super) struct IssuerState {
     pub(super) used: Vec<UsedInvite>,
     /// Secrets from which ephemeral keys are derived, latest first. Each is deleted soon, so that recorded enrolments can
     /// no longer be decrypted.
     seeds: VecDeque<(Instant, Zeroizing<[u8; 32]>)>,
 }
 
-impl Issuing {
+impl IssuerState {
     /// When to remove expired state.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let answered = self.used.iter().filter(|used| used.waiting.is_none()).map(|used| used.until);
@@ -80,7 +80,7 @@ struct Waiting {
 pub(super) struct Requester {
     invite: InviteId,
     conversation: u32,
-    way: Way,
+    way: JoinerPath,
     pub(super) noise_key: NoisePublicKey,
     keys: RawKeys,
 }
@@ -97,7 +97,7 @@ impl Membership {
         if message.invite == LINK_ID {
             self.handle_link(message, remote, context, now)
         } else if self.issued(&message.invite).is_some() {
-            self.take_enrolment(message, Way::Direct(remote), context, now)
+            self.take_enrolment(message, JoinerPath::Direct(remote), context, now)
         } else {
             self.relay_enrolment(message, remote, context, now)
         }
@@ -107,7 +107,7 @@ impl Membership {
     pub(super) fn take_enrolment(
         &mut self,
         message: &Enrolment<'_>,
-        way: Way,
+        way: JoinerPath,
         context: &mut Context<'_>,
         now: Instant,
     ) -> Option<()> {
@@ -125,10 +125,10 @@ impl Membership {
     }
 
     /// Sends a message to a joiner, over the path on which its own message arrived.
-    fn answer(&mut self, way: Way, bytes: Vec<u8>) {
+    fn answer(&mut self, way: JoinerPath, bytes: Vec<u8>) {
         match way {
-            Way::Direct(remote) => self.push(MembershipOutput::Transmit { remote, bytes }),
-            Way::Through { member, joiner } => {
+            JoinerPath::Direct(remote) => self.push(MembershipOutput::Transmit { remote, bytes }),
+            JoinerPath::Through { member, joiner } => {
                 self.send(member, Message::Enrolment { joiner, bytes: bytes.into() });
             }
         }
@@ -139,7 +139,7 @@ impl Membership {
         &self,
         message: &Enrolment<'_>,
         first: &[u8],
-        way: Way,
+        way: JoinerPath,
         seed: &[u8; 32],
         context: &Context<'_>,
     ) -> Option<(Handshake, Vec<u8>)> {
@@ -168,14 +168,14 @@ impl Membership {
     pub(super) fn begin_enrolment(
         &mut self,
         message: &Enrolment<'_>,
-        way: Way,
+        way: JoinerPath,
         context: &mut Context<'_>,
         now: Instant,
     ) -> Option<()> {
-        if self.issuing.seeds.front().is_none_or(|(since, _)| now >= *since + ENROLMENT_LIFE) {
-            self.issuing.seeds.push_front((now, Zeroizing::new(context.random.bytes())));
+        if self.issuer_state.seeds.front().is_none_or(|(since, _)| now >= *since + ENROLMENT_LIFE) {
+            self.issuer_state.seeds.push_front((now, Zeroizing::new(context.random.bytes())));
         }
-        let (_, seed) = self.issuing.seeds.front()?;
+        let (_, seed) = self.issuer_state.seeds.front()?;
         let (_, second) = self.respond(message, message.body, way, seed, context)?;
         let key = wire::invite::mac_key(&self.secret_of(&message.invite)?);
         self.answer(way, write_enrolment(2, &message.invite, message.conversation, &second, &key));
@@ -186,7 +186,7 @@ impl Membership {
     pub(super) fn read_third(
         &self,
         message: &Enrolment<'_>,
-        way: Way,
+        way: JoinerPath,
         context: &Context<'_>,
     ) -> Option<(Requester, Vec<u8>)> {
         let (first, third) = message.body.split_at_checked(FIRST_LENGTH)?;
@@ -195,7 +195,7 @@ impl Membership {
             let payload = handshake.read(third).ok()?;
             Some((handshake, payload))
         };
-        let (handshake, payload) = self.issuing.seeds.iter().find_map(read)?;
+        let (handshake, payload) = self.issuer_state.seeds.iter().find_map(read)?;
         let Enrolment { invite, conversation, .. } = *message;
         let noise_key = handshake.remote()?;
         Some((Requester { invite, conversation, way, noise_key, keys: handshake.finish().ok()? }, payload))
@@ -204,7 +204,7 @@ impl Membership {
     fn consume_request(
         &mut self,
         message: &Enrolment<'_>,
-        way: Way,
+        way: JoinerPath,
         context: &mut Context<'_>,
         now: Instant,
     ) -> Option<()> {
@@ -220,7 +220,7 @@ impl Membership {
                 return Some(());
             }
         };
-        let used = self.issuing.used.iter_mut().find(|used| used.invite == invite);
+        let used = self.issuer_state.used.iter_mut().find(|used| used.invite == invite);
         if let Some(waiting) = used.and_then(|used| used.waiting.as_mut()) {
             // The same machine has asked again: answer only its latest attempt.
             *waiting = Waiting { ticket: waiting.ticket, requester, chain };
@@ -238,8 +238,8 @@ impl Membership {
             self.push(MembershipOutput::WriteFirst { file: StateFile::Invites, bytes });
             Some(Waiting { ticket: None, requester, chain })
         };
-        self.issuing.used.retain(|used| used.invite != invite);
-        self.issuing.used.push(UsedInvite { invite, until: now + ENROLMENT_LIFE, waiting });
+        self.issuer_state.used.retain(|used| used.invite != invite);
+        self.issuer_state.used.push(UsedInvite { invite, until: now + ENROLMENT_LIFE, waiting });
         Some(())
     }
 
@@ -337,7 +337,8 @@ impl Membership {
         let free = |name: &Name| {
             free(name) && !is_promised(name, &self.invites) && !self.policy_names.contains(name)
         };
-        let numbered = (2..10_000).take_while(|_| !joiner.name_is_firm).map(|n| joiner.name.numbered(n));
+        let numbered =
+            (2..10_000).take_while(|_| !joiner.requires_exact_name).map(|n| joiner.name.numbered(n));
         std::iter::once(joiner.name.clone()).chain(numbered).find(free).ok_or(EnrolmentRefusal::NameTaken)
     }
 
@@ -349,7 +350,7 @@ impl Membership {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        let waiting = self.issuing.used.iter_mut().find_map(|used| {
+        let waiting = self.issuer_state.used.iter_mut().find_map(|used| {
             let waiting = used.waiting.take_if(|waiting| waiting.ticket == Some(ticket))?;
             used.until = now + ENROLMENT_LIFE;
             Some(waiting)
@@ -384,7 +385,7 @@ impl Membership {
         &self,
         chain: &Chain,
         others: Vec<NodeId>,
-        way: Way,
+        way: JoinerPath,
         context: &Context<'_>,
     ) -> Answer {
         let mut contacts = self.contacts_among(others, way, context);
@@ -401,7 +402,7 @@ impl Membership {
         answer(&contacts)
     }
 
-    fn welcome(&mut self, chain: &Chain, way: Way) {
+    fn welcome(&mut self, chain: &Chain, way: JoinerPath) {
         let claims = chain.claims();
         // The others must know that the name and address are taken before the new node publishes its own records. A
         // known credential is already published.
@@ -409,8 +410,8 @@ impl Membership {
             self.publish_chain(chain.clone());
         }
         let candidate = match way {
-            Way::Direct(remote) => remote.candidate(),
-            Way::Through { .. } => None,
+            JoinerPath::Direct(remote) => remote.candidate(),
+            JoinerPath::Through { .. } => None,
         };
         self.push(MembershipOutput::Admitted { node: claims.node, noise_key: claims.noise_key, candidate });
     }

@@ -5,7 +5,7 @@
 
 use super::{Context, Membership, MembershipOutput};
 use crate::joiner::{JoinError, JoinOutput, Joiner, Renewal};
-use crate::limits::{ENTRANCES_MAX, LEASE_PAUSE, LEASE_RETRY, PUBLIC_MEMBERS_DEFAULT, UPLINK_OFFER_S};
+use crate::limits::{ENTRY_NODES_MAX, LEASE_PAUSE, LEASE_RETRY, PUBLIC_MEMBERS_DEFAULT, UPLINK_OFFER_S};
 use crate::members::has_lease_ended;
 use crate::node::DhtEvent;
 use crate::peer::Peer;
@@ -37,7 +37,7 @@ impl Membership {
         self.lease.attempt.is_some()
     }
 
-    /// Passes entrances from the DHT to the renewal.
+    /// Passes entry nodes from the DHT to the renewal.
     pub(crate) fn handle_dht(&mut self, event: &DhtEvent, now: Instant) {
         if let Some((joiner, _)) = &mut self.lease.attempt {
             joiner.handle_dht(event.clone(), now);
@@ -76,22 +76,22 @@ impl Membership {
         let mut joiner =
             Joiner::new(link, context.identity.clone(), name.clone(), false, context.random.bytes(), now);
         joiner.handle_renewal(Renewal { chain: chain.clone(), listing, admin, revoked });
-        joiner.handle_entrances(self.entrances(admin, context).into_iter().rev());
+        joiner.handle_entry_nodes(self.entry_nodes(admin, context).into_iter().rev());
         self.lease.attempt = Some((Box::new(joiner), now));
         self.lease.asked = listing;
         self.push(MembershipOutput::InvitesChanged);
     }
 
     /// The addresses of invited members and stored contacts, those of `admin` first.
-    fn entrances(&self, admin: Option<NodeId>, context: &mut Context<'_>) -> Vec<Remote> {
+    fn entry_nodes(&self, admin: Option<NodeId>, context: &mut Context<'_>) -> Vec<Remote> {
         let others =
             context.peers.keys().filter(|node| !self.members.is_public(node) && Some(**node) != admin);
-        let others = context.random.some_of(others.copied().collect(), ENTRANCES_MAX);
+        let others = context.random.some_of(others.copied().collect(), ENTRY_NODES_MAX);
         let peers = admin.iter().chain(&others).filter_map(|node| context.peers.get(node));
         let direct = |peer: &Peer| context.peers.direct_remote(&peer.node);
         let remotes =
             peers.flat_map(|peer| direct(peer).map_or_else(|| peer.paths.targets(), |remote| vec![remote]));
-        remotes.filter(Remote::is_direct).take(ENTRANCES_MAX).collect()
+        remotes.filter(Remote::is_direct).take(ENTRY_NODES_MAX).collect()
     }
 
     pub(super) fn run_lease(&mut self, context: &mut Context<'_>, now: Instant) {

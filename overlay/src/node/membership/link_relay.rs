@@ -1,9 +1,10 @@
-//! Routes enrolment datagrams with the public link. Every invited member is an *entrance*: it relays them to an admin.
+//! Routes enrolment datagrams with the public link. Every invited member is an *entry node*: it relays them to an
+//! admin.
 //!
-//! The entrance's workers demand the proof of work, and its number for the joiner contains the joiner's prefix. An admin
-//! must therefore never accept a datagram that a public member relays.
+//! The entry node's workers demand the proof of work, and its number for the joiner contains the joiner's prefix. An
+//! admin must therefore never accept a datagram that a public member relays.
 
-use super::enrolment_relay::Way;
+use super::enrolment_relay::JoinerPath;
 use super::{Context, Membership, MembershipOutput};
 use crate::joiner::admin_for;
 use crate::limits::{LINK_JOINERS_MAX, LINK_WITH_WORK};
@@ -26,7 +27,7 @@ pub(super) struct Relayed {
 
 impl Membership {
     /// Whether this node answers joiners with the link.
-    pub(crate) fn is_entrance(&self) -> bool {
+    pub(crate) fn is_entry_node(&self) -> bool {
         self.members.own().claims().roles.admission == Admission::Invited && !self.is_revoked
     }
 
@@ -47,7 +48,7 @@ impl Membership {
                 .as_mut()
                 .map(|(joiner, _)| joiner.handle_datagram(&bytes, remote, now));
         }
-        if !self.is_entrance() || !remote.is_direct() || bytes.len() > LENGTH_MAX {
+        if !self.is_entry_node() || !remote.is_direct() || bytes.len() > LENGTH_MAX {
             return None;
         }
         // Admins relay too, so that a link with the address of one admin leads to the places of all.
@@ -57,7 +58,7 @@ impl Membership {
         let admins: Vec<NodeId> = self.settings().pools.iter().filter(is_ready).copied().collect();
         let admin = admin_for(conversation, &admins)?;
         if admin == own {
-            return self.take_application(message, Way::Direct(remote), context, now);
+            return self.take_application(message, JoinerPath::Direct(remote), context, now);
         }
         self.link_joiners.truncate(LINK_JOINERS_MAX - 1);
         self.link_joiners.push_front(Relayed { admin, remote, conversation, stage });
@@ -77,7 +78,12 @@ impl Membership {
         self.members.credentials(&from).filter(|claims| claims.roles.admission == Admission::Invited)?;
         if matches!(message.stage, 1 | 3) {
             context.limiter.take_share("relayed links", LINK_WITH_WORK).then_some(())?;
-            return self.take_application(message, Way::Through { member: from, joiner }, context, now);
+            return self.take_application(
+                message,
+                JoinerPath::Through { member: from, joiner },
+                context,
+                now,
+            );
         }
         let is_answered = |it: &Relayed| {
             (it.admin, it.conversation, it.stage + 1) == (from, message.conversation, message.stage)

@@ -2,7 +2,7 @@
 //! remains valid for a while.
 
 use super::{Context, Membership, MembershipOutput};
-use crate::limits::{FORMER_NAME_LIFE_S, RENAME_ASK_INTERVAL, RENAME_PATIENCE, RENAME_PAUSE_S};
+use crate::limits::{FORMER_NAME_LIFE_S, RENAME_PAUSE_S, RENAME_RETRY_INTERVAL, RENAME_TIMEOUT};
 use crate::node::{CommandError, Selected};
 use crate::peer::Peer;
 use std::time::Instant;
@@ -48,7 +48,7 @@ impl Membership {
         match self.reissue(renamed(claims, name.clone(), context.unix_s), context) {
             Err(CommandError::NotAdmin | CommandError::NotRoot) if is_own && !self.is_revoked => {
                 self.wanted_name =
-                    Some(WantedName { name, asked: 0, next: now, until: now + RENAME_PATIENCE });
+                    Some(WantedName { name, asked: 0, next: now, until: now + RENAME_TIMEOUT });
             }
             reissued => reissued?,
         }
@@ -104,7 +104,7 @@ impl Membership {
         }
     }
 
-    /// Asks the next admin for the new name, until we have it or [`RENAME_PATIENCE`] is over.
+    /// Asks the next admin for the new name, until we have it or [`RENAME_TIMEOUT`] is over.
     pub(super) fn run_renaming(&mut self, context: &Context<'_>, now: Instant) {
         let Some(mut wanted) = self.wanted_name.take_if(|wanted| now >= wanted.next) else { return };
         let own = self.members.own().claims();
@@ -120,7 +120,7 @@ impl Membership {
             self.send(admin, Message::Rename { name: wanted.name.clone() });
         }
         wanted.asked += 1;
-        wanted.next = now + RENAME_ASK_INTERVAL;
+        wanted.next = now + RENAME_RETRY_INTERVAL;
         self.wanted_name = Some(wanted);
     }
 }

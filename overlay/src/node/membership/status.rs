@@ -56,7 +56,7 @@ impl Membership {
 
     /// Ends the leases of public members that are due. Returns the members that are no longer listed.
     pub(crate) fn end_leases(&mut self, unix_s: u64) -> Vec<NodeId> {
-        self.admitting.places.expire(unix_s);
+        self.admissions.places.expire(unix_s);
         self.members.end_listings(unix_s)
     }
 
@@ -72,7 +72,7 @@ impl Membership {
     /// may be on their way.
     pub(crate) fn handle_revocation(&mut self, node: NodeId, by: NodeId, by_root: bool) {
         self.members.note_revocation(node, by, by_root);
-        self.admitting.places.handle_revocation(&node);
+        self.admissions.places.handle_revocation(&node);
         self.push(MembershipOutput::RoutesChanged);
         let is_revoked = self.members.is_revoked_itself(self.members.own().claims());
         if std::mem::replace(&mut self.is_revoked, is_revoked) != is_revoked {

@@ -14,10 +14,10 @@
 //! claim that the admin does not know yet would lose its name. Attestations stay valid while their admin is offline,
 //! for months if necessary.
 
-use super::{Context, Facts, Naming, NamingOutput, Step};
+use super::{Context, Naming, NamingInputs, NamingOutput, Step};
 use crate::limits::{
     ATTEST_AFTER, ATTEST_AT_ONCE, ATTEST_PAUSE, ATTEST_STEP, ATTEST_STEPS_MAX, ATTESTATION_GRACE,
-    ATTESTATION_PATIENCE,
+    ATTESTATION_GRACE_PERIOD,
 };
 use registry::claim::OwnershipBasis;
 use registry::limits::ATTESTATIONS_PER_CLAIM;
@@ -71,7 +71,12 @@ impl Naming {
     }
 
     /// If a review is due, withdraws the attestations that no longer apply. New ones follow in the next step.
-    pub(super) fn refresh_attestations(&mut self, context: Context<'_>, facts: Facts<'_>, now: Instant) {
+    pub(super) fn refresh_attestations(
+        &mut self,
+        context: Context<'_>,
+        facts: NamingInputs<'_>,
+        now: Instant,
+    ) {
         if self.attestations.next.is_none_or(|at| now < at) {
             return;
         }
@@ -79,7 +84,7 @@ impl Naming {
         if !context.is_admin() || self.services.reservations().lacks_policy {
             return;
         }
-        let patience = self.started + ATTESTATION_PATIENCE;
+        let patience = self.started + ATTESTATION_GRACE_PERIOD;
         if !self.attestations.has_met && now < patience {
             return self.attestations.review_by(patience);
         }
@@ -91,7 +96,7 @@ impl Naming {
         }
     }
 
-    fn withdraw_attestations(&mut self, context: Context<'_>, facts: Facts<'_>, now: Instant) {
+    fn withdraw_attestations(&mut self, context: Context<'_>, facts: NamingInputs<'_>, now: Instant) {
         let own = context.own().node;
         let mut lapsed = std::mem::take(&mut self.attestations.lapsed);
         let notified = std::mem::take(&mut self.attestations.notified);
@@ -110,7 +115,7 @@ impl Naming {
                 true
             } else {
                 let since = lapsed.remove(&name).unwrap_or(now);
-                let over = (since + ATTESTATION_GRACE).max(self.started + ATTESTATION_PATIENCE);
+                let over = (since + ATTESTATION_GRACE).max(self.started + ATTESTATION_GRACE_PERIOD);
                 if now < over {
                     self.attestations.lapsed.insert(name.clone(), since);
                     self.attestations.review_by(over);
@@ -128,11 +133,11 @@ impl Naming {
         let own = context.own().node;
         let others = |of: &NodeId| context.credentials(of).filter(|claims| claims.node != own);
         let holder = self.services.ownership(name, others).map(|ownership| ownership.holder);
-        holder.is_some_and(|holder| holder.node != node && holder.title() == OwnershipBasis::Attested)
+        holder.is_some_and(|holder| holder.node != node && holder.basis() == OwnershipBasis::Attested)
     }
 
     /// Attests claims that have held their names for long enough.
-    pub(super) fn attest_claims(&mut self, context: Context<'_>, facts: Facts<'_>, now: Instant) {
+    pub(super) fn attest_claims(&mut self, context: Context<'_>, facts: NamingInputs<'_>, now: Instant) {
         let before = std::mem::take(&mut self.attestations.waiting);
         let patience = ATTEST_AFTER + ATTEST_STEP * admins_before_us(context);
         let mut due = vec![];
@@ -155,7 +160,7 @@ impl Naming {
     }
 
     /// Claims that hold their name, lack an attestation and may get ours, as many as there is room for.
-    fn unattested(&self, context: Context<'_>, facts: Facts<'_>, now: Instant) -> Vec<(Name, NodeId)> {
+    fn unattested(&self, context: Context<'_>, facts: NamingInputs<'_>, now: Instant) -> Vec<(Name, NodeId)> {
         let own = context.own().node;
         let attested: BTreeMap<Name, NodeId> = attestations(context).into_iter().collect();
         let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
@@ -176,11 +181,11 @@ impl Naming {
             let node = ownership.holder.node;
             // After a restart, the node that we attested may still have a claim that we have not received yet.
             let may_return = |before: &NodeId| {
-                now < self.started + ATTESTATION_PATIENCE
+                now < self.started + ATTESTATION_GRACE_PERIOD
                     && *before != node
                     && !is_given_up(name, *before, context)
             };
-            if ownership.holder.title() != OwnershipBasis::Claimed
+            if ownership.holder.basis() != OwnershipBasis::Claimed
                 || attested.get(name).is_some_and(may_return)
             {
                 continue;

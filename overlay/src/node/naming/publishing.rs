@@ -14,8 +14,8 @@
 //! same records, or until it has waited long enough for a peer.
 
 use super::services::NameStatus;
-use super::{Context, Facts, Naming, NamingOutput, Step};
-use crate::limits::{CLAIM_CHECK_INTERVAL, CLAIM_PATIENCE, PUBLIC_TTL_S_MIN};
+use super::{Context, Naming, NamingInputs, NamingOutput, Step};
+use crate::limits::{CLAIM_CHECK_INTERVAL, CLAIM_SYNC_TIMEOUT, PUBLIC_TTL_S_MIN};
 use crate::node::Event;
 use crate::random::Random;
 use crate::service::PublishedService;
@@ -122,7 +122,7 @@ impl Naming {
     }
 
     /// Begins a review of all names that we publish under or claim, if it is due.
-    pub(super) fn refresh_services(&mut self, context: Context<'_>, facts: Facts<'_>, now: Instant) {
+    pub(super) fn refresh_services(&mut self, context: Context<'_>, facts: NamingInputs<'_>, now: Instant) {
         if self.publishing.next.is_none_or(|at| now < at) {
             return;
         }
@@ -132,7 +132,7 @@ impl Naming {
         }
         // Note whether we know enough by now to tell which names are taken.
         self.publishing.knows_taken_names = self.publishing.knows_taken_names
-            || now >= self.started + CLAIM_PATIENCE
+            || now >= self.started + CLAIM_SYNC_TIMEOUT
             || context.members.iter().nth(1).is_none()
             || (facts.has_agreement)();
         let names = self.own_names().into_iter();
@@ -169,7 +169,7 @@ impl Naming {
         &mut self,
         name: Name,
         context: Context<'_>,
-        facts: Facts<'_>,
+        facts: NamingInputs<'_>,
         random: &mut Random,
         now: Instant,
     ) {
@@ -298,7 +298,7 @@ impl Naming {
     }
 
     /// Decides when to review all names again.
-    pub(super) fn schedule_refresh(&mut self, facts: Facts<'_>, now: Instant) {
+    pub(super) fn schedule_refresh(&mut self, facts: NamingInputs<'_>, now: Instant) {
         let PublishedServices { offered, claimed, knows_taken_names, .. } = &self.publishing;
         let renewals = offered.values().filter_map(|offered| offered.renewal);
         let renewals = renewals.chain(claimed.values().map(|claimed| claimed.renewal));

@@ -4,7 +4,7 @@
 //! published. The work is therefore divided into steps, and the Node carries out the outputs of each step before the next.
 
 use super::services::NameStatus;
-use super::{Context, Facts, Naming, NamingOutput};
+use super::{Context, Naming, NamingInputs, NamingOutput};
 use crate::node::WaitReason;
 use crate::random::Random;
 use std::time::Instant;
@@ -53,7 +53,7 @@ impl Naming {
     pub(crate) fn handle_timeout(
         &mut self,
         context: Context<'_>,
-        facts: Facts<'_>,
+        facts: NamingInputs<'_>,
         random: &mut Random,
         now: Instant,
     ) -> bool {

@@ -203,7 +203,7 @@ impl Bench {
     fn run_step(&mut self) -> bool {
         let was_asked = self.was_asked;
         let has_agreement = self.has_agreement;
-        let facts = Facts {
+        let facts = NamingInputs {
             unix_s: UNIX_S,
             known: self.known,
             was_asked: &|_| was_asked,
@@ -296,7 +296,7 @@ fn an_admin_attests_claims_only_after_synchronizing() {
     assert_eq!(bench.published(), [Kind::Attestation]);
     let ownership = bench.naming.ownership(&name("web"), &bench.others.members).unwrap();
     let basis = registry::claim::OwnershipBasis::Attested;
-    assert_eq!((ownership.holder.node, ownership.holder.title()), (b.node(), basis));
+    assert_eq!((ownership.holder.node, ownership.holder.basis()), (b.node(), basis));
 }
 
 #[test]

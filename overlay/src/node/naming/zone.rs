@@ -1,6 +1,6 @@
 //! Rebuilds the DNS zone when names have changed, or the order of instances because round trips have changed.
 
-use super::{Context, Facts, Naming, NamingOutput};
+use super::{Context, Naming, NamingInputs, NamingOutput};
 use crate::limits::{ROUND_TRIP_INTERVAL, ZONE_PAUSE, ZONE_PAUSE_PER_SERVICE};
 use crate::members::Members;
 use crate::peer::PeerState;
@@ -54,7 +54,7 @@ impl ZoneState {
 
 impl Naming {
     /// Measures round trips and rebuilds the zone, if either is due.
-    pub(super) fn refresh_zone(&mut self, context: Context<'_>, facts: Facts<'_>, now: Instant) {
+    pub(super) fn refresh_zone(&mut self, context: Context<'_>, facts: NamingInputs<'_>, now: Instant) {
         if self.zone_deadline().is_none_or(|at| now < at) {
             return;
         }

@@ -21,8 +21,8 @@
 
 use super::{Context, Reachability, Transport};
 use crate::limits::{
-    ANCHOR_CONNECTIONS_MAX, ANCHORS_KEPT, CONNECTIONS_INTERVAL, CONTACTS_DIALLED_MAX, FULL_MESH_MAX,
-    NEIGHBOUR_TRIES, REPLICAS_KEPT, REST_INTERVAL, UNLISTED_USED_SESSION_LIFE, UPLINKS_KEPT,
+    ANCHOR_CONNECTIONS_MAX, ANCHORS_TARGET, CONNECTIONS_INTERVAL, CONTACTS_DIALLED_MAX, FULL_MESH_MAX,
+    NEIGHBOUR_TRIES, REPLICAS_TARGET, REST_INTERVAL, UNLISTED_USED_SESSION_LIFE, UPLINKS_TARGET,
     USED_SESSION_LIFE,
 };
 use crate::open::Uplinks;
@@ -127,7 +127,7 @@ impl ConnectionManager {
     }
 
     /// Whether our link state lists this link. Sessions that last only as long as their traffic are left out.
-    pub(super) fn is_lasting(&self, node: &NodeId, context: &Context<'_>) -> bool {
+    pub(super) fn is_long_lived(&self, node: &NodeId, context: &Context<'_>) -> bool {
         (self.is_full_mesh(&context.transport.peers) && context.members.is_listed(node))
             || context.directory.neighbours().is_active(node)
             || self.anchors.contains(node)
@@ -148,7 +148,7 @@ impl ConnectionManager {
         let rank =
             |peer: &&Peer| (!self.anchors.contains(&peer.node), !peer.is_connected(), distance(&peer.node));
         anchors.sort_by_cached_key(rank);
-        let count = if reachability.is_anchor { ANCHOR_CONNECTIONS_MAX } else { ANCHORS_KEPT };
+        let count = if reachability.is_anchor { ANCHOR_CONNECTIONS_MAX } else { ANCHORS_TARGET };
         self.anchors = anchors.into_iter().take(count).map(|peer| peer.node).collect();
     }
 
@@ -157,7 +157,7 @@ impl ConnectionManager {
         if self.open.is_some() {
             return peers.is_alone();
         }
-        !self.is_full_mesh(peers) && peers.connected().count() < ANCHORS_KEPT
+        !self.is_full_mesh(peers) && peers.connected().count() < ANCHORS_TARGET
     }
 }
 
@@ -176,7 +176,7 @@ fn wanted_replicas(context: &Context<'_>, now: Instant) -> Vec<NodeId> {
         let in_half = context.transport.peers.values().filter(|peer| half.covers(position(peer)));
         let mut replicas: Vec<_> = in_half.map(rank).collect();
         replicas.sort_unstable();
-        replicas.into_iter().take(REPLICAS_KEPT).map(|(.., node)| node)
+        replicas.into_iter().take(REPLICAS_TARGET).map(|(.., node)| node)
     };
     nearest(near_half).chain(nearest(near_half.sibling())).collect()
 }
@@ -269,7 +269,7 @@ impl OpenConnections {
         if is_cut_off {
             kept.extend(peers.keys().filter(|node| members.chain(node).is_none()).take(CONTACTS_DIALLED_MAX));
         }
-        if is_cut_off || context.membership.is_entrance() {
+        if is_cut_off || context.membership.is_entry_node() {
             kept.extend(&context.membership.settings().pools);
         }
         if !members.is_listed(&context.own) {
@@ -279,7 +279,7 @@ impl OpenConnections {
             self.uplinks.retain_failures(|node| peers.get(node).is_some_and(|peer| !peer.is_connected()));
             let serves = |node| topology.state(node).is_some_and(|it| it.is_hop && it.may_be_dialled());
             let listed = peers.keys().filter(|node| members.is_listed(node));
-            if self.chosen.len() < UPLINKS_KEPT || now >= self.next_choice {
+            if self.chosen.len() < UPLINKS_TARGET || now >= self.next_choice {
                 self.chosen = self.uplinks.choose(listed.map(|node| (*node, serves(node))));
                 self.next_choice = now + CONNECTIONS_INTERVAL;
             }

@@ -15,14 +15,14 @@
 //! * `beacons` sends records to the LAN.
 //! * `asks` sends queries to addresses without a known key.
 //! * `dht` decides when to publish and look up records in the DHT.
-//! * `entrance` lets the joiners and admins of an open network find each other.
+//! * `entry_node` lets the joiners and admins of an open network find each other.
 //! * `rendezvous` helps joiners that reach no member of the network.
 
 mod asks;
 mod beacons;
 mod dht;
 pub(super) mod discovered;
-mod entrance;
+mod entry_node;
 mod rendezvous;
 
 pub(crate) use dht::DhtPings;
@@ -35,11 +35,11 @@ use crate::limits::{ADDRESS_RECORD_LIMITS, SEARCH_PAUSES};
 use crate::node::Output;
 use crate::random::Random;
 use crate::secrets::Secrets;
-use asks::Asks;
+use asks::AddressQueries;
 use beacons::Beacons;
 use dht::Dht;
 use discovered::DiscoveredPeers;
-use entrance::Entrance;
+use entry_node::EntryNode;
 use nat::{Remote, SocketId, distinct};
 use rendezvous::RendezvousPoints;
 use std::net::SocketAddr;
@@ -98,9 +98,9 @@ pub(crate) struct Discovery {
     handed_over: Arc<AtomicU32>,
     rate_limiter: PrefixLimiter,
     beacons: Beacons,
-    asks: Asks,
+    asks: AddressQueries,
     dht: Dht,
-    entrance: Entrance,
+    entry_node: EntryNode,
     rendezvous_points: RendezvousPoints,
 }
 
@@ -115,9 +115,9 @@ impl Discovery {
             handed_over: Arc::default(),
             rate_limiter: PrefixLimiter::new(ADDRESS_RECORD_LIMITS, table_key),
             beacons: Beacons::default(),
-            asks: Asks::default(),
+            asks: AddressQueries::default(),
             dht: Dht::default(),
-            entrance: Entrance::default(),
+            entry_node: EntryNode::default(),
             rendezvous_points: RendezvousPoints::default(),
         }
     }
@@ -159,7 +159,7 @@ impl Discovery {
     ) {
         self.carriers = carriers;
         self.beacons.restart(carriers.lan, now);
-        self.entrance = Entrance::default();
+        self.entry_node = EntryNode::default();
         self.asks.restart(now);
         self.dht.restart(carriers.dht, now);
         self.handle_addresses(reachability, context, now);
@@ -255,7 +255,7 @@ impl Discovery {
                 }
             }
             DhtEvent::Peers(addresses) => {
-                entrance::open_nat_for(&addresses, reachability, context);
+                entry_node::open_nat_for(&addresses, reachability, context);
                 if self.carriers.dht && context.transport.peers.is_alone() {
                     let addresses: Vec<SocketAddr> =
                         addresses.iter().map(Candidate::socket_address).collect();
@@ -299,7 +299,7 @@ impl Discovery {
             self.rendezvous_points.handle_timeout(&self.dht.candidates, reachability, context, now);
             if context.members.is_open() {
                 let port = self.dht.public_port(reachability, now);
-                self.entrance.handle_timeout(port, reachability, context, now);
+                self.entry_node.handle_timeout(port, reachability, context, now);
             }
         }
     }
@@ -345,12 +345,12 @@ fn own_address_record(
 
 /// The time of the next attempt, and the number of attempts so far.
 #[derive(Debug, Clone, Copy)]
-struct Pace {
+struct RetrySchedule {
     next: Instant,
     tries: usize,
 }
 
-impl Pace {
+impl RetrySchedule {
     /// The first attempt is due now.
     fn at_once(now: Instant) -> Self {
         Self { next: now, tries: 0 }

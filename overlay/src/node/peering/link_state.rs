@@ -172,7 +172,7 @@ impl LinkStates {
         context: &Context<'_>,
     ) -> LinkState {
         let mut links = context.transport.peers.links();
-        links.retain(|(node, _)| connections.is_lasting(node, context));
+        links.retain(|(node, _)| connections.is_long_lived(node, context));
         // Anchors first, because they lead to the other nodes.
         let is_advertised = |node: &NodeId| advertised.is_some_and(|state| has_link(state, node));
         links.sort_by_cached_key(|(node, ms)| (!self.topology.is_anchor(node), !is_advertised(node), *ms));

@@ -5,7 +5,7 @@
 //! narrower for a while, because programs read it and cope badly with frequent changes.
 
 use super::{PeeringOutput, Transport};
-use crate::limits::INTERFACE_MTU_KEPT;
+use crate::limits::INTERFACE_MTU_HOLD_TIME;
 use crate::node::Output;
 use crate::peer::Peer;
 use nat::{MTU_ASSUMED, Measured, PathMtu, PathSnapshot, Remote};
@@ -48,7 +48,7 @@ impl InterfaceMtu {
     pub(super) fn handle_timeout(&mut self, transport: &mut Transport, now: Instant) {
         if self.longest >= self.current {
             self.shrinks = None;
-        } else if now < *self.shrinks.get_or_insert(now + INTERFACE_MTU_KEPT) {
+        } else if now < *self.shrinks.get_or_insert(now + INTERFACE_MTU_HOLD_TIME) {
             return;
         }
         self.shrinks = None;
@@ -121,12 +121,12 @@ pub(crate) fn handle_refused(node: NodeId, token: u64, transport: &mut Transport
 
 /// The host had to fragment packets to this remote although it should not have.
 pub(crate) fn handle_too_long(remote: Remote, transport: &mut Transport, now: Instant) {
-    let goes_by = |peer: &Peer| match peer.paths.primary() {
+    let uses_path = |peer: &Peer| match peer.paths.primary() {
         Some(Remote::Circuit(label)) => transport.first_hop(label).is_some_and(|(hop, _)| hop == remote),
         primary => primary == Some(remote),
     };
     let nodes: Vec<NodeId> =
-        transport.peers.connected().filter(|peer| goes_by(peer)).map(|peer| peer.node).collect();
+        transport.peers.connected().filter(|peer| uses_path(peer)).map(|peer| peer.node).collect();
     for node in nodes {
         change_mtu(&node, |path_mtu| path_mtu.handle_too_long(now), transport);
     }

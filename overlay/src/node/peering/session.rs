@@ -6,7 +6,7 @@ use super::{Context, PeeringOutput, Transport, secrecy};
 use crate::drops::DropReason;
 use crate::limits::UNUSED_SESSION_LIFE;
 use crate::node::WaitReason;
-use crate::peer::{ConnectState, Held, Peer, Terms};
+use crate::peer::{ConnectState, Peer, Terms, TimedSession};
 use crate::sent::Handshakes;
 use crate::session::{Role, Session};
 use nat::Remote;
@@ -42,7 +42,7 @@ impl SessionTable {
         let terms = Terms { revision, is_post_quantum, leads };
         self.indices.install(session.clone());
         let Some(peer) = context.transport.peers.get_mut(&node) else { return };
-        let held = Held::new(session.clone(), terms, peer.shared.traffic(), now);
+        let held = TimedSession::new(session.clone(), terms, peer.shared.traffic(), now);
         let gone = match session.role {
             Role::Initiator => {
                 self.counts.initiated += 1;

@@ -40,13 +40,13 @@ fn unpublish(lab: &mut Lab, at: usize) {
 
 /// The owner of `web` and the basis of its claim, as a machine sees them.
 fn held(lab: &Lab, at: usize) -> Option<(NodeId, OwnershipBasis)> {
-    lab.machines[at].node.zone().services.get(&name("web")).map(|service| (service.owner, service.title))
+    lab.machines[at].node.zone().services.get(&name("web")).map(|service| (service.owner, service.basis))
 }
 
 /// Whether all running machines see this holder.
-fn all_see(lab: &Lab, holder: usize, title: OwnershipBasis) -> bool {
+fn all_see(lab: &Lab, holder: usize, basis: OwnershipBasis) -> bool {
     let up = (0..lab.machines.len()).filter(|at| lab.machines[*at].is_up);
-    up.into_iter().all(|at| held(lab, at) == Some((lab.id(holder), title)))
+    up.into_iter().all(|at| held(lab, at) == Some((lab.id(holder), basis)))
 }
 
 /// The attestations that a machine holds, as signer, name and attested node. Tombstones are omitted.

@@ -86,7 +86,7 @@ fn private_and_mesh_addresses_are_not_routed_through_an_exit() {
     // If a node sends them anyway, the exit drops them.
     let own = lab.mesh(2)[0];
     let near = ip("192.168.1.1");
-    let liar = lab.machines[2].tables.lying(own, near, lab.mesh(1)[0]);
+    let liar = lab.machines[2].tables.with_spoofed_route(own, near, lab.mesh(1)[0]);
     lab.machines[2].tables = liar.into();
     lab.outbound(2, &packet(own, near, b"router"));
     lab.run(SECOND / 10);

@@ -103,7 +103,7 @@ fn a_guest_exchanges_packets_and_its_address_cannot_be_spoofed() {
     assert_eq!(through(&tables, Port::Guest(0), &group), Outbound::Drop(DropReason::Multicast));
     let to_a = lab.mesh(0)[0];
     let to_phone = addresses[0];
-    lab.machines[2].tables = lab.machines[2].tables.lying(to_phone, to_a, to_a).into();
+    lab.machines[2].tables = lab.machines[2].tables.with_spoofed_route(to_phone, to_a, to_a).into();
     let before = lab.drops(0, DropReason::SourceCheck);
     assert_eq!(lab.outbound(2, &packet(to_phone, to_a, b"I am the phone")), Outbound::Sealed);
     lab.run(SECOND);

@@ -54,7 +54,7 @@ impl Forger {
             node,
             binding: self.identity.binding(&self.invite.network),
             name: "x".parse().unwrap(),
-            name_is_firm: false,
+            requires_exact_name: false,
         };
         let third = self.handshake.write(&cbor::encode(&request)).unwrap();
         let third = [first, third].concat();

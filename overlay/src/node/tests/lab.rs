@@ -306,12 +306,18 @@ impl Lab {
         identity: Identity,
         invite: &Invite,
         name: &str,
-        name_is_firm: bool,
+        requires_exact_name: bool,
     ) -> usize {
         let n = self.applicants.len() + 10;
         let name: Name = name.parse().unwrap();
-        let joiner =
-            Joiner::new(invite.clone(), identity.clone(), name, name_is_firm, [n as u8 + 100; 32], self.now);
+        let joiner = Joiner::new(
+            invite.clone(),
+            identity.clone(),
+            name,
+            requires_exact_name,
+            [n as u8 + 100; 32],
+            self.now,
+        );
         let remote = underlay(n);
         let outcome = None;
         let dht = vec![];

@@ -2,7 +2,7 @@
 
 use super::lab::{Lab, packet};
 use crate::fastpath::Outbound;
-use crate::limits::INTERFACE_MTU_KEPT;
+use crate::limits::INTERFACE_MTU_HOLD_TIME;
 use nat::{MTU_ASSUMED, Mtu};
 use std::time::Duration;
 use wire::datagram::Datagram;
@@ -60,7 +60,7 @@ fn the_interface_mtu_follows_the_widest_path_and_shrinks_after_a_delay() {
     assert_eq!(lab.mtu(0, 2).length, MTU_ASSUMED, "an unused path must not be measured");
     assert_eq!((&lab.machines[0].mtus[..], &lab.machines[2].mtus[..]), (&[8940][..], &[][..]));
     lab.machines[1].is_up = false;
-    lab.run(INTERFACE_MTU_KEPT);
+    lab.run(INTERFACE_MTU_HOLD_TIME);
     assert_eq!(lab.machines[0].mtus, [8940]);
     lab.run(200 * SECOND);
     assert_eq!(lab.machines[0].mtus, [8940, MTU_ASSUMED]);

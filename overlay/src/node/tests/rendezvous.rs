@@ -3,9 +3,9 @@
 use super::lab::{Flight, Lab, Store, UNIX_S, any_member, enter_dht, entered, ping_answer, tell};
 use crate::joiner::JoinError;
 use crate::limits::{
-    CLOCK_SKEW_S, ENROLMENT_PATIENCE, NEW_INVITE_TIME, OLD_INVITE_POLL_INTERVAL, OPENER_ADDRESSES_MAX,
-    OPENER_INTERVAL, OPENER_TTLS, OPENERS_PER_INVITE_MAX, OPENERS_TIME, RENDEZVOUS_PATIENCE,
-    RENDEZVOUS_POINTS_MAX,
+    CLOCK_SKEW_S, ENROLMENT_TIMEOUT, NEW_INVITE_TIME, OLD_INVITE_POLL_INTERVAL, OPENER_ADDRESSES_MAX,
+    OPENER_INTERVAL, OPENER_TTLS, OPENERS_PER_INVITE_MAX, OPENERS_TIME, RENDEZVOUS_POINTS_MAX,
+    RENDEZVOUS_TIMEOUT,
 };
 use crate::{DhtEvent, DhtRequest, DropReason, Identity, Output, RendezvousParams};
 use nat::{Remote, SocketId};
@@ -106,7 +106,7 @@ fn without_openers_the_issuers_nat_stays_closed() {
     let applicant = lab.apply(&invite, "b");
     enter(&mut lab, applicant);
     let mut store = Store::default();
-    store.run(&mut lab, RENDEZVOUS_PATIENCE.as_secs() as u32 - 1);
+    store.run(&mut lab, RENDEZVOUS_TIMEOUT.as_secs() as u32 - 1);
     assert!(
         lab.applicants[applicant].outcome.is_none(),
         "the joiner must keep waiting after publishing its record"
@@ -121,7 +121,7 @@ fn an_unreachable_dht_does_not_delay_giving_up() {
     let applicant = lab.apply(&invite, "b");
     let params = RendezvousParams { socket: SocketId::MAIN, local: vec![], unix_s: UNIX_S };
     lab.ask_applicant(applicant, |joiner, now| joiner.handle_rendezvous(params, now));
-    lab.run(ENROLMENT_PATIENCE + SECOND);
+    lab.run(ENROLMENT_TIMEOUT + SECOND);
     assert_eq!(lab.refusal_of(applicant), JoinError::NoAnswer);
     assert!(lab.applicants[applicant].dht.is_empty());
 }

@@ -137,7 +137,7 @@ fn the_source_check_accepts_a_subnet_only_from_its_routers() {
         lab.run(SECOND / 10);
         assert_eq!(lab.received(3), [b"done"], "router {router}");
     }
-    let liar = lab.machines[0].tables.lying(ip(PRINTER), lab.mesh(3)[0], lab.mesh(3)[0]);
+    let liar = lab.machines[0].tables.with_spoofed_route(ip(PRINTER), lab.mesh(3)[0], lab.mesh(3)[0]);
     lab.machines[0].tables = liar.into();
     lab.outbound(0, &answer);
     lab.run(SECOND / 10);

@@ -4,7 +4,7 @@
 use super::lab::{Flight, Lab};
 use super::revision::range;
 use crate::DropReason;
-use crate::limits::{KEM_ASKS_MAX, REKEY_AFTER};
+use crate::limits::{KEM_ATTEMPTS_MAX, REKEY_AFTER};
 use std::time::Duration;
 use wire::datagram::Datagram;
 
@@ -90,7 +90,7 @@ fn a_blocked_key_exchange_keeps_the_session_and_has_bounded_retries() {
     assert!(lab.connected(0, 1) && !is_secret(&lab, 0, 1));
     assert!(initiations(&lab) <= 4, "{} initiations", initiations(&lab));
     let asks = lab.sent.iter().filter(|flight| flight.bytes.len() == 1222).count();
-    assert!((8..=4 * KEM_ASKS_MAX as usize).contains(&asks), "{asks} keys");
+    assert!((8..=4 * KEM_ATTEMPTS_MAX as usize).contains(&asks), "{asks} keys");
     lab.lose = Box::new(|_| false);
     assert_eq!(lost_in(&mut lab, REKEY_AFTER + 20 * SECOND), 0);
     assert!(is_secret(&lab, 0, 1));

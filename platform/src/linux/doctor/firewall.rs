@@ -10,7 +10,7 @@ mod ruleset;
 
 use std::collections::BTreeSet;
 
-use packet::{Carried, Direction, Family, Packet};
+use packet::{Direction, Family, Packet, PacketKind};
 use ruleset::Ruleset;
 
 use super::default_interface;
@@ -19,7 +19,7 @@ use crate::outcome::Outcome;
 
 /// Facts about the firewall.
 #[derive(Debug)]
-struct Facts {
+struct FirewallFacts {
     network: String,
     port: u16,
     interface: String,
@@ -36,7 +36,7 @@ pub fn check_firewall(network: &str, port: u16, interface: &str) -> Outcome {
         Ok(ruleset) => ruleset,
         Err(why) => return Outcome::skipped(format!("cannot read the rules: {why}")),
     };
-    let facts = Facts {
+    let facts = FirewallFacts {
         network: network.to_owned(),
         port,
         interface: interface.to_owned(),
@@ -54,8 +54,8 @@ fn legacy_tables() -> Vec<String> {
     tables.into_iter().map(str::to_owned).collect()
 }
 
-fn judge(facts: &Facts, ruleset: &Ruleset) -> Outcome {
-    let Facts { network, port, interface, underlay, legacy } = facts;
+fn judge(facts: &FirewallFacts, ruleset: &Ruleset) -> Outcome {
+    let FirewallFacts { network, port, interface, underlay, legacy } = facts;
     let mut found = Vec::new();
     for family in [Family::V4, Family::V6] {
         for direction in [Direction::Input, Direction::Output] {
@@ -65,12 +65,12 @@ fn judge(facts: &Facts, ruleset: &Ruleset) -> Outcome {
                 arrives: underlay.as_deref(),
                 leaves: underlay.as_deref(),
                 not_interface: interface,
-                carries: Carried::Udp(*port),
+                carries: PacketKind::Udp(*port),
                 is_new: true,
             };
             let mesh = Some(interface.as_str());
             let ping =
-                Packet { arrives: mesh, leaves: mesh, carries: Carried::Ping, not_interface: "", ..udp };
+                Packet { arrives: mesh, leaves: mesh, carries: PacketKind::Ping, not_interface: "", ..udp };
             found.extend(judge_udp(&udp, ruleset, *port));
             found.extend(judge_mesh(&ping, ruleset, interface));
         }
@@ -148,7 +148,7 @@ fn judge_forwarding(family: Family, ruleset: &Ruleset, mesh: &str, underlay: &st
         arrives: Some(mesh),
         leaves: Some(underlay),
         not_interface: "",
-        carries: Carried::Tcp,
+        carries: PacketKind::Tcp,
         is_new: true,
     };
     let back = Packet { arrives: Some(underlay), leaves: Some(mesh), is_new: false, ..there };

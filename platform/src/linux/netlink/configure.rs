@@ -15,7 +15,7 @@ use super::{Netlink, address_of, errno, failure, is_choosable, is_ipv6_off};
 
 /// The result of [`Netlink::hold_interface`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Held {
+pub struct InterfaceRepair {
     /// Whether anything was missing and has been restored.
     pub is_restored: bool,
     /// False if an IPv6 address is missing because IPv6 is switched off on this machine.
@@ -34,7 +34,7 @@ impl Netlink {
     }
 
     /// Brings `interface` up and adds those of `addresses` that are missing.
-    pub async fn hold_interface(&self, interface: &str, addresses: &[IpNet]) -> io::Result<Held> {
+    pub async fn hold_interface(&self, interface: &str, addresses: &[IpNet]) -> io::Result<InterfaceRepair> {
         let link = self.link(interface).await?.header;
         let is_up = link.flags.contains(LinkFlags::Up);
         if !is_up {
@@ -47,7 +47,7 @@ impl Netlink {
         }
         let ipv6 = self.add_addresses(link.index, &missing).await?;
         let is_restored = !is_up || missing.iter().any(|address| address.addr().is_ipv4() || ipv6);
-        Ok(Held { is_restored, ipv6 })
+        Ok(InterfaceRepair { is_restored, ipv6 })
     }
 
     /// The MTU of `interface`, in bytes.

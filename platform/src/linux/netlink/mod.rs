@@ -30,7 +30,7 @@ use rtnetlink::{Handle, RouteMessageBuilder};
 use rustix::io::Errno;
 use tokio::task::JoinHandle;
 
-pub use configure::Held;
+pub use configure::InterfaceRepair;
 pub(super) use route_dump::is_route_of_others;
 pub use underlay::open_underlay;
 

@@ -90,7 +90,7 @@ impl Default for ReceiveBuffers {
 
 /// The use of a socket's port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Use {
+pub(super) enum PortUse {
     /// The socket has the port for itself.
     Alone,
     /// The socket shares the port with others of this node.
@@ -112,7 +112,11 @@ pub(super) struct FamilySocket {
 
 impl FamilySocket {
     /// Binds a socket to `local`, with buffers of `buffer_size` bytes or as large as the kernel permits.
-    pub(super) fn bind(local: SocketAddr, use_of_port: Use, buffer_size: usize) -> Result<Self, BindError> {
+    pub(super) fn bind(
+        local: SocketAddr,
+        use_of_port: PortUse,
+        buffer_size: usize,
+    ) -> Result<Self, BindError> {
         let port = local.port();
         let socket = Socket::new(Domain::for_address(local), Type::DGRAM, Some(Protocol::UDP))?;
         if local.is_ipv6() {
@@ -120,7 +124,7 @@ impl FamilySocket {
         }
         mark(&socket)?;
         set_buffers(&socket, buffer_size);
-        if use_of_port == Use::Shared {
+        if use_of_port == PortUse::Shared {
             socket.set_reuse_port(true)?;
         }
         socket.bind(&local.into()).map_err(|error| refusal(error, port))?;

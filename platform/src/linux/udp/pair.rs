@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use rustix::io::Errno;
 
-use super::family_socket::{FamilySocket, Use};
+use super::family_socket::{FamilySocket, PortUse};
 use super::{BindError, Family, SocketId};
 use crate::linux::poll::{Epoll, Token};
 
@@ -24,13 +24,13 @@ impl Pair {
     /// Binds to `port`. 0 selects a port that is free in both families.
     pub(super) fn bind_free(port: u16, buffer_size: usize) -> Result<Self, BindError> {
         for _ in 1..FREE_PORT_ATTEMPTS {
-            match Self::bind(port, Use::Alone, buffer_size) {
+            match Self::bind(port, PortUse::Alone, buffer_size) {
                 // The port is free for IPv4 but not for IPv6. Try another one.
                 Err(BindError::PortInUse { .. }) if port == 0 => {}
                 done => return done,
             }
         }
-        Self::bind(port, Use::Alone, buffer_size)
+        Self::bind(port, PortUse::Alone, buffer_size)
     }
 
     /// Permits other pairs to use the same port.
@@ -49,7 +49,7 @@ impl Pair {
     }
 
     /// Binds to `port` in both families.
-    pub(super) fn bind(port: u16, use_of_port: Use, buffer_size: usize) -> Result<Self, BindError> {
+    pub(super) fn bind(port: u16, use_of_port: PortUse, buffer_size: usize) -> Result<Self, BindError> {
         let bind = |local: SocketAddr| FamilySocket::bind(local, use_of_port, buffer_size);
         let v4 = bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)))?;
         let port = v4.local.port();

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use arc_swap::ArcSwap;
 use wire::SocketId;
 
-use super::family_socket::{FamilySocket, SOCKET_BUFFER_SIZE, Use};
+use super::family_socket::{FamilySocket, PortUse, SOCKET_BUFFER_SIZE};
 use super::{BindError, Family};
 use crate::linux::poll::{Epoll, Token};
 
@@ -53,7 +53,7 @@ impl Spares {
         if now.len() >= SPARES_MAX {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
-        let half = open(id, (Ipv4Addr::UNSPECIFIED, 0).into(), Use::Alone, BUFFER_SIZE, epoll)?;
+        let half = open(id, (Ipv4Addr::UNSPECIFIED, 0).into(), PortUse::Alone, BUFFER_SIZE, epoll)?;
         let mut table = Table::clone(&now);
         table.insert(id, half);
         self.table.store(Arc::new(table));
@@ -80,7 +80,7 @@ impl Spares {
             else {
                 continue;
             };
-            match open(id, (*ip, port).into(), Use::Shared, SOCKET_BUFFER_SIZE, epoll) {
+            match open(id, (*ip, port).into(), PortUse::Shared, SOCKET_BUFFER_SIZE, epoll) {
                 Ok(half) => {
                     table.insert(id, half);
                     is_changed = true;
@@ -118,7 +118,7 @@ impl Spares {
 fn open(
     id: SocketId,
     local: SocketAddr,
-    use_of_port: Use,
+    use_of_port: PortUse,
     buffer_size: usize,
     epoll: &Epoll,
 ) -> io::Result<Arc<FamilySocket>> {

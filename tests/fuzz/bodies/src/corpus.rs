@@ -423,7 +423,7 @@ fn enrolments() -> Vec<Seed> {
         node: world::node(&world::member()),
         binding: world::binding(&world::member()),
         name: "laptop".parse().expect("the literal is valid"),
-        name_is_firm: true,
+        requires_exact_name: true,
     };
     let accepted = enrolment::Answer::Accepted {
         network_name: "home".parse().expect("the literal is valid"),

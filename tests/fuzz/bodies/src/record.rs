@@ -51,7 +51,7 @@ pub(crate) fn content(bytes: &[u8]) -> bool {
     };
     let ttl_s = match kind.tombstone_s() {
         Some(tombstone_s) if payload.is_empty() => tombstone_s,
-        Some(_) if matches!(kind.rules().life, wire::record::Life::Leased(_)) => TTL_S_MAX,
+        Some(_) if matches!(kind.rules().life, wire::record::Validity::Leased(_)) => TTL_S_MAX,
         Some(_) | None => 0,
     };
     let body = Body {

@@ -6,8 +6,8 @@
 
 use super::{LargeNetwork, LinkConditions, id, number};
 use crate::Random;
-use overlay::limits::{ADDRESS_REST_S, CLOCK_SKEW_S, UNLISTED_PEERS_MAX, UPLINK_OFFER_S, UPLINKS_KEPT};
-use overlay::open::{Applicant, Grant, Places, Prefix, Settings, Share, Uplinks};
+use overlay::limits::{ADDRESS_REST_S, CLOCK_SKEW_S, UNLISTED_PEERS_MAX, UPLINK_OFFER_S, UPLINKS_TARGET};
+use overlay::open::{AdminAllocation, Applicant, Grant, Places, Prefix, Settings, Uplinks};
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -74,7 +74,7 @@ struct Public {
 pub struct OpenNetwork {
     /// The listed members. The first ones are the admins.
     pub listed: LargeNetwork,
-    admins: Vec<(Places, Share)>,
+    admins: Vec<(Places, AdminAllocation)>,
     members: Vec<Public>,
     /// For each listed member, when its record is dropped.
     records: BTreeMap<NodeId, u64>,
@@ -249,12 +249,12 @@ impl OpenNetwork {
     /// Updates a member's uplinks. While they work, only a `new` listed member can outrank them.
     fn connect(&mut self, member: &mut Public, all: &[NodeId], new: &[NodeId]) {
         let working = member.uplinks.iter().filter(|node| self.listed.is_alive(number(node))).count();
-        if working == UPLINKS_KEPT && new.is_empty() {
+        if working == UPLINKS_TARGET && new.is_empty() {
             return;
         }
         let before = self.disconnect(member);
         let few = [&before, new].concat();
-        let mut candidates = if before.len() < UPLINKS_KEPT { all } else { &few };
+        let mut candidates = if before.len() < UPLINKS_TARGET { all } else { &few };
         let accepts = |node: &NodeId| {
             self.listed.is_alive(number(node)) && self.loads[number(node) as usize] < UNLISTED_PEERS_MAX
         };

@@ -29,12 +29,12 @@ impl World {
     pub(super) fn check_machine(&mut self, machine: usize) {
         let MachineState::Up(up) = &self.machines[machine].state else { return };
         let staged = up.staged;
-        let places = up.tables.places();
+        let session_slots = up.tables.session_slots();
         if staged > STAGED_PACKETS_TOTAL_MAX {
             self.violate(format!("machine {machine} keeps {staged} packets"));
         }
-        if places > self.machines.len() * PLACES_PER_PEER_MAX {
-            self.violate(format!("machine {machine} has {places} places for sessions"));
+        if session_slots > self.machines.len() * PLACES_PER_PEER_MAX {
+            self.violate(format!("machine {machine} has {session_slots} places for sessions"));
         }
     }
 

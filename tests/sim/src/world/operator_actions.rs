@@ -256,7 +256,7 @@ impl World {
         let number = self.enter(from, to, source, destination, true);
         let packet = self.ledger.packet(number).bytes.clone();
         let up = self.machines[from].up()?;
-        let lies = Arc::new(up.tables.lying(source, destination, receiver));
+        let lies = Arc::new(up.tables.with_spoofed_route(source, destination, receiver));
         let truth = std::mem::replace(&mut up.tables, lies);
         self.outbound(from, packet);
         if let Some(up) = self.machines[from].up() {

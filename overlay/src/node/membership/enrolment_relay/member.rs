@@ -1,6 +1,6 @@
 //! The member's side: accepts invites from admins, and relays their joiners' datagrams.
 
-use super::{EnrolmentRelay, RelayedInvite, RelayedJoiner, Way};
+use super::{EnrolmentRelay, JoinerPath, RelayedInvite, RelayedJoiner};
 use crate::drops::DropReason;
 use crate::limits::{
     ENROLMENT_LIFE, ENROLMENT_RELAYED_MAX, ENROLMENT_RELAYED_PER_ADMIN_MAX, ENROLMENTS_PER_INVITE,
@@ -106,7 +106,7 @@ impl Membership {
                 // No worker has verified this MAC.
                 let is_valid = key.is_some_and(|key| message.passes(&key));
                 if is_valid && context.limiter.take_share(message.invite, ENROLMENTS_PER_INVITE) {
-                    self.take_enrolment(&message, Way::Through { member: from, joiner }, context, now)
+                    self.take_enrolment(&message, JoinerPath::Through { member: from, joiner }, context, now)
                 } else {
                     None
                 }

@@ -4,7 +4,7 @@
 //! come from an address that was asked. It must never be longer than half of its ask, so that it does not amplify
 //! traffic.
 
-use super::{AddressRecordSource, Pace, Received, own_address_record};
+use super::{AddressRecordSource, Received, RetrySchedule, own_address_record};
 use crate::address_record_limiter::opens;
 use crate::limits::{ASK_AGAIN, ASK_ROUND_TIME, ASKED_MAX, SEED_ADDRESSES_MAX};
 use crate::node::peering::{Context, PeeringOutput, Reachability};
@@ -19,9 +19,9 @@ use wire::datagram::{AddressRecordMessage, AddressRecordStage, write_address_rec
 
 /// Addresses without a known key, and the queries under way.
 #[derive(Default)]
-pub(super) struct Asks {
+pub(super) struct AddressQueries {
     seeds: Vec<SocketAddr>,
-    pace: Option<Pace>,
+    pace: Option<RetrySchedule>,
     round: Option<Round>,
     /// Key of the answers to the previous round.
     previous: Option<SealKey>,
@@ -34,7 +34,7 @@ struct Round {
     answers: SealKey,
 }
 
-impl Asks {
+impl AddressQueries {
     /// Ends the round, so that the next ask is a new datagram.
     pub(super) fn end_round(&mut self) {
         if let Some(round) = self.round.take() {
@@ -47,7 +47,7 @@ impl Asks {
         for address in addresses {
             if !self.seeds.contains(address) {
                 self.seeds.insert(0, *address);
-                self.pace = Some(Pace::at_once(now));
+                self.pace = Some(RetrySchedule::at_once(now));
             }
         }
         self.seeds.truncate(SEED_ADDRESSES_MAX);
@@ -55,7 +55,7 @@ impl Asks {
 
     pub(super) fn restart(&mut self, now: Instant) {
         self.asked.clear();
-        self.pace = (!self.seeds.is_empty()).then(|| Pace::at_once(now));
+        self.pace = (!self.seeds.is_empty()).then(|| RetrySchedule::at_once(now));
     }
 
     pub(super) fn handle_timeout(
@@ -67,7 +67,7 @@ impl Asks {
         self.asked.retain(|_, at| now < *at + ASK_ROUND_TIME);
         if !context.transport.peers.is_alone() {
             // If all sessions are lost, asks start again at once.
-            self.pace = self.pace.map(|_| Pace::at_once(now));
+            self.pace = self.pace.map(|_| RetrySchedule::at_once(now));
         } else if let Some(pace) = self.pace.as_mut().filter(|pace| pace.is_due(now)) {
             pace.tried(context.random, now);
             let seeds = self.seeds.clone();

@@ -10,7 +10,7 @@
 //! an anchor, and its addresses. Other nodes must never publish under an earlier secret.
 
 use super::discovered::DiscoveredPeers;
-use super::{AddressRecordSource, Opened, Pace, Received, own_address_record};
+use super::{AddressRecordSource, Opened, Received, RetrySchedule, own_address_record};
 use crate::drops::DropReason;
 use crate::limits::{
     DHT_EARLIER_PUT_PAUSE, DHT_LOOKUP_TIME, DHT_LOOKUPS_MAX, DHT_PING_INTERVAL, DHT_PINGED_MAX,
@@ -144,9 +144,9 @@ pub(super) struct Dht {
     /// When to publish under an earlier secret (`None` means now), and the position of the last one used.
     earlier_at: Option<Instant>,
     earlier_place: usize,
-    missing: BTreeMap<NodeId, Pace>,
+    missing: BTreeMap<NodeId, RetrySchedule>,
     lookups: BTreeMap<[u8; 32], Lookup>,
-    rendezvous: Option<Pace>,
+    rendezvous: Option<RetrySchedule>,
     pub(super) servers: Vec<SocketAddr>,
     pub(super) pings: DhtPings,
     next_ping: Option<Instant>,
@@ -226,9 +226,10 @@ impl Dht {
     pub(super) fn update_searches(&mut self, discovered: &DiscoveredPeers, peers: &Peers, now: Instant) {
         self.missing.retain(|node, _| peers.get(node).is_some_and(Peer::is_missing));
         for peer in peers.missing().filter(|peer| !discovered.is_unknown(&peer.node)) {
-            self.missing.entry(peer.node).or_insert_with(|| Pace::after_pause(now));
+            self.missing.entry(peer.node).or_insert_with(|| RetrySchedule::after_pause(now));
         }
-        self.rendezvous = peers.is_alone().then(|| self.rendezvous.unwrap_or_else(|| Pace::after_pause(now)));
+        self.rendezvous =
+            peers.is_alone().then(|| self.rendezvous.unwrap_or_else(|| RetrySchedule::after_pause(now)));
         self.lookups.retain(|_, lookup| now < lookup.until);
     }
 

@@ -89,7 +89,7 @@ fn a_member_with_a_slow_clock_renews_its_lease_in_time() {
 }
 
 #[test]
-fn a_false_entrance_in_a_crowded_prefix_cannot_turn_a_joiner_away() {
+fn a_false_entry_node_in_a_crowded_prefix_cannot_turn_a_joiner_away() {
     let (mut lab, link) = garden();
     lab.command(0, |node, now| node.set_admission(None, Some(16), now)).unwrap();
     for _ in 0..3 {
@@ -97,11 +97,11 @@ fn a_false_entrance_in_a_crowded_prefix_cannot_turn_a_joiner_away() {
     }
     let admin = lab.machines[0].remote;
     let joiner = remote([198, 51, 100, 1]);
-    let entrance = remote([203, 0, 113, 1]);
+    let entry_node = remote([203, 0, 113, 1]);
     let crowded = remote([192, 0, 2, 200]);
     let applicant = lab.apply(&link, "d");
     lab.applicants[applicant].remote = joiner;
-    for (from, to) in [(crowded, admin), (entrance, joiner)].repeat(2) {
+    for (from, to) in [(crowded, admin), (entry_node, joiner)].repeat(2) {
         let bytes = lab.sent.last().unwrap().bytes.clone();
         lab.arrive(&Flight { from, to, bytes, ttl: None });
     }

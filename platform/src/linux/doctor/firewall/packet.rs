@@ -13,7 +13,7 @@ pub(super) struct Packet<'a> {
     pub(super) leaves: Option<&'a str>,
     /// An interface that the packet certainly does not use; empty if there is none.
     pub(super) not_interface: &'a str,
-    pub(super) carries: Carried,
+    pub(super) carries: PacketKind,
     /// Whether connection tracking sees the first packet of a flow, instead of one of an established flow.
     pub(super) is_new: bool,
 }
@@ -32,7 +32,7 @@ pub(super) enum Direction {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Carried {
+pub(super) enum PacketKind {
     /// To or from our UDP port.
     Udp(u16),
     Ping,
@@ -78,11 +78,11 @@ fn is_foreign(left: &Value, packet: &Packet<'_>) -> bool {
     let family = packet.family;
     match text_of(&left["payload"], "protocol") {
         "sctp" | "dccp" => true,
-        "tcp" => carries != Carried::Tcp,
-        "udp" => !matches!(carries, Carried::Udp(_)),
-        "th" => carries == Carried::Ping,
-        "icmp" => carries != Carried::Ping || family == Family::V6,
-        "icmpv6" => carries != Carried::Ping || family == Family::V4,
+        "tcp" => carries != PacketKind::Tcp,
+        "udp" => !matches!(carries, PacketKind::Udp(_)),
+        "th" => carries == PacketKind::Ping,
+        "icmp" => carries != PacketKind::Ping || family == Family::V6,
+        "icmpv6" => carries != PacketKind::Ping || family == Family::V4,
         "ip" => family == Family::V6,
         "ip6" => family == Family::V4,
         _ => false,
@@ -114,7 +114,7 @@ fn equals(left: &Value, value: &Value, packet: &Packet<'_>) -> Option<bool> {
             interface(value.as_str()?, packet.leaves, packet)
         }
         (_, ("udp" | "th", "dport"), Direction::Input) | (_, ("udp" | "th", "sport"), Direction::Output) => {
-            let Carried::Udp(port) = packet.carries else { return None };
+            let PacketKind::Udp(port) = packet.carries else { return None };
             port_in(value, port.into())
         }
         _ => None,
@@ -123,10 +123,10 @@ fn equals(left: &Value, value: &Value, packet: &Packet<'_>) -> Option<bool> {
 
 fn protocol(value: &Value, packet: &Packet<'_>) -> Option<bool> {
     let (names, number): (&[&str], u64) = match (packet.carries, packet.family) {
-        (Carried::Udp(_), _) => (&["udp"], 17),
-        (Carried::Tcp, _) => (&["tcp"], 6),
-        (Carried::Ping, Family::V4) => (&["icmp"], 1),
-        (Carried::Ping, Family::V6) => (&["icmpv6", "ipv6-icmp"], 58),
+        (PacketKind::Udp(_), _) => (&["udp"], 17),
+        (PacketKind::Tcp, _) => (&["tcp"], 6),
+        (PacketKind::Ping, Family::V4) => (&["icmp"], 1),
+        (PacketKind::Ping, Family::V6) => (&["icmpv6", "ipv6-icmp"], 58),
     };
     value.as_str().map(|name| names.contains(&name)).or_else(|| Some(value.as_u64()? == number))
 }
@@ -146,7 +146,7 @@ fn interface(name: &str, own: Option<&str>, packet: &Packet<'_>) -> Option<bool>
     let own = own?;
     let fits = name.strip_suffix('*').map_or(own == name, |beginning| own.starts_with(beginning));
     // Underlay packets may use other interfaces than that of the default route.
-    (fits || !matches!(packet.carries, Carried::Udp(_))).then_some(fits)
+    (fits || !matches!(packet.carries, PacketKind::Udp(_))).then_some(fits)
 }
 
 pub(super) fn text_of<'a>(json: &'a Value, key: &str) -> &'a str {

@@ -22,7 +22,7 @@ fn judged(family: &str, hook: &str, policy: &str, rules: &[&str]) -> Outcome {
             at + 4
         ));
     }
-    let facts = Facts {
+    let facts = FirewallFacts {
         network: "home".to_owned(),
         port: 41641,
         interface: "hm-home".to_owned(),
@@ -49,10 +49,10 @@ fn an_empty_ruleset_passes() {
     assert!(Ruleset::parse("no JSON").is_err() && Ruleset::parse("{}").is_err());
 }
 
-fn facts(underlay: Option<&str>) -> Facts {
+fn facts(underlay: Option<&str>) -> FirewallFacts {
     let network = "home".to_owned();
     let interface = "hm-home".to_owned();
-    Facts { network, port: 1, interface, underlay: underlay.map(str::to_owned), legacy: vec![] }
+    FirewallFacts { network, port: 1, interface, underlay: underlay.map(str::to_owned), legacy: vec![] }
 }
 
 fn judge_text(text: &str) -> Outcome {
@@ -138,7 +138,8 @@ fn interface_matches_distinguish_the_mesh_from_other_interfaces() {
 
 #[test]
 fn legacy_iptables_is_not_evaluated() {
-    let outcome = judge(&Facts { legacy: vec!["filter".to_owned()], ..facts(None) }, &Ruleset::default());
+    let outcome =
+        judge(&FirewallFacts { legacy: vec!["filter".to_owned()], ..facts(None) }, &Ruleset::default());
     assert!(outcome.word() == "skipped" && outcome.reason().contains("iptables-legacy"), "{outcome:?}");
 }
 

@@ -1,18 +1,18 @@
 //! Lets a public link work after all its addresses have changed, and through the NAT of an admin.
 //!
 //! ```text
-//! invited member ── announces ──▶ entrances ◀── looks up ── joiner, or public member that reaches no other
-//! admin ── looks up ──▶ joiners ◀── announces ──────────────┘
+//! invited member ── announces ──▶ entry nodes ◀── looks up ── joiner, or public member that reaches no other
+//! admin ── looks up ──▶ joiners ◀── announces ────────────────┘
 //! admin ── openers ──▶ those addresses
 //! ```
 //!
 //! A stranger can add announcements (BEP 5), but cannot overwrite those of others. The regular review of credentials
 //! wakes the Node often enough, so this module has no deadline.
 
-use super::Pace;
+use super::RetrySchedule;
 use super::dht::DhtRequest;
 use super::rendezvous::OPENER;
-use crate::limits::{ENTRANCE_INTERVAL, ENTRANCES_MAX, MEETING_INTERVAL};
+use crate::limits::{ENTRY_NODE_ANNOUNCE_INTERVAL, ENTRY_NODES_MAX, MEETING_INTERVAL};
 use crate::node::Output;
 use crate::node::peering::{Context, Reachability};
 use nat::Remote;
@@ -22,16 +22,16 @@ use wire::{Candidate, open};
 
 /// When to use the DHT again.
 #[derive(Default)]
-pub(super) struct Entrance {
-    /// The port in our last announcement as an entrance, and when to repeat it.
+pub(super) struct EntryNode {
+    /// The port in our last announcement as an entry node, and when to repeat it.
     announced: Option<(u16, Instant)>,
     next_lookup: Option<Instant>,
-    /// Present while this public member needs an entrance.
-    search: Option<Pace>,
+    /// Present while this public member needs an entry node.
+    search: Option<RetrySchedule>,
     was_renewing: bool,
 }
 
-impl Entrance {
+impl EntryNode {
     /// Sends the announcements and look-ups that are due. `port` is our public port.
     pub(super) fn handle_timeout(
         &mut self,
@@ -48,11 +48,11 @@ impl Entrance {
             let lookup = move |day| DhtRequest::Lookup { info_hash: hash(&network, day) };
             days(context.unix_s).into_iter().map(lookup)
         };
-        if let Some(port) = port.filter(|_| membership.is_entrance())
+        if let Some(port) = port.filter(|_| membership.is_entry_node())
             && self.announced.is_none_or(|(last, at)| last != port || now >= at)
         {
-            self.announced = Some((port, now + ENTRANCE_INTERVAL));
-            requests.push(DhtRequest::Announce { info_hash: open::entrances(&network, today), port });
+            self.announced = Some((port, now + ENTRY_NODE_ANNOUNCE_INTERVAL));
+            requests.push(DhtRequest::Announce { info_hash: open::entry_nodes(&network, today), port });
         }
         if awaits_joiners(reachability, context) && self.next_lookup.is_none_or(|at| now >= at) {
             self.next_lookup = Some(now + MEETING_INTERVAL);
@@ -64,10 +64,10 @@ impl Entrance {
         }
         let is_searching =
             membership.is_public() && (context.transport.peers.is_alone() || membership.is_renewing());
-        self.search = is_searching.then(|| self.search.unwrap_or_else(|| Pace::after_pause(now)));
+        self.search = is_searching.then(|| self.search.unwrap_or_else(|| RetrySchedule::after_pause(now)));
         if let Some(pace) = self.search.as_mut().filter(|pace| pace.is_due(now)) {
             pace.tried(context.random, now);
-            requests.extend(lookups(open::entrances));
+            requests.extend(lookups(open::entry_nodes));
             requests.extend(
                 port.map(|port| DhtRequest::Announce { info_hash: open::joiners(&network, today), port }),
             );
@@ -79,7 +79,7 @@ impl Entrance {
 /// Sends one opener to each address from a lookup.
 pub(super) fn open_nat_for(addresses: &[Candidate], reachability: &Reachability, context: &mut Context<'_>) {
     if awaits_joiners(reachability, context) {
-        for address in addresses.iter().map(Candidate::socket_address).take(ENTRANCES_MAX) {
+        for address in addresses.iter().map(Candidate::socket_address).take(ENTRY_NODES_MAX) {
             if !context.is_inside(address) {
                 context.transport.transmit_as("opener", Remote::udp(address), OPENER.to_vec(), None);
             }
