@@ -285,6 +285,7 @@ impl Enrolment<'_> {
 
 impl<'a> Datagram<'a> {
     /// Parses a UDP payload. Returns `None` if it is not a valid datagram. Accepts arbitrary input.
+    #[inline(always)]
     #[must_use]
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         let (&first, rest) = bytes.split_first()?;

@@ -29,8 +29,10 @@ pub(super) struct Sender<'a> {
 /// Processes one datagram in place.
 pub fn inbound(tables: &Tables, datagram: &mut [u8], remote: Remote) -> Inbound {
     match Datagram::parse(datagram) {
-        Some(Datagram::Data(sealed)) => inbound_data(tables, sealed, false, datagram, remote),
-        Some(Datagram::ChecksumOffloaded(sealed)) => inbound_data(tables, sealed, true, datagram, remote),
+        Some(kind @ (Datagram::Data(sealed) | Datagram::ChecksumOffloaded(sealed))) => {
+            let is_checksum_offloaded = matches!(kind, Datagram::ChecksumOffloaded(_));
+            inbound_data(tables, sealed, is_checksum_offloaded, datagram, remote)
+        }
         Some(Datagram::Fragment(sealed, half)) => inbound_half(tables, sealed, half, datagram, remote),
         Some(Datagram::Vwire(header)) => {
             inbound_vwire(tables, header, datagram, remote).unwrap_or_else(Inbound::Drop)
@@ -177,7 +179,7 @@ fn inbound_half(
 }
 
 /// Checks and counts a packet from a member. In a SYN, lowers the MSS for the direction back to the peer.
-#[inline]
+#[inline(always)]
 fn admit(
     tables: &Tables,
     Sender { session, peer }: Sender<'_>,
@@ -261,7 +263,7 @@ fn inbound_control(tables: &Tables, sealed: Sealed, datagram: &mut [u8], remote:
 }
 
 /// Decrypts a datagram in place. Returns its sender and the range of the plaintext.
-#[inline]
+#[inline(always)]
 pub(super) fn open<'a>(
     tables: &'a Tables,
     sealed: Sealed,

@@ -131,7 +131,7 @@ fn take_share(tables: &Tables, receiver: usize, parsed: &Packet, length: usize) 
 }
 
 /// Finds the peer that owns the packet's destination, and the path to it. Notes the flow if the peer's replies are filtered.
-#[inline]
+#[inline(always)]
 fn way<'a>(
     tables: &'a Tables,
     from: Port,
