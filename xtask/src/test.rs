@@ -27,11 +27,10 @@ const LONG_SEEDS: &str = "3000";
 const IN_NAMESPACES: &str = "package(hopmesh-netns-tests)";
 
 /// Debian packages that unit tests need, each with a filter for those tests.
-const UNIT_TEST_PACKAGES: [(&str, &str); 8] = [
+const UNIT_TEST_PACKAGES: [(&str, &str); 7] = [
     ("bind9-dnsutils", "test(/^dns::tests::/)"),
     ("chromium-headless-shell", "test(/^web::tests::browser::/)"),
     ("fish", "test(each_shell_takes_its_completions)"),
-    ("lintian", "test(lintian_finds_no_error)"),
     ("man-db", "test(every_manual_page)"),
     ("python3-libtorrent", "test(libtorrent::)"),
     ("systemd-container", "test(the_unit_is_hardened) | test(the_units_have_a_low_exposure_score)"),

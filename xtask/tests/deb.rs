@@ -34,17 +34,17 @@ fn build() -> Vec<PathBuf> {
         return paths.lines().map(PathBuf::from).collect();
     }
     let mut deb = Command::new(xtask);
-    // A good compression of the debug binary takes a minute.
+    // Compressing the debug binaries takes half a minute.
     deb.args(["deb", "--binary"])
         .arg(&hopmesh)
         .arg("--output")
         .arg(&folder)
-        .env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
+        .env("DPKG_DEB_COMPRESSOR_TYPE", "none");
     let done = deb.output().expect("xtask was built");
-    let said = String::from_utf8_lossy(&done.stdout);
-    assert!(done.status.success(), "{said}{}", String::from_utf8_lossy(&done.stderr));
-    fs::write(folder.join("list"), run + &said).expect("the target directory is writable");
-    said.lines().map(PathBuf::from).collect()
+    let printed = String::from_utf8_lossy(&done.stdout);
+    assert!(done.status.success(), "{printed}{}", String::from_utf8_lossy(&done.stderr));
+    fs::write(folder.join("list"), run + &printed).expect("the target directory is writable");
+    printed.lines().map(PathBuf::from).collect()
 }
 
 /// Skips a test because a tool is missing. In CI, where all tools are installed, this is a failure.
@@ -140,23 +140,9 @@ fn run_if_installed(program: &str, arguments: &[&str], path: &Path) -> Option<(b
         not_run(&format!("there is no {program}"));
         return None;
     };
-    let said = format!("{}{}", String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
-    Some((done.status.success(), said))
-}
-
-#[test]
-fn lintian_finds_no_error() {
-    for package in packages() {
-        // CI runs as root, which lintian rejects by default.
-        let Some((_, said)) =
-            run_if_installed("lintian", &["--allow-root", "--no-tag-display-limit"], package)
-        else {
-            return;
-        };
-        let errors: Vec<&str> = said.lines().filter(|line| line.starts_with("E:")).collect();
-        assert!(errors.is_empty(), "{said}");
-        assert!(!said.contains("internal error"), "{said}");
-    }
+    let printed =
+        format!("{}{}", String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
+    Some((done.status.success(), printed))
 }
 
 #[test]
@@ -183,8 +169,8 @@ fn the_units_have_a_low_exposure_score() {
             && !need_root.iter().any(|unit| file.ends_with(unit))
     };
     for unit in files.filter(is_confined) {
-        if let Some((succeeded, said)) = run_if_installed("systemd-analyze", &words, &unit) {
-            assert!(succeeded, "{said}");
+        if let Some((succeeded, printed)) = run_if_installed("systemd-analyze", &words, &unit) {
+            assert!(succeeded, "{printed}");
         }
     }
 }
@@ -213,11 +199,11 @@ fn each_shell_takes_its_completions() {
             "join\t",
         ),
     ] {
-        let Some((succeeded, said)) = run_if_installed(shell, &arguments, &share.join(file)) else {
+        let Some((succeeded, printed)) = run_if_installed(shell, &arguments, &share.join(file)) else {
             continue;
         };
-        assert!(succeeded && said.contains(expected), "{shell}: {said}");
-        assert!(!said.to_lowercase().contains("error"), "{shell}: {said}");
+        assert!(succeeded && printed.contains(expected), "{shell}: {printed}");
+        assert!(!printed.to_lowercase().contains("error"), "{shell}: {printed}");
     }
 }
 
@@ -229,13 +215,32 @@ fn every_manual_page_renders_without_a_warning() {
     let pages = read("man1").chain(read("man8"));
     let arguments = ["--warnings=w", "--local-file", "--troff-device=utf8", "--ditroff"];
     for page in pages.map(|entry| entry.expect("the folder is readable").path()) {
-        let Some((succeeded, said)) = run_if_installed("man", &arguments, &page) else { return };
-        let warned = said.lines().find(|line| line.contains("warning") || line.contains("error"));
+        let Some((succeeded, printed)) = run_if_installed("man", &arguments, &page) else { return };
+        let warned = printed.lines().find(|line| line.contains("warning") || line.contains("error"));
         assert!(succeeded && warned.is_none(), "{}: {warned:?}", page.display());
         assert!(
-            said.contains("NAME") || said.contains("tNAME"),
+            printed.contains("NAME") || printed.contains("tNAME"),
             "{} must render a NAME section",
             page.display()
         );
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn lintian_finds_no_error() {
+        for package in packages() {
+            // CI runs as root, which lintian rejects by default.
+            let Some((_, printed)) =
+                run_if_installed("lintian", &["--allow-root", "--no-tag-display-limit"], package)
+            else {
+                return;
+            };
+            let errors: Vec<&str> = printed.lines().filter(|line| line.starts_with("E:")).collect();
+            assert!(errors.is_empty(), "{printed}");
+            assert!(!printed.contains("internal error"), "{printed}");
+        }
     }
 }

@@ -95,10 +95,14 @@ fn an_idle_node_in_a_large_network_sends_little() {
     assert!(rate < BYTES_AMONG_MANY_MAX, "{rate} B/s");
 }
 
-#[test]
-fn an_idle_node_among_busy_machines_sends_little() {
-    let mut world = network(&[(Kind::Open, 60)]);
-    world.network.conditions.jitter = BUSY;
-    let rate = rate("busy", &mut world, MEASUREMENT_S / 4);
-    assert!(rate < BYTES_ON_BUSY_MACHINES_MAX, "{rate} B/s");
+mod long {
+    use super::*;
+
+    #[test]
+    fn an_idle_node_among_busy_machines_sends_little() {
+        let mut world = network(&[(Kind::Open, 60)]);
+        world.network.conditions.jitter = BUSY;
+        let rate = rate("busy", &mut world, MEASUREMENT_S / 4);
+        assert!(rate < BYTES_ON_BUSY_MACHINES_MAX, "{rate} B/s");
+    }
 }

@@ -178,21 +178,6 @@ fn a_version_that_an_admin_signs_after_its_revocation_is_dropped() {
 }
 
 #[test]
-fn a_full_history_drops_its_oldest_versions_without_reviving_rules() {
-    let mut lab = Lab::with_two_admins();
-    assert_eq!(publish(&mut lab, 0, &(only(&[]) + &noise(0, 4000))), Err(CommandError::PolicyTooLong));
-    publish(&mut lab, 1, &only(&["everyone"])).unwrap();
-    let count = OWNER_POLICIES_MAX / 48;
-    for seed in 0..count {
-        let text = only(&[]) + &noise(seed as u64, 2500);
-        publish(&mut lab, 0, &text).unwrap();
-        assert!(document(&lab, 2) == text, "version {seed}");
-    }
-    let history = &lab.machines[2].node.policy().history;
-    assert!(history.versions().iter().any(|version| history.follows_gap(version)));
-}
-
-#[test]
 fn a_member_cannot_take_a_name_that_has_rules() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 0, &only(&["node:boss"])).unwrap();
@@ -324,4 +309,23 @@ fn a_wire_needs_both_grants_and_is_undecided_while_rego_runs() {
         node.handle_rego(&request, request.pairs.iter().map(|pair| (pair.clone(), result.clone())).collect());
     });
     assert_eq!(["lan", "other"].map(|service| check(&lab, end, service)), [Some(true), Some(false)]);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn a_full_history_drops_its_oldest_versions_without_reviving_rules() {
+        let mut lab = Lab::with_two_admins();
+        assert_eq!(publish(&mut lab, 0, &(only(&[]) + &noise(0, 4000))), Err(CommandError::PolicyTooLong));
+        publish(&mut lab, 1, &only(&["everyone"])).unwrap();
+        let count = OWNER_POLICIES_MAX / 48;
+        for seed in 0..count {
+            let text = only(&[]) + &noise(seed as u64, 2500);
+            publish(&mut lab, 0, &text).unwrap();
+            assert!(document(&lab, 2) == text, "version {seed}");
+        }
+        let history = &lab.machines[2].node.policy().history;
+        assert!(history.versions().iter().any(|version| history.follows_gap(version)));
+    }
 }
