@@ -28,7 +28,7 @@ pub(super) fn tcp_flags(transport: &Transport, packet: &[u8]) -> u8 {
 
 /// Source and destination port.
 pub(super) fn ports(transport: &Transport, packet: &[u8]) -> [u8; 4] {
-    std::array::from_fn(|at| packet[transport.start + at])
+    *packet[transport.start..].first_chunk().expect("a `Transport` describes a complete header")
 }
 
 /// How a packet relates to a run of its flow.
@@ -78,8 +78,11 @@ fn ipv4_step(first: &[u8], next: &[u8], run: &Run) -> Option<u16> {
     const DONT_FRAGMENT: u8 = 0x40;
     let identification = |ip: &[u8]| u16::from_be_bytes([ip[4], ip[5]]);
     let is_right = |ip: &[u8]| Sum::default().with(ip).checksum() == [0, 0];
-    // Everything except length, identification and checksum.
-    let is_same = first[..2] == next[..2] && first[6..10] == next[6..10] && first[12..] == next[12..];
+    // Everything except length, identification and checksum. Options are rare, and comparing them costs a call.
+    let is_same = first[..2] == next[..2]
+        && first[6..10] == next[6..10]
+        && first[12..20] == next[12..20]
+        && (first.len() == 20 || first[20..] == next[20..]);
     let grown = identification(next).wrapping_sub(identification(first));
     let may_stay = first[6] & DONT_FRAGMENT != 0;
     let step = match grown {
