@@ -92,9 +92,10 @@ fn a_failed_hop_is_replaced() {
         let anchors = internet.anchors(["x", "y", "z"]);
         let (routers, [a, _b], [_, joined]) = strangers(&internet, &anchors[0]);
         a.await_ping(joined.v4.into(), FOUND);
-        // The first circuit can have two hops, while `b` is still connecting to the anchors.
-        let is_one_hop = |path: &PathKind| matches!(path, PathKind::Via(hops) if hops.len() == 1);
-        let used = hop(&await_path(&a, "b", FOUND, is_one_hop));
+        // A circuit that was opened before all links were known can have several hops, and stays while it works.
+        let last_hop =
+            |path: &PathKind| if let PathKind::Via(hops) = path { hops.last().cloned() } else { None };
+        let used = last_hop(&await_path(&a, "b", FOUND, PathKind::is_via)).expect("a circuit has a hop");
         let running = a.ping_on(joined.v4.into(), 20);
         let answers = |count| {
             let enough = |text: &str| (text.matches("bytes from").count() >= count).then_some(());
@@ -108,7 +109,7 @@ fn a_failed_hop_is_replaced() {
             .expect("the hop in use must be one of the anchors");
         way(&internet, dead, &routers[1]);
         answers(150);
-        await_path(&a, "b", FOUND, |path| path.is_via() && *path != via(&[&used]));
+        await_path(&a, "b", FOUND, |path| last_hop(path).is_some_and(|hop| hop != used));
         let told = stop_ping(running);
         assert!(
             told.longest_gap_s() <= REPLACED_S,
