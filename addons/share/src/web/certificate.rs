@@ -93,7 +93,7 @@ pub(super) fn read(directory: &Path) -> Result<Option<Certificate>> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         text => text.context("cannot read the certificate; run `sudo hopmesh share certificate` again")?,
     };
-    Ok(text.split_once('\n').map(|(domain, pem)| Certificate::parse(domain, pem.as_bytes())).transpose()?)
+    text.split_once('\n').map(|(domain, pem)| Certificate::parse(domain, pem.as_bytes())).transpose()
 }
 
 /// Returns certbot's folder for the domain.
