@@ -87,14 +87,6 @@ fn an_idle_node_behind_a_nat_sends_little_to_each_peer() {
     assert!(rate < BYTES_PER_PEER_MAX, "{rate} B/s for each peer");
 }
 
-#[test]
-fn an_idle_node_in_a_large_network_sends_little() {
-    let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Open);
-    let homes: Vec<_> = [(Kind::Open, 8)].into_iter().chain(kinds.map(|kind| (kind, 3))).collect();
-    let rate = idle_rate("many", &homes, MEASUREMENT_S / 2);
-    assert!(rate < BYTES_AMONG_MANY_MAX, "{rate} B/s");
-}
-
 mod long {
     use super::*;
 
@@ -104,5 +96,13 @@ mod long {
         world.network.conditions.jitter = BUSY;
         let rate = rate("busy", &mut world, MEASUREMENT_S / 4);
         assert!(rate < BYTES_ON_BUSY_MACHINES_MAX, "{rate} B/s");
+    }
+
+    #[test]
+    fn an_idle_node_in_a_large_network_sends_little() {
+        let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Open);
+        let homes: Vec<_> = [(Kind::Open, 8)].into_iter().chain(kinds.map(|kind| (kind, 3))).collect();
+        let rate = idle_rate("many", &homes, MEASUREMENT_S / 2);
+        assert!(rate < BYTES_AMONG_MANY_MAX, "{rate} B/s");
     }
 }

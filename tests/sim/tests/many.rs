@@ -93,41 +93,6 @@ fn disturb(world: &mut World, homes: &[Home], second: usize) {
     }
 }
 
-#[test]
-fn many_nodes_reconnect_within_half_a_minute() {
-    let mut world = World::new(200);
-    let nodes = nodes();
-    let homes = settle(&mut world, nodes);
-    world.run_for(ANCHORS_AFTER).expect("no invariant is violated");
-    let anchors = anchors(&world).len();
-    assert!(anchors >= OPEN, "only {anchors} are anchors of {OPEN} that everybody can dial");
-    world.network.conditions =
-        Conditions { delay: SECOND / 50, jitter: SECOND / 50, loss: 200, duplication: 5, damage: 1 };
-    for second in 0..TROUBLE_S {
-        disturb(&mut world, &homes, second);
-        talk(&mut world, second);
-        world.run_for(SECOND).expect("no invariant is violated");
-    }
-    world.network.heal();
-    world.network.conditions = Conditions { loss: 0, duplication: 0, damage: 0, ..world.network.conditions };
-    (0..nodes).for_each(|machine| world.start(machine));
-    let healed = world.at();
-    let mut missing: Vec<(usize, usize)> = (0..nodes)
-        .flat_map(|from| (1..nodes).map(move |distance| (from, (from + distance) % nodes)))
-        .collect();
-    let pairs = missing.len();
-    while !missing.is_empty() && world.at() < healed + TOGETHER {
-        missing = unreached(&mut world, &missing);
-        println!("{:?} after healing {} of {pairs} pairs are apart", world.at() - healed, missing.len());
-    }
-    assert!(
-        missing.is_empty(),
-        "{} of {pairs} pairs: {missing:?}\n{}",
-        missing.len(),
-        missing.iter().take(SHOWN).map(|(from, to)| sight(&world, *from, *to)).collect::<String>()
-    );
-}
-
 /// Describes how one machine sees another, to explain a missing path.
 fn sight(world: &World, from: usize, to: usize) -> String {
     let [Some(node), Some(other)] = [from, to].map(|machine| world.machines()[machine].node()) else {
@@ -169,4 +134,44 @@ fn unreached(world: &mut World, pairs: &[(usize, usize)]) -> Vec<(usize, usize)>
     world.run_for(SECOND).expect("no invariant is violated");
     let sent = packets.iter().map(|number| world.ledger().packet(*number));
     sent.filter(|packet| packet.arrived.is_none()).map(|packet| (packet.from, packet.to)).collect()
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn many_nodes_reconnect_within_half_a_minute() {
+        let mut world = World::new(200);
+        let nodes = nodes();
+        let homes = settle(&mut world, nodes);
+        world.run_for(ANCHORS_AFTER).expect("no invariant is violated");
+        let anchors = anchors(&world).len();
+        assert!(anchors >= OPEN, "only {anchors} are anchors of {OPEN} that everybody can dial");
+        world.network.conditions =
+            Conditions { delay: SECOND / 50, jitter: SECOND / 50, loss: 200, duplication: 5, damage: 1 };
+        for second in 0..TROUBLE_S {
+            disturb(&mut world, &homes, second);
+            talk(&mut world, second);
+            world.run_for(SECOND).expect("no invariant is violated");
+        }
+        world.network.heal();
+        world.network.conditions =
+            Conditions { loss: 0, duplication: 0, damage: 0, ..world.network.conditions };
+        (0..nodes).for_each(|machine| world.start(machine));
+        let healed = world.at();
+        let mut missing: Vec<(usize, usize)> = (0..nodes)
+            .flat_map(|from| (1..nodes).map(move |distance| (from, (from + distance) % nodes)))
+            .collect();
+        let pairs = missing.len();
+        while !missing.is_empty() && world.at() < healed + TOGETHER {
+            missing = unreached(&mut world, &missing);
+            println!("{:?} after healing {} of {pairs} pairs are apart", world.at() - healed, missing.len());
+        }
+        assert!(
+            missing.is_empty(),
+            "{} of {pairs} pairs: {missing:?}\n{}",
+            missing.len(),
+            missing.iter().take(SHOWN).map(|(from, to)| sight(&world, *from, *to)).collect::<String>()
+        );
+    }
 }

@@ -7,15 +7,15 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Number of seeds for networks in a normal run. `cargo xtask test long` runs more of both kinds.
-const SEEDS: u64 = 300;
+const SEEDS: u64 = 100;
 /// Number of seeds for histories of names in a normal run.
-const HISTORIES: u64 = 100;
+const HISTORIES: u64 = 40;
 /// Number of threads that run them.
 const THREADS: usize = 2;
 
 /// A number from the environment: `HOPMESH_SIM_SEED=7` runs one seed with its trace, `HOPMESH_SIM_SEEDS=100` sets the
 /// number of seeds.
-fn wish(name: &str) -> Option<u64> {
+fn from_environment(name: &str) -> Option<u64> {
     #[expect(clippy::disallowed_methods, reason = "a person who looks for a failing seed says which one")]
     let value = std::env::var(name).ok()?;
     Some(value.parse().unwrap_or_else(|_| panic!("{name} is no number")))
@@ -35,7 +35,7 @@ fn play(run: Play, seed: u64, keep_lines: bool) -> Result<(), String> {
     }
 }
 
-fn complaint(test: &str, seed: u64, why: &str) -> String {
+fn failure_report(test: &str, seed: u64, why: &str) -> String {
     format!(
         "seed {seed} failed: {why}\nreproduce: HOPMESH_SIM_SEED={seed} cargo test -p hopmesh-sim seeds::{test}"
     )
@@ -52,10 +52,10 @@ fn names_resolve_consistently_and_never_to_stale_values() {
 }
 
 fn play_all(test: &str, seeds: u64, run: Play) {
-    if let Some(seed) = wish("HOPMESH_SIM_SEED") {
-        return play(run, seed, true).unwrap_or_else(|why| panic!("{}", complaint(test, seed, &why)));
+    if let Some(seed) = from_environment("HOPMESH_SIM_SEED") {
+        return play(run, seed, true).unwrap_or_else(|why| panic!("{}", failure_report(test, seed, &why)));
     }
-    let seeds = wish("HOPMESH_SIM_SEEDS").unwrap_or(seeds);
+    let seeds = from_environment("HOPMESH_SIM_SEEDS").unwrap_or(seeds);
     let next = AtomicU64::new(0);
     let work = || {
         let mut failed = vec![];
@@ -65,7 +65,7 @@ fn play_all(test: &str, seeds: u64, run: Play) {
                 return failed;
             }
             if let Err(why) = play(run, seed, false) {
-                failed.push(complaint(test, seed, &why));
+                failed.push(failure_report(test, seed, &why));
             }
         }
     };
