@@ -131,14 +131,16 @@ fn announcements_of_a_member_do_not_divert_packets_for_a_subnet() {
         Some(state(&member)).filter(|state| state == "active" || state == "rejected")
     });
     assert_eq!(judged, "active");
-    let capture = member.capture(&format!("ip net {subnet}"));
+    // The node may probe the router's own address in the subnet at any time. These datagrams are encrypted.
+    let to_subnet = format!("ip net {subnet} and not udp src port 41820");
+    let capture = member.capture(&to_subnet);
     let address = printer.underlay4().expect("IPv4").into();
     member.must_ping(address);
     send_to(&member, &[address; 4]);
     is_empty(capture, &member);
 
     // Without a router for the subnet, packets are not sent at all.
-    let capture = member.capture(&format!("ip net {subnet}"));
+    let capture = member.capture(&to_subnet);
     router.json(&["route", "withdraw", subnet]);
     wait_until("the subnet has no router", DEADLINE, || (state(&member) == "pending-approval").then_some(()));
     send_to(&member, &[address]);
