@@ -34,12 +34,13 @@ fn build() -> Vec<PathBuf> {
         return paths.lines().map(PathBuf::from).collect();
     }
     let mut deb = Command::new(xtask);
-    // Compressing the debug binaries takes half a minute.
+    // xz takes half a minute for the debug binaries, and lintian rejects packages without compression.
     deb.args(["deb", "--binary"])
         .arg(&hopmesh)
         .arg("--output")
         .arg(&folder)
-        .env("DPKG_DEB_COMPRESSOR_TYPE", "none");
+        .env("DPKG_DEB_COMPRESSOR_TYPE", "gzip")
+        .env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
     let done = deb.output().expect("xtask was built");
     let printed = String::from_utf8_lossy(&done.stdout);
     assert!(done.status.success(), "{printed}{}", String::from_utf8_lossy(&done.stderr));
