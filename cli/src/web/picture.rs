@@ -19,8 +19,8 @@ pub(super) const PAIRS_MAX: usize = 300;
 /// In networks of up to this many nodes, all nodes keep sessions with each other and advertise all their links. A link
 /// that is not advertised does not exist there.
 const FULL_MESH_NODES_MAX: usize = LINKS_ADVERTISED_MAX + 1;
-/// Maximum number of peers for which the daemon explains the path. Nobody reads more, and each explanation examines all
-/// peers.
+/// Maximum number of peers for which the daemon explains the path. A longer list is hard to read, and each explanation
+/// examines all peers.
 const WHY_MAX: usize = 16;
 
 /// All data for the page.
