@@ -24,12 +24,14 @@ impl Revision {
     pub const FOURTH: Self = Self(4);
     /// Adds policy reports. The credentials of invited members no longer expire.
     pub const FIFTH: Self = Self(5);
+    /// Adds the records and messages that `PROTOCOL.md` marks with revision 6.
+    pub const SIXTH: Self = Self(6);
     /// The revision of the oldest version that is supported. Earlier ones still connect.
     pub const OLDEST_SUPPORTED: Self = Self::FOURTH;
     /// The lowest revision that this code supports.
     pub const LOWEST: Self = Self::FIRST;
     /// The highest revision that this code supports.
-    pub const CURRENT: Self = Self::FIFTH;
+    pub const CURRENT: Self = Self::SIXTH;
 
     /// Creates a revision; `None` for 0, which does not exist.
     #[must_use]

@@ -229,11 +229,11 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
             (
                 0,
                 [
-                    "b supports protocol revisions 7 to 9, this machine 1 to 5",
+                    "b supports protocol revisions 7 to 9, this machine 1 to 6",
                     "Upgrade Hopmesh on this machine.",
                 ],
             ),
-            (1, ["a supports protocol revisions 1 to 5, this machine 7 to 9", "Upgrade Hopmesh on a."]),
+            (1, ["a supports protocol revisions 1 to 6, this machine 7 to 9", "Upgrade Hopmesh on a."]),
         ] {
             let problems = lab.view(at).problems;
             let sentence = format!("{}, so there is no session. {}", words[0], words[1]);
