@@ -20,7 +20,7 @@ use routing::{AddressBook, Taken};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use wire::credential::{Chain, Claims, Roles, SERIAL_BITS};
-use wire::{Name, NetworkId, NetworkSecret, NodeId};
+use wire::{Name, NetworkId, NetworkSecret, NodeId, Revisions};
 
 /// Creates a network with this node as its founder: the root key, the network secret and the founder's credential.
 ///
@@ -109,6 +109,11 @@ impl Members {
 
     pub(crate) fn own(&self) -> &Chain {
         &self.network.chain
+    }
+
+    /// Those of our revisions in which peers can read our credential.
+    pub(crate) fn usable(&self, supported: Revisions) -> Revisions {
+        supported.at_least(self.own().revision())
     }
 
     pub(crate) fn id(&self) -> NetworkId {

@@ -23,6 +23,7 @@
 //! membership, `names` naming, and `policies` and `policy_reports` access. `open` does the upkeep of an open network, and
 //! `inbound` keeps the owner's filter. `control` passes on messages of peers, and `changes` new records. `clock` agrees on
 //! the date with peers, `snapshot` builds the workers' tables, and `files` writes what must survive a restart.
+//! `older_peers` avoids nodes that cannot read our credential.
 //!
 //! The public functions are in `underlay` (addresses, packets and ways to find peers), `administration` (members, invites
 //! and keys), `services` (services, guests and routes), `vwires` and `programs` (application records and lookups); `command`
@@ -45,6 +46,7 @@ mod membership;
 mod mesh;
 mod names;
 mod naming;
+mod older_peers;
 mod open;
 mod output;
 mod peering;
@@ -233,6 +235,7 @@ impl Node {
         self.announce(now);
         self.with_naming(|naming, context| naming.publish_guest_records(context), now);
         self.with_directory(|directory, context| directory.publish_app_records(context, now), now);
+        self.with_directory(|directory, context| directory.reveal_own_records(context, now), now);
         let known = self.directory.known_part();
         let unix_s = self.unix_s(now);
         // Callers may read the zone before the first poll. The next one is due without a pause.

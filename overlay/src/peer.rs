@@ -291,6 +291,8 @@ pub(crate) struct Peer {
     pub(crate) refusal: Option<HandshakeRefusal>,
     /// The protocol revisions that it last advertised.
     pub(crate) revisions: Option<Revisions>,
+    /// Whether it cannot read our credential, so that we do not dial it.
+    pub(crate) is_too_old: bool,
     /// Its wall clock, as last reported.
     pub(crate) clock: Option<ClockReading>,
     /// Epoch of its latest handshake; `None` after we have sent it the network secret.
@@ -330,6 +332,7 @@ impl Peer {
             last_handshake: None,
             refusal: None,
             revisions: None,
+            is_too_old: false,
             clock: None,
             epoch: None,
             secrecy: Secrecy::default(),
@@ -364,6 +367,16 @@ impl Peer {
         self.revisions = Some(theirs);
     }
 
+    /// Stops our handshakes, because its revisions cannot read our credential. `None` resumes them.
+    pub(crate) fn set_too_old(&mut self, theirs: Option<Revisions>, now: Instant) {
+        self.is_too_old = theirs.is_some();
+        self.refusal = theirs.map(|_| HandshakeRefusal::Revision);
+        if !self.is_connected() {
+            self.revisions = theirs;
+            self.start_handshake(now);
+        }
+    }
+
     /// The protocol revision of the current session.
     pub(crate) fn revision(&self) -> Option<Revision> {
         self.sessions.current().map(|held| held.terms.revision)
@@ -375,7 +388,11 @@ impl Peer {
     }
 
     pub(crate) fn state(&self, now: Instant) -> PeerState {
-        self.connection().state(now)
+        if self.is_too_old && !self.is_connected() {
+            PeerState::Offline
+        } else {
+            self.connection().state(now)
+        }
     }
 
     /// The state of the connection, for other components.
@@ -389,7 +406,7 @@ impl Peer {
 
     /// Whether we need a session with it.
     pub(crate) fn is_wanted(&self, now: Instant) -> bool {
-        self.keep_reason.is_kept || self.keep_reason.is_used(now)
+        !self.is_too_old && (self.keep_reason.is_kept || self.keep_reason.is_used(now))
     }
 
     /// Whether we need a session with it and have none.

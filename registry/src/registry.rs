@@ -294,7 +294,7 @@ impl Registry {
         self.revision_digests.digest(Revision::CURRENT)
     }
 
-    /// The digest of globally replicated records and those in a shard, for the kinds that a revision knows.
+    /// The digest of globally replicated records and those in a shard, as far as a revision knows them.
     #[must_use]
     pub fn digest_in(&self, part: Shard, revision: Revision) -> u64 {
         match part {
@@ -331,13 +331,7 @@ impl Registry {
         self.entries.get(&named.key).is_some_and(|entry| entry.sequence() >= named.sequence)
     }
 
-    /// The kind of the record, or of the ended lease, with this key hash.
-    #[must_use]
-    pub fn kind_of(&self, hash: u64) -> Option<Kind> {
-        self.entries.get(&hash).map(Entry::kind)
-    }
-
-    /// XOR of [`Record::version_hash`] over the records in a range, for the kinds that a revision knows.
+    /// XOR of [`Record::version_hash`] over the records in a range, as far as a revision knows them.
     pub(crate) fn digest_of(&self, range: Range, revision: Revision) -> u64 {
         let computed = || {
             let records = self.known_in_range(range.first(), range.last(), revision);
@@ -346,17 +340,19 @@ impl Registry {
         self.revision_digests.digest_of(range, revision).unwrap_or_else(computed)
     }
 
-    /// As [`Registry::in_range`], for the kinds that a revision knows.
+    /// As [`Registry::in_range`], as far as a revision knows them.
     pub(crate) fn known_in_range(
         &self,
         from: u64,
         to: u64,
         revision: Revision,
     ) -> impl Iterator<Item = (u64, &Record)> {
-        self.in_range(from, to).filter(move |(_, record)| record.body().kind.revision() <= revision)
+        self.in_range(from, to).filter(move |(_, record)| record.revision() <= revision)
     }
 
-    pub(crate) fn by_hash(&self, hash: u64) -> Option<&Record> {
+    /// The record with this key hash.
+    #[must_use]
+    pub fn by_hash(&self, hash: u64) -> Option<&Record> {
         self.entries.get(&hash)?.record()
     }
 

@@ -11,7 +11,7 @@ pub use claims::{
 };
 
 use crate::cbor::CborError;
-use crate::{NetworkId, NodeId, NoisePublicKey};
+use crate::{NetworkId, NodeId, NoisePublicKey, Revision};
 use coset::{CborSerializable, CoseSign1, CoseSign1Builder, HeaderBuilder, iana};
 use ed25519_dalek::{Signature, Signer, SigningKey, VerifyingKey};
 use minicbor::bytes::{ByteArray, ByteVec};
@@ -227,6 +227,13 @@ impl Chain {
     #[must_use]
     pub fn is_of_root(&self) -> bool {
         self.admin.is_none()
+    }
+
+    /// The lowest protocol revision that can read this chain. Earlier nodes get no session with its node, and none of the
+    /// records that contain the chain or that its node signs ([`crate::Record::revision`]).
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        self.leaf.claims.revision()
     }
 
     /// The claims about the node itself.

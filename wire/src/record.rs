@@ -36,7 +36,7 @@ pub use route::{AdvertisedRoute, ROUTE_OFFERS_MAX};
 
 use crate::credential::verify_signature;
 use crate::shard::{POSITION_BITS, ShardKey};
-use crate::{NodeId, cbor};
+use crate::{NodeId, Revision, cbor};
 use ed25519_dalek::{Signer, SigningKey};
 use minicbor::bytes::{ByteArray, ByteVec};
 use minicbor::{Decode, Encode};
@@ -108,6 +108,9 @@ pub struct Body {
     /// The content, encoded according to the kind.
     #[n(7)]
     pub payload: ByteVec,
+    /// The protocol revision that a reader needs, if it is later than that of the kind: see [`Record::revision`].
+    #[n(8)]
+    pub revision: Option<Revision>,
 }
 
 /// An encoded body with its signature. The signature also covers a prefix, which separates the uses of a key.
@@ -161,7 +164,11 @@ impl Record {
         }
         let signed: Signed = cbor::decode(bytes)?;
         let body: Body = cbor::decode(&signed.body)?;
-        if body.name.len() > NAME_LENGTH_MAX || check_labels(&body.labels).is_err() {
+        let is_known = |revision| body.kind.revision() < revision && revision <= Revision::CURRENT;
+        if body.name.len() > NAME_LENGTH_MAX
+            || check_labels(&body.labels).is_err()
+            || !body.revision.is_none_or(is_known)
+        {
             return Err(RecordError::Malformed);
         }
         if !signed.verifies(SIGNED_PREFIX, &body.owner) {
@@ -198,6 +205,13 @@ impl Record {
     #[must_use]
     pub fn key(&self) -> Key {
         Key { kind: self.body.kind, owner: self.body.owner, name: self.body.name.clone() }
+    }
+
+    /// The lowest protocol revision whose nodes receive the record and count it in digests. It is that of the kind, unless
+    /// they could not read the owner's credential or one in the payload ([`crate::Chain::revision`]).
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        self.body.revision.unwrap_or(self.body.kind.revision())
     }
 
     /// How long the record is valid after signing; `None` if it is valid until it is replaced.

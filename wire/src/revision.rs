@@ -3,7 +3,7 @@
 //!
 //! In the handshake, two nodes exchange the revisions that they support, and use the highest common one. A revision
 //! only adds features. Each addition names its revision where it is defined; for records this is
-//! [`crate::Kind::revision`].
+//! [`crate::Record::revision`].
 
 use minicbor::decode::{Decoder, Error};
 use minicbor::{Decode, Encode};
@@ -46,6 +46,12 @@ impl Revision {
     }
 }
 
+impl<'b, C> Decode<'b, C> for Revision {
+    fn decode(d: &mut Decoder<'b>, _: &mut C) -> Result<Self, Error> {
+        Self::new(d.u16()?).ok_or_else(|| Error::message("there is no revision 0"))
+    }
+}
+
 /// The revisions that a node supports: all from the lowest to the highest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode)]
 pub struct Revisions {
@@ -77,6 +83,12 @@ impl Revisions {
         self.highest
     }
 
+    /// The range without the revisions before `lowest`. It always keeps its highest one.
+    #[must_use]
+    pub fn at_least(self, lowest: Revision) -> Self {
+        Self { lowest: lowest.clamp(self.lowest, self.highest), ..self }
+    }
+
     /// The revision that two nodes use with each other: the lower of their highest ones, if both support it.
     #[must_use]
     pub fn common(self, other: Self) -> Option<Revision> {
@@ -104,10 +116,7 @@ impl<'b, C> Decode<'b, C> for Revisions {
         if d.array()? != Some(2) {
             return Err(Error::message("not two revisions"));
         }
-        let lowest = Revision::new(d.u16()?);
-        let highest = Revision::new(d.u16()?);
-        let range = lowest.zip(highest).and_then(|(lowest, highest)| Self::new(lowest, highest));
-        range.ok_or_else(|| Error::message("no range of revisions"))
+        Self::new(d.decode()?, d.decode()?).ok_or_else(|| Error::message("no range of revisions"))
     }
 }
 

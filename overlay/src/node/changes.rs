@@ -51,8 +51,8 @@ impl Node {
             Content::Routes { node, offers } => {
                 self.naming.handle_advertised_routes(node, offers, self.membership.members());
             }
-            // Reports are read on demand.
-            Content::PolicyReport { .. } => {}
+            // The rest of a report is read on demand.
+            Content::PolicyReport { node, .. } => self.review_older_peer(node, now),
             // Leases do not affect membership: see `apply_lease`.
             Content::Service { .. }
             | Content::Claim { .. }

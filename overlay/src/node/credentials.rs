@@ -83,10 +83,13 @@ impl Node {
             MembershipOutput::Addresses(addresses) => self.outputs.push_back(Output::Addresses(addresses)),
             MembershipOutput::CredentialChanged => {
                 self.with_naming(|naming, context| naming.handle_own_credential(context), now);
+                self.with_directory(|directory, context| directory.reveal_own_records(context, now), now);
+                self.review_older_peers(now);
             }
             MembershipOutput::RenewalChecked { is_admin } => {
                 self.review_clock(now);
                 self.report_policy(now);
+                self.review_older_peers(now);
                 self.naming.find_exhausted_budgets(now);
                 self.review_open_network(now);
                 if is_admin {

@@ -224,9 +224,9 @@ impl Directory {
         self.send_record(to, record, self.age_s(record, now));
     }
 
-    /// Sends a record to a peer if its revision includes records of this kind.
+    /// Sends a record to a peer if its revision can read it.
     pub(super) fn send_record(&mut self, to: &NodeId, record: &Record, age_s: Option<u32>) {
-        if record.body().kind.revision() <= self.peers.revision_with(to) {
+        if record.revision() <= self.peers.revision_with(to) {
             self.send(to, Message::Record { bytes: record.bytes().to_vec().into(), age_s });
         }
     }

@@ -89,7 +89,7 @@ impl Node {
         }
     }
 
-    fn held_report(&self, node: NodeId) -> Option<PolicyReport> {
+    pub(super) fn held_report(&self, node: NodeId) -> Option<PolicyReport> {
         self.directory.registry().get(&key_of_report(node)).and_then(Record::policy_report)
     }
 }

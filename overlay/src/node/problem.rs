@@ -143,7 +143,7 @@ impl Node {
     /// The reason, and the solution.
     fn revision_mismatch_text(&self, names: &[Name], theirs: Revisions) -> (String, String) {
         let all = listed(names);
-        let ours = self.peering.initiator.revisions;
+        let ours = self.members().usable(self.peering.initiator.revisions);
         let supports = if names.len() == 1 { "supports" } else { "support" };
         let noun = if theirs.lowest() == theirs.highest() { "revision" } else { "revisions" };
         let is_ours_outdated = ours.is_outdated_by(theirs);

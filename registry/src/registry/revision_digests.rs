@@ -1,12 +1,12 @@
-//! Separate digests for the record kinds of each protocol revision. The XOR of those that a peer knows gives a common
-//! digest, so unknown kinds are neither sent to the peer nor considered missing.
+//! Separate digests for the records of each protocol revision. The XOR of those that a peer knows gives a common
+//! digest, so records that it cannot read are neither sent to the peer nor considered missing.
 
 use crate::limits::DIGEST_BITS;
 use crate::range::Range;
 use std::collections::BTreeMap;
 use wire::{Record, Revision};
 
-/// Digests by the revision that introduced the kind of a record.
+/// Digests by [`Record::revision`].
 #[derive(Debug, Clone, Default)]
 pub(super) struct RevisionDigests([Digests; Revision::CURRENT.number() as usize]);
 
@@ -22,7 +22,7 @@ impl RevisionDigests {
     /// Adds or removes a record.
     pub(super) fn toggle(&mut self, key_hash: u64, record: &Record) {
         let version_hash = record.version_hash();
-        let digests = &mut self.0[usize::from(record.body().kind.revision().number()) - 1];
+        let digests = &mut self.0[usize::from(record.revision().number()) - 1];
         digests.total ^= version_hash;
         let digest = digests.ranges.entry(prefix(key_hash)).or_default();
         *digest ^= version_hash;
@@ -31,7 +31,7 @@ impl RevisionDigests {
         }
     }
 
-    /// The digest of all kinds that a revision knows.
+    /// The digest of all records that a revision knows.
     pub(super) fn digest(&self, revision: Revision) -> u64 {
         self.known(revision).fold(0, |digest, digests| digest ^ digests.total)
     }

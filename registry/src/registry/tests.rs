@@ -28,6 +28,7 @@ fn record(kind: Kind, owner: u8, name: &str, sequence: u64, payload: &[u8]) -> R
         ttl_s: 0,
         labels: BTreeMap::new(),
         payload: payload.to_vec().into(),
+        revision: None,
     };
     Record::sign(body, &key).unwrap()
 }

@@ -2,7 +2,7 @@
 
 use crate::address::{ipv6_address, ipv6_prefix, parse_prefix, prefix_bytes};
 use crate::packet::Forbidden;
-use crate::{Name, NetworkId, NodeId, NoisePublicKey};
+use crate::{Name, NetworkId, NodeId, NoisePublicKey, Revision};
 use coset::cbor::Value;
 use coset::cwt::{ClaimName, ClaimsSet, ClaimsSetBuilder, Timestamp};
 use coset::{CborSerializable, RegisteredLabelWithPrivate};
@@ -47,6 +47,9 @@ pub struct Roles {
     pub hop: bool,
     /// How the node became a member.
     pub admission: Admission,
+    /// Is a member only while it renews its member record. Neither an admin nor a public member can be ephemeral. Since
+    /// [`Revision::SIXTH`].
+    pub is_ephemeral: bool,
 }
 
 /// How a node became a member. Versions without open networks reject all credentials of such a network.
@@ -71,14 +74,17 @@ impl Roles {
     }
 
     fn to_bits(self) -> u8 {
-        u8::from(self.admin) | u8::from(self.hop) << 1 | (self.admission as u8) << 2
+        let permissions = u8::from(self.admin) | u8::from(self.hop) << 1;
+        permissions | (self.admission as u8) << 2 | u8::from(self.is_ephemeral) << 4
     }
 
     fn from_bits(bits: i128) -> Option<Self> {
         let all = [Admission::Private, Admission::Invited, Admission::Unlisted, Admission::Listed];
-        let admission = *all.get(usize::try_from(bits >> 2).ok()?)?;
-        let roles = Self { admin: bits & 1 != 0, hop: bits & 2 != 0, admission };
-        (!(roles.admin && roles.is_public())).then_some(roles)
+        let admission = all[usize::try_from(bits >> 2 & 3).ok()?];
+        let roles =
+            Self { admin: bits & 1 != 0, hop: bits & 2 != 0, admission, is_ephemeral: bits & 16 != 0 };
+        let exclusive = u8::from(roles.admin) + u8::from(roles.is_public()) + u8::from(roles.is_ephemeral);
+        (exclusive <= 1 && i128::from(roles.to_bits()) == bits).then_some(roles)
     }
 }
 
@@ -124,6 +130,11 @@ impl Claims {
     #[must_use]
     pub fn ipv6(&self) -> Ipv6Addr {
         self.kept_ipv6.unwrap_or_else(|| ipv6_address(&self.network, &self.node))
+    }
+
+    /// The lowest protocol revision that can read these claims.
+    pub(super) fn revision(&self) -> Revision {
+        if self.roles.is_ephemeral { Revision::SIXTH } else { Revision::FIRST }
     }
 
     /// Rank among nodes that claim the same name or address: the lowest keeps it.

@@ -3,7 +3,9 @@
 use super::{AdvertisedRoute, AppRecordName, Body, Key, Lease, Record, RecordError};
 use crate::policy::PolicyChunk;
 use crate::service::{Protocol, Sharing, Version};
-use crate::{Candidate, Chain, ChunkId, Commitment, Dependence, GuestKey, Name, NatProfile, NodeId};
+use crate::{
+    Candidate, Chain, ChunkId, Commitment, Dependence, GuestKey, Name, NatProfile, NodeId, Revision,
+};
 use ed25519_dalek::SigningKey;
 use minicbor::{Decode, Encode};
 use std::collections::BTreeMap;
@@ -234,6 +236,17 @@ pub struct PolicyReport {
 }
 
 impl Content {
+    /// The lowest protocol revision that can read the credentials in this content. All revisions can read an admin's.
+    pub(super) fn revision(&self) -> Revision {
+        if let Self::Member { chain, .. } | Self::Reissue { chain } = self {
+            chain.revision()
+        } else if let Self::Revocation { by, .. } = self {
+            by.revision()
+        } else {
+            Revision::FIRST
+        }
+    }
+
     /// Signs a record with this content that is valid until it is replaced. `root` is the network's root key; it adds
     /// the root signature to the revocation of an admin.
     ///
@@ -268,6 +281,10 @@ impl Content {
         let Lease { sequence, not_before_s, ttl_s, labels } = lease;
         let owner = NodeId(key.verifying_key().to_bytes());
         let payload = self.payload(root).into();
-        Record::sign(Body { kind, owner, name, sequence, not_before_s, ttl_s, labels, payload }, key)
+        let revision = kind.later_revision(self.revision());
+        Record::sign(
+            Body { kind, owner, name, sequence, not_before_s, ttl_s, labels, payload, revision },
+            key,
+        )
     }
 }

@@ -230,6 +230,12 @@ impl Kind {
         self.rules().revision
     }
 
+    /// [`super::Body::revision`] for a record of this kind whose readers need this revision.
+    #[must_use]
+    pub fn later_revision(self, needed: Revision) -> Option<Revision> {
+        (needed > self.revision()).then_some(needed)
+    }
+
     /// Lifetime of this kind's tombstones in seconds; `None` if its records cannot be withdrawn.
     #[must_use]
     pub fn tombstone_s(self) -> Option<u32> {

@@ -195,7 +195,7 @@ impl Record {
         }
         let content = self.decode_payload(network)?;
         let (_, proper_name) = content.kind_and_name();
-        check_form(self.body.name == proper_name)?;
+        check_form(self.body.name == proper_name && self.revision() >= content.revision())?;
         Ok(content)
     }
 

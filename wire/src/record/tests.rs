@@ -169,6 +169,7 @@ fn epoch_records_need_an_admin_and_a_matching_number_and_the_longest_fits() {
         ttl_s: 0,
         labels: BTreeMap::new(),
         payload,
+        revision: None,
     };
     assert_eq!(Record::sign(body, &keys.admin).unwrap().content(&keys.network), Err(RecordError::Malformed));
 }
@@ -234,5 +235,30 @@ fn records_of_one_name_share_a_range_of_hashes() {
         let key = key(kind, 1, "web");
         assert_eq!((key.hash() >> 63, key.position()), (0, None));
         assert!(!crate::Shard::WHOLE.covers_hash(key.hash()));
+    }
+}
+
+fn ephemeral_chain(keys: &Keys) -> Chain {
+    let mut claims = keys.member_chain.claims().clone();
+    claims.roles.is_ephemeral = true;
+    keys.admin_chain.extend(claims, keys.member_chain.binding(), &keys.admin).unwrap()
+}
+
+#[test]
+fn a_record_states_the_revision_of_the_chain_in_it() {
+    let keys = keys();
+    let reissue = |chain| Content::Reissue { chain }.sign(1, 2, &keys.admin, None).unwrap();
+    let plain = reissue(keys.member_chain.clone());
+    assert_eq!((plain.revision(), plain.body().revision), (Revision::FIRST, None));
+    let later = reissue(ephemeral_chain(&keys));
+    assert_eq!(later.revision(), Revision::SIXTH);
+    assert!(later.content(&keys.network).is_ok());
+
+    let stating = |revision| Record::sign(Body { revision, ..later.body().clone() }, &keys.admin);
+    for too_early in [None, Some(Revision::FIFTH)] {
+        assert_eq!(stating(too_early).unwrap().content(&keys.network), Err(RecordError::Malformed));
+    }
+    for invalid in [1, Revision::CURRENT.number() + 1] {
+        assert_eq!(stating(Revision::new(invalid)), Err(RecordError::Malformed), "{invalid}");
     }
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use wire::control::{HaveEntry, Message};
 use wire::gossip::GossipMessage;
 use wire::record::LookupName;
-use wire::{Kind, NodeId, Record};
+use wire::{NodeId, Record, Revision};
 
 /// The state of the broadcast tree.
 #[derive(Default)]
@@ -146,7 +146,7 @@ impl Directory {
     pub(crate) fn known_entry(&self, node: &NodeId, message: GossipMessage) -> Option<GossipMessage> {
         let GossipMessage::IHave { mut have } = message else { return Some(message) };
         let revision = self.peers.revision_with(node);
-        have.retain(|have| self.gossip_kind(have.key).is_some_and(|kind| kind.revision() <= revision));
+        have.retain(|have| self.gossip_revision(have.key).is_some_and(|needed| needed <= revision));
         (!have.is_empty()).then_some(GossipMessage::IHave { have })
     }
 
@@ -170,10 +170,10 @@ impl Directory {
         about.map(|(record, age, at)| (record.clone(), *age + now.saturating_duration_since(*at))).collect()
     }
 
-    /// The kind of a record that we hold or have recently forwarded.
-    fn gossip_kind(&self, key: u64) -> Option<Kind> {
-        let forwarded = || self.gossip.forwarded.records.get(&key).map(|(record, ..)| record.body().kind);
-        self.registry.kind_of(key).or_else(forwarded)
+    /// The revision of a record that we hold or have recently forwarded.
+    fn gossip_revision(&self, key: u64) -> Option<Revision> {
+        let forwarded = || self.gossip.forwarded.records.get(&key).map(|(record, ..)| record);
+        self.registry.by_hash(key).or_else(forwarded).map(Record::revision)
     }
 
     fn record_with_age(&self, key: u64, now: Instant) -> Option<(Record, Option<u32>)> {

@@ -140,7 +140,11 @@ pub(super) fn is_acceptable(record: &Record, context: &Context<'_>) -> bool {
         // The owner's member record may not have arrived yet. Peers will send this record again.
         Authority::AnyMember => context.members.credentials(&body.owner).is_some_and(|claims| {
             let is_for_all = matches!(body.kind, Kind::LinkState | Kind::Service);
-            !claims.roles.is_public() || (is_for_all && context.members.is_listed(&body.owner))
+            let is_allowed =
+                !claims.roles.is_public() || (is_for_all && context.members.is_listed(&body.owner));
+            // Nodes that cannot know the owner would request the record again and again.
+            is_allowed
+                && context.members.chain(&body.owner).is_some_and(|it| it.revision() <= record.revision())
         }),
         Authority::AnyAdmin => context.members.is_admin(&body.owner),
     };

@@ -11,7 +11,7 @@ use ed25519_dalek::SigningKey;
 use registry::Merge;
 use std::time::{Duration, Instant};
 use wire::control::HaveEntry;
-use wire::record::{Content, Key, Propagation, RecordError};
+use wire::record::{Authority, Body, Content, Key, Propagation, RecordError};
 use wire::{Kind, NodeId, Record};
 use zeroize::Zeroizing;
 
@@ -89,8 +89,33 @@ impl Directory {
         context: &Context<'_>,
         now: Instant,
     ) {
+        let signed = signed.and_then(|record| self.with_own_revision(record, context));
         let Ok(record) = signed else { return self.push(DirectoryOutput::Dropped(DropReason::Record)) };
         self.merge(Verified { record, content, age: Duration::ZERO }, None, context, now);
+    }
+
+    /// Hides a record of ours from nodes that cannot read our credential.
+    fn with_own_revision(&self, record: Record, context: &Context<'_>) -> Result<Record, RecordError> {
+        let needed = context.members.own().revision();
+        if record.revision() >= needed {
+            return Ok(record);
+        }
+        Record::sign(Body { revision: Some(needed), ..record.body().clone() }, &self.signing)
+    }
+
+    /// Publishes our records again that are hidden from more nodes than our current credential requires.
+    pub(crate) fn reveal_own_records(&mut self, context: &Context<'_>, now: Instant) {
+        let kinds = Kind::all().filter(|kind| kind.rules().authority == Authority::AnyMember);
+        let own = kinds.flat_map(|kind| self.registry.of_owner(kind, self.own));
+        let is_hidden = |record: &&Record| record.body().revision > Some(context.members.own().revision());
+        let hidden: Vec<Record> = own.filter(is_hidden).cloned().collect();
+        for record in hidden {
+            let Ok(content) = record.content(&context.members.id()) else { continue };
+            let sequence = self.next_sequence(&record.key(), now);
+            let body =
+                Body { sequence, not_before_s: context.unix_s, revision: None, ..record.body().clone() };
+            self.merge_own(Record::sign(body, &self.signing), content, context, now);
+        }
     }
 
     fn merge(&mut self, verified: Verified, from: Option<NodeId>, context: &Context<'_>, now: Instant) {
@@ -153,10 +178,10 @@ impl Directory {
         }
     }
 
-    /// Whether no node may publish this record: our revision does not include its kind, its signer is no longer an
+    /// Whether no node may publish this record: our revision cannot read it, its signer is no longer an
     /// admin, or it belongs to a past epoch.
     fn is_invalid(&mut self, record: &Record, content: &Content, context: &Context<'_>) -> bool {
-        !self.supports_kind(record.body().kind)
+        record.revision() > self.revision
             || is_of_former_admin(content, context.members)
             || Members::exceeds_lease(content, context.unix_s)
             || self.is_past_epoch(content, context.epoch)

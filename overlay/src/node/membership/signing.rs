@@ -33,7 +33,11 @@ impl Membership {
             prefixes: vec![],
             tags: vec![],
             services: vec![],
-            roles: Roles { admin, hop: false, admission: self.members.own().claims().roles.admission },
+            roles: Roles {
+                admin,
+                admission: self.members.own().claims().roles.admission,
+                ..Roles::default()
+            },
             serial: serial(unix_s, context.random),
             not_before_s: unix_s,
             expires_s: unix_s + CREDENTIAL_LIFE_S,

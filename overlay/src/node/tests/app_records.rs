@@ -244,6 +244,7 @@ fn forged(owner: NodeId, payload: Vec<u8>, ttl_s: u32, key: &ed25519_dalek::Sign
         ttl_s,
         labels: BTreeMap::new(),
         payload: payload.into(),
+        revision: None,
     });
     let signature = key.sign(&[b"hopmesh record 1 ", &body[..]].concat()).to_bytes();
     let length = u8::try_from(body.len()).unwrap();

@@ -65,6 +65,7 @@ fn unknown_record_kinds_are_not_stored() {
         ttl_s: 60,
         labels: std::collections::BTreeMap::new(),
         payload: vec![].into(),
+        revision: None,
     };
     let mut body = wire::cbor::encode(&known);
     assert_eq!(body[1], wire::Kind::Service as u8, "the kind is the first field");

@@ -30,6 +30,7 @@ fn of_kind(kind: Kind, owner: u8, name: &str, sequence: u64, ttl_s: u32, payload
         ttl_s,
         labels: std::collections::BTreeMap::new(),
         payload: payload.to_vec().into(),
+        revision: None,
     };
     Record::sign(body, &key).unwrap()
 }

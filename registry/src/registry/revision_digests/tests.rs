@@ -21,6 +21,7 @@ fn record(kind: Kind, number: usize) -> Record {
         ttl_s: 0,
         labels: BTreeMap::new(),
         payload: vec![1].into(),
+        revision: None,
     };
     Record::sign(body, &key).unwrap()
 }
@@ -127,7 +128,7 @@ fn records_unknown_to_a_revision_are_neither_sent_nor_missed() {
         // Withdraw the record of a kind that only one node knows. Everything else must stay the same.
         let gone = record(Kind::Guest, 1);
         let before = new.digest_in(Shard::WHOLE, Revision::FIRST);
-        assert!(new.forget(&gone.key()) && new.kind_of(gone.key_hash()).is_none());
+        assert!(new.forget(&gone.key()) && new.by_hash(gone.key_hash()).is_none());
         assert_eq!(new.digest_in(Shard::WHOLE, Revision::FIRST), before);
     }
 }

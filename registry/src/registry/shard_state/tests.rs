@@ -213,6 +213,7 @@ fn nodes_compare_only_the_overlap_of_their_shards() {
                     ttl_s: 0,
                     labels,
                     payload,
+                    revision: None,
                 };
                 Record::sign(body, &key(owner)).unwrap()
             };

@@ -63,6 +63,7 @@ pub(crate) fn content(bytes: &[u8]) -> bool {
         ttl_s,
         labels: BTreeMap::new(),
         payload: payload.to_vec().into(),
+        revision: None,
     };
     let Ok(record) = Record::sign(body, &key) else {
         assert!(payload.len() > RECORD_LENGTH_MAX - 300, "signing may only fail for an oversized payload");

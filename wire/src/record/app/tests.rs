@@ -32,7 +32,17 @@ fn validate(kind: Kind, name: &str, payload: &[u8], ttl_s: u32) -> Result<Conten
     let name = name.to_owned();
     let labels = BTreeMap::new();
     let payload = payload.to_vec().into();
-    let body = Body { kind, owner: owner(), name, sequence: 1, not_before_s: 1, ttl_s, labels, payload };
+    let body = Body {
+        kind,
+        owner: owner(),
+        name,
+        sequence: 1,
+        not_before_s: 1,
+        ttl_s,
+        labels,
+        payload,
+        revision: None,
+    };
     Record::sign(body, &key())?.content(&NETWORK)
 }
 

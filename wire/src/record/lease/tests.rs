@@ -45,7 +45,7 @@ fn body(kind: Kind, name: &str, payload: Vec<u8>) -> Body {
     let name = name.to_owned();
     let labels = BTreeMap::new();
     let payload = payload.into();
-    Body { kind, owner, name, sequence: 1, not_before_s: 1, ttl_s: 60, labels, payload }
+    Body { kind, owner, name, sequence: 1, not_before_s: 1, ttl_s: 60, labels, payload, revision: None }
 }
 
 fn validate(body: Body) -> Result<Content, RecordError> {

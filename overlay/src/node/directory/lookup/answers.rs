@@ -46,7 +46,7 @@ impl Directory {
     /// owner come before others. Withdrawn ones come last.
     fn records_about(&self, name: &LookupName, holder: Option<NodeId>, to: &NodeId) -> Vec<Record> {
         let revision = self.peers.revision_with(to);
-        let is_known = |record: &&Record| record.body().kind.revision() <= revision;
+        let is_known = |record: &&Record| record.revision() <= revision;
         let mut records: Vec<&Record> = self.registry.of_name(name).filter(is_known).collect();
         records.sort_by_key(|record| {
             let body = record.body();

@@ -127,7 +127,7 @@ impl Initiator {
             unix_s: context.system_s,
             suites: self.suites.clone(),
             chain: context.members.own().encode().into(),
-            revisions: self.revisions,
+            revisions: context.members.usable(self.revisions),
             secret: hybrid.as_ref().map(|(id, _)| *id),
             run: Some(self.run),
         };

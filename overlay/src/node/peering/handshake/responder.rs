@@ -108,6 +108,7 @@ impl Responder {
             // This is a copy from another path, or its sender's revision does not know the refusal `Stale`.
             return Err(DropReason::Handshake);
         }
+        let revisions = context.members.usable(self.revisions);
         let agreed = if is_stale {
             Err(HandshakeRefusal::Stale)
         } else {
@@ -118,7 +119,7 @@ impl Responder {
             Err(refusal) => {
                 let latest = is_stale.then_some(latest);
                 let unix_s = context.system_s;
-                let answer = ResponsePayload::Refused { refusal, unix_s, revisions: self.revisions, latest };
+                let answer = ResponsePayload::Refused { refusal, unix_s, revisions, latest };
                 let bytes = write_answer(&mut handshake, &answer, 0, initiation.sender, &keys)?;
                 context.transport.transmit(remote, bytes);
                 return Err(drop_reason(refusal));
@@ -148,7 +149,7 @@ impl Responder {
             observed: remote.candidate(),
             chain: context.members.own().encode_without_root().into(),
             unix_s: context.system_s,
-            revisions: self.revisions,
+            revisions,
         };
         let answered = write_answer(&mut handshake, &answer, local_index, initiation.sender, &keys);
         let (Ok(bytes), Ok(raw)) = (answered, handshake.finish()) else {
@@ -177,7 +178,8 @@ impl Responder {
             return Err(refusal);
         }
         let node = shown.claims().node;
-        let revision = self.revisions.common(asked.revisions).ok_or(HandshakeRefusal::Revision);
+        let revision =
+            context.members.usable(self.revisions).common(asked.revisions).ok_or(HandshakeRefusal::Revision);
         let Some(peer) = context.transport.peers.get_mut(&node) else { return revision };
         if revision.is_err() {
             // Otherwise a replayed initiation would report an outdated revision of the peer.
