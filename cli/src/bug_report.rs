@@ -93,7 +93,7 @@ fn redactor(inputs: &Inputs) -> Redactor {
 fn sections(inputs: &Inputs, configuration: &Result<Configuration, String>) -> Vec<Section> {
     let mut sections = vec![
         ("version", format!("hopmesh {}", env!("CARGO_PKG_VERSION"))),
-        ("doctor", doctor::lines(doctor::examine(inputs)).join("\n")),
+        ("doctor", doctor::plain_text(doctor::examine(inputs))),
     ];
     let status = match &inputs.reached {
         Reached::Up(answers) => pretty(&answers.status),

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::client::{self, Daemon};
 use super::observe::{is_usable, path};
-use super::text::{self, Table};
+use super::text::{self, Line, Screen, Table, Tone};
 use super::{access, value};
 
 /// Maximum number of addresses, names or anchors per line. The JSON output contains all of them.
@@ -39,18 +39,18 @@ impl Command {
             Self::Netcheck => {
                 let request = api::NetcheckRequest {};
                 let reply = client::call(context, async |client| client.diagnosis().netcheck(request).await)?;
-                context.print(&reply, netcheck_lines(&reply))
+                context.print(&reply, netcheck_lines(&reply, context.screen))
             }
             Self::Why { node } => {
                 let request = api::WhyRequest { node: node.clone() };
                 let daemon = Daemon::reach(context)?;
                 let reply = daemon.call(async |client| client.diagnosis().why(request).await)?;
                 let decisions = access::both_directions(&daemon, &node);
-                let mut lines = why_lines(&reply);
+                let mut lines = why_lines(&reply, context.screen);
                 if !decisions.is_empty() {
-                    lines.extend([String::new(), "Access policy:".to_owned()]);
+                    lines.extend(["", "Access policy:"].map(Line::from));
                 }
-                lines.extend(decisions.iter().flat_map(access::decision_lines));
+                lines.extend(decisions.iter().flat_map(access::decision_lines).map(Line::from));
                 context.print(&WhyWithAccess { why: &reply, access: &decisions }, lines)
             }
         }
@@ -66,12 +66,13 @@ struct WhyWithAccess<'a> {
     access: &'a [api::AllowedReply],
 }
 
-fn netcheck_lines(reply: &NetcheckReply) -> Vec<String> {
-    let mut lines: Vec<String> = reply.problems.iter().map(|problem| format!("! {problem}")).collect();
+fn netcheck_lines(reply: &NetcheckReply, screen: Screen) -> Vec<Line> {
+    let mut lines: Vec<Line> =
+        reply.problems.iter().flat_map(|problem| text::problem(problem, screen)).collect();
     if lines.is_empty() {
-        lines.push("No problems found.".to_owned());
+        lines.push(screen.line(Tone::Good, "No problems found."));
     }
-    lines.push(String::new());
+    lines.push(Line::default());
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
     row("NAT", nat(reply.nat.as_ref()));
@@ -91,7 +92,7 @@ fn netcheck_lines(reply: &NetcheckReply) -> Vec<String> {
     row("DHT", dht(reply.dht.as_ref()));
     let keepalive = reply.keepalive_s.and_then(text::seconds);
     row("keepalive", keepalive.map_or("not known yet".to_owned(), |s| format!("every {s}")));
-    lines.extend(table.lines());
+    lines.extend(table.render(screen));
     lines
 }
 
@@ -155,8 +156,8 @@ fn dht(dht: Option<&api::Dht>) -> String {
     format!("{} nodes known, {published}", dht.nodes)
 }
 
-fn why_lines(reply: &WhyReply) -> Vec<String> {
-    let mut lines = vec![headline(reply), String::new()];
+fn why_lines(reply: &WhyReply, screen: Screen) -> Vec<Line> {
+    let mut lines = vec![headline(reply).into(), Line::default()];
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
     if reply.path.as_ref().is_none_or(|path| path.kind() != PathKind::Direct) {
@@ -170,10 +171,10 @@ fn why_lines(reply: &WhyReply) -> Vec<String> {
     if let Some(wait) = reply.next_attempt_s.and_then(text::seconds) {
         row("next try", format!("in {wait}"));
     }
-    lines.extend(table.lines());
+    lines.extend(table.render(screen));
     if !reply.attempts.is_empty() {
-        lines.push(String::new());
-        lines.extend(attempts(reply));
+        lines.push(Line::default());
+        lines.extend(attempts(reply, screen));
     }
     lines
 }
@@ -194,7 +195,7 @@ fn headline(reply: &WhyReply) -> String {
     format!("{node}: {}{figures}", path(Some(found)))
 }
 
-fn attempts(reply: &WhyReply) -> Vec<String> {
+fn attempts(reply: &WhyReply, screen: Screen) -> Vec<Line> {
     let mut table = Table::with_headings(["STRATEGY", "DATAGRAMS", "DURATION", "RESULT", "STARTED"]);
     for attempt in reply.attempts.iter().take(ATTEMPTS_SHOWN_MAX) {
         table.row([
@@ -205,9 +206,9 @@ fn attempts(reply: &WhyReply) -> Vec<String> {
             text::seconds(attempt.age_s).map_or(String::new(), |ago| format!("{ago} ago")),
         ]);
     }
-    let mut lines = table.lines();
+    let mut lines = table.render(screen);
     if let Some(more @ 1..) = reply.attempts.len().checked_sub(ATTEMPTS_SHOWN_MAX) {
-        lines.push(format!("and {more} earlier attempts: see --json"));
+        lines.push(format!("and {more} earlier attempts: see --json").into());
     }
     lines
 }

@@ -5,7 +5,7 @@ use cmdline::{Context, Failure};
 use serde_json::json;
 
 use super::client::{self, Daemon};
-use super::text::Table;
+use super::text::{Line, Table, Tone};
 use super::{hopmeshd, value};
 
 /// Stands for no exit. A node with this name can be selected by its address or ID.
@@ -91,20 +91,20 @@ fn use_none(context: &mut Context<'_>) -> Result<(), Failure> {
 
 fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     let reply = client::call(context, async |client| client.exits().list(api::ListExitsRequest {}).await)?;
-    let mut lines = Vec::from_iter(reply.is_exit.then(|| "this machine is an exit".to_owned()));
+    let mut lines = Vec::from_iter(reply.is_exit.then(|| Line::from("this machine is an exit")));
     if !reply.exits.is_empty() {
-        lines.extend(table(&reply));
+        lines.extend(table(&reply).render(context.screen));
     } else if reply.is_exit {
-        lines.push("there are no other exits".to_owned());
+        lines.push("there are no other exits".into());
     } else {
         let command = context.command_line("exit offer");
-        lines.push(format!("no exits yet: run `{command}` on the machine that should become one"));
+        lines.push(format!("no exits yet: run `{command}` on the machine that should become one").into());
     }
     context.print(&reply, lines)
 }
 
-fn table(reply: &api::ListExitsReply) -> Vec<String> {
-    let mut table = Table::with_headings(["EXIT", "FAMILIES", "STATE", "HERE"]);
+fn table(reply: &api::ListExitsReply) -> Table<4> {
+    let mut table = Table::with_headings(["EXIT", "STATE", "HERE", "FAMILIES"]);
     for exit in &reply.exits {
         let families = match (exit.ipv4, exit.ipv6) {
             (true, true) => "IPv4 IPv6",
@@ -117,9 +117,11 @@ fn table(reply: &api::ListExitsReply) -> Vec<String> {
             (true, false) => "used",
             (true, true) => "used, LAN allowed",
         };
-        table.row([exit.node.as_str(), families, describe_state(exit.state()), here].map(str::to_owned));
+        table.row([exit.node.as_str(), describe_state(exit.state()), here, families].map(str::to_owned));
+        let is_reachable = exit.state() == api::ExitState::Reachable;
+        table.colour("STATE", if is_reachable { Tone::Good } else { Tone::Bad });
     }
-    table.lines()
+    table
 }
 
 /// The state in words, also used by `status`.

@@ -14,7 +14,7 @@ use serde_json::json;
 use zeroize::Zeroizing;
 
 use super::client::{self, Daemon};
-use super::text::{self, Table};
+use super::text::{self, Line, Screen, Table};
 use super::value;
 
 pub(super) use configuration::Configuration;
@@ -123,24 +123,27 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
         return context
             .print(&reply, [format!("no guests yet: `{add}` prints a configuration for the WireGuard app")]);
     }
-    context.print(&reply, table(&reply.guests))
+    context.print(&reply, table(&reply.guests, context.screen))
 }
 
 /// A table with one row per guest.
-pub(super) fn table(guests: &[api::Guest]) -> Vec<String> {
+pub(super) fn table(guests: &[api::Guest], screen: Screen) -> Vec<Line> {
+    let headings =
+        ["GUEST", "ADDRESS", "HOST", "LAST HANDSHAKE", "FROM", "RECEIVED", "SENT", "OTHER ADDRESSES"];
     let mut table =
-        Table::with_headings(["GUEST", "HOST", "LAST HANDSHAKE", "FROM", "RECEIVED", "SENT", "ADDRESSES"]);
+        Table::with_headings(headings).wide_only(&["FROM", "RECEIVED", "SENT", "OTHER ADDRESSES"]);
     for guest in guests {
         let figure = |count| if guest.is_local { text::bytes(count) } else { "-".to_owned() };
         table.row([
             guest.name.clone(),
+            text::cell(guest.addresses.first()),
             guest.host.clone(),
             text::ago(guest.last_handshake_s),
             text::cell(guest.remote.as_ref()),
             figure(guest.rx_bytes),
             figure(guest.tx_bytes),
-            guest.addresses.join(" "),
+            guest.addresses.get(1..).unwrap_or_default().join(" "),
         ]);
     }
-    table.lines()
+    table.render(screen)
 }

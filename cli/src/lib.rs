@@ -31,6 +31,7 @@ mod rotation;
 mod route;
 mod service;
 mod shares;
+mod status;
 mod swarm;
 #[cfg(test)]
 mod tests;
@@ -47,6 +48,7 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use cmdline::arguments::Standalone;
 use cmdline::{Context, Failure, Global};
+use sdk::Screen;
 
 /// A peer-to-peer mesh VPN without a central server.
 #[derive(Debug, Parser)]
@@ -109,14 +111,22 @@ enum Command {
     External(Vec<OsString>),
 }
 
-/// Runs the command in `arguments`, which start with the program's name, and returns the exit status.
+/// Runs the command in `arguments`, which start with the program's name, and returns the exit status. `screen`
+/// describes `out`.
 ///
 /// Commands of `hopmeshd` and of add-ons replace this process. `up` and `join` do so unless a service runs the node.
-pub fn run(arguments: impl IntoIterator<Item = OsString>, out: &mut dyn Write, err: &mut dyn Write) -> u8 {
+pub fn run(
+    arguments: impl IntoIterator<Item = OsString>,
+    screen: Screen,
+    out: &mut dyn Write,
+    err: &mut dyn Write,
+) -> u8 {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let asked_json = arguments.iter().any(|argument| argument == "--json");
     let result = match Cli::try_parse_from(&arguments) {
-        Ok(Cli { global, command }) => dispatch(command, &arguments, &mut Context::new(global, out), err),
+        Ok(Cli { global, command }) => {
+            dispatch(command, &arguments, &mut Context::new(global, out).on(screen), err)
+        }
         Err(error) if is_help(&error) => Err(help(&arguments, error)),
         Err(error) => Err(Failure::from(error)),
     };

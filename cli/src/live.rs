@@ -9,15 +9,16 @@ use serde_json::json;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::client::Daemon;
-use super::observe::status_lines;
 use super::shares::{self, StatusWithShares};
+use super::status::status_lines;
+use super::text::{self, Line};
 
 /// Moves the cursor to the top left and clears the screen. The scrollback is kept.
 const CLEAR: &[u8] = b"\x1b[H\x1b[2J";
 
 /// The kind of output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Screen {
+pub(super) enum Output {
     /// On a terminal, new output replaces the old one.
     Terminal,
     /// In a file or a pipe, new output follows the old one.
@@ -28,7 +29,7 @@ pub(super) enum Screen {
 pub(super) fn watch_status(
     context: &mut Context<'_>,
     every: Duration,
-    screen: Screen,
+    output: Output,
 ) -> Result<(), Failure> {
     let (runtime, mut daemon) = Daemon::reach(context)?.into_reconnecting(context);
     runtime.block_on(async {
@@ -47,7 +48,7 @@ pub(super) fn watch_status(
             };
             let block = Block::of(context, answer);
             if shown.as_ref() != Some(&block) {
-                block.show(context, screen, shown.is_none())?;
+                block.show(context, output, shown.is_none())?;
                 shown = Some(block);
             }
         }
@@ -57,7 +58,7 @@ pub(super) fn watch_status(
 /// One complete output.
 #[derive(Debug, PartialEq)]
 enum Block {
-    Lines(Vec<String>),
+    Lines(Vec<Line>),
     Json(serde_json::Value),
 }
 
@@ -67,22 +68,24 @@ impl Block {
             Ok(status) if context.json() => {
                 Self::Json(json!(StatusWithShares { status, shares: &shares::open(context) }))
             }
-            Ok(status) => Self::Lines(status_lines(status, &shares::open(context), &context.program())),
+            Ok(status) => {
+                Self::Lines(status_lines(status, &shares::open(context), &context.program(), context.screen))
+            }
             Err(error) if context.json() => Self::Json(json!({ "error": error })),
-            Err(error) => Self::Lines(vec![format!("! {error}")]),
+            Err(error) => Self::Lines(text::problem(error, context.screen)),
         }
     }
 
-    fn show(&self, context: &mut Context<'_>, screen: Screen, is_first: bool) -> Result<(), Failure> {
+    fn show(&self, context: &mut Context<'_>, output: Output, is_first: bool) -> Result<(), Failure> {
         let lines = match self {
             Self::Json(value) => return context.print_json(value),
             Self::Lines(lines) => lines,
         };
-        match screen {
-            Screen::Terminal => context.write_raw(CLEAR)?,
-            Screen::Pipe if is_first => {}
-            Screen::Pipe => context.print_line("")?,
+        match output {
+            Output::Terminal => context.write_raw(CLEAR)?,
+            Output::Pipe if is_first => {}
+            Output::Pipe => context.print_line("")?,
         }
-        context.print_lines(lines)
+        context.print_lines(lines.iter().cloned())
     }
 }

@@ -3,5 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    ExitCode::from(cli::run(std::env::args_os(), &mut std::io::stdout(), &mut std::io::stderr()))
+    let screen = sdk::Screen::of_stdout();
+    ExitCode::from(cli::run(std::env::args_os(), screen, &mut std::io::stdout(), &mut std::io::stderr()))
 }

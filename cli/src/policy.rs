@@ -14,7 +14,7 @@ use policy::files::RULES;
 use wire::policy::FILES_LENGTH_MAX;
 
 use super::client::{self, Daemon};
-use super::text::{self, Table};
+use super::text::{self, Table, Tone};
 
 /// Number of characters of a version's id that people see.
 const SHORT_ID_LENGTH: usize = 10;
@@ -264,9 +264,13 @@ fn status(context: &mut Context<'_>) -> Result<(), Failure> {
         let has_report = !matches!(machine.state(), PolicyState::OldNode | PolicyState::Unspecified);
         let version = if has_report { short(&machine.versions) } else { "?".to_owned() };
         table.row([machine.name.clone(), version, describe(machine.state()).to_owned()]);
+        table.colour(
+            "STATE",
+            if machine.state() == PolicyState::Current { Tone::Good } else { Tone::Warning },
+        );
     }
     let latest = format!("Latest version: {}", short(&reply.versions));
-    context.print(&reply, [latest].into_iter().chain(table.lines()))
+    context.print(&reply, [latest.into()].into_iter().chain(table.render(context.screen)))
 }
 
 /// Explains a state to people.

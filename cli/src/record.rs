@@ -12,7 +12,7 @@ use serde_json::json;
 use wire::record::APP_RECORD_LENGTH_MAX;
 
 use super::client::{self, Daemon};
-use super::text::{self, Table};
+use super::text::{self, Line, Screen, Table};
 use super::value;
 
 /// Maximum number of bytes that are read of a value. The daemon rejects a value of this length, so none is cut off.
@@ -143,13 +143,13 @@ fn list(namespace: Option<String>, context: &mut Context<'_>) -> Result<(), Fail
         records.extend(part.records);
         is_complete &= part.is_complete;
     }
-    let mut lines = if records.is_empty() { vec![] } else { table(&records) };
+    let mut lines = if records.is_empty() { vec![] } else { table(&records, context.screen) };
     if !is_complete {
         let get = context.command_line("record get NAME");
-        lines.push(format!("this node holds only a part of all records: `{get}` finds the others"));
+        lines.push(format!("this node holds only a part of all records: `{get}` finds the others").into());
     } else if records.is_empty() {
         let put = context.command_line("record put NAMESPACE/NAME VALUE");
-        lines.push(format!("no records yet: `{put}` makes one"));
+        lines.push(format!("no records yet: `{put}` makes one").into());
     }
     context.print(&api::ListRecordsReply { records, is_complete }, lines)
 }
@@ -179,13 +179,13 @@ fn prefix(namespace: Option<String>) -> String {
     namespace.map_or_else(String::new, |namespace| format!("{namespace}/"))
 }
 
-fn table(records: &[Record]) -> Vec<String> {
-    let mut table = Table::with_headings(["NAME", "OWNER", "EXPIRES", "VALUE"]);
+fn table(records: &[Record], screen: Screen) -> Vec<Line> {
+    let mut table = Table::with_headings(["NAME", "OWNER", "EXPIRES", "VALUE"]).abbreviating(&["VALUE"]);
     for record in records {
         let expires = record.expires_s.map(|s| text::duration(Duration::from_secs(s.into())));
         table.row([record.name.clone(), record.owner.clone(), text::cell(expires), shown(&record.value)]);
     }
-    table.lines()
+    table.render(screen)
 }
 
 /// Example: `+ notes/door of laptop: open`.
@@ -210,7 +210,7 @@ fn shown(value: &[u8]) -> String {
         Some(text) => text.trim_end().replace(char::is_whitespace, " "),
         None => format!("{}: {}", text::bytes(value.len() as u64), HEXLOWER.encode(value)),
     };
-    text::shorten(&line, SHOWN_MAX)
+    text::abbreviate(&line, SHOWN_MAX)
 }
 
 /// The value as text, unless it contains control characters other than line breaks and tabs.

@@ -5,7 +5,7 @@ use cmdline::{Context, Failure};
 use ipnet::IpNet;
 use serde_json::json;
 
-use super::text::{self, Table};
+use super::text::{self, Table, Tone};
 use super::{client, value};
 
 /// Reach subnets behind machines: advertise, approve and list routes
@@ -106,12 +106,13 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
         let command = context.command_line("route advertise PREFIX");
         return context.print(&reply, [format!("no routes yet: run `{command}` on a machine in the subnet")]);
     }
-    context.print(&reply, lines(&reply.routes))
+    context.print(&reply, table(&reply.routes).render(context.screen))
 }
 
 /// A table with one row per subnet and router.
-fn lines(routes: &[api::Route]) -> Vec<String> {
-    let mut table = Table::with_headings(["PREFIX", "ROUTER", "ADVERTISED", "APPROVED", "MODE", "HERE"]);
+fn table(routes: &[api::Route]) -> Table<6> {
+    let headings = ["PREFIX", "ROUTER", "ADVERTISED", "APPROVED", "MODE", "HERE"];
+    let mut table = Table::with_headings(headings).wide_only(&["ADVERTISED", "MODE"]);
     for route in routes {
         for router in &route.routers {
             let snat = if router.no_snat { "no snat" } else { "snat" };
@@ -125,9 +126,10 @@ fn lines(routes: &[api::Route]) -> Vec<String> {
                 text::cell(router.is_advertised.then_some(mode)),
                 here(route, router),
             ]);
+            table.colour("APPROVED", if router.is_approved { Tone::Good } else { Tone::Warning });
         }
     }
-    table.lines()
+    table
 }
 
 /// The use of this router on this machine.
@@ -141,6 +143,9 @@ fn here(route: &api::Route, router: &api::SubnetRouter) -> String {
             "waiting for an admin's approval".to_owned()
         }
         api::RouteState::PendingApproval if !route.reason.is_empty() => route.reason.clone(),
+        api::RouteState::Active | api::RouteState::PendingApproval if !router.is_advertised => {
+            "not advertised".to_owned()
+        }
         api::RouteState::Active | api::RouteState::PendingApproval | api::RouteState::Unspecified => {
             "-".to_owned()
         }

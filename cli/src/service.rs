@@ -6,7 +6,7 @@ use cmdline::{Context, Failure};
 
 use super::client::{self, Daemon};
 use super::publish::labels;
-use super::text::{self, Table};
+use super::text::{self, Line, Table, Tone};
 use super::value;
 
 #[derive(Debug, Subcommand)]
@@ -58,9 +58,9 @@ impl Command {
                     let publish = context.command_line("publish NAME --port P");
                     return context.print(&reply, [format!("no services yet: publish one with `{publish}`")]);
                 }
-                let mut lines = service_table(&reply.services);
-                lines.extend(target_lines(&reply.services));
-                lines.extend((reply.shards != 1).then(|| part_line(reply.shards)));
+                let mut lines = service_table(&reply.services).render(context.screen);
+                lines.extend(target_lines(&reply.services).map(Line::from));
+                lines.extend((reply.shards != 1).then(|| part_line(reply.shards).into()));
                 context.print(&reply, lines)
             }
             Self::Resolve { name, label, version, nearest } => {
@@ -89,8 +89,9 @@ fn part_line(shards: u32) -> String {
 }
 
 /// A table with one row per service and version.
-fn service_table(services: &[Service]) -> Vec<String> {
-    let mut table = Table::with_headings(["NAME", "VERSION", "HEALTHY", "OWNER", "NEAREST", "ON", "RTT"]);
+fn service_table(services: &[Service]) -> Table<7> {
+    let headings = ["NAME", "VERSION", "HEALTHY", "NEAREST", "ON", "OWNER", "RTT"];
+    let mut table = Table::with_headings(headings).abbreviating(&["OWNER"]).wide_only(&["RTT"]);
     for service in services {
         let owner = match service.owner.as_str() {
             "" => "former member".to_owned(),
@@ -102,7 +103,7 @@ fn service_table(services: &[Service]) -> Vec<String> {
         versions.sort();
         versions.dedup();
         if versions.is_empty() {
-            let cells = [service.name.as_str(), "-", "0/0", &owner, "-", "-", "-"];
+            let cells = [service.name.as_str(), "-", "0/0", "-", "-", &owner, "-"];
             table.row(cells.map(str::to_owned));
         }
         for version in versions {
@@ -115,14 +116,23 @@ fn service_table(services: &[Service]) -> Vec<String> {
                 service.name.clone(),
                 text::cell(version.as_ref()),
                 format!("{}/{}", healthy.len(), all.len()),
-                owner.clone(),
                 text::cell(nearest.map(socket)),
                 text::cell(nearest.map(|instance| &instance.node)),
+                owner.clone(),
                 text::cell(nearest.and_then(|instance| instance.rtt_ms).map(text::milliseconds)),
             ]);
+            table.colour("HEALTHY", health_tone(healthy.len(), all.len()));
         }
     }
-    table.lines()
+    table
+}
+
+fn health_tone(healthy: usize, all: usize) -> Tone {
+    match healthy {
+        0 => Tone::Bad,
+        _ if healthy < all => Tone::Warning,
+        _ => Tone::Good,
+    }
 }
 
 /// Example: `web 2 on this machine is proxied to 192.168.1.9:80`. One line per proxied instance.

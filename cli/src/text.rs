@@ -2,41 +2,7 @@
 
 use std::time::Duration;
 
-pub(super) use sdk::{Table, clean};
-
-/// Wraps `text` to lines of at most `width` characters. Text between backquotes is meant for copying, so it is never
-/// split. A word that is longer than `width` gets its own line.
-pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
-    let length = |text: &str| text.chars().count();
-    let mut lines: Vec<String> = Vec::new();
-    for word in words(text) {
-        match lines.last_mut() {
-            Some(line) if length(line) + 1 + length(word) <= width => {
-                line.push(' ');
-                line.push_str(word);
-            }
-            Some(_) | None => lines.push(word.to_owned()),
-        }
-    }
-    lines
-}
-
-fn words(text: &str) -> impl Iterator<Item = &str> {
-    let mut is_quoted = false;
-    let ends = move |c: char| {
-        is_quoted ^= c == '`';
-        c == ' ' && !is_quoted
-    };
-    text.split(ends).filter(|word| !word.is_empty())
-}
-
-/// Shortens `text` to at most `length_max` characters. If it is too long, the last character is `…`.
-pub(super) fn shorten(text: &str, length_max: usize) -> String {
-    match text.char_indices().nth(length_max) {
-        None => text.to_owned(),
-        Some(_) => text.chars().take(length_max.saturating_sub(1)).chain(['…']).collect(),
-    }
-}
+pub(super) use sdk::{Line, Screen, Table, Tone, abbreviate, clean, width, wrap};
 
 /// Formats milliseconds with a useful precision: 0.08, 0.8, 12.4, 180.
 pub(super) fn milliseconds(ms: f64) -> String {
@@ -114,26 +80,17 @@ pub(super) fn abridged(items: impl ExactSizeIterator<Item = String>, shown_max: 
     items.take(shown_max).chain(more).collect::<Vec<_>>().join(", ")
 }
 
+/// Formats a problem for the screen: marked with `!`, wrapped, and in colour.
+pub(super) fn problem(problem: &str, screen: Screen) -> Vec<Line> {
+    let room = if screen.is_wide { usize::MAX } else { screen.columns.saturating_sub(2) };
+    let marks = std::iter::once("! ").chain(std::iter::repeat("  "));
+    let lines = marks.zip(wrap(&clean(problem), room));
+    lines.map(|(mark, line)| screen.line(Tone::Warning, &format!("{mark}{line}"))).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn lines_break_between_words_and_never_within_a_command() {
-        assert_eq!(wrap("one two three", 7), ["one two", "three"]);
-        assert_eq!(wrap("one two three", 13), ["one two three"]);
-        assert_eq!(wrap("run `hopmesh leave` then", 10), ["run", "`hopmesh leave`", "then"]);
-        assert_eq!(wrap("überübergrößenträger ist", 8), ["überübergrößenträger", "ist"]);
-        assert_eq!(wrap("  ", 8), Vec::<String>::new());
-    }
-
-    #[test]
-    fn long_text_is_visibly_truncated() {
-        assert_eq!(
-            ["größe", "größen", "größere"].map(|text| shorten(text, 6)),
-            ["größe", "größen", "größe…"]
-        );
-    }
 
     #[test]
     fn numbers_are_formatted_compactly() {

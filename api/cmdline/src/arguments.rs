@@ -25,6 +25,9 @@ pub struct Global {
     /// Print JSON for programs
     #[arg(long, global = true, help_heading = "Global options")]
     pub json: bool,
+    /// Show all columns and details, however long the lines become
+    #[arg(long, global = true, help_heading = "Global options")]
+    pub wide: bool,
 }
 
 /// Options of `up` and `join`.
@@ -128,7 +131,8 @@ impl Global {
         let state_dir = self.state_dir.as_ref().map(|path| ["--state-dir".into(), path.into()]);
         let config = self.config.as_ref().map(|path| ["--config".into(), path.into()]);
         let json = self.json.then(|| "--json".into());
-        [network, state_dir, config].into_iter().flatten().flatten().chain(json).collect()
+        let wide = self.wide.then(|| "--wide".into());
+        [network, state_dir, config].into_iter().flatten().flatten().chain(json).chain(wide).collect()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use sdk::{DEFAULT_NETWORK, Paths, clean};
+use sdk::{DEFAULT_NETWORK, Line, Paths, Screen};
 use serde::Serialize;
 
 use crate::{Failure, Global};
@@ -13,6 +13,8 @@ pub struct Context<'w> {
     pub global: Global,
     /// The paths of the selected network.
     pub paths: Paths,
+    /// The width and the colours of the output, for [`sdk::Table::render`].
+    pub screen: Screen,
     out: &'w mut dyn Write,
 }
 
@@ -20,7 +22,14 @@ impl<'w> Context<'w> {
     /// A context that prints to `out`.
     pub fn new(global: Global, out: &'w mut dyn Write) -> Self {
         let paths = Paths::new(global.network.as_deref(), global.state_dir.as_deref());
-        Self { global, paths, out }
+        let screen = Screen { is_wide: global.wide, ..Screen::default() };
+        Self { global, paths, screen, out }
+    }
+
+    /// Declares that the output is this screen instead of a pipe.
+    #[must_use]
+    pub fn on(self, screen: Screen) -> Self {
+        Self { screen: Screen { is_wide: self.global.wide, ..screen }, ..self }
     }
 
     /// Selects a network, as `--network` does.
@@ -60,19 +69,19 @@ impl<'w> Context<'w> {
     pub fn print(
         &mut self,
         json: &impl Serialize,
-        lines: impl IntoIterator<Item = impl AsRef<str>>,
+        lines: impl IntoIterator<Item = impl Into<Line>>,
     ) -> Result<(), Failure> {
         if self.json() { self.print_json(json) } else { self.print_lines(lines) }
     }
 
     /// Prints one line of text. Removes control characters, because the text may contain data from the network.
-    pub fn print_line(&mut self, line: impl AsRef<str>) -> Result<(), Failure> {
-        let line = clean(line.as_ref());
-        Ok(writeln!(self.out, "{}", line.trim_end()).and_then(|()| self.out.flush())?)
+    pub fn print_line(&mut self, line: impl Into<Line>) -> Result<(), Failure> {
+        let line: Line = line.into();
+        Ok(writeln!(self.out, "{line}").and_then(|()| self.out.flush())?)
     }
 
     /// Prints several lines like [`Context::print_line`].
-    pub fn print_lines(&mut self, lines: impl IntoIterator<Item = impl AsRef<str>>) -> Result<(), Failure> {
+    pub fn print_lines(&mut self, lines: impl IntoIterator<Item = impl Into<Line>>) -> Result<(), Failure> {
         lines.into_iter().try_for_each(|line| self.print_line(line))
     }
 

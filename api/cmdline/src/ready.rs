@@ -44,7 +44,7 @@ pub fn announce(
     row("addresses", node.addresses.join("  "));
     row("interface", format!("{}  MTU {}", interface.name, interface.mtu));
     row("listening", status.listen.join("  "));
-    context.print_lines(table.lines())?;
+    context.print_lines(table.render(context.screen))?;
     let Some(invite) = invite else { return Ok(()) };
     let is_link = invite.parse().is_ok_and(|invite: Invite| invite.id == wire::open::LINK_ID);
     let advice = if is_link {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 
 use crate::durable;
-use crate::{DEFAULT_NETWORK, Paths};
+use crate::{DEFAULT_NETWORK, Paths, Screen};
 
 /// The options that select a network and the form of the output.
 #[derive(Debug, Clone, clap::Args)]
@@ -20,12 +20,21 @@ pub struct Options {
     /// Print JSON for programs
     #[arg(long, global = true)]
     pub json: bool,
+    /// Show all columns and details, however long the lines become
+    #[arg(long, global = true)]
+    pub wide: bool,
     /// The daemon's configuration file, which other programs do not read.
     #[arg(long = "config", global = true, hide = true)]
     _config: Option<PathBuf>,
 }
 
 impl Options {
+    /// The screen behind standard output.
+    #[must_use]
+    pub fn screen(&self) -> Screen {
+        Screen { is_wide: self.wide, ..Screen::of_stdout() }
+    }
+
     /// The daemon's control socket.
     #[must_use]
     pub fn daemon_socket(&self) -> PathBuf {

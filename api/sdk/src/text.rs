@@ -1,4 +1,6 @@
-//! Makes text from other machines safe for a terminal or a log, and aligns it in tables.
+//! Makes text from other machines safe for a terminal or a log, and fits it to a width.
+
+use unicode_width::UnicodeWidthStr;
 
 /// Replaces each character that could control the terminal or disguise a line with a space, so that words stay apart.
 #[must_use]
@@ -18,41 +20,51 @@ fn is_unsafe(character: char) -> bool {
         || matches!(character, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// A table of [`clean`] cells. Each column is as wide as its widest cell.
-#[derive(Debug, Default)]
-pub struct Table<const COLUMNS: usize> {
-    rows: Vec<[String; COLUMNS]>,
+/// The number of columns that `text` takes on a terminal.
+#[must_use]
+pub fn width(text: &str) -> usize {
+    text.width()
 }
 
-impl<const COLUMNS: usize> Table<COLUMNS> {
-    /// A table without headings.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
+/// Wraps `text` to lines of at most `width_max` columns. Text between backquotes is meant for copying, so it is never
+/// split. A word that is too long gets its own line.
+#[must_use]
+pub fn wrap(text: &str, width_max: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in words(text) {
+        match lines.last_mut() {
+            Some(line) if width(line) + 1 + width(word) <= width_max => {
+                line.push(' ');
+                line.push_str(word);
+            }
+            Some(_) | None => lines.push(word.to_owned()),
+        }
     }
+    lines
+}
 
-    /// A table with a row of headings.
-    #[must_use]
-    pub fn with_headings(headings: [&str; COLUMNS]) -> Self {
-        Self { rows: vec![headings.map(str::to_owned)] }
-    }
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    let mut is_quoted = false;
+    let ends = move |c: char| {
+        is_quoted ^= c == '`';
+        c == ' ' && !is_quoted
+    };
+    text.split(ends).filter(|word| !word.is_empty())
+}
 
-    /// Appends a row.
-    pub fn row(&mut self, cells: [String; COLUMNS]) {
-        self.rows.push(cells.map(|cell| clean(&cell)));
+/// Shortens `text` to at most `width_max` columns, and marks that with `…`. It drops whole words, because part of an
+/// address or a port looks like another one. Only the first word is ever cut.
+#[must_use]
+pub fn abbreviate(text: &str, width_max: usize) -> String {
+    if width(text) <= width_max {
+        return text.to_owned();
     }
-
-    /// One line for each row, with two spaces between columns and none at the end.
-    #[must_use]
-    pub fn lines(&self) -> Vec<String> {
-        let width = |column: usize| self.rows.iter().map(|row| row[column].chars().count()).max();
-        let widths: Vec<usize> = (0..COLUMNS).map(|column| width(column).unwrap_or(0)).collect();
-        let line = |row: &[String; COLUMNS]| {
-            let cells = row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}"));
-            cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-        };
-        self.rows.iter().map(line).collect()
-    }
+    let starts = text.char_indices().map(|(end, _)| &text[..end]);
+    let Some(start) = starts.take_while(|start| width(start) < width_max).last() else {
+        return String::new();
+    };
+    let end = start.rfind(' ').map_or(start.len(), |space| space + 1);
+    format!("{}…", &start[..end])
 }
 
 #[cfg(test)]
@@ -73,19 +85,20 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_as_wide_as_their_widest_cell() {
-        let mut table = Table::with_headings(["NAME", "PATH"]);
-        table.row(["a\x1b".to_owned(), "direct".to_owned()]);
-        table.row(["laptop".to_owned(), String::new()]);
-        assert_eq!(table.lines(), ["NAME    PATH", "a       direct", "laptop"]);
-        assert_eq!(Table::<2>::new().lines(), Vec::<String>::new());
+    fn lines_break_between_words_and_never_within_a_command() {
+        assert_eq!(wrap("one two three", 7), ["one two", "three"]);
+        assert_eq!(wrap("one two three", 13), ["one two three"]);
+        assert_eq!(wrap("run `hopmesh leave` then", 10), ["run", "`hopmesh leave`", "then"]);
+        assert_eq!(wrap("überübergrößenträger ist", 8), ["überübergrößenträger", "ist"]);
+        assert_eq!(wrap("  ", 8), Vec::<String>::new());
     }
 
     #[test]
-    fn widths_count_characters_and_not_bytes() {
-        let mut table = Table::new();
-        table.row(["größe", "1"].map(str::to_owned));
-        table.row(["size", "2"].map(str::to_owned));
-        assert_eq!(table.lines(), ["größe  1", "size   2"]);
+    fn long_text_is_visibly_abbreviated() {
+        assert_eq!(abbreviate("direct 192.0.2.1:55601", 21), "direct …");
+        assert_eq!(abbreviate("direct 192.0.2.1:55601", 22), "direct 192.0.2.1:55601");
+        assert_eq!(abbreviate("größere", 6), "größe…");
+        assert_eq!(abbreviate("東京東京", 6), "東京…");
+        assert_eq!([0, 1].map(|width| abbreviate("abc", width)), ["", "…"]);
     }
 }

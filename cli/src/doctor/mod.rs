@@ -27,10 +27,7 @@ use sdk::Paths;
 use serde_json::json;
 
 use crate::client::Daemon;
-use crate::text::{self, Table};
-
-/// Width of the output, in columns.
-const SCREEN_COLUMNS: usize = 80;
+use crate::text::{Line, Screen, Table, Tone};
 
 /// Check this machine for problems: device, permissions, clock, files, port, firewall, routes, names
 #[derive(Debug, Args)]
@@ -42,7 +39,7 @@ impl Doctor {
     pub(crate) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let settings = ConfigFile::of(context).read().map(|configuration| configuration.settings);
         let findings = examine(&inputs(context, settings)?);
-        context.print(&findings_json(&findings), lines(findings.clone()))?;
+        context.print(&findings_json(&findings), lines(findings.clone(), context.screen))?;
         if count(&findings, "failed") > 0 { Err(Failure::AlreadyReported) } else { Ok(()) }
     }
 }
@@ -177,21 +174,26 @@ pub(crate) fn findings_json(findings: &[Finding]) -> serde_json::Value {
 }
 
 /// Formats problems with their solutions first, then skipped checks, then passed ones.
-pub(crate) fn lines(mut findings: Vec<Finding>) -> Vec<String> {
+fn lines(mut findings: Vec<Finding>, screen: Screen) -> Vec<Line> {
     let headline = headline(&findings);
     findings.sort_by_key(|finding| Reverse(finding.outcome.rank()));
-    let rows = rows(&findings);
-    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0) + 2;
-    let room = SCREEN_COLUMNS - width(0) - width(1);
     let mut table = Table::new();
-    for [word, check, text] in rows {
-        let mut marks = Some((word, check));
-        for line in text::wrap(&text, room) {
-            let (word, check) = marks.take().unwrap_or_default();
-            table.row([word, check, line]);
-        }
+    for row in rows(&findings) {
+        let tone = match row[0].as_str() {
+            "failed" => Tone::Bad,
+            "warning" => Tone::Warning,
+            "skipped" => Tone::Faint,
+            _ => Tone::Good,
+        };
+        table.row(row);
+        table.colour_at(0, tone);
     }
-    [headline, String::new()].into_iter().chain(table.lines()).collect()
+    [headline.into(), Line::default()].into_iter().chain(table.render(screen)).collect()
+}
+
+/// The output as one text without colours, for a file.
+pub(crate) fn plain_text(findings: Vec<Finding>) -> String {
+    lines(findings, Screen::default()).iter().map(|line| format!("{line}\n")).collect()
 }
 
 fn headline(findings: &[Finding]) -> String {

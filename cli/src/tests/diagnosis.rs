@@ -170,7 +170,8 @@ fn netcheck_prints_problems_first() {
 ! The NAT is hard: do something.
 
 NAT           a NAT that is hard
-              mapping address-and-port-dependent, filtering address-dependent, ports block 10240 to 10751
+              mapping address-and-port-dependent, filtering address-dependent,
+              ports block 10240 to 10751
 UDP           works
 TCP           blocked
 IPv6          global address, connectivity unknown
@@ -296,9 +297,9 @@ fn peers_show_hops_and_streams() {
     let via = api::Path { hops, ..path(api::PathKind::Via) };
     let stream = api::Path { remote: Some(text("203.0.113.5:443")), ..path(api::PathKind::Stream) };
     for (path, words) in [
-        (via.clone(), " via b, c  12.4 ms "),
-        (api::Path { pending: true, ..via }, " via b, c (being set up)  12.4 ms "),
-        (stream, " stream (TCP) 203.0.113.5:443  12.4 ms "),
+        (via.clone(), " via b, c  12.4 ms\n"),
+        (api::Path { pending: true, ..via }, " via b, c (being set up)  12.4 ms\n"),
+        (stream, " stream (TCP) 203.0.113.5:443  12.4 ms\n"),
     ] {
         for out in shown(path) {
             assert!(out.contains(words), "expected {words:?} in\n{out}");

@@ -7,7 +7,7 @@ use platform::outcome::{Outcome, Trouble};
 use serde_json::{Value, json};
 
 use super::{FakeDaemon, hopmesh, status};
-use crate::doctor::{Finding, findings_json, lines};
+use crate::doctor::{Finding, findings_json, plain_text};
 
 /// All checks in order, without problems.
 fn healthy() -> Vec<Finding> {
@@ -56,7 +56,7 @@ fn faulty() -> Vec<Finding> {
 }
 
 fn said(findings: Vec<Finding>) -> String {
-    lines(findings).join("\n") + "\n"
+    plain_text(findings)
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn the_headline_counts_failures_and_warnings() {
         (vec![("DHT", three())], "1 failed."),
         (vec![("DHT", three()), ("port", two()), ("TUN", two())], "1 failed, 2 warnings."),
     ] {
-        assert_eq!(lines(with(changes))[0], golden);
+        assert_eq!(plain_text(with(changes)).lines().next(), Some(golden));
     }
 }
 

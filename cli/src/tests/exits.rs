@@ -27,9 +27,9 @@ fn exits() -> api::ListExitsReply {
 fn exit_list_prints_one_line_per_exit() {
     let daemon = FakeDaemon::new().on(|_: api::ListExitsRequest| Ok(exits()));
     let golden = "\
-EXIT         FAMILIES   STATE            HERE
-home-server  IPv4 IPv6  does not answer  used, LAN allowed
-office       IPv4       reachable        -
+EXIT         STATE            HERE               FAMILIES
+home-server  does not answer  used, LAN allowed  IPv4 IPv6
+office       reachable        -                  IPv4
 ";
     assert_eq!(daemon.run(&["exit", "list"]).out, golden);
     let listed = daemon.run(&["exit", "list", "--json"]).json();

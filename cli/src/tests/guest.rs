@@ -126,13 +126,15 @@ fn guests_are_listed_and_follow_their_hosts_in_peers() {
             assert!(!request.former_members);
             Ok(api::StatusReply { guests: guests(), ..api::StatusReply::default() })
         });
-    let table = "GUEST   HOST  LAST HANDSHAKE  FROM                RECEIVED  SENT   ADDRESSES\n\
-        phone   a     1 min 1 s ago   198.51.100.7:51820  1.2 MB    812 B  10.7.255.224 fd12::9\n\
-        tablet  nas   -               -                   -         -      fd12::a\n";
+    let table = "GUEST   ADDRESS       HOST  LAST HANDSHAKE\n\
+        phone   10.7.255.224  a     1 min 1 s ago\n\
+        tablet  fd12::a       nas   -\n";
+    let wide = daemon.run(&["guest", "list", "--wide"]).out;
+    assert!(wide.contains("ago   198.51.100.7:51820  1.2 MB    812 B  fd12::9\n"), "{wide}");
     assert_eq!(daemon.run(&["guest", "list"]).out, table);
     assert_eq!(daemon.run(&["peers"]).out, format!("\n{table}"));
     let status = daemon.run(&["status"]).out;
-    assert!(status.contains("guests     1 on this machine, 1 connected; 1 on others\n"), "{status}");
+    assert!(status.contains("guests  1 on this machine, 1 connected; 1 on others\n"), "{status}");
     let golden = json!([
         { "name": "phone", "host": "a", "addresses": ["10.7.255.224", "fd12::9"],
           "public_key": BASE64.encode(&[5; 32]), "is_local": true,

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::super::Global;
-use super::super::live::{Screen, watch_status};
+use super::super::live::{Output, watch_status};
 use super::{FakeDaemon, status};
 use cmdline::Context;
 
@@ -37,13 +37,14 @@ struct Watching {
 }
 
 impl Watching {
-    fn new(state_dir: &Path, screen: Screen, json: bool) -> Self {
+    fn new(state_dir: &Path, output: Output, json: bool) -> Self {
         let (sender, pipe) = mpsc::channel();
         let state_dir = Some(state_dir.to_owned());
         let watch = std::thread::spawn(move || {
             let mut pipe = Pipe(sender);
-            let mut context = Context::new(Global { state_dir, json, ..Global::default() }, &mut pipe);
-            let ended = watch_status(&mut context, Duration::from_millis(5), screen);
+            let mut context =
+                Context::new(Global { state_dir, json, wide: true, ..Global::default() }, &mut pipe);
+            let ended = watch_status(&mut context, Duration::from_millis(5), output);
             ended.map_or_else(|failure| failure.report(false, &mut vec![], &mut vec![]), |()| 99)
         });
         Self { heard: String::new(), pipe, watch }
@@ -89,13 +90,13 @@ fn growing_at(directory: tempfile::TempDir) -> FakeDaemon {
 #[test]
 fn a_pipe_gets_one_block_per_change() {
     let daemon = growing();
-    let mut watching = Watching::new(daemon.directory(), Screen::Pipe, false);
-    watching.read_until("d     10.7.0.4  revoked", 3);
+    let mut watching = Watching::new(daemon.directory(), Output::Pipe, false);
+    watching.read_until("fd12::4\n", 3);
     let said = watching.close();
     let epochs: Vec<_> = said.lines().filter_map(|line| line.split_once("epoch ")).map(|(_, n)| n).collect();
     assert_eq!(epochs, ["0", "1", "2"]);
     assert_eq!(
-        said.matches("-       -\n\n! UDP is blocked").count(),
+        said.matches("fd12::4\n\n! UDP is blocked").count(),
         2,
         "an empty line must separate the blocks:\n{said}"
     );
@@ -105,7 +106,7 @@ fn a_pipe_gets_one_block_per_change() {
 #[test]
 fn a_terminal_is_cleared_before_each_update() {
     let daemon = growing();
-    let mut watching = Watching::new(daemon.directory(), Screen::Terminal, false);
+    let mut watching = Watching::new(daemon.directory(), Output::Terminal, false);
     watching.read_until("\x1b[H\x1b[2J! UDP is blocked", 2);
     assert!(watching.close().starts_with("\x1b[H\x1b[2J! UDP is blocked: open port 41641\n\nnetwork "));
 }
@@ -113,7 +114,7 @@ fn a_terminal_is_cleared_before_each_update() {
 #[test]
 fn json_has_one_line_per_update() {
     let daemon = growing();
-    let mut watching = Watching::new(daemon.directory(), Screen::Terminal, true);
+    let mut watching = Watching::new(daemon.directory(), Output::Terminal, true);
     watching.read_until("\n", 2);
     let said = watching.close();
     let epoch =
@@ -124,7 +125,7 @@ fn json_has_one_line_per_update() {
 #[test]
 fn watching_survives_a_restart_of_the_daemon() {
     let first = growing();
-    let mut watching = Watching::new(first.directory(), Screen::Pipe, false);
+    let mut watching = Watching::new(first.directory(), Output::Pipe, false);
     watching.read_until("network    home", 1);
     let directory = first.stop();
     watching.read_until("\n! the daemon of network home is not running: waiting for it\n", 1);

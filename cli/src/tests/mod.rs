@@ -11,9 +11,11 @@ mod live;
 mod people;
 mod record;
 mod routes;
+pub(super) mod screens;
 pub(super) mod services;
 mod usage;
 
+use sdk::Screen;
 use serde_json::Value;
 
 pub(super) use self::fake::FakeDaemon;
@@ -37,10 +39,15 @@ impl Done {
 
 /// Runs `hopmesh` with these arguments.
 fn hopmesh(arguments: &[&str]) -> Done {
+    hopmesh_on(Screen::default(), arguments)
+}
+
+/// Like [`hopmesh`], on another screen than a pipe.
+fn hopmesh_on(screen: Screen, arguments: &[&str]) -> Done {
     let mut out = Vec::new();
     let mut err = Vec::new();
     let arguments = ["hopmesh"].iter().chain(arguments).map(Into::into);
-    let code = super::run(arguments, &mut out, &mut err);
+    let code = super::run(arguments, screen, &mut out, &mut err);
     Done { code, out: String::from_utf8(out).unwrap(), err: String::from_utf8(err).unwrap() }
 }
 

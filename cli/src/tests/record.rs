@@ -55,7 +55,7 @@ NAME        OWNER  EXPIRES    VALUE
 notes/door  a      -          open
 notes/door  b      1 min 5 s  closed
 notes/key   a      -          3 B: 00ff10
-notes/poem  a      -          one two one two one two one two one two one two one two one…
+notes/poem  a      -          one two one two one two one two one two one two …
 ";
     assert_eq!((done.code, done.out.as_str(), done.err.as_str()), (0, golden, ""));
 }

@@ -96,7 +96,7 @@ PREFIX          ROUTER  ADVERTISED  APPROVED  MODE                             H
 10.50.1.0/24    d       yes         no        snat                             -
 192.168.9.0/24  b       yes         yes       snat                             rejected: it overlaps with 192.168.0.0/16
 ";
-    assert_eq!(daemon.run(&["route", "list"]).out, golden);
+    assert_eq!(daemon.run(&["route", "list", "--wide"]).out, golden);
     let none = FakeDaemon::new().on(|_: api::ListRoutesRequest| Ok(api::ListRoutesReply::default()));
     assert!(none.run(&["route", "list"]).out.starts_with("no routes yet: run `hopmesh --state-dir "));
 }

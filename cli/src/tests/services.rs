@@ -62,10 +62,10 @@ fn json_of(name: &str, number: u8, version: &str, rtt_ms: Value) -> Value {
 fn services_prints_a_table_of_names_and_versions() {
     let daemon = daemon(services());
     let golden = "\
-NAME  VERSION  HEALTHY  OWNER          NEAREST        ON  RTT
-db    -        0/0      former member  -              -   -
-web   1        1/1      a              10.7.0.1:8080  a   0.00 ms
-web   2        2/3      a              10.7.0.2:8080  b   1.0 ms
+NAME  VERSION  HEALTHY  NEAREST        ON  OWNER
+db    -        0/0      -              -   former member
+web   1        1/1      10.7.0.1:8080  a   a
+web   2        2/3      10.7.0.2:8080  b   a
 ";
     let done = daemon.run(&["services"]);
     assert_eq!((done.code, done.out.as_str(), done.err.as_str()), (0, golden, ""));
@@ -89,7 +89,7 @@ fn only_our_own_instance_has_a_target() {
     services.services[1].instances[2].to = Some("printer:80".to_owned());
     let daemon = daemon(services);
     let out = daemon.run(&["services"]).out;
-    assert!(out.ends_with("  1.0 ms\nweb 1 on this machine is proxied to printer:80\n"), "{out}");
+    assert!(out.ends_with("  a\nweb 1 on this machine is proxied to printer:80\n"), "{out}");
     let services = daemon.run(&["services", "--json"]).json();
     let instances = services["services"][1]["instances"].as_array().unwrap();
     let targets: Vec<_> = instances.iter().map(|instance| instance["to"].as_str()).collect();

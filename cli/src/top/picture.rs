@@ -24,6 +24,10 @@ const COLUMNS: [ColumnLayout; 8] = [
     (Column::PacketsIn, "PKT IN", 7),
     (Column::PacketsOut, "PKT OUT", 8),
 ];
+/// Longer names are abbreviated, so that they do not displace the rates.
+const NAME_WIDTH_MAX: u16 = 24;
+/// A path may displace the last columns up to this width: that of `direct` with any IPv4 address and port.
+const PATH_WIDTH_CLAIMED_MAX: u16 = 28;
 /// Minimum terminal height for showing more than the list.
 const FULL_LAYOUT_HEIGHT_MIN: u16 = 8;
 const KEYS: &str = "q quit   ← → sort column   r reverse order   ↑ ↓ scroll";
@@ -34,7 +38,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, model: &Model) {
     if area.height < FULL_LAYOUT_HEIGHT_MIN {
         return draw_list(frame, model, area);
     }
-    let above = above(model);
+    let above = above(model, area.width.into());
     let heights = [
         Constraint::Length(u16::try_from(above.len()).unwrap_or(u16::MAX)),
         Constraint::Fill(1),
@@ -47,19 +51,20 @@ pub(super) fn draw(frame: &mut Frame<'_>, model: &Model) {
 }
 
 /// The lines above the list: errors and problems, this node, and the total traffic.
-fn above(model: &Model) -> Vec<Line<'_>> {
+fn above(model: &Model, width: usize) -> Vec<Line<'static>> {
+    let line = |text: &str| Line::from(text::abbreviate(text, width));
     let mut lines = vec![];
     if let Some(error) = &model.error {
-        lines.push(Line::from(format!("! {error}")).style(Modifier::BOLD));
+        lines.push(line(&format!("! {error}")).style(Modifier::BOLD));
     } else if let Some(problem) = model.problems.first() {
         let more = match model.problems.len() {
             1 => String::new(),
             all => format!("(1 of {all}) "),
         };
-        lines.push(Line::from(format!("! {more}{problem}")).style(Modifier::BOLD));
+        lines.push(line(&format!("! {more}{problem}")).style(Modifier::BOLD));
     }
-    lines.push(Line::from(model.headline.as_deref().unwrap_or("connecting to the daemon …")));
-    lines.push(Line::from(model.total().map_or_else(String::new, totals)));
+    lines.push(line(model.headline.as_deref().unwrap_or("connecting to the daemon …")));
+    lines.push(line(&model.total().map_or_else(String::new, totals)));
     lines.push(Line::default());
     lines
 }
@@ -75,7 +80,7 @@ fn totals(rates: Rates) -> String {
 }
 
 fn draw_list(frame: &mut Frame<'_>, model: &Model, area: Rect) {
-    let columns = columns(area.width);
+    let columns = columns(model, area.width);
     let heading = |&(column, heading, _): &ColumnLayout| {
         let is_sorted = column == model.sort;
         let arrow = match (is_sorted, model.is_descending) {
@@ -89,33 +94,44 @@ fn draw_list(frame: &mut Frame<'_>, model: &Model, area: Rect) {
     let header = TableRow::new(columns.iter().map(heading));
     let rows = model.rows.iter().skip(model.offset).take(area.height.into()).map(|row| {
         let style = if row.is_reached { Style::new() } else { Style::new().add_modifier(Modifier::DIM) };
-        TableRow::new(columns.iter().map(|&(column, ..)| cell(column, shown(column, row)))).style(style)
+        let fitted = |&(column, _, width): &ColumnLayout| {
+            cell(column, text::abbreviate(&shown(column, row), width.into()))
+        };
+        TableRow::new(columns.iter().map(fitted)).style(style)
     });
-    let widths = columns.iter().map(|&(column, _, width)| {
-        if column == Column::Path || columns.len() == 1 {
-            Constraint::Fill(1)
-        } else {
-            Constraint::Length(width)
-        }
-    });
+    let widths = columns.iter().map(|&(.., width)| Constraint::Length(width));
     frame.render_widget(Table::new(rows, widths).header(header).column_spacing(1), area);
 }
 
-/// The columns that fit, from left to right.
-fn columns(room: u16) -> Vec<ColumnLayout> {
+/// The columns that fit, from left to right, with their final widths. The path gets the room that is left.
+fn columns(model: &Model, room: u16) -> Vec<ColumnLayout> {
     let mut left = room;
     let mut columns = vec![];
-    for column @ (.., width) in COLUMNS {
-        let needed = width + u16::from(!columns.is_empty());
-        // The first column is always shown, even if names are cut off.
-        if needed > left && !columns.is_empty() {
+    for (column, heading, width_min) in COLUMNS {
+        let available = left.saturating_sub(u16::from(!columns.is_empty()));
+        // The first column is always shown, even if names are abbreviated.
+        if width_min > available && !columns.is_empty() {
             break;
         }
-        left = left.saturating_sub(needed);
-        columns.push(column);
+        let width = claimed_width(model, column).max(width_min).min(available);
+        left = available - width;
+        columns.push((column, heading, width));
+    }
+    if let Some((.., width)) = columns.iter_mut().find(|(column, ..)| *column == Column::Path) {
+        *width += left;
     }
     columns.sort();
     columns
+}
+
+/// The width that the texts of a column need. Figures claim nothing, so that the columns do not move every second.
+fn claimed_width(model: &Model, column: Column) -> u16 {
+    if column.is_figure() {
+        return 0;
+    }
+    let width_max = if column == Column::Name { NAME_WIDTH_MAX } else { PATH_WIDTH_CLAIMED_MAX };
+    let widest = model.rows.iter().map(|row| text::width(&shown(column, row))).max().unwrap_or(0);
+    u16::try_from(widest).unwrap_or(u16::MAX).min(width_max)
 }
 
 /// Aligns text to the left and numbers to the right.

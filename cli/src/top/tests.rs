@@ -9,6 +9,7 @@ use ratatui::backend::TestBackend;
 
 use super::model::{KeyAction, Model};
 use super::picture::draw;
+use crate::tests::screens::assert_snapshot;
 use crate::tests::status;
 use platform::clock;
 
@@ -59,40 +60,32 @@ fn names(model: &Model) -> Vec<&str> {
 #[test]
 fn renders_an_80_by_24_screen() {
     let (model, _) = shown();
-    let lines = picture(&model, 80, 24);
-    let golden = "\
-! UDP is blocked: open port 41641
-home  a  10.7.0.1  up 2 h 5 min  3 peers, 2 connected
-in 1.2 MB/s, 12.5k packets/s   out 15.0 kB/s, 200 packets/s
-
-NAME▲      PATH                    RTT   LOSS     IN/s    OUT/s  PKT IN  PKT OUT
-b          direct 203.0.113.5:  0.8 ms  1.5 %   1.2 MB  15.0 kB   12.5k      200
-c          via b               12.4 ms      -      0 B      0 B       0        0
-d          revoked                   -      -      0 B      0 B       0        0";
-    assert_eq!(lines[..8].join("\n"), golden);
-    assert!(lines[8..23].iter().all(String::is_empty), "{lines:?}");
-    assert_eq!(lines[23], "q quit   ← → sort column   r reverse order   ↑ ↓ scroll");
+    assert_snapshot("top", &(picture(&model, 80, 24).join("\n") + "\n"));
 }
 
 #[test]
 fn narrow_screens_show_only_the_most_important_columns() {
     let (model, _) = shown();
-    assert!(picture(&model, 120, 24)[5].starts_with("b          direct 203.0.113.5:41641  "));
-    for (width, heading) in [
-        (60, "NAME▲      PATH                 RTT   LOSS     IN/s    OUT/s"),
-        (45, "NAME▲      PATH                 IN/s    OUT/s"),
-        (23, "NAME▲      PATH"),
-        (9, "NAME▲"),
-    ] {
+    for (width, last) in [(120, "PKT OUT"), (80, "PKT IN"), (60, "OUT/s"), (23, "PATH"), (9, "NAME▲")] {
         let lines = picture(&model, width, 24);
-        assert!(lines.contains(&heading.to_owned()), "{width}: {lines:#?}");
+        assert!(lines[4].ends_with(last), "{width}: {lines:#?}");
     }
-    assert_eq!(
-        picture(&model, 45, 4)[..2],
-        ["NAME▲      PATH                 IN/s    OUT/s", "b          direct 203.0.113   1.2 MB  15.0 kB"]
-    );
     for (width, height) in [(1, 1), (3, 2), (1, 40), (500, 1)] {
         picture(&model, width, height);
+    }
+}
+
+#[test]
+fn an_address_is_shown_completely_or_not_at_all() {
+    for remote in ["203.0.113.5:55601", "[2001:db8:8a2e:370:7334:1:2:3]:55601"] {
+        let mut reply = status();
+        reply.peers[1].path.as_mut().unwrap().remote = Some(remote.to_owned());
+        let mut model = Model::default();
+        model.handle_answer(Ok(reply), clock::now());
+        for width in 23..140 {
+            let line = &picture(&model, width, 4)[1];
+            assert!(line.contains(remote) || line.contains("direct …"), "{width}: {line}");
+        }
     }
 }
 
@@ -106,7 +99,7 @@ fn shows_a_notice_before_the_first_reply_and_while_the_daemon_is_down() {
     model.handle_answer(Err("the daemon of network home\x1b[2J is not running".to_owned()), now + SECOND);
     let lines = picture(&model, 80, 24);
     assert_eq!(lines[0], "! the daemon of network home[2J is not running");
-    assert!(lines[5].contains("direct 203.0.113.5:  0.8 ms  1.5 %        -        -"), "{lines:#?}");
+    assert!(lines[5].contains("  0.8 ms  1.5 %        -        -"), "{lines:#?}");
     // A restarted daemon counts from zero, so there are no rates until its second response.
     model.handle_answer(Ok(status()), now + 2 * SECOND);
     assert!(model.error.is_none() && model.rows.iter().all(|row| row.rates.is_none()));

@@ -111,7 +111,7 @@ fn output_without_json_has_the_same_content() {
     let binary = netns_tests::hopmesh().display().to_string();
     let state = a.state_dir().display().to_string();
     let said = |args: &[&str]| a.run(&[&[binary.as_str(), "--state-dir", &state], args].concat()).ok();
-    let status = said(&["status"]);
+    let status = said(&["status", "--wide"]);
     for word in ["home", "a", &founder.v4.to_string(), &founder.v6.to_string(), "hm-home", "b", "direct"] {
         assert!(status.contains(word), "expected {word} in\n{status}");
     }

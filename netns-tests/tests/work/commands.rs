@@ -68,7 +68,7 @@ fn mistakes_are_explained(machine: &Booted) {
 }
 
 fn submit(laptop: &Booted) {
-    prints(laptop, "hopmesh work list | grep -c gpu=yes", "3");
+    prints(laptop, "hopmesh work list --wide | grep -c gpu=yes", "3");
     std::fs::write(laptop.path("root/postgres.toml"), DATABASE).expect("the test's folder must be writable");
     laptop.shell("cd; hopmesh work run db --exclusive --volume /srv/db --memory 1G ./postgres.toml");
     laptop.shell(r#"hopmesh work on jobs --grace 5 -- /bin/sh -c 'echo "took $(cat) on $HOPMESH_NODE"; sleep infinity'"#);
@@ -110,14 +110,14 @@ fn a_service_adds_a_name_and_a_port(desk: &Booted) {
 }
 
 fn why_names_each_obstacle(desk: &Booted) {
-    prints(desk, "hopmesh work why web | grep ^desk", "offers nothing");
+    prints(desk, "hopmesh work why web --wide | grep ^desk", "offers nothing");
     for (definition, obstacle) in [
         ("--memory 8G -- /bin/true", "of memory left"),
         ("--require gpu=no -- /bin/true", "lacks the label gpu=no"),
         ("-- /bin/missing", "/bin/missing"),
     ] {
         desk.shell(&format!("hopmesh work run odd {definition}"));
-        prints(desk, "hopmesh work why odd | grep '^a '", obstacle);
+        prints(desk, "hopmesh work why odd --wide | grep '^a '", obstacle);
     }
     desk.shell("hopmesh work stop odd");
 }
@@ -158,7 +158,7 @@ fn a_drain_moves_replicas(desk: &Booted) {
     desk.shell(&format!(
         "hopmesh work drain {node} --undo && hopmesh work run web --replicas 2 --grace 5 {WEB}"
     ));
-    prints(desk, &format!("hopmesh work why web | grep -w ^{node}"), "yes");
+    prints(desk, &format!("hopmesh work why web --wide | grep -w ^{node}"), "yes");
     desk.shell("hopmesh work scale web 3");
     ready(desk, "web", 3);
 }
@@ -191,7 +191,7 @@ fn the_policy_limits_deployment_and_traffic(admin: &Machine, desk: &Booted, host
     prints(host, "hopmesh work exec web -- true", "does not grant deploy:web");
     prints(host, "hopmesh work stop web", "does not grant deploy:web");
     Work::offer(desk, "--memory 4G --cpus 2");
-    prints(desk, "hopmesh work why web | grep ^desk", "no `host` grant");
+    prints(desk, "hopmesh work why web --wide | grep ^desk", "no `host` grant");
     desk.shell(&format!("hopmesh work run db {}", WEB.replace("8080", "5432")));
     let deletion =
         r#"[{"kind":"workload","name":"web"},{"generation":9999,"uid":1,"author":"","created_unix":0}]"#;
