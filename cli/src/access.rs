@@ -14,7 +14,7 @@ pub(super) enum Command {
     #[command(after_help = "Example:\n  hopmesh tag nas server backup\n  hopmesh tag nas --clear")]
     Tag {
         /// Name or mesh address of a node or guest, or ID prefix of a node
-        #[arg(value_name = "NODE", value_parser = value::node)]
+        #[arg(value_name = "MACHINE", value_parser = value::node)]
         machine: String,
         /// All tags that the machine shall have
         #[arg(value_name = "TAG", value_parser = value::tag, required_unless_present = "clear")]

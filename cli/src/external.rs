@@ -10,6 +10,53 @@ use platform::process::{LIBEXEC, is_executable, replace_process};
 
 /// The prefix of these programs' names.
 const PREFIX: &str = "hopmesh-";
+/// Programs of our add-ons that have the prefix, but are not commands for people.
+const HELPERS: [&str; 2] = ["wire-helper", "work-runner"];
+
+/// Our own add-ons.
+pub(super) const ADD_ONS: [AddOn; 4] = [
+    AddOn {
+        package: "hopmesh-share",
+        commands: &["share", "open", "find"],
+        purpose: "Share one service with people outside the network",
+    },
+    AddOn {
+        package: "hopmesh-hub",
+        commands: &["topic", "hub"],
+        purpose: "MQTT topics and channels for programs",
+    },
+    AddOn {
+        package: "hopmesh-nsm",
+        commands: &["wire", "nsm"],
+        purpose: "Connect containers to network services",
+    },
+    AddOn {
+        package: "hopmesh-work",
+        commands: &["work"],
+        purpose: "Run programs on the machines of the network",
+    },
+];
+
+/// A package that adds commands.
+pub(super) struct AddOn {
+    pub(super) package: &'static str,
+    pub(super) commands: &'static [&'static str],
+    pub(super) purpose: &'static str,
+}
+
+/// The package of ours that provides a command.
+pub(super) fn package_of(command: &str) -> Option<&'static str> {
+    ADD_ONS.iter().find(|add_on| add_on.commands.contains(&command)).map(|add_on| add_on.package)
+}
+
+/// The error for a command of one of our add-ons that is not installed.
+pub(super) fn missing(command: &str) -> Option<Failure> {
+    let package = package_of(command)?;
+    Some(Failure::Failed(format!(
+        "`hopmesh {command}` needs the package {package}, which is not installed: in Hopmesh's source tree, run \
+        `cargo xtask deb {package}`, then `sudo apt install ./target/package/{package}_*.deb`"
+    )))
+}
 
 /// The directories to search, in order.
 pub(super) fn folders() -> Vec<PathBuf> {
@@ -26,11 +73,13 @@ pub(super) fn find(name: &str, folders: &[PathBuf]) -> Option<PathBuf> {
     folders.iter().map(|folder| folder.join(&file)).find(|path| is_executable(path))
 }
 
-/// The names of all commands that installed programs provide.
+/// The names of all commands that installed programs provide, without the helpers that only systemd starts.
 pub(super) fn installed(folders: &[PathBuf]) -> BTreeSet<String> {
     let entries = folders.iter().filter_map(|folder| folder.read_dir().ok()).flatten().flatten();
-    let name = |path: PathBuf| path.file_name()?.to_str()?.strip_prefix(PREFIX).map(str::to_owned);
-    entries.map(|entry| entry.path()).filter(|path| is_executable(path)).filter_map(name).collect()
+    let name = |path: &Path| path.file_name()?.to_str()?.strip_prefix(PREFIX).map(str::to_owned);
+    let paths = entries.map(|entry| entry.path());
+    let names = paths.filter_map(|path| name(&path).filter(|_| is_executable(&path)));
+    names.filter(|name| !HELPERS.contains(&name.as_str())).collect()
 }
 
 /// Replaces this process with `program`. Returns only if the program cannot be run.
@@ -44,6 +93,14 @@ mod tests {
     use super::*;
     use std::fs::{self, Permissions};
     use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn a_missing_add_on_is_named_with_its_package() {
+        assert!(
+            matches!(missing("wire"), Some(Failure::Failed(text)) if text.contains("package hopmesh-nsm"))
+        );
+        assert!(missing("stauts").is_none());
+    }
 
     #[test]
     fn executables_with_the_hopmesh_prefix_are_subcommands() {

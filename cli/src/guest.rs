@@ -37,7 +37,7 @@ pub(super) enum Guest {
     /// Remove a guest of this machine at once
     Remove {
         /// Name of the guest
-        #[arg(value_name = "NAME", value_parser = value::label)]
+        #[arg(value_name = "GUEST", value_parser = value::label)]
         name: String,
     },
 }

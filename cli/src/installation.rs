@@ -1,4 +1,4 @@
-//! `service install` and `service uninstall`: run nodes as systemd services if no package has installed Hopmesh.
+//! `install` and `uninstall`: run nodes as systemd services if no package has installed Hopmesh.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -10,14 +10,17 @@ use serde_json::json;
 
 use super::hopmeshd;
 
-/// Install or remove the systemd service for this binary and the hopmeshd beside it; packages already include it
 #[derive(Debug, Subcommand)]
-#[command(after_help = "Example:\n  hopmesh service install\n  hopmesh service uninstall\n\n\
-    This does not start a node: run `hopmesh up` or `hopmesh join`. Keys and state in /var/lib/hopmesh are never removed.")]
-pub(super) enum Service {
-    /// Install the units, their user and the files that they need
+pub(super) enum Command {
+    /// Install the systemd service for this binary and the hopmeshd beside it; packages already include it
+    #[command(after_help = "Example:\n  hopmesh install\n\n\
+        Installs the units, their user and the files that they need. This does not start a node: run `hopmesh up` or \
+        `hopmesh join`.")]
     Install(InstallLocation),
-    /// Stop all nodes that run as services, and remove the installed files
+    /// Stop all nodes that run as services, and remove the files of `hopmesh install`
+    #[command(
+        after_help = "Example:\n  hopmesh uninstall\n\nKeys and state in /var/lib/hopmesh are never removed."
+    )]
     Uninstall(InstallLocation),
 }
 
@@ -28,7 +31,7 @@ pub(super) struct InstallLocation {
     root: PathBuf,
 }
 
-impl Service {
+impl Command {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let (word, paths) = match self {
             Self::Install(place) => ("installed", install(&place.root)?),

@@ -13,8 +13,10 @@ mod doctor;
 mod exit;
 mod external;
 mod guest;
+mod help;
 mod hopmeshd;
 mod installation;
+mod ip;
 mod lifecycle;
 mod live;
 mod maintenance;
@@ -68,6 +70,7 @@ enum Command {
     Lifecycle(lifecycle::Command),
     #[command(flatten)]
     Observe(observe::Command),
+    Ip(ip::Ip),
     Top(top::Top),
     Ping(ping::Ping),
     #[command(flatten)]
@@ -93,9 +96,9 @@ enum Command {
     Exit(exit::Exit),
     Publish(publish::Publish),
     Unpublish(publish::Unpublish),
+    Services(service::Services),
     #[command(flatten)]
-    Services(service::Command),
-    Swarm(swarm::Swarm),
+    Former(service::Former),
     #[command(subcommand)]
     Record(record::Records),
     Web(web::Web),
@@ -103,8 +106,8 @@ enum Command {
     Maintenance(maintenance::Command),
     #[command(flatten)]
     Standalone(Standalone),
-    #[command(subcommand)]
-    Service(installation::Service),
+    #[command(flatten)]
+    Installation(installation::Command),
     #[command(flatten)]
     Completions(completions::Command),
     #[command(external_subcommand)]
@@ -127,18 +130,28 @@ pub fn run(
         Ok(Cli { global, command }) => {
             dispatch(command, &arguments, &mut Context::new(global, out).on(screen), err)
         }
-        Err(error) if is_help(&error) => Err(help(&arguments, error)),
-        Err(error) => Err(Failure::from(error)),
+        Err(error) if is_help(&error) => Err(grouped_help(&arguments, screen, error)),
+        Err(error) => Err(external_help(&arguments).unwrap_or(error.into())),
     };
     result.map_or_else(|failure| failure.report(asked_json, out, err), |()| 0)
 }
 
-/// Replaces this process with the program that provides the command. If there is none, returns the parser's error,
-/// which suggests similar commands.
+/// Replaces this process with the program that provides a command, or names the package that it needs. Returns `None`
+/// if the command is unknown.
+fn run_provider(name: &str, arguments: &[OsString]) -> Option<Failure> {
+    match external::find(name, &external::folders()) {
+        Some(program) => Some(external::run(&program, arguments)),
+        None => external::missing(name),
+    }
+}
+
+/// Runs a command that is not built in. If it is unknown, returns the parser's error, which suggests similar commands.
 fn run_external(global: &Global, external: &[OsString], arguments: &[OsString]) -> Failure {
     let name = external.first().and_then(|name| name.to_str());
-    if let Some(program) = name.and_then(|name| external::find(name, &external::folders())) {
-        return external::run(&program, &[&global.arguments(), &external[1..]].concat());
+    if let Some(failure) =
+        name.and_then(|name| run_provider(name, &[&global.arguments(), &external[1..]].concat()))
+    {
+        return failure;
     }
     // Without the parser for the arguments of other programs, clap knows only the built-in commands.
     let built_in =
@@ -153,17 +166,19 @@ fn is_help(error: &clap::Error) -> bool {
     matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand)
 }
 
-/// Adds the commands of other programs to the requested help.
-fn help(arguments: &[OsString], without: clap::Error) -> Failure {
-    let added = external::installed(&external::folders());
-    if added.is_empty() {
-        return without.into();
+/// Parses the arguments again, with the help that is too costly to prepare for every command.
+fn grouped_help(arguments: &[OsString], screen: Screen, plain: clap::Error) -> Failure {
+    let screen = Screen { is_wide: arguments.iter().any(|argument| argument == "--wide"), ..screen };
+    let program = help::grouped(&external::installed(&external::folders()), screen);
+    program.try_get_matches_from(arguments).err().unwrap_or(plain).into()
+}
+
+/// Handles `hopmesh help NAME` for a command that is not built in.
+fn external_help(arguments: &[OsString]) -> Option<Failure> {
+    match arguments {
+        [_, help, name] if help == "help" => run_provider(name.to_str()?, &["--help".into()]),
+        _ => None,
     }
-    let command = Cli::command();
-    let example = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-    let names: Vec<String> = added.into_iter().collect();
-    let more = format!("Other installed commands: {}\n\n{example}", names.join(", "));
-    command.after_help(more).try_get_matches_from(arguments).err().unwrap_or(without).into()
 }
 
 /// Runs a command. `arguments` start with the name of the program.
@@ -177,6 +192,7 @@ fn dispatch(
     match command {
         Command::Lifecycle(command) => command.run(context, command_line),
         Command::Observe(command) => command.run(context),
+        Command::Ip(command) => command.run(context),
         Command::Top(command) => command.run(context),
         Command::Ping(command) => command.run(context),
         Command::Diagnosis(command) => command.run(context),
@@ -194,13 +210,13 @@ fn dispatch(
         Command::Publish(command) => command.run(context),
         Command::Unpublish(command) => command.run(context),
         Command::Services(command) => command.run(context),
-        Command::Swarm(command) => command.run(context),
+        Command::Former(command) => command.run(context),
         Command::Record(command) => command.run(context),
         Command::Web(command) => command.run(context),
         Command::Maintenance(command) => command.run(context),
         Command::Standalone(_) => Err(hopmeshd::replace_process(command_line)),
-        Command::Service(command) => command.run(context),
-        Command::Completions(command) => command.run(context, Cli::command()),
+        Command::Installation(command) => command.run(context),
+        Command::Completions(command) => command.run(context),
         Command::External(external) => Err(run_external(&context.global, &external, arguments)),
     }
 }

@@ -22,13 +22,12 @@ use super::{hopmeshd, membership, shares};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Start this machine's node, and create a network if this machine is in none
+    /// Start this machine's node; create a network if it is in none
     #[command(after_help = "Example:\n  hopmesh up\n  hopmesh --network lab up --node-name desk\n\n\
         If the systemd service is installed, it runs the node now and after each boot. Otherwise, or with \
         --foreground, --state-dir or --config, the node runs in the foreground until `hopmesh down`, SIGINT or SIGTERM. \
         For a new network, the command also prints an invite for the next machine.")]
     Up(UpArguments),
-    // The help lists `invite` here, in the order of the first steps.
     Invite(membership::Invite),
     /// Join a network with an invite, and start this machine's node
     #[command(after_help = "Example:\n  hopmesh join\n  hopmesh join < invite.txt\n\n\

@@ -12,7 +12,7 @@ use super::{client, text, value};
 /// Allows all members to publish under a name.
 const ANY: &str = "any";
 
-/// Publish a service of this machine, or of a host next to it, under a name in the network
+/// Publish a service of this machine, or of a host next to it, by name
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh publish web --port 8080 --health http:/healthz\n  \
     hopmesh publish db --port 5432 --version 16 --label zone=eu --allow-publisher laptop\n  \
@@ -37,7 +37,7 @@ pub(super) struct Publish {
     /// Version of the service, to distinguish several
     #[arg(long, value_name = "V", value_parser = value::version)]
     version: Option<String>,
-    /// Attribute for `resolve --label`; can be repeated
+    /// Attribute for `services resolve --label`; can be repeated
     #[arg(long, value_name = "K=V", value_parser = value::pair)]
     label: Vec<(String, String)>,
     /// Health check: tcp, http:PATH or none (default: none; with --to and TCP: tcp)
@@ -63,7 +63,7 @@ enum Protocol {
 #[command(after_help = "Example:\n  hopmesh unpublish web\n  hopmesh unpublish db --version 16")]
 pub(super) struct Unpublish {
     /// Name of the service
-    #[arg(value_name = "NAME", value_parser = value::label)]
+    #[arg(value_name = "SERVICE", value_parser = value::label)]
     name: String,
     /// Only this version (default: all versions)
     #[arg(long, value_name = "V", value_parser = value::version)]

@@ -1,82 +1,144 @@
-//! `services`, `resolve` and `watch`: show services and their instances.
+//! `services`: lists, resolves and follows services and their instances.
 
 use api::{ChangeKind, Instance, Named, OwnershipBasis, Service, WatchReply};
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use cmdline::{Context, Failure};
 
 use super::client::{self, Daemon};
 use super::publish::labels;
 use super::text::{self, Line, Table, Tone};
-use super::value;
+use super::{installation, swarm, value};
+
+/// List the services, find their instances, or follow changes
+#[derive(Debug, Args)]
+#[command(alias = "service")]
+#[command(
+    after_help = "Example:\n  hopmesh services\n  hopmesh services resolve web\n  hopmesh services watch\n  \
+    hopmesh services --json | jq '.services[].instances'\n\n\
+    If an owner is marked as unconfirmed, no admin has confirmed its claim to the name yet."
+)]
+#[command(mut_subcommand("install", |former| former.hide(true)))]
+#[command(mut_subcommand("uninstall", |former| former.hide(true)))]
+pub(super) struct Services {
+    #[command(subcommand)]
+    action: Option<Action>,
+}
 
 #[derive(Debug, Subcommand)]
-pub(super) enum Command {
-    /// List the network's services: owner, number of healthy instances, nearest instance
-    #[command(
-        after_help = "Example:\n  hopmesh services\n  hopmesh services --json | jq '.services[].instances'\n\n\
-        If an owner is marked as unconfirmed, no admin has confirmed its claim to the name yet."
-    )]
-    Services,
-    /// Print the healthy instances of a service, one ADDRESS:PORT per line, best first
-    #[command(
-        after_help = "Example:\n  hopmesh resolve web\n  hopmesh resolve db --version 16 --label zone=eu --nearest\n\n\
-        An instance that this machine already uses comes first while it is healthy, then the nearest. The exit code is 1 \
-        if there is none."
-    )]
-    Resolve {
+enum Action {
+    /// List the services with their health, nearest instance and owner (default)
+    List,
+    Resolve(Resolve),
+    Watch(Watch),
+    /// `hopmesh install` was once `service install`.
+    #[command(flatten)]
+    Installation(installation::Command),
+}
+
+/// The former spellings of the subcommands of `services`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Former {
+    #[command(hide = true)]
+    Resolve(Resolve),
+    #[command(hide = true)]
+    Watch(Watch),
+    /// The same as `hopmesh services watch SERVICE --rtt`
+    #[command(hide = true)]
+    Swarm {
         /// Name of the service
-        #[arg(value_name = "NAME", value_parser = value::label)]
+        #[arg(value_name = "SERVICE", value_parser = value::label)]
         name: String,
-        /// Only instances with this label; can be repeated
-        #[arg(long, value_name = "K=V", value_parser = value::pair)]
-        label: Vec<(String, String)>,
-        /// Only this version
-        #[arg(long, value_name = "V", value_parser = value::version)]
-        version: Option<String>,
-        /// Nearest first, regardless of the instance in use
-        #[arg(long)]
-        nearest: bool,
-    },
-    /// Print the current services, then each change
-    #[command(
-        after_help = "Example:\n  hopmesh watch\n  hopmesh watch web --json\n\nRuns until you interrupt it."
-    )]
-    Watch {
-        /// Only this service (default: all)
-        #[arg(value_name = "NAME", value_parser = value::label)]
-        name: Option<String>,
     },
 }
 
-impl Command {
+/// Print the healthy instances of a service, one ADDRESS:PORT per line, best first
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hopmesh services resolve web\n  \
+    hopmesh services resolve db --version 16 --label zone=eu --nearest\n\n\
+    An instance that this machine already uses comes first while it is healthy, then the nearest. The exit code is 1 \
+    if there is none.")]
+pub(super) struct Resolve {
+    /// Name of the service
+    #[arg(value_name = "SERVICE", value_parser = value::label)]
+    name: String,
+    /// Only instances with this label; can be repeated
+    #[arg(long, value_name = "K=V", value_parser = value::pair)]
+    label: Vec<(String, String)>,
+    /// Only this version
+    #[arg(long, value_name = "V", value_parser = value::version)]
+    version: Option<String>,
+    /// Nearest first, regardless of the instance in use
+    #[arg(long)]
+    nearest: bool,
+}
+
+/// Print the current instances, then each change
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hopmesh services watch\n  hopmesh services watch chess --rtt --json\n\n\
+    Runs until you interrupt it.")]
+pub(super) struct Watch {
+    /// Only this service (default: all)
+    #[arg(value_name = "SERVICE", value_parser = value::label)]
+    name: Option<String>,
+    /// Also measure the round-trip time to up to 64 of its nodes, every 10 seconds
+    #[arg(long, requires = "name")]
+    rtt: bool,
+}
+
+impl Services {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        match self {
-            Self::Services => {
-                let request = api::ListServicesRequest {};
-                let reply = client::call(context, async |client| client.services().list(request).await)?;
-                if reply.shards == 1 && reply.services.is_empty() {
-                    let publish = context.command_line("publish NAME --port P");
-                    return context.print(&reply, [format!("no services yet: publish one with `{publish}`")]);
-                }
-                let mut lines = service_table(&reply.services).render(context.screen);
-                lines.extend(target_lines(&reply.services).map(Line::from));
-                lines.extend((reply.shards != 1).then(|| part_line(reply.shards).into()));
-                context.print(&reply, lines)
-            }
-            Self::Resolve { name, label, version, nearest } => {
-                let request = api::ResolveRequest { name, labels: labels(label)?, version, nearest };
-                let reply = client::call(context, async |client| client.services().resolve(request).await)?;
-                context.print(&reply, reply.instances.iter().map(socket))
-            }
-            Self::Watch { name } => {
-                let request = api::WatchRequest { name };
-                let daemon = Daemon::reach(context)?;
-                let changes = daemon.call(async |client| client.services().watch(request).await)?;
-                daemon.print_stream(changes, change_line, context)?;
-                Err(Failure::Failed("the daemon ended the stream: run the command again".to_owned()))
-            }
+        match self.action.unwrap_or(Action::List) {
+            Action::List => list(context),
+            Action::Resolve(resolve) => resolve.run(context),
+            Action::Watch(watch) => watch.run(context),
+            Action::Installation(command) => command.run(context),
         }
     }
+}
+
+impl Former {
+    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
+        match self {
+            Self::Resolve(resolve) => resolve.run(context),
+            Self::Watch(watch) => watch.run(context),
+            Self::Swarm { name } => swarm::run(name, context),
+        }
+    }
+}
+
+impl Resolve {
+    fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
+        let Self { name, label, version, nearest } = self;
+        let request = api::ResolveRequest { name, labels: labels(label)?, version, nearest };
+        let reply = client::call(context, async |client| client.services().resolve(request).await)?;
+        context.print(&reply, reply.instances.iter().map(socket))
+    }
+}
+
+impl Watch {
+    fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
+        let request = match self.name {
+            Some(name) if self.rtt => return swarm::run(name, context),
+            name => api::WatchRequest { name },
+        };
+        let daemon = Daemon::reach(context)?;
+        let changes = daemon.call(async |client| client.services().watch(request).await)?;
+        daemon.print_stream(changes, change_line, context)?;
+        Err(Failure::Failed("the daemon ended the stream: run the command again".to_owned()))
+    }
+}
+
+fn list(context: &mut Context<'_>) -> Result<(), Failure> {
+    let request = api::ListServicesRequest {};
+    let reply = client::call(context, async |client| client.services().list(request).await)?;
+    if reply.shards == 1 && reply.services.is_empty() {
+        let publish = context.command_line("publish NAME --port P");
+        return context.print(&reply, [format!("no services yet: publish one with `{publish}`")]);
+    }
+    let mut lines = service_table(&reply.services).render(context.screen);
+    lines.extend(target_lines(&reply.services).map(Line::from));
+    lines.extend((reply.shards != 1).then(|| part_line(reply.shards).into()));
+    context.print(&reply, lines)
 }
 
 /// Explains that the list of services is incomplete.
@@ -85,7 +147,7 @@ fn part_line(shards: u32) -> String {
         0 => "this node does not know the services yet".to_owned(),
         shards => format!("this node stores 1/{shards} of the services, and recently requested ones"),
     };
-    format!("{what}; `hopmesh resolve NAME` also queries other nodes")
+    format!("{what}; `hopmesh services resolve NAME` also queries other nodes")
 }
 
 /// A table with one row per service and version.

@@ -1,10 +1,9 @@
-//! `swarm`: follows all instances of a service, and measures the round-trip time to their nodes.
+//! `services watch --rtt`: follows all instances of a service, and measures the round-trip time to their nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::{ChangeKind, Client, Instance, WatchReply};
-use clap::Args;
 use cmdline::{Context, Failure};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -12,7 +11,7 @@ use tonic::{Code, Status, Streaming};
 
 use super::client::Daemon;
 use super::service::change_line;
-use super::{text, value};
+use super::text;
 
 /// Maximum number of nodes to measure. Each ping needs a session, and a large swarm must not become a full mesh.
 const MEASURED_MAX: usize = 64;
@@ -26,16 +25,6 @@ const PING_INTERVAL: Duration = Duration::from_secs(10);
 const JITTER_FRACTION: f64 = 0.25;
 /// Changes below this number of milliseconds are noise.
 const JITTER_MS: f64 = 2.0;
-
-/// Print all instances of a service with their round-trip times, then each change
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh swarm chess\n  hopmesh swarm chess --json\n\n\
-    Runs until you interrupt it. Up to 64 nodes are measured, every 10 seconds.")]
-pub(super) struct Swarm {
-    /// Name of the service
-    #[arg(value_name = "SERVICE", value_parser = value::label)]
-    name: String,
-}
 
 /// The nodes that have instances, by ID. The daemon's registry limits their number.
 #[derive(Debug, Default)]
@@ -54,15 +43,14 @@ struct Member {
     rtt_ms: Option<f64>,
 }
 
-impl Swarm {
-    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let daemon = Daemon::reach(context)?;
-        let request = api::WatchRequest { name: Some(self.name.clone()) };
-        let changes = daemon.call(async |client| client.services().watch(request).await)?;
-        let own_id = daemon.status()?.node.unwrap_or_default().id;
-        let members = Members { service: self.name, own_id, ..Members::default() };
-        daemon.runtime.block_on(follow(members, changes, &daemon.client, context))
-    }
+/// Prints the instances of the service `name`, then each change, until the daemon stops.
+pub(super) fn run(name: String, context: &mut Context<'_>) -> Result<(), Failure> {
+    let daemon = Daemon::reach(context)?;
+    let request = api::WatchRequest { name: Some(name.clone()) };
+    let changes = daemon.call(async |client| client.services().watch(request).await)?;
+    let own_id = daemon.status()?.node.unwrap_or_default().id;
+    let members = Members { service: name, own_id, ..Members::default() };
+    daemon.runtime.block_on(follow(members, changes, &daemon.client, context))
 }
 
 async fn follow(

@@ -195,7 +195,10 @@ fn each_shell_takes_its_completions() {
         ),
         (
             "fish",
-            ["--no-config", r#"--command=source $argv[1]; complete -C "hopmesh jo""#],
+            [
+                "--no-config",
+                r#"--command=set PATH (path dirname $argv[1])/../../../bin $PATH; source $argv[1]; complete -C "hopmesh jo""#,
+            ],
             "fish/vendor_completions.d/hopmesh.fish",
             "join\t",
         ),

@@ -61,7 +61,7 @@ fn judge(facts: &VersionFacts) -> Outcome {
     {
         found.push(Outcome::warning(
             format!("the unit starts {}, but this command is {}", unit.display(), called.display()),
-            "remove one of the two, or run `hopmesh service install` so that the unit starts this one",
+            "remove one of the two, or run `hopmesh install` so that the unit starts this one",
         ));
     }
     found.extend(judge_peers(peers));

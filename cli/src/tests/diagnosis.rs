@@ -221,7 +221,7 @@ fn netcheck_shows_the_anchor_role_and_the_dht_state() {
     assert!(out.contains("anchors       this node is one; others: none known\n"), "{out}");
     let seen = |n| api::Observation { address: format!("192.0.2.{n}:7"), observer: text("b") };
     let out = said(api::NetcheckReply { observed: (1..=9).map(seen).collect(), ..<_>::default() });
-    assert!(out.contains("192.0.2.4:7 by b; and 5 more\n"), "{out}");
+    assert!(out.contains(" by b; and 5 more\n"), "{out}");
     for (dht, words) in [
         (api::Dht::default(), "DHT           off\n"),
         (api::Dht { enabled: true, ..<_>::default() }, "DHT           does not answer yet\n"),

@@ -100,7 +100,7 @@ fn only_our_own_instance_has_a_target() {
 fn services_warns_when_the_list_is_incomplete() {
     let part = |shards| daemon(api::ListServicesReply { shards, ..services() });
     let done = part(4).run(&["services"]);
-    let last = "this node stores 1/4 of the services, and recently requested ones; `hopmesh resolve NAME` also queries other nodes\n";
+    let last = "this node stores 1/4 of the services, and recently requested ones; `hopmesh services resolve NAME` also queries other nodes\n";
     assert!(done.out.ends_with(last) && done.out.contains("db "), "{}", done.out);
     assert_eq!(part(4).run(&["services", "--json"]).json()["shards"], json!(4));
     let out = part(0).run(&["services"]).out;
@@ -112,7 +112,7 @@ fn an_owner_that_no_admin_has_confirmed_is_marked() {
     let mut claimed = services();
     claimed.services.iter_mut().for_each(|service| service.set_ownership_basis(OwnershipBasis::Claimed));
     let out = daemon(claimed).run(&["services"]).out;
-    assert!(out.contains("  a (unconfirmed)  ") && out.contains("  former member  "), "{out}");
+    assert!(out.contains("  a (unconfirmed)\n") && out.contains("  former member\n"), "{out}");
 }
 
 #[test]

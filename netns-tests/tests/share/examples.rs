@@ -141,7 +141,7 @@ fn the_package_serves_a_visitor_without_a_node_and_then_an_owner() {
     ada.shell(&format!("echo {address} example.org >>/etc/hosts"));
     ada.shell("systemctl start hopmesh@home nginx && systemctl enable --now hopmesh-share@home");
     ada.shell("hopmesh share certificate example.org && hopmesh publish web --port 80");
-    prints("hopmesh resolve web", ":80");
+    prints("hopmesh services resolve web", ":80");
     let url = ada.shell("hopmesh share web --https | grep -o 'https://.*'");
     ada.shell("systemctl restart hopmesh-share@home");
     prints(&format!("curl --noproxy '*' --cacert {folder}/fullchain.pem -L -b '' -d '' {url}"), "nginx");

@@ -122,7 +122,7 @@ function writeTables(state) {
   leaveOut("map-left-out", state.left_out, "more nodes are not on the map: see `hopmesh peers`.");
   leaveOut("reach-left-out", state.pairs_left_out, "more pairs of other nodes are not in the table.");
   byId("services-part").hidden = state.service_shards === 1;
-  byId("services-part").textContent = "This node does not know all services; `hopmesh resolve NAME` also queries other nodes.";
+  byId("services-part").textContent = "This node does not know all services; `hopmesh services resolve NAME` also queries other nodes.";
 }
 
 function leaveOut(id, count, words) {

@@ -1,0 +1,159 @@
+//! Finds the words that can follow a partial command line. It reads the parser's definition, so a new command needs no
+//! code here: the placeholder of an argument, such as `NODE` or `SERVICE`, selects the names.
+//!
+//! clap_complete has such an engine too, but only as an unstable feature, and its static scripts offer hidden commands.
+
+use clap::{Arg, Command};
+
+use crate::external;
+
+/// What the shell should offer.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Completion {
+    /// These words, each possibly followed by a tab and a description.
+    Words(Vec<String>),
+    /// File names, which the shell knows best.
+    Files,
+}
+
+/// The names that only the daemon knows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Node,
+    Guest,
+    Service,
+}
+
+/// The state of the parser after the complete words of a command line.
+pub(super) struct Position<'a> {
+    command: &'a Command,
+    is_top_level: bool,
+    /// The number of positional arguments of `command` so far.
+    positionals: usize,
+    /// The option that waits for its value.
+    option: Option<&'a Arg>,
+    /// The global options with their values, which select the daemon.
+    pub(super) globals: Vec<String>,
+}
+
+impl<'a> Position<'a> {
+    /// Follows `words`, which exclude the program's name. `program` must be built, so that its commands have the global
+    /// options.
+    pub(super) fn after(program: &'a Command, words: &[String]) -> Self {
+        let mut position =
+            Self { command: program, is_top_level: true, positionals: 0, option: None, globals: vec![] };
+        for word in words {
+            match word.split_once('=') {
+                // bash splits `--network=lab` into three words.
+                Some(("", "")) => {}
+                Some((option, value)) if option.starts_with("--") => {
+                    position.advance(option);
+                    position.advance(value);
+                }
+                Some(_) | None => position.advance(word),
+            }
+        }
+        position
+    }
+
+    /// The completions of `current`. Calls `names` only if the argument takes names.
+    pub(super) fn complete(&self, current: &str, names: impl Fn(Kind) -> Vec<String>) -> Completion {
+        if self.is_top_level && self.positionals > 0 {
+            // Another program provides this command.
+            return Completion::Files;
+        }
+        let attached =
+            current.split_once('=').and_then(|(option, _)| Some((option, self.find_option(option)?)));
+        let mut completion = match (self.option, attached) {
+            (Some(option), _) => values(option, "", &names),
+            (None, Some((name, option))) => values(option, &format!("{name}="), &names),
+            (None, None) if current.starts_with('-') => Completion::Words(self.options()),
+            (None, None) => match self.positional() {
+                Some(argument) => values(argument, "", &names),
+                None => Completion::Words(self.commands()),
+            },
+        };
+        if let Completion::Words(words) = &mut completion {
+            words.retain(|word| word.starts_with(current));
+        }
+        completion
+    }
+
+    fn advance(&mut self, word: &str) {
+        if let Some(option) = self.option.take() {
+            if let Some(name) = option.get_long().filter(|_| option.is_global_set()) {
+                self.globals.push(format!("--{name}={word}"));
+            }
+        } else if word.starts_with('-') {
+            self.option = self.find_option(word).filter(|option| option.get_action().takes_values());
+        } else if let Some(command) = self.command.find_subcommand(word).filter(|_| self.positionals == 0) {
+            self.command = command;
+            self.is_top_level = false;
+        } else {
+            self.positionals += 1;
+        }
+    }
+
+    fn find_option(&self, word: &str) -> Option<&'a Arg> {
+        let is_named = |option: &&Arg| {
+            let long = option.get_long().map(|name| format!("--{name}"));
+            let short = option.get_short().map(|letter| format!("-{letter}"));
+            long.into_iter().chain(short).any(|name| name == word)
+        };
+        self.command.get_arguments().find(is_named)
+    }
+
+    /// The argument that takes the next word. Only the last one can take several.
+    fn positional(&self) -> Option<&'a Arg> {
+        let takes_several = |last: &&Arg| last.get_num_args().is_some_and(|count| count.max_values() > 1);
+        let next = self.command.get_positionals().nth(self.positionals);
+        next.or_else(|| self.command.get_positionals().last().filter(takes_several))
+    }
+
+    fn options(&self) -> Vec<String> {
+        let candidate = |option: &Arg| {
+            let long = option.get_long().map(|name| format!("--{name}"));
+            let name = long.or_else(|| Some(format!("-{}", option.get_short()?)))?;
+            Some(format!("{name}\t{}", option.get_help().unwrap_or_default()))
+        };
+        self.command.get_arguments().filter(|option| !option.is_hide_set()).filter_map(candidate).collect()
+    }
+
+    fn commands(&self) -> Vec<String> {
+        let visible = self.command.get_subcommands().filter(|command| !command.is_hide_set());
+        let candidate = |command: &Command| {
+            format!("{}\t{}", command.get_name(), command.get_about().unwrap_or_default())
+        };
+        let mut commands: Vec<String> = visible.map(candidate).collect();
+        if self.is_top_level {
+            commands.extend(external::installed(&external::folders()));
+        }
+        commands
+    }
+}
+
+/// The values of an argument, each after `prefix`.
+fn values(argument: &Arg, prefix: &str, names: impl Fn(Kind) -> Vec<String>) -> Completion {
+    let choices = argument.get_possible_values().into_iter().filter(|choice| !choice.is_hide_set());
+    let mut words: Vec<String> = choices.map(|choice| choice.get_name().to_owned()).collect();
+    let placeholders = argument.get_value_names().unwrap_or_default().iter();
+    for placeholder in placeholders.flat_map(|placeholder| placeholder.split('|')) {
+        let kinds: &[Kind] = match placeholder {
+            "FILE" | "DIR" => return Completion::Files,
+            "NODE" => &[Kind::Node],
+            "GUEST" => &[Kind::Guest],
+            "SERVICE" => &[Kind::Service],
+            "MACHINE" | "FROM" => &[Kind::Node, Kind::Guest],
+            "TO[:PORT]" => &[Kind::Node, Kind::Guest, Kind::Service],
+            _ => &[],
+        };
+        words.extend(kinds.iter().copied().flat_map(&names));
+        // As in `NODE|none`.
+        if placeholder.bytes().all(|letter| letter.is_ascii_lowercase()) {
+            words.push(placeholder.to_owned());
+        }
+    }
+    words.sort();
+    words.dedup();
+    Completion::Words(words.iter().map(|word| format!("{prefix}{word}")).collect())
+}

@@ -1,0 +1,112 @@
+//! The text of `hopmesh --help`: the commands by task, on about one screen.
+
+use std::collections::BTreeSet;
+
+use clap::{Command, CommandFactory};
+
+use super::text::{Screen, Table};
+use super::{Cli, external};
+
+/// The commands that most users need, each shown with its description.
+const DAILY: [Group; 2] = [
+    ("Every day", &["status", "machines", "services", "ip", "ping", "publish"]),
+    ("Add a machine", &["up", "invite", "join"]),
+];
+
+/// All other commands. Only `--wide` shows their descriptions.
+const OTHERS: [Group; 10] = [
+    ("Stop", &["unpublish", "down", "leave"]),
+    ("Manage machines", &["rename", "assign", "tag", "promote", "demote", "revoke", "log"]),
+    ("Names and HTTPS", &["dns", "cert", "trust", "delegate"]),
+    ("Phones, subnets, internet", &["guest", "route", "exit"]),
+    ("Control access", &["policy", "can", "network"]),
+    ("Watch the network", &["peers", "top", "web", "metrics"]),
+    ("Find faults", &["doctor", "netcheck", "why", "bug-report"]),
+    ("Back up and replace keys", &["recovery", "rotate-key"]),
+    ("For your own programs", &["whois", "record", "dht-node"]),
+    ("Set up this machine", &["install", "uninstall", "reload", "completions", "version"]),
+];
+
+/// A task and the names of its commands.
+type Group = (&'static str, &'static [&'static str]);
+
+/// The names of all commands in the order of the help.
+pub(super) fn listed() -> impl Iterator<Item = &'static str> {
+    DAILY.iter().chain(&OTHERS).flat_map(|(_, names)| names.iter().copied())
+}
+
+/// The parser, with its commands in the order of the help, for manual pages and completions.
+pub(super) fn ordered() -> Command {
+    Cli::command().mut_subcommands(|command| {
+        let position = listed().position(|name| name == command.get_name());
+        command.display_order(position.unwrap_or(usize::MAX))
+    })
+}
+
+/// The parser with the grouped help. `installed` has the commands that other programs provide.
+pub(super) fn grouped(installed: &BTreeSet<String>, screen: Screen) -> Command {
+    let program = Cli::command();
+    let mut parts = vec!["{about}\n\n{usage-heading} {usage}\n".to_owned()];
+    parts.extend(DAILY.iter().map(|group| described(group, &program, screen)));
+    if screen.is_wide {
+        parts.extend(OTHERS.iter().map(|group| described(group, &program, screen)));
+        parts.push(format!("Add-ons, in separate packages:\n{}", add_ons(screen)));
+    } else {
+        parts.push(format!("More:\n{}", named(&program, screen)));
+    }
+    let is_unknown = |name: &&String| external::package_of(name).is_none();
+    let unknown: Vec<&str> = installed.iter().filter(is_unknown).map(String::as_str).collect();
+    if !unknown.is_empty() {
+        parts.push(format!("Other installed commands: {}\n", unknown.join(", ")));
+    }
+    parts.push(if screen.is_wide { "Options:\n{options}".to_owned() } else { footer(&program) });
+    program.help_template(parts.join("\n"))
+}
+
+/// A heading, and a line for each command.
+fn described((task, names): &Group, program: &Command, screen: Screen) -> String {
+    let mut table = Table::new();
+    for command in names.iter().filter_map(|name| program.find_subcommand(name)) {
+        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+        table.row([format!("  {:8}", command.get_name()), about]);
+    }
+    format!("{task}:\n{}", text(&table, screen))
+}
+
+/// A line for each of the other groups.
+fn named(program: &Command, screen: Screen) -> String {
+    let mut table = Table::new();
+    for (task, names) in OTHERS {
+        let names: Vec<&str> =
+            names.iter().copied().filter(|name| program.find_subcommand(name).is_some()).collect();
+        table.row([format!("  {task}"), names.join(", ")]);
+    }
+    let add_ons: Vec<&str> = external::ADD_ONS.iter().flat_map(|add_on| add_on.commands).copied().collect();
+    table.row(["  Add-ons".to_owned(), add_ons.join(", ")]);
+    text(&table, screen)
+}
+
+fn add_ons(screen: Screen) -> String {
+    let mut table = Table::new();
+    for add_on in &external::ADD_ONS {
+        table.row([
+            format!("  {}", add_on.commands.join(", ")),
+            format!("{} ({})", add_on.purpose, add_on.package),
+        ]);
+    }
+    text(&table, screen)
+}
+
+fn footer(program: &Command) -> String {
+    let options = program.get_arguments().filter_map(|option| Some(format!("--{}", option.get_long()?)));
+    format!(
+        "Options of every command: {}\n\
+        `hopmesh COMMAND --help` has examples. `hopmesh --help --wide` describes all.",
+        options.collect::<Vec<_>>().join(", ")
+    )
+}
+
+/// Descriptions wrap even with `--wide`, because no program reads them.
+fn text(table: &Table<2>, screen: Screen) -> String {
+    table.render(Screen { is_wide: false, ..screen }).iter().map(|line| format!("{line}\n")).collect()
+}

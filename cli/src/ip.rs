@@ -1,0 +1,82 @@
+//! `ip`: prints one mesh address, for scripts.
+
+use std::net::IpAddr;
+
+use api::StatusReply;
+use clap::Args;
+use cmdline::{Context, Failure};
+use serde_json::json;
+
+use super::client::Daemon;
+use super::value;
+
+/// Print the address of this machine, of another, or of a service
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hopmesh ip\n  hopmesh ip -6 nas\n  ssh \"$(hopmesh ip nas)\"\n\n\
+    Prints exactly one address: IPv4 if there is one. For a service, it is that of the best healthy instance. With \
+    --json, the output has all addresses.")]
+pub(super) struct Ip {
+    /// Name of a node, a guest or a service (default: this machine)
+    #[arg(value_name = "MACHINE|SERVICE", value_parser = value::node)]
+    name: Option<String>,
+    /// Only IPv4
+    #[arg(short = '4', conflicts_with = "ipv6")]
+    ipv4: bool,
+    /// Only IPv6
+    #[arg(short = '6')]
+    ipv6: bool,
+}
+
+impl Ip {
+    pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
+        let daemon = Daemon::reach(context)?;
+        let status = daemon.status()?;
+        let name = match &self.name {
+            Some(name) => short_name(name, &status),
+            None => status.node.clone().unwrap_or_default().name,
+        };
+        let mut addresses = match machine_addresses(&name, &status) {
+            Some(addresses) => addresses.to_vec(),
+            None => service_addresses(&name, &daemon, context)?,
+        };
+        addresses.retain(|address| address.parse().is_ok_and(|address| self.wants(address)));
+        let Some(first) = addresses.first() else {
+            let family = if self.ipv6 { "IPv6" } else { "IPv4" };
+            return Err(Failure::Failed(format!("{name} has no {family} address")));
+        };
+        context.print(&json!({ "name": name, "address": first, "addresses": addresses }), [first])
+    }
+
+    fn wants(&self, address: IpAddr) -> bool {
+        if address.is_ipv4() { !self.ipv6 } else { !self.ipv4 }
+    }
+}
+
+/// `nas` for `NAS` and for `nas.home.internal`.
+fn short_name(name: &str, status: &StatusReply) -> String {
+    let name = name.trim_end_matches('.').to_ascii_lowercase();
+    let short = status.dns.as_ref().and_then(|dns| name.strip_suffix(&format!(".{}", dns.domain)));
+    short.unwrap_or(&name).to_owned()
+}
+
+fn machine_addresses<'a>(name: &str, status: &'a StatusReply) -> Option<&'a [String]> {
+    let own = status.node.iter().map(|node| (&node.name, &node.addresses));
+    let peers = status.peers.iter().map(|peer| (&peer.name, &peer.addresses));
+    let guests = status.guests.iter().map(|guest| (&guest.name, &guest.addresses));
+    let (_, addresses) = own.chain(peers).chain(guests).find(|(known, _)| *known == name)?;
+    Some(addresses)
+}
+
+fn service_addresses(name: &str, daemon: &Daemon, context: &Context<'_>) -> Result<Vec<String>, Failure> {
+    let request = api::ResolveRequest { name: name.to_owned(), ..api::ResolveRequest::default() };
+    match daemon.call(async |client| client.services().resolve(request).await) {
+        Ok(reply) => Ok(reply.instances.into_iter().next().unwrap_or_default().addresses),
+        Err(status) if matches!(status.code(), tonic::Code::NotFound | tonic::Code::InvalidArgument) => {
+            let [machines, services] = ["machines", "services"].map(|command| context.command_line(command));
+            Err(Failure::Failed(format!(
+                "no machine and no healthy service is called {name}: see `{machines}` and `{services}`"
+            )))
+        }
+        Err(status) => Err(status.into()),
+    }
+}
