@@ -17,10 +17,10 @@ const ANY: &str = "any";
 #[command(after_help = "Example:\n  hopmesh publish web --port 8080 --health http:/healthz\n  \
     hopmesh publish db --port 5432 --version 16 --label zone=eu --allow-publisher laptop\n  \
     hopmesh publish printer --port 631 --to 192.168.1.9:631\n\n\
-    It stays published until `hopmesh unpublish`, even after a restart. The service must listen at this machine's mesh \
-    address, not only at 127.0.0.1; health checks use that address. With --to, this machine listens there itself and \
-    proxies connections to a host without Hopmesh, such as a printer. Health checks then go to that host, and other \
-    machines do not learn its address.")]
+    It stays published until `hopmesh unpublish`, even after a restart. The name resolves only while a server \
+    listens on the port. If that listens only on 127.0.0.1 or ::1, this machine proxies to it, and all callers look \
+    local to it. With --to, this machine proxies connections to a host without Hopmesh, such as a printer. Health \
+    checks then go to that host, and other machines do not learn its address.")]
 pub(super) struct Publish {
     /// Name of the service
     #[arg(value_name = "NAME", value_parser = value::label)]
@@ -40,7 +40,7 @@ pub(super) struct Publish {
     /// Attribute for `services resolve --label`; can be repeated
     #[arg(long, value_name = "K=V", value_parser = value::pair)]
     label: Vec<(String, String)>,
-    /// Health check: tcp, http:PATH or none (default: none; with --to and TCP: tcp)
+    /// Health check: listening, tcp, http:PATH or none (default: listening; with --to: tcp, or none for UDP)
     #[arg(long, value_name = "CHECK")]
     health: Option<HealthCheck>,
     /// How long others keep the service if this machine stops renewing it: 30s, 5m
@@ -74,7 +74,8 @@ impl Publish {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = self.request()?;
         let reply = client::call(context, async |client| client.services().publish(request).await)?;
-        context.print(&reply, [published(&reply)])
+        let warning = reply.warning.as_ref().map(|warning| format!("Warning: {warning}"));
+        context.print(&reply, std::iter::once(published(&reply)).chain(warning))
     }
 
     fn request(self) -> Result<api::PublishRequest, Failure> {
@@ -98,6 +99,7 @@ impl Publish {
             sharing: sharing.into(),
             sharing_nodes,
             to: self.to.map(|to| to.to_string()),
+            proxy_loopback: true,
         })
     }
 }
@@ -119,11 +121,16 @@ impl Unpublish {
     }
 }
 
-/// Example: `web version 2 is published at 10.7.0.1:80`.
+/// Example: `web version 2 is published at web.home.internal:80`.
 pub(super) fn published(reply: &api::PublishReply) -> String {
     let version = text::optional(" version ", &reply.version);
     let to = text::optional(", proxied to ", &reply.to);
-    format!("{}{version} is published at {}{to}", reply.name, reply.addresses.join(" and "))
+    let at = match reply.dns_name.as_str() {
+        // The daemon is older than this command.
+        "" => reply.addresses.join(" and "),
+        name => format!("{name}:{}", reply.port),
+    };
+    format!("{}{version} is published at {at}{to}", reply.name)
 }
 
 /// Converts pairs to labels. Each key may occur only once.

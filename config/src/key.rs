@@ -87,6 +87,7 @@ pub const KEYS: &[Key] = &[
     key(LIST, "name", "one DNS label: 1 to 63 letters, digits and inner hyphens"),
     key(LIST, "port", "a port from 1 to 65535"),
     key(LIST, "to", "a host with a port, like \"192.168.1.9:631\" or \"nas.office:445\""),
+    key(LIST, "proxy_loopback", "true or false"),
     key(LIST, "protocol", "\"tcp\" or \"udp\""),
     key(LIST, "version", "1 to 16 letters, digits, dots and hyphens"),
     key(
@@ -94,7 +95,7 @@ pub const KEYS: &[Key] = &[
         "labels",
         "at most 16 keys with text values, like { zone = \"eu\" }; keys contain lower-case letters, digits, '-', '.' and '_'",
     ),
-    key(LIST, "health", "\"none\", \"tcp\", or \"http:\" and a path, like \"http:/healthz\""),
+    key(LIST, "health", "\"none\", \"listening\", \"tcp\", or \"http:\" and a path, like \"http:/healthz\""),
     key(LIST, "ttl_s", "a number of seconds from 5 to 3600"),
     key(LIST, "with", "at most 24 names or ids of nodes, like [\"laptop\"], or [\"any\"]"),
 ];

@@ -23,6 +23,9 @@ pub struct Service {
     /// The host and port to which this machine proxies the service. `None` if it runs on this machine.
     #[serde(default)]
     pub to: Option<HostPort>,
+    /// Whether this machine proxies connections to the server while that listens only at 127.0.0.1 or ::1.
+    #[serde(default)]
+    pub proxy_loopback: bool,
     /// The transport protocol.
     #[serde(default)]
     pub protocol: Protocol,
@@ -32,7 +35,7 @@ pub struct Service {
     /// Additional attributes that are published with the service.
     #[serde(default, deserialize_with = "value::labels")]
     pub labels: BTreeMap<String, String>,
-    /// The health check: `none`, `tcp`, or `http:` and a path. `None` selects the default check.
+    /// The health check: `none`, `listening`, `tcp`, or `http:` and a path. `None` selects the default check.
     #[serde(default, deserialize_with = "value::health")]
     pub health: Option<String>,
     /// How long other nodes keep the service without a renewal from this machine, in seconds.

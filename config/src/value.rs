@@ -173,7 +173,8 @@ pub(crate) fn health<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Strin
         let inner = path.bytes().all(|b| b.is_ascii_graphic());
         path.starts_with('/') && path.len() <= HEALTH_PATH_LENGTH_MAX && inner
     };
-    let is_check = ["none", "tcp"].contains(&&*text) || text.strip_prefix("http:").is_some_and(is_path);
+    let is_check =
+        ["none", "listening", "tcp"].contains(&&*text) || text.strip_prefix("http:").is_some_and(is_path);
     allowed(is_check, Some(text))
 }
 

@@ -243,7 +243,7 @@ fn enforces_the_limits_of_service_keys() {
             "to = ''|to = '192.168.1.9'|to = 'nas:0'|to = '0.0.0.0:1'|to = '224.0.0.1:1'|to = 1",
         ),
         (
-            "health = 'none'|health = 'tcp'|health = 'http:/'",
+            "health = 'none'|health = 'listening'|health = 'tcp'|health = 'http:/'",
             "health = ''|health = 'https:/'|health = 'http:'|health = 'http:up'|health = 'http:/a b'|health = true",
         ),
         ("ttl_s = 5|ttl_s = 3600", "ttl_s = 4|ttl_s = 3601|ttl_s = '60s'"),

@@ -38,6 +38,10 @@ pub struct PublishedService {
     /// receive it. The field was added later, so a file without it means `None`.
     #[n(8)]
     pub target: Option<Target>,
+    /// Whether this node proxies connections to the server while that listens only at 127.0.0.1 or ::1. The field was
+    /// added later, so a file without it means `false`.
+    #[cbor(n(9), skip_if = "std::ops::Not::not")]
+    pub proxies_loopback: bool,
 }
 
 impl PublishedService {

@@ -30,6 +30,7 @@
 //! | `mark` | `SO_MARK`, which keeps the node's own datagrams out of the mesh's routes; `/proc/self/fd` |
 //! | `vwire` | TUN ioctls and epoll. `VwireDevice::adopt` may fail with `Unsupported`; `DeviceSet::new` must succeed. |
 //! | `dns`, `multicast`, `proxy`, `stream` | binding to an interface or to an absent address; `TCP_NOTSENT_LOWAT` |
+//! | `listeners` | sock_diag. A port may fail with `Unsupported`. |
 //! | `clock`, `file`, `process` | `CLOCK_BOOTTIME`; memfd and fallocate; `/proc`, prctl and real-time scheduling |
 //! | `paths`, `spare` | the directories, such as `/run` |
 //! | `durable`, `entropy`, `lock` | little or nothing |
@@ -65,8 +66,8 @@ pub use linux::{system_host, tun};
 // Packets: the node's UDP sockets, and the threads that serve them.
 pub use linux::{mark, poll, udp, vwire};
 
-// Other sockets: LAN discovery, streams between nodes, the DNS server, and proxies.
-pub use linux::{dns, multicast, proxy, stream};
+// Other sockets: LAN discovery, streams between nodes, the DNS server, proxies, and those of published servers.
+pub use linux::{dns, listeners, multicast, proxy, stream};
 
 // Files, time and randomness.
 pub use linux::{clock, durable, entropy, file, lock, paths, spare};

@@ -89,6 +89,9 @@ pub struct Instance {
 /// The label of an instance that runs on a guest of its node. The value is the guest's name.
 pub const GUEST_LABEL: &str = "hopmesh.guest";
 
+/// The label of an instance whose server listens only on IPv4. Its node adds it, with the value `true`.
+pub const IPV4_ONLY_LABEL: &str = "hopmesh.ipv4-only";
+
 /// The label that gives an instance a second service type in DNS, such as `http`.
 pub const TYPE_LABEL: &str = "type";
 
@@ -97,6 +100,12 @@ impl Instance {
     #[must_use]
     pub fn guest(&self) -> Option<&str> {
         self.labels.get(GUEST_LABEL).map(String::as_str)
+    }
+
+    /// Whether its server refuses connections to the IPv6 address.
+    #[must_use]
+    pub fn is_ipv4_only(&self) -> bool {
+        self.labels.contains_key(IPV4_ONLY_LABEL)
     }
 }
 

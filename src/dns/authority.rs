@@ -6,12 +6,13 @@
 mod answer;
 mod entry;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv6Addr;
 use std::sync::Arc;
 
 use hickory_proto::op::Query;
 use hickory_proto::rr::{DNSClass, Name, RecordType};
-use overlay::{Instance, Zone};
+use overlay::{Instance, Zone, ZoneService};
 use wire::service::Protocol;
 
 use super::domain::Domain;
@@ -27,6 +28,8 @@ pub(super) struct Authority {
     server: Name,
     /// Instances that can be browsed (RFC 6763), by service type.
     kinds: BTreeMap<ServiceType, Vec<Offer>>,
+    /// IPv6 addresses at which a healthy instance refuses connections.
+    refusing: BTreeSet<Ipv6Addr>,
 }
 
 /// A DNS-SD service type, such as `_http._tcp`.
@@ -53,7 +56,10 @@ impl Authority {
         let server = own.and_then(|(name, _)| below(name.as_str(), domain.apex()));
         let server = server.unwrap_or_else(|| domain.apex().clone());
         let kinds = kinds(&zone);
-        Self { domain, zone, server, kinds }
+        let healthy = zone.services.values().flat_map(ZoneService::healthy);
+        let refusing =
+            healthy.filter(|instance| instance.is_ipv4_only()).map(|instance| instance.v6).collect();
+        Self { domain, zone, server, kinds, refusing }
     }
 
     /// Whether this was built from exactly that zone.

@@ -12,8 +12,8 @@ use super::Shutdown;
 use super::discovery::DiscoveryEvent;
 use super::enrol::Joined;
 use super::reachability::ReachabilityEvent;
+use super::services::ServiceEvent;
 use crate::dns::LookupRequest;
-use crate::health::Verdict;
 use crate::worker::ToNode;
 
 /// How often the Node gets the wall-clock time, in addition to every command. Only credentials and invites depend on
@@ -36,7 +36,7 @@ pub(super) enum InputKind {
     /// Another program may have changed our settings.
     Host,
     Rotation(Box<Result<Joined>>),
-    Health(Verdict),
+    Service(ServiceEvent),
     WallClock,
     Deadline,
 }

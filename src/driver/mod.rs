@@ -177,7 +177,7 @@ impl Driver {
             event = self.reach.next() => InputKind::Reachability(event),
             () = self.host.changed() => InputKind::Host,
             answer = self.rotation.next_answer() => InputKind::Rotation(Box::new(answer)),
-            verdict = self.services.next_verdict() => InputKind::Health(verdict),
+            event = self.services.next() => InputKind::Service(event),
         })
     }
 
@@ -199,7 +199,7 @@ impl Driver {
             }
             InputKind::Host => self.host.repair(node, self.files.directory()).await,
             InputKind::Rotation(answer) => self.rotation.handle_answer(node, self.files.directory(), *answer),
-            InputKind::Health(verdict) => self.services.handle_verdict(node, &verdict),
+            InputKind::Service(event) => self.services.handle_event(node, event),
             InputKind::WallClock => self.handle_wall_clock().await,
             InputKind::Deadline => {}
         }

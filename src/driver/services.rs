@@ -14,7 +14,7 @@ use wire::Name;
 use wire::service::{Protocol, Version};
 
 use crate::error::{CallError, CallErrorKind};
-use crate::health::{Checker, Verdict};
+use crate::health::{Checker, Listener, Listeners, Verdict};
 use crate::proxy::{DialError, Identity, ProxyError, ServiceProxy, UpstreamDialer, identity};
 
 /// The value in the configuration that lets every member publish under the same name.
@@ -29,11 +29,21 @@ pub struct Withdrawn {
     pub is_configured: bool,
 }
 
+/// An input for [`Services::handle_event`].
+pub(super) enum ServiceEvent {
+    /// A health check has ended.
+    Verdict(Verdict),
+    /// A server has started or stopped listening.
+    Listeners,
+}
+
 /// Service state that the Node does not track.
 pub struct Services {
     /// Health checks of our published services.
     health: Checker,
-    /// Proxies for services on other hosts.
+    /// Where the servers of our published services listen.
+    listeners: Listeners,
+    /// Proxies for services on other hosts, and for servers on loopback addresses.
     proxy: ServiceProxy,
     /// Published services that the configuration declares.
     configured: BTreeSet<Identity>,
@@ -50,6 +60,7 @@ impl Services {
         let dialer = UpstreamDialer::new(zone);
         Self {
             health: Checker::new(dialer.clone()),
+            listeners: Listeners::new(),
             proxy: ServiceProxy::new(interface, dialer),
             configured: BTreeSet::new(),
             failed: vec![],
@@ -102,6 +113,25 @@ impl Services {
         }
         self.refresh(node);
         Ok(Withdrawn { versions: selected.len(), is_configured })
+    }
+
+    /// What the user must know about where the server of a published service listens.
+    #[must_use]
+    pub fn warning(&self, service: &PublishedService) -> Option<String> {
+        let port = service.port;
+        match self.listeners.of(service)? {
+            Listener::Absent if service.health != HealthCheck::None => Some(format!(
+                "Nothing listens on port {port} yet. The name resolves as soon as a server does."
+            )),
+            Listener::Loopback(ip) if self.is_reachable(&self.listeners.adapt(service)) => Some(format!(
+                "The server listens only on {ip}, so Hopmesh proxies to it. All callers look local to the server: make \
+                 sure that it does not trust them for that."
+            )),
+            Listener::Loopback(ip) => Some(format!(
+                "The server listens only on {ip}, and Hopmesh cannot proxy port {port}: make it listen on all addresses."
+            )),
+            Listener::Absent | Listener::Ipv4Only | Listener::Mesh => None,
+        }
     }
 
     /// The proxies of services on other hosts.
@@ -159,17 +189,26 @@ impl Services {
         self.refresh_health_checks(node);
     }
 
-    /// Waits for the next result of a health check. Cancel-safe.
-    pub(super) async fn next_verdict(&mut self) -> Verdict {
-        self.health.next().await
+    /// Waits for the next result of a health check, or for a change of a listener. Cancel-safe.
+    pub(super) async fn next(&mut self) -> ServiceEvent {
+        loop {
+            tokio::select! {
+                verdict = self.health.next() => return ServiceEvent::Verdict(verdict),
+                () = self.listeners.due() => if self.listeners.scan(&self.addresses, &self.proxy) {
+                    return ServiceEvent::Listeners;
+                },
+            }
+        }
     }
 
-    /// Passes the result of a health check to the Node.
-    pub(super) fn handle_verdict(&self, node: &mut Node, verdict: &Verdict) {
-        let Verdict { identity: ours @ (name, version), is_healthy } = verdict;
-        let needs_proxy = node.published_services().any(|it| it.target.is_some() && identity(it) == *ours);
-        let is_reachable = !needs_proxy || self.proxy.is_open(ours);
-        node.handle_health(name, version.as_ref(), *is_healthy && is_reachable, clock::now());
+    /// Updates the proxies, and passes the health of services to the Node.
+    pub(super) fn handle_event(&mut self, node: &mut Node, event: ServiceEvent) {
+        let ServiceEvent::Verdict(Verdict { identity: checked, is_healthy }) = event else {
+            return self.apply_listeners(node);
+        };
+        let service = node.published_services().find(|ours| identity(ours) == checked);
+        let is_reachable = service.is_some_and(|ours| self.is_reachable(&self.listeners.adapt(ours)));
+        node.handle_health(&checked.0, checked.1.as_ref(), is_healthy && is_reachable, clock::now());
     }
 
     /// One sentence for each configured service that could not be published, and for each service that cannot be
@@ -226,10 +265,13 @@ impl Services {
         let is_checked = definition.health != HealthCheck::None;
         let is_new = !node.published_services().any(|ours| identity(ours) == offered);
         let now = clock::now();
-        let proxied = self.proxy.open(&definition, &self.addresses).map_err(|error| cannot_proxy(&error));
+        let mut proxied = Ok(());
+        if definition.target.is_some() {
+            proxied = self.proxy.open(&definition, &self.addresses).map_err(|error| cannot_proxy(&error));
+        }
         let published = proxied.and_then(|()| Ok(publish(node, definition, now)?));
         // An earlier service with this name and version is still valid, so restore its proxy.
-        published.inspect_err(|_| self.proxy.keep(node.published_services(), &self.addresses))?;
+        published.inspect_err(|_| self.refresh(node))?;
         if is_new || !is_checked {
             node.handle_health(&offered.0, offered.1.as_ref(), !is_checked, now);
         }
@@ -242,22 +284,52 @@ impl Services {
         service.guest().filter(|guest| !self.guests.contains_key(*guest))
     }
 
-    /// Updates proxies and health checks. A service is unhealthy while its proxy is not listening. Without a health
-    /// check, a listening proxy is enough to be healthy.
+    /// Updates proxies and health checks after services or addresses have changed.
     fn refresh(&mut self, node: &mut Node) {
-        self.proxy.keep(node.published_services(), &self.addresses);
+        self.listeners.keep(node.published_services());
+        self.listeners.scan(&self.addresses, &self.proxy);
+        self.apply_listeners(node);
+    }
+
+    /// Adapts proxies, health checks and records to where the servers listen. A service is unhealthy while its proxy is
+    /// not listening. Without a health check, a listening proxy is enough to be healthy.
+    fn apply_listeners(&mut self, node: &mut Node) {
+        let adapted = self.adapted(node);
+        // Services with the same server share one proxy.
+        let mut ports = BTreeSet::new();
+        let with_target = adapted.iter().filter(|ours| ours.target.is_some());
+        let proxied =
+            with_target.filter(|ours| !ours.proxies_loopback || ports.insert((ours.protocol, ours.port)));
+        self.proxy.keep(proxied, &self.addresses);
         self.refresh_health_checks(node);
-        let judged = node.published_services().filter(|ours| ours.target.is_some()).filter_map(|ours| {
-            let is_open = self.proxy.is_open(&identity(ours));
-            (!is_open || ours.health == HealthCheck::None).then(|| (identity(ours), is_open))
-        });
-        for ((name, version), is_healthy) in judged.collect::<Vec<_>>() {
-            node.handle_health(&name, version.as_ref(), is_healthy, clock::now());
+        let listeners: Vec<_> = node.published_services().map(|ours| self.listeners.of(ours)).collect();
+        for (ours, listener) in adapted.iter().zip(listeners) {
+            let version = ours.version.as_ref();
+            let is_reachable = self.is_reachable(ours);
+            if !is_reachable || ours.health == HealthCheck::None {
+                node.handle_health(&ours.name, version, is_reachable, clock::now());
+            }
+            node.handle_ipv4_only_server(
+                &ours.name,
+                version,
+                listener == Some(Listener::Ipv4Only),
+                clock::now(),
+            );
         }
     }
 
+    /// Our services with the targets and health checks that they need now.
+    fn adapted(&self, node: &Node) -> Vec<PublishedService> {
+        node.published_services().map(|ours| self.listeners.adapt(ours)).collect()
+    }
+
+    fn is_reachable(&self, adapted: &PublishedService) -> bool {
+        adapted.target.is_none() || self.proxy.serves(adapted)
+    }
+
     fn refresh_health_checks(&mut self, node: &Node) {
-        self.health.keep(node.published_services(), |ours| {
+        let adapted = self.adapted(node);
+        self.health.keep(adapted.iter(), |ours| {
             ours.guest().and_then(|guest| self.guests.get(guest)).unwrap_or(&self.addresses).clone()
         });
     }
@@ -276,6 +348,7 @@ fn parse_declared(service: &config::Service) -> anyhow::Result<(PublishedService
         config::Protocol::Tcp => Protocol::Tcp,
         config::Protocol::Udp => Protocol::Udp,
     };
+    let proxies_loopback = service.proxy_loopback && target.is_none();
     let published = PublishedService {
         name: service.name.parse()?,
         version: version.transpose()?,
@@ -286,9 +359,10 @@ fn parse_declared(service: &config::Service) -> anyhow::Result<(PublishedService
         sharing,
         health: match &service.health {
             Some(health) => health.parse()?,
-            None => HealthCheck::usual(protocol, target.as_ref()),
+            None => HealthCheck::usual(protocol, target.as_ref(), proxies_loopback),
         },
         target,
+        proxies_loopback,
     };
     Ok((published, nodes))
 }

@@ -21,6 +21,9 @@ pub(super) enum CheckFailure {
     /// The connection failed or broke.
     #[error("{0}")]
     Connection(#[from] io::Error),
+    /// No socket was found.
+    #[error("nothing listens at its port")]
+    NotListening,
     /// The target cannot be reached.
     #[error("{0}")]
     Target(#[from] DialError),
@@ -43,6 +46,8 @@ pub(super) async fn check(
 ) -> Result<(), CheckFailure> {
     let path = match health {
         HealthCheck::None => return Ok(()),
+        // `Listeners::adapt` replaces this check if there is a socket.
+        HealthCheck::Listening => return Err(CheckFailure::NotListening),
         HealthCheck::Tcp => None,
         HealthCheck::Http(path) => Some(path),
     };

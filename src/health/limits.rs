@@ -5,6 +5,9 @@ use std::time::Duration;
 /// Time between two checks. With two failures of [`CHECK_TIMEOUT`] each, a dead instance is removed from DNS answers
 /// after at most 12 s, which leaves 3 s for the change to reach other nodes.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Time between two readings of the list of listening sockets, which take some microseconds. A server that has just
+/// started is reachable before its user has typed the next command.
+pub(super) const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest duration of a check. A local service that needs longer is of no use to peers.
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Failures in a row that make a healthy instance unhealthy. A single failure can be caused by a full backlog.

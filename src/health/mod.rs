@@ -1,8 +1,8 @@
 //! Health checks for the services that this node publishes: one task per service with a health check.
 //!
-//! Checks connect to the node's own mesh addresses, IPv4 first, because that is where peers reach the service. A
-//! service that listens only on 127.0.0.1 is therefore unhealthy. If a service has a target, the check connects to
-//! the target, because our own proxy would accept any connection. Checks always use TCP, even if the service uses UDP.
+//! Checks connect to the node's own mesh addresses, IPv4 first, because that is where peers reach the service. If a
+//! service has a target, the check connects to the target, because our own proxy would accept any connection. Checks
+//! always use TCP, even if the service uses UDP. `listeners` first adapts a service to where its server listens.
 //! Results are sent as [`Verdict`]s through a bounded channel, so the control thread never waits for a check.
 //!
 //! Must never: decide how to treat an unhealthy instance. The Node does that.
@@ -10,6 +10,7 @@
 mod check;
 mod judge;
 mod limits;
+mod listeners;
 #[cfg(test)]
 mod tests;
 
@@ -27,6 +28,8 @@ use crate::sync::Task;
 use check::check;
 use judge::CheckHistory;
 use limits::{CHECK_INTERVAL, CHECKS_AT_ONCE_MAX, PHASES, VERDICTS_MAX};
+
+pub(crate) use listeners::{Listener, Listeners};
 
 /// The result of a health check.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -28,6 +28,7 @@ fn published(name: &str, port: u16, health: &str) -> PublishedService {
         sharing: Sharing::Owner,
         health: health.parse().unwrap(),
         target: None,
+        proxies_loopback: false,
     }
 }
 

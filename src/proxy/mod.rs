@@ -127,18 +127,23 @@ struct Common {
 struct Upstream {
     protocol: Protocol,
     target: Target,
+    /// Whether connections continue after the proxy has closed, as they would without it: a server on this machine may
+    /// stop listening before it has answered its last requests.
+    keeps_connections: bool,
     permits: ConnectionLimit,
     counters: Mutex<Counters>,
     common: Arc<Common>,
 }
 
 impl Upstream {
-    fn new(protocol: Protocol, target: Target, common: Arc<Common>) -> Self {
+    fn new(published: &PublishedService, target: Target, common: Arc<Common>) -> Self {
+        let protocol = published.protocol;
+        let keeps_connections = published.proxies_loopback;
         let permits = ConnectionLimit::total(match protocol {
             Protocol::Tcp => CONNECTIONS_PER_SERVICE_MAX,
             Protocol::Udp => ASSOCIATIONS_PER_SERVICE_MAX,
         });
-        Self { protocol, target, permits, counters: Mutex::default(), common }
+        Self { protocol, target, keeps_connections, permits, counters: Mutex::default(), common }
     }
 
     /// A permit for a connection or UDP client, unless the service, the source or the node is at its limit.
@@ -206,7 +211,7 @@ impl ServiceProxy {
             if self.running.len() >= PROXIED_SERVICES_MAX {
                 return Err(ProxyError::TooMany);
             }
-            let upstream = Upstream::new(published.protocol, target.clone(), self.common.clone());
+            let upstream = Upstream::new(published, target.clone(), self.common.clone());
             self.running.insert(identity.clone(), ProxiedService::new(published.port, upstream));
         }
         let thread = match &mut self.thread {
@@ -242,10 +247,17 @@ impl ServiceProxy {
         }
     }
 
-    /// Whether a service is proxied at all of its addresses.
+    /// Whether connections to the port of a service reach its target, even if another service has opened the proxy.
     #[must_use]
-    pub fn is_open(&self, identity: &Identity) -> bool {
-        self.running.get(identity).is_some_and(|proxied| proxied.problem.is_none())
+    pub fn serves(&self, published: &PublishedService) -> bool {
+        self.running.values().any(|proxied| proxied.problem.is_none() && proxied.is_for(published))
+    }
+
+    /// Whether a proxied service listens on this port at all mesh addresses.
+    #[must_use]
+    pub fn listens_on(&self, protocol: Protocol, port: u16) -> bool {
+        let mut open = self.running.values().filter(|proxied| proxied.problem.is_none());
+        open.any(|proxied| (proxied.upstream.protocol, proxied.port) == (protocol, port))
     }
 
     /// The status of each proxied service, ordered by name.

@@ -13,9 +13,12 @@ use super::listening::Bound;
 use crate::socket::accept_all;
 use platform::proxy::{prepare, reset_when_closed};
 
-/// Accepts connections on one socket, forever. Dropping the future closes them.
+/// Accepts connections on one socket, forever. Dropping the future closes them, unless the service keeps them.
 pub(super) async fn serve(listener: Bound<TcpListener>, upstream: Arc<Upstream>) {
     accept_all(&listener.socket, |stream, source, tasks| match upstream.permit(source) {
+        Some(permit) if upstream.keeps_connections => {
+            drop(tokio::spawn(forward_traffic(stream, permit, upstream.clone())));
+        }
         Some(permit) => drop(tasks.spawn(forward_traffic(stream, permit, upstream.clone()))),
         None => {
             upstream.count(|counters| counters.refused += 1);

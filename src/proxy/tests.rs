@@ -43,6 +43,7 @@ fn service(name: &str, protocol: Protocol, port: u16, target: impl ToString) -> 
         sharing: Sharing::Owner,
         health: HealthCheck::None,
         target: Some(target.to_string().parse().unwrap()),
+        proxies_loopback: false,
     }
 }
 
@@ -293,13 +294,12 @@ fn a_port_in_use_is_reported_with_a_remedy_and_retried() {
     assert!(matches!(error, ProxyError::InUse(_)));
     let said = error.to_string();
     assert!(said.contains(&format!("ss -lnp sport = :{port}")) && said.contains("another --port"), "{said}");
-    let identity = identity(&printer);
     proxied_services.keep([&printer].into_iter(), &[MESH]);
     let problem = proxied_services.views().next().unwrap().problem;
-    assert_eq!((problem, proxied_services.is_open(&identity)), (Some(said), false));
+    assert_eq!((problem, proxied_services.serves(&printer)), (Some(said), false));
     drop(taken);
     proxied_services.keep([&printer].into_iter(), &[MESH]);
-    assert!(proxied_services.is_open(&identity));
+    assert!(proxied_services.serves(&printer));
     let _client = connect(MESH, port);
     let _there = accept(&listener);
     let other = service("other", Protocol::Tcp, port, address);

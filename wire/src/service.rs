@@ -93,13 +93,17 @@ pub enum Sharing {
 /// Longest path of a health check, in bytes: longer than any in practice, and the request still fits into one small segment.
 const HEALTH_PATH_LENGTH_MAX: usize = 255;
 
-/// A health check, which the Node only stores and the daemon runs. Its text form is `none`, `tcp`, or `http:` and a path.
+/// A health check, which the Node only stores and the daemon runs. Its text form is `none`, `listening`, `tcp`, or
+/// `http:` and a path.
 #[derive(Debug, Clone, PartialEq, Eq, Default, derive_more::Display)]
 pub enum HealthCheck {
     /// No check: the instance is healthy while its publisher is connected.
     #[default]
     #[display("none")]
     None,
+    /// A socket of its machine listens at its port, or else it accepts connections.
+    #[display("listening")]
+    Listening,
     /// It accepts connections.
     #[display("tcp")]
     Tcp,
@@ -117,7 +121,7 @@ pub struct HttpPath(String);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum HealthCheckError {
     /// There is no such check.
-    #[error("a health check must be none, tcp, or http: and a path, like http:/healthz")]
+    #[error("a health check must be none, listening, tcp, or http: and a path, like http:/healthz")]
     Word,
     /// The path is invalid.
     #[error(
@@ -127,12 +131,13 @@ pub enum HealthCheckError {
 }
 
 impl HealthCheck {
-    /// The default check. Only a TCP service on another host is checked, because its publisher cannot know otherwise
-    /// whether that host is up. For UDP, a connection would prove nothing.
+    /// The default check. A local service without `proxies_loopback` has none, so that older programs and
+    /// configurations keep their meaning. For UDP on another host, a connection would prove nothing.
     #[must_use]
-    pub fn usual(protocol: Protocol, target: Option<&Target>) -> Self {
+    pub fn usual(protocol: Protocol, target: Option<&Target>, proxies_loopback: bool) -> Self {
         match (protocol, target) {
             (Protocol::Tcp, Some(_)) => Self::Tcp,
+            (_, None) if proxies_loopback => Self::Listening,
             (Protocol::Udp, Some(_)) | (_, None) => Self::None,
         }
     }
@@ -155,6 +160,7 @@ impl FromStr for HealthCheck {
     fn from_str(text: &str) -> Result<Self, HealthCheckError> {
         match text {
             "none" => Ok(Self::None),
+            "listening" => Ok(Self::Listening),
             "tcp" => Ok(Self::Tcp),
             _ => Ok(Self::Http(text.strip_prefix("http:").ok_or(HealthCheckError::Word)?.parse()?)),
         }

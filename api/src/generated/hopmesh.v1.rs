@@ -688,6 +688,9 @@ pub struct StatusReply {
     /// The ends of wires on this node.
     #[prost(message, repeated, tag = "19")]
     pub wires: ::prost::alloc::vec::Vec<WireGroup>,
+    /// Whether an admin has revoked this machine.
+    #[prost(bool, tag = "20")]
+    pub is_revoked: bool,
 }
 /// The ends of wires that have the same service, role and peer.
 #[derive(serde::Serialize)]
@@ -7467,8 +7470,8 @@ pub struct PublishRequest {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// Health check: "none", "tcp", or "http:" followed by a path. Empty: "tcp" if there is a TCP target, otherwise
-    /// "none". If there is a target, the target is checked.
+    /// Health check: "none", "listening", "tcp", or "http:" followed by a path. Empty: "tcp" if there is a TCP target,
+    /// "listening" with `proxy_loopback`, otherwise "none". If there is a target, the target is checked.
     #[prost(string, tag = "6")]
     #[serde(serialize_with = "crate::json::text")]
     pub health: ::prost::alloc::string::String,
@@ -7486,6 +7489,10 @@ pub struct PublishRequest {
     /// Absent: the service runs on this machine.
     #[prost(string, optional, tag = "10")]
     pub to: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether this node proxies connections to the server while that listens only at 127.0.0.1 or ::1. All callers then
+    /// look local to the server. Ignored if there is a target.
+    #[prost(bool, tag = "11")]
+    pub proxy_loopback: bool,
 }
 /// The published instance.
 #[derive(serde::Serialize)]
@@ -7504,6 +7511,16 @@ pub struct PublishReply {
     /// Target on another host, as HOST:PORT; absent if the service runs on this machine.
     #[prost(string, optional, tag = "4")]
     pub to: ::core::option::Option<::prost::alloc::string::String>,
+    /// Full name of the service in DNS, without a dot at the end.
+    #[prost(string, tag = "5")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub dns_name: ::prost::alloc::string::String,
+    /// Port at the mesh addresses.
+    #[prost(uint32, tag = "6")]
+    pub port: u32,
+    /// Text for the user if nothing listens on the port, or if the server listens only on a loopback address.
+    #[prost(string, optional, tag = "7")]
+    pub warning: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Request to withdraw instances of a service from this node.
 #[derive(serde::Serialize)]

@@ -262,24 +262,30 @@ fn watch_asks_for_one_name_or_for_all() {
 }
 
 #[test]
-fn publish_prints_the_address_and_unpublish_confirms() {
+fn publish_prints_the_name_and_unpublish_confirms() {
     let daemon = FakeDaemon::new()
         .on(|api::PublishRequest { name, version, to, .. }| {
             let addresses = vec!["10.7.0.1:80".to_owned(), "[fd12::1]:80".to_owned()];
-            Ok(api::PublishReply { name, version, addresses, to })
+            let warning = (name == "dead").then(|| "Nothing listens.".to_owned());
+            let dns_name = format!("{name}.home.internal");
+            Ok(api::PublishReply { name, version, addresses, to, dns_name, port: 80, warning })
         })
         .on(|api::UnpublishRequest { name, version }| {
             let withdrawn = if version.is_some() { 1 } else { 2 };
             Ok(api::UnpublishReply { name, withdrawn, is_configured: version.is_none() })
         });
     let publish = ["publish", "web", "--port", "80", "--version", "2"];
-    assert_eq!(daemon.run(&publish).out, "web version 2 is published at 10.7.0.1:80 and [fd12::1]:80\n");
+    assert_eq!(daemon.run(&publish).out, "web version 2 is published at web.home.internal:80\n");
     assert_eq!(
         daemon.run(&[&publish[..], &["--json"]].concat()).json(),
-        json!({ "name": "web", "version": "2", "addresses": ["10.7.0.1:80", "[fd12::1]:80"], "to": null })
+        json!({ "name": "web", "version": "2", "addresses": ["10.7.0.1:80", "[fd12::1]:80"], "to": null,
+            "dns_name": "web.home.internal", "port": 80, "warning": null })
+    );
+    assert!(
+        daemon.run(&["publish", "dead", "--port", "80"]).out.ends_with(":80\nWarning: Nothing listens.\n")
     );
     let to = ["publish", "web", "--port", "80", "--to", "[fd00::9]:631"];
-    let said = "web is published at 10.7.0.1:80 and [fd12::1]:80, proxied to [fd00::9]:631\n";
+    let said = "web is published at web.home.internal:80, proxied to [fd00::9]:631\n";
     assert_eq!(daemon.run(&to).out, said);
     let said = daemon.run(&[&to[..], &["--json"]].concat()).json();
     assert_eq!(said["to"], json!("[fd00::9]:631"));
@@ -312,6 +318,7 @@ fn arguments_of_publish_reach_the_daemon() {
         port: 80,
         ttl_s: 60,
         sharing: api::Sharing::Owner.into(),
+        proxy_loopback: true,
         ..api::PublishRequest::default()
     };
     let full = api::PublishRequest {

@@ -65,9 +65,12 @@ impl Action {
             }
             Self::Publish { name, port, is_udp, to } => {
                 let protocol = if is_udp { api::Protocol::Udp } else { api::Protocol::Tcp }.into();
-                let request = api::PublishRequest { name, port, protocol, to, ..<_>::default() };
+                let request =
+                    api::PublishRequest { name, port, protocol, to, proxy_loopback: true, ..<_>::default() };
                 let reply = client.services().publish(request).await?.into_inner();
-                sentence(&publish::published(&reply))
+                let mut lines = vec![format!("{}.", publish::published(&reply))];
+                lines.extend(reply.warning);
+                json!({ "lines": lines })
             }
             Self::Revoke { node } => {
                 let reply = client.membership().revoke(api::RevokeRequest { node }).await?.into_inner();

@@ -112,15 +112,19 @@ fn publish(
     nodes: &[String],
 ) -> Result<api::PublishReply, Status> {
     let addresses = driver.report().addresses.into_iter().map(|ip| SocketAddr::new(ip, definition.port));
-    let reply = api::PublishReply {
+    let suffix = driver.settings().dns.suffix.trim_end_matches('.').to_ascii_lowercase();
+    let dns_name = format!("{}.{}.{suffix}", definition.name, driver.node.zone().network);
+    driver.services.publish(&mut driver.node, definition.clone(), nodes).map_err(status)?;
+    driver.save().map_err(status)?;
+    Ok(api::PublishReply {
         name: definition.name.to_string(),
         version: definition.version.as_ref().map(ToString::to_string),
         addresses: texts(addresses),
         to: definition.target.as_ref().map(ToString::to_string),
-    };
-    driver.services.publish(&mut driver.node, definition, nodes).map_err(status)?;
-    driver.save().map_err(status)?;
-    Ok(reply)
+        dns_name,
+        port: definition.port.into(),
+        warning: driver.services.warning(&definition),
+    })
 }
 
 fn start_watch(driver: &Driver) -> Result<Watching, Status> {
@@ -142,8 +146,9 @@ fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<
     let nodes = request.sharing_nodes.into_iter().map(parse_node).collect::<Result<_, _>>()?;
     let port = u16::try_from(request.port).ok().filter(|port| *port != 0);
     let target: Option<Target> = request.to.as_deref().map(str::parse).transpose().map_err(invalid)?;
+    let proxies_loopback = request.proxy_loopback && target.is_none();
     let health = match request.health.as_str() {
-        "" => HealthCheck::usual(protocol, target.as_ref()),
+        "" => HealthCheck::usual(protocol, target.as_ref(), proxies_loopback),
         text => text.parse().map_err(invalid)?,
     };
     let published = PublishedService {
@@ -156,6 +161,7 @@ fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<
         sharing,
         health,
         target,
+        proxies_loopback,
     };
     Ok((published, nodes))
 }

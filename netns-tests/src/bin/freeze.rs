@@ -53,7 +53,7 @@ fn main() {
     fill_work(member, &mut facts);
     fill_share(member, friend, &mut facts);
     let open = founder.run_node(&["up", "--open", "--node-name", "founder"]);
-    founder.json(&["publish", "chess", "--port", "3000"]);
+    founder.json(&["publish", "chess", "--port", "3000", "--health", "none"]);
     facts["nodes"]["founder"] = describe(&open);
     facts["open_link"] = json!(open.invite);
     facts["nodes"]["stranger"] =
@@ -85,7 +85,7 @@ fn enrol(admin: &Machine, others: [&Machine; 4], facts: &mut Value) {
         facts["nodes"][machine.name()] = describe(&machine.join(&invite));
         facts["used_invite"] = invite.into();
     }
-    member.json(&["publish", "git", "--port", "3000", "--label", "zone=home"]);
+    member.json(&["publish", "git", "--port", "3000", "--health", "none", "--label", "zone=home"]);
     member.json(&["record", "put", "notes/door", "open"]);
     retry(admin, &["resolve", "git"]);
     retry(admin, &["tag", laptop.name(), "staff"]);

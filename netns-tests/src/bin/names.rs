@@ -98,7 +98,7 @@ fn spread(publisher: &Machine, resolvers: &[UdpSocket], name: &str) -> Vec<f64> 
     std::thread::scope(|scope| {
         let asking: Vec<_> =
             resolvers.iter().map(|resolver| scope.spawn(|| answered(resolver, &question))).collect();
-        publisher.json(&["publish", name, "--port", "80"]);
+        publisher.json(&["publish", name, "--port", "80", "--health", "none"]);
         let ends = asking.into_iter().map(|asks| asks.join().expect("the query thread must not panic"));
         ends.map(|end| end.duration_since(begun).as_secs_f64()).collect()
     })

@@ -116,7 +116,7 @@ fn a_clock_50_years_back_is_reported_and_ends_no_session() {
 fn a_start_with_a_clock_50_years_back_loses_nothing() {
     let lab = Lab::new();
     let (a, clock, up, b, joined) = pair(&lab);
-    let _ = a.json(&["publish", "web", "--port", "80"]);
+    let _ = a.json(&["publish", "web", "--port", "80", "--health", "none"]);
     let port = |port: u16| {
         wait_until("b finds web", DEADLINE, || {
             let found = b.hopmesh(&["resolve", "web"]);
@@ -133,7 +133,7 @@ fn a_start_with_a_clock_50_years_back_loses_nothing() {
     });
     b.await_ping(up.v4.into(), DEADLINE);
     // Signed while the clock is wrong, but still newer than the record that b knows.
-    let _ = a.json(&["publish", "web", "--port", "81"]);
+    let _ = a.json(&["publish", "web", "--port", "81", "--health", "none"]);
     port(81);
     let said = judged(&a, &clock);
     assert_eq!(said["outcome"], "failed", "{said}");

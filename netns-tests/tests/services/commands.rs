@@ -74,13 +74,24 @@ fn a_published_service_is_found_on_all_machines() {
     let present = |text: &str| text.contains("\"present\"").then_some(());
     watch.wait_stdout(DEADLINE, present).expect("the watch must report an empty list at once");
 
-    let said = a.json(&["publish", "web", "--port", "8080", "--label", "zone=eu", "--allow-publisher", "b"]);
+    let said = a.json(&[
+        "publish",
+        "web",
+        "--port",
+        "8080",
+        "--health",
+        "none",
+        "--label",
+        "zone=eu",
+        "--allow-publisher",
+        "b",
+    ]);
     assert_eq!(said["addresses"][0], format!("{}:8080", at_a.v4));
     told(&watch, "added", "a", true, DEADLINE);
     // If b had not received the service's record yet, it would claim the name for itself.
     await_instances(&b, &["web"], 1, DEADLINE);
     wait_until("b may publish under the name", DEADLINE, || {
-        let done = b.hopmesh(&["publish", "web", "--port", "8081", "--version", "2"]);
+        let done = b.hopmesh(&["publish", "web", "--port", "8081", "--health", "none", "--version", "2"]);
         (done.code == Some(0)).then_some(())
     });
     told(&watch, "added", "b", true, DEADLINE);
@@ -111,11 +122,11 @@ fn a_published_service_is_found_on_all_machines() {
     // c has just started and must first learn which names are in use. Until then, b could claim the name and would wait
     // for it.
     wait_until("c publishes what is delegated to it", DEADLINE, || {
-        let done = c.hopmesh(&["publish", "mail", "--port", "25"]);
+        let done = c.hopmesh(&["publish", "mail", "--port", "25", "--health", "none"]);
         (done.code == Some(0)).then_some(())
     });
     await_instances(&b, &["mail"], 1, DEADLINE);
-    let refusal = error_of(&b, &["publish", "mail", "--port", "25"]);
+    let refusal = error_of(&b, &["publish", "mail", "--port", "25", "--health", "none"]);
     assert!(
         refusal.contains("mail belongs to c: "),
         "a delegated name must be refused to other nodes: {refusal}"
@@ -139,7 +150,7 @@ fn an_instance_leaves_dns_while_its_health_check_fails() {
     let lab = Lab::new();
     let [(a, _), (b, _), (c, _)] = three(&lab);
     let watch = c.launch(&[], &["watch"], None);
-    let _ = b.json(&["publish", "plain", "--port", "9"]);
+    let _ = b.json(&["publish", "plain", "--port", "9", "--health", "none"]);
     let server = serve(&a, "8080");
     let _ = a.json(&["publish", "web", "--port", "8080", "--health", "http:/"]);
     let _ = a.json(&["publish", "lost", "--port", "8080", "--health", "http:/not-there"]);
@@ -173,7 +184,7 @@ fn an_instance_leaves_dns_while_its_health_check_fails() {
 fn services_expire_after_a_crash_and_survive_a_restart() {
     let lab = Lab::new();
     let [(a, _), (b, _), (c, _)] = three(&lab);
-    let _ = a.json(&["publish", "web", "--port", "8080", "--ttl", "10s"]);
+    let _ = a.json(&["publish", "web", "--port", "8080", "--health", "none", "--ttl", "10s"]);
     await_instances(&b, &["web"], 1, DEADLINE);
     await_instances(&c, &["web"], 1, DEADLINE);
 
@@ -215,7 +226,7 @@ fn services_in_the_configuration_are_published_until_removed() {
     };
     assert_eq!(web["addresses"][0], up.v4.to_string());
     assert_eq!(a.status()["problems"], serde_json::json!([]));
-    let _ = a.json(&["publish", "run-time", "--port", "9"]);
+    let _ = a.json(&["publish", "run-time", "--port", "9", "--health", "none"]);
     await_instances(&b, &["run-time"], 1, DEADLINE);
 
     a.stop();

@@ -1,6 +1,7 @@
 //! Names and services.
 
 mod commands;
+mod listeners;
 mod names;
 mod proxy;
 mod rolling;

@@ -35,7 +35,7 @@ fn machines_and_services_have_names() {
     let loopback = format!("127.{}", loopback.expect("a loopback address of the network's own"));
     assert_eq!(dig(&a, &loopback, "b.home.internal", "A"), [joined.v4.to_string()]);
 
-    let _ = b.json(&["publish", "web", "--port", "8080"]);
+    let _ = b.json(&["publish", "web", "--port", "8080", "--health", "none"]);
     wait_until("a answers web", DEADLINE, || {
         (dig(&a, &own, "web.home.internal", "A") == [joined.v4.to_string()]).then_some(())
     });

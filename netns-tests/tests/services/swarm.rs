@@ -18,14 +18,18 @@ fn a_swarm_reports_instances_that_come_fall_silent_and_go() {
     let (a, _, b, _) = lab.pair();
     let c = lab.machine("c");
     c.join(&a.invite(&[]));
-    let _ = a.json(&["publish", "chess", "--port", "5000", "--allow-publisher", "any"]);
+    let _ = a.json(&["publish", "chess", "--port", "5000", "--health", "none", "--allow-publisher", "any"]);
     let swarm = b.launch(&[], &["swarm", "chess"], None);
     for machine in [&b, &c] {
         // A machine that does not know the name yet would claim it for itself.
         let resolve = || machine.hopmesh(&["resolve", "chess"]).code.filter(|code| *code == 0);
         wait_until("the name is known", DEADLINE, resolve);
-        let publish =
-            || machine.hopmesh(&["publish", "chess", "--port", "5000"]).code.filter(|code| *code == 0);
+        let publish = || {
+            machine
+                .hopmesh(&["publish", "chess", "--port", "5000", "--health", "none"])
+                .code
+                .filter(|code| *code == 0)
+        };
         wait_until("the instance is published", DEADLINE, publish);
     }
     for node in ["a", "c"] {

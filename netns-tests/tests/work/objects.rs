@@ -79,7 +79,8 @@ fn a_host_receives_only_the_secrets_that_an_authorized_workload_imports() {
 fn without_a_policy_a_member_neither_deploys_nor_reads_secrets_nor_takes_clients() {
     let lab = Lab::new();
     let (a, _, b, _) = lab.pair();
-    let _ = b.hopmesh(&["publish", "web", "--port", "8080", "--allow-publisher", "any"]).ok();
+    let _ =
+        b.hopmesh(&["publish", "web", "--port", "8080", "--health", "none", "--allow-publisher", "any"]).ok();
     await_output(&a, "services", "web");
     let _agents = [&a, &b].map(agent);
     await_names(&a, "machines", &["a", "b"]);

@@ -59,6 +59,17 @@ impl Node {
         self.naming.handle_health(name, version, is_healthy, now);
     }
 
+    /// Sets whether the server of an instance listens only on IPv4, so that its name gets no IPv6 address.
+    pub fn handle_ipv4_only_server(
+        &mut self,
+        name: &Name,
+        version: Option<&Version>,
+        is_ipv4_only: bool,
+        now: Instant,
+    ) {
+        self.naming.handle_ipv4_only_server(name, version, is_ipv4_only, now);
+    }
+
     /// The services that this node publishes.
     pub fn published_services(&self) -> impl Iterator<Item = &PublishedService> {
         self.naming.published_services()

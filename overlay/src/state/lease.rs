@@ -92,8 +92,14 @@ mod tests {
             sharing: Sharing::Nodes(vec![NodeId([1; 32])]),
             health: "http:/up".parse().unwrap(),
             target: None,
+            proxies_loopback: false,
         };
-        let plain = PublishedService { version: None, sharing: Sharing::Members, ..published.clone() };
+        let plain = PublishedService {
+            version: None,
+            sharing: Sharing::Members,
+            proxies_loopback: true,
+            ..published.clone()
+        };
         let target = Some("printer.office:631".parse().unwrap());
         let passed_on = PublishedService { version: Some("3".parse().unwrap()), target, ..published.clone() };
         let all = vec![published, plain, passed_on];
@@ -111,7 +117,7 @@ mod tests {
         ]
         .concat();
         let read = decode::<PublishedService>(&before).unwrap();
-        assert_eq!((read[0].port, &read[0].target), (80, &None));
+        assert_eq!((read[0].port, &read[0].target, read[0].proxies_loopback), (80, &None, false));
         assert_eq!(encode(&read).to_vec(), before);
     }
 

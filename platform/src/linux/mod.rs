@@ -13,6 +13,7 @@ pub mod file;
 mod forwarding;
 pub mod inspect;
 mod kill_switch;
+pub mod listeners;
 pub mod lock;
 pub mod mark;
 pub mod multicast;

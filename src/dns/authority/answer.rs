@@ -89,8 +89,18 @@ impl Authority {
     }
 
     /// The addresses at which programs can reach a member. Its machine may have no IPv6.
+    ///
+    /// Some clients try only the first address, so IPv6 is also left out while the member publishes a server that
+    /// listens only on IPv4, unless we cannot use its IPv4 address.
     fn usable(&self, node: &NodeId, v4: Ipv4Addr, v6: Ipv6Addr) -> impl Iterator<Item = IpAddr> {
-        self.without_ceded(Some(v4), self.zone.usable_ipv6(node, v6))
+        let is_useful = !self.refusing.contains(&v6) || self.domain.is_ceded(v4.into());
+        self.without_ceded(Some(v4), self.zone.usable_ipv6(node, v6).filter(|_| is_useful))
+    }
+
+    /// The addresses at which programs can reach an instance.
+    fn usable_for(&self, instance: &Instance) -> impl Iterator<Item = IpAddr> {
+        let v6 = self.zone.usable_ipv6(&instance.node, instance.v6).filter(|_| !instance.is_ipv4_only());
+        self.without_ceded(Some(instance.v4), v6)
     }
 
     fn without_ceded(&self, v4: Option<Ipv4Addr>, v6: Option<Ipv6Addr>) -> impl Iterator<Item = IpAddr> {
@@ -108,7 +118,7 @@ impl Authority {
             } else if wanted == RecordType::TXT {
                 add(&mut answer.answers, [Record::from_rdata(owner.clone(), ttl_s, text(instance))]);
             } else {
-                let usable = self.usable(&instance.node, instance.v4, instance.v6);
+                let usable = self.usable_for(instance);
                 let records = addresses(owner, ttl_s, usable).filter(|record| record.record_type() == wanted);
                 add(&mut answer.answers, records);
             }

@@ -69,6 +69,18 @@ fn a_node_has_its_addresses() {
 }
 
 #[test]
+fn a_server_that_listens_only_on_ipv4_has_no_ipv6_address_by_either_name() {
+    let mut zone = world::home();
+    let labels = [("hopmesh.ipv4-only".into(), "true".into())].into();
+    world::add_service(&mut zone, "app", [Instance { labels, ..world::instance("nas", 3000) }]);
+    let authority = authority(zone);
+    let count = |name: &str, kind| ask_of(&authority, &format!("{name}.home.internal"), kind).answers.len();
+    let names = ["app", "nas", "laptop", "printer.nas"];
+    assert_eq!(names.map(|name| count(name, RecordType::A)), [1, 1, 1, 1]);
+    assert_eq!(names.map(|name| count(name, RecordType::AAAA)), [0, 0, 1, 1]);
+}
+
+#[test]
 fn an_ordinal_names_one_replica_and_never_another() {
     let mut zone = world::home();
     let instances = &mut zone.services.get_mut(&"web".parse().unwrap()).unwrap().instances;

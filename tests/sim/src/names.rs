@@ -123,6 +123,7 @@ pub fn numbered(name: &str, number: u64, sharing: Sharing) -> PublishedService {
         sharing,
         health: HealthCheck::None,
         target: None,
+        proxies_loopback: false,
     }
 }
 

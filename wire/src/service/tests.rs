@@ -17,7 +17,9 @@ fn versions_are_short_words() {
 
 #[test]
 fn checks_round_trip_as_text_and_as_bytes() {
-    for text in ["none", "tcp", "http:/", "http:/healthz?deep=1", &format!("http:/{}", "a".repeat(254))] {
+    for text in
+        ["none", "listening", "tcp", "http:/", "http:/healthz?deep=1", &format!("http:/{}", "a".repeat(254))]
+    {
         let check: HealthCheck = text.parse().unwrap();
         assert_eq!(check.to_string(), text);
         let bytes = crate::cbor::encode(&check);
@@ -26,11 +28,12 @@ fn checks_round_trip_as_text_and_as_bytes() {
 }
 
 #[test]
-fn only_tcp_targets_are_checked_by_default() {
+fn the_default_check_depends_on_where_the_service_runs() {
     let target: Target = "printer:631".parse().unwrap();
-    assert_eq!(HealthCheck::usual(Protocol::Tcp, Some(&target)), HealthCheck::Tcp);
-    assert_eq!(HealthCheck::usual(Protocol::Udp, Some(&target)), HealthCheck::None);
-    assert_eq!(HealthCheck::usual(Protocol::Tcp, None), HealthCheck::None);
+    assert_eq!(HealthCheck::usual(Protocol::Tcp, Some(&target), false), HealthCheck::Tcp);
+    assert_eq!(HealthCheck::usual(Protocol::Udp, Some(&target), false), HealthCheck::None);
+    assert_eq!(HealthCheck::usual(Protocol::Tcp, None, false), HealthCheck::None);
+    assert_eq!(HealthCheck::usual(Protocol::Udp, None, true), HealthCheck::Listening);
 }
 
 #[test]

@@ -269,8 +269,11 @@ fn publish_requests_become_published_services() {
         sharing: Sharing::Owner,
         health: HealthCheck::None,
         target: None,
+        proxies_loopback: false,
     };
     assert_eq!(parse_publish(plain.clone()).unwrap(), (usual.clone(), vec![]));
+    let (followed, _) = parse_publish(api::PublishRequest { proxy_loopback: true, ..plain.clone() }).unwrap();
+    assert_eq!((followed.health, followed.proxies_loopback), (HealthCheck::Listening, true));
     let labels = BTreeMap::from([("a".to_owned(), "x=y".to_owned())]);
     let nodes = vec!["b".to_owned(), "10.7.0.3".to_owned()];
     let request = api::PublishRequest {

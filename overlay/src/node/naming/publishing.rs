@@ -19,6 +19,7 @@ use crate::limits::{CLAIM_CHECK_INTERVAL, CLAIM_SYNC_TIMEOUT, PUBLIC_TTL_S_MIN};
 use crate::node::Event;
 use crate::random::Random;
 use crate::service::PublishedService;
+use registry::zone::IPV4_ONLY_LABEL;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use wire::record::{Content, TTL_S_MAX, key_of_claim, key_of_service};
@@ -40,6 +41,8 @@ pub(super) struct PublishedServices {
 pub(super) struct LocalInstance {
     pub(super) published: PublishedService,
     pub(super) is_healthy: bool,
+    /// Whether its record has [`IPV4_ONLY_LABEL`].
+    pub(super) is_ipv4_only: bool,
     /// Whether it was published at run time, and is therefore written and restored after a restart.
     pub(super) is_written: bool,
     /// When to renew its lease; `None` signs one at the next review.
@@ -55,7 +58,16 @@ impl PublishedServices {
     pub(super) fn new(published_services: Vec<PublishedService>, now: Instant) -> Self {
         let offered = |published: PublishedService| {
             let key = (published.name.clone(), published.version.clone());
-            (key, LocalInstance { published, is_healthy: true, is_written: true, renewal: None })
+            (
+                key,
+                LocalInstance {
+                    published,
+                    is_healthy: true,
+                    is_ipv4_only: false,
+                    is_written: true,
+                    renewal: None,
+                },
+            )
         };
         Self {
             next: (!published_services.is_empty()).then_some(now),
@@ -265,16 +277,16 @@ impl Naming {
             let ttl_s = offered.published.ttl_s.max(ttl_s_min);
             let key = key_of_service(node, name, version);
             let content = content_of(node, published, offered.is_healthy);
+            let labels = labels_of(published, offered.is_ipv4_only);
             let is_unchanged = |record: &Record| {
                 let body = record.body();
                 record.content(&context.members.id()).as_ref() == Ok(&content)
-                    && (body.ttl_s, &body.labels) == (ttl_s, &published.labels)
+                    && (body.ttl_s, &body.labels) == (ttl_s, &labels)
             };
             let is_current = offered.renewal.is_some_and(|at| now < at);
             if is_current && context.registry.get(&key).is_some_and(is_unchanged) {
                 continue;
             }
-            let labels = published.labels.clone();
             offered.renewal = Some(now + renewal_pause(ttl_s, random));
             let publish = NamingOutput::Publish { content: Box::new(content), key, ttl_s, labels };
             self.outputs.push_back(publish);
@@ -329,4 +341,11 @@ fn renewal_pause(ttl_s: u32, random: &mut Random) -> Duration {
 pub(super) fn content_of(node: NodeId, published: &PublishedService, is_healthy: bool) -> Content {
     let PublishedService { name, version, protocol, port, .. } = published.clone();
     Content::Service { node, name, version, protocol, port, is_healthy }
+}
+
+/// The labels of an instance's record.
+pub(super) fn labels_of(published: &PublishedService, is_ipv4_only: bool) -> BTreeMap<String, String> {
+    let mut labels = published.labels.clone();
+    labels.extend(is_ipv4_only.then(|| (IPV4_ONLY_LABEL.to_owned(), true.to_string())));
+    labels
 }

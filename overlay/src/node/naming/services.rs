@@ -1,6 +1,6 @@
 //! Services: the commands that publish and withdraw them on this node.
 
-use super::publishing::{LocalInstance, content_of};
+use super::publishing::{LocalInstance, content_of, labels_of};
 use super::{Context, Naming, NamingOutput};
 use crate::service::PublishedService;
 use crate::state::{self, StateFile};
@@ -152,6 +152,23 @@ impl Naming {
         }
     }
 
+    pub(crate) fn handle_ipv4_only_server(
+        &mut self,
+        name: &Name,
+        version: Option<&Version>,
+        is_ipv4_only: bool,
+        now: Instant,
+    ) {
+        if let Some(offered) = self.publishing.offered.get_mut(&(name.clone(), version.cloned()))
+            && offered.is_ipv4_only != is_ipv4_only
+            // The user's labels may leave no room for ours.
+            && check_record(&offered.published, is_ipv4_only).is_ok()
+        {
+            offered.is_ipv4_only = is_ipv4_only;
+            self.review_services(now);
+        }
+    }
+
     pub(crate) fn published_services(&self) -> impl Iterator<Item = &PublishedService> {
         self.publishing.offered.values().map(|offered| &offered.published)
     }
@@ -170,13 +187,13 @@ impl Naming {
         }
         let key = (published.name.clone(), published.version.clone());
         let is_healthy = self.publishing.offered.get(&key).is_none_or(|offered| offered.is_healthy);
-        let offered = LocalInstance { published, is_healthy, is_written, renewal: None };
+        let offered = LocalInstance { published, is_healthy, is_ipv4_only: false, is_written, renewal: None };
         self.publishing.offered.insert(key, offered);
         self.review_services(now);
     }
 
     fn check_service(&self, published: &PublishedService, context: Context<'_>) -> Result<(), PublishError> {
-        let PublishedService { name, version, port, labels, ttl_s, sharing, .. } = published;
+        let PublishedService { name, version, port, ttl_s, sharing, .. } = published;
         let own = context.own().node;
         if context.is_revoked {
             return Err(PublishError::Revoked);
@@ -187,15 +204,9 @@ impl Naming {
         if !(TTL_S_MIN..=TTL_S_MAX).contains(ttl_s) {
             return Err(PublishError::Ttl);
         }
-        check_labels(labels)?;
+        check_record(published, false)?;
         if matches!(sharing, Sharing::Nodes(nodes) if nodes.len() > SHARED_NODES_MAX) {
             return Err(PublishError::TooManyShared);
-        }
-        // Any key will do, because all signatures have the same length.
-        let key = SigningKey::from_bytes(&[1; 32]);
-        let lease = Lease { sequence: 0, not_before_s: 0, ttl_s: *ttl_s, labels: labels.clone() };
-        if content_of(own, published, true).sign_lease(lease, &key).is_err() {
-            return Err(PublishError::TooLong);
         }
         let offered = &self.publishing.offered;
         let keys = [key_of_service(own, name, version.as_ref()), key_of_claim(own, name)];
@@ -220,4 +231,15 @@ impl Naming {
             NameStatus::Waiting | NameStatus::Held | NameStatus::Shared(_) | NameStatus::Taken(_) => Ok(()),
         }
     }
+}
+
+/// Checks that the labels of an instance are valid, and that its record is not too long.
+fn check_record(published: &PublishedService, is_ipv4_only: bool) -> Result<(), PublishError> {
+    let labels = labels_of(published, is_ipv4_only);
+    check_labels(&labels)?;
+    // Any key will do, because all ids and all signatures have the same length.
+    let key = SigningKey::from_bytes(&[1; 32]);
+    let content = content_of(NodeId(key.verifying_key().to_bytes()), published, true);
+    let lease = Lease { sequence: 0, not_before_s: 0, ttl_s: published.ttl_s, labels };
+    content.sign_lease(lease, &key).map(drop).map_err(|_| PublishError::TooLong)
 }

@@ -41,6 +41,7 @@ fn service(text: &str) -> PublishedService {
         sharing: Sharing::Owner,
         health: HealthCheck::None,
         target: None,
+        proxies_loopback: false,
     }
 }
 

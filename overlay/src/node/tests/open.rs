@@ -76,6 +76,7 @@ fn list(lab: &mut Lab) {
             sharing: Sharing::Members,
             health: HealthCheck::None,
             target: None,
+            proxies_loopback: false,
         };
         lab.command(at, |node, now| node.publish(service, now)).unwrap();
         lab.run(3 * SECOND);

@@ -25,6 +25,7 @@ pub(super) fn web() -> PublishedService {
         sharing: Sharing::Owner,
         health: HealthCheck::None,
         target: None,
+        proxies_loopback: false,
     }
 }
 

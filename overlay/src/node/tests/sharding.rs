@@ -30,6 +30,7 @@ fn service(name: Name, port: u16) -> PublishedService {
         sharing: Sharing::Owner,
         health: HealthCheck::None,
         target: None,
+        proxies_loopback: false,
     }
 }
 

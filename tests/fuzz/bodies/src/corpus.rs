@@ -541,6 +541,7 @@ fn states() -> Vec<Seed> {
         sharing: Sharing::Nodes(vec![identity.node()]),
         health: "http:/healthz".parse().expect("the health check is valid"),
         target: None,
+        proxies_loopback: false,
     };
     let claim = leases().swap_remove(1).2;
     let sequence = overlay::Sequence { key: claim.key(), floor: 1 };

@@ -107,6 +107,7 @@ fn service(name: &str, sharing: Sharing) -> PublishedService {
         sharing,
         health: HealthCheck::None,
         target: None,
+        proxies_loopback: false,
     }
 }
 

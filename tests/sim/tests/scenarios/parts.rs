@@ -34,6 +34,7 @@ fn service(name: Name) -> PublishedService {
         sharing: Sharing::Owner,
         health: HealthCheck::None,
         target: None,
+        proxies_loopback: false,
     }
 }
 

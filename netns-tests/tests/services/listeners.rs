@@ -1,0 +1,102 @@
+//! `publish` follows where a server listens: nowhere, only on loopback, or only on IPv4.
+
+use std::io::{Read, Write};
+use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
+
+use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, wait_until};
+
+/// Waits until `machine` sees the only instance of a service with this health.
+fn await_health(machine: &Machine, name: &str, is_healthy: bool) {
+    wait_until(&format!("{name} has the health {is_healthy}"), DEADLINE, || {
+        let listed = machine.json(&["services"]);
+        let service = listed["services"].as_array()?.iter().find(|service| service["name"] == name)?;
+        (service["instances"][0]["is_healthy"] == is_healthy).then_some(())
+    });
+}
+
+/// Starts a web server, which fails if its address is in use.
+fn serve(machine: &Machine, address: &str) -> Process {
+    let server = machine.start(&["python3", "-u", "-m", "http.server", "3000", "--bind", address]);
+    let started = server.wait_stdout(DEADLINE, |text| text.find("Serving HTTP"));
+    assert!(started.is_some(), "the server must start at {address}: {}", server.stderr());
+    server
+}
+
+#[test]
+fn a_server_on_loopback_is_proxied_and_can_restart_on_all_addresses() {
+    let lab = Lab::new();
+    let (a, _, b, joined) = lab.pair();
+    let etc = OwnEtc::new(&b, &format!("nameserver {}\n", joined.v4));
+    let wget = |host: &str| {
+        let url = format!("http://{host}.home.internal:3000/");
+        let words = [&etc.wrap()[..], &["busybox", "wget", "-Y", "off", "-O", "/dev/null", &url]].concat();
+        wait_until(&format!("wget reaches {host}"), DEADLINE, || {
+            b.run(&words).code.filter(|code| *code == 0)
+        });
+    };
+    let reply = a.json(&["publish", "app", "--port", "3000"]);
+    assert_eq!(reply["dns_name"], "app.home.internal");
+    assert!(reply["warning"].as_str().unwrap().starts_with("Nothing listens"), "{reply}");
+    await_health(&b, "app", false);
+
+    for loopback in ["::1", "127.0.0.1"] {
+        let _server = serve(&a, loopback);
+        wget("app");
+        let reply = a.json(&["publish", "alias", "--port", "3000"]);
+        assert!(reply["warning"].as_str().unwrap().contains("look local"), "{reply}");
+        wget("alias");
+    }
+    let server = serve(&a, "0.0.0.0");
+    wget("app");
+    wget("a");
+    let caller = server.wait_stderr(DEADLINE, |log| log.find(&format!("{} - -", joined.v4)));
+    assert!(caller.is_some(), "requests must come from b, not from a proxy: {}", server.stderr());
+    drop(server);
+    await_health(&b, "app", false);
+}
+
+#[test]
+fn a_proxied_connection_outlives_the_servers_listening_socket() {
+    let lab = Lab::new();
+    let (a, up, b, _) = lab.pair();
+    let listener = a.enter(|| TcpListener::bind("127.0.0.1:3000")).unwrap();
+    a.json(&["publish", "once", "--port", "3000"]);
+    let mut client = b.enter(|| TcpStream::connect((up.v6, 3000))).unwrap();
+    let (mut server, caller) = listener.accept().unwrap();
+    assert!(caller.ip().is_loopback());
+    drop(listener);
+    await_health(&a, "once", false);
+    server.write_all(b"x").unwrap();
+    client.read_exact(&mut [0]).unwrap();
+}
+
+#[test]
+fn a_udp_service_is_healthy_only_while_its_port_is_bound() {
+    let lab = Lab::new();
+    let (a, up, b, _) = lab.pair();
+    a.json(&["publish", "game", "--port", "7000", "--protocol", "udp"]);
+    await_health(&b, "game", false);
+    let server = a.enter(|| UdpSocket::bind("127.0.0.1:7000")).unwrap();
+    await_health(&b, "game", true);
+    let client = b.enter(|| UdpSocket::bind("0.0.0.0:0")).unwrap();
+    client.send_to(b"x", (up.v4, 7000)).unwrap();
+    server.set_read_timeout(Some(DEADLINE)).unwrap();
+    server.recv(&mut [0]).unwrap();
+    drop(server);
+    await_health(&b, "game", false);
+}
+
+#[test]
+fn a_configured_service_is_not_proxied_without_consent() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    let _servers = ["127.0.0.1:80", "127.0.0.1:81"].map(|at| a.enter(|| TcpListener::bind(at)).unwrap());
+    a.configure(
+        "[[service]]\nname = 'old'\nport = 80\n[[service]]\nname = 'new'\nport = 81\nproxy_loopback = true\n",
+    );
+    let own = IpAddr::from(a.up().v4);
+    await_health(&a, "old", true);
+    await_health(&a, "new", true);
+    assert!(a.enter(|| TcpStream::connect((own, 81))).is_ok());
+    assert!(a.enter(|| TcpStream::connect((own, 80))).is_err());
+}

@@ -1,0 +1,192 @@
+//! Follows where the servers of published services listen, and adapts their proxies and health checks to that.
+//!
+//! The kernel's list of sockets shows this without a connection, which a server would log, and it also works for UDP.
+//!
+//! While we proxy a port to a loopback address, no server can bind that port on all addresses. The proxy therefore
+//! exists only while the server's socket does, and the kernel notifies us as soon as that closes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use overlay::{HealthCheck, PublishedService};
+use platform::listeners::{self, Closings};
+use tokio::time::{Interval, MissedTickBehavior, interval};
+use wire::service::Protocol;
+
+use super::limits::SCAN_INTERVAL;
+use crate::proxy::ServiceProxy;
+
+/// Where a server of this machine listens.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Listener {
+    /// Neither at a mesh address nor at a loopback address.
+    Absent,
+    /// Only at this loopback address.
+    Loopback(IpAddr),
+    /// At the IPv4 mesh address, but not at the IPv6 one.
+    Ipv4Only,
+    /// At the IPv6 mesh address, and usually at the IPv4 one.
+    Mesh,
+}
+
+/// The listeners at the ports of the services that follow their server.
+#[derive(Debug)]
+pub(crate) struct Listeners {
+    found: BTreeMap<(Protocol, u16), Listener>,
+    ticks: Interval,
+    /// The ports with a [`Listener::Loopback`].
+    watched: BTreeSet<u16>,
+    closings: Option<Closings>,
+    /// Whether the log already says that the kernel does not list sockets.
+    has_warned: bool,
+}
+
+impl Listeners {
+    /// Must run on a tokio runtime.
+    pub(crate) fn new() -> Self {
+        let mut ticks = interval(SCAN_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self { found: BTreeMap::new(), ticks, watched: BTreeSet::new(), closings: None, has_warned: false }
+    }
+
+    /// Selects the ports to follow. Call [`Listeners::scan`] next.
+    pub(crate) fn keep<'a>(&mut self, services: impl Iterator<Item = &'a PublishedService>) {
+        let followed = services.filter(|ours| follows_server(ours));
+        self.found = followed.map(|ours| ((ours.protocol, ours.port), self.at_port_of(ours))).collect();
+    }
+
+    /// Waits until the next scan is due. Cancel-safe.
+    pub(crate) async fn due(&mut self) {
+        match &self.closings {
+            _ if self.found.is_empty() => std::future::pending().await,
+            None => _ = self.ticks.tick().await,
+            Some(closings) => tokio::select! {
+                _ = self.ticks.tick() => {}
+                () = closings.next() => {}
+            },
+        }
+    }
+
+    /// Reads the sockets of this machine, whose mesh addresses are `own`. Returns whether a listener has changed.
+    pub(crate) fn scan(&mut self, own: &[IpAddr], proxy: &ServiceProxy) -> bool {
+        let before = self.found.clone();
+        for protocol in before.keys().map(|(protocol, _)| *protocol).collect::<BTreeSet<_>>() {
+            let sockets = self.list(protocol);
+            for ((_, port), listener) in self.found.range_mut((protocol, 0)..=(protocol, u16::MAX)) {
+                let at_port = sockets.iter().filter(|socket| socket.port() == *port);
+                let bound: Vec<IpAddr> = at_port.map(SocketAddr::ip).collect();
+                // If we proxy the port, the sockets at the mesh addresses are ours.
+                let mesh = if proxy.listens_on(protocol, *port) { &[] } else { own };
+                let before = std::mem::replace(listener, classify(&bound, mesh));
+                if *listener != before {
+                    tracing::info!(port, ?listener, "the server of a published port has changed its address");
+                }
+            }
+        }
+        self.watch_loopback();
+        self.found != before
+    }
+
+    /// Where the server of a service listens. `None` if the service does not follow its server.
+    pub(crate) fn of(&self, service: &PublishedService) -> Option<Listener> {
+        match self.at_port_of(service) {
+            _ if !follows_server(service) => None,
+            Listener::Loopback(_) if !service.proxies_loopback => Some(Listener::Absent),
+            listener @ (Listener::Absent | Listener::Loopback(_) | Listener::Ipv4Only | Listener::Mesh) => {
+                Some(listener)
+            }
+        }
+    }
+
+    /// The service with the target and the health check that it needs now.
+    pub(crate) fn adapt(&self, service: &PublishedService) -> PublishedService {
+        let mut adapted = service.clone();
+        let listener = self.of(service).unwrap_or(Listener::Absent);
+        if let Listener::Loopback(ip) = listener {
+            adapted.target = SocketAddr::new(ip, service.port).to_string().parse().ok();
+        }
+        if service.health == HealthCheck::Listening {
+            if listener != Listener::Absent {
+                adapted.health = HealthCheck::None;
+            } else if service.protocol == Protocol::Tcp {
+                // A firewall rule may forward the port to a container, which needs no socket here.
+                adapted.health = HealthCheck::Tcp;
+            }
+        }
+        adapted
+    }
+
+    fn at_port_of(&self, service: &PublishedService) -> Listener {
+        self.found.get(&(service.protocol, service.port)).copied().unwrap_or(Listener::Absent)
+    }
+
+    fn list(&mut self, protocol: Protocol) -> Vec<SocketAddr> {
+        listeners::list(protocol).unwrap_or_else(|error| {
+            if !std::mem::replace(&mut self.has_warned, true) {
+                tracing::warn!(
+                    %error,
+                    "the kernel does not list its sockets: publish servers on 127.0.0.1 with --to, and UDP with --health none"
+                );
+            }
+            vec![]
+        })
+    }
+
+    fn watch_loopback(&mut self) {
+        let on_loopback = self.found.iter().filter(|(_, listener)| matches!(listener, Listener::Loopback(_)));
+        let ports: BTreeSet<u16> = on_loopback.map(|((_, port), _)| *port).collect();
+        if ports == self.watched {
+            return;
+        }
+        self.watched = ports;
+        self.closings = None;
+        if !self.watched.is_empty() {
+            // Without notifications, the next regular scan notices a closed socket.
+            self.closings = Closings::watch(self.watched.iter().copied()).ok();
+            // A socket may have closed since the scan.
+            self.ticks.reset_immediately();
+        }
+    }
+}
+
+fn follows_server(service: &PublishedService) -> bool {
+    let runs_here = service.target.is_none() && service.guest().is_none();
+    runs_here && (service.proxies_loopback || service.health == HealthCheck::Listening)
+}
+
+/// The listener of a port that has sockets at the addresses `bound`.
+fn classify(bound: &[IpAddr], mesh: &[IpAddr]) -> Listener {
+    let reachable = || bound.iter().filter(|ip| ip.is_unspecified() || mesh.contains(ip));
+    if reachable().any(IpAddr::is_ipv6) {
+        return Listener::Mesh;
+    }
+    if reachable().next().is_some() {
+        return Listener::Ipv4Only;
+    }
+    let loopback = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
+    loopback.into_iter().find(|ip| bound.contains(ip)).map_or(Listener::Absent, Listener::Loopback)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_is_proxied_only_if_members_cannot_reach_it() {
+        let parse =
+            |text: &str| text.split_whitespace().map(|ip| ip.parse().unwrap()).collect::<Vec<IpAddr>>();
+        let mesh = parse("10.7.0.1 fd12::1");
+        for (bound, expected) in [
+            ("", Listener::Absent),
+            ("192.168.1.2 127.0.0.53", Listener::Absent),
+            ("::1 127.0.0.1 192.168.1.2", Listener::Loopback(Ipv4Addr::LOCALHOST.into())),
+            ("::1", Listener::Loopback(Ipv6Addr::LOCALHOST.into())),
+            ("0.0.0.0 ::1", Listener::Ipv4Only),
+            ("127.0.0.1 10.7.0.1", Listener::Ipv4Only),
+            ("::", Listener::Mesh),
+            ("0.0.0.0 fd12::1", Listener::Mesh),
+        ] {
+            assert_eq!(classify(&parse(bound), &mesh), expected, "{bound}");
+        }
+    }
+}
