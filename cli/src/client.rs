@@ -22,7 +22,7 @@ const NO_ANSWER: &str = "the daemon does not answer: check its log";
 
 /// The error message for a user who is neither root nor a member of the operators' group.
 pub(super) fn not_permitted(network: &str) -> String {
-    format!("this user may not control network {network}: run as root or join the group hopmesh")
+    format!("this user may not control network {network}: use sudo, or join the group hopmesh")
 }
 
 /// Connects to the daemon of the selected network, sends one request and waits for the response.

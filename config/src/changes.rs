@@ -17,8 +17,19 @@ pub enum Effect {
 }
 
 /// Tables that a running node can reload. The others affect sockets, threads and devices that are created at the start.
-const AT_ONCE: [&str; 10] =
-    ["hop", "exit", "addresses", "session", "routes", "inbound", "log", "dns", "metrics", "service"];
+const AT_ONCE: [&str; 11] = [
+    "hop",
+    "exit",
+    "addresses",
+    "session",
+    "routes",
+    "inbound",
+    "log",
+    "dns",
+    "metrics",
+    "viewers",
+    "service",
+];
 const AT_JOINING: [&str; 2] = ["node", "network"];
 
 impl Key {

@@ -84,6 +84,7 @@ pub const KEYS: &[Key] = &[
     key("dns", "listen", "1 to 8 addresses with ports, like [\"127.0.0.1:5353\"]"),
     key("dns", "host", "\"auto\" or \"off\""),
     key("metrics", "listen", "a loopback address with a port, like \"127.0.0.1:9469\" or \"[::1]:9469\""),
+    key("viewers", "enabled", "true or false"),
     key(LIST, "name", "one DNS label: 1 to 63 letters, digits and inner hyphens"),
     key(LIST, "port", "a port from 1 to 65535"),
     key(LIST, "to", "a host with a port, like \"192.168.1.9:631\" or \"nas.office:445\""),

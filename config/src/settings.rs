@@ -53,6 +53,8 @@ pub struct Settings {
     pub dns: Dns,
     /// `[metrics]`
     pub metrics: Metrics,
+    /// `[viewers]`: local users without root, who may look at the node
+    pub viewers: Switch,
     /// `[[service]]`, one element per table
     pub service: Vec<Service>,
 }

@@ -20,6 +20,8 @@ use crate::main_loop::Daemon;
 pub(crate) const REQUESTS_MAX: usize = 64;
 /// One in this many places in the control thread's queue is reserved for root, so that other users cannot lock root out.
 const ROOT_RESERVE_DIVISOR: usize = 8;
+/// Viewers get a place only while fewer jobs than this wait, so that they cannot lock out operators and programs.
+const VIEWER_REQUESTS_MAX: usize = 16;
 
 /// Work for the control thread.
 pub(crate) type Job = Box<dyn FnOnce(&mut Daemon) + Send>;
@@ -34,13 +36,21 @@ pub(crate) struct ControlThread {
     jobs: mpsc::Sender<Job>,
     /// Places in the queue that are reserved for other callers.
     reserved: usize,
+    /// Whether the user may only look, and must see no secret.
+    pub(crate) is_viewer: bool,
 }
 
 impl ControlThread {
     /// `jobs` should have a capacity of [`REQUESTS_MAX`].
     pub(crate) fn new(jobs: mpsc::Sender<Job>, is_root: bool) -> Self {
         let reserved = if is_root { 0 } else { jobs.max_capacity() / ROOT_RESERVE_DIVISOR };
-        Self { jobs, reserved }
+        Self { jobs, reserved, is_viewer: false }
+    }
+
+    /// The control thread for a user who may only look.
+    pub(crate) fn for_viewer(jobs: mpsc::Sender<Job>) -> Self {
+        let reserved = jobs.max_capacity().saturating_sub(VIEWER_REQUESTS_MAX);
+        Self { jobs, reserved, is_viewer: true }
     }
 
     /// Runs `work` with the driver, and returns its result.

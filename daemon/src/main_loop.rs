@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use wire::invite::InviteRole;
 
 use crate::control_thread::{ControlThread, Job, REQUESTS_MAX, ReplySender};
-use crate::grpc::{self, NewGuests, Renaming};
+use crate::grpc::{self, NewGuests, Renaming, Viewers};
 use crate::launch::{FIRST_INVITE_LIFETIME, Started};
 use crate::reload::Reload;
 use crate::supervisor::Supervisor;
@@ -32,6 +32,7 @@ pub(crate) struct Daemon {
     pub(crate) reload: Reload,
     pub(crate) renaming: Renaming,
     pub(crate) new_guests: NewGuests,
+    viewers: Viewers,
     supervisor: Supervisor,
     /// The running evaluation of Rego documents, if any.
     rego: JoinSet<(RegoResults, RegoRequest)>,
@@ -56,7 +57,9 @@ pub(crate) async fn run(
     daemon.telemetry.listen(daemon.driver.settings().metrics.listen).await;
     daemon.vwires.restore(inherited, &mut daemon.driver.node);
     let (stop_server, stopped) = oneshot::channel::<()>();
-    let server = tokio::spawn(control::serve(socket, grpc::access, grpc::services(sender), async move {
+    daemon.viewers.set_enabled(daemon.driver.settings().viewers.enabled);
+    let services = grpc::services(sender, daemon.viewers.clone());
+    let server = tokio::spawn(control::serve(socket, grpc::access, services, async move {
         let _closed = stopped.await;
     }));
     let (shutdown, reply) = loop {
@@ -111,6 +114,7 @@ impl Daemon {
             reload: Reload::new(driver.settings().clone(), file),
             renaming: Renaming::default(),
             new_guests: NewGuests::default(),
+            viewers: Viewers::default(),
             supervisor: Supervisor::from_environment(),
             rego: JoinSet::new(),
             must_announce: false,
@@ -154,6 +158,7 @@ impl Daemon {
             return;
         }
         self.reload.run(&mut self.driver, &mut self.telemetry).await;
+        self.viewers.set_enabled(self.driver.settings().viewers.enabled);
         self.settle();
         self.new_guests.review(&mut self.driver);
         loop {

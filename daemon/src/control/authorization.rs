@@ -22,6 +22,9 @@ pub(crate) enum Access {
     Operator,
     /// Also the users of programs with this permission.
     Program(Permission),
+    /// Every user, as a viewer. Operators, and programs with this permission, are not limited as viewers are. The
+    /// method must change nothing, and return no secret.
+    Viewer(Option<Permission>),
 }
 
 /// The user of a connection, according to the kernel.
@@ -66,10 +69,24 @@ impl Caller {
         matches!(self.rights, Rights::Program(_)).then(|| self.uid.unwrap_or(u32::MAX))
     }
 
+    /// Whether the caller has no rights beyond those of every user.
+    pub(super) fn is_unprivileged(&self) -> bool {
+        matches!(&self.rights, Rights::Program(Permissions { allow, .. }) if allow.is_empty())
+    }
+
+    /// Like [`Caller::check`], as if there were no viewers.
+    pub(crate) fn check_own_rights(&self, access: Access) -> Result<(), Status> {
+        match access {
+            Access::Viewer(permission) => self.check(permission.map_or(Access::Operator, Access::Program)),
+            Access::Owner | Access::Operator | Access::Program(_) => self.check(access),
+        }
+    }
+
     /// Returns `PERMISSION_DENIED` with an explanation, unless the caller may call a method with this access.
     pub(super) fn check(&self, access: Access) -> Result<(), Status> {
         let refusal = match (&self.rights, access) {
-            (Rights::Owner, _) | (Rights::Operator, Access::Operator | Access::Program(_)) => return Ok(()),
+            (Rights::Owner, _) | (_, Access::Viewer(_)) => return Ok(()),
+            (Rights::Operator, Access::Operator | Access::Program(_)) => return Ok(()),
             (Rights::Program(Permissions { allow, .. }), Access::Program(needed))
                 if allow.contains(&needed) =>
             {
@@ -86,7 +103,7 @@ impl Caller {
                 )
             }
             (Rights::Program(_), Access::Operator | Access::Program(_)) => {
-                let advice = format!("run as root or join the group {GROUP}");
+                let advice = format!("use sudo, or join the group {GROUP}");
                 format!("{} may not control this daemon: {advice}", self.name())
             }
         };
@@ -167,7 +184,7 @@ pub(super) mod tests {
         assert_eq!(status.code(), tonic::Code::PermissionDenied);
         assert_eq!(
             status.message(),
-            "user 1000 may not control this daemon: run as root or join the group hopmesh"
+            "user 1000 may not control this daemon: use sudo, or join the group hopmesh"
         );
         let unknown = Caller { uid: None, ..user(0, &[]) };
         assert!(unknown.check(Access::Operator).is_err());

@@ -35,8 +35,15 @@ pub(super) const CONNECTIONS_PER_USER_MAX: usize = 32;
 /// Maximum number of connections of all users except root, because each needs a file descriptor. Connections of root
 /// are counted separately, so that no other user can displace them.
 const CONNECTIONS_MAX: usize = 128;
+/// Maximum number of connections per user without any right. They are counted separately too, so that they cannot
+/// displace operators and programs.
+const CONNECTIONS_PER_VIEWER_MAX: usize = 16;
+/// Maximum number of connections of all such users.
+const VIEWER_CONNECTIONS_MAX: usize = 32;
 /// Maximum number of concurrent calls per connection.
 const CALLS_MAX: u32 = 16;
+/// The same for a user without any right. Each call may hold a long response that the client never reads.
+const VIEWER_CALLS_MAX: u32 = 2;
 /// Maximum size of a request, in bytes. The largest valid request contains a few names.
 const REQUEST_MAX: usize = 16 * 1024;
 /// Maximum size of a request that only operators may send, in bytes. An edited policy includes its previous text.
@@ -66,6 +73,7 @@ pub(crate) async fn serve(
     let daemon_uid = platform::process::effective_uid();
     let mut of_root = Connections::new(CONNECTIONS_PER_USER_MAX, CONNECTIONS_MAX);
     let mut of_users = Connections::new(CONNECTIONS_PER_USER_MAX, CONNECTIONS_MAX);
+    let mut of_viewers = Connections::new(CONNECTIONS_PER_VIEWER_MAX, VIEWER_CONNECTIONS_MAX);
     let (closing, closed) = watch::channel(());
     let mut tasks = JoinSet::new();
     let mut shutdown = pin!(shutdown);
@@ -74,7 +82,13 @@ pub(crate) async fn serve(
             () = &mut shutdown => break,
             stream = accept(&socket) => {
                 let caller = Caller::of(&stream, daemon_uid);
-                let connections = if caller.is_root() { &mut of_root } else { &mut of_users };
+                let connections = if caller.is_root() {
+                    &mut of_root
+                } else if caller.is_unprivileged() {
+                    &mut of_viewers
+                } else {
+                    &mut of_users
+                };
                 let user = caller.uid;
                 let calls = Calls::default();
                 let task = serve_connection(stream, caller, access, answer.clone(), closed.clone(), calls.clone());
@@ -115,6 +129,7 @@ pub(super) async fn serve_connection(
 ) {
     let stream = stream.into_stream(caller.check(WIRES).map_or(0, |()| DESCRIPTORS_MAX));
     let descriptors = stream.descriptors();
+    let calls_max = if caller.is_unprivileged() { VIEWER_CALLS_MAX } else { CALLS_MAX };
     let counted = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(descriptors.clone());
         let call = calls.begin();
@@ -122,7 +137,7 @@ pub(super) async fn serve_connection(
         let length_max = match access {
             Access::Operator => OPERATOR_REQUEST_MAX,
             WIRES => WIRES_REQUEST_MAX,
-            Access::Owner | Access::Program(_) => REQUEST_MAX,
+            Access::Owner | Access::Program(_) | Access::Viewer(_) => REQUEST_MAX,
         };
         let answer: GrpcFuture = match caller.check(access) {
             Ok(()) => answer(&caller, request.map(|body| limited(body, length_max))),
@@ -139,7 +154,7 @@ pub(super) async fn serve_connection(
     });
     let mut connection = pin!(
         http2::Builder::new(TokioExecutor::new())
-            .max_concurrent_streams(CALLS_MAX)
+            .max_concurrent_streams(calls_max)
             .serve_connection(TokioIo::new(stream), counted)
     );
     let result = tokio::select! {

@@ -11,8 +11,8 @@ use platform::clock;
 use tonic::{Request, Response, Status};
 
 pub(crate) use self::status::{roles, status};
-use super::Reply;
 use super::convert::{self, invalid, milliseconds, parse_node};
+use super::{Reply, viewers};
 use crate::control_thread::ControlThread;
 use crate::telemetry;
 
@@ -23,6 +23,7 @@ const PING_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 impl api::diagnosis_server::Diagnosis for ControlThread {
     async fn status(&self, call: Request<api::StatusRequest>) -> Reply<api::StatusReply> {
         let api::StatusRequest { former_members } = call.into_inner();
+        let status = if self.is_viewer { viewers::visible_status } else { status };
         self.with_daemon(move |daemon| Ok(status(daemon, former_members))).await.map(Response::new)
     }
 
@@ -49,6 +50,7 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
 
     async fn ping(&self, call: Request<api::PingRequest>) -> Reply<api::PingReply> {
         let (node, timeout) = parse_ping(call.into_inner())?;
+        let timeout = if self.is_viewer { timeout.min(viewers::PING_TIMEOUT_MAX) } else { timeout };
         let pong = self.wait(move |driver| driver.pings.start(&mut driver.node, &node, timeout)).await?;
         let reachability = self.run(|driver| Ok(driver.report().reachability)).await?;
         Ok(Response::new(api::PingReply {

@@ -11,11 +11,13 @@ mod policy;
 mod records;
 mod routes;
 mod services;
+mod viewers;
 mod vwires;
 
 pub(crate) use diagnosis::status;
 pub(crate) use guests::{GuestNetwork, NewGuests, guest_network};
 pub(crate) use membership::Renaming;
+pub(crate) use viewers::Viewers;
 
 use std::future::ready;
 
@@ -48,15 +50,22 @@ type Reply<T> = Result<Response<T>, Status>;
 /// The messages of a method that streams.
 type Replies<T> = BoxStream<'static, Result<T, Status>>;
 
-/// The access rule for the method at `path`. Programs can get permissions only for the methods that are named here.
+/// The path of the method that sends a ping.
+const PING: &str = "/hopmesh.v1.Diagnosis/Ping";
+
+/// The access rule for the method at `path`. Viewers and programs can call only the methods that are named here.
 pub(crate) fn access(path: &str) -> Access {
     let permission = match path {
         "/hopmesh.v1.Membership/CreateRecoveryKey" => return Access::Owner,
+        "/hopmesh.v1.Diagnosis/Status" => return Access::Viewer(Some(Permission::Status)),
+        "/hopmesh.v1.Services/List" | "/hopmesh.v1.Services/Resolve" => {
+            return Access::Viewer(Some(Permission::Services));
+        }
+        PING => return Access::Viewer(None),
         "/hopmesh.v1.Identity/WhoIs" => Permission::WhoIs,
         "/hopmesh.v1.Policy/Allowed" | "/hopmesh.v1.Policy/Grants" | "/hopmesh.v1.Policy/Watch" => {
             Permission::Allowed
         }
-        "/hopmesh.v1.Services/List" | "/hopmesh.v1.Services/Resolve" => Permission::Services,
         "/hopmesh.v1.Services/Watch" => Permission::Watch,
         "/hopmesh.v1.Services/Publish" | "/hopmesh.v1.Services/Unpublish" => Permission::Publish,
         "/hopmesh.v1.Records/Put"
@@ -70,7 +79,6 @@ pub(crate) fn access(path: &str) -> Access {
         | "/hopmesh.v1.Wires/Close"
         | "/hopmesh.v1.Wires/List"
         | "/hopmesh.v1.Wires/Watch" => Permission::Wires,
-        "/hopmesh.v1.Diagnosis/Status" => Permission::Status,
         "/hopmesh.v1.Diagnosis/Metrics" => Permission::Metrics,
         _ => return Access::Operator,
     };
@@ -80,8 +88,29 @@ pub(crate) fn access(path: &str) -> Access {
 /// The services for [`control::serve`](crate::control::serve), which send `jobs` to the control thread.
 pub(crate) fn services(
     jobs: mpsc::Sender<Job>,
+    viewers: Viewers,
 ) -> impl Fn(&Caller, Request<Body>) -> GrpcFuture + Clone + Send + 'static {
-    move |caller, request| answer(ControlThread::new(jobs.clone(), caller.is_root()), caller.clone(), request)
+    move |caller, request| match admit(caller, request.uri().path(), jobs.clone(), &viewers) {
+        Ok(thread) => answer(thread, caller.clone(), request),
+        Err(refusal) => Box::pin(ready(Ok(refusal.into_http()))),
+    }
+}
+
+/// The control thread for one call. A caller without a right of its own is a viewer, if the configuration admits these.
+fn admit(
+    caller: &Caller,
+    path: &str,
+    jobs: mpsc::Sender<Job>,
+    viewers: &Viewers,
+) -> Result<ControlThread, Status> {
+    let access = access(path);
+    let Err(refusal) = caller.check_own_rights(access) else {
+        return Ok(ControlThread::new(jobs, caller.is_root()));
+    };
+    let is_for_viewers = matches!(access, Access::Viewer(_)) && viewers.is_enabled();
+    let uid = caller.program().filter(|_| is_for_viewers).ok_or(refusal)?;
+    viewers.admit(uid, path == PING, platform::clock::now())?;
+    Ok(ControlThread::for_viewer(jobs))
 }
 
 /// Passes a request to the service that its path names.
@@ -117,15 +146,17 @@ mod tests {
             paths.iter().copied().filter(|path| access(path) == wanted).collect()
         };
         assert_eq!(of(Access::Owner), ["/hopmesh.v1.Membership/CreateRecoveryKey"]);
+        let for_viewers = paths.iter().filter(|path| matches!(access(path), Access::Viewer(_)));
+        let for_viewers: Vec<&str> =
+            for_viewers.map(|path| path.trim_start_matches("/hopmesh.v1.")).collect();
+        assert_eq!(for_viewers, ["Diagnosis/Ping", "Diagnosis/Status", "Services/List", "Services/Resolve"]);
         let programs = |permission| of(Access::Program(permission)).len();
         let counts = [
             (Permission::WhoIs, 1),
             (Permission::Allowed, 3),
-            (Permission::Services, 2),
             (Permission::Watch, 1),
             (Permission::Publish, 2),
             (Permission::Records, 5),
-            (Permission::Status, 1),
             (Permission::Metrics, 1),
             (Permission::Wires, 6),
         ];

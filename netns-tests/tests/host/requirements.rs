@@ -271,7 +271,7 @@ fn other_users_cannot_control_the_daemon() {
     let lab = Lab::new();
     let a = lab.machine("a");
     let up = a.up();
-    let commands: [&[&str]; 4] = [&["status"], &["invite"], &["down"], &["leave", "--force"]];
+    let commands: [&[&str]; 4] = [&["metrics"], &["invite"], &["down"], &["leave", "--force"]];
     for command in commands {
         refused(a.nobody_runs(&a.state_dir(), command), &["permission|root|group|user"]);
     }
@@ -306,7 +306,7 @@ fn a_program_may_do_what_its_package_declares() {
     let found: serde_json::Value = serde_json::from_str(&program(&whois).ok()).unwrap();
     assert_eq!(found["id"], up.id);
     assert_eq!(found["is_self"], true);
-    refused(program(&["services"]), &["user 65534 may not", "\"services\"", "/etc/hopmesh/callers"]);
+    refused(program(&["metrics"]), &["user 65534 may not", "\"metrics\"", "/etc/hopmesh/callers"]);
     refused(program(&["down"]), &["user 65534 may not", "join the group hopmesh"]);
     fs::write(&file, "user = \"nobody\"\nallow = [\"fly\"]\n").unwrap();
     refused(program(&whois), &["user 65534 may not"]);

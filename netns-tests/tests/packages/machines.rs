@@ -81,7 +81,7 @@ fn two_machines_work_unattended_after_installation() {
     let server = net_b.start(&["python3", "-m", "http.server", "8080", "--directory", &folder]);
     let _ = bob.shell("hopmesh publish web --port 8080");
     reaches(ada, "publishing", DEADLINE);
-    others_may_do_nothing(ada);
+    others_may_only_look(ada);
     it_comes_back(ada, bob);
     it_survives_being_killed(ada, bob);
     drop(server);
@@ -299,8 +299,10 @@ fn installing_starts_nothing(machine: &Booted, before: &[String]) {
 }
 
 /// Checks that users outside the group cannot control the daemon.
-fn others_may_do_nothing(machine: &Booted) {
-    for command in ["status --json", "down --json", "invite --json", "peers --json"] {
+fn others_may_only_look(machine: &Booted) {
+    let _ = machine
+        .shell("for look in status peers services; do runuser -u nobody -- hopmesh $look || exit; done");
+    for command in ["down --json", "invite --json"] {
         let refused =
             machine.run(&["runuser", "-u", "nobody", "--", "sh", "-c", &format!("hopmesh {command}")]);
         assert_eq!(refused.code, Some(1), "{refused:?}");
@@ -308,7 +310,7 @@ fn others_may_do_nothing(machine: &Booted) {
     }
     assert_eq!(machine.shell("systemctl is-active hopmesh@home").trim(), "active");
     let _ = machine.shell("useradd --system --gid hopmesh eve");
-    assert!(machine.run(&["runuser", "-u", "eve", "--", "hopmesh", "status"]).code == Some(0));
+    assert!(machine.run(&["runuser", "-u", "eve", "--", "hopmesh", "metrics"]).code == Some(0));
     let _ = machine.shell("userdel eve");
 }
 

@@ -3,12 +3,14 @@
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
-use std::io::ErrorKind::{AddrInUse, AlreadyExists, ConnectionRefused, NotFound};
+use std::io::ErrorKind::{AddrInUse, AlreadyExists, ConnectionRefused, NotFound, WouldBlock};
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixStream as StdStream;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use tokio::net::{UnixListener, UnixStream};
+use tokio::time::{Instant, sleep};
 
 use super::descriptors::DescriptorStream;
 
@@ -16,6 +18,10 @@ use super::descriptors::DescriptorStream;
 const SOCKET_MODE: u32 = 0o666;
 /// All users may enter the directory.
 const DIRECTORY_MODE: u32 = 0o755;
+/// How long a client competes for a place in a full queue of connections: as long as it waits for a response.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Pause between its attempts.
+const CONNECT_PAUSE: Duration = Duration::from_millis(1);
 
 /// The listening control socket. Dropping it removes the file, unless another socket has replaced it.
 #[derive(Debug)]
@@ -101,7 +107,16 @@ impl Connection {
     /// # Errors
     /// `NotFound` or `ConnectionRefused` if no process listens there, or any other system error.
     pub async fn open(path: &Path) -> io::Result<Self> {
-        UnixStream::connect(path).await.map(Self)
+        let deadline = Instant::now() + CONNECT_TIMEOUT;
+        loop {
+            match UnixStream::connect(path).await {
+                // The queue of new connections is full. Any user can fill it.
+                Err(error) if error.kind() == WouldBlock && Instant::now() < deadline => {
+                    sleep(CONNECT_PAUSE).await
+                }
+                connected => return connected.map(Self),
+            }
+        }
     }
 
     /// The user of the process at the other end, if the kernel provides it.

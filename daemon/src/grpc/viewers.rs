@@ -1,0 +1,135 @@
+//! Viewers: local users without any right, who may still look at the node.
+//!
+//! `access` names the methods that they may call. This file limits their calls, and selects what they see.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use tonic::Status;
+use wire::Admission;
+use wire::limiter::{Rate, TokenBucket};
+
+use crate::main_loop::Daemon;
+
+/// Calls of one viewer: enough for a script that looks up every machine of an office.
+const USER_CALLS: Rate = Rate::per_second(20, 200);
+/// Calls of all viewers. The status of a large network takes the control thread some milliseconds.
+const ALL_CALLS: Rate = Rate::per_second(40, 400);
+/// Pings of one viewer. ping(8) long allowed ordinary users as many.
+const USER_PINGS: Rate = Rate::per_second(5, 10);
+/// Pings of all viewers. Within [`PING_TIMEOUT_MAX`], they take at most 46 of the Node's 64 places.
+const ALL_PINGS: Rate = Rate::per_second(10, 16);
+/// Longest wait for the answer to a viewer's ping.
+pub(super) const PING_TIMEOUT_MAX: Duration = Duration::from_secs(3);
+
+/// Whether viewers are admitted, and how much they have called. Clones share this state.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Viewers(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    is_enabled: bool,
+    calls: Budget,
+    pings: Budget,
+}
+
+/// A rate for each user, and one for all of them.
+#[derive(Debug, Default)]
+struct Budget {
+    all: TokenBucket,
+    /// Only buckets that are not full, so the rate of `all` bounds their number.
+    users: BTreeMap<u32, TokenBucket>,
+}
+
+impl Viewers {
+    /// Applies `viewers.enabled` of the configuration, also to open connections.
+    pub(crate) fn set_enabled(&self, is_enabled: bool) {
+        self.state().is_enabled = is_enabled;
+    }
+
+    pub(super) fn is_enabled(&self) -> bool {
+        self.state().is_enabled
+    }
+
+    /// Counts a call of a user. Returns `RESOURCE_EXHAUSTED` if it exceeds a limit.
+    pub(super) fn admit(&self, uid: u32, is_ping: bool, now: Instant) -> Result<(), Status> {
+        let mut state = self.state();
+        let (is_admitted, what) = match is_ping {
+            true => (state.pings.take(uid, USER_PINGS, ALL_PINGS, now), "pings"),
+            false => (state.calls.take(uid, USER_CALLS, ALL_CALLS, now), "requests"),
+        };
+        if is_admitted {
+            return Ok(());
+        }
+        Err(Status::resource_exhausted(format!("too many {what} without root: wait a moment, or use sudo")))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Budget {
+    fn take(&mut self, uid: u32, of_user: Rate, of_all: Rate, now: Instant) -> bool {
+        self.users.retain(|_, bucket| !bucket.is_full(now));
+        self.all.has(of_all, 1, now)
+            && self.users.entry(uid).or_default().take(of_user, 1, now)
+            && self.all.take(of_all, 1, now)
+    }
+}
+
+/// The part of the status that viewers see. A new field stays hidden until it is listed here.
+pub(super) fn visible_status(daemon: &Daemon, former_members: bool) -> api::StatusReply {
+    let full = super::status(daemon, former_members);
+    let mut network = full.network;
+    if daemon.driver.node.claims().roles.admission != Admission::Private {
+        // The link of an open network follows from its ID.
+        network.get_or_insert_default().id.clear();
+    }
+    api::StatusReply {
+        version: full.version,
+        network,
+        node: full.node,
+        interface: full.interface,
+        listen: full.listen,
+        uptime_s: full.uptime_s,
+        peers: full.peers,
+        drops: full.drops,
+        problems: full.problems,
+        guests: full.guests,
+        dns: full.dns,
+        registry: full.registry,
+        proxied_services: full.proxied_services,
+        exit: full.exit,
+        allow_lan: full.allow_lan,
+        is_exit: full.is_exit,
+        ..api::StatusReply::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_user_cannot_use_up_the_pings_of_others() {
+        let viewers = Viewers::default();
+        let now = platform::clock::now();
+        let pings = |uid, now| (0..100).filter(|_| viewers.admit(uid, true, now).is_ok()).count();
+        assert_eq!([pings(1, now), pings(2, now), pings(3, now)], [10, 6, 0]);
+        assert!(viewers.admit(1, false, now).is_ok(), "other calls must have their own limit");
+        assert_eq!(pings(1, now + Duration::from_secs(1)), 5);
+    }
+
+    #[test]
+    fn viewers_leave_pings_for_root_however_many_users_they_are() {
+        let viewers = Viewers::default();
+        let start = platform::clock::now();
+        let each_ms = 0..u32::try_from(PING_TIMEOUT_MAX.as_millis()).unwrap();
+        let admitted =
+            each_ms.filter(|n| viewers.admit(*n, true, start + Duration::from_millis((*n).into())).is_ok());
+        assert!(admitted.count() < overlay::limits::PINGS_MAX);
+        assert!(viewers.state().pings.users.len() < 100);
+    }
+}
