@@ -49,13 +49,18 @@ impl Daemon {
     /// Connects to the daemon of the selected network.
     pub(super) fn reach(context: &Context<'_>) -> Result<Self, Failure> {
         Self::find(context)?.ok_or_else(|| {
-            let advice = format!("start it with `{}`", context.command_line("up"));
+            let mut advice = format!("start it with `{}`", context.command_line("up"));
+            let others = context.other_networks();
+            if !others.is_empty() {
+                advice += &format!(", or choose another with --network ({})", others.join(", "));
+            }
             Failure::Failed(format!("no daemon is running for network {}: {advice}", context.network()))
         })
     }
 
     /// Connects to the daemon of the selected network. Returns `None` if it is not running.
     pub(super) fn find(context: &Context<'_>) -> Result<Option<Self>, Failure> {
+        context.require_network()?;
         match Self::connect(context)? {
             Ok(daemon) => Ok(Some(daemon)),
             Err(ConnectError::NoDaemon) => Ok(None),

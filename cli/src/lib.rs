@@ -188,6 +188,7 @@ fn dispatch(
     context: &mut Context<'_>,
     err: &mut dyn Write,
 ) -> Result<(), Failure> {
+    context.find_networks();
     let command_line = arguments.get(1..).unwrap_or_default();
     match command {
         Command::Lifecycle(command) => command.run(context, command_line),

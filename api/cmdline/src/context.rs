@@ -2,7 +2,8 @@
 
 use std::io::{self, Write};
 
-use sdk::{DEFAULT_NETWORK, Line, Paths, Screen};
+use platform::paths::{self, default_network};
+use sdk::{Line, Paths, Screen};
 use serde::Serialize;
 
 use crate::{Failure, Global};
@@ -15,6 +16,8 @@ pub struct Context<'w> {
     pub paths: Paths,
     /// The width and the colours of the output, for [`sdk::Table::render`].
     pub screen: Screen,
+    /// The networks of this machine, after [`Context::find_networks`].
+    networks: Vec<String>,
     out: &'w mut dyn Write,
 }
 
@@ -23,13 +26,41 @@ impl<'w> Context<'w> {
     pub fn new(global: Global, out: &'w mut dyn Write) -> Self {
         let paths = Paths::new(global.network.as_deref(), global.state_dir.as_deref());
         let screen = Screen { is_wide: global.wide, ..Screen::default() };
-        Self { global, paths, screen, out }
+        Self { global, paths, screen, networks: vec![], out }
     }
 
     /// Declares that the output is this screen instead of a pipe.
     #[must_use]
     pub fn on(self, screen: Screen) -> Self {
         Self { screen: Screen { is_wide: self.global.wide, ..screen }, ..self }
+    }
+
+    /// Reads which networks this machine is in. Without `--network`, selects the only one.
+    pub fn find_networks(&mut self) {
+        if self.global.state_dir.is_none() {
+            self.networks = paths::networks();
+            self.paths = Paths::new(Some(self.network()), None);
+        }
+    }
+
+    /// The networks of this machine beside the selected one.
+    pub fn other_networks(&self) -> Vec<&str> {
+        self.networks.iter().map(String::as_str).filter(|name| *name != self.network()).collect()
+    }
+
+    /// Checks that the command line leaves no doubt about the network.
+    ///
+    /// # Errors
+    /// Without `--network`, on a machine in several networks of which none is the default.
+    pub fn require_network(&self) -> Result<(), Failure> {
+        let is_member = self.networks.iter().any(|name| name == self.network());
+        if self.global.network.is_some() || self.networks.is_empty() || is_member {
+            return Ok(());
+        }
+        let names = self.networks.join(", ");
+        Err(Failure::Failed(format!(
+            "this machine is in several networks ({names}): choose one with --network NAME"
+        )))
     }
 
     /// Selects a network, as `--network` does.
@@ -40,7 +71,7 @@ impl<'w> Context<'w> {
 
     /// The name of the selected network.
     pub fn network(&self) -> &str {
-        self.global.network.as_deref().unwrap_or(DEFAULT_NETWORK)
+        self.global.network.as_deref().unwrap_or_else(|| default_network(&self.networks))
     }
 
     /// The `hopmesh` command with the options that select the same network.

@@ -3,16 +3,16 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use platform::paths::{default_network, networks};
 
-use crate::durable;
-use crate::{DEFAULT_NETWORK, Paths, Screen};
+use crate::{Paths, Screen, durable};
 
 /// The options that select a network and the form of the output.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Options {
     /// Name of the network
-    #[arg(long, global = true, value_name = "NAME", default_value = DEFAULT_NETWORK, value_parser = label)]
+    #[arg(long, global = true, value_name = "NAME", default_value_t = default_network(&networks()).to_owned(), value_parser = label)]
     pub network: String,
     /// State directory of a daemon that does not run as a service
     #[arg(long, global = true, value_name = "DIR")]

@@ -1,13 +1,14 @@
 //! The paths of a network's files on this machine. The command line and the daemon both use them, so that they agree.
 
+use std::collections::BTreeSet;
 use std::io;
-use std::io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+use std::io::ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
 use std::path::{Path, PathBuf};
 
 use super::socket::Socket;
-use super::spare;
+use super::{durable, spare};
 
-/// The network that a command uses if none is named.
+/// The name of a new network, and the network that commands use on a machine in several.
 pub const DEFAULT_NETWORK: &str = "home";
 /// Contains one state directory per network.
 const STATE_ROOT: &str = "/var/lib/hopmesh";
@@ -20,6 +21,45 @@ const CONFIG_ROOT: &str = "/etc/hopmesh";
 pub const CALLER_FOLDERS: [&str; 2] = ["/etc/hopmesh/callers", "/usr/lib/hopmesh/callers"];
 /// Name of the control socket inside a state directory that was given explicitly.
 const SOCKET_NAME: &str = "control.sock";
+/// The file that a state directory contains while the machine is a member. The systemd unit tests it too.
+const MEMBERSHIP_NAME: &str = "network.state";
+
+/// The sorted names of the networks that this machine is in, whether or not their nodes run.
+#[must_use]
+pub fn networks() -> Vec<String> {
+    networks_in(Path::new(STATE_ROOT), Path::new(RUN_ROOT))
+}
+
+/// The network that a command uses if none is named, on a machine in these networks.
+#[must_use]
+pub fn default_network(networks: &[String]) -> &str {
+    match networks {
+        [only] => only,
+        _ => DEFAULT_NETWORK,
+    }
+}
+
+/// Creates the directory of all state directories so that every user can list it, as the package does.
+pub fn create_state_root() {
+    // If the node needs the directory, it reports the error itself.
+    let _reported_later = durable::create_directory(Path::new(STATE_ROOT), 0o755);
+}
+
+fn networks_in(state_root: &Path, run_root: &Path) -> Vec<String> {
+    let names = |folder: &Path| {
+        let entries = folder.read_dir().into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.file_name().into_string().ok())
+    };
+    // Other users cannot look into a state directory, and must assume a membership.
+    let is_member = |name: &String| match state_root.join(name).join(MEMBERSHIP_NAME).metadata() {
+        Ok(_) => true,
+        Err(error) => error.kind() == PermissionDenied,
+    };
+    // Earlier versions created `state_root` so that only root can list it.
+    let running = names(run_root).filter_map(|name| Some(name.strip_suffix(".sock")?.to_owned()));
+    let valid = names(state_root).chain(running).filter(|name| name.parse::<wire::Name>().is_ok());
+    valid.filter(is_member).collect::<BTreeSet<_>>().into_iter().collect()
+}
 
 /// The paths of one network.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,6 +126,20 @@ impl Paths {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_directories_with_a_membership_are_networks() {
+        let root = tempfile::tempdir().unwrap();
+        let create = |network: &str, file: &str| {
+            std::fs::create_dir(root.path().join(network)).unwrap();
+            std::fs::write(root.path().join(network).join(file), "").unwrap();
+            networks_in(root.path(), Path::new("/nonexistent"))
+        };
+        assert_eq!(default_network(&create("failed", "identity.state")), "home");
+        assert_eq!(default_network(&create("office", MEMBERSHIP_NAME)), "office");
+        assert_eq!(create("office.bak", MEMBERSHIP_NAME), ["office"]);
+        assert_eq!(default_network(&create("lab", MEMBERSHIP_NAME)), "home");
+    }
 
     #[test]
     fn the_socket_follows_a_named_state_directory() {
