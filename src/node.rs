@@ -49,7 +49,8 @@ impl Builder {
         Self(StartParams { node_name: Some(name.to_owned()), ..self.0 })
     }
 
-    /// Joins the network of an invite. The start fails if the state directory already holds a membership.
+    /// Joins the network of an invite. A member of that network just starts, even if the invite is used or has
+    /// expired. The start fails if the state directory holds a membership in another network.
     #[must_use]
     pub fn join(self, invite: Invite) -> Self {
         Self(StartParams { launch: Launch::Join(Box::new(invite)), ..self.0 })

@@ -11,7 +11,7 @@ use std::path::Path;
 
 use clap::Subcommand;
 use cmdline::arguments::{JoinArguments, LeaveArguments, StartOptions, UpArguments};
-use cmdline::ready::{Prepared, announce};
+use cmdline::ready::{Change, Prepared, announce, require_membership};
 use cmdline::{Context, Failure};
 use platform::process;
 use platform::systemd::{Systemd, unit};
@@ -30,9 +30,11 @@ pub(super) enum Command {
     Up(UpArguments),
     Invite(membership::Invite),
     /// Join a network with an invite, and start this machine's node
-    #[command(after_help = "Example:\n  hopmesh join\n  hopmesh join < invite.txt\n\n\
-        Prompts for the invite, because it is secret: as an argument, it would stay in your shell history, and other users of \
-        this machine could briefly see it. Then starts the node like `hopmesh up`, which is enough from then on.")]
+    #[command(after_help = "Example:\n  hopmesh join\n  hopmesh join --invite-file /root/invite\n\n\
+        Without an argument, the invite comes from the systemd credential hopmesh.invite, the variable HOPMESH_INVITE, \
+        or standard input, where the command prompts for it. As an argument, it would stay in your shell history, and \
+        other users could briefly see it. On a member, the command only starts the node, even with a used or expired \
+        invite. With --json, `changed` shows whether it has done anything.")]
     Join(JoinArguments),
     /// Stop this machine's node; the machine remains a member
     #[command(after_help = "Example:\n  hopmesh down")]
@@ -46,11 +48,14 @@ impl Command {
     /// `command_line` has all arguments after the name of the program.
     pub(super) fn run(self, context: &mut Context<'_>, command_line: &[OsString]) -> Result<(), Failure> {
         match self {
-            Self::Up(arguments) => start(&arguments.start, arguments.open, command_line, context),
+            Self::Up(arguments) => {
+                let goal = if arguments.open { Goal::Open } else { Goal::Up };
+                start(&arguments.start, goal, command_line, context)
+            }
             Self::Invite(invite) => invite.run(context),
             Self::Join(arguments) => {
                 arguments.hide_invite()?;
-                start(&arguments.start, false, command_line, context)
+                start(&arguments.start, Goal::Join, command_line, context)
             }
             Self::Down => down(context),
             Self::Leave(arguments) => leave(arguments.force, context),
@@ -58,27 +63,43 @@ impl Command {
     }
 }
 
-/// Has the service run the node if possible. Otherwise, this process becomes the daemon. For a network that `is_open`,
-/// prints its public link instead of the first invite.
+/// The command that starts a node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Goal {
+    Up,
+    /// `up --open`, which prints the public link instead of the first invite.
+    Open,
+    Join,
+}
+
+/// Has the service run the node if possible. Otherwise, this process becomes the daemon.
 fn start(
     options: &StartOptions,
-    is_open: bool,
+    goal: Goal,
     command_line: &[OsString],
     context: &mut Context<'_>,
 ) -> Result<(), Failure> {
     let systemd = if options.foreground { None } else { service_manager(context) };
     let Some(systemd) = systemd else { return Err(hopmeshd::replace_process(command_line)) };
     let output = hopmeshd::output(context, &[&["prepare".into()], command_line].concat())?;
-    let Prepared { network, first_invite_s } = serde_json::from_slice(&output).map_err(|error| {
+    let Prepared { network, first_invite_s, is_new } = serde_json::from_slice(&output).map_err(|error| {
         Failure::Failed(format!(
             "cannot parse the output of hopmeshd ({error}): install the same version of both programs"
         ))
     })?;
     context.select_network(&network);
+    let change = match systemd.is_enabled(&network) && systemd.is_active(&network) {
+        _ if is_new => Change::NewMember,
+        true => Change::Nothing,
+        false => Change::Started,
+    };
     systemd.start(&network)?;
     let daemon = Daemon::reach(context)?;
     let status = daemon.status()?;
-    let invite = if is_open {
+    if goal == Goal::Join {
+        require_membership(context, &status)?;
+    }
+    let invite = if goal == Goal::Open {
         let request = api::AdmissionRequest::default();
         Some(daemon.call(async |client| client.membership().admission(request).await)?.link)
     } else if let Some(expires_s) = first_invite_s {
@@ -87,7 +108,7 @@ fn start(
     } else {
         None
     };
-    announce(context, status, invite)?;
+    announce(context, status, invite, change)?;
     if context.json() {
         return Ok(());
     }

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use cmdline::configuration::ConfigFile;
 use hopmesh::driver::{Interface, Launch, Member, Opened, Progress, Shutdown, StartParams};
 use platform::descriptor_store;
-use platform::paths::Paths;
+use platform::paths::{Paths, create_state_root};
 use platform::socket::Socket;
 use platform::tun::Tun;
 use platform::{process, system_host};
@@ -18,7 +18,7 @@ use crate::main_loop;
 /// Validity of the first invite to a new network.
 pub(crate) const FIRST_INVITE_LIFETIME: Duration = Duration::from_secs(3600);
 
-/// The parameters of a launch. `network` and `state_dir` are set if the command line has them.
+/// The parameters of a launch. `network` is `None` if only the state in `state_dir` names it.
 pub(crate) struct LaunchParams {
     pub(crate) network: Option<String>,
     pub(crate) state_dir: Option<PathBuf>,
@@ -31,20 +31,11 @@ pub(crate) struct LaunchParams {
 }
 
 impl LaunchParams {
-    /// The name of the network, if it was given or is in the invite.
-    fn network_name(&self) -> Option<String> {
-        match (&self.network, &self.launch) {
-            (None, Launch::Join(invite)) => Some(invite.network_name.to_string()),
-            (given, _) => given.clone(),
-        }
-    }
-
     /// The parameters for starting the same member again.
     fn into_restart(self) -> Self {
-        let network = self.network_name();
         // Read the configuration as at any start. If the file is broken now, use the last one.
         let settings = self.file.read().map_or(self.settings, |read| read.settings);
-        Self { network, settings, node_name: None, launch: Launch::Up, ..self }
+        Self { settings, node_name: None, launch: Launch::Up, ..self }
     }
 }
 
@@ -85,7 +76,10 @@ pub(crate) struct Started {
 }
 
 async fn start(params: &LaunchParams, on_progress: &mut dyn FnMut(&Progress)) -> Result<Started> {
-    let mut paths = Paths::new(params.network_name().as_deref(), params.state_dir.as_deref());
+    if params.state_dir.is_none() {
+        create_state_root();
+    }
+    let mut paths = Paths::new(params.network.as_deref(), params.state_dir.as_deref());
     let params = StartParams {
         state_dir: paths.state_dir.clone(),
         network: params.network.clone(),
@@ -109,24 +103,4 @@ fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     // Do not wait for unanswered name lookups: they would block for half a minute.
     runtime.shutdown_background();
     outcome
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_joined_node_restarts_in_the_network_of_its_invite() {
-        let link =
-            wire::open::link(wire::NetworkId([7; 16]), "lab".parse().unwrap(), wire::NodeId([1; 32]), vec![]);
-        let params = LaunchParams {
-            network: None,
-            state_dir: None,
-            settings: config::Settings::default(),
-            node_name: None,
-            launch: Launch::Join(Box::new(link)),
-            file: ConfigFile::default(),
-        };
-        assert_eq!(params.into_restart().network_name().as_deref(), Some("lab"));
-    }
 }

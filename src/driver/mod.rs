@@ -39,7 +39,7 @@ pub use crate::worker::vwire_devices;
 pub use inputs::{Event, Input};
 pub use lifecycle::{Closed, Shutdown};
 pub use lookup::Lookups;
-pub use offline::{is_member, leave_offline};
+pub use offline::{check_member_of, is_member, leave_offline};
 pub use ping::{Pings, Pong};
 pub use progress::Progress;
 pub use report::{Reachability, Report};

@@ -4,8 +4,9 @@ use std::path::Path;
 
 use overlay::state::StateFile;
 use platform::host::Host;
+use wire::Invite;
 
-use super::state;
+use super::{start, state};
 use crate::host;
 use crate::store::StateDirectory;
 
@@ -14,6 +15,17 @@ use crate::store::StateDirectory;
 #[must_use]
 pub fn is_member(state_dir: &Path) -> bool {
     state::store_file(StateFile::Network).path_in(state_dir).exists()
+}
+
+/// Checks that the membership in this state directory is in the network of an invite. Works while a node runs.
+///
+/// # Errors
+/// If it is in another network, or cannot be read.
+pub fn check_member_of(state_dir: &Path, invite: &Invite) -> anyhow::Result<()> {
+    let Some(network) = state::peek_network(state_dir) else {
+        anyhow::bail!("cannot read the membership in {}: run `sudo hopmesh doctor`", state_dir.display());
+    };
+    start::check_same_network(&network, invite)
 }
 
 /// Gives up the membership of a node that is not running, and overwrites and removes its keys. The other nodes are

@@ -3,7 +3,7 @@
 //! Everything that can fail on this machine is tried before a network is created or an invite is used. For example,
 //! the TUN device is created first.
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use overlay::limits::OPEN_RANGE_LENGTH_MAX;
 use overlay::state::{Contact, Network, StateFile};
 use overlay::{CommandError, Identity, choose_ipv4_range, choose_large_ipv4_range, found, found_open};
@@ -36,7 +36,7 @@ pub enum Launch {
     Up,
     /// Like `Up`, for a network that anyone can join.
     Open,
-    /// By joining a network with an invite.
+    /// By joining a network with an invite. A member of that network starts as with `Up`, and does not use the invite.
     Join(Box<Invite>),
 }
 
@@ -128,6 +128,8 @@ impl<D: Device> Opened<D> {
         let loaded = state::load(&directory)?;
         if let Some(loaded) = &loaded {
             check_membership(&params, loaded, invite)?;
+        } else if let Some(invite) = invite {
+            check_expiry(invite)?;
         }
         let network_name = network_name(&params, loaded.as_ref(), invite)?;
         let underlay = platform::open_underlay()?;
@@ -202,6 +204,10 @@ fn check_invite(params: &StartParams, invite: Option<&Invite>) -> Result<()> {
     {
         bail!("this invite is for network {}, not {network}: leave out --network", invite.network_name);
     }
+    Ok(())
+}
+
+fn check_expiry(invite: &Invite) -> Result<()> {
     let now = clock::unix_s();
     if now > invite.expires_s + wire::credential::CLOCK_SKEW_S {
         bail!(
@@ -218,16 +224,7 @@ fn check_membership(params: &StartParams, loaded: &Loaded, invite: Option<&Invit
         bail!(CommandError::NotOpen);
     }
     if let Some(invite) = invite {
-        if invite.network == network.id() {
-            bail!(
-                "this machine is already a member of network {}: start its node with `hopmesh up`",
-                network.name
-            );
-        }
-        bail!(
-            "this machine is already a member of another network named {}: use a separate --state-dir for the new one, or run `hopmesh leave` first",
-            network.name
-        );
+        check_same_network(network, invite)?;
     }
     match &params.network {
         Some(name) if name.to_ascii_lowercase() != network.name.as_str() => {
@@ -243,6 +240,17 @@ fn check_membership(params: &StartParams, loaded: &Loaded, invite: Option<&Invit
             "this machine keeps its name {own_name}, because {wanted} only applies when a network is created or joined: use `hopmesh rename`"
         );
     }
+    Ok(())
+}
+
+/// Checks that a member's invite is for the network that it is in.
+pub(super) fn check_same_network(network: &Network, invite: &Invite) -> Result<()> {
+    let name = &network.name;
+    ensure!(
+        invite.network == network.id(),
+        "the invite is for another network than the one named {name}, of which this machine is a member: to switch, \
+         run `hopmesh --network {name} leave` first; to be in both, use a separate --state-dir"
+    );
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! The node's state files. Errors about damaged files say what to do.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
+use std::path::Path;
 
 use anyhow::{Result, anyhow, bail};
 use ipnet::IpNet;
@@ -210,6 +211,12 @@ pub(crate) fn save_offers(
 /// Reads the node's keys. Returns `None` if there are none yet.
 pub(super) fn load_identity(directory: &StateDirectory) -> Result<Option<Identity>> {
     load_precious(directory, state::StateFile::Identity, |bytes| Identity::decode(bytes).map(Some))
+}
+
+/// The membership in a state directory that another process may have open. `None` if it cannot be read.
+pub(crate) fn peek_network(directory: &Path) -> Option<Network> {
+    let identity = Identity::decode(&store_file(state::StateFile::Identity).peek(directory)?).ok()?;
+    Network::decode(&store_file(state::StateFile::Network).peek(directory)?, &identity).ok()
 }
 
 /// Reads a file that can only be restored from a backup. A missing one counts as empty.

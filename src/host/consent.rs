@@ -5,13 +5,12 @@ use std::path::Path;
 use anyhow::{Result, bail};
 use config::{DnsHost, Inbound, Settings};
 use ipnet::IpNet;
-use overlay::state::{Network, StateFile};
-use overlay::{Consent, Exposure, HostNetworks, Identity};
+use overlay::{Consent, Exposure, HostNetworks};
 use policy::Ports;
 use wire::address::ipv6_prefix;
 use wire::{Claims, Invite, NetworkId};
 
-use crate::driver::state::store_file;
+use crate::driver::state::peek_network;
 use platform::host::table_number;
 use platform::underlay::Reached;
 
@@ -69,8 +68,7 @@ pub(super) fn invited_ranges(state_dir: &Path) -> Vec<IpNet> {
         |parent: &&Path| parent.metadata().is_ok_and(|it| !platform::file::is_writable_by_all(&it));
     let entries = state_dir.parent().filter(is_protected).and_then(|parent| parent.read_dir().ok());
     let range = |directory: &Path| {
-        let identity = Identity::decode(&store_file(StateFile::Identity).peek(directory)?).ok()?;
-        let network = Network::decode(&store_file(StateFile::Network).peek(directory)?, &identity).ok()?;
+        let network = peek_network(directory)?;
         let claims = network.chain.claims();
         (!claims.roles.is_public()).then(|| IpNet::V4(claims.ipv4.trunc()))
     };

@@ -47,6 +47,26 @@ async fn two_nodes_in_one_process_exchange_packets() {
 }
 
 #[tokio::test]
+async fn a_member_starts_with_its_old_invite_but_not_with_that_of_another_network() {
+    let folder = tempfile::tempdir().unwrap();
+    let named = |name: &str| builder(&folder.path().join(name)).name(name);
+    let (a, _packets) = named("a").start_in_memory().await.unwrap();
+    let mut invite = a.invite(TIMEOUT).await.unwrap();
+    let (b, _packets) = named("b").join(invite.clone()).start_in_memory().await.unwrap();
+    let address = ipv4(&b).await;
+    b.shutdown().await.unwrap();
+
+    invite.expires_s = 1;
+    let (b, _packets) = named("b").join(invite.clone()).start_in_memory().await.unwrap();
+    assert_eq!(ipv4(&b).await, address);
+    b.shutdown().await.unwrap();
+
+    invite.network = wire::NetworkId([7; 16]);
+    let error = named("b").join(invite).start_in_memory().await.err().unwrap();
+    assert!(error.to_string().contains("another network"), "{error}");
+}
+
+#[tokio::test]
 async fn a_node_keeps_its_address_after_a_shutdown() {
     let folder = tempfile::tempdir().unwrap();
     let state_dir = folder.path().join("a");

@@ -13,7 +13,7 @@ const DHT_LISTEN: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 6881);
 /// Options of every command.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Global {
-    /// Name of the network (default: home)
+    /// Name of the network (default: the only one of this machine, else home)
     #[arg(long, global = true, help_heading = "Global options", value_name = "NAME", value_parser = label)]
     pub network: Option<String>,
     /// Directory for keys, state and the control socket (default: /var/lib/hopmesh/NAME)
@@ -55,9 +55,12 @@ pub struct UpArguments {
 /// Arguments of `join`.
 #[derive(Debug, Args)]
 pub struct JoinArguments {
-    /// Invite from `hopmesh invite` (default: prompt for it, or read it from standard input, as with -)
+    /// Invite from `hopmesh invite` (default: see below; -: standard input)
     #[arg(value_name = "INVITE")]
     pub invite: Option<String>,
+    /// File that contains the invite
+    #[arg(long, value_name = "FILE", conflicts_with = "invite")]
+    pub invite_file: Option<PathBuf>,
     /// The options that `up` has too.
     #[command(flatten)]
     pub start: StartOptions,

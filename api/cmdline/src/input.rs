@@ -1,9 +1,12 @@
 //! Reads secrets, such as invites and recovery keys, so that they do not appear in the arguments of a process.
 
+use std::env;
+use std::fs::File;
 use std::io::{self, BufRead, IsTerminal, Read, Write};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use platform::{process, terminal};
+use platform::{process, systemd, terminal};
 use wire::Invite;
 use zeroize::Zeroizing;
 
@@ -14,53 +17,88 @@ use crate::arguments::JoinArguments;
 const INPUT_LENGTH_MAX: u64 = 4096;
 /// Lines that are pasted together arrive within this time.
 const PASTE_PAUSE: Duration = Duration::from_millis(100);
+/// The environment variable with the invite.
+const VARIABLE: &str = "HOPMESH_INVITE";
+/// The name of the systemd credential with the invite.
+const CREDENTIAL: &str = "hopmesh.invite";
 
 impl JoinArguments {
-    /// The invite: the argument, or else the input.
+    /// The invite from the first of these: the argument, the file, the credential, the environment, and the input.
+    /// Returns `None` if the user has named no source, and the input is empty.
     ///
     /// # Errors
-    /// If there is none, or if it cannot be hidden.
-    pub fn read_invite(&self, err: &mut dyn Write) -> Result<String, Failure> {
+    /// If the source cannot be read or contains no invite, or if the invite cannot be hidden.
+    pub fn read_invite(&self, err: &mut dyn Write) -> Result<Option<Invite>, Failure> {
         self.hide_invite()?;
-        match &self.invite {
-            Some(invite) if invite != "-" => Ok(invite.trim().to_owned()),
-            given => Ok(ask_invite(given.is_some(), err)?.trim().to_owned()),
+        let text = match (&self.invite, self.file()) {
+            (Some(invite), _) if invite != "-" => Zeroizing::new(invite.clone()),
+            (None, Some(path)) => {
+                let text = File::open(&path).and_then(read_all);
+                text.map_err(|error| unreadable(&path.display().to_string(), &error))?
+            }
+            _ if io::stdin().is_terminal() => ask_line("Invite", err)?,
+            _ => read_all(io::stdin().lock()).map_err(|error| unreadable("standard input", &error))?,
+        };
+        match (text.trim(), &self.invite, self.file()) {
+            ("", None, None) => Ok(None),
+            ("", None, Some(path)) => Err(empty(&path.display().to_string())),
+            ("", Some(source), _) if source == "-" => Err(empty("standard input")),
+            (text, ..) => Ok(Some(text.parse().map_err(anyhow::Error::from)?)),
         }
     }
 
-    /// If an argument is a valid invite, starts this program again with the invite on standard input. The process may
-    /// run for months, and all users of this machine can see its arguments.
+    /// If an argument or the environment has the invite, starts this program again with the invite on standard input.
+    /// The process may run for months, all users of this machine can see its arguments, and its children would inherit
+    /// its environment.
     ///
     /// # Errors
-    /// If the program cannot be started again.
+    /// If the environment has no valid invite, or the program cannot be started again.
     pub fn hide_invite(&self) -> Result<(), Failure> {
-        // Any other text is not a secret, and is rejected soon anyway.
-        let invite = self.invite.as_ref().filter(|invite| invite.trim().parse::<Invite>().is_ok());
-        invite.map_or(Ok(()), |invite| process::move_argument_to_stdin(invite)).map_err(|error| {
-            Failure::Failed(format!("cannot hide the invite ({error}): run `hopmesh join` and paste it"))
-        })
+        let variable =
+            Zeroizing::new(env::var_os(VARIABLE).unwrap_or_default().to_string_lossy().into_owned());
+        match &self.invite {
+            // Any other text is not a secret, and is rejected soon anyway.
+            Some(text) => hide(text.trim().parse::<Invite>().is_ok().then_some(text.as_str())),
+            None if self.file().is_some() || variable.trim().is_empty() => hide(None),
+            None => {
+                let invite = variable.trim().parse::<Invite>();
+                let invite = invite.map_err(|error| Failure::Failed(format!("in {VARIABLE}: {error}")))?;
+                hide(Some(&Zeroizing::new(invite.to_string())))
+            }
+        }
+    }
+
+    fn file(&self) -> Option<PathBuf> {
+        self.invite_file.clone().or_else(|| systemd::credential(CREDENTIAL))
     }
 }
 
-/// Prompts for an invite on a terminal. Otherwise reads all of standard input.
-fn ask_invite(is_requested: bool, err: &mut dyn Write) -> Result<Zeroizing<String>, Failure> {
-    let text = if io::stdin().is_terminal() {
-        ask_line("Invite", err)?
-    } else {
-        let mut text = Zeroizing::new(String::new());
-        let read = io::stdin().lock().take(INPUT_LENGTH_MAX).read_to_string(&mut text);
-        read.map_err(|error| Failure::Failed(format!("cannot read an invite from standard input: {error}")))?;
-        text
-    };
-    match text.trim() {
-        "" if is_requested => {
-            Err(Failure::Failed("standard input is empty: it must contain an invite".to_owned()))
-        }
-        "" => Err(Failure::Usage(
-            "no invite: run `hopmesh invite` on an admin's machine, and paste its output here".to_owned(),
-        )),
-        _ => Ok(text),
-    }
+/// If the environment has an invite that this command does not need, starts this program again without it.
+///
+/// # Errors
+/// If the program cannot be started again.
+pub fn forget_invite() -> Result<(), Failure> {
+    hide(None)
+}
+
+fn hide(invite: Option<&str>) -> Result<(), Failure> {
+    process::hide_secret(invite, VARIABLE).map_err(|error| {
+        Failure::Failed(format!("cannot hide the invite ({error}): run `hopmesh join` and paste it"))
+    })
+}
+
+fn read_all(source: impl Read) -> io::Result<Zeroizing<String>> {
+    let mut text = Zeroizing::new(String::new());
+    source.take(INPUT_LENGTH_MAX).read_to_string(&mut text)?;
+    Ok(text)
+}
+
+fn unreadable(source: &str, error: &io::Error) -> Failure {
+    Failure::Failed(format!("cannot read an invite from {source}: {error}"))
+}
+
+fn empty(source: &str) -> Failure {
+    Failure::Failed(format!("{source} is empty: it must contain an invite"))
 }
 
 /// Reads the next line of standard input; the result is empty at the end of the input. On a terminal, prints the prompt

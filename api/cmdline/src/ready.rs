@@ -1,6 +1,6 @@
 //! The output of `up` and `join` when the node has started.
 
-use sdk::{Table, qr};
+use sdk::Table;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use wire::Invite;
@@ -14,6 +14,31 @@ pub struct Prepared {
     pub network: String,
     /// If a private network was created: the validity of the invite to print, in seconds.
     pub first_invite_s: Option<u64>,
+    /// Whether this machine has just created or joined the network.
+    pub is_new: bool,
+}
+
+/// What `up` or `join` has changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Change {
+    /// The machine has become a member, and its node has started.
+    NewMember,
+    /// The node of a member has started, or now starts at boot.
+    Started,
+    /// The node was already running.
+    Nothing,
+}
+
+/// Checks the result of `join` on a machine that was a member before.
+///
+/// # Errors
+/// If the machine was revoked, so that starting its node was not enough.
+pub fn require_membership(context: &Context<'_>, status: &api::StatusReply) -> Result<(), Failure> {
+    if !status.is_revoked {
+        return Ok(());
+    }
+    let leave = context.command_line("leave");
+    Err(Failure::Failed(format!("this machine was revoked: run `{leave}`, then join with a new invite")))
 }
 
 /// Prints that the node is running, with its details and an invite or link for other machines.
@@ -24,6 +49,7 @@ pub fn announce(
     context: &mut Context<'_>,
     status: api::StatusReply,
     invite: Option<String>,
+    change: Change,
 ) -> Result<(), Failure> {
     let api::Network { name, id, ipv4_range, ipv6_prefix, .. } = status.network.unwrap_or_default();
     let node = status.node.unwrap_or_default();
@@ -35,25 +61,38 @@ pub fn announce(
             "interface": interface,
             "listen": status.listen,
             "invite": invite,
+            "changed": change != Change::Nothing,
+            "is_new_member": change == Change::NewMember,
         }));
     }
+    let state = if change == Change::Nothing { "is already up" } else { "is up" };
+    context.print_line(format!("{} {state} in the network {name}.", node.name))?;
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
-    row("network", format!("{name}  id {id}"));
-    row("node", format!("{}  {}  id {}", node.name, node.roles.join(" "), node.id));
     row("addresses", node.addresses.join("  "));
-    row("interface", format!("{}  MTU {}", interface.name, interface.mtu));
-    row("listening", status.listen.join("  "));
+    if let Some(dns) = status.dns {
+        row("name", format!("{}.{}", node.name, dns.domain));
+    }
     context.print_lines(table.render(context.screen))?;
+    if change == Change::NewMember && !context.other_networks().is_empty() {
+        context.print_line(format!(
+            "This machine is in several networks: select this one with --network {name}."
+        ))?;
+    }
     let Some(invite) = invite else { return Ok(()) };
     let is_link = invite.parse().is_ok_and(|invite: Invite| invite.id == wire::open::LINK_ID);
     let advice = if is_link {
-        "The node is up. Anyone can run `hopmesh join` with this link, and use the published services. It does not expire:"
+        [
+            "Anyone can run `hopmesh join` with this link, and use the published services.",
+            "It does not expire:",
+        ]
     } else {
-        "The node is up. To add another machine, run `hopmesh join` there and paste this invite. It is secret and works only once:"
+        [
+            "To add another machine, run `hopmesh join` there and paste this invite.",
+            "It is secret and works only once:",
+        ]
     };
-    context.print_lines(["", advice, "", &invite, ""])?;
-    context.print_lines(qr::lines(&invite))
+    context.print_lines(["", advice[0], advice[1], "", &invite, ""])
 }
 
 #[cfg(test)]
@@ -90,7 +129,13 @@ mod tests {
         let print = |invite: Option<&str>| {
             let mut out = Vec::new();
             let global = Global { json: true, ..Global::default() };
-            announce(&mut Context::new(global, &mut out), status(), invite.map(str::to_owned)).unwrap();
+            announce(
+                &mut Context::new(global, &mut out),
+                status(),
+                invite.map(str::to_owned),
+                Change::Started,
+            )
+            .unwrap();
             assert_eq!(out.iter().filter(|&&byte| byte == b'\n').count(), 1, "the output must be one line");
             serde_json::from_slice::<serde_json::Value>(&out).unwrap()
         };
@@ -100,28 +145,35 @@ mod tests {
             "interface": { "name": "hm-home", "mtu": 1420 },
             "listen": ["0.0.0.0:41641", "[::]:41641"],
             "invite": "hopmesh1abc",
+            "changed": true,
+            "is_new_member": false,
         });
         assert_eq!(print(INVITE), golden);
         assert_eq!(print(None)["invite"], json!(null));
     }
 
     #[test]
-    fn up_prints_the_identity_and_the_invite_as_text_and_qr_code() {
+    fn up_prints_the_identity_and_the_invite_without_a_qr_code() {
         let print = |invite: Option<&str>| {
             let mut out = Vec::new();
-            announce(&mut Context::new(Global::default(), &mut out), status(), invite.map(str::to_owned))
-                .unwrap();
+            announce(
+                &mut Context::new(Global::default(), &mut out),
+                status(),
+                invite.map(str::to_owned),
+                Change::Started,
+            )
+            .unwrap();
             String::from_utf8(out).unwrap()
         };
         let output = print(INVITE);
-        for line in ["network    home  id 0011", "addresses  10.7.0.1  fd12::1", "hopmesh1abc"] {
+        for line in ["a is up in the network home.", "addresses  10.7.0.1  fd12::1", "hopmesh1abc"] {
             assert!(
                 output.lines().any(|printed| printed == line),
                 "the output must contain {line:?}:\n{output}"
             );
         }
-        assert!(output.contains('█'), "{output}");
+        assert!(!output.contains('█') && output.lines().all(|line| line.len() <= 80), "{output}");
         let output = print(None);
-        assert!(!output.contains('█') && !output.contains("join"), "{output}");
+        assert!(!output.contains("join"), "{output}");
     }
 }

@@ -48,6 +48,7 @@ fn status_and_peers() {
             "allow_lan": true,
             "is_exit": false,
             "is_root_key_only_here": false,
+            "is_revoked": false,
             "guests": [],
             "wires": [],
             "shares": [],

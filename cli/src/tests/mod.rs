@@ -104,6 +104,7 @@ pub(super) fn status() -> api::StatusReply {
         allow_lan: true,
         is_exit: false,
         is_root_key_only_here: false,
+        is_revoked: false,
         wires: vec![],
         version: text("0.1.0"),
         network: Some(network()),

@@ -116,8 +116,6 @@ async fn invite(client: &Client, node_name: Option<String>, tags: Vec<String>) -
             "It is secret, works only once, and is not shown again.",
         ],
         "secret": reply.invite,
-        // Capital letters make the code smaller, as in the terminal.
-        "qr": qr::modules(&reply.invite.to_ascii_uppercase()),
     }))
 }
 

@@ -39,6 +39,11 @@ pub(super) fn start(level: LogLevel) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The level while a user waits for a start: only problems, unless the configuration asks for details.
+pub(super) fn only_problems(level: LogLevel) -> LogLevel {
+    if level == LogLevel::Info { LogLevel::Warn } else { level }
+}
+
 /// Applies the level of a reloaded configuration, unless the environment variable overrides it.
 pub(crate) fn set_level(level: LogLevel) {
     let wanted = env::var(VARIABLE).ok();

@@ -7,6 +7,7 @@ mod check_state;
 mod dht_node;
 pub(crate) mod log;
 mod offline;
+mod progress;
 mod start;
 #[cfg(test)]
 mod tests;
@@ -68,6 +69,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, out: &mut dyn Write, e
 }
 
 fn dispatch(command: Command, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
+    context.find_networks();
     match command {
         Command::Start(start) => start.run(context, err),
         Command::Prepare(start) => start.prepare(context, err),

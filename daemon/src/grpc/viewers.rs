@@ -104,6 +104,7 @@ pub(super) fn visible_status(daemon: &Daemon, former_members: bool) -> api::Stat
         exit: full.exit,
         allow_lan: full.allow_lan,
         is_exit: full.is_exit,
+        is_revoked: full.is_revoked,
         ..api::StatusReply::default()
     }
 }

@@ -237,7 +237,7 @@ fn only_one_daemon_runs() {
     let a = lab.machine("a");
     let up = a.up();
     a.refused(&["up"], &["already|running"]);
-    a.refused(&["join", &a.invite(&[])], &["already|running"]);
+    a.refused(&["join", "--foreground", &a.invite(&[])], &["already|running"]);
     assert_eq!(a.status()["node"]["id"], up.id);
 }
 

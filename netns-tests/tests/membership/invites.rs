@@ -56,10 +56,9 @@ fn an_invite_works_once() {
     a.up();
     c.refused(&["join", &invite], &["used"]);
     b.must_ping(founder.v4.into());
-    // A node that is already a member gets an explanation and remains a member.
+    // A member just starts.
     b.stop();
-    b.refused(&["join", &a.invite(&[])], &["already", "member"]);
-    assert_eq!(b.up().id, joiner.id);
+    assert_eq!(b.join(&invite).id, joiner.id);
 }
 
 #[test]

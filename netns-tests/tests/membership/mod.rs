@@ -12,4 +12,5 @@ mod rendezvous;
 mod revocation;
 mod secrecy;
 mod stranger;
+mod unattended;
 mod walk;

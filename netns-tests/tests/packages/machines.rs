@@ -75,7 +75,10 @@ fn two_machines_work_unattended_after_installation() {
 
     let _ = ada.shell("hopmesh up --node-name ada");
     let invite = invite(ada);
-    let _ = bob.run(&["hopmesh", "join", &invite, "--node-name", "bob"]).ok();
+    for changed in [true, false] {
+        let joined = bob.run(&["hopmesh", "join", &invite, "--node-name", "bob", "--json"]).ok();
+        assert!(joined.contains(&format!("\"changed\":{changed}")), "{joined}");
+    }
     std::fs::write(net_b.folder().join("page"), "here").expect("the lab's folder is ours");
     let folder = net_b.folder().to_str().expect("the path must be UTF-8").to_owned();
     let server = net_b.start(&["python3", "-m", "http.server", "8080", "--directory", &folder]);

@@ -52,27 +52,30 @@ pub fn effective_uid() -> u32 {
     geteuid().as_raw()
 }
 
-/// Hides a secret in this process's arguments: executes the program again in the same process, with `-` instead of
-/// the secret and the secret on standard input. Returns if no argument is the secret. The secret must be shorter than
-/// 4096 bytes, to fit into a pipe.
+/// Hides a secret in this process's arguments and environment, which its children would inherit: executes the program
+/// again in the same process without `variable`, with `-` instead of the secret, and with the secret on standard input.
+/// Returns if there is nothing to hide. The secret must be shorter than 4096 bytes, to fit into a pipe.
 ///
 /// # Errors
 /// Any system error that prevents the program from being executed again.
-pub fn move_argument_to_stdin(secret: &str) -> io::Result<()> {
+pub fn hide_secret(secret: Option<&str>, variable: &str) -> io::Result<()> {
     let arguments: Vec<OsString> = std::env::args_os().collect();
-    if !arguments.iter().any(|argument| argument == secret) {
+    let is_secret = |argument: &OsString| secret.is_some_and(|secret| argument == secret);
+    if !arguments.iter().any(is_secret) && std::env::var_os(variable).is_none() {
         return Ok(());
     }
-    let (input, mut secret_goes_in) = io::pipe()?;
-    secret_goes_in.write_all(secret.as_bytes())?;
-    drop(secret_goes_in);
-    let mut visible =
-        arguments.into_iter().map(|argument| if argument == secret { "-".into() } else { argument });
     let mut command = Command::new(std::env::current_exe()?);
+    if let Some(secret) = secret {
+        let (input, mut secret_goes_in) = io::pipe()?;
+        secret_goes_in.write_all(secret.as_bytes())?;
+        command.stdin(input);
+    }
+    let mut visible =
+        arguments.into_iter().map(|argument| if is_secret(&argument) { "-".into() } else { argument });
     if let Some(name) = visible.next() {
         command.arg0(name);
     }
-    Err(command.args(visible).stdin(input).exec())
+    Err(command.args(visible).env_remove(variable).exec())
 }
 
 /// Keeps the keys in memory out of core files, and prevents other processes of the same user from attaching to this

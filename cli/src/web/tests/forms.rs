@@ -48,7 +48,6 @@ fn an_admin_invites_a_machine_and_adds_a_phone() {
     assert_eq!((request.node_name(), request.role(), request.expires_s), ("nas", api::Role::Member, 3600));
     assert_eq!(request.tags, ["db", "eu"]);
     assert_eq!(page.evaluate(SECRET), line);
-    assert_eq!(page.evaluate(QR_CODE), json!(qr::modules(&line.to_ascii_uppercase())));
     page.close_dialog();
     assert_eq!(page.evaluate("document.activeElement.name"), "tags", "the focus must return to the field");
 

@@ -65,6 +65,7 @@ pub(crate) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply 
         allow_lan,
         is_exit,
         is_root_key_only_here: view.is_root_key_only_here,
+        is_revoked: view.is_revoked,
     }
 }
 

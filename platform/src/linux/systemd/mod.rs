@@ -138,6 +138,13 @@ pub fn state_directory() -> Option<PathBuf> {
     std::env::var_os("STATE_DIRECTORY").map(PathBuf::from)
 }
 
+/// The file of a credential, if the unit that runs this process has it (systemd.exec(5)).
+#[must_use]
+pub fn credential(name: &str) -> Option<PathBuf> {
+    let directory = std::env::var_os("CREDENTIALS_DIRECTORY")?;
+    Some(Path::new(&directory).join(name)).filter(|path| path.exists())
+}
+
 /// The unit name of a network. A network name is a DNS label, so it needs no escaping.
 #[must_use]
 pub fn unit(network: &str) -> String {
