@@ -105,7 +105,10 @@ fn complete(words: &[String], context: &mut Context<'_>) -> Result<(), Failure> 
 fn names(kind: Kind, globals: &[String]) -> Option<Vec<String>> {
     let arguments = ["hopmesh", "version"].into_iter().chain(globals.iter().map(String::as_str));
     let global = Cli::try_parse_from(arguments).ok()?.global;
-    let daemon = Daemon::find(&Context::new(global, &mut std::io::sink())).ok()??;
+    let mut out = std::io::sink();
+    let mut context = Context::new(global, &mut out);
+    context.find_networks();
+    let daemon = Daemon::find(&context).ok()??;
     let status = || {
         let request = api::StatusRequest::default();
         daemon.call_within(NAMES_TIMEOUT, async |client| client.diagnosis().status(request).await).ok()

@@ -13,7 +13,7 @@ const DHT_LISTEN: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 6881);
 /// Options of every command.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Global {
-    /// Name of the network (default: the only one of this machine, else home)
+    /// Name of the network (default: the only one, else home)
     #[arg(long, global = true, help_heading = "Global options", value_name = "NAME", value_parser = label)]
     pub network: Option<String>,
     /// Directory for keys, state and the control socket (default: /var/lib/hopmesh/NAME)

@@ -68,7 +68,7 @@ pub use peers::{Peer, Peers};
 pub use platform::accounts::Accounts;
 pub use platform::durable;
 pub use platform::notify::Notifier;
-pub use platform::paths::{DEFAULT_NETWORK, Paths};
+pub use platform::paths::Paths;
 pub use platform::socket::Socket;
 pub use process::{LocalExecutor, print_line, random, run, serve, unix_time};
 pub use screen::{Line, Screen, Tone};

@@ -7,7 +7,8 @@ use netns_tests::{Done, Lab, Machine, refused};
 
 /// Runs a command as an ordinary user, who can reach the socket as in /run/hopmesh.
 fn user_runs(machine: &Machine, words: &str) -> Done {
-    fs::set_permissions(machine.state_dir(), Permissions::from_mode(0o755)).unwrap();
+    fs::set_permissions(machine.state_dir(), Permissions::from_mode(0o755))
+        .expect("the test created this folder");
     machine.nobody_runs(&machine.state_dir(), &words.split(' ').collect::<Vec<_>>())
 }
 
