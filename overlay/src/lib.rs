@@ -16,6 +16,7 @@ mod handshake_limiter;
 mod identity;
 mod joiner;
 pub mod limits;
+pub mod log;
 mod mac1_keys;
 mod members;
 mod node;

@@ -247,6 +247,11 @@ impl Members {
         self.chains.get(node)
     }
 
+    /// The credentials of all nodes, also of former members.
+    pub(crate) fn chains(&self) -> impl Iterator<Item = &Chain> {
+        self.chains.values()
+    }
+
     /// The claims in a node's credential; `None` if it is not a member.
     pub(crate) fn credentials(&self, node: &NodeId) -> Option<&Claims> {
         let chain = self.chain(node)?;

@@ -24,6 +24,7 @@
 //! `inbound` keeps the owner's filter. `control` passes on messages of peers, and `changes` new records. `clock` agrees on
 //! the date with peers, `snapshot` builds the workers' tables, and `files` writes what must survive a restart.
 //! `older_peers` avoids nodes that cannot read our credential.
+//! `log` writes this admin's entries of the event log.
 //!
 //! The public functions are in `underlay` (addresses, packets and ways to find peers), `administration` (members, invites
 //! and keys), `services` (services, guests and routes), `vwires` and `programs` (application records and lookups); `command`
@@ -42,6 +43,7 @@ mod diagnosis;
 mod directory;
 mod files;
 mod inbound;
+mod log;
 mod membership;
 mod mesh;
 mod names;
@@ -223,6 +225,9 @@ impl Node {
         if self.members().is_open() {
             self.membership.restore_places(leases.places.take(), self.random.u32());
             self.report_listing(self.identity.node(), now);
+        }
+        if self.membership.is_public() {
+            self.directory.handle_public(self.identity.node());
         }
         for record in records {
             self.with_directory(|directory, context| directory.restore(record, context, now), now);

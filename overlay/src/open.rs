@@ -9,8 +9,8 @@ mod settings;
 mod uplinks;
 
 pub use places::{Applicant, Grant, Places, StoredPlaces};
+pub(crate) use settings::{ADMISSION, LIMIT, first_policy, pools};
 pub use settings::{AdminAllocation, Settings};
-pub(crate) use settings::{first_policy, pools};
 pub use uplinks::Uplinks;
 
 use minicbor::{Decode, Encode};

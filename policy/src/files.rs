@@ -48,6 +48,12 @@ pub fn of_guest(name: &Name, addresses: &[IpAddr]) -> String {
     format!("tags of {name} ({})", address.map(ToString::to_string).unwrap_or_default())
 }
 
+/// The name of the guest whose tags are in this file; `None` for other files.
+#[must_use]
+pub fn guest_of(file: &str) -> Option<&str> {
+    Some(file.strip_prefix("tags of ")?.split_once(" (")?.0)
+}
+
 /// The tags of a guest.
 #[must_use]
 pub fn guest_tags(files: &PolicyFiles, name: &Name, addresses: &[IpAddr]) -> Vec<Name> {

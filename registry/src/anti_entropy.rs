@@ -9,20 +9,20 @@
 //!
 //! Two nodes compare the records that both of them hold: those that every node replicates, and the smaller of their
 //! shards if one contains the other. If one of 100,000 records differs, this takes a few datagrams in each direction. A
-//! node with few records starts with Have. Kinds that the session's protocol revision does not know are ignored;
-//! otherwise, the node that does not know them would request them for ever.
+//! node with few records starts with Have. Kinds that one of the nodes does not hold ([`Audience`]) are ignored;
+//! otherwise, that node would request them for ever.
 //!
 //! Claims of the other node have no effect beyond this exchange. A digest message causes at most
 //! [`DIGESTS_ANSWERS_MAX`] answers; a summary causes at most [`NEWER_RECORDS_MAX`] records and [`WANT_KEYS_MAX`]
 //! requested keys. If there are more differences, the first ones are handled, so that the next round continues after
 //! them.
 
-use crate::Registry;
 use crate::limits::{DIGESTS_ANSWERS_MAX, NEWER_RECORDS_MAX};
 use crate::range::{Range, STEP_BITS};
+use crate::{Audience, Registry};
 use std::collections::{BTreeMap, BTreeSet};
 use wire::control::{DIGESTS_MAX, HAVE_ENTRIES_MAX, HaveEntry, Message, RangeDigest, WANT_KEYS_MAX};
-use wire::{Record, Revision, Shard};
+use wire::{Record, Shard};
 
 /// The differences between another node's summary and our records.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -38,14 +38,15 @@ impl Registry {
     /// common shard. Each of the two is sent as [`Message::Have`] if it fits, and otherwise as digests of its ranges.
     /// If both nodes hold everything, one message covers all records.
     #[must_use]
-    pub fn summary(&self, common: Shard, revision: Revision) -> Vec<Message> {
+    pub fn summary(&self, common: Shard, audience: impl Into<Audience>) -> Vec<Message> {
+        let audience = audience.into();
         let ranges = match common {
             Shard::WHOLE => vec![Range::ALL],
             Shard::NOTHING => vec![Range::UNSHARDED],
             _ => vec![Range::UNSHARDED, Range::of_part(common)],
         };
         let message = |range: Range| {
-            self.have(range, revision).unwrap_or_else(|| self.digests(&range.steps(), revision))
+            self.have(range, audience).unwrap_or_else(|| self.digests(&range.steps(), audience))
         };
         ranges.into_iter().map(message).collect()
     }
@@ -54,7 +55,13 @@ impl Registry {
     ///
     /// Invalid ranges, too many ranges, and ranges outside our shard cause no answer.
     #[must_use]
-    pub fn compare_digests(&self, bits: u8, ranges: &[RangeDigest], revision: Revision) -> Vec<Message> {
+    pub fn compare_digests(
+        &self,
+        bits: u8,
+        ranges: &[RangeDigest],
+        audience: impl Into<Audience>,
+    ) -> Vec<Message> {
+        let audience = audience.into();
         if ranges.len() > DIGESTS_MAX {
             return Vec::new();
         }
@@ -62,33 +69,33 @@ impl Registry {
         let mut parts = Vec::new();
         let named = ranges.iter().filter_map(|named| Some((Range::new(bits, named.prefix)?, named.digest)));
         let ours = named.filter(|(range, _)| self.is_comparable(*range));
-        for (range, _) in ours.filter(|(range, digest)| self.digest_of(*range, revision) != *digest) {
+        for (range, _) in ours.filter(|(range, digest)| self.digest_of(*range, audience) != *digest) {
             if answers.len() + parts.len().div_ceil(DIGESTS_MAX) >= DIGESTS_ANSWERS_MAX {
                 break;
             }
-            match self.have(range, revision) {
+            match self.have(range, audience) {
                 Some(have) => answers.push(have),
                 None => parts.extend(range.steps()),
             }
         }
-        let digests = parts.chunks(DIGESTS_MAX).map(|parts| self.digests(parts, revision));
+        let digests = parts.chunks(DIGESTS_MAX).map(|parts| self.digests(parts, audience));
         answers.into_iter().chain(digests).take(DIGESTS_ANSWERS_MAX).collect()
     }
 
     /// [`Message::Have`] for a range, if its entries fit into one message.
-    fn have(&self, range: Range, revision: Revision) -> Option<Message> {
+    fn have(&self, range: Range, audience: Audience) -> Option<Message> {
         let from = range.first();
         let to = range.last();
-        let records = self.known_in_range(from, to, revision).take(HAVE_ENTRIES_MAX + 1);
+        let records = self.known_in_range(from, to, audience).take(HAVE_ENTRIES_MAX + 1);
         let entries: Vec<HaveEntry> =
             records.map(|(key, record)| HaveEntry { key, sequence: record.body().sequence }).collect();
         (entries.len() <= HAVE_ENTRIES_MAX).then_some(Message::Have { from, to, entries })
     }
 
     /// [`Message::Digests`] for ranges that all have the same number of bits. There must be at least one range.
-    fn digests(&self, parts: &[Range], revision: Revision) -> Message {
+    fn digests(&self, parts: &[Range], audience: Audience) -> Message {
         let digest =
-            |part: &Range| RangeDigest { prefix: part.prefix, digest: self.digest_of(*part, revision) };
+            |part: &Range| RangeDigest { prefix: part.prefix, digest: self.digest_of(*part, audience) };
         let bits = parts.first().map_or(STEP_BITS, |part| part.bits);
         Message::Digests { bits, ranges: parts.iter().map(digest).collect() }
     }
@@ -106,7 +113,14 @@ impl Registry {
     /// Invalid summaries are harmless. Reversed bounds or too many entries cause no answer, entries outside the bounds
     /// are ignored, and of two entries for one key the newer one counts.
     #[must_use]
-    pub fn compare(&self, from: u64, to: u64, entries: &[HaveEntry], revision: Revision) -> Difference {
+    pub fn compare(
+        &self,
+        from: u64,
+        to: u64,
+        entries: &[HaveEntry],
+        audience: impl Into<Audience>,
+    ) -> Difference {
+        let audience = audience.into();
         if from > to || entries.len() > HAVE_ENTRIES_MAX {
             return Difference::default();
         }
@@ -116,7 +130,7 @@ impl Registry {
             *sequence = entry.sequence.max(*sequence);
         }
         let newer = self
-            .known_in_range(from, to, revision)
+            .known_in_range(from, to, audience)
             .filter(|(hash, _)| self.is_in_shard(*hash))
             .filter(|(hash, record)| theirs.get(hash).is_none_or(|theirs| *theirs < record.body().sequence))
             .map(|(_, record)| record.clone())

@@ -28,6 +28,7 @@
 //! also extend a lease by up to an hour plus its time to live; after that, the wall clock rejects it.
 
 mod anti_entropy;
+mod audience;
 pub mod claim;
 mod guests;
 pub mod hyparview;
@@ -41,6 +42,7 @@ pub mod zone;
 pub mod zone_change;
 
 pub use anti_entropy::Difference;
+pub use audience::Audience;
 pub use guests::{Guest, Guests, ZoneGuest};
 pub use hyparview::{HyParView, HyParViewOutput};
 pub use plumtree::{Plumtree, PlumtreeOutput};

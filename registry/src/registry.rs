@@ -7,6 +7,7 @@ mod shard_state;
 
 pub use lease::Sequence;
 
+use crate::Audience;
 use crate::limits::{FULL_REPLICATION_MAX, Quota, RESTRICTED_RECORDS_MAX, quota};
 use crate::range::Range;
 use crate::services::remove_nested;
@@ -291,16 +292,17 @@ impl Registry {
     /// XOR of [`Record::version_hash`] over all records. It is equal if the summaries are equal.
     #[must_use]
     pub fn digest(&self) -> u64 {
-        self.revision_digests.digest(Revision::CURRENT)
+        self.revision_digests.digest(Revision::CURRENT.into())
     }
 
-    /// The digest of globally replicated records and those in a shard, as far as a revision knows them.
+    /// The digest of globally replicated records and those in a shard, as far as an audience holds them.
     #[must_use]
-    pub fn digest_in(&self, part: Shard, revision: Revision) -> u64 {
+    pub fn digest_in(&self, part: Shard, audience: impl Into<Audience>) -> u64 {
+        let audience = audience.into();
         match part {
-            Shard::WHOLE => self.revision_digests.digest(revision),
-            Shard::NOTHING => self.digest_of(Range::UNSHARDED, revision),
-            _ => self.digest_of(Range::UNSHARDED, revision) ^ self.digest_of(Range::of_part(part), revision),
+            Shard::WHOLE => self.revision_digests.digest(audience),
+            Shard::NOTHING => self.digest_of(Range::UNSHARDED, audience),
+            _ => self.digest_of(Range::UNSHARDED, audience) ^ self.digest_of(Range::of_part(part), audience),
         }
     }
 
@@ -331,23 +333,23 @@ impl Registry {
         self.entries.get(&named.key).is_some_and(|entry| entry.sequence() >= named.sequence)
     }
 
-    /// XOR of [`Record::version_hash`] over the records in a range, as far as a revision knows them.
-    pub(crate) fn digest_of(&self, range: Range, revision: Revision) -> u64 {
+    /// XOR of [`Record::version_hash`] over the records in a range that an audience holds.
+    pub(crate) fn digest_of(&self, range: Range, audience: Audience) -> u64 {
         let computed = || {
-            let records = self.known_in_range(range.first(), range.last(), revision);
+            let records = self.known_in_range(range.first(), range.last(), audience);
             records.fold(0, |digest, (_, record)| digest ^ record.version_hash())
         };
-        self.revision_digests.digest_of(range, revision).unwrap_or_else(computed)
+        self.revision_digests.digest_of(range, audience).unwrap_or_else(computed)
     }
 
-    /// As [`Registry::in_range`], as far as a revision knows them.
+    /// As [`Registry::in_range`], as far as an audience holds them.
     pub(crate) fn known_in_range(
         &self,
         from: u64,
         to: u64,
-        revision: Revision,
+        audience: Audience,
     ) -> impl Iterator<Item = (u64, &Record)> {
-        self.in_range(from, to).filter(move |(_, record)| record.revision() <= revision)
+        self.in_range(from, to).filter(move |(_, record)| audience.includes(record))
     }
 
     /// The record with this key hash.

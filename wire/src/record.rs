@@ -8,6 +8,7 @@ mod content;
 mod kind;
 mod labels;
 mod lease;
+mod log;
 mod lookup_name;
 mod payload;
 mod route;
@@ -22,13 +23,17 @@ pub use content::{
 };
 pub use kind::{
     Authority, Component, EPOCHS_MAX, GUESTS_MAX, Holders, KIND_RECORDS_MAX, Kind, OWNER_APP_LEASES_MAX,
-    OWNER_APP_RECORDS_MAX, OWNER_ATTESTATIONS_MAX, OWNER_CLAIMS_MAX, OWNER_EPOCHS_MAX, OWNER_POLICIES_MAX,
-    OWNER_RECORDS_MAX, OWNER_SERVICES_MAX, OWNER_VERDICTS_MAX, Propagation, Rules, Validity,
+    OWNER_APP_RECORDS_MAX, OWNER_ATTESTATIONS_MAX, OWNER_CLAIMS_MAX, OWNER_EPOCHS_MAX, OWNER_LOG_ENTRIES_MAX,
+    OWNER_POLICIES_MAX, OWNER_RECORDS_MAX, OWNER_SERVICES_MAX, OWNER_VERDICTS_MAX, Propagation, Rules,
+    Validity,
 };
 pub use labels::{LABEL_KEY_LENGTH_MAX, LABEL_VALUE_LENGTH_MAX, LABELS_MAX, LabelError, check_labels};
 pub use lease::{
     Lease, SHARED_NODES_MAX, TTL_S_MAX, TTL_S_MIN, key_of_attestation, key_of_claim, key_of_guest,
     key_of_service,
+};
+pub use log::{
+    Action, Change, CredentialChange, Details, ENTRY_PARENTS_MAX, EntryId, LogEntry, LogSeal, SEAL_HEADS_MAX,
 };
 pub use lookup_name::LookupName;
 pub use payload::revocation_of_admin_message;

@@ -83,7 +83,8 @@ impl api::membership_server::Membership for ControlThread {
         call: Request<api::CreateRecoveryKeyRequest>,
     ) -> Reply<api::CreateRecoveryKeyReply> {
         let holders = parse_holders(&call.into_inner().holders)?;
-        let keys = self.run(move |driver| driver.node.recovery_keys(holders).map_err(status)).await?;
+        let keys =
+            self.run(move |driver| driver.node.recovery_keys(holders, clock::now()).map_err(status)).await?;
         let key = |key: &RecoveryKey| api::RecoveryKey {
             line: key.to_line().to_string(),
             holder: key.holder().map(ToString::to_string),

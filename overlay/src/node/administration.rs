@@ -2,6 +2,7 @@
 
 use super::{CommandError, InviteRequest, Node, Selected};
 use crate::identity::Identity;
+use crate::log::Verb;
 use crate::state::{Network, StateFile};
 use ipnet::{IpNet, Ipv4Net};
 use std::net::IpAddr;
@@ -218,8 +219,14 @@ impl Node {
     pub fn recovery_keys(
         &mut self,
         holders: Option<[Name; SHARES]>,
+        now: Instant,
     ) -> Result<Vec<RecoveryKey>, CommandError> {
+        let mut action = Verb::CopiedRootKey.of_network();
+        if let Some(holders) = &holders {
+            action = action.with("shares for", holders.each_ref().map(Name::as_str).join(","));
+        }
         let keys = self.membership.recovery_keys(holders, &mut self.random)?;
+        self.log_action(action, now);
         self.persist(StateFile::Network, self.members().network.encode());
         Ok(keys)
     }
@@ -232,6 +239,8 @@ impl Node {
     /// # Errors
     /// [`CommandError`]; nothing has changed in that case.
     pub fn recover(&mut self, keys: &[RecoveryKey], now: Instant) -> Result<Selected, CommandError> {
-        self.with_membership(|membership, context| membership.recover(keys, context), now)
+        let own = self.with_membership(|membership, context| membership.recover(keys, context), now)?;
+        self.log_action(Verb::RecoveredRootKey.of_network(), now);
+        Ok(own)
     }
 }

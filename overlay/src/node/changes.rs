@@ -53,6 +53,8 @@ impl Node {
             }
             // The rest of a report is read on demand.
             Content::PolicyReport { node, .. } => self.review_older_peer(node, now),
+            // The log is read on demand.
+            Content::LogSeal { .. } | Content::LogEntry { .. } => {}
             // Leases do not affect membership: see `apply_lease`.
             Content::Service { .. }
             | Content::Claim { .. }

@@ -4,11 +4,13 @@ use super::membership::{Context, Membership, MembershipOutput};
 use super::{Event, Node, Output};
 use crate::drops::DropReason;
 use crate::limits::ENROLMENT_LIFE;
+use crate::log::Verb;
 use crate::members::Members;
 use crate::state::StateFile;
 use nat::Remote;
 use std::time::Instant;
 use wire::datagram::Enrolment;
+use wire::record::Content;
 use wire::{Candidate, Chain, Name, NodeId, NoisePublicKey};
 
 impl Node {
@@ -52,10 +54,12 @@ impl Node {
                 self.transport.peers.need_session(&node, now);
             }
             MembershipOutput::Publish { content, key, with_root } => {
-                let root = self.members().network.root.clone().filter(|_| with_root);
-                self.publish_record(&content, &key, root.as_ref(), now);
+                self.publish_and_log(&content, &key, with_root, now);
             }
             MembershipOutput::Put { content, sequence } => {
+                if matches!(*content, Content::Epoch { .. }) {
+                    self.log_action(Verb::rotated_network_key(sequence), now);
+                }
                 self.with_directory(
                     |directory, context| directory.put(*content, sequence, context, now),
                     now,
@@ -92,6 +96,7 @@ impl Node {
                 self.review_older_peers(now);
                 self.naming.find_exhausted_budgets(now);
                 self.review_open_network(now);
+                self.seal_old_logs(now);
                 if is_admin {
                     self.with_naming(|naming, context| naming.refresh_guest_hosts(context, now), now);
                 }

@@ -9,7 +9,7 @@
 //! * `gossip` forwards new records to the neighbours that `neighbours` chooses.
 //! * `sync` compares records with peers and finds those that got lost.
 //! * `sharding` decides which shard this node holds, and `lookup` queries the nodes of other shards.
-//! * `app_records` publishes records of other programs.
+//! * `app_records` publishes records of other programs, and `log` the entries of the event log.
 //! * `peers` stores the state of each peer, and keeps unlisted members of an open network at the edge of the gossip.
 //!
 //! The directory reads the content of a record only to decide how to store and forward it. The other components apply
@@ -18,6 +18,7 @@
 mod app_records;
 mod gossip;
 mod leases;
+mod log;
 mod lookup;
 mod neighbours;
 mod peers;
@@ -38,12 +39,13 @@ use crate::state::StateFile;
 use app_records::Applications;
 use ed25519_dalek::SigningKey;
 use gossip::Gossip;
+use log::SealedLog;
 use lookup::Lookups;
 use neighbours::Neighbours;
 use peers::DirectoryPeers;
 use registry::Registry;
 use sharding::Sharding;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 use sync::Sync;
@@ -123,6 +125,7 @@ pub(super) struct Directory {
     public_rate: registry::RateLimiter,
     neighbours: Neighbours,
     applications: Applications,
+    sealed_logs: BTreeMap<NodeId, SealedLog>,
     outputs: VecDeque<DirectoryOutput>,
 }
 
@@ -153,6 +156,7 @@ impl Directory {
             public_rate: registry::RateLimiter::default(),
             neighbours: Neighbours::new(own, random.u64(), now),
             applications: Applications::new(app_records, now),
+            sealed_logs: BTreeMap::new(),
             outputs: VecDeque::new(),
         }
     }
@@ -224,9 +228,9 @@ impl Directory {
         self.send_record(to, record, self.age_s(record, now));
     }
 
-    /// Sends a record to a peer if its revision can read it.
+    /// Sends a record to a peer if it can read it and may have it.
     pub(super) fn send_record(&mut self, to: &NodeId, record: &Record, age_s: Option<u32>) {
-        if record.revision() <= self.peers.revision_with(to) {
+        if self.peers.audience(to).includes(record) {
             self.send(to, Message::Record { bytes: record.bytes().to_vec().into(), age_s });
         }
     }

@@ -18,6 +18,7 @@ mod idle;
 mod impostor;
 pub(crate) mod lab;
 mod life;
+mod log;
 mod names;
 mod open;
 mod path_mtu;

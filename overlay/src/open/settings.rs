@@ -7,8 +7,8 @@ use policy::files::RULES;
 use wire::NodeId;
 use wire::policy::PolicyFiles;
 
-const ADMISSION: &str = "admission";
-const LIMIT: &str = "member limit";
+pub(crate) const ADMISSION: &str = "admission";
+pub(crate) const LIMIT: &str = "member limit";
 const POOLS: &str = "address pools";
 
 const FIRST_RULES: &str = r#"# Anyone can join this network, so "everyone" and "node:*" include strangers.

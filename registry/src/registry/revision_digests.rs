@@ -1,14 +1,15 @@
 //! Separate digests for the records of each protocol revision. The XOR of those that a peer knows gives a common
 //! digest, so records that it cannot read are neither sent to the peer nor considered missing.
 
+use crate::Audience;
 use crate::limits::DIGEST_BITS;
 use crate::range::Range;
 use std::collections::BTreeMap;
 use wire::{Record, Revision};
 
-/// Digests by [`Record::revision`].
+/// Digests by [`Record::revision`]: first of the kinds for all members, then of private ones.
 #[derive(Debug, Clone, Default)]
-pub(super) struct RevisionDigests([Digests; Revision::CURRENT.number() as usize]);
+pub(super) struct RevisionDigests([[Digests; 2]; Revision::CURRENT.number() as usize]);
 
 #[derive(Debug, Clone, Default)]
 struct Digests {
@@ -22,7 +23,8 @@ impl RevisionDigests {
     /// Adds or removes a record.
     pub(super) fn toggle(&mut self, key_hash: u64, record: &Record) {
         let version_hash = record.version_hash();
-        let digests = &mut self.0[usize::from(record.revision().number()) - 1];
+        let of_revision = &mut self.0[usize::from(record.revision().number()) - 1];
+        let digests = &mut of_revision[usize::from(record.body().kind.is_private())];
         digests.total ^= version_hash;
         let digest = digests.ranges.entry(prefix(key_hash)).or_default();
         *digest ^= version_hash;
@@ -31,21 +33,22 @@ impl RevisionDigests {
         }
     }
 
-    /// The digest of all records that a revision knows.
-    pub(super) fn digest(&self, revision: Revision) -> u64 {
-        self.known(revision).fold(0, |digest, digests| digest ^ digests.total)
+    /// The digest of all records that an audience holds.
+    pub(super) fn digest(&self, audience: Audience) -> u64 {
+        self.known(audience).fold(0, |digest, digests| digest ^ digests.total)
     }
 
     /// The same for a range; `None` if it is smaller than the stored ranges.
-    pub(super) fn digest_of(&self, range: Range, revision: Revision) -> Option<u64> {
+    pub(super) fn digest_of(&self, range: Range, audience: Audience) -> Option<u64> {
         let prefixes = prefix(range.first())..=prefix(range.last());
-        let parts = self.known(revision).flat_map(|digests| digests.ranges.range(prefixes.clone()));
+        let parts = self.known(audience).flat_map(|digests| digests.ranges.range(prefixes.clone()));
         (range.bits <= DIGEST_BITS).then(|| parts.fold(0, |digest, (_, part)| digest ^ part))
     }
 
     /// The digests of a revision and all earlier ones. Revisions later than ours know all our kinds.
-    fn known(&self, revision: Revision) -> impl Iterator<Item = &Digests> {
-        self.0.iter().take(revision.number().into())
+    fn known(&self, audience: Audience) -> impl Iterator<Item = &Digests> {
+        let revisions = self.0.iter().take(audience.revision.number().into());
+        revisions.flat_map(move |both| if audience.is_public { &both[..1] } else { &both[..] })
     }
 }
 

@@ -1,6 +1,6 @@
 //! The content of each kind of record. `payload.rs` encodes and checks it.
 
-use super::{AdvertisedRoute, AppRecordName, Body, Key, Lease, Record, RecordError};
+use super::{AdvertisedRoute, AppRecordName, Body, Key, Lease, LogEntry, LogSeal, Record, RecordError};
 use crate::policy::PolicyChunk;
 use crate::service::{Protocol, Sharing, Version};
 use crate::{
@@ -132,6 +132,16 @@ pub enum Content {
         value: Vec<u8>,
         /// Whether the record expires unless the program renews it.
         is_leased: bool,
+    },
+    /// The end of a former admin's log.
+    LogSeal {
+        /// The seal.
+        seal: LogSeal,
+    },
+    /// An entry in the log of the record's owner. The reader must check that it is or was an admin.
+    LogEntry {
+        /// The entry.
+        entry: LogEntry,
     },
     /// The record with this key was withdrawn (a tombstone).
     Withdrawn {

@@ -11,7 +11,7 @@ use super::lease::TTL_S_MAX;
 use crate::Revision;
 use minicbor::{Decode, Encode};
 
-use Authority::{AnyAdmin, AnyMember, Proven};
+use Authority::{AdminOrSealed, AnyAdmin, AnyMember, Proven};
 use Component::{Access, Applications, Membership, Naming, Peering};
 use Holders::{Everyone, Shard};
 use Propagation::{Flooding, Gossip};
@@ -45,6 +45,11 @@ pub const OWNER_APP_LEASES_MAX: usize = 1024;
 /// Maximum number of permanent application records per owner. Deleted ones count for 400 days, so this allows for five
 /// new names a day.
 pub const OWNER_APP_RECORDS_MAX: usize = 2048;
+/// Maximum number of log entries per admin: years of changes in most networks, in some 300 kB. New ones displace the
+/// oldest.
+pub const OWNER_LOG_ENTRIES_MAX: usize = 1024;
+/// Maximum number of log entries of all admins. Only the root key makes admins, and 64 of them fit with a full quota.
+const LOG_ENTRIES_MAX: usize = 64 * OWNER_LOG_ENTRIES_MAX;
 /// Maximum number of records of a kind from all owners, if every node holds them: more than twice the maximum number of
 /// members that a node communicates with.
 pub const KIND_RECORDS_MAX: usize = 10_000;
@@ -95,6 +100,12 @@ pub enum Kind {
     /// The versions of the access policy that a node applies.
     #[n(14)]
     PolicyReport = 14,
+    /// The end of a former admin's log.
+    #[n(15)]
+    LogSeal = 15,
+    /// An entry in an admin's log.
+    #[n(16)]
+    LogEntry = 16,
 }
 
 /// The rules for the records of one kind.
@@ -132,6 +143,8 @@ pub enum Authority {
     AnyMember,
     /// Any admin. The reader must check that the owner is one.
     AnyAdmin,
+    /// Any admin, or a former one as far as the seal of its log permits. The reader must check that.
+    AdminOrSealed,
 }
 
 /// How long records of a kind are valid.
@@ -187,12 +200,13 @@ const FIRST: Revision = Revision::FIRST;
 const SECOND: Revision = Revision::SECOND;
 const THIRD: Revision = Revision::THIRD;
 const FIFTH: Revision = Revision::FIFTH;
+const SIXTH: Revision = Revision::SIXTH;
 /// The usual [`Holders`].
 const ALL_NODES: Holders = Everyone(KIND_RECORDS_MAX);
 
 /// One row for each kind, in the order of their numbers.
 #[rustfmt::skip]
-static KINDS: [Row; 14] = [
+static KINDS: [Row; 16] = [
     // kind             revision authority  life                            holders                 per owner                stored spread    component
     (Kind::Member,      FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_RECORDS_MAX,       true,  Gossip,   Membership),
     (Kind::Revocation,  FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
@@ -208,6 +222,8 @@ static KINDS: [Row; 14] = [
     (Kind::AppLease,    THIRD,   AnyMember, Leased(APP_LEASE_TTL_S_MAX),    Shard(0),               OWNER_APP_LEASES_MAX,    false, Gossip,   Applications),
     (Kind::AppRecord,   THIRD,   AnyMember, Withdrawn(APP_RECORD_MEMORY_S), Shard(0),               OWNER_APP_RECORDS_MAX,   true,  Gossip,   Applications),
     (Kind::PolicyReport, FIFTH,  AnyMember, Replaced,                       ALL_NODES,              1,                       false, Gossip,   Access),
+    (Kind::LogSeal,     SIXTH,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
+    (Kind::LogEntry,    SIXTH,   AdminOrSealed, Replaced,                   Everyone(LOG_ENTRIES_MAX), OWNER_LOG_ENTRIES_MAX, true, Gossip,   Membership),
 ];
 
 impl Kind {
@@ -255,6 +271,12 @@ impl Kind {
     #[must_use]
     pub fn is_sharded(self) -> bool {
         matches!(self.rules().holders, Shard(_))
+    }
+
+    /// Whether records of this kind are withheld from the public members of an open network.
+    #[must_use]
+    pub fn is_private(self) -> bool {
+        matches!(self, Self::LogSeal | Self::LogEntry)
     }
 
     /// Whether this is one of the two kinds of application records.

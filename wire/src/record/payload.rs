@@ -139,6 +139,8 @@ impl Content {
             Self::Routes { .. } => (Kind::Routes, String::new()),
             Self::AppRecord { name, is_leased: true, .. } => (Kind::AppLease, name.to_string()),
             Self::AppRecord { name, is_leased: false, .. } => (Kind::AppRecord, name.to_string()),
+            Self::LogSeal { seal } => (Kind::LogSeal, seal.admin.to_string()),
+            Self::LogEntry { entry } => (Kind::LogEntry, entry.id().record_name()),
             Self::Withdrawn { key } => (key.kind, key.name.clone()),
         }
     }
@@ -174,6 +176,8 @@ impl Content {
             }
             Self::Routes { offers, .. } => cbor::encode(&RoutesPayload { offers: offers.clone() }),
             Self::AppRecord { value, .. } => cbor::encode(&ByteVec::from(value.clone())),
+            Self::LogSeal { seal } => cbor::encode(seal),
+            Self::LogEntry { entry } => cbor::encode(entry),
             Self::Withdrawn { .. } => vec![],
         }
     }
@@ -276,6 +280,8 @@ impl Record {
                 Content::Routes { node: owner, offers: cbor::decode::<RoutesPayload>(payload)?.offers()? }
             }
             Kind::AppLease | Kind::AppRecord => self.app_record()?,
+            Kind::LogSeal => Content::LogSeal { seal: self.log_seal(network)? },
+            Kind::LogEntry => Content::LogEntry { entry: self.log_entry().ok_or(RecordError::Malformed)? },
         })
     }
 

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use wire::control::{HaveEntry, Message};
 use wire::gossip::GossipMessage;
 use wire::record::LookupName;
-use wire::{NodeId, Record, Revision};
+use wire::{NodeId, Record};
 
 /// The state of the broadcast tree.
 #[derive(Default)]
@@ -142,11 +142,11 @@ impl Directory {
         }
     }
 
-    /// Removes records that the peer's revision does not include from a gossip message; `None` if nothing is left.
+    /// Removes records that the peer does not hold from a gossip message; `None` if nothing is left.
     pub(crate) fn known_entry(&self, node: &NodeId, message: GossipMessage) -> Option<GossipMessage> {
         let GossipMessage::IHave { mut have } = message else { return Some(message) };
-        let revision = self.peers.revision_with(node);
-        have.retain(|have| self.gossip_revision(have.key).is_some_and(|needed| needed <= revision));
+        let audience = self.peers.audience(node);
+        have.retain(|have| self.gossiped(have.key).is_some_and(|record| audience.includes(record)));
         (!have.is_empty()).then_some(GossipMessage::IHave { have })
     }
 
@@ -170,10 +170,10 @@ impl Directory {
         about.map(|(record, age, at)| (record.clone(), *age + now.saturating_duration_since(*at))).collect()
     }
 
-    /// The revision of a record that we hold or have recently forwarded.
-    fn gossip_revision(&self, key: u64) -> Option<Revision> {
+    /// A record that we hold or have recently forwarded.
+    fn gossiped(&self, key: u64) -> Option<&Record> {
         let forwarded = || self.gossip.forwarded.records.get(&key).map(|(record, ..)| record);
-        self.registry.by_hash(key).or_else(forwarded).map(Record::revision)
+        self.registry.by_hash(key).or_else(forwarded)
     }
 
     fn record_with_age(&self, key: u64, now: Instant) -> Option<(Record, Option<u32>)> {

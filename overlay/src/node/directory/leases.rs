@@ -137,6 +137,8 @@ pub(super) fn is_acceptable(record: &Record, context: &Context<'_>) -> bool {
     let body = record.body();
     let may_sign = match body.kind.rules().authority {
         Authority::Proven => true,
+        // This depends on other records: see `Directory::is_outside_log`.
+        Authority::AdminOrSealed => true,
         // The owner's member record may not have arrived yet. Peers will send this record again.
         Authority::AnyMember => context.members.credentials(&body.owner).is_some_and(|claims| {
             let is_for_all = matches!(body.kind, Kind::LinkState | Kind::Service);

@@ -6,6 +6,7 @@
 use super::{Context, Directory};
 use crate::limits::{FULL_MESH_MAX, PUBLIC_RECORD_WEIGHT, REPLY_BURST, REPLY_BYTES_PER_SECOND};
 use crate::peer::Connection;
+use registry::Audience;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 use wire::control::ShardReport;
@@ -52,6 +53,7 @@ pub(super) struct DirectoryPeers {
     pub(super) are_we_unlisted: bool,
     /// Peers that joined with the public link.
     pub(super) public: BTreeSet<NodeId>,
+    are_we_public: bool,
 }
 
 impl DirectoryPeers {
@@ -102,6 +104,12 @@ impl DirectoryPeers {
     /// Whether we and a peer are both listed, so that we can be neighbours.
     pub(super) fn are_listed(&self, node: &NodeId) -> bool {
         !self.are_we_unlisted && !self.unlisted.contains(node)
+    }
+
+    /// The records that we exchange with a peer.
+    pub(super) fn audience(&self, node: &NodeId) -> Audience {
+        let is_public = self.are_we_public || self.public.contains(node);
+        Audience { revision: self.revision_with(node), is_public }
     }
 
     /// The revision of the session with a peer; the first one if there is no session.
@@ -167,9 +175,13 @@ impl Directory {
         self.peers.unlisted.insert(node);
     }
 
-    /// Notes that a peer joined with the public link.
+    /// Notes that a peer or this node joined with the public link.
     pub(crate) fn handle_public(&mut self, node: NodeId) {
-        self.peers.public.insert(node);
+        if node == self.own {
+            self.peers.are_we_public = true;
+        } else {
+            self.peers.public.insert(node);
+        }
     }
 
     /// Notes whether a peer or this node is listed. Returns whether that has changed.

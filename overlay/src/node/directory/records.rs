@@ -39,7 +39,9 @@ impl Directory {
         if let Ok(content) = record.content(&context.members.id())
             && !self.is_invalid(&record, &content, context)
         {
+            let owner = record.body().owner;
             self.registry.insert(record, Duration::ZERO, now);
+            self.handle_log_record(owner, &content);
             self.push(DirectoryOutput::Changed(Box::new(content)));
         }
     }
@@ -140,6 +142,7 @@ impl Directory {
                 return self.push(DirectoryOutput::Dropped(DropReason::Record));
             }
         }
+        self.handle_log_record(key.owner, &content);
         // The member record shows which node a revocation refers to, so write it as promptly as the revocation.
         let identifies_revoked_node = !was_there
             && matches!(&content, Content::Member { chain, .. } if context.members.is_revoked(chain));
@@ -182,7 +185,9 @@ impl Directory {
     /// admin, or it belongs to a past epoch.
     fn is_invalid(&mut self, record: &Record, content: &Content, context: &Context<'_>) -> bool {
         record.revision() > self.revision
+            || (record.body().kind.is_private() && context.members.own().claims().roles.is_public())
             || is_of_former_admin(content, context.members)
+            || self.is_outside_log(record, context)
             || Members::exceeds_lease(content, context.unix_s)
             || self.is_past_epoch(content, context.epoch)
     }
@@ -285,6 +290,8 @@ fn write_at(kind: Kind, from: Option<NodeId>, now: Instant) -> Option<Instant> {
     // A revoked node must stay out, and a node that lacks the secret of an epoch must request it, even if we crash now.
     // Reissued credentials must survive a crash if we have confirmed them to the user.
     let is_urgent = rules.propagation == Propagation::Flooding && (kind != Kind::Reissue || from.is_none());
+    // Our own log entries are written together with the changes that they report.
+    let is_urgent = is_urgent || (kind == Kind::LogEntry && from.is_none());
     let at = if is_urgent { now } else { now + PERSIST_DELAY };
     (rules.is_stored && !kind.can_be_withdrawn()).then_some(at)
 }

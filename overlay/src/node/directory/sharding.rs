@@ -72,7 +72,7 @@ impl Directory {
         let theirs = self.peers.get(node).and_then(|peer| peer.reported).map(|(_, share)| share.part);
         let scope = theirs.map_or(part, |theirs| part.common(theirs));
         let share = ShardReport { part, scope, known: self.sharding.known };
-        (self.registry.digest_in(scope, self.peers.revision_with(node)), share.unless_all())
+        (self.registry.digest_in(scope, self.peers.audience(node)), share.unless_all())
     }
 
     /// Builds a ping to a peer.
@@ -91,7 +91,7 @@ impl Directory {
     pub(super) fn agrees(&self, peer: &DirectoryPeer) -> bool {
         peer.reported.is_some_and(|(digest, share)| {
             let common = self.compared_part().common(share.part);
-            let own = || self.registry.digest_in(common, self.peers.revision_with(&peer.node));
+            let own = || self.registry.digest_in(common, self.peers.audience(&peer.node));
             share.scope == common && digest == own()
         })
     }

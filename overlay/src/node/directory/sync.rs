@@ -60,9 +60,14 @@ impl Directory {
                 && peer.reported.is_none_or(|(_, share)| part.common(share.part) != Shard::NOTHING)
         };
         let near: Vec<NodeId> = others.iter().filter(is_near).map(|peer| peer.node).collect();
-        // Records of the latest kinds are held only by peers that use the latest revision.
-        let latest = self.peers.connected().filter_map(DirectoryPeer::revision).max();
-        let is_latest = |peer: &&&DirectoryPeer| peer.revision() == latest;
+        // Records of the latest kinds are held only by peers that use the latest revision, and private ones only by
+        // invited members.
+        let rank = |peer: &DirectoryPeer| {
+            let audience = self.peers.audience(&peer.node);
+            (audience.revision, !audience.is_public)
+        };
+        let latest = self.peers.connected().map(rank).max();
+        let is_latest = |peer: &&&DirectoryPeer| Some(rank(peer)) == latest;
         let to_ask: Vec<NodeId> = if !near.is_empty() {
             near
         } else if agreeing.len() < SYNC_AGREED {
@@ -98,7 +103,7 @@ impl Directory {
             // The peer does not know our current shard yet. Our next ping or pong contains it.
             return self.sync.schedule_comparison(now);
         }
-        let own = self.registry.digest_in(common, self.peers.revision_with(&node));
+        let own = self.registry.digest_in(common, self.peers.audience(&node));
         let Some(peer) = self.peers.get(&node) else { return };
         let is_recent =
             peer.last_summary.is_some_and(|last| now.saturating_duration_since(last) < SYNC_RETRY);
@@ -117,7 +122,7 @@ impl Directory {
             peer.last_summary = Some(now);
         }
         self.sync.last_summary = now;
-        for message in self.registry.summary(common, self.peers.revision_with(&node)) {
+        for message in self.registry.summary(common, self.peers.audience(&node)) {
             self.send(&node, message);
         }
     }
@@ -146,7 +151,7 @@ impl Directory {
         entries: &[HaveEntry],
         now: Instant,
     ) {
-        let difference = self.registry.compare(from, to, entries, self.peers.revision_with(&node));
+        let difference = self.registry.compare(from, to, entries, self.peers.audience(&node));
         for record in difference.newer {
             self.send_held(&node, &record, now);
         }
@@ -157,7 +162,7 @@ impl Directory {
 
     /// Handles a peer's digests of ranges of key hashes.
     pub(crate) fn handle_digests(&mut self, node: NodeId, bits: u8, ranges: &[RangeDigest]) {
-        for answer in self.registry.compare_digests(bits, ranges, self.peers.revision_with(&node)) {
+        for answer in self.registry.compare_digests(bits, ranges, self.peers.audience(&node)) {
             self.send(&node, answer);
         }
     }

@@ -24,7 +24,7 @@ fn name(text: &str) -> Name {
 }
 
 /// A founder, one public member, and the link.
-fn garden() -> (Lab, Invite) {
+pub(super) fn garden() -> (Lab, Invite) {
     let mut lab = Lab::new();
     let identity = Identity::generate([3; 32]);
     let range = "10.160.0.0/12".parse().unwrap();

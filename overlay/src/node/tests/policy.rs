@@ -47,12 +47,12 @@ pub(super) fn reaches(lab: &mut Lab, from: usize, to: usize) -> bool {
     !lab.received(to).is_empty()
 }
 
-fn isolate(lab: &mut Lab, at: usize) {
+pub(super) fn isolate(lab: &mut Lab, at: usize) {
     let alone = lab.machines[at].remote;
     lab.lose = Box::new(move |flight| flight.from == alone || flight.to == alone);
 }
 
-fn heal(lab: &mut Lab) {
+pub(super) fn heal(lab: &mut Lab) {
     lab.lose = Box::new(|_| false);
     lab.run(60 * SECOND);
 }

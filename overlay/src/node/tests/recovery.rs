@@ -14,7 +14,7 @@ fn names() -> [Name; 3] {
 }
 
 fn copies(lab: &mut Lab, holders: Option<[Name; 3]>) -> Vec<RecoveryKey> {
-    lab.command(0, |node, _| node.recovery_keys(holders)).unwrap()
+    lab.command(0, |node, now| node.recovery_keys(holders, now)).unwrap()
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn invalid_recovery_keys_are_rejected() {
         assert_eq!(refused, CommandError::Recovery(error));
     }
     assert!(!lab.view(1).has_root_key && !lab.view(1).own.roles.admin);
-    let refused = lab.command(1, |node, _| node.recovery_keys(None)).unwrap_err();
+    let refused = lab.command(1, |node, now| node.recovery_keys(None, now)).unwrap_err();
     assert_eq!(refused, CommandError::NotRoot);
 }
 

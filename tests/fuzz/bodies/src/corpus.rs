@@ -16,7 +16,9 @@ use wire::handshake::{InitiationPayload, ResponsePayload, Suite};
 use wire::icmp::{Unreachable, unreachable};
 use wire::invite::InviteRole;
 use wire::mac::MacKeys;
-use wire::record::{AdvertisedRoute, Content, Epoch, Lease, Link, LinkState, TTL_S_MAX};
+use wire::record::{
+    Action, AdvertisedRoute, Change, Content, Epoch, Lease, Link, LinkState, LogEntry, LogSeal, TTL_S_MAX,
+};
 use wire::service::{Protocol, Sharing};
 use wire::view::{Sampled, ViewMessage};
 use wire::{
@@ -206,6 +208,10 @@ fn signed_records() -> Vec<(&'static str, u8, Record)> {
     };
     let offers = vec![offer("10.50.1.0/24", Some("192.168.1.0/24")), offer("2001:db8::/32", None)];
     let routes = Content::Routes { node: world::node(&member), offers };
+    let details = [("tags".to_owned(), "prod".to_owned())].into();
+    let action = Action { name: "tagged".to_owned(), subject: "web".to_owned(), node: None, details };
+    let entry = LogEntry { number: 1, parents: vec![], signed_s: 1, change: Change::Other(action) };
+    let seal = LogSeal { admin: world::node(&admin), heads: Some(vec![entry.id()]) };
     // The body of `content` uses the numbers to choose kind, owner and name.
     [
         ("member", 4, of_member, &member, None),
@@ -218,6 +224,8 @@ fn signed_records() -> Vec<(&'static str, u8, Record)> {
         ("epoch", 34 + 8, epoch, &admin, None),
         ("policy", 35 + 24, policy, &admin, None),
         ("routes", 98 + 4, routes, &member, None),
+        ("log-seal", 97 + 8, Content::LogSeal { seal }, &root, None),
+        ("log-entry", 99, Content::LogEntry { entry }, &admin, None),
     ]
     .map(|(name, choice, content, key, root)| {
         (name, choice, content.sign(1, world::NOT_BEFORE_S, key, root).expect("the content fits in a record"))

@@ -4,7 +4,7 @@ use crate::world;
 use std::collections::BTreeMap;
 use wire::record::{
     APP_RECORD_LENGTH_MAX, Body, CANDIDATES_MAX, Content, EPOCH_NODES_MAX, LABELS_MAX, LINKS_MAX, Lease,
-    NAME_LENGTH_MAX, RECORD_LENGTH_MAX, ROUTE_OFFERS_MAX, SHARED_NODES_MAX, TTL_S_MAX,
+    LogEntry, NAME_LENGTH_MAX, RECORD_LENGTH_MAX, ROUTE_OFFERS_MAX, SHARED_NODES_MAX, TTL_S_MAX,
 };
 use wire::service::Sharing;
 use wire::{Commitment, Kind, Record};
@@ -24,7 +24,9 @@ pub(crate) fn record(bytes: &[u8]) -> bool {
 pub(crate) fn content(bytes: &[u8]) -> bool {
     let Some((choice, payload)) = bytes.split_first() else { return false };
     let kind = match choice & 99 {
+        99 => Kind::LogEntry,
         98.. => Kind::Routes,
+        97 => Kind::LogSeal,
         96.. => Kind::Guest,
         67 => Kind::AppRecord,
         66 => Kind::AppLease,
@@ -39,8 +41,15 @@ pub(crate) fn content(bytes: &[u8]) -> bool {
         2 => Kind::Reissue,
         _ => Kind::LinkState,
     };
-    let key = if choice & 4 == 0 { world::admin() } else { world::member() };
+    let key = match choice & 4 {
+        0 if kind == Kind::LogSeal => world::root(),
+        0 => world::admin(),
+        _ => world::member(),
+    };
     let name = match choice & 24 {
+        _ if kind == Kind::LogEntry => {
+            wire::cbor::decode::<LogEntry>(payload).map(|entry| entry.id().record_name()).unwrap_or_default()
+        }
         8 if kind == Kind::Epoch => Commitment([1; 32]).to_string(),
         0 => String::new(),
         8 => world::node(&world::admin()).to_string(),
@@ -125,6 +134,11 @@ fn judge(record: &Record) -> Option<Content> {
         }
         Content::PolicyReport { node, report } => {
             assert!(*node == owner && report.versions.len() <= wire::record::REPORTED_VERSIONS_MAX);
+        }
+        Content::LogSeal { .. } => assert!(owner == world::node(&world::root())),
+        Content::LogEntry { entry } => {
+            assert!(entry.number == record.body().sequence);
+            assert!(entry.parents.iter().all(|parent| parent.number < entry.number));
         }
         Content::Reissue { chain } => assert!(chain.admin().is_none_or(|admin| admin.node == owner)),
     }

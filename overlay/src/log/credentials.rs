@@ -1,0 +1,222 @@
+//! The events that credentials cause: admissions, and changes of names, addresses, tags, routes and roles.
+//!
+//! An entry contains the claims before and after a change. Each entry of a node must therefore continue the previous
+//! one, and the node's real credential must equal the last. Any difference is a change that has no entry. A renewal
+//! changes none of these claims, so it needs none.
+
+use super::{EventSource, LogEvent, LogSources, Verb};
+use std::collections::{BTreeMap, BTreeSet};
+use wire::record::{Action, Change, CredentialChange, Details, LogEntry};
+use wire::{Claims, NodeId};
+
+// The names of claims in entries. They must never change.
+const NAME: &str = "name";
+const ADDRESS: &str = "address";
+const ROLE: &str = "role";
+const TAGS: &str = "tags";
+const SERVICES: &str = "services";
+const ROUTES: &str = "routes";
+/// Present if the node has replaced another one.
+const KEYS: &str = "keys";
+
+/// The latest credential of a node.
+#[derive(Debug, Clone)]
+pub(crate) struct Credential {
+    pub(crate) claims: Claims,
+    /// The admin that signed it; `None` for the root key.
+    pub(crate) signer: Option<NodeId>,
+    /// The date of the record in which the signer published it, in seconds since 1970.
+    pub(crate) published_s: Option<u64>,
+    /// Whether its signer is no longer an admin, and so may have signed it afterwards.
+    pub(crate) is_void: bool,
+}
+
+/// The entry for a new credential; `None` if it differs in nothing that the log shows.
+pub(crate) fn credential_change(before: Option<&Claims>, after: &Claims) -> Option<CredentialChange> {
+    let claims = details_of(after);
+    let previous = before.map(|before| {
+        let old = details_of(before);
+        let changed = old.keys().chain(claims.keys()).filter(|name| old.get(*name) != claims.get(*name));
+        let changed: Details = changed.map(|name| (name.clone(), value(&old, name).to_owned())).collect();
+        (before.serial, changed)
+    });
+    let is_renewal = previous.as_ref().is_some_and(|(_, changed)| changed.is_empty());
+    (!is_renewal).then_some(CredentialChange { node: after.node, serial: after.serial, claims, previous })
+}
+
+/// The claims that the log shows. Blocks for guests are not among them, because admins allocate those automatically.
+fn details_of(claims: &Claims) -> Details {
+    let flag = |is_set: bool, text: &str| if is_set { text.to_owned() } else { String::new() };
+    let all = [
+        (NAME, claims.name.to_string()),
+        (ADDRESS, claims.ipv4.addr().to_string()),
+        (ROLE, flag(claims.roles.admin, "admin")),
+        (TAGS, list(&claims.tags)),
+        (SERVICES, list(&claims.services)),
+        (ROUTES, list(claims.routed_prefixes())),
+        (KEYS, flag(claims.kept_ipv6.is_some(), "replaced")),
+    ];
+    let set = all.into_iter().filter(|(_, value)| !value.is_empty());
+    set.map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
+}
+
+fn value<'a>(claims: &'a Details, name: &str) -> &'a str {
+    claims.get(name).map_or("", String::as_str)
+}
+
+/// An entry about a credential.
+struct Logged<'a> {
+    admin: NodeId,
+    entry: &'a LogEntry,
+    change: &'a CredentialChange,
+}
+
+/// A credential that is known to have existed.
+struct Evidence {
+    serial: u64,
+    claims: Details,
+    signer: Option<NodeId>,
+    /// When it existed at the latest, in seconds since 1970.
+    seen_s: u64,
+}
+
+impl LogSources {
+    pub(super) fn credential_events(&self, entries: &[(NodeId, LogEntry)]) -> Vec<LogEvent> {
+        let mut nodes: BTreeMap<NodeId, Vec<Logged<'_>>> =
+            self.credentials.keys().map(|node| (*node, vec![])).collect();
+        for (admin, entry) in entries {
+            if let Change::Credential(change) = &entry.change {
+                nodes.entry(change.node).or_default().push(Logged { admin: *admin, entry, change });
+            }
+        }
+        let founder = self.founder();
+        let mut events = vec![];
+        for (node, mut logged) in nodes {
+            logged.sort_by_key(|logged| logged.change.serial);
+            for Logged { admin, entry, change } in &logged {
+                let actions = match claims_before(change) {
+                    Some((_, before)) => differences(node, &before, &change.claims),
+                    None => vec![admission(node, &change.claims)],
+                };
+                let source = EventSource::Entry(entry.number);
+                events.extend(
+                    actions.into_iter().map(|it| self.event(entry.signed_s, Some(*admin), it, source)),
+                );
+            }
+            events.extend(self.unlogged_changes(node, &logged, founder == Some(node)));
+        }
+        events
+    }
+
+    /// The first admin. No credential is dated before that of its signer, and the founder starts with the lowest address.
+    fn founder(&self) -> Option<NodeId> {
+        let of_root = self.credentials.values().filter(|credential| credential.signer.is_none());
+        let rank = |claims: &&Claims| (claims.not_before_s, claims.kept_ipv6.is_some(), claims.ipv4.addr());
+        of_root.map(|credential| &credential.claims).min_by_key(rank).map(|claims| claims.node)
+    }
+
+    /// The changes of a node that its entries do not explain. `logged` is sorted by serial.
+    fn unlogged_changes(&self, node: NodeId, logged: &[Logged<'_>], is_founder: bool) -> Vec<LogEvent> {
+        let mut events = vec![];
+        // The claims that the node is assumed to have started with, if its admission has no entry.
+        let mut first: Option<Details> = None;
+        for evidence in self.evidence(node, logged) {
+            let earlier = &logged[..logged.partition_point(|it| it.change.serial <= evidence.serial)];
+            // Admins that could not reach each other may have used the same serial.
+            let latest = earlier.chunk_by(|one, next| one.change.serial == next.change.serial).next_back();
+            let expected: Vec<&Details> = match latest {
+                Some(latest) => latest.iter().map(|it| &it.change.claims).collect(),
+                None => vec![&*first.get_or_insert_with(|| {
+                    let mut claims = evidence.claims.clone();
+                    claims.retain(|name, _| ![TAGS, SERVICES, ROUTES].contains(&name.as_str()));
+                    events.push(self.unlogged_admission(node, &claims, &evidence, is_founder));
+                    claims
+                })],
+            };
+            let candidates = expected.into_iter().map(|claims| differences(node, claims, &evidence.claims));
+            for action in candidates.min_by_key(Vec::len).unwrap_or_default() {
+                events.push(self.event(evidence.seen_s, evidence.signer, action, EventSource::Unlogged));
+            }
+        }
+        events
+    }
+
+    /// The credentials that the entries have replaced, and then the real one.
+    fn evidence(&self, node: NodeId, logged: &[Logged<'_>]) -> Vec<Evidence> {
+        let replaced = logged.iter().filter_map(|logged| {
+            let (serial, claims) = claims_before(logged.change)?;
+            Some(Evidence { serial, claims, signer: None, seen_s: logged.entry.signed_s })
+        });
+        let real =
+            self.credentials.get(&node).filter(|credential| !credential.is_void).map(|credential| Evidence {
+                serial: credential.claims.serial,
+                claims: details_of(&credential.claims),
+                signer: credential.signer,
+                seen_s: credential.published_s.unwrap_or(credential.claims.issued_s()),
+            });
+        replaced.chain(real).collect()
+    }
+
+    fn unlogged_admission(
+        &self,
+        node: NodeId,
+        claims: &Details,
+        evidence: &Evidence,
+        is_founder: bool,
+    ) -> LogEvent {
+        let joined_s = |it: &Claims| if it.kept_ipv6.is_some() { it.issued_s() } else { it.not_before_s };
+        let unix_s = self.credentials.get(&node).map_or(evidence.seen_s, |it| joined_s(&it.claims));
+        if is_founder {
+            let action = Verb::Created.of_node(node, value(claims, NAME));
+            return self.event(unix_s, Some(node), action, EventSource::Foundation);
+        }
+        self.event(unix_s, evidence.signer, admission(node, claims), EventSource::Unlogged)
+    }
+}
+
+/// The serial and all claims of the credential that an entry has replaced. The serial is below the entry's own, so that
+/// no entry explains itself.
+fn claims_before(change: &CredentialChange) -> Option<(u64, Details)> {
+    let (serial, changed) = change.previous.as_ref()?;
+    let mut claims = change.claims.clone();
+    claims.extend(changed.clone());
+    claims.retain(|_, value| !value.is_empty());
+    // An entry with the lowest serial has no predecessor, so it is an admission.
+    Some((change.serial.checked_sub(1)?.min(*serial), claims))
+}
+
+fn admission(node: NodeId, claims: &Details) -> Action {
+    let mut details = claims.clone();
+    let name = details.remove(NAME).unwrap_or_default();
+    let verb = if details.remove(KEYS).is_some() { Verb::AdmittedNewKeys } else { Verb::Admitted };
+    Action { details, ..verb.of_node(node, &name) }
+}
+
+/// The actions that lead from one set of claims to another.
+fn differences(node: NodeId, before: &Details, after: &Details) -> Vec<Action> {
+    let action = |verb: Verb| verb.of_node(node, value(after, NAME));
+    let changed = |name| Some(value(after, name)).filter(|new| *new != value(before, name));
+    let mut actions = vec![];
+    actions.extend(changed(NAME).map(|_| action(Verb::Renamed).with("former name", value(before, NAME))));
+    actions.extend(changed(ADDRESS).map(|address| action(Verb::Assigned).with(ADDRESS, address)));
+    actions.extend(
+        changed(ROLE).map(|role| action(if role.is_empty() { Verb::Demoted } else { Verb::Promoted })),
+    );
+    for (name, set, cleared) in
+        [(TAGS, Verb::Tagged, Verb::Untagged), (SERVICES, Verb::Delegated, Verb::Undelegated)]
+    {
+        actions.extend(
+            changed(name)
+                .map(|new| if new.is_empty() { action(cleared) } else { action(set).with(name, new) }),
+        );
+    }
+    let [old, new] =
+        [before, after].map(|claims| value(claims, ROUTES).split_terminator(',').collect::<BTreeSet<_>>());
+    actions.extend(new.difference(&old).map(|route| action(Verb::ApprovedRoute).with("route", route)));
+    actions.extend(old.difference(&new).map(|route| action(Verb::RejectedRoute).with("route", route)));
+    actions
+}

@@ -1,0 +1,129 @@
+//! Writes this admin's entries of the event log, and collects the records from which [`crate::log`] builds it.
+//!
+//! Every credential and revocation that this node publishes passes through [`Node::publish_and_log`], and the policy has
+//! its own signed history. Only other actions need a call of [`Node::log_action`].
+
+use super::{CommandError, Node};
+use crate::log::{Credential, LogSources, Verb, credential_change};
+use std::collections::BTreeSet;
+use std::time::Instant;
+use wire::record::{Action, Change, Content, Key};
+use wire::{Chain, Claims, Kind, NodeId, Record};
+
+impl Node {
+    /// A snapshot of the records that make up the event log. Reading it takes longer, and needs no Node.
+    ///
+    /// # Errors
+    /// [`CommandError::Public`], because public members do not receive the log.
+    pub fn log_sources(&self) -> Result<LogSources, CommandError> {
+        self.must_be_invited()?;
+        let members = self.members();
+        let registry = self.directory.registry();
+        let credential = |chain: &Chain| {
+            let signer = chain.admin().map_or(NodeId(*chain.root()), |admin| admin.node);
+            let key = Key { kind: Kind::Reissue, owner: signer, name: chain.claims().node.to_string() };
+            let credential = Credential {
+                claims: chain.claims().clone(),
+                signer: chain.admin().map(|admin| admin.node),
+                published_s: registry.get(&key).map(|record| record.body().not_before_s),
+                is_void: members.signer_is_revoked(chain),
+            };
+            (chain.claims().node, credential)
+        };
+        let chains = members.chains().filter(|chain| !chain.claims().roles.is_public());
+        let records = |kind| registry.of_kind(kind).cloned().collect::<Vec<Record>>();
+        Ok(LogSources {
+            entries: self.directory.log_entries().cloned().collect(),
+            sealed: self.directory.sealed_logs().collect(),
+            revoked_admins: self.revoked_admins(),
+            credentials: chains.map(credential).collect(),
+            revocations: records(Kind::Revocation),
+            epochs: records(Kind::Epoch),
+            policies: self.policy().history.clone(),
+        })
+    }
+
+    /// Publishes a record of membership, and adds it to our log unless it only renews a credential.
+    pub(super) fn publish_and_log(&mut self, content: &Content, key: &Key, with_root: bool, now: Instant) {
+        let root = self.members().network.root.clone().filter(|_| with_root);
+        if let Content::Revocation { node, by_root, .. } = content {
+            self.log_revocation(*node, *by_root, now);
+        }
+        let Content::Reissue { chain } = content else {
+            return self.publish_record(content, key, root.as_ref(), now);
+        };
+        let before = self.members().chain(&chain.claims().node).map(|chain| chain.claims().clone());
+        // The credential comes first, because it may make this node an admin.
+        self.publish_record(content, key, root.as_ref(), now);
+        self.log_credential(before.as_ref(), chain.claims(), now);
+    }
+
+    fn log_credential(&mut self, before: Option<&Claims>, after: &Claims, now: Instant) {
+        if let Some(change) = credential_change(before, after) {
+            self.append_to_log(Change::Credential(change), now);
+        }
+        if before.is_some_and(|before| before.roles.admin != after.roles.admin) {
+            self.set_sealed(after.node, !after.roles.admin, now);
+        }
+    }
+
+    fn log_revocation(&mut self, node: NodeId, by_root: bool, now: Instant) {
+        // A node that leaves has no log. Its revocation is the event.
+        if node == self.identity.node() {
+            return;
+        }
+        let members = self.members();
+        let address = members.chain(&node).map(|chain| chain.claims().ipv6());
+        let has_successor = members.iter().any(|other| other.node != node && Some(other.ipv6()) == address);
+        let verb = if members.is_revoked_by_others(&node, by_root) {
+            Verb::ConfirmedRevocation
+        } else if has_successor {
+            Verb::RevokedOldKeys
+        } else {
+            Verb::Revoked
+        };
+        let action = verb.of_node(node, members.name_of(&node).as_str());
+        if members.network.replaces == Some(node) {
+            // Our predecessor signed our credential, and stopped at once.
+            self.log_credential(None, &self.claims().clone(), now);
+        }
+        self.log_action(action, now);
+        if by_root {
+            self.set_sealed(node, true, now);
+        }
+    }
+
+    /// Adds an action of this admin to the log.
+    pub(super) fn log_action(&mut self, action: Action, now: Instant) {
+        self.append_to_log(Change::Other(action), now);
+    }
+
+    fn append_to_log(&mut self, change: Change, now: Instant) {
+        self.with_directory(|directory, context| directory.append_to_log(change, context, now), now);
+    }
+
+    /// Seals the logs of admins that were revoked by an earlier version, if we hold the root key.
+    pub(super) fn seal_old_logs(&mut self, now: Instant) {
+        if self.members().network.root.is_some() && self.directory.has_whole_log() {
+            for admin in self.revoked_admins() {
+                self.set_sealed(admin, true, now);
+            }
+        }
+    }
+
+    fn set_sealed(&mut self, admin: NodeId, is_sealed: bool, now: Instant) {
+        let Some(root) = self.members().network.root.clone() else { return };
+        if is_sealed {
+            self.with_directory(|directory, context| directory.seal_log(admin, &root, context, now), now);
+        } else {
+            self.with_directory(|directory, context| directory.unseal_log(admin, &root, context, now), now);
+        }
+    }
+
+    /// The admins that the root key has revoked.
+    fn revoked_admins(&self) -> BTreeSet<NodeId> {
+        let members = self.members();
+        let admins = members.revoked().filter(|claims| claims.roles.admin).map(|claims| claims.node);
+        admins.filter(|admin| members.is_revoked_by_others(admin, true)).collect()
+    }
+}
