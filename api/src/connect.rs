@@ -13,6 +13,7 @@ use crate::generated::diagnosis_client::DiagnosisClient;
 use crate::generated::exits_client::ExitsClient;
 use crate::generated::guests_client::GuestsClient;
 use crate::generated::identity_client::IdentityClient;
+use crate::generated::log_client::LogClient;
 use crate::generated::membership_client::MembershipClient;
 use crate::generated::policy_client::PolicyClient;
 use crate::generated::records_client::RecordsClient;
@@ -44,6 +45,12 @@ impl Client {
     #[must_use]
     pub fn membership(&self) -> MembershipClient<Channel> {
         MembershipClient::new(self.0.clone())
+    }
+
+    /// The event log. The quotas of its records limit the length of a reply.
+    #[must_use]
+    pub fn log(&self) -> LogClient<Channel> {
+        LogClient::new(self.0.clone()).max_decoding_message_size(usize::MAX)
     }
 
     /// The access policy, and tags.

@@ -19,6 +19,7 @@ mod installation;
 mod ip;
 mod lifecycle;
 mod live;
+mod log;
 mod maintenance;
 mod membership;
 mod network;
@@ -79,6 +80,7 @@ enum Command {
     BugReport(bug_report::BugReport),
     #[command(flatten)]
     Membership(membership::Command),
+    Log(log::Log),
     #[command(subcommand)]
     Network(network::Network),
     #[command(subcommand)]
@@ -200,6 +202,7 @@ fn dispatch(
         Command::Doctor(command) => command.run(context),
         Command::BugReport(command) => command.run(context),
         Command::Membership(command) => command.run(context),
+        Command::Log(command) => command.run(context),
         Command::Network(command) => command.run(context),
         Command::Policy(command) => command.run(context),
         Command::Access(command) => command.run(context),

@@ -102,7 +102,7 @@ pub(super) fn record_or_namespace(text: &str) -> Result<String, String> {
 }
 
 /// A duration such as 30s, 10m, 1h or 7d. An overflow gives the longest one.
-fn duration(text: &str) -> Result<Duration, String> {
+pub(super) fn duration(text: &str) -> Result<Duration, String> {
     let malformed = || "expected a number and a unit, like 30s, 10m, 1h or 7d".to_owned();
     let unit_s = match text.chars().last() {
         Some('s') => 1,

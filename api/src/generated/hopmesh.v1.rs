@@ -3528,6 +3528,441 @@ pub mod identity_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Selects events. Gaps are never filtered.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogRequest {
+    /// Only events in which this machine acted or was affected: a current or former name, a mesh address or an ID.
+    #[prost(string, optional, tag = "1")]
+    pub machine: ::core::option::Option<::prost::alloc::string::String>,
+    /// Only events from this time on, in seconds since 1970-01-01 UTC.
+    #[prost(uint64, tag = "2")]
+    pub since_unix: u64,
+    /// Maximum number of events; 0: all.
+    #[prost(uint32, tag = "3")]
+    pub count: u32,
+}
+/// A part of the log.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LogReply {
+    /// The latest of the selected events, oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub events: ::prost::alloc::vec::Vec<LogEvent>,
+    /// Number of selected events before these.
+    #[prost(uint64, tag = "2")]
+    pub earlier: u64,
+    /// Parts of the history that are missing or doubtful.
+    #[prost(message, repeated, tag = "3")]
+    pub gaps: ::prost::alloc::vec::Vec<LogGap>,
+}
+/// Something that was done in the network.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LogEvent {
+    /// The time according to the machine that did it, in seconds since 1970-01-01 UTC.
+    #[prost(uint64, tag = "1")]
+    pub time_unix: u64,
+    /// Latest name of the machine that did it; absent if the records do not show the machine.
+    #[prost(string, optional, tag = "2")]
+    pub by: ::core::option::Option<::prost::alloc::string::String>,
+    /// Its node ID in base32.
+    #[prost(string, optional, tag = "3")]
+    pub by_id: ::core::option::Option<::prost::alloc::string::String>,
+    /// The type, such as `admitted` or `revoked`. Later versions add types.
+    #[prost(string, tag = "4")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub action: ::prost::alloc::string::String,
+    /// Name of the machine or other thing that it concerns, at that time; empty for the whole network.
+    #[prost(string, tag = "5")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub subject: ::prost::alloc::string::String,
+    /// Node ID of that machine in base32.
+    #[prost(string, optional, tag = "6")]
+    pub subject_id: ::core::option::Option<::prost::alloc::string::String>,
+    /// Further values, which depend on the type. Lists are separated by commas.
+    #[prost(btree_map = "string, string", tag = "7")]
+    pub details: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The event in words, to follow `by`. An admin may have put any characters into this and the other texts.
+    #[prost(string, tag = "8")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub text: ::prost::alloc::string::String,
+    /// Number of the entry in the log of `by`; absent if the event is taken from another signed record.
+    #[prost(uint64, optional, tag = "9")]
+    pub entry: ::core::option::Option<u64>,
+    /// Whether the event should have an entry but has none. Then `by` is the admin that signed the result, and the time is
+    /// an estimate.
+    #[prost(bool, tag = "10")]
+    pub is_unlogged: bool,
+}
+/// A part of the history that is missing or doubtful.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogGap {
+    /// The type of the gap.
+    #[prost(enumeration = "GapReason", tag = "1")]
+    #[serde(serialize_with = "crate::json::name::<GapReason, _>")]
+    pub reason: i32,
+    /// Latest name of the admin that it concerns; absent if that is unknown.
+    #[prost(string, optional, tag = "2")]
+    pub admin: ::core::option::Option<::prost::alloc::string::String>,
+    /// Its node ID in base32.
+    #[prost(string, optional, tag = "3")]
+    pub admin_id: ::core::option::Option<::prost::alloc::string::String>,
+    /// Number of entries, changes or versions that it affects; 0 if that is unknown.
+    #[prost(uint64, tag = "4")]
+    pub count: u64,
+    /// The gap in words.
+    #[prost(string, tag = "5")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub text: ::prost::alloc::string::String,
+}
+/// The type of a gap.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum GapReason {
+    /// A type of a later version.
+    Unspecified = 0,
+    /// The admin's log is full, so new entries displace its oldest ones.
+    Displaced = 1,
+    /// Entries were skipped or withheld, or have not arrived yet.
+    Missing = 2,
+    /// Entries are dated before earlier ones.
+    Backdated = 3,
+    /// Signed changes have no entry.
+    Unlogged = 4,
+    /// The admin was revoked, but the root key has not sealed its log yet.
+    Unsealed = 5,
+    /// Versions of the access policy are missing.
+    PolicyVersions = 6,
+}
+impl GapReason {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "GAP_REASON_UNSPECIFIED",
+            Self::Displaced => "GAP_REASON_DISPLACED",
+            Self::Missing => "GAP_REASON_MISSING",
+            Self::Backdated => "GAP_REASON_BACKDATED",
+            Self::Unlogged => "GAP_REASON_UNLOGGED",
+            Self::Unsealed => "GAP_REASON_UNSEALED",
+            Self::PolicyVersions => "GAP_REASON_POLICY_VERSIONS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "GAP_REASON_UNSPECIFIED" => Some(Self::Unspecified),
+            "GAP_REASON_DISPLACED" => Some(Self::Displaced),
+            "GAP_REASON_MISSING" => Some(Self::Missing),
+            "GAP_REASON_BACKDATED" => Some(Self::Backdated),
+            "GAP_REASON_UNLOGGED" => Some(Self::Unlogged),
+            "GAP_REASON_UNSEALED" => Some(Self::Unsealed),
+            "GAP_REASON_POLICY_VERSIONS" => Some(Self::PolicyVersions),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod log_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Shows who changed what in the network, and when.
+    #[derive(Debug, Clone)]
+    pub struct LogClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl LogClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> LogClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> LogClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            LogClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns the latest events, and all gaps. Nodes with the same records return the same reply. Without a count, it may
+        /// exceed gRPC's default limit of 4 MiB. FAILED_PRECONDITION means that this node is a public member, which has no log.
+        pub async fn list(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LogRequest>,
+        ) -> std::result::Result<tonic::Response<super::LogReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Log/List");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Log", "List"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod log_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with LogServer.
+    #[async_trait]
+    pub trait Log: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns the latest events, and all gaps. Nodes with the same records return the same reply. Without a count, it may
+        /// exceed gRPC's default limit of 4 MiB. FAILED_PRECONDITION means that this node is a public member, which has no log.
+        async fn list(
+            &self,
+            request: tonic::Request<super::LogRequest>,
+        ) -> std::result::Result<tonic::Response<super::LogReply>, tonic::Status>;
+    }
+    /// Shows who changed what in the network, and when.
+    #[derive(Debug)]
+    pub struct LogServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> LogServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for LogServer<T>
+    where
+        T: Log,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/hopmesh.v1.Log/List" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListSvc<T: Log>(pub Arc<T>);
+                    impl<T: Log> tonic::server::UnaryService<super::LogRequest>
+                    for ListSvc<T> {
+                        type Response = super::LogReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LogRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Log>::list(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for LogServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "hopmesh.v1.Log";
+    impl<T> tonic::server::NamedService for LogServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// Changes to the settings of an open network.
 #[derive(serde::Serialize)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9356,6 +9791,19 @@ impl crate::Named for PortMappingState {
             Self::Requesting => "requesting",
             Self::Mapped => "mapped",
             Self::Failed => "failed",
+        }
+    }
+}
+impl crate::Named for GapReason {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Unspecified => "unknown",
+            Self::Displaced => "displaced",
+            Self::Missing => "missing",
+            Self::Backdated => "backdated",
+            Self::Unlogged => "unlogged",
+            Self::Unsealed => "unsealed",
+            Self::PolicyVersions => "policy-versions",
         }
     }
 }

@@ -9,6 +9,7 @@ mod golden;
 mod guest;
 mod identity;
 mod live;
+mod log;
 mod people;
 mod record;
 mod routes;

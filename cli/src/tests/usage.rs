@@ -35,6 +35,7 @@ const COMMANDS: &[&[&str]] = &[
     &["can", "a", "b:22"],
     &["recovery", "create"],
     &["rotate-key"],
+    &["log"],
     &["guest", "list"],
     &["route", "list"],
     &["exit", "list"],

@@ -6,6 +6,7 @@ mod exits;
 mod guests;
 mod identity;
 mod lifecycle;
+mod log;
 mod membership;
 mod policy;
 mod records;
@@ -26,6 +27,7 @@ use api::diagnosis_server::{self, DiagnosisServer};
 use api::exits_server::{self, ExitsServer};
 use api::guests_server::{self, GuestsServer};
 use api::identity_server::{self, IdentityServer};
+use api::log_server::{self, LogServer};
 use api::membership_server::{self, MembershipServer};
 use api::policy_server::{self, PolicyServer};
 use api::records_server::{self, RecordsServer};
@@ -121,6 +123,7 @@ fn answer(thread: ControlThread, caller: Caller, request: Request<Body>) -> Grpc
         exits_server::SERVICE_NAME => ExitsServer::new(thread).call(request),
         guests_server::SERVICE_NAME => GuestsServer::new(thread).call(request),
         identity_server::SERVICE_NAME => IdentityServer::new(thread).call(request),
+        log_server::SERVICE_NAME => LogServer::new(thread).call(request),
         membership_server::SERVICE_NAME => MembershipServer::new(thread).call(request),
         policy_server::SERVICE_NAME => PolicyServer::new(thread).call(request),
         records_server::SERVICE_NAME => RecordsServer::new(Records { thread, caller }).call(request),
@@ -164,5 +167,6 @@ mod tests {
             assert_eq!(programs(permission), count, "{permission}");
         }
         assert_eq!(access("/hopmesh.v1.Membership/Invite"), Access::Operator);
+        assert_eq!(access("/hopmesh.v1.Log/List"), Access::Operator);
     }
 }

@@ -5,6 +5,7 @@ mod five;
 mod forged;
 mod invites;
 mod life;
+mod log;
 mod members;
 mod open_network;
 mod recovery;

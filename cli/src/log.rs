@@ -1,0 +1,95 @@
+//! `log`: who changed what in the network, and when.
+
+use clap::Args;
+use cmdline::{Context, Failure};
+use platform::clock;
+use time::{Date, Month, OffsetDateTime};
+
+use super::text::{self, Line, Screen, Table, Tone};
+use super::{client, value};
+
+/// Number of events that are shown by default: one screen.
+const COUNT_DEFAULT: u32 = 20;
+/// Number of characters of a node's id that people see.
+const SHORT_ID_LENGTH: usize = 10;
+
+/// Show who admitted, revoked or changed what, and when
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hopmesh log\n  hopmesh log laptop --since 7d")]
+pub(super) struct Log {
+    /// Only events in which this machine acted or was affected, also if it is gone
+    #[arg(value_name = "NODE", value_parser = value::node)]
+    machine: Option<String>,
+    /// Only events of the last 12h or 7d, or since a date such as 2026-12-01 (UTC)
+    #[arg(long, value_name = "TIME", value_parser = since)]
+    since: Option<u64>,
+    /// Show the latest COUNT events, or all with 0 [default: 20; all with --since]
+    #[arg(long, short = 'n')]
+    count: Option<u32>,
+}
+
+impl Log {
+    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
+        let count = self.count.unwrap_or(if self.since.is_some() { 0 } else { COUNT_DEFAULT });
+        let request = api::LogRequest { machine: self.machine, since_unix: self.since.unwrap_or(0), count };
+        let reply = client::call(context, async |client| client.log().list(request).await)?;
+        context.print(&reply, lines(&reply, context.screen))
+    }
+}
+
+fn lines(reply: &api::LogReply, screen: Screen) -> Vec<Line> {
+    let mut lines = if reply.events.is_empty() {
+        vec!["No events match.".into()]
+    } else {
+        table(&reply.events, screen).render(screen)
+    };
+    if reply.earlier > 0 {
+        lines.push(screen.line(Tone::Faint, &format!("({} earlier; --count 0 shows all)", reply.earlier)));
+    }
+    lines.extend(reply.gaps.iter().flat_map(|gap| text::problem(&format!("Gap: {}.", gap.text), screen)));
+    lines
+}
+
+fn table(events: &[api::LogEvent], screen: Screen) -> Table<6> {
+    let headings = ["TIME (UTC)", "BY", "BY ID", "ENTRY", "MACHINE ID", "EVENT"];
+    let mut table = Table::with_headings(headings).wide_only(&["BY ID", "ENTRY", "MACHINE ID"]);
+    let short = |id: &Option<String>| text::cell(id.as_ref().map(|id| format!("{id:.SHORT_ID_LENGTH$}")));
+    for event in events {
+        let mark = if event.is_unlogged { "[no entry] " } else { "" };
+        table.row([
+            date_and_time(event.time_unix, screen.is_wide),
+            text::cell(event.by.as_ref()),
+            short(&event.by_id),
+            text::cell(event.entry),
+            short(&event.subject_id),
+            format!("{mark}{}", event.text),
+        ]);
+        if event.is_unlogged {
+            table.colour("EVENT", Tone::Warning);
+        }
+    }
+    table
+}
+
+/// Formats seconds since 1970 in UTC, so that all machines print the same log.
+fn date_and_time(unix_s: u64, has_seconds: bool) -> String {
+    let time = i64::try_from(unix_s).ok().and_then(|unix_s| OffsetDateTime::from_unix_timestamp(unix_s).ok());
+    let Some(time) = time else { return "?".to_owned() };
+    let minute = format!("{} {:02}:{:02}", time.date(), time.hour(), time.minute());
+    if has_seconds { format!("{minute}:{:02}", time.second()) } else { minute }
+}
+
+/// A duration before now, or the start of a day in UTC, as seconds since 1970.
+fn since(text: &str) -> Result<u64, String> {
+    let ago = value::duration(text).map(|ago| clock::unix_s().saturating_sub(ago.as_secs()));
+    let time = ago.ok().or_else(|| start_of_day(text));
+    time.ok_or_else(|| "expected a duration like 12h or 7d, or a date like 2026-12-01".to_owned())
+}
+
+fn start_of_day(text: &str) -> Option<u64> {
+    let (year, rest) = text.split_once('-')?;
+    let (month, day) = rest.split_once('-')?;
+    let month = Month::try_from(month.parse::<u8>().ok()?).ok()?;
+    let date = Date::from_calendar_date(year.parse().ok()?, month, day.parse().ok()?).ok()?;
+    date.midnight().assume_utc().unix_timestamp().try_into().ok()
+}
