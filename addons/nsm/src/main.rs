@@ -104,19 +104,22 @@ async fn status(options: &Options) -> Result<()> {
     let ends = events.message().await?.unwrap_or_default().connections.len();
     let mut registry = NetworkServiceEndpointRegistryClient::new(channel);
     let mut found = registry.find(NetworkServiceEndpointQuery::default()).await?.into_inner();
-    let mut text = format!(
-        "NSM API:      unix://{}\nWorkload API: unix://{}\nWire ends:    {ends}",
-        socket.display(),
-        workloads.display()
-    );
+    let mut table = sdk::Table::new();
+    let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
+    row("NSM API:", format!("unix://{}", socket.display()));
+    row("Workload API:", format!("unix://{}", workloads.display()));
+    row("Wire ends:", ends.to_string());
     let mut endpoints = vec![];
     while let Some(endpoint) = found.message().await?.and_then(|reply| reply.network_service_endpoint) {
         let name = endpoint.name;
         let services = endpoint.network_service_names;
         let node = endpoint.url.trim_start_matches("hopmesh://");
-        text += &format!("\nEndpoint:     {name} on {node} offers {}", excerpt(&services.join(", ")));
+        row("Endpoint:", format!("{name} on {node} offers {}", excerpt(&services.join(", "))));
         endpoints.push(json!({"name": name, "node": node, "services": services}));
     }
     let json = json!({"socket": socket, "spiffe_socket": workloads, "ends": ends, "endpoints": endpoints});
-    print_line(if options.json { json.to_string() } else { text })
+    if options.json {
+        return print_line(json.to_string());
+    }
+    table.render(options.screen()).iter().try_for_each(|line| print_line(line.to_string()))
 }

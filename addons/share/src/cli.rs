@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, Subcommand, value_parser};
 use sdk::control::call;
-use sdk::{Options, print_line, unix_time};
+use sdk::{Options, Screen, Table, print_line, unix_time};
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -98,7 +98,8 @@ impl ShareCommand {
             Some(Action::Certificate(install)) => install.run(options).await?,
             Some(Action::List) => {
                 let (all, _): (Vec<Summary>, _) = call(options, PROGRAM, &Request::List).await?;
-                let text = all.iter().map(describe).reduce(|text, next| format!("{text}\n\n{next}"));
+                let text = all.iter().map(|share| describe(share, options.screen()));
+                let text = text.reduce(|text, next| format!("{text}\n\n{next}"));
                 (json!({ "shares": all }), text.unwrap_or_else(|| "Nothing is shared.".into()))
             }
             Some(Action::Stop { name }) => {
@@ -153,13 +154,14 @@ fn describe_new(share: &Summary) -> String {
     parts.join("\n\n")
 }
 
-fn describe(share: &Summary) -> String {
+fn describe(share: &Summary, screen: Screen) -> String {
     let ago = |time| rounded_duration(unix_time().as_secs().saturating_sub(time));
-    let mut lines = vec![format!("{}  {}  {}", share.name, share.id, terms(share))];
+    let mut table = Table::new();
+    let mut row = |what: &str, value: String| table.row([format!("  {what}"), value]);
     if share.state == ShareState::Open {
-        lines.push(format!("  link     {}", share.link));
-        lines.extend(share.public.iter().map(|listing| format!("  public   {listing}")));
-        lines.extend(share.url.iter().map(|url| format!("  browser  {url}")));
+        row("link", share.link.clone());
+        share.public.iter().for_each(|listing| row("public", listing.to_string()));
+        share.url.iter().for_each(|url| row("browser", url.clone()));
     }
     for visit in &share.visits {
         let state = if visit.connections > 0 {
@@ -169,13 +171,11 @@ fn describe(share: &Summary) -> String {
         };
         let way = visit.way.name();
         let first = ago(visit.first_unix);
-        lines.push(format!(
-            "  visitor  {}  {:15}  {way:7}  arrived {first} ago, {state}",
-            visit.visitor, visit.address
-        ));
+        row("visitor", format!("{}  {}  {way}  arrived {first} ago, {state}", visit.visitor, visit.address));
     }
-    lines.extend(share.problems.iter().map(|problem| format!("  problem  {problem}")));
-    lines.join("\n")
+    share.problems.iter().for_each(|problem| row("problem", problem.clone()));
+    let headline = format!("{}  {}  {}", share.name, share.id, terms(share));
+    table.render(screen).iter().fold(headline, |text, line| format!("{text}\n{line}"))
 }
 
 fn terms(share: &Summary) -> String {

@@ -108,11 +108,11 @@ impl WorkCommand {
                 let name = name.unwrap_or_else(|| name_for(&topic));
                 Request::Run(name, definition.into_workload(Some(topic))?.into())
             }
-            Command::List => Request::List,
+            Command::List => Request::List(options.screen()),
             Command::Scale { name, replicas } => Request::Scale(name, replicas),
             Command::Stop { name } => Request::Stop(name),
             Command::Drain { node, undo } => Request::Drain { node, is_drained: !undo },
-            Command::Why { name } => Request::Why(name),
+            Command::Why { name } => Request::Why(name, options.screen()),
             Command::Offer { memory, cpus, disk, label, .. } => {
                 let labels = label.into_iter().collect();
                 let offer =

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::join_all;
+use sdk::Screen;
 use sdk::control::{Caller, error_text};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -23,14 +24,14 @@ use crate::validation;
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
     Run(String, Box<Workload>),
-    List,
+    List(Screen),
     Scale(String, u32),
     Stop(String),
     Drain {
         node: String,
         is_drained: bool,
     },
-    Why(String),
+    Why(String, Screen),
     Offer(Option<Offer>),
     Kubeconfig,
     /// Lists the reachable replicas of `WORKLOAD` or `ORDINAL.WORKLOAD`.
@@ -52,11 +53,11 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
     }
     let report = match request {
         Request::Run(name, workload) => run(agent, &name, workload).await,
-        Request::List => Ok(list(agent)),
+        Request::List(screen) => Ok(list(agent, screen)),
         Request::Scale(name, replicas) => scale(agent, &name, replicas).await,
         Request::Stop(name) => stop(agent, &name).await,
         Request::Drain { node, is_drained } => drain(agent, &node, is_drained).await,
-        Request::Why(name) => why(agent, &name).await,
+        Request::Why(name, screen) => why(agent, &name, screen).await,
         Request::Offer(share) => offer(agent, share).await,
         Request::Kubeconfig => Ok(kubeconfig(agent)),
         Request::Find(name) => find(agent, &name),
@@ -167,7 +168,7 @@ fn find(agent: &Agent, name: &str) -> Result<Report> {
     Ok(Report { text: String::new(), json: json!(replicas) })
 }
 
-fn list(agent: &Agent) -> Report {
+fn list(agent: &Agent, screen: Screen) -> Report {
     let state = &*agent.state.borrow();
     let problems = problems(agent);
     let mut rows = vec![];
@@ -190,11 +191,12 @@ fn list(agent: &Agent) -> Report {
         let offer = if one.is_alive { share(one.offer.as_ref()) } else { String::new() };
         [one.name.clone(), condition(state, one).into(), offer]
     };
-    let machines = table(["MACHINE", "STATE", "OFFER"], state.machines.iter().map(machine).collect());
+    let machines = table(screen, ["MACHINE", "STATE", "OFFER"], state.machines.iter().map(machine).collect());
     let problem_rows = problems.iter().map(|(name, text)| [name.clone(), text.clone()]);
-    let details = table(["WORKLOAD", "PROBLEM"], problem_rows.collect()) + &replica_table(&state.replicas);
+    let details = table(screen, ["WORKLOAD", "PROBLEM"], problem_rows.collect())
+        + &replica_table(screen, &state.replicas);
     Report {
-        text: table(["WORKLOAD", "READY", "AUTHOR"], rows) + hint + &details + &machines,
+        text: table(screen, ["WORKLOAD", "READY", "AUTHOR"], rows) + hint + &details + &machines,
         json: json!({"workloads": workloads, "problems": problems, "replicas": state.replicas, "machines": state.machines}),
     }
 }
@@ -240,7 +242,7 @@ fn share(offer: Option<&Offer>) -> String {
     offer.labels.iter().fold(amounts, |text, (key, value)| format!("{text}, {key}={value}"))
 }
 
-async fn why(agent: &Agent, name: &str) -> Result<Report> {
+async fn why(agent: &Agent, name: &str, screen: Screen) -> Result<Report> {
     agent.require_workload(owner(name))?;
     let verdicts = work_placement::why(&agent.network.borrow().view, name);
     ensure!(!verdicts.is_empty(), "this machine lacks the manifest of {name}: ask on one that may deploy it");
@@ -257,7 +259,8 @@ async fn why(agent: &Agent, name: &str) -> Result<Report> {
     for vacant in replicas.iter_mut().filter(|one| one.node.is_none() && one.workload == name) {
         vacant.problem = None;
     }
-    let text = replica_table(&replicas) + &table(["MACHINE", "REPLICAS", "CAN TAKE ANOTHER"], rows);
+    let text =
+        replica_table(screen, &replicas) + &table(screen, ["MACHINE", "REPLICAS", "CAN TAKE ANOTHER"], rows);
     Ok(Report { text, json: json!({"replicas": replicas, "machines": machines}) })
 }
 
@@ -272,7 +275,7 @@ async fn obstacle(agent: &Agent, name: &str, verdict: &Verdict) -> Option<String
     Some(if reason.is_empty() { "is still checking it".into() } else { format!("cannot start it: {reason}") })
 }
 
-fn replica_table(replicas: &[Replica]) -> String {
+fn replica_table(screen: Screen, replicas: &[Replica]) -> String {
     let row = |one: &Replica| {
         let state =
             format!("{:?}{}", one.phase, if one.is_current { "" } else { ", outdated" }).to_lowercase();
@@ -284,11 +287,11 @@ fn replica_table(replicas: &[Replica]) -> String {
             one.problem.iter().fold(state, |state, problem| format!("{state}: {problem}")),
         ]
     };
-    table(["REPLICA", "MACHINE", "ADDRESS", "RESTARTS", "STATE"], replicas.iter().map(row).collect())
+    table(screen, ["REPLICA", "MACHINE", "ADDRESS", "RESTARTS", "STATE"], replicas.iter().map(row).collect())
 }
 
 /// A table and an empty line, or nothing if there are no rows.
-fn table<const N: usize>(headings: [&str; N], rows: Vec<[String; N]>) -> String {
+fn table<const N: usize>(screen: Screen, headings: [&str; N], rows: Vec<[String; N]>) -> String {
     if rows.is_empty() {
         return String::new();
     }
@@ -297,5 +300,5 @@ fn table<const N: usize>(headings: [&str; N], rows: Vec<[String; N]>) -> String 
         // A problem may have several lines, whose words must stay apart.
         table.row(row.map(|cell| sdk::printable(&cell)));
     }
-    table.lines().join("\n") + "\n\n"
+    table.render(screen).iter().map(|line| format!("{line}\n")).collect::<String>() + "\n"
 }

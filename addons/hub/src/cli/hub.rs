@@ -59,7 +59,7 @@ impl HubCommand {
             Action::Run(settings) => return service::run(options, settings).await,
             Action::Status => {
                 let (status, _) = call(options, PROGRAM, &Request::Status).await?;
-                (json!(status), describe(&status))
+                (json!(status), describe(&status, options.screen()))
             }
             Action::Token { name, origins } => {
                 let (url, _) =
@@ -75,7 +75,7 @@ impl HubCommand {
     }
 }
 
-fn describe(status: &Status) -> String {
+fn describe(status: &Status, screen: sdk::Screen) -> String {
     let list = |items: Vec<String>| if items.is_empty() { "none".to_owned() } else { items.join(", ") };
     let counters = |counters: &BTreeMap<String, u64>| {
         let used = counters.iter().filter(|(_, value)| **value > 0);
@@ -87,14 +87,14 @@ fn describe(status: &Status) -> String {
     let names = status.names.iter().map(|name| {
         format!("{} on {}{}", name.name, name.node, if name.is_connected { " (connected)" } else { "" })
     });
-    let mut lines = vec![
-        format!("listening  mqtt://127.0.0.1:{mqtt_port}, ws://127.0.0.1:{websocket_port}/mqtt"),
-        format!("other hubs {}", list(hubs.collect())),
-        format!("names      {}", list(names.collect())),
-        format!("topics     {}", counters(&status.topics)),
-        format!("channels   {}", counters(&status.channels)),
-    ];
-    lines.extend(status.refused.iter().map(|(refusal, count)| format!("refused    {count} × {refusal}")));
-    lines.extend(status.problems.iter().map(|problem| format!("problem    {problem}")));
-    lines.join("\n")
+    let mut table = sdk::Table::new();
+    let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
+    row("listening", format!("mqtt://127.0.0.1:{mqtt_port}, ws://127.0.0.1:{websocket_port}/mqtt"));
+    row("other hubs", list(hubs.collect()));
+    row("names", list(names.collect()));
+    row("topics", counters(&status.topics));
+    row("channels", counters(&status.channels));
+    status.refused.iter().for_each(|(refusal, count)| row("refused", format!("{count} × {refusal}")));
+    status.problems.iter().for_each(|problem| row("problem", problem.clone()));
+    table.render(screen).iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }

@@ -157,12 +157,12 @@ async fn list(mut client: Client, options: &Options, filter: &str) -> Result<()>
     if options.json {
         return print_line(json!({ "topics": topics }).to_string());
     }
-    let mut table = Table::with_headings(["RETAINED", "SUBSCRIBERS", "TOPIC"]);
+    let mut table = Table::with_headings(["TOPIC", "SUBSCRIBERS", "RETAINED"]);
     for topic in topics {
         let retained = topic.retained_bytes.map_or("-".to_owned(), |bytes| format!("{bytes} B"));
-        table.row([retained, topic.subscribers.to_string(), printable(&topic.name)]);
+        table.row([printable(&topic.name), topic.subscribers.to_string(), retained]);
     }
-    print_line(table.lines().join("\n"))
+    table.render(options.screen()).iter().try_for_each(|line| print_line(line.to_string()))
 }
 
 /// A payload keeps its line breaks.

@@ -7,7 +7,7 @@ use nsm_protocol::Dialled;
 use nsm_protocol::connection::{Connection, ConnectionEventType, State};
 use nsm_protocol::registry::NetworkService;
 use nsm_protocol::registry::network_service_registry_client::NetworkServiceRegistryClient;
-use sdk::{Options, print_line, printable};
+use sdk::{Options, Table, print_line, printable};
 use serde::Serialize;
 use serde_json::json;
 
@@ -124,14 +124,20 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
         return print_line(json!({ "wires": vwires, "services": services.collect::<Vec<_>>() }).to_string());
     }
     let head = ["WIRE", "SERVICE", "ROLE", "STATE", "INTERFACE", "NODE", "ADDRESSES"];
-    table(head, vwires.iter().map(Vwire::row).collect(), "This machine has no wires.")?;
+    let wires = Table::with_headings(head).wide_only(&["ROLE", "NODE"]);
+    print_table(options, wires, vwires.iter().map(Vwire::row).collect(), "This machine has no wires.")?;
     print_line("")?;
     let rows = services.iter().map(|(service, endpoint, owner, labels)| {
         let labels: String = labels.iter().map(|(key, value)| format!("{key}={value} ")).collect();
         [service, endpoint, owner, labels.as_str()].map(printable)
     });
-    let head = ["SERVICE", "ENDPOINT", "OWNER", "LABELS"];
-    table(head, rows.collect(), "The network has no services: add one with `hopmesh wire offer`.")
+    let offers = Table::with_headings(["SERVICE", "ENDPOINT", "OWNER", "LABELS"]);
+    print_table(
+        options,
+        offers,
+        rows.collect(),
+        "The network has no services: add one with `hopmesh wire offer`.",
+    )
 }
 
 pub(crate) async fn watch(options: &Options) -> Result<()> {
@@ -208,11 +214,15 @@ async fn connections(manager: &Dialled) -> Result<Vec<Connection>> {
     Ok(event.connections.into_values().collect())
 }
 
-fn table<const N: usize>(headings: [&str; N], rows: Vec<[String; N]>, if_empty: &str) -> Result<()> {
+fn print_table<const N: usize>(
+    options: &Options,
+    mut table: Table<N>,
+    rows: Vec<[String; N]>,
+    if_empty: &str,
+) -> Result<()> {
     if rows.is_empty() {
         return print_line(if_empty);
     }
-    let mut table = sdk::Table::with_headings(headings);
     rows.into_iter().for_each(|row| table.row(row));
-    table.lines().into_iter().try_for_each(print_line)
+    table.render(options.screen()).iter().try_for_each(|line| print_line(line.to_string()))
 }
