@@ -87,8 +87,7 @@ fn netcheck_lines(reply: &NetcheckReply, screen: Screen) -> Vec<Line> {
     let mapping = reply.port_mapping.as_ref().map(|mapping| mapping.summary.clone());
     row("port mapping", or(mapping.unwrap_or_default(), "not known"));
     row("anchors", anchors(reply));
-    let beacons = reply.lan.map(|lan| format!("{} beacons received", lan.beacons));
-    row("LAN", beacons.unwrap_or("not listening".to_owned()));
+    row("LAN", lan(reply.lan));
     row("DHT", dht(reply.dht.as_ref()));
     let keepalive = reply.keepalive_s.and_then(text::seconds);
     row("keepalive", keepalive.map_or("not known yet".to_owned(), |s| format!("every {s}")));
@@ -141,6 +140,15 @@ fn anchors(reply: &NetcheckReply) -> String {
     };
     let known = or(listed(reply.anchors.iter().map(anchor).collect(), ", "), "none known");
     if reply.is_anchor { format!("this node is one; others: {known}") } else { known }
+}
+
+fn lan(lan: Option<api::Lan>) -> String {
+    match lan.map(|lan| lan.beacons) {
+        None => "off".to_owned(),
+        Some(0) => "on, no beacon from another member yet".to_owned(),
+        Some(1) => "on, 1 beacon received".to_owned(),
+        Some(beacons) => format!("on, {beacons} beacons received"),
+    }
 }
 
 fn dht(dht: Option<&api::Dht>) -> String {

@@ -179,7 +179,7 @@ seen as       198.51.100.1:10300 by b, c; 198.51.100.1:3462 by d
 candidates    192.168.1.5:41820  198.51.100.1:10300
 port mapping  198.51.100.1:41820 via UPnP
 anchors       b 12.4 ms
-LAN           2 beacons received
+LAN           on, 2 beacons received
 DHT           120 nodes known, published 5 min 5 s ago
 keepalive     every 25 s
 ";
@@ -200,7 +200,7 @@ seen as       not known yet
 candidates    none
 port mapping  not known
 anchors       none known
-LAN           not listening
+LAN           off
 DHT           not known
 keepalive     not known yet
 ";

@@ -248,7 +248,7 @@ impl Node {
                 .filter_map(anchor)
                 .collect(),
             is_anchor: reachability.is_anchor,
-            beacons: None,
+            beacons: self.peering.discovery.beacons_received(),
             keepalive: self.peering.roster.idle_interval(),
         }
     }

@@ -98,6 +98,8 @@ pub(crate) struct Discovery {
     handed_over: Arc<AtomicU32>,
     rate_limiter: PrefixLimiter,
     beacons: Beacons,
+    /// Valid beacons of other nodes since the start.
+    beacons_received: u64,
     asks: AddressQueries,
     dht: Dht,
     entry_node: EntryNode,
@@ -115,6 +117,7 @@ impl Discovery {
             handed_over: Arc::default(),
             rate_limiter: PrefixLimiter::new(ADDRESS_RECORD_LIMITS, table_key),
             beacons: Beacons::default(),
+            beacons_received: 0,
             asks: AddressQueries::default(),
             dht: Dht::default(),
             entry_node: EntryNode::default(),
@@ -135,6 +138,11 @@ impl Discovery {
     /// When we last published our address record.
     pub(crate) fn last_published(&self) -> Option<Instant> {
         self.dht.last_published()
+    }
+
+    /// The number of valid beacons that other nodes have sent us; `None` if discovery on the LAN is off.
+    pub(crate) fn beacons_received(&self) -> Option<u64> {
+        self.carriers.lan.then_some(self.beacons_received)
     }
 
     /// Applies a change of the network secret. We seal our records under the new secret and still accept those under
@@ -206,6 +214,7 @@ impl Discovery {
         }
         let record = AddressRecord::open(key, &context.members.id(), message.sealed);
         let record = record.map_err(|_| DropReason::AddressRecord)?;
+        self.beacons_received += u64::from(record.body().node != context.own);
         Ok(Received::new(&record, AddressRecordSource::Lan, Some(from)))
     }
 

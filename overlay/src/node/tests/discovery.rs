@@ -112,6 +112,16 @@ fn beacons_alone_find_a_node_with_stale_addresses() {
 }
 
 #[test]
+fn netcheck_counts_the_beacons_of_other_members() {
+    let mut lab = Lab::with(&["b"]);
+    let beacons = |lab: &mut Lab| lab.command(0, |node, now| node.netcheck(now).beacons);
+    assert_eq!(beacons(&mut lab), None);
+    carriers(&mut lab, LAN);
+    lab.run(12 * SECOND);
+    assert_eq!(beacons(&mut lab), Some(3));
+}
+
+#[test]
 fn no_discovery_traffic_is_sent_with_lan_and_dht_disabled() {
     let mut lab = scattered(&["b"]);
     lab.command(0, |node, now| {
