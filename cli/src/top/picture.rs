@@ -107,7 +107,10 @@ fn draw_list(frame: &mut Frame<'_>, model: &Model, area: Rect) {
 fn columns(model: &Model, room: u16) -> Vec<ColumnLayout> {
     let mut left = room;
     let mut columns = vec![];
-    for (column, heading, width_min) in COLUMNS {
+    let mut by_priority = COLUMNS;
+    // The column by which the list is sorted must not be the one that is left out.
+    by_priority.sort_by_key(|&(column, ..)| column.is_figure() && column != model.sort);
+    for (column, heading, width_min) in by_priority {
         let available = left.saturating_sub(u16::from(!columns.is_empty()));
         // The first column is always shown, even if names are abbreviated.
         if width_min > available && !columns.is_empty() {

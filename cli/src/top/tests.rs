@@ -139,7 +139,7 @@ fn left_and_right_select_the_sort_column_and_r_reverses_it() {
     for _ in 0..3 {
         press(&mut model, KeyCode::Left);
     }
-    assert!(picture(&model, 120, 24)[4].ends_with("PKT OUT▼"), "the column selection must wrap around");
+    assert!(picture(&model, 80, 24)[4].ends_with("PKT OUT▼"), "the column selection must wrap around");
     assert_eq!(names(&model), ["b", "c", "d"]);
 }
 
