@@ -2,5 +2,7 @@
 
 mod api;
 mod doctor;
+mod hints;
 mod live;
+mod terminal;
 mod viewers;

@@ -68,6 +68,7 @@ const PACKAGES: [&str; 45] = [
     // Contains systemd-nspawn.
     "systemd-container",
     "tcpdump",
+    "tmux",
     "wireguard-go",
     "wireguard-tools",
     "zsh",
