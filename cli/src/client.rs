@@ -49,7 +49,13 @@ impl Daemon {
     /// Connects to the daemon of the selected network.
     pub(super) fn reach(context: &Context<'_>) -> Result<Self, Failure> {
         Self::find(context)?.ok_or_else(|| {
-            let mut advice = format!("start it with `{}`", context.command_line("up"));
+            let [up, join] = ["up", "join"].map(|command| context.command_line(command));
+            // On a machine that should join a network, `up` would create another one.
+            let mut advice = if context.lacks_membership() {
+                format!("enter an existing network with `{join}`, or start your own with `{up}`")
+            } else {
+                format!("start it with `{up}`")
+            };
             let others = context.other_networks();
             if !others.is_empty() {
                 advice += &format!(", or choose another with --network ({})", others.join(", "));

@@ -29,16 +29,7 @@ pub(super) struct Ip {
 
 impl Ip {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let daemon = Daemon::reach(context)?;
-        let status = daemon.status()?;
-        let name = match &self.name {
-            Some(name) => short_name(name, &status),
-            None => status.node.clone().unwrap_or_default().name,
-        };
-        let mut addresses = match machine_addresses(&name, &status) {
-            Some(addresses) => addresses.to_vec(),
-            None => service_addresses(&name, &daemon, context)?,
-        };
+        let (name, mut addresses) = find(self.name.as_deref(), &Daemon::reach(context)?, context)?;
         addresses.retain(|address| address.parse().is_ok_and(|address| self.wants(address)));
         let Some(first) = addresses.first() else {
             let family = if self.ipv6 { "IPv6" } else { "IPv4" };
@@ -50,6 +41,24 @@ impl Ip {
     fn wants(&self, address: IpAddr) -> bool {
         if address.is_ipv4() { !self.ipv6 } else { !self.ipv4 }
     }
+}
+
+/// The short name and the addresses of a machine or a service, or of this machine if there is no `name`.
+pub(super) fn find(
+    name: Option<&str>,
+    daemon: &Daemon,
+    context: &Context<'_>,
+) -> Result<(String, Vec<String>), Failure> {
+    let status = daemon.status()?;
+    let name = match name {
+        Some(name) => short_name(name, &status),
+        None => status.node.clone().unwrap_or_default().name,
+    };
+    let addresses = match machine_addresses(&name, &status) {
+        Some(addresses) => addresses.to_vec(),
+        None => service_addresses(&name, daemon, context)?,
+    };
+    Ok((name, addresses))
 }
 
 /// `nas` for `NAS` and for `nas.home.internal`.

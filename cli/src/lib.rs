@@ -130,7 +130,8 @@ pub fn run(
     let asked_json = arguments.iter().any(|argument| argument == "--json");
     let result = match Cli::try_parse_from(&arguments) {
         Ok(Cli { global, command }) => {
-            dispatch(command, &arguments, &mut Context::new(global, out).on(screen), err)
+            let mut context = Context::new(global, out).on(screen);
+            dispatch(command, &arguments, &mut context, err).map_err(|failure| context.adapt_hints(failure))
         }
         Err(error) if is_help(&error) => Err(grouped_help(&arguments, screen, error)),
         Err(error) => Err(external_help(&arguments).unwrap_or(error.into())),

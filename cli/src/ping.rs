@@ -51,7 +51,7 @@ impl Ping {
             if sequence > 1 {
                 daemon.pause(Duration::from_millis(self.interval_ms));
             }
-            let reply = self.once(&daemon)?;
+            let reply = self.once(&daemon, context)?;
             if !context.json() {
                 context.print_line(self.line(sequence, reply.as_ref()))?;
             }
@@ -64,14 +64,26 @@ impl Ping {
     }
 
     /// Sends one ping. Returns `None` if there is no response in time.
-    fn once(&self, daemon: &Daemon) -> Result<Option<PingReply>, Failure> {
+    fn once(&self, daemon: &Daemon, context: &Context<'_>) -> Result<Option<PingReply>, Failure> {
         let request = PingRequest { node: self.node.clone(), timeout_ms: PING_TIMEOUT.as_millis() as u32 };
         let timeout = PING_TIMEOUT + PING_GRACE;
         match daemon.call_within(timeout, async |client| client.diagnosis().ping(request).await) {
             Ok(reply) => Ok(Some(reply)),
             Err(status) if status.code() == Code::DeadlineExceeded => Ok(None),
+            Err(status) if status.code() == Code::NotFound => {
+                Err(self.not_a_node(daemon, context).unwrap_or(status.into()))
+            }
             Err(status) => Err(status.into()),
         }
+    }
+
+    /// The error for the name of a guest or a service.
+    fn not_a_node(&self, daemon: &Daemon, context: &Context<'_>) -> Option<Failure> {
+        let (name, addresses) = super::ip::find(Some(&self.node), daemon, context).ok()?;
+        let address = addresses.first()?;
+        Some(Failure::Failed(format!(
+            "{name} is a guest or a service, and only nodes answer this command: use `ping {address}`"
+        )))
     }
 
     fn line(&self, sequence: u32, reply: Option<&PingReply>) -> String {

@@ -30,6 +30,10 @@ impl RotateKey {
         if reply.needs_invite {
             let prompt = "An admin must approve the new keys: run `hopmesh invite --replace NODE` on an admin's machine, and paste its output";
             let invite = ask_line(prompt, err)?;
+            if invite.trim().is_empty() {
+                let advice = "an admin must approve the new keys: run `hopmesh invite --replace NODE` on an admin's machine, and pass its output to this command";
+                return Err(Failure::Usage(advice.to_owned()));
+            }
             reply = rotate(&daemon, Some(invite.trim().to_owned()))?;
         }
         let name = await_node(context, &daemon, &reply.id)?;

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use api::{Named, Peer, PeerState, StatusReply};
+use cmdline::hint;
 
 use super::observe::{peer_table, short};
 use super::shares::{self, Share};
@@ -27,7 +28,7 @@ pub(super) fn status_lines(
     program: &str,
     screen: Screen,
 ) -> Vec<Line> {
-    let mut table = summary(reply, shares);
+    let mut table = summary(reply, shares, program);
     if screen.is_wide {
         add_internals(&mut table, reply);
     }
@@ -50,7 +51,7 @@ pub(super) fn status_lines(
 fn problem_lines(problems: &[String], lines_max: usize, program: &str, screen: Screen) -> Vec<Line> {
     let mut lines = Vec::new();
     for (index, problem) in problems.iter().enumerate() {
-        let problem = text::problem(problem, screen);
+        let problem = text::problem(&hint::adapt(problem, program), screen);
         let is_last = index + 1 == problems.len();
         // Reserve a line for the number of further problems.
         let room = lines_max.saturating_sub(usize::from(!is_last));
@@ -68,7 +69,7 @@ fn problem_lines(problems: &[String], lines_max: usize, program: &str, screen: S
 }
 
 /// The facts that matter to the machine's owner. A feature that is not in use has no row.
-fn summary(reply: &StatusReply, shares: &[Share]) -> Table<2> {
+fn summary(reply: &StatusReply, shares: &[Share], program: &str) -> Table<2> {
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
     if let Some(network) = &reply.network {
@@ -90,7 +91,7 @@ fn summary(reply: &StatusReply, shares: &[Share]) -> Table<2> {
         row("exit", "this machine is an exit".to_owned());
     }
     if reply.is_root_key_only_here {
-        row("root key", "only on this machine: `hopmesh recovery create` prints a copy".to_owned());
+        row("root key", format!("only on this machine: `{program} recovery create` prints a copy"));
     }
     if !reply.proxied_services.is_empty() {
         row("proxied", text::abridged(reply.proxied_services.iter().map(proxied), PROXIED_MAX));

@@ -45,7 +45,7 @@ pub enum AddressError {
     #[error("{0} is the network or broadcast address of {1}: choose one between them")]
     Reserved(Ipv4Addr, Ipv4Net),
     /// The requested address is already allocated.
-    #[error("{0} is taken: choose another address in {1}, or none to get a free one")]
+    #[error("{0} is taken: choose another address in {1}")]
     Taken(Ipv4Addr, Ipv4Net),
     /// The range has no free address.
     #[error("{0} has no free address: revoke a node that is no longer needed")]

@@ -68,8 +68,11 @@ async fn resolve(node: &Node, name: &str) -> Result<(Service, Protocol)> {
     let own = match (own.max_by_key(|instance| instance.is_healthy), instances.first()) {
         (Some(own), _) => own,
         (None, Some(other)) => bail!("{name} runs on {}: run `hopmesh share {name}` there", other.node),
+        (None, None) if name.parse::<u16>().is_ok() => {
+            bail!("a share needs a name: to share port {name}, run `hopmesh share app --port {name}`")
+        }
         (None, None) => bail!(
-            "this machine does not publish {name}: name its local port, as in `hopmesh share {name} --port 8080`"
+            "this machine does not publish {name}: name its local port with `hopmesh share {name} --port PORT`"
         ),
     };
     let ip: IpAddr = own.addresses.first().context("this node has no address yet")?.parse()?;

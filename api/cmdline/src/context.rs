@@ -6,7 +6,7 @@ use platform::paths::{self, default_network};
 use sdk::{Line, Paths, Screen};
 use serde::Serialize;
 
-use crate::{Failure, Global};
+use crate::{Failure, Global, hint};
 
 /// The context of one command.
 pub struct Context<'w> {
@@ -46,6 +46,12 @@ impl<'w> Context<'w> {
     /// The networks of this machine beside the selected one.
     pub fn other_networks(&self) -> Vec<&str> {
         self.networks.iter().map(String::as_str).filter(|name| *name != self.network()).collect()
+    }
+
+    /// Whether this machine seems not to be in the selected network. A state directory that the user has named is not
+    /// examined.
+    pub fn lacks_membership(&self) -> bool {
+        self.global.state_dir.is_none() && !self.networks.iter().any(|name| name == self.network())
     }
 
     /// Checks that the command line leaves no doubt about the network.
@@ -89,6 +95,16 @@ impl<'w> Context<'w> {
     /// A command line for the same network.
     pub fn command_line(&self, command: &str) -> String {
         format!("{} {command}", self.program())
+    }
+
+    /// Adds `--network` to the commands in an error message, if the user has selected a network with it.
+    pub fn adapt_hints(&self, failure: Failure) -> Failure {
+        match (failure, &self.global.network) {
+            (Failure::Failed(message), Some(network)) => {
+                Failure::Failed(hint::adapt(&message, &format!("hopmesh --network {network}")))
+            }
+            (failure, _) => failure,
+        }
     }
 
     /// Whether the output is JSON instead of text.

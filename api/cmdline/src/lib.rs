@@ -8,6 +8,7 @@ pub mod arguments;
 pub mod configuration;
 pub mod context;
 pub mod failure;
+pub mod hint;
 pub mod input;
 pub mod ready;
 

@@ -120,6 +120,13 @@ fn ip_prints_exactly_one_address() {
 }
 
 #[test]
+fn ping_refers_guests_to_the_ordinary_ping() {
+    let daemon = daemon().on(|_: api::PingRequest| Err::<(), _>(Status::not_found("no such node")));
+    assert!(daemon.run(&["ping", "phone"]).err.ends_with("use `ping fd12::9`\n"));
+    assert_eq!(daemon.run(&["ping", "nobody"]).err, "hopmesh: no such node\n");
+}
+
+#[test]
 fn completions_depend_on_the_position() {
     let daemon = daemon();
     let state_dir = daemon.directory().to_str().unwrap();

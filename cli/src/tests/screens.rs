@@ -90,8 +90,13 @@ fn a_healthy_status_has_no_internals() {
 #[test]
 fn a_status_with_problems_starts_with_them() {
     assert_snapshot("status-problems", &status_text(&troubled()));
-    let wide = daemon(troubled()).run(&["status", "--wide"]).out;
-    assert!(troubled().problems.iter().all(|problem| wide.contains(problem)), "{wide}");
+    let wide = daemon(troubled()).run(&["status", "--wide", "--network", "lab"]).out;
+    assert_eq!(
+        wide.lines().filter(|line| line.starts_with("! ")).count(),
+        troubled().problems.len(),
+        "{wide}"
+    );
+    assert!(wide.contains("rejoin with `hopmesh --network lab "), "{wide}");
 }
 
 #[test]

@@ -62,7 +62,10 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, out: &mut dyn Write, e
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let asked_json = arguments.iter().any(|argument| argument == "--json");
     let result = match Arguments::try_parse_from(arguments) {
-        Ok(Arguments { global, command }) => dispatch(command, &mut Context::new(global, out), err),
+        Ok(Arguments { global, command }) => {
+            let mut context = Context::new(global, out);
+            dispatch(command, &mut context, err).map_err(|failure| context.adapt_hints(failure))
+        }
         Err(error) => Err(error.into()),
     };
     result.map_or_else(|failure| failure.report(asked_json, out, err), |()| 0)

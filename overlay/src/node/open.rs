@@ -75,11 +75,14 @@ impl Node {
         self.publish_settings(&Settings { is_open, limit, ..self.membership.settings().clone() }, now)
     }
 
-    /// Fails on a public member, for commands whose records other nodes would reject.
+    /// Fails on a public or revoked member, for commands whose records other nodes would reject.
     ///
     /// # Errors
     /// [`CommandError::Public`].
     pub fn must_be_invited(&self) -> Result<(), CommandError> {
+        if self.membership.is_revoked() {
+            return Err(CommandError::Revoked);
+        }
         if self.membership.is_public() { Err(CommandError::Public(self.name().clone())) } else { Ok(()) }
     }
 

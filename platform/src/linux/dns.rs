@@ -44,7 +44,7 @@ pub fn explain(error: &io::Error, address: SocketAddr) -> io::Error {
             address.port()
         ),
         Obstacle::NotPermitted => "the port needs CAP_NET_BIND_SERVICE. \
-            Run hopmesh as the service that `hopmesh service install` creates, or as root"
+            Run hopmesh as the service that `hopmesh install` creates, or as root"
             .to_owned(),
         Obstacle::NoFamily | Obstacle::Other => format!("{error}. Check `dns.listen`"),
     };

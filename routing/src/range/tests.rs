@@ -118,7 +118,7 @@ fn a_requested_address_is_granted_or_rejected_with_the_range_named() {
             "10.5.255.255",
             "10.5.255.255 is the network or broadcast address of 10.5.0.0/16: choose one between them",
         ),
-        ("10.5.0.9", "10.5.0.9 is taken: choose another address in 10.5.0.0/16, or none to get a free one"),
+        ("10.5.0.9", "10.5.0.9 is taken: choose another address in 10.5.0.0/16"),
     ] {
         let error = allocate_ipv4(range, &taken, Some(address(requested))).unwrap_err();
         assert_eq!(error.to_string(), words);

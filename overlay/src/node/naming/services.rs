@@ -25,7 +25,7 @@ pub enum PublishError {
     NodeName(Name),
     /// The name belongs to another node, which does not share it with this one.
     #[error(
-        "the service name {name} belongs to {holder}: choose another, or have it shared by {holder} or delegated to this machine by an admin"
+        "the service name {name} belongs to {holder}: choose another, publish it on {holder} again with `--allow-publisher NODE`, or ask an admin to run `hopmesh delegate NODE {name}`"
     )]
     Taken {
         /// The name.

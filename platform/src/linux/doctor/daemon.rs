@@ -25,7 +25,7 @@ fn judge(effective: Option<u64>) -> Outcome {
         return Outcome::skipped("this user cannot see the daemon's process");
     };
     let has = |number: u32| effective & (1 << number) != 0;
-    let grant = "add it to AmbientCapabilities= in the unit (`hopmesh service install` does this), or run `hopmesh up` as root";
+    let grant = "add it to AmbientCapabilities= in the unit (`hopmesh install` does this), or run `hopmesh up` as root";
     match (has(NET_ADMIN), has(NET_BIND_SERVICE)) {
         (true, true) => Outcome::ok("the daemon has CAP_NET_ADMIN and CAP_NET_BIND_SERVICE"),
         (false, _) => Outcome::failed("the daemon lacks CAP_NET_ADMIN", grant),

@@ -110,6 +110,7 @@ pub(super) fn set(path: &Path, value: &str) -> Result<()> {
 }
 
 fn failure(path: &Path, error: &io::Error) -> Error {
-    let remedy = "if hopmesh runs as a service, its unit must allow this (`hopmesh service install` creates one that does)";
+    let remedy =
+        "if hopmesh runs as a service, its unit must allow this (`hopmesh install` creates one that does)";
     anyhow!("cannot set {}: {error}; {remedy}", path.display())
 }

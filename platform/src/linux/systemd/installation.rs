@@ -1,4 +1,4 @@
-//! `hopmesh service install` and `uninstall`: install the files of the package for binaries that were built from source.
+//! `hopmesh install` and `uninstall`: install the files of the package for binaries that were built from source.
 //!
 //! The first line of each file marks it as ours. Must never: replace or remove a file without this mark.
 
@@ -14,6 +14,7 @@ use crate::linux::durable;
 use crate::linux::process::daemon_beside;
 
 /// Ends the first line of each installed file.
+/// Installed files contain this text, so it keeps the former spelling of the commands.
 const MARK: &str = "Installed by `hopmesh service install`; `hopmesh service uninstall` removes it.";
 /// Unit directories of packages. We never change files there.
 const PACKAGED: [&str; 2] = [UNIT_FOLDERS[2], UNIT_FOLDERS[3]];
@@ -114,7 +115,7 @@ pub fn uninstall(root: &Path) -> Result<Vec<PathBuf>> {
 pub fn check_binary(binary: &Path) -> Result<()> {
     let refused = |place: &Path, problem: &str| {
         bail!(
-            "{} {problem}: copy both programs with `sudo install {} {} /usr/local/bin/`, then run `sudo /usr/local/bin/hopmesh service install`",
+            "{} {problem}: copy both programs with `sudo install {} {} /usr/local/bin/`, then run `sudo /usr/local/bin/hopmesh install`",
             place.display(),
             binary.with_file_name("hopmesh").display(),
             daemon_beside(binary).display()
@@ -145,10 +146,9 @@ fn installed_files(root: &Path) -> Result<Vec<PathBuf>> {
     for path in FILES.map(|(path, _)| root.join(path)) {
         match fs::read_to_string(&path) {
             Ok(text) if text.lines().next().is_some_and(|line| line.ends_with(MARK)) => ours.push(path),
-            Ok(_) => bail!(
-                "{} exists, but was not created by `hopmesh service install`: move it away",
-                path.display()
-            ),
+            Ok(_) => {
+                bail!("{} exists, but was not created by `hopmesh install`: move it away", path.display())
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(unusable(&path, &error)),
         }

@@ -201,7 +201,7 @@ fn a_binary_that_others_can_replace_is_not_installed_as_a_service() {
     {
         let error = check_binary(binary).unwrap_err();
         assert!(error.to_string().contains("copy both programs"), "{error}");
-        assert!(error.to_string().contains("/usr/local/bin/hopmesh service install"), "{error}");
+        assert!(error.to_string().contains("/usr/local/bin/hopmesh install"), "{error}");
     }
 }
 
