@@ -316,6 +316,8 @@ pub struct Dns {
     pub listen: Option<Vec<SocketAddr>>,
     /// Whether the host's resolver is configured to use our server.
     pub host: DnsHost,
+    /// Whether the host resolves short names of a private network, such as `nas`.
+    pub short_names: bool,
 }
 
 /// Whether to configure the host's resolver.
@@ -332,7 +334,13 @@ pub enum DnsHost {
 impl Default for Dns {
     fn default() -> Self {
         // ICANN has reserved this domain for private networks.
-        Self { enabled: true, suffix: "internal".to_owned(), listen: None, host: DnsHost::Auto }
+        Self {
+            enabled: true,
+            suffix: "internal".to_owned(),
+            listen: None,
+            host: DnsHost::Auto,
+            short_names: true,
+        }
     }
 }
 

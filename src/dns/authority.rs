@@ -5,6 +5,7 @@
 
 mod answer;
 mod entry;
+mod outside;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;

@@ -19,7 +19,7 @@
 //! * While an exit is in use ([`Forwarding::set_exit_servers`]), all forwarded queries go to the exit, including
 //!   this machine's own. The exit uses its host's resolvers, which do not use us.
 //!
-//! Neither our own addresses nor the loopback addresses of other networks' nodes on this machine are used as upstreams.
+//! Our own addresses are never upstreams. Other networks' nodes on this machine only get the host's own queries.
 //!
 //! Some names must not leave this machine ([`foreign`]): they only have a meaning in the mesh or on one machine, and
 //! would reveal internal names to outsiders.
@@ -38,6 +38,7 @@ mod upstreams;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -49,9 +50,10 @@ use platform::{clock, resolver};
 use super::counters::Counters;
 use super::limits::UPSTREAM_TIMEOUT;
 use super::message::{HEADER_LENGTH, Request};
-use exchange::{exchange, is_upstream_failure};
-use upstreams::Upstreams;
+use exchange::exchange;
+use upstreams::SettingsCache;
 
+pub(super) use exchange::is_upstream_failure;
 pub(super) use foreign::may_leave;
 
 /// Which sources we forward for, and to which upstreams. Clones share their state, which survives a restart of the
@@ -107,7 +109,8 @@ impl Forwarding {
         self.0.serves_host.load(Relaxed) && self.is_host(source)
     }
 
-    fn is_host(&self, source: IpAddr) -> bool {
+    /// Whether a source is this machine.
+    pub(super) fn is_host(&self, source: IpAddr) -> bool {
         source.is_loopback() || self.0.own.load().contains(&source)
     }
 
@@ -138,9 +141,17 @@ impl Default for Forwarding {
 #[derive(Debug)]
 pub(super) struct Forwarder {
     pub(super) forwarding: Forwarding,
-    upstreams: RefCell<Upstreams>,
+    settings: RefCell<SettingsCache>,
     /// Questions that we have sent to another server on this machine and that are not answered yet.
     sent_locally: RefCell<BTreeSet<Vec<u8>>>,
+}
+
+/// The servers for one query, in order.
+#[derive(Debug)]
+pub(super) struct Upstreams {
+    pub(super) servers: Vec<SocketAddr>,
+    /// The time for each of them.
+    pub(super) timeout: Duration,
 }
 
 /// Marks a question as sent to another server on this machine. Dropping it removes the mark.
@@ -154,7 +165,7 @@ impl Drop for LoopGuard<'_> {
 
 impl Forwarder {
     pub(super) fn new(forwarding: Forwarding) -> Self {
-        Self { forwarding, upstreams: RefCell::default(), sent_locally: RefCell::default() }
+        Self { forwarding, settings: RefCell::default(), sent_locally: RefCell::default() }
     }
 
     /// Whether we have just sent this question to another server on this machine, which now sends it back to us.
@@ -162,21 +173,40 @@ impl Forwarder {
         self.sent_locally.borrow().contains(&key_of(request))
     }
 
-    /// Tries the upstreams in turn until one returns something other than an error. Returns the last response.
-    pub(super) async fn forward(&self, request: &Request, counters: &Mutex<Counters>) -> Option<Vec<u8>> {
+    /// How the host's programs resolve names.
+    pub(super) fn settings(&self) -> Rc<resolver::Settings> {
+        self.settings.borrow_mut().at(resolver::settings, clock::now())
+    }
+
+    /// The exit's servers or the host's, for a query of `source`.
+    pub(super) fn upstreams(&self, source: IpAddr) -> Upstreams {
         let Inner { own, exit, fixed_upstreams, timeout, .. } = &*self.forwarding.0;
-        let upstreams = match (exit.load_full(), fixed_upstreams) {
+        let servers = match (exit.load_full(), fixed_upstreams) {
             (Some(exit), _) => exit.to_vec(),
             (None, Some(fixed)) => fixed.clone(),
-            (None, None) => self.upstreams.borrow_mut().at(resolver::name_servers, &own.load(), clock::now()),
+            (None, None) if self.forwarding.is_served_host(source) => {
+                upstreams::after_ours(&self.settings().servers, &own.load())
+            }
+            (None, None) => upstreams::except_nodes(&self.settings().servers, &own.load()),
         };
+        Upstreams { servers, timeout: *timeout }
+    }
+
+    /// Tries the upstreams in turn until one returns something other than an error. Returns the last response.
+    pub(super) async fn forward(
+        &self,
+        request: &Request,
+        upstreams: &Upstreams,
+        counters: &Mutex<Counters>,
+    ) -> Option<Vec<u8>> {
         let mut last = None;
-        for upstream in upstreams {
-            let _loop_guard = upstream.ip().is_loopback().then(|| {
+        for upstream in upstreams.servers.iter().copied() {
+            let may_return = upstream.ip().is_loopback() && !upstreams::is_node(upstream.ip());
+            let _loop_guard = may_return.then(|| {
                 self.sent_locally.borrow_mut().insert(key_of(request));
                 LoopGuard(self, key_of(request))
             });
-            match tokio::time::timeout(*timeout, exchange(upstream, request, counters)).await {
+            match tokio::time::timeout(upstreams.timeout, exchange(upstream, request, counters)).await {
                 Ok(Ok(response)) if !is_upstream_failure(&response) => return Some(response),
                 Ok(Ok(response)) => last = Some(response),
                 Ok(Err(error)) => tracing::debug!(%upstream, %error, "cannot query an upstream"),

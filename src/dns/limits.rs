@@ -32,6 +32,12 @@ pub(super) const FORWARDS_PER_SOURCE_MAX: usize = 48;
 /// Time for one upstream to respond before the next one is tried. All three get their turn before a resolver that
 /// retries after 5 s gives up.
 pub(super) const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for one upstream to claim a short name that the mesh has too. Local servers answer for their own names within
+/// milliseconds, and programs that are configured with `timeout:1` give up after a second.
+pub(super) const SHORT_NAME_TIMEOUT: Duration = Duration::from_millis(700);
+/// Steps to answer one query: each alias takes one, and another if other members must be asked. This ends a loop of
+/// aliases.
+pub(super) const STEPS_MAX: usize = 16;
 /// Upstreams tried in sequence: as many as the C library uses from a resolv.conf.
 pub(super) const UPSTREAMS_MAX: usize = 3;
 /// Maximum size of an upstream's UDP response, in bytes: the largest that resolvers usually advertise with EDNS.

@@ -11,7 +11,7 @@ use hickory_proto::op::{
 use hickory_proto::rr::Record;
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder, BinEncodable, BinEncoder};
 
-use super::authority::{Answer, Authority};
+use super::authority::Answer;
 use super::limits::{UDP_ANSWER_LENGTH_MAX, UDP_ANSWER_LENGTH_MIN};
 
 /// The transport of a message.
@@ -90,12 +90,15 @@ impl Fault {
 }
 
 impl Request {
-    /// Writes the response of `authority` into `into`.
-    pub(super) fn respond(
-        &self,
-        authority: &Authority,
-        into: &mut Vec<u8>,
-    ) -> Result<ResponseSummary, ProtoError> {
+    /// A recursive query of our own. Returns `None` if it cannot be encoded.
+    pub(super) fn new(question: &Query, transport: Transport) -> Option<Self> {
+        // The id is set when the query is sent. Recursion is desired, and there is one question.
+        const HEADER: [u8; HEADER_LENGTH] = [0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
+        parse(&[&HEADER[..], &question.to_bytes().ok()?].concat(), transport)?.ok()
+    }
+
+    /// Writes a response with `answer` into `into`.
+    pub(super) fn respond(&self, answer: Answer, into: &mut Vec<u8>) -> Result<ResponseSummary, ProtoError> {
         let limit = match (self.transport, &self.edns) {
             (Transport::Tcp, _) => u16::MAX,
             (Transport::Udp, None) => UDP_ANSWER_LENGTH_MIN,
@@ -104,11 +107,7 @@ impl Request {
             }
         };
         let is_edns_known = self.edns.as_ref().is_none_or(|edns| edns.version() == 0);
-        let answer = if is_edns_known {
-            authority.answer(&self.question)
-        } else {
-            Answer::empty(ResponseCode::BADVERS)
-        };
+        let answer = if is_edns_known { answer } else { Answer::empty(ResponseCode::BADVERS) };
         let mut metadata = Metadata::response_from_request(&self.metadata);
         metadata.authoritative = matches!(answer.code, ResponseCode::NoError | ResponseCode::NXDomain);
         encode(metadata, Some(self), &answer, limit, into)

@@ -20,6 +20,7 @@
 //! | `_<service>._tcp`, `_<type>._tcp` (`_udp`) | SRV; PTR to browse. `<type>` is an instance's label `type`, such as `http` |
 //! | `<service> on <node>._<type>._tcp` | SRV, TXT; with a version `<service> <version> on <node>` |
 //! | `_services._dns-sd._udp`, `b._dns-sd._udp`, `lb._dns-sd._udp` | PTR (RFC 6763) |
+//! | `<name>.short-names` | CNAME to `<name>`: the host's search domain |
 //! | reverse names of mesh addresses | PTR |
 //!
 //! A node may hold only some shards of the published services. The zone then knows which names it cannot decide. The

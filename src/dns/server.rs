@@ -1,5 +1,7 @@
 //! The DNS server's thread: one task per address, and their shared state.
 
+mod resolve;
+mod short_names;
 mod tcp;
 mod udp;
 
@@ -11,24 +13,23 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use hickory_proto::ProtoError;
-use hickory_proto::op::ResponseCode;
 use overlay::Zone;
 use tokio::net::{TcpListener, UdpSocket};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use wire::limiter::{Permit, Quota};
 
 use super::LookupRequest;
-use super::authority::{Authority, is_supported};
+use super::authority::Authority;
 use super::counters::Counters;
 use super::domain::Domain;
-use super::forward::{Forwarder, Forwarding, may_leave};
+use super::forward::{Forwarder, Forwarding};
 use super::limits::{
-    FORWARDS_MAX, FORWARDS_PER_SOURCE_MAX, LOOKUP_TIMEOUT, LOOKUPS_MAX, TCP_CONNECTIONS_MAX,
-    TCP_CONNECTIONS_PER_SOURCE,
+    FORWARDS_MAX, FORWARDS_PER_SOURCE_MAX, LOOKUPS_MAX, TCP_CONNECTIONS_MAX, TCP_CONNECTIONS_PER_SOURCE,
 };
 use super::message::{Request, ResponseSummary, Transport, parse};
 use crate::sync::lock;
+use resolve::Step;
 
 /// The addresses and their sockets. The map is replaced as a whole, so that a change never waits for the thread.
 pub(super) type Listening = BTreeMap<SocketAddr, Arc<Sockets>>;
@@ -101,17 +102,8 @@ pub(super) struct Server {
 enum Response {
     /// Immediately. `true` if the response is in the buffer, `false` if the query gets none.
     Now(bool),
-    /// With [`Server::respond_later`].
-    Later(Box<Request>, Dependency),
-}
-
-/// The source that a deferred response depends on.
-enum Dependency {
-    /// Other members, about a service that the zone does not know.
-    Members(wire::Name),
-    /// The host's resolvers, about a name outside our domain. The permit is `None` if too many queries are being
-    /// forwarded.
-    Upstream(Option<Permit>),
+    /// With [`Server::respond_later`], which starts with this step.
+    Later(Box<(Request, Step)>),
 }
 
 impl Server {
@@ -155,23 +147,12 @@ impl Server {
             Some(Err(fault)) => return Response::Now(self.count(fault.respond(answer))),
             None => return Response::Now(false),
         };
-        let question = &request.question;
-        let authority = self.authority();
-        if let Some(service) = authority.unknown(&question.name) {
-            return Response::Later(Box::new(request), Dependency::Members(service));
-        }
-        let forwarding = &self.forwarder.forwarding;
-        let is_for_upstream =
-            forwarding.is_permitted(source) && is_supported(question) && !authority.is_ours(&question.name);
-        // The host's own queries always go to the servers that it used before: its site may have names of one label, or
-        // below `internal`.
-        let is_host = forwarding.is_served_host(source);
-        if !is_for_upstream || (is_host && self.forwarder.is_forwarding_loop(&request)) {
-            Response::Now(self.count(request.respond(&authority, answer)))
-        } else if is_host || may_leave(question) {
-            Response::Later(Box::new(request), Dependency::Upstream(self.forwards.acquire(source)))
-        } else {
-            Response::Now(self.count(request.respond_empty(ResponseCode::NXDomain, answer)))
+        match self.step(source, &request, &self.authority()) {
+            Step::Answer(found) => Response::Now(self.count(request.respond(found, answer))),
+            Step::Fail(code) => Response::Now(self.count(request.respond_empty(code, answer))),
+            step @ (Step::Members(_) | Step::ShortName(_) | Step::Forward(_)) => {
+                Response::Later(Box::new((request, step)))
+            }
         }
     }
 
@@ -182,37 +163,6 @@ impl Server {
             *authority = Rc::new(Authority::new(self.domain.clone(), zone.clone()));
         }
         authority.clone()
-    }
-
-    /// Waits for others, then writes the response to `request` into `answer`: SERVFAIL if they do not reply in time or
-    /// too many queries are waiting. Returns whether there is a response.
-    async fn respond_later(&self, request: &Request, dependency: Dependency, answer: &mut Vec<u8>) -> bool {
-        match dependency {
-            Dependency::Members(service) => {
-                if let Some(zone) = self.look_up(service).await {
-                    return self.count(request.respond(&Authority::new(self.domain.clone(), zone), answer));
-                }
-            }
-            Dependency::Upstream(None) => lock(&self.counters).forward_refused += 1,
-            Dependency::Upstream(Some(_permit)) => {
-                lock(&self.counters).forwarded += 1;
-                if let Some(response) = self.forwarder.forward(request, &self.counters).await {
-                    lock(&self.counters).forward_answered += 1;
-                    *answer = response;
-                    return true;
-                }
-                lock(&self.counters).forward_failed += 1;
-            }
-        }
-        self.count(request.respond_empty(ResponseCode::ServFail, answer))
-    }
-
-    /// Asks other members about a service that the zone does not know.
-    async fn look_up(&self, name: wire::Name) -> Option<Arc<Zone>> {
-        let _permit = self.waiting.acquire(())?;
-        let (reply, answer) = oneshot::channel();
-        self.lookups.try_send(LookupRequest { name, reply }).ok()?;
-        tokio::time::timeout(LOOKUP_TIMEOUT, answer).await.ok()?.ok()?.ok()
     }
 
     /// Counts a response. Returns whether there is one.

@@ -9,10 +9,10 @@ use arc_swap::ArcSwap;
 use config::DnsHost;
 use ipnet::IpNet;
 use overlay::HostAddresses;
-use platform::host::{PortRedirect, ResolverPlan, Zone};
+use platform::host::{PortRedirect, ResolverPlan, SHORT_NAMES_LABEL, Zone};
 use tokio::sync::mpsc;
 use wire::address::ipv6_prefix;
-use wire::credential::Claims;
+use wire::credential::{Admission, Claims};
 
 use crate::dns::{Counters, Dns, Domain, Forwarding, LookupRequest, loopback_address};
 
@@ -58,6 +58,8 @@ struct Server {
     domain: String,
     /// The domain and the reverse zones.
     zones: Vec<Zone>,
+    /// The search domain for short names.
+    search: Option<Zone>,
     /// Whether the host redirects queries to the server, so that another program may use port 53.
     is_redirected: bool,
 }
@@ -104,7 +106,10 @@ impl NameService {
         let name = domain.name();
         let ranges =
             own.network_prefixes().into_iter().filter(|range| !ceded.iter().any(|part| range.contains(part)));
+        // In an open network, strangers choose the names.
+        let has_short_names = self.settings.short_names && own.roles.admission == Admission::Private;
         Ok(Server {
+            search: Zone::new(&format!("{SHORT_NAMES_LABEL}.{name}")).filter(|_| has_short_names),
             dns: Dns::start(zone.clone(), domain, lookups.clone(), self.forwarding.clone())?,
             zones: Zone::new(&name).into_iter().chain(ranges.flat_map(Zone::reverse)).collect(),
             domain: name,
@@ -154,6 +159,7 @@ impl NameService {
             servers,
             zones: server.zones.clone(),
             is_everything: self.resolves_all_names,
+            search: server.search.clone(),
         })
     }
 

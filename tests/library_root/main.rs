@@ -17,6 +17,7 @@ mod network_manager;
 mod resolvconf;
 mod resolved;
 mod server;
+mod short_names;
 mod store;
 #[path = "../../src/dns/world.rs"]
 mod world;

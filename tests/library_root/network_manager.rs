@@ -38,7 +38,7 @@ pub(crate) async fn start_network_manager(dns: &str) -> (Daemon, Dnsmasq, Daemon
         format!("[main]\nplugins=keyfile\ndns={dns}\nrc-manager=symlink\nsystemd-resolved=false\n");
     fs::write("/etc/NetworkManager/NetworkManager.conf", settings).unwrap();
     let connection = format!(
-        "[connection]\nid=eth0\ntype=ethernet\ninterface-name=eth0\n[ipv4]\nmethod=manual\naddress1={THEIRS}/24\ndns={THEIRS};\n[ipv6]\nmethod=disabled\n"
+        "[connection]\nid=eth0\ntype=ethernet\ninterface-name=eth0\n[ipv4]\nmethod=manual\naddress1={THEIRS}/24\ndns={THEIRS};\ndns-search=lan;\n[ipv6]\nmethod=disabled\n"
     );
     fs::create_dir_all("/etc/NetworkManager/system-connections").unwrap();
     fs::write(CONNECTION, connection).unwrap();

@@ -21,13 +21,13 @@ pub(crate) fn start_debian() {
 }
 
 /// Sets up openresolv as after a run of the DHCP client.
-fn start_openresolv() {
+pub(crate) fn start_openresolv() {
     put_resolv_conf("");
     add("eth0.dhclient", &format!("nameserver {THEIRS}\nsearch lan\n"));
 }
 
 /// Adds a record to resolvconf, like a DHCP client or a resolver.
-fn add(record: &str, text: &str) {
+pub(crate) fn add(record: &str, text: &str) {
     let mut child =
         Command::new("/sbin/resolvconf").args(["-a", record]).stdin(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();

@@ -19,7 +19,7 @@ use crate::machine::{
 use crate::server::{OUR_ANSWER, Server, THEIR_ANSWER};
 use crate::world;
 
-const STUB: &str = "../run/systemd/resolve/stub-resolv.conf";
+pub(crate) const STUB: &str = "../run/systemd/resolve/stub-resolv.conf";
 /// The environment variable that tells the child process of `kill_9_leaves_nothing` to apply the plan and wait to be
 /// killed.
 const TO_BE_KILLED: &str = "HOPMESH_TEST_TO_BE_KILLED";

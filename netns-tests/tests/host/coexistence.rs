@@ -156,7 +156,11 @@ fn names_resolve_again_after_a_dhcp_client_has_overwritten_resolv_conf() {
         wait_until(&format!("our server is first again after a write {way}"), REPAIR_TIMEOUT, || {
             etc.resolv_conf().contains("hopmesh").then_some(())
         });
-        assert!(etc.resolv_conf().ends_with(new), "{}", etc.resolv_conf());
+        let text = etc.resolv_conf();
+        assert!(
+            text.ends_with("search example.org short-names.home.internal\nnameserver 192.0.2.54\n"),
+            "{text}"
+        );
     }
     a.stop();
     assert_eq!(etc.resolv_conf(), new, "the other program's resolv.conf must be kept");

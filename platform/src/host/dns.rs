@@ -15,6 +15,9 @@ const OCTET: u8 = 8;
 /// Bits per label of `ip6.arpa`.
 const NIBBLE: u8 = 4;
 
+/// The first label of [`ResolverPlan::search`], by which networks on one machine recognise each other's search domains.
+pub const SHORT_NAMES_LABEL: &str = "short-names";
+
 /// The settings to apply to the host's resolver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResolverPlan {
@@ -30,6 +33,9 @@ pub struct ResolverPlan {
     pub zones: Vec<Zone>,
     /// Whether we also resolve all other names.
     pub is_everything: bool,
+    /// The domain to append to short names, after the host's own ones.
+    #[serde(default)]
+    pub search: Option<Zone>,
 }
 
 /// A DNS address whose port may belong to another program. Queries sent to it must be redirected to our port.
@@ -104,6 +110,12 @@ impl ResolverPlan {
     pub(crate) fn mesh_server(&self) -> Option<IpAddr> {
         self.servers.iter().copied().find(|server| !server.is_loopback())
     }
+}
+
+/// The zone of a network, if `domain` is that network's search domain.
+#[must_use]
+pub fn zone_of_search_domain(domain: &str) -> Option<&str> {
+    domain.strip_prefix(SHORT_NAMES_LABEL)?.strip_prefix('.')
 }
 
 /// The reverse name of a prefix whose length is a whole number of labels.

@@ -239,6 +239,7 @@ mod tests {
             servers: vec!["127.0.0.77".parse().unwrap()],
             zones: vec![Zone::new("home.internal").unwrap()],
             is_everything: false,
+            search: None,
         };
         let mut host = Reconciler::default();
         host.dns.managed = Some((Resolver::detect(system).await, plan.clone()));

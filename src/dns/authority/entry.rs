@@ -2,9 +2,11 @@
 
 use hickory_proto::rr::Name;
 use overlay::{Instance, ZoneGuest, ZoneNode, ZoneService};
+use platform::host::SHORT_NAMES_LABEL;
 use wire::Shard;
 use wire::service::Protocol;
 
+use super::outside::{Suffix, is_etcd_peer};
 use super::{Authority, Offer, ServiceType};
 use crate::dns::reverse::Reverse;
 
@@ -61,6 +63,8 @@ impl Authority {
         let is_node = |label: &str| label.parse().is_ok_and(|name| self.zone.nodes.contains_key(&name));
         let service = match labels[..] {
             [] | ["_dns-sd" | "_tcp" | "_udp"] | [.., "_dns-sd", "_udp"] => return None,
+            [short, SHORT_NAMES_LABEL] => short,
+            [_, .., SHORT_NAMES_LABEL] => return None,
             // `web on nas`. A type that comes from a `type` label belongs to no single service, so only instances known
             // here are listed.
             [offer, _, "_tcp" | "_udp"] => offer.split(' ').next()?,
@@ -70,6 +74,24 @@ impl Authority {
             [.., parent] => parent,
         };
         service.parse().ok().filter(|name: &wire::Name| !self.zone.knows(name))
+    }
+
+    /// The name in the zone for which a name in the search domain stands: `nas.home.internal` for
+    /// `nas.short-names.home.internal`. Longer names stand for nothing, so the search domain never captures
+    /// `example.com`.
+    pub(in crate::dns) fn full_name(&self, name: &Name) -> Option<Name> {
+        let apex = self.domain.apex();
+        let mut labels = name.iter();
+        let short = labels.next()?;
+        let is_short = labels.next()?.eq_ignore_ascii_case(SHORT_NAMES_LABEL.as_bytes())
+            && labels.len() == apex.iter().len()
+            && ends_in(name, apex);
+        if is_short { apex.prepend_label(short).ok() } else { None }
+    }
+
+    /// Whether a name of our zone exists, or may exist in a shard that this node does not hold.
+    pub(in crate::dns) fn may_exist(&self, name: &Name) -> bool {
+        self.unknown(name).is_some() || !matches!(self.find(name), None | Some((_, Entry::Nothing)))
     }
 
     fn is_guest(&self, label: &str, node: &str) -> bool {
@@ -89,6 +111,7 @@ impl Authority {
                 self.kind(kind, protocol).map_or(Entry::Nothing, Entry::ServiceType)
             }
             [offer, kind, protocol @ ("_tcp" | "_udp")] => self.offers(offer, kind, protocol),
+            [_, .., SHORT_NAMES_LABEL] => Entry::Nothing,
             [below @ .., parent] => self.named(below, parent),
         }
     }
@@ -109,6 +132,10 @@ impl Authority {
     /// A node, a service, a guest, or a name below one. A node hides a service of the same name, and both hide a guest.
     fn named(&self, below: &[&str], parent: &str) -> Entry<'_> {
         let Ok(name) = parent.parse::<wire::Name>() else { return Entry::Nothing };
+        let suffix = if below.is_empty() { None } else { Suffix::of(parent) };
+        if suffix == Some(Suffix::Common) && !is_etcd_peer(below) {
+            return Entry::Nothing;
+        }
         if let Some(node) = self.zone.node(&name) {
             return match below {
                 [] => Entry::Node(node),
@@ -120,7 +147,10 @@ impl Authority {
             (None, []) => self.zone.guest(&name, None).map_or(Entry::Nothing, Entry::Guest),
             (None, _) => Entry::Nothing,
             (Some(service), []) => Entry::Instances(service.healthy().collect()),
-            (Some(service), [hosts @ .., nearest]) => below_service(service, hosts, nearest),
+            (Some(_), [_, _, ..]) if suffix.is_some() => Entry::Nothing,
+            (Some(service), [hosts @ .., nearest]) => {
+                below_service(service, hosts, nearest, suffix.is_none())
+            }
         }
     }
 
@@ -158,8 +188,13 @@ impl Authority {
 
 /// A name below a service: its instance on a node (`laptop.web`) or those of a version (`v2.web`). Any other host name
 /// stands for the service itself, so that a service can host several sites by name. This is the wildcard of RFC 4592,
-/// limited to host names.
-fn below_service<'a>(service: &'a ZoneService, hosts: &[&str], nearest: &str) -> Entry<'a> {
+/// limited to host names, and only exists with `has_wildcard`.
+fn below_service<'a>(
+    service: &'a ZoneService,
+    hosts: &[&str],
+    nearest: &str,
+    has_wildcard: bool,
+) -> Entry<'a> {
     let is_host = |label: &str| label.parse::<wire::Name>().is_ok();
     if !hosts.iter().all(|label| is_host(label)) {
         return Entry::Nothing;
@@ -176,7 +211,7 @@ fn below_service<'a>(service: &'a ZoneService, hosts: &[&str], nearest: &str) ->
             // A query for a version that does not exist must not return another version.
             let is_version =
                 nearest.strip_prefix('v').is_some_and(|v| v.starts_with(|c: char| c.is_ascii_digit()));
-            if is_host(nearest) && !is_version {
+            if has_wildcard && is_host(nearest) && !is_version {
                 Entry::Instances(service.healthy().collect())
             } else {
                 Entry::Nothing

@@ -190,7 +190,7 @@ fn versions_are_labels_with_hyphens_for_dots() {
 
 #[test]
 fn host_names_below_a_service_resolve_to_the_service() {
-    for name in ["www.web", "shop.example.web", "vault.web", "laptop.wiki", "xn--bcher-kva.web"] {
+    for name in ["www.web", "shop.example.web", "vault.web", "laptop.syslog", "xn--bcher-kva.web"] {
         assert!(!found(name, RecordType::A).is_empty(), "{name}");
     }
     for name in ["_http.web", "*.web", "a_b.web", "-a.web", "a b.web", "\0.web", "_x.www.web", "wpad.web"] {
@@ -379,4 +379,69 @@ fn long_names_are_left_out_where_they_do_not_fit() {
     let browsed = ask_of(&world, &kind, RecordType::PTR);
     assert_eq!(browsed.answers[0].data.to_string(), format!("{node}.{kind}."));
     assert_eq!(ask_of(&world, &format!("{node}.{kind}"), RecordType::SRV).answers.len(), 1);
+}
+
+/// The test network, in which `web` has another name.
+fn with_service_called(name: &str) -> Authority {
+    let mut zone = world::home();
+    let web = zone.services[&"web".parse().unwrap()].clone();
+    zone.services.insert(name.parse().unwrap(), web);
+    authority(zone)
+}
+
+fn exists(authority: &Authority, name: &str) -> bool {
+    ask_of(authority, &format!("{name}.home.internal"), RecordType::A).code != ResponseCode::NXDomain
+}
+
+#[test]
+fn a_service_captures_no_name_of_another_network() {
+    for suffix in ["com", "de", "arpa", "lan", "internal", "xn--p1ai"] {
+        let authority = with_service_called(suffix);
+        assert!(exists(&authority, suffix));
+        for below in ["example", "www.example", "v2", "www.v2", "laptop"] {
+            assert!(!exists(&authority, &format!("{below}.{suffix}")), "{below}.{suffix}");
+        }
+    }
+    let authority = with_service_called("app");
+    for (name, is_answered) in [
+        ("example.app", false),
+        ("www.v2.app", false),
+        ("v2.app", true),
+        ("laptop.app", true),
+        ("app.laptop", true),
+    ] {
+        assert_eq!(exists(&authority, name), is_answered, "{name}");
+    }
+}
+
+#[test]
+fn a_machine_captures_no_name_of_another_network() {
+    let mut zone = world::home();
+    let com: wire::Name = "com".parse().unwrap();
+    world::add_node(&mut zone, "com", 5);
+    world::add_service(
+        &mut zone,
+        "example",
+        [Instance { node_name: com.clone(), ..world::instance("nas", 80) }],
+    );
+    let mut guest = zone.guests[&"phone".parse().unwrap()][0].clone();
+    guest.host_name = com;
+    for name in ["bank", "db-etcd-0"] {
+        zone.guests.insert(name.parse().unwrap(), vec![guest.clone()]);
+    }
+    let authority = authority(zone);
+    assert!(!exists(&authority, "example.com") && !exists(&authority, "bank.com"));
+    assert!(exists(&authority, "com") && exists(&authority, "example") && exists(&authority, "bank"));
+    assert!(exists(&authority, "db-etcd-0.com"), "existing clusters must keep their names");
+}
+
+#[test]
+fn wpad_and_isatap_never_resolve() {
+    let authority = authority(world::home());
+    for label in ["wpad", "WPAD", "isatap"] {
+        for rest in ["", ".web", ".www.web", ".v2.web", ".laptop", ".short-names", "._http._tcp"] {
+            assert!(!exists(&authority, &format!("{label}{rest}")), "{label}{rest}");
+        }
+        assert!(!exists(&authority, &format!("www.{label}.web")));
+    }
 }

@@ -43,7 +43,7 @@ pub(super) async fn exchange(
 }
 
 /// Whether a response is an error that another upstream may not return.
-pub(super) fn is_upstream_failure(answer: &[u8]) -> bool {
+pub(in crate::dns) fn is_upstream_failure(answer: &[u8]) -> bool {
     const SERVFAIL: u8 = 2;
     const NOTIMP: u8 = 4;
     const REFUSED: u8 = 5;

@@ -1,10 +1,12 @@
-//! The servers that the host itself uses.
+//! The servers and search domains that the host itself uses.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use ipnet::Ipv4Net;
+use platform::resolver::Settings;
 
 use crate::dns::limits::UPSTREAMS_MAX;
 
@@ -13,33 +15,42 @@ const PORT: u16 = 53;
 /// Minimum time between two reads of the file: short enough to follow a change of network, and long enough that a flood
 /// of queries does not read it each time.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
-/// Loopback addresses of other networks' nodes on this machine ([`crate::dns::loopback_address`]). They are not used as
-/// upstreams: they forward nothing for us, and one network must not see another's names.
+/// Loopback addresses of the nodes on this machine ([`crate::dns::loopback_address`]).
 const NODES: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(127, 77, 0, 0), 16);
 
-/// The upstreams, and when they were read.
+/// The host's settings, and when they were read.
 #[derive(Debug, Default)]
-pub(super) struct Upstreams {
-    read: Option<(Instant, Vec<IpAddr>)>,
+pub(super) struct SettingsCache(Option<(Instant, Rc<Settings>)>);
+
+impl SettingsCache {
+    /// The settings. Calls `read` if they are too old.
+    pub(super) fn at(&mut self, read: impl FnOnce() -> Settings, now: Instant) -> Rc<Settings> {
+        self.0.take_if(|(at, _)| now.saturating_duration_since(*at) >= READ_INTERVAL);
+        self.0.get_or_insert_with(|| (now, Rc::new(read()))).1.clone()
+    }
 }
 
-impl Upstreams {
-    /// The host's servers except for `own` addresses, in the host's order. Calls `read` if the list is too old.
-    pub(super) fn at(
-        &mut self,
-        read: impl FnOnce() -> Vec<IpAddr>,
-        own: &BTreeSet<IpAddr>,
-        now: Instant,
-    ) -> Vec<SocketAddr> {
-        let is_fresh = |at: &Instant| now.checked_duration_since(*at).is_some_and(|age| age < READ_INTERVAL);
-        if !self.read.as_ref().is_some_and(|(at, _)| is_fresh(at)) {
-            self.read = Some((now, read()));
-        }
-        let (_, servers) = self.read.as_ref().expect("the list was read above if it was missing");
-        let is_node = |address: &IpAddr| matches!(address, IpAddr::V4(v4) if NODES.contains(v4));
-        let others = servers.iter().filter(|address| !own.contains(address) && !is_node(address));
-        others.take(UPSTREAMS_MAX).map(|address| SocketAddr::new(*address, PORT)).collect()
+/// The servers other than nodes, in order: guests and members must not see the names of another network.
+pub(super) fn except_nodes(servers: &[IpAddr], own: &BTreeSet<IpAddr>) -> Vec<SocketAddr> {
+    with_port(servers.iter().filter(|server| !own.contains(server) && !is_node(**server)))
+}
+
+/// The servers that the host would ask after ours. They include the nodes of its other networks, so that their names
+/// resolve too. A query only moves down the list, so it cannot loop.
+pub(super) fn after_ours(servers: &[IpAddr], own: &BTreeSet<IpAddr>) -> Vec<SocketAddr> {
+    match servers.iter().rposition(|server| own.contains(server)) {
+        Some(ours) => with_port(servers[ours + 1..].iter()),
+        None => except_nodes(servers, own),
     }
+}
+
+/// Whether this is the loopback address of a node.
+pub(super) fn is_node(server: IpAddr) -> bool {
+    matches!(server, IpAddr::V4(v4) if NODES.contains(&v4))
+}
+
+fn with_port<'a>(servers: impl Iterator<Item = &'a IpAddr>) -> Vec<SocketAddr> {
+    servers.take(UPSTREAMS_MAX).map(|server| SocketAddr::new(*server, PORT)).collect()
 }
 
 #[cfg(test)]
@@ -47,21 +58,27 @@ mod tests {
     use super::*;
     use platform::clock;
 
+    fn addresses(text: &str) -> Vec<IpAddr> {
+        text.split(' ').map(|address| address.parse().unwrap()).collect()
+    }
+
     #[test]
-    fn upstreams_are_reloaded_periodically_and_exclude_our_addresses() {
-        let own = BTreeSet::from(["10.77.0.1".parse().unwrap()]);
-        let mut upstreams = Upstreams::default();
-        let mut at = |servers: &[&str], now| {
-            let read = || servers.iter().map(|server| server.parse().unwrap()).collect();
-            upstreams.at(read, &own, now).iter().map(ToString::to_string).collect::<Vec<_>>()
-        };
+    fn the_settings_are_read_again_periodically() {
+        let changed = || Settings { servers: addresses("192.0.2.1"), ..Settings::default() };
+        let mut cache = SettingsCache::default();
         let began = clock::now();
-        assert!(at(&[], began).is_empty(), "a host without servers must give an empty list");
-        let servers = ["127.77.3.4", "10.77.0.1", "127.0.0.53", "2001:db8::1"];
-        assert!(at(&servers, began).is_empty(), "the list must not be read again yet");
-        let later = began + READ_INTERVAL;
-        assert_eq!(at(&servers, later), ["127.0.0.53:53", "[2001:db8::1]:53"]);
-        let servers = ["192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"];
-        assert_eq!(at(&servers, later + READ_INTERVAL), ["192.0.2.1:53", "192.0.2.2:53", "192.0.2.3:53"]);
+        assert!(cache.at(Settings::default, began).servers.is_empty());
+        assert!(cache.at(changed, began).servers.is_empty(), "the file must not be read again yet");
+        assert_eq!(*cache.at(changed, began + READ_INTERVAL), changed());
+    }
+
+    #[test]
+    fn only_the_hosts_own_queries_reach_other_nodes() {
+        let own = BTreeSet::from_iter(addresses("10.77.0.1"));
+        let servers = addresses("127.77.1.1 10.77.0.1 127.77.3.4 127.0.0.53 2001:db8::1 192.0.2.1 192.0.2.2");
+        let expected = |text| with_port(addresses(text).iter());
+        assert_eq!(except_nodes(&servers, &own), expected("127.0.0.53 2001:db8::1 192.0.2.1"));
+        assert_eq!(after_ours(&servers, &own), expected("127.77.3.4 127.0.0.53 2001:db8::1"));
+        assert_eq!(after_ours(&servers[2..], &own), except_nodes(&servers, &own));
     }
 }

@@ -50,7 +50,7 @@ fn respond(
     into: &mut Vec<u8>,
 ) -> Option<ResponseSummary> {
     let response = match parse(bytes, transport)? {
-        Ok(request) => request.respond(authority, into),
+        Ok(request) => request.respond(authority.answer(&request.question), into),
         Err(fault) => fault.respond(into),
     };
     Some(response.expect("a response must fit its buffer"))

@@ -35,9 +35,7 @@ async fn serve_connection(server: Rc<Server>, mut stream: TcpStream, source: IpA
     while let Ok(Ok(())) = timeout(TCP_IDLE, receive(&mut stream, &mut question)).await {
         let is_answered = match server.respond(source, Transport::Tcp, &question, &mut answer) {
             Response::Now(is_answered) => is_answered,
-            Response::Later(request, dependency) => {
-                server.respond_later(&request, dependency, &mut answer).await
-            }
+            Response::Later(pending) => server.respond_later(source, *pending, &mut answer).await,
         };
         if !is_answered {
             return;

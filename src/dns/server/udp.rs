@@ -47,12 +47,12 @@ fn drain(
         match server.respond(source.ip(), Transport::Udp, &question[..length], answer) {
             Response::Now(true) => send(server, sockets, answer, source),
             Response::Now(false) => {}
-            Response::Later(request, dependency) => {
+            Response::Later(pending) => {
                 let server = server.clone();
                 let sockets = sockets.clone();
                 waiting.spawn_local(async move {
                     let mut answer = Vec::new();
-                    if server.respond_later(&request, dependency, &mut answer).await {
+                    if server.respond_later(source.ip(), *pending, &mut answer).await {
                         send(&server, &sockets, &answer, source);
                     }
                 });

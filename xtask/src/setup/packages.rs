@@ -8,7 +8,7 @@ use crate::privilege::Privilege;
 use crate::process::{Failure, announce, checkout, run, unusable};
 
 /// Packages for `netns-tests` and for tests with other projects' programs, in addition to Debian's base system.
-const PACKAGES: [&str; 45] = [
+const PACKAGES: [&str; 46] = [
     "bind9-dnsutils",
     // A browser without a user interface, for the tests of `hopmesh web`: 64 MB.
     "chromium-headless-shell",
@@ -47,6 +47,8 @@ const PACKAGES: [&str; 45] = [
     // Contains only the program. The package `miniupnpd` would also start it as a service.
     "miniupnpd-nftables",
     "mosquitto-clients",
+    // Builds a program with the resolver of musl.
+    "musl-tools",
     "netcat-openbsd",
     "nftables",
     // Debian has no package with only the program. On a host with systemd, disable the unit if port 80 must stay free.

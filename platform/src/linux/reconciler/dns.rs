@@ -103,7 +103,7 @@ impl HostDns {
     }
 
     pub(super) fn sends_all_queries(&self) -> bool {
-        self.managed.as_ref().is_some_and(|(resolver, _)| resolver.kind().sends_all_to_first_server())
+        self.managed.as_ref().is_some_and(|(resolver, _)| resolver.sends_all_queries())
     }
 
     pub(super) fn refresh_description(&mut self) {

@@ -44,14 +44,6 @@ pub enum ResolverKind {
     Nothing(Obstacle),
 }
 
-impl ResolverKind {
-    /// Whether the host sends queries for all names to the first server that it knows.
-    #[must_use]
-    pub fn sends_all_to_first_server(&self) -> bool {
-        matches!(self, Self::Resolvconf | Self::File)
-    }
-}
-
 /// Why a host's DNS settings are not changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {

@@ -1,4 +1,4 @@
-//! A bare /etc/resolv.conf: our lines are added at the top and removed again, whatever other programs wrote in the
+//! A bare /etc/resolv.conf: our lines are added and removed again, whatever other programs wrote in the
 //! meantime.
 //!
 //! If the file has changed since, only our lines are removed: an old copy never replaces a newer file. If the file has
@@ -18,7 +18,7 @@ use super::error::file_error;
 use super::journal::{JOURNAL, Lines, Undo};
 use super::limits::{EDITS_MAX, FILE_SIZE_MAX};
 use super::system::System;
-use super::text;
+use super::{search, text};
 use crate::host::{Journal, ResolverPlan};
 use crate::linux::durable::{self, Replacement};
 
@@ -30,19 +30,15 @@ struct Found {
 
 /// The server to add. Loopback is preferred because it refuses queries immediately when our server is not running. With
 /// a mesh address, the C library would have to wait for a timeout.
-pub(super) fn server(plan: &ResolverPlan) -> Option<IpAddr> {
+fn server(plan: &ResolverPlan) -> Option<IpAddr> {
     plan.loopback_server().or(plan.mesh_server())
 }
 
 pub(super) fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journal) -> Result<()> {
-    let path = host.resolv_conf();
-    let server = server(plan).context(
-        "our DNS server has no address that /etc/resolv.conf can use: it needs one on this machine",
-    )?;
-    edit(&path, |found| {
-        let before = text::remove(found, &plan.interface);
-        let after = text::insert(&before, &plan.interface, server)
-            .map_err(|refusal| anyhow!("{} {refusal}", path.display()))?;
+    let server = usable_server(plan)?;
+    edit(&host.resolv_conf(), |found| {
+        let before = without_ours(host, found, &plan.interface);
+        let after = with_ours(host, &before, plan)?;
         let interface = plan.interface.clone();
         JOURNAL.write(state, &Undo::Lines(Lines { interface, server, before, after: after.clone() }))?;
         Ok(after)
@@ -55,15 +51,61 @@ pub(super) fn undo(host: &System, lines: &Lines) -> Result<()> {
         if lines.after.starts_with(found) || found.trim_ascii_end() == lines.before.trim_ascii_end() {
             return Ok(lines.before.clone());
         }
-        let rest = text::remove(found, &lines.interface);
-        let was_there = text::has_server(&lines.before, lines.server);
-        Ok(if was_there { rest } else { text::remove_server(&rest, lines.server) })
+        let mut rest = without_ours(host, found, &lines.interface);
+        if !text::has_server(&lines.before, lines.server) {
+            rest = text::remove_server(&rest, lines.server);
+        }
+        let is_new = |domain: &String| !text::search_domains(&lines.before).contains(domain);
+        if let Some(domain) = search::added(&lines.after, &lines.interface).filter(is_new) {
+            rest = search::remove_domain(&rest, &domain);
+        }
+        Ok(rest)
+    })
+}
+
+/// Adds our lines to a file that another program generates, without a journal.
+pub(super) fn add_marked(host: &System, plan: &ResolverPlan) -> Result<()> {
+    edit(&host.resolv_conf_target(), |found| {
+        with_ours(host, &without_ours(host, found, &plan.interface), plan)
     })
 }
 
 /// Removes all lines that are marked with an interface, without a journal.
 pub(super) fn remove_marked(host: &System, interface: &str) -> Result<()> {
-    edit(&host.resolv_conf(), |found| Ok(text::remove(found, interface)))
+    edit(&host.resolv_conf_target(), |found| Ok(without_ours(host, found, interface)))
+}
+
+/// Whether the file lists our server, and our search domain after the host's current ones.
+pub(super) fn is_in_effect(host: &System, plan: &ResolverPlan) -> bool {
+    let found = host.resolv_conf_text().unwrap_or_default();
+    server(plan).is_some_and(|server| text::has_server(&found, server))
+        && search::domains(&with_search_domain(host, &found, plan)) == search::domains(&found)
+}
+
+/// Whether the content of the file permits our lines.
+pub(super) fn has_room(host: &System, plan: &ResolverPlan) -> bool {
+    let found = host.resolv_conf_text().unwrap_or_default();
+    with_ours(host, &without_ours(host, &found, &plan.interface), plan).is_ok()
+}
+
+fn usable_server(plan: &ResolverPlan) -> Result<IpAddr> {
+    server(plan)
+        .context("our DNS server has no address that /etc/resolv.conf can use: it needs one on this machine")
+}
+
+fn with_ours(host: &System, found: &[u8], plan: &ResolverPlan) -> Result<Vec<u8>> {
+    let edited = text::insert(found, &plan.interface, usable_server(plan)?)
+        .map_err(|refusal| anyhow!("{} {refusal}", host.resolv_conf().display()))?;
+    Ok(with_search_domain(host, &edited, plan))
+}
+
+fn with_search_domain(host: &System, found: &[u8], plan: &ResolverPlan) -> Vec<u8> {
+    let Some(domain) = &plan.search else { return found.to_vec() };
+    search::add(found, &plan.interface, domain.as_str(), host.implied_domain().as_deref())
+}
+
+fn without_ours(host: &System, found: &[u8], interface: &str) -> Vec<u8> {
+    search::remove(&text::remove(found, interface), interface, host.implied_domain().as_deref())
 }
 
 /// Replaces the content of the file with the result of `change`. Does nothing if it is not a regular file.

@@ -20,6 +20,7 @@ mod limits;
 mod network_manager;
 mod resolvconf;
 mod resolved;
+mod search;
 mod system;
 mod text;
 
@@ -65,7 +66,9 @@ impl Resolver {
     /// A sentence with a solution. The host is then as it was before.
     pub async fn apply(&mut self, plan: &ResolverPlan, state: &dyn Journal) -> Result<()> {
         self.applied = None;
-        restore(&self.host, state).await?;
+        if self.kind != ResolverKind::NetworkManager || !network_manager::is_installed(&self.host, plan) {
+            restore(&self.host, state).await?;
+        }
         if let Err(error) = self.change(plan, state).await {
             // Changes that cannot be undone now remain in the journal. Return the first error, because it explains more.
             if let Err(second) = self.take_back(plan, state).await {
@@ -98,7 +101,7 @@ impl Resolver {
             ResolverKind::Resolvconf => {
                 plan.mesh_server().is_some_and(|ours| self.host.servers().contains(&ours))
             }
-            ResolverKind::File => file::server(plan).is_some_and(|ours| self.host.servers().contains(&ours)),
+            ResolverKind::File => file::is_in_effect(&self.host, plan),
             ResolverKind::Nothing(_) => false,
         }
     }
@@ -106,7 +109,21 @@ impl Resolver {
     /// Whether the applied settings have been overwritten since.
     #[must_use]
     pub fn is_lost(&self) -> bool {
-        self.applied.is_some() && !self.is_in_effect()
+        let Some(plan) = &self.applied else { return false };
+        if self.kind == ResolverKind::NetworkManager && network_manager::needs_lines(plan) {
+            return !file::is_in_effect(&self.host, plan) && file::has_room(&self.host, plan);
+        }
+        !self.is_in_effect()
+    }
+
+    /// Whether the host sends us its queries for all names, because resolv.conf lists our server first.
+    #[must_use]
+    pub fn sends_all_queries(&self) -> bool {
+        match self.kind {
+            ResolverKind::Resolvconf | ResolverKind::File => true,
+            ResolverKind::NetworkManager => self.applied.as_ref().is_some_and(network_manager::needs_lines),
+            ResolverKind::Resolved | ResolverKind::Nothing(_) => false,
+        }
     }
 
     /// For `status`: how mesh names are resolved on this host, or what to do if they are not.
@@ -130,6 +147,13 @@ impl Resolver {
             Some(plan) if plan.is_everything => format!("all names are resolved by the exit (by {by})"),
             Some(plan) => {
                 let zone = plan.zones.first().map_or("no zone", Zone::as_str);
+                let is_missing = |domain: &Zone| !self.host.search_list().contains(&domain.to_string());
+                // systemd-resolved may be used without resolv.conf.
+                if self.kind != ResolverKind::Resolved && plan.search.as_ref().is_some_and(is_missing) {
+                    return format!(
+                        "names under {zone} are resolved by {by}; short names are not, because /etc/resolv.conf lacks our search domain"
+                    );
+                }
                 format!("names under {zone} are resolved by {by}")
             }
             None => format!("this machine does not resolve names of the mesh yet ({by})"),
@@ -182,8 +206,18 @@ pub async fn restore(host: &System, state: &dyn Journal) -> Result<bool> {
     Ok(true)
 }
 
-/// The name servers that this machine's programs query, in order.
+/// How this machine's programs resolve names.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Settings {
+    /// The servers that they query, in order.
+    pub servers: Vec<IpAddr>,
+    /// The domains that they append to short names, in order, in lower case and without a final dot.
+    pub search: Vec<String>,
+}
+
+/// Reads this machine's current settings.
 #[must_use]
-pub fn name_servers() -> Vec<IpAddr> {
-    System::default().servers()
+pub fn settings() -> Settings {
+    let host = System::default();
+    Settings { servers: host.servers(), search: host.search_list() }
 }

@@ -1,5 +1,9 @@
 //! NetworkManager with `dns=dnsmasq`: a settings file makes its dnsmasq send us queries for our zones.
 //!
+//! NetworkManager accepts search domains only for connections that it manages, and dnsmasq waits longer for a silent
+//! server than programs do. For short names, we therefore also add our lines to the resolv.conf that NetworkManager
+//! writes, as to a bare one.
+//!
 //! If the file remains after our process has ended, mesh names fail to resolve and all others still work.
 
 use std::fs;
@@ -10,6 +14,7 @@ use zbus::wire::OwnedVariant;
 
 use super::bus::{Bus, Object};
 use super::error::file_error;
+use super::file;
 use super::journal::{JOURNAL, Undo};
 use super::system::System;
 use crate::host::{Journal, ResolverPlan};
@@ -42,13 +47,35 @@ pub(super) async fn has_dnsmasq(bus: &Bus) -> bool {
 
 pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journal) -> Result<()> {
     JOURNAL.write(state, &Undo::Dnsmasq { interface: plan.interface.clone() })?;
-    let path = path(host, &plan.interface);
-    // dnsmasq must never read half a file: it refuses to start if a line is cut short.
-    durable::install(&path, &settings(plan)).map_err(|error| file_error(&path, &error))?;
-    reload(&Bus::connect(host).await?).await
+    // A reload makes NetworkManager write resolv.conf. If two networks reloaded it to repair their lines, each would
+    // remove those of the other forever.
+    if !is_installed(host, plan) {
+        let path = path(host, &plan.interface);
+        // dnsmasq must never read half a file: it refuses to start if a line is cut short.
+        durable::install(&path, &settings(plan)).map_err(|error| file_error(&path, &error))?;
+        reload(&Bus::connect(host).await?).await?;
+    }
+    // Full names work without the lines.
+    if !needs_lines(plan) {
+        file::remove_marked(host, &plan.interface)?;
+    } else if let Err(error) = file::add_marked(host, plan) {
+        tracing::warn!("short names do not work on this machine: {error}");
+    }
+    Ok(())
+}
+
+/// Whether dnsmasq has the settings of `plan`.
+pub(super) fn is_installed(host: &System, plan: &ResolverPlan) -> bool {
+    fs::read_to_string(path(host, &plan.interface)).is_ok_and(|text| text == settings(plan))
+}
+
+/// Whether `plan` needs our lines in resolv.conf. dnsmasq alone cannot prefer our server to those of the connections.
+pub(super) fn needs_lines(plan: &ResolverPlan) -> bool {
+    plan.search.is_some() || plan.is_everything
 }
 
 pub(super) async fn undo(host: &System, interface: &str) -> Result<()> {
+    file::remove_marked(host, interface)?;
     let path = path(host, interface);
     durable::remove_leftovers(&path);
     // On a read-only file system, the kernel returns an error even if the file does not exist.
@@ -102,6 +129,7 @@ mod tests {
             servers: vec!["127.0.0.77".parse().unwrap(), "fd77::1".parse().unwrap()],
             zones: vec![Zone::new("home.internal").unwrap(), Zone::new("77.10.in-addr.arpa").unwrap()],
             is_everything: false,
+            search: None,
         };
         let all = settings(&ResolverPlan { is_everything: true, ..plan.clone() });
         assert!(all.ends_with("/\nserver=127.0.0.77\nserver=fd77::1\n"), "{all}");

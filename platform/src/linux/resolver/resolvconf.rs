@@ -3,8 +3,8 @@
 //! Both versions drop all other servers if one is a loopback address, which would leave only ours. We therefore add a
 //! mesh address. After a kill -9 it does not respond, so each lookup takes one timeout longer until the record is
 //! removed.
-
-use std::path::Path;
+//!
+//! Search domains have the order of their records, so ours is in a second record that comes last.
 
 use anyhow::{Context, Result, bail, ensure};
 use tokio::process::Command;
@@ -14,11 +14,15 @@ use super::journal::{JOURNAL, Undo};
 use super::limits::{ERROR_TEXT_LENGTH_MAX, PROGRAM_WAIT};
 use super::system::System;
 use super::text::InsertError;
-use crate::host::{Journal, ResolverPlan};
+use crate::host::{Journal, ResolverPlan, Zone, zone_of_search_domain};
 use crate::linux::subprocess::{first_error_line, output};
 
 /// Prefix of our records' names.
 const RECORD: &str = "vpn.";
+/// Prefix of the records with our search domains. Unknown prefixes come last, in alphabetical order.
+const SEARCH_RECORD: &str = "zz.";
+/// The highest metric of openresolv, which puts records with a metric after all others. Debian's version ignores it.
+const METRIC_MAX: &str = "9999999";
 
 pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journal) -> Result<()> {
     let server = plan
@@ -27,7 +31,7 @@ pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journa
     let Some(program) = host.resolvconf() else { return Ok(()) };
     let name = record(&plan.interface);
     JOURNAL.write(state, &Undo::Record { name: name.clone() })?;
-    run(&program, &["-a", &name], &format!("nameserver {server}\n")).await?;
+    run(Command::new(&program).args(["-a", &name]), &format!("nameserver {server}\n")).await?;
     let servers = host.servers();
     let path = host.resolv_conf().display().to_string();
     ensure!(
@@ -35,14 +39,38 @@ pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journa
         "{path} does not list our server first, perhaps because of a resolver on this machine or another VPN: configure that one to forward names of the mesh to our server"
     );
     ensure!(servers.len() > 1, "{path} {}", InsertError::NoOtherServer);
+    if let Some(domain) = &plan.search {
+        let mut add = Command::new(&program);
+        add.args(["-a", &search_record(&plan.interface)]).env("IF_METRIC", METRIC_MAX);
+        run(&mut add, &search_line(host, domain)).await?;
+    }
     Ok(())
+}
+
+/// Our domain. If it would end the search of the domain that the host's name implies, that one comes first.
+fn search_line(host: &System, domain: &Zone) -> String {
+    let list = host.search_list();
+    let is_searched = |implied: &String| {
+        list.iter().all(|listed| listed == implied || zone_of_search_domain(listed).is_some())
+    };
+    match host.implied_domain().filter(is_searched) {
+        Some(implied) => format!("search {implied} {domain}\n"),
+        None => format!("search {domain}\n"),
+    }
+}
+
+fn search_record(interface: &str) -> String {
+    format!("{SEARCH_RECORD}{interface}")
 }
 
 pub(super) async fn undo(host: &System, name: &str) -> Result<()> {
     // If the program was uninstalled, its records are gone too.
     let Some(program) = host.resolvconf() else { return Ok(()) };
     // `-f` makes openresolv ignore a missing record. Debian's version ignores everything after the name.
-    run(&program, &["-d", name, "-f"], "").await
+    for record in [&search_record(interface(name)), name] {
+        run(Command::new(&program).args(["-d", record, "-f"]), "").await?;
+    }
+    Ok(())
 }
 
 /// Both versions put records with this prefix before those of other interfaces, unless configured otherwise. A metric
@@ -56,12 +84,12 @@ pub(super) fn interface(record: &str) -> &str {
     record.strip_prefix(RECORD).unwrap_or(record)
 }
 
-async fn run(program: &Path, arguments: &[&str], input: &str) -> Result<()> {
-    let reason = match timeout(PROGRAM_WAIT, output(Command::new(program).args(arguments), input)).await {
+async fn run(command: &mut Command, input: &str) -> Result<()> {
+    let reason = match timeout(PROGRAM_WAIT, output(command, input)).await {
         Ok(Ok(output)) if output.status.success() => return Ok(()),
         Ok(Ok(output)) => first_error_line(&output.stderr, ERROR_TEXT_LENGTH_MAX),
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("it did not exit within {} s", PROGRAM_WAIT.as_secs()),
     };
-    bail!("{0} failed: {reason}; `{0} -l` shows its records", program.display())
+    bail!("{0} failed: {reason}; `{0} -l` shows its records", command.as_std().get_program().display())
 }

@@ -43,7 +43,9 @@ pub(super) async fn apply(bus: &Bus, plan: &ResolverPlan) -> Result<()> {
     // zones. The root zone takes precedence over other links that are used by default only because no link has it.
     let everything = plan.is_everything.then_some(".");
     let zones = plan.zones.iter().map(Zone::as_str).chain(everything);
-    let zones: Vec<(&str, bool)> = zones.map(|zone| (zone, true)).collect();
+    // The flag means that a domain only routes queries, and is not searched.
+    let search = plan.search.iter().map(|domain| (domain.as_str(), false));
+    let zones: Vec<(&str, bool)> = zones.map(|zone| (zone, true)).chain(search).collect();
     bus.call(&MANAGER, "SetLinkDomains", &(index, zones)).await?;
     set_if_known(bus, "SetLinkDefaultRoute", &(index, plan.is_everything)).await?;
     for method in SWITCHED_OFF {

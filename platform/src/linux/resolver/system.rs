@@ -4,7 +4,8 @@ use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use super::text;
+use super::{search, text};
+use crate::host::Zone;
 
 /// The paths of `resolvconf` on Debian, Arch and Alpine.
 const RESOLVCONF: [&str; 4] =
@@ -34,13 +35,33 @@ impl System {
         self.root.join("etc/resolv.conf")
     }
 
+    /// The file that the C library reads: resolv.conf, or the target of its link.
+    pub(super) fn resolv_conf_target(&self) -> PathBuf {
+        let path = self.resolv_conf();
+        let Ok(target) = fs::read_link(&path) else { return path };
+        // Absolute links are relative to the host's root, which is not `/` in tests.
+        match target.strip_prefix("/") {
+            Ok(inside) => self.root.join(inside),
+            Err(_) => self.root.join("etc").join(target),
+        }
+    }
+
     /// The content of resolv.conf as the C library reads it. Returns `None` if the file or the target of its link does
     /// not exist.
     pub(super) fn resolv_conf_text(&self) -> Option<Vec<u8>> {
-        let path = self.resolv_conf();
-        // Absolute links are relative to the host's root, which is not `/` in tests.
-        let inside = |target: PathBuf| Some(self.root.join(target.strip_prefix("/").ok()?));
-        fs::read(fs::read_link(&path).ok().and_then(inside).unwrap_or(path)).ok()
+        fs::read(self.resolv_conf_target()).ok()
+    }
+
+    /// The search list in resolv.conf, in order.
+    pub(super) fn search_list(&self) -> Vec<String> {
+        self.resolv_conf_text().and_then(|text| search::domains(&text)).unwrap_or_default()
+    }
+
+    /// The domain of the host's name. The C library searches it if resolv.conf has no list.
+    pub(super) fn implied_domain(&self) -> Option<String> {
+        let name = fs::read_to_string(self.root.join("proc/sys/kernel/hostname")).ok()?;
+        let (_, domain) = name.trim().split_once('.')?;
+        Zone::new(domain.trim_end_matches('.')).map(|domain| domain.to_string())
     }
 
     /// The servers that the C library uses, in order.

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use super::limits::SERVERS_MAX;
 
 /// The start of our marker line, before the interface's name.
-const MARK: &str = "# hopmesh ";
+pub(super) const MARK: &str = "# hopmesh ";
 /// The end of the marker line: an explanation for readers of the file.
 const REASON: &str = ": the next server resolves names of the mesh and forwards others to the servers below; removed when hopmesh stops";
 
@@ -98,7 +98,7 @@ fn mark(interface: &str) -> String {
 }
 
 /// The lines of `text`, including their line breaks.
-fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(super) fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split_inclusive(|b| *b == b'\n')
 }
 

@@ -59,6 +59,7 @@ fn plan(interface: &str) -> ResolverPlan {
         servers: vec!["10.77.0.1".parse().unwrap(), "127.0.0.77".parse().unwrap()],
         zones: vec![Zone::new("home.internal").unwrap()],
         is_everything: false,
+        search: None,
     }
 }
 
@@ -167,4 +168,36 @@ async fn an_oversized_file_is_left_alone() {
     let error = machine.apply().await.unwrap_err();
     assert!(error.to_string().contains("is too large"), "{error}");
     assert_eq!(machine.text(), text);
+}
+
+#[tokio::test]
+async fn the_search_domain_is_restored_and_removed_after_other_programs_have_written() {
+    let mut machine = Machine::new(FOUND).await;
+    let plan = ResolverPlan { search: Zone::new("short-names.home.internal"), ..plan("hm0") };
+    machine.resolver.apply(&plan, &machine.state).await.unwrap();
+    assert_eq!(machine.host.search_list(), ["lan", "short-names.home.internal"]);
+    assert!(!machine.resolver.is_lost());
+
+    machine.put(&machine.text().replacen("search lan", "search office", 1));
+    assert!(machine.resolver.is_lost(), "our line must not hide the owner's new domain");
+    machine.resolver.apply(&plan, &machine.state).await.unwrap();
+    assert_eq!(machine.host.search_list(), ["office", "short-names.home.internal"]);
+
+    // A program that keeps the settings and drops the comments.
+    machine.put("search office short-names.home.internal\nnameserver 127.0.0.77\nnameserver 192.0.2.1\n");
+    machine.revert().await;
+    assert_eq!(machine.text(), "search office\nnameserver 192.0.2.1\n");
+}
+
+#[tokio::test]
+async fn the_domain_of_the_hosts_name_is_still_searched() {
+    let mut machine = Machine::new("nameserver 192.0.2.1\n").await;
+    let kernel = machine.directory.path().join("proc/sys/kernel");
+    fs::create_dir_all(&kernel).unwrap();
+    fs::write(kernel.join("hostname"), "desk.office.example\n").unwrap();
+    let plan = ResolverPlan { search: Zone::new("short-names.home.internal"), ..plan("hm0") };
+    machine.resolver.apply(&plan, &machine.state).await.unwrap();
+    assert_eq!(machine.host.search_list(), ["office.example", "short-names.home.internal"]);
+    machine.revert().await;
+    assert_eq!(machine.text(), "nameserver 192.0.2.1\n");
 }

@@ -1,0 +1,249 @@
+//! Short names with our real DNS server, each real resolver, and programs that use glibc and musl.
+
+use std::fs;
+use std::net::{SocketAddr, UdpSocket};
+use std::process::{Child, Command};
+use std::sync::Arc;
+use std::time::Instant;
+
+use arc_swap::ArcSwap;
+use hopmesh::dns::{Dns, Domain, Forwarding};
+use hopmesh::store::StateDirectory;
+use platform::host::{ResolverPlan, Zone};
+use platform::resolver::{Resolver, System};
+
+use crate::bus::{PATIENCE, start_bus, start_resolved};
+use crate::machine::{OURS, THEIRS, alone, join_mesh, link_resolv_conf, look_up, plan, put_resolv_conf, run};
+use crate::network_manager::{PACKAGES, await_answer, start_network_manager};
+use crate::resolvconf::{add, start_debian, start_openresolv};
+use crate::resolved::STUB;
+use crate::server::THEIR_ANSWER;
+use crate::world;
+
+/// Prints the first IPv4 address of a name.
+const PROGRAM: &str = r"
+#include <arpa/inet.h>
+#include <netdb.h>
+#include <stdio.h>
+int main(int count, char **words) {
+    struct addrinfo *found;
+    if (getaddrinfo(words[1], 0, 0, &found)) return 0;
+    while (found && found->ai_family != AF_INET) found = found->ai_next;
+    if (found) fputs(inet_ntoa(((struct sockaddr_in *) found->ai_addr)->sin_addr), stdout);
+}";
+const LOOPBACK: &str = "127.77.0.1";
+const NAS: &str = "10.77.0.3";
+
+/// The DNS server of the local network, which has `printer.lan` and `www.example.org`.
+struct Lan(Child);
+
+impl Lan {
+    /// It never answers for the mesh: musl takes the first response, and this server is as near as ours.
+    fn start() -> Self {
+        let mut dnsmasq = Command::new("dnsmasq");
+        dnsmasq.args(["-d", "-C", "/dev/null", "--no-resolv", "--no-hosts", "--bind-interfaces"]);
+        dnsmasq.args(["--local=/#/", "--server=/internal/192.0.2.77", &format!("--listen-address={THEIRS}")]);
+        dnsmasq.arg(format!("--host-record=printer.lan,www.example.org,{THEIR_ANSWER}"));
+        let lan = Self(dnsmasq.spawn().unwrap());
+        let deadline = Instant::now() + PATIENCE;
+        while !run("ss", "-Hlun").contains(&format!("{THEIRS}:53")) {
+            assert!(Instant::now() < deadline, "dnsmasq must start");
+        }
+        lan
+    }
+
+    /// Replaces the server with a socket that never answers.
+    fn silence(self) -> UdpSocket {
+        drop(self);
+        UdpSocket::bind((THEIRS, 53)).unwrap()
+    }
+}
+
+impl Drop for Lan {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// A node's DNS server, and its settings in the host's resolver.
+struct Network {
+    _dns: Dns,
+    resolver: Resolver,
+    plan: ResolverPlan,
+    state: StateDirectory,
+}
+
+impl Network {
+    /// The test network with a hostile service `com`.
+    async fn home(index: u32) -> Self {
+        let mut zone = world::home();
+        world::add_service(&mut zone, "com", [world::instance("nas", 80)]);
+        Self::start(zone, plan(index, &[OURS, LOOPBACK])).await
+    }
+
+    async fn start(zone: overlay::Zone, mut plan: ResolverPlan) -> Self {
+        let (v4, v6) = world::RANGES;
+        let domain =
+            Domain::new(&zone.network, "internal", v4.parse().unwrap(), v6.parse().unwrap()).unwrap();
+        plan.zones = Vec::from_iter(Zone::new(&domain.name()));
+        plan.search = Zone::new(&format!("short-names.{}", domain.name()));
+        let state = StateDirectory::open(format!("/run/{}", plan.interface).as_ref()).unwrap();
+        let forwarding = Forwarding::default();
+        let zone = Arc::new(ArcSwap::from_pointee(zone));
+        let mut dns = Dns::start(zone, domain, tokio::sync::mpsc::channel(1).0, forwarding.clone()).unwrap();
+        dns.rebind(plan.servers.iter().map(|server| SocketAddr::new(*server, 53)), false);
+        assert!(dns.problems().is_empty(), "{:?}", dns.problems());
+        let mut resolver = Resolver::detect(System::default()).await;
+        resolver.apply(&plan, &state).await.unwrap();
+        forwarding.serve_host(resolver.sends_all_queries());
+        Self { _dns: dns, resolver, plan, state }
+    }
+
+    async fn stop(mut self) {
+        self.resolver.revert(&self.state).await.unwrap();
+    }
+}
+
+fn build_programs() {
+    fs::write("/run/look-up.c", PROGRAM).unwrap();
+    run("gcc", "-o /run/glibc /run/look-up.c");
+    run("musl-gcc", "-static -o /run/musl /run/look-up.c");
+}
+
+#[track_caller]
+fn assert_resolves(name: &str, address: &str) {
+    for program in ["/run/glibc", "/run/musl"] {
+        assert_eq!(run(program, name), address, "{program} {name} with\n{}", resolv_conf());
+    }
+}
+
+fn assert_short_names() {
+    assert_resolves("nas", NAS);
+    assert_resolves("wiki", "10.77.0.2");
+    assert_resolves("printer", THEIR_ANSWER);
+    assert_resolves("printer.home.internal", "10.77.0.4");
+    assert_resolves("www.example.org", THEIR_ANSWER);
+    for name in ["example.com", "wpad", "nobody"] {
+        assert_resolves(name, "");
+    }
+}
+
+fn resolv_conf() -> String {
+    fs::read_to_string("/etc/resolv.conf").unwrap()
+}
+
+/// Checks a resolver that lists our server first in resolv.conf.
+async fn check(index: u32, lan: Lan) {
+    build_programs();
+    let found = resolv_conf();
+    let network = Network::home(index).await;
+    await_answer("www.example.org", THEIR_ANSWER);
+    assert!(resolv_conf().contains(" short-names.home.internal\n"), "ours must be last: {}", resolv_conf());
+    assert_short_names();
+    let _silent = lan.silence();
+    assert_resolves("server", "10.77.0.2");
+    network.stop().await;
+    assert_eq!(resolv_conf(), found);
+}
+
+#[test]
+fn work_with_a_plain_file() {
+    alone(&[], |netlink| async move {
+        put_resolv_conf(&format!("domain lan\nnameserver {THEIRS}\n"));
+        let tun = join_mesh(&netlink).await;
+        check(tun.index(), Lan::start()).await;
+    });
+}
+
+#[test]
+fn work_with_both_versions_of_resolvconf() {
+    for (package, start) in [("resolvconf", start_debian as fn()), ("openresolv", start_openresolv)] {
+        alone(&[package], |netlink| async move {
+            start();
+            add("wlan0.dhclient", "search wifi.example\n");
+            let tun = join_mesh(&netlink).await;
+            check(tun.index(), Lan::start()).await;
+        });
+    }
+}
+
+#[test]
+fn work_with_network_manager() {
+    alone(&PACKAGES, |netlink| async move {
+        let tun = join_mesh(&netlink).await;
+        let lan = Lan::start();
+        let _daemons = start_network_manager("dnsmasq").await;
+        await_answer("printer", THEIR_ANSWER);
+
+        let generated = resolv_conf();
+        let mut network = Network::home(tun.index()).await;
+        assert!(!network.resolver.is_lost());
+        put_resolv_conf(&generated);
+        assert!(network.resolver.is_lost());
+        network.resolver.apply(&network.plan, &network.state).await.unwrap();
+        assert_eq!(look_up("nas").as_deref(), Some(NAS));
+        network.stop().await;
+
+        check(tun.index(), lan).await;
+    });
+}
+
+/// systemd-resolved lists its links' domains in a random order, so the test writes both orders itself.
+#[test]
+fn work_with_systemd_resolved_in_any_order() {
+    alone(&["systemd-resolved"], |netlink| async move {
+        build_programs();
+        let lan = Lan::start();
+        let _bus = start_bus();
+        let _resolved = start_resolved().await;
+        link_resolv_conf(STUB);
+        run("resolvectl", &format!("dns eth0 {THEIRS}"));
+        run("resolvectl", "domain eth0 lan");
+        run("resolvectl", "llmnr eth0 no");
+        run("resolvectl", "default-route eth0 true");
+        let tun = join_mesh(&netlink).await;
+        let network = Network::home(tun.index()).await;
+        assert_short_names();
+        for order in ["lan short-names.home.internal", "short-names.home.internal lan"] {
+            put_resolv_conf(&format!("nameserver 127.0.0.53\nsearch {order}\n"));
+            assert_short_names();
+        }
+        // The NSS module makes this call, which searches all links at once.
+        let query = |name: &str| run("resolvectl", &format!("query -4 --cache=no --legend=no {name}"));
+        assert!(query("printer").contains(THEIR_ANSWER) && query("nas").contains(NAS));
+
+        let _silent = lan.silence();
+        assert!(query("server").contains("10.77.0.2"));
+        assert_resolves("laptop", OURS);
+        network.stop().await;
+        assert!(!run("resolvectl", "domain").contains("internal"));
+    });
+}
+
+#[test]
+fn two_networks_both_have_their_names() {
+    alone(&[], |netlink| async move {
+        build_programs();
+        let found = format!("search lan\nnameserver {THEIRS}\n");
+        put_resolv_conf(&found);
+        let tun = join_mesh(&netlink).await;
+        let lan = Lan::start();
+        let home = Network::home(tun.index()).await;
+        let mut zone = overlay::Zone::empty("work".parse().unwrap(), wire::NodeId([1; 32]));
+        world::add_node(&mut zone, "desk", 7);
+        let work =
+            Network::start(zone, ResolverPlan { interface: "hm1".into(), ..plan(8, &["127.77.0.2"]) }).await;
+        assert!(!home.resolver.is_lost() && !work.resolver.is_lost());
+        assert_short_names();
+        assert_resolves("desk", "10.77.0.7");
+
+        let _silent = lan.silence();
+        assert_resolves("nas", NAS);
+        assert_resolves("desk", "10.77.0.7");
+        home.stop().await;
+        assert_resolves("desk.work.internal", "10.77.0.7");
+        work.stop().await;
+        assert_eq!(resolv_conf(), found);
+    });
+}
