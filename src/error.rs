@@ -100,6 +100,7 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::PolicyAhead
         | CommandError::NameInPolicy(_)
         | CommandError::FormerNameInPolicy(_)
+        | CommandError::Dns(_)
         | CommandError::Recovery(_)
         | CommandError::TooManyPings => CallErrorKind::Precondition,
         CommandError::Credential(_) => CallErrorKind::Internal,

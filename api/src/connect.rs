@@ -10,6 +10,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::generated::daemon_client::DaemonClient;
 use crate::generated::diagnosis_client::DiagnosisClient;
+use crate::generated::dns_client::DnsClient;
 use crate::generated::exits_client::ExitsClient;
 use crate::generated::guests_client::GuestsClient;
 use crate::generated::identity_client::IdentityClient;
@@ -75,6 +76,12 @@ impl Client {
     #[must_use]
     pub fn guests(&self) -> GuestsClient<Channel> {
         GuestsClient::new(self.0.clone())
+    }
+
+    /// DNS records and name servers.
+    #[must_use]
+    pub fn dns(&self) -> DnsClient<Channel> {
+        DnsClient::new(self.0.clone())
     }
 
     /// Routes to subnets.

@@ -9,6 +9,7 @@ mod bug_report;
 mod client;
 mod completions;
 mod diagnosis;
+mod dns;
 mod doctor;
 mod exit;
 mod external;
@@ -96,6 +97,7 @@ enum Command {
     Route(route::Route),
     #[command(subcommand)]
     Exit(exit::Exit),
+    Dns(dns::Dns),
     Publish(publish::Publish),
     Unpublish(publish::Unpublish),
     Services(service::Services),
@@ -212,6 +214,7 @@ fn dispatch(
         Command::Guest(command) => command.run(context),
         Command::Route(command) => command.run(context),
         Command::Exit(command) => command.run(context),
+        Command::Dns(command) => command.run(context),
         Command::Publish(command) => command.run(context),
         Command::Unpublish(command) => command.run(context),
         Command::Services(command) => command.run(context),

@@ -84,6 +84,7 @@ pub const KEYS: &[Key] = &[
     key("dns", "listen", "1 to 8 addresses with ports, like [\"127.0.0.1:5353\"]"),
     key("dns", "host", "\"auto\" or \"off\""),
     key("dns", "short_names", "true or false"),
+    key("dns", "accept", "\"nothing\", \"zone\", \"domains\" or \"everything\""),
     key("metrics", "listen", "a loopback address with a port, like \"127.0.0.1:9469\" or \"[::1]:9469\""),
     key("viewers", "enabled", "true or false"),
     key(LIST, "name", "one DNS label: 1 to 63 letters, digits and inner hyphens"),

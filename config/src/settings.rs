@@ -318,6 +318,22 @@ pub struct Dns {
     pub host: DnsHost,
     /// Whether the host resolves short names of a private network, such as `nas`.
     pub short_names: bool,
+    /// Which of the entries of `hopmesh dns` apply. `None`: all in a private network, and none in an open one.
+    pub accept: Option<DnsAccept>,
+}
+
+/// Which of the admins' DNS entries a machine accepts. Each value includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DnsAccept {
+    /// None.
+    Nothing,
+    /// Records in the network's own zone.
+    Zone,
+    /// Records and name servers for other domains.
+    Domains,
+    /// Name servers for all names.
+    Everything,
 }
 
 /// Whether to configure the host's resolver.
@@ -340,6 +356,7 @@ impl Default for Dns {
             listen: None,
             host: DnsHost::Auto,
             short_names: true,
+            accept: None,
         }
     }
 }

@@ -49,6 +49,7 @@ fn only_keys_without_a_fixed_default_are_commented_out() {
         "accept",
         "allow",
         "listen",
+        "accept",
         "listen",
     ];
     assert_eq!(off[..expected.len()], expected);

@@ -41,6 +41,7 @@ mod control;
 mod credentials;
 mod diagnosis;
 mod directory;
+mod dns;
 mod files;
 mod inbound;
 mod log;

@@ -1,4 +1,5 @@
-//! The files in a version of the policy: the document with the rules, Rego documents, and the tags of guests.
+//! The files in a version of the policy: the document with the rules, Rego documents, the tags of guests, and DNS
+//! entries ([`crate::dns`]).
 //!
 //! A guest has no credential that could carry its tags, so they are signed as part of the policy.
 

@@ -10,6 +10,7 @@
 //! order does not matter.
 
 mod check;
+pub mod dns;
 mod document;
 mod explain;
 pub mod files;

@@ -24,3 +24,15 @@ pub const FLOW_AGE_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) const FLOW_LIFE_INTERVALS: u64 = 3;
 /// Lowest port that Linux, macOS and Windows assign to clients.
 pub(crate) const EPHEMERAL_PORT_MIN: u16 = 32_768;
+
+/// Names with DNS records in the zone. Every version of the policy contains all of them.
+pub const DNS_NAMES_MAX: usize = 256;
+/// Domains with their own name servers, and separately, names with records outside the zone. The host's resolver needs
+/// a route for each, and systemd-resolved takes 256 per link, of which the reverse zones may need half.
+pub const DNS_DOMAINS_MAX: usize = 48;
+/// DNS records of one name: so many addresses fit a response of 512 bytes.
+pub const DNS_VALUES_MAX: usize = 16;
+/// Name servers of one domain: as many as the C library tries.
+pub const DNS_SERVERS_MAX: usize = 3;
+/// Length of a TXT record, in bytes: enough for a DKIM key of 4096 bits.
+pub const DNS_TEXT_LENGTH_MAX: usize = 1024;

@@ -27,7 +27,8 @@
 //! Queries and responses pass unchanged except for their id. Each query has its own socket and id (RFC 5452). A
 //! response is accepted only from the upstream that was queried, with the same id and question.
 //!
-//! This module must never cache a response, or query any server other than the host's resolvers or the exit.
+//! This module must never cache a response, or query any server other than the host's resolvers, the exit, or
+//! a name server that admins have entered and the owner accepts.
 
 mod exchange;
 mod foreign;
@@ -50,6 +51,7 @@ use platform::{clock, resolver};
 use super::counters::Counters;
 use super::limits::UPSTREAM_TIMEOUT;
 use super::message::{HEADER_LENGTH, Request};
+use super::rules::Rules;
 use exchange::exchange;
 use upstreams::SettingsCache;
 
@@ -68,6 +70,8 @@ struct Inner {
     own: ArcSwap<BTreeSet<IpAddr>>,
     /// The DNS servers of the exit, while one is in use.
     exit: ArcSwapOption<Vec<SocketAddr>>,
+    /// The admins' entries that apply.
+    rules: ArcSwap<Rules>,
     /// Whether this machine sends us its queries for all names.
     serves_host: AtomicBool,
     /// Servers that replace the host's, for tests, whose resolvers have no port 53.
@@ -81,6 +85,7 @@ impl Forwarding {
             permitted: ArcSwap::default(),
             own: ArcSwap::default(),
             exit: ArcSwapOption::empty(),
+            rules: ArcSwap::default(),
             serves_host: AtomicBool::new(false),
             fixed_upstreams,
             timeout,
@@ -104,6 +109,19 @@ impl Forwarding {
         self.0.serves_host.store(serves_host, Relaxed);
     }
 
+    /// Replaces the admins' entries.
+    pub(crate) fn set_rules(&self, rules: Rules) {
+        self.0.rules.store(Arc::new(rules));
+    }
+
+    pub(super) fn rules(&self) -> Arc<Rules> {
+        self.0.rules.load_full()
+    }
+
+    pub(super) fn uses_exit(&self) -> bool {
+        self.0.exit.load().is_some()
+    }
+
     /// Whether a source is this machine, and it sends us its queries for all names.
     pub(super) fn is_served_host(&self, source: IpAddr) -> bool {
         self.0.serves_host.load(Relaxed) && self.is_host(source)
@@ -125,7 +143,7 @@ impl Forwarding {
             prefix.contains(&source) && (!source.is_loopback() || prefix.network().is_loopback())
         };
         let is_own = self.0.own.load().contains(&source);
-        let uses_exit = self.is_host(source) && self.0.exit.load().is_some();
+        let uses_exit = self.is_host(source) && self.uses_exit();
         uses_exit || self.is_served_host(source) || (self.0.permitted.load().iter().any(holds) && !is_own)
     }
 }
@@ -180,7 +198,7 @@ impl Forwarder {
 
     /// The exit's servers or the host's, for a query of `source`.
     pub(super) fn upstreams(&self, source: IpAddr) -> Upstreams {
-        let Inner { own, exit, fixed_upstreams, timeout, .. } = &*self.forwarding.0;
+        let Inner { own, exit, fixed_upstreams, .. } = &*self.forwarding.0;
         let servers = match (exit.load_full(), fixed_upstreams) {
             (Some(exit), _) => exit.to_vec(),
             (None, Some(fixed)) => fixed.clone(),
@@ -189,7 +207,23 @@ impl Forwarder {
             }
             (None, None) => upstreams::except_nodes(&self.settings().servers, &own.load()),
         };
-        Upstreams { servers, timeout: *timeout }
+        self.with_timeout(servers)
+    }
+
+    /// Like [`Self::upstreams`], but past a stub resolver on this machine, for a name that the stub would send back to us.
+    pub(super) fn upstreams_past_stub(&self, source: IpAddr) -> Upstreams {
+        let Inner { own, fixed_upstreams, .. } = &*self.forwarding.0;
+        match &self.settings().behind_stub {
+            Some(servers) if fixed_upstreams.is_none() && !self.forwarding.uses_exit() => {
+                self.with_timeout(upstreams::except_nodes(servers, &own.load()))
+            }
+            _ => self.upstreams(source),
+        }
+    }
+
+    /// These servers, with the usual timeout.
+    pub(super) fn with_timeout(&self, servers: Vec<SocketAddr>) -> Upstreams {
+        Upstreams { servers, timeout: self.forwarding.0.timeout }
     }
 
     /// Tries the upstreams in turn until one returns something other than an error. Returns the last response.

@@ -63,6 +63,8 @@ pub(super) const TXT_STRING_LENGTH_MAX: usize = 255;
 pub(super) const NODE_TTL_S: u32 = 30;
 /// TTL of negative answers, in seconds (RFC 2308): a newly published name must resolve everywhere within 3 s.
 pub(super) const NEGATIVE_TTL_S: u32 = 1;
+/// TTL of aliases, in seconds: a short name must follow at once when the machine enters another local network.
+pub(super) const ALIAS_TTL_S: u32 = 1;
 /// Maximum TTL, in seconds (RFC 2181 section 8).
 pub(super) const TTL_MAX_S: u32 = i32::MAX as u32;
 /// Timers in the SOA record for secondary servers, in seconds. There are no secondaries; the values are those of

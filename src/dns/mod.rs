@@ -26,6 +26,8 @@
 //! A node may hold only some shards of the published services. The zone then knows which names it cannot decide. The
 //! server asks the control thread about such a name and answers other queries in the meantime.
 //!
+//! Admins can add records and name servers (`rules`). Their records only fill the names that the zone leaves free.
+//!
 //! If names collide, a node hides a service, and both hide a guest. Below a service, a node hides a version.
 //!
 //! hickory-proto encodes and decodes the messages; only this folder uses it. We do not use hickory-server because its
@@ -62,6 +64,7 @@ mod forward;
 mod limits;
 mod message;
 mod reverse;
+mod rules;
 mod server;
 #[cfg(test)]
 mod tests;
@@ -88,10 +91,12 @@ use platform::dns::{bind, bind_privileged, explain};
 use platform::host::PortRedirect;
 use server::{Listening, Server, Sockets};
 
+pub use authority::is_answerable;
 pub use counters::Counters;
 pub use domain::{Domain, DomainError, loopback_address};
 pub use forward::Forwarding;
 pub(crate) use limits::LOOKUPS_MAX;
+pub(crate) use rules::{Rules, Servers};
 
 /// A query for a service that the zone does not know.
 #[derive(Debug)]

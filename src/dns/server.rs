@@ -1,5 +1,6 @@
 //! The DNS server's thread: one task per address, and their shared state.
 
+mod outside;
 mod resolve;
 mod short_names;
 mod tcp;
@@ -150,7 +151,7 @@ impl Server {
         match self.step(source, &request, &self.authority()) {
             Step::Answer(found) => Response::Now(self.count(request.respond(found, answer))),
             Step::Fail(code) => Response::Now(self.count(request.respond_empty(code, answer))),
-            step @ (Step::Members(_) | Step::ShortName(_) | Step::Forward(_)) => {
+            step @ (Step::Members(_) | Step::ShortName(_) | Step::Alias(_) | Step::Forward(_)) => {
                 Response::Later(Box::new((request, step)))
             }
         }

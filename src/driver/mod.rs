@@ -297,6 +297,7 @@ impl Driver {
                 Output::Publish(tables) => {
                     self.shared.tables.store(tables);
                     self.events.push_back(Event::Tables);
+                    self.host.handle_new_names();
                     self.snapshots.publish_grants(&self.node);
                 }
                 Output::Release(packets) => {
@@ -320,6 +321,7 @@ impl Driver {
                 Output::Routes(routes) => self.host.handle_routes(routes),
                 Output::Zone(zone) => {
                     self.snapshots.publish_zone(zone);
+                    self.host.handle_new_names();
                     self.snapshots.publish_grants(&self.node);
                 }
                 Output::AppRecords(records) => {
@@ -415,6 +417,7 @@ impl Driver {
         let has = |table| changed.iter().any(|key| key.table == table);
         params::apply(&mut self.node, &settings);
         if has("addresses") {
+            self.host.handle_underlay_settings(&settings);
             self.reach.apply_settings(&settings);
             self.discovery.set_seeds(settings.addresses.seeds.clone());
             self.node.handle_carriers(self.discovery.carriers(), clock::now());

@@ -14,6 +14,7 @@ use wire::{Claims, NodeId};
 use super::RequestError;
 use super::consent::{host_networks, invited_ranges};
 use super::desired::{Desired, MeshInterface, Stage};
+use super::dns_entries::{DnsEntryView, underlay_hosts};
 use super::exit::Choice;
 use super::name_service::{self, NameService, NameServiceView, NameSources};
 use super::offline::GuardedHost;
@@ -59,6 +60,8 @@ pub struct HostManager {
     is_outdated: bool,
     /// Whether the Node may have other addresses by now.
     has_new_addresses: bool,
+    /// Whether the admins' DNS entries, or the machines and routes that they refer to, may have changed.
+    has_new_dns_entries: bool,
     /// Whether the Node was told that IPv6 is switched off on this machine.
     is_ipv4_only: bool,
     /// The routes that this machine advertises.
@@ -80,18 +83,20 @@ impl HostManager {
             path_mtu: overlay::MTU_ASSUMED,
             addresses: HostAddresses::default(),
         };
-        let desired = Desired {
+        let mut desired = Desired {
             stage: Stage::Claiming,
             interface,
             routes: Routes::new(network_name, &own.network, port),
             exit: guarded.exit,
             names: NameService::new(settings.dns.clone(), names),
         };
+        desired.names.underlay_hosts = underlay_hosts(settings);
         Self {
             host: guarded.host,
             desired,
             is_outdated: true,
             has_new_addresses: false,
+            has_new_dns_entries: true,
             is_ipv4_only: false,
             offers: Offers(offers),
             accept: settings.routes.accept.clone(),
@@ -174,6 +179,17 @@ impl HostManager {
         self.has_new_addresses = true;
     }
 
+    /// Notes a new zone or new tables, after which other DNS entries may apply.
+    pub(crate) fn handle_new_names(&mut self) {
+        self.has_new_dns_entries = true;
+    }
+
+    /// Notes the hosts through which the node finds the mesh.
+    pub(crate) fn handle_underlay_settings(&mut self, settings: &config::Settings) {
+        self.desired.names.underlay_hosts = underlay_hosts(settings);
+        self.has_new_dns_entries = true;
+    }
+
     /// Takes effect with the next [`Self::refresh_networks`].
     pub(crate) fn handle_route_settings(&mut self, settings: &config::Routes) {
         self.accept.clone_from(&settings.accept);
@@ -254,6 +270,9 @@ impl HostManager {
                 return Some(HostOutput::ExitChanged);
             }
         }
+        if std::mem::take(&mut self.has_new_dns_entries) {
+            self.is_outdated |= self.desired.names.refresh_entries(node);
+        }
         if self.is_outdated {
             self.reconcile(node, directory).await;
         }
@@ -278,6 +297,7 @@ impl HostManager {
     /// Gives the host the desired state.
     async fn reconcile(&mut self, node: &Node, directory: &StateDirectory) {
         self.is_outdated = false;
+        self.desired.names.refresh_entries(node);
         loop {
             let _shown_in_status = self.host.apply(&self.desired.state(), directory).await;
             let status = self.host.status();
@@ -417,6 +437,18 @@ impl HostManager {
         let choice = selected.as_ref().map(|selected| Choice { node: selected.node, allow_lan });
         self.exit_change = Some(ExitChange { choice, is_announced: false, done });
         Ok(selected)
+    }
+
+    /// The domain of the network's names on this machine.
+    #[must_use]
+    pub fn dns_zone(&self) -> String {
+        self.desired.names.zone()
+    }
+
+    /// The admins' DNS entries, and their effect on this machine.
+    pub fn dns_entries(&mut self, node: &Node) -> Vec<DnsEntryView> {
+        self.is_outdated |= self.desired.names.refresh_entries(node);
+        self.desired.names.entries()
     }
 
     /// Whether this machine advertises itself as an exit.

@@ -10,6 +10,7 @@
 
 pub(crate) mod consent;
 mod desired;
+mod dns_entries;
 mod error;
 mod exit;
 mod manager;
@@ -17,6 +18,7 @@ mod name_service;
 mod offline;
 mod routes;
 
+pub use dns_entries::DnsEntryView;
 pub use error::RequestError;
 pub use manager::HostManager;
 pub(crate) use manager::{HostOutput, HostParams};

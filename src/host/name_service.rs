@@ -8,13 +8,14 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use config::DnsHost;
 use ipnet::IpNet;
-use overlay::HostAddresses;
+use overlay::{HostAddresses, Node};
 use platform::host::{PortRedirect, ResolverPlan, SHORT_NAMES_LABEL, Zone};
 use tokio::sync::mpsc;
 use wire::address::ipv6_prefix;
 use wire::credential::{Admission, Claims};
 
-use crate::dns::{Counters, Dns, Domain, Forwarding, LookupRequest, loopback_address};
+use super::dns_entries::{Applied, DnsEntryView, Machine};
+use crate::dns::{Counters, Dns, Domain, Forwarding, LookupRequest, Rules, loopback_address};
 
 /// The port that resolvers query. Most cannot use another one.
 pub(super) const PORT: u16 = 53;
@@ -31,6 +32,9 @@ pub(super) struct NameService {
     pub(super) resolves_all_names: bool,
     /// Where queries for names outside the mesh go, and for which clients. It outlives a restart of the server.
     pub(super) forwarding: Forwarding,
+    /// The names that the node resolves to reach the mesh. The admins' entries never apply to them.
+    pub(super) underlay_hosts: Vec<String>,
+    entries: Applied,
 }
 
 /// The sources of the DNS server's answers.
@@ -73,6 +77,8 @@ impl NameService {
             problem: None,
             resolves_all_names: false,
             forwarding: Forwarding::default(),
+            underlay_hosts: vec![],
+            entries: Applied::default(),
         }
     }
 
@@ -129,6 +135,36 @@ impl NameService {
             .rebind(self.settings.listen.clone().unwrap_or_else(|| usual.collect()), server.is_redirected);
     }
 
+    /// Applies the admins' entries. Returns whether the host's resolver needs other settings.
+    pub(super) fn refresh_entries(&mut self, node: &Node) -> bool {
+        if self.entries.views.is_empty() && *node.policy().dns == policy::dns::Entries::default() {
+            return false;
+        }
+        let mut rules = Rules::default();
+        self.underlay_hosts.iter().for_each(|host| rules.exempt(host));
+        let zone = &self.zone();
+        let machine =
+            Machine { node, zone, accept: self.settings.accept, uses_exit: self.resolves_all_names };
+        let before = std::mem::replace(&mut self.entries, machine.apply(&mut rules));
+        self.forwarding.set_rules(rules);
+        before.domains != self.entries.domains || before.is_everything != self.entries.is_everything
+    }
+
+    /// The domain of the network's names, even if the server is not running.
+    pub(super) fn zone(&self) -> String {
+        let network = &self.sources.zone.load().network;
+        format!("{network}.{}", self.settings.suffix.trim_end_matches('.').to_ascii_lowercase())
+    }
+
+    /// The admins' entries, and their effect here.
+    pub(super) fn entries(&self) -> Vec<DnsEntryView> {
+        let mut views = self.entries.views.clone();
+        for view in views.iter_mut().filter(|_| self.server.is_none()) {
+            view.obstacle = Some("this machine's DNS server is not running".to_owned());
+        }
+        views
+    }
+
     /// Binds port 53 itself, because the host cannot redirect queries. Returns whether it had relied on that.
     pub(super) fn bind_directly(&mut self, own: &Claims, addresses: &HostAddresses) -> bool {
         let was_redirected =
@@ -157,8 +193,8 @@ impl NameService {
             interface: interface.to_owned(),
             index,
             servers,
-            zones: server.zones.clone(),
-            is_everything: self.resolves_all_names,
+            zones: [&server.zones[..], &self.entries.domains].concat(),
+            is_everything: self.resolves_all_names || self.entries.is_everything,
             search: server.search.clone(),
         })
     }
@@ -177,10 +213,15 @@ impl NameService {
     pub(super) fn view(&self, resolver: Option<String>) -> Option<NameServiceView> {
         let Server { dns, domain, .. } = self.server.as_ref()?;
         let listen = dns.addresses();
-        let host = resolver.unwrap_or_else(|| {
+        let mut host = resolver.unwrap_or_else(|| {
             let listen = listen.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
             format!("names under {domain} are available at {listen}; this machine's resolver is not changed")
         });
+        let all = self.entries.views.len();
+        if all > 0 {
+            let applied = self.entries.views.iter().filter(|view| view.obstacle.is_none()).count();
+            host += &format!("; {applied} of {all} entries of `hopmesh dns` apply");
+        }
         Some(NameServiceView { domain: domain.clone(), listen, host })
     }
 

@@ -107,7 +107,7 @@ fn all_names_are_sent_to_our_server_while_an_exit_is_used() {
         let usual = plan(tun.index(), &[OURS]);
         resolver.apply(&ResolverPlan { is_everything: true, ..usual.clone() }, &state).await.unwrap();
         assert!(
-            resolver.describe().contains("all names are resolved by the exit"),
+            resolver.describe().contains("all names are resolved through the mesh"),
             "{}",
             resolver.describe()
         );

@@ -41,7 +41,17 @@ impl Lan {
     /// It never answers for the mesh: musl takes the first response, and this server is as near as ours.
     fn start() -> Self {
         let mut dnsmasq = Command::new("dnsmasq");
-        dnsmasq.args(["-d", "-C", "/dev/null", "--no-resolv", "--no-hosts", "--bind-interfaces"]);
+        dnsmasq.args([
+            "-k",
+            "-u",
+            "root",
+            "--pid-file=",
+            "-C",
+            "/dev/null",
+            "--no-resolv",
+            "--no-hosts",
+            "--bind-interfaces",
+        ]);
         dnsmasq.args(["--local=/#/", "--server=/internal/192.0.2.77", &format!("--listen-address={THEIRS}")]);
         dnsmasq.arg(format!("--host-record=printer.lan,www.example.org,{THEIR_ANSWER}"));
         let lan = Self(dnsmasq.spawn().unwrap());
@@ -189,7 +199,7 @@ fn work_with_network_manager() {
     });
 }
 
-/// systemd-resolved lists its links' domains in a random order, so the test writes both orders itself.
+/// systemd-resolved chooses the order of its links' domains, so the test writes both orders itself.
 #[test]
 fn work_with_systemd_resolved_in_any_order() {
     alone(&["systemd-resolved"], |netlink| async move {
@@ -217,7 +227,7 @@ fn work_with_systemd_resolved_in_any_order() {
         assert!(query("server").contains("10.77.0.2"));
         assert_resolves("laptop", OURS);
         network.stop().await;
-        assert!(!run("resolvectl", "domain").contains("internal"));
+        assert!(!run("resolvectl", "domain hm0").contains("internal"));
     });
 }
 

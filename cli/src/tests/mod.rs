@@ -2,6 +2,7 @@
 
 mod commands;
 mod diagnosis;
+mod dns;
 mod doctor;
 mod exits;
 mod fake;

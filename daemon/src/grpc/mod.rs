@@ -2,6 +2,7 @@
 
 pub(crate) mod convert;
 mod diagnosis;
+mod dns;
 mod exits;
 mod guests;
 mod identity;
@@ -24,6 +25,7 @@ use std::future::ready;
 
 use api::daemon_server::{self, DaemonServer};
 use api::diagnosis_server::{self, DiagnosisServer};
+use api::dns_server::{self, DnsServer};
 use api::exits_server::{self, ExitsServer};
 use api::guests_server::{self, GuestsServer};
 use api::identity_server::{self, IdentityServer};
@@ -120,6 +122,7 @@ fn answer(thread: ControlThread, caller: Caller, request: Request<Body>) -> Grpc
     match request.uri().path().split('/').nth(1).unwrap_or_default() {
         daemon_server::SERVICE_NAME => DaemonServer::new(thread).call(request),
         diagnosis_server::SERVICE_NAME => DiagnosisServer::new(thread).call(request),
+        dns_server::SERVICE_NAME => DnsServer::new(thread).call(request),
         exits_server::SERVICE_NAME => ExitsServer::new(thread).call(request),
         guests_server::SERVICE_NAME => GuestsServer::new(thread).call(request),
         identity_server::SERVICE_NAME => IdentityServer::new(thread).call(request),

@@ -1,6 +1,7 @@
 //! Names and services.
 
 mod commands;
+mod dns_entries;
 mod listeners;
 mod names;
 mod proxy;

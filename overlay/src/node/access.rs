@@ -20,6 +20,7 @@ use super::WaitReason;
 use crate::limits::{POLICY_HANDOVER, REJECTION_INTERVAL, RESET_DELAY};
 use crate::random::Random;
 use enforcement::Enforcement;
+use policy::dns::Entries;
 use policy::files::{self, RULES};
 use policy::limits::FLOW_AGE_INTERVAL;
 use policy::{Document, Filter, History, RegoResults, Table};
@@ -44,6 +45,8 @@ pub struct PolicyView {
     pub files: Option<Arc<PolicyFiles>>,
     /// The rules in them.
     pub document: Arc<Document>,
+    /// The DNS entries in them.
+    pub dns: Arc<Entries>,
     /// Whether the node knows of a later version than it holds.
     pub is_outdated: bool,
 }
@@ -54,7 +57,7 @@ pub(super) struct Access {
     /// The highest version number that we know to exist.
     required: Option<u64>,
     /// The number that is required instead if the versions of a revoked admin are lost.
-    fallback: u64,
+    fallback: Option<u64>,
     /// The policy report that this node publishes.
     report: PolicyReport,
     /// Sentences about files that cannot be parsed or merged, or were dropped.
@@ -82,7 +85,7 @@ impl Access {
         Self {
             policy: PolicyView::default(),
             required,
-            fallback: FIRST_VERSION,
+            fallback: Some(FIRST_VERSION),
             report: PolicyReport {
                 versions: vec![],
                 is_closed: true,
@@ -119,7 +122,7 @@ impl Access {
     /// The number of the latest version, which must survive a restart. The numbers of a revoked admin do not count: no
     /// other admin may ever reach them.
     pub(super) fn required(&self) -> Option<u64> {
-        if self.handover_ends.is_some() { self.required.min(Some(self.fallback)) } else { self.required }
+        if self.handover_ends.is_some() { self.required.min(self.fallback) } else { self.required }
     }
 
     pub(super) fn report(&self) -> &PolicyReport {
@@ -171,12 +174,12 @@ impl Access {
         let latest = history.latest_number();
         // The rules of a revoked admin may give way to earlier rules, but never to the absence of rules: then they stay
         // until an admin signs another version.
-        let has_rules = files.contains_key(RULES);
-        self.fallback =
-            latest.map_or(FIRST_VERSION, |number| if has_rules { number } else { number.saturating_add(1) });
+        let had_rules = self.policy.files.as_ref().is_none_or(|applied| applied.contains_key(RULES));
+        let next = latest.map_or(FIRST_VERSION, |number| number.saturating_add(1));
+        self.fallback = if had_rules && !files.contains_key(RULES) { Some(next) } else { latest };
         let is_rollback = is_handover_over && latest < self.required;
         if is_rollback {
-            self.required = self.required.min(Some(self.fallback));
+            self.required = self.required.min(self.fallback);
         }
         self.policy.history = history;
         self.policy.is_outdated = latest < self.required;
@@ -211,6 +214,7 @@ impl Access {
             Document::default()
         }));
         self.rego.handle_documents(files::rego(&files));
+        self.policy.dns = Arc::new(Entries::read(&files));
         self.policy.files = Some(Arc::new(files));
         self.is_inventory_old = true;
     }

@@ -116,7 +116,9 @@ pub enum CommandError {
     )]
     NameInPolicy(Name),
     /// Another rename would drop a former name that rules still use.
-    #[error("the access policy still calls this machine {0}: change that with `hopmesh policy edit` first")]
+    #[error(
+        "the access policy still calls this machine {0}: change that with `hopmesh policy edit` or `hopmesh dns forward` first"
+    )]
     FormerNameInPolicy(Name),
     /// More tags than a credential can hold.
     #[error("a machine can have at most {TAGS_MAX} tags")]
@@ -131,6 +133,9 @@ pub enum CommandError {
         "{0} joined with the public link, which gives access to services only: for more, it must leave and join with an invite"
     )]
     Public(Name),
+    /// A change of the DNS entries is invalid.
+    #[error(transparent)]
+    Dns(#[from] policy::dns::DnsError),
     /// The root key cannot be recovered.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),

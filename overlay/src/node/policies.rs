@@ -127,7 +127,10 @@ impl Node {
 
     fn store_policy_number(&mut self, now: Instant) {
         let is_lower = self.access.required() < self.members().network.policy_number;
-        if self.membership.handle_policy(self.access.required(), self.policy().document.node_names()) {
+        // A member that took the name of a name server would receive its queries.
+        let mut names = self.policy().document.node_names();
+        names.extend(self.policy().dns.machines().cloned());
+        if self.membership.handle_policy(self.access.required(), names) {
             // In this order, so that a crash does not leave us waiting for a version that is not on disk.
             let mut files = [StateFile::Records, StateFile::Network];
             if is_lower {

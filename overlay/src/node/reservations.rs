@@ -2,6 +2,7 @@
 
 use super::Node;
 use super::naming;
+use policy::dns::Entries;
 use policy::{Document, Grant, Table};
 use registry::{Reservations, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,31 +31,49 @@ pub(super) struct Workloads {
     heads: Vec<WorkloadHead>,
     /// `None` after a change of the heads.
     table: Option<Arc<Table>>,
+    dns: Arc<Entries>,
 }
 
 impl Node {
     /// Replaces the heads of all nodes. Only machines that may host a workload count in its names.
     pub fn handle_workloads(&mut self, heads: Vec<WorkloadHead>) {
         if heads != self.workloads.heads {
-            self.workloads = Workloads { heads, table: None };
+            self.workloads = Workloads { heads, ..Workloads::default() };
             self.access.handle_workload();
             self.access.outdate_inventory();
         }
     }
 
-    /// Updates the reservations if grants or heads have changed.
+    /// Updates the reservations if grants, heads or DNS entries have changed.
     pub(super) fn reserve_names(&mut self) {
         let Some(table) = self.access.table() else { return };
-        if self.workloads.table.replace(table.clone()).is_some_and(|old| old.has_same_grants(table)) {
+        let dns = &self.access.policy().dns;
+        let has_same_dns = Arc::ptr_eq(&std::mem::replace(&mut self.workloads.dns, dns.clone()), dns);
+        let has_same_grants =
+            self.workloads.table.replace(table.clone()).is_some_and(|old| old.has_same_grants(table));
+        if has_same_dns && has_same_grants {
             return;
         }
         let document = &self.access.policy().document;
         let in_rules = document.services().cloned().collect();
-        let workloads = workload_names(&self.workloads.heads, table, &in_rules);
+        let mut workloads = workload_names(&self.workloads.heads, table, &in_rules);
+        for name in dns.reserved_names() {
+            workloads.entry(name).or_insert_with(name_of_record);
+        }
         let lacks_policy = **document == Document::default();
         let context =
             naming::Context::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
         self.naming.handle_reservations(Reservations { in_rules, lacks_policy, workloads }, context);
+    }
+}
+
+/// The name of a DNS record is like that of a workload that no machine may host. An attested owner keeps its name.
+fn name_of_record() -> WorkloadName {
+    WorkloadName {
+        publisher: NodeId([0; 32]),
+        is_deployed: false,
+        has_replicas: false,
+        hosts: BTreeSet::new(),
     }
 }
 

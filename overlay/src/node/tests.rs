@@ -6,6 +6,7 @@ mod authority;
 mod clock;
 mod command;
 mod discovery;
+mod dns;
 mod enrolment;
 mod enrolment_relay;
 mod epoch;

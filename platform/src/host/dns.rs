@@ -61,11 +61,11 @@ impl TryFrom<String> for Zone {
 }
 
 impl Zone {
-    /// The zone with this name, in lower case. Returns `None` for the root, and for a name that is not a valid host
-    /// name or ends in a dot.
+    /// The zone with this name, in lower case. Returns `None` for the root, and for a name that ends in a dot or
+    /// is not a valid host name, apart from underscores.
     #[must_use]
     pub fn new(name: &str) -> Option<Self> {
-        let is_plain = |b: u8| b.is_ascii_alphanumeric() || b == b'-';
+        let is_plain = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'_';
         let is_label = |label: &str| {
             (1..=LABEL_LENGTH_MAX).contains(&label.len())
                 && label.bytes().all(is_plain)

@@ -12,6 +12,8 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
+use platform::host::SHORT_NAMES_LABEL;
+
 /// The top-level domains in IANA's list of 2025, without the internationalised ones.
 static DELEGATED: LazyLock<BTreeSet<&str>> =
     LazyLock::new(|| include_str!("top_level_domains.txt").split_ascii_whitespace().collect());
@@ -44,6 +46,13 @@ impl Suffix {
         }
         (is_delegated || LOCAL_WORDS.contains(&label)).then_some(Self::Word)
     }
+}
+
+/// Whether an admin's record may have this name, which is relative to the zone and in lower case.
+#[must_use]
+pub fn is_answerable(relative: &str) -> bool {
+    let Some((_, last)) = relative.rsplit_once('.') else { return true };
+    last != SHORT_NAMES_LABEL && Suffix::of(last) != Some(Suffix::Common)
 }
 
 /// Whether these labels are the guest of an etcd replica. Its cluster stores the name `db-etcd-0.MACHINE` for good,

@@ -1,5 +1,7 @@
 //! The server on loopback, with upstreams played by the test.
 
+mod entries;
+
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 

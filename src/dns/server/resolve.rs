@@ -10,11 +10,13 @@ use overlay::Zone;
 use tokio::sync::oneshot;
 
 use super::Server;
+use super::outside::Forward;
 use crate::dns::LookupRequest;
 use crate::dns::authority::{Answer, Authority, is_supported};
-use crate::dns::forward::{Upstreams, is_upstream_failure, may_leave};
-use crate::dns::limits::{LOOKUP_TIMEOUT, NEGATIVE_TTL_S, SHORT_NAME_TIMEOUT, STEPS_MAX};
+use crate::dns::forward::is_upstream_failure;
+use crate::dns::limits::{ALIAS_TTL_S, LOOKUP_TIMEOUT, STEPS_MAX};
 use crate::dns::message::{Request, Transport};
+use crate::dns::rules::Found;
 use crate::sync::lock;
 
 /// The next step towards a response.
@@ -27,15 +29,21 @@ pub(super) enum Step {
     Members(wire::Name),
     /// Continue with this full name, unless the local network has the short name.
     ShortName(Name),
+    /// Continue with the target of an alias.
+    Alias(Name),
     /// Ask other servers.
     Forward(Forward),
 }
 
-/// How a query is forwarded.
-pub(super) struct Forward {
-    upstreams: Upstreams,
-    /// Whether a failure becomes NXDOMAIN, so that the program continues with its next search domain.
-    is_part_of_search: bool,
+impl From<Found> for Step {
+    fn from(found: Found) -> Self {
+        match found {
+            Found::Records(answers) => {
+                Self::Answer(Answer { answers, ..Answer::empty(ResponseCode::NoError) })
+            }
+            Found::Alias(target) => Self::Alias(target),
+        }
+    }
 }
 
 impl Server {
@@ -48,36 +56,29 @@ impl Server {
         if let Some(service) = authority.unknown(&question.name) {
             return Step::Members(service);
         }
-        if let Some(full) = authority.full_name(&question.name).filter(|full| authority.may_exist(full)) {
+        if let Some(full) = authority.full_name(&question.name).filter(|full| self.may_exist(full, authority))
+        {
             return Step::ShortName(full);
         }
-        let answer = authority.answer(question);
+        let mut answer = authority.answer(question);
         if answer.code == ResponseCode::Refused {
-            self.step_outside(source, request)
-        } else {
-            Step::Answer(answer)
+            return self.step_outside(source, request);
         }
+        if answer.code == ResponseCode::NXDomain {
+            let rules = self.forwarder.forwarding.rules();
+            match rules.find(question) {
+                Some(Found::Records(records)) if records.is_empty() => answer.code = ResponseCode::NoError,
+                Some(found) => return found.into(),
+                None if rules.has_records_below(&question.name) => answer.code = ResponseCode::NoError,
+                None => {}
+            }
+        }
+        Step::Answer(answer)
     }
 
-    /// Decides the step for a name outside our domain.
-    fn step_outside(&self, source: IpAddr, request: &Request) -> Step {
-        let question = &request.question;
-        let forwarding = &self.forwarder.forwarding;
-        // The host's own queries always go to the servers that it used before: its site may have names of one label, or
-        // below `internal`.
-        let is_host = forwarding.is_served_host(source);
-        if !forwarding.is_permitted(source) || (is_host && self.forwarder.is_forwarding_loop(request)) {
-            return Step::Fail(ResponseCode::Refused);
-        }
-        if !is_host && !may_leave(question) {
-            return Step::Fail(ResponseCode::NXDomain);
-        }
-        let mut upstreams = self.forwarder.upstreams(source);
-        let is_part_of_search = is_host && self.precedes_our_short_name(&question.name);
-        if is_part_of_search {
-            upstreams.timeout = SHORT_NAME_TIMEOUT;
-        }
-        Step::Forward(Forward { upstreams, is_part_of_search })
+    /// Whether a name of our zone exists, as far as we can tell without asking other members.
+    pub(super) fn may_exist(&self, name: &Name, authority: &Authority) -> bool {
+        authority.may_exist(name) || self.forwarder.forwarding.rules().has_records_below(name)
     }
 
     /// Takes the steps that depend on others, then writes the response into `into`: SERVFAIL if they do not reply in time
@@ -106,14 +107,24 @@ impl Server {
                 Step::ShortName(_) if self.is_local_name(source, &current.question.name).await => {
                     Step::Fail(ResponseCode::NXDomain)
                 }
-                Step::ShortName(target) => {
+                Step::ShortName(target) | Step::Alias(target) => {
                     let data = RData::CNAME(CNAME(target.clone()));
-                    aliases.push(Record::from_rdata(current.question.name.clone(), NEGATIVE_TTL_S, data));
+                    aliases.push(Record::from_rdata(current.question.name.clone(), ALIAS_TTL_S, data));
                     let question = Query::query(target, request.question.query_type);
                     let Some(next) = Request::new(&question, request.transport) else { break };
-                    self.step_after_alias(source, redirected.insert(next), &self.authority())
+                    self.step_after_alias(source, redirected.insert(next))
                 }
-                Step::Forward(forward) => match self.forward(source, current, &forward.upstreams).await {
+                Step::Forward(forward) if redirected.is_some() => {
+                    let Some(message) = self.ask(source, &current.question, &forward).await else { break };
+                    let Message { metadata, answers, authorities, .. } = message;
+                    Step::Answer(Answer {
+                        code: metadata.response_code,
+                        answers,
+                        authorities,
+                        additionals: vec![],
+                    })
+                }
+                Step::Forward(forward) => match self.forward(source, current, &forward).await {
                     Some(response) if !(forward.is_part_of_search && is_upstream_failure(&response)) => {
                         *into = response;
                         return true;
@@ -126,11 +137,24 @@ impl Server {
         self.count(request.respond_empty(ResponseCode::ServFail, into))
     }
 
-    fn step_after_alias(&self, source: IpAddr, request: &Request, authority: &Authority) -> Step {
+    /// The C library does not follow an alias itself, so we resolve its target for this machine, whatever the name.
+    fn step_after_alias(&self, source: IpAddr, request: &Request) -> Step {
+        let only_alias = || Step::Answer(Answer::empty(ResponseCode::NoError));
         if request.question.query_type == RecordType::CNAME {
-            return Step::Answer(Answer::empty(ResponseCode::NoError));
+            return only_alias();
         }
-        self.step(source, request, authority)
+        match self.step(source, request, &self.authority()) {
+            Step::Fail(ResponseCode::Refused) if self.forwarder.forwarding.is_host(source) => {
+                Step::Forward(Forward::to(self.forwarder.upstreams(source)))
+            }
+            Step::Fail(ResponseCode::Refused) => only_alias(),
+            step @ (Step::Answer(_)
+            | Step::Fail(_)
+            | Step::Members(_)
+            | Step::ShortName(_)
+            | Step::Alias(_)
+            | Step::Forward(_)) => step,
+        }
     }
 
     /// Asks other members about a service that the zone does not know.
@@ -142,14 +166,9 @@ impl Server {
     }
 
     /// Sends a query of our own on behalf of `source`, and parses the response.
-    pub(super) async fn ask(
-        &self,
-        source: IpAddr,
-        question: &Query,
-        upstreams: &Upstreams,
-    ) -> Option<Message> {
+    pub(super) async fn ask(&self, source: IpAddr, question: &Query, forward: &Forward) -> Option<Message> {
         for transport in [Transport::Udp, Transport::Tcp] {
-            let response = self.forward(source, &Request::new(question, transport)?, upstreams).await?;
+            let response = self.forward(source, &Request::new(question, transport)?, forward).await?;
             let message = Message::from_vec(&response).ok()?;
             if !message.metadata.truncation {
                 return Some(message);
@@ -159,13 +178,16 @@ impl Server {
     }
 
     /// Forwards a query within the quota of its source, and counts it.
-    async fn forward(&self, source: IpAddr, request: &Request, upstreams: &Upstreams) -> Option<Vec<u8>> {
+    async fn forward(&self, source: IpAddr, request: &Request, forward: &Forward) -> Option<Vec<u8>> {
         let Some(_permit) = self.forwards.acquire(source) else {
             lock(&self.counters).forward_refused += 1;
             return None;
         };
         lock(&self.counters).forwarded += 1;
-        let response = self.forwarder.forward(request, upstreams, &self.counters).await;
+        let mut response = self.forwarder.forward(request, &forward.upstreams, &self.counters).await;
+        if let (None, Some(fallback)) = (&response, &forward.fallback) {
+            response = self.forwarder.forward(request, fallback, &self.counters).await;
+        }
         let mut counters = lock(&self.counters);
         counters.forward_answered += u64::from(response.is_some());
         counters.forward_failed += u64::from(response.is_none());

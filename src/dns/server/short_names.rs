@@ -17,7 +17,9 @@ use hickory_proto::rr::{Name, RecordType};
 use platform::host::zone_of_search_domain;
 
 use super::Server;
+use super::outside::Forward;
 use crate::dns::limits::SHORT_NAME_TIMEOUT;
+use crate::dns::rules::parse;
 
 impl Server {
     /// Whether the host tries `name` for a short name that the mesh has too, before it tries our search domain.
@@ -29,7 +31,7 @@ impl Server {
         let is_parent = |domain: &String| {
             parent.trim_end_matches('.') == domain && zone_of_search_domain(domain).is_none()
         };
-        settings.search[..ours].iter().any(is_parent) && self.authority().may_exist(&full)
+        settings.search[..ours].iter().any(is_parent) && self.may_exist(&full, &self.authority())
     }
 
     /// Whether the first label of `name` has an address in one of the host's own search domains.
@@ -44,7 +46,7 @@ impl Server {
         let tried = self.position_in(&settings.search).filter(|_| forwarding.is_served_host(source));
         let untried = &settings.search[tried.unwrap_or(0)..];
         for domain in untried.iter().filter(|domain| zone_of_search_domain(domain).is_none()) {
-            let Some(domain) = Name::from_labels(domain.split('.').map(str::as_bytes)).ok() else { continue };
+            let Some(domain) = parse(domain) else { continue };
             let local = with_parent(name, &domain).filter(|local| !self.authority().is_ours(local));
             if let Some(local) = local
                 && self.has_address(source, local).await
@@ -58,8 +60,9 @@ impl Server {
     async fn has_address(&self, source: IpAddr, name: Name) -> bool {
         let mut upstreams = self.forwarder.upstreams(source);
         upstreams.timeout = SHORT_NAME_TIMEOUT;
+        let forward = Forward::to(upstreams);
         for kind in [RecordType::A, RecordType::AAAA] {
-            let response = self.ask(source, &Query::query(name.clone(), kind), &upstreams).await;
+            let response = self.ask(source, &Query::query(name.clone(), kind), &forward).await;
             match response.filter(|response| response.metadata.response_code == ResponseCode::NoError) {
                 Some(response) if response.answers.is_empty() => {}
                 response => return response.is_some(),

@@ -144,7 +144,7 @@ impl Resolver {
                     "this machine does not resolve names of the mesh: /etc/resolv.conf was overwritten ({by})"
                 )
             }
-            Some(plan) if plan.is_everything => format!("all names are resolved by the exit (by {by})"),
+            Some(plan) if plan.is_everything => format!("all names are resolved through the mesh (by {by})"),
             Some(plan) => {
                 let zone = plan.zones.first().map_or("no zone", Zone::as_str);
                 let is_missing = |domain: &Zone| !self.host.search_list().contains(&domain.to_string());
@@ -211,6 +211,8 @@ pub async fn restore(host: &System, state: &dyn Journal) -> Result<bool> {
 pub struct Settings {
     /// The servers that they query, in order.
     pub servers: Vec<IpAddr>,
+    /// The servers behind systemd-resolved or NetworkManager's dnsmasq, if they use one of these.
+    pub behind_stub: Option<Vec<IpAddr>>,
     /// The domains that they append to short names, in order, in lower case and without a final dot.
     pub search: Vec<String>,
 }
@@ -219,5 +221,5 @@ pub struct Settings {
 #[must_use]
 pub fn settings() -> Settings {
     let host = System::default();
-    Settings { servers: host.servers(), search: host.search_list() }
+    Settings { servers: host.servers(), behind_stub: host.servers_behind_stub(), search: host.search_list() }
 }

@@ -1,7 +1,7 @@
 //! Paths of the host's resolver settings, below the real root or that of a test.
 
 use std::fs;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 use super::{search, text};
@@ -13,6 +13,8 @@ const RESOLVCONF: [&str; 4] =
 /// The files in which local stub resolvers list their servers, in the format of resolv.conf.
 const UPSTREAM_LISTS: [&str; 2] =
     ["run/systemd/resolve/resolv.conf", "run/NetworkManager/no-stub-resolv.conf"];
+/// The addresses of these stub resolvers.
+const STUBS: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::new(127, 0, 0, 53)), IpAddr::V4(Ipv4Addr::LOCALHOST)];
 
 /// A host: the root of its file system, and its system bus.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,6 +74,14 @@ impl System {
     /// The servers that the C library uses, and those behind systemd-resolved and NetworkManager's dnsmasq.
     pub(in crate::linux) fn all_servers(&self) -> Vec<IpAddr> {
         self.all_texts().flat_map(|text| text::servers(&text).collect::<Vec<_>>()).collect()
+    }
+
+    /// The servers behind the stub resolver that programs use. `None` if they use none that lists its servers.
+    pub(super) fn servers_behind_stub(&self) -> Option<Vec<IpAddr>> {
+        let servers = self.servers();
+        let mut stubs = STUBS.iter().zip(UPSTREAM_LISTS);
+        let (_, list) = stubs.find(|(stub, _)| servers.contains(stub))?;
+        Some(text::servers(&fs::read(self.root.join(list)).ok()?).collect())
     }
 
     /// The domains that the host appends to short names, in lower case and without a final dot.

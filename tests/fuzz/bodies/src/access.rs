@@ -38,6 +38,7 @@ fn inventory() -> Inventory {
 /// Every document that parses can be compiled, explained, and merged without losing a statement.
 pub(crate) fn document(bytes: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
+    dns_entries(text);
     let Ok(document) = Document::parse(text) else { return false };
     let table = Table::compile(Arc::new(document), inventory(), &[]);
     assert!(table.check().failures.len() <= table.check().expectations && compare(&table, &table).is_empty());
@@ -55,6 +56,17 @@ pub(crate) fn document(bytes: &[u8]) -> bool {
         );
     }
     true
+}
+
+/// The DNS entries in a file, whose name is the first line, are the same after they are written again.
+fn dns_entries(text: &str) {
+    let (name, text) = text.split_once('\n').unwrap_or_default();
+    for prefix in ["DNS records of", "name servers of"] {
+        let entries =
+            policy::dns::Entries::read(&files::with(&PolicyFiles::new(), &format!("{prefix} {name}"), text));
+        assert!(entries.records.values().flatten().all(|it| it.to_string().parse().as_ref() == Ok(it)));
+        assert!(entries.servers.values().flatten().all(|it| it.to_string().parse().as_ref() == Ok(it)));
+    }
 }
 
 /// The cache never changes a verdict, and `c` gets nothing but TCP resets. Returns whether the packet is accepted.

@@ -1,0 +1,99 @@
+//! `hopmesh dns` with the real daemon, the C library, dig, and dnsmasq as the name servers.
+
+use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, wait_until};
+
+/// Starts dnsmasq at all addresses of a machine. It resolves the names below `domain` to `address`.
+fn dnsmasq(machine: &Machine, etc: &[&str], domain: &str, address: &str) -> Process {
+    let rule = format!("--address=/{domain}/{address}");
+    let server = machine
+        .start(&[etc, &["dnsmasq", "-d", "-u", "root", "-C", "/dev/null", "--no-hosts", &rule]].concat());
+    server.wait_stderr(DEADLINE, |text| text.contains("started").then_some(())).expect("dnsmasq must start");
+    server
+}
+
+/// Waits until a command prints the word `expected`.
+fn await_answer(machine: &Machine, etc: &OwnEtc, command: &str, expected: &str) {
+    let words: Vec<&str> = etc.wrap().into_iter().chain(command.split(' ')).collect();
+    wait_until(&format!("`{command}` on {} prints {expected}", machine.name()), DEADLINE, || {
+        machine.run(&words).stdout.split_whitespace().any(|word| word == expected).then_some(())
+    });
+}
+
+#[test]
+fn records_and_name_servers_apply_until_the_owner_refuses_them() {
+    let lab = Lab::new();
+    let [admin, laptop, pihole, provider] =
+        ["admin", "laptop", "pihole", "provider"].map(|name| lab.machine(name));
+    let resolv_conf = format!("nameserver {}\n", provider.underlay4().expect("the lab has IPv4"));
+    let _provider = dnsmasq(&provider, &OwnEtc::new(&provider, "").wrap(), "example", "203.0.113.1");
+    admin.up();
+    let [etc, pihole_etc] = [&laptop, &pihole].map(|machine| {
+        let etc = OwnEtc::new(machine, &resolv_conf);
+        let join = ["join", &admin.invite(&[]), "--node-name", machine.name()];
+        machine.adopt(machine.launch(&etc.wrap(), &join, None));
+        etc
+    });
+    // Its upstream is its host's resolver, which is the node.
+    let filter = dnsmasq(&pihole, &pihole_etc.wrap(), "ads.example", "203.0.113.2");
+    let office = lab.office("office", [192, 168, 9]);
+    office.plug(&admin);
+    let server = office.machine("server");
+    let _office = dnsmasq(&server, &OwnEtc::new(&server, "").wrap(), "corp.example", "192.168.9.77");
+    admin.json(&["route", "advertise", "192.168.9.0/24"]);
+    admin.json(&["route", "approve", "admin", "192.168.9.0/24"]);
+
+    let address = server.underlay4().expect("the office has IPv4").to_string();
+    for change in [
+        &["add", "printer", "A", "192.168.9.20"][..],
+        &["add", "printer", "AAAA", "fd09::20"],
+        &["add", "printer", "TXT", "upstairs"],
+        &["add", "docs", "CNAME", "www.example"],
+        &["add", "print.example", "CNAME", "printer"],
+        &["forward", "corp.example", &address],
+        &["forward", "everything", "pihole"],
+    ] {
+        admin.json(&[&["dns"], change].concat());
+    }
+    for (command, expected) in [
+        ("getent ahostsv4 ads.example", "203.0.113.2"),
+        ("getent ahostsv4 www.example", "203.0.113.1"),
+        ("getent ahostsv4 pc.corp.example", "192.168.9.77"),
+        ("getent ahostsv4 printer", "192.168.9.20"),
+        ("getent ahostsv4 print.example", "192.168.9.20"),
+        ("getent ahostsv4 docs", "203.0.113.1"),
+        ("dig +short printer.home.internal AAAA", "fd09::20"),
+        ("dig +short +tcp printer.home.internal TXT", "\"upstairs\""),
+    ] {
+        await_answer(&laptop, &etc, command, expected);
+    }
+    let listed = pihole.json(&["dns"]).to_string();
+    assert!(listed.contains("this machine is the name server"), "{listed}");
+    assert!(laptop.hopmesh(&["dns", "remove", "printer"]).stdout.contains("only an admin"));
+
+    admin.stop();
+    laptop.configure_resolver("[dns]\naccept = 'zone'\n");
+    laptop.json(&["reload"]);
+    await_answer(&laptop, &etc, "dig +short ads.example", "203.0.113.1");
+    await_answer(&laptop, &etc, "getent ahostsv4 printer", "192.168.9.20");
+    let status = laptop.status()["dns"].to_string();
+    assert!(status.contains("4 of 7 entries"), "{status}");
+
+    laptop.configure_resolver("");
+    laptop.json(&["reload"]);
+    await_answer(&laptop, &etc, "dig +short ads.example", "203.0.113.2");
+    drop(filter);
+    await_answer(&laptop, &etc, "dig +short ads.example", "203.0.113.1");
+    laptop.stop();
+    assert_eq!(etc.resolv_conf(), resolv_conf);
+}
+
+#[test]
+fn an_open_network_gets_no_search_domain_and_no_entries() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    let etc = OwnEtc::new(&a, "nameserver 192.0.2.53\n");
+    a.adopt(a.launch(&etc.wrap(), &["up", "--open", "--node-name", "a"], None));
+    assert!(etc.resolv_conf().contains("nameserver 127.77.") && !etc.resolv_conf().contains("search"));
+    let added = a.json(&["dns", "add", "bank.example", "A", "192.0.2.9"]).to_string();
+    assert!(added.contains("an open network needs"), "{added}");
+}

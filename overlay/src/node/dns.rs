@@ -1,0 +1,66 @@
+//! Admins' changes of DNS records and name servers, which are a part of the policy.
+
+use super::{CommandError, Node};
+use policy::dns::{Change, DnsError, Server};
+use std::time::Instant;
+use wire::{Name, Revision};
+
+impl Node {
+    /// Signs and publishes a version of the policy with this change, unless it changes nothing.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the entries are unchanged.
+    pub fn change_dns(&mut self, mut change: Change, now: Instant) -> Result<(), CommandError> {
+        self.membership.must_be_admin()?;
+        let policy = self.policy().clone();
+        // A new version would replace rules that we have never seen.
+        let files = policy.files.filter(|_| !policy.is_outdated).ok_or(CommandError::PolicyMissing)?;
+        match &mut change {
+            Change::Add(name, _) => {
+                let is_new = |name: &Name| policy.dns.reserved_names().all(|reserved| reserved != *name);
+                if let Some(name) = name.reserved_name().filter(is_new) {
+                    self.naming.must_be_free(&name, self.members(), self.membership.invites())?;
+                }
+            }
+            Change::Remove(..) => {}
+            Change::Forward(_, servers) => {
+                *servers = servers.iter().map(|server| self.name_server(server)).collect::<Result<_, _>>()?;
+            }
+        }
+        let changed = change.apply(&files)?;
+        let parents = policy.history.heads();
+        if changed != *files || parents.len() > 1 {
+            self.set_policy(&changed, parents, now)?;
+        }
+        Ok(())
+    }
+
+    /// The invited members that run an older version, which ignores DNS entries.
+    #[must_use]
+    pub fn machines_without_dns_entries(&self) -> Vec<Name> {
+        let machines = self.machine_policies().into_iter();
+        machines
+            .filter(|machine| machine.revision < Some(Revision::SIXTH))
+            .map(|machine| machine.name)
+            .collect()
+    }
+
+    /// Checks that a server is in the mesh. A machine is stored by its name, which stays when its address or keys change.
+    fn name_server(&self, server: &Server) -> Result<Server, CommandError> {
+        if let Server::Address(address) = server
+            && !self.members().is_inside(*address)
+        {
+            let is_approved = self.members().routers().keys().any(|subnet| subnet.contains(address));
+            return if is_approved {
+                Ok(server.clone())
+            } else {
+                Err(DnsError::OutsideMesh(*address).into())
+            };
+        }
+        let claims = self.membership.select_claims(&server.to_string(), &self.naming)?;
+        if claims.roles.is_public() {
+            return Err(CommandError::Public(claims.name));
+        }
+        Ok(Server::Machine(claims.name))
+    }
+}

@@ -1,0 +1,124 @@
+//! The DNS records and name servers that admins enter.
+
+use super::lab::Lab;
+use super::policy::{heal, isolate, reaches};
+use super::service::{name, publish, web};
+use crate::limits::POLICY_HANDOVER;
+use crate::{CommandError, PublishError};
+use policy::dns::{Change, DnsError};
+use std::time::Duration;
+use wire::{Revision, Revisions};
+
+const SETTLE: Duration = Duration::from_secs(20);
+
+fn change(lab: &mut Lab, at: usize, change: Change) -> Result<(), CommandError> {
+    lab.command(at, |node, now| node.change_dns(change, now))?;
+    lab.run(Duration::from_secs(1));
+    Ok(())
+}
+
+fn add(lab: &mut Lab, at: usize, name: &str, text: &str) -> Result<(), CommandError> {
+    change(lab, at, Change::Add(name.parse().unwrap(), format!("TXT {text}").parse().unwrap()))
+}
+
+fn forward(lab: &mut Lab, server: &str) -> Result<(), CommandError> {
+    change(lab, 0, Change::Forward(".".parse().unwrap(), vec![server.parse().unwrap()]))
+}
+
+fn names(lab: &Lab, at: usize) -> Vec<String> {
+    lab.machines[at].node.policy().dns.records.keys().map(ToString::to_string).collect()
+}
+
+#[test]
+fn only_admins_change_dns_entries_and_need_not_stay_online() {
+    let mut lab = Lab::with_two_admins();
+    assert_eq!(add(&mut lab, 2, "note", "x"), Err(CommandError::NotAdmin));
+    add(&mut lab, 0, "note", "x").unwrap();
+    lab.machines[0].is_up = false;
+    lab.restart(2);
+    lab.run(SETTLE);
+    assert_eq!(names(&lab, 2), ["note"]);
+    assert!(reaches(&mut lab, 1, 2), "entries must not restrict access");
+    change(&mut lab, 1, Change::Remove("note".parse().unwrap(), None, None)).unwrap();
+    lab.restart(0);
+    lab.run(SETTLE);
+    assert!((0..3).all(|at| names(&lab, at).is_empty()));
+}
+
+#[test]
+fn concurrent_changes_of_dns_entries_converge() {
+    let mut lab = Lab::with_two_admins();
+    isolate(&mut lab, 0);
+    for (at, own) in [(0, "first"), (1, "second")] {
+        add(&mut lab, at, own, "x").unwrap();
+        add(&mut lab, at, "both", own).unwrap();
+    }
+    heal(&mut lab);
+    assert_eq!(names(&lab, 2), ["both", "first", "second"]);
+    assert!(lab.machines.iter().all(|it| it.node.policy().dns == lab.machines[0].node.policy().dns));
+    assert!(lab.view(2).problems.iter().any(|problem| problem.contains("records of both")));
+}
+
+#[test]
+fn a_revoked_admins_dns_entries_stay_if_the_revoker_knew_them() {
+    for known in [&[][..], &["known"]] {
+        let mut lab = Lab::with_two_admins();
+        known.iter().for_each(|name| add(&mut lab, 1, name, "x").unwrap());
+        isolate(&mut lab, 0);
+        lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+        add(&mut lab, 1, "late", "x").unwrap();
+        assert!(names(&lab, 2).contains(&"late".to_owned()));
+        heal(&mut lab);
+        lab.run(2 * POLICY_HANDOVER);
+        assert_eq!(names(&lab, 2), known);
+        lab.restart(2);
+        lab.run(SETTLE);
+        assert_eq!(names(&lab, 2), known);
+        assert!(reaches(&mut lab, 0, 2), "a network without rules must stay open");
+    }
+}
+
+#[test]
+fn records_and_services_do_not_take_each_others_names() {
+    let mut lab = Lab::with(&["b"]);
+    assert_eq!(add(&mut lab, 0, "b", "x"), Err(CommandError::NameTaken(name("b"))));
+    assert_eq!(add(&mut lab, 0, "www.b", "x"), Err(CommandError::NameTaken(name("b"))));
+    add(&mut lab, 0, "_acme-challenge.b", "x").unwrap();
+    add(&mut lab, 0, "web", "x").unwrap();
+    add(&mut lab, 0, "web", "y").unwrap();
+    assert_eq!(publish(&mut lab, 1, web()), Err(PublishError::WorkloadName(name("web"))));
+    let joiner = lab.enrol("web");
+    assert_eq!(lab.machines[joiner].node.claims().name, name("web-2"));
+
+    change(&mut lab, 0, Change::Remove("web".parse().unwrap(), None, None)).unwrap();
+    publish(&mut lab, 1, web()).unwrap();
+    lab.run(SETTLE);
+    assert_eq!(add(&mut lab, 0, "web", "x"), Err(CommandError::NameTaken(name("web"))));
+}
+
+#[test]
+fn a_name_server_is_in_the_mesh_and_no_member_can_take_its_name() {
+    let mut lab = Lab::with(&["b"]);
+    let outside = "192.168.9.2";
+    assert_eq!(forward(&mut lab, outside), Err(DnsError::OutsideMesh(outside.parse().unwrap()).into()));
+    lab.command(0, |node, now| node.approve_route("b", "192.168.9.0/24".parse().unwrap(), now)).unwrap();
+    forward(&mut lab, outside).unwrap();
+    assert!(matches!(forward(&mut lab, "nobody"), Err(CommandError::NoSuchNode(_))));
+
+    let address = lab.mesh(1)[0].to_string();
+    forward(&mut lab, &address).unwrap();
+    assert!(lab.machines[1].node.policy().dns.machines().eq([&name("b")]));
+    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.run(SETTLE);
+    let joiner = lab.enrol("b");
+    assert_eq!(lab.machines[joiner].node.claims().name, name("b-2"));
+}
+
+#[test]
+fn machines_that_ignore_dns_entries_are_named() {
+    let mut lab = Lab::with(&["b", "c"]);
+    lab.machines[1].revisions = Revisions::new(Revision::FIRST, Revision::FIFTH).unwrap();
+    lab.restart(1);
+    lab.run(SETTLE);
+    assert_eq!(lab.machines[0].node.machines_without_dns_entries(), [name("b")]);
+}
