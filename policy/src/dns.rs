@@ -190,6 +190,19 @@ impl Change {
     }
 }
 
+/// The name whose records are in this file; `None` for other files.
+#[must_use]
+pub fn records_in(file: &str) -> Option<&str> {
+    Some(file.strip_prefix(RECORDS)?.trim_end_matches('.'))
+}
+
+/// The domain whose name servers are in this file, as people write it; `None` for other files.
+#[must_use]
+pub fn servers_in(file: &str) -> Option<&str> {
+    let domain = file.strip_prefix(SERVERS)?.trim_end_matches('.');
+    Some(if domain.is_empty() { DomainName::EVERYTHING } else { domain })
+}
+
 fn check_limit(count: usize, limit: usize, subject: &'static str) -> Result<(), DnsError> {
     if count <= limit { Ok(()) } else { Err(DnsError::TooMany(limit, subject)) }
 }

@@ -39,6 +39,7 @@ const COMMANDS: &[&[&str]] = &[
     &["guest", "list"],
     &["route", "list"],
     &["exit", "list"],
+    &["dns"],
     &["publish", "web", "--port", "80"],
     &["unpublish", "web"],
     &["services"],

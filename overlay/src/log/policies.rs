@@ -1,9 +1,10 @@
-//! The events in the history of the policy: rules, tags of guests, and the settings of the network.
+//! The events in the history of the policy: rules, tags of guests, DNS entries, and the settings of the network.
 //!
 //! Versions are signed, numbered and kept, so they need no entries.
 
 use super::{EventSource, Gap, GapReason, LogEvent, LogSources, Verb};
 use crate::open::{ADMISSION, LIMIT};
+use policy::dns;
 use policy::files::{self, RULES};
 use std::collections::BTreeSet;
 use wire::policy::PolicyVersion;
@@ -13,6 +14,8 @@ use wire::record::Action;
 const SHORT_ID_LENGTH: usize = 10;
 /// A version that changes more files is shown as one event. Otherwise, a single version could fill the log.
 const FILE_EVENTS_MAX: usize = 8;
+/// Characters of a DNS entry that an event shows: a few addresses, but not a whole key in a TXT record.
+const DNS_VALUES_LENGTH_MAX: usize = 200;
 
 impl LogSources {
     pub(super) fn policy_events(&self) -> Vec<LogEvent> {
@@ -69,6 +72,14 @@ fn setting(name: &str, text: &str) -> Action {
         } else {
             Verb::Tagged.of(guest).with("tags", tags.join(","))
         };
+    }
+    let values = || format!("{:.DNS_VALUES_LENGTH_MAX$}", text.trim_end().replace('\n', ", "));
+    match (dns::records_in(name), dns::servers_in(name)) {
+        (Some(name), _) if text.is_empty() => return Verb::RemovedDnsRecords.of(name),
+        (Some(name), _) => return Verb::SetDnsRecords.of(name).with("records", values()),
+        (_, Some(domain)) if text.is_empty() => return Verb::UnforwardedDns.of(domain),
+        (_, Some(domain)) => return Verb::ForwardedDns.of(domain).with("servers", values()),
+        (None, None) => {}
     }
     match name {
         ADMISSION if text == "open" => Verb::Opened.of_network(),

@@ -1,6 +1,7 @@
 //! The DNS records and name servers that admins enter.
 
 use super::lab::Lab;
+use super::log::{lines, log};
 use super::policy::{heal, isolate, reaches};
 use super::service::{name, publish, web};
 use crate::limits::POLICY_HANDOVER;
@@ -121,4 +122,18 @@ fn machines_that_ignore_dns_entries_are_named() {
     lab.restart(1);
     lab.run(SETTLE);
     assert_eq!(lab.machines[0].node.machines_without_dns_entries(), [name("b")]);
+}
+
+#[test]
+fn the_log_shows_changes_of_dns_entries() {
+    let mut lab = Lab::with(&["b"]);
+    add(&mut lab, 0, "note", "x").unwrap();
+    add(&mut lab, 0, "note", "y").unwrap();
+    forward(&mut lab, "b").unwrap();
+    change(&mut lab, 0, Change::Remove("note".parse().unwrap(), None, None)).unwrap();
+    let text = lines(&log(&lab, 1)).join("\n");
+    for event in ["records of note to TXT x, TXT y", "for everything to b", "removed the DNS records of note"]
+    {
+        assert!(text.contains(event), "{text}");
+    }
 }
