@@ -94,6 +94,7 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::NoExit(_)
         | CommandError::Oneself(_)
         | CommandError::LastRoot
+        | CommandError::EphemeralAdmin
         | CommandError::NotOpen
         | CommandError::Public(_)
         | CommandError::PolicyMissing

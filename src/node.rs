@@ -143,6 +143,7 @@ impl Node {
             services: vec![],
             replaces: None,
             tags: vec![],
+            is_ephemeral: false,
         };
         self.call(move |driver| driver.invite(&request)).await?
     }

@@ -196,7 +196,7 @@ fn dispatch(
     context.find_networks();
     let command_line = arguments.get(1..).unwrap_or_default();
     match command {
-        Command::Lifecycle(command) => command.run(context, command_line),
+        Command::Lifecycle(command) => command.run(context, command_line, err),
         Command::Observe(command) => command.run(context),
         Command::Ip(command) => command.run(context),
         Command::Top(command) => command.run(context),

@@ -7,6 +7,7 @@
 
 use std::ffi::OsString;
 use std::fs;
+use std::io::Write;
 use std::path::Path;
 
 use clap::Subcommand;
@@ -46,13 +47,18 @@ pub(super) enum Command {
 
 impl Command {
     /// `command_line` has all arguments after the name of the program.
-    pub(super) fn run(self, context: &mut Context<'_>, command_line: &[OsString]) -> Result<(), Failure> {
+    pub(super) fn run(
+        self,
+        context: &mut Context<'_>,
+        command_line: &[OsString],
+        err: &mut dyn Write,
+    ) -> Result<(), Failure> {
         match self {
             Self::Up(arguments) => {
                 let goal = if arguments.open { Goal::Open } else { Goal::Up };
                 start(&arguments.start, goal, command_line, context)
             }
-            Self::Invite(invite) => invite.run(context),
+            Self::Invite(invite) => invite.run(context, err),
             Self::Join(arguments) => {
                 arguments.hide_invite()?;
                 start(&arguments.start, Goal::Join, command_line, context)

@@ -1,5 +1,6 @@
 //! `invite`, `rename`, `assign`, `delegate` and `revoke`: manage the machines of a network.
 
+use std::io::Write;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -35,13 +36,17 @@ pub(super) struct Invite {
     /// Tag of the new machine, for the access policy; can be repeated
     #[arg(long, value_name = "TAG", value_parser = value::tag)]
     tag: Vec<String>,
+    /// Remove the new machine, with its name and address, some minutes after it was last seen
+    #[arg(long, conflicts_with = "replace")]
+    ephemeral: bool,
     /// Machine to replace: the new one gets its name, addresses and role, and the old keys are revoked
     #[arg(long, value_name = "NODE", value_parser = value::node, conflicts_with_all = ["node_name", "address", "role", "service", "tag"])]
     replace: Option<String>,
 }
 
 impl Invite {
-    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
+    /// Only the invite goes to the standard output, so that scripts can capture it.
+    pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
         let role = match self.role {
             Role::Member => api::Role::Member,
             Role::Admin => api::Role::Admin,
@@ -54,8 +59,16 @@ impl Invite {
             services: self.service,
             tags: self.tag,
             replaces: self.replace,
+            is_ephemeral: self.ephemeral,
         };
         let reply = client::call(context, async |client| client.membership().invite(request).await)?;
+        if !reply.older_machines.is_empty() {
+            let names = sdk::clean(&reply.older_machines.join(", "));
+            let _closed = writeln!(
+                err,
+                "Warning: an ephemeral machine cannot reach an older Hopmesh. These machines run one, or have not reported their version: {names}."
+            );
+        }
         context.print(&reply, [&reply.invite])
     }
 }

@@ -225,6 +225,7 @@ fn first_invite(driver: &mut Driver, is_new: bool) -> Option<String> {
         services: vec![],
         replaces: None,
         tags: vec![],
+        is_ephemeral: false,
     };
     let admits = driver.node.admission().is_ok_and(|admission| admission.is_open && admission.places > 0);
     let link = driver.node.link(clock::now()).ok().filter(|_| admits);

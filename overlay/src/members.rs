@@ -144,10 +144,13 @@ impl Members {
     }
 
     /// Whether the first of two credentials of a node takes precedence. Credentials signed by a revoked admin rank
-    /// lowest, those signed by the root key highest, and otherwise the higher serial wins.
+    /// lowest, those signed by the root key highest, and otherwise the higher serial wins. A permanent member never
+    /// becomes ephemeral.
     pub(crate) fn outranks(&self, first: &Chain, second: &Chain) -> bool {
-        let rank =
-            |chain: &Chain| (!self.signer_is_revoked(chain), chain.is_of_root(), chain.claims().serial);
+        let rank = |chain: &Chain| {
+            let Claims { roles, serial, .. } = *chain.claims();
+            (!self.signer_is_revoked(chain), chain.is_of_root(), !roles.is_ephemeral, serial)
+        };
         // Two admins may use the same serial for one node. Then any order will do that all nodes compute alike.
         rank(first).cmp(&rank(second)).then_with(|| first.encode().cmp(&second.encode())).is_gt()
     }
@@ -156,6 +159,12 @@ impl Members {
     pub(crate) fn best<'a>(&'a self, shown: &'a Chain) -> &'a Chain {
         let known = self.chains.get(&shown.claims().node);
         known.filter(|known| self.outranks(known, shown)).unwrap_or(shown)
+    }
+
+    /// Forgets the credential of a node. Its revocation, if any, stays.
+    pub(crate) fn forget(&mut self, node: &NodeId) {
+        self.chains.remove(node);
+        self.book.remove(*node);
     }
 
     /// Replaces our own credential.
@@ -268,6 +277,16 @@ impl Members {
         self.chain(node).is_some_and(|chain| chain.claims().roles.admin)
     }
 
+    /// Whether we know a node to be ephemeral.
+    pub(crate) fn is_ephemeral(&self, node: &NodeId) -> bool {
+        self.chain(node).is_some_and(|chain| chain.claims().roles.is_ephemeral)
+    }
+
+    /// The ephemeral nodes, including revoked ones.
+    pub(crate) fn ephemerals(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.chains.iter().filter(|(_, chain)| chain.claims().roles.is_ephemeral).map(|(node, _)| *node)
+    }
+
     /// Whether we know a node's credential to be revoked. If an admin revokes another admin without the root key, that has
     /// no effect.
     pub(crate) fn is_former(&self, node: &NodeId) -> bool {
@@ -280,9 +299,11 @@ impl Members {
         self.chain(node).map_or_else(short, |chain| chain.claims().name.clone())
     }
 
-    /// Whether it is this node's task to sign the successor of a credential.
+    /// Whether it is this admin's task to sign the successor of a credential. An ephemeral member does not live long
+    /// enough to wait for a particular admin.
     pub(crate) fn signs(&self, chain: &Chain) -> bool {
         match chain.admin() {
+            Some(_) if chain.claims().roles.is_ephemeral => true,
             Some(admin) => admin.node == self.own().claims().node,
             None => self.network.root.is_some(),
         }
@@ -322,7 +343,23 @@ impl Members {
 
     /// All prefixes and their owners.
     pub(crate) fn owners(&self) -> impl Iterator<Item = (IpNet, NodeId)> + '_ {
-        self.book.iter()
+        self.book.iter().filter(|(prefix, node)| !self.is_enclosed(*prefix, node))
+    }
+
+    /// Whether exactly this prefix belongs to a node.
+    pub(crate) fn owns(&self, node: &NodeId, prefix: IpNet) -> bool {
+        self.book.owner(prefix) == Some(*node) && !self.is_enclosed(prefix, node)
+    }
+
+    /// Whether a prefix of an ephemeral member lies in a guest block that another node has got while it was away.
+    fn is_enclosed(&self, prefix: IpNet, node: &NodeId) -> bool {
+        let claims = self.chain(node).map(Chain::claims);
+        let Some(claims) = claims.filter(|it| it.roles.is_ephemeral && prefix.addr().is_ipv4()) else {
+            return false;
+        };
+        let blocks = std::iter::successors(prefix.supernet(), IpNet::supernet);
+        let mut hosts = blocks.filter_map(|block| self.chain(&self.book.owner(block)?));
+        hosts.any(|host| host.claims().precedence() < claims.precedence())
     }
 
     /// Addresses and blocks of the network's range that are in use.
@@ -341,12 +378,14 @@ impl Members {
 
     /// Nodes whose name or address belongs to another node.
     pub(crate) fn losers(&self) -> Vec<NodeId> {
-        let lost = |claims: &&Claims| {
-            let is_others = |prefix: IpNet| self.book.owner(prefix) != Some(claims.node);
-            self.holder_of_name(&claims.name) != Some(claims.node)
-                || claims.exclusive_prefixes().into_iter().any(is_others)
-        };
-        self.invited().filter(lost).map(|claims| claims.node).collect()
+        self.invited().filter(|claims| self.has_lost(claims)).map(|claims| claims.node).collect()
+    }
+
+    /// Whether the name or an address in these claims belongs to another node.
+    pub(crate) fn has_lost(&self, claims: &Claims) -> bool {
+        let is_others = |prefix: IpNet| !self.owns(&claims.node, prefix);
+        self.holder_of_name(&claims.name) != Some(claims.node)
+            || claims.exclusive_prefixes().into_iter().any(is_others)
     }
 }
 

@@ -23,7 +23,8 @@
 //! membership, `names` naming, and `policies` and `policy_reports` access. `open` does the upkeep of an open network, and
 //! `inbound` keeps the owner's filter. `control` passes on messages of peers, and `changes` new records. `clock` agrees on
 //! the date with peers, `snapshot` builds the workers' tables, and `files` writes what must survive a restart.
-//! `older_peers` avoids nodes that cannot read our credential.
+//! `ephemeral` renews and ends the leases of ephemeral members, and `older_peers` avoids nodes that cannot read our
+//! credential.
 //! `log` writes this admin's entries of the event log.
 //!
 //! The public functions are in `underlay` (addresses, packets and ways to find peers), `administration` (members, invites
@@ -42,6 +43,7 @@ mod credentials;
 mod diagnosis;
 mod directory;
 mod dns;
+mod ephemeral;
 mod files;
 mod inbound;
 mod log;
@@ -238,6 +240,7 @@ impl Node {
         for contact in contacts {
             self.learn_contact(contact, Source::Remembered, now);
         }
+        self.remove_ended_ephemerals(now);
         self.announce(now);
         self.with_naming(|naming, context| naming.publish_guest_records(context), now);
         self.with_directory(|directory, context| directory.publish_app_records(context, now), now);

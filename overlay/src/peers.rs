@@ -5,6 +5,7 @@
 //! missing peers are kept up to date without iterating over all peers, most of which are idle.
 
 use crate::limits::{ANCHORS_TARGET, UNUSED_SESSION_LIFE};
+use crate::members::Members;
 use crate::node::WaitReason;
 use crate::peer::{Connection, Peer};
 use crate::state::{self, Contact};
@@ -183,14 +184,16 @@ impl Peers {
         }
     }
 
-    /// The state file with the addresses at which we reached our peers.
-    pub(crate) fn encoded_contacts(&self) -> Zeroizing<Vec<u8>> {
+    /// The state file with the addresses at which we reached our peers. Ephemeral members are left out, because a contact
+    /// would outlive its member's lease.
+    pub(crate) fn encoded_contacts(&self, members: &Members) -> Zeroizing<Vec<u8>> {
         let contact = |peer: &Peer| Contact {
             node: peer.node,
             noise_key: peer.noise_key,
             candidates: peer.paths.candidates.remembered().to_vec(),
         };
-        let contacts = self.values().map(contact).filter(|contact| !contact.candidates.is_empty());
+        let permanent = self.values().filter(|peer| !members.is_ephemeral(&peer.node));
+        let contacts = permanent.map(contact).filter(|contact| !contact.candidates.is_empty());
         state::encode(&contacts.collect::<Vec<_>>())
     }
 

@@ -292,6 +292,9 @@ pub struct IssuedInvite {
     /// The tags that it grants, if any.
     #[n(10)]
     pub tags: Option<Vec<Name>>,
+    /// `Some(true)` if the joiner becomes an ephemeral member, or else `None`.
+    #[n(11)]
+    pub is_ephemeral: Option<bool>,
 }
 
 impl IssuedInvite {
@@ -382,6 +385,7 @@ mod tests {
             services: None,
             replaces: None,
             tags: None,
+            is_ephemeral: None,
         };
         let read = decode::<IssuedInvite>(&encode(&vec![invite.clone()])).unwrap();
         assert_eq!(read[0].address(), Some(Ipv4Addr::new(10, 7, 0, 9)));

@@ -7,6 +7,7 @@
 //! 2. Next is a claim that an admin has attested. If several admins have attested different claims, the one whose
 //!    admin has been a member for longest wins.
 //! 3. Otherwise, the claim whose owner has been a member for longest wins.
+//!    Ephemeral members come last, and the latest of them first, as for their own names ([`Claims::precedence`]).
 //! 4. If two nodes became members in the same second, the lower id wins. The same applies to admins.
 //!
 //! The duration of a membership follows from the start of the credential, which does not change when the credential is
@@ -53,7 +54,9 @@ impl NameClaim {
     #[must_use]
     pub fn new(claims: &Claims, name: &Name) -> Self {
         let is_delegated = claims.services.contains(name);
-        Self { node: claims.node, since_s: claims.not_before_s, is_delegated, attested_by: None }
+        let since_s =
+            if claims.roles.is_ephemeral { u64::MAX - claims.not_before_s } else { claims.not_before_s };
+        Self { node: claims.node, since_s, is_delegated, attested_by: None }
     }
 
     /// Stands in for a node that keeps a name without a claim. The node need not still be a member.

@@ -147,6 +147,20 @@ pub fn allocate_ipv4(
     Ok(address)
 }
 
+/// Allocates a free address at a place in the range that depends on `seed`, so that an address that has become free is
+/// rarely the next one to be used. The search begins in the third quarter: other nodes get the lowest addresses, and
+/// guests the highest.
+///
+/// # Errors
+/// [`AddressError::Full`].
+pub fn allocate_scattered_ipv4(range: Ipv4Net, taken: &Taken, seed: u32) -> Result<Ipv4Addr, AddressError> {
+    let range = range.trunc();
+    let quarter = range.hostmask().to_bits() / 4 + 1;
+    let start = range.network().to_bits() | (2 * quarter + seed % quarter);
+    let above = (start..range.broadcast().to_bits()).map(Ipv4Addr::from_bits);
+    above.chain(range.hosts()).find(|address| !taken.holds(address)).ok_or(AddressError::Full(range))
+}
+
 /// Whether a node can use this address of the range: not the first or last one, except in a /31 or /32 (RFC 3021).
 #[must_use]
 pub fn is_host(range: Ipv4Net, address: Ipv4Addr) -> bool {

@@ -11,6 +11,8 @@ pub(super) fn log(event: &Event) {
         Event::Closed(_, peer) => tracing::info!(%peer, "went down"),
         Event::Enrolled(id, node) => tracing::info!(%node, id = %id.short(), "enrolled"),
         Event::Revoked(id, node) => tracing::info!(%node, id = %id.short(), "revoked"),
+        // `revoke` needs the whole id once the machine is forgotten.
+        Event::Vanished(id, node) => tracing::info!(%node, %id, "ephemeral machine removed"),
         Event::Reissued(_, node, address) => tracing::info!(%node, %address, "new credentials issued"),
         Event::NameLost(name, _, holder) => tracing::warn!(
             %name, %holder, "the service name belongs to another machine, so others ignore the instances here: use another name, or have the name shared or delegated"

@@ -29,8 +29,8 @@ pub use kind::{
 };
 pub use labels::{LABEL_KEY_LENGTH_MAX, LABEL_VALUE_LENGTH_MAX, LABELS_MAX, LabelError, check_labels};
 pub use lease::{
-    Lease, SHARED_NODES_MAX, TTL_S_MAX, TTL_S_MIN, key_of_attestation, key_of_claim, key_of_guest,
-    key_of_service,
+    EPHEMERAL_TTL_S, Lease, SHARED_NODES_MAX, TTL_S_MAX, TTL_S_MIN, key_of_attestation, key_of_claim,
+    key_of_guest, key_of_service,
 };
 pub use log::{
     Action, Change, CredentialChange, Details, ENTRY_PARENTS_MAX, EntryId, LogEntry, LogSeal, SEAL_HEADS_MAX,

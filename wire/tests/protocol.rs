@@ -150,6 +150,7 @@ fn documented_constants_match_the_code() {
         ("LABEL_KEY_LENGTH_MAX", record::LABEL_KEY_LENGTH_MAX),
         ("LABEL_VALUE_LENGTH_MAX", record::LABEL_VALUE_LENGTH_MAX),
         ("TTL_S_MIN", record::TTL_S_MIN as usize),
+        ("EPHEMERAL_TTL_S", record::EPHEMERAL_TTL_S as usize),
         ("TTL_S_MAX", record::TTL_S_MAX as usize),
         ("APP_RECORD_LENGTH_MAX", record::APP_RECORD_LENGTH_MAX),
         ("APP_LEASE_TTL_S_MAX", record::APP_LEASE_TTL_S_MAX as usize),

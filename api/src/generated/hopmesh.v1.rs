@@ -4588,6 +4588,9 @@ pub struct InviteRequest {
     /// Tags of the new node, for the access policy: at most 8 DNS labels.
     #[prost(string, repeated, tag = "7")]
     pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the new node is removed some minutes after it was last seen. It cannot be an admin or replace a node.
+    #[prost(bool, tag = "8")]
+    pub is_ephemeral: bool,
 }
 /// An invite. It is a secret: the first machine that uses it joins the network.
 #[derive(serde::Serialize)]
@@ -4600,6 +4603,10 @@ pub struct InviteReply {
     /// Expiry of the invite, in seconds since 1970-01-01 UTC.
     #[prost(uint64, tag = "2")]
     pub expires_unix: u64,
+    /// Names of the machines that an ephemeral node may not reach, because they are not known to run a version that
+    /// supports it.
+    #[prost(string, repeated, tag = "3")]
+    pub older_machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Request to rename a node.
 #[derive(serde::Serialize)]

@@ -133,7 +133,10 @@ fn every_kind_of_path() {
 fn invite_assign_revoke_down_leave() {
     let daemon = admin();
     for (arguments, golden) in [
-        (&["invite"][..], json!({ "invite": "hopmesh1x", "expires_unix": 1_800_000_000 })),
+        (
+            &["invite"][..],
+            json!({ "invite": "hopmesh1x", "expires_unix": 1_800_000_000, "older_machines": [] }),
+        ),
         (&["assign", "b", "10.7.0.9"], json!({ "node": "b", "id": "b0", "address": "10.7.0.9" })),
         (&["delegate", "b", "web"], json!({ "node": "b", "id": "b0", "services": ["web"] })),
         (&["revoke", "b"], json!({ "ok": true, "node": "b", "id": "b0", "keeps_key": false })),
@@ -189,7 +192,11 @@ pub(super) fn admin() -> FakeDaemon {
     let id = || "b0".to_owned();
     FakeDaemon::new()
         .on(|_: api::InviteRequest| {
-            Ok(api::InviteReply { invite: "hopmesh1x".to_owned(), expires_unix: 1_800_000_000 })
+            Ok(api::InviteReply {
+                invite: "hopmesh1x".to_owned(),
+                expires_unix: 1_800_000_000,
+                ..<_>::default()
+            })
         })
         .on(move |api::AssignRequest { node, address }| Ok(api::AssignReply { node, id: id(), address }))
         .on(move |api::DelegateRequest { node, services }| {

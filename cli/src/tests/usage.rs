@@ -247,6 +247,7 @@ fn invites() -> ([&'static str; 11], [api::InviteRequest; 3]) {
         services: vec!["web".to_owned()],
         replaces: None,
         tags: vec![],
+        is_ephemeral: false,
     };
     let replacing = api::InviteRequest { replaces: Some("b".to_owned()), ..plain.clone() };
     let full_words = [
@@ -274,6 +275,8 @@ fn arguments_about_members_reach_the_daemon() {
     {
         assert_sends::<_, api::InviteReply>(words, request);
     }
+    let ephemeral = api::InviteRequest { is_ephemeral: true, ..invites().1[0].clone() };
+    assert_sends::<_, api::InviteReply>(&["invite", "--ephemeral"], ephemeral);
     let request = api::AssignRequest { node: node(), address: "fd12::9".to_owned() };
     assert_sends::<_, api::AssignReply>(&["assign", "b", "fd12::9"], request);
     assert_sends::<_, api::RevokeReply>(&["revoke", "b"], api::RevokeRequest { node: node() });

@@ -8,7 +8,7 @@ use platform::clock;
 use tonic::{Request, Response, Status};
 use wire::invite::InviteRole;
 use wire::recovery::SHARES;
-use wire::{Invite, Name, RecoveryKey};
+use wire::{Invite, Name, RecoveryKey, Revision};
 use zeroize::Zeroizing;
 
 use super::Reply;
@@ -22,8 +22,17 @@ const INVITE_AGE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 impl api::membership_server::Membership for ControlThread {
     async fn invite(&self, call: Request<api::InviteRequest>) -> Reply<api::InviteReply> {
         let request = parse_invite(call.into_inner())?;
-        let invite = self.run(move |driver| driver.invite(&request).map_err(status)).await?;
-        Ok(Response::new(api::InviteReply { invite: invite.to_string(), expires_unix: invite.expires_s }))
+        let reply = self.run(move |driver| {
+            let invite = driver.invite(&request).map_err(status)?;
+            let older =
+                if request.is_ephemeral { driver.node.machines_before(Revision::SIXTH) } else { vec![] };
+            Ok(api::InviteReply {
+                invite: invite.to_string(),
+                expires_unix: invite.expires_s,
+                older_machines: texts(&older),
+            })
+        });
+        reply.await.map(Response::new)
     }
 
     async fn rename(&self, call: Request<api::RenameRequest>) -> Reply<api::RenameReply> {
@@ -143,7 +152,11 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
             "a replacement gets the old machine's name, address, services and tags: leave these options out",
         ));
     }
-    Ok(InviteRequest { name, address, role, life, services, tags, replaces })
+    let is_ephemeral = request.is_ephemeral;
+    if replaces.is_some() && is_ephemeral {
+        return Err(invalid("a replacement is ephemeral only if the old machine is: leave out --ephemeral"));
+    }
+    Ok(InviteRequest { name, address, role, life, services, tags, replaces, is_ephemeral })
 }
 
 fn parse_holders(texts: &[String]) -> Result<Option<[Name; SHARES]>, Status> {
@@ -234,9 +247,11 @@ mod tests {
             services: vec!["Web".to_owned()],
             tags: ["b", "a", "B"].map(str::to_owned).to_vec(),
             replaces: None,
+            is_ephemeral: true,
         };
-        let InviteRequest { name, address, role, life, services, tags, replaces } =
+        let InviteRequest { name, address, role, life, services, tags, replaces, is_ephemeral } =
             parse_invite(request).unwrap();
+        assert!(is_ephemeral);
         assert_eq!((name, address), ("web-1".parse().ok(), Some(IpAddr::from([10, 7, 0, 9]))));
         assert_eq!(tags, ["a", "b"].map(|tag| tag.parse().unwrap()));
         assert!(matches!(role, InviteRole::Admin));

@@ -58,6 +58,7 @@ impl EventCounters {
             Event::Epoch(_)
             | Event::SelfRevoked
             | Event::SelfReinstated
+            | Event::Vanished(..)
             | Event::Reissued(..)
             | Event::NameLost(..)
             | Event::Routed(..)

@@ -1,6 +1,7 @@
 //! Creating, joining and leaving networks, and attacks on membership.
 
 mod assign;
+mod ephemeral;
 mod five;
 mod forged;
 mod invites;

@@ -67,19 +67,18 @@ impl Members {
         let own = self.own().claims().node;
         let is_gone = |node: &NodeId| *node != own && !self.is_listed(node) && !is_needed(node);
         for node in self.chains.keys().copied().filter(is_gone).collect::<Vec<_>>() {
-            self.chains.remove(&node);
-            self.book.remove(node);
+            self.forget(&node);
         }
     }
 
     /// Whether a record contains a public member's credential that does not permit it. Such a member cannot even
-    /// revoke itself, because revocations are permanent.
+    /// revoke itself, because revocations are permanent; nor can an ephemeral member.
     pub(crate) fn exceeds_lease(content: &Content, unix_s: u64) -> bool {
         if let Content::Member { chain, .. } = content {
             let claims = chain.claims();
             return claims.roles.admission == Admission::Unlisted || has_lease_ended(claims, unix_s);
         }
-        matches!(content, Content::Revocation { by, .. } if by.claims().roles.is_public())
+        matches!(content, Content::Revocation { by, .. } if by.claims().roles.has_lease())
     }
 }
 

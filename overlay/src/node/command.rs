@@ -136,6 +136,9 @@ pub enum CommandError {
     /// A change of the DNS entries is invalid.
     #[error(transparent)]
     Dns(#[from] policy::dns::DnsError),
+    /// An admin must not disappear.
+    #[error("an ephemeral machine cannot be an admin: an admin must join with an invite without --ephemeral")]
+    EphemeralAdmin,
     /// The root key cannot be recovered.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
@@ -168,6 +171,8 @@ pub struct InviteRequest {
     pub tags: Vec<Name>,
     /// A node that the joiner replaces. It takes over that node's name, addresses, role and everything else.
     pub replaces: Option<String>,
+    /// Whether the joiner disappears some minutes after it was last seen.
+    pub is_ephemeral: bool,
 }
 
 /// The node that a selector refers to.
@@ -197,6 +202,7 @@ impl Node {
         self.begin_close(now);
         self.with_naming(|naming, context| naming.withdraw_instances(context), now);
         self.naming.cancel_refresh();
+        self.end_own_lease(now);
         // Send the withdrawals before the sessions end.
         self.with_directory(|directory, _| directory.run_gossip(now), now);
         self.write_file(StateFile::Leases, now);

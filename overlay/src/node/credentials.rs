@@ -97,6 +97,7 @@ impl Node {
                 self.naming.find_exhausted_budgets(now);
                 self.review_open_network(now);
                 self.seal_old_logs(now);
+                self.review_ephemerals(now);
                 if is_admin {
                     self.with_naming(|naming, context| naming.refresh_guest_hosts(context, now), now);
                 }
@@ -175,8 +176,13 @@ impl Node {
 
     /// Stores a verified credential from a handshake or a record.
     pub(super) fn learn_chain(&mut self, chain: Chain) {
+        let node = chain.claims().node;
+        let may_return = chain.claims().roles.is_ephemeral && self.members().chain(&node).is_none();
         if self.membership.handle_credential(chain) {
             self.naming.outdate_routes();
+        }
+        if may_return {
+            self.recall_reissues(node);
         }
     }
 

@@ -6,6 +6,7 @@
 //! ```
 //!
 //! * `records` verifies, merges and publishes records, and `leases` ends those that expire.
+//! * `ephemeral` turns the records of ephemeral members into leases.
 //! * `gossip` forwards new records to the neighbours that `neighbours` chooses.
 //! * `sync` compares records with peers and finds those that got lost.
 //! * `sharding` decides which shard this node holds, and `lookup` queries the nodes of other shards.
@@ -16,6 +17,7 @@
 //! it. It must not call them: [`Context`] contains everything that it reads from them.
 
 mod app_records;
+mod ephemeral;
 mod gossip;
 mod leases;
 mod log;
@@ -115,6 +117,8 @@ pub(super) struct Directory {
     started: Instant,
     /// The highest protocol revision that this node speaks.
     revision: Revision,
+    /// Whether this node is shutting down.
+    is_closing: bool,
     peers: DirectoryPeers,
     registry: Registry,
     sync: Sync,
@@ -147,6 +151,7 @@ impl Directory {
             first_sequence: (identity.starts << 32) + identity.head_start_s,
             started: now,
             revision,
+            is_closing: false,
             peers: DirectoryPeers::default(),
             registry: Registry::of_node(own, full_replication_max),
             sync: Sync::new(now),

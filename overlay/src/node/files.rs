@@ -47,7 +47,7 @@ impl Node {
     pub(super) fn write_file(&mut self, file: StateFile, now: Instant) {
         let bytes = match file {
             StateFile::Records => self.directory.encoded_records(),
-            StateFile::Contacts => self.transport.peers.encoded_contacts(),
+            StateFile::Contacts => self.transport.peers.encoded_contacts(self.members()),
             StateFile::Network => self.members().network.encode(),
             StateFile::Invites => state::encode(&self.membership.invites()),
             StateFile::Services => self.naming.encode_services(),

@@ -197,6 +197,8 @@ pub enum Event {
     Enrolled(NodeId, Name),
     /// A node is no longer a member.
     Revoked(NodeId, Name),
+    /// The lease of an ephemeral member has ended.
+    Vanished(NodeId, Name),
     /// The network secret of this epoch is in use.
     Epoch(u32),
     /// This node was revoked.

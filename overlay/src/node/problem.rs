@@ -22,6 +22,7 @@ impl Node {
         let mut problems: Vec<String> = self.own_clock(peers, now).into_iter().collect();
         problems.extend(self.expiry(peers, now));
         problems.extend(self.membership.lease_problem());
+        problems.extend(self.ephemeral_problem());
         problems.extend(self.duplicates(now));
         problems.extend(self.access.problems());
         problems.extend(self.naming.exit_problem(self.naming_context()));

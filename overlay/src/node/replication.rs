@@ -59,6 +59,9 @@ impl Node {
             }
             DirectoryOutput::LeasesEnded(keys) => {
                 self.with_naming(|naming, context| naming.handle_ends(&keys, context, now), now);
+                if keys.iter().any(|key| key.kind.has_credential()) {
+                    self.remove_ended_ephemerals(now);
+                }
             }
             DirectoryOutput::Outdated(key) => self.publish_again(&key, now),
             DirectoryOutput::Write { file, at } => self.files.write_by(file, at),

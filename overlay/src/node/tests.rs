@@ -9,6 +9,7 @@ mod discovery;
 mod dns;
 mod enrolment;
 mod enrolment_relay;
+mod ephemeral;
 mod epoch;
 mod exit;
 mod exit_share;

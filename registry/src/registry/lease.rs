@@ -6,8 +6,8 @@
 
 use super::{Entry, Merge, Registry};
 use std::time::{Duration, Instant};
-use wire::Record;
 use wire::record::Key;
+use wire::{Kind, Record};
 
 /// The sequence of a lease, as stored across restarts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +36,30 @@ impl Registry {
         ended
     }
 
+    /// Ends a lease before its time. All nodes must do the same, or their digests differ until it expires.
+    pub fn end_lease(&mut self, key: &Key, now: Instant) {
+        if let Some(record) = self.get(key).filter(|record| record.ttl().is_some()) {
+            let sequence = record.body().sequence;
+            self.remove(key.hash());
+            self.add(key.hash(), Entry::ended(key.clone(), sequence, now));
+        }
+    }
+
+    /// Whether the lease with this key has ended, and is still remembered.
+    #[must_use]
+    pub fn has_ended(&self, key: &Key) -> bool {
+        self.entry(key).is_some_and(|entry| entry.record().is_none())
+    }
+
+    /// Forgets the sequences of a kind's ended leases, except for the latest `kept` ones.
+    pub fn forget_ended(&mut self, kind: Kind, kept: usize) {
+        let is_ended =
+            |hash: &u64| self.entries.get(hash).is_some_and(|it| it.kind() == kind && it.record().is_none());
+        let latest_first = self.deadlines.iter().rev().map(|(_, hash)| *hash);
+        let forgotten: Vec<u64> = latest_first.filter(is_ended).skip(kept).collect();
+        forgotten.into_iter().for_each(|hash| self.remove(hash));
+    }
+
     /// The next time at which a lease expires or an ended one is forgotten.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
@@ -50,7 +74,7 @@ impl Registry {
         Some(record.ttl()?.saturating_sub((*ends)?.saturating_duration_since(now)))
     }
 
-    /// The sequences of all leases, to be stored across restarts.
+    /// The sequences of all leases, including ended ones.
     pub fn sequences(&self) -> impl Iterator<Item = Sequence> {
         let leases = self.entries.values().filter(|entry| entry.deadline().is_some());
         leases.map(|entry| {

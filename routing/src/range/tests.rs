@@ -140,3 +140,16 @@ fn host_bits_of_the_range_are_ignored() {
     let outside = allocate_ipv4(range, &Taken::default(), Some(address("10.6.0.1")));
     assert_eq!(outside, Err(AddressError::OutsideRange(address("10.6.0.1"), net("10.5.0.0/24"))));
 }
+
+#[test]
+fn scattered_addresses_begin_in_the_third_quarter_and_fill_the_range() {
+    let first = |seed| allocate_scattered_ipv4(net("10.5.0.0/24"), &Taken::default(), seed).unwrap();
+    assert_eq!([0, 63, 64].map(first), ["10.5.0.128", "10.5.0.191", "10.5.0.128"].map(address));
+    for range in ["10.5.0.8/29", "10.5.0.8/30"].map(net) {
+        let mut taken = Taken::default();
+        while let Ok(given) = allocate_scattered_ipv4(range, &taken, u32::MAX) {
+            assert!(taken.addresses.insert(given));
+        }
+        assert_eq!(taken.addresses, range.hosts().collect());
+    }
+}

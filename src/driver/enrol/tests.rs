@@ -42,6 +42,7 @@ impl Issuer {
             services: vec![],
             replaces: None,
             tags: vec![],
+            is_ephemeral: false,
         };
         let invite = node.invite(&request, clock::now()).unwrap();
         let stop = Arc::new(AtomicBool::new(false));

@@ -73,6 +73,12 @@ impl Roles {
         matches!(self.admission, Admission::Unlisted | Admission::Listed)
     }
 
+    /// Whether the membership ends by itself, without a revocation.
+    #[must_use]
+    pub fn has_lease(self) -> bool {
+        self.is_public() || self.is_ephemeral
+    }
+
     fn to_bits(self) -> u8 {
         let permissions = u8::from(self.admin) | u8::from(self.hop) << 1;
         permissions | (self.admission as u8) << 2 | u8::from(self.is_ephemeral) << 4
@@ -117,7 +123,8 @@ pub struct Claims {
     /// The time of the first issue in seconds since 1970, times 2^20, plus bits that distinguish credentials issued in
     /// the same second. Each reissue adds one. The highest serial of a node counts.
     pub serial: u64,
-    /// When the node joined or got its lease, in seconds since 1970.
+    /// When the node joined, in seconds since 1970. For a public member, when it got its lease; for an ephemeral one, when
+    /// it got its name and address.
     pub not_before_s: u64,
     /// End of a public member's lease, in seconds since 1970. For invited members, only nodes before
     /// [`crate::Revision::FIFTH`] enforce it.
@@ -141,12 +148,18 @@ impl Claims {
     ///
     /// Admins rank first and public members last, then lower serials before higher ones. Because only the root key signs admins, no
     /// admin can issue a credential that takes a name or address from another admin.
+    ///
+    /// Ephemeral members rank after permanent ones, and the latest of them first: one that returns after its lease has
+    /// ended must not take back what another machine has got in the meantime.
     #[must_use]
     pub fn precedence(&self) -> u64 {
         const MEMBER_RANK: u64 = 1 << 63;
         const PUBLIC_RANK: u64 = 3 << 62;
         if self.roles.is_public() {
             return self.serial | PUBLIC_RANK;
+        }
+        if self.roles.is_ephemeral {
+            return PUBLIC_RANK - 1 - self.not_before_s.min(u64::MAX >> SERIAL_BITS);
         }
         if self.roles.admin { self.serial & !MEMBER_RANK } else { self.serial | MEMBER_RANK }
     }

@@ -267,6 +267,12 @@ impl Kind {
         self.tombstone_s().is_some()
     }
 
+    /// Whether records of this kind make their credential's node a member. They are leases if that node is ephemeral.
+    #[must_use]
+    pub fn has_credential(self) -> bool {
+        matches!(self, Self::Member | Self::Reissue)
+    }
+
     /// Whether records of this kind are sharded in large networks.
     #[must_use]
     pub fn is_sharded(self) -> bool {

@@ -3,7 +3,7 @@
 //! A publisher renews its leases while it is running, so they disappear some time after it has crashed. To withdraw a
 //! lease, it publishes a tombstone, which is valid as long as the longest lease.
 
-use super::{AppRecordName, Body, Key, Kind, Record, RecordError, Validity};
+use super::{AppRecordName, Body, Content, Key, Kind, Record, RecordError, Validity};
 use crate::service::Version;
 use crate::{Name, NodeId};
 use std::collections::BTreeMap;
@@ -13,6 +13,9 @@ pub const TTL_S_MIN: u32 = 5;
 /// Maximum lifetime of a lease about a name in seconds, and the lifetime of its tombstone. Until then, some node may
 /// still hold an old record with this key.
 pub const TTL_S_MAX: u32 = 3600;
+/// Maximum lifetime of a lease with an ephemeral member's credential, in seconds: longer than a reboot, and short enough
+/// that a list of machines shows what is running.
+pub const EPHEMERAL_TTL_S: u32 = 600;
 /// Maximum number of nodes in a claim, so that it fits in a record.
 pub const SHARED_NODES_MAX: usize = 24;
 
@@ -70,9 +73,22 @@ impl Record {
                 ttl_s == tombstone_s && !has_labels
             }
             Validity::Leased(ttl_s_max) => (TTL_S_MIN..=ttl_s_max).contains(&ttl_s),
+            // `has_valid_ttl` checks the lifetime of these, which depends on the credential.
+            Validity::Replaced if self.body.kind.has_credential() => !has_labels,
             Validity::Replaced | Validity::Withdrawn(_) => ttl_s == 0 && !has_labels,
         };
         if fits { Ok(()) } else { Err(RecordError::Malformed) }
+    }
+
+    /// Whether the lifetime of a member record or a reissue suits its credential. An ephemeral member's record is a lease,
+    /// and a reissue for it may be one.
+    pub(super) fn has_valid_ttl(&self, content: &Content) -> bool {
+        let (Content::Member { chain, .. } | Content::Reissue { chain }) = content else { return true };
+        let is_ephemeral = chain.claims().roles.is_ephemeral;
+        match self.body.ttl_s {
+            0 => !is_ephemeral || self.body.kind == Kind::Reissue,
+            ttl_s => is_ephemeral && (TTL_S_MIN..=EPHEMERAL_TTL_S).contains(&ttl_s),
+        }
     }
 
     /// Checks the name of a tombstone. Other records are checked with their payload.

@@ -200,6 +200,7 @@ impl Record {
         let content = self.decode_payload(network)?;
         let (_, proper_name) = content.kind_and_name();
         check_form(self.body.name == proper_name && self.revision() >= content.revision())?;
+        check_form(self.has_valid_ttl(&content))?;
         Ok(content)
     }
 

@@ -262,3 +262,29 @@ fn a_record_states_the_revision_of_the_chain_in_it() {
         assert_eq!(stating(Revision::new(invalid)), Err(RecordError::Malformed), "{invalid}");
     }
 }
+
+#[test]
+fn only_the_member_record_of_an_ephemeral_member_is_a_lease() {
+    let keys = keys();
+    let is_valid = |chain: &Chain, ttl_s| {
+        let lease = Lease { sequence: 1, not_before_s: 2, ttl_s, labels: BTreeMap::new() };
+        let content = Content::Member { chain: chain.clone(), candidates: vec![] };
+        content.sign_lease(lease, &keys.member).unwrap().content(&keys.network).is_ok()
+    };
+    let lifetimes = [0, TTL_S_MIN - 1, TTL_S_MIN, EPHEMERAL_TTL_S, EPHEMERAL_TTL_S + 1];
+    let ephemeral = ephemeral_chain(&keys);
+    assert_eq!(lifetimes.map(|ttl_s| is_valid(&ephemeral, ttl_s)), [false, false, true, true, false]);
+    assert_eq!(
+        lifetimes.map(|ttl_s| is_valid(&keys.member_chain, ttl_s)),
+        [true, false, false, false, false]
+    );
+}
+
+#[test]
+fn an_ephemeral_admin_is_invalid() {
+    let keys = keys();
+    let mut claims = keys.admin_chain.claims().clone();
+    claims.roles.is_ephemeral = true;
+    let chain = Chain::of_root(claims, keys.admin_chain.binding(), &keys.root);
+    assert_eq!(Chain::verify(&chain.encode(), &keys.network), Err(crate::CredentialError::Malformed));
+}

@@ -24,7 +24,7 @@ const ENABLED: &str =
 #[test]
 fn an_admin_invites_a_machine_and_adds_a_phone() {
     let line = format!("hopmesh1{}", "abcdefghijklmnopqrstuvwxyz234567".repeat(8));
-    let (invite, invites) = recording(api::InviteReply { invite: line.clone(), expires_unix: 0 });
+    let (invite, invites) = recording(api::InviteReply { invite: line.clone(), ..<_>::default() });
     let (add, guests) = recording(api::AddGuestReply {
         guest: Some(api::Guest {
             name: "phone".into(),

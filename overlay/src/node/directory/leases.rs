@@ -1,6 +1,7 @@
 //! Leases of all nodes: which nodes may publish them, how old they are, when they expire, and which are written to
 //! disk.
 
+use super::ephemeral::is_postdated;
 use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{APP_RECORDS_STORED_MAX, LEASE_SLACK, LEASES_DELAY};
 use crate::state::{Leases, StateFile};
@@ -32,7 +33,7 @@ impl Directory {
         let is_changed =
             signed.as_ref().is_ok_and(|new| self.registry.get(key).map(contents) != Some(contents(new)));
         self.merge_own(signed, content.clone(), context, now);
-        if is_changed {
+        if is_changed && key.kind.can_be_withdrawn() {
             self.check_later(key.lookup_name(), context, now);
         }
     }
@@ -95,7 +96,7 @@ impl Directory {
             !is_limited || app_bytes <= APP_RECORDS_STORED_MAX
         };
         let stored = kinds.flat_map(|kind| self.registry.of_kind(kind)).filter(fits);
-        let sequences = self.registry.sequences().collect();
+        let sequences = self.registry.sequences().filter(|it| it.key.kind.can_be_withdrawn()).collect();
         Leases { places: None, written_s: system_s, claims: stored.map(lease).collect(), sequences }
     }
 
@@ -152,5 +153,5 @@ pub(super) fn is_acceptable(record: &Record, context: &Context<'_>) -> bool {
     };
     let end = body.not_before_s.saturating_add(body.ttl_s.into());
     let has_expired = record.ttl().is_some() && context.unix_s > end.saturating_add(CLOCK_SKEW_S);
-    may_sign && !has_expired
+    may_sign && !has_expired && !is_postdated(record, context)
 }

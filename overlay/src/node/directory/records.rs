@@ -3,12 +3,13 @@
 use super::leases::is_acceptable;
 use super::{Context, Directory, DirectoryOutput};
 use crate::drops::DropReason;
-use crate::limits::{AGE_SLACK, PERSIST_DELAY};
+use crate::limits::{AGE_SLACK, LEASES_DELAY, PERSIST_DELAY};
 use crate::members::Members;
 use crate::node::membership::is_ahead;
 use crate::state::{StateFile, encode_records};
 use ed25519_dalek::SigningKey;
 use registry::Merge;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use wire::control::HaveEntry;
 use wire::record::{Authority, Body, Content, Key, Propagation, RecordError};
@@ -40,7 +41,9 @@ impl Directory {
             && !self.is_invalid(&record, &content, context)
         {
             let owner = record.body().owner;
-            self.registry.insert(record, Duration::ZERO, now);
+            // Apply an ended lease too: the Node then removes the other stored records of its member.
+            let age = self.stored_age(&record, context);
+            self.registry.insert(record, age, now);
             self.handle_log_record(owner, &content);
             self.push(DirectoryOutput::Changed(Box::new(content)));
         }
@@ -146,7 +149,14 @@ impl Directory {
         // The member record shows which node a revocation refers to, so write it as promptly as the revocation.
         let identifies_revoked_node = !was_there
             && matches!(&content, Content::Member { chain, .. } if context.members.is_revoked(chain));
-        let write_at = if identifies_revoked_node { Some(now) } else { write_at(key.kind, from, now) };
+        let is_renewal = was_there && key.kind == Kind::Member && record.ttl().is_some();
+        let write_at = if identifies_revoked_node {
+            Some(now)
+        } else if is_renewal {
+            Some(now + LEASES_DELAY)
+        } else {
+            write_at(key.kind, from, now)
+        };
         if let Some(at) = write_at {
             self.push(DirectoryOutput::Write { file: StateFile::Records, at });
         }
@@ -157,13 +167,13 @@ impl Directory {
         if is_limited && !self.may_forward(key.owner, from, now) {
             self.note_unforwarded(&have, now);
         } else if is_flooded {
-            self.flood_record(&record, from);
+            self.flood_record(&record, from, now);
         } else {
             self.broadcast(have, from, now);
         }
         // In a large network, some link always changes, and a comparison costs more than the record. The digests in the
         // regular probes find a link state that got lost.
-        let is_routine = (key.kind == Kind::LinkState || self.peers.are_we_unlisted)
+        let is_routine = (key.kind == Kind::LinkState || is_renewal || self.peers.are_we_unlisted)
             && was_there
             && !self.peers.is_full_mesh();
         if !self.peers.is_alone() && !is_routine {
@@ -228,11 +238,11 @@ impl Directory {
 
     /// Sends a revocation, reissued credentials or an epoch to all connected peers. This happens before the record is
     /// applied, so that a revoked node receives its own revocation.
-    fn flood_record(&mut self, record: &Record, from: Option<NodeId>) {
+    fn flood_record(&mut self, record: &Record, from: Option<NodeId>, now: Instant) {
         let others: Vec<NodeId> =
             self.peers.connected().map(|peer| peer.node).filter(|node| Some(*node) != from).collect();
         for node in others {
-            self.send_record(&node, record, None);
+            self.send_held(&node, record, now);
         }
     }
 
@@ -241,7 +251,7 @@ impl Directory {
     pub(crate) fn next_sequence(&self, key: &Key, now: Instant) -> u64 {
         // An expired lease is forgotten at some point. If we reused its sequences, nodes that still remember them would
         // reject our record, and an old record could become valid again.
-        let passed = if key.kind.can_be_withdrawn() {
+        let passed = if key.kind.can_be_withdrawn() || key.kind.has_credential() {
             now.saturating_duration_since(self.started).as_secs()
         } else {
             0
@@ -261,6 +271,10 @@ impl Directory {
     ) {
         if !self.supports_kind(key.kind) {
             return;
+        }
+        let ttl_s = self.lifetime_s(content, key, context);
+        if ttl_s > 0 {
+            return self.publish_lease(content, key, ttl_s, BTreeMap::new(), context, now);
         }
         let sequence = self.next_sequence(key, now);
         let key = match root {

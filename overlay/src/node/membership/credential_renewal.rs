@@ -4,7 +4,7 @@
 use super::renaming::renamed;
 use super::{Context, Membership, MembershipOutput, Step};
 use crate::limits::{CREDENTIAL_LIFE_S, RENEWAL_CHECK_INTERVAL};
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 use std::collections::BTreeSet;
 use std::time::Instant;
 use wire::credential::Claims;
@@ -66,14 +66,23 @@ impl Membership {
     /// Gives another name or address to a node that has lost its own, if it is our task to sign its credential.
     pub(super) fn settle(&mut self, node: &NodeId, context: &mut Context<'_>) {
         let Some(mut claims) = self.claims_signed_here(node) else { return };
-        if self.members.iter().any(|c| c.node != claims.node && c.ipv4.addr() == claims.ipv4.addr()) {
-            let Ok(address) = self.free_address(None, None) else { return };
+        if claims.roles.is_ephemeral {
+            // Its guests get another block.
+            let range = IpNet::V4(claims.ipv4.trunc());
+            claims.prefixes.retain(|prefix| !range.contains(prefix) || self.members.owns(node, *prefix));
+        }
+        let is_shared =
+            self.members.iter().any(|c| c.node != claims.node && c.ipv4.addr() == claims.ipv4.addr());
+        if is_shared || !self.members.owns(node, IpNet::V4(claims.ipv4.addr().into())) {
+            let Ok(address) = self.any_free_address(claims.roles.is_ephemeral, context) else { return };
             claims.ipv4 = Ipv4Net::new_assert(address, claims.ipv4.prefix_len());
         }
         let holds_name = context.naming.named_node(&claims.name, &self.members) == Some(claims.node);
         let is_free = |name: &Name| self.must_be_free(name, context).is_ok();
         if !holds_name && let Some(name) = (2..10_000).map(|n| claims.name.numbered(n)).find(is_free) {
             claims = renamed(claims, name, context.unix_s);
+            // The lost name must become free when its new owner has gone.
+            claims.former_name.take_if(|_| claims.roles.is_ephemeral);
         }
         let _ = self.reissue(claims, context);
     }

@@ -202,8 +202,9 @@ impl Membership {
             JoinerPath::Through { member, .. } => Some(member),
             JoinerPath::Direct(_) => None,
         };
-        let others =
-            others.into_iter().filter(|node| Some(*node) != through && can_be_dialled(node, context));
+        // The contact of an ephemeral member would stay for ever, if that left before the two have met.
+        let is_useful = |node: &NodeId| can_be_dialled(node, context) && !self.members.is_ephemeral(node);
+        let others = others.into_iter().filter(|node| Some(*node) != through && is_useful(node));
         let contact = |node: NodeId| {
             let mut candidates = self.dialled_at(&node, context);
             candidates.truncate(CONTACT_CANDIDATES_MAX);

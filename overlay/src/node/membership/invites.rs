@@ -7,7 +7,7 @@ use crate::node::naming::Naming;
 use crate::node::{CommandError, InviteRequest};
 use crate::state::{IssuedInvite, StateFile};
 use routing::Taken;
-use routing::range::{AddressError, allocate_ipv4};
+use routing::range::{AddressError, allocate_ipv4, allocate_scattered_ipv4};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 use wire::credential::{CLOCK_SKEW_S, Claims, SERVICES_MAX, TAGS_MAX};
@@ -49,6 +49,9 @@ impl Membership {
         if role == InviteRole::Admin && self.members.network.root.is_none() {
             return Err(CommandError::NotRoot);
         }
+        if role == InviteRole::Admin && request.is_ephemeral {
+            return Err(CommandError::EphemeralAdmin);
+        }
         if request.life < Duration::from_secs(1) || request.life > INVITE_LIFE_MAX {
             return Err(CommandError::Expiry);
         }
@@ -76,6 +79,7 @@ impl Membership {
             services: (!request.services.is_empty()).then(|| request.services.clone()),
             replaces,
             tags: (!request.tags.is_empty()).then(|| request.tags.clone()),
+            is_ephemeral: request.is_ephemeral.then_some(true),
         };
         self.invites.push(issued.clone());
         self.push(MembershipOutput::InvitesChanged);
@@ -171,6 +175,22 @@ impl Membership {
         own: Option<&InviteId>,
     ) -> Result<Ipv4Addr, AddressError> {
         allocate_ipv4(self.members.range(), &taken(&self.members, &self.invites, own), requested)
+    }
+
+    /// A free address for a member. An ephemeral member's is rarely reused soon, so it can usually keep it if it returns.
+    pub(super) fn any_free_address(
+        &self,
+        is_ephemeral: bool,
+        context: &mut Context<'_>,
+    ) -> Result<Ipv4Addr, AddressError> {
+        if !is_ephemeral {
+            return self.free_address(None, None);
+        }
+        allocate_scattered_ipv4(
+            self.members.range(),
+            &taken(&self.members, &self.invites, None),
+            context.random.u32(),
+        )
     }
 }
 

@@ -302,11 +302,15 @@ impl Membership {
         context: &mut Context<'_>,
     ) -> Result<Claims, EnrolmentRefusal> {
         let name = self.name_for(issued.name.as_ref(), joiner, context)?;
-        let address = self
-            .free_address(issued.address(), Some(&issued.id))
-            .map_err(|_| EnrolmentRefusal::AddressTaken)?;
+        let is_ephemeral = issued.is_ephemeral == Some(true);
+        let address = match issued.address() {
+            Some(address) => self.free_address(Some(address), Some(&issued.id)),
+            None => self.any_free_address(is_ephemeral, context),
+        };
+        let address = address.map_err(|_| EnrolmentRefusal::AddressTaken)?;
         let admin = issued.role == InviteRole::Admin;
         let mut claims = self.new_claims(joiner.node, noise_key, name, address, admin, context);
+        claims.roles.is_ephemeral = is_ephemeral;
         claims.services = issued.services.clone().unwrap_or_default();
         claims.tags = issued.tags.clone().unwrap_or_default();
         Ok(claims)

@@ -4,7 +4,7 @@ use super::Membership;
 use crate::node::naming::Naming;
 use crate::node::{CommandError, Selected};
 use std::net::IpAddr;
-use wire::{Claims, Name};
+use wire::{Claims, Name, NodeId};
 
 /// Shortest prefix of an id that selects a node, in characters.
 const ID_PREFIX_MIN: usize = 4;
@@ -46,6 +46,12 @@ impl Membership {
         };
         let departed = self.members.revoked().filter(matches_selector);
         self.select(selector, naming).or_else(|error| only_one(departed, selector)?.ok_or(error))
+    }
+
+    /// A node that we do not know, by its whole id. It may be an ephemeral member that could return.
+    pub(super) fn select_unknown(&self, selector: &str) -> Option<Selected> {
+        let node = NodeId::parse(selector).filter(|node| self.members.chain(node).is_none())?;
+        Some(Selected { node, name: self.members.name_of(&node) })
     }
 
     /// The first label of a name in the network's domain, such as `laptop.home.internal`. Returns other selectors

@@ -58,6 +58,9 @@ impl Membership {
         context: &Context<'_>,
     ) -> Result<Chain, CommandError> {
         self.must_be_admin()?;
+        if claims.roles.admin && claims.roles.is_ephemeral {
+            return Err(CommandError::EphemeralAdmin);
+        }
         let chain = if claims.roles.admin {
             let root = self.members.network.root.as_ref().ok_or(CommandError::NotRoot)?;
             Chain::of_root(claims, binding, root)
@@ -84,8 +87,13 @@ impl Membership {
         claims.expires_s = claims.expires_s.max(unix_s + CREDENTIAL_LIFE_S);
         let event = Event::Reissued(claims.node, claims.name.clone(), claims.ipv4.addr().into());
         let no_such_node = || CommandError::NoSuchNode(claims.node.to_string());
-        let binding = self.members.chain(&claims.node).ok_or_else(no_such_node)?.binding();
-        let chain = self.sign_claims(claims, binding, context)?;
+        let known = self.members.chain(&claims.node).ok_or_else(no_such_node)?;
+        let has_moved = known.claims().name != claims.name || known.claims().ipv4 != claims.ipv4;
+        if claims.roles.is_ephemeral && has_moved {
+            // It must rank before any machine that had this name or address earlier, and returns.
+            claims.not_before_s = unix_s;
+        }
+        let chain = self.sign_claims(claims, known.binding(), context)?;
         self.publish_chain(chain);
         self.push(MembershipOutput::Event(event));
         Ok(())
@@ -104,7 +112,7 @@ impl Membership {
         // Include admins that have left: their signatures stay valid until the root key revokes them.
         let selected = self
             .select_or_departed(selector, context.naming, |claims| claims.roles.admin)
-            .or_else(|error| self.select_unlisted(selector).ok_or(error))?;
+            .or_else(|error| self.select_unlisted(selector).or(self.select_unknown(selector)).ok_or(error))?;
         if selected.node == context.identity.node() {
             return Err(CommandError::Oneself(selected.name));
         }
@@ -147,8 +155,7 @@ impl Membership {
         if self.members.network.root.is_some() && others && !force {
             return Err(CommandError::LastRoot);
         }
-        // The lease of a public member ends by itself.
-        if !self.is_revoked && !self.is_public() {
+        if !self.is_revoked && !self.members.own().claims().roles.has_lease() {
             self.publish_revocation(self.members.own().claims().node, false);
         }
         Ok(())

@@ -2,7 +2,7 @@
 
 use super::counters::is_issued_ahead;
 use super::{Context, Membership, MembershipOutput};
-use crate::limits::{DUPLICATE_REPORT_TIME, DUPLICATE_REPUBLISH_PAUSE};
+use crate::limits::{DUPLICATE_REPORT_TIME, DUPLICATE_REPUBLISH_PAUSE, PERSIST_DELAY};
 use crate::members::has_lease_ended;
 use crate::node::CommandError;
 use crate::state::StateFile;
@@ -85,9 +85,7 @@ impl Membership {
         if self.is_revoked || self.members.own().claims().roles.admission == wire::Admission::Unlisted {
             return;
         }
-        let chain = self.members.own().clone();
-        let key = Key { kind: Kind::Member, owner: chain.claims().node, name: String::new() };
-        let content = Content::Member { chain, candidates: context.candidates.to_vec() };
+        let (content, key) = self.member_record(context);
         let is_equivalent = |record: &Record| record.content(&self.members.id()).as_ref() == Ok(&content);
         if context.registry.get(&key).is_some_and(is_equivalent) {
             return;
@@ -97,6 +95,30 @@ impl Membership {
         if self.announced.is_none_or(|at| now >= at + pause) {
             self.announced = Some(now);
             self.publish(content, key, false);
+        }
+    }
+
+    /// Signs and broadcasts our member record, even if it is unchanged.
+    pub(crate) fn renew_member_record(&mut self, context: &Context<'_>) {
+        if !self.is_revoked {
+            let (content, key) = self.member_record(context);
+            self.publish(content, key, false);
+        }
+    }
+
+    fn member_record(&self, context: &Context<'_>) -> (Content, Key) {
+        let chain = self.members.own().clone();
+        let key = Key { kind: Kind::Member, owner: chain.claims().node, name: String::new() };
+        (Content::Member { chain, candidates: context.candidates.to_vec() }, key)
+    }
+
+    /// Forgets an ephemeral member whose lease has ended, and the invite that it has used up.
+    pub(crate) fn forget_ephemeral(&mut self, node: &NodeId, now: Instant) {
+        self.members.forget(node);
+        self.push(MembershipOutput::RoutesChanged);
+        if self.invites.extract_if(.., |issued| issued.used_by == Some(*node)).count() > 0 {
+            self.push(MembershipOutput::InvitesChanged);
+            self.push(MembershipOutput::WriteBy(StateFile::Invites, now + PERSIST_DELAY));
         }
     }
 
@@ -113,7 +135,9 @@ impl Membership {
     /// Adopts new credentials for this node, with another address, name or expiry date. The range and the kind of
     /// membership are what the owner has agreed to, so a credential that changes them is dropped.
     pub(crate) fn adopt(&mut self, chain: Chain, context: &Context<'_>, now: Instant) {
-        let terms = |claims: &wire::Claims| (claims.ipv4.trunc(), claims.roles.is_public());
+        let terms = |claims: &wire::Claims| {
+            (claims.ipv4.trunc(), claims.roles.is_public(), claims.roles.is_ephemeral)
+        };
         if terms(chain.claims()) != terms(self.members.own().claims()) {
             return self.count_drop(crate::DropReason::Credential);
         }

@@ -136,6 +136,7 @@ fn enrol(bench: &mut Bench) -> Joiner {
         services: vec![],
         replaces: None,
         tags: vec![],
+        is_ephemeral: false,
     };
     let invite = bench.input(|membership, context, _| membership.invite(&request, context)).unwrap();
     let outputs = bench.outputs();

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! A name in the access policy is different: every admin attests it, and only a delegation changes the attestation. The
-//! name of a workload is not attested, because it belongs to all hosts alike.
+//! name of a workload is not attested, because it belongs to all hosts alike. Nor is the claim of an ephemeral member,
+//! whose names must be free when it has gone, even if no admin is online.
 //!
 //! There are no requests for attestations. An admin must never attest a name before a peer has the same records: a
 //! claim that the admin does not know yet would lose its name. Attestations stay valid while their admin is offline,
@@ -186,6 +187,7 @@ impl Naming {
                     && !is_given_up(name, *before, context)
             };
             if ownership.holder.basis() != OwnershipBasis::Claimed
+                || context.members.is_ephemeral(&node)
                 || attested.get(name).is_some_and(may_return)
             {
                 continue;
@@ -210,6 +212,9 @@ impl Naming {
             return Some(delegate.node);
         }
         let holder = holder.filter(|_| self.workload(name, context.members).is_none())?;
+        if context.members.is_ephemeral(&holder) {
+            return None;
+        }
         // A machine with new keys has a new id and the old address.
         let replaced = context.members.chain(&holder).filter(|_| context.credentials(&holder).is_none());
         let successor =

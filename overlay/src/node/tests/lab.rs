@@ -85,6 +85,7 @@ pub(crate) fn any_member() -> InviteRequest {
         services: vec![],
         replaces: None,
         tags: vec![],
+        is_ephemeral: false,
     }
 }
 

@@ -538,6 +538,7 @@ fn states() -> Vec<Seed> {
         services: Some(vec![name("web")]),
         replaces: None,
         tags: None,
+        is_ephemeral: None,
     };
     let published = PublishedService {
         name: name("web"),

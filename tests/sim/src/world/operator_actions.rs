@@ -34,6 +34,7 @@ pub fn any_member() -> InviteRequest {
         services: vec![],
         replaces: None,
         tags: vec![],
+        is_ephemeral: false,
     }
 }
 

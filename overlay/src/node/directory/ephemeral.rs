@@ -1,0 +1,101 @@
+//! The leases that keep ephemeral members: their own member records, and reissues by admins.
+//!
+//! A reissue reserves name and address until the machine has started. From then on, only its member record counts.
+
+use super::{Context, Directory, DirectoryOutput};
+use crate::limits::{ENDED_EPHEMERALS_MAX, EPHEMERAL_RENEWAL, LEASES_DELAY, PERSIST_DELAY};
+use crate::state::StateFile;
+use std::time::{Duration, Instant};
+use wire::credential::CLOCK_SKEW_S;
+use wire::record::{Authority, Content, EPHEMERAL_TTL_S, Key, TTL_S_MIN};
+use wire::{Claims, Kind, NodeId, Record};
+
+impl Directory {
+    /// Lifetime in seconds of a record that we publish and cannot withdraw; 0 if it is valid until it is replaced.
+    pub(super) fn lifetime_s(&self, content: &Content, key: &Key, context: &Context<'_>) -> u32 {
+        let (Content::Member { chain, .. } | Content::Reissue { chain }) = content else { return 0 };
+        let claims = chain.claims();
+        if !claims.roles.is_ephemeral {
+            return 0;
+        }
+        if key.kind == Kind::Member {
+            return if self.is_closing { TTL_S_MIN } else { EPHEMERAL_TTL_S };
+        }
+        // A restriction must stay, like a revocation. Otherwise the machine could return with its earlier credential.
+        let is_restricted = self.registry.get(key).is_some_and(|held| held.ttl().is_none())
+            || context.members.chain(&claims.node).is_some_and(|known| restricts(claims, known.claims()));
+        if is_restricted { 0 } else { EPHEMERAL_TTL_S }
+    }
+
+    /// Whether our member record is a lease that needs a renewal: by its age, or because the clock has changed.
+    pub(crate) fn is_renewal_due(&self, unix_s: u64, now: Instant) -> bool {
+        let is_due = |record: &Record| {
+            let by_clock = Duration::from_secs(unix_s.abs_diff(record.body().not_before_s));
+            self.registry.age(record, now).is_some_and(|age| age.max(by_clock) >= EPHEMERAL_RENEWAL)
+        };
+        !self.is_closing && self.registry.get(&key_of_member(self.own)).is_none_or(is_due)
+    }
+
+    /// Gives the shortest lifetime to the member records that we publish from now on, if they are leases.
+    pub(crate) fn handle_close(&mut self) {
+        self.is_closing = true;
+    }
+
+    /// Whether a record keeps an ephemeral node a member.
+    pub(crate) fn has_lease(&self, node: NodeId) -> bool {
+        let member = key_of_member(node);
+        let is_starting = || self.reissues_for(node).any(|record| record.ttl().is_some());
+        self.registry.get(&member).is_some() || (!self.registry.has_ended(&member) && is_starting())
+    }
+
+    /// The reissued credentials of a node.
+    pub(crate) fn reissues_for(&self, node: NodeId) -> impl Iterator<Item = &Record> {
+        let name = node.to_string();
+        self.registry.of_kind(Kind::Reissue).filter(move |record| record.body().name == name)
+    }
+
+    /// Deletes the records of an ephemeral member whose lease has ended. Every node does that without a message.
+    pub(crate) fn forget_ephemeral(&mut self, node: NodeId, now: Instant) {
+        let reissues: Vec<Key> = self.reissues_for(node).map(Record::key).collect();
+        for key in reissues {
+            self.registry.end_lease(&key, now);
+        }
+        for kind in Kind::all() {
+            if kind.has_credential() {
+                self.registry.forget_ended(kind, ENDED_EPHEMERALS_MAX);
+            } else if kind.rules().authority == Authority::AnyMember {
+                self.registry.forget_owner(kind, node);
+            }
+        }
+        self.push(DirectoryOutput::Write { file: StateFile::Records, at: now + PERSIST_DELAY });
+        self.push(DirectoryOutput::Write { file: StateFile::Leases, at: now + LEASES_DELAY });
+    }
+
+    /// The age of a record from the state file, by the wall clock. Our own lease counts as ended, because it may be the
+    /// short one of our last shutdown.
+    pub(super) fn stored_age(&self, record: &Record, context: &Context<'_>) -> Duration {
+        let is_our_lease = record.key() == key_of_member(self.own);
+        if is_our_lease || is_postdated(record, context) {
+            return Duration::MAX;
+        }
+        Duration::from_secs(context.unix_s.saturating_sub(record.body().not_before_s))
+    }
+}
+
+/// Whether a record is an ephemeral member's lease with a date in the future. It would not age while nodes pass it on.
+pub(super) fn is_postdated(record: &Record, context: &Context<'_>) -> bool {
+    let body = record.body();
+    let is_lease = body.kind.has_credential() && record.ttl().is_some();
+    is_lease && body.not_before_s > context.unix_s.saturating_add(CLOCK_SKEW_S)
+}
+
+/// Whether new claims lack a tag, a service name or a subnet that the old ones have.
+fn restricts(new: &Claims, old: &Claims) -> bool {
+    old.tags.iter().any(|tag| !new.tags.contains(tag))
+        || old.services.iter().any(|name| !new.services.contains(name))
+        || old.routed_prefixes().any(|prefix| !new.prefixes.contains(&prefix))
+}
+
+fn key_of_member(owner: NodeId) -> Key {
+    Key { kind: Kind::Member, owner, name: String::new() }
+}

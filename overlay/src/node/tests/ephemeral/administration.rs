@@ -1,0 +1,92 @@
+//! Commands of admins about ephemeral members.
+
+use super::*;
+use crate::CommandError;
+use crate::node::tests::policy;
+use wire::invite::InviteRole;
+use wire::record::{Content, Key};
+
+#[test]
+fn it_cannot_become_an_admin() {
+    let mut lab = lab_with_runner();
+    let request = InviteRequest { role: InviteRole::Admin, ..ephemeral() };
+    assert_eq!(lab.command(0, |node, now| node.invite(&request, now)), Err(CommandError::EphemeralAdmin));
+    let keys = lab.command(0, |node, _| node.recovery_keys(None)).unwrap();
+    assert_eq!(lab.command(2, |node, now| node.recover(&keys, now)), Err(CommandError::EphemeralAdmin));
+    assert!(!lab.view(2).has_root_key);
+}
+
+#[test]
+fn a_new_name_and_new_tags_last_as_long_as_the_machine() {
+    let mut lab = lab_with_runner();
+    lab.command(0, |node, now| node.tag("ci", vec![name("build")], now)).unwrap();
+    lab.command(0, |node, now| node.rename(Some("ci"), name("runner"), now)).unwrap();
+    lab.run(2 * LEASE);
+    lab.restart(1);
+    lab.run(5 * SECOND);
+    let claims = lab.machines[1].node.members().credentials(&lab.id(2)).unwrap();
+    assert_eq!((&claims.name, &claims.tags[..]), (&name("runner"), &[name("build")][..]));
+    shut_down(&mut lab, 2);
+    lab.run(MINUTE);
+    (0..2).for_each(|at| assert_no_trace(&lab, at, lab.id(2)));
+}
+
+#[test]
+fn it_cannot_return_with_a_tag_that_was_removed() {
+    let mut lab = Lab::with(&["b"]);
+    let runner = join(&mut lab, &InviteRequest { tags: vec![name("deploy")], ..ephemeral() }, "ci");
+    lab.machines[runner].is_up = false;
+    lab.command(0, |node, now| node.tag("ci", vec![], now)).unwrap();
+    lab.command(0, |node, now| node.rename(Some("ci"), name("runner"), now)).unwrap();
+    lab.run(2 * LEASE);
+    lab.machines[0].is_up = false;
+    lab.restart(1);
+    assert!(!knows(&lab, 1, runner));
+
+    lab.restart(runner);
+    while !knows(&lab, 1, runner) {
+        lab.run(Duration::from_millis(1));
+    }
+    assert_eq!(lab.machines[1].node.members().credentials(&lab.id(runner)).unwrap().tags, []);
+}
+
+#[test]
+fn a_revoked_one_disappears_and_stays_out() {
+    for has_vanished in [false, true] {
+        let mut lab = lab_with_runner();
+        shut_down(&mut lab, 2);
+        lab.run(if has_vanished { MINUTE } else { SECOND });
+        let selector = if has_vanished { lab.id(2).to_string() } else { "ci".to_owned() };
+        lab.command(0, |node, now| node.revoke(&selector, now)).unwrap();
+        lab.run(MINUTE);
+        lab.restart(2);
+        lab.run(MINUTE);
+        assert!(!knows(&lab, 0, 2) && !knows(&lab, 1, 2) && !lab.connected(2, 1));
+        assert_eq!([0, 1, 2].map(|at| lab.view(at).epoch), [2, 2, 1]);
+    }
+}
+
+#[test]
+fn it_cannot_leave_a_revocation_behind() {
+    let mut lab = lab_with_runner();
+    let node = lab.id(2);
+    let by = Box::new(lab.machines[2].node.members().own().clone());
+    let content = Content::Revocation { node, by, by_root: false };
+    let record = content.sign(1, lab.unix_s(), &lab.machines[2].identity.signing, None).unwrap();
+    lab.command(0, |admin, now| admin.consume_record(record.bytes(), None, Some(node), now));
+    let key = Key { kind: Kind::Revocation, owner: node, name: node.to_string() };
+    assert_eq!(lab.machines[0].node.directory.registry().get(&key), None);
+}
+
+#[test]
+fn it_does_not_keep_a_service_name_that_the_policy_uses() {
+    let mut lab = lab_with_runner();
+    policy::publish(&mut lab, 0, "default = 'allow'\n[[allow]]\nfrom = 'everyone'\nto = 'service:web'\n")
+        .unwrap();
+    lab.run(MINUTE);
+    shut_down(&mut lab, 2);
+    lab.run(MINUTE);
+    publish(&mut lab, 1, web()).unwrap();
+    lab.run(15 * SECOND);
+    assert_eq!(seen(&lab, 0), Some((lab.id(1), vec![lab.id(1)])));
+}
