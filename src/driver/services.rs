@@ -120,7 +120,7 @@ impl Services {
     pub fn warning(&self, service: &PublishedService) -> Option<String> {
         let port = service.port;
         match self.listeners.of(service)? {
-            Listener::Absent if service.health != HealthCheck::None => Some(format!(
+            Listener::Absent | Listener::Released if service.health != HealthCheck::None => Some(format!(
                 "Nothing listens on port {port} yet. The name resolves as soon as a server does."
             )),
             Listener::Loopback(ip) if self.is_reachable(&self.listeners.adapt(service)) => Some(format!(
@@ -130,7 +130,7 @@ impl Services {
             Listener::Loopback(ip) => Some(format!(
                 "The server listens only on {ip}, and Hopmesh cannot proxy port {port}: make it listen on all addresses."
             )),
-            Listener::Absent | Listener::Ipv4Only | Listener::Mesh => None,
+            Listener::Absent | Listener::Released | Listener::Ipv4Only | Listener::Mesh => None,
         }
     }
 

@@ -21,6 +21,8 @@ use crate::proxy::ServiceProxy;
 pub(crate) enum Listener {
     /// Neither at a mesh address nor at a loopback address.
     Absent,
+    /// Like `Absent`, until the next scan: our proxy may still be closing, and would pass a check by connection.
+    Released,
     /// Only at this loopback address.
     Loopback(IpAddr),
     /// At the IPv4 mesh address, but not at the IPv6 one.
@@ -77,9 +79,12 @@ impl Listeners {
                 let bound: Vec<IpAddr> = at_port.map(SocketAddr::ip).collect();
                 // If we proxy the port, the sockets at the mesh addresses are ours.
                 let mesh = if proxy.listens_on(protocol, *port) { &[] } else { own };
-                let before = std::mem::replace(listener, classify(&bound, mesh));
-                if *listener != before {
-                    tracing::info!(port, ?listener, "the server of a published port has changed its address");
+                let found = match (*listener, classify(&bound, mesh)) {
+                    (Listener::Loopback(_), Listener::Absent) => Listener::Released,
+                    (_, found) => found,
+                };
+                if std::mem::replace(listener, found) != found {
+                    tracing::debug!(port, ?found, "the listener of a published port has changed");
                 }
             }
         }
@@ -89,13 +94,9 @@ impl Listeners {
 
     /// Where the server of a service listens. `None` if the service does not follow its server.
     pub(crate) fn of(&self, service: &PublishedService) -> Option<Listener> {
-        match self.at_port_of(service) {
-            _ if !follows_server(service) => None,
-            Listener::Loopback(_) if !service.proxies_loopback => Some(Listener::Absent),
-            listener @ (Listener::Absent | Listener::Loopback(_) | Listener::Ipv4Only | Listener::Mesh) => {
-                Some(listener)
-            }
-        }
+        let listener = self.at_port_of(service);
+        let is_unreachable = matches!(listener, Listener::Loopback(_)) && !service.proxies_loopback;
+        follows_server(service).then_some(if is_unreachable { Listener::Absent } else { listener })
     }
 
     /// The service with the target and the health check that it needs now.
@@ -106,12 +107,12 @@ impl Listeners {
             adapted.target = SocketAddr::new(ip, service.port).to_string().parse().ok();
         }
         if service.health == HealthCheck::Listening {
-            if listener != Listener::Absent {
-                adapted.health = HealthCheck::None;
-            } else if service.protocol == Protocol::Tcp {
+            adapted.health = match listener {
+                Listener::Loopback(_) | Listener::Ipv4Only | Listener::Mesh => HealthCheck::None,
                 // A firewall rule may forward the port to a container, which needs no socket here.
-                adapted.health = HealthCheck::Tcp;
-            }
+                Listener::Absent if service.protocol == Protocol::Tcp => HealthCheck::Tcp,
+                Listener::Absent | Listener::Released => HealthCheck::Listening,
+            };
         }
         adapted
     }
@@ -138,14 +139,19 @@ impl Listeners {
         if ports == self.watched {
             return;
         }
-        self.watched = ports;
-        self.closings = None;
-        if !self.watched.is_empty() {
-            // Without notifications, the next regular scan notices a closed socket.
-            self.closings = Closings::watch(self.watched.iter().copied()).ok();
+        if ports.is_subset(&self.watched) {
+            // Leave the proxy time to close.
+            self.ticks.reset();
+        } else {
             // A socket may have closed since the scan.
             self.ticks.reset_immediately();
         }
+        self.closings = None;
+        if !ports.is_empty() {
+            // Without notifications, the next regular scan notices a closed socket.
+            self.closings = Closings::watch(ports.iter().copied()).ok();
+        }
+        self.watched = ports;
     }
 }
 

@@ -211,6 +211,9 @@ impl ServiceProxy {
             if self.running.len() >= PROXIED_SERVICES_MAX {
                 return Err(ProxyError::TooMany);
             }
+            if published.proxies_loopback {
+                tracing::info!(service = %published.name, %target, "proxying to a loopback address: all callers look local");
+            }
             let upstream = Upstream::new(published, target.clone(), self.common.clone());
             self.running.insert(identity.clone(), ProxiedService::new(published.port, upstream));
         }
