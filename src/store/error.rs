@@ -18,9 +18,7 @@ pub enum StoreError {
     #[error("{0} is not a directory: choose another --state-dir")]
     NotADirectory(PathBuf),
     /// The directory or a file in it belongs to another user.
-    #[error(
-        "{path} belongs to user {owner}, but hopmesh runs as user {us}: run hopmesh as that user, or change the owner with `chown`"
-    )]
+    #[error("{path} belongs to user {owner}, but hopmesh runs as user {us}: {}", gain_access(*.us))]
     WrongOwner {
         /// The directory or file.
         path: PathBuf,
@@ -76,6 +74,14 @@ fn advice(is_precious: bool) -> &'static str {
         "restore it from a backup, or run `hopmesh leave --force` and join again with a new invite"
     } else {
         "move it away, and hopmesh creates a new one"
+    }
+}
+
+fn gain_access(us: u32) -> &'static str {
+    if us == 0 {
+        "run hopmesh as that user, or change the owner with `chown`"
+    } else {
+        "run hopmesh with sudo; if this is its service, change the owner with `chown`"
     }
 }
 
