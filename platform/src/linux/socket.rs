@@ -18,6 +18,8 @@ use super::descriptors::DescriptorStream;
 const SOCKET_MODE: u32 = 0o666;
 /// All users may enter the directory.
 const DIRECTORY_MODE: u32 = 0o755;
+/// Connections that wait to be accepted. During a flood, root's connection waits behind as many.
+const BACKLOG: i32 = 512;
 /// How long a client competes for a place in a full queue of connections: as long as it waits for a response.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause between its attempts.
@@ -73,6 +75,7 @@ impl Socket {
             return Err(error);
         }
         let listener = UnixListener::bind(&fresh)?;
+        rustix::net::listen(&listener, BACKLOG)?;
         fs::set_permissions(&fresh, Permissions::from_mode(SOCKET_MODE))?;
         let file = identity(&fresh)?;
         super::durable::rename(&fresh, path)?;
