@@ -72,6 +72,8 @@ fn of_command(error: &CommandError) -> CallError {
     let kind = match error {
         CommandError::NoSuchNode(_)
         | CommandError::Ambiguous(_)
+        | CommandError::NoSuchMachine(_)
+        | CommandError::AmbiguousGuest(..)
         | CommandError::NoSuchGuest(..)
         | CommandError::NoSuchRoute(..) => CallErrorKind::NotFound,
         CommandError::Expiry
@@ -81,6 +83,11 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::Prefix(_) => CallErrorKind::InvalidArgument,
         CommandError::NotAdmin
         | CommandError::NotRoot
+        | CommandError::RootKeyElsewhere(_)
+        | CommandError::HoldsRootKey(_)
+        | CommandError::IsGuest(..)
+        | CommandError::TooManyRemovals(_)
+        | CommandError::GuestKeyRemoved
         | CommandError::Revoked
         | CommandError::NameTaken(_)
         | CommandError::Address(_)

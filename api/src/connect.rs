@@ -15,6 +15,7 @@ use crate::generated::exits_client::ExitsClient;
 use crate::generated::guests_client::GuestsClient;
 use crate::generated::identity_client::IdentityClient;
 use crate::generated::log_client::LogClient;
+use crate::generated::machines_client::MachinesClient;
 use crate::generated::membership_client::MembershipClient;
 use crate::generated::policy_client::PolicyClient;
 use crate::generated::records_client::RecordsClient;
@@ -70,6 +71,12 @@ impl Client {
     #[must_use]
     pub fn records(&self) -> RecordsClient<Channel> {
         RecordsClient::new(self.0.clone())
+    }
+
+    /// All nodes and guests, and their roles.
+    #[must_use]
+    pub fn machines(&self) -> MachinesClient<Channel> {
+        MachinesClient::new(self.0.clone())
     }
 
     /// WireGuard clients.

@@ -34,10 +34,10 @@ pub(super) enum Guest {
     Add(Add),
     /// List the guests of all machines
     List,
-    /// Remove a guest of this machine at once
+    /// Remove a guest at once; admins can remove those of any machine
     Remove {
-        /// Name of the guest
-        #[arg(value_name = "GUEST", value_parser = value::label)]
+        /// Name of the guest, also as NAME.HOST
+        #[arg(value_name = "GUEST", value_parser = value::node)]
         name: String,
     },
 }
@@ -66,7 +66,9 @@ impl Guest {
             Self::Remove { name } => {
                 let request = api::RemoveGuestRequest { name };
                 let reply = client::call(context, async |client| client.guests().remove(request).await)?;
-                context.print_ok(&reply, &[format!("removed guest {}", reply.name)])
+                let mut lines = vec![format!("removed guest {}", reply.name)];
+                lines.extend(text::warnings(&reply.warnings));
+                context.print_ok(&reply, &lines)
             }
         }
     }

@@ -21,6 +21,7 @@ mod ip;
 mod lifecycle;
 mod live;
 mod log;
+mod machines;
 mod maintenance;
 mod membership;
 mod network;
@@ -73,6 +74,8 @@ enum Command {
     #[command(flatten)]
     Observe(observe::Command),
     Ip(ip::Ip),
+    #[command(flatten)]
+    Machines(machines::Command),
     Top(top::Top),
     Ping(ping::Ping),
     #[command(flatten)]
@@ -199,6 +202,7 @@ fn dispatch(
         Command::Lifecycle(command) => command.run(context, command_line, err),
         Command::Observe(command) => command.run(context),
         Command::Ip(command) => command.run(context),
+        Command::Machines(command) => command.run(context),
         Command::Top(command) => command.run(context),
         Command::Ping(command) => command.run(context),
         Command::Diagnosis(command) => command.run(context),

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use cmdline::{Context, Failure};
 
 use super::client::{self, Daemon};
-use super::value;
+use super::{text, value};
 
 /// The daemon tries to reach an admin for 10 s.
 const RENAME_TIMEOUT: Duration = Duration::from_secs(20);
@@ -82,13 +82,17 @@ enum Role {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Rename this machine; the old name keeps working for 30 days
-    #[command(after_help = "Example:\n  hopmesh rename desk\n  hopmesh rename desk --node laptop")]
+    /// Rename a machine; the old name keeps working for 30 days
+    #[command(after_help = "Example:\n  hopmesh rename desk\n  hopmesh rename laptop travel")]
+    #[command(allow_missing_positional = true)]
     Rename {
+        /// Name, mesh address or ID prefix of another machine (admins only; default: this machine)
+        #[arg(value_name = "NODE", value_parser = value::node, conflicts_with = "node")]
+        other: Option<String>,
         /// The new name
         #[arg(value_name = "NEW", value_parser = value::label, allow_hyphen_values = true)]
         name: String,
-        /// Name, mesh address or ID prefix of another machine to rename (admins only)
+        /// The same as the argument NODE
         #[arg(long, value_name = "NODE", value_parser = value::node)]
         node: Option<String>,
     },
@@ -112,11 +116,11 @@ pub(super) enum Command {
         #[arg(value_name = "NAME", value_parser = value::label)]
         services: Vec<String>,
     },
-    /// Remove a machine from the network permanently
-    #[command(after_help = "Example:\n  hopmesh revoke laptop")]
+    /// Remove a machine or a guest from the network permanently
+    #[command(after_help = "Example:\n  hopmesh revoke laptop\n  hopmesh revoke phone")]
     Revoke {
-        /// Name, mesh address or ID prefix of a node
-        #[arg(value_name = "NODE", value_parser = value::node)]
+        /// Name, mesh address or ID prefix of a node or guest
+        #[arg(value_name = "MACHINE", value_parser = value::node)]
         node: String,
     },
 }
@@ -124,8 +128,8 @@ pub(super) enum Command {
 impl Command {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         match self {
-            Self::Rename { name, node } => {
-                let request = api::RenameRequest { name, node };
+            Self::Rename { other, name, node } => {
+                let request = api::RenameRequest { name, node: other.or(node) };
                 let reply = Daemon::reach(context)?
                     .call_within(RENAME_TIMEOUT, async |client| client.membership().rename(request).await)?;
                 let api::RenameReply { node, former_name, .. } = &reply;
@@ -154,9 +158,19 @@ impl Command {
             Self::Revoke { node } => {
                 let request = api::RevokeRequest { node };
                 let reply = client::call(context, async |client| client.membership().revoke(request).await)?;
-                let rotation = if reply.keeps_key { "" } else { "; rotating the network key" };
-                context.print_ok(&reply, &[format!("revoked {} (id {}){rotation}", reply.node, reply.id)])
+                context.print_ok(&reply, &revocation_lines(&reply))
             }
         }
     }
+}
+
+fn revocation_lines(reply: &api::RevokeReply) -> Vec<String> {
+    let api::RevokeReply { node, id, host, .. } = reply;
+    let rotation = if reply.keeps_key { "" } else { "; rotating the network key" };
+    let done = if host.is_empty() {
+        format!("revoked {node} (id {id}){rotation}")
+    } else {
+        format!("removed {node}, a guest of {host}")
+    };
+    std::iter::once(done).chain(text::warnings(&reply.warnings)).collect()
 }

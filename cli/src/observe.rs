@@ -124,6 +124,7 @@ pub(super) fn peer_table<'a>(peers: impl IntoIterator<Item = &'a Peer>, screen: 
         "RECEIVED",
         "SENT",
         "LAST HANDSHAKE",
+        "LAST SEEN",
         "KEYS",
         "ID",
         "OTHER ADDRESSES",
@@ -133,17 +134,21 @@ pub(super) fn peer_table<'a>(peers: impl IntoIterator<Item = &'a Peer>, screen: 
         Table::with_headings(headings).abbreviating(&["PATH"]).wide_only(&Vec::from_iter(details));
     for peer in peers {
         let route = peer.path.as_ref();
+        let last_seen = text::last_seen(Some(peer.is_online), peer.last_seen_s);
+        // The column for the path is free while the peer is away.
+        let is_away = !peer.is_online && peer.last_seen_s.is_some();
         table.row([
             peer.name.clone(),
             text::cell(peer.addresses.first()),
             peer.state().name().to_owned(),
-            path(route),
+            if is_away { format!("seen {last_seen}") } else { path(route) },
             text::cell(route.and_then(|path| path.rtt_ms).map(text::milliseconds)),
             text::cell(route.and_then(|path| path.loss_per_mille).map(text::per_mille)),
             text::cell(route.and_then(|path| path.mtu)),
             text::bytes(peer.rx_bytes),
             text::bytes(peer.tx_bytes),
             text::ago(peer.last_handshake_s),
+            last_seen,
             peer.post_quantum.map_or("-", |is| if is { "post-quantum" } else { "X25519" }).to_owned(),
             short(&peer.id).to_owned(),
             peer.addresses.get(1..).unwrap_or_default().join(" "),

@@ -205,7 +205,7 @@ pub(super) fn effect_lines(effect: &api::PolicyEffect) -> Vec<String> {
         lines.push(format!("Signed version {:.SHORT_ID_LENGTH$}.", effect.version));
     }
     lines.extend(effect.failures.iter().map(|failure| format!("Failed expectation: {failure}")));
-    lines.extend(effect.warnings.iter().map(|warning| format!("Warning: {warning}")));
+    lines.extend(text::warnings(&effect.warnings));
     if effect.is_unchanged {
         lines.push("The policy is unchanged, so there is nothing to sign.".to_owned());
     } else if effect.changes.is_empty() {

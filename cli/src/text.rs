@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use time::OffsetDateTime;
+
 pub(super) use sdk::{Line, Screen, Table, Tone, abbreviate, clean, width, wrap};
 
 /// Formats milliseconds with a useful precision: 0.08, 0.8, 12.4, 180.
@@ -61,6 +63,31 @@ pub(super) fn seconds(s: f64) -> Option<String> {
 /// The table cell for an event that happened `s` seconds ago.
 pub(super) fn ago(s: Option<f64>) -> String {
     cell(s.and_then(seconds).map(|age| format!("{age} ago")))
+}
+
+/// Whether a machine is online, or how long ago it was, in the largest unit: `3 h ago`.
+pub(super) fn last_seen(is_online: Option<bool>, age_s: Option<f64>) -> String {
+    let age = age_s.and_then(|s| Duration::try_from_secs_f64(s).ok());
+    match (is_online, age.map(|age| age.as_secs())) {
+        (None, _) => "unknown".to_owned(),
+        (Some(true), _) => "online".to_owned(),
+        (Some(false), None) => "-".to_owned(),
+        (Some(false), Some(s @ 0..60)) => format!("{s} s ago"),
+        (Some(false), Some(s @ 60..3600)) => format!("{} min ago", s / 60),
+        (Some(false), Some(s @ 3600..86_400)) => format!("{} h ago", s / 3600),
+        (Some(false), Some(s)) => format!("{} d ago", s / 86_400),
+    }
+}
+
+/// Formats seconds since 1970: `2027-01-15 08:00 UTC`.
+pub(super) fn date(unix_s: u64) -> String {
+    let time = i64::try_from(unix_s).ok().and_then(|unix_s| OffsetDateTime::from_unix_timestamp(unix_s).ok());
+    cell(time.map(|time| format!("{} {:02}:{:02} UTC", time.date(), time.hour(), time.minute())))
+}
+
+/// The lines for the warnings in a reply.
+pub(super) fn warnings(warnings: &[String]) -> impl Iterator<Item = String> {
+    warnings.iter().map(|warning| format!("Warning: {warning}"))
 }
 
 /// A table cell, with `-` for a missing value.

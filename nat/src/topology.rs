@@ -5,7 +5,7 @@
 //! alternative.
 
 use crate::limits::{HOP_COST_MS, HOPS_MAX, PENALTY_MS, PENALTY_TIME};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 use wire::NodeId;
 use wire::record::LinkState;
@@ -110,6 +110,23 @@ impl Topology {
         self.routes(&others, now).remove(to)
     }
 
+    /// The nodes in `start`, and those to which links lead from them without passing a node in `gone`. A node that
+    /// advertises no link uses only circuits, so it counts unless it is gone.
+    #[must_use]
+    pub fn reachable(&self, start: BTreeSet<NodeId>, gone: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let edges = self.edges();
+        let mut frontier: Vec<NodeId> = start.iter().copied().collect();
+        let mut reached = start;
+        while let Some(node) = frontier.pop() {
+            let linked = edges.get(&node).into_iter().flatten().map(|(next, _)| *next);
+            frontier.extend(linked.filter(|next| !gone.contains(next) && reached.insert(*next)));
+        }
+        let unlinked =
+            self.states.iter().filter(|(node, state)| state.links.is_empty() && !gone.contains(node));
+        reached.extend(unlinked.map(|(node, _)| *node));
+        reached
+    }
+
     fn edges(&self) -> BTreeMap<NodeId, Vec<(NodeId, u32)>> {
         let by_prefix: BTreeMap<u64, NodeId> =
             self.states.keys().map(|node| (prefix_of(node), *node)).collect();
@@ -202,6 +219,14 @@ mod tests {
         let refusing = LinkState { is_hop: false, ..topology.state(&node(9)).unwrap().clone() };
         topology.handle_state(node(9), Some(refusing));
         assert_eq!((hops(&topology, &[(1, 10)], 8), hops(&topology, &[(1, 10)], 9)), (None, Some(vec![1])));
+    }
+
+    #[test]
+    fn nodes_behind_a_node_that_is_gone_are_not_reachable() {
+        let topology = topology(&[(1, &[(2, 5)]), (2, &[(1, 5)]), (3, &[(2, 5)]), (4, &[])]);
+        let reachable = |gone: u8| topology.reachable([node(1)].into(), &[node(gone)].into());
+        assert_eq!(reachable(4), [1, 2, 3].map(node).into());
+        assert_eq!(reachable(2), [1, 4].map(node).into());
     }
 
     #[test]

@@ -200,6 +200,7 @@ fn node(identity: Identity, network: Network, suite: Suite, now: Instant) -> Nod
         app_records: vec![],
         published_services: vec![],
         leases: overlay::state::Leases::default(),
+        last_seen: vec![],
         rekey_after: Duration::from_secs(120),
         suites: vec![suite],
         revisions: wire::Revisions::OURS,

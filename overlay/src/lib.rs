@@ -51,6 +51,7 @@ pub use node::{
     PublishError, Reach, RegoRequest, RouteRefusal, RouteState, RouteView, RouterView, Selected, View,
     WaitReason, WhoIs, Why, WhyAttempt, WorkloadHead, add_service, describe_nat,
 };
+pub use node::{GuestRevocation, MachineDetails, MachineView, Presence, RoleChange};
 pub use peer::PeerState;
 pub use registry::claim::OwnershipBasis;
 pub use registry::zone::{Instance, Zone, ZoneNode, ZoneService};

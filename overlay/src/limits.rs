@@ -3,10 +3,12 @@
 mod clock;
 mod discovery;
 mod open;
+mod presence;
 
 pub use clock::*;
 pub use discovery::*;
 pub use open::*;
+pub use presence::*;
 pub use wire::record::LINKS_ADVERTISED_MAX;
 
 use std::time::Duration;
@@ -316,6 +318,9 @@ pub const REJECTION_INTERVAL: Duration = Duration::from_secs(1);
 /// New tags raise a credential's serial by this much. They then outrank the renewals and renames that another admin signs
 /// automatically, with the old tags, during a partition.
 pub const TAG_SERIAL_STEP: u64 = 1 << 16;
+/// A demotion voids an admin's credentials up to this far above the latest known serial, so that it includes those that
+/// another holder of the root key has signed during a partition.
+pub const DEMOTION_SERIAL_STEP: u64 = 16 * TAG_SERIAL_STEP;
 /// Time after a start in which forbidden connections are not reset, because their services may not be known yet.
 pub const RESET_DELAY: Duration = Duration::from_secs(10);
 /// How long the rules of a revoked admin stay while the admin that revoked it publishes them again. Anti-entropy

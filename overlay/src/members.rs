@@ -4,6 +4,7 @@
 //! one that the root key signed takes precedence, then the one with the highest serial. If two nodes have the same
 //! address or name, [`Claims::precedence`] decides.
 
+mod demotion;
 mod open;
 
 pub use open::found_open;
@@ -17,7 +18,7 @@ use crate::state::Network;
 use ed25519_dalek::SigningKey;
 use ipnet::{IpNet, Ipv4Net};
 use routing::{AddressBook, Taken};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use wire::credential::{Chain, Claims, Roles, SERIAL_BITS};
 use wire::{Name, NetworkId, NetworkSecret, NodeId, Revisions};
@@ -80,7 +81,8 @@ pub(crate) fn serial(unix_s: u64, random: &mut Random) -> u64 {
 struct Revocation {
     by_itself: bool,
     by_root: bool,
-    admins: BTreeSet<NodeId>,
+    /// Each admin with the serial of the credential that it has used.
+    admins: BTreeMap<NodeId, u64>,
 }
 
 /// All known credentials and revocations, including our own.
@@ -88,6 +90,8 @@ pub(crate) struct Members {
     pub(crate) network: Network,
     chains: BTreeMap<NodeId, Chain>,
     revocations: BTreeMap<NodeId, Revocation>,
+    /// Demoted admins, each with the highest serial of its void credentials.
+    demotions: BTreeMap<NodeId, u64>,
     book: AddressBook<NodeId>,
     /// Public members whose member record we hold, and when its credential expires, in seconds since 1970.
     listed: BTreeMap<NodeId, u64>,
@@ -100,6 +104,7 @@ impl Members {
             network,
             chains: BTreeMap::new(),
             revocations: BTreeMap::new(),
+            demotions: BTreeMap::new(),
             book: AddressBook::default(),
             listed: BTreeMap::new(),
         };
@@ -143,7 +148,7 @@ impl Members {
         better
     }
 
-    /// Whether the first of two credentials of a node takes precedence. Credentials signed by a revoked admin rank
+    /// Whether the first of two credentials of a node takes precedence. Those of a revoked or demoted admin rank
     /// lowest, those signed by the root key highest, and otherwise the higher serial wins. A permanent member never
     /// becomes ephemeral.
     pub(crate) fn outranks(&self, first: &Chain, second: &Chain) -> bool {
@@ -173,14 +178,19 @@ impl Members {
         self.note_chain(chain);
     }
 
-    /// Adds a revocation from a record.
-    pub(crate) fn note_revocation(&mut self, node: NodeId, by: NodeId, by_root: bool) {
+    /// Adds a revocation from a record. `serial` is that of the signer's credential.
+    pub(crate) fn note_revocation(&mut self, node: NodeId, by: NodeId, serial: u64, by_root: bool) {
         let revocation = self.revocations.entry(node).or_default();
         revocation.by_itself |= by == node;
         if by != node {
-            revocation.admins.insert(by);
+            let known = revocation.admins.entry(by).or_default();
+            *known = serial.max(*known);
         }
         revocation.by_root |= by_root;
+        self.rebuild_book();
+    }
+
+    fn rebuild_book(&mut self) {
         let mut book = AddressBook::default();
         for claims in self.iter() {
             book.claim(claims.node, claims.precedence(), &claims.exclusive_prefixes());
@@ -200,13 +210,13 @@ impl Members {
     }
 
     /// Whether a credential is invalid because the node left or was revoked, or because the admin that signed it was
-    /// revoked. Only the root key can revoke an admin.
+    /// revoked or demoted. Only the root key can revoke an admin.
     pub(crate) fn is_revoked(&self, chain: &Chain) -> bool {
         self.is_revoked_itself(chain.claims()) || self.signer_is_revoked(chain)
     }
 
     /// Whether the node itself left or was revoked, so that no new credential can restore it. Revocations by an admin
-    /// that the root key revoked do not count, because that admin could continue to issue them.
+    /// that the root key revoked or demoted do not count, because that admin could continue to issue them.
     pub(crate) fn is_revoked_itself(&self, claims: &Claims) -> bool {
         let by_itself = self.revocations.get(&claims.node).is_some_and(|revocation| revocation.by_itself);
         by_itself || self.is_revoked_by_others(&claims.node, claims.roles.admin)
@@ -216,7 +226,7 @@ impl Members {
     /// unlike after it left by itself.
     pub(crate) fn is_revoked_by_others(&self, node: &NodeId, is_admin: bool) -> bool {
         let Some(own) = self.revocations.get(node) else { return false };
-        let by_admin = || own.admins.iter().any(|admin| !self.is_revoked_by_root(admin));
+        let by_admin = || own.admins.iter().any(|(admin, serial)| self.may_revoke(admin, *serial));
         own.by_root || (!is_admin && by_admin())
     }
 
@@ -225,12 +235,17 @@ impl Members {
     /// those admins.
     pub(crate) fn may_know_better(&self, member: &NodeId, revoked: &NodeId) -> bool {
         let Some(revocation) = self.revocations.get(revoked) else { return false };
-        let is_final = revocation.by_itself || revocation.by_root || revocation.admins.contains(member);
+        let is_final = revocation.by_itself || revocation.by_root || revocation.admins.contains_key(member);
         !is_final && self.chains.get(member).is_some_and(Chain::is_of_root)
     }
 
+    /// Whether the root key has revoked or demoted the admin that signed a credential, or voided the credential itself.
     pub(crate) fn signer_is_revoked(&self, chain: &Chain) -> bool {
-        chain.admin().is_some_and(|admin| self.is_revoked_by_root(&admin.node))
+        chain.admin().is_some_and(|admin| self.is_revoked_by_root(&admin.node)) || self.is_void(chain)
+    }
+
+    fn may_revoke(&self, admin: &NodeId, serial: u64) -> bool {
+        !self.is_revoked_by_root(admin) && !self.is_void_serial(admin, serial)
     }
 
     fn is_revoked_by_root(&self, node: &NodeId) -> bool {
@@ -240,16 +255,17 @@ impl Members {
     /// Nodes whose revocation is only valid because of this admin.
     pub(crate) fn revoked_only_by(&self, admin: &NodeId) -> Vec<NodeId> {
         let is_only = |revocation: &Revocation| {
-            let others = revocation.admins.iter().any(|by| by != admin && !self.is_revoked_by_root(by));
-            revocation.admins.contains(admin) && !others && !revocation.by_itself && !revocation.by_root
+            let valid = revocation.admins.iter().filter(|(by, serial)| self.may_revoke(by, **serial));
+            valid.map(|(by, _)| by).eq([admin]) && !revocation.by_itself && !revocation.by_root
         };
-        let revoked = self.revocations.iter().filter(|(_, revocation)| is_only(revocation));
+        // Its revocations of other admins were never valid.
+        let revoked = self.revocations.iter().filter(|(node, it)| is_only(it) && !self.has_admin_role(node));
         revoked.map(|(node, _)| *node).collect()
     }
 
     /// Whether an admin has revoked any node.
     pub(crate) fn has_revoked_others(&self, admin: &NodeId) -> bool {
-        self.revocations.values().any(|revocation| revocation.admins.contains(admin))
+        self.revocations.values().any(|revocation| revocation.admins.contains_key(admin))
     }
 
     pub(crate) fn chain(&self, node: &NodeId) -> Option<&Chain> {
@@ -267,7 +283,7 @@ impl Members {
         (!self.is_revoked(chain)).then(|| chain.claims())
     }
 
-    /// Whether a node is an admin.
+    /// Whether a node is an admin now: it has neither left, nor been revoked or demoted.
     pub(crate) fn is_admin(&self, node: &NodeId) -> bool {
         self.credentials(node).is_some_and(|claims| claims.roles.admin)
     }

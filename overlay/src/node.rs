@@ -29,7 +29,8 @@
 //!
 //! The public functions are in `underlay` (addresses, packets and ways to find peers), `administration` (members, invites
 //! and keys), `services` (services, guests and routes), `vwires` and `programs` (application records and lookups); `command`
-//! contains the errors of commands. `view`, `mesh`, `problem`, `diagnosis` and `whois` describe the state to people, and
+//! contains the errors of commands. `roles` promotes and demotes, and `guest_removal` removes the guests of any host.
+//! `sightings` tells the network which machines have gone. `view`, `machines`, `presence`, `mesh`, `problem`, `diagnosis` and `whois` describe the state to people, and
 //! change nothing.
 
 mod access;
@@ -45,8 +46,10 @@ mod directory;
 mod dns;
 mod ephemeral;
 mod files;
+mod guest_removal;
 mod inbound;
 mod log;
+mod machines;
 mod membership;
 mod mesh;
 mod names;
@@ -57,12 +60,15 @@ mod output;
 mod peering;
 mod policies;
 mod policy_reports;
+mod presence;
 mod problem;
 mod programs;
 mod replication;
 mod reservations;
+mod roles;
 mod services;
 mod sessions;
+mod sightings;
 mod snapshot;
 mod underlay;
 mod view;
@@ -77,7 +83,9 @@ pub use diagnosis::{
     describe_nat,
 };
 pub use directory::AppRecordError;
+pub use guest_removal::GuestRevocation;
 pub use inbound::Exposure;
+pub use machines::{MachineDetails, MachineView};
 pub use mesh::{MeshNode, MeshView};
 pub use naming::{
     Consent, ExitParams, ExitState, ExitView, HostAddresses, HostNetworks, HostRoutes, NameStatus,
@@ -88,7 +96,9 @@ pub use output::{Event, Output, WaitReason};
 pub use peering::{Carriers, DhtEvent, DhtRequest, DhtState, DialStreams, HopParams};
 pub(crate) use peering::{CircuitSearch, DhtPings, KeepReason, Punching};
 pub use policy_reports::MachinePolicy;
+pub use presence::Presence;
 pub use reservations::WorkloadHead;
+pub use roles::RoleChange;
 pub use view::{HeldView, PeerView, View};
 pub use whois::WhoIs;
 
@@ -100,7 +110,7 @@ use crate::identity::Identity;
 use crate::random::Random;
 use crate::sent::{Handshakes, TrafficStats};
 use crate::service::PublishedService;
-use crate::state::{Contact, IssuedInvite, Leases, Network};
+use crate::state::{Contact, IssuedInvite, LastSeen, Leases, Network};
 use access::Access;
 use clock::Clock;
 use directory::Directory;
@@ -137,6 +147,8 @@ pub struct Params {
     pub app_records: Vec<OwnAppRecord>,
     /// Its state of the leases.
     pub leases: Leases,
+    /// When other machines were last online.
+    pub last_seen: Vec<LastSeen>,
     /// Age at which a session is replaced ([`crate::limits::REKEY_AFTER`] unless configured).
     pub rekey_after: Duration,
     /// Ciphers that are fast on this machine, best first.
@@ -180,6 +192,9 @@ pub struct Node {
     inbound: inbound::InboundState,
     workloads: reservations::Workloads,
     sweep: open::Sweep,
+    sightings: sightings::Sightings,
+    /// `None` until the caller has set it.
+    machine_report: Option<wire::record::MachineReport>,
 }
 
 impl Node {
@@ -215,6 +230,8 @@ impl Node {
             inbound: inbound::InboundState::new(now),
             workloads: reservations::Workloads::default(),
             sweep: open::Sweep::default(),
+            sightings: sightings::Sightings::new(&params.last_seen),
+            machine_report: None,
             membership: Membership::new(params.network, params.invites, now),
             naming: Naming::new(zone, params.published_services, params.guests, params.exit, now),
             identity: params.identity,
@@ -224,7 +241,7 @@ impl Node {
         node
     }
 
-    fn restore(&mut self, records: Vec<Record>, mut leases: Leases, contacts: &[Contact], now: Instant) {
+    fn restore(&mut self, mut records: Vec<Record>, mut leases: Leases, contacts: &[Contact], now: Instant) {
         if self.members().is_open() {
             self.membership.restore_places(leases.places.take(), self.random.u32());
             self.report_listing(self.identity.node(), now);
@@ -232,6 +249,8 @@ impl Node {
         if self.membership.is_public() {
             self.directory.handle_public(self.identity.node());
         }
+        // Demotions come first, so that no void record takes effect even for a moment.
+        records.sort_by_key(|record| record.body().kind != wire::Kind::Demotion);
         for record in records {
             self.with_directory(|directory, context| directory.restore(record, context, now), now);
         }

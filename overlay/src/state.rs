@@ -1,9 +1,9 @@
-//! State that survives a restart: nine files, each of which is one canonical CBOR value.
+//! State that survives a restart: ten files, each of which is one canonical CBOR value.
 //!
 //! The caller writes the files and verifies their integrity, so this module only decodes complete contents. Keys and
 //! secrets are in `identity`, `network` and `invites`. `services`, `guests` and `app-records` contain what the user and
-//! programs have published and added on this machine. `records`, `contacts` and `leases` can be received again from
-//! other nodes.
+//! programs have published and added on this machine. `records`, `contacts`, `leases` and `last-seen` can be received
+//! again from other nodes.
 
 mod lease;
 
@@ -15,7 +15,7 @@ use crate::secrets::{PreviousSecret, Secrets};
 use ed25519_dalek::{SIGNATURE_LENGTH, SigningKey};
 use minicbor::bytes::{ByteArray, ByteVec};
 use minicbor::{Decode, Encode};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use wire::cbor::{self, CborError};
 use wire::invite::InviteRole;
 use wire::{Chain, InviteId, Name, NetworkId, NetworkSecret, NodeId, Record};
@@ -42,6 +42,8 @@ pub enum StateFile {
     Guests,
     /// Permanent application records of programs on this machine.
     AppRecords,
+    /// When each node and guest was last online.
+    LastSeen,
 }
 
 impl StateFile {
@@ -58,6 +60,7 @@ impl StateFile {
             Self::Leases => "leases",
             Self::Guests => "guests",
             Self::AppRecords => "app-records",
+            Self::LastSeen => "last-seen",
         }
     }
 }
@@ -303,6 +306,17 @@ impl IssuedInvite {
     pub fn address(&self) -> Option<Ipv4Addr> {
         self.ipv4.map(Ipv4Addr::from)
     }
+}
+
+/// When a node or guest was last online.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct LastSeen {
+    /// Its IPv6 mesh address.
+    #[n(0)]
+    pub address: Ipv6Addr,
+    /// Seconds since 1970.
+    #[n(1)]
+    pub unix_s: u64,
 }
 
 /// Encodes [`StateFile::Records`].

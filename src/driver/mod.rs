@@ -231,11 +231,18 @@ impl Driver {
         self.files.catch_up();
         self.services.retry(&mut self.node);
         self.files.save_guest_places(self.shared.guests.places(), &self.node.hosted_guests());
+        self.report_guest_sessions();
         self.host.refresh_exit_servers(&self.node);
         self.shared.udp.retry_segmentation();
         if self.host.polls_networks(&self.node) {
             self.host.refresh_networks(&*self.underlay, &mut self.node, self.files.directory()).await;
         }
+    }
+
+    /// Tells the Node which of its guests are connected.
+    pub fn report_guest_sessions(&mut self) {
+        let guests = &self.shared.guests;
+        self.node.handle_guest_sessions(|position| guests.state(position).last_handshake, clock::now());
     }
 
     /// Gives the Node the wall-clock time. Call it before a command, which may sign something.

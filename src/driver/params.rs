@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use overlay::{DialStreams, Node, Params};
-use platform::{clock, entropy};
+use platform::{clock, entropy, process};
 use wire::handshake::Suite;
+use wire::record::MachineReport;
 
 use super::state::Loaded;
 use crate::host::consent;
@@ -20,6 +21,7 @@ pub(super) fn make_node(loaded: Loaded, settings: &config::Settings, test_port: 
         guests: loaded.guests,
         app_records: loaded.app_records,
         leases: loaded.leases,
+        last_seen: loaded.last_seen,
         rekey_after: Duration::from_secs(settings.session.rekey_after_s),
         suites: quick_suites(),
         revisions: wire::Revisions::OURS,
@@ -39,6 +41,8 @@ pub(super) fn make_node(loaded: Loaded, settings: &config::Settings, test_port: 
     let mut node = Node::new(params, clock::now());
     node.handle_exposure(consent::exposure(&settings.inbound));
     node.handle_offers(loaded.offers, clock::now());
+    let report = MachineReport::new(&process::system_name(), env!("CARGO_PKG_VERSION"));
+    node.handle_machine_report(report, clock::now());
     node
 }
 

@@ -383,6 +383,7 @@ fn fresh(identity: Identity, network: Network, contacts: Vec<Contact>) -> Loaded
         guests: vec![],
         app_records: vec![],
         leases: overlay::state::Leases::default(),
+        last_seen: vec![],
         offers: vec![],
         by_tcp: false,
     }

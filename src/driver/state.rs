@@ -7,7 +7,7 @@ use anyhow::{Result, anyhow, bail};
 use ipnet::IpNet;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
-use overlay::state::{self, Contact, IssuedInvite, Leases, Network, StateError};
+use overlay::state::{self, Contact, IssuedInvite, LastSeen, Leases, Network, StateError};
 use overlay::{Guest, Identity, OwnAppRecord, PublishedService};
 use wire::record::{AdvertisedRoute, ROUTE_OFFERS_MAX};
 use wire::{Candidate, GuestKey, Invite, Record};
@@ -131,6 +131,7 @@ pub(super) struct Loaded {
     pub(super) guests: Vec<Guest>,
     pub(super) app_records: Vec<OwnAppRecord>,
     pub(super) leases: Leases,
+    pub(super) last_seen: Vec<LastSeen>,
     /// Routes that this machine advertises.
     pub(super) offers: Vec<AdvertisedRoute>,
     /// Whether this machine has just joined over TCP, because UDP did not work.
@@ -149,6 +150,7 @@ pub(crate) fn store_file(file: state::StateFile) -> StateFile {
         state::StateFile::Guests => const { StateFile::precious("guests") },
         state::StateFile::AppRecords => const { StateFile::precious("app-records") },
         state::StateFile::Leases => const { StateFile::rebuildable("leases") },
+        state::StateFile::LastSeen => const { StateFile::rebuildable("last-seen") },
     }
 }
 
@@ -177,6 +179,7 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
             load_rebuildable(directory, state::StateFile::Records, state::decode_records)?
         },
         contacts: load_rebuildable(directory, state::StateFile::Contacts, state::decode)?,
+        last_seen: load_rebuildable(directory, state::StateFile::LastSeen, state::decode)?,
         offers: load_offers(directory)?,
         by_tcp: false,
     }))

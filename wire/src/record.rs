@@ -10,7 +10,9 @@ mod labels;
 mod lease;
 mod log;
 mod lookup_name;
+mod machine;
 mod payload;
+mod removal;
 mod route;
 
 pub use app::{
@@ -36,7 +38,12 @@ pub use log::{
     Action, Change, CredentialChange, Details, ENTRY_PARENTS_MAX, EntryId, LogEntry, LogSeal, SEAL_HEADS_MAX,
 };
 pub use lookup_name::LookupName;
+pub use machine::{
+    MachineReport, PAGE_SIGHTINGS_MAX, REPORT_TEXT_LENGTH_MAX, SIGHTING_PAGES_MAX, Sighting,
+    root_key_holder_message,
+};
 pub use payload::revocation_of_admin_message;
+pub use removal::RemovedGuest;
 pub use route::{AdvertisedRoute, ROUTE_OFFERS_MAX};
 
 use crate::credential::verify_signature;

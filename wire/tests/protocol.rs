@@ -275,6 +275,10 @@ fn documented_labels_match_the_code() {
         concat(label("revocation of admin"), &[&network().0, &node.0]),
         record::revocation_of_admin_message(&network(), &node)
     );
+    assert_eq!(
+        concat(label("root key holder"), &[&network().0, &node.0]),
+        record::root_key_holder_message(&network(), &node)
+    );
     let host = address::ipv6_address(&network(), &node);
     let guest = sha256(&concat(label("guest ipv6 address"), &[&network().0, &host.octets(), &[6; 32]]));
     assert_eq!(guest[..10], address::guest_ipv6_address(&network(), host, &GuestKey([6; 32])).octets()[6..]);

@@ -902,6 +902,13 @@ pub struct Peer {
     /// computers; absent without a session.
     #[prost(bool, optional, tag = "15")]
     pub post_quantum: ::core::option::Option<bool>,
+    /// Whether it is online. In a large network, that is also known of peers without a session.
+    #[prost(bool, tag = "16")]
+    pub is_online: bool,
+    /// Seconds since it was last online, 0 while it is; absent if unknown. This survives a restart of the daemon.
+    #[prost(double, optional, tag = "17")]
+    #[serde(serialize_with = "crate::json::rounded")]
+    pub last_seen_s: ::core::option::Option<f64>,
 }
 /// The path of packets to a peer.
 #[derive(serde::Serialize)]
@@ -3294,11 +3301,11 @@ pub struct ListGuestsReply {
     #[prost(message, repeated, tag = "1")]
     pub guests: ::prost::alloc::vec::Vec<Guest>,
 }
-/// Request to remove a guest of this node.
+/// Request to remove a guest.
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveGuestRequest {
-    /// Name of the guest.
+    /// Name of the guest, also as NAME.HOST, or its mesh address.
     #[prost(string, tag = "1")]
     #[serde(serialize_with = "crate::json::text")]
     pub name: ::prost::alloc::string::String,
@@ -3311,6 +3318,9 @@ pub struct RemoveGuestReply {
     #[prost(string, tag = "1")]
     #[serde(serialize_with = "crate::json::text")]
     pub name: ::prost::alloc::string::String,
+    /// One sentence with the solution for each group of machines that would not enforce the removal.
+    #[prost(string, repeated, tag = "2")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Generated client implementations.
 pub mod guests_client {
@@ -3446,7 +3456,7 @@ pub mod guests_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Guests", "List"));
             self.inner.unary(req, path, codec).await
         }
-        /// Removes a guest of this node from the network immediately.
+        /// Removes a guest from the network immediately. Requires an admin, except for a guest of this node.
         pub async fn remove(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveGuestRequest>,
@@ -3494,7 +3504,7 @@ pub mod guests_server {
             &self,
             request: tonic::Request<super::ListGuestsRequest>,
         ) -> std::result::Result<tonic::Response<super::ListGuestsReply>, tonic::Status>;
-        /// Removes a guest of this node from the network immediately.
+        /// Removes a guest from the network immediately. Requires an admin, except for a guest of this node.
         async fn remove(
             &self,
             request: tonic::Request<super::RemoveGuestRequest>,
@@ -4538,6 +4548,575 @@ pub mod log_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Request for machines.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListMachinesRequest {
+    /// Name, mesh address or ID prefix of the only machine to return; absent: all. NOT_FOUND: there is no such machine.
+    #[prost(string, optional, tag = "1")]
+    pub machine: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// The machines, by name.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListMachinesReply {
+    /// One entry per machine.
+    #[prost(message, repeated, tag = "1")]
+    pub machines: ::prost::alloc::vec::Vec<Machine>,
+}
+/// A node or a guest.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Machine {
+    /// Name, one DNS label.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub name: ::prost::alloc::string::String,
+    /// Node ID in base32; empty for a guest.
+    #[prost(string, tag = "2")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub id: ::prost::alloc::string::String,
+    /// Mesh addresses without prefix length, IPv4 first.
+    #[prost(string, repeated, tag = "3")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// "admin", "member" or "guest", followed by any further roles, such as "public".
+    #[prost(string, repeated, tag = "4")]
+    pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Tags that admins have given to it.
+    #[prost(string, repeated, tag = "5")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether it is online; absent for a guest whose host runs a version that does not report its guests.
+    #[prost(bool, optional, tag = "6")]
+    pub is_online: ::core::option::Option<bool>,
+    /// Seconds since it was last online, 0 while it is; absent if unknown.
+    #[prost(double, optional, tag = "7")]
+    #[serde(serialize_with = "crate::json::rounded")]
+    pub last_seen_s: ::core::option::Option<f64>,
+    /// When it was last online, in seconds since 1970-01-01 UTC; absent if unknown.
+    #[prost(uint64, optional, tag = "8")]
+    pub last_seen_unix: ::core::option::Option<u64>,
+    /// Its operating system, as it reports it. Empty for guests, public members and older versions.
+    #[prost(string, tag = "9")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub system: ::prost::alloc::string::String,
+    /// Its version of Hopmesh, as it reports it. Empty in the same cases.
+    #[prost(string, tag = "10")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub version: ::prost::alloc::string::String,
+    /// Highest protocol revision that it supports; absent for a guest, or if unknown.
+    #[prost(uint32, optional, tag = "11")]
+    pub revision: ::core::option::Option<u32>,
+    /// Whether it is the node of this daemon.
+    #[prost(bool, tag = "12")]
+    pub is_self: bool,
+    /// Whether it has proved that it holds the network's root key.
+    #[prost(bool, tag = "13")]
+    pub has_root_key: bool,
+    /// Name of the admin that has signed its current credential; empty for admins and guests.
+    #[prost(string, tag = "14")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub signed_by: ::prost::alloc::string::String,
+    /// When it joined, in seconds since 1970-01-01 UTC; absent for a guest.
+    #[prost(uint64, optional, tag = "15")]
+    pub joined_unix: ::core::option::Option<u64>,
+    /// Its previous name while that is still valid; otherwise empty.
+    #[prost(string, tag = "16")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub former_name: ::prost::alloc::string::String,
+    /// Service names that admins have reserved for it.
+    #[prost(string, repeated, tag = "17")]
+    pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Subnets for which admins have approved it as a router.
+    #[prost(string, repeated, tag = "18")]
+    pub subnets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Names of the guests that it hosts.
+    #[prost(string, repeated, tag = "19")]
+    pub guests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Name of the node that hosts this guest; empty for a node.
+    #[prost(string, tag = "20")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub host: ::prost::alloc::string::String,
+}
+/// Request to make a member an admin.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PromoteRequest {
+    /// Name, mesh address or ID prefix of the node.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub node: ::prost::alloc::string::String,
+}
+/// Request to make an admin a member.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DemoteRequest {
+    /// Name, mesh address or ID prefix of the node.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub node: ::prost::alloc::string::String,
+}
+/// The node with its new role.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RoleReply {
+    /// Name of the node.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub node: ::prost::alloc::string::String,
+    /// Node ID in base32.
+    #[prost(string, tag = "2")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub id: ::prost::alloc::string::String,
+    /// False if it already had the role.
+    #[prost(bool, tag = "3")]
+    pub is_changed: bool,
+    /// The members whose credentials a demoted admin had signed. They stay members.
+    #[prost(string, repeated, tag = "4")]
+    pub kept_members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// One sentence with the solution for each group of machines that would not enforce the change.
+    #[prost(string, repeated, tag = "5")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Generated client implementations.
+pub mod machines_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Lists the machines of the network, and changes their roles.
+    #[derive(Debug, Clone)]
+    pub struct MachinesClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl MachinesClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> MachinesClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> MachinesClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            MachinesClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Lists all nodes, including this one, and all guests. It sends nothing to other machines.
+        pub async fn list(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListMachinesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListMachinesReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Machines/List");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Machines", "List"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Makes a member an admin. Requires a node that holds the root key.
+        pub async fn promote(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PromoteRequest>,
+        ) -> std::result::Result<tonic::Response<super::RoleReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Machines/Promote",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Machines", "Promote"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Makes an admin a member. Its decisions so far stay in force. Requires a node that holds the root key.
+        pub async fn demote(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DemoteRequest>,
+        ) -> std::result::Result<tonic::Response<super::RoleReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Machines/Demote",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Machines", "Demote"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod machines_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with MachinesServer.
+    #[async_trait]
+    pub trait Machines: std::marker::Send + std::marker::Sync + 'static {
+        /// Lists all nodes, including this one, and all guests. It sends nothing to other machines.
+        async fn list(
+            &self,
+            request: tonic::Request<super::ListMachinesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListMachinesReply>,
+            tonic::Status,
+        >;
+        /// Makes a member an admin. Requires a node that holds the root key.
+        async fn promote(
+            &self,
+            request: tonic::Request<super::PromoteRequest>,
+        ) -> std::result::Result<tonic::Response<super::RoleReply>, tonic::Status>;
+        /// Makes an admin a member. Its decisions so far stay in force. Requires a node that holds the root key.
+        async fn demote(
+            &self,
+            request: tonic::Request<super::DemoteRequest>,
+        ) -> std::result::Result<tonic::Response<super::RoleReply>, tonic::Status>;
+    }
+    /// Lists the machines of the network, and changes their roles.
+    #[derive(Debug)]
+    pub struct MachinesServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> MachinesServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for MachinesServer<T>
+    where
+        T: Machines,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/hopmesh.v1.Machines/List" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListSvc<T: Machines>(pub Arc<T>);
+                    impl<
+                        T: Machines,
+                    > tonic::server::UnaryService<super::ListMachinesRequest>
+                    for ListSvc<T> {
+                        type Response = super::ListMachinesReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListMachinesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Machines>::list(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Machines/Promote" => {
+                    #[allow(non_camel_case_types)]
+                    struct PromoteSvc<T: Machines>(pub Arc<T>);
+                    impl<T: Machines> tonic::server::UnaryService<super::PromoteRequest>
+                    for PromoteSvc<T> {
+                        type Response = super::RoleReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PromoteRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Machines>::promote(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PromoteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Machines/Demote" => {
+                    #[allow(non_camel_case_types)]
+                    struct DemoteSvc<T: Machines>(pub Arc<T>);
+                    impl<T: Machines> tonic::server::UnaryService<super::DemoteRequest>
+                    for DemoteSvc<T> {
+                        type Response = super::RoleReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DemoteRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Machines>::demote(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DemoteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for MachinesServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "hopmesh.v1.Machines";
+    impl<T> tonic::server::NamedService for MachinesServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// Changes to the settings of an open network.
 #[derive(serde::Serialize)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4699,7 +5278,7 @@ pub struct DelegateReply {
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevokeRequest {
-    /// Name, mesh address or ID prefix of the node.
+    /// Name, mesh address or ID prefix of the node or guest.
     #[prost(string, tag = "1")]
     #[serde(serialize_with = "crate::json::text")]
     pub node: ::prost::alloc::string::String,
@@ -4712,13 +5291,20 @@ pub struct RevokeReply {
     #[prost(string, tag = "1")]
     #[serde(serialize_with = "crate::json::text")]
     pub node: ::prost::alloc::string::String,
-    /// Node ID in base32.
+    /// Node ID in base32; empty for a guest.
     #[prost(string, tag = "2")]
     #[serde(serialize_with = "crate::json::text")]
     pub id: ::prost::alloc::string::String,
-    /// Whether the network key stays the same, as in an open network.
+    /// Whether the network key stays the same, as in an open network, or for a guest.
     #[prost(bool, tag = "3")]
     pub keeps_key: bool,
+    /// Name of the node that hosted the guest; empty for a node.
+    #[prost(string, tag = "4")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub host: ::prost::alloc::string::String,
+    /// One sentence with the solution for each group of machines that would not enforce the revocation.
+    #[prost(string, repeated, tag = "5")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Request for copies of the root key.
 #[derive(serde::Serialize)]
@@ -5007,7 +5593,7 @@ pub mod membership_client {
                 .insert(GrpcMethod::new("hopmesh.v1.Membership", "Delegate"));
             self.inner.unary(req, path, codec).await
         }
-        /// Permanently removes a node from the network. Requires an admin.
+        /// Permanently removes a node or a guest from the network. Requires an admin, except for a guest of this node.
         pub async fn revoke(
             &mut self,
             request: impl tonic::IntoRequest<super::RevokeRequest>,
@@ -5162,7 +5748,7 @@ pub mod membership_server {
             &self,
             request: tonic::Request<super::DelegateRequest>,
         ) -> std::result::Result<tonic::Response<super::DelegateReply>, tonic::Status>;
-        /// Permanently removes a node from the network. Requires an admin.
+        /// Permanently removes a node or a guest from the network. Requires an admin, except for a guest of this node.
         async fn revoke(
             &self,
             request: tonic::Request<super::RevokeRequest>,

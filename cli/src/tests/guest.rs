@@ -153,7 +153,7 @@ fn guests_are_listed_and_follow_their_hosts_in_peers() {
 #[test]
 fn guest_remove_succeeds_or_names_the_guests_host() {
     let daemon = FakeDaemon::new().on(|api::RemoveGuestRequest { name }| match name.as_str() {
-        "phone" => Ok(api::RemoveGuestReply { name }),
+        "phone" => Ok(api::RemoveGuestReply { name, warnings: vec![] }),
         _ => Err(Status::not_found("tablet is a guest of nas: remove it there")),
     });
     assert_eq!(daemon.run(&["guest", "remove", "phone"]).out, "removed guest phone\n");

@@ -11,6 +11,7 @@ mod guest;
 mod identity;
 mod live;
 mod log;
+mod machines;
 mod people;
 mod record;
 mod routes;

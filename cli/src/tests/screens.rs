@@ -39,11 +39,12 @@ fn home() -> api::StatusReply {
         name: name.to_owned(),
         addresses: vec![format!("10.7.134.{last}"), format!("fd12:3456:789a:7c3f:19b2:ee01:a2b3:{last}")],
         path: Some(path),
+        is_online: true,
         ..connected.clone()
     };
     reply.peers = vec![
         peer("nas", 2, to("192.168.178.20:55601")),
-        api::Peer { name: "old-laptop".to_owned(), ..reply.peers[0].clone() },
+        api::Peer { name: "old-laptop".to_owned(), last_seen_s: Some(200_000.0), ..reply.peers[0].clone() },
         peer("living-room-tv", 104, to("[2001:db8:8a2e:370:7334:1:2:3]:41641")),
         peer("office-desktop", 105, via),
         peer("vps", 106, api::Path { kind: api::PathKind::Stream.into(), ..to("203.0.113.5:443") }),

@@ -13,7 +13,8 @@ use wire::Name;
 use wire::address::is_private;
 
 use super::Reply;
-use super::convert::{invalid, parse_address, status, texts};
+use super::convert::{invalid, parse_address, parse_node, status, texts};
+use super::machines::removal_warnings;
 use crate::control_thread::{ControlThread, ReplySender};
 
 /// How long a command waits for a new guest's address. A running admin assigns one within a second; if that admin
@@ -67,10 +68,10 @@ impl api::guests_server::Guests for ControlThread {
     }
 
     async fn remove(&self, call: Request<api::RemoveGuestRequest>) -> Reply<api::RemoveGuestReply> {
-        let name: Name = call.into_inner().name.parse().map_err(invalid)?;
-        let reply = api::RemoveGuestReply { name: name.to_string() };
-        self.change(move |node, now| node.remove_guest(&name, now)).await?;
-        Ok(Response::new(reply))
+        let guest = parse_node(call.into_inner().name)?;
+        let revocation = self.change(move |node, now| node.revoke_guest(&guest, now)).await?;
+        let name = revocation.guest.name.to_string();
+        Ok(Response::new(api::RemoveGuestReply { name, warnings: removal_warnings(&revocation) }))
     }
 }
 

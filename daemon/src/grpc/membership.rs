@@ -1,9 +1,9 @@
 //! The machines of the network: invites, names, addresses, revocation, and copies of the root key.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hopmesh::driver::{Driver, Rotated};
-use overlay::{AdmissionView, InviteRequest, Node, Selected};
+use overlay::{AdmissionView, CommandError, InviteRequest, Node, Selected};
 use platform::clock;
 use tonic::{Request, Response, Status};
 use wire::invite::InviteRole;
@@ -13,6 +13,7 @@ use zeroize::Zeroizing;
 
 use super::Reply;
 use super::convert::{invalid, parse_address, parse_names, parse_node, parse_tags, status, texts};
+use super::machines::{demotion_warnings, removal_warnings};
 use crate::control_thread::{ControlThread, ReplySender};
 
 /// Maximum lifetime of an invite. An invite is a secret that people send in emails.
@@ -67,12 +68,7 @@ impl api::membership_server::Membership for ControlThread {
 
     async fn revoke(&self, call: Request<api::RevokeRequest>) -> Reply<api::RevokeReply> {
         let machine = parse_node(call.into_inner().node)?;
-        let reply = self.change(move |node, now| {
-            let keeps_key = node.claims().roles.admission != wire::Admission::Private;
-            let machine = node.revoke(&machine, now)?;
-            Ok(api::RevokeReply { keeps_key, node: machine.name.to_string(), id: machine.node.to_string() })
-        });
-        reply.await.map(Response::new)
+        self.change(move |node, now| revoke(node, &machine, now)).await.map(Response::new)
     }
 
     async fn admission(&self, call: Request<api::AdmissionRequest>) -> Reply<api::AdmissionReply> {
@@ -157,6 +153,27 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
         return Err(invalid("a replacement is ephemeral only if the old machine is: leave out --ephemeral"));
     }
     Ok(InviteRequest { name, address, role, life, services, tags, replaces, is_ephemeral })
+}
+
+fn revoke(node: &mut Node, machine: &str, now: Instant) -> Result<api::RevokeReply, CommandError> {
+    if node.is_guest(machine) {
+        let revocation = node.revoke_guest(machine, now)?;
+        return Ok(api::RevokeReply {
+            node: revocation.guest.name.to_string(),
+            id: String::new(),
+            keeps_key: true,
+            host: revocation.guest.host_name.to_string(),
+            warnings: removal_warnings(&revocation),
+        });
+    }
+    let revoked = node.revoke(machine, now)?;
+    Ok(api::RevokeReply {
+        node: revoked.name.to_string(),
+        id: revoked.node.to_string(),
+        keeps_key: node.claims().roles.admission != wire::Admission::Private,
+        host: String::new(),
+        warnings: demotion_warnings(&revoked.name, &node.machines_ignoring_revocation(&revoked.node)),
+    })
 }
 
 fn parse_holders(texts: &[String]) -> Result<Option<[Name; SHARES]>, Status> {

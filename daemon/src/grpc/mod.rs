@@ -8,6 +8,7 @@ mod guests;
 mod identity;
 mod lifecycle;
 mod log;
+mod machines;
 mod membership;
 mod policy;
 mod records;
@@ -30,6 +31,7 @@ use api::exits_server::{self, ExitsServer};
 use api::guests_server::{self, GuestsServer};
 use api::identity_server::{self, IdentityServer};
 use api::log_server::{self, LogServer};
+use api::machines_server::{self, MachinesServer};
 use api::membership_server::{self, MembershipServer};
 use api::policy_server::{self, PolicyServer};
 use api::records_server::{self, RecordsServer};
@@ -65,7 +67,7 @@ pub(crate) fn access(path: &str) -> Access {
         "/hopmesh.v1.Services/List" | "/hopmesh.v1.Services/Resolve" => {
             return Access::Viewer(Some(Permission::Services));
         }
-        PING => return Access::Viewer(None),
+        PING | "/hopmesh.v1.Machines/List" => return Access::Viewer(None),
         "/hopmesh.v1.Identity/WhoIs" => Permission::WhoIs,
         "/hopmesh.v1.Policy/Allowed" | "/hopmesh.v1.Policy/Grants" | "/hopmesh.v1.Policy/Watch" => {
             Permission::Allowed
@@ -127,6 +129,7 @@ fn answer(thread: ControlThread, caller: Caller, request: Request<Body>) -> Grpc
         guests_server::SERVICE_NAME => GuestsServer::new(thread).call(request),
         identity_server::SERVICE_NAME => IdentityServer::new(thread).call(request),
         log_server::SERVICE_NAME => LogServer::new(thread).call(request),
+        machines_server::SERVICE_NAME => MachinesServer::new(thread).call(request),
         membership_server::SERVICE_NAME => MembershipServer::new(thread).call(request),
         policy_server::SERVICE_NAME => PolicyServer::new(thread).call(request),
         records_server::SERVICE_NAME => RecordsServer::new(Records { thread, caller }).call(request),
@@ -155,7 +158,10 @@ mod tests {
         let for_viewers = paths.iter().filter(|path| matches!(access(path), Access::Viewer(_)));
         let for_viewers: Vec<&str> =
             for_viewers.map(|path| path.trim_start_matches("/hopmesh.v1.")).collect();
-        assert_eq!(for_viewers, ["Diagnosis/Ping", "Diagnosis/Status", "Services/List", "Services/Resolve"]);
+        assert_eq!(
+            for_viewers,
+            ["Diagnosis/Ping", "Diagnosis/Status", "Machines/List", "Services/List", "Services/Resolve"]
+        );
         let programs = |permission| of(Access::Program(permission)).len();
         let counts = [
             (Permission::WhoIs, 1),

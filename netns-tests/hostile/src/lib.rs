@@ -280,6 +280,7 @@ fn params(identity: &Identity, network: &Network, contacts: Vec<Contact>) -> Par
         guests: vec![],
         app_records: vec![],
         leases: Leases::default(),
+        last_seen: vec![],
         rekey_after: REKEY_AFTER,
         suites: vec![Suite::ChaCha20Poly1305],
         revisions: Revisions::OURS,

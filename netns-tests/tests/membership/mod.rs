@@ -7,6 +7,7 @@ mod forged;
 mod invites;
 mod life;
 mod log;
+mod machines;
 mod members;
 mod open_network;
 mod recovery;

@@ -35,6 +35,7 @@ verbs! {
     Revoked             "revoked"              "revoked {}",
     RevokedOldKeys      "revoked-old-keys"     "revoked the old keys of {}",
     ConfirmedRevocation "confirmed-revocation" "confirmed the revocation of {}",
+    RemovedGuest        "removed-guest"        "removed {}, a guest of {host}",
     Left                "left"                 "left the network",
     RotatedNetworkKey   "rotated-network-key"  "rotated the network key",
     CopiedRootKey       "copied-root-key"      "printed a copy of the root key",

@@ -76,14 +76,14 @@ fn a_revoked_node_owns_nothing_and_only_the_root_revokes_admins() {
     membership.note_chain(b.clone());
     let founder = f.founder.node();
     let node = b.claims().node;
-    membership.note_revocation(founder, node, false);
+    membership.note_revocation(founder, node, 0, false);
     assert!(!membership.is_revoked(&f.network.chain), "a member must not be able to revoke an admin");
-    membership.note_revocation(node, founder, false);
+    membership.note_revocation(node, founder, 0, false);
     assert!(membership.is_revoked(&b));
     assert!(membership.owners().all(|(_, owner)| owner == founder));
     assert_eq!(membership.revoked().map(|c| c.node).collect::<Vec<_>>(), [node]);
     assert!(!membership.note_chain(f.member(3, "b", 9, 5)), "the same credential again changes nothing");
-    membership.note_revocation(founder, founder, true);
+    membership.note_revocation(founder, founder, 0, true);
     assert!(membership.is_revoked(&f.network.chain));
     assert!(
         membership.is_revoked(&f.member(5, "c", 10, 9)),
@@ -134,7 +134,7 @@ fn credentials_from_a_revoked_admin_rank_lowest_but_do_not_revoke_the_node() {
     let mut members = Members::new(f.network.clone());
     assert!(members.note_chain(by_admin.clone()));
     assert!(!members.note_chain(by_founder.clone()), "a lower serial must be ignored");
-    members.note_revocation(admin.node(), f.founder.node(), true);
+    members.note_revocation(admin.node(), f.founder.node(), 0, true);
     assert!(members.is_revoked(&by_admin) && !members.is_revoked_itself(by_admin.claims()));
     assert!(
         members.note_chain(by_founder.clone()),

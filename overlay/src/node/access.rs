@@ -18,6 +18,7 @@ pub use rego::RegoRequest;
 
 use super::WaitReason;
 use crate::limits::{POLICY_HANDOVER, REJECTION_INTERVAL, RESET_DELAY};
+use crate::members::Members;
 use crate::random::Random;
 use enforcement::Enforcement;
 use policy::dns::Entries;
@@ -31,7 +32,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use wire::policy::PolicyFiles;
 use wire::record::PolicyReport;
-use wire::{Kind, NetworkId, NodeId, Record, Revision};
+use wire::{Kind, NodeId, Record, Revision};
 
 /// The number of the first version of a policy.
 const FIRST_VERSION: u64 = 1;
@@ -159,14 +160,15 @@ impl Access {
     }
 
     /// Reads the records if that is due. Returns whether the policy may have changed.
-    pub(super) fn handle_records(&mut self, registry: &Registry, network: &NetworkId, now: Instant) -> bool {
+    pub(super) fn handle_records(&mut self, registry: &Registry, members: &Members, now: Instant) -> bool {
         let is_handover_over = self.handover_ends.take_if(|at| now >= *at).is_some();
         let has_new_records = self.records_due.take().is_some();
         if !has_new_records && !is_handover_over {
             return false;
         }
-        let chunks = registry.of_kind(Kind::Policy).filter_map(Record::policy_chunk);
-        let history = Arc::new(self.policy.history.updated(chunks, network));
+        let records = registry.of_kind(Kind::Policy).filter(|record| !members.is_void_record(record));
+        let history =
+            Arc::new(self.policy.history.updated(records.filter_map(Record::policy_chunk), &members.id()));
         if history == self.policy.history && self.policy.files.is_some() && !is_handover_over {
             return false;
         }

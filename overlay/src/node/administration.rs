@@ -82,7 +82,9 @@ impl Node {
         name: Name,
         now: Instant,
     ) -> Result<Selected, CommandError> {
+        selector.map(|selector| self.select_node(selector)).transpose()?;
         self.with_membership(|membership, context| membership.rename(selector, name, context, now), now)
+            .map_err(|error| self.with_root_key_holder(error))
     }
 
     /// Assigns an IPv4 mesh address to a node.
@@ -168,7 +170,8 @@ impl Node {
     pub(super) fn amend(&mut self, claims: Claims, now: Instant) -> Result<Selected, CommandError> {
         let selected = Selected::from(&claims);
         if self.members().chain(&claims.node).is_none_or(|chain| *chain.claims() != claims) {
-            self.with_membership(|membership, context| membership.reissue(claims, context), now)?;
+            self.with_membership(|membership, context| membership.reissue(claims, context), now)
+                .map_err(|error| self.with_root_key_holder(error))?;
         }
         Ok(selected)
     }
@@ -192,6 +195,7 @@ impl Node {
     /// [`CommandError`]; the state is unchanged.
     pub fn revoke(&mut self, selector: &str, now: Instant) -> Result<Selected, CommandError> {
         self.with_membership(|membership, context| membership.revoke(selector, context), now)
+            .map_err(|error| self.with_root_key_holder(error))
     }
 }
 
@@ -241,6 +245,7 @@ impl Node {
     pub fn recover(&mut self, keys: &[RecoveryKey], now: Instant) -> Result<Selected, CommandError> {
         let own = self.with_membership(|membership, context| membership.recover(keys, context), now)?;
         self.log_action(Verb::RecoveredRootKey.of_network(), now);
+        self.report_machine(now);
         Ok(own)
     }
 }

@@ -15,6 +15,12 @@ use wire::{Candidate, Chain, Kind, NetworkId, NodeId, Record};
 impl Node {
     /// Applies the content of a record that is not a lease.
     pub(super) fn apply(&mut self, content: Content, now: Instant) {
+        if self.members().is_void_content(&content) {
+            if let Content::Revocation { node, by, .. } = content {
+                self.membership.handle_void_revocation(node, by.claims());
+            }
+            return;
+        }
         let is_others =
             matches!(&content, Content::Member { chain, .. } if chain.claims().node != self.identity.node());
         if is_others || matches!(content, Content::Reissue { .. }) {
@@ -28,20 +34,8 @@ impl Node {
                 self.learn_chain(chain);
                 self.refresh_peer(node, &candidates, now);
             }
-            Content::Revocation { node, by, by_root } => {
-                let by = by.claims().node;
-                self.with_membership(|membership, _| membership.handle_revocation(node, by, by_root), now);
-                if by_root {
-                    self.hand_over_policy(node, by, now);
-                    self.reapply_credentials_signed_by(node, now);
-                    // Reinstate the nodes that only this admin had revoked.
-                    if self.members().has_revoked_others(&node) {
-                        self.refresh_peers(now);
-                    }
-                }
-                self.evict_revoked(now);
-                self.membership.handle_exclusion(node, now);
-            }
+            Content::Revocation { node, by, by_root } => self.apply_revocation(node, &by, by_root, now),
+            Content::Demotion { serial, chain } => self.apply_demotion(serial, chain, now),
             Content::Epoch { by, .. } => {
                 self.learn_chain(*by);
                 self.handle_epoch_records(now);
@@ -55,6 +49,11 @@ impl Node {
             Content::PolicyReport { node, .. } => self.review_older_peer(node, now),
             // The log is read on demand.
             Content::LogSeal { .. } | Content::LogEntry { .. } => {}
+            Content::MachineReport { node, .. } => {
+                self.sightings.needs_review |= node == self.identity.node()
+            }
+            Content::Sightings { .. } => self.sightings.needs_review = true,
+            Content::GuestRemoval { .. } => self.apply_guest_removals(now),
             // Leases do not affect membership: see `apply_lease`.
             Content::Service { .. }
             | Content::Claim { .. }
@@ -64,7 +63,8 @@ impl Node {
             | Content::Withdrawn { .. } => {}
             Content::Reissue { chain } => {
                 let node = chain.claims().node;
-                if !chain.is_of_root() && self.members().chain(&node).is_some_and(Chain::is_of_root) {
+                let is_of_admin = |known: &Chain| known.is_of_root() && !self.members().is_void(known);
+                if !chain.is_of_root() && self.members().chain(&node).is_some_and(is_of_admin) {
                     return self.drops.count(DropReason::Authority);
                 }
                 if node != self.identity.node() {
@@ -77,6 +77,30 @@ impl Node {
                 }
             }
         }
+    }
+
+    fn apply_revocation(&mut self, node: NodeId, by: &Chain, by_root: bool, now: Instant) {
+        let by = by.claims();
+        self.with_membership(
+            |membership, _| membership.handle_revocation(node, by.node, by.serial, by_root),
+            now,
+        );
+        if by_root {
+            self.forget_policy_of(node, now);
+            self.directory.forget_owner(Kind::GuestRemoval, node);
+            self.apply_guest_removals(now);
+            self.reapply_credentials_signed_by(node, now);
+            // Reinstate the nodes that only this admin had revoked.
+            if self.members().has_revoked_others(&node) {
+                self.refresh_peers(now);
+            }
+        }
+        self.evict_revoked(now);
+        self.membership.handle_exclusion(node, now);
+    }
+
+    pub(super) fn apply_guest_removals(&mut self, now: Instant) {
+        self.with_naming(|naming, context| naming.handle_guest_removals(context, now), now);
     }
 
     /// Applies a lease that has become the latest for its key.
@@ -117,12 +141,13 @@ impl Node {
         self.with_naming(|naming, context| naming.handle_removal(node, context, now), now);
     }
 
-    /// Applies reissued credentials again for all nodes whose credentials a revoked admin has signed, because its
-    /// signatures now rank lowest. We may have accepted some that it signed after its revocation, before we received
-    /// that.
-    fn reapply_credentials_signed_by(&mut self, admin: NodeId, now: Instant) {
+    /// Applies reissued credentials again for a revoked or demoted admin and all nodes whose credentials it has signed,
+    /// because its signatures now rank lowest. We may have accepted some that it signed after its revocation, before we
+    /// received that.
+    pub(super) fn reapply_credentials_signed_by(&mut self, admin: NodeId, now: Instant) {
         let chains = self.members().chains_signed_by(admin);
-        let signed: BTreeSet<String> = chains.iter().map(|chain| chain.claims().node.to_string()).collect();
+        let nodes = chains.iter().map(|chain| chain.claims().node).chain([admin]);
+        let signed: BTreeSet<String> = nodes.map(|node| node.to_string()).collect();
         let of_others = |key: &Key| key.owner != admin && signed.contains(&key.name);
         let held = self.directory.registry().of_kind(Kind::Reissue).filter(|record| of_others(&record.key()));
         let contents: Vec<_> = held.filter_map(|record| record.content(&self.members().id()).ok()).collect();
@@ -165,11 +190,11 @@ impl Node {
         }
     }
 
-    fn handle_epoch_records(&mut self, now: Instant) {
+    pub(super) fn handle_epoch_records(&mut self, now: Instant) {
         self.with_membership(|membership, context| membership.handle_epoch_records(context, now), now);
     }
 
-    fn evict_revoked(&mut self, now: Instant) {
+    pub(super) fn evict_revoked(&mut self, now: Instant) {
         let revoked: Vec<NodeId> = self.members().revoked().map(|claims| claims.node).collect();
         for node in revoked {
             self.evict(node, now);
@@ -185,6 +210,9 @@ impl Node {
         // and records would differ forever.
         self.directory.forget(&Key { kind: Kind::LinkState, owner: node, name: String::new() });
         self.directory.forget(&key_of_report(node));
+        self.directory.forget_owner(Kind::MachineReport, node);
+        self.directory.forget_owner(Kind::Sightings, node);
+        self.sightings.needs_review = true;
         self.peering.link_states.forget(node);
         self.forget_offers(node, now);
         self.forget_epochs(node, now);

@@ -26,12 +26,41 @@ pub enum CommandError {
         "this requires the network's root key, which this machine does not have: run the command on the machine that created the network; if that machine is lost, restore the key here with `hopmesh recovery use`"
     )]
     NotRoot,
+    /// This needs the root key, which this other machine holds.
+    #[error(
+        "this requires the network's root key, which this machine does not have: run the command on {0}; if that machine is lost, restore the key here with `hopmesh recovery use`"
+    )]
+    RootKeyElsewhere(Name),
+    /// A demotion would have no effect.
+    #[error(
+        "{0} holds the network's root key, with which it could make itself an admin again, so it stays one"
+    )]
+    HoldsRootKey(Name),
     /// This node was revoked.
     #[error("this machine was revoked: run `hopmesh leave`, then join again with a new invite")]
     Revoked,
     /// No node has this name, address or id.
     #[error("no node {0:?} in this network: `hopmesh peers` lists all nodes")]
     NoSuchNode(String),
+    /// No node or guest has this name or address.
+    #[error("no machine {0:?} in this network: `hopmesh machines` lists all of them")]
+    NoSuchMachine(String),
+    /// Several guests have this name. The second field names the host of one.
+    #[error("several machines have a guest {0}: add the name of the host, as in {0}.{1}")]
+    AmbiguousGuest(Name, Name),
+    /// The command applies only to nodes. The second field names the guest's host.
+    #[error(
+        "{0} is a guest of {1}, so it has no role and keeps its name: for another name, remove it and add it again"
+    )]
+    IsGuest(Name, Name),
+    /// There is no room for the removal of another guest of this host.
+    #[error("this machine cannot remove more guests of other machines: remove the guest on {0}")]
+    TooManyRemovals(Name),
+    /// An admin has removed a guest with this key from this machine.
+    #[error(
+        "an admin has removed the guest with this key: create a new key on the device, or leave out --public-key"
+    )]
+    GuestKeyRemoved,
     /// Several ids begin with this prefix.
     #[error("several node IDs begin with {0:?}: enter more characters")]
     Ambiguous(String),
@@ -150,7 +179,7 @@ pub enum CommandError {
 fn no_such_guest(name: &Name, host: Option<&Name>) -> String {
     host.map_or_else(
         || format!("this machine has no guest {name}: `hopmesh guest list` lists them"),
-        |host| format!("{name} is a guest of {host}: remove it there"),
+        |host| format!("{name} is a guest of {host}: remove it there, or on an admin's machine"),
     )
 }
 
@@ -206,6 +235,7 @@ impl Node {
         // Send the withdrawals before the sessions end.
         self.with_directory(|directory, _| directory.run_gossip(now), now);
         self.write_file(StateFile::Leases, now);
+        self.write_file(StateFile::LastSeen, now);
         // Write everything that is pending: no write is due later than this.
         self.write_files(now + PERSIST_RETRY, now);
         let nodes: Vec<NodeId> = self.transport.peers.keys().copied().collect();

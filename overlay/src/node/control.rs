@@ -49,6 +49,8 @@ impl Node {
 
     fn consume_close(&mut self, node: NodeId, now: Instant) {
         let name = self.name_of(&node);
+        self.handle_peer_seen(&node, now);
+        self.handle_peer_gone(node, now);
         self.disconnect(node, now);
         self.outputs.push_back(Output::Event(Event::Closed(node, name)));
     }

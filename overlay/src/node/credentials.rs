@@ -78,6 +78,7 @@ impl Node {
             MembershipOutput::Admitted { node, noise_key, candidate } => {
                 self.welcome(node, noise_key, candidate, now);
             }
+            MembershipOutput::TakeOver(admin) => self.take_over_records(admin, now),
             MembershipOutput::InvitesChanged => self.tables.outdate(),
             MembershipOutput::RoutesChanged => self.naming.outdate_routes(),
             MembershipOutput::SecretsChanged => {
@@ -89,11 +90,14 @@ impl Node {
                 self.with_naming(|naming, context| naming.handle_own_credential(context), now);
                 self.with_directory(|directory, context| directory.reveal_own_records(context, now), now);
                 self.review_older_peers(now);
+                // We may have become an admin, which attests names.
+                self.with_naming(|naming, context| naming.names_changed(context, now), now);
             }
             MembershipOutput::RenewalChecked { is_admin } => {
                 self.review_clock(now);
                 self.report_policy(now);
                 self.review_older_peers(now);
+                self.review_sightings(now);
                 self.naming.find_exhausted_budgets(now);
                 self.review_open_network(now);
                 self.seal_old_logs(now);

@@ -57,6 +57,7 @@ impl Node {
                 encode_leases(&Leases { places: self.membership.stored_places(), ..leases })
             }
             StateFile::AppRecords => self.directory.encoded_app_records(),
+            StateFile::LastSeen => self.encode_last_seen(now),
             // Only the daemon writes it.
             StateFile::Identity => return,
         };

@@ -49,7 +49,7 @@ impl Node {
         if let Content::Revocation { node, by_root, .. } = content {
             self.log_revocation(*node, *by_root, now);
         }
-        let Content::Reissue { chain } = content else {
+        let (Content::Reissue { chain } | Content::Demotion { chain, .. }) = content else {
             return self.publish_record(content, key, root.as_ref(), now);
         };
         let before = self.members().chain(&chain.claims().node).map(|chain| chain.claims().clone());

@@ -11,6 +11,7 @@
 //! * In an open network, `admission` admits machines with the link, `link_relay` helps them, and `lease` keeps them members.
 //! * `epoch` replaces the network secret after a revocation.
 //! * `keys` replaces a node's keys and recovers a lost root key, and `renaming` replaces a node's name.
+//! * `roles` promotes members and demotes admins.
 //! * `counters` limits the numbers that admins share.
 //!
 //! Membership must not call the other components: [`Context`] contains everything that it reads from them.
@@ -26,6 +27,7 @@ mod keys;
 mod lease;
 mod link_relay;
 mod renaming;
+mod roles;
 mod selection;
 mod signing;
 mod status;
@@ -102,6 +104,8 @@ pub(super) enum MembershipOutput {
     WriteFirst { file: StateFile, bytes: Zeroizing<Vec<u8>> },
     /// A machine was admitted: it may become a peer. `candidate` is its address, unless a member relayed its enrolment.
     Admitted { node: NodeId, noise_key: NoisePublicKey, candidate: Option<Candidate> },
+    /// This admin is about to be revoked or demoted: publish its other records as our own.
+    TakeOver(NodeId),
     /// The invites that workers accept have changed.
     InvitesChanged,
     /// Members or their addresses have changed.

@@ -7,6 +7,7 @@
 //!
 //! * `names` decides who owns a name, and `attesting` keeps that decision for good.
 //! * `services` and `publishing` publish the services of this node, `guests` hosts its WireGuard guests.
+//! * `removed_guests` keeps out the guests that an admin has removed.
 //! * `zone` turns all names into a DNS zone.
 //! * `routes` chooses the router of each subnet and the exit, `exit_budgets` divides the rate of this exit.
 //! * `steps` does the work that has a deadline.
@@ -18,6 +19,7 @@ mod exit_budgets;
 mod guests;
 mod names;
 mod publishing;
+mod removed_guests;
 mod routes;
 mod services;
 mod steps;
@@ -45,11 +47,12 @@ use publishing::PublishedServices;
 use registry::{Guests, Registry, Services, Zone};
 use routes::Subnets;
 use std::collections::{BTreeMap, VecDeque};
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Instant;
 use steps::Step;
 use wire::record::{Content, Key};
-use wire::{Claims, Kind, Name, NodeId, Record, Shard, ShardKey};
+use wire::{Claims, GuestKey, Kind, Name, NodeId, Record, Shard, ShardKey};
 use zone::ZoneState;
 
 /// The state of the other components, as far as naming reads it.
@@ -148,6 +151,8 @@ pub(super) struct Naming {
     guests: Guests,
     /// The guests of this node.
     hosting: Hosting,
+    /// The guests that admins have removed, by their host's IPv6 mesh address and their key, with their IPv4 addresses.
+    removed_guests: BTreeMap<(Ipv6Addr, GuestKey), Option<Ipv4Addr>>,
     zone: ZoneState,
     subnets: Subnets,
     exit_budgets: ExitBudgets,
@@ -174,6 +179,7 @@ impl Naming {
             attestations: Attestations::default(),
             guests: Guests::default(),
             hosting: Hosting::new(guests),
+            removed_guests: BTreeMap::new(),
             zone: ZoneState::new(zone, now),
             subnets: Subnets::default(),
             exit_budgets: ExitBudgets::new(exit),
@@ -210,6 +216,9 @@ impl Naming {
         context: Context<'_>,
         now: Instant,
     ) -> bool {
+        let withdrawn =
+            self.is_of_removed_guest(content, context).then(|| Content::Withdrawn { key: record.key() });
+        let content = withdrawn.as_ref().unwrap_or(content);
         let guests = record.body().kind == Kind::Guest && self.guests.handle_record(content);
         let names = self.services.handle_record(record, content) || guests;
         if names {

@@ -12,8 +12,10 @@ impl Node {
     /// The invited members that are not known to support a revision, ordered by name.
     #[must_use]
     pub fn machines_before(&self, revision: Revision) -> Vec<Name> {
-        let machines = self.machine_policies().into_iter();
-        machines.filter(|machine| machine.revision < Some(revision)).map(|machine| machine.name).collect()
+        let older = self.members().invited().filter(|claims| self.revision_of(&claims.node) < Some(revision));
+        let mut names: Vec<Name> = older.map(|claims| claims.name.clone()).collect();
+        names.sort();
+        names
     }
 
     pub(super) fn review_older_peers(&mut self, now: Instant) {

@@ -123,7 +123,8 @@ impl Node {
         }
     }
 
-    /// Gives each new admin a pool, if we hold the root key. The leases of a revoked admin are void, so its pool is free.
+    /// Gives each new admin a pool, if we hold the root key. The leases of a revoked or demoted admin are void, so
+    /// its pool is free.
     pub(super) fn assign_pools(&mut self, now: Instant) {
         let members = self.members();
         if !members.is_open() || members.network.root.is_none() || self.policy().is_outdated {
@@ -132,7 +133,8 @@ impl Node {
         let mut settings = self.membership.settings().clone();
         let lacks_pool = |admin: &NodeId| !self.membership.settings().pools.contains(admin);
         for admin in members.iter().filter(|it| it.roles.admin).map(|it| it.node).filter(lacks_pool) {
-            match settings.pools.iter().position(|owner| members.is_revoked_by_others(owner, true)) {
+            let is_free = |owner| members.is_revoked_by_others(owner, true) || members.is_demoted(owner);
+            match settings.pools.iter().position(is_free) {
                 Some(at) => settings.pools[at] = admin,
                 None if settings.pools.len() < POOLS_MAX => settings.pools.push(admin),
                 None => {}

@@ -54,7 +54,8 @@ impl Node {
             return Err(CommandError::PolicyMissing);
         }
         // A plain count, so that no clock decides which version applies. `membership::is_ahead` limits it.
-        let numbers = self.directory.registry().of_kind(Kind::Policy).map(|record| record.body().sequence);
+        let records = self.directory.registry().of_kind(Kind::Policy);
+        let numbers = records.filter(|it| !self.members().is_void_record(it)).map(|it| it.body().sequence);
         let number = numbers.chain(self.access.required()).max().unwrap_or(0).saturating_add(1);
         let header = VersionHeader { number, signed_s, parents };
         let chunks = PolicyVersion::sign(header, files, self.members().own(), &self.identity.signing);
@@ -107,7 +108,8 @@ impl Node {
 
     /// Applies new policy records, and does what is due.
     pub(super) fn run_access(&mut self, now: Instant) {
-        let has_changed = self.access.handle_records(self.directory.registry(), &self.members().id(), now);
+        let has_changed =
+            self.access.handle_records(self.directory.registry(), self.membership.members(), now);
         if has_changed {
             self.tables.outdate();
             self.report_policy(now);
@@ -180,20 +182,21 @@ impl Node {
         }
     }
 
-    /// Drops the policy records of an admin that the root key has revoked. The admin that revoked it publishes their
-    /// chunks again, so that neither the rules nor their history change.
-    pub(super) fn hand_over_policy(&mut self, admin: NodeId, revoked_by: NodeId, now: Instant) {
+    /// Publishes an admin's chunks as our own, so that neither the rules nor their history change with its revocation or
+    /// demotion.
+    pub(super) fn take_over_policy(&mut self, admin: NodeId, now: Instant) {
         let records = self.directory.registry().of_owner(Kind::Policy, admin);
+        let valid = records.filter(|record| !self.members().is_void_record(record));
         // The latest come first. Half of our quota stays for our own history.
-        let chunks: Vec<PolicyChunk> =
-            records.filter_map(Record::policy_chunk).take(OWNER_POLICIES_MAX / 2).collect();
-        if chunks.is_empty() {
-            return;
-        }
-        self.directory.forget_owner(Kind::Policy, admin);
-        self.access.handle_revoked_records(now);
-        if revoked_by == self.identity.node() {
-            self.publish_chunks(chunks, now);
+        let chunks = valid.filter_map(Record::policy_chunk).take(OWNER_POLICIES_MAX / 2).collect();
+        self.publish_chunks(chunks, now);
+    }
+
+    /// Drops the policy records of an admin that the root key has revoked.
+    pub(super) fn forget_policy_of(&mut self, admin: NodeId, now: Instant) {
+        if self.directory.registry().of_owner(Kind::Policy, admin).next().is_some() {
+            self.directory.forget_owner(Kind::Policy, admin);
+            self.access.handle_revoked_records(now);
         }
     }
 

@@ -30,7 +30,7 @@ impl Node {
         machines
     }
 
-    fn machine_policy(&self, claims: &Claims) -> MachinePolicy {
+    pub(super) fn machine_policy(&self, claims: &Claims) -> MachinePolicy {
         let revisions = self.transport.peers.get(&claims.node).and_then(|peer| peer.revisions);
         let in_handshake = revisions.map(|revisions| revisions.highest());
         // After a downgrade, the last report stays behind.

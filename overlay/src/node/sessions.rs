@@ -74,6 +74,7 @@ impl Node {
             }
             PeeringOutput::Suspect(node) => self.naming.handle_reachability(&node),
             PeeringOutput::Lost(node) => {
+                self.handle_peer_gone(node, now);
                 self.with_directory(|directory, _| directory.handle_unreachable(&node, now), now);
                 self.naming.handle_reachability(&node);
                 self.report(Event::Lost(node, self.name_of(&node)));
@@ -123,6 +124,7 @@ impl Node {
     /// Tells the other components about a new session.
     fn handle_established(&mut self, node: NodeId, path: Option<Remote>, is_new: bool, now: Instant) {
         self.handle_clock_reading(&node, now);
+        self.handle_peer_seen(&node, now);
         self.report_listing(node, now);
         if self.membership.members().is_public(&node) {
             self.directory.handle_public(node);

@@ -85,8 +85,12 @@ impl Node {
             }
         }
         for (prefix, owner) in self.members().owners().filter(|(prefix, _)| is_usable(prefix)) {
-            if let Some(peer) = self.transport.peers.get(&owner) {
-                routes.table.insert(prefix, peer.position);
+            if let (Some(peer), Some(chain)) =
+                (self.transport.peers.get(&owner), self.members().chain(&owner))
+            {
+                for part in self.naming.without_removed_guests(prefix, chain.claims()) {
+                    routes.table.insert(part, peer.position);
+                }
             }
         }
         routes

@@ -22,6 +22,8 @@ use super::systemd::AFTER_SERVICE;
 pub const LIBEXEC: &str = "/usr/libexec/hopmesh";
 /// The file that contains the machine's name.
 const HOSTNAME: &str = "/proc/sys/kernel/hostname";
+/// The files that describe the distribution, in order of precedence: see os-release(5).
+const OS_RELEASE: [&str; 2] = ["/etc/os-release", "/usr/lib/os-release"];
 /// The number of descriptors that we want. Wires can use half of them.
 const DESCRIPTORS: u64 = 16_384;
 /// Maximum length of a DNS label in bytes (RFC 1035).
@@ -44,6 +46,22 @@ fn label(hostname: &str) -> Option<String> {
         .collect();
     let label = mapped.trim_matches('-');
     (!label.is_empty() && label != "localhost" && label != "none").then(|| label.to_owned())
+}
+
+/// The operating system and its release, short enough for a table: `Debian 12`.
+#[must_use]
+pub fn system_name() -> String {
+    let text = OS_RELEASE.iter().find_map(|path| std::fs::read_to_string(path).ok());
+    distribution(&text.unwrap_or_default())
+}
+
+fn distribution(os_release: &str) -> String {
+    let value = |key: &str| {
+        let value = os_release.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
+        value.map(|value| value.trim().trim_matches(['"', '\'']))
+    };
+    let name = value("NAME").unwrap_or("Linux").trim_end_matches(" GNU/Linux").trim_end_matches(" Linux");
+    value("VERSION_ID").map_or_else(|| name.to_owned(), |version| format!("{name} {version}"))
 }
 
 /// The effective user id of this process. 0 is root.
@@ -185,6 +203,17 @@ mod tests {
     use rustix::process::dumpable_behavior;
 
     use super::*;
+
+    #[test]
+    fn a_distribution_has_a_short_name() {
+        for (os_release, expected) in [
+            ("PRETTY_NAME=\"x\"\nNAME=\"Debian GNU/Linux\"\nVERSION_ID=\"12\"\n", "Debian 12"),
+            ("NAME='Arch Linux'\n", "Arch"),
+            ("", "Linux"),
+        ] {
+            assert_eq!(distribution(os_release), expected);
+        }
+    }
 
     #[test]
     fn a_hostname_becomes_a_label() {

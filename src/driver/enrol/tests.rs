@@ -83,6 +83,7 @@ pub(crate) fn node(seed: u8) -> Node {
         guests: vec![],
         app_records: vec![],
         leases: overlay::state::Leases::default(),
+        last_seen: vec![],
         rekey_after: Duration::from_secs(120),
         suites: vec![Suite::ChaCha20Poly1305],
         revisions: wire::Revisions::OURS,

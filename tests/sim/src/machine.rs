@@ -255,6 +255,7 @@ impl Machine {
             published_services: state::decode(file(StateFile::Services)).expect("a Node wrote the file"),
             guests: state::decode(file(StateFile::Guests)).expect("a Node wrote the file"),
             app_records: state::decode(file(StateFile::AppRecords)).expect("a Node wrote the file"),
+            last_seen: state::decode(file(StateFile::LastSeen)).expect("a Node wrote the file"),
             leases: self
                 .disk
                 .files

@@ -1,6 +1,7 @@
 //! The content of each kind of record. `payload.rs` encodes and checks it.
 
 use super::{AdvertisedRoute, AppRecordName, Body, Key, Lease, LogEntry, LogSeal, Record, RecordError};
+use super::{MachineReport, RemovedGuest, Sighting};
 use crate::policy::PolicyChunk;
 use crate::service::{Protocol, Sharing, Version};
 use crate::{
@@ -93,6 +94,38 @@ pub enum Content {
         node: NodeId,
         /// Its report.
         report: PolicyReport,
+    },
+    /// The software that a node runs.
+    MachineReport {
+        /// The node. The reader must check that it is a member.
+        node: NodeId,
+        /// Its system and version.
+        report: MachineReport,
+        /// Whether the node has proved that it holds the root key.
+        has_root_key: bool,
+    },
+    /// A part of a node's observations of other machines.
+    Sightings {
+        /// The node. The reader must check that it is a member.
+        node: NodeId,
+        /// The number of the part, below [`super::SIGHTING_PAGES_MAX`].
+        page: usize,
+        /// At most [`super::PAGE_SIGHTINGS_MAX`] observations.
+        sightings: Vec<Sighting>,
+    },
+    /// An admin's removal of a guest.
+    GuestRemoval {
+        /// The guest.
+        guest: RemovedGuest,
+        /// Credentials of the admin.
+        by: Box<Chain>,
+    },
+    /// The demotion of an admin, signed by the root key.
+    Demotion {
+        /// The node's admin credentials are void up to and including this serial, with everything that they have signed.
+        serial: u64,
+        /// The node's credentials as a member.
+        chain: Chain,
     },
     /// An attestation that a node was the first to claim a service name.
     Attestation {
@@ -258,7 +291,7 @@ impl Content {
     }
 
     /// Signs a record with this content that is valid until it is replaced. `root` is the network's root key; it adds
-    /// the root signature to the revocation of an admin.
+    /// the root signature to the revocation of an admin, and to the report of its holder.
     ///
     /// # Errors
     /// [`RecordError::Malformed`] if the record would be too long.

@@ -8,6 +8,7 @@
 
 use super::app::{APP_LEASE_TTL_S_MAX, APP_RECORD_MEMORY_S};
 use super::lease::TTL_S_MAX;
+use super::machine::SIGHTING_PAGES_MAX;
 use crate::Revision;
 use minicbor::{Decode, Encode};
 
@@ -106,6 +107,18 @@ pub enum Kind {
     /// An entry in an admin's log.
     #[n(16)]
     LogEntry = 16,
+    /// The system and version of a node.
+    #[n(17)]
+    MachineReport = 17,
+    /// Nodes that have gone, and the guests of a node that are online.
+    #[n(18)]
+    Sightings = 18,
+    /// An admin removes the guest of another member.
+    #[n(19)]
+    GuestRemoval = 19,
+    /// The root key makes an admin a member.
+    #[n(20)]
+    Demotion = 20,
 }
 
 /// The rules for the records of one kind.
@@ -206,7 +219,7 @@ const ALL_NODES: Holders = Everyone(KIND_RECORDS_MAX);
 
 /// One row for each kind, in the order of their numbers.
 #[rustfmt::skip]
-static KINDS: [Row; 16] = [
+static KINDS: [Row; 20] = [
     // kind             revision authority  life                            holders                 per owner                stored spread    component
     (Kind::Member,      FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_RECORDS_MAX,       true,  Gossip,   Membership),
     (Kind::Revocation,  FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
@@ -224,6 +237,10 @@ static KINDS: [Row; 16] = [
     (Kind::PolicyReport, FIFTH,  AnyMember, Replaced,                       ALL_NODES,              1,                       false, Gossip,   Access),
     (Kind::LogSeal,     SIXTH,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
     (Kind::LogEntry,    SIXTH,   AdminOrSealed, Replaced,                   Everyone(LOG_ENTRIES_MAX), OWNER_LOG_ENTRIES_MAX, true, Gossip,   Membership),
+    (Kind::MachineReport, SIXTH, AnyMember, Replaced,                       ALL_NODES,              1,                       true,  Gossip,   Membership),
+    (Kind::Sightings,   SIXTH,   AnyMember, Replaced,                       ALL_NODES,              SIGHTING_PAGES_MAX,      false, Gossip,   Peering),
+    (Kind::GuestRemoval, SIXTH,  Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Naming),
+    (Kind::Demotion,    SIXTH,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
 ];
 
 impl Kind {

@@ -1,6 +1,8 @@
 //! The payload of each kind of record, and the rules for who may publish it.
 
 use super::lease::split_name;
+use super::machine::encode_report;
+use super::removal::{DemotionPayload, GuestRemovalPayload};
 use super::route::RoutesPayload;
 use super::{
     Body, CANDIDATES_MAX, Content, EPOCH_NODES_MAX, Epoch, Kind, LINKS_MAX, LinkState, PolicyReport,
@@ -134,6 +136,10 @@ impl Content {
             Self::Epoch { epoch, .. } => (Kind::Epoch, epoch.commitment.to_string()),
             Self::Policy { chunk, .. } => (Kind::Policy, chunk.record_name()),
             Self::PolicyReport { .. } => (Kind::PolicyReport, String::new()),
+            Self::MachineReport { .. } => (Kind::MachineReport, String::new()),
+            Self::Sightings { page, .. } => (Kind::Sightings, page.to_string()),
+            Self::GuestRemoval { guest, by } => (Kind::GuestRemoval, guest.record_name(&by.claims().network)),
+            Self::Demotion { chain, .. } => (Kind::Demotion, chain.claims().node.to_string()),
             Self::Attestation { name, .. } => (Kind::Attestation, name.to_string()),
             Self::Guest { name, .. } => (Kind::Guest, name.to_string()),
             Self::Routes { .. } => (Kind::Routes, String::new()),
@@ -145,7 +151,7 @@ impl Content {
         }
     }
 
-    /// Encodes the content. `root` signs a revocation too.
+    /// Encodes the content. `root` signs a revocation or a machine report too.
     pub(super) fn payload(&self, root: Option<&SigningKey>) -> Vec<u8> {
         match self {
             Self::Member { chain, candidates } => {
@@ -170,6 +176,14 @@ impl Content {
                 cbor::encode(&PolicyPayload { chunk: chunk.clone(), by: by.encode().into() })
             }
             Self::PolicyReport { report, .. } => cbor::encode(report),
+            Self::MachineReport { node, report, .. } => encode_report(node, report, root),
+            Self::Sightings { sightings, .. } => cbor::encode(sightings),
+            Self::GuestRemoval { guest, by } => {
+                cbor::encode(&GuestRemovalPayload { guest: guest.clone(), by: by.encode().into() })
+            }
+            Self::Demotion { serial, chain } => {
+                cbor::encode(&DemotionPayload { serial: *serial, chain: chain.encode().into() })
+            }
             Self::Attestation { node, .. } => cbor::encode(&AttestationPayload { node: *node }),
             Self::Guest { key, ipv4, .. } => {
                 cbor::encode(&GuestPayload { key: *key, ipv4: ipv4.map(|ipv4| ipv4.octets().into()) })
@@ -283,6 +297,10 @@ impl Record {
             Kind::AppLease | Kind::AppRecord => self.app_record()?,
             Kind::LogSeal => Content::LogSeal { seal: self.log_seal(network)? },
             Kind::LogEntry => Content::LogEntry { entry: self.log_entry().ok_or(RecordError::Malformed)? },
+            Kind::MachineReport => self.machine_report(network)?,
+            Kind::Sightings => self.sightings()?,
+            Kind::GuestRemoval => self.guest_removal(network)?,
+            Kind::Demotion => self.demotion(network)?,
         })
     }
 
@@ -299,7 +317,7 @@ impl Record {
     }
 
     /// Verifies that a chain belongs to the record's owner, and makes it an admin.
-    fn verify_admin(&self, chain: &[u8], network: &NetworkId) -> Result<Box<Chain>, RecordError> {
+    pub(super) fn verify_admin(&self, chain: &[u8], network: &NetworkId) -> Result<Box<Chain>, RecordError> {
         let chain = verify_chain(chain, network)?;
         check_authority(chain.claims().node == self.body.owner && chain.claims().roles.admin)?;
         Ok(Box::new(chain))

@@ -128,7 +128,7 @@ fn a_machine_is_revoked_only_after_confirmation() {
 
     // The choice survives the failure, and a change of the list.
     let (revoke, requests) =
-        recording(api::RevokeReply { keeps_key: false, node: "b".into(), id: "b0".into() });
+        recording(api::RevokeReply { node: "b".into(), id: "b0".into(), ..<_>::default() });
     let mut renamed = house();
     renamed.peers[0].name = "attic".into();
     let _daemon = daemon.on(revoke).on(move |_: api::StatusRequest| Ok(renamed.clone()));

@@ -1,10 +1,12 @@
 //! The status, as a message of the API.
 
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
 use hopmesh::driver::Reachability;
 use hopmesh::proxy::ProxiedServiceView;
-use overlay::{PathView, PeerState, PeerView, Remote};
+use overlay::{PathView, PeerState, PeerView, Presence, Remote};
 use platform::clock;
 use wire::address::ipv6_prefix;
 use wire::credential::Claims;
@@ -22,6 +24,7 @@ pub(crate) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply 
     let view = driver.node.view(now);
     let own = &view.own;
     let report = driver.report();
+    let presence = driver.node.presence(now);
     let peers = view.peers.iter().filter(|peer| former_members || peer.state != PeerState::Revoked);
     let api::ListExitsReply { exits, allow_lan, is_exit } = exits(&driver.node, &report);
     api::StatusReply {
@@ -43,7 +46,7 @@ pub(crate) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply 
         interface: Some(api::Interface { name: report.interface, mtu: report.mtu }),
         listen: texts(&report.listen),
         uptime_s: daemon.telemetry.uptime(now).as_secs(),
-        peers: peers.map(|view| peer(view, &report.reachability)).collect(),
+        peers: peers.map(|view| peer(view, &presence, &report.reachability)).collect(),
         drops: driver.node.drops().counted().map(|(reason, count)| (reason.to_owned(), count)).collect(),
         problems: [view.problems.clone(), daemon.problems(&view)].concat(),
         guests: guests(driver),
@@ -90,13 +93,22 @@ pub(crate) fn roles(claims: &Claims) -> Vec<String> {
     if claims.roles.is_public() {
         roles.push("public".to_owned());
     }
+    if claims.roles.is_ephemeral {
+        roles.push("ephemeral".to_owned());
+    }
     if claims.roles.hop {
         roles.push("hop".to_owned());
     }
     roles
 }
 
-fn peer(view: &PeerView, reachability: &Reachability) -> api::Peer {
+fn peer(view: &PeerView, presence: &BTreeMap<Ipv6Addr, Presence>, reachability: &Reachability) -> api::Peer {
+    let of_address = |address: &IpAddr| match address {
+        // A machine with new keys has the address of its former self.
+        IpAddr::V6(ipv6) if view.state != PeerState::Revoked => presence.get(ipv6).copied(),
+        IpAddr::V4(_) | IpAddr::V6(_) => None,
+    };
+    let presence = view.addresses.iter().find_map(of_address).unwrap_or_default();
     let number = |revision: wire::Revision| revision.number().into();
     let state = match view.state {
         PeerState::Connected => api::PeerState::Connected,
@@ -121,6 +133,8 @@ fn peer(view: &PeerView, reachability: &Reachability) -> api::Peer {
         revision_lowest: view.revisions.map(|revisions| number(revisions.lowest())),
         revision_highest: view.revisions.map(|revisions| number(revisions.highest())),
         post_quantum: view.is_post_quantum,
+        is_online: presence.is_online == Some(true),
+        last_seen_s: presence.age.map(|age| age.as_secs_f64()),
     }
 }
 

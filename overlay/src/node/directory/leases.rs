@@ -149,6 +149,10 @@ pub(super) fn is_acceptable(record: &Record, context: &Context<'_>) -> bool {
             is_allowed
                 && context.members.chain(&body.owner).is_some_and(|it| it.revision() <= record.revision())
         }),
+        // The attestations of a demoted admin have no effect, but older nodes would send them again and again.
+        Authority::AnyAdmin if body.kind == Kind::Attestation && context.members.is_demoted(&body.owner) => {
+            context.members.credentials(&body.owner).is_some()
+        }
         Authority::AnyAdmin => context.members.is_admin(&body.owner),
     };
     let end = body.not_before_s.saturating_add(body.ttl_s.into());

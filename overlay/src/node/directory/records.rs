@@ -128,6 +128,7 @@ impl Directory {
         if !is_acceptable(&record, context)
             || is_ahead(&record, &content, context.system_s)
             || self.is_invalid(&record, &content, context)
+            || is_of_invented_node(&content, context.members)
             || self.apply_public_quota(record.body().owner, &content, context, now)
         {
             return self.push(DirectoryOutput::Dropped(DropReason::Record));
@@ -146,24 +147,21 @@ impl Directory {
             }
         }
         self.handle_log_record(key.owner, &content);
-        // The member record shows which node a revocation refers to, so write it as promptly as the revocation.
-        let identifies_revoked_node = !was_there
-            && matches!(&content, Content::Member { chain, .. } if context.members.is_revoked(chain));
         let is_renewal = was_there && key.kind == Kind::Member && record.ttl().is_some();
-        let write_at = if identifies_revoked_node {
-            Some(now)
-        } else if is_renewal {
-            Some(now + LEASES_DELAY)
-        } else {
-            write_at(key.kind, from, now)
-        };
-        if let Some(at) = write_at {
+        // The member record shows which node a revocation refers to, so write it as promptly as the revocation.
+        let is_of_revoked =
+            matches!(&content, Content::Member { chain, .. } if context.members.is_revoked(chain));
+        let usual_at = if is_renewal { Some(now + LEASES_DELAY) } else { write_at(key.kind, from, now) };
+        let write_at = if is_of_revoked && !was_there { Some(now) } else { usual_at };
+        // A void record has no effect, so a demoted admin gains neither urgent writes nor unlimited flooding with it.
+        let is_void = context.members.is_void_content(&content);
+        if let Some(at) = write_at.filter(|_| !is_void) {
             self.push(DirectoryOutput::Write { file: StateFile::Records, at });
         }
         let is_flooded = key.kind.rules().propagation == Propagation::Flooding;
         // Admins are trusted with revocations, so these skip the rate limit and are never delayed.
         let is_trusted = !matches!(&content, Content::Revocation { by, .. } if !by.claims().roles.admin);
-        let is_limited = !is_flooded || !is_trusted;
+        let is_limited = !is_flooded || !is_trusted || is_void;
         if is_limited && !self.may_forward(key.owner, from, now) {
             self.note_unforwarded(&have, now);
         } else if is_flooded {
@@ -291,11 +289,20 @@ impl Directory {
     }
 }
 
-/// Whether a record was signed by an admin that has been revoked.
+/// Whether a record was signed by an admin that has been revoked or demoted.
 fn is_of_former_admin(content: &Content, members: &Members) -> bool {
     // The policy must survive an admin that leaves by itself: no other admin may be there to take it over.
     matches!(content, Content::Policy { by, .. } if members.is_revoked_by_others(&by.claims().node, true))
         || matches!(content, Content::Epoch { by, .. } if members.is_revoked(by))
+        || matches!(content, Content::GuestRemoval { by, .. }
+            if members.is_void(by) || members.is_revoked_by_others(&by.claims().node, true))
+}
+
+/// Whether only a demoted admin vouches for the owner of a record. This does not apply to stored records: the
+/// credentials that vouch for their owners are restored after them.
+fn is_of_invented_node(content: &Content, members: &Members) -> bool {
+    matches!(content, Content::Member { chain, .. } if members.is_invented(chain))
+        || matches!(content, Content::Revocation { by, .. } if !by.is_of_root() && members.is_invented(by))
 }
 
 /// When a record must be on disk; `None` if it is not stored, or is a lease, which belongs to another file.

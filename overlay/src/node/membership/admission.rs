@@ -64,7 +64,7 @@ impl Membership {
 
     /// This admin's share of the network's addresses and places.
     pub(crate) fn share(&self) -> Option<AdminAllocation> {
-        let is_gone = |admin: &NodeId| self.members.is_former(admin);
+        let is_gone = |admin: &NodeId| self.members.is_former(admin) || self.members.is_demoted(admin);
         let own = self.members.own().claims().node;
         self.settings().share(&own, self.members.range(), is_gone).filter(|_| self.is_admin())
     }

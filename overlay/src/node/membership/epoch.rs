@@ -144,7 +144,9 @@ impl Membership {
             // Anyone can get the secret of an open network, so a new one would exclude no machine.
             return;
         }
-        let is_covered = self.members.revocation_count() <= self.epochs.covered_revocations();
+        // Void revocations count, because they do for older nodes. But a demoted admin must not cause epochs with them.
+        let void = if self.epochs.named.is_empty() { self.members.void_revocation_count() } else { 0 };
+        let is_covered = self.members.revocation_count() - void <= self.epochs.covered_revocations();
         if is_covered && self.missing_epoch().is_none() {
             self.epochs.named.clear();
         }

@@ -71,7 +71,9 @@ impl Membership {
             matches!(error, JoinError::Refused(_)) || left_s <= life_s / 4 || lacks_listing
         });
         let admin = chain.admin().map(|admin| admin.node).filter(|_| !may_move && !is_void);
-        let revoked = self.members.revoked().filter(|it| it.roles.admin).map(|it| it.node).collect();
+        let demoted = self.members.invited().filter(|it| self.members.is_demoted(&it.node));
+        let revoked =
+            self.members.revoked().filter(|it| it.roles.admin).chain(demoted).map(|it| it.node).collect();
         let link = wire::Invite { addresses: vec![], ..self.link(context) };
         let mut joiner =
             Joiner::new(link, context.identity.clone(), name.clone(), false, context.random.bytes(), now);

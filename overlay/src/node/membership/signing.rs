@@ -73,19 +73,30 @@ impl Membership {
     }
 
     /// Issues and publishes a new credential for a member, with these claims and the next serial.
-    pub(crate) fn reissue(&mut self, mut claims: Claims, context: &Context<'_>) -> Result<(), CommandError> {
+    pub(crate) fn reissue(&mut self, claims: Claims, context: &Context<'_>) -> Result<(), CommandError> {
+        let event = Event::Reissued(claims.node, claims.name.clone(), claims.ipv4.addr().into());
+        let chain = self.sign_next(claims, context)?;
+        self.publish_chain(chain);
+        self.push(MembershipOutput::Event(event));
+        Ok(())
+    }
+
+    /// Signs a member's next credential, with these claims.
+    pub(super) fn sign_next(&self, mut claims: Claims, context: &Context<'_>) -> Result<Chain, CommandError> {
         if claims.roles.is_public() {
             return Err(CommandError::Public(claims.name));
         }
         let unix_s = self.signing_time_s(context);
         claims.former_name.take_if(|former| context.unix_s >= former.until_s);
+        if claims.roles.admin {
+            claims.serial = claims.serial.max(self.members.demotion_serial(&claims.node).unwrap_or(0));
+        }
         // Do not use the time: neither a fast clock nor a malicious admin may push serials towards their maximum.
         claims.serial = claims.serial.saturating_add(1);
         // Keep the old date: with a fast clock, a new one would make older nodes refuse it once the clock is corrected.
         claims.not_before_s = claims.not_before_s.min(unix_s);
         // Keep a later old date: with a slow clock, the new one may already have passed.
         claims.expires_s = claims.expires_s.max(unix_s + CREDENTIAL_LIFE_S);
-        let event = Event::Reissued(claims.node, claims.name.clone(), claims.ipv4.addr().into());
         let no_such_node = || CommandError::NoSuchNode(claims.node.to_string());
         let known = self.members.chain(&claims.node).ok_or_else(no_such_node)?;
         let has_moved = known.claims().name != claims.name || known.claims().ipv4 != claims.ipv4;
@@ -93,10 +104,7 @@ impl Membership {
             // It must rank before any machine that had this name or address earlier, and returns.
             claims.not_before_s = unix_s;
         }
-        let chain = self.sign_claims(claims, known.binding(), context)?;
-        self.publish_chain(chain);
-        self.push(MembershipOutput::Event(event));
-        Ok(())
+        self.sign_claims(claims, known.binding(), context)
     }
 
     /// Publishes a credential that we have signed. Its node needs it, and all others must know the owner of the
@@ -116,7 +124,10 @@ impl Membership {
         if selected.node == context.identity.node() {
             return Err(CommandError::Oneself(selected.name));
         }
-        self.revoke_node(selected.node, self.members.has_admin_role(&selected.node), context)?;
+        // For older nodes, a demoted admin is still an admin, which only the root key can revoke.
+        let needs_root_key = self.members.has_admin_role(&selected.node)
+            || (self.members.is_demoted(&selected.node) && self.members.network.root.is_some());
+        self.revoke_node(selected.node, needs_root_key, context)?;
         Ok(selected)
     }
 
@@ -129,21 +140,14 @@ impl Membership {
         self.must_be_admin()?;
         if is_admin {
             self.members.network.root.as_ref().ok_or(CommandError::NotRoot)?;
-            // The revocation invalidates everything that the admin has signed. Sign it again first.
-            for revoked in self.members.revoked_only_by(&node) {
-                self.publish_revocation(revoked, false);
-            }
-            for chain in self.members.chains_signed_by(node) {
-                // A credential that no longer fits must not block the revocation. Its node has to join again.
-                let _too_long = self.reissue(chain.claims().clone(), context);
-            }
+            self.take_over(node, context);
         }
         self.publish_revocation(node, is_admin);
         self.push(MembershipOutput::Continue(Step::BeginEpoch));
         Ok(())
     }
 
-    fn publish_revocation(&mut self, node: NodeId, by_root: bool) {
+    pub(super) fn publish_revocation(&mut self, node: NodeId, by_root: bool) {
         let by = self.members.own().clone();
         let key = Key { kind: Kind::Revocation, owner: by.claims().node, name: node.to_string() };
         let by_root = by_root && self.members.network.root.is_some();

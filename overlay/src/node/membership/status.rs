@@ -65,15 +65,18 @@ impl Membership {
         self.members.forget_unlisted(|node| context.peers.contains_key(node));
     }
 
-    /// Handles a revocation by an admin, the root key or the node itself.
-    ///
-    /// If we are revoked ourselves, our peers are dropped; if the admins that revoked us were revoked themselves, we
-    /// connect again. Nothing changes if only the admin that signed our credentials was revoked, because new credentials
-    /// may be on their way.
-    pub(crate) fn handle_revocation(&mut self, node: NodeId, by: NodeId, by_root: bool) {
-        self.members.note_revocation(node, by, by_root);
+    /// Handles a revocation by an admin, the root key or the node itself. `serial` is that of the signer's credential.
+    pub(crate) fn handle_revocation(&mut self, node: NodeId, by: NodeId, serial: u64, by_root: bool) {
+        self.members.note_revocation(node, by, serial, by_root);
         self.admissions.places.handle_revocation(&node);
         self.push(MembershipOutput::RoutesChanged);
+        self.review_revocation();
+    }
+
+    /// If we are revoked ourselves, our peers are dropped; if the admins that revoked us were revoked or demoted, we
+    /// connect again. Nothing changes if only the admin that signed our credentials was revoked, because new credentials
+    /// may be on their way.
+    pub(crate) fn review_revocation(&mut self) {
         let is_revoked = self.members.is_revoked_itself(self.members.own().claims());
         if std::mem::replace(&mut self.is_revoked, is_revoked) != is_revoked {
             self.push(MembershipOutput::RevocationChanged);

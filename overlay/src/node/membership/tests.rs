@@ -219,7 +219,7 @@ fn after_a_revocation_a_new_secret_is_used_as_soon_as_it_is_on_disk() {
         panic!()
     };
     assert_eq!((&key.name, *step), (&member.to_string(), Step::BeginEpoch));
-    bench.membership.handle_revocation(member, bench.identity.node(), false);
+    bench.membership.handle_revocation(member, bench.identity.node(), 0, false);
     bench.membership.handle_exclusion(member, bench.now);
     bench.input(|membership, context, now| membership.handle_step(Step::BeginEpoch, context, now));
     bench.outputs();
@@ -278,10 +278,10 @@ fn a_revoked_node_is_reinstated_when_the_admin_that_revoked_it_is_revoked() {
     let is_new = |outputs: Vec<MembershipOutput>| {
         matches!(outputs[..], [MembershipOutput::RoutesChanged, MembershipOutput::RevocationChanged])
     };
-    member.membership.handle_revocation(node, admin, false);
+    member.membership.handle_revocation(node, admin, 0, false);
     assert!(is_new(member.outputs()) && member.membership.is_revoked());
     let refused = member.input(|membership, context, _| membership.revoke("a", context));
     assert_eq!(refused, Err(CommandError::Revoked));
-    member.membership.handle_revocation(admin, NodeId([9; 32]), true);
+    member.membership.handle_revocation(admin, NodeId([9; 32]), 0, true);
     assert!(is_new(member.outputs()) && !member.membership.is_revoked());
 }

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use wire::address::guest_ipv6_address;
 use wire::credential::{Claims, PREFIXES_MAX};
 use wire::record::{Content, GRANT_DELAY_S, GUESTS_MAX, key_of_guest};
-use wire::{Name, NodeId};
+use wire::{Kind, Name, NodeId};
 use zeroize::Zeroizing;
 
 /// The guests that we host, and the hosts that need addresses for theirs.
@@ -51,6 +51,9 @@ impl Naming {
         let GuestRequest { name, key, address } = request;
         if context.is_revoked {
             return Err(CommandError::Revoked);
+        }
+        if self.is_removed(context.own().ipv6(), key) {
+            return Err(CommandError::GuestKeyRemoved);
         }
         let position = (0..GUESTS_MAX as u32).find(|position| !self.hosting.own.contains_key(position));
         let position = position.ok_or(CommandError::TooManyGuests)?;
@@ -86,6 +89,18 @@ impl Naming {
         Ok(())
     }
 
+    /// Deletes our guests that an admin has removed. A transient one keeps its position until its program closes it.
+    pub(super) fn drop_removed_guests(&mut self, context: Context<'_>) {
+        let own = context.own().ipv6();
+        let removed = self.hosting.own.iter().filter(|(_, guest)| self.is_removed(own, guest.key));
+        let positions: Vec<u32> = removed.map(|(position, _)| *position).collect();
+        if !positions.is_empty() {
+            let Hosting { own, transient, .. } = &mut self.hosting;
+            own.retain(|position, _| !positions.contains(position) || transient.contains(position));
+            self.guests_changed(true, context);
+        }
+    }
+
     pub(crate) fn hosted_guests(&self, context: Context<'_>) -> HostedGuests {
         if context.is_revoked {
             return HostedGuests::new();
@@ -98,7 +113,8 @@ impl Naming {
             v6: guest_ipv6_address(&claims.network, claims.ipv6(), &guest.key),
             is_transient: self.hosting.transient.contains(position),
         };
-        self.hosting.own.iter().map(|(position, guest)| (*position, hosted(position, guest))).collect()
+        let guests = self.hosting.own.iter().filter(|(_, guest)| !self.is_removed(claims.ipv6(), guest.key));
+        guests.map(|(position, guest)| (*position, hosted(position, guest))).collect()
     }
 
     /// Whether one of our guests is a member of a workload's etcd.
@@ -132,9 +148,10 @@ impl Naming {
             return;
         }
         let host = context.own().node;
-        let is_gone = |name: &Name| !self.hosting.own.values().any(|own| own.name == *name);
-        let gone = self.guests.of_host(&host).map(|(name, _)| name).filter(|name| is_gone(name));
-        self.outputs.extend(gone.map(|name| NamingOutput::Withdraw(key_of_guest(host, name))));
+        let is_hosted = |name: &str| self.hosting.own.values().any(|own| own.name.as_str() == name);
+        let published = context.registry.of_owner(Kind::Guest, host).filter(|record| !record.is_tombstone());
+        let gone = published.filter(|record| !is_hosted(&record.body().name));
+        self.outputs.extend(gone.map(|record| NamingOutput::Withdraw(record.key())));
         let own: Vec<Guest> = self.hosting.own.values().cloned().collect();
         for Guest { name, key, ipv4 } in own {
             let record = key_of_guest(host, &name);

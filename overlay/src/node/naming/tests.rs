@@ -356,7 +356,7 @@ fn the_chosen_exit_stays_chosen_whatever_its_state() {
     bench.naming.handle_advertised_routes(b.node(), vec![offer], &bench.others.members);
     assert_eq!(state(&bench), Some(ExitState::Silent));
     assert_eq!(bench.refresh_routes().0.exit.v4, Some(0));
-    bench.others.members.note_revocation(b.node(), bench.own.node(), false);
+    bench.others.members.note_revocation(b.node(), bench.own.node(), 0, false);
     bench.enter(|naming, context, now| naming.handle_removal(b.node(), context, now));
     assert_eq!(state(&bench), Some(ExitState::Gone));
 }

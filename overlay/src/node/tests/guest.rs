@@ -185,7 +185,7 @@ fn guest_names_and_keys_must_be_unique() {
     let error = lab.add_guest(1, request("tablet", 5, None)).unwrap_err();
     assert_eq!(error, CommandError::GuestKeyTaken(name("phone")));
     let elsewhere = lab.command(0, |node, now| node.remove_guest(&name("phone"), now)).unwrap_err();
-    assert_eq!(elsewhere.to_string(), "phone is a guest of b: remove it there");
+    assert_eq!(elsewhere.to_string(), "phone is a guest of b: remove it there, or on an admin's machine");
     let unknown = lab.command(0, |node, now| node.remove_guest(&name("nobody"), now)).unwrap_err();
     assert!(unknown.to_string().contains("hopmesh guest list"));
 }

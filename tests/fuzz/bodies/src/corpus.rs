@@ -232,7 +232,32 @@ fn signed_records() -> Vec<(&'static str, u8, Record)> {
     })
     .into_iter()
     .chain(leases())
+    .chain(machine_records())
     .collect()
+}
+
+fn machine_records() -> [(&'static str, u8, Record); 4] {
+    use wire::record::{MachineReport, Sighting};
+    let [root, admin] = [world::root(), world::admin()];
+    let node = world::node(&admin);
+    let report =
+        Content::MachineReport { node, report: MachineReport::new("Debian 12", "1.0"), has_root_key: true };
+    let gone = Sighting::NodeGone { node, seen_s: 5, link_sequence: 6 };
+    let sightings = vec![gone, Sighting::GuestOnline { key: GuestKey([5; 32]) }];
+    let removal = Content::GuestRemoval { guest: world::removed_guest(), by: Box::new(world::admin_chain()) };
+    [
+        ("machine-report", 128, report, &admin),
+        ("sightings", 129 + 24, Content::Sightings { node, page: 0, sightings }, &admin),
+        ("guest-removal", 130 + 24, removal, &admin),
+        ("demotion", 131 + 16, Content::Demotion { serial: 7, chain: rich_chain() }, &root),
+    ]
+    .map(|(name, choice, content, key)| {
+        (
+            name,
+            choice,
+            content.sign(1, world::NOT_BEFORE_S, key, Some(&root)).expect("the content fits in a record"),
+        )
+    })
 }
 
 fn leases() -> Vec<(&'static str, u8, Record)> {

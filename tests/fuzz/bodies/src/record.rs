@@ -23,26 +23,10 @@ pub(crate) fn record(bytes: &[u8]) -> bool {
 /// reaches the code behind the signature check.
 pub(crate) fn content(bytes: &[u8]) -> bool {
     let Some((choice, payload)) = bytes.split_first() else { return false };
-    let kind = match choice & 99 {
-        99 => Kind::LogEntry,
-        98.. => Kind::Routes,
-        97 => Kind::LogSeal,
-        96.. => Kind::Guest,
-        67 => Kind::AppRecord,
-        66 => Kind::AppLease,
-        65 => Kind::PolicyReport,
-        64.. => Kind::Attestation,
-        32 => Kind::Service,
-        33 => Kind::Claim,
-        34 => Kind::Epoch,
-        35 => Kind::Policy,
-        0 => Kind::Member,
-        1 => Kind::Revocation,
-        2 => Kind::Reissue,
-        _ => Kind::LinkState,
-    };
+    let kind = kind_of(*choice);
     let key = match choice & 4 {
         0 if kind == Kind::LogSeal => world::root(),
+        0 if kind == Kind::Demotion => world::root(),
         0 => world::admin(),
         _ => world::member(),
     };
@@ -50,6 +34,8 @@ pub(crate) fn content(bytes: &[u8]) -> bool {
         _ if kind == Kind::LogEntry => {
             wire::cbor::decode::<LogEntry>(payload).map(|entry| entry.id().record_name()).unwrap_or_default()
         }
+        24 if kind == Kind::Sightings => "0".to_owned(),
+        24 if kind == Kind::GuestRemoval => world::removed_guest().record_name(&world::network()),
         8 if kind == Kind::Epoch => Commitment([1; 32]).to_string(),
         0 => String::new(),
         8 => world::node(&world::admin()).to_string(),
@@ -79,7 +65,11 @@ pub(crate) fn content(bytes: &[u8]) -> bool {
         return false;
     };
     let Some(content) = judge(&record) else { return false };
-    let root = matches!(content, Content::Revocation { by_root: true, .. }).then(world::root);
+    let is_by_root = matches!(
+        content,
+        Content::Revocation { by_root: true, .. } | Content::MachineReport { has_root_key: true, .. }
+    );
+    let root = is_by_root.then(world::root);
     let lease = Lease { sequence: 1, not_before_s: world::NOT_BEFORE_S, ttl_s, labels: BTreeMap::new() };
     let again = if kind.can_be_withdrawn() {
         content.sign_lease(lease, &key)
@@ -88,6 +78,31 @@ pub(crate) fn content(bytes: &[u8]) -> bool {
     };
     assert_eq!(again, Ok(record), "the content must have exactly one encoding");
     true
+}
+
+fn kind_of(choice: u8) -> Kind {
+    match choice & 99 {
+        99 => Kind::LogEntry,
+        _ if choice & 227 == 128 => Kind::MachineReport,
+        _ if choice & 227 == 129 => Kind::Sightings,
+        _ if choice & 227 == 130 => Kind::GuestRemoval,
+        _ if choice & 227 == 131 => Kind::Demotion,
+        98.. => Kind::Routes,
+        97 => Kind::LogSeal,
+        96.. => Kind::Guest,
+        67 => Kind::AppRecord,
+        66 => Kind::AppLease,
+        65 => Kind::PolicyReport,
+        64.. => Kind::Attestation,
+        32 => Kind::Service,
+        33 => Kind::Claim,
+        34 => Kind::Epoch,
+        35 => Kind::Policy,
+        0 => Kind::Member,
+        1 => Kind::Revocation,
+        2 => Kind::Reissue,
+        _ => Kind::LinkState,
+    }
 }
 
 fn judge(record: &Record) -> Option<Content> {
@@ -140,6 +155,14 @@ fn judge(record: &Record) -> Option<Content> {
             assert!(entry.number == record.body().sequence);
             assert!(entry.parents.iter().all(|parent| parent.number < entry.number));
         }
+        Content::MachineReport { node, report, .. } => {
+            assert!(*node == owner && report.system().bytes().all(|byte| (b' '..=b'~').contains(&byte)));
+        }
+        Content::Sightings { node, sightings, .. } => {
+            assert!(*node == owner && sightings.len() <= wire::record::PAGE_SIGHTINGS_MAX);
+        }
+        Content::GuestRemoval { by, .. } => assert!(by.claims().node == owner && by.claims().roles.admin),
+        Content::Demotion { chain, .. } => assert!(*chain.root() == owner.0 && !chain.claims().roles.admin),
         Content::Reissue { chain } => assert!(chain.admin().is_none_or(|admin| admin.node == owner)),
     }
     Some(content)

@@ -28,6 +28,9 @@ pub(crate) fn state(bytes: &[u8]) -> bool {
     if let Ok(contacts) = state::decode::<Contact>(bytes) {
         check(&state::encode(&contacts));
     }
+    if let Ok(last_seen) = state::decode::<state::LastSeen>(bytes) {
+        check(&state::encode(&last_seen));
+    }
     if let Ok(published_services) = state::decode::<PublishedService>(bytes) {
         check(&state::encode(&published_services));
     }

@@ -115,6 +115,7 @@ pub(crate) fn params_of(
         guests: file(StateFile::Guests).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
         app_records: file(StateFile::AppRecords).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
         leases: file(StateFile::Leases).map_or_else(Leases::default, |bytes| decode_leases(bytes).unwrap()),
+        last_seen: file(StateFile::LastSeen).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
         rekey_after: crate::limits::REKEY_AFTER,
         full_replication_max: registry::limits::FULL_REPLICATION_MAX,
         hop: crate::HopParams::default(),

@@ -1,0 +1,166 @@
+//! `machines`, `promote` and `demote`: list all nodes and guests, and change their roles.
+
+use clap::Subcommand;
+use cmdline::{Context, Failure};
+
+use super::client;
+use super::text::{self, Table, Tone};
+use super::value;
+
+/// Roles that say more about a machine than `member`, the most telling first.
+const SPECIAL_ROLES: [&str; 3] = ["provisional", "ephemeral", "public"];
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// List all nodes and guests, and when they were last online
+    #[command(
+        after_help = "Example:\n  hopmesh machines\n  hopmesh machines --wide\n  hopmesh machines show nas"
+    )]
+    Machines {
+        #[command(subcommand)]
+        command: Option<Machines>,
+    },
+    /// Make a member an admin; needs the root key
+    #[command(after_help = "Example:\n  hopmesh promote laptop")]
+    Promote {
+        /// Name, mesh address or ID prefix of a node
+        #[arg(value_name = "NODE", value_parser = value::node)]
+        node: String,
+    },
+    /// Make an admin a member; needs the root key
+    #[command(after_help = "Example:\n  hopmesh demote laptop\n\n\
+        The machines that it has admitted stay members, and its other decisions stay in force.")]
+    Demote {
+        /// Name, mesh address or ID prefix of a node
+        #[arg(value_name = "NODE", value_parser = value::node)]
+        node: String,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Machines {
+    /// Show all details of one machine
+    #[command(after_help = "Example:\n  hopmesh machines show nas")]
+    Show {
+        /// Name, mesh address or ID prefix of a node or guest
+        #[arg(value_name = "MACHINE", value_parser = value::node)]
+        machine: String,
+    },
+}
+
+impl Command {
+    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
+        match self {
+            Self::Machines { command: None } => {
+                let reply = list(None, context)?;
+                context.print(&reply, table(&reply.machines).render(context.screen))
+            }
+            Self::Machines { command: Some(Machines::Show { machine }) } => {
+                let machine = list(Some(machine), context)?.machines.pop().unwrap_or_default();
+                context.print(&machine, details(&machine).render(context.screen))
+            }
+            Self::Promote { node } => {
+                let request = api::PromoteRequest { node };
+                let reply = client::call(context, async |client| client.machines().promote(request).await)?;
+                context.print_ok(&reply, &role_lines(&reply, "an admin"))
+            }
+            Self::Demote { node } => {
+                let request = api::DemoteRequest { node };
+                let reply = client::call(context, async |client| client.machines().demote(request).await)?;
+                context.print_ok(&reply, &role_lines(&reply, "a member"))
+            }
+        }
+    }
+}
+
+/// Asks the daemon for one machine, or for all.
+pub(super) fn list(
+    machine: Option<String>,
+    context: &Context<'_>,
+) -> Result<api::ListMachinesReply, Failure> {
+    client::call(context, async |client| client.machines().list(api::ListMachinesRequest { machine }).await)
+}
+
+fn table(machines: &[api::Machine]) -> Table<9> {
+    let headings =
+        ["NAME", "ADDRESS", "LAST SEEN", "ROLE", "TAGS", "SYSTEM", "VERSION", "HOST", "OTHER ADDRESSES"];
+    let mut table = Table::with_headings(headings)
+        .abbreviating(&["TAGS", "SYSTEM"])
+        .wide_only(&["HOST", "OTHER ADDRESSES"]);
+    let cell = |text: &str| text::cell(Some(text).filter(|text| !text.is_empty()));
+    for machine in machines {
+        table.row([
+            machine.name.clone(),
+            text::cell(machine.addresses.first()),
+            text::last_seen(machine.is_online, machine.last_seen_s),
+            cell(role(machine)),
+            cell(&machine.tags.join(" ")),
+            cell(&machine.system),
+            cell(version(machine)),
+            cell(&machine.host),
+            machine.addresses.get(1..).unwrap_or_default().join(" "),
+        ]);
+        table.colour("LAST SEEN", if machine.is_online() { Tone::Good } else { Tone::Faint });
+    }
+    table
+}
+
+fn role(machine: &api::Machine) -> &str {
+    let special = SPECIAL_ROLES.into_iter().find(|special| machine.roles.iter().any(|role| role == special));
+    special.or(machine.roles.first().map(String::as_str)).unwrap_or_default()
+}
+
+fn version(machine: &api::Machine) -> &str {
+    /// The first protocol revision whose nodes report their version.
+    const REPORTING_REVISION: u32 = 6;
+    let is_older = machine.revision.is_some_and(|revision| revision < REPORTING_REVISION);
+    if is_older { "older" } else { &machine.version }
+}
+
+fn details(machine: &api::Machine) -> Table<2> {
+    let mut table = Table::new();
+    let mut row = |label: &str, value: &str| {
+        if !value.is_empty() {
+            table.row([label.to_owned(), value.to_owned()]);
+        }
+    };
+    row("name", &format!("{}{}", machine.name, if machine.is_self { " (this machine)" } else { "" }));
+    row("former name", &machine.former_name);
+    row("last seen", &last_seen(machine));
+    row("addresses", &machine.addresses.join(" "));
+    row("role", &machine.roles.join(" "));
+    row("host", &machine.host);
+    row("root key", if machine.has_root_key { "holds it" } else { "" });
+    row("tags", &machine.tags.join(" "));
+    row("system", &machine.system);
+    row("version", version(machine));
+    row("joined", &machine.joined_unix.map(text::date).unwrap_or_default());
+    row("signed by", &machine.signed_by);
+    row("reserved names", &machine.services.join(" "));
+    row("subnets", &machine.subnets.join(" "));
+    row("guests", &machine.guests.join(" "));
+    row("id", &machine.id);
+    table
+}
+
+fn last_seen(machine: &api::Machine) -> String {
+    let short = text::last_seen(machine.is_online, machine.last_seen_s);
+    match (machine.is_online, machine.last_seen_unix) {
+        (None, _) => format!("{short}: the older Hopmesh on {} does not report its guests", machine.host),
+        (Some(false), Some(unix_s)) => format!("{short}, {}", text::date(unix_s)),
+        (Some(_), _) => short,
+    }
+}
+
+fn role_lines(reply: &api::RoleReply, role: &str) -> Vec<String> {
+    let mut lines =
+        vec![format!("{} is {} {role}", reply.node, if reply.is_changed { "now" } else { "already" })];
+    if !reply.kept_members.is_empty() {
+        lines.push(format!(
+            "the machines that it had admitted stay members: {}",
+            reply.kept_members.join(", ")
+        ));
+    }
+    lines.extend(text::warnings(&reply.warnings));
+    lines
+}

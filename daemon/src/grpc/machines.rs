@@ -1,0 +1,114 @@
+//! Lists all nodes and guests, and changes the roles of nodes.
+
+use overlay::{GuestRevocation, MachineDetails, MachineView, Node, RoleChange};
+use platform::clock;
+use tonic::{Request, Response, Status};
+use wire::Name;
+
+use super::Reply;
+use super::convert::{parse_node, status, texts};
+use super::diagnosis::roles;
+use crate::control_thread::ControlThread;
+
+#[tonic::async_trait]
+impl api::machines_server::Machines for ControlThread {
+    async fn list(&self, call: Request<api::ListMachinesRequest>) -> Reply<api::ListMachinesReply> {
+        let selector = call.into_inner().machine.map(parse_node).transpose()?;
+        let machines = self.run(move |driver| {
+            driver.report_guest_sessions();
+            list(&driver.node, selector.as_deref())
+        });
+        Ok(Response::new(api::ListMachinesReply { machines: machines.await? }))
+    }
+
+    async fn promote(&self, call: Request<api::PromoteRequest>) -> Reply<api::RoleReply> {
+        let machine = parse_node(call.into_inner().node)?;
+        self.change(move |node, now| node.promote(&machine, now)).await.map(role_reply).map(Response::new)
+    }
+
+    async fn demote(&self, call: Request<api::DemoteRequest>) -> Reply<api::RoleReply> {
+        let machine = parse_node(call.into_inner().node)?;
+        self.change(move |node, now| node.demote(&machine, now)).await.map(role_reply).map(Response::new)
+    }
+}
+
+fn list(node: &Node, selector: Option<&str>) -> Result<Vec<api::Machine>, Status> {
+    let selected = selector.map(|selector| node.select_machine(selector)).transpose().map_err(status)?;
+    let mut views = node.machines(clock::now());
+    views.retain(|view| selected.is_none_or(|ipv6| view.ipv6 == ipv6));
+    Ok(views.into_iter().map(|view| machine(view, node.claims().node)).collect())
+}
+
+fn machine(view: MachineView, own: wire::NodeId) -> api::Machine {
+    let common = api::Machine {
+        name: view.name.to_string(),
+        tags: texts(&view.tags),
+        is_online: view.presence.is_online,
+        last_seen_s: view.presence.age.map(|age| age.as_secs_f64()),
+        last_seen_unix: view.presence.last_seen_s,
+        ..api::Machine::default()
+    };
+    match view.details {
+        MachineDetails::Node { claims, signer, report, has_root_key, revision, guests } => api::Machine {
+            id: claims.node.to_string(),
+            addresses: vec![claims.ipv4.addr().to_string(), view.ipv6.to_string()],
+            roles: roles(&claims),
+            system: report.as_ref().map(|report| report.system().to_owned()).unwrap_or_default(),
+            version: report.as_ref().map(|report| report.version().to_owned()).unwrap_or_default(),
+            revision: revision.map(|revision| revision.number().into()),
+            is_self: claims.node == own,
+            has_root_key,
+            signed_by: signer.map(|name| name.to_string()).unwrap_or_default(),
+            joined_unix: Some(claims.not_before_s),
+            former_name: claims
+                .former_name
+                .as_ref()
+                .map(|former| former.name.to_string())
+                .unwrap_or_default(),
+            services: texts(&claims.services),
+            subnets: texts(claims.routed_prefixes()),
+            guests: texts(&guests),
+            ..common
+        },
+        MachineDetails::Guest(guest) => api::Machine {
+            addresses: texts(guest.addresses()),
+            roles: vec!["guest".to_owned()],
+            host: guest.host_name.to_string(),
+            ..common
+        },
+    }
+}
+
+fn role_reply(change: RoleChange) -> api::RoleReply {
+    let RoleChange { selected, is_changed, kept_members, outdated } = change;
+    api::RoleReply {
+        node: selected.name.to_string(),
+        id: selected.node.to_string(),
+        is_changed,
+        kept_members: texts(&kept_members),
+        warnings: demotion_warnings(&selected.name, &outdated),
+    }
+}
+
+/// Names the machines for which a demoted admin is still an admin.
+pub(super) fn demotion_warnings(admin: &Name, outdated: &[Name]) -> Vec<String> {
+    if outdated.is_empty() {
+        return vec![];
+    }
+    let names = texts(outdated).join(", ");
+    vec![format!("an older Hopmesh on {names} still treats {admin} as an admin: upgrade it")]
+}
+
+/// Names the machines that a removed guest can still reach.
+pub(super) fn removal_warnings(revocation: &GuestRevocation) -> Vec<String> {
+    let GuestRevocation { guest, outdated } = revocation;
+    if outdated.is_empty() {
+        return vec![];
+    }
+    let names = texts(outdated).join(", ");
+    let name = &guest.name;
+    let host = &guest.host_name;
+    vec![format!(
+        "an older Hopmesh on {names} still accepts {name}: upgrade {host}, or run `hopmesh guest remove {name}` there"
+    )]
+}

@@ -1,0 +1,98 @@
+//! The public functions that find and remove the guests of any host.
+
+use super::{CommandError, Node};
+use crate::log::Verb;
+use registry::ZoneGuest;
+use std::time::Instant;
+use wire::record::{Content, Key, RemovedGuest};
+use wire::{Claims, Kind, Name, Revision};
+
+/// The result of [`Node::revoke_guest`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GuestRevocation {
+    /// The guest.
+    pub guest: ZoneGuest,
+    /// The machines that the guest may still reach, because neither they nor its host know removals. The host is one of
+    /// them.
+    pub outdated: Vec<Name>,
+}
+
+impl Node {
+    /// Finds a guest by its name, also as `NAME.HOST` or in DNS form, or by its mesh address. If several guests have
+    /// the name, it selects our own.
+    ///
+    /// # Errors
+    /// [`CommandError::NoSuchMachine`] and [`CommandError::AmbiguousGuest`].
+    pub fn select_guest(&self, selector: &str) -> Result<ZoneGuest, CommandError> {
+        let mut guests = self.guests();
+        guests.retain(|guest| is_selected(guest, selector, &self.members().network.name));
+        let own = guests.iter().find(|guest| guest.host == self.identity.node());
+        match (own, &guests[..]) {
+            (Some(guest), _) | (None, [guest]) => Ok(guest.clone()),
+            (None, []) => Err(CommandError::NoSuchMachine(selector.to_owned())),
+            (None, [first, ..]) => {
+                Err(CommandError::AmbiguousGuest(first.name.clone(), first.host_name.clone()))
+            }
+        }
+    }
+
+    /// Whether a selector refers to a guest, and to no node.
+    #[must_use]
+    pub fn is_guest(&self, selector: &str) -> bool {
+        self.select(selector).is_err()
+            && !matches!(self.select_guest(selector), Err(CommandError::NoSuchMachine(_)))
+    }
+
+    /// The claims of the selected node, for commands that do not apply to guests.
+    pub(super) fn select_node(&self, selector: &str) -> Result<Claims, CommandError> {
+        self.membership.select_claims(selector, &self.naming).map_err(|error| {
+            self.select_guest(selector)
+                .map_or(error, |guest| CommandError::IsGuest(guest.name, guest.host_name))
+        })
+    }
+
+    /// Removes a guest of this node, or as an admin the guest of any host. The host need not be online.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn revoke_guest(&mut self, selector: &str, now: Instant) -> Result<GuestRevocation, CommandError> {
+        let guest = self.select_guest(selector)?;
+        let own = self.identity.node();
+        if guest.host == own {
+            self.remove_guest(&guest.name, now)?;
+            return Ok(GuestRevocation { guest, outdated: vec![] });
+        }
+        let host = self.members().credentials(&guest.host).filter(|_| self.members().is_admin(&own));
+        let Some(host) = host.map(Claims::ipv6) else {
+            return Err(CommandError::NoSuchGuest(guest.name, Some(guest.host_name)));
+        };
+        if !self.directory.registry().has_room(Kind::GuestRemoval, own) {
+            return Err(CommandError::TooManyRemovals(guest.host_name));
+        }
+        let removed = RemovedGuest { name: guest.name.clone(), host, key: guest.key, ipv4: guest.v4 };
+        self.publish_guest_removal(removed, now);
+        self.log_action(Verb::RemovedGuest.of(guest.name.as_str()).with("host", &guest.host_name), now);
+        // All packets of a guest pass its host, so an up-to-date host also protects the older machines.
+        let outdated = self.machines_before(Revision::SIXTH);
+        let outdated = if outdated.contains(&guest.host_name) { outdated } else { vec![] };
+        Ok(GuestRevocation { guest, outdated })
+    }
+
+    pub(super) fn publish_guest_removal(&mut self, guest: RemovedGuest, now: Instant) {
+        let name = guest.record_name(&self.members().id());
+        let key = Key { kind: Kind::GuestRemoval, owner: self.identity.node(), name };
+        let by = Box::new(self.members().own().clone());
+        self.publish_record(&Content::GuestRemoval { guest, by }, &key, None, now);
+    }
+}
+
+fn is_selected(guest: &ZoneGuest, selector: &str, network: &Name) -> bool {
+    if let Ok(address) = selector.parse() {
+        return guest.addresses().contains(&address);
+    }
+    let selector = selector.to_ascii_lowercase();
+    let mut labels = selector.split('.');
+    let is_named = labels.next() == Some(guest.name.as_str());
+    is_named
+        && labels.next().is_none_or(|second| second == guest.host_name.as_str() || second == network.as_str())
+}

@@ -1,0 +1,64 @@
+//! Promotes members to admins, and demotes admins. Both need the root key.
+//!
+//! ```text
+//! promote   the root key signs a credential with the admin role
+//! demote    this node signs again what the admin has decided ─▶ the root key declares the admin's credential void,
+//!           in a record that contains its new one
+//! ```
+
+use super::{Context, Membership, MembershipOutput, Step};
+use crate::limits::DEMOTION_SERIAL_STEP;
+use crate::node::CommandError;
+use wire::record::{Content, Key};
+use wire::{Claims, Kind, NodeId};
+
+impl Membership {
+    /// Fails unless this machine is a member and holds the root key.
+    pub(crate) fn must_hold_root_key(&self) -> Result<(), CommandError> {
+        if self.is_revoked {
+            return Err(CommandError::Revoked);
+        }
+        self.members.network.root.as_ref().map(drop).ok_or(CommandError::NotRoot)
+    }
+
+    /// Makes the admin with these claims a member.
+    pub(crate) fn demote(&mut self, mut claims: Claims, context: &Context<'_>) -> Result<(), CommandError> {
+        let node = claims.node;
+        let serial = claims.serial.saturating_add(DEMOTION_SERIAL_STEP);
+        claims.roles.admin = false;
+        let chain = self.sign_next(claims, context)?;
+        self.take_over(node, context);
+        let key = Key { kind: Kind::Demotion, owner: NodeId(*chain.root()), name: node.to_string() };
+        self.publish(Content::Demotion { serial, chain }, key, true);
+        if context.registry.of_owner(Kind::Epoch, node).next().is_some() {
+            // Machines that are off cannot learn the current secret without a valid record of its epoch.
+            self.push(MembershipOutput::Continue(Step::BeginEpoch));
+        }
+        Ok(())
+    }
+
+    /// Signs again everything that an admin has signed, before its revocation or demotion invalidates that.
+    pub(super) fn take_over(&mut self, admin: NodeId, context: &Context<'_>) {
+        for revoked in self.members.revoked_only_by(&admin) {
+            self.publish_revocation(revoked, false);
+        }
+        for chain in self.members.chains_signed_by(admin) {
+            if !self.members.is_void(&chain) {
+                // A credential that no longer fits must not block the change. Its node has to join again.
+                let _too_long = self.reissue(chain.claims().clone(), context);
+            }
+        }
+        self.push(MembershipOutput::TakeOver(admin));
+    }
+
+    /// Handles a demotion. Call [`Membership::review_revocation`] when the credentials that it affects are replaced.
+    pub(crate) fn handle_demotion(&mut self, node: NodeId, serial: u64) {
+        self.members.note_demotion(node, serial);
+        self.push(MembershipOutput::RoutesChanged);
+    }
+
+    /// Counts a revocation by a demoted admin, because older nodes include it in their epochs. It has no other effect.
+    pub(crate) fn handle_void_revocation(&mut self, node: NodeId, by: &Claims) {
+        self.members.note_revocation(node, by.node, by.serial, false);
+    }
+}

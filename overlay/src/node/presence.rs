@@ -1,0 +1,135 @@
+//! Which machines are online, and when the others were last seen. `sightings` collects the facts.
+//!
+//! In a small network, a node is online if we have a session with it. In a larger one, most sessions exist only on
+//! demand, so a node is also online if links lead from us to it, and no member has reported it or the nodes between as
+//! gone. A guest is online if its host is, and says so.
+
+use super::Node;
+use crate::peer::PeerState;
+use crate::state::{self, LastSeen};
+use registry::ZoneGuest;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv6Addr;
+use std::time::{Duration, Instant};
+use wire::credential::CLOCK_SKEW_S;
+use wire::record::Sighting;
+use wire::{GuestKey, NodeId, Revision};
+use zeroize::Zeroizing;
+
+/// Whether a machine is online, and when it last was.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Presence {
+    /// `None` for a guest whose host is online, but too old to report its guests.
+    pub is_online: Option<bool>,
+    /// When it was last online, in seconds since 1970; `None` if we do not know of any such time.
+    pub last_seen_s: Option<u64>,
+    /// The time since then; also `None` if the clock has been set back before it.
+    pub age: Option<Duration>,
+}
+
+impl Node {
+    /// The presence of all members and guests, by their IPv6 mesh addresses.
+    #[must_use]
+    pub fn presence(&self, now: Instant) -> BTreeMap<Ipv6Addr, Presence> {
+        let unix_s = self.unix_s(now);
+        let own = self.identity.node();
+        let mut reported = self.reported_sightings();
+        // Our own observations are newer than our records.
+        reported.extend(
+            self.sightings.guests.iter().chain(self.sightings.absences.values()).map(|it| (own, *it)),
+        );
+        let online = self.online_nodes(&reported, now);
+        let reports = Reports::new(&reported, unix_s);
+        let presence = |address: Ipv6Addr, is_online: Option<bool>, reported_s: Option<u64>| {
+            let stored_s = self.sightings.last_seen.get(&address).copied();
+            let last_seen_s = if is_online == Some(true) { Some(unix_s) } else { stored_s.max(reported_s) };
+            let past_s = last_seen_s.filter(|seen_s| *seen_s <= unix_s.saturating_add(CLOCK_SKEW_S));
+            let age = past_s.map(|seen_s| Duration::from_secs(unix_s.saturating_sub(seen_s)));
+            Presence { is_online, last_seen_s, age }
+        };
+        let mut all = BTreeMap::new();
+        let mut nodes = BTreeMap::new();
+        for claims in self.members().iter() {
+            let address = claims.ipv6();
+            let seen_s = reports.nodes.get(&claims.node).copied();
+            let of_node = presence(address, Some(online.contains(&claims.node)), seen_s);
+            nodes.insert(claims.node, of_node);
+            all.insert(address, of_node);
+        }
+        for guest in self.guests() {
+            let host = nodes.get(&guest.host).copied().unwrap_or_default();
+            let (is_online, seen_s) = self.guest_presence(&guest, host, &reports);
+            all.insert(guest.v6, presence(guest.v6, is_online, seen_s));
+        }
+        all
+    }
+
+    /// The content of [`state::StateFile::LastSeen`]. Forgets the machines that are no longer in the network.
+    pub(super) fn encode_last_seen(&mut self, now: Instant) -> Zeroizing<Vec<u8>> {
+        let seen = |(address, presence): (Ipv6Addr, Presence)| Some((address, presence.last_seen_s?));
+        self.sightings.last_seen = self.presence(now).into_iter().filter_map(seen).collect();
+        let stored = self.sightings.last_seen.iter().map(|(&address, &unix_s)| LastSeen { address, unix_s });
+        state::encode(&stored.collect::<Vec<_>>())
+    }
+
+    fn online_nodes(&self, reported: &[(NodeId, Sighting)], now: Instant) -> BTreeSet<NodeId> {
+        let peers = &self.transport.peers;
+        let mut online: BTreeSet<NodeId> = peers.connected().map(|peer| peer.node).collect();
+        if !online.is_empty() && !self.peering.connections.is_full_mesh(peers) {
+            let absent = reported.iter().filter_map(|(_, sighting)| self.absent_node(sighting));
+            let silent = peers.missing().filter(|peer| peer.state(now) == PeerState::Offline);
+            let gone: BTreeSet<NodeId> = absent.chain(silent.map(|peer| peer.node)).collect();
+            online = self.peering.link_states.topology().reachable(online, &gone);
+        }
+        online.insert(self.identity.node());
+        online
+    }
+
+    /// Whether a guest is online, and when its host last saw it.
+    fn guest_presence(
+        &self,
+        guest: &ZoneGuest,
+        host: Presence,
+        reports: &Reports,
+    ) -> (Option<bool>, Option<u64>) {
+        let is_host_online = host.is_online == Some(true);
+        match reports.guests.get(&(guest.host, guest.key)) {
+            Some(None) => (Some(is_host_online), host.last_seen_s),
+            Some(seen_s) => (Some(false), *seen_s),
+            None if is_host_online && self.revision_of(&guest.host) < Some(Revision::SIXTH) => (None, None),
+            None => (Some(false), None),
+        }
+    }
+}
+
+/// When members have last seen other machines, in seconds since 1970.
+#[derive(Default)]
+struct Reports {
+    nodes: BTreeMap<NodeId, u64>,
+    /// By host and key; `None` if the guest is connected.
+    guests: BTreeMap<(NodeId, GuestKey), Option<u64>>,
+}
+
+impl Reports {
+    /// Ignores times that lie far after `unix_s`, because they would hide all later ones.
+    fn new(reported: &[(NodeId, Sighting)], unix_s: u64) -> Self {
+        let is_past = |seen_s: u64| seen_s <= unix_s.saturating_add(CLOCK_SKEW_S);
+        let mut reports = Self::default();
+        for &(reporter, sighting) in reported {
+            match sighting {
+                Sighting::NodeGone { node, seen_s, .. } if is_past(seen_s) => {
+                    let latest_s = reports.nodes.entry(node).or_default();
+                    *latest_s = seen_s.max(*latest_s);
+                }
+                Sighting::GuestGone { key, seen_s } if is_past(seen_s) => {
+                    reports.guests.insert((reporter, key), Some(seen_s));
+                }
+                Sighting::GuestOnline { key } => {
+                    reports.guests.insert((reporter, key), None);
+                }
+                Sighting::NodeGone { .. } | Sighting::GuestGone { .. } => {}
+            }
+        }
+        reports
+    }
+}

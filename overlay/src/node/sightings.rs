@@ -1,0 +1,219 @@
+//! Tells the network which machines have gone. Nothing is sent while nothing changes.
+//!
+//! ```text
+//! a peer closes its session, or stops answering ─▶ it stays away ─▶ we report its absence, unless another node has
+//! it returns, or was never gone ─▶ it publishes a later link state, which ends the absence on all nodes
+//! a guest of ours connects or goes ─▶ we report that
+//! ```
+//!
+//! This is the suspicion of SWIM (Das, Gupta, Motivala, DSN 2002), with the sequence of the link state as the
+//! incarnation number. Nodes of every revision publish link states, so it also works for older ones.
+
+use super::Node;
+use crate::limits::{
+    GUEST_ONLINE_TIME, LAST_SEEN_DELAY, LAST_SEEN_INTERVAL, OFFLINE_AFTER, REFUTATION_PAUSE,
+};
+use crate::state::{LastSeen, StateFile};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv6Addr;
+use std::time::{Duration, Instant};
+use wire::record::{Content, Key, PAGE_SIGHTINGS_MAX, SIGHTING_PAGES_MAX, Sighting};
+use wire::{Kind, NodeId, Record};
+
+/// What this node has observed of other machines.
+#[derive(Default)]
+pub(super) struct Sightings {
+    /// When each machine was last online, in seconds since 1970, by its IPv6 mesh address. That identifies nodes and
+    /// guests alike, and stays the same when keys are replaced.
+    pub(super) last_seen: BTreeMap<Ipv6Addr, u64>,
+    /// Peers that have just gone, and may return in a moment.
+    losses: BTreeMap<NodeId, Loss>,
+    /// The absences that have not ended, whoever reported them. If their reporter leaves, another node reports them.
+    pub(super) absences: BTreeMap<NodeId, Sighting>,
+    /// Our own guests, except those that have never connected.
+    pub(super) guests: Vec<Sighting>,
+    /// Whether our records may be outdated.
+    pub(super) needs_review: bool,
+    /// When we last answered the report that we are gone.
+    refuted: Option<Instant>,
+}
+
+struct Loss {
+    at: Instant,
+    link_sequence: u64,
+}
+
+impl Sightings {
+    pub(super) fn new(stored: &[LastSeen]) -> Self {
+        Self { last_seen: stored.iter().map(|seen| (seen.address, seen.unix_s)).collect(), ..Self::default() }
+    }
+}
+
+impl Node {
+    /// Notes which guests are connected. `handshake_age` returns the age of the session with the guest at a position.
+    /// Call it every few seconds.
+    pub fn handle_guest_sessions(&mut self, handshake_age: impl Fn(u32) -> Option<Duration>, now: Instant) {
+        let unix_s = self.unix_s(now);
+        let mut guests = vec![];
+        for (position, guest) in self.hosted_guests() {
+            let key = guest.key;
+            // A transient guest runs on this machine.
+            if guest.is_transient || handshake_age(position).is_some_and(|age| age < GUEST_ONLINE_TIME) {
+                self.note_seen(guest.v6, unix_s, now);
+                guests.push(Sighting::GuestOnline { key });
+            } else if let Some(&seen_s) = self.sightings.last_seen.get(&guest.v6) {
+                guests.push(Sighting::GuestGone { key, seen_s });
+            }
+        }
+        if guests != self.sightings.guests {
+            self.sightings.guests = guests;
+            self.sightings.needs_review = true;
+        }
+    }
+
+    /// Notes that a peer is online now.
+    pub(super) fn handle_peer_seen(&mut self, node: &NodeId, now: Instant) {
+        self.sightings.losses.remove(node);
+        let claims = self.members().credentials(node).filter(|_| self.members().is_listed(node));
+        if let Some(address) = claims.map(wire::Claims::ipv6) {
+            self.note_seen(address, self.unix_s(now), now);
+        }
+    }
+
+    /// Notes that a peer has closed its session, or no longer answers.
+    pub(super) fn handle_peer_gone(&mut self, node: NodeId, now: Instant) {
+        if self.members().is_listed(&node) {
+            self.sightings.losses.insert(node, Loss { at: now, link_sequence: self.link_sequence(node) });
+            self.files.write_by(StateFile::LastSeen, now + LAST_SEEN_DELAY);
+        }
+    }
+
+    fn note_seen(&mut self, address: Ipv6Addr, unix_s: u64, now: Instant) {
+        let is_first = self.sightings.last_seen.insert(address, unix_s).is_none();
+        self.files
+            .write_by(StateFile::LastSeen, now + if is_first { LAST_SEEN_DELAY } else { LAST_SEEN_INTERVAL });
+    }
+
+    /// Does the regular upkeep.
+    pub(super) fn review_sightings(&mut self, now: Instant) {
+        let answering = self.transport.peers.connected().filter(|peer| !peer.paths.is_overdue());
+        for node in answering.map(|peer| peer.node).collect::<Vec<_>>() {
+            self.handle_peer_seen(&node, now);
+        }
+        self.confirm_losses(now);
+        if !std::mem::take(&mut self.sightings.needs_review) {
+            return;
+        }
+        let reported = self.reported_sightings();
+        let of_node = |(_, sighting): &(NodeId, Sighting)| Some((self.absent_node(sighting)?, *sighting));
+        let known = self.sightings.absences.iter().map(|(node, sighting)| (*node, *sighting));
+        let absences = known.chain(reported.iter().copied()).filter_map(|it| of_node(&it)).collect();
+        self.sightings.absences = absences;
+        if self.sightings.absences.remove(&self.identity.node()).is_some() {
+            self.refute_absence(now);
+        }
+        if !self.membership.is_revoked() && !self.membership.is_public() {
+            self.publish_sightings(&reported, now);
+            self.report_machine(now);
+        }
+    }
+
+    /// Turns the losses of peers that have stayed away into absences.
+    fn confirm_losses(&mut self, now: Instant) {
+        let due: Vec<_> =
+            self.sightings.losses.extract_if(.., |_, loss| now >= loss.at + OFFLINE_AFTER).collect();
+        for (node, loss) in due {
+            let link_sequence = self.link_sequence(node);
+            // The upper half of a sequence counts the starts of its node.
+            let has_restarted = link_sequence >> u32::BITS != loss.link_sequence >> u32::BITS;
+            let address = self.members().credentials(&node).map(wire::Claims::ipv6);
+            let Some(&seen_s) = address.and_then(|address| self.sightings.last_seen.get(&address)) else {
+                continue;
+            };
+            // If all peers are gone, it is probably this machine that has lost its connection.
+            if !has_restarted && !self.transport.peers.is_alone() {
+                self.sightings.absences.insert(node, Sighting::NodeGone { node, seen_s, link_sequence });
+                self.sightings.needs_review = true;
+            }
+        }
+    }
+
+    /// Publishes our link state again, because a member has reported that we are gone.
+    fn refute_absence(&mut self, now: Instant) {
+        if self.sightings.refuted.is_some_and(|at| now < at + REFUTATION_PAUSE) {
+            self.sightings.needs_review = true;
+            return;
+        }
+        self.sightings.refuted = Some(now);
+        let key = key_of_link_state(self.identity.node());
+        let held = self.directory.registry().get(&key).map(|record| record.content(&self.members().id()));
+        if let Some(Ok(content)) = held {
+            self.publish_record(&content, &key, None, now);
+        }
+    }
+
+    /// Publishes our sightings if a guest has changed, or if no record contains an absence. Absences that have ended do
+    /// no harm, so they stay in our records until then.
+    fn publish_sightings(&mut self, reported: &[(NodeId, Sighting)], now: Instant) {
+        let own = self.identity.node();
+        let (ours, others): (Vec<_>, Vec<_>) = reported.iter().copied().partition(|(by, _)| *by == own);
+        let absent_in = |sightings: &[(NodeId, Sighting)]| -> BTreeSet<NodeId> {
+            sightings.iter().filter_map(|(_, sighting)| self.absent_node(sighting)).collect()
+        };
+        let by_us = absent_in(&ours);
+        let by_others = absent_in(&others);
+        let is_unreported = |node: &NodeId| !by_us.contains(node) && !by_others.contains(node);
+        let is_of_guest = |sighting: &&Sighting| !matches!(sighting, Sighting::NodeGone { .. });
+        let guests = ours.iter().map(|(_, sighting)| sighting).filter(is_of_guest);
+        if guests.eq(&self.sightings.guests) && !self.sightings.absences.keys().any(is_unreported) {
+            return;
+        }
+        let absences = self.sightings.absences.iter();
+        let absences = absences.filter(|(node, _)| by_us.contains(*node) || is_unreported(node));
+        let all: Vec<Sighting> =
+            self.sightings.guests.iter().chain(absences.map(|(_, it)| it)).copied().collect();
+        let mut pages = all.chunks(PAGE_SIGHTINGS_MAX);
+        for page in 0..SIGHTING_PAGES_MAX {
+            let key = Key { kind: Kind::Sightings, owner: own, name: page.to_string() };
+            let sightings = pages.next().unwrap_or_default().to_vec();
+            let held = self.directory.registry().get(&key).map(|record| self.sightings_in(record));
+            if held.unwrap_or_default() != sightings {
+                self.publish_record(&Content::Sightings { node: own, page, sightings }, &key, None, now);
+            }
+        }
+    }
+
+    /// The sightings in all records, each with its reporter, in the order of their pages.
+    pub(super) fn reported_sightings(&self) -> Vec<(NodeId, Sighting)> {
+        let mut records: Vec<&Record> = self.directory.registry().of_kind(Kind::Sightings).collect();
+        records.sort_by_key(|record| record.body().name.len());
+        let with_reporter = |record: &Record| {
+            let reporter = record.body().owner;
+            self.sightings_in(record).into_iter().map(move |sighting| (reporter, sighting))
+        };
+        records.into_iter().flat_map(with_reporter).collect()
+    }
+
+    fn sightings_in(&self, record: &Record) -> Vec<Sighting> {
+        let Ok(Content::Sightings { sightings, .. }) = record.content(&self.members().id()) else {
+            return vec![];
+        };
+        sightings
+    }
+
+    /// The member whose absence a sighting reports, unless it has returned since. A node without a link state needs no
+    /// report: it has not been online since the nodes that are running now were started.
+    pub(super) fn absent_node(&self, sighting: &Sighting) -> Option<NodeId> {
+        let Sighting::NodeGone { node, link_sequence, .. } = *sighting else { return None };
+        (link_sequence != 0 && link_sequence == self.link_sequence(node)).then_some(node)
+    }
+
+    /// The sequence of a node's link state; 0 if we hold none.
+    fn link_sequence(&self, node: NodeId) -> u64 {
+        self.directory.registry().get(&key_of_link_state(node)).map_or(0, |record| record.body().sequence)
+    }
+}
+
+fn key_of_link_state(owner: NodeId) -> Key {
+    Key { kind: Kind::LinkState, owner, name: String::new() }
+}

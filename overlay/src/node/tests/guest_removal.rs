@@ -1,0 +1,101 @@
+//! An admin removes a guest that another member hosts.
+
+use super::guest::request;
+use super::lab::{Lab, packet};
+use super::revision::range;
+use crate::{CommandError, GuestRevocation};
+use std::net::IpAddr;
+use std::time::Duration;
+use wire::Kind;
+
+const SECOND: Duration = Duration::from_secs(1);
+const HOST: usize = 2;
+
+/// The admins `a` and `b`, and the member `c` with the guests `phone` and `tablet`.
+fn lab() -> Lab {
+    let mut lab = Lab::with_two_admins();
+    for (guest, key) in [("phone", 5), ("tablet", 6)] {
+        lab.command(HOST, |node, now| node.add_guest(request(guest, key, None), now)).unwrap();
+    }
+    lab.run(2 * SECOND);
+    lab
+}
+
+fn remove(lab: &mut Lab, at: usize, guest: &str) -> Result<GuestRevocation, CommandError> {
+    let result = lab.command(at, |node, now| node.revoke_guest(guest, now));
+    lab.run(SECOND);
+    result
+}
+
+fn addresses(lab: &Lab, guest: &str) -> Vec<IpAddr> {
+    lab.machines[HOST].node.select_guest(guest).unwrap().addresses()
+}
+
+/// How many of these source addresses the founder accepts from the host.
+fn accepted(lab: &mut Lab, sources: &[IpAddr]) -> usize {
+    for (source, destination) in sources.iter().zip(lab.mesh(0)) {
+        lab.outbound(HOST, &packet(*source, destination, b"hello"));
+    }
+    lab.run(SECOND);
+    lab.received(0).len()
+}
+
+fn knows_phone(lab: &Lab, at: usize) -> bool {
+    let node = &lab.machines[at].node;
+    node.is_guest("phone") || node.zone().guest(&"phone".parse().unwrap(), None).is_some()
+}
+
+#[test]
+fn a_guest_is_removed_while_its_host_is_off_and_the_host_drops_it_later() {
+    let mut lab = lab();
+    lab.machines[HOST].is_up = false;
+    assert!(remove(&mut lab, 1, "phone").unwrap().outdated.is_empty());
+    lab.run(40 * SECOND);
+    lab.restart(0);
+    assert!(!knows_phone(&lab, 0) && !knows_phone(&lab, 1));
+    lab.restart(HOST);
+    lab.run(40 * SECOND);
+    assert_eq!(
+        lab.machines[HOST].hosted.values().map(|guest| guest.name.as_str()).collect::<Vec<_>>(),
+        ["tablet"]
+    );
+    let published = lab.machines[0].node.directory.registry().of_kind(Kind::Guest);
+    assert_eq!(published.filter(|record| !record.is_tombstone()).count(), 1);
+    let again = lab.command(HOST, |node, now| node.add_guest(request("other", 5, None), now));
+    assert_eq!(again, Err(CommandError::GuestKeyRemoved));
+    lab.command(HOST, |node, now| node.add_guest(request("phone", 7, None), now)).unwrap();
+    lab.run(2 * SECOND);
+    let new_phone = addresses(&lab, "phone");
+    assert_eq!(accepted(&mut lab, &new_phone), 2, "a new phone must get the name and the address");
+}
+
+#[test]
+fn a_removed_guest_reaches_no_node_through_a_host_that_ignores_the_removal() {
+    let mut lab = lab();
+    lab.machines[HOST].revisions = range(1, 4);
+    lab.restart(HOST);
+    lab.run(5 * SECOND);
+    let phone = addresses(&lab, "phone");
+    let tablet = addresses(&lab, "tablet");
+    assert_eq!(accepted(&mut lab, &phone), 2);
+    assert_eq!(remove(&mut lab, 1, "phone.c").unwrap().outdated, ["c".parse().unwrap()]);
+    assert_eq!((accepted(&mut lab, &phone), accepted(&mut lab, &tablet)), (0, 2));
+    assert!(lab.machines[0].node.who_is(phone[0]).is_none());
+    lab.restart(0);
+    lab.run(40 * SECOND);
+    assert_eq!((accepted(&mut lab, &phone), accepted(&mut lab, &tablet)), (0, 2));
+    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.run(20 * SECOND);
+    assert_eq!(accepted(&mut lab, &phone), 0, "the removal must outlast its admin");
+}
+
+#[test]
+fn a_member_removes_only_its_own_guests() {
+    let mut lab = lab();
+    let d = lab.enrol("d");
+    lab.run(3 * SECOND);
+    assert!(matches!(remove(&mut lab, d, "phone"), Err(CommandError::NoSuchGuest(_, Some(_)))));
+    assert!(matches!(remove(&mut lab, 0, "watch"), Err(CommandError::NoSuchMachine(_))));
+    remove(&mut lab, HOST, "phone.home.internal").unwrap();
+    assert!(!knows_phone(&lab, d));
+}
