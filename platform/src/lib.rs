@@ -55,6 +55,7 @@ pub mod device;
 pub mod host;
 pub mod loopback;
 pub mod outcome;
+pub mod reverse_proxy;
 pub mod underlay;
 
 mod linux;

@@ -69,6 +69,7 @@ pub use platform::accounts::Accounts;
 pub use platform::durable;
 pub use platform::notify::Notifier;
 pub use platform::paths::Paths;
+pub use platform::reverse_proxy;
 pub use platform::socket::Socket;
 pub use process::{LocalExecutor, print_line, random, run, serve, unix_time};
 pub use screen::{Line, Screen, Tone};

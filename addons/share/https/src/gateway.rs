@@ -13,7 +13,7 @@ use hyper::service::service_fn;
 use hyper::upgrade::{self, OnUpgrade};
 use hyper::{Method, Request, StatusCode, client, server};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use sdk::{BlockSize, Quota};
+use sdk::{BlockSize, Quota, reverse_proxy};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tokio::net::TcpStream;
@@ -139,8 +139,8 @@ impl Proxy {
     async fn answer(&self, request: Request<Incoming>) -> hyper::Result<Reply> {
         let Certificate { domain, is_wildcard, .. } = &*self.certificate;
         let find = |share: Token| {
-            let is_its_host =
-                http::host(request.headers())?.eq_ignore_ascii_case(&share.host(domain, *is_wildcard));
+            let is_its_host = reverse_proxy::host(request.headers())?
+                .eq_ignore_ascii_case(&share.host(domain, *is_wildcard));
             self.gateway.tunnels.borrow().get(&share).cloned().filter(|_| is_its_host)
         };
         if let Some(token) = request.uri().path().strip_prefix(LINK_PATH) {
