@@ -35,6 +35,7 @@ pub mod session;
 pub mod state;
 mod tables;
 mod vwire;
+pub mod x509;
 
 pub use app_record::{AppRecord, AppRecords, OwnAppRecord};
 pub use drops::{DropReason, Drops};
@@ -51,6 +52,7 @@ pub use node::{
     PublishError, Reach, RegoRequest, RouteRefusal, RouteState, RouteView, RouterView, Selected, View,
     WaitReason, WhoIs, Why, WhyAttempt, WorkloadHead, add_service, describe_nat,
 };
+pub use node::{Certificate, CertificateError, SavedCertificates};
 pub use node::{GuestRevocation, MachineDetails, MachineView, Presence, RoleChange};
 pub use peer::PeerState;
 pub use registry::claim::OwnershipBasis;

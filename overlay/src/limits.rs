@@ -1,10 +1,12 @@
 //! Every limit and every duration of the overlay, with its reason. Nothing in this crate grows or waits without a bound.
 
+mod certificates;
 mod clock;
 mod discovery;
 mod open;
 mod presence;
 
+pub use certificates::*;
 pub use clock::*;
 pub use discovery::*;
 pub use open::*;

@@ -10,7 +10,7 @@
 //!
 //! Bytes, time and a seed go in; bytes and deadlines come out. The Node must never read a clock, draw entropy or do I/O.
 //!
-//! Five components own its state. They are state machines of their own, which can be tested alone: events go in, and they
+//! Six components own its state. They are state machines of their own, which can be tested alone: events go in, and they
 //! return what the Node must do. They never call each other, and other components can only read their state.
 //!
 //! * `peering`: sessions, and paths to other nodes. It borrows `transport`, the tables of peers and circuits.
@@ -18,6 +18,7 @@
 //! * `membership`: credentials, invites, revocations and network secrets.
 //! * `naming`: names, services, guests, and routes to subnets and exits.
 //! * `access`: the access policy, and the workers' filter.
+//! * `certificates`: the certificates of mesh names. `https` connects it, and has its public functions.
 //!
 //! The modules beside them connect the components. `sessions` drives peering, `replication` the directory, `credentials`
 //! membership, `names` naming, and `policies` and `policy_reports` access. `open` does the upkeep of an open network, and
@@ -36,6 +37,7 @@
 mod access;
 mod administration;
 mod budgets;
+mod certificates;
 mod changes;
 mod clock;
 mod command;
@@ -47,6 +49,7 @@ mod dns;
 mod ephemeral;
 mod files;
 mod guest_removal;
+mod https;
 mod inbound;
 mod log;
 mod machines;
@@ -76,6 +79,7 @@ mod vwires;
 mod whois;
 
 pub use access::{PolicyView, RegoRequest, add_service};
+pub use certificates::{Certificate, CertificateError, SavedCertificates};
 pub(crate) use clock::ClockReading;
 pub use command::{CommandError, InviteRequest, Selected};
 pub use diagnosis::{
@@ -189,6 +193,8 @@ pub struct Node {
     membership: Membership,
     naming: Naming,
     access: Access,
+    /// `None` until [`Node::start_certificates`].
+    certificates: Option<certificates::Certificates>,
     inbound: inbound::InboundState,
     workloads: reservations::Workloads,
     sweep: open::Sweep,
@@ -227,6 +233,7 @@ impl Node {
             peering,
             directory,
             access: Access::new(open::required_policy(&params.network), params.revisions.highest(), now),
+            certificates: None,
             inbound: inbound::InboundState::new(now),
             workloads: reservations::Workloads::default(),
             sweep: open::Sweep::default(),
@@ -368,6 +375,7 @@ impl Node {
         self.run_peering(now);
         self.run_naming(now);
         self.run_access(now);
+        self.run_certificates(now);
         self.inbound.age_flows(now);
         self.write_files(now, now);
     }
@@ -380,6 +388,7 @@ impl Node {
             self.with_peering(|peering, context| peering.deadline(context, now), now),
             self.naming.deadline(),
             self.access.deadline(),
+            due(self.certificates.as_ref().map(|certificates| certificates.next), WaitReason::Certificates),
             self.inbound.filter.as_ref().map(|_| (self.inbound.next_aging, WaitReason::Policy)),
             due(self.files.due.values().min().copied(), WaitReason::Persist),
         ];

@@ -75,6 +75,7 @@ pub(crate) fn kind_of(message: &Message) -> &'static str {
         Message::Observed { .. } => "observed",
         Message::Duplicate => "duplicate",
         Message::Rename { .. } => "rename",
+        Message::Certificate(_) => "certificate",
     }
 }
 

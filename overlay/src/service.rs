@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 use wire::Name;
 use wire::service::{Protocol, Sharing, Version};
 
+/// The label of a service whose proxy accepts HTTPS, and sends plain HTTP to the target.
+const HTTPS_LABEL: &str = "hopmesh.https";
+
 /// A service of which this node publishes an instance. There is at most one for each combination of name and version.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct PublishedService {
@@ -49,5 +52,25 @@ impl PublishedService {
     #[must_use]
     pub fn guest(&self) -> Option<&str> {
         self.labels.get(registry::zone::GUEST_LABEL).map(String::as_str)
+    }
+
+    /// Whether this node serves it with HTTPS.
+    #[must_use]
+    pub fn is_https(&self) -> bool {
+        self.target.is_some() && self.labels.contains_key(HTTPS_LABEL)
+    }
+
+    /// The same service behind HTTPS on `port`. Without a target, requests go to its former port on this machine.
+    /// `None` unless it is a TCP service with a port that does not run on a guest.
+    #[must_use]
+    pub fn with_https(mut self, port: u16) -> Option<Self> {
+        if self.protocol != Protocol::Tcp || self.guest().is_some() {
+            return None;
+        }
+        let target = self.target.or_else(|| format!("localhost:{}", self.port).parse().ok())?;
+        self.labels.insert(HTTPS_LABEL.to_owned(), "true".to_owned());
+        // `listening` would look at our own proxy.
+        let health = if self.health == HealthCheck::Listening { HealthCheck::Tcp } else { self.health };
+        Some(Self { port, target: Some(target), health, proxies_loopback: false, ..self })
     }
 }

@@ -1,9 +1,9 @@
-//! State that survives a restart: ten files, each of which is one canonical CBOR value.
+//! State that survives a restart: eleven files, each of which is one canonical CBOR value.
 //!
 //! The caller writes the files and verifies their integrity, so this module only decodes complete contents. Keys and
 //! secrets are in `identity`, `network` and `invites`. `services`, `guests` and `app-records` contain what the user and
-//! programs have published and added on this machine. `records`, `contacts`, `leases` and `last-seen` can be received
-//! again from other nodes.
+//! programs have published and added on this machine. `records`, `contacts`, `leases`, `last-seen` and
+//! `certificates` can be received again from other nodes.
 
 mod lease;
 
@@ -44,6 +44,8 @@ pub enum StateFile {
     AppRecords,
     /// When each node and guest was last online.
     LastSeen,
+    /// The certificates of mesh names, without their keys.
+    Certificates,
 }
 
 impl StateFile {
@@ -61,6 +63,7 @@ impl StateFile {
             Self::Guests => "guests",
             Self::AppRecords => "app-records",
             Self::LastSeen => "last-seen",
+            Self::Certificates => "certificates",
         }
     }
 }

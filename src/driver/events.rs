@@ -21,6 +21,7 @@ pub(super) fn log(event: &Event) {
             tracing::info!(%prefix, %router, "packets for the subnet now use this router")
         }
         Event::NameWon(name) => tracing::info!(%name, "this machine now owns the service name"),
+        Event::Certified(name) => tracing::info!(%name, "received a certificate"),
         Event::RefusedBy(peer, why) => {
             tracing::warn!(%peer, ?why, "rejects this machine: see `hopmesh status`")
         }

@@ -43,6 +43,7 @@ pub(super) fn make_node(loaded: Loaded, settings: &config::Settings, test_port: 
     node.handle_offers(loaded.offers, clock::now());
     let report = MachineReport::new(&process::system_name(), env!("CARGO_PKG_VERSION"));
     node.handle_machine_report(report, clock::now());
+    node.start_certificates(&settings.dns.suffix, loaded.certificates, clock::now());
     node
 }
 

@@ -384,6 +384,7 @@ fn fresh(identity: Identity, network: Network, contacts: Vec<Contact>) -> Loaded
         app_records: vec![],
         leases: overlay::state::Leases::default(),
         last_seen: vec![],
+        certificates: overlay::SavedCertificates::default(),
         offers: vec![],
         by_tcp: false,
     }

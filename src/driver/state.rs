@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use overlay::state::{self, Contact, IssuedInvite, LastSeen, Leases, Network, StateError};
-use overlay::{Guest, Identity, OwnAppRecord, PublishedService};
+use overlay::{Guest, Identity, OwnAppRecord, PublishedService, SavedCertificates};
 use wire::record::{AdvertisedRoute, ROUTE_OFFERS_MAX};
 use wire::{Candidate, GuestKey, Invite, Record};
 use zeroize::Zeroizing;
@@ -132,6 +132,7 @@ pub(super) struct Loaded {
     pub(super) app_records: Vec<OwnAppRecord>,
     pub(super) leases: Leases,
     pub(super) last_seen: Vec<LastSeen>,
+    pub(super) certificates: SavedCertificates,
     /// Routes that this machine advertises.
     pub(super) offers: Vec<AdvertisedRoute>,
     /// Whether this machine has just joined over TCP, because UDP did not work.
@@ -151,6 +152,7 @@ pub(crate) fn store_file(file: state::StateFile) -> StateFile {
         state::StateFile::AppRecords => const { StateFile::precious("app-records") },
         state::StateFile::Leases => const { StateFile::rebuildable("leases") },
         state::StateFile::LastSeen => const { StateFile::rebuildable("last-seen") },
+        state::StateFile::Certificates => const { StateFile::rebuildable("certificates") },
     }
 }
 
@@ -174,6 +176,9 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
         guests: load_precious(directory, state::StateFile::Guests, state::decode)?,
         app_records: load_precious(directory, state::StateFile::AppRecords, state::decode)?,
         leases: load_rebuildable(directory, state::StateFile::Leases, state::decode_leases)?,
+        certificates: load_rebuildable(directory, state::StateFile::Certificates, |bytes| {
+            Ok(wire::cbor::decode(bytes)?)
+        })?,
         records: {
             directory.resume_reserve(store_file(state::StateFile::Records));
             load_rebuildable(directory, state::StateFile::Records, state::decode_records)?

@@ -1,5 +1,6 @@
 //! Control messages, which two nodes exchange inside a session. Each datagram carries one message.
 
+use crate::certificate::CertificateMessage;
 use crate::datagram::{OVERHEAD, SLOW_LENGTH_MAX};
 use crate::epoch::EpochMessage;
 use crate::gossip::GossipMessage;
@@ -358,6 +359,9 @@ pub enum Message {
         #[n(0)]
         name: Name,
     },
+    /// A message about the certificates of mesh names. Since [`crate::Revision::SIXTH`].
+    #[n(28)]
+    Certificate(#[n(0)] Box<CertificateMessage>),
 }
 
 /// Maximum number of addresses in a [`Message::Observed`].

@@ -14,6 +14,7 @@ pub mod address_record;
 pub mod bencode;
 pub mod bep5;
 pub mod cbor;
+pub mod certificate;
 pub mod checksum;
 pub mod control;
 pub mod credential;

@@ -62,6 +62,7 @@ impl EventCounters {
             | Event::Reissued(..)
             | Event::NameLost(..)
             | Event::Routed(..)
+            | Event::Certified(_)
             | Event::NameWon(_) => {}
         }
     }

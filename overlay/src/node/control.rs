@@ -122,6 +122,7 @@ impl Node {
             Message::Rename { name } => {
                 self.with_membership(|membership, context| membership.handle_rename(node, name, context), now)
             }
+            Message::Certificate(message) => self.consume_certificate(node, *message, now),
             Message::Have { .. } | Message::Want { .. } => self.drops.count(DropReason::Control),
             Message::Rest { .. }
             | Message::CircuitOpen { .. }

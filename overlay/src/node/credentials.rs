@@ -92,6 +92,7 @@ impl Node {
                 self.review_older_peers(now);
                 // We may have become an admin, which attests names.
                 self.with_naming(|naming, context| naming.names_changed(context, now), now);
+                self.review_certificates(now);
             }
             MembershipOutput::RenewalChecked { is_admin } => {
                 self.review_clock(now);

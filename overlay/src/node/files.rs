@@ -58,6 +58,10 @@ impl Node {
             }
             StateFile::AppRecords => self.directory.encoded_app_records(),
             StateFile::LastSeen => self.encode_last_seen(now),
+            StateFile::Certificates => match &self.certificates {
+                Some(certificates) => state::encode(certificates.saved()),
+                None => return,
+            },
             // Only the daemon writes it.
             StateFile::Identity => return,
         };

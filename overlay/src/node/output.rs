@@ -180,6 +180,8 @@ pub enum WaitReason {
     CredentialRenewal,
     /// Assign guest addresses to a host, as an admin.
     Grant,
+    /// Request or renew certificates.
+    Certificates,
 }
 
 /// A state change.
@@ -215,4 +217,6 @@ pub enum Event {
     NameLost(Name, NodeId, Name),
     /// Such a name now belongs to us.
     NameWon(Name),
+    /// This name has a new certificate; see [`super::Node::certificate`].
+    Certified(Name),
 }

@@ -22,6 +22,7 @@ impl Node {
         self.with_naming(|naming, context| naming.publish(published, context, now), now)?;
         self.tables.outdate();
         self.review_lease(now);
+        self.review_certificates(now);
         Ok(())
     }
 
@@ -36,6 +37,7 @@ impl Node {
         now: Instant,
     ) -> Result<(), PublishError> {
         self.tables.outdate();
+        self.review_certificates(now);
         self.with_naming(|naming, context| naming.publish_configured(published, context, now), now)
     }
 

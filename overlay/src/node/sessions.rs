@@ -137,6 +137,9 @@ impl Node {
         if is_new {
             self.naming.handle_reachability(&node);
             self.with_directory(|directory, _| directory.handle_connected(node, now), now);
+            if let Some(certificates) = &mut self.certificates {
+                certificates.handle_session(&node, self.membership.members(), now);
+            }
         }
     }
 

@@ -48,7 +48,7 @@ pub(super) fn machines() -> Lab {
 }
 
 /// Machines that publish more than each of them holds.
-fn crowded() -> Lab {
+pub(super) fn crowded() -> Lab {
     let mut lab = machines();
     for at in 0..MACHINES {
         publish_all(&mut lab, at);

@@ -418,9 +418,16 @@ fn messages_about_paths() -> Vec<Seed> {
         ("other-port", Message::OtherPort { port: 5 }),
         ("duplicate", Message::Duplicate),
         ("rename", Message::Rename { name: "b".parse().expect("the literal is valid") }),
+        ("certificate", Message::Certificate(Box::new(certificate_request()))),
     ]
     .map(|(name, message)| ("control", name, cbor::encode(&message)))
     .to_vec()
+}
+
+fn certificate_request() -> wire::certificate::CertificateMessage {
+    let subject =
+        wire::certificate::Subject::Name("b".parse().expect("the literal is valid"), [4; 65].into());
+    wire::certificate::CertificateMessage::Request { zone: "home.internal".to_owned(), subject }
 }
 
 fn handshakes(observed: Option<Candidate>) -> Vec<Seed> {

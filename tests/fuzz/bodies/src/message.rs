@@ -59,6 +59,7 @@ pub(crate) fn control(bytes: &[u8]) -> bool {
         | Message::OtherPort { .. }
         | Message::Duplicate
         | Message::Rename { .. }
+        | Message::Certificate(_)
         | Message::Close => {}
     }
     true

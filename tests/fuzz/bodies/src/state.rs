@@ -37,6 +37,9 @@ pub(crate) fn state(bytes: &[u8]) -> bool {
     if let Ok(records) = state::decode::<OwnAppRecord>(bytes) {
         check(&state::encode(&records));
     }
+    if let Ok(certificates) = wire::cbor::decode::<overlay::SavedCertificates>(bytes) {
+        check(&state::encode(&certificates));
+    }
     if let Ok(leases) = decode_leases(bytes) {
         // As with records, leases that do not verify are left out. So the bytes can differ.
         let again = decode_leases(&encode_leases(&leases)).expect("the state was just encoded");

@@ -1,0 +1,260 @@
+//! Certificates for HTTPS: requests and renews those of this node, and issues those of others.
+//!
+//! ```text
+//! root key ──derives──▶ CA ──signs──▶ an intermediate for each admin ──signs──▶ a certificate for each name
+//! ```
+//!
+//! `requesting` asks for what is missing or old, `issuing` answers, `store` verifies and keeps the answers, and `status`
+//! explains what is missing. Only public keys are ever sent.
+
+mod issuing;
+mod requesting;
+mod status;
+mod store;
+
+pub(super) use issuing::may_have_certificates;
+pub use status::CertificateError;
+pub use store::{Certificate, SavedCertificates};
+
+use super::naming::Naming;
+use crate::limits::{CERTIFICATE_LIFE_DAYS, CERTIFICATE_MESSAGE_RATE, CERTIFICATE_RETRY};
+use crate::members::Members;
+use crate::peer::Peer;
+use crate::peers::Peers;
+use ed25519_dalek::SigningKey;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Instant;
+use store::{Leaf, Store};
+use wire::certificate::{CertificateMessage, Refusal, Subject};
+use wire::limiter::TokenBucket;
+use wire::{Claims, Name, NodeId, Revision, Shard};
+
+/// The state of the other components, as far as certificates read it.
+pub(super) struct Context<'a> {
+    pub(super) members: &'a Members,
+    pub(super) is_revoked: bool,
+    pub(super) naming: &'a Naming,
+    pub(super) peers: &'a Peers,
+    /// The shard whose names are complete on this node.
+    pub(super) known: Shard,
+    /// Whether a name in another shard has been looked up.
+    pub(super) was_asked: &'a dyn Fn(&Name) -> bool,
+    /// The network time, in days since 1970.
+    pub(super) today: u32,
+}
+
+/// One action.
+pub(super) enum CertificatesOutput {
+    /// Send a message to a peer, if there is a session.
+    Send(NodeId, Box<CertificateMessage>),
+    /// Establish a session with an admin.
+    NeedSession(NodeId),
+    /// Look up a name, in case it is in another shard.
+    LookUp(Name),
+    /// Write the state file.
+    Write,
+    /// This name has a new certificate.
+    Certified(Name),
+}
+
+/// The certificates of this node, and its requests.
+pub(super) struct Certificates {
+    store: Store,
+    /// When the next round is due.
+    pub(super) next: Instant,
+    /// Rounds since the last progress.
+    failed_rounds: u32,
+    /// Counts all rounds, so that each asks other nodes.
+    round: usize,
+    /// Whether a user has asked for the CA. Otherwise no session is started for it.
+    is_authority_wanted: bool,
+    /// The latest refusal for each requested name, and for the CA.
+    refusals: BTreeMap<Option<Name>, Refusal>,
+    /// The budgets of the peers that have sent messages recently.
+    budgets: BTreeMap<NodeId, TokenBucket>,
+    signatures: TokenBucket,
+    /// Whether the last certificate that this admin signed ends early, with its intermediate.
+    has_cut_short: bool,
+    pub(super) outputs: VecDeque<CertificatesOutput>,
+}
+
+impl Certificates {
+    pub(super) fn new(
+        zone: String,
+        saved: SavedCertificates,
+        root: [u8; 32],
+        own: SigningKey,
+        now: Instant,
+    ) -> Self {
+        Self {
+            store: Store::new(zone, saved, root, own),
+            next: now,
+            failed_rounds: 0,
+            round: 0,
+            is_authority_wanted: false,
+            refusals: BTreeMap::new(),
+            budgets: BTreeMap::new(),
+            signatures: TokenBucket::default(),
+            has_cut_short: false,
+            outputs: VecDeque::new(),
+        }
+    }
+
+    /// Requests the certificate of a name, and renews it for as long as this node has the name.
+    pub(super) fn request(
+        &mut self,
+        name: &Name,
+        context: &Context<'_>,
+        now: Instant,
+    ) -> Result<(), CertificateError> {
+        context.check_request(name)?;
+        if !self.store.saved.names.contains_key(name) {
+            self.store.saved.names.insert(name.clone(), None);
+            self.outputs.push_back(CertificatesOutput::Write);
+        }
+        self.restart(now);
+        Ok(())
+    }
+
+    pub(super) fn request_authority(&mut self, now: Instant) {
+        self.is_authority_wanted = true;
+        self.restart(now);
+    }
+
+    /// Starts a round now, because it may succeed where earlier ones failed.
+    pub(super) fn restart(&mut self, now: Instant) {
+        self.failed_rounds = 0;
+        self.next = now;
+    }
+
+    /// Handles a new session with a peer.
+    pub(super) fn handle_session(&mut self, node: &NodeId, members: &Members, now: Instant) {
+        if members.is_admin(node) {
+            self.restart(now);
+        }
+    }
+
+    /// Handles a message of a peer. Returns false if the peer has exceeded its budget.
+    pub(super) fn handle_message(
+        &mut self,
+        node: NodeId,
+        message: CertificateMessage,
+        context: &Context<'_>,
+        now: Instant,
+    ) -> bool {
+        if !self.budgets.contains_key(&node) {
+            self.budgets.retain(|_, budget| !budget.is_full(now));
+        }
+        let is_within_budget = self.budgets.entry(node).or_default().take(CERTIFICATE_MESSAGE_RATE, 1, now);
+        if is_within_budget && !context.is_revoked {
+            self.consume(node, message, context, now);
+        }
+        is_within_budget
+    }
+
+    fn consume(&mut self, node: NodeId, message: CertificateMessage, context: &Context<'_>, now: Instant) {
+        let is_from_admin = context.members.is_admin(&node);
+        match message {
+            CertificateMessage::Request { zone, subject } => {
+                if let Subject::Name(name, _) = &subject
+                    && context.is_admin()
+                    && !context.members.is_public(&node)
+                {
+                    self.outputs.push_back(CertificatesOutput::LookUp(name.clone()));
+                }
+                let answer = self.answer(node, &zone, &subject, context, now);
+                self.outputs.extend(answer.map(|answer| CertificatesOutput::Send(node, Box::new(answer))));
+            }
+            CertificateMessage::Issued { authority, intermediate, leaf } => {
+                let mut is_changed = self.store.accept_authority(authority);
+                is_changed |= match (intermediate.filter(|_| is_from_admin), leaf) {
+                    (None, _) => false,
+                    (Some(intermediate), None) => self.store.accept_intermediate(intermediate, context.today),
+                    (Some(intermediate), Some((name, certificate))) => {
+                        let leaf = Leaf { certificate, intermediate, key_day: context.today };
+                        self.consume_leaf(name, leaf, context)
+                    }
+                };
+                if is_changed {
+                    self.outputs.push_back(CertificatesOutput::Write);
+                    self.failed_rounds = 0;
+                    self.next = self.next.min(now + CERTIFICATE_RETRY);
+                }
+            }
+            CertificateMessage::Refused { reason, name } => {
+                if is_from_admin && name.as_ref().is_none_or(|name| self.store.saved.names.contains_key(name))
+                {
+                    self.refusals.insert(name, reason);
+                }
+            }
+        }
+    }
+
+    /// Returns whether the certificate was accepted.
+    fn consume_leaf(&mut self, name: Name, leaf: Leaf, context: &Context<'_>) -> bool {
+        let is_accepted = self.store.accept_leaf(&name, leaf, context.today);
+        if is_accepted {
+            self.refusals.remove(&Some(name.clone()));
+            self.outputs.push_back(CertificatesOutput::Certified(name.clone()));
+        }
+        let is_cut_short =
+            leaf.days(&name).end < u32::from(leaf.certificate.first_day) + CERTIFICATE_LIFE_DAYS;
+        if is_cut_short && self.store.saved.names.contains_key(&name) {
+            self.refusals.insert(Some(name), Refusal::NoIntermediate);
+        }
+        is_accepted
+    }
+
+    /// The latest certificate of a name, even if it has expired.
+    pub(super) fn certificate(&self, name: &Name) -> Option<Certificate> {
+        self.store.assemble(name, self.store.leaf(name)?)
+    }
+
+    /// Whether a name's certificate is valid today.
+    pub(super) fn is_valid(&self, name: &Name, today: u32) -> bool {
+        self.store.leaf(name).is_some_and(|leaf| leaf.days(name).contains(&today))
+    }
+
+    /// The CA's certificate in DER.
+    pub(super) fn authority(&self) -> Option<Vec<u8>> {
+        self.store.authority()
+    }
+
+    pub(super) fn zone(&self) -> &str {
+        &self.store.zone
+    }
+
+    pub(super) fn saved(&self) -> &SavedCertificates {
+        &self.store.saved
+    }
+}
+
+impl Context<'_> {
+    fn own(&self) -> &Claims {
+        self.members.own().claims()
+    }
+
+    fn is_admin(&self) -> bool {
+        self.members.is_admin(&self.own().node)
+    }
+
+    /// Whether this node uses a name. Admins decide whether it also owns it.
+    fn is_own_name(&self, name: &Name) -> bool {
+        self.own().name == *name
+            || self.own().services.contains(name)
+            || self.naming.published_services().any(|service| service.name == *name)
+    }
+
+    /// The connected admins that understand requests, or all such invited members.
+    fn issuers(&self, only_admins: bool) -> Vec<NodeId> {
+        let is_issuer = |peer: &&Peer| {
+            let has_role = if only_admins {
+                self.members.is_admin(&peer.node)
+            } else {
+                !self.members.is_public(&peer.node)
+            };
+            has_role && peer.revision() >= Some(Revision::SIXTH)
+        };
+        self.peers.connected().filter(is_issuer).map(|peer| peer.node).collect()
+    }
+}

@@ -1,0 +1,122 @@
+//! Answers requests for certificates: any node passes on the CA, a holder of the root key signs intermediates, and an
+//! admin signs the certificates of names.
+
+use super::store::intermediate_days;
+use super::{Certificates, Context};
+use crate::limits::{CERTIFICATE_LIFE_DAYS, CERTIFICATE_SIGNATURE_RATE};
+use crate::x509::{self, Key, Level};
+use std::time::Instant;
+use wire::certificate::{CertificateMessage, PublicKey, Refusal, Signed, Subject};
+use wire::{Claims, Name, NodeId, ShardKey};
+
+impl Certificates {
+    /// The answer to a request of a peer, or of this node itself. A node that is not responsible does not answer.
+    pub(super) fn answer(
+        &mut self,
+        node: NodeId,
+        zone: &str,
+        subject: &Subject,
+        context: &Context<'_>,
+        now: Instant,
+    ) -> Option<CertificateMessage> {
+        let requester = context.members.credentials(&node)?;
+        let refuse = |reason| {
+            let name = if let Subject::Name(name, _) = subject { Some(name.clone()) } else { None };
+            context.is_admin().then_some(CertificateMessage::Refused { reason, name })
+        };
+        if zone != self.store.zone {
+            return refuse(Refusal::OtherZone);
+        }
+        self.sign_own_issuers(context);
+        let Some(authority) = self.store.saved.authority else { return refuse(Refusal::NoIntermediate) };
+        let (intermediate, leaf) = match subject {
+            Subject::Authority => (None, None),
+            Subject::Admin(key) => {
+                let may_sign = requester.roles.admin && self.may_sign(node, context, now);
+                (Some(may_sign.then(|| self.sign_intermediate(*key, context))??), None)
+            }
+            Subject::Name(name, key) => {
+                if !context.is_admin() || !context.may_certify(requester, name) {
+                    return refuse(Refusal::NotOwner);
+                }
+                let is_valid = |it: &Signed| intermediate_days(it).contains(&context.today);
+                let Some(intermediate) = self.store.saved.intermediate.filter(is_valid) else {
+                    return refuse(Refusal::NoIntermediate);
+                };
+                let may_sign = self.may_sign(node, context, now);
+                let leaf = may_sign.then(|| self.sign_leaf(name, *key, &intermediate, context))??;
+                (Some(intermediate), Some((name.clone(), leaf)))
+            }
+        };
+        Some(CertificateMessage::Issued { authority, intermediate, leaf })
+    }
+
+    /// Derives the CA and renews this node's own intermediate, if it has the root key.
+    pub(super) fn sign_own_issuers(&mut self, context: &Context<'_>) {
+        let Some(root) = &context.members.network.root else { return };
+        if self.store.saved.authority.is_none() {
+            self.store.saved.authority = x509::derive_authority(root, &self.store.zone);
+        }
+        if self.store.needs_intermediate(context.today) {
+            let key = Key::of_admin(&self.store.own, &self.store.zone);
+            self.store.saved.intermediate = self.sign_intermediate(key.public(), context);
+        }
+    }
+
+    fn may_sign(&mut self, node: NodeId, context: &Context<'_>, now: Instant) -> bool {
+        node == context.own().node || self.signatures.take(CERTIFICATE_SIGNATURE_RATE, 1, now)
+    }
+
+    fn sign_intermediate(&self, key: PublicKey, context: &Context<'_>) -> Option<Signed> {
+        let zone = &self.store.zone;
+        let by = Key::of_authority(context.members.network.root.as_ref()?, zone);
+        let level = Level::Intermediate { authority: &self.store.saved.authority.as_ref()?.certificate };
+        x509::sign(zone, level, key, context.yesterday()?, &by)
+    }
+
+    fn sign_leaf(
+        &mut self,
+        name: &Name,
+        key: PublicKey,
+        intermediate: &Signed,
+        context: &Context<'_>,
+    ) -> Option<Signed> {
+        let zone = &self.store.zone;
+        let level = Level::Leaf { name, intermediate };
+        let first_day = context.yesterday()?;
+        self.has_cut_short = level.end_day(first_day) < u32::from(first_day) + CERTIFICATE_LIFE_DAYS;
+        x509::sign(zone, level, key, first_day, &Key::of_admin(&self.store.own, zone))
+    }
+}
+
+impl Context<'_> {
+    /// The first day of new certificates. They are also valid for a client whose clock is a day behind.
+    fn yesterday(&self) -> Option<u16> {
+        self.today.saturating_sub(1).try_into().ok()
+    }
+
+    /// Whether a node may have the certificate of a name: its own name, or one under which it may publish.
+    pub(super) fn may_certify(&self, requester: &Claims, name: &Name) -> bool {
+        if !may_have_certificates(requester) {
+            return false;
+        }
+        if let Some(node) = self.naming.named_node(name, self.members) {
+            return node == requester.node;
+        }
+        let Some(ownership) = self.naming.ownership(name, self.members) else {
+            return requester.services.contains(name);
+        };
+        // Until a claim is attested, an earlier one may still arrive. Nobody attests the name of a workload, a name in
+        // a shard that it does not hold, or anything while it is alone.
+        let is_settled = ownership.holder.basis() != registry::claim::OwnershipBasis::Claimed
+            || ownership.hosts.is_some()
+            || requester.node == self.own().node
+            || (!self.known.covers(ShardKey::of_name(name.as_str())) && (self.was_asked)(name));
+        is_settled && !ownership.is_guest && ownership.admits(requester, name)
+    }
+}
+
+/// Whether admins issue certificates to a node at all. Anyone can become a public member.
+pub(crate) fn may_have_certificates(claims: &Claims) -> bool {
+    !claims.roles.is_public()
+}

@@ -1,0 +1,292 @@
+//! The X.509 certificates of a zone: its CA, an intermediate for each admin, and a certificate for each name.
+//!
+//! Each has a fixed form, so a [`Signed`] is enough to build it again. A node verifies a certificate by building it, and
+//! never parses one. Signatures are deterministic (RFC 6979), and keys are derived from keys that the node already has.
+//!
+//! Must never change a byte of these forms: other nodes would reject the signatures. A test has their checksum.
+
+use crate::limits::{
+    AUTHORITY_FIRST_DAY, AUTHORITY_LIFE_DAYS, CERTIFICATE_LIFE_DAYS, INTERMEDIATE_LIFE_DAYS,
+};
+use p256::ecdsa::signature::Signer;
+use p256::ecdsa::{Signature, SigningKey};
+use p256::pkcs8::EncodePrivateKey;
+use rcgen::{
+    BasicConstraints, CertificateParams, CidrSubnet, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
+    GeneralSubtree, IsCa, Issuer, KeyUsagePurpose, NameConstraints, PublicKeyData, SanType,
+    SignatureAlgorithm,
+};
+use ring::digest::{SHA256, digest};
+use ring::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
+use std::cell::Cell;
+use std::time::Duration;
+use wire::Name;
+use wire::certificate::{Authority, PublicKey, Signed};
+use wire::credential::verify_signature;
+use zeroize::Zeroizing;
+
+/// Seconds in a day. Certificates begin and end at midnight UTC.
+pub const DAY_S: u64 = 86_400;
+/// Precedes the CA's certificate in the message that the root key signs.
+const ROOT_SIGNATURE_LABEL: &[u8] = b"hopmesh certificate authority ";
+
+/// A private P-256 key. Browsers do not accept Ed25519.
+pub struct Key(SigningKey);
+
+impl Key {
+    /// The key of the CA, from the network's root key.
+    #[must_use]
+    pub fn of_authority(root: &ed25519_dalek::SigningKey, zone: &str) -> Self {
+        Self::derive(root, &format!("authority {zone}"))
+    }
+
+    /// The key of an admin's intermediate, from the admin's own key.
+    #[must_use]
+    pub fn of_admin(node: &ed25519_dalek::SigningKey, zone: &str) -> Self {
+        Self::derive(node, &format!("admin {zone}"))
+    }
+
+    /// The key for a name, from the key of its node. `day` is the day of the request, so each renewal has a new key.
+    pub(crate) fn of_name(node: &ed25519_dalek::SigningKey, zone: &str, name: &Name, day: u32) -> Self {
+        Self::derive(node, &format!("name {name}.{zone} {day}"))
+    }
+
+    fn derive(secret: &ed25519_dalek::SigningKey, purpose: &str) -> Self {
+        let attempt = |count: u8| {
+            let label = format!("hopmesh p-256 {purpose} {count}");
+            let bytes = Zeroizing::new(wire::secret::derive(secret.as_bytes(), label.as_bytes()));
+            SigningKey::from_slice(&bytes[..]).ok()
+        };
+        Self((0..=u8::MAX).find_map(attempt).expect("only one number in 2^32 is not a valid key"))
+    }
+
+    pub(crate) fn public(&self) -> PublicKey {
+        let point = self.0.verifying_key().to_sec1_point(false);
+        <[u8; 65]>::try_from(point.as_bytes()).expect("an uncompressed point has 65 bytes").into()
+    }
+
+    /// The key in PKCS #8 format, DER-encoded.
+    #[must_use]
+    pub fn to_pkcs8(&self) -> Zeroizing<Vec<u8>> {
+        let document = self.0.to_pkcs8_der().expect("a valid key always encodes");
+        Zeroizing::new(document.as_bytes().to_vec())
+    }
+}
+
+/// The place of a certificate in a chain, with the certificate of its issuer.
+#[derive(Clone, Copy)]
+pub(crate) enum Level<'a> {
+    Authority,
+    Intermediate { authority: &'a Signed },
+    Leaf { name: &'a Name, intermediate: &'a Signed },
+}
+
+impl Level<'_> {
+    /// The day at whose beginning a certificate expires. It never outlasts its intermediate, so its own dates tell
+    /// the truth.
+    pub(crate) fn end_day(self, first_day: u16) -> u32 {
+        let after = |life_days| u32::from(first_day) + life_days;
+        match self {
+            Self::Authority => after(AUTHORITY_LIFE_DAYS),
+            Self::Intermediate { .. } => after(INTERMEDIATE_LIFE_DAYS),
+            Self::Leaf { intermediate, .. } => {
+                after(CERTIFICATE_LIFE_DAYS).min(u32::from(intermediate.first_day) + INTERMEDIATE_LIFE_DAYS)
+            }
+        }
+    }
+}
+
+/// Derives the CA of a zone. The result depends only on the arguments.
+pub(crate) fn derive_authority(root: &ed25519_dalek::SigningKey, zone: &str) -> Option<Authority> {
+    let key = Key::of_authority(root, zone);
+    let certificate = sign(zone, Level::Authority, key.public(), AUTHORITY_FIRST_DAY, &key)?;
+    let der = verify(zone, Level::Authority, &certificate)?;
+    let signature = root.sign(&[ROOT_SIGNATURE_LABEL, &der].concat());
+    Some(Authority { certificate, root_signature: signature.to_bytes().into() })
+}
+
+/// The CA's certificate in DER; `None` unless the root key has signed it for this zone.
+pub(crate) fn verify_authority(root: &[u8; 32], zone: &str, authority: &Authority) -> Option<Vec<u8>> {
+    let der = verify(zone, Level::Authority, &authority.certificate)?;
+    verify_signature(root, &[ROOT_SIGNATURE_LABEL, &der].concat(), &authority.root_signature[..]).ok()?;
+    Some(der)
+}
+
+/// Signs a certificate for `key`. `None` if the zone is not ASCII.
+pub(crate) fn sign(zone: &str, level: Level<'_>, key: PublicKey, first_day: u16, by: &Key) -> Option<Signed> {
+    let made = Cell::new(None);
+    let sign = |message: &[u8]| {
+        let signature: Signature = by.0.sign(message);
+        made.set(<[u8; 64]>::try_from(&signature.to_bytes()[..]).ok());
+        Some(signature)
+    };
+    build(zone, level, &key, first_day, &sign)?;
+    Some(Signed { key, first_day, signature: made.get()?.into() })
+}
+
+/// The certificate in DER; `None` unless its issuer has signed exactly this form.
+pub(crate) fn verify(zone: &str, level: Level<'_>, signed: &Signed) -> Option<Vec<u8>> {
+    let issuer = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &issuer_key(level, &signed.key)[..]);
+    let repeat = |message: &[u8]| {
+        issuer.verify(message, &signed.signature[..]).ok()?;
+        Signature::from_slice(&signed.signature[..]).ok()
+    };
+    build(zone, level, &signed.key, signed.first_day, &repeat)
+}
+
+type Sign<'a> = &'a dyn Fn(&[u8]) -> Option<Signature>;
+
+fn build(zone: &str, level: Level<'_>, key: &PublicKey, first_day: u16, sign: Sign<'_>) -> Option<Vec<u8>> {
+    let issuer_key = issuer_key(level, key);
+    let mut params = match level {
+        Level::Authority => issuer_params(zone, "CA", key, 1),
+        Level::Intermediate { .. } => issuer_params(zone, "admin", key, 0),
+        Level::Leaf { name, .. } => leaf_params(zone, name)?,
+    };
+    let issuer = match level {
+        Level::Authority | Level::Intermediate { .. } => issuer_params(zone, "CA", issuer_key, 1),
+        Level::Leaf { .. } => issuer_params(zone, "admin", issuer_key, 0),
+    };
+    let midnight = |day: u32| rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(u64::from(day) * DAY_S);
+    params.not_before = midnight(first_day.into());
+    params.not_after = midnight(level.end_day(first_day));
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    params.use_authority_key_identifier_extension = true;
+    // Firefox rejects two certificates with the same issuer and serial number, so it covers all that can differ.
+    let name = if let Level::Leaf { name, .. } = level { name.as_str() } else { "" };
+    let end = level.end_day(first_day).to_be_bytes();
+    let serial = digest(&SHA256, &[&key[..], &first_day.to_be_bytes(), &end, name.as_bytes()].concat());
+    params.serial_number = Some(serial.as_ref()[..16].to_vec().into());
+    let issuer = Issuer::new(issuer, Signing { key: Point(issuer_key), sign });
+    Some(params.signed_by(&Point(key), &issuer).ok()?.der().to_vec())
+}
+
+fn issuer_key<'a>(level: Level<'a>, own: &'a PublicKey) -> &'a PublicKey {
+    match level {
+        Level::Authority => own,
+        Level::Intermediate { authority: issuer } | Level::Leaf { intermediate: issuer, .. } => &issuer.key,
+    }
+}
+
+/// The form of the CA and of intermediates. `path_length` is the number of CAs that may follow.
+fn issuer_params(zone: &str, role: &str, key: &PublicKey, path_length: u8) -> CertificateParams {
+    let mut subject = DistinguishedName::new();
+    // Networks with the same name, and the admins of one network, must have different subjects.
+    let hash: String =
+        digest(&SHA256, &key[..]).as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect();
+    subject.push(DnType::OrganizationName, "Hopmesh");
+    subject.push(DnType::OrganizationalUnitName, hash);
+    // A common name has at most 64 characters.
+    subject.push(DnType::CommonName, format!("Hopmesh {role} of {zone:.47}"));
+    let mut params = CertificateParams::default();
+    params.distinguished_name = subject;
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(path_length));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    params.name_constraints = Some(NameConstraints {
+        // A type of name without a constraint would be unrestricted. No mail goes to `invalid` (RFC 2606).
+        permitted_subtrees: vec![
+            GeneralSubtree::DnsName(zone.to_owned()),
+            GeneralSubtree::Rfc822Name("invalid".to_owned()),
+        ],
+        excluded_subtrees: vec![
+            GeneralSubtree::IpAddress(CidrSubnet::from_v4_prefix([0; 4], 0)),
+            GeneralSubtree::IpAddress(CidrSubnet::from_v6_prefix([0; 16], 0)),
+        ],
+    });
+    params
+}
+
+fn leaf_params(zone: &str, name: &Name) -> Option<CertificateParams> {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name.as_str());
+    params.subject_alt_names = vec![SanType::DnsName(format!("{name}.{zone}").try_into().ok()?)];
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    Some(params)
+}
+
+/// A public key for rcgen.
+struct Point<'a>(&'a PublicKey);
+
+impl PublicKeyData for Point<'_> {
+    fn der_bytes(&self) -> &[u8] {
+        &self.0[..]
+    }
+
+    fn algorithm(&self) -> &'static SignatureAlgorithm {
+        &rcgen::PKCS_ECDSA_P256_SHA256
+    }
+}
+
+/// An issuer's key for rcgen.
+struct Signing<'a> {
+    key: Point<'a>,
+    sign: Sign<'a>,
+}
+
+impl PublicKeyData for Signing<'_> {
+    fn der_bytes(&self) -> &[u8] {
+        self.key.der_bytes()
+    }
+
+    fn algorithm(&self) -> &'static SignatureAlgorithm {
+        self.key.algorithm()
+    }
+}
+
+impl rcgen::SigningKey for Signing<'_> {
+    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
+        let signature = (self.sign)(message).ok_or(rcgen::Error::RemoteKeyError)?;
+        Ok(signature.to_der().as_bytes().to_vec())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ZONE: &str = "home.internal";
+
+    fn secret(byte: u8) -> ed25519_dalek::SigningKey {
+        ed25519_dalek::SigningKey::from_bytes(&[byte; 32])
+    }
+
+    /// If this fails after an update of rcgen, restore the old encoding. Installed CAs and older nodes depend on it.
+    #[test]
+    fn the_forms_of_certificates_never_change() {
+        let authority = derive_authority(&secret(1), ZONE).unwrap();
+        let admin = Key::of_admin(&secret(2), ZONE);
+        let upper = Level::Intermediate { authority: &authority.certificate };
+        let by = Key::of_authority(&secret(1), ZONE);
+        let intermediate = sign(ZONE, upper, admin.public(), 20_000, &by).unwrap();
+        let name = "web".parse().unwrap();
+        let lower = Level::Leaf { name: &name, intermediate: &intermediate };
+        let key = Key::of_name(&secret(3), ZONE, &name, 20_101);
+        let leaf = sign(ZONE, lower, key.public(), 20_100, &admin).unwrap();
+        let all = [
+            authority.root_signature.to_vec(),
+            verify(ZONE, upper, &intermediate).unwrap(),
+            verify(ZONE, lower, &leaf).unwrap(),
+        ];
+        let checksum = format!("{:?}", digest(&SHA256, &all.concat()));
+        assert_eq!(checksum, "SHA256:CHECKSUM");
+    }
+
+    #[test]
+    fn only_the_root_key_makes_a_ca_and_only_for_one_zone() {
+        let root = secret(1).verifying_key().to_bytes();
+        let genuine = derive_authority(&secret(1), ZONE).unwrap();
+        assert!(verify_authority(&root, ZONE, &genuine).is_some());
+        assert!(verify_authority(&root, "com", &genuine).is_none());
+        let forged = derive_authority(&secret(2), ZONE).unwrap();
+        assert!(verify_authority(&root, ZONE, &forged).is_none());
+        let mixed = Authority { certificate: forged.certificate, ..genuine };
+        assert!(verify_authority(&root, ZONE, &mixed).is_none());
+        let for_others = derive_authority(&secret(1), "example.com").unwrap();
+        assert!(
+            verify_authority(&root, ZONE, &for_others).is_none(),
+            "not even the root key may widen the CA"
+        );
+    }
+}
