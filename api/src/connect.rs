@@ -8,6 +8,7 @@ use platform::descriptors::{Descriptor, Descriptors};
 use platform::socket::Connection;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::generated::certificates_client::CertificatesClient;
 use crate::generated::daemon_client::DaemonClient;
 use crate::generated::diagnosis_client::DiagnosisClient;
 use crate::generated::dns_client::DnsClient;
@@ -65,6 +66,12 @@ impl Client {
     #[must_use]
     pub fn services(&self) -> ServicesClient<Channel> {
         ServicesClient::new(self.0.clone())
+    }
+
+    /// Certificates for HTTPS.
+    #[must_use]
+    pub fn certificates(&self) -> CertificatesClient<Channel> {
+        CertificatesClient::new(self.0.clone())
     }
 
     /// Application records of all nodes.

@@ -6,6 +6,7 @@
 
 mod access;
 mod bug_report;
+mod cert;
 mod client;
 mod completions;
 mod diagnosis;
@@ -42,6 +43,7 @@ mod swarm;
 mod tests;
 mod text;
 mod top;
+mod trust;
 mod value;
 mod web;
 
@@ -103,6 +105,8 @@ enum Command {
     Dns(dns::Dns),
     Publish(publish::Publish),
     Unpublish(publish::Unpublish),
+    Cert(cert::Cert),
+    Trust(trust::Trust),
     Services(service::Services),
     #[command(flatten)]
     Former(service::Former),
@@ -221,6 +225,8 @@ fn dispatch(
         Command::Dns(command) => command.run(context),
         Command::Publish(command) => command.run(context),
         Command::Unpublish(command) => command.run(context),
+        Command::Cert(command) => command.run(context),
+        Command::Trust(command) => command.run(context),
         Command::Services(command) => command.run(context),
         Command::Former(command) => command.run(context),
         Command::Record(command) => command.run(context),

@@ -158,7 +158,12 @@ fn leave(force: bool, context: &mut Context<'_>) -> Result<(), Failure> {
     }
     // The service's user can empty its directory, but only root can remove it. A directory that is not empty is kept.
     let _not_empty = fs::remove_dir(&context.paths.state_dir);
-    done(context, "this machine is no longer a member")
+    let network = context.network();
+    let mut outcome = "this machine is no longer a member".to_owned();
+    if platform::trust::installed().iter().any(|trusted| trusted == network) {
+        outcome += &format!(", but still trusts its CA: run `hopmesh --network {network} trust --remove`");
+    }
+    done(context, &outcome)
 }
 
 fn done(context: &mut Context<'_>, what: &str) -> Result<(), Failure> {

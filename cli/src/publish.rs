@@ -11,11 +11,14 @@ use super::{client, text, value};
 
 /// Allows all members to publish under a name.
 const ANY: &str = "any";
+/// The default of `--https-port`.
+const HTTPS_PORT: u16 = 443;
 
 /// Publish a service of this machine, or of a host next to it, by name
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh publish web --port 8080 --health http:/healthz\n  \
     hopmesh publish db --port 5432 --version 16 --label zone=eu --allow-publisher laptop\n  \
+    hopmesh publish app --port 3000 --https\n  \
     hopmesh publish printer --port 631 --to 192.168.1.9:631\n\n\
     It stays published until `hopmesh unpublish`, even after a restart. The name resolves only while a server \
     listens on the port. If that listens only on 127.0.0.1 or ::1, this machine proxies to it, and all callers look \
@@ -31,6 +34,12 @@ pub(super) struct Publish {
     /// Proxy connections to this host: 192.168.1.9:631, [fd00::9]:631, nas.office:445
     #[arg(long, value_name = "HOST:PORT")]
     to: Option<Target>,
+    /// Serve the name with HTTPS, and send plain HTTP to the port on this machine, or to --to
+    #[arg(long)]
+    https: bool,
+    /// Port for HTTPS, if another program uses 443
+    #[arg(long, value_name = "P", requires = "https", value_parser = clap::value_parser!(u16).range(1..))]
+    https_port: Option<u16>,
     /// Protocol of the service
     #[arg(long, value_enum, default_value_t = Protocol::Tcp)]
     protocol: Protocol,
@@ -73,9 +82,17 @@ pub(super) struct Unpublish {
 impl Publish {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = self.request()?;
+        let is_https = request.https_port.is_some();
         let reply = client::call(context, async |client| client.services().publish(request).await)?;
+        if is_https && reply.url.is_none() {
+            let message = "the daemon is older than this command, and has published the service without HTTPS: \
+                restart it, and publish again";
+            return Err(Failure::Failed(message.to_owned()));
+        }
+        let trust = context.command_line("trust");
+        let hint = is_https.then(|| format!("On each machine that opens it, run `sudo {trust}` once."));
         let warning = reply.warning.as_ref().map(|warning| format!("Warning: {warning}"));
-        context.print(&reply, std::iter::once(published(&reply)).chain(warning))
+        context.print(&reply, std::iter::once(published(&reply)).chain(warning).chain(hint))
     }
 
     fn request(self) -> Result<api::PublishRequest, Failure> {
@@ -99,7 +116,8 @@ impl Publish {
             sharing: sharing.into(),
             sharing_nodes,
             to: self.to.map(|to| to.to_string()),
-            proxy_loopback: true,
+            proxy_loopback: !self.https,
+            https_port: self.https.then(|| self.https_port.unwrap_or(HTTPS_PORT).into()),
         })
     }
 }
@@ -130,6 +148,7 @@ pub(super) fn published(reply: &api::PublishReply) -> String {
         "" => reply.addresses.join(" and "),
         name => format!("{name}:{}", reply.port),
     };
+    let at = reply.url.clone().unwrap_or(at);
     format!("{}{version} is published at {at}{to}", reply.name)
 }
 

@@ -1,6 +1,7 @@
 //! `[[service]]`: the services that this machine publishes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU16;
 
 use serde::{Deserialize, Serialize};
 use toml::de::DeTable;
@@ -26,6 +27,12 @@ pub struct Service {
     /// Whether this machine proxies connections to the server while that listens only at 127.0.0.1 or ::1.
     #[serde(default)]
     pub proxy_loopback: bool,
+    /// Whether this machine serves it with HTTPS, and sends plain HTTP to `to`, or else to `port` on this machine.
+    #[serde(default)]
+    pub https: bool,
+    /// The port for HTTPS, if it is not 443. It implies `https`.
+    #[serde(default)]
+    pub https_port: Option<NonZeroU16>,
     /// The transport protocol.
     #[serde(default)]
     pub protocol: Protocol,

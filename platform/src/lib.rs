@@ -42,6 +42,7 @@
 //! |---|---|
 //! | `accounts`, `descriptors`, `signal`, `socket`, `subprocess`, `terminal` | little or nothing |
 //! | `systemd`, `notify`, `descriptor_store` | systemd. A port may report that it is absent, and store nothing. |
+//! | `trust` | the stores of the distributions, and the NSS databases of browsers |
 //! | `doctor`, `inspect` | `/proc`, netlink, `ip`, `nft`, and the text of the advice |
 //! | `resolver` | `System` and `serve`: the root helper that changes the resolver |
 //!
@@ -77,6 +78,9 @@ pub use linux::{clock, durable, entropy, file, lock, paths, spare};
 pub use linux::{
     accounts, descriptor_store, descriptors, notify, process, signal, socket, systemd, terminal,
 };
+
+// The certificate authorities that the machine and its browsers trust.
+pub use linux::trust;
 
 // Diagnosis of the machine.
 pub use linux::{doctor, inspect, subprocess};

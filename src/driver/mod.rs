@@ -338,6 +338,9 @@ impl Driver {
                 Output::Found { name, zone } => self.lookups.handle_found(&name, zone.as_ref()),
                 Output::Event(event) => {
                     events::log(&event);
+                    if let overlay::Event::Certified(name) = &event {
+                        self.services.handle_certificate(&mut self.node, name);
+                    }
                     self.events.push_back(Event::Node(event));
                 }
                 Output::Wait(deadline, _) => break self.lifecycle.set_deadline(deadline),
@@ -431,6 +434,8 @@ impl Driver {
             self.reach.refresh_addresses(&self.shared.udp, &mut self.node).await;
         }
         if has("dns") {
+            self.node.handle_suffix(&settings.dns.suffix, clock::now());
+            self.services.refresh(&mut self.node);
             self.host.handle_dns_settings(&settings.dns, &self.node, self.files.directory()).await;
         }
         if has("routes") {
@@ -463,7 +468,9 @@ impl Driver {
     #[must_use]
     pub fn problems(&self, view: &View) -> Vec<String> {
         let here = [self.files.problem(), self.discovery.dht_problem(view)];
-        here.into_iter().flatten().chain(self.services.problems()).chain(self.host.problems()).collect()
+        let services =
+            self.services.problems().into_iter().chain(self.node.certificate_problems(clock::now()));
+        here.into_iter().flatten().chain(services).chain(self.host.problems()).collect()
     }
 
     /// The tunnel of the guest at this position.

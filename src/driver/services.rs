@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use anyhow::Context;
 use arc_swap::ArcSwap;
 use overlay::{
     HealthCheck, HostedGuest, HostedGuests, Node, PublishError, PublishedService, Sharing, Target, Zone,
@@ -19,6 +20,8 @@ use crate::proxy::{DialError, Identity, ProxyError, ServiceProxy, UpstreamDialer
 
 /// The value in the configuration that lets every member publish under the same name.
 const ANY: &str = "any";
+/// The port of HTTPS services, unless the user chooses another.
+const HTTPS_PORT: u16 = 443;
 
 /// The result of withdrawing a service.
 #[derive(Debug, Clone, Copy)]
@@ -177,6 +180,15 @@ impl Services {
         self.refresh(node);
     }
 
+    /// Starts to use the new certificate of a name.
+    pub(super) fn handle_certificate(&mut self, node: &mut Node, name: &Name) {
+        // A service that has waited for it must not also wait for its next health check.
+        for ours in node.published_services().filter(|ours| ours.is_https() && ours.name == *name) {
+            self.health.forget(&identity(ours));
+        }
+        self.refresh(node);
+    }
+
     /// Withdraws the services of guests that are gone.
     pub(super) fn handle_guests(&mut self, node: &mut Node, hosted: &HostedGuests) {
         let addresses =
@@ -284,8 +296,12 @@ impl Services {
         service.guest().filter(|guest| !self.guests.contains_key(*guest))
     }
 
-    /// Updates proxies and health checks after services or addresses have changed.
-    fn refresh(&mut self, node: &mut Node) {
+    /// Updates proxies and health checks after services, addresses or certificates have changed.
+    pub(super) fn refresh(&mut self, node: &mut Node) {
+        let with_https = node.published_services().filter(|ours| ours.is_https());
+        self.proxy.set_certificates(
+            with_https.filter_map(|ours| Some((ours.name.clone(), node.latest_certificate(&ours.name)?))),
+        );
         self.listeners.keep(node.published_services());
         self.listeners.scan(&self.addresses, &self.proxy);
         self.apply_listeners(node);
@@ -348,7 +364,8 @@ fn parse_declared(service: &config::Service) -> anyhow::Result<(PublishedService
         config::Protocol::Tcp => Protocol::Tcp,
         config::Protocol::Udp => Protocol::Udp,
     };
-    let proxies_loopback = service.proxy_loopback && target.is_none();
+    let is_https = service.https || service.https_port.is_some();
+    let proxies_loopback = (service.proxy_loopback || is_https) && target.is_none();
     let published = PublishedService {
         name: service.name.parse()?,
         version: version.transpose()?,
@@ -364,7 +381,11 @@ fn parse_declared(service: &config::Service) -> anyhow::Result<(PublishedService
         target,
         proxies_loopback,
     };
-    Ok((published, nodes))
+    if !is_https {
+        return Ok((published, nodes));
+    }
+    let published = published.with_https(service.https_port.map_or(HTTPS_PORT, u16::from));
+    Ok((published.context("HTTPS needs the protocol tcp")?, nodes))
 }
 
 fn cannot_proxy(error: &ProxyError) -> CallError {
@@ -374,6 +395,9 @@ fn cannot_proxy(error: &ProxyError) -> CallError {
         ProxyError::UpstreamDialer(_)
         | ProxyError::InUse(..)
         | ProxyError::NotPermitted(..)
+        | ProxyError::HttpsInUse(_)
+        | ProxyError::HttpsNotPermitted(_)
+        | ProxyError::OtherVersion(..)
         | ProxyError::TooMany
         | ProxyError::Os(..) => CallErrorKind::Precondition,
     };

@@ -14,6 +14,15 @@ pub(super) const CONNECTIONS_PER_SOURCE_MAX: usize = 32;
 /// Size of the buffer for each direction of a connection, in bytes.
 pub(super) const CHUNK_LENGTH: usize = 16 * 1024;
 
+/// HTTPS connections that have not named their service yet. They need one round trip for that.
+pub(super) const HANDSHAKES_MAX: usize = 128;
+/// Time for each of the two steps of a TLS handshake: enough for several lost packets on a slow link.
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for the head of each HTTPS request. It also ends idle connections, which count against the limits above.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// Bytes of the head of a request or response. Common servers allow half of this.
+pub(super) const HEAD_LENGTH_MAX: usize = 64 << 10;
+
 /// UDP clients of all proxied services: each needs a file descriptor.
 pub(super) const ASSOCIATIONS_MAX: usize = 128;
 /// UDP clients of one proxied service.

@@ -12,6 +12,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use wire::service::Protocol;
 
+use super::https::{self, Registration, Sites};
 use super::limits::{CLOSE_TIMEOUT, RESOLVING_MAX};
 use super::{ProxyError, Upstream, tcp, udp};
 use crate::sync::Task;
@@ -22,6 +23,8 @@ use platform::proxy::{self, Obstacle, obstacle};
 pub(super) struct Thread {
     runtime: Handle,
     sockets: Vec<OpenSocket>,
+    /// The sockets for HTTPS, by address and interface. All services on a port share them.
+    shared: BTreeMap<(SocketAddr, Option<String>), Weak<Task>>,
     _end: oneshot::Sender<()>,
 }
 
@@ -51,23 +54,32 @@ impl Thread {
             // Does not wait for blocked name resolutions.
             runtime.shutdown_background();
         })?;
-        Ok(Self { runtime: handle, sockets: vec![], _end: end })
+        Ok(Self { runtime: handle, sockets: vec![], shared: BTreeMap::new(), _end: end })
     }
 
-    /// Opens a socket and starts its task. Dropping the task closes the socket.
+    /// Opens a socket and starts its task, or shares one for HTTPS. Dropping the task closes the socket.
     fn serve(
         &mut self,
         upstream: Arc<Upstream>,
+        sites: Option<Arc<Sites>>,
         address: SocketAddr,
         interface: Option<&str>,
     ) -> io::Result<Arc<Task>> {
+        let shared_key = sites.is_some().then(|| (address, interface.map(str::to_owned)));
+        if let Some(task) = shared_key.as_ref().and_then(|key| self.shared.get(key)?.upgrade()) {
+            return Ok(task);
+        }
         let _entered = self.runtime.enter();
         let (open, closed) = mpsc::channel();
         let task = match upstream.protocol {
             Protocol::Tcp => {
                 let socket =
                     TcpListener::from_std(bind(&mut self.sockets, || proxy::listen(address, interface))?)?;
-                tokio::spawn(tcp::serve(Bound { socket, _open: open }, upstream))
+                let listener = Bound { socket, _open: open };
+                match sites {
+                    Some(sites) => tokio::spawn(https::serve(listener, sites)),
+                    None => tokio::spawn(tcp::serve(listener, upstream)),
+                }
             }
             Protocol::Udp => {
                 let socket =
@@ -78,6 +90,8 @@ impl Thread {
         let task = Arc::new(Task(task));
         self.sockets.retain(|socket| socket.closed.try_recv() == Err(mpsc::TryRecvError::Empty));
         self.sockets.push(OpenSocket { task: Arc::downgrade(&task), closed });
+        self.shared.retain(|_, task| task.strong_count() > 0);
+        self.shared.extend(shared_key.map(|key| (key, Arc::downgrade(&task))));
         Ok(task)
     }
 }
@@ -99,6 +113,8 @@ fn bind<T>(sockets: &mut Vec<OpenSocket>, open: impl Fn() -> io::Result<T>) -> i
 pub(super) struct ProxiedService {
     pub(super) port: u16,
     pub(super) upstream: Arc<Upstream>,
+    /// Present if it is served with HTTPS.
+    pub(super) site: Option<Registration>,
     /// Why it does not listen on all addresses.
     pub(super) problem: Option<String>,
     /// The task of each socket, by its address and the interface that it accepts traffic from.
@@ -107,13 +123,14 @@ pub(super) struct ProxiedService {
 
 impl ProxiedService {
     pub(super) fn new(port: u16, upstream: Upstream) -> Self {
-        Self { port, upstream: Arc::new(upstream), problem: None, sockets: BTreeMap::new() }
+        Self { port, upstream: Arc::new(upstream), site: None, problem: None, sockets: BTreeMap::new() }
     }
 
     /// Whether it has the protocol, port and target of a service.
     pub(super) fn is_for(&self, published: &PublishedService) -> bool {
         (self.upstream.protocol, self.port) == (published.protocol, published.port)
             && published.target.as_ref() == Some(&self.upstream.target)
+            && published.is_https() == self.site.is_some()
     }
 
     /// Listens on exactly these addresses, with one socket per interface. Sockets that are already open stay open.
@@ -128,10 +145,17 @@ impl ProxiedService {
             let address = SocketAddr::new(*ip, self.port);
             for interface in interfaces {
                 let Entry::Vacant(entry) = self.sockets.entry((*ip, interface.clone())) else { continue };
-                match thread.serve(self.upstream.clone(), address, interface.as_deref()) {
+                let sites = self.site.as_ref().map(|site| site.sites.clone());
+                match thread.serve(self.upstream.clone(), sites, address, interface.as_deref()) {
                     Ok(task) => _ = entry.insert(task),
                     Err(error) => match obstacle(&error) {
                         Obstacle::NoFamily => {}
+                        Obstacle::InUse if self.site.is_some() => {
+                            return Err(ProxyError::HttpsInUse(self.port));
+                        }
+                        Obstacle::NotPermitted if self.site.is_some() => {
+                            return Err(ProxyError::HttpsNotPermitted(self.port));
+                        }
                         Obstacle::InUse => return Err(ProxyError::InUse(address)),
                         Obstacle::NotPermitted => return Err(ProxyError::NotPermitted(address)),
                         Obstacle::Other => return Err(ProxyError::Os(address, error)),

@@ -9,6 +9,8 @@
 //! bulk data does not slow down the control thread. The control thread opens the sockets and never waits for a target
 //! or a resolver.
 //!
+//! For an HTTPS service, `https` takes the place of `tcp`, and the target is usually on this machine.
+//!
 //! A proxied service listens on the mesh addresses, and accepts traffic only from the mesh interface and from this
 //! machine. Binding to the address is not enough: Linux accepts packets for any of its addresses on any interface, so
 //! the local network could connect too. Traffic from the mesh comes from a member or a member's guest, which was
@@ -18,6 +20,7 @@
 //! limits in `limits`.
 
 mod connection_limit;
+mod https;
 mod limits;
 mod listening;
 mod tcp;
@@ -32,13 +35,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use overlay::{PublishedService, Target};
+use overlay::{Certificate, PublishedService, Target};
 use tokio::sync::Semaphore;
 use wire::Name;
 use wire::service::{Protocol, Version};
 
 use crate::sync::lock;
 use connection_limit::{ConnectionLimit, Permit};
+use https::Sites;
 use limits::{
     ASSOCIATION_IDLE, ASSOCIATIONS_MAX, ASSOCIATIONS_PER_SERVICE_MAX, ASSOCIATIONS_PER_SOURCE_MAX,
     CONNECTIONS_MAX, CONNECTIONS_PER_SERVICE_MAX, CONNECTIONS_PER_SOURCE_MAX, PROXIED_SERVICES_MAX,
@@ -64,6 +68,20 @@ pub enum ProxyError {
     /// The port is privileged.
     #[error("port {port} needs root or CAP_NET_BIND_SERVICE: choose another --port, which can differ from the target's", port = .0.port())]
     NotPermitted(SocketAddr),
+    /// Another program uses the port for HTTPS.
+    #[error(
+        "another program uses port {0}, which HTTPS needs: find it with `ss -ltnp sport = :{0}`, and give it the files \
+         of `hopmesh cert`, or choose another port with --https-port"
+    )]
+    HttpsInUse(u16),
+    /// The port for HTTPS is privileged.
+    #[error("port {0} needs root or CAP_NET_BIND_SERVICE: choose one above 1023 with --https-port")]
+    HttpsNotPermitted(u16),
+    /// Clients name only the service, so its versions cannot share a port.
+    #[error(
+        "another version of {0} already has HTTPS on port {1}: unpublish it, or choose another --https-port"
+    )]
+    OtherVersion(Name, u16),
     /// The target is not allowed.
     #[error("{0}")]
     UpstreamDialer(#[from] DialError),
@@ -168,6 +186,7 @@ pub struct ServiceProxy {
     /// The interfaces to accept traffic from. `None` stands for any interface.
     interfaces: Vec<Option<String>>,
     common: Arc<Common>,
+    sites: Arc<Sites>,
     /// Started with the first proxied service.
     thread: Option<Thread>,
 }
@@ -189,7 +208,9 @@ impl ServiceProxy {
             counters: Mutex::default(),
             idle,
         };
-        Self { running: BTreeMap::new(), interfaces, common: Arc::new(common), thread: None }
+        let common = Arc::new(common);
+        let sites = Arc::new(Sites::new(common.clone()));
+        Self { running: BTreeMap::new(), interfaces, common, sites, thread: None }
     }
 
     /// Proxies a service at these addresses, replacing an earlier one with the same name and version. Does nothing
@@ -215,7 +236,12 @@ impl ServiceProxy {
                 tracing::info!(service = %published.name, %target, "proxying to a loopback address: all callers look local");
             }
             let upstream = Upstream::new(published, target.clone(), self.common.clone());
-            self.running.insert(identity.clone(), ProxiedService::new(published.port, upstream));
+            let mut proxied = ProxiedService::new(published.port, upstream);
+            if published.is_https() {
+                proxied.site =
+                    Some(self.sites.register(published.port, &published.name, proxied.upstream.clone())?);
+            }
+            self.running.insert(identity.clone(), proxied);
         }
         let thread = match &mut self.thread {
             Some(thread) => thread,
@@ -253,7 +279,14 @@ impl ServiceProxy {
     /// Whether connections to the port of a service reach its target, even if another service has opened the proxy.
     #[must_use]
     pub fn serves(&self, published: &PublishedService) -> bool {
-        self.running.values().any(|proxied| proxied.problem.is_none() && proxied.is_for(published))
+        let is_open =
+            self.running.values().any(|proxied| proxied.problem.is_none() && proxied.is_for(published));
+        is_open && (!published.is_https() || self.sites.has_certificate(&published.name))
+    }
+
+    /// Replaces the certificates of the HTTPS services. Open connections continue.
+    pub fn set_certificates(&mut self, certificates: impl Iterator<Item = (Name, Certificate)>) {
+        self.sites.set_certificates(certificates);
     }
 
     /// Whether a proxied service listens on this port at all mesh addresses.

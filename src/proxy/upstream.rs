@@ -1,7 +1,7 @@
 //! Connects to targets: resolves their names, checks the addresses and uses the first one that responds.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -51,6 +51,11 @@ impl UpstreamDialer {
         Self { zone, own: Arc::default() }
     }
 
+    /// The latest zone.
+    pub(super) fn zone(&self) -> Arc<Zone> {
+        self.zone.load_full()
+    }
+
     /// Sets our own mesh addresses.
     pub(super) fn set_own(&self, addresses: &[IpAddr]) {
         self.own.store(Arc::new(addresses.to_vec()));
@@ -69,6 +74,11 @@ impl UpstreamDialer {
         let name = match target.host() {
             Host::Address(address) => {
                 return Ok(vec![SocketAddr::new(self.check_address(*address)?, target.port())]);
+            }
+            // RFC 6761. No name server must be able to move an application of this machine elsewhere.
+            Host::Name(name) if name == "localhost" => {
+                let port = target.port();
+                return Ok(vec![(Ipv4Addr::LOCALHOST, port).into(), (Ipv6Addr::LOCALHOST, port).into()]);
             }
             Host::Name(name) => name,
         };

@@ -268,7 +268,7 @@ fn publish_prints_the_name_and_unpublish_confirms() {
             let addresses = vec!["10.7.0.1:80".to_owned(), "[fd12::1]:80".to_owned()];
             let warning = (name == "dead").then(|| "Nothing listens.".to_owned());
             let dns_name = format!("{name}.home.internal");
-            Ok(api::PublishReply { name, version, addresses, to, dns_name, port: 80, warning })
+            Ok(api::PublishReply { name, version, addresses, to, dns_name, port: 80, warning, url: None })
         })
         .on(|api::UnpublishRequest { name, version }| {
             let withdrawn = if version.is_some() { 1 } else { 2 };

@@ -1,5 +1,6 @@
 //! The gRPC services on the control socket, and who may call them. Each subject implements its service in its own file.
 
+mod certificates;
 pub(crate) mod convert;
 mod diagnosis;
 mod dns;
@@ -24,6 +25,7 @@ pub(crate) use viewers::Viewers;
 
 use std::future::ready;
 
+use api::certificates_server::{self, CertificatesServer};
 use api::daemon_server::{self, DaemonServer};
 use api::diagnosis_server::{self, DiagnosisServer};
 use api::dns_server::{self, DnsServer};
@@ -122,6 +124,7 @@ fn admit(
 /// Passes a request to the service that its path names.
 fn answer(thread: ControlThread, caller: Caller, request: Request<Body>) -> GrpcFuture {
     match request.uri().path().split('/').nth(1).unwrap_or_default() {
+        certificates_server::SERVICE_NAME => CertificatesServer::new(thread).call(request),
         daemon_server::SERVICE_NAME => DaemonServer::new(thread).call(request),
         diagnosis_server::SERVICE_NAME => DiagnosisServer::new(thread).call(request),
         dns_server::SERVICE_NAME => DnsServer::new(thread).call(request),

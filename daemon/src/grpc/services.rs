@@ -21,7 +21,7 @@ use wire::service::{Protocol, Version};
 use self::watch::Watching;
 use self::zone::Query;
 use super::convert::{invalid, parse_node, status, texts};
-use super::{Replies, Reply};
+use super::{Replies, Reply, certificates};
 use crate::control_thread::ControlThread;
 
 /// Maximum number of concurrent watchers. Each keeps a connection open for a long time, and some must remain for other
@@ -36,7 +36,16 @@ impl api::services_server::Services for ControlThread {
         let (definition, nodes) = parse_publish(call.into_inner())?;
         // Another node may own the name.
         self.zone_with(&definition.name).await?;
-        self.run(move |driver| publish(driver, definition, &nodes)).await.map(Response::new)
+        let name = definition.name.clone();
+        let mut reply = self.run(move |driver| publish(driver, definition, &nodes)).await?;
+        if reply.url.is_some()
+            && let Err(error) = self.await_issuer(move |node, now| node.certificate(&name, now)).await?
+        {
+            reply.warning = Some(format!(
+                "It has no certificate yet, because {error}. HTTPS starts as soon as the certificate arrives."
+            ));
+        }
+        Ok(Response::new(reply))
     }
 
     async fn unpublish(&self, call: Request<api::UnpublishRequest>) -> Reply<api::UnpublishReply> {
@@ -111,12 +120,17 @@ fn publish(
     definition: PublishedService,
     nodes: &[String],
 ) -> Result<api::PublishReply, Status> {
+    if definition.is_https() {
+        driver.node.may_have_certificates().map_err(certificates::unavailable)?;
+    }
     let addresses = driver.report().addresses.into_iter().map(|ip| SocketAddr::new(ip, definition.port));
     let suffix = driver.settings().dns.suffix.trim_end_matches('.').to_ascii_lowercase();
     let dns_name = format!("{}.{}.{suffix}", definition.name, driver.node.zone().network);
     driver.services.publish(&mut driver.node, definition.clone(), nodes).map_err(status)?;
     driver.save().map_err(status)?;
+    let port = if definition.port == 443 { String::new() } else { format!(":{}", definition.port) };
     Ok(api::PublishReply {
+        url: definition.is_https().then(|| format!("https://{dns_name}{port}")),
         name: definition.name.to_string(),
         version: definition.version.as_ref().map(ToString::to_string),
         addresses: texts(addresses),
@@ -146,7 +160,7 @@ fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<
     let nodes = request.sharing_nodes.into_iter().map(parse_node).collect::<Result<_, _>>()?;
     let port = u16::try_from(request.port).ok().filter(|port| *port != 0);
     let target: Option<Target> = request.to.as_deref().map(str::parse).transpose().map_err(invalid)?;
-    let proxies_loopback = request.proxy_loopback && target.is_none();
+    let proxies_loopback = (request.proxy_loopback || request.https_port.is_some()) && target.is_none();
     let health = match request.health.as_str() {
         "" => HealthCheck::usual(protocol, target.as_ref(), proxies_loopback),
         text => text.parse().map_err(invalid)?,
@@ -163,7 +177,10 @@ fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<
         target,
         proxies_loopback,
     };
-    Ok((published, nodes))
+    let Some(port) = request.https_port else { return Ok((published, nodes)) };
+    let port = u16::try_from(port).ok().filter(|port| *port != 0);
+    let published = port.and_then(|port| published.with_https(port));
+    Ok((published.ok_or_else(|| invalid("HTTPS needs the protocol tcp, and a port from 1 to 65535"))?, nodes))
 }
 
 fn parse_unpublish(request: &api::UnpublishRequest) -> Result<(Name, Option<Version>), Status> {

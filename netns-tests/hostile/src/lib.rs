@@ -16,6 +16,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use overlay::fastpath::{self, Inbound, SlowInput};
 use overlay::limits::REKEY_AFTER;
 use overlay::state::{Contact, Leases, Network};
+use overlay::x509::Key;
 use overlay::{Identity, JoinOutput, Joiner, Node, Output, Params, PeerView, Remote, Tables};
 use ring::rand::{SecureRandom, SystemRandom};
 use wire::control::Message;
@@ -305,4 +306,17 @@ fn entropy() -> [u8; 32] {
 #[must_use]
 pub fn unix_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock must be after 1970").as_secs()
+}
+
+/// The private keys of the CA and of the admin's intermediate in PKCS #8, from the stolen state files of a founder.
+///
+/// # Panics
+/// If the files are not those of a machine with the root key.
+#[must_use]
+pub fn certificate_keys(identity: &[u8], network: &[u8], zone: &str) -> [Vec<u8>; 2] {
+    let identity = Identity::decode(identity).expect("the file must be an identity");
+    let network = Network::decode(network, &identity).expect("the file must be its membership");
+    let root = network.root.expect("the machine must have the root key");
+    [Key::of_authority(&root, zone), Key::of_admin(&identity.signing, zone)]
+        .map(|key| key.to_pkcs8().to_vec())
 }

@@ -2,6 +2,7 @@
 
 mod commands;
 mod dns_entries;
+mod https;
 mod listeners;
 mod names;
 mod proxy;

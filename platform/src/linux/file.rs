@@ -9,7 +9,7 @@ use std::path::Path;
 use rustix::fs::{Access, FallocateFlags, MemfdFlags, OFlags, access, fallocate, memfd_create};
 use rustix::io::Errno;
 
-use super::durable::PRIVATE;
+use super::durable::{PRIVATE, Replacement};
 
 /// The user ID of the file's owner.
 #[must_use]
@@ -45,6 +45,21 @@ pub fn version(file: &Metadata) -> String {
 #[must_use]
 pub fn is_on_read_only_disk(path: &Path) -> bool {
     access(path, Access::WRITE_OK) == Err(Errno::ROFS)
+}
+
+/// Begins to replace a file with a secret. A new file is private. An existing one keeps its owner, its group and the
+/// group's right to read, unless any user could have created it.
+///
+/// # Errors
+/// The system's.
+pub fn replace_secret(path: &Path) -> io::Result<Replacement> {
+    let folder = std::path::absolute(path)?.with_file_name(".").metadata()?;
+    let earlier = path.symlink_metadata().ok().filter(|file| file.is_file() && !is_writable_by_all(&folder));
+    let Some(earlier) = earlier else { return Replacement::begin(path, PRIVATE) };
+    let replacement = Replacement::begin(path, PRIVATE)?;
+    std::os::unix::fs::fchown(replacement.file(), Some(earlier.uid()), Some(earlier.gid()))?;
+    replacement.file().set_permissions(Permissions::from_mode(PRIVATE | earlier.mode() & 0o040))?;
+    Ok(replacement)
 }
 
 /// Lets only its owner access a directory.

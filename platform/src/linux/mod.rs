@@ -33,6 +33,7 @@ pub mod stream;
 pub mod subprocess;
 pub mod systemd;
 pub mod terminal;
+pub mod trust;
 pub mod tun;
 pub mod udp;
 pub mod vwire;

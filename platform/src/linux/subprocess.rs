@@ -1,7 +1,7 @@
 //! Runs other programs on the machine, with limits on their time and their output.
 
 use std::ffi::{OsStr, OsString};
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::sync::mpsc;
@@ -78,11 +78,19 @@ fn run_within(
     arguments: &[impl AsRef<OsStr>],
     time_max: Duration,
 ) -> Result<String, String> {
-    let mut command = Command::new(&program);
-    let program = &program.as_ref().to_string_lossy();
-    command.args(arguments).envs(ENVIRONMENT);
-    let spawned = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    run_command(Command::new(program).args(arguments), "", time_max)
+}
+
+/// Like [`run`], for a prepared command. `input` must fit in a pipe.
+pub(super) fn run_command(command: &mut Command, input: &str, time_max: Duration) -> Result<String, String> {
+    let program = &command.get_program().to_string_lossy().into_owned();
+    command.envs(ENVIRONMENT).stdin(if input.is_empty() { Stdio::null() } else { Stdio::piped() });
+    let spawned = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut child = spawned.map_err(|error| not_run(program, &error))?;
+    if let Some(mut stdin) = child.stdin.take() {
+        // A program that does not read its input may have ended already. Only its exit status matters.
+        let _ = stdin.write_all(input.as_bytes());
+    }
     let stdout = collect(child.stdout.take().expect("stdout was configured as a pipe"));
     let stderr = collect(child.stderr.take().expect("stderr was configured as a pipe"));
     let deadline = clock::now() + time_max;

@@ -38,6 +38,8 @@ const PACKAGES: [&str; 46] = [
     "iproute2",
     "iputils-ping",
     "libc6-dev",
+    // Contains certutil, with which `hopmesh trust` changes the stores of browsers.
+    "libnss3-tools",
     // Dependencies of the packages that are only downloaded: two for NetworkManager and one for systemd-resolved.
     "libcurl3-gnutls",
     "libglib2.0-0",

@@ -1,0 +1,130 @@
+//! `trust`: makes this machine trust the network's certificate authority (CA), or exports the CA for a phone.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use cmdline::{Context, Failure};
+use platform::durable;
+use platform::trust::{self, Change};
+use serde_json::json;
+
+use super::client;
+
+/// Domains that are not on the internet (RFC 6761, RFC 8375, and those that ICANN has reserved or will not delegate).
+const PRIVATE_DOMAINS: [&str; 7] = ["internal", "home.arpa", "test", "example", "invalid", "home", "corp"];
+
+/// Make browsers trust the network's HTTPS certificates
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hopmesh trust\n  hopmesh trust --remove\n  \
+    hopmesh trust --export home.crt\n\n\
+    Run it with sudo. It installs the network's certificate authority (CA) in the system's store, and in \
+    those of Chromium and Firefox of the user who runs sudo. The CA can certify only the names of this network.")]
+pub(super) struct Trust {
+    /// Remove the CA again; this also works after `hopmesh leave`
+    #[arg(long, conflicts_with_all = ["export", "public_zone"])]
+    remove: bool,
+    /// Write the CA to a file for a phone or another device, and change nothing else
+    #[arg(long, value_name = "FILE")]
+    export: Option<PathBuf>,
+    /// Accept a `dns.suffix` that could also exist on the internet
+    #[arg(long)]
+    public_zone: bool,
+}
+
+impl Trust {
+    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
+        if self.remove {
+            return remove(context);
+        }
+        let request = api::GetAuthorityRequest {};
+        let authority =
+            client::call(context, async |client| client.certificates().get_authority(request).await)?;
+        let zone = &authority.zone;
+        if !self.public_zone && !is_private(zone) {
+            return Err(Failure::Failed(format!(
+                "the network's admins could then impersonate every site on the internet below {zone}: add \
+                 --public-zone if that domain is theirs, or else use the default `dns.suffix`"
+            )));
+        }
+        if let Some(file) = &self.export {
+            return export(&authority, file, context);
+        }
+        let changes = trust::install(context.network(), &authority.certificate);
+        let undo = context.command_line("trust --remove");
+        let summary =
+            format!("Names below {zone} are now trusted. Restart your browsers. To undo this: `{undo}`");
+        report(&changes, "Added to", summary, context)
+    }
+}
+
+fn is_private(zone: &str) -> bool {
+    // The first label is the network's name, which its founder chose.
+    let suffix = zone.split_once('.').map_or("", |(_, suffix)| suffix);
+    PRIVATE_DOMAINS.iter().any(|domain| suffix == *domain || suffix.ends_with(&format!(".{domain}")))
+}
+
+fn export(authority: &api::GetAuthorityReply, file: &Path, context: &mut Context<'_>) -> Result<(), Failure> {
+    let shown = file.display();
+    // Replacing a device or a link, such as /dev/stdout, would damage the system.
+    if file.symlink_metadata().is_ok_and(|existing| !existing.is_file()) {
+        return Err(Failure::Failed(format!(
+            "{shown} is not a regular file: choose a name such as home.crt"
+        )));
+    }
+    durable::write(file, authority.certificate.as_bytes(), durable::PUBLIC)
+        .map_err(|error| Failure::Failed(format!("cannot write {shown}: {error}")))?;
+    let lines = [
+        &format!("Wrote {shown}, the CA of {}. Its SHA-256 fingerprint is:", authority.zone),
+        &format!("  {}", authority.fingerprint),
+        "Copy it to the phone, and compare the fingerprint there.",
+        "Android: in Settings, search for \"CA certificate\", and select the file.",
+        "iOS: open the file, and install the profile in Settings. Then enable it under",
+        "  General, About, Certificate Trust Settings.",
+    ];
+    context.print(authority, lines)
+}
+
+fn remove(context: &mut Context<'_>) -> Result<(), Failure> {
+    let changes = trust::remove(context.network());
+    let summary = match trust::installed().first() {
+        _ if !changes.is_empty() => {
+            "The network's CA is no longer trusted. Restart your browsers.".to_owned()
+        }
+        None => format!("The CA of network {} was not installed.", context.network()),
+        Some(other) => format!(
+            "The CA of network {} was not installed. For that of {other}, run `hopmesh --network {other} trust --remove`.",
+            context.network()
+        ),
+    };
+    report(&changes, "Removed from", summary, context)
+}
+
+/// Prints a line for each store. Fails if one of them could not be changed.
+fn report(changes: &[Change], verb: &str, summary: String, context: &mut Context<'_>) -> Result<(), Failure> {
+    let is_complete = changes.iter().all(|change| change.error.is_none());
+    let line = |Change { store, error }: &Change| match error {
+        None => format!("{verb} {store}"),
+        Some(error) => format!("Cannot change {store}: {error}"),
+    };
+    let stores: Vec<_> = changes.iter().map(|it| json!({ "store": it.store, "error": it.error })).collect();
+    let lines = changes.iter().map(line).chain(is_complete.then_some(summary));
+    context.print(&json!({ "ok": is_complete, "stores": stores }), lines)?;
+    if is_complete { Ok(()) } else { Err(Failure::AlreadyReported) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zones_that_could_be_on_the_internet_are_recognised() {
+        for zone in ["home.internal", "lab.mesh.internal", "lab.home.arpa"] {
+            assert!(is_private(zone), "{zone}");
+        }
+        for zone in
+            ["google.com", "co.uk", "home.example.com", "home.notinternal", "home.arpa", "internal.com"]
+        {
+            assert!(!is_private(zone), "{zone}");
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The service `Certificates` of the API.
+
+use std::time::{Duration, Instant};
+
+use data_encoding::{BASE64, HEXUPPER};
+use overlay::{CertificateError, Node};
+use platform::clock;
+use ring::digest::{SHA256, digest};
+use tonic::{Request, Response, Status};
+use wire::Name;
+
+use super::Reply;
+use super::convert::invalid;
+use crate::control_thread::ControlThread;
+
+/// How long a call waits for an admin that is online. Admins attest a new name first, which takes some seconds.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long it waits for a session with an admin, or for a better answer than a refusal.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time between two looks at the Node's state.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Characters in a line of a PEM file (RFC 7468).
+const PEM_LINE_LENGTH: usize = 64;
+
+#[tonic::async_trait]
+impl api::certificates_server::Certificates for ControlThread {
+    async fn get_certificate(
+        &self,
+        call: Request<api::GetCertificateRequest>,
+    ) -> Reply<api::GetCertificateReply> {
+        let text = call.into_inner().name;
+        let requested = self.run(move |driver| {
+            let name = parse_name(&text, &driver.node)?;
+            driver.node.request_certificate(&name, clock::now()).map_err(unavailable)?;
+            Ok(name)
+        });
+        let name = requested.await?;
+        let certificate = self.await_issuer(move |node, now| node.certificate(&name, now)).await?;
+        let certificate = certificate.map_err(unavailable)?;
+        Ok(Response::new(api::GetCertificateReply {
+            chain: certificate.chain.iter().map(|der| pem("CERTIFICATE", der)).collect(),
+            key: pem("PRIVATE KEY", &certificate.key),
+            dns_name: certificate.domain,
+            expires_s: certificate.expires_s,
+        }))
+    }
+
+    async fn get_authority(&self, _: Request<api::GetAuthorityRequest>) -> Reply<api::GetAuthorityReply> {
+        let requested = self.run(|driver| {
+            driver.node.request_authority(clock::now());
+            Ok(driver.node.certificate_zone().to_owned())
+        });
+        let zone = requested.await?;
+        let der = self.await_issuer(Node::authority).await?.map_err(unavailable)?;
+        let fingerprint = HEXUPPER.encode(digest(&SHA256, &der).as_ref());
+        Ok(Response::new(api::GetAuthorityReply { zone, certificate: pem("CERTIFICATE", &der), fingerprint }))
+    }
+}
+
+impl ControlThread {
+    /// Waits until `read` finds a certificate, or until none is likely to arrive soon.
+    pub(super) async fn await_issuer<T: Send + 'static>(
+        &self,
+        read: impl Fn(&Node, Instant) -> Result<T, CertificateError> + Clone + Send + 'static,
+    ) -> Result<Result<T, CertificateError>, Status> {
+        let start = clock::now();
+        loop {
+            let read = read.clone();
+            let error = match self.run(move |driver| Ok(read(&driver.node, clock::now()))).await? {
+                Ok(certificate) => return Ok(Ok(certificate)),
+                Err(error) => error,
+            };
+            let is_in_progress =
+                matches!(error, CertificateError::Unconfirmed | CertificateError::Unanswered);
+            if clock::now() >= start + if is_in_progress { ANSWER_TIMEOUT } else { CONNECT_TIMEOUT } {
+                return Ok(Err(error));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Accepts a label, a full name in the zone, or nothing for the name of this node.
+fn parse_name(text: &str, node: &Node) -> Result<Name, Status> {
+    if text.is_empty() {
+        return Ok(node.claims().name.clone());
+    }
+    let zone = node.certificate_zone();
+    match text.trim_end_matches('.').split_once('.') {
+        None => text.parse().map_err(invalid),
+        Some((label, rest)) if rest.eq_ignore_ascii_case(zone) => label.parse().map_err(invalid),
+        Some(_) => Err(invalid(format!("this network has certificates only for names like NAME.{zone}"))),
+    }
+}
+
+pub(super) fn unavailable(error: CertificateError) -> Status {
+    Status::failed_precondition(format!("cannot get the certificate, because {error}"))
+}
+
+fn pem(label: &str, der: &[u8]) -> String {
+    let lines: Vec<String> = der.chunks(PEM_LINE_LENGTH / 4 * 3).map(|chunk| BASE64.encode(chunk)).collect();
+    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
+}

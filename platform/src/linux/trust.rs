@@ -1,0 +1,132 @@
+//! Adds a certificate authority (CA) to the trust stores of this machine, and removes it again.
+//!
+//! Most programs use the distribution's store. Chromium and Firefox have their own, for each user; see `nss`.
+//!
+//! Must never: change an entry that Hopmesh has not made.
+
+mod nss;
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use super::{durable, process, subprocess};
+
+/// Maximum running time of a tool. Rebuilding Debian's store takes several seconds on a small computer.
+const TOOL_TIME_MAX: Duration = Duration::from_secs(120);
+/// Our files in the distribution's store are called `hopmesh-NETWORK.crt`.
+const FILE_PREFIX: &str = "hopmesh-";
+
+/// A distribution's folder for local CAs, and the commands that apply additions and removals.
+struct SystemStore {
+    folder: &'static str,
+    add: &'static [&'static str],
+    remove: &'static [&'static str],
+}
+
+const DEBIAN_ADD: &[&str] = &["update-ca-certificates"];
+const P11_KIT: &[&str] = &["update-ca-trust", "extract"];
+
+/// The stores of Fedora, Arch Linux, openSUSE, and Debian with Alpine.
+const SYSTEM_STORES: [SystemStore; 4] = [
+    SystemStore { folder: "/etc/pki/ca-trust/source/anchors", add: P11_KIT, remove: P11_KIT },
+    SystemStore { folder: "/etc/ca-certificates/trust-source/anchors", add: P11_KIT, remove: P11_KIT },
+    SystemStore { folder: "/etc/pki/trust/anchors", add: DEBIAN_ADD, remove: DEBIAN_ADD },
+    // Without `--fresh`, links to the removed file would remain.
+    SystemStore {
+        folder: "/usr/local/share/ca-certificates",
+        add: DEBIAN_ADD,
+        remove: &["update-ca-certificates", "--fresh"],
+    },
+];
+
+/// The result for one store.
+#[derive(Debug)]
+pub struct Change {
+    /// The file or folder, for people.
+    pub store: String,
+    /// Why the store is unchanged, with the solution.
+    pub error: Option<String>,
+}
+
+impl Change {
+    fn new(store: &Path, outcome: Result<(), String>) -> Self {
+        Self { store: store.display().to_string(), error: outcome.err() }
+    }
+}
+
+/// Trusts a network's CA for servers, in place of an earlier one. `network` must be a DNS label.
+///
+/// Under sudo, this changes the browsers of the user who ran sudo.
+#[must_use]
+pub fn install(network: &str, pem: &str) -> Vec<Change> {
+    let system = match SYSTEM_STORES.iter().find(|store| Path::new(store.folder).is_dir()) {
+        Some(store) => Change::new(&store.file(network), store.install(network, pem)),
+        None => Change {
+            store: "the system's store".to_owned(),
+            error: Some("none was found: install the package ca-certificates".to_owned()),
+        },
+    };
+    std::iter::once(system).chain(nss::install(network, pem)).collect()
+}
+
+/// Undoes [`install`]. The result lists only the stores that had the CA.
+#[must_use]
+pub fn remove(network: &str) -> Vec<Change> {
+    let stores = SYSTEM_STORES.iter().filter(|store| store.file(network).exists());
+    let system = stores.map(|store| Change::new(&store.file(network), store.remove(network)));
+    system.chain(nss::remove(network)).collect()
+}
+
+/// The networks whose CAs are in the system's store.
+#[must_use]
+pub fn installed() -> Vec<String> {
+    let files = SYSTEM_STORES.iter().flat_map(|store| fs::read_dir(store.folder)).flatten().flatten();
+    let network = |name: &str| Some(name.strip_prefix(FILE_PREFIX)?.strip_suffix(".crt")?.to_owned());
+    files.filter_map(|file| network(file.file_name().to_str()?)).collect()
+}
+
+impl SystemStore {
+    fn file(&self, network: &str) -> PathBuf {
+        Path::new(self.folder).join(format!("{FILE_PREFIX}{network}.crt"))
+    }
+
+    fn install(&self, network: &str, pem: &str) -> Result<(), String> {
+        let file = self.file(network);
+        let earlier = fs::read_to_string(&file).ok();
+        match &earlier {
+            Some(earlier) if earlier != pem => self.remove(network)?,
+            // Another user of the machine only adds it to their browsers.
+            Some(_) if process::effective_uid() != 0 => return Ok(()),
+            Some(_) | None => {}
+        }
+        durable::write(&file, pem.as_bytes(), durable::PUBLIC).map_err(|error| explain(&error))?;
+        run(self.add).inspect_err(|_| {
+            // A later update by another package must not complete what the user has seen fail.
+            if earlier.is_none() {
+                let _reported_by_the_tool = fs::remove_file(&file);
+            }
+        })
+    }
+
+    fn remove(&self, network: &str) -> Result<(), String> {
+        let file = self.file(network);
+        let content = fs::read(&file).map_err(|error| explain(&error))?;
+        fs::remove_file(&file).map_err(|error| explain(&error))?;
+        // The CA is still trusted after a failure, so the next attempt must find its file.
+        run(self.remove).inspect_err(|_| drop(durable::write(&file, &content, durable::PUBLIC)))
+    }
+}
+
+fn run(words: &[&str]) -> Result<(), String> {
+    subprocess::run_command(Command::new(words[0]).args(&words[1..]), "", TOOL_TIME_MAX).map(drop)
+}
+
+fn explain(error: &std::io::Error) -> String {
+    if error.kind() == ErrorKind::PermissionDenied && process::effective_uid() != 0 {
+        return "only root can change it: run this command with sudo".to_owned();
+    }
+    error.to_string()
+}

@@ -1,0 +1,159 @@
+//! HTTPS: accepts TLS connections for the services that share a port, and selects the service by the name that the
+//! client requests (SNI). `exchange` forwards the requests, and `caller` says who sent them.
+
+mod caller;
+mod exchange;
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::io;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+
+use overlay::Certificate;
+use platform::proxy::{prepare, reset_when_closed};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::rustls::pki_types::PrivateKeyDer;
+use tokio_rustls::rustls::server::Acceptor;
+use tokio_rustls::rustls::{self, ServerConfig};
+use wire::Name;
+
+use super::connection_limit::{ConnectionLimit, Permit};
+use super::limits::{HANDSHAKE_TIMEOUT, HANDSHAKES_MAX};
+use super::listening::Bound;
+use super::{Common, ProxyError, Upstream};
+use crate::socket::accept_all;
+use crate::sync::lock;
+use exchange::Exchange;
+
+/// The HTTPS services of a node.
+#[derive(Debug)]
+pub(super) struct Sites {
+    /// By port and name.
+    sites: Mutex<BTreeMap<(u16, Name), Site>>,
+    /// The name and the TLS settings for each full name that has a certificate.
+    certificates: Mutex<BTreeMap<String, (Name, Arc<ServerConfig>)>>,
+    /// Connections that have not named a service yet.
+    handshakes: ConnectionLimit,
+    common: Arc<Common>,
+}
+
+#[derive(Debug, Clone)]
+struct Site {
+    upstream: Arc<Upstream>,
+    /// Closes when the service is withdrawn.
+    open: watch::Receiver<()>,
+}
+
+/// A service's entry in [`Sites`]. Dropping it removes the entry, and ends the service's connections.
+#[derive(Debug)]
+pub(super) struct Registration {
+    pub(super) sites: Arc<Sites>,
+    key: (u16, Name),
+    _open: watch::Sender<()>,
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        lock(&self.sites.sites).remove(&self.key);
+    }
+}
+
+impl Sites {
+    pub(super) fn new(common: Arc<Common>) -> Self {
+        let handshakes = ConnectionLimit::total(HANDSHAKES_MAX);
+        Self { sites: Mutex::default(), certificates: Mutex::default(), handshakes, common }
+    }
+
+    /// Directs the connections for a name on a port to `upstream`.
+    pub(super) fn register(
+        self: &Arc<Self>,
+        port: u16,
+        name: &Name,
+        upstream: Arc<Upstream>,
+    ) -> Result<Registration, ProxyError> {
+        let key = (port, name.clone());
+        let (sender, open) = watch::channel(());
+        match lock(&self.sites).entry(key.clone()) {
+            Entry::Occupied(_) => return Err(ProxyError::OtherVersion(name.clone(), port)),
+            Entry::Vacant(entry) => entry.insert(Site { upstream, open }),
+        };
+        Ok(Registration { sites: self.clone(), key, _open: sender })
+    }
+
+    /// Replaces all certificates. Open connections continue.
+    pub(super) fn set_certificates(&self, certificates: impl Iterator<Item = (Name, Certificate)>) {
+        let mut usable = BTreeMap::new();
+        for (name, certificate) in certificates {
+            match tls_settings(&certificate) {
+                Ok(settings) => _ = usable.insert(certificate.domain, (name, Arc::new(settings))),
+                Err(error) => tracing::warn!(%name, %error, "cannot use a certificate"),
+            }
+        }
+        *lock(&self.certificates) = usable;
+    }
+
+    pub(super) fn has_certificate(&self, name: &Name) -> bool {
+        lock(&self.certificates).values().any(|(certified, _)| certified == name)
+    }
+
+    fn find(&self, port: u16, domain: &str) -> Option<(Site, Arc<ServerConfig>)> {
+        let (name, settings) = lock(&self.certificates).get(domain)?.clone();
+        Some((lock(&self.sites).get(&(port, name))?.clone(), settings))
+    }
+}
+
+fn tls_settings(certificate: &Certificate) -> Result<ServerConfig, rustls::Error> {
+    let chain = certificate.chain.iter().map(|der| der.clone().into()).collect();
+    let key = PrivateKeyDer::Pkcs8(certificate.key.to_vec().into());
+    #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but is our only provider")]
+    let builder = ServerConfig::builder().with_no_client_auth();
+    let mut settings = builder.with_single_cert(chain, key)?;
+    settings.alpn_protocols = vec![b"http/1.1".to_vec()];
+    Ok(settings)
+}
+
+/// Accepts connections on one socket, forever. Dropping the future closes them.
+pub(super) async fn serve(listener: Bound<TcpListener>, sites: Arc<Sites>) {
+    accept_all(&listener.socket, |stream, source, tasks| {
+        let Some(permit) = sites.handshakes.take_within(&sites.common.connections, source) else {
+            lock(&sites.common.counters).refused += 1;
+            return reset_when_closed(&stream);
+        };
+        let sites = sites.clone();
+        tasks.spawn(async move {
+            if let Err(error) = serve_connection(stream, source, permit, &sites).await {
+                tracing::debug!(%source, %error, "an HTTPS connection failed");
+            }
+        });
+    })
+    .await;
+}
+
+async fn serve_connection(
+    stream: TcpStream,
+    source: IpAddr,
+    handshake: Permit,
+    sites: &Sites,
+) -> io::Result<()> {
+    let port = stream.local_addr()?.port();
+    // These options are only optimizations.
+    let _refused = prepare(&stream);
+    let start = timeout(HANDSHAKE_TIMEOUT, LazyConfigAcceptor::new(Acceptor::default(), stream)).await??;
+    let domain = start.client_hello().server_name().unwrap_or_default().to_ascii_lowercase();
+    let (mut site, settings) = sites.find(port, &domain).ok_or(io::ErrorKind::NotFound)?;
+    drop(handshake);
+    let Some(_permit) = site.upstream.permit(source) else {
+        site.upstream.count(|counters| counters.refused += 1);
+        return Err(io::ErrorKind::QuotaExceeded.into());
+    };
+    let stream = timeout(HANDSHAKE_TIMEOUT, start.into_stream(settings)).await??;
+    let exchange = Exchange::new(site.upstream, domain, source);
+    tokio::select! {
+        outcome = exchange.run(stream) => outcome.map_err(io::Error::other),
+        _withdrawn = site.open.changed() => Ok(()),
+    }
+}
