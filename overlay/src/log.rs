@@ -30,7 +30,7 @@ pub struct LogSources {
     /// The admins whose logs are sealed, with the number of their last entry.
     pub(crate) sealed: BTreeMap<NodeId, u64>,
     pub(crate) revoked_admins: BTreeSet<NodeId>,
-    /// The latest credentials of all invited members, also of former ones.
+    /// The latest credentials of all permanent members, also of former ones.
     pub(crate) credentials: BTreeMap<NodeId, Credential>,
     pub(crate) revocations: Vec<Record>,
     pub(crate) epochs: Vec<Record>,

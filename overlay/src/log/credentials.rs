@@ -18,6 +18,8 @@ const SERVICES: &str = "services";
 const ROUTES: &str = "routes";
 /// Present if the node has replaced another one.
 const KEYS: &str = "keys";
+/// Present if the node is ephemeral. Only the commands of admins about it have entries.
+const EPHEMERAL: &str = "ephemeral";
 
 /// The latest credential of a node.
 #[derive(Debug, Clone)]
@@ -55,6 +57,7 @@ fn details_of(claims: &Claims) -> Details {
         (SERVICES, list(&claims.services)),
         (ROUTES, list(claims.routed_prefixes())),
         (KEYS, flag(claims.kept_ipv6.is_some(), "replaced")),
+        (EPHEMERAL, flag(claims.roles.is_ephemeral, "yes")),
     ];
     let set = all.into_iter().filter(|(_, value)| !value.is_empty());
     set.map(|(name, value)| (name.to_owned(), value)).collect()
@@ -107,7 +110,10 @@ impl LogSources {
                     actions.into_iter().map(|it| self.event(entry.signed_s, Some(*admin), it, source)),
                 );
             }
-            events.extend(self.unlogged_changes(node, &logged, founder == Some(node)));
+            let is_ephemeral = logged.iter().all(|it| it.change.claims.contains_key(EPHEMERAL));
+            if !is_ephemeral || self.credentials.contains_key(&node) {
+                events.extend(self.unlogged_changes(node, &logged, founder == Some(node)));
+            }
         }
         events
     }

@@ -30,7 +30,7 @@ impl Node {
             };
             (chain.claims().node, credential)
         };
-        let chains = members.chains().filter(|chain| !chain.claims().roles.is_public());
+        let chains = members.chains().filter(|chain| !chain.claims().roles.has_lease());
         let records = |kind| registry.of_kind(kind).cloned().collect::<Vec<Record>>();
         Ok(LogSources {
             entries: self.directory.log_entries().cloned().collect(),
@@ -53,9 +53,16 @@ impl Node {
             return self.publish_record(content, key, root.as_ref(), now);
         };
         let before = self.members().chain(&chain.claims().node).map(|chain| chain.claims().clone());
+        // Ephemeral members would soon fill the log with their admissions, and with the conflicts that admins settle.
+        let is_routine = chain.claims().roles.is_ephemeral
+            && before.as_ref().is_none_or(|before| {
+                self.members().has_lost(before) && has_same_access(before, chain.claims())
+            });
         // The credential comes first, because it may make this node an admin.
         self.publish_record(content, key, root.as_ref(), now);
-        self.log_credential(before.as_ref(), chain.claims(), now);
+        if !is_routine {
+            self.log_credential(before.as_ref(), chain.claims(), now);
+        }
     }
 
     fn log_credential(&mut self, before: Option<&Claims>, after: &Claims, now: Instant) {
@@ -126,4 +133,10 @@ impl Node {
         let admins = members.revoked().filter(|claims| claims.roles.admin).map(|claims| claims.node);
         admins.filter(|admin| members.is_revoked_by_others(admin, true)).collect()
     }
+}
+
+fn has_same_access(one: &Claims, other: &Claims) -> bool {
+    one.tags == other.tags
+        && one.services == other.services
+        && one.routed_prefixes().eq(other.routed_prefixes())
 }

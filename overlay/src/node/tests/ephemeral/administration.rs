@@ -28,7 +28,26 @@ fn a_new_name_and_new_tags_last_as_long_as_the_machine() {
     assert_eq!((&claims.name, &claims.tags[..]), (&name("runner"), &[name("build")][..]));
     shut_down(&mut lab, 2);
     lab.run(MINUTE);
-    (0..2).for_each(|at| assert_no_trace(&lab, at, lab.id(2)));
+    assert!(!knows(&lab, 0, 2) && !knows(&lab, 1, 2));
+    assert!((0..2).all(|at| lab.machines[at].node.directory.reissues_for(lab.id(2)).next().is_none()));
+}
+
+#[test]
+fn the_log_shows_only_the_commands_of_admins_about_it() {
+    let mut lab = lab_with_runner();
+    lab.command(0, |node, now| node.tag("ci", vec![name("build")], now)).unwrap();
+    lab.run(5 * SECOND);
+    let read = |lab: &Lab| {
+        let mut log = lab.machines[1].node.log_sources().unwrap().read();
+        log.retain_machine("ci", None);
+        log
+    };
+    let log = read(&lab);
+    let sentences: Vec<String> = log.events.iter().map(|event| event.sentence()).collect();
+    assert_eq!((sentences, &log.gaps), (vec!["tagged ci with build".to_owned()], &vec![]));
+    shut_down(&mut lab, 2);
+    lab.run(MINUTE);
+    assert_eq!(read(&lab), log);
 }
 
 #[test]
