@@ -11,7 +11,7 @@ fn it_cannot_become_an_admin() {
     let mut lab = lab_with_runner();
     let request = InviteRequest { role: InviteRole::Admin, ..ephemeral() };
     assert_eq!(lab.command(0, |node, now| node.invite(&request, now)), Err(CommandError::EphemeralAdmin));
-    let keys = lab.command(0, |node, _| node.recovery_keys(None)).unwrap();
+    let keys = lab.command(0, |node, now| node.recovery_keys(None, now)).unwrap();
     assert_eq!(lab.command(2, |node, now| node.recover(&keys, now)), Err(CommandError::EphemeralAdmin));
     assert!(!lab.view(2).has_root_key);
 }
