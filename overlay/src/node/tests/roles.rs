@@ -140,7 +140,7 @@ fn role_changes_need_the_root_key_and_name_its_holder() {
 #[test]
 fn a_holder_of_the_root_key_is_not_demoted() {
     let mut lab = Lab::with_two_admins();
-    let key = lab.command(FOUNDER, |node, _| node.recovery_keys(None)).unwrap();
+    let key = lab.command(FOUNDER, |node, now| node.recovery_keys(None, now)).unwrap();
     lab.command(ADMIN, |node, now| node.handle_machine_report(MachineReport::new("", ""), now));
     lab.command(ADMIN, |node, now| node.recover(&key, now)).unwrap();
     lab.run(SECOND);
