@@ -8,8 +8,10 @@ use std::process::Command;
 
 /// The files that people read, or that contain messages.
 const EXTENSIONS: [&str; 9] = ["rs", "md", "toml", "proto", "js", "html", "service", "socket", "8"];
-/// Tests contain wrong commands on purpose, and the changelog describes former ones.
-const SKIPPED: [&str; 6] = ["target", "tests", "tests.rs", "netns-tests", "generated", "CHANGELOG.md"];
+/// Tests contain wrong commands on purpose, the changelog describes former ones, and the labels of the protocol's keys
+/// look like commands.
+const SKIPPED: [&str; 7] =
+    ["target", "tests", "tests.rs", "netns-tests", "generated", "CHANGELOG.md", "PROTOCOL.md"];
 /// The texts that precede a command line. Examples are indented.
 const OPENINGS: [&str; 8] = [
     "`hopmesh ",

@@ -40,8 +40,8 @@ impl<'m> Terminal<'m> {
     /// Types the arguments of `hopmesh` and a tab, and waits for the line to become `expected`. The text that is typed
     /// after the tab distinguishes a completion from fish's suggestion, and shows that the shell has finished.
     fn complete(&self, arguments: &str, expected: &str) -> String {
-        self.tmux(&["send-keys", "C-u", &format!("hopmesh {arguments}"), "Tab", "END"]);
-        self.await_text(&format!("{expected}END"))
+        self.tmux(&["send-keys", "C-u", &format!("hopmesh {arguments}"), "Tab", "ZZ"]);
+        self.await_text(&format!("{expected}ZZ"))
     }
 }
 
