@@ -61,12 +61,16 @@ fn concurrent_changes_of_dns_entries_converge() {
 }
 
 #[test]
-fn a_revoked_admins_dns_entries_stay_if_the_revoker_knew_them() {
-    for known in [&[][..], &["known"]] {
+fn a_former_admins_dns_entries_stay_if_the_founder_knew_them() {
+    for (known, is_demoted) in [(&[][..], false), (&["known"], false), (&[], true), (&["known"], true)] {
         let mut lab = Lab::with_two_admins();
         known.iter().for_each(|name| add(&mut lab, 1, name, "x").unwrap());
         isolate(&mut lab, 0);
-        lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+        if is_demoted {
+            lab.command(0, |node, now| node.demote("b", now)).unwrap();
+        } else {
+            lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+        }
         add(&mut lab, 1, "late", "x").unwrap();
         assert!(names(&lab, 2).contains(&"late".to_owned()));
         heal(&mut lab);

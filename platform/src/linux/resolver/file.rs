@@ -19,7 +19,7 @@ use super::journal::{JOURNAL, Lines, Undo};
 use super::limits::{EDITS_MAX, FILE_SIZE_MAX};
 use super::system::System;
 use super::{search, text};
-use crate::host::{Journal, ResolverPlan};
+use crate::host::{Journal, ResolverPlan, Zone, zone_of_search_domain};
 use crate::linux::durable::{self, Replacement};
 
 /// The content and metadata of the file.
@@ -78,8 +78,15 @@ pub(super) fn remove_marked(host: &System, interface: &str) -> Result<()> {
 /// Whether the file lists our server, and our search domain after the host's current ones.
 pub(super) fn is_in_effect(host: &System, plan: &ResolverPlan) -> bool {
     let found = host.resolv_conf_text().unwrap_or_default();
+    let list = search::domains(&found).unwrap_or_default();
+    // Not the host's current name: a service keeps the one from its start, and would disagree with the helper forever.
+    let implied = list.first().map(String::as_str).filter(|first| zone_of_search_domain(first).is_none());
+    let is_last = |domain: &Zone| {
+        let repaired = search::add(&found, &plan.interface, domain.as_str(), implied);
+        search::domains(&repaired).as_ref() == Some(&list)
+    };
     server(plan).is_some_and(|server| text::has_server(&found, server))
-        && search::domains(&with_search_domain(host, &found, plan)) == search::domains(&found)
+        && plan.search.as_ref().is_none_or(is_last)
 }
 
 /// Whether the content of the file permits our lines.
@@ -96,12 +103,8 @@ fn usable_server(plan: &ResolverPlan) -> Result<IpAddr> {
 fn with_ours(host: &System, found: &[u8], plan: &ResolverPlan) -> Result<Vec<u8>> {
     let edited = text::insert(found, &plan.interface, usable_server(plan)?)
         .map_err(|refusal| anyhow!("{} {refusal}", host.resolv_conf().display()))?;
-    Ok(with_search_domain(host, &edited, plan))
-}
-
-fn with_search_domain(host: &System, found: &[u8], plan: &ResolverPlan) -> Vec<u8> {
-    let Some(domain) = &plan.search else { return found.to_vec() };
-    search::add(found, &plan.interface, domain.as_str(), host.implied_domain().as_deref())
+    let Some(domain) = &plan.search else { return Ok(edited) };
+    Ok(search::add(&edited, &plan.interface, domain.as_str(), host.implied_domain().as_deref()))
 }
 
 fn without_ours(host: &System, found: &[u8], interface: &str) -> Vec<u8> {

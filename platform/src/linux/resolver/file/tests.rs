@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use tempfile::TempDir;
 
 use super::*;
-use crate::host::{PlainJournal, Zone};
+use crate::host::PlainJournal;
 use crate::linux::resolver::{Resolver, ResolverKind, restore};
 
 const FOUND: &str = "# mine\nsearch lan\nnameserver 192.0.2.1\nnameserver 192.0.2.2\noptions edns0\n";
@@ -198,6 +198,8 @@ async fn the_domain_of_the_hosts_name_is_still_searched() {
     let plan = ResolverPlan { search: Zone::new("short-names.home.internal"), ..plan("hm0") };
     machine.resolver.apply(&plan, &machine.state).await.unwrap();
     assert_eq!(machine.host.search_list(), ["office.example", "short-names.home.internal"]);
+    fs::write(kernel.join("hostname"), "desk\n").unwrap();
+    assert!(!machine.resolver.is_lost());
     machine.revert().await;
     assert_eq!(machine.text(), "nameserver 192.0.2.1\n");
 }
