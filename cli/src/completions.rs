@@ -109,16 +109,14 @@ fn names(kind: Kind, globals: &[String]) -> Option<Vec<String>> {
     let mut context = Context::new(global, &mut out);
     context.find_networks();
     let daemon = Daemon::find(&context).ok()??;
-    let status = || {
-        let request = api::StatusRequest::default();
-        daemon.call_within(NAMES_TIMEOUT, async |client| client.diagnosis().status(request).await).ok()
-    };
     let mut names: Vec<String> = match kind {
-        Kind::Node => {
-            let status = status()?;
-            status.peers.into_iter().map(|peer| peer.name).chain(status.node.map(|node| node.name)).collect()
+        Kind::Node | Kind::Guest => {
+            let request = api::ListMachinesRequest::default();
+            let reply =
+                daemon.call_within(NAMES_TIMEOUT, async |client| client.machines().list(request).await);
+            let is_wanted = |machine: &api::Machine| machine.host.is_empty() == (kind == Kind::Node);
+            reply.ok()?.machines.into_iter().filter(is_wanted).map(|machine| machine.name).collect()
         }
-        Kind::Guest => status()?.guests.into_iter().map(|guest| guest.name).collect(),
         Kind::Service => {
             let request = api::ListServicesRequest {};
             let reply =

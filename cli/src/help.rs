@@ -52,7 +52,7 @@ pub(super) fn grouped(installed: &BTreeSet<String>, screen: Screen) -> Command {
         parts.extend(OTHERS.iter().map(|group| described(group, &program, screen)));
         parts.push(format!("Add-ons, in separate packages:\n{}", add_ons(screen)));
     } else {
-        parts.push(format!("More:\n{}", named(&program, screen)));
+        parts.push(format!("More:\n{}", named(screen)));
     }
     let is_unknown = |name: &&String| external::package_of(name).is_none();
     let unknown: Vec<&str> = installed.iter().filter(is_unknown).map(String::as_str).collect();
@@ -74,11 +74,9 @@ fn described((task, names): &Group, program: &Command, screen: Screen) -> String
 }
 
 /// A line for each of the other groups.
-fn named(program: &Command, screen: Screen) -> String {
+fn named(screen: Screen) -> String {
     let mut table = Table::new();
     for (task, names) in OTHERS {
-        let names: Vec<&str> =
-            names.iter().copied().filter(|name| program.find_subcommand(name).is_some()).collect();
         table.row([format!("  {task}"), names.join(", ")]);
     }
     let add_ons: Vec<&str> = external::ADD_ONS.iter().flat_map(|add_on| add_on.commands).copied().collect();

@@ -6,6 +6,7 @@ use api::StatusReply;
 use clap::Args;
 use cmdline::{Context, Failure};
 use serde_json::json;
+use tonic::Code;
 
 use super::client::Daemon;
 use super::value;
@@ -54,8 +55,8 @@ pub(super) fn find(
         Some(name) => short_name(name, &status),
         None => status.node.clone().unwrap_or_default().name,
     };
-    let addresses = match machine_addresses(&name, &status) {
-        Some(addresses) => addresses.to_vec(),
+    let addresses = match machine(&name, daemon)? {
+        Some(machine) => machine.addresses,
         None => service_addresses(&name, daemon, context)?,
     };
     Ok((name, addresses))
@@ -68,19 +69,27 @@ fn short_name(name: &str, status: &StatusReply) -> String {
     short.unwrap_or(&name).to_owned()
 }
 
-fn machine_addresses<'a>(name: &str, status: &'a StatusReply) -> Option<&'a [String]> {
-    let own = status.node.iter().map(|node| (&node.name, &node.addresses));
-    let peers = status.peers.iter().map(|peer| (&peer.name, &peer.addresses));
-    let guests = status.guests.iter().map(|guest| (&guest.name, &guest.addresses));
-    let (_, addresses) = own.chain(peers).chain(guests).find(|(known, _)| *known == name)?;
-    Some(addresses)
+/// The node or guest with this current or former name, or the guest `NAME.HOST`.
+fn machine(name: &str, daemon: &Daemon) -> Result<Option<api::Machine>, Failure> {
+    let request = api::ListMachinesRequest { machine: Some(name.to_owned()) };
+    // The daemon also accepts the beginning of an ID, which a member could choose to look like the name of a service.
+    let is_named = |machine: &api::Machine| {
+        machine.name == name
+            || machine.former_name == name
+            || format!("{}.{}", machine.name, machine.host) == name
+    };
+    match daemon.call(async |client| client.machines().list(request).await) {
+        Ok(reply) => Ok(reply.machines.into_iter().find(is_named)),
+        Err(status) if status.code() == Code::NotFound => Ok(None),
+        Err(status) => Err(status.into()),
+    }
 }
 
 fn service_addresses(name: &str, daemon: &Daemon, context: &Context<'_>) -> Result<Vec<String>, Failure> {
     let request = api::ResolveRequest { name: name.to_owned(), ..api::ResolveRequest::default() };
     match daemon.call(async |client| client.services().resolve(request).await) {
         Ok(reply) => Ok(reply.instances.into_iter().next().unwrap_or_default().addresses),
-        Err(status) if matches!(status.code(), tonic::Code::NotFound | tonic::Code::InvalidArgument) => {
+        Err(status) if matches!(status.code(), Code::NotFound | Code::InvalidArgument) => {
             let [machines, services] = ["machines", "services"].map(|command| context.command_line(command));
             Err(Failure::Failed(format!(
                 "no machine and no healthy service is called {name}: see `{machines}` and `{services}`"

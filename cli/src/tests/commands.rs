@@ -13,12 +13,25 @@ use super::{FakeDaemon, hopmesh, status};
 
 /// A node called `a`, with the peers `b`, `c` and `d`, the guest `phone`, and the services `db` and `web`.
 fn daemon() -> FakeDaemon {
-    let phone =
-        api::Guest { name: "phone".to_owned(), addresses: vec!["fd12::9".to_owned()], ..<_>::default() };
-    let hostile = api::Guest { name: "$(reboot)".to_owned(), ..<_>::default() };
-    let reply = api::StatusReply { guests: vec![phone, hostile], ..status() };
+    let machine = |name: &str, host: &str, addresses: &[&str]| api::Machine {
+        name: name.to_owned(),
+        host: host.to_owned(),
+        former_name: format!("old-{name}"),
+        addresses: addresses.iter().map(ToString::to_string).collect(),
+        ..api::Machine::default()
+    };
+    let machines = vec![
+        machine("a", "", &["10.7.0.1", "fd12::1"]),
+        machine("b", "", &["10.7.0.2", "fd12::2"]),
+        machine("c", "", &[]),
+        machine("d", "", &[]),
+        machine("phone", "b", &["fd12::9"]),
+        machine("$(reboot)", "b", &[]),
+    ];
     FakeDaemon::new()
-        .on(move |_: api::StatusRequest| Ok(reply.clone()))
+        .on(|_: api::StatusRequest| Ok(status()))
+        // Every selector matches, as if it were the beginning of an ID.
+        .on(move |_: api::ListMachinesRequest| Ok(api::ListMachinesReply { machines: machines.clone() }))
         .on(|_: api::ListServicesRequest| Ok(services()))
         .on(|request: api::ResolveRequest| match request.name.as_str() {
             "web" => Ok(api::ResolveReply {
@@ -44,6 +57,10 @@ fn every_command_is_in_exactly_one_group() {
             "check `{name}` in the groups of cli/src/help.rs"
         );
     }
+    assert!(
+        help::listed().all(|name| program.find_subcommand(name).is_some()),
+        "a group names an unknown command"
+    );
 }
 
 #[test]
@@ -101,7 +118,9 @@ fn ip_prints_exactly_one_address() {
         ("ip -6", "fd12::1"),
         ("ip b", "10.7.0.2"),
         ("ip -4 B.home.internal.", "10.7.0.2"),
+        ("ip old-b", "10.7.0.2"),
         ("ip phone", "fd12::9"),
+        ("ip phone.b", "fd12::9"),
         ("ip web -6", "fd12::3"),
     ] {
         let done = daemon.run(&Vec::from_iter(line.split(' ')));
