@@ -74,12 +74,16 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::Ambiguous(_)
         | CommandError::NoSuchMachine(_)
         | CommandError::AmbiguousGuest(..)
+        | CommandError::NoSuchInvite(_)
+        | CommandError::AmbiguousInvite(_)
         | CommandError::NoSuchGuest(..)
         | CommandError::NoSuchRoute(..) => CallErrorKind::NotFound,
         CommandError::Expiry
         | CommandError::TooManyServices
         | CommandError::PolicyTooLong
         | CommandError::TooManyTags
+        | CommandError::Uses
+        | CommandError::SingleUse
         | CommandError::Prefix(_) => CallErrorKind::InvalidArgument,
         CommandError::NotAdmin
         | CommandError::NotRoot

@@ -144,6 +144,7 @@ impl Node {
             replaces: None,
             tags: vec![],
             is_ephemeral: false,
+            uses: Some(1),
         };
         self.call(move |driver| driver.invite(&request)).await?
     }

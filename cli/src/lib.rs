@@ -18,6 +18,7 @@ mod guest;
 mod help;
 mod hopmeshd;
 mod installation;
+mod invite;
 mod ip;
 mod lifecycle;
 mod live;

@@ -19,7 +19,7 @@ use platform::systemd::{Systemd, unit};
 use serde_json::json;
 
 use super::client::Daemon;
-use super::{hopmeshd, membership, shares};
+use super::{hopmeshd, invite, shares};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -29,7 +29,7 @@ pub(super) enum Command {
         --foreground, --state-dir or --config, the node runs in the foreground until `hopmesh down`, SIGINT or SIGTERM. \
         For a new network, the command also prints an invite for the next machine.")]
     Up(UpArguments),
-    Invite(membership::Invite),
+    Invite(invite::Invite),
     /// Join a network with an invite, and start this machine's node
     #[command(after_help = "Example:\n  hopmesh join\n  hopmesh join --invite-file /root/invite\n\n\
         Without an argument, the invite comes from the systemd credential hopmesh.invite, the variable HOPMESH_INVITE, \

@@ -1,10 +1,9 @@
-//! `invite`, `rename`, `assign`, `delegate` and `revoke`: manage the machines of a network.
+//! `rename`, `assign`, `delegate` and `revoke`: manage the machines of a network.
 
-use std::io::Write;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::Subcommand;
 use cmdline::{Context, Failure};
 
 use super::client::{self, Daemon};
@@ -12,73 +11,6 @@ use super::{text, value};
 
 /// The daemon tries to reach an admin for 10 s.
 const RENAME_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Print an invite: one line of text that adds one machine
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh invite --node-name laptop --expires 10m\n\n\
-    Keep the invite secret: the first machine that uses it becomes a member.")]
-pub(super) struct Invite {
-    /// Name of the new machine (default: it chooses one)
-    #[arg(long, value_name = "N", value_parser = value::label, allow_hyphen_values = true)]
-    node_name: Option<String>,
-    /// IPv4 mesh address of the new machine (default: a free one)
-    #[arg(long, value_name = "A")]
-    address: Option<IpAddr>,
-    /// Role of the new machine; an admin can invite, assign and revoke
-    #[arg(long, value_enum, default_value_t = Role::Member)]
-    role: Role,
-    /// How long the invite is valid: 30s, 10m, 1h, 7d
-    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = value::expires)]
-    expires: Duration,
-    /// Service name to reserve for the new machine; can be repeated
-    #[arg(long, value_name = "NAME", value_parser = value::label)]
-    service: Vec<String>,
-    /// Tag of the new machine, for the access policy; can be repeated
-    #[arg(long, value_name = "TAG", value_parser = value::tag)]
-    tag: Vec<String>,
-    /// Remove the new machine, with its name and address, some minutes after it was last seen
-    #[arg(long, conflicts_with = "replace")]
-    ephemeral: bool,
-    /// Machine to replace: the new one gets its name, addresses and role, and the old keys are revoked
-    #[arg(long, value_name = "NODE", value_parser = value::node, conflicts_with_all = ["node_name", "address", "role", "service", "tag"])]
-    replace: Option<String>,
-}
-
-impl Invite {
-    /// Only the invite goes to the standard output, so that scripts can capture it.
-    pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
-        let role = match self.role {
-            Role::Member => api::Role::Member,
-            Role::Admin => api::Role::Admin,
-        };
-        let request = api::InviteRequest {
-            node_name: self.node_name,
-            address: self.address.map(|address| address.to_string()),
-            role: role.into(),
-            expires_s: self.expires.as_secs(),
-            services: self.service,
-            tags: self.tag,
-            replaces: self.replace,
-            is_ephemeral: self.ephemeral,
-        };
-        let reply = client::call(context, async |client| client.membership().invite(request).await)?;
-        if !reply.older_machines.is_empty() {
-            let names = sdk::clean(&reply.older_machines.join(", "));
-            let _closed = writeln!(
-                err,
-                "Warning: an ephemeral machine cannot reach an older Hopmesh. These machines run one, or have not reported their version: {names}."
-            );
-        }
-        context.print(&reply, [&reply.invite])
-    }
-}
-
-/// Role of the invited machine.
-#[derive(Debug, Clone, Copy, ValueEnum)]
-enum Role {
-    Member,
-    Admin,
-}
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {

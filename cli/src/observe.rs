@@ -19,6 +19,8 @@ use super::{shares, value};
 const WATCH_INTERVAL_MS: u64 = 1000;
 /// Number of characters shown of a node ID: enough to distinguish the nodes in any list that a person would read.
 const ID_SHOWN: usize = 10;
+/// Provisional members that are named below the table of peers.
+const PROVISIONAL_SHOWN_MAX: usize = 3;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -80,6 +82,12 @@ fn peers(former_members: bool, context: &mut Context<'_>) -> Result<(), Failure>
     let StatusReply { peers, guests, .. } =
         client::call(context, async |client| client.diagnosis().status(request).await)?;
     let mut lines = if peers.is_empty() { vec![] } else { peer_table(&peers, context.screen) };
+    let provisional: Vec<String> =
+        peers.iter().filter(|peer| peer.is_provisional).map(|it| it.name.clone()).collect();
+    if !provisional.is_empty() {
+        let names = text::abridged(provisional.into_iter(), PROVISIONAL_SHOWN_MAX);
+        lines.push(format!("provisional until an admin is online: {names}").into());
+    }
     if !guests.is_empty() {
         lines.push(Line::default());
         lines.extend(super::guest::table(&guests, context.screen));

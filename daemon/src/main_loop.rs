@@ -226,6 +226,7 @@ fn first_invite(driver: &mut Driver, is_new: bool) -> Option<String> {
         replaces: None,
         tags: vec![],
         is_ephemeral: false,
+        uses: Some(1),
     };
     let admits = driver.node.admission().is_ok_and(|admission| admission.is_open && admission.places > 0);
     let link = driver.node.link(clock::now()).ok().filter(|_| admits);

@@ -17,8 +17,8 @@ mod link;
 use crate::drops::DropReason;
 use crate::limits::{
     COOKIE_LIFE, COOKIE_REPLIES_MAX, COPIES_PER_SECOND, EARLIER_COOKIE_REPLIES_MAX, EARLIER_WITH_COOKIE,
-    EARLIER_WITHOUT_COOKIE, INITIATIONS_PER_PREFIX, INITIATIONS_PER_SESSION, INITIATIONS_WITH_COOKIE,
-    INITIATIONS_WITHOUT_COOKIE, SHARES_COUNTED,
+    EARLIER_WITHOUT_COOKIE, ENROLMENTS_PER_INVITE, ENROLMENTS_PER_SOURCE, INITIATIONS_PER_PREFIX,
+    INITIATIONS_PER_SESSION, INITIATIONS_WITH_COOKIE, INITIATIONS_WITHOUT_COOKIE, SHARES_COUNTED,
 };
 use crate::mac1_keys::Mac1Keys;
 use crate::random::Random;
@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use wire::address::BlockSize;
-use wire::datagram::{CookieReply, Initiation, write_cookie_reply};
+use wire::datagram::{CookieReply, Enrolment, Initiation, write_cookie_reply};
 use wire::limiter::{Counter, CounterTable};
 use wire::mac::{self, Cookie, MAC_LENGTH};
 
@@ -181,6 +181,13 @@ impl HandshakeLimiter {
         passes()?;
         self.note_copy(mac);
         Ok(())
+    }
+
+    /// Charges the budgets of an authentic enrolment datagram's source and invite. Returns `false` if one is exhausted.
+    /// Each stage has its own, so that new joiners do not hold up those that are almost done.
+    pub(crate) fn take_enrolment(&self, message: &Enrolment<'_>, source: impl Hash) -> bool {
+        self.take_share((message.invite, message.stage, source), ENROLMENTS_PER_SOURCE)
+            && self.take_share((message.invite, message.stage), ENROLMENTS_PER_INVITE)
     }
 
     /// Charges this owner's budget for the current second. Returns `false` if it is exhausted.

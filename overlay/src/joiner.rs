@@ -1,11 +1,12 @@
 //! The joiner's side of an enrolment, which turns an invite into a credential.
 //!
 //! The joiner contacts all addresses of the invite at the same time: those of the issuer, and those of members that
-//! relay the enrolment to it. It continues with the first that replies. A lost message only costs a retry. If the
+//! relay the enrolment or answer it themselves (`members`). It continues with the first that replies. A lost message only costs a retry. If the
 //! chosen address stops replying, the joiner starts over at all of them. If none replies, it publishes a rendezvous
 //! record in the DHT, and contacts the issuer at the addresses in the issuer's reply (`rendezvous`).
 
 mod link;
+mod members;
 mod rendezvous;
 
 pub(crate) use link::{Renewal, admin_for};
@@ -22,18 +23,19 @@ use crate::random::Random;
 use crate::secrets::Secrets;
 use crate::state::{Contact, Network};
 use link::Link;
+use members::OtherMembers;
 use nat::{Remote, SocketId};
 use rendezvous::Rendezvous;
 use std::collections::VecDeque;
 use std::time::Instant;
 use wire::datagram::{Datagram, Enrolment, write_enrolment};
 use wire::enrolment::{self, Answer, EnrolmentRefusal, Request};
-use wire::{Candidate, Chain, Invite, Name, NetworkSecret, NoisePublicKey, cbor};
+use wire::{Candidate, Chain, Invite, Name, NetworkSecret, NodeId, NoisePublicKey, cbor};
 
 /// Why an enrolment failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum JoinError {
-    /// The issuer rejected it.
+    /// The issuer rejected it, or all other members that answered.
     #[error(transparent)]
     Refused(#[from] EnrolmentRefusal),
     /// There was no reply at any address.
@@ -95,6 +97,7 @@ pub struct Joiner {
     rendezvous: Option<Rendezvous>,
     /// Present if the invite is the public link of an open network.
     link: Option<Link>,
+    members: OtherMembers,
     /// The socket that received the issuer's reply.
     socket: SocketId,
     identity: Identity,
@@ -124,9 +127,11 @@ impl Joiner {
         let mut random = Random::new(seed);
         let link = (invite.id == wire::open::LINK_ID).then(|| Link::new(random.bytes()));
         let stage = begin(&invite, &identity, link.as_ref(), &mut random);
+        let members = OtherMembers::default();
         Self {
+            conversation: if link.is_some() { random.u32() } else { conversation(&stage, &members) },
             link,
-            conversation: random.u32(),
+            members,
             random,
             attempts: 1,
             stage,
@@ -199,6 +204,9 @@ impl Joiner {
     }
 
     fn consume_second(&mut self, message: &Enrolment<'_>, remote: Remote, now: Instant) {
+        if self.link.is_none() && self.members.must_wait(remote, &self.invite) {
+            return;
+        }
         let Stage::AwaitSecond { handshake, .. } = &mut self.stage else { return };
         let Ok(payload) = handshake.read(message.body) else { return };
         if let Some(link) = &self.link {
@@ -209,6 +217,10 @@ impl Joiner {
                 return;
             };
             self.invite.issuer = admin;
+        } else if !payload.is_empty() {
+            let Ok(responder) = NodeId::try_from(&payload[..]) else { return self.ask_others(remote, now) };
+            self.members.responder = Some(responder);
+            handshake.set_enrolment_psk(&wire::invite::member_psk(&self.invite.mac_key()));
         }
         let request = Request {
             node: self.identity.node(),
@@ -218,7 +230,8 @@ impl Joiner {
         };
         let third = handshake.write(&match &self.link {
             Some(link) => cbor::encode(&link.application(request)),
-            None => cbor::encode(&request),
+            None if self.members.responder.is_none() => cbor::encode(&request),
+            None => cbor::encode(&self.members.sign_request(request, &self.invite, &self.identity)),
         });
         let issuer = handshake.remote();
         if let Stage::AwaitSecond { handshake, first } = std::mem::replace(&mut self.stage, Stage::Over)
@@ -239,6 +252,9 @@ impl Joiner {
         if let Remote::Udp { socket, .. } = remote {
             self.socket = socket;
         }
+        if self.members.responder.is_some() {
+            return self.consume_members_answer(answer, *issuer, remote, now);
+        }
         let output = match answer {
             Answer::Accepted { network_name: _, chain, epoch, secret, contacts, policy_number } => {
                 let contacts = self.contacts(*issuer, contacts, remote);
@@ -249,21 +265,23 @@ impl Joiner {
             }
             Answer::Refused { refusal } if self.link.is_some() => return self.try_other_admins(refusal, now),
             Answer::Refused { refusal } => JoinOutput::Failed(refusal.into()),
+            Answer::Offered { .. } | Answer::Provisional { .. } => JoinOutput::Failed(JoinError::Unusable),
         };
         self.stage = Stage::Over;
         self.outputs.push_back(output);
     }
 
-    /// The first contacts of the new member. The issuer gets all addresses of the invite that belong to no other member.
+    /// The first contacts of the new member. The responder gets all addresses of the invite that belong to no other member.
     fn contacts(&self, issuer: NoisePublicKey, mut members: Vec<Contact>, remote: Remote) -> Vec<Contact> {
-        members.retain(|member| member.node != self.invite.issuer);
+        let responder = self.members.responder.unwrap_or(self.invite.issuer);
+        members.retain(|member| member.node != responder);
         members.truncate(enrolment::CONTACTS_MAX);
         members.iter_mut().for_each(|member| member.candidates.truncate(enrolment::CONTACT_CANDIDATES_MAX));
         let asked = remote.candidate().into_iter().chain(self.invite.addresses.iter().copied());
         let belongs_to_member = |c: &Candidate| members.iter().any(|member| member.candidates.contains(c));
         let mut candidates: Vec<Candidate> = asked.filter(|c| !belongs_to_member(c)).collect();
         candidates.dedup();
-        members.insert(0, Contact { node: self.invite.issuer, noise_key: issuer, candidates });
+        members.insert(0, Contact { node: responder, noise_key: issuer, candidates });
         members
     }
 
@@ -303,8 +321,8 @@ impl Joiner {
             self.outputs.push_back(JoinOutput::Ping { remote, bytes });
         }
         self.outputs.extend(rendezvous.meet(&self.invite, now).into_iter().map(JoinOutput::Dht));
-        let request = rendezvous.request(&self.invite, &self.identity, &mut self.random, now);
-        self.outputs.extend(request.map(JoinOutput::Dht));
+        let requests = rendezvous.requests(&self.invite, &self.identity, &mut self.random, now);
+        self.outputs.extend(requests.into_iter().map(JoinOutput::Dht));
         self.outputs.pop_front()
     }
 
@@ -320,11 +338,7 @@ impl Joiner {
             self.stage = Stage::Over;
             return JoinOutput::Failed(refusal.into());
         }
-        let (patience, error) = match &self.rendezvous {
-            Some(rendezvous) if rendezvous.has_published => (RENDEZVOUS_TIMEOUT, JoinError::NoRendezvous),
-            Some(_) | None => (ENROLMENT_TIMEOUT, JoinError::NoAnswer),
-        };
-        let end = self.started + patience;
+        let (end, error) = self.end();
         if now >= end {
             self.stage = Stage::Over;
             return JoinOutput::Failed(error);
@@ -338,9 +352,16 @@ impl Joiner {
         }
         self.next = now + ENROLMENT_RETRY;
         let patience = ENROLMENT_RESTART_AFTER * self.attempts;
-        if self.link.as_ref().is_some_and(|link| link.is_stuck(&self.stage))
-            || matches!(self.stage, Stage::AwaitAnswer { since, .. } if now >= since + patience)
+        let is_stuck = match &self.link {
+            Some(link) => link.is_stuck(&self.stage),
+            None => self.answered_by().is_none() && self.members.gets_stuck(self.started, now),
+        };
+        if is_stuck {
+            self.begin_again();
+        } else if let Stage::AwaitAnswer { since, remote, .. } = self.stage
+            && now >= since + patience
         {
+            self.members.doubt(remote);
             // With a link, a silent address is more likely hostile than slow.
             self.attempts += u32::from(self.link.is_none());
             self.begin_again();
@@ -349,13 +370,32 @@ impl Joiner {
         self.outputs.pop_front().unwrap_or(JoinOutput::Wait(self.next))
     }
 
+    /// When to give up, and why.
+    fn end(&self) -> (Instant, JoinError) {
+        let is_in_dht = self.rendezvous.as_ref().is_some_and(|rendezvous| rendezvous.has_published);
+        let (end, error) = if is_in_dht {
+            (self.started + RENDEZVOUS_TIMEOUT, JoinError::NoRendezvous)
+        } else {
+            (self.started + ENROLMENT_TIMEOUT, JoinError::NoAnswer)
+        };
+        match self.members.refusal() {
+            // An honest responder may still be on its way: through the DHT, or in this attempt.
+            Some((refusal, _)) if is_in_dht || self.answered_by().is_some() => (end, refusal.into()),
+            Some((refusal, believed)) => (end.min(believed), refusal.into()),
+            None => (end, error),
+        }
+    }
+
     fn begin_again(&mut self) {
         let silent = self.answered_by();
         self.link.iter_mut().for_each(|link| link.begin_again(silent, self.random.bytes()));
         self.stage = begin(&self.invite, &self.identity, self.link.as_ref(), &mut self.random);
-        let random = self.random.u32();
-        self.conversation =
-            self.link.as_ref().map_or(random, |link| link.conversation(self.conversation, random));
+        self.members.responder = None;
+        self.members.rounds = 0;
+        self.conversation = match &self.link {
+            Some(link) => link.conversation(self.conversation, self.random.u32()),
+            None => conversation(&self.stage, &self.members),
+        };
     }
 
     /// Queues the current message for all remotes.
@@ -365,6 +405,7 @@ impl Joiner {
             // The third message proves our address to the remote that replied, and to no other.
             Some(remote) => vec![remote],
             None => {
+                self.members.rounds += 1;
                 self.outputs.extend(self.datagram(None).map(JoinOutput::Group));
                 let named = self.invite.addresses.iter().map(|c| Remote::udp(c.socket_address()));
                 let met = self.rendezvous.iter().flat_map(Rendezvous::remotes);
@@ -395,4 +436,10 @@ fn begin(invite: &Invite, identity: &Identity, link: Option<&Link>, random: &mut
     let mut handshake = noise.initiator(None, link.map(Link::random).as_mut().unwrap_or(random));
     let first = handshake.write(b"").expect("the first message of XX always fits");
     Stage::AwaitSecond { handshake: Box::new(handshake), first }
+}
+
+/// The number of the conversation that begins at this stage. It tells members where to relay it.
+fn conversation(stage: &Stage, members: &OtherMembers) -> u32 {
+    let Stage::AwaitSecond { first, .. } = stage else { return 0 };
+    members.routing().conversation(first)
 }

@@ -47,10 +47,10 @@ pub use nat::{HOPS_MAX, MTU_ASSUMED, MTU_MAX, MTU_MIN, Mtu, Remote, SocketId};
 pub use node::{
     AdmissionView, AnchorView, AppRecordError, Carriers, CommandError, Consent, DhtEvent, DhtRequest,
     DhtState, DhtView, DialStreams, Event, ExitParams, ExitState, ExitView, Exposure, HeldView, HopParams,
-    HostAddresses, HostNetworks, HostRoutes, InviteRequest, Ipv6View, MachinePolicy, MeshNode, MeshView,
-    NameStatus, Netcheck, Node, Observed, Output, Params, PathView, PeerView, PolicyView, PortMappingView,
-    PublishError, Reach, RegoRequest, RouteRefusal, RouteState, RouteView, RouterView, Selected, View,
-    WaitReason, WhoIs, Why, WhyAttempt, WorkloadHead, add_service, describe_nat,
+    HostAddresses, HostNetworks, HostRoutes, InviteRequest, InviteState, InviteView, Ipv6View, MachinePolicy,
+    MeshNode, MeshView, NameStatus, Netcheck, Node, Observed, Output, Params, PathView, PeerView, PolicyView,
+    PortMappingView, PublishError, Reach, RegoRequest, RouteRefusal, RouteState, RouteView, RouterView,
+    Selected, View, WaitReason, WhoIs, Why, WhyAttempt, WorkloadHead, add_service, describe_nat,
 };
 pub use node::{Certificate, CertificateError, SavedCertificates};
 pub use node::{GuestRevocation, MachineDetails, MachineView, Presence, RoleChange};

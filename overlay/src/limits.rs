@@ -3,12 +3,14 @@
 mod certificates;
 mod clock;
 mod discovery;
+mod invites;
 mod open;
 mod presence;
 
 pub use certificates::*;
 pub use clock::*;
 pub use discovery::*;
+pub use invites::*;
 pub use open::*;
 pub use presence::*;
 pub use wire::record::LINKS_ADVERTISED_MAX;
@@ -148,18 +150,20 @@ pub const SECRET_LOST_AFTER: Duration = Duration::from_secs(30);
 /// Total length of the service names that one credential delegates, in bytes: it must fit into a member's record.
 pub const DELEGATED_LENGTH_MAX: usize = 96;
 /// Invites that an admin stores, including used and expired ones.
-pub const INVITES_MAX: usize = 1024;
+pub const INVITES_MAX: usize = wire::record::OWNER_INVITES_MAX;
 /// Used and expired invites are stored for this long after their expiry, in seconds, so that their holders receive an
 /// explanation.
-pub const INVITE_MEMORY_S: u64 = 30 * 24 * 3600;
+pub const INVITE_MEMORY_S: u64 = wire::invite::MEMORY_S;
 /// Longest validity of an invite.
 pub const INVITE_LIFE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Datagrams per second that an issuer processes from joiners with open invites, and as many again with used or expired
 /// ones. Each costs up to 1 ms.
 pub const ENROLMENTS_PER_SECOND: u32 = 128;
-/// Datagrams per second that are accepted with one invite. A joiner contacts up to eight addresses twice a second, and
+/// Datagrams of each stage per second that are accepted with one invite. A joiner contacts up to eight addresses twice a second, and
 /// an attacker may replay its datagrams.
 pub const ENROLMENTS_PER_INVITE: u32 = 64;
+/// The part of that for one address or relaying member. Every member can compute the MACs, and must not use it all.
+pub const ENROLMENTS_PER_SOURCE: u32 = ENROLMENTS_PER_INVITE / 2;
 /// An enrolment must finish within this time.
 pub const ENROLMENT_LIFE: Duration = Duration::from_secs(20);
 /// Members that an admin asks to relay enrolments for its invites. One of them is likely to be online.
@@ -172,11 +176,11 @@ pub const ENROLMENT_RELAYED_PER_ADMIN_MAX: usize = 64;
 pub const ENROLMENT_RELAYED_MAX: usize = 256;
 /// Joiners whose enrolments a member relays at the same time. [`JOINERS_PER_INVITE_MAX`] limits those with one invite,
 /// so that a machine that keeps retrying does not block others.
-pub const JOINERS_MAX: usize = 16;
-/// See [`JOINERS_MAX`].
-pub const JOINERS_PER_INVITE_MAX: usize = 4;
-/// Datagrams of joiners that a member relays per second: two each for ten joiners.
-pub const RELAYED_ENROLMENTS_PER_SECOND: u32 = 20;
+pub const JOINERS_MAX: usize = 128;
+/// See [`JOINERS_MAX`]. A fleet may start with one invite.
+pub const JOINERS_PER_INVITE_MAX: usize = 64;
+/// Datagrams of joiners that a member relays per second: as many as a responder accepts from it with one invite.
+pub const RELAYED_ENROLMENTS_PER_SECOND: u32 = 2 * ENROLMENTS_PER_SOURCE;
 /// A joiner retries after this long without a reply.
 pub const ENROLMENT_RETRY: Duration = Duration::from_millis(500);
 /// If the issuer or the relaying member replied once and then stays silent for this long, the joiner starts over at all

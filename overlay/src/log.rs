@@ -11,6 +11,7 @@
 
 mod credentials;
 mod entries;
+pub(crate) mod invites;
 mod policies;
 mod verb;
 
@@ -35,6 +36,7 @@ pub struct LogSources {
     pub(crate) revocations: Vec<Record>,
     pub(crate) epochs: Vec<Record>,
     pub(crate) policies: Arc<History>,
+    pub(crate) invites: Vec<invites::InviteEvent>,
 }
 
 /// The event log of a network.
@@ -122,6 +124,10 @@ impl LogSources {
         let unmatched = self.revocations_and_epochs(&events);
         events.extend(unmatched);
         events.extend(self.policy_events());
+        let of_invites = self.invites.iter().cloned();
+        events.extend(
+            of_invites.map(|it| self.event(it.unix_s, Some(it.actor), it.action, EventSource::Record)),
+        );
         // The sort is stable, and all sources are ordered by their keys.
         events.sort_by_key(|event| (event.unix_s, event.source));
         let mut gaps = self.entry_gaps(&entries);

@@ -5,10 +5,14 @@
 //! address or name, [`Claims::precedence`] decides.
 
 mod demotion;
+mod invites;
 mod open;
+mod provisional;
 
+pub(crate) use invites::{InvalidUse, KnownInvite, is_outdated_invite, is_remembered, may_admit};
 pub use open::found_open;
 pub(crate) use open::has_lease_ended;
+pub(crate) use provisional::{Objection, PROVISIONAL_OFF};
 
 use crate::identity::Identity;
 use crate::limits::CREDENTIAL_LIFE_S;
@@ -18,10 +22,10 @@ use crate::state::Network;
 use ed25519_dalek::SigningKey;
 use ipnet::{IpNet, Ipv4Net};
 use routing::{AddressBook, Taken};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use wire::credential::{Chain, Claims, Roles, SERIAL_BITS};
-use wire::{Name, NetworkId, NetworkSecret, NodeId, Revisions};
+use wire::{InviteId, Name, NetworkId, NetworkSecret, NodeId, Revisions};
 
 /// Creates a network with this node as its founder: the root key, the network secret and the founder's credential.
 ///
@@ -95,6 +99,15 @@ pub(crate) struct Members {
     book: AddressBook<NodeId>,
     /// Public members whose member record we hold, and when its credential expires, in seconds since 1970.
     listed: BTreeMap<NodeId, u64>,
+    invites: BTreeMap<InviteId, KnownInvite>,
+    /// Nodes whose provisional chains do not make them members at present.
+    suspended: BTreeSet<NodeId>,
+    /// Whether something has changed that may affect invites or provisional members.
+    pub(crate) needs_review: bool,
+    /// Node names in the rules of the access policy.
+    pub(crate) policy_names: BTreeSet<Name>,
+    /// Whether the access policy allows provisional members; `None` while we lack it.
+    pub(crate) allows_provisional: Option<bool>,
 }
 
 impl Members {
@@ -107,6 +120,11 @@ impl Members {
             demotions: BTreeMap::new(),
             book: AddressBook::default(),
             listed: BTreeMap::new(),
+            invites: BTreeMap::new(),
+            suspended: BTreeSet::new(),
+            needs_review: false,
+            policy_names: BTreeSet::new(),
+            allows_provisional: None,
         };
         members.note_chain(chain);
         members
@@ -140,6 +158,11 @@ impl Members {
         let better = self.chains.get(&node).is_none_or(|known| self.outranks(&chain, known));
         if better {
             self.book.remove(node);
+            self.needs_review = true;
+            self.suspended.remove(&node);
+            if self.suspends(&chain) {
+                self.suspended.insert(node);
+            }
             if !self.is_revoked(&chain) {
                 self.book.claim(node, chain.claims().precedence(), &chain.claims().exclusive_prefixes());
             }
@@ -149,12 +172,18 @@ impl Members {
     }
 
     /// Whether the first of two credentials of a node takes precedence. Those of a revoked or demoted admin rank
-    /// lowest, those signed by the root key highest, and otherwise the higher serial wins. A permanent member never
+    /// lowest, then provisional ones, those signed by the root key highest, and otherwise the higher serial wins. A permanent member never
     /// becomes ephemeral.
     pub(crate) fn outranks(&self, first: &Chain, second: &Chain) -> bool {
         let rank = |chain: &Chain| {
             let Claims { roles, serial, .. } = *chain.claims();
-            (!self.signer_is_revoked(chain), chain.is_of_root(), !roles.is_ephemeral, serial)
+            (
+                !self.signer_is_revoked(chain),
+                !roles.is_provisional,
+                chain.is_of_root(),
+                !roles.is_ephemeral,
+                serial,
+            )
         };
         // Two admins may use the same serial for one node. Then any order will do that all nodes compute alike.
         rank(first).cmp(&rank(second)).then_with(|| first.encode().cmp(&second.encode())).is_gt()
@@ -169,6 +198,7 @@ impl Members {
     /// Forgets the credential of a node. Its revocation, if any, stays.
     pub(crate) fn forget(&mut self, node: &NodeId) {
         self.chains.remove(node);
+        self.suspended.remove(node);
         self.book.remove(*node);
     }
 
@@ -187,6 +217,7 @@ impl Members {
             *known = serial.max(*known);
         }
         revocation.by_root |= by_root;
+        self.needs_review = true;
         self.rebuild_book();
     }
 
@@ -210,16 +241,21 @@ impl Members {
     }
 
     /// Whether a credential is invalid because the node left or was revoked, or because the admin that signed it was
-    /// revoked or demoted. Only the root key can revoke an admin.
+    /// revoked or demoted. Only the root key can revoke an admin. A suspended provisional member counts as revoked.
     pub(crate) fn is_revoked(&self, chain: &Chain) -> bool {
-        self.is_revoked_itself(chain.claims()) || self.signer_is_revoked(chain)
+        let is_suspended = chain.is_provisional() && self.suspended.contains(&chain.claims().node);
+        is_suspended || self.is_revoked_itself(chain.claims()) || self.signer_is_revoked(chain)
+    }
+
+    /// Whether a node has revoked itself.
+    pub(crate) fn has_left(&self, node: &NodeId) -> bool {
+        self.revocations.get(node).is_some_and(|revocation| revocation.by_itself)
     }
 
     /// Whether the node itself left or was revoked, so that no new credential can restore it. Revocations by an admin
     /// that the root key revoked or demoted do not count, because that admin could continue to issue them.
     pub(crate) fn is_revoked_itself(&self, claims: &Claims) -> bool {
-        let by_itself = self.revocations.get(&claims.node).is_some_and(|revocation| revocation.by_itself);
-        by_itself || self.is_revoked_by_others(&claims.node, claims.roles.admin)
+        self.has_left(&claims.node) || self.is_revoked_by_others(&claims.node, claims.roles.admin)
     }
 
     /// Whether others have revoked a node. If it is an admin, the credentials that it signed are then invalid too,
@@ -319,6 +355,7 @@ impl Members {
     /// enough to wait for a particular admin.
     pub(crate) fn signs(&self, chain: &Chain) -> bool {
         match chain.admin() {
+            Some(_) if chain.is_provisional() => false,
             Some(_) if chain.claims().roles.is_ephemeral => true,
             Some(admin) => admin.node == self.own().claims().node,
             None => self.network.root.is_some(),
@@ -337,7 +374,9 @@ impl Members {
 
     /// The credentials that an admin has signed.
     pub(crate) fn chains_signed_by(&self, admin: NodeId) -> Vec<Chain> {
-        self.chains.values().filter(|chain| chain.admin().is_some_and(|a| a.node == admin)).cloned().collect()
+        let is_signed =
+            |chain: &&Chain| !chain.is_provisional() && chain.admin().is_some_and(|a| a.node == admin);
+        self.chains.values().filter(is_signed).cloned().collect()
     }
 
     /// Prefixes outside the network's own, and the nodes whose credentials permit them to route each of them, in order.

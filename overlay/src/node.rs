@@ -28,8 +28,8 @@
 //! credential.
 //! `log` writes this admin's entries of the event log.
 //!
-//! The public functions are in `underlay` (addresses, packets and ways to find peers), `administration` (members, invites
-//! and keys), `services` (services, guests and routes), `vwires` and `programs` (application records and lookups); `command`
+//! The public functions are in `underlay` (addresses, packets and ways to find peers), `administration` (members and
+//! keys), `invites`, `services` (services, guests and routes), `vwires` and `programs` (application records and lookups); `command`
 //! contains the errors of commands. `roles` promotes and demotes, and `guest_removal` removes the guests of any host.
 //! `sightings` tells the network which machines have gone. `view`, `machines`, `presence`, `mesh`, `problem`, `diagnosis` and `whois` describe the state to people, and
 //! change nothing.
@@ -51,6 +51,7 @@ mod files;
 mod guest_removal;
 mod https;
 mod inbound;
+mod invites;
 mod log;
 mod machines;
 mod membership;
@@ -89,6 +90,7 @@ pub use diagnosis::{
 pub use directory::AppRecordError;
 pub use guest_removal::GuestRevocation;
 pub use inbound::Exposure;
+pub use invites::{InviteState, InviteView};
 pub use machines::{MachineDetails, MachineView};
 pub use mesh::{MeshNode, MeshView};
 pub use naming::{
@@ -129,7 +131,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::handshake::Suite;
-use wire::{Record, Revisions};
+use wire::{Kind, Record, Revision, Revisions};
 
 /// The initial state and the settings of a Node.
 pub struct Params {
@@ -257,7 +259,10 @@ impl Node {
             self.directory.handle_public(self.identity.node());
         }
         // Demotions come first, so that no void record takes effect even for a moment.
-        records.sort_by_key(|record| record.body().kind != wire::Kind::Demotion);
+        records.sort_by_key(|record| record.body().kind != Kind::Demotion);
+        // The member record of a provisional member is valid only with the records of its invite.
+        records
+            .sort_by_key(|record| record.body().kind == Kind::Member && record.revision() > Revision::FIRST);
         for record in records {
             self.with_directory(|directory, context| directory.restore(record, context, now), now);
         }

@@ -101,6 +101,11 @@ impl Handshake {
         self.0.set_psk(2, psk).expect("a key has 32 bytes, and 2 is a place for one");
     }
 
+    /// Replaces the pre-shared key of an enrolment, which is used only for the third message.
+    pub(crate) fn set_enrolment_psk(&mut self, psk: &[u8; 32]) {
+        self.0.set_psk(3, psk).expect("a key has 32 bytes, and 3 is a place for one");
+    }
+
     /// Decrypts the second message with this pre-shared key. If that fails, another key may be tried.
     pub(crate) fn read_under(&mut self, psk: &[u8; 32], message: &[u8]) -> Result<Vec<u8>, NoiseError> {
         self.set_psk(psk);

@@ -282,7 +282,7 @@ pub struct IssuedInvite {
     /// The IPv4 mesh address that it assigns.
     #[n(5)]
     pub ipv4: Option<u32>,
-    /// The node that used it.
+    /// The node that used it, if it is for one machine. Records count the uses of other invites.
     #[n(6)]
     pub used_by: Option<NodeId>,
     /// The credential that this node received, so that it is known before the node's first record arrives, even after a
@@ -301,6 +301,12 @@ pub struct IssuedInvite {
     /// `Some(true)` if the joiner becomes an ephemeral member, or else `None`.
     #[n(11)]
     pub is_ephemeral: Option<bool>,
+    /// How many machines may use it: `None` for one, and 0 for any number.
+    #[n(12)]
+    pub uses: Option<u32>,
+    /// `Some(true)` if it was cancelled on this machine, or else `None`.
+    #[n(13)]
+    pub is_cancelled: Option<bool>,
 }
 
 impl IssuedInvite {
@@ -308,6 +314,12 @@ impl IssuedInvite {
     #[must_use]
     pub fn address(&self) -> Option<Ipv4Addr> {
         self.ipv4.map(Ipv4Addr::from)
+    }
+
+    /// How many machines may use it; `None` for any number.
+    #[must_use]
+    pub fn limit(&self) -> Option<u32> {
+        Some(self.uses.unwrap_or(1)).filter(|uses| *uses > 0)
     }
 }
 
@@ -403,6 +415,8 @@ mod tests {
             replaces: None,
             tags: None,
             is_ephemeral: None,
+            uses: None,
+            is_cancelled: None,
         };
         let read = decode::<IssuedInvite>(&encode(&vec![invite.clone()])).unwrap();
         assert_eq!(read[0].address(), Some(Ipv4Addr::new(10, 7, 0, 9)));

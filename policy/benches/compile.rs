@@ -29,6 +29,7 @@ fn compile(bencher: divan::Bencher<'_, '_>, rules: usize) {
         addresses: vec![[10, 7, 0, n].into()],
         is_exit: false,
         is_admin: false,
+        is_provisional: false,
     };
     let inventory = Inventory { machines: (0..200).map(machine).collect(), ..Inventory::default() };
     let document = Arc::new(Document::parse(&document(rules)).expect("the generated document is valid"));

@@ -90,6 +90,7 @@ impl Table {
                 result.grants.iter().filter(|grant| holder.host.is_none() || grant.uid.is_none()).cloned();
             held.extend(grants.map(|grant| (grant, Cause::Rego(&result.document))));
         }
+        held.retain(|(grant, _)| !(holder.is_provisional && grant.is_for_workloads()));
         held
     }
 
@@ -114,6 +115,9 @@ impl Table {
             }
             Err(_) if machine >= self.inventory.machines.len() => {
                 (("only nodes and guests can use resources".to_owned(), None, None), vec![])
+            }
+            Err(missing) if missing.is_for_workloads() && self.inventory.machines[machine].is_provisional => {
+                (("no admin has confirmed this provisional member yet".to_owned(), None, None), vec![])
             }
             Err(missing) => {
                 let error = self.rego_errors.get(&(machine, machine)).cloned();

@@ -50,6 +50,7 @@ pub(crate) fn network(lines: &[&str]) -> Inventory {
             ],
             is_exit: words.contains(&"exit"),
             is_admin: words.contains(&"admin"),
+            is_provisional: false,
         });
     }
     inventory

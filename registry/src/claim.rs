@@ -8,6 +8,7 @@
 //!    admin has been a member for longest wins.
 //! 3. Otherwise, the claim whose owner has been a member for longest wins.
 //!    Ephemeral members come last, and the latest of them first, as for their own names ([`Claims::precedence`]).
+//!    Only provisional members come after them, because they choose their own dates.
 //! 4. If two nodes became members in the same second, the lower id wins. The same applies to admins.
 //!
 //! The duration of a membership follows from the start of the credential, which does not change when the credential is
@@ -54,8 +55,13 @@ impl NameClaim {
     #[must_use]
     pub fn new(claims: &Claims, name: &Name) -> Self {
         let is_delegated = claims.services.contains(name);
-        let since_s =
-            if claims.roles.is_ephemeral { u64::MAX - claims.not_before_s } else { claims.not_before_s };
+        let since_s = if claims.roles.is_provisional {
+            u64::MAX
+        } else if claims.roles.is_ephemeral {
+            u64::MAX - claims.not_before_s
+        } else {
+            claims.not_before_s
+        };
         Self { node: claims.node, since_s, is_delegated, attested_by: None }
     }
 

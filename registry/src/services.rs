@@ -211,12 +211,15 @@ impl Services {
     /// Whether a member's name belongs to a service or guest instead, because an admin has attested or delegated it.
     /// Admins do not attest the name of a node that they know, so in this case the admin that named the node did not
     /// know about the service. Names of admins always take precedence, because the root key has signed them.
+    /// Those of provisional members never do, because the members have signed them themselves.
     pub fn outranks_node<'b>(
         &self,
         node: &Claims,
         credentials: impl Fn(&NodeId) -> Option<&'b Claims>,
     ) -> bool {
-        let is_settled = |ownership: Ownership<'_>| ownership.holder.basis() != OwnershipBasis::Claimed;
+        let is_settled = |ownership: Ownership<'_>| {
+            node.roles.is_provisional || ownership.holder.basis() != OwnershipBasis::Claimed
+        };
         !node.roles.admin && self.ownership(&node.name, credentials).is_some_and(is_settled)
     }
 

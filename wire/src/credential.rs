@@ -5,10 +5,12 @@
 //! Revocation must use node ids and serials, never a hash of the encoded bytes.
 
 mod claims;
+mod provisional;
 
 pub use claims::{
     Admission, Claims, FormerName, PREFIXES_MAX, Roles, SERIAL_BITS, SERVICES_MAX, TAGS_MAX, is_routable,
 };
+pub use provisional::Place;
 
 use crate::cbor::CborError;
 use crate::{NetworkId, NodeId, NoisePublicKey, Revision};
@@ -56,7 +58,8 @@ struct Credential {
 }
 
 impl Credential {
-    fn sign(claims: Claims, key: &SigningKey) -> Self {
+    fn sign(mut claims: Claims, key: &SigningKey) -> Self {
+        claims.roles.is_provisional = false;
         let sign = |message: &[u8]| key.sign(message).to_bytes().to_vec();
         let sign1 = unsigned(&claims).create_signature(&claims.network.0, sign).build();
         Self { claims, bytes: sign1.to_vec().expect("plain claims always encode") }
@@ -135,6 +138,7 @@ fn binding_message(network: &NetworkId, noise_key: &NoisePublicKey) -> Vec<u8> {
 pub struct Chain {
     root: [u8; 32],
     admin: Option<Credential>,
+    provisional: Option<Box<provisional::Provisional>>,
     leaf: Credential,
     binding: KeyBinding,
 }
@@ -144,7 +148,7 @@ impl Chain {
     #[must_use]
     pub fn of_root(claims: Claims, binding: KeyBinding, root: &SigningKey) -> Self {
         let leaf = Credential::sign(claims, root);
-        Self { root: root.verifying_key().to_bytes(), admin: None, leaf, binding }
+        Self { root: root.verifying_key().to_bytes(), admin: None, provisional: None, leaf, binding }
     }
 
     /// Creates a member's chain, signed by the admin with this chain.
@@ -160,7 +164,8 @@ impl Chain {
         admin: &SigningKey,
     ) -> Result<Self, CredentialError> {
         let leaf = Credential::sign(claims, admin);
-        let chain = Self { root: self.root, admin: Some(self.leaf.clone()), leaf, binding };
+        let chain =
+            Self { root: self.root, admin: Some(self.leaf.clone()), provisional: None, leaf, binding };
         chain.check()?;
         Ok(chain)
     }
@@ -188,6 +193,9 @@ impl Chain {
     }
 
     fn verify_credentials(root: [u8; 32], parts: &[ByteVec]) -> Result<Self, CredentialError> {
+        if let Ok(parts) = parts.try_into() {
+            return Self::verify_provisional(root, parts);
+        }
         let (admin, leaf, binding) = match parts {
             [leaf, binding] => (None, leaf, binding),
             [admin, leaf, binding] => (Some(admin), leaf, binding),
@@ -198,7 +206,7 @@ impl Chain {
         let signer = admin.as_ref().map_or(root, |admin| admin.claims.node.0);
         let leaf = Credential::verify(leaf, &signer, network)?;
         let binding: [u8; 64] = binding.as_slice().try_into().map_err(|_| CredentialError::Malformed)?;
-        let chain = Self { root, admin, leaf, binding: KeyBinding(binding.into()) };
+        let chain = Self { root, admin, provisional: None, leaf, binding: KeyBinding(binding.into()) };
         chain.check()?;
         let Claims { node, noise_key, .. } = chain.claims();
         chain.binding.verify(&network, node, noise_key)?;
@@ -242,7 +250,7 @@ impl Chain {
         &self.leaf.claims
     }
 
-    /// The claims of the admin that signed the node's credential; `None` if the root key signed it.
+    /// The claims of the admin that signed the node's credential or its invite; `None` if the root key signed it.
     #[must_use]
     pub fn admin(&self) -> Option<&Claims> {
         self.admin.as_ref().map(|admin| &admin.claims)
@@ -275,8 +283,9 @@ impl Chain {
     }
 
     fn parts(&self) -> impl Iterator<Item = ByteVec> + '_ {
-        let credentials = self.admin.iter().chain([&self.leaf]).map(|credential| credential.bytes.clone());
-        credentials.chain([self.binding.0.to_vec()]).map(ByteVec::from)
+        let admin = self.admin.iter().map(|admin| admin.bytes.clone());
+        let invite = self.provisional.iter().flat_map(|it| [it.terms.bytes().to_vec(), it.proof.0.to_vec()]);
+        admin.chain(invite).chain([self.leaf.bytes.clone(), self.binding.0.to_vec()]).map(ByteVec::from)
     }
 
     /// Whether a credential of the chain belongs to this node. Revocation uses this.

@@ -6,8 +6,13 @@
 //! 3  joiner → issuer   message 1, then s, se, psk   Request   the psk is the invite's secret
 //! 4  issuer → joiner   Answer                 encrypted with the resulting keys
 //! ```
+//!
+//! Other members do not know the secret. Such a responder sends its id in message 2, the psk is derived from the MAC key,
+//! and message 3 contains a [`SignedRequest`]. An admin then answers like the issuer. Any other member answers with an
+//! [`Offer`], which the joiner signs and presents in a second enrolment.
 
 use crate::datagram::{ENROLMENT_HEADER, LABEL_LENGTH, OVERHEAD, SLOW_LENGTH_MAX, TAG_LENGTH};
+use crate::invite::InviteProof;
 use crate::mac::MAC_LENGTH;
 use crate::{Candidate, InviteId, KeyBinding, Name, NetworkId, NodeId, NoisePublicKey};
 use minicbor::bytes::{ByteArray, ByteVec};
@@ -40,6 +45,34 @@ pub fn prologue(network: &NetworkId, invite: &InviteId) -> Vec<u8> {
     [b"hopmesh enrolment 1 ", &network.0[..], &invite.0[..]].concat()
 }
 
+/// The members to which a joiner's datagrams may be relayed. The number of the conversation contains this choice, so
+/// the first message keeps its format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Routing {
+    /// The member that ranks first. All joiners reach the same one, so it can refuse the use after the last.
+    Ranked = 0,
+    /// Only admins, because the joiner doubts the member that ranks first.
+    AdminsOnly = 1,
+}
+
+impl Routing {
+    /// The number of the conversation that begins with this first Noise message.
+    #[must_use]
+    pub fn conversation(self, first: &[u8]) -> u32 {
+        u32::from_be_bytes(crate::secret::sha256(&[b"hopmesh conversation ", &[self as u8], first]))
+    }
+
+    /// The choice of the joiner that has sent a first or third message with this body; `None` if the joiner is from before
+    /// [`crate::Revision::SIXTH`], and can only talk to the issuer.
+    #[must_use]
+    pub fn of(conversation: u32, body: &[u8]) -> Option<Self> {
+        let first = body.get(..FIRST_LENGTH)?;
+        [Self::Ranked, Self::AdminsOnly]
+            .into_iter()
+            .find(|routing| routing.conversation(first) == conversation)
+    }
+}
+
 /// The payload of the third message.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Request {
@@ -55,6 +88,40 @@ pub struct Request {
     /// Whether the joiner insists on this name. Otherwise it also accepts a numbered one.
     #[n(3)]
     pub requires_exact_name: bool,
+}
+
+/// The payload of the third message to a member other than the issuer.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct SignedRequest {
+    /// The request.
+    #[n(0)]
+    pub request: Request,
+    /// Proves that the joiner holds the invite.
+    #[n(1)]
+    pub proof: InviteProof,
+    /// The provisional chain that the joiner has signed after an [`Offer`].
+    #[n(2)]
+    pub chain: Option<ByteVec>,
+}
+
+/// Everything that a joiner needs to sign a [provisional chain](crate::Chain::provisional).
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Offer {
+    /// The chain of the admin that has made the invite.
+    #[n(0)]
+    pub maker: ByteVec,
+    /// The [signed terms](crate::invite::SignedTerms).
+    #[n(1)]
+    pub terms: ByteVec,
+    /// A free name.
+    #[n(2)]
+    pub name: Name,
+    /// A free IPv4 mesh address.
+    #[n(3)]
+    pub ipv4: u32,
+    /// The date for the chain, in seconds since 1970. It is before the invite's expiry.
+    #[n(4)]
+    pub joined_s: u64,
 }
 
 /// A member that the joiner can connect to first.
@@ -105,19 +172,40 @@ pub enum Answer {
         #[n(0)]
         refusal: EnrolmentRefusal,
     },
+    /// No admin is reachable, and the joiner can become a provisional member.
+    #[n(2)]
+    Offered {
+        /// The offer.
+        #[n(0)]
+        offer: Offer,
+    },
+    /// The joiner is now a provisional member, with the chain that it has presented.
+    #[n(3)]
+    Provisional {
+        /// The epoch of the network secret.
+        #[n(0)]
+        epoch: u32,
+        /// The network secret.
+        #[n(1)]
+        secret: ByteArray<32>,
+        /// The record of that epoch, unless the terms commit to the secret.
+        #[n(2)]
+        record: Option<ByteVec>,
+        /// Other members, at most [`CONTACTS_MAX`].
+        #[n(3)]
+        contacts: Vec<Contact>,
+    },
 }
 
 /// Why an enrolment is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 #[cbor(index_only)]
 pub enum EnrolmentRefusal {
-    /// Another machine has already used the invite.
+    /// Other machines have used the invite as often as it allows.
     #[n(0)]
-    #[error(
-        "this invite was already used, and each adds only one machine: create another with `hopmesh invite`"
-    )]
+    #[error("this invite was already used: create another with `hopmesh invite`")]
     Used,
-    /// The invite has expired by the issuer's clock.
+    /// The invite has expired by the responder's clock.
     #[n(1)]
     #[error("this invite has expired: create another with `hopmesh invite`")]
     Expired,
@@ -137,7 +225,7 @@ pub enum EnrolmentRefusal {
     #[n(4)]
     #[error("this machine was revoked: remove its old keys with `hopmesh leave`, then join again")]
     Revoked,
-    /// The issuer could not write its journal, or is no longer an admin.
+    /// The responder could not write its state, or is no longer an admin.
     #[n(5)]
     #[error("the machine that created the invite cannot enrol anyone now: check `hopmesh status` there")]
     Unable,
@@ -155,6 +243,16 @@ pub enum EnrolmentRefusal {
         "too many members have joined from addresses near yours: try again in an hour, or ask an admin for an invite"
     )]
     Crowded,
+    /// An admin has cancelled the invite. Joiners without a [`Routing`] receive [`EnrolmentRefusal::Expired`] instead.
+    #[n(9)]
+    #[error("this invite was cancelled: ask an admin for another")]
+    Cancelled,
+    /// The responder may not admit the joiner, and reaches no node that may.
+    #[n(10)]
+    #[error(
+        "members have answered, but none of them may add this machine: start the machine that created the invite, then join again"
+    )]
+    NeedsAdmin,
 }
 
 #[cfg(test)]

@@ -79,6 +79,10 @@ id! {
     /// Identifies an invite. It is sent in the clear and proves nothing.
     InviteId, 16
 }
+id! {
+    /// The Ed25519 public key that is derived from an invite's secret.
+    InviteKey, 32
+}
 
 id! {
     /// Commits to a network secret and its epoch without revealing the secret (see [`crate::epoch`]).

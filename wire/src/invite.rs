@@ -1,4 +1,8 @@
-//! Invites: one line of text that admits one machine to a network.
+//! Invites: one line of text that admits machines to a network.
+
+mod terms;
+
+pub use terms::{InviteProof, MEMORY_S, SignedTerms, Terms, USES_MAX};
 
 use crate::line::{Format, LineError};
 use crate::{Candidate, InviteId, Name, NetworkId, NodeId, cbor, secret};
@@ -28,7 +32,7 @@ pub enum InviteRole {
     Public,
 }
 
-/// An invite as the joiner receives it. Anyone who reads the line can use it, but it admits only one machine.
+/// An invite as the joiner receives it. Anyone who reads the line can use it, as often as its [`Terms`] allow.
 #[derive(Clone, PartialEq, Eq, Encode, Decode, derive_more::Debug)]
 #[debug("Invite({id:?} to {network_name})")]
 pub struct Invite {
@@ -53,7 +57,7 @@ pub struct Invite {
     /// The role that the invite grants.
     #[n(6)]
     pub role: InviteRole,
-    /// Where to reach the issuer, or members that relay enrolments to it.
+    /// Where to reach the issuer, or other members that answer or relay enrolments.
     #[n(7)]
     pub addresses: Vec<Candidate>,
 }
@@ -98,6 +102,12 @@ pub fn mac_key(secret: &[u8; 16]) -> [u8; 32] {
 #[must_use]
 pub fn psk(secret: &[u8; 16]) -> [u8; 32] {
     secret::derive(secret, b"hopmesh invite psk")
+}
+
+/// Derives the pre-shared key of an enrolment with a member that knows only the invite's MAC key.
+#[must_use]
+pub fn member_psk(mac_key: &[u8; 32]) -> [u8; 32] {
+    secret::derive(mac_key, b"hopmesh invite member psk")
 }
 
 /// Prints the invite, including its secret. It must never be logged.

@@ -54,7 +54,7 @@ pub mod view;
 pub use address::Candidate;
 pub use address_record::{AddressRecord, AddressRecordError, SealKey};
 pub use credential::{Admission, Chain, Claims, CredentialError, KeyBinding, Roles};
-pub use id::{ChunkId, Commitment, GuestKey, InviteId, NetworkId, NodeId, NoisePublicKey};
+pub use id::{ChunkId, Commitment, GuestKey, InviteId, InviteKey, NetworkId, NodeId, NoisePublicKey};
 pub use invite::{Invite, InviteError};
 pub use name::{Name, NameError};
 pub use nat_profile::{Dependence, NatProfile, Ports};

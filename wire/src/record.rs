@@ -5,6 +5,7 @@
 
 mod app;
 mod content;
+mod invite;
 mod kind;
 mod labels;
 mod lease;
@@ -23,11 +24,12 @@ pub use content::{
     CANDIDATES_MAX, Content, EPOCH_NODES_MAX, Epoch, GRANT_DELAY_S, LINKS_ADVERTISED_MAX, LINKS_MAX, Link,
     LinkState, PolicyReport, REPORTED_VERSIONS_MAX,
 };
+pub use invite::{InviteFact, InviteStatus, MadeInvite};
 pub use kind::{
     Authority, Component, EPOCHS_MAX, GUESTS_MAX, Holders, KIND_RECORDS_MAX, Kind, OWNER_APP_LEASES_MAX,
-    OWNER_APP_RECORDS_MAX, OWNER_ATTESTATIONS_MAX, OWNER_CLAIMS_MAX, OWNER_EPOCHS_MAX, OWNER_LOG_ENTRIES_MAX,
-    OWNER_POLICIES_MAX, OWNER_RECORDS_MAX, OWNER_SERVICES_MAX, OWNER_VERDICTS_MAX, Propagation, Rules,
-    Validity,
+    OWNER_APP_RECORDS_MAX, OWNER_ATTESTATIONS_MAX, OWNER_CLAIMS_MAX, OWNER_EPOCHS_MAX, OWNER_INVITES_MAX,
+    OWNER_LOG_ENTRIES_MAX, OWNER_POLICIES_MAX, OWNER_PROVISIONAL_MAX, OWNER_RECORDS_MAX, OWNER_SERVICES_MAX,
+    OWNER_VERDICTS_MAX, Propagation, Rules, Validity,
 };
 pub use labels::{LABEL_KEY_LENGTH_MAX, LABEL_VALUE_LENGTH_MAX, LABELS_MAX, LabelError, check_labels};
 pub use lease::{

@@ -74,6 +74,19 @@ impl Slot {
         Self::derived(invite_secret, &[b"hopmesh slot to joiner"])
     }
 
+    /// Like [`Slot::to_issuer`], for a member that answers while the issuer is off. All members know the MAC key, so they
+    /// must not share a slot with the issuer.
+    #[must_use]
+    pub fn to_member(invite_mac_key: &[u8; 32]) -> Self {
+        Self::derived(invite_mac_key, &[b"hopmesh slot to issuer"])
+    }
+
+    /// Like [`Slot::to_joiner`], for the answer of that member.
+    #[must_use]
+    pub fn from_member(invite_mac_key: &[u8; 32]) -> Self {
+        Self::derived(invite_mac_key, &[b"hopmesh slot to joiner"])
+    }
+
     fn derived(secret: &[u8], label: &[&[u8]]) -> Self {
         let mut slot = derive(secret, &label.concat());
         let derived = Self {

@@ -3,7 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
 
-use ed25519_dalek::SigningKey;
+use ed25519_dalek::{Signer, SigningKey};
 use minicbor::bytes::ByteVec;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -246,7 +246,7 @@ fn documented_labels_match_the_code() {
     let record = member_record();
 
     let table = table("Labels");
-    assert_eq!(table.len(), 36, "this test must check every documented label");
+    assert_eq!(table.len(), 42, "this test must check every documented label");
     let label = |name: &str| table[name][1];
     assert_eq!(derived(&SECRET, label("session psk")), network_secret.psk());
     let both = [network_secret.psk(), [6; 32]].concat();
@@ -301,6 +301,54 @@ fn documented_labels_match_the_code() {
     address_record_labels(&label);
     slot_labels(&label);
     position_labels(&label);
+    invite_labels(&label);
+}
+
+/// Builds a provisional chain as the document describes it.
+fn invite_labels(label: &dyn Fn(&str) -> &'static str) {
+    let mac_key = invite::mac_key(&INVITE_SECRET);
+    assert_eq!(secret::derive(&mac_key, label("invite member psk").as_bytes()), invite::member_psk(&mac_key));
+    let hash = ring::digest::digest(
+        &ring::digest::SHA256,
+        &[label("conversation").as_bytes(), &[1], b"first"].concat(),
+    );
+    assert_eq!(hash.as_ref()[..4], enrolment::Routing::AdminsOnly.conversation(b"first").to_be_bytes());
+
+    let key = SigningKey::from_bytes(&secret::derive(&INVITE_SECRET, label("invite key").as_bytes()));
+    let terms = invite::Terms {
+        id: INVITE,
+        key: wire::InviteKey::of_secret(&INVITE_SECRET),
+        expires_s: 1000,
+        role: InviteRole::Member,
+        uses: Some(1),
+        is_ephemeral: false,
+        name: None,
+        ipv4: None,
+        tags: vec![],
+        services: vec![],
+        replaces: None,
+        epoch: 1,
+        commitment: Commitment([1; 32]),
+        policy_number: None,
+    };
+    let node = chain().claims().node;
+    let name = "b".parse().unwrap();
+    let ipv4 = Ipv4Addr::new(10, 7, 0, 2).into();
+    let place = credential::Place { node, noise_key: NOISE_KEY, name, ipv4, serial: 1, has_left: false };
+    let sign = |key: &SigningKey, name: &str, parts: &[&[u8]]| {
+        let message = [label(name).as_bytes(), &network().0, &parts.concat()].concat();
+        ByteVec::from(key.sign(&message).to_bytes().to_vec())
+    };
+    let signed = |name: &str, before: &[u8], body: Vec<u8>| {
+        let signature = sign(&root(), name, &[before, &body]);
+        ByteVec::from(cbor::encode(&[body.into(), signature]))
+    };
+    let [root_key, admin, binding]: [ByteVec; 3] = cbor::decode(&chain().encode()).unwrap();
+    let signed_terms = signed("invite terms", &[], cbor::encode(&terms));
+    let proof = sign(&key, "invite proof", &[&node.0, &NOISE_KEY.0]);
+    let signed_place = signed("provisional place", &terms.key.0, cbor::encode(&place));
+    let bytes = cbor::encode(&[root_key, admin, signed_terms, proof, signed_place, binding]);
+    assert_eq!(Chain::verify(&bytes, &network()).unwrap().terms(), Some(&terms));
 }
 
 fn position_labels(label: &dyn Fn(&str) -> &'static str) {

@@ -1346,6 +1346,9 @@ pub struct Peer {
     #[prost(double, optional, tag = "17")]
     #[serde(serialize_with = "crate::json::rounded")]
     pub last_seen_s: ::core::option::Option<f64>,
+    /// Whether a member has admitted it, and no admin has confirmed that yet.
+    #[prost(bool, tag = "18")]
+    pub is_provisional: bool,
 }
 /// The path of packets to a peer.
 #[derive(serde::Serialize)]
@@ -5607,8 +5610,15 @@ pub struct InviteRequest {
     /// Whether the new node is removed some minutes after it was last seen. It cannot be an admin or replace a node.
     #[prost(bool, tag = "8")]
     pub is_ephemeral: bool,
+    /// How many machines may join, from 1 to 1000; absent: one. More than one excludes node_name, address, replaces and
+    /// the role admin.
+    #[prost(uint32, optional, tag = "9")]
+    pub uses: ::core::option::Option<u32>,
+    /// Whether any number of machines may join. If set, uses must be absent.
+    #[prost(bool, tag = "10")]
+    pub is_reusable: bool,
 }
-/// An invite. It is a secret: the first machine that uses it joins the network.
+/// An invite. It is a secret: the machines that use it first join the network.
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InviteReply {
@@ -5623,6 +5633,115 @@ pub struct InviteReply {
     /// supports it.
     #[prost(string, repeated, tag = "3")]
     pub older_machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// ID of the invite in base32. It is not secret.
+    #[prost(string, tag = "4")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub id: ::prost::alloc::string::String,
+}
+/// Request for the list of invites.
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListInvitesRequest {
+    /// Whether to include used, cancelled and expired invites, until 30 days after their expiry.
+    #[prost(bool, tag = "1")]
+    pub all: bool,
+}
+/// The invites, in the order of their expiry.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListInvitesReply {
+    /// The invites.
+    #[prost(message, repeated, tag = "1")]
+    pub invites: ::prost::alloc::vec::Vec<InviteSummary>,
+}
+/// An invite without its secret.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InviteSummary {
+    /// ID of the invite in base32.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub id: ::prost::alloc::string::String,
+    /// Whether it still works.
+    #[prost(enumeration = "InviteState", tag = "2")]
+    #[serde(serialize_with = "crate::json::name::<InviteState, _>")]
+    pub state: i32,
+    /// Name of the admin that created it.
+    #[prost(string, tag = "3")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub created_by: ::prost::alloc::string::String,
+    /// Its expiry, in seconds since 1970-01-01 UTC.
+    #[prost(uint64, tag = "4")]
+    pub expires_unix: u64,
+    /// Seconds until then; 0 if it has expired.
+    #[prost(uint64, tag = "5")]
+    pub left_s: u64,
+    /// How many machines have used it. After a partition, this may exceed uses.
+    #[prost(uint32, tag = "6")]
+    pub used: u32,
+    /// How many machines may use it; absent: any number.
+    #[prost(uint32, optional, tag = "7")]
+    pub uses: ::core::option::Option<u32>,
+    /// Names of the machines that have used it; empty if it is ephemeral and reusable.
+    #[prost(string, repeated, tag = "8")]
+    pub machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether its machine becomes an admin.
+    #[prost(bool, tag = "9")]
+    pub is_admin: bool,
+    /// Whether its machines are ephemeral.
+    #[prost(bool, tag = "10")]
+    pub is_ephemeral: bool,
+    /// The name that it assigns.
+    #[prost(string, optional, tag = "11")]
+    pub node_name: ::core::option::Option<::prost::alloc::string::String>,
+    /// The IPv4 mesh address that it assigns.
+    #[prost(string, optional, tag = "12")]
+    pub address: ::core::option::Option<::prost::alloc::string::String>,
+    /// The tags that it grants.
+    #[prost(string, repeated, tag = "13")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The service names that it reserves.
+    #[prost(string, repeated, tag = "14")]
+    pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Name of the node that it replaces.
+    #[prost(string, optional, tag = "15")]
+    pub replaces: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// Request to cancel an invite.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelInviteRequest {
+    /// The ID of the invite, at least its first 4 characters, or the invite itself.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub invite: ::prost::alloc::string::String,
+}
+/// The invite that was cancelled.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelInviteReply {
+    /// The invite, as it was before.
+    #[prost(message, optional, tag = "1")]
+    pub invite: ::core::option::Option<InviteSummary>,
+    /// Whether no other node is connected. The others accept the invite until this node has reached one of them.
+    #[prost(bool, tag = "2")]
+    pub is_only_here: bool,
+}
+/// A change of provisional admission.
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProvisionalAdmissionRequest {
+    /// Whether to allow it; absent: unchanged.
+    #[prost(bool, optional, tag = "1")]
+    pub is_allowed: ::core::option::Option<bool>,
+}
+/// The setting of provisional admission.
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProvisionalAdmissionReply {
+    /// Whether members may admit machines while no admin is reachable.
+    #[prost(bool, tag = "1")]
+    pub is_allowed: bool,
 }
 /// Request to rename a node.
 #[derive(serde::Serialize)]
@@ -5849,6 +5968,47 @@ impl Role {
         }
     }
 }
+/// Whether an invite still works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum InviteState {
+    /// Not set.
+    Unspecified = 0,
+    /// Another machine can join with it.
+    Open = 1,
+    /// It has admitted as many machines as it may.
+    Used = 2,
+    /// An admin has cancelled it.
+    Cancelled = 3,
+    /// It has expired.
+    Expired = 4,
+}
+impl InviteState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "INVITE_STATE_UNSPECIFIED",
+            Self::Open => "INVITE_STATE_OPEN",
+            Self::Used => "INVITE_STATE_USED",
+            Self::Cancelled => "INVITE_STATE_CANCELLED",
+            Self::Expired => "INVITE_STATE_EXPIRED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "INVITE_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "INVITE_STATE_OPEN" => Some(Self::Open),
+            "INVITE_STATE_USED" => Some(Self::Used),
+            "INVITE_STATE_CANCELLED" => Some(Self::Cancelled),
+            "INVITE_STATE_EXPIRED" => Some(Self::Expired),
+            _ => None,
+        }
+    }
+}
 /// Generated client implementations.
 pub mod membership_client {
     #![allow(
@@ -5941,7 +6101,7 @@ pub mod membership_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Creates an invite for one machine. Requires an admin.
+        /// Creates an invite. Requires an admin.
         pub async fn invite(
             &mut self,
             request: impl tonic::IntoRequest<super::InviteRequest>,
@@ -5961,6 +6121,84 @@ pub mod membership_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("hopmesh.v1.Membership", "Invite"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the invites of all admins, without their secrets.
+        pub async fn list_invites(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListInvitesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListInvitesReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Membership/ListInvites",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Membership", "ListInvites"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Cancels an invite of any admin. Machines that an admin has admitted or confirmed stay. Requires an admin.
+        pub async fn cancel_invite(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CancelInviteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelInviteReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Membership/CancelInvite",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Membership", "CancelInvite"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns whether members may admit machines while no admin is reachable, after changing that if the request says so.
+        /// A change requires an admin.
+        pub async fn provisional_admission(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ProvisionalAdmissionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ProvisionalAdmissionReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Membership/ProvisionalAdmission",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("hopmesh.v1.Membership", "ProvisionalAdmission"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Renames a node. The old name remains valid for 30 days. A member that renames itself asks an admin:
@@ -6164,11 +6402,36 @@ pub mod membership_server {
     /// Generated trait containing gRPC methods that should be implemented for use with MembershipServer.
     #[async_trait]
     pub trait Membership: std::marker::Send + std::marker::Sync + 'static {
-        /// Creates an invite for one machine. Requires an admin.
+        /// Creates an invite. Requires an admin.
         async fn invite(
             &self,
             request: tonic::Request<super::InviteRequest>,
         ) -> std::result::Result<tonic::Response<super::InviteReply>, tonic::Status>;
+        /// Lists the invites of all admins, without their secrets.
+        async fn list_invites(
+            &self,
+            request: tonic::Request<super::ListInvitesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListInvitesReply>,
+            tonic::Status,
+        >;
+        /// Cancels an invite of any admin. Machines that an admin has admitted or confirmed stay. Requires an admin.
+        async fn cancel_invite(
+            &self,
+            request: tonic::Request<super::CancelInviteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelInviteReply>,
+            tonic::Status,
+        >;
+        /// Returns whether members may admit machines while no admin is reachable, after changing that if the request says so.
+        /// A change requires an admin.
+        async fn provisional_admission(
+            &self,
+            request: tonic::Request<super::ProvisionalAdmissionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ProvisionalAdmissionReply>,
+            tonic::Status,
+        >;
         /// Renames a node. The old name remains valid for 30 days. A member that renames itself asks an admin:
         /// DEADLINE_EXCEEDED means that no admin has answered.
         async fn rename(
@@ -6325,6 +6588,142 @@ pub mod membership_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = InviteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Membership/ListInvites" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListInvitesSvc<T: Membership>(pub Arc<T>);
+                    impl<
+                        T: Membership,
+                    > tonic::server::UnaryService<super::ListInvitesRequest>
+                    for ListInvitesSvc<T> {
+                        type Response = super::ListInvitesReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListInvitesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Membership>::list_invites(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListInvitesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Membership/CancelInvite" => {
+                    #[allow(non_camel_case_types)]
+                    struct CancelInviteSvc<T: Membership>(pub Arc<T>);
+                    impl<
+                        T: Membership,
+                    > tonic::server::UnaryService<super::CancelInviteRequest>
+                    for CancelInviteSvc<T> {
+                        type Response = super::CancelInviteReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CancelInviteRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Membership>::cancel_invite(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CancelInviteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Membership/ProvisionalAdmission" => {
+                    #[allow(non_camel_case_types)]
+                    struct ProvisionalAdmissionSvc<T: Membership>(pub Arc<T>);
+                    impl<
+                        T: Membership,
+                    > tonic::server::UnaryService<super::ProvisionalAdmissionRequest>
+                    for ProvisionalAdmissionSvc<T> {
+                        type Response = super::ProvisionalAdmissionReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ProvisionalAdmissionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Membership>::provisional_admission(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ProvisionalAdmissionSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -11425,6 +11824,17 @@ impl crate::Named for Role {
             Self::Unspecified => "unknown",
             Self::Member => "member",
             Self::Admin => "admin",
+        }
+    }
+}
+impl crate::Named for InviteState {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Unspecified => "unknown",
+            Self::Open => "open",
+            Self::Used => "used",
+            Self::Cancelled => "cancelled",
+            Self::Expired => "expired",
         }
     }
 }

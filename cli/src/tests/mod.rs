@@ -9,6 +9,7 @@ mod fake;
 mod golden;
 mod guest;
 mod identity;
+mod invite;
 mod live;
 mod log;
 mod machines;

@@ -255,6 +255,8 @@ fn invites() -> ([&'static str; 11], [api::InviteRequest; 3]) {
         replaces: None,
         tags: vec![],
         is_ephemeral: false,
+        uses: None,
+        is_reusable: false,
     };
     let replacing = api::InviteRequest { replaces: Some("b".to_owned()), ..plain.clone() };
     let full_words = [

@@ -11,9 +11,9 @@ use wire::recovery::SHARES;
 use wire::{Invite, Name, RecoveryKey, Revision};
 use zeroize::Zeroizing;
 
-use super::Reply;
 use super::convert::{invalid, parse_address, parse_names, parse_node, parse_tags, status, texts};
 use super::machines::{demotion_warnings, removal_warnings};
+use super::{Reply, invites};
 use crate::control_thread::{ControlThread, ReplySender};
 
 /// Maximum lifetime of an invite. An invite is a secret that people send in emails.
@@ -31,9 +31,31 @@ impl api::membership_server::Membership for ControlThread {
                 invite: invite.to_string(),
                 expires_unix: invite.expires_s,
                 older_machines: texts(&older),
+                id: invite.id.to_string(),
             })
         });
         reply.await.map(Response::new)
+    }
+
+    async fn list_invites(&self, call: Request<api::ListInvitesRequest>) -> Reply<api::ListInvitesReply> {
+        let all = call.into_inner().all;
+        self.run(move |driver| Ok(invites::list(&driver.node, all, clock::now()))).await.map(Response::new)
+    }
+
+    async fn cancel_invite(&self, call: Request<api::CancelInviteRequest>) -> Reply<api::CancelInviteReply> {
+        let prefix = invites::parse_id(&Zeroizing::new(call.into_inner().invite))?;
+        self.change(move |node, now| invites::cancel(node, &prefix, now)).await.map(Response::new)
+    }
+
+    async fn provisional_admission(
+        &self,
+        call: Request<api::ProvisionalAdmissionRequest>,
+    ) -> Reply<api::ProvisionalAdmissionReply> {
+        if let Some(is_allowed) = call.into_inner().is_allowed {
+            self.change(move |node, now| node.allow_provisional(is_allowed, now)).await?;
+        }
+        let is_allowed = self.run(|driver| driver.node.allows_provisional().map_err(status)).await?;
+        Ok(Response::new(api::ProvisionalAdmissionReply { is_allowed }))
     }
 
     async fn rename(&self, call: Request<api::RenameRequest>) -> Reply<api::RenameReply> {
@@ -152,7 +174,14 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
     if replaces.is_some() && is_ephemeral {
         return Err(invalid("a replacement is ephemeral only if the old machine is: leave out --ephemeral"));
     }
-    Ok(InviteRequest { name, address, role, life, services, tags, replaces, is_ephemeral })
+    let uses = match (request.uses, request.is_reusable) {
+        (Some(_), true) => {
+            return Err(invalid("a reusable invite has no number of uses: choose one of the two"));
+        }
+        (None, true) => None,
+        (uses, false) => Some(uses.unwrap_or(1)),
+    };
+    Ok(InviteRequest { name, address, role, life, services, tags, replaces, is_ephemeral, uses })
 }
 
 fn revoke(node: &mut Node, machine: &str, now: Instant) -> Result<api::RevokeReply, CommandError> {
@@ -265,10 +294,12 @@ mod tests {
             tags: ["b", "a", "B"].map(str::to_owned).to_vec(),
             replaces: None,
             is_ephemeral: true,
+            uses: None,
+            is_reusable: false,
         };
-        let InviteRequest { name, address, role, life, services, tags, replaces, is_ephemeral } =
+        let InviteRequest { name, address, role, life, services, tags, replaces, is_ephemeral, uses } =
             parse_invite(request).unwrap();
-        assert!(is_ephemeral);
+        assert!(is_ephemeral && uses == Some(1));
         assert_eq!((name, address), ("web-1".parse().ok(), Some(IpAddr::from([10, 7, 0, 9]))));
         assert_eq!(tags, ["a", "b"].map(|tag| tag.parse().unwrap()));
         assert!(matches!(role, InviteRole::Admin));
@@ -289,6 +320,7 @@ mod tests {
         assert!(parse_invite(good.clone()).is_ok());
         for request in [
             api::InviteRequest { expires_s: 0, ..good.clone() },
+            api::InviteRequest { uses: Some(2), is_reusable: true, ..good.clone() },
             api::InviteRequest { expires_s: u64::MAX, ..good.clone() },
             api::InviteRequest { node_name: Some("no.label".to_owned()), ..good.clone() },
             api::InviteRequest { services: vec!["a.b".to_owned()], ..good.clone() },

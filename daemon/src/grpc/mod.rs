@@ -7,6 +7,7 @@ mod dns;
 mod exits;
 mod guests;
 mod identity;
+mod invites;
 mod lifecycle;
 mod log;
 mod machines;

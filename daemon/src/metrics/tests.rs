@@ -76,6 +76,7 @@ fn peer(view: &View, number: u64) -> PeerView {
         revision: None,
         revisions: None,
         is_post_quantum: None,
+        is_provisional: false,
     }
 }
 

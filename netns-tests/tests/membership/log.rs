@@ -11,7 +11,7 @@ fn every_machine_prints_the_same_log_also_after_a_crash() {
     a.up();
     let log = a.json(&["log"]);
     let events = log["events"].as_array().expect("the log must have events");
-    let actions: Vec<_> = events.iter().map(|event| &event["action"]).collect();
+    let actions: Vec<_> = events.iter().map(|event| &event["action"]).filter(|it| *it != "invited").collect();
     assert_eq!(actions, ["created", "admitted", "tagged"]);
     assert_eq!(log["gaps"], serde_json::json!([]));
     wait_until("b has the same log", DEADLINE, || (b.json(&["log"]) == log).then_some(()));

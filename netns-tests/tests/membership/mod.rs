@@ -10,6 +10,7 @@ mod log;
 mod machines;
 mod members;
 mod open_network;
+mod provisional;
 mod recovery;
 mod rendezvous;
 mod revocation;

@@ -4,13 +4,14 @@ use super::vwire::inbound_vwire;
 use super::{Inbound, Opened, SlowInput};
 use crate::drops::DropReason;
 use crate::forwarding::Label;
-use crate::handshake_limiter::Verdict;
-use crate::limits::{CONTROL_PER_SECOND, ENROLMENTS_PER_INVITE, REJECTIONS_MAX};
+use crate::handshake_limiter::{Verdict, address_of};
+use crate::limits::{CONTROL_PER_SECOND, REJECTIONS_MAX};
 use crate::session::{Session, SessionError};
 use crate::tables::{PeerRow, Port, Tables};
 use nat::Remote;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
+use wire::address::BlockSize;
 use wire::control::Message;
 use wire::datagram::{
     Datagram, Enrolment, Fragment, LABEL_LENGTH, Labelled, Sealed, WHOLE_LENGTH_MIN, write_label,
@@ -75,7 +76,9 @@ pub fn inbound(tables: &Tables, datagram: &mut [u8], remote: Remote) -> Inbound 
                 Verdict::Refuse(reason) => Inbound::Drop(reason),
             }
         }
-        Some(Datagram::Enrolment(enrolment)) => slow(admit_enrolment(tables, &enrolment), datagram, remote),
+        Some(Datagram::Enrolment(enrolment)) => {
+            slow(admit_enrolment(tables, &enrolment, remote), datagram, remote)
+        }
         Some(Datagram::AddressRecord(message)) => {
             slow(tables.address_records.admit(&message), datagram, remote)
         }
@@ -118,14 +121,15 @@ fn inbound_labelled(tables: &Tables, labelled: Labelled, datagram: &mut [u8]) ->
     Inbound::Forward(remote, notice)
 }
 
-/// Accepts a joiner's datagram if it was made with one of our invites and the invite's budget is not exhausted.
-fn admit_enrolment(tables: &Tables, enrolment: &Enrolment<'_>) -> Result<(), DropReason> {
+/// Accepts a joiner's datagram if it was made with an invite that we know, and its budget is not exhausted.
+fn admit_enrolment(tables: &Tables, enrolment: &Enrolment<'_>, remote: Remote) -> Result<(), DropReason> {
     tables.handshake_limiter.admit_copy(&enrolment.mac, || {
         let invite = tables.invites.iter().find(|(id, _)| *id == enrolment.invite);
         if !invite.is_some_and(|(_, key)| enrolment.passes(key)) {
             return Err(DropReason::BadMac1);
         }
-        let may = tables.handshake_limiter.take_share(enrolment.invite, ENROLMENTS_PER_INVITE);
+        let source = BlockSize::HOST.block_of(address_of(remote).ip());
+        let may = tables.handshake_limiter.take_enrolment(enrolment, source);
         if may { Ok(()) } else { Err(DropReason::HandshakeFlood) }
     })
 }

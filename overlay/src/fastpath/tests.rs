@@ -314,8 +314,8 @@ fn mac1_is_valid_only_for_the_intended_receiver() {
 }
 
 #[test]
-fn an_enrolment_passes_only_with_an_invite_of_ours() {
-    let mut pair = Pair::new();
+fn an_enrolment_passes_only_with_an_invite_of_the_network() {
+    let pair = Pair::new();
     let first = pair.sent(|d| matches!(d, Datagram::Enrolment(e) if e.stage == 1), 0);
     let at_issuer = inbound(&pair.tables(0), &mut first.bytes.clone(), first.from);
     assert_eq!(
@@ -323,16 +323,12 @@ fn an_enrolment_passes_only_with_an_invite_of_ours() {
         Inbound::Slow(SlowInput::Datagram(first.bytes.clone()), first.from),
         "a used invite must still pass"
     );
-    assert_eq!(
-        pair.inbound(&first.bytes),
-        Inbound::Drop(DropReason::BadMac1),
-        "another node's invite must not pass"
-    );
+    assert_eq!(pair.inbound(&first.bytes), at_issuer, "every member must answer for the invite");
     let Some(Datagram::Enrolment(enrolment)) = Datagram::parse(&first.bytes) else { panic!() };
-    let id = enrolment.invite;
-    pair.lab.command(0, |node, _| node.forget_invite(&id));
-    let forgotten = inbound(&pair.tables(0), &mut first.bytes.clone(), first.from);
-    assert_eq!(forgotten, Inbound::Drop(DropReason::BadMac1));
+    for id in [enrolment.invite, wire::InviteId([7; 16])] {
+        let forged = wire::datagram::write_enrolment(1, &id, 1, enrolment.body, &[7; 32]);
+        assert_eq!(pair.inbound(&forged), Inbound::Drop(DropReason::BadMac1));
+    }
     assert!(pair.lab.machines[0].files.contains_key(&StateFile::Invites));
 }
 

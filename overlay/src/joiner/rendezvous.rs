@@ -4,12 +4,14 @@
 //! publishes that address in the slot for the issuer. From the slot for the joiner, it only accepts replies to its own
 //! records: by then, the issuer has opened its own NAT for this joiner.
 //!
+//! If the issuer does not reply, the joiner also tries the two slots of a member that stands in for it.
+//!
 //! Anyone could overwrite the slots of a public link. Its joiners and admins announce their addresses instead (BEP 5).
 
 use crate::identity::Identity;
 use crate::limits::{
     DHT_LOOKUP_TIME, DHT_PING_INTERVAL, JOINER_POLL_INTERVAL, JOINER_REPUBLISH_INTERVAL, MEETING_INTERVAL,
-    RENDEZVOUS_PUT_PAUSE, RENDEZVOUS_RECORDS_MAX,
+    RENDEZVOUS_PUT_PAUSE, RENDEZVOUS_RECORDS_MAX, STAND_IN_AFTER,
 };
 use crate::node::{DhtEvent, DhtPings, DhtRequest, DhtState};
 use crate::random::Random;
@@ -19,7 +21,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use wire::address_record::{ADDRESS_RECORD_CANDIDATES_MAX, AddressRecord, AddressRecordBody, SealKey};
 use wire::rendezvous::{Slot, day, days};
-use wire::{Candidate, Invite, open};
+use wire::{Candidate, Invite, NodeId, open};
 
 /// A joiner waits this long for its reflexive address before it publishes a record without one. If the first DHT node
 /// does not reply, another one does by then.
@@ -42,24 +44,34 @@ pub(super) struct Rendezvous {
     pub(super) params: RendezvousParams,
     began: Instant,
     entered: Instant,
-    to_issuer: Slot,
-    to_joiner: Slot,
+    /// With the issuer, and with its stand-in. A public link has none.
+    exchanges: Vec<Exchange>,
     state: DhtState,
     pings: DhtPings,
     next_ping: Instant,
     /// Our reflexive address, as reported by each DHT node.
     seen: BTreeMap<SocketAddr, Candidate>,
-    record: Option<RendezvousRecord>,
     /// Whether any of our records was stored, so that the issuer may have received it.
     pub(super) has_published: bool,
+    /// With a public link: when to announce us and look for entry nodes again.
+    next_meeting: Option<Instant>,
+}
+
+/// Our record in one slot, and the reply in another.
+struct Exchange {
+    to_issuer: Slot,
+    to_joiner: Slot,
+    /// The only node whose reply counts; `None` for any.
+    replier: Option<NodeId>,
+    begins: Instant,
+    record: Option<RendezvousRecord>,
+    has_published: bool,
     /// Keys of the replies to our latest records, the most recent last.
     answers: VecDeque<SealKey>,
     /// When to look for a reply again.
     next_poll: Instant,
-    /// The issuer's reply: when it was created, and the issuer's addresses.
+    /// The reply: when it was created, and the addresses of its sender.
     answer: Option<(u64, Vec<Candidate>)>,
-    /// With a public link: when to announce us and look for entry nodes again.
-    next_meeting: Option<Instant>,
 }
 
 /// The record that we published last.
@@ -73,70 +85,51 @@ struct RendezvousRecord {
 
 impl Rendezvous {
     pub(super) fn new(invite: &Invite, params: RendezvousParams, now: Instant) -> Self {
+        let is_link = invite.id == open::LINK_ID;
+        let Invite { secret, issuer, .. } = invite;
+        let mac_key = invite.mac_key();
+        let exchanges = vec![
+            Exchange::new(Slot::to_issuer(secret), Slot::to_joiner(secret), Some(*issuer), now),
+            Exchange::new(Slot::to_member(&mac_key), Slot::from_member(&mac_key), None, now + STAND_IN_AFTER),
+        ];
         Self {
             params,
             began: now,
             entered: now,
-            to_issuer: Slot::to_issuer(&invite.secret),
-            to_joiner: Slot::to_joiner(&invite.secret),
+            exchanges: if is_link { vec![] } else { exchanges },
             state: DhtState::default(),
             pings: DhtPings::default(),
             next_ping: now,
             seen: BTreeMap::new(),
-            record: None,
             has_published: false,
-            answers: VecDeque::new(),
-            next_poll: now,
-            answer: None,
-            next_meeting: (invite.id == open::LINK_ID).then_some(now),
+            next_meeting: is_link.then_some(now),
         }
     }
 
-    /// The issuer's addresses, from its reply.
+    /// The addresses in the replies.
     pub(super) fn remotes(&self) -> impl Iterator<Item = Remote> + '_ {
         let socket = self.params.socket;
-        let candidates = self.answer.iter().flat_map(|(_, candidates)| candidates);
+        let answers = self.exchanges.iter().filter_map(|exchange| exchange.answer.as_ref());
+        let candidates = answers.flat_map(|(_, candidates)| candidates);
         candidates.map(move |candidate| Remote::Udp { socket, address: candidate.socket_address() })
     }
 
     /// Processes an event from the DHT. Returns whether there are new addresses of the issuer.
     pub(super) fn handle_dht(&mut self, event: DhtEvent, invite: &Invite, now: Instant) -> bool {
-        match event {
-            DhtEvent::State(state) => {
-                if state.is_entered && !self.state.is_entered {
-                    self.next_ping = now;
-                    self.entered = now;
-                }
-                self.state = state;
+        if let DhtEvent::State(state) = event {
+            if state.is_entered && !self.state.is_entered {
+                self.next_ping = now;
+                self.entered = now;
             }
-            DhtEvent::Put { seed, nodes } if seed == *self.to_issuer.seed() => {
-                if let Some(record) = &mut self.record {
-                    record.is_refused = nodes == 0;
-                    self.has_published |= nodes > 0;
-                }
-            }
-            DhtEvent::Got { seed } if seed == *self.to_joiner.seed() => {
-                self.next_poll = now + JOINER_POLL_INTERVAL;
-            }
-            DhtEvent::Value { seed, bytes } if seed == *self.to_joiner.seed() => {
-                return self.take_answer(&bytes, invite);
-            }
-            DhtEvent::Put { .. } | DhtEvent::Got { .. } | DhtEvent::Value { .. } | DhtEvent::Peers(_) => {}
-        }
-        false
-    }
-
-    fn take_answer(&mut self, bytes: &[u8], invite: &Invite) -> bool {
-        let open = |key| AddressRecord::open(key, &invite.network, bytes).ok();
-        let Some(address_record) = self.answers.iter().find_map(open) else { return false };
-        let body = address_record.body();
-        if body.node != invite.issuer
-            || self.answer.as_ref().is_some_and(|(unix_s, _)| *unix_s >= body.unix_s)
-        {
+            self.state = state;
             return false;
         }
-        self.answer = Some((body.unix_s, body.candidates.clone()));
-        true
+        let mut is_new = false;
+        for exchange in &mut self.exchanges {
+            is_new |= exchange.handle_dht(&event, invite, now);
+            self.has_published |= exchange.has_published;
+        }
+        is_new
     }
 
     /// Processes a datagram that may be the reply of a DHT node to our ping.
@@ -196,40 +189,34 @@ impl Rendezvous {
         if self.seen.is_empty() { self.entered + REFLEXIVE_ADDRESS_TIMEOUT } else { self.entered }
     }
 
-    /// The DHT request that is due now, if any: to publish our record, or else to look for a reply.
-    pub(super) fn request(
+    /// The DHT requests that are due now: to publish our records, or else to look for replies.
+    pub(super) fn requests(
         &mut self,
         invite: &Invite,
         identity: &Identity,
         random: &mut Random,
         now: Instant,
-    ) -> Option<DhtRequest> {
-        if self.rendezvous_due().is_none_or(|at| now < at) {
-            self.look_due().filter(|at| now >= *at)?;
-            // Wait until the end of this lookup is reported, or until it times out.
-            self.next_poll = now + DHT_LOOKUP_TIME;
-            return Some(DhtRequest::Get { seed: *self.to_joiner.seed() });
-        }
-        let candidates = self.candidates();
+    ) -> Vec<DhtRequest> {
         let unix_s = self.params.unix_s + now.saturating_duration_since(self.began).as_secs();
-        let sequence = self.record.as_ref().map_or(unix_s, |last| unix_s.max(last.sequence + 1));
-        let body = AddressRecordBody {
-            node: identity.node(),
-            noise_key: identity.noise_key(),
-            candidates: candidates.clone(),
-            unix_s: sequence,
-            stream: None,
-        };
-        let address_record = AddressRecord::sign(&body, &invite.network, &identity.signing)
-            .expect("candidates are bounded, and the node is the key's");
-        let nonce = random.bytes();
-        if self.answers.len() >= RENDEZVOUS_RECORDS_MAX {
-            self.answers.pop_front();
+        let mut requests = vec![];
+        for at in 0..self.exchanges.len() {
+            let is_due = |due: Option<Instant>| due.is_some_and(|due| now >= due);
+            if is_due(self.rendezvous_due(&self.exchanges[at])) {
+                let body = AddressRecordBody {
+                    node: identity.node(),
+                    noise_key: identity.noise_key(),
+                    candidates: self.candidates(),
+                    unix_s,
+                    stream: None,
+                };
+                requests.push(self.exchanges[at].put(body, invite, identity, random, now));
+            } else if is_due(self.look_due(&self.exchanges[at])) {
+                // Wait until the end of this lookup is reported, or until it times out.
+                self.exchanges[at].next_poll = now + DHT_LOOKUP_TIME;
+                requests.push(DhtRequest::Get { seed: *self.exchanges[at].to_joiner.seed() });
+            }
         }
-        self.answers.push_back(self.to_joiner.seal_key().answer_to(&nonce));
-        self.record = Some(RendezvousRecord { candidates, at: now, sequence, is_refused: false });
-        let value = address_record.seal(self.to_issuer.seal_key(), nonce);
-        Some(DhtRequest::Put { seed: *self.to_issuer.seed(), value, sequence })
+        requests
     }
 
     fn ping_due(&self) -> Option<Instant> {
@@ -237,22 +224,99 @@ impl Rendezvous {
     }
 
     /// When to publish our record: as soon as we know our addresses, again soon after they change, and at a regular interval.
-    fn rendezvous_due(&self) -> Option<Instant> {
+    fn rendezvous_due(&self, exchange: &Exchange) -> Option<Instant> {
         let candidates = self.candidates();
-        if !self.state.is_entered || candidates.is_empty() || self.next_meeting.is_some() {
+        if !self.state.is_entered || candidates.is_empty() {
             return None;
         }
-        let Some(last) = &self.record else { return Some(self.addresses_known()) };
+        let Some(last) = &exchange.record else { return Some(self.addresses_known().max(exchange.begins)) };
         let is_new = last.candidates != candidates || last.is_refused;
         Some(last.at + if is_new { RENDEZVOUS_PUT_PAUSE } else { JOINER_REPUBLISH_INTERVAL })
     }
 
-    fn look_due(&self) -> Option<Instant> {
-        (self.state.is_entered && self.has_published && self.next_meeting.is_none()).then_some(self.next_poll)
+    fn look_due(&self, exchange: &Exchange) -> Option<Instant> {
+        (self.state.is_entered && exchange.has_published).then_some(exchange.next_poll)
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let deadlines = [self.ping_due(), self.rendezvous_due(), self.look_due(), self.meeting_due()];
-        deadlines.into_iter().flatten().min()
+        let exchanges = self.exchanges.iter().flat_map(|it| [self.rendezvous_due(it), self.look_due(it)]);
+        exchanges.chain([self.ping_due(), self.meeting_due()]).flatten().min()
+    }
+}
+
+impl Exchange {
+    fn new(to_issuer: Slot, to_joiner: Slot, replier: Option<NodeId>, begins: Instant) -> Self {
+        Self {
+            to_issuer,
+            to_joiner,
+            replier,
+            begins,
+            record: None,
+            has_published: false,
+            answers: VecDeque::new(),
+            next_poll: begins,
+            answer: None,
+        }
+    }
+
+    /// The request that publishes our record.
+    fn put(
+        &mut self,
+        mut body: AddressRecordBody,
+        invite: &Invite,
+        identity: &Identity,
+        random: &mut Random,
+        now: Instant,
+    ) -> DhtRequest {
+        let sequence = self.record.as_ref().map_or(body.unix_s, |last| body.unix_s.max(last.sequence + 1));
+        body.unix_s = sequence;
+        let address_record = AddressRecord::sign(&body, &invite.network, &identity.signing)
+            .expect("candidates are bounded, and the node is the key's");
+        let nonce = random.bytes();
+        if self.answers.len() >= RENDEZVOUS_RECORDS_MAX {
+            self.answers.pop_front();
+        }
+        self.answers.push_back(self.to_joiner.seal_key().answer_to(&nonce));
+        self.record =
+            Some(RendezvousRecord { candidates: body.candidates, at: now, sequence, is_refused: false });
+        let value = address_record.seal(self.to_issuer.seal_key(), nonce);
+        DhtRequest::Put { seed: *self.to_issuer.seed(), value, sequence }
+    }
+
+    /// Processes an event that may concern these slots. Returns whether it is a new reply.
+    fn handle_dht(&mut self, event: &DhtEvent, invite: &Invite, now: Instant) -> bool {
+        match event {
+            DhtEvent::Put { seed, nodes } if seed == self.to_issuer.seed() => {
+                if let Some(record) = &mut self.record {
+                    record.is_refused = *nodes == 0;
+                    self.has_published |= *nodes > 0;
+                }
+            }
+            DhtEvent::Got { seed } if seed == self.to_joiner.seed() => {
+                self.next_poll = now + JOINER_POLL_INTERVAL
+            }
+            DhtEvent::Value { seed, bytes } if seed == self.to_joiner.seed() => {
+                return self.take_answer(bytes, invite);
+            }
+            DhtEvent::State(_)
+            | DhtEvent::Put { .. }
+            | DhtEvent::Got { .. }
+            | DhtEvent::Value { .. }
+            | DhtEvent::Peers(_) => {}
+        }
+        false
+    }
+
+    fn take_answer(&mut self, bytes: &[u8], invite: &Invite) -> bool {
+        let open = |key| AddressRecord::open(key, &invite.network, bytes).ok();
+        let Some(address_record) = self.answers.iter().find_map(open) else { return false };
+        let body = address_record.body();
+        if self.replier.is_some_and(|replier| body.node != replier)
+            || self.answer.as_ref().is_some_and(|(unix_s, _)| *unix_s >= body.unix_s)
+        {
+            return false;
+        }
+        self.answer = Some((body.unix_s, body.candidates.clone()));
+        true
     }
 }

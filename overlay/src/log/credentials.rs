@@ -29,7 +29,7 @@ pub(crate) struct Credential {
     pub(crate) signer: Option<NodeId>,
     /// The date of the record in which the signer published it, in seconds since 1970.
     pub(crate) published_s: Option<u64>,
-    /// Whether its signer is no longer an admin, and so may have signed it afterwards.
+    /// Whether its signer is no longer an admin, and so may have signed it afterwards, or whether it is provisional.
     pub(crate) is_void: bool,
 }
 

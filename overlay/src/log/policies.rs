@@ -3,6 +3,7 @@
 //! Versions are signed, numbered and kept, so they need no entries.
 
 use super::{EventSource, Gap, GapReason, LogEvent, LogSources, Verb};
+use crate::members::PROVISIONAL_OFF;
 use crate::open::{ADMISSION, LIMIT};
 use policy::dns;
 use policy::files::{self, RULES};
@@ -85,6 +86,8 @@ fn setting(name: &str, text: &str) -> Action {
         ADMISSION if text == "open" => Verb::Opened.of_network(),
         ADMISSION => Verb::Closed.of_network(),
         LIMIT => Verb::Limited.of_network().with("limit", text.parse::<u32>().unwrap_or(0)),
+        PROVISIONAL_OFF if text.is_empty() => Verb::AllowedProvisional.of_network(),
+        PROVISIONAL_OFF => Verb::ForbadeProvisional.of_network(),
         _ => Verb::ChangedSetting.of(name),
     }
 }

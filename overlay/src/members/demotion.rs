@@ -14,6 +14,7 @@ impl Members {
     pub(crate) fn note_demotion(&mut self, node: NodeId, serial: u64) {
         let known = self.demotions.entry(node).or_default();
         *known = serial.max(*known);
+        self.needs_review = true;
         self.rebuild_book();
     }
 

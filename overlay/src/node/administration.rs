@@ -1,6 +1,6 @@
-//! The public functions for members, invites and keys.
+//! The public functions for members and keys.
 
-use super::{CommandError, InviteRequest, Node, Selected};
+use super::{CommandError, Node, Selected};
 use crate::identity::Identity;
 use crate::log::Verb;
 use crate::state::{Network, StateFile};
@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 use wire::credential::{PREFIXES_MAX, is_routable};
 use wire::recovery::SHARES;
-use wire::{Claims, Invite, InviteId, Name, RecoveryKey};
+use wire::{Claims, Name, RecoveryKey};
 
 /// This machine.
 impl Node {
@@ -42,7 +42,7 @@ impl Node {
     /// # Errors
     /// [`CommandError::LastRoot`] if we hold the root key and there are other members, unless `force` is set.
     pub fn leave(&mut self, force: bool, now: Instant) -> Result<(), CommandError> {
-        self.with_membership(|membership, _| membership.leave(force), now)
+        self.with_membership(|membership, context| membership.leave(force, context, now), now)
     }
 
     /// New keys for this machine. Its guests continue to use the key in their configuration.
@@ -201,21 +201,6 @@ impl Node {
 
 /// The network.
 impl Node {
-    /// Creates an invite. The state file is queued as [`crate::Output::Persist`]; show the invite only after that write has
-    /// succeeded.
-    ///
-    /// # Errors
-    /// [`CommandError`]; the state is unchanged.
-    pub fn invite(&mut self, request: &InviteRequest, now: Instant) -> Result<Invite, CommandError> {
-        self.with_membership(|membership, context| membership.invite(request, context), now)
-    }
-
-    /// Removes an invite whose state file could not be written.
-    pub fn forget_invite(&mut self, id: &InviteId) {
-        self.membership.forget_invite(id);
-        self.tables.outdate();
-    }
-
     /// Copies of the root key for printing: one complete key, or one share for each of three holders.
     ///
     /// # Errors

@@ -40,6 +40,7 @@ impl Node {
                 self.learn_chain(*by);
                 self.handle_epoch_records(now);
             }
+            Content::Invite { by, invite, fact } => self.apply_invite(by, invite, fact, now),
             Content::Policy { .. } => self.access.outdate_records(now),
             Content::LinkState { node, state } => self.take_link_state(node, state, now),
             Content::Routes { node, offers } => {

@@ -124,7 +124,7 @@ impl Node {
         let reading = |peer: &Peer| {
             let is_recent = peer.is_connected() || now < peer.clock?.at + CLOCK_READING_LIFE;
             let ahead_s = self.clock_ahead_s(peer, now)?;
-            let claims = members.credentials(&peer.node)?;
+            let claims = members.credentials(&peer.node).filter(|claims| !claims.roles.is_provisional)?;
             (is_recent && ahead_s.unsigned_abs() <= CLOCK_ERROR_S_MAX).then_some((claims, ahead_s))
         };
         let readings = self.transport.peers.values().filter_map(reading);

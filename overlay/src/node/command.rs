@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use wire::control::Message;
 use wire::credential::{SERVICES_MAX, TAGS_MAX};
-use wire::invite::InviteRole;
+use wire::invite::{InviteRole, USES_MAX};
 use wire::record::GUESTS_MAX;
 use wire::{Claims, CredentialError, Name, NodeId, RecoveryError};
 
@@ -101,8 +101,24 @@ pub enum CommandError {
     #[error("{0} is not an exit: run `hopmesh exit offer` on it, or choose one from `hopmesh exit list`")]
     NoExit(Name),
     /// Too many open invites.
-    #[error("there are {INVITES_MAX} open invites: wait until some are used or expire")]
+    #[error(
+        "this machine has made {INVITES_MAX} invites recently: use one of them, or invite on another admin; one `--reusable` invite adds many machines"
+    )]
     TooManyInvites,
+    /// The number of uses is out of bounds.
+    #[error("an invite can have 1 to {USES_MAX} uses; for more, use --reusable")]
+    Uses,
+    /// An invite for several machines has terms that suit only one.
+    #[error(
+        "an invite with a name, an address, the role admin or a machine to replace is for one machine: leave out --uses and --reusable"
+    )]
+    SingleUse,
+    /// No invite has this id.
+    #[error("no invite {0:?} in this network: `hopmesh invite list` lists them")]
+    NoSuchInvite(String),
+    /// Several ids of invites begin with this prefix.
+    #[error("several invite IDs begin with {0:?}: enter more characters from `hopmesh invite list --json`")]
+    AmbiguousInvite(String),
     /// Too many guests.
     #[error("this machine has {GUESTS_MAX} guests: remove some, or add the guest on another machine")]
     TooManyGuests,
@@ -202,6 +218,8 @@ pub struct InviteRequest {
     pub replaces: Option<String>,
     /// Whether the joiner disappears some minutes after it was last seen.
     pub is_ephemeral: bool,
+    /// How many machines may join; `None` for any number.
+    pub uses: Option<u32>,
 }
 
 /// The node that a selector refers to.

@@ -3,7 +3,7 @@
 use super::membership::{Context, Membership, MembershipOutput};
 use super::{Event, Node, Output};
 use crate::drops::DropReason;
-use crate::limits::ENROLMENT_LIFE;
+use crate::limits::{ENROLMENT_LIFE, PERSIST_DELAY};
 use crate::log::Verb;
 use crate::members::Members;
 use crate::state::StateFile;
@@ -75,6 +75,15 @@ impl Node {
                 let ticket = self.persist(file, bytes);
                 self.membership.handle_ticket(file, ticket);
             }
+            MembershipOutput::WriteRecordsFirst => {
+                let ticket = self.persist(StateFile::Records, self.directory.encoded_records());
+                self.membership.handle_ticket(StateFile::Records, ticket);
+            }
+            MembershipOutput::Forget(keys) => {
+                keys.iter().for_each(|key| self.directory.forget(key));
+                self.files.write_by(StateFile::Records, now + PERSIST_DELAY);
+            }
+            MembershipOutput::SuspensionsChanged => self.handle_suspensions(now),
             MembershipOutput::Admitted { node, noise_key, candidate } => {
                 self.welcome(node, noise_key, candidate, now);
             }
@@ -94,24 +103,28 @@ impl Node {
                 self.with_naming(|naming, context| naming.names_changed(context, now), now);
                 self.review_certificates(now);
             }
-            MembershipOutput::RenewalChecked { is_admin } => {
-                self.review_clock(now);
-                self.report_policy(now);
-                self.review_older_peers(now);
-                self.review_sightings(now);
-                self.naming.find_exhausted_budgets(now);
-                self.review_open_network(now);
-                self.seal_old_logs(now);
-                self.review_ephemerals(now);
-                if is_admin {
-                    self.with_naming(|naming, context| naming.refresh_guest_hosts(context, now), now);
-                }
-            }
+            MembershipOutput::RenewalChecked { is_admin } => self.review(is_admin, now),
             MembershipOutput::Continue(step) => {
                 self.with_membership(|membership, context| membership.handle_step(step, context, now), now);
             }
+            MembershipOutput::Log(action) => self.log_action(action, now),
             MembershipOutput::Event(event) => self.outputs.push_back(Output::Event(event)),
             MembershipOutput::Dropped(reason) => self.drops.count(reason),
+        }
+    }
+
+    /// Does the regular upkeep of the other components.
+    fn review(&mut self, is_admin: bool, now: Instant) {
+        self.review_clock(now);
+        self.report_policy(now);
+        self.review_older_peers(now);
+        self.review_sightings(now);
+        self.naming.find_exhausted_budgets(now);
+        self.review_open_network(now);
+        self.seal_old_logs(now);
+        self.review_ephemerals(now);
+        if is_admin {
+            self.with_naming(|naming, context| naming.refresh_guest_hosts(context, now), now);
         }
     }
 
@@ -158,6 +171,7 @@ impl Node {
         for chain in self.membership.issued_chains() {
             self.with_membership(|membership, _| membership.restore_issued(chain), now);
         }
+        self.with_membership(|membership, context| membership.restore_facts(context), now);
         for node in self.membership.replaced_nodes() {
             self.with_membership(|membership, context| membership.revoke_replaced(node, context), now);
         }

@@ -75,6 +75,9 @@ impl Node {
         if !written && let Some(file) = file {
             self.files.due.entry(file).or_insert(now + PERSIST_RETRY);
         }
+        if written && file == Some(StateFile::Invites) {
+            self.with_membership(|membership, context| membership.publish_invites(context), now);
+        }
         let is_latest = file == Some(StateFile::Network);
         self.with_membership(
             |membership, context| membership.handle_written(ticket, written, is_latest, context, now),

@@ -4,6 +4,7 @@
 //! its own signed history. Only other actions need a call of [`Node::log_action`].
 
 use super::{CommandError, Node};
+use crate::log::invites::invite_events;
 use crate::log::{Credential, LogSources, Verb, credential_change};
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -26,13 +27,15 @@ impl Node {
                 claims: chain.claims().clone(),
                 signer: chain.admin().map(|admin| admin.node),
                 published_s: registry.get(&key).map(|record| record.body().not_before_s),
-                is_void: members.signer_is_revoked(chain),
+                is_void: members.signer_is_revoked(chain) || chain.is_provisional(),
             };
             (chain.claims().node, credential)
         };
         let chains = members.chains().filter(|chain| !chain.claims().roles.has_lease());
         let records = |kind| registry.of_kind(kind).cloned().collect::<Vec<Record>>();
+        let date_s = |key: &Key| registry.get(key).map_or(0, |record| record.body().not_before_s);
         Ok(LogSources {
+            invites: members.invites().flat_map(|invite| invite_events(invite, date_s)).collect(),
             entries: self.directory.log_entries().cloned().collect(),
             sealed: self.directory.sealed_logs().collect(),
             revoked_admins: self.revoked_admins(),
@@ -52,7 +55,8 @@ impl Node {
         let (Content::Reissue { chain } | Content::Demotion { chain, .. }) = content else {
             return self.publish_record(content, key, root.as_ref(), now);
         };
-        let before = self.members().chain(&chain.claims().node).map(|chain| chain.claims().clone());
+        let signed = self.members().chain(&chain.claims().node).filter(|chain| !chain.is_provisional());
+        let before = signed.map(|chain| chain.claims().clone());
         // Ephemeral members would soon fill the log with their admissions, and with the conflicts that admins settle.
         let is_routine = chain.claims().roles.is_ephemeral
             && before.as_ref().is_none_or(|before| {

@@ -7,7 +7,8 @@
 //!
 //! * `status` determines which nodes are members, and whether this one still is. `selection` finds them by name.
 //! * `invites` and `signing` carry out an admin's commands, and `credential_renewal` an admin's duties.
-//! * `issuer` admits machines with an invite, and `enrolment_relay` helps those that cannot reach their admin.
+//! * `invite_records` replicates invites. `responders` chooses the node that answers a joiner, and `enrolment_relay` leads there.
+//! * `issuer` runs the enrolment. An admin decides in `redemption`, any other member in `provisional`; `confirmation` reviews that.
 //! * In an open network, `admission` admits machines with the link, `link_relay` helps them, and `lease` keeps them members.
 //! * `epoch` replaces the network secret after a revocation.
 //! * `keys` replaces a node's keys and recovers a lost root key, and `renaming` replaces a node's name.
@@ -17,16 +18,21 @@
 //! Membership must not call the other components: [`Context`] contains everything that it reads from them.
 
 mod admission;
+mod confirmation;
 mod counters;
 mod credential_renewal;
 mod enrolment_relay;
 mod epoch;
+mod invite_records;
 mod invites;
 mod issuer;
 mod keys;
 mod lease;
 mod link_relay;
+mod provisional;
+mod redemption;
 mod renaming;
+mod responders;
 mod roles;
 mod selection;
 mod signing;
@@ -55,7 +61,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::Instant;
 use wire::control::Message;
-use wire::record::{Content, Key};
+use wire::record::{Action, Content, Key};
 use wire::{Candidate, InviteId, Name, NodeId, NoisePublicKey, Record};
 use zeroize::Zeroizing;
 
@@ -102,6 +108,12 @@ pub(super) enum MembershipOutput {
     /// Write the network's file or that of the invites now. Pass the ticket to [`Membership::handle_ticket`] and the
     /// result to [`Membership::handle_written`], because something waits for them.
     WriteFirst { file: StateFile, bytes: Zeroizing<Vec<u8>> },
+    /// Like [`MembershipOutput::WriteFirst`], for the file of the records.
+    WriteRecordsFirst,
+    /// Delete these records here, as all other nodes do.
+    Forget(Vec<Key>),
+    /// Provisional members were suspended, or no longer are.
+    SuspensionsChanged,
     /// A machine was admitted: it may become a peer. `candidate` is its address, unless a member relayed its enrolment.
     Admitted { node: NodeId, noise_key: NoisePublicKey, candidate: Option<Candidate> },
     /// This admin is about to be revoked or demoted: publish its other records as our own.
@@ -122,6 +134,8 @@ pub(super) enum MembershipOutput {
     RenewalChecked { is_admin: bool },
     /// Pass this to [`Membership::handle_step`], after the effects of all earlier outputs.
     Continue(Step),
+    /// Add this to our event log.
+    Log(Action),
     /// Report this event.
     Event(Event),
     /// Count a dropped message.
@@ -131,6 +145,7 @@ pub(super) enum MembershipOutput {
 /// Work that depends on the effects of earlier outputs: see [`Membership::handle_step`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
+    Decide(InviteId, NodeId),
     FindLosers,
     Settle(NodeId),
     FindExpiring,
@@ -152,14 +167,15 @@ pub(super) struct Membership {
     invites: Vec<IssuedInvite>,
     issuer_state: IssuerState,
     relay: EnrolmentRelay,
+    responders: responders::Responders,
+    offers: provisional::Offers,
+    duties: confirmation::Duties,
     epochs: Epochs,
     admissions: admission::Admissions,
     /// The latest first.
     link_joiners: VecDeque<link_relay::Relayed>,
     lease: lease::Lease,
     wanted_name: Option<WantedName>,
-    /// Node names in the rules of the access policy.
-    policy_names: BTreeSet<Name>,
     /// When to review credentials again.
     next_renewal: Instant,
     outputs: VecDeque<MembershipOutput>,
@@ -175,12 +191,14 @@ impl Membership {
             invites,
             issuer_state: IssuerState::default(),
             relay: EnrolmentRelay::default(),
+            responders: responders::Responders::default(),
+            offers: provisional::Offers::default(),
+            duties: confirmation::Duties::default(),
             epochs: Epochs::default(),
             admissions: admission::Admissions::default(),
             link_joiners: VecDeque::new(),
             lease: lease::Lease::default(),
             wanted_name: None,
-            policy_names: BTreeSet::new(),
             next_renewal: now + RENEWAL_CHECK_INTERVAL,
             outputs: VecDeque::new(),
         }
@@ -204,28 +222,42 @@ impl Membership {
         &self.invites
     }
 
-    fn issued(&self, id: &InviteId) -> Option<&IssuedInvite> {
+    pub(super) fn issued(&self, id: &InviteId) -> Option<&IssuedInvite> {
         self.invites.iter().find(|issued| issued.id == *id)
     }
 
-    /// The MAC keys of all invites whose joiners may send us enrolments: our own invites, and those that we relay for.
+    /// The MAC keys of all invites whose joiners may send us enrolments: our own, the replicated ones, and those
+    /// that we relay for.
     pub(super) fn invite_keys(&self) -> impl Iterator<Item = (InviteId, [u8; 32])> + '_ {
         let own = self.invites.iter().map(|issued| (issued.id, wire::invite::mac_key(&issued.secret)));
         let uses_link = self.is_entry_node() || self.is_renewing();
         let link_key = || wire::invite::mac_key(&wire::open::link_secret(&self.members.id()));
         let link = uses_link.then(|| (wire::open::LINK_ID, link_key()));
-        own.chain(self.relayed_invites()).chain(link)
+        let known = self.members.invites().filter(|_| self.may_admit());
+        let known = known.filter_map(|invite| Some((invite.terms().id, invite.mac_key?)));
+        own.chain(known).chain(self.relayed_invites()).chain(link)
     }
 
     /// Notes the number of the policy's latest version, and the node names in its rules. Returns whether the network's
     /// state file has changed.
     pub(crate) fn handle_policy(&mut self, number: Option<u64>, names: BTreeSet<Name>) -> bool {
-        self.policy_names = names;
+        self.members.policy_names = names;
+        self.members.needs_review = true;
         std::mem::replace(&mut self.members.network.policy_number, number) != number
+    }
+
+    /// Notes whether the policy allows provisional members; `None` if we lack it.
+    pub(crate) fn handle_provisional_setting(&mut self, is_allowed: Option<bool>) {
+        self.members.needs_review |=
+            std::mem::replace(&mut self.members.allows_provisional, is_allowed) != is_allowed;
     }
 
     /// Does what is due. It may be called at any time.
     pub(super) fn handle_timeout(&mut self, context: &mut Context<'_>, now: Instant) {
+        if std::mem::take(&mut self.members.needs_review) || now >= self.next_renewal {
+            self.review_invites(context);
+        }
+        self.offers.forget(now);
         self.run_epochs(context, now);
         self.run_renaming(context, now);
         self.issuer_state.forget(now);
@@ -251,6 +283,7 @@ impl Membership {
     /// Continues work that had to wait for the effects of earlier outputs.
     pub(super) fn handle_step(&mut self, step: Step, context: &mut Context<'_>, now: Instant) {
         match step {
+            Step::Decide(invite, node) => self.decide(&invite, node, context),
             Step::FindLosers => self.find_losers(context),
             Step::Settle(node) => self.settle(&node, context),
             Step::FindExpiring => self.find_expiring(context),

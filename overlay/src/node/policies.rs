@@ -118,6 +118,7 @@ impl Node {
                 self.peering.connections.handle_change(now);
             }
         }
+        self.membership.handle_provisional_setting(self.allows_provisional().ok());
         // The revocation of an admin can lower the number without changing the rules.
         if has_changed || self.access.required() < self.members().network.policy_number {
             self.store_policy_number(now);

@@ -23,6 +23,7 @@ impl Node {
         problems.extend(self.expiry(peers, now));
         problems.extend(self.membership.lease_problem());
         problems.extend(self.ephemeral_problem());
+        problems.extend(self.provisional_problem(now));
         problems.extend(self.duplicates(now));
         problems.extend(self.access.problems());
         problems.extend(self.naming.exit_problem(self.naming_context()));

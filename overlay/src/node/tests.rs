@@ -20,6 +20,7 @@ mod guest_removal;
 mod handshake;
 mod idle;
 mod impostor;
+mod invites;
 pub(crate) mod lab;
 mod life;
 mod log;

@@ -111,6 +111,13 @@ impl Node {
 impl Node {
     /// Adds a peer whose keys are known without a record, such as a stored contact. Ignores revoked nodes.
     pub fn learn_contact(&mut self, contact: &Contact, source: Source, now: Instant) {
+        if self.claims().roles.is_provisional {
+            // The member that admitted us may have lied about the keys of the others.
+            self.handle_seed(
+                &contact.candidates.iter().map(Candidate::socket_address).collect::<Vec<_>>(),
+                now,
+            );
+        }
         self.with_peering(
             |peering, context| peering.roster.handle_contact(contact, source, context, now),
             now,
@@ -150,7 +157,12 @@ impl Node {
                 if !self.membership.invite_keys().any(passes) {
                     return self.drops.count(DropReason::BadMac1);
                 }
-                self.consume_enrolment(&message, Remote::udp(from), now);
+                let invite = message.invite;
+                if self
+                    .with_membership(|membership, context| membership.answers_on_lan(&invite, context), now)
+                {
+                    self.consume_enrolment(&message, Remote::udp(from), now);
+                }
             }
             Some(_) | None => self.drops.count(DropReason::Unknown),
         }

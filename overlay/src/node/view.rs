@@ -94,6 +94,8 @@ pub struct PeerView {
     /// Whether the session keys include an ML-KEM secret, so that recorded packets stay secret; `None` without a
     /// session.
     pub is_post_quantum: Option<bool>,
+    /// Whether it is a provisional member.
+    pub is_provisional: bool,
 }
 
 impl Node {
@@ -164,6 +166,7 @@ impl Node {
             revision: peer.and_then(Peer::revision),
             revisions: peer.and_then(|peer| peer.revisions),
             is_post_quantum: peer.and_then(Peer::is_post_quantum),
+            is_provisional: claims.roles.is_provisional && !is_revoked,
         }
     }
 }

@@ -43,6 +43,7 @@ impl Issuer {
             replaces: None,
             tags: vec![],
             is_ephemeral: false,
+            uses: Some(1),
         };
         let invite = node.invite(&request, clock::now()).unwrap();
         let stop = Arc::new(AtomicBool::new(false));

@@ -11,6 +11,7 @@ use overlay::JoinError;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 pub use together::{apart, is_together};
+use wire::enrolment::EnrolmentRefusal;
 use wire::handshake::Suite;
 use wire::invite::InviteRole;
 
@@ -128,7 +129,9 @@ impl Scenario {
                 let over = |world: &World| world.machines()[joiner].joined.is_some();
                 self.world.run_until(Duration::from_secs(30), over)?;
                 match self.world.machines()[joiner].joined {
-                    Some(Ok(_) | Err(JoinError::NoAnswer)) => {}
+                    Some(
+                        Ok(_) | Err(JoinError::NoAnswer | JoinError::Refused(EnrolmentRefusal::NeedsAdmin)),
+                    ) => {}
                     other => return Err(Violation(format!("machine {joiner} cannot join: {other:?}"))),
                 }
             }

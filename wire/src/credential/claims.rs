@@ -50,6 +50,9 @@ pub struct Roles {
     /// Is a member only while it renews its member record. Neither an admin nor a public member can be ephemeral. Since
     /// [`Revision::SIXTH`].
     pub is_ephemeral: bool,
+    /// No admin has confirmed the node yet. This follows from the form of its [chain](crate::Chain::provisional), and is
+    /// not encoded.
+    pub is_provisional: bool,
 }
 
 /// How a node became a member. Versions without open networks reject all credentials of such a network.
@@ -87,8 +90,13 @@ impl Roles {
     fn from_bits(bits: i128) -> Option<Self> {
         let all = [Admission::Private, Admission::Invited, Admission::Unlisted, Admission::Listed];
         let admission = all[usize::try_from(bits >> 2 & 3).ok()?];
-        let roles =
-            Self { admin: bits & 1 != 0, hop: bits & 2 != 0, admission, is_ephemeral: bits & 16 != 0 };
+        let roles = Self {
+            admin: bits & 1 != 0,
+            hop: bits & 2 != 0,
+            admission,
+            is_ephemeral: bits & 16 != 0,
+            is_provisional: false,
+        };
         let exclusive = u8::from(roles.admin) + u8::from(roles.is_public()) + u8::from(roles.is_ephemeral);
         (exclusive <= 1 && i128::from(roles.to_bits()) == bits).then_some(roles)
     }
@@ -141,12 +149,12 @@ impl Claims {
 
     /// The lowest protocol revision that can read these claims.
     pub(super) fn revision(&self) -> Revision {
-        if self.roles.is_ephemeral { Revision::SIXTH } else { Revision::FIRST }
+        if self.roles.is_ephemeral || self.roles.is_provisional { Revision::SIXTH } else { Revision::FIRST }
     }
 
     /// Rank among nodes that claim the same name or address: the lowest keeps it.
     ///
-    /// Admins rank first and public members last, then lower serials before higher ones. Because only the root key signs admins, no
+    /// Admins rank first, then members, public members and provisional ones, then lower serials before higher ones. Because only the root key signs admins, no
     /// admin can issue a credential that takes a name or address from another admin.
     ///
     /// Ephemeral members rank after permanent ones, and the latest of them first: one that returns after its lease has
@@ -155,6 +163,10 @@ impl Claims {
     pub fn precedence(&self) -> u64 {
         const MEMBER_RANK: u64 = 1 << 63;
         const PUBLIC_RANK: u64 = 3 << 62;
+        const PROVISIONAL_RANK: u64 = 7 << 61;
+        if self.roles.is_provisional {
+            return self.serial | PROVISIONAL_RANK;
+        }
         if self.roles.is_public() {
             return self.serial | PUBLIC_RANK;
         }
@@ -279,7 +291,7 @@ impl Claims {
 }
 
 /// Whether an address can belong to a node: not the first or last address of its range, and not a [`Forbidden`] one.
-fn is_host(address: Ipv4Net) -> bool {
+pub(super) fn is_host(address: Ipv4Net) -> bool {
     let ip = address.addr();
     ip != address.network() && ip != address.broadcast() && Forbidden::of(ip.into()).is_none()
 }

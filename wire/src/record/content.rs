@@ -1,11 +1,13 @@
 //! The content of each kind of record. `payload.rs` encodes and checks it.
 
-use super::{AdvertisedRoute, AppRecordName, Body, Key, Lease, LogEntry, LogSeal, Record, RecordError};
+use super::{
+    AdvertisedRoute, AppRecordName, Body, InviteFact, Key, Lease, LogEntry, LogSeal, Record, RecordError,
+};
 use super::{MachineReport, RemovedGuest, Sighting};
 use crate::policy::PolicyChunk;
 use crate::service::{Protocol, Sharing, Version};
 use crate::{
-    Candidate, Chain, ChunkId, Commitment, Dependence, GuestKey, Name, NatProfile, NodeId, Revision,
+    Candidate, Chain, ChunkId, Commitment, Dependence, GuestKey, InviteId, Name, NatProfile, NodeId, Revision,
 };
 use ed25519_dalek::SigningKey;
 use minicbor::{Decode, Encode};
@@ -175,6 +177,15 @@ pub enum Content {
     LogEntry {
         /// The entry.
         entry: LogEntry,
+    },
+    /// A fact about an invite.
+    Invite {
+        /// The node that states it.
+        by: NodeId,
+        /// The invite.
+        invite: InviteId,
+        /// The fact.
+        fact: InviteFact,
     },
     /// The record with this key was withdrawn (a tombstone).
     Withdrawn {

@@ -12,7 +12,7 @@ use super::machine::SIGHTING_PAGES_MAX;
 use crate::Revision;
 use minicbor::{Decode, Encode};
 
-use Authority::{AdminOrSealed, AnyAdmin, AnyMember, Proven};
+use Authority::{AdminOrSealed, AnyAdmin, AnyMember, Proven, Recorded};
 use Component::{Access, Applications, Membership, Naming, Peering};
 use Holders::{Everyone, Shard};
 use Propagation::{Flooding, Gossip};
@@ -51,6 +51,10 @@ pub const OWNER_APP_RECORDS_MAX: usize = 2048;
 pub const OWNER_LOG_ENTRIES_MAX: usize = 1024;
 /// Maximum number of log entries of all admins. Only the root key makes admins, and 64 of them fit with a full quota.
 const LOG_ENTRIES_MAX: usize = 64 * OWNER_LOG_ENTRIES_MAX;
+/// Maximum number of invites per admin, including used and expired ones that nodes still remember.
+pub const OWNER_INVITES_MAX: usize = 1024;
+/// Maximum number of provisional admissions per member. An admin may have to revoke each of them.
+pub const OWNER_PROVISIONAL_MAX: usize = 256;
 /// Maximum number of records of a kind from all owners, if every node holds them: more than twice the maximum number of
 /// members that a node communicates with.
 pub const KIND_RECORDS_MAX: usize = 10_000;
@@ -119,6 +123,21 @@ pub enum Kind {
     /// The root key makes an admin a member.
     #[n(20)]
     Demotion = 20,
+    /// The terms of an invite.
+    #[n(21)]
+    Invite = 21,
+    /// A node's count of the uses of an invite, and an admin's cancellation.
+    #[n(22)]
+    InviteStatus = 22,
+    /// An admin has admitted or confirmed a machine with an invite.
+    #[n(23)]
+    InviteUse = 23,
+    /// A member has admitted a machine provisionally.
+    #[n(24)]
+    Provisional = 24,
+    /// The MAC key of an invite.
+    #[n(25)]
+    InviteMacKey = 25,
 }
 
 /// The rules for the records of one kind.
@@ -158,6 +177,8 @@ pub enum Authority {
     AnyAdmin,
     /// Any admin, or a former one as far as the seal of its log permits. The reader must check that.
     AdminOrSealed,
+    /// A present or former member, about an invite that has a record. The reader must check both.
+    Recorded,
 }
 
 /// How long records of a kind are valid.
@@ -219,7 +240,7 @@ const ALL_NODES: Holders = Everyone(KIND_RECORDS_MAX);
 
 /// One row for each kind, in the order of their numbers.
 #[rustfmt::skip]
-static KINDS: [Row; 20] = [
+static KINDS: [Row; 25] = [
     // kind             revision authority  life                            holders                 per owner                stored spread    component
     (Kind::Member,      FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_RECORDS_MAX,       true,  Gossip,   Membership),
     (Kind::Revocation,  FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
@@ -241,6 +262,11 @@ static KINDS: [Row; 20] = [
     (Kind::Sightings,   SIXTH,   AnyMember, Replaced,                       ALL_NODES,              SIGHTING_PAGES_MAX,      false, Gossip,   Peering),
     (Kind::GuestRemoval, SIXTH,  Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Naming),
     (Kind::Demotion,    SIXTH,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
+    (Kind::Invite,      SIXTH,   Proven,    Replaced,                       ALL_NODES,              OWNER_INVITES_MAX,       true,  Flooding, Membership),
+    (Kind::InviteStatus, SIXTH,  Recorded,  Replaced,                       ALL_NODES,              OWNER_INVITES_MAX,       true,  Flooding, Membership),
+    (Kind::InviteUse,   SIXTH,   Recorded,  Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
+    (Kind::Provisional, SIXTH,   Recorded,  Replaced,                       ALL_NODES,              OWNER_PROVISIONAL_MAX,   true,  Flooding, Membership),
+    (Kind::InviteMacKey, SIXTH,  Recorded,  Replaced,                       ALL_NODES,              OWNER_INVITES_MAX,       true,  Flooding, Membership),
 ];
 
 impl Kind {
@@ -299,7 +325,13 @@ impl Kind {
     /// Whether records of this kind are withheld from the public members of an open network.
     #[must_use]
     pub fn is_private(self) -> bool {
-        matches!(self, Self::LogSeal | Self::LogEntry)
+        matches!(self, Self::LogSeal | Self::LogEntry | Self::InviteMacKey)
+    }
+
+    /// Whether records of this kind contain an [`super::InviteFact`].
+    #[must_use]
+    pub fn is_of_invite(self) -> bool {
+        self == Self::Invite || self.rules().authority == Recorded
     }
 
     /// Whether this is one of the two kinds of application records.

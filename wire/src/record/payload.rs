@@ -5,8 +5,8 @@ use super::machine::encode_report;
 use super::removal::{DemotionPayload, GuestRemovalPayload};
 use super::route::RoutesPayload;
 use super::{
-    Body, CANDIDATES_MAX, Content, EPOCH_NODES_MAX, Epoch, Kind, LINKS_MAX, LinkState, PolicyReport,
-    REPORTED_VERSIONS_MAX, Record, RecordError, SHARED_NODES_MAX, key_of_service,
+    Body, CANDIDATES_MAX, Content, EPOCH_NODES_MAX, Epoch, InviteFact, Kind, LINKS_MAX, LinkState,
+    PolicyReport, REPORTED_VERSIONS_MAX, Record, RecordError, SHARED_NODES_MAX, key_of_service,
 };
 use crate::credential::verify_signature;
 use crate::policy::{CHUNK_LENGTH_MAX, PolicyChunk};
@@ -147,6 +147,10 @@ impl Content {
             Self::AppRecord { name, is_leased: false, .. } => (Kind::AppRecord, name.to_string()),
             Self::LogSeal { seal } => (Kind::LogSeal, seal.admin.to_string()),
             Self::LogEntry { entry } => (Kind::LogEntry, entry.id().record_name()),
+            Self::Invite { by, invite, fact } => {
+                let key = fact.key(*by, invite);
+                (key.kind, key.name)
+            }
             Self::Withdrawn { key } => (key.kind, key.name.clone()),
         }
     }
@@ -192,6 +196,7 @@ impl Content {
             Self::AppRecord { value, .. } => cbor::encode(&ByteVec::from(value.clone())),
             Self::LogSeal { seal } => cbor::encode(seal),
             Self::LogEntry { entry } => cbor::encode(entry),
+            Self::Invite { invite, fact, .. } => fact.payload(invite),
             Self::Withdrawn { .. } => vec![],
         }
     }
@@ -244,12 +249,7 @@ impl Record {
                 Content::Member { chain, candidates }
             }
             Kind::Revocation => self.revocation(network)?,
-            Kind::Reissue => {
-                let chain = verify_chain(payload, network)?;
-                // The record must be signed by the key that signed the credentials: the admin's key or the root key.
-                check_authority(chain.admin().map_or(chain.root(), |admin| &admin.node.0) == &owner.0)?;
-                Content::Reissue { chain }
-            }
+            Kind::Reissue => self.reissue(network)?,
             Kind::LinkState => {
                 let state: LinkState = cbor::decode(payload)?;
                 check_form(state.links.len() <= LINKS_MAX && state.links.is_sorted())?;
@@ -301,7 +301,20 @@ impl Record {
             Kind::Sightings => self.sightings()?,
             Kind::GuestRemoval => self.guest_removal(network)?,
             Kind::Demotion => self.demotion(network)?,
+            Kind::Invite | Kind::InviteStatus | Kind::InviteUse | Kind::Provisional | Kind::InviteMacKey => {
+                let (invite, fact) = InviteFact::decode(kind, owner, payload, network)?;
+                Content::Invite { by: owner, invite, fact }
+            }
         })
+    }
+
+    fn reissue(&self, network: &NetworkId) -> Result<Content, RecordError> {
+        let Body { owner, ref payload, .. } = *self.body;
+        let chain = verify_chain(payload, network)?;
+        check_form(!chain.is_provisional())?;
+        // The record must be signed by the key that signed the credentials: the admin's key or the root key.
+        check_authority(chain.admin().map_or(chain.root(), |admin| &admin.node.0) == &owner.0)?;
+        Ok(Content::Reissue { chain })
     }
 
     fn revocation(&self, network: &NetworkId) -> Result<Content, RecordError> {
@@ -311,6 +324,7 @@ impl Record {
             let message = revocation_of_admin_message(network, &node);
             verify_signature(by.root(), &message, &signature[..]).map_err(|_| RecordError::Signature)?;
         }
+        check_authority(!by.is_provisional())?;
         let claims = by.claims();
         check_authority(claims.node == self.body.owner && (node == claims.node || claims.roles.admin))?;
         Ok(Content::Revocation { node, by, by_root: root_signature.is_some() })

@@ -96,6 +96,9 @@ pub(crate) fn roles(claims: &Claims) -> Vec<String> {
     if claims.roles.is_ephemeral {
         roles.push("ephemeral".to_owned());
     }
+    if claims.roles.is_provisional {
+        roles.push("provisional".to_owned());
+    }
     if claims.roles.hop {
         roles.push("hop".to_owned());
     }
@@ -135,6 +138,7 @@ fn peer(view: &PeerView, presence: &BTreeMap<Ipv6Addr, Presence>, reachability: 
         post_quantum: view.is_post_quantum,
         is_online: presence.is_online == Some(true),
         last_seen_s: presence.age.map(|age| age.as_secs_f64()),
+        is_provisional: view.is_provisional,
     }
 }
 

@@ -33,6 +33,7 @@ pub(crate) fn inventory(members: &Members, naming: &Naming, files: &PolicyFiles,
             addresses: vec![claims.ipv4.addr().into(), claims.ipv6().into()],
             is_exit: naming.is_exit(&claims.node),
             is_admin: claims.roles.admin,
+            is_provisional: claims.roles.is_provisional,
         }
     };
     let guests = naming.guests(members).into_iter().filter_map(|guest| {

@@ -137,7 +137,8 @@ impl Directory {
 pub(super) fn is_acceptable(record: &Record, context: &Context<'_>) -> bool {
     let body = record.body();
     let may_sign = match body.kind.rules().authority {
-        Authority::Proven => true,
+        // `Directory::is_invalid` checks the records of invites, with their content.
+        Authority::Proven | Authority::Recorded => true,
         // This depends on other records: see `Directory::is_outside_log`.
         Authority::AdminOrSealed => true,
         // The owner's member record may not have arrived yet. Peers will send this record again.

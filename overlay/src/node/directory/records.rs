@@ -4,7 +4,7 @@ use super::leases::is_acceptable;
 use super::{Context, Directory, DirectoryOutput};
 use crate::drops::DropReason;
 use crate::limits::{AGE_SLACK, LEASES_DELAY, PERSIST_DELAY};
-use crate::members::Members;
+use crate::members::{Members, is_outdated_invite};
 use crate::node::membership::is_ahead;
 use crate::state::{StateFile, encode_records};
 use ed25519_dalek::SigningKey;
@@ -127,6 +127,7 @@ impl Directory {
         let Verified { record, content, age } = verified;
         if !is_acceptable(&record, context)
             || is_ahead(&record, &content, context.system_s)
+            || is_outdated_invite(&content, context.unix_s)
             || self.is_invalid(&record, &content, context)
             || is_of_invented_node(&content, context.members)
             || self.apply_public_quota(record.body().owner, &content, context, now)
@@ -160,7 +161,8 @@ impl Directory {
         }
         let is_flooded = key.kind.rules().propagation == Propagation::Flooding;
         // Admins are trusted with revocations, so these skip the rate limit and are never delayed.
-        let is_trusted = !matches!(&content, Content::Revocation { by, .. } if !by.claims().roles.admin);
+        let is_trusted = !matches!(&content, Content::Revocation { by, .. } if !by.claims().roles.admin)
+            && !matches!(&content, Content::Invite { by, .. } if !context.members.is_admin(by));
         let is_limited = !is_flooded || !is_trusted || is_void;
         if is_limited && !self.may_forward(key.owner, from, now) {
             self.note_unforwarded(&have, now);
@@ -197,6 +199,9 @@ impl Directory {
             || is_of_former_admin(content, context.members)
             || self.is_outside_log(record, context)
             || Members::exceeds_lease(content, context.unix_s)
+            || context.members.lacks_admission(content)
+            || matches!(content, Content::Invite { by, invite, fact }
+                if !context.members.accepts_fact(by, invite, fact))
             || self.is_past_epoch(content, context.epoch)
     }
 
@@ -310,7 +315,8 @@ fn write_at(kind: Kind, from: Option<NodeId>, now: Instant) -> Option<Instant> {
     let rules = kind.rules();
     // A revoked node must stay out, and a node that lacks the secret of an epoch must request it, even if we crash now.
     // Reissued credentials must survive a crash if we have confirmed them to the user.
-    let is_urgent = rules.propagation == Propagation::Flooding && (kind != Kind::Reissue || from.is_none());
+    let is_frequent = kind == Kind::Reissue || kind.is_of_invite();
+    let is_urgent = rules.propagation == Propagation::Flooding && (!is_frequent || from.is_none());
     // Our own log entries are written together with the changes that they report.
     let is_urgent = is_urgent || (kind == Kind::LogEntry && from.is_none());
     let at = if is_urgent { now } else { now + PERSIST_DELAY };

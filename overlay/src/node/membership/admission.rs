@@ -184,7 +184,7 @@ impl Membership {
         let number = (address & self.members.range().hostmask()).to_bits();
         let name = verified.name.numbered(number);
         let is_free = context.naming.user_of_name(&name, &self.members).is_none_or(|user| user == node);
-        if is_free && !self.policy_names.contains(&name) {
+        if is_free && !self.members.policy_names.contains(&name) {
             return name;
         }
         node.short().parse::<Name>().expect("base32 digits make a label").numbered(number)

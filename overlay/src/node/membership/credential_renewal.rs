@@ -21,8 +21,11 @@ impl Membership {
         }
         self.next_renewal = now + RENEWAL_CHECK_INTERVAL;
         self.end_future_invites(context.system_s);
+        self.publish_invites(context);
+        self.find_stand_ins(context, now);
         let is_admin = self.is_admin();
         if is_admin {
+            self.review_duties(context, now);
             // We may have become an admin since the last review.
             self.refresh_epoch(now);
         }

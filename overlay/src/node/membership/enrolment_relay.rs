@@ -1,14 +1,14 @@
-//! Enrolment relay: lets a machine join although it cannot reach the admin that has invited it.
+//! Enrolment relay: lets a machine join although it cannot reach its responder (`responders`).
 //!
 //! ```text
-//! admin   ── RelayEnrolment{invite, MAC key} ──▶ member            while the invite is open
-//! joiner  ── enrolment datagram ──▶ member ── Enrolment ──▶ admin  if its MAC is valid
-//! joiner  ◀── enrolment datagram ── member ◀── Enrolment ── admin  at most one for each received
+//! issuer  ── RelayEnrolment{invite, MAC key} ──▶ member                for older versions, which lack the invite's record
+//! joiner  ── enrolment datagram ──▶ member ── Enrolment ──▶ responder  if its MAC is valid
+//! joiner  ◀── enrolment datagram ── member ◀── Enrolment ── responder  at most one for each received
 //! ```
 //!
-//! The member must never read messages or make decisions: the MAC key does not decrypt anything. It stores little, only
-//! for a short time, and only for joiners that have proved that they hold an invite. It sends a joiner nothing but
-//! answers to the joiner's own datagrams. This file contains the admin's side, `member` the member's side.
+//! A relaying member cannot read the messages: the MAC key does not decrypt anything. It stores little, only for a short
+//! time, and only for joiners that know the MAC key. It sends a joiner nothing but answers to the joiner's own datagrams.
+//! This file contains the issuer's side, `member` the member's side.
 
 mod member;
 
@@ -17,6 +17,7 @@ use crate::handshake_limiter::address_of;
 use crate::limits::{
     ENROLMENT_LIFE, ENROLMENT_RELAY_INTERVAL, ENROLMENT_RELAYED_PER_ADMIN_MAX, ENROLMENT_RELAYING_MEMBERS_MAX,
 };
+use crate::members::may_admit;
 use crate::node::changes::announced_candidates;
 use nat::Remote;
 use std::collections::BTreeMap;
@@ -68,6 +69,7 @@ struct RelayedInvite {
 /// A joiner whose datagrams we relay.
 struct RelayedJoiner {
     number: u64,
+    responder: NodeId,
     invite: InviteId,
     conversation: u32,
     remote: Remote,
@@ -149,25 +151,27 @@ impl Membership {
             // A joiner that has just used the invite may have to request its answer again, perhaps through a member.
             let is_asked = self.relay.announced.keys().any(|(_, invite)| *invite == issued.id)
                 && self.issuer_state.used.iter().any(|used| used.invite == issued.id);
-            let left_s = if issued.used_by.is_none() { issued.seconds_left(system_s) } else { 0 };
+            let left_s = if self.is_open(issued, system_s) { issued.seconds_left(system_s) } else { 0 };
             let open_s = if is_asked { left_s.max(ENROLMENT_LIFE.as_secs()) } else { left_s };
             (open_s > 0).then_some((issued.id, open_s))
         });
         open.take(ENROLMENT_RELAYED_PER_ADMIN_MAX).collect()
     }
 
-    /// Members that relay enrolments for us: anchors first, then those that already do. Members behind NATs are chosen
+    /// Members that relay enrolments for us: anchors first, then admins, then those that already do. Members behind NATs are chosen
     /// only if there are no others, because a joiner would probably not reach them.
     pub(super) fn relaying_members(&self, context: &Context<'_>) -> Vec<NodeId> {
         let mut links = context.peers.links();
-        links.retain(|(node, _)| !self.members.is_public(node));
+        links.retain(|(node, _)| self.members.chain(node).is_none_or(may_admit));
         if links.iter().any(|(node, _)| can_be_dialled(node, context)) {
             links.retain(|(node, _)| can_be_dialled(node, context));
         }
         let anchors = context.peers.anchors(context.topology);
         let is_announced =
             |node: &NodeId| self.relay.announced.keys().any(|(announced, _)| announced == node);
-        links.sort_by_cached_key(|(node, ms)| (!anchors.contains(node), !is_announced(node), *ms));
+        links.sort_by_cached_key(|(node, ms)| {
+            (!anchors.contains(node), !self.members.is_admin(node), !is_announced(node), *ms)
+        });
         links.into_iter().map(|(node, _)| node).take(ENROLMENT_RELAYING_MEMBERS_MAX).collect()
     }
 

@@ -170,7 +170,7 @@ impl Membership {
     }
 
     /// Number of admins with a lower id, up to [`EPOCH_STAGGER_STEPS_MAX`].
-    fn stagger(&self) -> u32 {
+    pub(super) fn stagger(&self) -> u32 {
         let own = self.members.own().claims().node;
         let before = self.members.iter().filter(|claims| claims.roles.admin && claims.node < own).count();
         u32::try_from(before).unwrap_or(EPOCH_STAGGER_STEPS_MAX).min(EPOCH_STAGGER_STEPS_MAX)
@@ -295,6 +295,8 @@ impl Membership {
     /// Handles a new session. If the peer's handshake used an earlier secret, it gets the latest record and then the
     /// secret.
     pub(crate) fn handle_session(&mut self, node: NodeId, context: &Context<'_>, now: Instant) {
+        // The peer's clock may have changed the network time, which decides when invites are forgotten.
+        self.members.needs_review = true;
         if let Some(request) = &mut self.epochs.request {
             request.next = request.next.min(now + SECRET_REQUEST_DELAY);
         }

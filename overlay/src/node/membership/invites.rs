@@ -2,7 +2,8 @@
 
 use super::{Context, Membership, MembershipOutput};
 use crate::limits::{DELEGATED_LENGTH_MAX, INVITE_LIFE_MAX, INVITE_MEMORY_S, INVITES_MAX};
-use crate::members::Members;
+use crate::log;
+use crate::members::{KnownInvite, Members};
 use crate::node::naming::Naming;
 use crate::node::{CommandError, InviteRequest};
 use crate::state::{IssuedInvite, StateFile};
@@ -11,7 +12,7 @@ use routing::range::{AddressError, allocate_ipv4, allocate_scattered_ipv4};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 use wire::credential::{CLOCK_SKEW_S, Claims, SERVICES_MAX, TAGS_MAX};
-use wire::invite::InviteRole;
+use wire::invite::{InviteRole, Terms, USES_MAX};
 use wire::{Invite, InviteId, Name, NodeId};
 
 impl IssuedInvite {
@@ -27,6 +28,15 @@ impl IssuedInvite {
 }
 
 impl Membership {
+    /// Whether another machine may join with one of our invites.
+    pub(super) fn is_open(&self, issued: &IssuedInvite, system_s: u64) -> bool {
+        let is_over = |known: &KnownInvite| known.closed_s.is_some() || known.is_used_up();
+        issued.used_by.is_none()
+            && issued.is_cancelled.is_none()
+            && issued.seconds_left(system_s) > 0
+            && !self.members.invite(&issued.id).is_some_and(is_over)
+    }
+
     /// Ends the invites that were issued while the clock was fast, because they would become valid when their date
     /// approaches. If the clock is now earlier than our own credential, it is more likely to be wrong than they are.
     pub(super) fn end_future_invites(&mut self, system_s: u64) {
@@ -55,6 +65,13 @@ impl Membership {
         if request.life < Duration::from_secs(1) || request.life > INVITE_LIFE_MAX {
             return Err(CommandError::Expiry);
         }
+        if request.uses.is_some_and(|uses| !(1..=USES_MAX).contains(&uses)) {
+            return Err(CommandError::Uses);
+        }
+        let is_for_one = request.name.is_some() || request.address.is_some() || replaces.is_some();
+        if request.uses != Some(1) && (is_for_one || role != InviteRole::Member) {
+            return Err(CommandError::SingleUse);
+        }
         if let Some(name) = &request.name {
             self.must_be_free(name, context)?;
         }
@@ -80,10 +97,13 @@ impl Membership {
             replaces,
             tags: (!request.tags.is_empty()).then(|| request.tags.clone()),
             is_ephemeral: request.is_ephemeral.then_some(true),
+            uses: Some(request.uses.unwrap_or(0)).filter(|uses| *uses != 1),
+            is_cancelled: None,
         };
         self.invites.push(issued.clone());
         self.push(MembershipOutput::InvitesChanged);
         self.push(MembershipOutput::Write(StateFile::Invites));
+        self.push(MembershipOutput::Log(log::invites::invited(&self.terms_of(&issued, context))));
         Ok(Invite {
             network: self.members.id(),
             network_name: self.members.network.name.clone(),
@@ -197,12 +217,23 @@ impl Membership {
 /// Addresses in use, and those reserved by open invites other than `own`.
 pub(crate) fn taken(members: &Members, invites: &[IssuedInvite], own: Option<&InviteId>) -> Taken {
     let mut taken = members.taken();
-    let open = invites.iter().filter(|invite| invite.used_by.is_none() && Some(&invite.id) != own);
-    taken.addresses.extend(open.filter_map(IssuedInvite::address));
+    let unpublished = unpublished(members, invites).filter(|invite| Some(&invite.id) != own);
+    taken.addresses.extend(unpublished.filter_map(IssuedInvite::address));
+    taken.addresses.extend(members.promises(own).filter_map(Terms::address));
     taken
 }
 
 /// Whether an open invite reserves a name.
-pub(crate) fn is_promised(name: &Name, invites: &[IssuedInvite]) -> bool {
-    invites.iter().any(|invite| invite.used_by.is_none() && invite.name.as_ref() == Some(name))
+pub(crate) fn is_promised(name: &Name, members: &Members, invites: &[IssuedInvite]) -> bool {
+    unpublished(members, invites).any(|invite| invite.name.as_ref() == Some(name))
+        || members.promises(None).any(|terms| terms.name.as_ref() == Some(name))
+}
+
+/// Our unused invites that have no record.
+fn unpublished<'a>(
+    members: &'a Members,
+    invites: &'a [IssuedInvite],
+) -> impl Iterator<Item = &'a IssuedInvite> {
+    let unused = invites.iter().filter(|invite| invite.used_by.is_none() && invite.is_cancelled.is_none());
+    unused.filter(|invite| members.invite(&invite.id).is_none())
 }

@@ -1,17 +1,18 @@
-//! The issuer's side of an enrolment: four messages, and never more than one credential per invite.
+//! The responder's side of an enrolment: four messages, and never more credentials than the invite allows.
 //!
-//! The issuer stores nothing for a joiner that has not proved the invite's secret, its keys and its address. The
-//! issuer's ephemeral key is derived from a local secret, the joiner's first message and the joiner's address. The
-//! joiner sends its first message again together with the third; from another address, or too late, the third does not
-//! verify. Thus an attacker cannot exhaust any table, and a forged address receives only the short second message.
+//! The responder stores nothing for a joiner that has not proved the invite, its keys and its address. The responder's
+//! ephemeral key is derived from a local secret, the joiner's first message and the joiner's address. The joiner sends its
+//! first message again together with the third; from another address, or too late, the third does not verify. Thus an
+//! attacker cannot exhaust any table, and a forged address receives only the short second message.
 //!
-//! The invite is marked as used in memory at once, so that a second joiner at the same moment is refused. The
-//! credential is sent only when the mark is on disk. The same joiner gets the same answer if it asks again. If the
-//! write fails, the mark is removed and the joiner is refused. If a member relays the enrolment (`enrolment_relay`),
-//! only the address for the answers differs.
+//! A use counts in memory at once, so that a second joiner at the same moment is refused. The answer is sent only when the
+//! use is on disk, and the same joiner gets it again if it asks again. The issuer of an invite for one machine marks it in
+//! the file of its invites, and removes the mark if the write fails. All other uses are published at once, and written
+//! with the records. If a member relays the enrolment (`enrolment_relay`), only the address for the answers differs.
 
 use super::enrolment_relay::JoinerPath;
-use super::{Context, Membership, MembershipOutput, is_promised};
+use super::provisional::Decision;
+use super::{Context, Membership, MembershipOutput};
 use crate::answer::seal_answer;
 use crate::limits::{ENROLMENT_LIFE, ENROLMENTS_PER_SECOND};
 use crate::node::Event;
@@ -22,12 +23,14 @@ use nat::Remote;
 use std::collections::VecDeque;
 use std::time::Instant;
 use wire::control::Message;
-use wire::credential::Claims;
 use wire::datagram::{Enrolment, write_enrolment};
-use wire::enrolment::{ANSWER_LENGTH_MAX, Answer, Contact, EnrolmentRefusal, FIRST_LENGTH, Request};
-use wire::invite::InviteRole;
+use wire::enrolment::{
+    ANSWER_LENGTH_MAX, Answer, Contact, EnrolmentRefusal, FIRST_LENGTH, Request, Routing, SignedRequest,
+};
+use wire::invite::Terms;
 use wire::open::LINK_ID;
-use wire::{Chain, InviteId, Name, NodeId, NoisePublicKey, cbor, mac};
+use wire::record::InviteFact;
+use wire::{Chain, InviteId, NodeId, NoisePublicKey, cbor, mac};
 use zeroize::Zeroizing;
 
 /// An issuer's state for enrolments.
@@ -52,6 +55,11 @@ impl IssuerState {
         self.seeds.retain(|(since, _)| now < *since + ENROLMENT_LIFE * 2);
     }
 
+    /// Whether we have just admitted a machine with an invite.
+    pub(super) fn has_admitted(&self, invite: &InviteId, node: &NodeId) -> bool {
+        self.used.iter().any(|used| (used.invite, used.node) == (*invite, *node))
+    }
+
     /// Notes the ticket of the write that the latest joiner waits for.
     pub(super) fn handle_ticket(&mut self, ticket: u64) {
         for waiting in self.used.iter_mut().filter_map(|used| used.waiting.as_mut()) {
@@ -63,6 +71,7 @@ impl IssuerState {
 /// A recently used invite.
 pub(super) struct UsedInvite {
     pub(super) invite: InviteId,
+    node: NodeId,
     /// When it can be forgotten, unless the joiner is still waiting.
     until: Instant,
     /// The joiner that waits for its answer, while the mark is being written.
@@ -76,7 +85,7 @@ struct Waiting {
     chain: Box<Chain>,
 }
 
-/// A joiner that has proved the secret, its keys and its address, and therefore gets an answer.
+/// A joiner that has proved the invite, its keys and its address, and therefore gets an answer.
 pub(super) struct Requester {
     invite: InviteId,
     conversation: u32,
@@ -103,7 +112,7 @@ impl Membership {
         }
     }
 
-    /// Handles a message from a joiner with one of our invites.
+    /// Handles a message from a joiner whose responder we are.
     pub(super) fn take_enrolment(
         &mut self,
         message: &Enrolment<'_>,
@@ -111,9 +120,11 @@ impl Membership {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Option<()> {
-        let issued = self.issued(&message.invite)?;
         // Holders of used and expired invites get an answer too, but from a separate budget.
-        let is_open = issued.used_by.is_none() && issued.seconds_left(context.system_s) > 0;
+        let is_open = match self.issued(&message.invite) {
+            Some(issued) => self.is_open(issued, context.system_s),
+            None => self.answerable(&message.invite)?.is_open(context.unix_s),
+        };
         if !context.limiter.take_share(("enrolments", is_open), ENROLMENTS_PER_SECOND) {
             return None;
         }
@@ -143,7 +154,11 @@ impl Membership {
         seed: &[u8; 32],
         context: &Context<'_>,
     ) -> Option<(Handshake, Vec<u8>)> {
-        let psk = wire::invite::psk(&self.secret_of(&message.invite)?);
+        let secret = self.secret_of(&message.invite);
+        let psk = match secret {
+            Some(secret) => wire::invite::psk(&secret),
+            None => wire::invite::member_psk(&self.mac_key(&message.invite)?),
+        };
         let network = self.members.id();
         let noise = Noise::enrolment(&context.identity.noise, &network, &message.invite, psk);
         let way = way.bytes();
@@ -154,15 +169,25 @@ impl Membership {
         ephemeral[16..].copy_from_slice(&half(b"2"));
         let mut handshake = noise.responder(&mut Random::new(ephemeral));
         handshake.read(first).ok()?;
-        // The secret of a link is public, so we prove that we are an admin.
-        let proof = if message.invite == LINK_ID { self.members.own().encode() } else { vec![] };
-        let second = handshake.write(&proof).ok()?;
+        let payload = match secret {
+            // The secret of a link is public, so we prove that we are an admin.
+            Some(_) if message.invite == LINK_ID => self.members.own().encode(),
+            Some(_) => vec![],
+            None => context.identity.node().0.to_vec(),
+        };
+        let second = handshake.write(&payload).ok()?;
         Some((handshake, second))
     }
 
     fn secret_of(&self, invite: &InviteId) -> Option<[u8; 16]> {
         let link = (*invite == LINK_ID).then(|| wire::open::link_secret(&self.members.id()));
         link.or_else(|| self.issued(invite).map(|issued| *issued.secret))
+    }
+
+    /// The MAC key of an invite whose joiners we answer.
+    pub(super) fn mac_key(&self, invite: &InviteId) -> Option<[u8; 32]> {
+        let own = self.secret_of(invite).map(|secret| wire::invite::mac_key(&secret));
+        own.or_else(|| self.answerable(invite)?.mac_key)
     }
 
     pub(super) fn begin_enrolment(
@@ -177,7 +202,7 @@ impl Membership {
         }
         let (_, seed) = self.issuer_state.seeds.front()?;
         let (_, second) = self.respond(message, message.body, way, seed, context)?;
-        let key = wire::invite::mac_key(&self.secret_of(&message.invite)?);
+        let key = self.mac_key(&message.invite)?;
         self.answer(way, write_enrolment(2, &message.invite, message.conversation, &second, &key));
         Some(())
     }
@@ -209,141 +234,106 @@ impl Membership {
         now: Instant,
     ) -> Option<()> {
         let (requester, payload) = self.read_third(message, way, context)?;
-        let request: Request = cbor::decode(&payload).ok()?;
-        request.binding.verify(&self.members.id(), &request.node, &requester.noise_key).ok()?;
-        let invite = message.invite;
-        let was_used = self.issued(&invite)?.used_by.is_some();
-        let chain = match self.admit_joiner(&requester, &request, context) {
-            Ok(chain) => Box::new(chain),
-            Err(refusal) => {
-                self.send_answer(&requester, &Answer::Refused { refusal }, context);
+        let terms = self.terms(&message.invite, context)?;
+        let (request, shown) = self.verify_request(&terms, &payload, &requester.noise_key)?;
+        let decision = if self.is_admin() || self.issued(&terms.id).is_some() {
+            let chain = self.redeem(&terms, &request, requester.noise_key, context);
+            chain.map(|chain| Decision::Admit(Box::new(chain)))
+        } else {
+            self.admit_provisionally(&terms, &request, shown, context, now)
+        };
+        let is_old_joiner = Routing::of(message.conversation, message.body).is_none();
+        let answer = match decision {
+            Ok(Decision::Admit(chain)) => {
+                self.admit(&terms, requester, chain, context, now);
                 return Some(());
             }
+            Ok(Decision::Offer(offer)) => Answer::Offered { offer },
+            Err(EnrolmentRefusal::Cancelled) if is_old_joiner => {
+                Answer::Refused { refusal: EnrolmentRefusal::Expired }
+            }
+            Err(refusal) => Answer::Refused { refusal },
         };
-        let used = self.issuer_state.used.iter_mut().find(|used| used.invite == invite);
-        if let Some(waiting) = used.and_then(|used| used.waiting.as_mut()) {
+        self.send_answer(&requester, &answer, context);
+        Some(())
+    }
+
+    /// The request in a third message, and the joiner's provisional chain if it shows one. `None` unless it proves the
+    /// joiner's keys and the invite. The handshake proves an invite of our own.
+    fn verify_request(
+        &self,
+        terms: &Terms,
+        payload: &[u8],
+        noise_key: &NoisePublicKey,
+    ) -> Option<(Request, Option<Chain>)> {
+        let network = self.members.id();
+        let (request, shown) = if self.issued(&terms.id).is_some() {
+            (cbor::decode(payload).ok()?, None)
+        } else {
+            let SignedRequest { request, proof, chain } = cbor::decode(payload).ok()?;
+            proof.verify(&terms.key, &network, &request.node, noise_key).ok()?;
+            (request, chain)
+        };
+        request.binding.verify(&network, &request.node, noise_key).ok()?;
+        let is_for_request = |chain: &Chain| {
+            (chain.claims().node, chain.claims().noise_key) == (request.node, *noise_key)
+                && self.members.invite_of(chain).is_some_and(|invite| invite.terms().id == terms.id)
+                && !chain.is_departure()
+        };
+        let shown = shown.and_then(|bytes| Chain::verify(&bytes, &network).ok()).filter(is_for_request);
+        Some((request, shown))
+    }
+
+    /// Notes a use, and answers the joiner as soon as that is on disk.
+    fn admit(
+        &mut self,
+        terms: &Terms,
+        requester: Requester,
+        chain: Box<Chain>,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        let invite = terms.id;
+        let node = chain.claims().node;
+        let is_same = |used: &UsedInvite| (used.invite, used.node) == (invite, node);
+        let recent = self.issuer_state.used.iter_mut().find(|used| is_same(used));
+        if let Some(waiting) = recent.and_then(|used| used.waiting.as_mut()) {
             // The same machine has asked again: answer only its latest attempt.
             *waiting = Waiting { ticket: waiting.ticket, requester, chain };
-            return Some(());
+            return;
         }
-        let waiting = if was_used {
-            // The mark is already on disk.
-            self.welcome(&chain, way);
-            let answer = self.accepted(&chain, self.relaying_members(context), way, context);
+        let is_on_disk = self.issuer_state.has_admitted(&invite, &node)
+            || self.issued(&invite).is_some_and(|issued| issued.used_by == Some(node));
+        let waiting = if is_on_disk {
+            self.welcome(terms, &chain, requester.way, context);
+            let answer = self.admission(terms, &chain, requester.way, context);
             self.send_answer(&requester, &answer, context);
             None
-        } else {
+        } else if let Some(issued) = self.journal(&invite) {
+            issued.used_by = Some(node);
+            issued.chain = Some(chain.encode().into());
             self.push(MembershipOutput::InvitesChanged);
             let bytes = state::encode(&self.invites);
             self.push(MembershipOutput::WriteFirst { file: StateFile::Invites, bytes });
             Some(Waiting { ticket: None, requester, chain })
+        } else {
+            self.welcome(terms, &chain, requester.way, context);
+            self.push(MembershipOutput::WriteRecordsFirst);
+            Some(Waiting { ticket: None, requester, chain })
         };
-        self.issuer_state.used.retain(|used| used.invite != invite);
-        self.issuer_state.used.push(UsedInvite { invite, until: now + ENROLMENT_LIFE, waiting });
-        Some(())
+        self.issuer_state.used.retain(|used| !is_same(used));
+        self.issuer_state.used.push(UsedInvite { invite, node, until: now + ENROLMENT_LIFE, waiting });
+    }
+
+    /// Our own invite with this id, if it is for one machine.
+    fn journal(&mut self, invite: &InviteId) -> Option<&mut IssuedInvite> {
+        self.invites.iter_mut().find(|issued| issued.id == *invite && issued.limit() == Some(1))
     }
 
     pub(super) fn send_answer(&mut self, to: &Requester, answer: &Answer, context: &mut Context<'_>) {
-        let Some(secret) = self.secret_of(&to.invite) else { return };
-        let key = wire::invite::mac_key(&secret);
+        let Some(key) = self.mac_key(&to.invite) else { return };
         let body = seal_answer(&to.keys, answer, context.random.bytes());
         self.answer(to.way, write_enrolment(4, &to.invite, to.conversation, &body, &key));
-    }
-
-    /// Decides whether to admit a joiner, and marks the invite as used by it.
-    fn admit_joiner(
-        &mut self,
-        requester: &Requester,
-        joiner: &Request,
-        context: &mut Context<'_>,
-    ) -> Result<Chain, EnrolmentRefusal> {
-        let issued = self.issued(&requester.invite).ok_or(EnrolmentRefusal::Unable)?;
-        match (issued.used_by, &issued.chain) {
-            // The same machine asks again because one of us has restarted. It gets the same credential.
-            (Some(node), Some(bytes)) if node == joiner.node => {
-                let chain = Chain::verify(bytes, &self.members.id()).map_err(|_| EnrolmentRefusal::Unable)?;
-                // An admin may have issued a newer credential for it in the meantime.
-                let chain = self.members.best(&chain);
-                if self.members.is_revoked(chain) {
-                    return Err(EnrolmentRefusal::Revoked);
-                }
-                return Ok(chain.clone());
-            }
-            (Some(_), _) => return Err(EnrolmentRefusal::Used),
-            (None, _) => {}
-        }
-        if issued.seconds_left(context.system_s) == 0 {
-            return Err(EnrolmentRefusal::Expired);
-        }
-        let claims = match issued.replaces {
-            Some(old) => {
-                let old = self.replaced_claims(&old, &joiner.node)?;
-                self.successor_claims(old, joiner.node, requester.noise_key, context)
-            }
-            None => self.claims_of_invite(issued, joiner, requester.noise_key, context)?,
-        };
-        let chain =
-            self.sign_claims(claims, joiner.binding, context).map_err(|_| EnrolmentRefusal::Unable)?;
-        if self.members.is_revoked(&chain) {
-            return Err(EnrolmentRefusal::Revoked);
-        }
-        if let Some(invite) = self.invites.iter_mut().find(|i| i.id == requester.invite) {
-            invite.used_by = Some(joiner.node);
-            invite.chain = Some(chain.encode().into());
-        }
-        Ok(chain)
-    }
-
-    fn claims_of_invite(
-        &self,
-        issued: &IssuedInvite,
-        joiner: &Request,
-        noise_key: NoisePublicKey,
-        context: &mut Context<'_>,
-    ) -> Result<Claims, EnrolmentRefusal> {
-        let name = self.name_for(issued.name.as_ref(), joiner, context)?;
-        let is_ephemeral = issued.is_ephemeral == Some(true);
-        let address = match issued.address() {
-            Some(address) => self.free_address(Some(address), Some(&issued.id)),
-            None => self.any_free_address(is_ephemeral, context),
-        };
-        let address = address.map_err(|_| EnrolmentRefusal::AddressTaken)?;
-        let admin = issued.role == InviteRole::Admin;
-        let mut claims = self.new_claims(joiner.node, noise_key, name, address, admin, context);
-        claims.roles.is_ephemeral = is_ephemeral;
-        claims.services = issued.services.clone().unwrap_or_default();
-        claims.tags = issued.tags.clone().unwrap_or_default();
-        Ok(claims)
-    }
-
-    /// The claims of the node that a joiner replaces. Refused if others have revoked that node.
-    fn replaced_claims(&self, old: &NodeId, joiner: &NodeId) -> Result<&Claims, EnrolmentRefusal> {
-        let chain = self.members.chain(old).ok_or(EnrolmentRefusal::Revoked)?;
-        if self.members.is_revoked_by_others(old, chain.claims().roles.admin)
-            || self.members.signer_is_revoked(chain)
-        {
-            return Err(EnrolmentRefusal::Revoked);
-        }
-        if old == joiner { Err(EnrolmentRefusal::Unable) } else { Ok(chain.claims()) }
-    }
-
-    fn name_for(
-        &self,
-        promised: Option<&Name>,
-        joiner: &Request,
-        context: &Context<'_>,
-    ) -> Result<Name, EnrolmentRefusal> {
-        let user = |name: &Name| context.naming.user_of_name(name, &self.members);
-        let free = |name: &Name| user(name).is_none_or(|user| user == joiner.node);
-        if let Some(name) = promised {
-            return if free(name) { Ok(name.clone()) } else { Err(EnrolmentRefusal::NameTaken) };
-        }
-        let free = |name: &Name| {
-            free(name) && !is_promised(name, &self.invites) && !self.policy_names.contains(name)
-        };
-        let numbered =
-            (2..10_000).take_while(|_| !joiner.requires_exact_name).map(|n| joiner.name.numbered(n));
-        std::iter::once(joiner.name.clone()).chain(numbered).find(free).ok_or(EnrolmentRefusal::NameTaken)
     }
 
     /// Handles the result of a write. An enrolment that waits for it continues, or is rolled back.
@@ -362,25 +352,44 @@ impl Membership {
         let Some(Waiting { requester, chain, .. }) = waiting else { return };
         let Requester { invite, way, .. } = requester;
         let chain = self.members.best(&chain).clone();
-        let answer = if written {
-            self.welcome(&chain, way);
-            let claims = chain.claims();
-            self.push(MembershipOutput::Event(Event::Enrolled(claims.node, claims.name.clone())));
-            self.accepted(&chain, self.relaying_members(context), way, context)
-        } else {
-            if let Some(invite) = self.invites.iter_mut().find(|i| i.id == invite) {
-                invite.used_by = None;
-                invite.chain = None;
-            }
-            // Another write that contains the mark may have been queued in the meantime.
-            self.push(MembershipOutput::InvitesChanged);
-            self.push(MembershipOutput::Write(StateFile::Invites));
-            Answer::Refused { refusal: EnrolmentRefusal::Unable }
-        };
+        let node = chain.claims().node;
+        let Some(terms) = self.terms(&invite, context) else { return };
+        if !written {
+            self.issuer_state.used.retain(|used| (used.invite, used.node) != (invite, node));
+            self.remove_mark(&invite);
+            return self.send_answer(
+                &requester,
+                &Answer::Refused { refusal: self.inability(&terms) },
+                context,
+            );
+        }
+        if self.journal(&invite).is_some() {
+            self.welcome(&terms, &chain, way, context);
+        }
+        self.push(MembershipOutput::Event(Event::Enrolled(node, chain.claims().name.clone())));
+        let answer = self.admission(&terms, &chain, way, context);
         self.send_answer(&requester, &answer, context);
         // Revoke the replaced node only now: it may be the member that relays the answer.
-        if written && let Some(node) = self.issued(&invite).and_then(|issued| issued.replaces) {
+        if let Some(node) = terms.replaces {
             self.revoke_replaced(node, context);
+        }
+    }
+
+    fn remove_mark(&mut self, invite: &InviteId) {
+        let Some(issued) = self.journal(invite) else { return };
+        issued.used_by = None;
+        issued.chain = None;
+        // Another write that contains the mark may have been queued in the meantime.
+        self.push(MembershipOutput::InvitesChanged);
+        self.push(MembershipOutput::Write(StateFile::Invites));
+    }
+
+    /// The answer to a joiner that we have admitted.
+    fn admission(&self, terms: &Terms, chain: &Chain, way: JoinerPath, context: &Context<'_>) -> Answer {
+        if self.is_admin() || self.issued(&terms.id).is_some() {
+            self.accepted(chain, self.relaying_members(context), way, context)
+        } else {
+            self.provisional_answer(terms, way, context)
         }
     }
 
@@ -406,12 +415,29 @@ impl Membership {
         answer(&contacts)
     }
 
-    fn welcome(&mut self, chain: &Chain, way: JoinerPath) {
+    /// Publishes a machine's credential and its use of an invite, and expects its handshake.
+    fn welcome(&mut self, terms: &Terms, chain: &Chain, way: JoinerPath, context: &Context<'_>) {
         let claims = chain.claims();
+        let has_used = self.has_used(terms, &claims.node);
+        if terms.is_only_counted() && !has_used {
+            self.count_use(&terms.id);
+        }
         // The others must know that the name and address are taken before the new node publishes its own records. A
         // known credential is already published.
-        if self.members.chain(&claims.node) != Some(chain) {
-            self.publish_chain(chain.clone());
+        if !chain.is_provisional() {
+            if self.members.chain(&claims.node) != Some(chain) {
+                self.publish_chain(chain.clone());
+            }
+            self.record_use(&terms.id, claims.node, context);
+        } else if !terms.is_only_counted()
+            && self.members.best(chain) == chain
+            && self.members.chain(&claims.node) != Some(chain)
+        {
+            self.publish_fact(terms.id, InviteFact::Provisional(Box::new(chain.clone())));
+        }
+        if chain.is_provisional() && terms.is_ephemeral {
+            // No lease would end this peer if it never comes.
+            return;
         }
         let candidate = match way {
             JoinerPath::Direct(remote) => remote.candidate(),

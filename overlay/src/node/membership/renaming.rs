@@ -61,7 +61,7 @@ impl Membership {
 
     /// Whether a node may choose this name itself. Only an admin gives out a name to which rules grant access.
     fn may_choose(&self, claims: &Claims, name: &Name) -> bool {
-        claims.roles.admin || !self.policy_names.contains(name)
+        claims.roles.admin || !self.members.policy_names.contains(name)
     }
 
     fn must_be_free_for(
@@ -75,7 +75,7 @@ impl Membership {
             .former_name
             .as_ref()
             .filter(|former| former.name != *name && context.unix_s < former.until_s);
-        if let Some(former) = former.filter(|former| self.policy_names.contains(&former.name)) {
+        if let Some(former) = former.filter(|former| self.members.policy_names.contains(&former.name)) {
             return Err(CommandError::FormerNameInPolicy(former.name.clone()));
         }
         let was_its_own = claims.former_name.as_ref().is_some_and(|former| former.name == *name);

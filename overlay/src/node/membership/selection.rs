@@ -1,13 +1,11 @@
 //! Finds nodes by name, address or id.
 
 use super::Membership;
+use crate::limits::ID_PREFIX_MIN;
 use crate::node::naming::Naming;
 use crate::node::{CommandError, Selected};
 use std::net::IpAddr;
 use wire::{Claims, Name, NodeId};
-
-/// Shortest prefix of an id that selects a node, in characters.
-const ID_PREFIX_MIN: usize = 4;
 
 impl Membership {
     pub(crate) fn select(&self, selector: &str, naming: &Naming) -> Result<Selected, CommandError> {

@@ -2,11 +2,12 @@
 
 use super::{Context, Membership, MembershipOutput, Step};
 use crate::limits::CREDENTIAL_LIFE_S;
-use crate::members::serial;
+use crate::members::{Objection, serial};
 use crate::node::{CommandError, Event, Selected};
 use ipnet::Ipv4Net;
 use std::net::Ipv4Addr;
-use wire::credential::{CHAIN_LENGTH_MAX, Claims, Roles};
+use std::time::Instant;
+use wire::credential::{CHAIN_LENGTH_MAX, Claims, Roles, SERIAL_BITS};
 use wire::record::{Content, Key};
 use wire::{Chain, KeyBinding, Kind, Name, NodeId, NoisePublicKey};
 
@@ -75,8 +76,14 @@ impl Membership {
     /// Issues and publishes a new credential for a member, with these claims and the next serial.
     pub(crate) fn reissue(&mut self, claims: Claims, context: &Context<'_>) -> Result<(), CommandError> {
         let event = Event::Reissued(claims.node, claims.name.clone(), claims.ipv4.addr().into());
+        let node = claims.node;
+        let invite = self.members.chain(&node).and_then(Chain::terms).map(|terms| terms.id);
         let chain = self.sign_next(claims, context)?;
         self.publish_chain(chain);
+        if let Some(invite) = invite {
+            // Any credential confirms a provisional member, so no backdated one may take its use from now on.
+            self.record_use(&invite, node, context);
+        }
         self.push(MembershipOutput::Event(event));
         Ok(())
     }
@@ -91,6 +98,11 @@ impl Membership {
         if claims.roles.admin {
             claims.serial = claims.serial.max(self.members.demotion_serial(&claims.node).unwrap_or(0));
         }
+        if claims.roles.is_provisional {
+            // The node has chosen these itself, and they decide who keeps a name.
+            claims.serial = unix_s << SERIAL_BITS;
+            claims.not_before_s = unix_s;
+        }
         // Do not use the time: neither a fast clock nor a malicious admin may push serials towards their maximum.
         claims.serial = claims.serial.saturating_add(1);
         // Keep the old date: with a fast clock, a new one would make older nodes refuse it once the clock is corrected.
@@ -103,6 +115,9 @@ impl Membership {
         if claims.roles.is_ephemeral && has_moved {
             // It must rank before any machine that had this name or address earlier, and returns.
             claims.not_before_s = unix_s;
+        }
+        if self.members.objection(known).is_some_and(|objection| objection != Objection::Displaced) {
+            return Err(no_such_node());
         }
         self.sign_claims(claims, known.binding(), context)
     }
@@ -154,13 +169,22 @@ impl Membership {
         self.publish(Content::Revocation { node, by: Box::new(by), by_root }, key, by_root);
     }
 
-    pub(crate) fn leave(&mut self, force: bool) -> Result<(), CommandError> {
+    pub(crate) fn leave(
+        &mut self,
+        force: bool,
+        context: &Context<'_>,
+        now: Instant,
+    ) -> Result<(), CommandError> {
         let others = self.members.iter().count() > 1;
         if self.members.network.root.is_some() && others && !force {
             return Err(CommandError::LastRoot);
         }
-        if !self.is_revoked && !self.members.own().claims().roles.has_lease() {
-            self.publish_revocation(self.members.own().claims().node, false);
+        if self.is_revoked || self.members.own().claims().roles.has_lease() {
+            return Ok(());
+        }
+        match self.members.own().departure(&context.identity.signing) {
+            Some(chain) => self.adopt(chain, context, now),
+            None => self.publish_revocation(self.members.own().claims().node, false),
         }
         Ok(())
     }

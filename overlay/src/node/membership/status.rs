@@ -3,7 +3,7 @@
 use super::counters::is_issued_ahead;
 use super::{Context, Membership, MembershipOutput};
 use crate::limits::{DUPLICATE_REPORT_TIME, DUPLICATE_REPUBLISH_PAUSE, PERSIST_DELAY};
-use crate::members::has_lease_ended;
+use crate::members::{Objection, has_lease_ended};
 use crate::node::CommandError;
 use crate::state::StateFile;
 use std::net::IpAddr;
@@ -38,8 +38,16 @@ impl Membership {
             return Some(HandshakeRefusal::NotYetValid);
         }
         let chain = self.members.best(shown);
-        if !self.may_be_peer(&chain.claims().node) || self.members.is_revoked(chain) {
+        let is_revoked =
+            self.members.is_revoked_itself(chain.claims()) || self.members.signer_is_revoked(chain);
+        if !self.may_be_peer(&chain.claims().node) || is_revoked {
             return Some(HandshakeRefusal::Revoked);
+        }
+        match self.members.objection(chain) {
+            None => {}
+            // The record of its admission may be on its way.
+            Some(Objection::Unrecorded) => return Some(HandshakeRefusal::NotYetValid),
+            Some(_) => return Some(HandshakeRefusal::Revoked),
         }
         has_lease_ended(chain.claims(), unix_s).then_some(HandshakeRefusal::Expired)
     }
@@ -154,6 +162,7 @@ impl Membership {
             self.push(MembershipOutput::Addresses(list));
         }
         self.announce(context, now);
+        self.push(MembershipOutput::InvitesChanged);
         self.push(MembershipOutput::CredentialChanged);
     }
 }

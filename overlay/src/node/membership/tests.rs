@@ -137,12 +137,17 @@ fn enrol(bench: &mut Bench) -> Joiner {
         replaces: None,
         tags: vec![],
         is_ephemeral: false,
+        uses: Some(1),
     };
     let invite = bench.input(|membership, context, _| membership.invite(&request, context)).unwrap();
     let outputs = bench.outputs();
     assert!(matches!(
         outputs[..],
-        [MembershipOutput::InvitesChanged, MembershipOutput::Write(StateFile::Invites)]
+        [
+            MembershipOutput::InvitesChanged,
+            MembershipOutput::Write(StateFile::Invites),
+            MembershipOutput::Log(_)
+        ]
     ));
     let mut joiner = Joiner::new(invite, Identity::generate([5; 32]), name("b"), false, [6; 32], bench.now);
     send(bench, &mut joiner, 1);

@@ -60,7 +60,7 @@ impl Naming {
         members: &Members,
         invites: &[IssuedInvite],
     ) -> Result<(), CommandError> {
-        let is_taken = self.user_of_name(name, members).is_some() || is_promised(name, invites);
+        let is_taken = self.user_of_name(name, members).is_some() || is_promised(name, members, invites);
         if is_taken { Err(CommandError::NameTaken(name.clone())) } else { Ok(()) }
     }
 }

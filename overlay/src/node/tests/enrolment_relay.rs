@@ -136,9 +136,10 @@ fn a_restarted_member_is_asked_to_relay_again() {
 }
 
 #[test]
-fn a_withdrawn_invite_is_no_longer_relayed() {
+fn an_invite_that_could_not_be_saved_is_no_longer_relayed() {
     let mut lab = settled(&["b"]);
     cut_off(&mut lab, 0);
+    lab.machines[0].disk = Some(false);
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
     lab.command(0, |node, _| node.forget_invite(&invite.id));
@@ -249,21 +250,24 @@ fn relayed_invites_joiners_and_messages_are_bounded() {
     }
     lab.run(SECOND);
     assert_eq!(relayed_invite_count(&lab, 1), ENROLMENT_RELAYED_PER_ADMIN_MAX);
-    for n in 0..10 {
+    for n in 0..JOINERS_PER_INVITE_MAX as u8 + 10 {
         let (id, mac_key) = invites[0];
         lab.arrive(&first(&lab, 1, n, id, mac_key));
+        lab.run(SECOND / 40);
     }
     assert_eq!(numbers(&lab, 1).len(), JOINERS_PER_INVITE_MAX);
-    lab.run(SECOND);
-    let before = sent_to(&lab, lab.machines[0].remote);
-    for n in 0..60 {
+    let of_others = |lab: &mut Lab, n: u8| {
         let (id, mac_key) = invites[1 + usize::from(n % 50)];
-        lab.arrive(&first(&lab, 1, n, id, mac_key));
+        lab.arrive(&first(lab, 1, n, id, mac_key));
+    };
+    for n in 0..JOINERS_MAX as u8 {
+        of_others(&mut lab, n);
+        lab.run(SECOND / 40);
     }
     assert_eq!(numbers(&lab, 1).len(), JOINERS_MAX);
-    let (id, mac_key) = invites[1];
-    let known = first(&lab, 1, 0, id, mac_key);
-    (0..100).for_each(|_| lab.arrive(&known));
+    lab.run(SECOND);
+    let before = sent_to(&lab, lab.machines[0].remote);
+    (0..200).for_each(|n| of_others(&mut lab, n));
     let passed_on = sent_to(&lab, lab.machines[0].remote) - before;
     assert_eq!(passed_on, RELAYED_ENROLMENTS_PER_SECOND as usize);
     lab.run(ENROLMENT_LIFE);

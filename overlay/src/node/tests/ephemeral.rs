@@ -65,10 +65,17 @@ fn assert_no_trace(lab: &Lab, at: usize, gone: NodeId) {
     assert!(!node.transport.peers.contains_key(&gone), "peer at {at}");
     assert!(node.peering.link_states.topology().state(&gone).is_none(), "links at {at}");
     assert!(node.zone().nodes.values().all(|named| named.node != gone), "name at {at}");
-    let records = node.directory.registry().iter().filter(|record| mentions(record.bytes()));
+    // The use of an invite with a limit must outlast its machine.
+    let is_trace = |record: &Record| record.body().kind != Kind::InviteUse && mentions(record.bytes());
+    let records = node.directory.registry().iter().filter(|record| is_trace(record));
     assert_eq!(records.map(Record::key).collect::<Vec<_>>(), [], "records at {at}");
     for (file, bytes) in &lab.machines[at].files {
-        assert!(!mentions(bytes), "{file:?} at {at}");
+        let has_trace = if *file == crate::state::StateFile::Records {
+            crate::state::decode_records(bytes).unwrap().iter().any(is_trace)
+        } else {
+            mentions(bytes)
+        };
+        assert!(!has_trace, "{file:?} at {at}");
     }
 }
 
@@ -183,7 +190,7 @@ fn a_wrong_clock_neither_ends_nor_prolongs_the_lease() {
 }
 
 /// Lets machines join in groups, each with its own name and service. Every other one crashes, and the rest shut down.
-fn come_and_go(lab: &mut Lab, numbers: std::ops::Range<u16>) {
+fn come_and_go(lab: &mut Lab, invite: &wire::Invite, numbers: std::ops::Range<u16>) {
     const GROUP: usize = 5;
     let machines = lab.machines.len();
     let applicants = lab.applicants.len();
@@ -191,8 +198,7 @@ fn come_and_go(lab: &mut Lab, numbers: std::ops::Range<u16>) {
         for number in group {
             let mut seed = [0xee; 32];
             seed[..2].copy_from_slice(&number.to_le_bytes());
-            let invite = lab.invite(0, &ephemeral());
-            lab.apply_as(Identity::generate(seed), &invite, &format!("ci-{number}"), true);
+            lab.apply_as(Identity::generate(seed), invite, &format!("ci-{number}"), true);
         }
         lab.run(SECOND);
         for (place, number) in group.iter().enumerate() {
@@ -231,9 +237,10 @@ fn assert_state_is_bounded(joins: u16) {
     /// The contacts of the two permanent members may gain an address.
     const SLACK_BYTES: usize = 64;
     let mut lab = Lab::with(&["b"]);
-    come_and_go(&mut lab, 0..joins / 2);
+    let invite = lab.invite(0, &InviteRequest { uses: None, life: 24 * 60 * MINUTE, ..ephemeral() });
+    come_and_go(&mut lab, &invite, 0..joins / 2);
     let halfway = [0, 1].map(|at| state_of(&lab, at));
-    come_and_go(&mut lab, joins / 2..joins);
+    come_and_go(&mut lab, &invite, joins / 2..joins);
     for (at, (counts, bytes)) in halfway.into_iter().enumerate() {
         let (final_counts, final_bytes) = state_of(&lab, at);
         assert_eq!(final_counts, counts, "at {at}");

@@ -86,6 +86,7 @@ pub(crate) fn any_member() -> InviteRequest {
         replaces: None,
         tags: vec![],
         is_ephemeral: false,
+        uses: Some(1),
     }
 }
 

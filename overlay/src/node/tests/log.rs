@@ -22,10 +22,10 @@ pub(super) fn log(lab: &Lab, at: usize) -> Log {
     lab.machines[at].node.log_sources().unwrap().read()
 }
 
-/// The events in words. Those without an entry begin with `?`.
+/// The events in words. Those without an entry begin with `?`. The invites that precede all admissions are left out.
 pub(super) fn lines(log: &Log) -> Vec<String> {
     let mut lines = vec![];
-    for event in &log.events {
+    for event in log.events.iter().filter(|event| event.action.name != "invited") {
         let mark = if event.source == EventSource::Unlogged { "? " } else { "" };
         let actor = event.actor.as_ref().map_or("somebody", |actor| &actor.name);
         lines.push(format!("{mark}{actor} {}", event.sentence()));

@@ -98,6 +98,27 @@ fn two_machines_behind_nats_meet_by_an_invite_whose_addresses_are_dead() {
 }
 
 #[test]
+fn one_member_stands_in_for_an_issuer_that_is_off() {
+    let mut lab = Lab::with(&["b", "c"]);
+    enter_dht(&mut lab);
+    let invite = Invite { addresses: vec![], ..lab.invite(0, &any_member()) };
+    lab.run(SECOND);
+    lab.command(0, |node, now| node.close(now));
+    lab.machines[0].is_up = false;
+    lab.run(20 * SECOND);
+    let slot = Slot::to_member(&invite.mac_key());
+    let polls = |at: usize| lab.machines[at].dht.contains(&DhtRequest::Get { seed: *slot.seed() });
+    assert_eq!([1, 2].map(polls), [true, false]);
+    let applicant = lab.apply(&invite, "d");
+    enter(&mut lab, applicant);
+    let mut store = Store::default();
+    store.run(&mut lab, 40);
+    let d = lab.move_in(applicant);
+    store.run(&mut lab, 3);
+    assert!(lab.connected(1, d));
+}
+
+#[test]
 fn without_openers_the_issuers_nat_stays_closed() {
     let (mut lab, invite) = moved();
     behind_nats(&mut lab);

@@ -30,6 +30,7 @@ fn inventory() -> Inventory {
         addresses: vec![[10, 7, 0, number].into(), [0xfd07, 0, 0, 0, 0, 0, 0, u16::from(number)].into()],
         is_exit: name == "b",
         is_admin: name == "a",
+        is_provisional: false,
     };
     let subnets = vec!["192.168.9.0/24".parse().expect("the literal is valid")];
     Inventory { machines: (1..).zip(["a", "b", "c"]).map(machine).collect(), subnets, ..Inventory::default() }

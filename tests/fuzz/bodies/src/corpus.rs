@@ -571,6 +571,8 @@ fn states() -> Vec<Seed> {
         replaces: None,
         tags: None,
         is_ephemeral: None,
+        uses: None,
+        is_cancelled: None,
     };
     let published = PublishedService {
         name: name("web"),

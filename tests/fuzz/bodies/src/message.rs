@@ -111,6 +111,10 @@ pub(crate) fn enrolment(bytes: &[u8]) -> bool {
             credential::chain(chain);
         }
     }
+    if let Ok(signed) = cbor::decode::<enrolment::SignedRequest>(bytes) {
+        assert_eq!(cbor::encode(&signed), bytes);
+        credential::chain(&signed.chain.unwrap_or_else(|| vec![].into()));
+    }
     assert!(request.is_err() || answer.is_err(), "the input must not parse as both messages");
     request.is_ok() || answer.is_ok()
 }

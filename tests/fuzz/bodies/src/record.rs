@@ -87,6 +87,11 @@ fn kind_of(choice: u8) -> Kind {
         _ if choice & 227 == 129 => Kind::Sightings,
         _ if choice & 227 == 130 => Kind::GuestRemoval,
         _ if choice & 227 == 131 => Kind::Demotion,
+        _ if choice & 227 == 160 => Kind::Invite,
+        _ if choice & 227 == 161 => Kind::InviteStatus,
+        _ if choice & 227 == 162 => Kind::InviteUse,
+        _ if choice & 227 == 163 => Kind::Provisional,
+        _ if choice & 227 == 192 => Kind::InviteMacKey,
         98.. => Kind::Routes,
         97 => Kind::LogSeal,
         96.. => Kind::Guest,
@@ -163,6 +168,9 @@ fn judge(record: &Record) -> Option<Content> {
         }
         Content::GuestRemoval { by, .. } => assert!(by.claims().node == owner && by.claims().roles.admin),
         Content::Demotion { chain, .. } => assert!(*chain.root() == owner.0 && !chain.claims().roles.admin),
+        Content::Invite { by, invite, fact } => {
+            assert!(*by == owner && fact.key(owner, invite) == record.key());
+        }
         Content::Reissue { chain } => assert!(chain.admin().is_none_or(|admin| admin.node == owner)),
     }
     Some(content)

@@ -35,6 +35,7 @@ pub fn any_member() -> InviteRequest {
         replaces: None,
         tags: vec![],
         is_ephemeral: false,
+        uses: Some(1),
     }
 }
 

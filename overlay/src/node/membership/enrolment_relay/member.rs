@@ -2,9 +2,10 @@
 
 use super::{EnrolmentRelay, JoinerPath, RelayedInvite, RelayedJoiner};
 use crate::drops::DropReason;
+use crate::handshake_limiter::address_of;
 use crate::limits::{
-    ENROLMENT_LIFE, ENROLMENT_RELAYED_MAX, ENROLMENT_RELAYED_PER_ADMIN_MAX, ENROLMENTS_PER_INVITE,
-    INVITE_LIFE_MAX, JOINERS_MAX, JOINERS_PER_INVITE_MAX, RELAYED_ENROLMENTS_PER_SECOND,
+    ENROLMENT_LIFE, ENROLMENT_RELAYED_MAX, ENROLMENT_RELAYED_PER_ADMIN_MAX, INVITE_LIFE_MAX, JOINERS_MAX,
+    JOINERS_PER_INVITE_MAX, RELAYED_ENROLMENTS_PER_SECOND,
 };
 use crate::node::membership::{Context, Membership, MembershipOutput};
 use nat::Remote;
@@ -55,7 +56,9 @@ impl Membership {
         let before = relayed.len();
         relayed.retain(|v| now < v.until && !self.is_revoked && self.members.is_admin(&v.admin));
         joiners.retain(|joiner| {
-            now < joiner.since + ENROLMENT_LIFE && relayed.iter().any(|v| v.invite == joiner.invite)
+            let is_announced = || relayed.iter().any(|v| v.invite == joiner.invite);
+            now < joiner.since + ENROLMENT_LIFE
+                && (self.members.invite(&joiner.invite).is_some() || is_announced())
         });
         if relayed.len() != before {
             self.push(MembershipOutput::InvitesChanged);
@@ -68,7 +71,7 @@ impl Membership {
         relayed.map(|v| (v.invite, v.mac_key))
     }
 
-    /// Relays a joiner's datagram to the admin that issued the invite. Its MAC has already been verified.
+    /// Relays or answers a joiner's datagram with the invite of another node. Its MAC has already been verified.
     pub(crate) fn relay_enrolment(
         &mut self,
         message: &Enrolment<'_>,
@@ -77,18 +80,30 @@ impl Membership {
         now: Instant,
     ) -> Option<()> {
         self.forget_relayed_invites(now);
-        let admin = self.relay.relayed.iter().find(|v| v.invite == message.invite)?.admin;
-        let is_connected = context.peers.get(&admin)?.is_connected();
+        let own = context.identity.node();
+        let known = self.relay.joiners.iter().position(|joiner| joiner.has_sent(message, remote));
+        let responder = match message.stage {
+            1 => self.choose_responder(message, context, now)?,
+            3 => known.map_or(own, |at| self.relay.joiners[at].responder),
+            _ => return None,
+        };
+        if responder == own {
+            self.relay.joiners.retain(|joiner| !joiner.has_sent(message, remote));
+            return self.take_enrolment(message, JoinerPath::Direct(remote), context, now);
+        }
         let bytes = [message.covered, &message.mac].concat();
-        if !matches!(message.stage, 1 | 3) || !is_connected || bytes.len() > LENGTH_MAX {
+        if bytes.len() > LENGTH_MAX {
             return None;
         }
-        let joiner = self.relay.joiner_of(message, remote, context.random.u64(), now)?;
-        self.send(admin, Message::Enrolment { joiner, bytes: bytes.into() });
+        let joiner = self.relay.joiner_of(message, remote, responder, context.random.u64(), now)?;
+        if message.stage == 1 {
+            self.responders.handle_relayed(responder, now);
+        }
+        self.send(responder, Message::Enrolment { joiner, bytes: bytes.into() });
         Some(())
     }
 
-    /// Handles an enrolment datagram from a session: a joiner's message to us, or an admin's answer to a joiner.
+    /// Handles an enrolment datagram from a session: a joiner's message to us, or a responder's answer to a joiner.
     pub(crate) fn handle_relayed_enrolment(
         &mut self,
         from: NodeId,
@@ -102,10 +117,9 @@ impl Membership {
                 self.handle_relayed_link(from, joiner, &message, context, now)
             }
             Some(Datagram::Enrolment(message)) if matches!(message.stage, 1 | 3) => {
-                let key = self.issued(&message.invite).map(|issued| wire::invite::mac_key(&issued.secret));
                 // No worker has verified this MAC.
-                let is_valid = key.is_some_and(|key| message.passes(&key));
-                if is_valid && context.limiter.take_share(message.invite, ENROLMENTS_PER_INVITE) {
+                let is_valid = self.mac_key(&message.invite).is_some_and(|key| message.passes(&key));
+                if is_valid && context.limiter.take_enrolment(&message, from) {
                     self.take_enrolment(&message, JoinerPath::Through { member: from, joiner }, context, now)
                 } else {
                     None
@@ -119,17 +133,20 @@ impl Membership {
         }
     }
 
-    /// Sends an admin's answer to the joiner.
-    fn answer_joiner(&mut self, admin: NodeId, number: u64, message: &Enrolment<'_>) -> Option<()> {
-        let relayed = self.relay.relayed.iter().find(|v| v.invite == message.invite && v.admin == admin)?;
+    /// Sends a responder's answer to the joiner.
+    fn answer_joiner(&mut self, responder: NodeId, number: u64, message: &Enrolment<'_>) -> Option<()> {
+        let announced = self.relay.relayed.iter().find(|v| v.invite == message.invite).map(|v| v.mac_key);
+        let mac_key = self.mac_key(&message.invite).or(announced)?;
+        self.responders.handle_answer(&responder);
         let is_for = |j: &&mut RelayedJoiner| {
-            (j.number, j.invite, j.conversation) == (number, message.invite, message.conversation)
+            (j.number, j.responder, j.invite, j.conversation)
+                == (number, responder, message.invite, message.conversation)
         };
         let joiner = self.relay.joiners.iter_mut().find(is_for)?;
         let length = message.covered.len() + MAC_LENGTH;
         // Until the joiner has proved its address, it gets less than it has sent.
         let is_short = message.stage != 2 || length <= ENROLMENT_FIRST_LENGTH / 2;
-        if !is_short || length > LENGTH_MAX || !message.passes(&relayed.mac_key) {
+        if !is_short || length > LENGTH_MAX || !message.passes(&mac_key) {
             return None;
         }
         joiner.unanswered = joiner.unanswered.checked_sub(1)?;
@@ -140,12 +157,26 @@ impl Membership {
     }
 }
 
+impl RelayedJoiner {
+    /// The port may differ: a joiner sends to the group of its LAN from another socket than the one it continues with.
+    fn has_sent(&self, message: &Enrolment<'_>, remote: Remote) -> bool {
+        (self.invite, self.conversation) == (message.invite, message.conversation)
+            && address_of(self.remote).ip() == address_of(remote).ip()
+    }
+}
+
 impl EnrolmentRelay {
+    /// The admin that has announced an invite to us.
+    pub(in crate::node::membership) fn issuer_of(&self, invite: &InviteId) -> Option<NodeId> {
+        self.relayed.iter().find(|v| v.invite == *invite).map(|v| v.admin)
+    }
+
     /// The number of a joiner, if it may send now. A new joiner gets `number`.
     fn joiner_of(
         &mut self,
         message: &Enrolment<'_>,
         remote: Remote,
+        responder: NodeId,
         number: u64,
         now: Instant,
     ) -> Option<u64> {
@@ -153,10 +184,9 @@ impl EnrolmentRelay {
         if !window.take(1, RELAYED_ENROLMENTS_PER_SECOND, now) {
             return None;
         }
-        let same = |j: &&mut RelayedJoiner| {
-            (j.invite, j.conversation, j.remote) == (message.invite, message.conversation, remote)
-        };
-        if let Some(known) = joiners.iter_mut().find(same) {
+        if let Some(known) = joiners.iter_mut().find(|joiner| joiner.has_sent(message, remote)) {
+            known.remote = remote;
+            known.responder = responder;
             known.unanswered = known.unanswered.saturating_add(1);
             return Some(known.number);
         }
@@ -170,7 +200,15 @@ impl EnrolmentRelay {
             joiners.remove(0);
         }
         let Enrolment { invite, conversation, .. } = *message;
-        joiners.push(RelayedJoiner { number, invite, conversation, remote, since: now, unanswered: 1 });
+        joiners.push(RelayedJoiner {
+            number,
+            responder,
+            invite,
+            conversation,
+            remote,
+            since: now,
+            unanswered: 1,
+        });
         Some(number)
     }
 }

@@ -8,6 +8,8 @@
 //! joiner ── enrolment ──▶ we                      as usual
 //! ```
 //!
+//! While the issuer is off, the member that ranks first does the same in two other slots.
+//!
 //! The invite's secret may have leaked, so a holder must never get more than a few openers to addresses of its choice,
 //! and the addresses that the invite contains anyway. Each record is used only once, so a replay has no effect.
 
@@ -145,15 +147,23 @@ impl RendezvousPoints {
     }
 
     fn update_invites(&mut self, context: &Context<'_>, now: Instant) {
-        let mut open = context.membership.open_invites(context.system_s);
-        open.truncate(RENDEZVOUS_POINTS_MAX);
+        let membership = context.membership;
+        let own = membership.open_invites(context.system_s).into_iter().map(|(id, _)| (id, None));
+        let of_others = membership.stand_ins().map(|(id, mac_key)| (id, Some(mac_key)));
+        let open: Vec<_> = own.chain(of_others).take(RENDEZVOUS_POINTS_MAX).collect();
         self.0.retain(|invite, _| open.iter().any(|(id, _)| id == invite));
-        for (id, _) in open {
-            let issued = context.membership.invites().iter().find(|issued| issued.id == id);
-            let Some(issued) = issued.filter(|_| !self.0.contains_key(&id)) else { continue };
+        for (id, mac_key) in open {
+            if self.0.contains_key(&id) {
+                continue;
+            }
+            let (to_issuer, to_joiner) = match (mac_key, membership.issued(&id)) {
+                (Some(mac_key), _) => (Slot::to_member(&mac_key), Slot::from_member(&mac_key)),
+                (None, Some(issued)) => (Slot::to_issuer(&issued.secret), Slot::to_joiner(&issued.secret)),
+                (None, None) => continue,
+            };
             let rendezvous = Rendezvous {
-                to_issuer: Slot::to_issuer(&issued.secret),
-                to_joiner: Slot::to_joiner(&issued.secret),
+                to_issuer,
+                to_joiner,
                 since: now,
                 next: now + NEW_INVITE_POLL_INTERVAL,
                 record: None,

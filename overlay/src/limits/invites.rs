@@ -1,0 +1,35 @@
+//! Limits for invites that other nodes redeem, and for provisional members.
+
+use std::time::Duration;
+
+/// A member chooses another responder after this long without an answer: the joiner has asked three times.
+pub const RESPONDER_PATIENCE: Duration = Duration::from_millis(1400);
+/// A member tries to connect to admins for this long before it admits provisionally: two attempts of a handshake.
+pub const ADMIN_CALL_TIME: Duration = Duration::from_millis(1900);
+/// Admins that it tries at once.
+pub const ADMINS_CALLED_MAX: usize = 8;
+/// Members on a LAN that handle each datagram which a joiner sends to all of them, on average.
+pub const LAN_RESPONDERS: usize = 3;
+/// Names and addresses that a member reserves for joiners: four seconds of [`super::ENROLMENTS_PER_INVITE`].
+pub const OFFERS_MAX: usize = 256;
+/// A member offers one of this many of the lowest free addresses. No admin is there to settle a conflict with a member in
+/// another partition.
+pub const OFFERED_ADDRESSES: usize = 128;
+/// A joiner without any answer stops asking for the responder that ranks first after this long. Members have skipped
+/// several silent ones by then.
+pub const RANKED_PATIENCE: Duration = Duration::from_secs(8);
+/// A joiner that a member other than the issuer has refused looks for another responder for this long.
+pub const REFUSAL_DOUBT_TIME: Duration = Duration::from_secs(10);
+/// A joiner also looks for other members in the DHT after this long: the issuer of a new invite has answered by then.
+pub const STAND_IN_AFTER: Duration = Duration::from_secs(15);
+/// An admin waits this long before it confirms or refuses a machine, so that the records of other uses arrive first.
+pub const CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
+/// An admin stops revoking refused machines when it has this many revocations. The other half of its quota is for its
+/// user, whatever a hostile member and the holder of an invite make up.
+pub const REFUSALS_MAX: usize = wire::record::OWNER_VERDICTS_MAX / 2;
+/// An admin closes an expired invite only after it has had peers for this long, and so has their records.
+pub const CLOSING_DELAY: Duration = Duration::from_secs(60);
+/// While some members are unreachable, it waits this many seconds after the expiry: they may have admitted a machine.
+pub const CLOSING_PATIENCE_S: u64 = 24 * 3600;
+/// Shortest prefix of an id that selects a node or an invite, in characters.
+pub const ID_PREFIX_MIN: usize = 4;

@@ -1,0 +1,140 @@
+//! The public functions for invites, and the effects of their records on the other components.
+
+use super::{CommandError, InviteRequest, Node};
+use crate::members::{InvalidUse, Objection, PROVISIONAL_OFF};
+use policy::files;
+use std::time::Instant;
+use wire::invite::Terms;
+use wire::record::{Content, InviteFact};
+use wire::{Invite, InviteId, Name, NodeId, rough_time};
+
+/// An invite of any admin, without its secret.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InviteView {
+    /// Its terms.
+    pub terms: Terms,
+    /// The name of the admin that has made it.
+    pub maker: Name,
+    /// The name of the node that it replaces.
+    pub replaces: Option<Name>,
+    /// Whether it still works.
+    pub state: InviteState,
+    /// Seconds until its expiry.
+    pub left_s: u64,
+    /// How many machines have used it. After a partition, this may exceed its limit.
+    pub use_count: u32,
+    /// The names of those machines, unless it [is only counted](Terms::is_only_counted).
+    pub machines: Vec<Name>,
+}
+
+/// Whether an invite still works.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum InviteState {
+    /// It does.
+    Open,
+    /// It has admitted as many machines as it may.
+    UsedUp,
+    /// An admin has cancelled it.
+    Cancelled,
+    /// It has expired.
+    Expired,
+}
+
+impl Node {
+    /// Creates an invite. The state file is queued as [`crate::Output::Persist`]; show the invite only after that write has
+    /// succeeded. Other nodes learn of it at that time.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn invite(&mut self, request: &InviteRequest, now: Instant) -> Result<Invite, CommandError> {
+        self.with_membership(|membership, context| membership.invite(request, context), now)
+    }
+
+    /// Removes an invite whose state file could not be written.
+    pub fn forget_invite(&mut self, id: &InviteId) {
+        self.membership.forget_invite(id);
+        self.tables.outdate();
+    }
+
+    /// The invites of all admins, in the order of their expiry, until [`wire::invite::MEMORY_S`] after that.
+    #[must_use]
+    pub fn invites(&self, now: Instant) -> Vec<InviteView> {
+        self.membership.invite_views(self.unix_s(now))
+    }
+
+    /// Cancels the invite whose id begins with `prefix`, and returns it as it was before. Machines that an admin has
+    /// admitted or confirmed stay; provisional ones are revoked.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn cancel_invite(&mut self, prefix: &str, now: Instant) -> Result<InviteView, CommandError> {
+        self.with_membership(|membership, context| membership.cancel_invite(prefix, context), now)
+    }
+
+    /// Whether members may admit machines while no admin is reachable.
+    ///
+    /// # Errors
+    /// [`CommandError::PolicyMissing`].
+    pub fn allows_provisional(&self) -> Result<bool, CommandError> {
+        let files = self.policy().files.as_ref().ok_or(CommandError::PolicyMissing)?;
+        Ok(!files.contains_key(PROVISIONAL_OFF))
+    }
+
+    /// Switches provisional admission on or off, for the whole network.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn allow_provisional(&mut self, is_allowed: bool, now: Instant) -> Result<(), CommandError> {
+        self.membership.must_be_admin()?;
+        if self.allows_provisional()? == is_allowed {
+            return Ok(());
+        }
+        let current = self.policy().files.clone().unwrap_or_default();
+        let files = files::with(&current, PROVISIONAL_OFF, if is_allowed { "" } else { "yes\n" });
+        self.set_policy(&files, self.policy().history.heads(), now).map(drop)
+    }
+
+    /// Applies a record about an invite.
+    pub(super) fn apply_invite(&mut self, by: NodeId, invite: InviteId, fact: InviteFact, now: Instant) {
+        let chain = if let InviteFact::Provisional(chain) = &fact { Some(*chain.clone()) } else { None };
+        self.with_membership(|membership, _| membership.handle_fact(by, invite, fact), now);
+        // Only its own lease makes an ephemeral node a member.
+        if let Some(chain) = chain.filter(|chain| !chain.claims().roles.is_ephemeral) {
+            self.apply(Content::Reissue { chain }, now);
+        }
+    }
+
+    /// Drops the provisional members that are suspended, and connects to those that no longer are.
+    pub(super) fn handle_suspensions(&mut self, now: Instant) {
+        self.naming.outdate_routes();
+        self.evict_revoked(now);
+        self.refresh_peers(now);
+        self.with_naming(|naming, context| naming.names_changed(context, now), now);
+    }
+
+    /// A sentence about this machine, if it is provisional and others refuse it or soon will.
+    pub(super) fn provisional_problem(&self, now: Instant) -> Option<String> {
+        const REJOIN: &str = "Run `hopmesh leave`, then `hopmesh join` with a new invite.";
+        let own = self.members().own();
+        let expires_s = own.terms()?.expires_s;
+        let left_s = own.claims().expires_s.saturating_sub(self.unix_s(now));
+        match self.members().objection(own) {
+            _ if left_s == 0 => Some(format!("No admin has confirmed this machine in time. {REJOIN}")),
+            Some(Objection::Use(InvalidUse::Surplus)) => {
+                Some(format!("Other machines have used up the invite of this one, so it is no longer a member. {REJOIN}"))
+            }
+            Some(Objection::Use(InvalidUse::Closed)) => {
+                Some(format!("An admin has closed the invite of this machine without confirming it. {REJOIN}"))
+            }
+            Some(Objection::SwitchedOff) => {
+                Some(format!("This network no longer has provisional members, such as this machine. {REJOIN}"))
+            }
+            Some(Objection::Displaced) => Some(
+                "The name or the address of this provisional member is taken, so other machines refuse it: start an admin's machine, which replaces them.".to_owned(),
+            ),
+            None | Some(Objection::Unrecorded | Objection::Left) => (self.unix_s(now) > expires_s + left_s).then(|| {
+                format!("This provisional membership ends in {}: start an admin's machine, which confirms it.", rough_time(left_s))
+            }),
+        }
+    }
+}

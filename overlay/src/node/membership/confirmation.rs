@@ -1,0 +1,199 @@
+//! An admin's duties for all invites: confirms provisional members, revokes machines that an invite had no use for, and
+//! closes expired invites.
+//!
+//! The holder of an expired invite and a hostile member can backdate a provisional chain, and a node that was off cannot
+//! tell. Closing the invite ends that.
+
+use super::redemption::latest_use_s;
+use super::{Context, Membership, MembershipOutput, Step};
+use crate::limits::{
+    CLOSING_DELAY, CLOSING_PATIENCE_S, CONFIRMATION_DELAY, REFUSALS_MAX, RENEWAL_CHECK_INTERVAL,
+};
+use crate::log;
+use crate::members::{KnownInvite, Objection, may_admit};
+use crate::peer::Peer;
+use ipnet::Ipv4Net;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+use wire::enrolment::Request;
+use wire::record::{Action, InviteFact, InviteStatus};
+use wire::{Chain, InviteId, Kind, NodeId};
+
+/// The work that an admin has noticed, and since when. It waits for the records that may change its decision.
+#[derive(Default)]
+pub(super) struct Duties {
+    undecided: BTreeMap<(InviteId, NodeId), Instant>,
+    expired: BTreeMap<InviteId, Instant>,
+}
+
+impl Membership {
+    /// Does the duties that are due.
+    pub(super) fn review_duties(&mut self, context: &Context<'_>, now: Instant) {
+        if context.peers.is_alone() || self.members.allows_provisional.is_none() {
+            self.duties = Duties::default();
+            return;
+        }
+        let delay = CONFIRMATION_DELAY + RENEWAL_CHECK_INTERVAL * self.stagger();
+        let undecided = self.undecided();
+        for (invite, node) in due(&mut self.duties.undecided, undecided, |since| now >= since + delay, now) {
+            self.push(MembershipOutput::Continue(Step::Decide(invite, node)));
+        }
+        let expired = self.expired(context);
+        for invite in due(&mut self.duties.expired, expired, |since| now >= since + CLOSING_DELAY, now) {
+            self.close_invite(&invite, context);
+        }
+    }
+
+    /// The machines that need a confirmation or a revocation, and those whose predecessor still needs its revocation.
+    fn undecided(&self) -> BTreeSet<(InviteId, NodeId)> {
+        let is_revoked =
+            |node: &NodeId| self.members.is_revoked_by_others(node, self.members.has_admin_role(node));
+        let mut undecided = BTreeSet::new();
+        for invite in self.members.invites() {
+            for (rank, used) in invite.uses.iter().enumerate() {
+                let is_open = match invite.invalid_rank(rank) {
+                    None => {
+                        used.is_provisional || invite.terms().replaces.is_some_and(|old| !is_revoked(&old))
+                    }
+                    Some(_) => !is_revoked(&used.node),
+                };
+                undecided.extend(is_open.then_some((invite.terms().id, used.node)));
+            }
+        }
+        let chains = self.members.provisional().filter(|chain| !is_revoked(&chain.claims().node));
+        undecided.extend(chains.filter_map(|chain| Some((chain.terms()?.id, chain.claims().node))));
+        undecided
+    }
+
+    /// Confirms or refuses a machine that has used an invite.
+    pub(super) fn decide(&mut self, id: &InviteId, node: NodeId, context: &mut Context<'_>) {
+        let Some(invite) = self.members.invite(id) else { return };
+        let used = invite.use_by(&node).copied();
+        let replaces = invite.terms().replaces;
+        // Ephemeral members would soon fill the log with their confirmations.
+        let is_logged = !invite.terms().is_ephemeral;
+        let invalid = invite.invalid_use(&node);
+        let chain = self.members.chain(&node).cloned();
+        let objection = match &chain {
+            Some(chain) if chain.terms().is_some_and(|terms| terms.id == *id) => {
+                match self.members.objection(chain) {
+                    None | Some(Objection::Displaced) => {
+                        self.confirm(chain, context).is_none().then_some(Objection::Displaced)
+                    }
+                    Some(Objection::Unrecorded) => return,
+                    Some(objection) => Some(objection),
+                }
+            }
+            // Its membership does not rest on this use.
+            Some(_) if used.is_none_or(|used| used.is_provisional) => None,
+            Some(_) | None => invalid.map(Objection::Use),
+        };
+        let Some(used) = used else { return };
+        let action = log::invites::decided(id, node, &self.members.name_of(&node), objection);
+        if invalid.is_none() {
+            self.record_use(id, node, context);
+        }
+        if objection.is_some() {
+            self.refuse(node, action, context);
+        } else if invalid.is_none() && used.is_provisional && is_logged {
+            self.push(MembershipOutput::Log(action));
+        } else if let Some(old) = replaces.filter(|_| invalid.is_none()) {
+            self.revoke_replaced(old, context);
+        }
+    }
+
+    /// Signs the credential of a provisional member, with another name or address if it has lost its own. `None` if the
+    /// network has no place for it.
+    fn confirm(&mut self, chain: &Chain, context: &mut Context<'_>) -> Option<()> {
+        let mut claims = chain.claims().clone();
+        if self.members.is_revoked_itself(&claims) {
+            return Some(());
+        }
+        let terms = chain.terms()?;
+        let node = claims.node;
+        let wish = Request { node, binding: chain.binding(), name: claims.name, requires_exact_name: false };
+        let promised = self.name_for(terms.name.as_ref(), &wish, context);
+        claims.name = promised.or_else(|_| self.name_for(None, &wish, context)).ok()?;
+        let address = claims.ipv4.addr();
+        if !self.has_address(&node, address) && self.free_address(Some(address), Some(&terms.id)).is_err() {
+            let address = self.any_free_address(terms.is_ephemeral, context).ok()?;
+            claims.ipv4 = Ipv4Net::new_assert(address, claims.ipv4.prefix_len());
+        }
+        self.reissue(claims, context).ok()
+    }
+
+    fn refuse(&mut self, node: NodeId, action: Action, context: &Context<'_>) {
+        let own = context.identity.node();
+        let is_admin = self.members.has_admin_role(&node);
+        let has_room = context.registry.of_owner(Kind::Revocation, own).count() < REFUSALS_MAX;
+        // Only the root key revokes an admin. The node that holds it has the same duty.
+        let is_due = has_room && node != own && !self.members.is_revoked_by_others(&node, is_admin);
+        if is_due && self.revoke_node(node, is_admin, context).is_ok() {
+            self.push(MembershipOutput::Log(action));
+        }
+    }
+
+    /// The expired invites that could still gain a provisional member, once every honest one has had its chance: at once
+    /// if we reach all nodes that could have admitted one, and otherwise after [`CLOSING_PATIENCE_S`].
+    fn expired(&self, context: &Context<'_>) -> BTreeSet<InviteId> {
+        let reaches_all = || {
+            let is_reached = |node: NodeId| {
+                node == context.identity.node()
+                    || !self.members.chain(&node).is_some_and(may_admit)
+                    || context.peers.get(&node).is_some_and(Peer::is_connected)
+            };
+            self.members.iter().all(|claims| is_reached(claims.node))
+        };
+        let is_expired = |invite: &&KnownInvite| {
+            let Some(expired_s) = context.unix_s.checked_sub(invite.terms().expires_s) else { return false };
+            invite.closed_s.is_none()
+                && invite.terms().may_be_provisional()
+                && !invite.is_used_up()
+                && !self
+                    .duties
+                    .undecided
+                    .keys()
+                    .any(|(id, _)| *id == invite.terms().id && expired_s < CLOSING_PATIENCE_S)
+                && (expired_s >= CLOSING_PATIENCE_S || reaches_all())
+        };
+        self.members.invites().filter(is_expired).map(|invite| invite.terms().id).collect()
+    }
+
+    /// Publishes that no further machine may use an invite.
+    pub(super) fn close_invite(&mut self, id: &InviteId, context: &Context<'_>) {
+        let Some(invite) = self.members.invite(id).filter(|invite| invite.closed_s.is_none()) else { return };
+        // The uses that we know stay valid, even if another admin's clock is ahead of ours.
+        let closed_s = Some(latest_use_s(invite).max(context.unix_s));
+        let status = InviteStatus { closed_s, ..invite.status_of(context.identity.node()) };
+        self.publish_fact(*id, InviteFact::Status(status));
+    }
+
+    /// States again what an admin has stated about the invites of others, before its records become invalid.
+    pub(super) fn take_over_invites(&mut self, admin: NodeId) {
+        let own = self.members.own().claims().node;
+        let mut facts = vec![];
+        for invite in self.members.invites().filter(|invite| invite.maker() != admin) {
+            let id = invite.terms().id;
+            let uses = invite.facts_of(admin).filter(|fact| matches!(fact, InviteFact::Used { .. }));
+            facts.extend(uses.map(|fact| (id, fact.clone())));
+            if invite.status_of(admin).closed_s.is_some() {
+                let status = InviteStatus { closed_s: invite.closed_s, ..invite.status_of(own) };
+                facts.push((id, InviteFact::Status(status)));
+            }
+        }
+        for (id, fact) in facts {
+            self.publish_fact(id, fact);
+        }
+    }
+}
+
+/// Replaces the keys of `noticed` with `present`, and returns those that have waited long enough.
+fn due<K: Ord + Copy>(
+    noticed: &mut BTreeMap<K, Instant>,
+    present: BTreeSet<K>,
+    has_waited: impl Fn(Instant) -> bool,
+    now: Instant,
+) -> Vec<K> {
+    noticed.retain(|key, _| present.contains(key));
+    present.into_iter().filter(|key| has_waited(*noticed.entry(*key).or_insert(now))).collect()
+}

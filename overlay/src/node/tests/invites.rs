@@ -1,0 +1,351 @@
+//! Replicated invites: other admins redeem them, and all nodes count their uses.
+
+mod hostile;
+mod provisional;
+
+use super::lab::{Lab, any_member};
+use super::log::{assert_has, log};
+use super::revision::range;
+use super::rotation::replacing;
+use crate::joiner::JoinError;
+use crate::limits::INVITE_MEMORY_S;
+use crate::{CommandError, InviteRequest, InviteState};
+use nat::Remote;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use wire::enrolment::EnrolmentRefusal;
+use wire::invite::InviteRole;
+use wire::{Chain, Invite, Kind, Name};
+
+const SECOND: Duration = Duration::from_secs(1);
+/// Long enough for every enrolment to end.
+const JOIN_TIME: Duration = Duration::from_secs(21);
+
+fn name(text: &str) -> Name {
+    text.parse().unwrap()
+}
+
+fn with_uses(uses: Option<u32>) -> InviteRequest {
+    InviteRequest { uses, ..any_member() }
+}
+
+/// Makes an invite on the founder, and suspends that machine without a word to its peers.
+fn invite_and_sleep(lab: &mut Lab, request: &InviteRequest) -> Invite {
+    let invite = lab.invite(0, request);
+    lab.run(SECOND);
+    lab.machines[0].is_up = false;
+    invite
+}
+
+/// The same invite with only the address of one machine.
+fn through(lab: &Lab, at: usize, invite: &Invite) -> Invite {
+    Invite { addresses: lab.machines[at].remote.candidate().into_iter().collect(), ..invite.clone() }
+}
+
+/// Runs until these applicants have an outcome.
+fn finish(lab: &mut Lab, applicants: &[usize]) {
+    let end = lab.now + JOIN_TIME;
+    while lab.now < end && applicants.iter().any(|at| lab.applicants[*at].outcome.is_none()) {
+        lab.run(SECOND / 10);
+    }
+}
+
+fn join(lab: &mut Lab, invite: &Invite, name: &str) -> usize {
+    let applicant = lab.apply(invite, name);
+    finish(lab, &[applicant]);
+    let at = lab.move_in(applicant);
+    lab.run(3 * SECOND);
+    at
+}
+
+fn refusal(lab: &mut Lab, invite: &Invite) -> EnrolmentRefusal {
+    let applicant = lab.apply(invite, "late");
+    finish(lab, &[applicant]);
+    let JoinError::Refused(refusal) = lab.refusal_of(applicant) else {
+        panic!("the joiner must get an answer")
+    };
+    refusal
+}
+
+fn chain_of(lab: &Lab, applicant: usize) -> Option<Chain> {
+    Some(lab.applicants[applicant].outcome.clone()?.ok()?.0.chain)
+}
+
+/// Separates these machines from the other present ones. Each later machine is on the side that it first sends to.
+fn partition(lab: &mut Lab, side: &[usize]) {
+    let remotes = lab.machines.iter().enumerate().map(|(at, machine)| (machine.remote, side.contains(&at)));
+    let mut sides: Vec<(Remote, bool)> = remotes.collect();
+    lab.lose = Box::new(move |flight| {
+        let side_of = |remote| sides.iter().find(|(known, _)| *known == remote).map(|(_, side)| *side);
+        let to = side_of(flight.to);
+        let from = side_of(flight.from);
+        sides.extend(to.filter(|_| from.is_none()).map(|side| (flight.from, side)));
+        from.is_some() && from != to
+    });
+}
+
+fn heal(lab: &mut Lab) {
+    lab.lose = Box::new(|_| false);
+    lab.run(120 * SECOND);
+}
+
+fn is_member(lab: &Lab, at: usize, other: usize) -> bool {
+    lab.machines[at].node.members().credentials(&lab.id(other)).is_some()
+}
+
+fn held(lab: &Lab, at: usize) -> usize {
+    let kinds = [Kind::Invite, Kind::InviteMacKey, Kind::InviteStatus, Kind::InviteUse, Kind::Provisional];
+    kinds.iter().map(|kind| lab.machines[at].node.directory.registry().of_kind(*kind).count()).sum()
+}
+
+fn state(lab: &Lab, at: usize, invite: &Invite) -> (InviteState, u32) {
+    let views = lab.machines[at].node.invites(lab.now);
+    let view = views.iter().find(|view| view.terms.id == invite.id).unwrap();
+    (view.state, view.use_count)
+}
+
+fn cancel(lab: &mut Lab, at: usize, invite: &Invite) {
+    lab.command(at, |node, now| node.cancel_invite(&invite.id.to_string()[..8], now)).unwrap();
+    lab.run(SECOND);
+}
+
+#[test]
+fn another_admin_redeems_an_invite_with_its_terms() {
+    let mut lab = Lab::with_two_admins();
+    let address = Some("10.7.0.77".parse().unwrap());
+    let request =
+        InviteRequest { name: Some(name("nas")), address, tags: vec![name("server")], ..any_member() };
+    let invite = invite_and_sleep(&mut lab, &request);
+    let taken = lab.command(1, |node, now| node.invite(&request, now));
+    assert_eq!(taken, Err(CommandError::NameTaken(name("nas"))), "every admin must respect the reservation");
+    let through_member = through(&lab, 2, &invite);
+    let nas = join(&mut lab, &through_member, "whatever");
+    let own = lab.view(nas).own;
+    assert_eq!((own.name, Some(own.ipv4.addr().into()), own.tags), (name("nas"), address, request.tags));
+    assert!(!own.roles.is_provisional && lab.connected(nas, 1) && lab.connected(nas, 2));
+    lab.restart(0);
+    lab.run(5 * SECOND);
+    assert!(lab.connected(0, nas));
+    let at_issuer = through(&lab, 0, &invite);
+    assert_eq!(refusal(&mut lab, &at_issuer), EnrolmentRefusal::Used);
+}
+
+#[test]
+fn a_joiner_whose_answer_was_lost_asks_another_admin_and_counts_once() {
+    let mut lab = Lab::with_two_admins();
+    let invite = lab.invite(0, &any_member());
+    let lost = lab.apply(&invite, "d");
+    lab.run(SECOND);
+    lab.machines[0].is_up = false;
+    let again = lab.apply_as(lab.identity_of(lost), &invite, "d", false);
+    finish(&mut lab, &[again]);
+    let [first, second] = [lost, again].map(|at| chain_of(&lab, at).unwrap().claims().clone());
+    assert_eq!((first.name, first.ipv4), (second.name, second.ipv4));
+    assert_eq!(state(&lab, 1, &invite), (InviteState::UsedUp, 1));
+}
+
+#[test]
+fn neither_a_revocation_nor_a_departure_nor_a_restart_gives_a_use_back() {
+    let mut lab = Lab::with_two_admins();
+    let invite = lab.invite(0, &with_uses(Some(2)));
+    let first = join(&mut lab, &invite, "web");
+    lab.command(first, |node, now| node.leave(false, now)).unwrap();
+    lab.machines[0].is_up = false;
+    join(&mut lab, &invite, "db");
+    lab.command(1, |node, now| node.revoke("db", now)).unwrap();
+    (0..3).for_each(|at| lab.restart(at));
+    lab.run(5 * SECOND);
+    (0..3).for_each(|at| assert_eq!(state(&lab, at, &invite), (InviteState::UsedUp, 2)));
+    assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::Used);
+}
+
+#[test]
+fn a_use_that_cannot_be_written_is_refused_and_stays_with_its_joiner() {
+    let mut lab = Lab::new();
+    let invite = lab.invite(0, &with_uses(Some(2)));
+    lab.machines[0].disk = Some(false);
+    let first = lab.apply(&invite, "b");
+    lab.run(SECOND);
+    assert_eq!(lab.refusal_of(first), JoinError::Refused(EnrolmentRefusal::Unable));
+    lab.machines[0].disk = Some(true);
+    let again = lab.apply_as(lab.identity_of(first), &invite, "b", true);
+    lab.run(SECOND);
+    assert!(chain_of(&lab, again).is_some());
+    assert_eq!(state(&lab, 0, &invite), (InviteState::Open, 1));
+}
+
+#[test]
+fn a_connected_network_admits_one_of_three_that_race_for_the_last_use() {
+    for (admins, is_issuer_up) in [(2, true), (2, false), (0, false)] {
+        let mut lab = Lab::new();
+        for (at, name) in ["b", "c", "d"].into_iter().enumerate() {
+            if at < admins {
+                lab.enrol_admin(name)
+            } else {
+                lab.enrol(name)
+            };
+        }
+        lab.run(5 * SECOND);
+        let invite = invite_and_sleep(&mut lab, &any_member());
+        lab.machines[0].is_up = is_issuer_up;
+        let racers = [1, 2, 3].map(|at| {
+            let invite = through(&lab, at, &invite);
+            lab.apply(&invite, "racer")
+        });
+        finish(&mut lab, &racers);
+        let losers: Vec<usize> = racers.into_iter().filter(|at| chain_of(&lab, *at).is_none()).collect();
+        assert_eq!(losers.len(), 2, "{admins} other admins, issuer up: {is_issuer_up}");
+        losers.iter().for_each(|at| assert_eq!(lab.refusal_of(*at), EnrolmentRefusal::Used.into()));
+    }
+}
+
+#[test]
+fn the_later_of_two_machines_that_admins_admit_in_a_partition_is_revoked() {
+    let mut lab = Lab::with_two_admins();
+    let invite = lab.invite(0, &any_member());
+    lab.run(SECOND);
+    partition(&mut lab, &[0]);
+    let [with_b, with_a] = [1, 0].map(|at| through(&lab, at, &invite));
+    let early = join(&mut lab, &with_b, "early");
+    let late = join(&mut lab, &with_a, "late");
+    heal(&mut lab);
+    for at in 0..3 {
+        assert!(is_member(&lab, at, early) && !is_member(&lab, at, late), "at {at}");
+        assert!(lab.view(at).epoch > lab.view(late).epoch);
+    }
+}
+
+#[test]
+fn any_admin_cancels_an_invite_and_that_outlasts_its_revocation() {
+    let mut lab = Lab::with_two_admins();
+    let invite = lab.invite(0, &with_uses(None));
+    let member = join(&mut lab, &invite, "web");
+    let refused = lab.command(2, |node, now| node.cancel_invite(&invite.id.to_string(), now));
+    assert_eq!(refused, Err(CommandError::NotAdmin));
+    cancel(&mut lab, 1, &invite);
+    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.run(30 * SECOND);
+    assert_eq!(state(&lab, 2, &invite), (InviteState::Cancelled, 1));
+    assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::Cancelled);
+    lab.machines[0].is_up = false;
+    assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::Cancelled);
+    assert!(is_member(&lab, 2, member));
+    assert_has(&log(&lab, 2), &format!("b cancelled the invite {}", &invite.id.to_string()[..8]));
+}
+
+#[test]
+fn a_cancellation_frees_the_name_and_revokes_a_machine_that_joins_later_in_a_partition() {
+    let mut lab = Lab::with_two_admins();
+    let request = InviteRequest { name: Some(name("nas")), ..any_member() };
+    let invite = lab.invite(0, &request);
+    lab.run(SECOND);
+    partition(&mut lab, &[0]);
+    cancel(&mut lab, 1, &invite);
+    lab.invite(1, &request);
+    let late = join(&mut lab, &invite, "nas");
+    heal(&mut lab);
+    (0..3).for_each(|at| assert!(!is_member(&lab, at, late), "at {at}"));
+}
+
+#[test]
+fn the_invites_of_a_revoked_admin_end() {
+    let mut lab = Lab::with_two_admins();
+    let invite = lab.invite(1, &with_uses(None));
+    lab.run(SECOND);
+    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.machines[1].is_up = false;
+    let applicant = lab.apply(&invite, "d");
+    finish(&mut lab, &[applicant]);
+    assert_eq!(lab.refusal_of(applicant), JoinError::NoAnswer);
+}
+
+#[test]
+fn all_nodes_forget_an_invite_some_time_after_its_expiry() {
+    let mut lab = Lab::with(&["b"]);
+    let invite = lab.invite(0, &with_uses(Some(3)));
+    let c = join(&mut lab, &invite, "c");
+    cancel(&mut lab, 0, &invite);
+    (0..3).for_each(|at| assert_eq!(held(&lab, at), 7));
+    (0..3).for_each(|at| lab.set_clock(at, INVITE_MEMORY_S as i64 + 7200));
+    lab.run(30 * SECOND);
+    (0..3).for_each(|at| assert_eq!(held(&lab, at), 0));
+    assert!(lab.connected(1, c));
+}
+
+#[test]
+fn an_invite_from_before_the_upgrade_works_through_its_issuer_and_later_without_it() {
+    let mut lab = Lab::with_two_admins();
+    lab.machines[0].revisions = range(1, 5);
+    lab.restart(0);
+    lab.run(3 * SECOND);
+    let [first, second] = [0; 2].map(|_| lab.invite(0, &any_member()));
+    lab.run(SECOND);
+    let relayed = through(&lab, 2, &first);
+    join(&mut lab, &relayed, "d");
+    lab.machines[0].revisions = wire::Revisions::OURS;
+    lab.restart(0);
+    lab.run(10 * SECOND);
+    lab.machines[0].is_up = false;
+    join(&mut lab, &second, "e");
+    let used = lab.apply(&first, "f");
+    finish(&mut lab, &[used]);
+    assert!(chain_of(&lab, used).is_none());
+}
+
+#[test]
+fn another_admin_replaces_a_machine_but_makes_no_admin() {
+    let mut lab = Lab::with_two_admins();
+    let for_admin = lab.invite(0, &InviteRequest { role: InviteRole::Admin, ..any_member() });
+    let invite = invite_and_sleep(&mut lab, &replacing("c"));
+    assert_eq!(refusal(&mut lab, &for_admin), EnrolmentRefusal::NeedsAdmin);
+    let successor = join(&mut lab, &invite, "whatever");
+    assert_eq!(lab.view(successor).own.name, name("c"));
+    assert!(!is_member(&lab, 1, 2));
+}
+
+#[test]
+fn public_members_receive_no_mac_keys() {
+    let (mut lab, _) = super::open::garden();
+    let invite = lab.invite(0, &any_member());
+    lab.run(60 * SECOND);
+    let public = &lab.machines[1].node;
+    assert!(
+        public.members().invite(&invite.id).unwrap().mac_key.is_none() && public.directory.has_agreement()
+    );
+}
+
+#[test]
+fn terms_for_one_machine_exclude_more_uses() {
+    let mut lab = Lab::with(&["b"]);
+    let mut error =
+        |request: InviteRequest| lab.command(0, |node, now| node.invite(&request, now)).unwrap_err();
+    assert_eq!([0, 1001].map(|uses| error(with_uses(Some(uses)))), [CommandError::Uses, CommandError::Uses]);
+    for request in [
+        InviteRequest { name: Some(name("web")), ..with_uses(Some(2)) },
+        InviteRequest { role: InviteRole::Admin, ..with_uses(None) },
+        InviteRequest { uses: None, ..replacing("b") },
+    ] {
+        assert_eq!(error(request), CommandError::SingleUse);
+    }
+}
+
+#[test]
+fn fifty_machines_join_at_once_with_their_own_names_and_addresses() {
+    for way in ["issuer", "relay", "other admin", "member"] {
+        let mut lab = if way == "member" { Lab::with(&["b", "c"]) } else { Lab::with_two_admins() };
+        lab.is_lan = way != "relay";
+        let mut invite = invite_and_sleep(&mut lab, &with_uses(Some(50)));
+        lab.machines[0].is_up = matches!(way, "issuer" | "relay");
+        if way == "relay" {
+            invite = through(&lab, 2, &invite);
+        }
+        let fleet: Vec<usize> = (0..50).map(|_| lab.apply(&invite, "worker")).collect();
+        finish(&mut lab, &fleet);
+        let chains: Vec<Chain> = fleet.iter().filter_map(|at| chain_of(&lab, *at)).collect();
+        let names: BTreeSet<_> = chains.iter().map(|chain| &chain.claims().name).collect();
+        let addresses: BTreeSet<_> = chains.iter().map(|chain| chain.claims().ipv4).collect();
+        assert_eq!((names.len(), addresses.len()), (50, 50), "through the {way}");
+        assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::Used, "through the {way}");
+        assert_eq!(state(&lab, 2, &invite), (InviteState::UsedUp, 50));
+    }
+}

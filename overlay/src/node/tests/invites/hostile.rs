@@ -1,0 +1,274 @@
+//! Hostile members, alone and together with the holder of an invite.
+
+use super::provisional::{set_rules, wake};
+use super::*;
+use crate::Identity;
+use crate::answer::seal_answer;
+use crate::node::tests::lab::Flight;
+use crate::noise::Noise;
+use crate::random::Random;
+use std::net::Ipv4Addr;
+use wire::credential::{Place, SERIAL_BITS};
+use wire::datagram::{Datagram, write_enrolment};
+use wire::enrolment::{Answer, FIRST_LENGTH, Offer, Request, Routing, SignedRequest};
+use wire::invite::{InviteProof, member_psk};
+use wire::record::{Content, InviteFact, InviteStatus, MadeInvite};
+use wire::{cbor, secret};
+
+/// The position of the hostile member. It is the senior one, so it ranks first among responders.
+const EVIL: usize = 1;
+
+fn made(lab: &Lab, invite: &Invite) -> MadeInvite {
+    lab.machines[EVIL].node.members().invite(&invite.id).unwrap().made.clone()
+}
+
+/// Answers a joiner in place of the hostile member, faster than any other. Returns the number of requests.
+fn intercept(
+    lab: &mut Lab,
+    invite: &Invite,
+    applicant: usize,
+    lie: impl Fn(&SignedRequest) -> Option<Answer>,
+) -> usize {
+    let mac_key = invite.mac_key();
+    let evil = lab.machines[EVIL].identity();
+    let address = lab.machines[EVIL].remote;
+    let noise = Noise::enrolment(&evil.noise, &invite.network, &invite.id, member_psk(&mac_key));
+    let end = lab.now + JOIN_TIME;
+    let mut seen = 0;
+    let mut requests = 0;
+    while lab.now < end && lab.applicants[applicant].outcome.is_none() {
+        let Some(flight) = lab.sent.get(seen).cloned() else {
+            lab.run(SECOND / 200);
+            continue;
+        };
+        seen += 1;
+        let Some(Datagram::Enrolment(message)) = Datagram::parse(&flight.bytes) else { continue };
+        if flight.to != address || flight.from != lab.applicants[applicant].remote {
+            continue;
+        }
+        let (first, third) = message.body.split_at(FIRST_LENGTH);
+        let mut handshake = noise.responder(&mut Random::new([7; 32]));
+        handshake.read(first).unwrap();
+        let mut body = handshake.write(&evil.node().0).unwrap();
+        if message.stage == 3 {
+            let Ok(payload) = handshake.read(third) else { continue };
+            requests += 1;
+            let Some(answer) = lie(&cbor::decode(&payload).unwrap()) else { continue };
+            body = seal_answer(&handshake.finish().unwrap(), &answer, [0; 12]);
+        }
+        let bytes = write_enrolment(message.stage + 1, &invite.id, message.conversation, &body, &mac_key);
+        lab.arrive(&Flight { from: address, to: flight.from, bytes, ttl: None });
+    }
+    requests
+}
+
+/// A provisional chain for new keys, which the holder of the invite signs without asking any member.
+fn forge(lab: &Lab, invite: &Invite, seed: u8, wish: &str, host: u8, joined_s: u64) -> (Identity, Chain) {
+    let identity = Identity::generate([seed; 32]);
+    let place = Place {
+        node: identity.node(),
+        noise_key: identity.noise_key(),
+        name: name(wish),
+        ipv4: Ipv4Addr::new(10, 7, 0, host).into(),
+        serial: joined_s << SERIAL_BITS,
+        has_left: false,
+    };
+    let made = made(lab, invite);
+    let proof = InviteProof::sign(invite, &place.node, &place.noise_key);
+    let chain = Chain::provisional(&made.maker, &made.terms, proof, &place, &identity.signing).unwrap();
+    (identity, chain)
+}
+
+/// Sends a record that the hostile member has signed to all other machines.
+fn publish(lab: &mut Lab, invite: &Invite, fact: InviteFact) {
+    let content = Content::Invite { by: lab.id(EVIL), invite: invite.id, fact };
+    let record = content.sign(1, lab.unix_s(), &lab.machines[EVIL].identity.signing, None).unwrap();
+    inject(lab, record.bytes());
+}
+
+fn inject(lab: &mut Lab, record: &[u8]) {
+    let evil = lab.id(EVIL);
+    for at in (0..lab.machines.len()).filter(|at| *at != EVIL) {
+        if lab.machines[at].is_up {
+            lab.command(at, |node, now| node.consume_record(record, None, Some(evil), now));
+        }
+    }
+    lab.run(SECOND);
+}
+
+fn is_accepted(lab: &Lab, at: usize, chain: &Chain) -> bool {
+    let node = &lab.machines[at].node;
+    let has_session = node.membership.refusal(chain, lab.unix_s(), lab.unix_s()).is_none();
+    assert_eq!(has_session, node.members().credentials(&chain.claims().node).is_some());
+    has_session
+}
+
+#[test]
+fn a_hostile_responder_cannot_keep_a_joiner_from_an_honest_one() {
+    for lie in ["refusal", "silence", "offers", "name", "secret", "credential"] {
+        let mut lab = Lab::with(&["evil", "c"]);
+        let invite = invite_and_sleep(&mut lab, &any_member());
+        let made = made(&lab, &invite);
+        lab.machines[EVIL].is_up = false;
+        let offer = Offer {
+            maker: made.maker.encode().into(),
+            terms: made.terms.bytes().to_vec().into(),
+            name: name(if lie == "name" { "fool" } else { "nas" }),
+            ipv4: Ipv4Addr::new(10, 7, 0, 1).into(),
+            joined_s: invite.expires_s - 1,
+        };
+        let applicant = lab.apply(&invite, "nas");
+        let requests =
+            intercept(&mut lab, &invite, applicant, |request| match (lie, request.chain.clone()) {
+                ("refusal", _) => Some(Answer::Refused { refusal: EnrolmentRefusal::Used }),
+                ("silence", _) => None,
+                ("secret", Some(_)) => Some(Answer::Provisional {
+                    epoch: 1,
+                    secret: [6; 32].into(),
+                    record: None,
+                    contacts: vec![],
+                }),
+                ("credential", Some(chain)) => Some(Answer::Accepted {
+                    network_name: name("home"),
+                    chain,
+                    epoch: 1,
+                    secret: [6; 32].into(),
+                    contacts: vec![],
+                    policy_number: None,
+                }),
+                _ => Some(Answer::Offered { offer: offer.clone() }),
+            });
+        assert!(requests > 0 && chain_of(&lab, applicant).is_some(), "false {lie}");
+        let nas = lab.move_in(applicant);
+        lab.run(3 * SECOND);
+        assert!(lab.connected(nas, 2) && lab.view(nas).own.name == name("nas"), "false {lie}");
+    }
+}
+
+#[test]
+fn a_joiner_gets_past_a_senior_member_that_refuses_what_others_relay() {
+    let mut lab = Lab::with(&["evil", "c"]);
+    let invite = invite_and_sleep(&mut lab, &any_member());
+    // Its clock makes it claim that the invite has expired.
+    lab.set_clock(EVIL, 2 * 3600);
+    let through_honest = through(&lab, 2, &invite);
+    let applicant = lab.apply(&through_honest, "nas");
+    finish(&mut lab, &[applicant]);
+    assert!(chain_of(&lab, applicant).is_some());
+}
+
+#[test]
+fn a_member_cannot_use_an_invite_with_its_record_or_with_a_joiners_proof() {
+    let mut lab = Lab::with(&["evil", "c"]);
+    let invite = invite_and_sleep(&mut lab, &any_member());
+    let mac_key = invite.mac_key();
+    let victim = Identity::generate([50; 32]);
+    let proof = InviteProof::sign(&invite, &victim.node(), &victim.noise_key());
+    let puppet = Identity::generate([51; 32]);
+    let from = Remote::udp(([198, 51, 100, 1], 9).into());
+    lab.machines[0].is_up = true;
+    lab.lose = Box::new(|_| true);
+    for (at, claimed) in [(0, &puppet), (2, &puppet), (2, &victim)] {
+        lab.run(60 * SECOND);
+        let noise = Noise::enrolment(&puppet.noise, &invite.network, &invite.id, member_psk(&mac_key));
+        let mut handshake =
+            noise.initiator(None, &mut Random::new(secret::derive(&claimed.node().0, b"seed")));
+        let first = handshake.write(b"").unwrap();
+        let conversation = Routing::AdminsOnly.conversation(&first);
+        let ask = |lab: &mut Lab, stage, body: &[u8]| {
+            let bytes = write_enrolment(stage, &invite.id, conversation, body, &mac_key);
+            let before = lab.sent.len();
+            lab.arrive(&Flight { from, to: lab.machines[at].remote, bytes, ttl: None });
+            lab.sent[before..].iter().find(|flight| flight.to == from).cloned()
+        };
+        ask(&mut lab, 1, &first);
+        lab.run(3 * SECOND);
+        let second = ask(&mut lab, 1, &first).unwrap();
+        let Some(Datagram::Enrolment(second)) = Datagram::parse(&second.bytes) else { panic!() };
+        handshake.read(second.body).unwrap();
+        let binding = claimed.binding(&invite.network);
+        let request = Request { node: claimed.node(), binding, name: name("x"), requires_exact_name: false };
+        let payload = if at == 0 {
+            cbor::encode(&request)
+        } else {
+            cbor::encode(&SignedRequest { request, proof, chain: None })
+        };
+        let third = [first.clone(), handshake.write(&payload).unwrap()].concat();
+        assert!(ask(&mut lab, 3, &third).is_none());
+    }
+}
+
+#[test]
+fn a_member_can_neither_cancel_an_invite_nor_use_it_up() {
+    let mut lab = Lab::with(&["evil", "c"]);
+    let invite = invite_and_sleep(&mut lab, &any_member());
+    publish(&mut lab, &invite, InviteFact::Status(InviteStatus { count: 0, closed_s: Some(1) }));
+    publish(&mut lab, &invite, InviteFact::Used { node: wire::NodeId([9; 32]), at_s: 1 });
+    publish(&mut lab, &invite, InviteFact::Status(InviteStatus { count: 9, closed_s: None }));
+    assert_eq!(state(&lab, 2, &invite), (InviteState::Open, 0));
+}
+
+#[test]
+fn a_holder_and_a_member_together_get_no_more_uses_and_displace_no_confirmed_machine() {
+    let mut lab = Lab::with(&["evil", "c"]);
+    let invite = lab.invite(0, &with_uses(Some(2)));
+    let honest = join(&mut lab, &invite, "honest");
+    lab.machines[0].is_up = false;
+    let forged = [1, 2, 3].map(|n| forge(&lab, &invite, 50 + n, &format!("x{n}"), 50 + n, n.into()));
+    let (identity, unrecorded) = &forged[0];
+    let member = Content::Member { chain: unrecorded.clone(), candidates: vec![] };
+    inject(&mut lab, member.sign(1, 1, &identity.signing, None).unwrap().bytes());
+    assert!(!is_accepted(&lab, 2, unrecorded), "a use without a record must not count");
+    for (_, chain) in forged.iter().rev() {
+        publish(&mut lab, &invite, InviteFact::Provisional(Box::new(chain.clone())));
+    }
+    assert_eq!(forged.each_ref().map(|(_, chain)| is_accepted(&lab, 2, chain)), [true, false, false]);
+    wake(&mut lab);
+    lab.command(0, |node, now| node.revoke("x1", now)).unwrap();
+    let (_, earlier) = forge(&lab, &invite, 60, "x0", 60, 0);
+    publish(&mut lab, &invite, InviteFact::Provisional(Box::new(earlier.clone())));
+    assert!(!is_accepted(&lab, 2, &earlier) && is_member(&lab, 2, honest));
+}
+
+#[test]
+fn a_provisional_member_takes_no_name_or_address_of_others() {
+    let mut lab = Lab::with(&["evil", "c", "db"]);
+    set_rules(&mut lab, "default = \"deny\"\n[[allow]]\nfrom = [\"node:boss\"]\nto = [\"*\"]\n");
+    lab.command(0, |node, now| node.rename(Some("db"), name("store"), now)).unwrap();
+    lab.invite(0, &InviteRequest { name: Some(name("printer")), ..any_member() });
+    let invite = invite_and_sleep(&mut lab, &with_uses(None));
+    let wishes = [("c", 51), ("x", 3), ("boss", 53), ("db", 54), ("printer", 55), ("free", 56)];
+    for (seed, (wish, host)) in (50..).zip(wishes) {
+        let (_, chain) = forge(&lab, &invite, seed, wish, host, 1);
+        publish(&mut lab, &invite, InviteFact::Provisional(Box::new(chain.clone())));
+        assert_eq!(is_accepted(&lab, 2, &chain), wish == "free", "{wish}");
+    }
+}
+
+#[test]
+fn an_admin_closes_an_expired_invite_against_backdating() {
+    let mut lab = Lab::with(&["evil", "c"]);
+    let invite = lab.invite(0, &InviteRequest { life: 10 * SECOND, ..any_member() });
+    lab.run(90 * SECOND);
+    lab.machines[0].is_up = false;
+    assert_eq!(state(&lab, 2, &invite), (InviteState::Expired, 0));
+    assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::Expired);
+    let (_, chain) = forge(&lab, &invite, 50, "x", 50, invite.expires_s - 5);
+    publish(&mut lab, &invite, InviteFact::Provisional(Box::new(chain.clone())));
+    assert!(!is_accepted(&lab, 2, &chain));
+}
+
+#[test]
+fn a_credential_for_any_reason_takes_the_use_of_a_provisional_member() {
+    let mut lab = Lab::with(&["evil", "c"]);
+    let invite = lab.invite(0, &any_member());
+    lab.run(SECOND);
+    let (first, chain) = forge(&lab, &invite, 50, "x", 50, 2);
+    publish(&mut lab, &invite, InviteFact::Provisional(Box::new(chain)));
+    lab.command(0, |node, now| {
+        node.with_membership(|it, context| it.handle_rename(first.node(), name("y"), context), now);
+    });
+    let (_, earlier) = forge(&lab, &invite, 51, "z", 51, 1);
+    publish(&mut lab, &invite, InviteFact::Provisional(Box::new(earlier.clone())));
+    assert!(!is_accepted(&lab, 2, &earlier));
+}

@@ -1,0 +1,159 @@
+use super::*;
+use crate::invite::InviteRole;
+use crate::record::{Content, InviteFact, InviteStatus, MadeInvite, RecordError};
+use crate::{Commitment, Invite, InviteId, InviteKey, Revision};
+
+const EXPIRES_S: u64 = 1_800_000_000;
+
+/// A network with an admin, one of its invites, and a joiner.
+struct Setup {
+    admin: SigningKey,
+    maker: Chain,
+    invite: Invite,
+    terms: Terms,
+    joiner: SigningKey,
+    place: Place,
+}
+
+fn setup() -> Setup {
+    let [root, admin, joiner] = [1, 2, 3].map(|byte| SigningKey::from_bytes(&[byte; 32]));
+    let network = NetworkId::of_root(&root.verifying_key().to_bytes());
+    let noise_key = NoisePublicKey([9; 32]);
+    let claims = Claims {
+        network,
+        node: NodeId(admin.verifying_key().to_bytes()),
+        noise_key,
+        name: name("laptop"),
+        former_name: None,
+        ipv4: "10.7.0.1/16".parse().unwrap(),
+        kept_ipv6: None,
+        prefixes: vec![],
+        tags: vec![],
+        services: vec![],
+        roles: Roles { admin: true, ..Roles::default() },
+        serial: 7,
+        not_before_s: 1,
+        expires_s: EXPIRES_S,
+    };
+    let invite = Invite {
+        network,
+        network_name: name("home"),
+        issuer: claims.node,
+        id: InviteId([4; 16]),
+        secret: [5; 16].into(),
+        expires_s: EXPIRES_S,
+        role: InviteRole::Member,
+        addresses: vec![],
+    };
+    let terms = Terms {
+        id: invite.id,
+        key: InviteKey::of_secret(&invite.secret),
+        expires_s: EXPIRES_S,
+        role: InviteRole::Member,
+        uses: Some(1),
+        is_ephemeral: false,
+        name: None,
+        ipv4: None,
+        tags: vec![name("server"), name("office")],
+        services: vec![name("web")],
+        replaces: None,
+        epoch: 1,
+        commitment: Commitment([6; 32]),
+        policy_number: Some(3),
+    };
+    let place = Place {
+        node: NodeId(joiner.verifying_key().to_bytes()),
+        noise_key,
+        name: name("nas"),
+        ipv4: u32::from_be_bytes([10, 7, 0, 9]),
+        serial: (EXPIRES_S - 1) << SERIAL_BITS,
+        has_left: false,
+    };
+    let maker = Chain::of_root(claims, KeyBinding::sign(&network, &noise_key, &admin), &root);
+    Setup { admin, maker, invite, terms, joiner, place }
+}
+
+fn name(text: &str) -> Name {
+    text.parse().unwrap()
+}
+
+impl Setup {
+    fn signed_terms(&self) -> SignedTerms {
+        self.terms.clone().sign(&self.invite.network, &self.admin)
+    }
+
+    fn chain(&self) -> Result<Chain, CredentialError> {
+        let proof = InviteProof::sign(&self.invite, &self.place.node, &self.place.noise_key);
+        Chain::provisional(&self.maker, &self.signed_terms(), proof, &self.place, &self.joiner)
+    }
+}
+
+#[test]
+fn a_provisional_chain_has_exactly_the_terms_and_ranks_last() {
+    let setup = setup();
+    let chain = setup.chain().unwrap();
+    assert_eq!(Chain::verify(&chain.encode(), &setup.invite.network).as_ref(), Ok(&chain));
+    assert_eq!(Chain::verify_under(&chain.encode_without_root(), chain.root()).as_ref(), Ok(&chain));
+    let claims = chain.claims();
+    assert_eq!((&claims.tags, &claims.services), (&setup.terms.tags, &setup.terms.services));
+    assert_eq!(claims.roles, Roles { is_provisional: true, ..Roles::default() });
+    assert_eq!(chain.revision(), Revision::SIXTH);
+    let confirmed = setup.maker.extend(claims.clone(), chain.binding(), &setup.admin).unwrap();
+    assert!(!confirmed.claims().roles.is_provisional);
+    assert!(confirmed.claims().precedence() < Claims { serial: 0, ..claims.clone() }.precedence());
+    assert!(chain.departure(&setup.joiner).unwrap().is_departure());
+}
+
+#[test]
+fn a_place_outside_the_terms_is_rejected() {
+    let changes: [fn(&mut Setup); 10] = [
+        |it| it.terms.role = InviteRole::Admin,
+        |it| it.terms.replaces = Some(NodeId([7; 32])),
+        |it| it.terms.name = Some(name("printer")),
+        |it| it.terms.ipv4 = Some(it.place.ipv4 + 1),
+        |it| it.place.serial = (EXPIRES_S + 1) << SERIAL_BITS,
+        |it| it.place.ipv4 = u32::from_be_bytes([10, 8, 0, 9]),
+        |it| it.place.ipv4 = u32::from_be_bytes([10, 7, 0, 0]),
+        |it| it.invite.secret = [8; 16].into(),
+        |it| it.admin = it.joiner.clone(),
+        |it| it.joiner = it.admin.clone(),
+    ];
+    for (number, change) in changes.into_iter().enumerate() {
+        let mut setup = setup();
+        change(&mut setup);
+        assert!(setup.chain().is_err(), "change {number}");
+    }
+}
+
+#[test]
+fn every_changed_byte_invalidates_a_provisional_chain() {
+    let setup = setup();
+    let bytes = setup.chain().unwrap().encode();
+    for at in 0..bytes.len() {
+        let mut changed = bytes.clone();
+        changed[at] ^= 1;
+        assert!(Chain::verify(&changed, &setup.invite.network).is_err(), "byte {at}");
+    }
+}
+
+#[test]
+fn records_of_invites_round_trip_and_only_the_maker_publishes_the_terms() {
+    let setup = setup();
+    let read = |content: &Content, key| content.sign(1, 2, key, None).unwrap().content(&setup.invite.network);
+    let made = MadeInvite { maker: setup.maker.clone(), terms: setup.signed_terms() };
+    let contents = [
+        InviteFact::Made(Box::new(made)),
+        InviteFact::MacKey([1; 32].into()),
+        InviteFact::Status(InviteStatus { count: 2, closed_s: Some(3) }),
+        InviteFact::Used { node: setup.place.node, at_s: 4 },
+        InviteFact::Provisional(Box::new(setup.chain().unwrap())),
+    ]
+    .map(|fact| Content::Invite { by: setup.invite.issuer, invite: setup.invite.id, fact });
+    for content in &contents {
+        assert_eq!(read(content, &setup.admin).as_ref(), Ok(content));
+    }
+    assert_eq!(read(&contents[0], &setup.joiner), Err(RecordError::Authority));
+    let by = Box::new(setup.chain().unwrap());
+    let revocation = Content::Revocation { node: setup.place.node, by, by_root: false };
+    assert_eq!(read(&revocation, &setup.joiner), Err(RecordError::Authority));
+}

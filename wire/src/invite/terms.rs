@@ -1,0 +1,188 @@
+//! The terms of an invite: everything about it that members may know, signed by the admin that made it.
+//!
+//! The terms contain the public half of a key that is derived from the invite's secret. With them, any member can verify
+//! that a joiner holds the invite, but no member can use the invite itself.
+
+use super::{Invite, InviteRole};
+use crate::credential::{CredentialError, SERVICES_MAX, TAGS_MAX, verify_signature};
+use crate::record::Signed;
+use crate::{Claims, Commitment, InviteId, InviteKey, Name, NetworkId, NodeId, NoisePublicKey, cbor, secret};
+use ed25519_dalek::{Signer, SigningKey};
+use minicbor::bytes::ByteArray;
+use minicbor::{Decode, Encode};
+use std::net::Ipv4Addr;
+
+/// Highest limit for the uses of an invite. Every node holds a record for each use.
+pub const USES_MAX: u32 = 1000;
+/// Nodes forget an invite this many seconds after its expiry. Until then its holders receive an explanation, and an
+/// admin can confirm its provisional members.
+pub const MEMORY_S: u64 = 30 * 24 * 3600;
+
+const TERMS_LABEL: &[u8] = b"hopmesh invite terms ";
+const PROOF_LABEL: &[u8] = b"hopmesh invite proof ";
+
+/// What an invite grants, and to how many machines.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Terms {
+    /// The invite.
+    #[n(0)]
+    pub id: InviteId,
+    /// Verifies the [`InviteProof`] of a joiner.
+    #[n(1)]
+    pub key: InviteKey,
+    /// Expiry time, seconds since 1970.
+    #[n(2)]
+    pub expires_s: u64,
+    /// The role that it grants.
+    #[n(3)]
+    pub role: InviteRole,
+    /// How many machines may join, 1 to [`USES_MAX`]; `None` for any number.
+    #[n(4)]
+    pub uses: Option<u32>,
+    /// Whether its machines are ephemeral.
+    #[n(5)]
+    pub is_ephemeral: bool,
+    /// The name that it assigns.
+    #[n(6)]
+    pub name: Option<Name>,
+    /// The IPv4 mesh address that it assigns.
+    #[n(7)]
+    pub ipv4: Option<u32>,
+    /// The tags that it grants.
+    #[n(8)]
+    pub tags: Vec<Name>,
+    /// The service names that it delegates.
+    #[n(9)]
+    pub services: Vec<Name>,
+    /// The node that the joiner replaces.
+    #[n(10)]
+    pub replaces: Option<NodeId>,
+    /// The epoch when the terms were signed. This and the next two fields let a joiner check what a member sends it.
+    #[n(11)]
+    pub epoch: u32,
+    /// The commitment to the network secret of that epoch.
+    #[n(12)]
+    pub commitment: Commitment,
+    /// The number of the access policy's version at that time, if there was one.
+    #[n(13)]
+    pub policy_number: Option<u64>,
+}
+
+impl Terms {
+    /// The IPv4 mesh address that it assigns.
+    #[must_use]
+    pub fn address(&self) -> Option<Ipv4Addr> {
+        self.ipv4.map(Ipv4Addr::from)
+    }
+
+    /// Whether a member that is not an admin may admit its holder.
+    #[must_use]
+    pub fn may_be_provisional(&self) -> bool {
+        self.role == InviteRole::Member && self.replaces.is_none()
+    }
+
+    /// Whether nodes keep only the number of its uses, because there may be any number of short-lived ones.
+    #[must_use]
+    pub fn is_only_counted(&self) -> bool {
+        self.is_ephemeral && self.uses.is_none()
+    }
+
+    /// Signs the terms with the node key of an admin.
+    #[must_use]
+    pub fn sign(self, network: &NetworkId, admin: &SigningKey) -> SignedTerms {
+        let bytes = Signed::sign(&[TERMS_LABEL, &network.0].concat(), &self, admin);
+        SignedTerms { terms: self, bytes }
+    }
+
+    fn is_valid(&self) -> bool {
+        let is_for_one = self.name.is_some() || self.ipv4.is_some() || !self.may_be_provisional();
+        let uses_max = if is_for_one { 1 } else { USES_MAX };
+        self.uses.map_or(!is_for_one, |uses| (1..=uses_max).contains(&uses))
+            && self.role != InviteRole::Public
+            && self.tags.len() <= TAGS_MAX
+            && self.services.len() <= SERVICES_MAX
+    }
+}
+
+/// Terms with a verified signature.
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("{terms:?}")]
+pub struct SignedTerms {
+    terms: Terms,
+    bytes: Vec<u8>,
+}
+
+impl SignedTerms {
+    /// Parses terms, and verifies that the admin with these claims has signed them.
+    ///
+    /// # Errors
+    /// [`CredentialError`] if the terms are malformed, or not signed by that node, or if it is not an admin.
+    pub fn verify(bytes: &[u8], maker: &Claims) -> Result<Self, CredentialError> {
+        let signed: Signed = cbor::decode(bytes).map_err(|_| CredentialError::Malformed)?;
+        let terms =
+            cbor::decode(&signed.body).ok().filter(Terms::is_valid).ok_or(CredentialError::Malformed)?;
+        if !maker.roles.admin {
+            return Err(CredentialError::Authority);
+        }
+        if !signed.verifies(&[TERMS_LABEL, &maker.network.0].concat(), &maker.node) {
+            return Err(CredentialError::Signature);
+        }
+        Ok(Self { terms, bytes: bytes.to_vec() })
+    }
+
+    /// The terms.
+    #[must_use]
+    pub fn terms(&self) -> &Terms {
+        &self.terms
+    }
+
+    /// The canonical encoding.
+    #[must_use]
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// The signature of an invite's key over the keys of one joiner. It is useless to any other machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(transparent)]
+pub struct InviteProof(#[n(0)] pub(crate) ByteArray<64>);
+
+impl InviteProof {
+    /// Signs the keys of a joiner.
+    #[must_use]
+    pub fn sign(invite: &Invite, node: &NodeId, noise_key: &NoisePublicKey) -> Self {
+        let message = proof_message(&invite.network, node, noise_key);
+        Self(signing_key(&invite.secret).sign(&message).to_bytes().into())
+    }
+
+    /// Verifies that the holder of the invite with this key has signed these keys.
+    ///
+    /// # Errors
+    /// [`CredentialError::Signature`] if it has not.
+    pub fn verify(
+        &self,
+        key: &InviteKey,
+        network: &NetworkId,
+        node: &NodeId,
+        noise_key: &NoisePublicKey,
+    ) -> Result<(), CredentialError> {
+        verify_signature(&key.0, &proof_message(network, node, noise_key), &self.0[..])
+    }
+}
+
+impl InviteKey {
+    /// The public key of the invite with this secret.
+    #[must_use]
+    pub fn of_secret(secret: &[u8; 16]) -> Self {
+        Self(signing_key(secret).verifying_key().to_bytes())
+    }
+}
+
+fn signing_key(secret: &[u8; 16]) -> SigningKey {
+    SigningKey::from_bytes(&secret::derive(secret, b"hopmesh invite key"))
+}
+
+fn proof_message(network: &NetworkId, node: &NodeId, noise_key: &NoisePublicKey) -> Vec<u8> {
+    [PROOF_LABEL, &network.0, &node.0, &noise_key.0].concat()
+}
