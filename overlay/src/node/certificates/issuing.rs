@@ -97,7 +97,8 @@ impl Context<'_> {
 
     /// Whether a node may have the certificate of a name: its own name, or one under which it may publish.
     pub(super) fn may_certify(&self, requester: &Claims, name: &Name) -> bool {
-        if !may_have_certificates(requester) {
+        // An admin may still refuse a provisional member, and could not take a certificate back.
+        if !may_have_certificates(requester) || requester.roles.is_provisional {
             return false;
         }
         if let Some(node) = self.naming.named_node(name, self.members) {
