@@ -270,7 +270,7 @@ mod tests {
             verify(ZONE, lower, &leaf).unwrap(),
         ];
         let checksum = format!("{:?}", digest(&SHA256, &all.concat()));
-        assert_eq!(checksum, "SHA256:CHECKSUM");
+        assert_eq!(checksum, "SHA256:e50f7f812e2ba9ce98d47d115e3f006a3d6b0d32d3f8ca78bf04ac01fc318285");
     }
 
     #[test]
