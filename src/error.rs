@@ -89,6 +89,7 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::NotRoot
         | CommandError::RootKeyElsewhere(_)
         | CommandError::HoldsRootKey(_)
+        | CommandError::Unconfirmed(_)
         | CommandError::IsGuest(..)
         | CommandError::TooManyRemovals(_)
         | CommandError::GuestKeyRemoved

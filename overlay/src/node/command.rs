@@ -36,6 +36,9 @@ pub enum CommandError {
         "{0} holds the network's root key, with which it could make itself an admin again, so it stays one"
     )]
     HoldsRootKey(Name),
+    /// A provisional member cannot be promoted.
+    #[error("{0} is a provisional member: try again when `hopmesh machines` shows it as a member")]
+    Unconfirmed(Name),
     /// This node was revoked.
     #[error("this machine was revoked: run `hopmesh leave`, then join again with a new invite")]
     Revoked,

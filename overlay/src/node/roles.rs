@@ -29,6 +29,9 @@ impl Node {
         if claims.roles.is_ephemeral {
             return Err(CommandError::EphemeralAdmin);
         }
+        if claims.roles.is_provisional {
+            return Err(CommandError::Unconfirmed(claims.name));
+        }
         let is_changed = !std::mem::replace(&mut claims.roles.admin, true);
         let selected = self.amend(claims, now)?;
         Ok(RoleChange { selected, is_changed, kept_members: vec![], outdated: vec![] })
