@@ -158,7 +158,7 @@ fn guest_remove_succeeds_or_names_the_guests_host() {
     });
     assert_eq!(daemon.run(&["guest", "remove", "phone"]).out, "removed guest phone\n");
     let json = daemon.run(&["guest", "remove", "phone", "--json"]).json();
-    assert_eq!(json, json!({ "ok": true, "name": "phone" }));
+    assert_eq!(json, json!({ "ok": true, "name": "phone", "warnings": [] }));
     let done = daemon.run(&["guest", "remove", "tablet"]);
     assert_eq!((done.code, done.err.as_str()), (1, "hopmesh: tablet is a guest of nas: remove it there\n"));
 }
