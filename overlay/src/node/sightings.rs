@@ -88,6 +88,13 @@ impl Node {
         }
     }
 
+    /// Removes a node that is no longer a member from our records and from the state file.
+    pub(super) fn forget_sightings(&mut self, node: &NodeId, now: Instant) {
+        self.sightings.losses.remove(node);
+        self.sightings.needs_review = true;
+        self.files.write_by(StateFile::LastSeen, now + LAST_SEEN_DELAY);
+    }
+
     fn note_seen(&mut self, address: Ipv6Addr, unix_s: u64, now: Instant) {
         let is_first = self.sightings.last_seen.insert(address, unix_s).is_none();
         self.files
@@ -153,7 +160,7 @@ impl Node {
     }
 
     /// Publishes our sightings if a guest has changed, or if no record contains an absence. Absences that have ended do
-    /// no harm, so they stay in our records until then.
+    /// no harm, so they stay in our records until then, or until their node has disappeared.
     fn publish_sightings(&mut self, reported: &[(NodeId, Sighting)], now: Instant) {
         let own = self.identity.node();
         let (ours, others): (Vec<_>, Vec<_>) = reported.iter().copied().partition(|(by, _)| *by == own);
@@ -165,7 +172,11 @@ impl Node {
         let is_unreported = |node: &NodeId| !by_us.contains(node) && !by_others.contains(node);
         let is_of_guest = |sighting: &&Sighting| !matches!(sighting, Sighting::NodeGone { .. });
         let guests = ours.iter().map(|(_, sighting)| sighting).filter(is_of_guest);
-        if guests.eq(&self.sightings.guests) && !self.sightings.absences.keys().any(is_unreported) {
+        let has_disappeared = |(_, sighting): &(NodeId, Sighting)| matches!(sighting, Sighting::NodeGone { node, .. } if self.members().chain(node).is_none());
+        if guests.eq(&self.sightings.guests)
+            && !ours.iter().any(has_disappeared)
+            && !self.sightings.absences.keys().any(is_unreported)
+        {
             return;
         }
         let absences = self.sightings.absences.iter();

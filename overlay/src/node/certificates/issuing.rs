@@ -108,10 +108,11 @@ impl Context<'_> {
             return requester.services.contains(name);
         };
         // Until a claim is attested, an earlier one may still arrive. Nobody attests the name of a workload, a name in
-        // a shard that it does not hold, or anything while it is alone.
+        // a shard that it does not hold, anything while it is alone, or the claim of an ephemeral member.
         let is_settled = ownership.holder.basis() != registry::claim::OwnershipBasis::Claimed
             || ownership.hosts.is_some()
             || requester.node == self.own().node
+            || (requester.roles.is_ephemeral && self.naming.is_settled())
             || (!self.known.covers(ShardKey::of_name(name.as_str())) && (self.was_asked)(name));
         is_settled && !ownership.is_guest && ownership.admits(requester, name)
     }

@@ -106,6 +106,17 @@ fn a_public_member_gets_no_certificate() {
 }
 
 #[test]
+fn an_ephemeral_member_gets_certificates_without_an_attestation() {
+    let mut lab = Lab::with(&["b"]);
+    let runner = super::ephemeral::join(&mut lab, &super::ephemeral::ephemeral(), "ci");
+    let mut lab = started(lab);
+    serve(&mut lab, runner, web());
+    assert_eq!(days_left(&lab, runner, "web"), Ok(364));
+    let key = Key::of_admin(&lab.machines[runner].identity.signing, ZONE).public();
+    assert!(!is_granted(&mut lab, runner, Subject::Name(name("b"), key)));
+}
+
+#[test]
 fn a_founder_without_peers_certifies_its_own_names() {
     let mut lab = started(Lab::new());
     serve(&mut lab, 0, web());

@@ -17,12 +17,12 @@ const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 const LEASE: Duration = Duration::from_secs(EPHEMERAL_TTL_S as u64);
 
-fn ephemeral() -> InviteRequest {
+pub(super) fn ephemeral() -> InviteRequest {
     InviteRequest { is_ephemeral: true, ..any_member() }
 }
 
 /// Lets a machine join with an invite of the founder, and returns its position.
-fn join(lab: &mut Lab, request: &InviteRequest, name: &str) -> usize {
+pub(super) fn join(lab: &mut Lab, request: &InviteRequest, name: &str) -> usize {
     let invite = lab.invite(0, request);
     let applicant = lab.apply(&invite, name);
     lab.run(SECOND);
@@ -57,8 +57,11 @@ fn knows(lab: &Lab, at: usize, other: usize) -> bool {
 #[track_caller]
 fn assert_no_trace(lab: &Lab, at: usize, gone: NodeId) {
     let printed = gone.to_string();
+    let address = wire::address::ipv6_address(&lab.machines[at].network().id(), &gone).octets();
     let mentions = |bytes: &[u8]| {
-        [&gone.0[..], printed.as_bytes()].iter().any(|id| bytes.windows(id.len()).any(|part| part == *id))
+        [&gone.0[..], printed.as_bytes(), &address]
+            .iter()
+            .any(|id| bytes.windows(id.len()).any(|part| part == *id))
     };
     let node = &lab.machines[at].node;
     assert!(node.members().chain(&gone).is_none(), "credential at {at}");
