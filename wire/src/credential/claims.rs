@@ -164,14 +164,15 @@ impl Claims {
         const MEMBER_RANK: u64 = 1 << 63;
         const PUBLIC_RANK: u64 = 3 << 62;
         const PROVISIONAL_RANK: u64 = 7 << 61;
+        if self.roles.is_ephemeral {
+            let last = if self.roles.is_provisional { u64::MAX } else { PUBLIC_RANK - 1 };
+            return last - self.not_before_s.min(u64::MAX >> SERIAL_BITS);
+        }
         if self.roles.is_provisional {
             return self.serial | PROVISIONAL_RANK;
         }
         if self.roles.is_public() {
             return self.serial | PUBLIC_RANK;
-        }
-        if self.roles.is_ephemeral {
-            return PUBLIC_RANK - 1 - self.not_before_s.min(u64::MAX >> SERIAL_BITS);
         }
         if self.roles.admin { self.serial & !MEMBER_RANK } else { self.serial | MEMBER_RANK }
     }

@@ -132,3 +132,34 @@ fn it_does_not_take_addresses_from_guests() {
         assert_eq!(lab.view(2).problems, [""; 0]);
     }
 }
+
+#[test]
+fn a_provisional_one_does_not_take_its_name_back_either() {
+    for uses in [None, Some(2)] {
+        let mut lab = Lab::with(&["b"]);
+        let invite = lab.invite(0, &InviteRequest { uses, ..ephemeral() });
+        lab.run(SECOND);
+        lab.machines[0].is_up = false;
+        let join_provisionally = |lab: &mut Lab| {
+            let applicant = lab.apply(&invite, "ci");
+            lab.run(30 * SECOND);
+            let at = lab.move_in(applicant);
+            lab.run(5 * SECOND);
+            assert!(lab.view(at).own.roles.is_provisional && knows(lab, 1, at));
+            at
+        };
+        let first = join_provisionally(&mut lab);
+        shut_down(&mut lab, first);
+        lab.run(MINUTE);
+        assert!(!knows(&lab, 1, first));
+        let next = join_provisionally(&mut lab);
+        lab.restart(first);
+        lab.run(MINUTE);
+        assert_eq!(lab.machines[1].node.select("ci").unwrap().node, lab.id(next));
+
+        lab.restart(0);
+        lab.run(2 * MINUTE);
+        assert_eq!([next, first].map(|at| lab.view(at).own.name), [name("ci"), name("ci-2")], "{uses:?}");
+        assert!(reaches(&mut lab, 1, first) && reaches(&mut lab, 1, next));
+    }
+}
