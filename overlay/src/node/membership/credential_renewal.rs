@@ -70,7 +70,7 @@ impl Membership {
     pub(super) fn settle(&mut self, node: &NodeId, context: &mut Context<'_>) {
         let Some(mut claims) = self.claims_signed_here(node) else { return };
         if claims.roles.is_ephemeral {
-            // Its guests get another block.
+            // It gives up guest blocks that others have got.
             let range = IpNet::V4(claims.ipv4.trunc());
             claims.prefixes.retain(|prefix| !range.contains(prefix) || self.members.owns(node, *prefix));
         }

@@ -225,12 +225,15 @@ fn state_of(lab: &Lab, at: usize) -> ([usize; 6], usize) {
     let registry = node.directory.registry();
     let remembered = |kind: Kind| registry.sequences().filter(|it| it.key.kind == kind).count();
     assert!(remembered(Kind::Member).max(remembered(Kind::Reissue)) <= ENDED_EPHEMERALS_MAX);
+    // Each permanent member has an empty page, once it has been the first to report an absence.
+    let sighting_pages = registry.of_kind(Kind::Sightings).count();
+    assert!(sighting_pages <= 2 && node.reported_sightings().is_empty());
     let counts = [
         lab.view(at).peers.len(),
         node.transport.peers.len(),
         node.peering.link_states.topology().states().count(),
         node.membership.invites().len(),
-        registry.len(),
+        registry.len() - sighting_pages,
         registry.in_shard(),
     ];
     (counts, lab.machines[at].files.values().map(Vec::len).sum())
