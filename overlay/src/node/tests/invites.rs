@@ -248,15 +248,23 @@ fn a_cancellation_frees_the_name_and_revokes_a_machine_that_joins_later_in_a_par
 }
 
 #[test]
-fn the_invites_of_a_revoked_admin_end() {
-    let mut lab = Lab::with_two_admins();
-    let invite = lab.invite(1, &with_uses(None));
-    lab.run(SECOND);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
-    lab.machines[1].is_up = false;
-    let applicant = lab.apply(&invite, "d");
-    finish(&mut lab, &[applicant]);
-    assert_eq!(lab.refusal_of(applicant), JoinError::NoAnswer);
+fn the_invites_of_a_revoked_or_demoted_admin_end() {
+    for is_demoted in [false, true] {
+        let mut lab = Lab::with_two_admins();
+        let invite = lab.invite(1, &with_uses(None));
+        lab.run(SECOND);
+        if is_demoted {
+            lab.command(0, |node, now| node.demote("b", now)).unwrap();
+            lab.run(3 * SECOND);
+        } else {
+            lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+            lab.machines[1].is_up = false;
+        }
+        let applicant = lab.apply(&invite, "d");
+        finish(&mut lab, &[applicant]);
+        assert!(chain_of(&lab, applicant).is_none());
+        assert_eq!((held(&lab, 0), held(&lab, 2)), (0, 0));
+    }
 }
 
 #[test]
