@@ -323,7 +323,8 @@ fn an_enrolment_passes_only_with_an_invite_of_the_network() {
         Inbound::Slow(SlowInput::Datagram(first.bytes.clone()), first.from),
         "a used invite must still pass"
     );
-    assert_eq!(pair.inbound(&first.bytes), at_issuer, "every member must answer for the invite");
+    let at_member = pair.inbound_from(&first.bytes, first.from);
+    assert_eq!(at_member, at_issuer, "every member must answer for the invite");
     let Some(Datagram::Enrolment(enrolment)) = Datagram::parse(&first.bytes) else { panic!() };
     for id in [enrolment.invite, wire::InviteId([7; 16])] {
         let forged = wire::datagram::write_enrolment(1, &id, 1, enrolment.body, &[7; 32]);

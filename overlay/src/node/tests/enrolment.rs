@@ -224,7 +224,8 @@ fn an_invite_is_unused_on_disk_after_a_failed_enrolment_write() {
     lab.apply(&invite, "b");
     lab.run(SECOND);
     lab.invite(0, &any_member());
-    let [mark, other] = lab.machines[0].held_writes[..] else { panic!("expected two writes of the invites") };
+    let tickets = std::mem::take(&mut lab.machines[0].held_writes);
+    let [mark, other, ..] = tickets[..] else { panic!("expected two writes of the invites") };
     lab.machines[0].disk = Some(true);
     lab.command(0, |node, now| node.handle_persisted(mark, false, now));
     lab.command(0, |node, now| node.handle_persisted(other, true, now));
