@@ -67,6 +67,12 @@ pub const STAGED_PACKETS_TOTAL_MAX: usize = 1024;
 pub const FORMER_NAME_LIFE_S: u64 = 30 * 24 * 3600;
 /// Minimum time between two renames of a member, in seconds.
 pub const RENAME_PAUSE_S: u64 = 60;
+/// An admin whose log has this many entries about a member's credential no longer renames it on request. It also logs at
+/// most this many certificates of one member. A member can therefore displace only an eighth of the log.
+pub const REQUESTED_ENTRIES_MAX: usize = 64;
+/// An admin logs the number of an ephemeral invite's machines this many seconds after its expiry, when the last reports
+/// have arrived.
+pub const EPHEMERAL_COUNT_DELAY_S: u64 = 3600;
 /// A node that wants another name asks one admin after the other, at this interval.
 pub const RENAME_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// A rename fails after this long: a user is waiting for it.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! entries of admins ─────────────────────┬─▶ events
-//! credentials, revocations, epochs ──────┤   (compared with the entries: a change without one is a gap)
+//! credentials, revocations, invites ─────┤   (compared with the entries: a change without one is a gap)
 //! versions of the policy ────────────────┴─▶ gaps
 //! ```
 //!
@@ -13,9 +13,11 @@ mod credentials;
 mod entries;
 pub(crate) mod invites;
 mod policies;
+mod statements;
 mod verb;
 
 pub(crate) use credentials::{Credential, credential_change};
+pub(crate) use statements::Statement;
 pub(crate) use verb::Verb;
 
 use policy::History;
@@ -34,9 +36,8 @@ pub struct LogSources {
     /// The latest credentials of all permanent members, also of former ones.
     pub(crate) credentials: BTreeMap<NodeId, Credential>,
     pub(crate) revocations: Vec<Record>,
-    pub(crate) epochs: Vec<Record>,
+    pub(crate) statements: Vec<Statement>,
     pub(crate) policies: Arc<History>,
-    pub(crate) invites: Vec<invites::InviteEvent>,
 }
 
 /// The event log of a network.
@@ -121,13 +122,9 @@ impl LogSources {
         let entries: Vec<(NodeId, LogEntry)> = self.entries.iter().filter_map(parse).collect();
         let mut events = self.credential_events(&entries);
         events.extend(self.logged_actions(&entries));
-        let unmatched = self.revocations_and_epochs(&events);
-        events.extend(unmatched);
+        let unlogged = [self.revocation_events(&events), self.statement_events(&events)];
+        events.extend(unlogged.into_iter().flatten());
         events.extend(self.policy_events());
-        let of_invites = self.invites.iter().cloned();
-        events.extend(
-            of_invites.map(|it| self.event(it.unix_s, Some(it.actor), it.action, EventSource::Record)),
-        );
         // The sort is stable, and all sources are ordered by their keys.
         events.sort_by_key(|event| (event.unix_s, event.source));
         let mut gaps = self.entry_gaps(&entries);
@@ -148,35 +145,6 @@ impl LogSources {
                 action.subject = credential.claims.name.to_string();
             }
             events.push(self.event(entry.signed_s, Some(*admin), action, EventSource::Entry(entry.number)));
-        }
-        events
-    }
-
-    /// The events of nodes that have left, and of the revocations and epochs that are not among `logged`.
-    fn revocations_and_epochs(&self, logged: &[LogEvent]) -> Vec<LogEvent> {
-        let actor = |event: &LogEvent| event.actor.as_ref().map(|actor| actor.node);
-        let revocations = logged.iter().filter(|event| Verb::is_revocation(&event.action));
-        let revocations: BTreeSet<_> = revocations.map(|event| (actor(event), event.action.node)).collect();
-        let mut events = vec![];
-        for body in self.revocations.iter().map(Record::body) {
-            let Some(node) = NodeId::parse(&body.name) else { continue };
-            let (verb, source) = if node == body.owner {
-                (Verb::Left, EventSource::Record)
-            } else {
-                (Verb::Revoked, EventSource::Unlogged)
-            };
-            // A former admin can still sign revocations, but they have no effect.
-            let is_void = self.revoked_admins.contains(&body.owner) || self.sealed.contains_key(&body.owner);
-            if node == body.owner || !(is_void || revocations.contains(&(Some(body.owner), Some(node)))) {
-                let action = verb.of_node(node, &self.name_of(node));
-                events.push(self.event(body.not_before_s, Some(body.owner), action, source));
-            }
-        }
-        for body in self.epochs.iter().map(Record::body) {
-            let action = Verb::rotated_network_key(body.sequence);
-            if !logged.iter().any(|event| actor(event) == Some(body.owner) && event.action == action) {
-                events.push(self.event(body.not_before_s, Some(body.owner), action, EventSource::Unlogged));
-            }
         }
         events
     }

@@ -127,11 +127,11 @@ use nat::{Remote, Source};
 use peering::{Peering, Transport};
 use registry::Zone;
 use snapshot::TableState;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::handshake::Suite;
-use wire::{Kind, Record, Revision, Revisions};
+use wire::{InviteId, Kind, Record, Revision, Revisions};
 
 /// The initial state and the settings of a Node.
 pub struct Params {
@@ -200,6 +200,8 @@ pub struct Node {
     inbound: inbound::InboundState,
     workloads: reservations::Workloads,
     sweep: open::Sweep,
+    /// The ephemeral invites whose number of machines is in the log.
+    counted_invites: BTreeSet<InviteId>,
     sightings: sightings::Sightings,
     /// `None` until the caller has set it.
     machine_report: Option<wire::record::MachineReport>,
@@ -239,6 +241,7 @@ impl Node {
             inbound: inbound::InboundState::new(now),
             workloads: reservations::Workloads::default(),
             sweep: open::Sweep::default(),
+            counted_invites: BTreeSet::new(),
             sightings: sightings::Sightings::new(&params.last_seen),
             machine_report: None,
             membership: Membership::new(params.network, params.invites, now),

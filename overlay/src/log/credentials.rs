@@ -18,8 +18,6 @@ const SERVICES: &str = "services";
 const ROUTES: &str = "routes";
 /// Present if the node has replaced another one.
 const KEYS: &str = "keys";
-/// Present if the node is ephemeral. Only the commands of admins about it have entries.
-const EPHEMERAL: &str = "ephemeral";
 
 /// The latest credential of a node.
 #[derive(Debug, Clone)]
@@ -31,6 +29,8 @@ pub(crate) struct Credential {
     pub(crate) published_s: Option<u64>,
     /// Whether its signer is no longer an admin, and so may have signed it afterwards, or whether it is provisional.
     pub(crate) is_void: bool,
+    /// Whether the node is or was an admin.
+    pub(crate) was_admin: bool,
 }
 
 /// The entry for a new credential; `None` if it differs in nothing that the log shows.
@@ -57,7 +57,6 @@ fn details_of(claims: &Claims) -> Details {
         (SERVICES, list(&claims.services)),
         (ROUTES, list(claims.routed_prefixes())),
         (KEYS, flag(claims.kept_ipv6.is_some(), "replaced")),
-        (EPHEMERAL, flag(claims.roles.is_ephemeral, "yes")),
     ];
     let set = all.into_iter().filter(|(_, value)| !value.is_empty());
     set.map(|(name, value)| (name.to_owned(), value)).collect()
@@ -110,9 +109,8 @@ impl LogSources {
                     actions.into_iter().map(|it| self.event(entry.signed_s, Some(*admin), it, source)),
                 );
             }
-            let is_ephemeral = logged.iter().all(|it| it.change.claims.contains_key(EPHEMERAL));
-            if !is_ephemeral || self.credentials.contains_key(&node) {
-                events.extend(self.unlogged_changes(node, &logged, founder == Some(node)));
+            if let Some(real) = self.credentials.get(&node).filter(|credential| !credential.is_void) {
+                events.extend(self.unlogged_changes(real, &logged, founder == Some(node)));
             }
         }
         events
@@ -120,17 +118,18 @@ impl LogSources {
 
     /// The first admin. No credential is dated before that of its signer, and the founder starts with the lowest address.
     fn founder(&self) -> Option<NodeId> {
-        let of_root = self.credentials.values().filter(|credential| credential.signer.is_none());
+        let admins = self.credentials.values().filter(|credential| credential.was_admin);
         let rank = |claims: &&Claims| (claims.not_before_s, claims.kept_ipv6.is_some(), claims.ipv4.addr());
-        of_root.map(|credential| &credential.claims).min_by_key(rank).map(|claims| claims.node)
+        admins.map(|credential| &credential.claims).min_by_key(rank).map(|claims| claims.node)
     }
 
     /// The changes of a node that its entries do not explain. `logged` is sorted by serial.
-    fn unlogged_changes(&self, node: NodeId, logged: &[Logged<'_>], is_founder: bool) -> Vec<LogEvent> {
+    fn unlogged_changes(&self, real: &Credential, logged: &[Logged<'_>], is_founder: bool) -> Vec<LogEvent> {
+        let node = real.claims.node;
         let mut events = vec![];
         // The claims that the node is assumed to have started with, if its admission has no entry.
         let mut first: Option<Details> = None;
-        for evidence in self.evidence(node, logged) {
+        for evidence in evidence(real, logged) {
             let earlier = &logged[..logged.partition_point(|it| it.change.serial <= evidence.serial)];
             // Admins that could not reach each other may have used the same serial.
             let latest = earlier.chunk_by(|one, next| one.change.serial == next.change.serial).next_back();
@@ -139,7 +138,7 @@ impl LogSources {
                 None => vec![&*first.get_or_insert_with(|| {
                     let mut claims = evidence.claims.clone();
                     claims.retain(|name, _| ![TAGS, SERVICES, ROUTES].contains(&name.as_str()));
-                    events.push(self.unlogged_admission(node, &claims, &evidence, is_founder));
+                    events.push(self.unlogged_admission(&real.claims, &claims, evidence.signer, is_founder));
                     claims
                 })],
             };
@@ -151,37 +150,37 @@ impl LogSources {
         events
     }
 
-    /// The credentials that the entries have replaced, and then the real one.
-    fn evidence(&self, node: NodeId, logged: &[Logged<'_>]) -> Vec<Evidence> {
-        let replaced = logged.iter().filter_map(|logged| {
-            let (serial, claims) = claims_before(logged.change)?;
-            Some(Evidence { serial, claims, signer: None, seen_s: logged.entry.signed_s })
-        });
-        let real =
-            self.credentials.get(&node).filter(|credential| !credential.is_void).map(|credential| Evidence {
-                serial: credential.claims.serial,
-                claims: details_of(&credential.claims),
-                signer: credential.signer,
-                seen_s: credential.published_s.unwrap_or(credential.claims.issued_s()),
-            });
-        replaced.chain(real).collect()
-    }
-
     fn unlogged_admission(
         &self,
-        node: NodeId,
-        claims: &Details,
-        evidence: &Evidence,
+        real: &Claims,
+        first: &Details,
+        signer: Option<NodeId>,
         is_founder: bool,
     ) -> LogEvent {
-        let joined_s = |it: &Claims| if it.kept_ipv6.is_some() { it.issued_s() } else { it.not_before_s };
-        let unix_s = self.credentials.get(&node).map_or(evidence.seen_s, |it| joined_s(&it.claims));
+        // New keys inherit the start of the old ones.
+        let unix_s = if real.kept_ipv6.is_some() { real.issued_s() } else { real.not_before_s };
         if is_founder {
-            let action = Verb::Created.of_node(node, value(claims, NAME));
-            return self.event(unix_s, Some(node), action, EventSource::Foundation);
+            let action = Verb::Created.of_node(real.node, value(first, NAME));
+            return self.event(unix_s, Some(real.node), action, EventSource::Foundation);
         }
-        self.event(unix_s, evidence.signer, admission(node, claims), EventSource::Unlogged)
+        self.event(unix_s, signer, admission(real.node, first), EventSource::Unlogged)
     }
+}
+
+/// The credentials that a node's entries have replaced, and then the real one.
+fn evidence(real: &Credential, logged: &[Logged<'_>]) -> Vec<Evidence> {
+    let replaced = logged.iter().filter_map(|logged| {
+        let (serial, claims) = claims_before(logged.change)?;
+        Some(Evidence { serial, claims, signer: None, seen_s: logged.entry.signed_s })
+    });
+    let seen_s = real.published_s.unwrap_or(real.claims.issued_s());
+    let real = Evidence {
+        serial: real.claims.serial,
+        claims: details_of(&real.claims),
+        signer: real.signer,
+        seen_s,
+    };
+    replaced.chain([real]).collect()
 }
 
 /// The serial and all claims of the credential that an entry has replaced. The serial is below the entry's own, so that

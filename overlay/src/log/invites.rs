@@ -1,23 +1,16 @@
 //! The events of invites. Admins write entries for their own actions. What members have done is taken from the records of
 //! the invite, and lasts as long as those; the admin that confirms or refuses a machine adds a lasting entry.
 
-use super::Verb;
-use crate::members::{InvalidUse, KnownInvite, Objection};
+use super::{EventSource, Statement, Verb};
+use crate::members::{InvalidUse, KnownInvite, Members, Objection};
 use wire::invite::{InviteRole, Terms};
-use wire::record::{Action, InviteFact, Key};
-use wire::{InviteId, Name, NodeId};
+use wire::record::{Action, Details, InviteFact, InviteStatus, Key};
+use wire::{Claims, InviteId, Name, NodeId};
 
 /// Number of characters of an invite's id, as in `hopmesh invite list`.
 const SHORT_ID_LENGTH: usize = 8;
-
-/// An event that a record about an invite shows.
-#[derive(Debug, Clone)]
-pub(crate) struct InviteEvent {
-    /// Seconds since 1970.
-    pub(super) unix_s: u64,
-    pub(super) actor: NodeId,
-    pub(super) action: Action,
-}
+/// The name of the detail that identifies an invite.
+pub(crate) const INVITE: &str = "invite";
 
 /// The action that makes an invite. Tags and services are left to the entry of the admission, which has room for them.
 pub(crate) fn invited(terms: &Terms) -> Action {
@@ -39,36 +32,70 @@ pub(crate) fn cancelled(invite: &InviteId) -> Action {
 
 /// An admin's decision about a machine that has used an invite: a confirmation, or a refusal with this reason.
 pub(crate) fn decided(invite: &InviteId, node: NodeId, name: &Name, objection: Option<Objection>) -> Action {
-    let action = |verb: Verb| verb.of_node(node, name.as_str()).with("invite", short(invite));
+    let action = |verb: Verb| verb.of_node(node, name.as_str()).with(INVITE, short(invite));
     objection
         .map_or(action(Verb::Confirmed), |objection| action(Verb::Refused).with("reason", reason(objection)))
 }
 
-/// The provisional admissions with an invite, or its counts of ephemeral machines.
-pub(crate) fn invite_events(invite: &KnownInvite, date_s: impl Fn(&Key) -> u64) -> Vec<InviteEvent> {
-    let id = short(&invite.terms().id);
-    let event = |(key, fact): (&Key, &InviteFact)| {
-        let action = match fact {
-            InviteFact::Provisional(chain) => {
-                let claims = chain.claims();
-                let action = |verb: Verb| verb.of_node(claims.node, claims.name.as_str()).with("invite", &id);
-                match invite.invalid_use(&claims.node) {
-                    None => action(Verb::AdmittedProvisionally),
-                    Some(invalid) => {
-                        action(Verb::AdmittedInVain).with("reason", reason(Objection::Use(invalid)))
-                    }
-                }
+/// The actions that the records of an invite show. `date_s` returns the date of a record, in seconds since 1970.
+pub(crate) fn statements(invite: &KnownInvite, date_s: impl Fn(&Key) -> u64) -> Vec<Statement> {
+    let terms = invite.terms();
+    let mut statements = vec![];
+    let mut used_s = 0;
+    for (key, fact) in invite.facts() {
+        let unix_s = date_s(key);
+        let mut add =
+            |action, source| statements.push(Statement { unix_s, actor: Some(key.owner), action, source });
+        match fact {
+            InviteFact::Made(_) => add(invited(terms), EventSource::Unlogged),
+            InviteFact::Status(InviteStatus { closed_s: Some(closed_s), .. })
+                if *closed_s < terms.expires_s && !invite.is_used_up() =>
+            {
+                add(cancelled(&terms.id), EventSource::Unlogged);
             }
-            InviteFact::Status(status) if status.count > 0 && invite.terms().is_only_counted() => {
-                Verb::AdmittedEphemerals.of(&id).with("count", status.count)
+            InviteFact::Provisional(chain) if !terms.is_ephemeral => {
+                add(admitted_provisionally(invite, chain.claims()), EventSource::Record);
             }
-            InviteFact::Made(_) | InviteFact::MacKey(_) | InviteFact::Status(_) | InviteFact::Used { .. } => {
-                return None;
-            }
-        };
-        Some(InviteEvent { unix_s: date_s(key), actor: key.owner, action })
+            InviteFact::MacKey(_)
+            | InviteFact::Status(_)
+            | InviteFact::Provisional(_)
+            | InviteFact::Used { .. } => {}
+        }
+        used_s = unix_s.max(used_s);
+    }
+    let count = |action| Statement { unix_s: used_s, actor: None, action, source: EventSource::Record };
+    statements.extend(counted(invite).map(count));
+    statements
+}
+
+fn admitted_provisionally(invite: &KnownInvite, claims: &Claims) -> Action {
+    let action =
+        |verb: Verb| verb.of_node(claims.node, claims.name.as_str()).with(INVITE, short(&invite.terms().id));
+    match invite.invalid_use(&claims.node) {
+        None => action(Verb::AdmittedProvisionally),
+        Some(invalid) => action(Verb::AdmittedInVain).with("reason", reason(Objection::Use(invalid))),
+    }
+}
+
+/// The one event for all machines of an ephemeral invite; `None` for other invites, and for unused ones.
+pub(crate) fn counted(invite: &KnownInvite) -> Option<Action> {
+    let count = invite.use_count();
+    let action = || Verb::CountedEphemerals.of(&short(&invite.terms().id)).with("count", count);
+    (invite.terms().is_ephemeral && count > 0).then(action)
+}
+
+/// For the entry of an admission: the node's invite, and the member that had admitted it provisionally.
+pub(crate) fn origin(node: &NodeId, members: &Members) -> Details {
+    let Some(invite) = members.invites().find(|invite| invite.use_by(node).is_some()) else {
+        return Details::new();
     };
-    invite.facts().filter_map(event).collect()
+    let mut details = Details::from([(INVITE.to_owned(), short(&invite.terms().id))]);
+    for (key, fact) in invite.facts() {
+        if matches!(fact, InviteFact::Provisional(chain) if chain.claims().node == *node) {
+            details.insert("provisionally by".to_owned(), members.name_of(&key.owner).to_string());
+        }
+    }
+    details
 }
 
 fn reason(objection: Objection) -> &'static str {

@@ -55,6 +55,8 @@ pub(super) enum CertificatesOutput {
     Write,
     /// This name has a new certificate.
     Certified(Name),
+    /// This admin has signed the certificate of a name for a node.
+    Signed(NodeId, Name),
 }
 
 /// The certificates of this node, and its requests.

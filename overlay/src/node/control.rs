@@ -119,6 +119,7 @@ impl Node {
             // A stranger must not make us advise the user to leave the network.
             Message::Duplicate if self.membership.members().is_public(&node) => {}
             Message::Duplicate => self.membership.handle_duplicate(now),
+            Message::Rename { .. } if !self.may_log_request_of(node) => {}
             Message::Rename { name } => {
                 self.with_membership(|membership, context| membership.handle_rename(node, name, context), now)
             }

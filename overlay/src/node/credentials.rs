@@ -121,9 +121,9 @@ impl Node {
         self.review_sightings(now);
         self.naming.find_exhausted_budgets(now);
         self.review_open_network(now);
-        self.seal_old_logs(now);
         self.review_ephemerals(now);
         if is_admin {
+            self.review_log(now);
             self.with_naming(|naming, context| naming.refresh_guest_hosts(context, now), now);
         }
     }

@@ -145,6 +145,7 @@ impl Node {
         match output {
             CertificatesOutput::Send(to, message) => self.send(&to, &Message::Certificate(message), now),
             CertificatesOutput::NeedSession(node) => self.transport.peers.need_session(&node, now),
+            CertificatesOutput::Signed(node, name) => self.log_certificate(node, &name, now),
             CertificatesOutput::LookUp(name) => {
                 if !self.directory.known_part().covers(ShardKey::of_name(name.as_str())) {
                     self.find(&name, now);

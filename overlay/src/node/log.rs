@@ -4,12 +4,12 @@
 //! its own signed history. Only other actions need a call of [`Node::log_action`].
 
 use super::{CommandError, Node};
-use crate::log::invites::invite_events;
-use crate::log::{Credential, LogSources, Verb, credential_change};
+use crate::limits::{EPHEMERAL_COUNT_DELAY_S, REQUESTED_ENTRIES_MAX};
+use crate::log::{Credential, LogSources, Statement, Verb, credential_change, invites};
 use std::collections::BTreeSet;
 use std::time::Instant;
 use wire::record::{Action, Change, Content, Key};
-use wire::{Chain, Claims, Kind, NodeId, Record};
+use wire::{Chain, Claims, Kind, Name, NodeId, Record};
 
 impl Node {
     /// A snapshot of the records that make up the event log. Reading it takes longer, and needs no Node.
@@ -28,20 +28,21 @@ impl Node {
                 signer: chain.admin().map(|admin| admin.node),
                 published_s: registry.get(&key).map(|record| record.body().not_before_s),
                 is_void: members.signer_is_revoked(chain) || chain.is_provisional(),
+                was_admin: chain.is_of_root() || members.is_demoted(&chain.claims().node),
             };
             (chain.claims().node, credential)
         };
         let chains = members.chains().filter(|chain| !chain.claims().roles.has_lease());
-        let records = |kind| registry.of_kind(kind).cloned().collect::<Vec<Record>>();
         let date_s = |key: &Key| registry.get(key).map_or(0, |record| record.body().not_before_s);
+        let of_invites = members.invites().flat_map(|invite| invites::statements(invite, date_s));
+        let others = [Kind::Epoch, Kind::GuestRemoval].into_iter().flat_map(|kind| registry.of_kind(kind));
         Ok(LogSources {
-            invites: members.invites().flat_map(|invite| invite_events(invite, date_s)).collect(),
             entries: self.directory.log_entries().cloned().collect(),
             sealed: self.directory.sealed_logs().collect(),
             revoked_admins: self.revoked_admins(),
             credentials: chains.map(credential).collect(),
-            revocations: records(Kind::Revocation),
-            epochs: records(Kind::Epoch),
+            revocations: registry.of_kind(Kind::Revocation).cloned().collect(),
+            statements: of_invites.chain(others.filter_map(Statement::of_record)).collect(),
             policies: self.policy().history.clone(),
         })
     }
@@ -70,7 +71,10 @@ impl Node {
     }
 
     fn log_credential(&mut self, before: Option<&Claims>, after: &Claims, now: Instant) {
-        if let Some(change) = credential_change(before, after) {
+        if let Some(mut change) = credential_change(before, after) {
+            if before.is_none() {
+                change.claims.extend(invites::origin(&after.node, self.members()));
+            }
             self.append_to_log(Change::Credential(change), now);
         }
         if before.is_some_and(|before| before.roles.admin != after.roles.admin) {
@@ -104,6 +108,29 @@ impl Node {
         }
     }
 
+    /// Adds the first certificate for a name that we issue to a permanent member. Renewals are no events.
+    pub(super) fn log_certificate(&mut self, node: NodeId, name: &Name, now: Instant) {
+        let action = Verb::Certified.of_node(node, self.name_of(&node).as_str()).with("name", name);
+        let mut count = 0;
+        for change in self.directory.own_entries_about(node) {
+            let Change::Other(other) = change else { continue };
+            if other.name == action.name && other.details == action.details {
+                return;
+            }
+            count += 1;
+        }
+        if count < REQUESTED_ENTRIES_MAX && !self.members().is_ephemeral(&node) {
+            self.log_action(action, now);
+        }
+    }
+
+    /// Whether our log has room for another change that a member requests for its credential. Without this limit, a
+    /// member could flush our log.
+    pub(super) fn may_log_request_of(&self, node: NodeId) -> bool {
+        let changes = self.directory.own_entries_about(node);
+        changes.filter(|change| matches!(change, Change::Credential(_))).count() < REQUESTED_ENTRIES_MAX
+    }
+
     /// Adds an action of this admin to the log.
     pub(super) fn log_action(&mut self, action: Action, now: Instant) {
         self.append_to_log(Change::Other(action), now);
@@ -113,11 +140,31 @@ impl Node {
         self.with_directory(|directory, context| directory.append_to_log(change, context, now), now);
     }
 
-    /// Seals the logs of admins that were revoked by an earlier version, if we hold the root key.
-    pub(super) fn seal_old_logs(&mut self, now: Instant) {
+    /// Does an admin's regular upkeep. The root key seals the logs of admins that an earlier version has revoked.
+    pub(super) fn review_log(&mut self, now: Instant) {
+        self.log_ephemeral_counts(now);
         if self.members().network.root.is_some() && self.directory.has_whole_log() {
             for admin in self.revoked_admins() {
                 self.set_sealed(admin, true, now);
+            }
+        }
+    }
+
+    /// Adds the number of machines of each ephemeral invite that has expired, before nodes forget the invite.
+    fn log_ephemeral_counts(&mut self, now: Instant) {
+        let ended_s = self.unix_s(now).saturating_sub(EPHEMERAL_COUNT_DELAY_S);
+        let members = self.membership.members();
+        self.counted_invites.retain(|id| members.invite(id).is_some());
+        let mut counts = vec![];
+        for invite in members.invites().filter(|invite| invite.terms().expires_s <= ended_s) {
+            counts
+                .extend(invites::counted(invite).filter(|_| self.counted_invites.insert(invite.terms().id)));
+        }
+        for change in counts.into_iter().map(Change::Other) {
+            // Another admin may have added it, or this one before a restart.
+            if !self.directory.log_entries().filter_map(Record::log_entry).any(|entry| entry.change == change)
+            {
+                self.append_to_log(change, now);
             }
         }
     }

@@ -2,7 +2,7 @@
 //! admin signs the certificates of names.
 
 use super::store::intermediate_days;
-use super::{Certificates, Context};
+use super::{Certificates, CertificatesOutput, Context};
 use crate::limits::{CERTIFICATE_LIFE_DAYS, CERTIFICATE_SIGNATURE_RATE};
 use crate::x509::{self, Key, Level};
 use std::time::Instant;
@@ -45,6 +45,7 @@ impl Certificates {
                 };
                 let may_sign = self.may_sign(node, context, now);
                 let leaf = may_sign.then(|| self.sign_leaf(name, *key, &intermediate, context))??;
+                self.outputs.push_back(CertificatesOutput::Signed(node, name.clone()));
                 (Some(intermediate), Some((name.clone(), leaf)))
             }
         };

@@ -110,6 +110,15 @@ impl Directory {
         heads
     }
 
+    /// The changes in those of our own entries that contain a node's id.
+    pub(crate) fn own_entries_about(&self, node: NodeId) -> impl Iterator<Item = Change> {
+        // Peers can cause this search, and decoding every entry would take far longer.
+        let has_id =
+            move |record: &&Record| record.body().payload.windows(NodeId::LENGTH).any(|it| it == node.0);
+        let records = self.registry.of_owner(Kind::LogEntry, self.own).filter(has_id);
+        records.filter_map(Record::log_entry).map(|entry| entry.change)
+    }
+
     /// The entries that are known to be valid.
     pub(crate) fn log_entries(&self) -> impl Iterator<Item = &Record> {
         self.registry.of_kind(Kind::LogEntry).filter(|record| {

@@ -70,6 +70,7 @@ impl Membership {
         let Some(invite) = self.members.invite(id) else { return };
         let used = invite.use_by(&node).copied();
         let replaces = invite.terms().replaces;
+        let is_ephemeral = invite.terms().is_ephemeral;
         // Ephemeral members would soon fill the log with their confirmations.
         let is_logged = !invite.terms().is_ephemeral;
         let invalid = invite.invalid_use(&node);
@@ -96,7 +97,7 @@ impl Membership {
         if objection.is_some() {
             self.refuse(node, action, context);
         } else if invalid.is_none() && used.is_provisional && is_logged {
-            self.push(MembershipOutput::Log(action));
+            self.outputs.extend((!is_ephemeral).then_some(MembershipOutput::Log(action)));
         } else if let Some(old) = replaces.filter(|_| invalid.is_none()) {
             self.revoke_replaced(old, context);
         }

@@ -425,10 +425,11 @@ impl Membership {
         // The others must know that the name and address are taken before the new node publishes its own records. A
         // known credential is already published.
         if !chain.is_provisional() {
+            // First, so that the log can name the invite.
+            self.record_use(&terms.id, claims.node, context);
             if self.members.chain(&claims.node) != Some(chain) {
                 self.publish_chain(chain.clone());
             }
-            self.record_use(&terms.id, claims.node, context);
         } else if !terms.is_only_counted()
             && self.members.best(chain) == chain
             && self.members.chain(&claims.node) != Some(chain)

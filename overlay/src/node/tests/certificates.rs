@@ -1,6 +1,7 @@
 //! Certificates for HTTPS: who gets them, and how they outlast absent admins.
 
 use super::lab::Lab;
+use super::log::{agreed, sentences};
 use super::service::{publish, web};
 use crate::state::StateFile;
 use crate::x509::{self, DAY_S, Key};
@@ -235,4 +236,16 @@ fn an_admin_certifies_names_in_other_shards() {
     let label = (0..100).map(|n| format!("web{n}")).find(is_elsewhere).unwrap();
     serve(&mut lab, 1, PublishedService { name: name(&label), ..web() });
     assert_eq!(days_left(&lab, 1, &label), Ok(364));
+}
+
+#[test]
+fn the_log_shows_the_first_certificate_of_a_name_but_no_renewal() {
+    let mut lab = started(Lab::with(&["b"]));
+    lab.command(1, |node, now| node.request_certificate(&name("b"), now)).unwrap();
+    lab.run(5 * SECOND);
+    advance_to(&mut lab, 40);
+    assert!(days_left(&lab, 1, "b").unwrap() > 360, "the certificate must have been renewed");
+    let mut lines = sentences(&agreed(&lab, &[0, 1]));
+    lines.retain(|line| line.contains("certificate"));
+    assert_eq!(lines, ["a issued a certificate for b to b"]);
 }

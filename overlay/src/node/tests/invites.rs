@@ -1,6 +1,7 @@
 //! Replicated invites: other admins redeem them, and all nodes count their uses.
 
 mod hostile;
+mod log;
 mod provisional;
 
 use super::lab::{Lab, any_member};

@@ -7,6 +7,7 @@ use super::open::garden;
 use super::policy::{heal, isolate, only, publish};
 use super::revision::range;
 use super::rotation::{replacing, rotate};
+use crate::log::invites::INVITE;
 use crate::log::{EventSource, GapReason, Log};
 use crate::{CommandError, GuestRequest, InviteRequest, Node};
 use std::time::{Duration, Instant};
@@ -22,10 +23,24 @@ pub(super) fn log(lab: &Lab, at: usize) -> Log {
     lab.machines[at].node.log_sources().unwrap().read()
 }
 
-/// The events in words. Those without an entry begin with `?`. The invites that precede all admissions are left out.
+/// Like [`sentences`], without the invites of admissions. `invites/log.rs` tests those.
 pub(super) fn lines(log: &Log) -> Vec<String> {
+    let mut log = log.clone();
+    log.events.retain(|event| event.action.name != "invited");
+    for event in log
+        .events
+        .iter_mut()
+        .filter(|event| event.action.name == "admitted" || event.action.name == "admitted-new-keys")
+    {
+        event.action.details.remove(INVITE);
+    }
+    sentences(&log)
+}
+
+/// The events in words. Those without an entry begin with `?`.
+pub(super) fn sentences(log: &Log) -> Vec<String> {
     let mut lines = vec![];
-    for event in log.events.iter().filter(|event| event.action.name != "invited") {
+    for event in &log.events {
         let mark = if event.source == EventSource::Unlogged { "? " } else { "" };
         let actor = event.actor.as_ref().map_or("somebody", |actor| &actor.name);
         lines.push(format!("{mark}{actor} {}", event.sentence()));

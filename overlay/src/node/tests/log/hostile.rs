@@ -1,6 +1,7 @@
 //! A malicious second admin tries to hide or rewrite its history.
 
 use super::{SECOND, act, agreed, assert_has, gaps, lines, log, name, tag};
+use crate::limits::{RENAME_PAUSE_S, REQUESTED_ENTRIES_MAX};
 use crate::log::{GapReason, Verb, credential_change};
 use crate::node::tests::lab::Lab;
 use std::time::Duration;
@@ -141,6 +142,36 @@ fn a_revoked_admin_keeps_its_history_and_cannot_change_it() {
     tag_silently(&mut lab, "secret");
     lab.restart(MEMBER);
     assert_eq!(agreed(&lab, &HONEST), before);
+}
+
+#[test]
+fn a_demoted_admin_adds_nothing_until_it_is_promoted_again() {
+    let mut lab = lab();
+    act(&mut lab, FOUNDER, |node, now| node.demote("b", now));
+    let before = agreed(&lab, &[FOUNDER, ADMIN, MEMBER]);
+    assert_has(&before, "b tagged c with prod");
+    assert_has(&before, "a demoted b to member");
+    let entries = [filler(&lab, 1, 0), filler(&lab, 2, 0)];
+    spread(&mut lab, entries);
+    lab.restart(MEMBER);
+    assert_eq!(agreed(&lab, &HONEST), before);
+    lab.run(10 * SECOND);
+    act(&mut lab, FOUNDER, |node, now| node.promote("b", now));
+    tag(&mut lab, ADMIN, "c", "test");
+    let log = agreed(&lab, &[FOUNDER, ADMIN, MEMBER]);
+    assert!(lines(&log).ends_with(&["a promoted b to admin".to_owned(), "b tagged c with test".to_owned()]));
+    assert_eq!(log.gaps, []);
+}
+
+#[test]
+fn a_member_cannot_flush_the_log_by_renaming_itself() {
+    let mut lab = Lab::with(&["b"]);
+    for round in 1..REQUESTED_ENTRIES_MAX + 5 {
+        (0..2).for_each(|at| lab.set_clock(at, round as i64 * RENAME_PAUSE_S as i64));
+        act(&mut lab, 1, |node, now| node.rename(None, name(&format!("b{round}")), now));
+    }
+    let renames = lines(&log(&lab, FOUNDER)).iter().filter(|line| line.contains("renamed")).count();
+    assert_eq!(renames, REQUESTED_ENTRIES_MAX - 1);
 }
 
 #[test]
