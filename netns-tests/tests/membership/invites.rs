@@ -50,7 +50,7 @@ fn an_invite_works_once() {
     let founder = a.up();
     let invite = a.invite(&[]);
     let joiner = b.join(&invite);
-    c.refused(&["join", &invite], &["used", "hopmesh invite|new invite|new one"]);
+    c.refused(&["join", &invite], &["used", "create another"]);
     // The issuer must remember this even after a crash.
     a.kill();
     a.up();

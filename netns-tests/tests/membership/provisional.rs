@@ -50,8 +50,9 @@ mod long {
         let fleet: Vec<Machine> = (0..50).map(|number| lab.machine(&format!("m{number}"))).collect();
         let invite = a.invite(&["--uses", "50"]);
         // All machines have the same host name, and so ask for the same name.
-        let joining: Vec<_> =
-            fleet.iter().map(|machine| machine.launch(&[], &["join", &invite], None)).collect();
+        // They share our CPUs, so those that have joined would starve the issuer while they connect to each other.
+        let join = |machine: &Machine| machine.launch(&["nice", "-n", "19"], &["join", &invite], None);
+        let joining: Vec<_> = fleet.iter().map(join).collect();
         let joined: Vec<_> =
             fleet.iter().zip(joining).map(|(machine, process)| machine.adopt(process)).collect();
         assert_eq!(joined.iter().map(|up| up.v4).collect::<BTreeSet<_>>().len(), fleet.len());
