@@ -62,7 +62,9 @@ impl Change {
 /// Under sudo, this changes the browsers of the user who ran sudo.
 #[must_use]
 pub fn install(network: &str, pem: &str) -> Vec<Change> {
-    let system = match SYSTEM_STORES.iter().find(|store| Path::new(store.folder).is_dir()) {
+    // Installers of other programs create the folders of other distributions.
+    let exists = |store: &&SystemStore| Path::new(store.folder).is_dir() && is_installed(store.add[0]);
+    let system = match SYSTEM_STORES.iter().find(exists) {
         Some(store) => Change::new(&store.file(network), store.install(network, pem)),
         None => Change {
             store: "the system's store".to_owned(),
@@ -118,6 +120,10 @@ impl SystemStore {
         // The CA is still trusted after a failure, so the next attempt must find its file.
         run(self.remove).inspect_err(|_| drop(durable::write(&file, &content, durable::PUBLIC)))
     }
+}
+
+fn is_installed(program: &str) -> bool {
+    subprocess::run("sh", &["-c", r#"command -v "$0""#, program]).is_ok()
 }
 
 fn run(words: &[&str]) -> Result<(), String> {

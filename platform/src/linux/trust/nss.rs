@@ -8,7 +8,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{Change, TOOL_TIME_MAX};
+use super::{Change, TOOL_TIME_MAX, is_installed};
 use crate::linux::{process, subprocess};
 
 /// Chromium's database, relative to the home. All versions use it if it exists.
@@ -41,7 +41,7 @@ pub(super) fn install(network: &str, pem: &str) -> Vec<Change> {
         Ok(user) => user,
         Err(unknown) => return vec![unknown],
     };
-    let has_tool = has_tool();
+    let has_tool = is_installed("certutil");
     let mut changes = vec![];
     if has_tool && user.home.is_dir() && !user.has_database(CHROMIUM) && !user.has_database(CHROMIUM_XDG) {
         changes.extend(user.create().err().map(|error| Change::new(&user.home.join(CHROMIUM), Err(error))));
@@ -59,7 +59,7 @@ pub(super) fn remove(network: &str) -> Vec<Change> {
         Ok(user) => user,
         Err(unknown) => return vec![unknown],
     };
-    let has_tool = has_tool();
+    let has_tool = is_installed("certutil");
     let mut changes = vec![];
     for database in user.databases().into_iter().filter(|database| mentions(database, network)) {
         if !has_tool {
@@ -70,10 +70,6 @@ pub(super) fn remove(network: &str) -> Vec<Change> {
     }
     user.remove_created();
     changes
-}
-
-fn has_tool() -> bool {
-    subprocess::run("sh", &["-c", "command -v certutil"]).is_ok()
 }
 
 /// The name of a network's CA in a database.
