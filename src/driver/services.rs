@@ -121,6 +121,9 @@ impl Services {
     /// What the user must know about where the server of a published service listens.
     #[must_use]
     pub fn warning(&self, service: &PublishedService) -> Option<String> {
+        if service.is_https() {
+            return application_warning(service.target.as_ref()?);
+        }
         let port = service.port;
         match self.listeners.of(service)? {
             Listener::Absent | Listener::Released if service.health != HealthCheck::None => Some(format!(
@@ -349,6 +352,23 @@ impl Services {
             ours.guest().and_then(|guest| self.guests.get(guest)).unwrap_or(&self.addresses).clone()
         });
     }
+}
+
+/// Warns if the application of an HTTPS service runs on this machine, and is absent or can be reached directly.
+fn application_warning(target: &Target) -> Option<String> {
+    let port = target.port();
+    let is_local = matches!(target.host(), overlay::Host::Name(name) if name == "localhost");
+    let mut sockets = platform::listeners::list(Protocol::Tcp).ok().filter(|_| is_local)?;
+    sockets.retain(|socket| socket.port() == port);
+    if sockets.iter().any(|socket| socket.ip().is_unspecified()) {
+        return Some(format!(
+            "The application listens on all addresses, so callers can bypass HTTPS at port {port}, and forge the \
+             header Hopmesh-Caller. Make it listen only on 127.0.0.1."
+        ));
+    }
+    let is_absent = !sockets.iter().any(|socket| socket.ip().to_canonical().is_loopback());
+    is_absent
+        .then(|| format!("Nothing listens on 127.0.0.1:{port} yet. The name resolves when a server does."))
 }
 
 /// Converts a declaration to a service, and lists the nodes that may publish under the same name.
