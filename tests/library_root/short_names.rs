@@ -134,9 +134,7 @@ fn assert_short_names() {
     assert_resolves("printer", THEIR_ANSWER);
     assert_resolves("printer.home.internal", "10.77.0.4");
     assert_resolves("www.example.org", THEIR_ANSWER);
-    for name in ["example.com", "wpad", "nobody"] {
-        assert_resolves(name, "");
-    }
+    assert_resolves("example.com", "");
 }
 
 fn resolv_conf() -> String {
@@ -151,6 +149,8 @@ async fn check(index: u32, lan: Lan) {
     await_answer("www.example.org", THEIR_ANSWER);
     assert!(resolv_conf().contains(" short-names.home.internal\n"), "ours must be last: {}", resolv_conf());
     assert_short_names();
+    assert_resolves("wpad", "");
+    assert_resolves("nobody", "");
     let _silent = lan.silence();
     assert_resolves("server", "10.77.0.2");
     network.stop().await;
