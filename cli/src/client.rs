@@ -36,7 +36,7 @@ pub(super) fn call<R>(
 /// The message for an error that the daemon has returned.
 pub(super) fn describe(error: &Status) -> String {
     let is_outdated = error.code() == Code::Unimplemented;
-    if is_outdated { "the daemon is older than this command: restart it" } else { error.message() }.to_owned()
+    if is_outdated { cmdline::failure::OUTDATED_DAEMON } else { error.message() }.to_owned()
 }
 
 /// A connection to the daemon.

@@ -11,6 +11,9 @@ const FAILED: u8 = 1;
 /// Exit status for an invalid command line. The command was not run.
 const USAGE: u8 = 2;
 
+/// The error for a method that the daemon lacks, as after an upgrade. The daemon's own message may be empty.
+pub const OUTDATED_DAEMON: &str = "the daemon is older than this command: restart it";
+
 /// Why a command ended.
 #[derive(Debug)]
 pub enum Failure {
@@ -96,6 +99,9 @@ impl From<anyhow::Error> for Failure {
 /// An error from the daemon. Only requests that are invalid in any state count as invalid usage.
 impl From<tonic::Status> for Failure {
     fn from(status: tonic::Status) -> Self {
+        if status.code() == tonic::Code::Unimplemented {
+            return Self::Failed(OUTDATED_DAEMON.to_owned());
+        }
         let failure = if status.code() == tonic::Code::InvalidArgument { Self::Usage } else { Self::Failed };
         failure(status.message().to_owned())
     }
@@ -127,6 +133,12 @@ mod tests {
         let chain = anyhow::anyhow!("no such device").context("cannot open /dev/net/tun");
         let (code, _, printed) = report(chain.into(), false);
         assert_eq!((code, printed.as_str()), (1, "hopmesh: cannot open /dev/net/tun: no such device\n"));
+    }
+
+    #[test]
+    fn a_method_that_the_daemon_lacks_asks_for_a_restart() {
+        let (_, _, printed) = report(tonic::Status::unimplemented("").into(), false);
+        assert_eq!(printed, format!("hopmesh: {OUTDATED_DAEMON}\n"));
     }
 
     #[test]
