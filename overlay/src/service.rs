@@ -45,6 +45,10 @@ pub struct PublishedService {
     /// added later, so a file without it means `false`.
     #[cbor(n(9), skip_if = "std::ops::Not::not")]
     pub proxies_loopback: bool,
+    /// Set by [`PublishedService::with_https`], so that earlier versions refuse the file. They would ignore the label,
+    /// and proxy plain TCP to an application that trusts the proxy's headers.
+    #[cbor(n(10), skip_if = "std::ops::Not::not")]
+    pub has_https_guard: bool,
 }
 
 impl PublishedService {
@@ -57,7 +61,7 @@ impl PublishedService {
     /// Whether this node serves it with HTTPS.
     #[must_use]
     pub fn is_https(&self) -> bool {
-        self.target.is_some() && self.labels.contains_key(HTTPS_LABEL)
+        self.target.is_some() && self.labels.get(HTTPS_LABEL).is_some_and(|value| value == "true")
     }
 
     /// The same service behind HTTPS on `port`. Without a target, requests go to its former port on this machine.
@@ -71,6 +75,13 @@ impl PublishedService {
         self.labels.insert(HTTPS_LABEL.to_owned(), "true".to_owned());
         // `listening` would look at our own proxy.
         let health = if self.health == HealthCheck::Listening { HealthCheck::Tcp } else { self.health };
-        Some(Self { port, target: Some(target), health, proxies_loopback: false, ..self })
+        Some(Self {
+            port,
+            target: Some(target),
+            health,
+            proxies_loopback: false,
+            has_https_guard: true,
+            ..self
+        })
     }
 }

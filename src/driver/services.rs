@@ -400,6 +400,7 @@ fn parse_declared(service: &config::Service) -> anyhow::Result<(PublishedService
         },
         target,
         proxies_loopback,
+        has_https_guard: false,
     };
     if !is_https {
         return Ok((published, nodes));

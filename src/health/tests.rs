@@ -29,6 +29,7 @@ fn published(name: &str, port: u16, health: &str) -> PublishedService {
         health: health.parse().unwrap(),
         target: None,
         proxies_loopback: false,
+        has_https_guard: false,
     }
 }
 

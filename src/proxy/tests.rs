@@ -44,6 +44,7 @@ fn service(name: &str, protocol: Protocol, port: u16, target: impl ToString) -> 
         health: HealthCheck::None,
         target: Some(target.to_string().parse().unwrap()),
         proxies_loopback: false,
+        has_https_guard: false,
     }
 }
 

@@ -176,6 +176,7 @@ fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<
         health,
         target,
         proxies_loopback,
+        has_https_guard: false,
     };
     let Some(port) = request.https_port else { return Ok((published, nodes)) };
     let port = u16::try_from(port).ok().filter(|port| *port != 0);

@@ -93,6 +93,7 @@ mod tests {
             health: "http:/up".parse().unwrap(),
             target: None,
             proxies_loopback: false,
+            has_https_guard: false,
         };
         let plain = PublishedService {
             version: None,
@@ -102,7 +103,15 @@ mod tests {
         };
         let target = Some("printer.office:631".parse().unwrap());
         let passed_on = PublishedService { version: Some("3".parse().unwrap()), target, ..published.clone() };
-        let all = vec![published, plain, passed_on];
+        let https =
+            PublishedService { protocol: Protocol::Tcp, ..published.clone() }.with_https(443).unwrap();
+        let fields = minicbor::Decoder::new(&wire::cbor::encode(&https)).array().unwrap();
+        assert_eq!(
+            fields,
+            Some(11),
+            "versions without HTTPS must refuse it, and they know at most 10 fields"
+        );
+        let all = vec![published, plain, passed_on, https];
         assert_eq!(decode::<PublishedService>(&encode(&all)), Ok(all));
         assert_eq!(decode::<PublishedService>(b"x"), Err(StateError::Malformed));
     }

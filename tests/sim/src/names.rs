@@ -124,6 +124,7 @@ pub fn numbered(name: &str, number: u64, sharing: Sharing) -> PublishedService {
         health: HealthCheck::None,
         target: None,
         proxies_loopback: false,
+        has_https_guard: false,
     }
 }
 

@@ -42,6 +42,7 @@ fn service(text: &str) -> PublishedService {
         health: HealthCheck::None,
         target: None,
         proxies_loopback: false,
+        has_https_guard: false,
     }
 }
 

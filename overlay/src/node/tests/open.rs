@@ -77,6 +77,7 @@ fn list(lab: &mut Lab) {
             health: HealthCheck::None,
             target: None,
             proxies_loopback: false,
+            has_https_guard: false,
         };
         lab.command(at, |node, now| node.publish(service, now)).unwrap();
         lab.run(3 * SECOND);

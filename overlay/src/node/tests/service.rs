@@ -26,6 +26,7 @@ pub(super) fn web() -> PublishedService {
         health: HealthCheck::None,
         target: None,
         proxies_loopback: false,
+        has_https_guard: false,
     }
 }
 

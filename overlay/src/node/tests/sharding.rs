@@ -31,6 +31,7 @@ fn service(name: Name, port: u16) -> PublishedService {
         health: HealthCheck::None,
         target: None,
         proxies_loopback: false,
+        has_https_guard: false,
     }
 }
 

@@ -585,6 +585,7 @@ fn states() -> Vec<Seed> {
         health: "http:/healthz".parse().expect("the health check is valid"),
         target: None,
         proxies_loopback: false,
+        has_https_guard: false,
     };
     let claim = leases().swap_remove(1).2;
     let sequence = overlay::Sequence { key: claim.key(), floor: 1 };

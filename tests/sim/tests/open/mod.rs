@@ -108,6 +108,7 @@ fn service(name: &str, sharing: Sharing) -> PublishedService {
         health: HealthCheck::None,
         target: None,
         proxies_loopback: false,
+        has_https_guard: false,
     }
 }
 

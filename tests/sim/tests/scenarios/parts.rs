@@ -35,6 +35,7 @@ fn service(name: Name) -> PublishedService {
         health: HealthCheck::None,
         target: None,
         proxies_loopback: false,
+        has_https_guard: false,
     }
 }
 
