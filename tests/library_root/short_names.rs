@@ -34,7 +34,7 @@ int main(int count, char **words) {
 const LOOPBACK: &str = "127.77.0.1";
 const NAS: &str = "10.77.0.3";
 
-/// The DNS server of the local network, which has `printer.lan` and `www.example.org`.
+/// The DNS server of the local network, which has `printer.lan`, the bare name `desktop`, and `www.example.org`.
 struct Lan(Child);
 
 impl Lan {
@@ -53,7 +53,7 @@ impl Lan {
             "--bind-interfaces",
         ]);
         dnsmasq.args(["--local=/#/", "--server=/internal/192.0.2.77", &format!("--listen-address={THEIRS}")]);
-        dnsmasq.arg(format!("--host-record=printer.lan,www.example.org,{THEIR_ANSWER}"));
+        dnsmasq.arg(format!("--host-record=printer.lan,desktop,www.example.org,{THEIR_ANSWER}"));
         let lan = Self(dnsmasq.spawn().unwrap());
         let deadline = Instant::now() + PATIENCE;
         while !run("ss", "-Hlun").contains(&format!("{THEIRS}:53")) {
@@ -163,6 +163,23 @@ fn work_with_a_plain_file() {
         put_resolv_conf(&format!("domain lan\nnameserver {THEIRS}\n"));
         let tun = join_mesh(&netlink).await;
         check(tun.index(), Lan::start()).await;
+    });
+}
+
+#[test]
+fn a_bare_local_name_wins_on_a_host_without_a_search_domain() {
+    alone(&[], |netlink| async move {
+        build_programs();
+        put_resolv_conf(&format!("search .\nnameserver {THEIRS}\n"));
+        let tun = join_mesh(&netlink).await;
+        let _lan = Lan::start();
+        let mut zone = world::home();
+        world::add_service(&mut zone, "desktop", [world::instance("nas", 22)]);
+        let network = Network::start(zone, plan(tun.index(), &[OURS, LOOPBACK])).await;
+        assert_eq!(run("/run/glibc", "desktop"), THEIR_ANSWER);
+        assert_resolves("desktop.home.internal", NAS);
+        assert_resolves("nas", NAS);
+        network.stop().await;
     });
 }
 

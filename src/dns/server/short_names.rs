@@ -34,13 +34,20 @@ impl Server {
         settings.search[..ours].iter().any(is_parent) && self.may_exist(&full, &self.authority())
     }
 
-    /// Whether the first label of `name` has an address in one of the host's own search domains.
+    /// Whether the first label of `name` has an address in one of the host's own search domains, or by itself if the
+    /// host has none.
     pub(super) async fn is_local_name(&self, source: IpAddr, name: &Name) -> bool {
         let forwarding = &self.forwarder.forwarding;
         if !forwarding.is_host(source) {
             return false;
         }
         let settings = self.forwarder.settings();
+        // The C library tries the bare label only after our domain. systemd-resolved never sends it to a server.
+        let is_own = |domain: &String| !domain.is_empty() && zone_of_search_domain(domain).is_none();
+        if forwarding.is_served_host(source) && !settings.search.iter().any(is_own) {
+            let Some(bare) = with_parent(name, &Name::root()) else { return false };
+            return self.has_address(source, bare).await;
+        }
         // A program that uses resolv.conf has tried the domains before ours. The answer must not wait then: musl also
         // sends this query to the local server, and takes the first response.
         let tried = self.position_in(&settings.search).filter(|_| forwarding.is_served_host(source));
