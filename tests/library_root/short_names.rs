@@ -184,6 +184,20 @@ fn a_bare_local_name_wins_on_a_host_without_a_search_domain() {
 }
 
 #[test]
+fn a_failure_of_the_local_server_is_hidden_only_for_addresses() {
+    alone(&[], |netlink| async move {
+        put_resolv_conf(&format!("search lan\nnameserver {THEIRS}\n"));
+        let tun = join_mesh(&netlink).await;
+        let network = Network::home(tun.index()).await;
+        for (kind, code) in [("A", "NXDOMAIN"), ("MX", "SERVFAIL")] {
+            let response = run("dig", &format!("+time=20 @{LOOPBACK} nas.lan {kind}"));
+            assert!(response.contains(code), "{response}");
+        }
+        network.stop().await;
+    });
+}
+
+#[test]
 fn work_with_both_versions_of_resolvconf() {
     for (package, start) in [("resolvconf", start_debian as fn()), ("openresolv", start_openresolv)] {
         alone(&[package], |netlink| async move {

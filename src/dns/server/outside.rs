@@ -73,7 +73,7 @@ impl Server {
             None if is_host || may_leave(question) => Forward::to(usual),
             None => return Step::Fail(ResponseCode::NXDomain),
         };
-        if forwarding.is_served_host(source) && self.precedes_our_short_name(&question.name) {
+        if forwarding.is_served_host(source) && self.precedes_our_short_name(question) {
             forward.is_part_of_search = true;
             forward.upstreams.timeout = SHORT_NAME_TIMEOUT;
         }

@@ -22,8 +22,13 @@ use crate::dns::limits::SHORT_NAME_TIMEOUT;
 use crate::dns::rules::parse;
 
 impl Server {
-    /// Whether the host tries `name` for a short name that the mesh has too, before it tries our search domain.
-    pub(super) fn precedes_our_short_name(&self, name: &Name) -> bool {
+    /// Whether the host may ask `question` for a short name that the mesh is known to have too, before it tries our
+    /// search domain. A query for the full local name looks the same, so this must be true as rarely as possible.
+    pub(super) fn precedes_our_short_name(&self, question: &Query) -> bool {
+        if !matches!(question.query_type, RecordType::A | RecordType::AAAA) {
+            return false;
+        }
+        let name = &question.name;
         let settings = self.forwarder.settings();
         let Some(ours) = self.position_in(&settings.search) else { return false };
         let Some(full) = with_parent(name, self.domain.apex()) else { return false };
@@ -31,7 +36,10 @@ impl Server {
         let is_parent = |domain: &String| {
             parent.trim_end_matches('.') == domain && zone_of_search_domain(domain).is_none()
         };
-        settings.search[..ours].iter().any(is_parent) && self.may_exist(&full, &self.authority())
+        let authority = self.authority();
+        settings.search[..ours].iter().any(is_parent)
+            && authority.unknown(&full).is_none()
+            && self.may_exist(&full, &authority)
     }
 
     /// Whether the first label of `name` has an address in one of the host's own search domains, or by itself if the
