@@ -110,6 +110,14 @@ impl Entries {
         self.records.keys().filter_map(DomainName::reserved_name)
     }
 
+    /// The names in the zone to which aliases lead.
+    pub fn alias_targets(&self) -> impl Iterator<Item = Name> {
+        self.records.values().flatten().filter_map(|value| match value {
+            Value::Cname(target) => target.reserved_name(),
+            Value::A(_) | Value::Aaaa(_) | Value::Txt(_) => None,
+        })
+    }
+
     /// The machines that are name servers.
     pub fn machines(&self) -> impl Iterator<Item = &Name> {
         self.servers.values().flatten().filter_map(|server| match server {

@@ -55,7 +55,7 @@ impl Node {
             return;
         }
         let document = &self.access.policy().document;
-        let in_rules = document.services().cloned().collect();
+        let in_rules = document.services().cloned().chain(dns.alias_targets()).collect();
         let mut workloads = workload_names(&self.workloads.heads, table, &in_rules);
         for name in dns.reserved_names() {
             workloads.entry(name).or_insert_with(name_of_record);

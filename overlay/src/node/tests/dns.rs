@@ -120,6 +120,19 @@ fn a_name_server_is_in_the_mesh_and_no_member_can_take_its_name() {
 }
 
 #[test]
+fn no_new_machine_takes_the_name_of_a_record_or_of_the_target_of_an_alias() {
+    let mut lab = Lab::with(&["b", "c"]);
+    add(&mut lab, 0, "vault", "x").unwrap();
+    change(&mut lab, 0, Change::Add("git".parse().unwrap(), "CNAME b".parse().unwrap())).unwrap();
+    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.run(SETTLE);
+    let refused_to_provisional = &lab.machines[2].node.members().policy_names;
+    assert!(refused_to_provisional.contains(&name("vault")));
+    let joiner = lab.enrol("b");
+    assert_eq!(lab.machines[joiner].node.claims().name, name("b-2"));
+}
+
+#[test]
 fn machines_that_ignore_dns_entries_are_named() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[1].revisions = Revisions::new(Revision::FIRST, Revision::FIFTH).unwrap();
