@@ -320,6 +320,7 @@ impl Services {
         let proxied =
             with_target.filter(|ours| !ours.proxies_loopback || ports.insert((ours.protocol, ours.port)));
         self.proxy.keep(proxied, &self.addresses);
+        self.proxy.end_unpublished(&adapted);
         self.refresh_health_checks(node);
         let listeners: Vec<_> = node.published_services().map(|ours| self.listeners.of(ours)).collect();
         for (ours, listener) in adapted.iter().zip(listeners) {

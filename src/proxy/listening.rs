@@ -131,6 +131,7 @@ impl ProxiedService {
         (self.upstream.protocol, self.port) == (published.protocol, published.port)
             && published.target.as_ref() == Some(&self.upstream.target)
             && published.is_https() == self.site.is_some()
+            && published.proxies_loopback == self.upstream.publication.is_some()
     }
 
     /// Listens on exactly these addresses, with one socket per interface. Sockets that are already open stay open.

@@ -36,7 +36,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use overlay::{Certificate, PublishedService, Target};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use wire::Name;
 use wire::service::{Protocol, Version};
 
@@ -145,9 +145,9 @@ struct Common {
 struct Upstream {
     protocol: Protocol,
     target: Target,
-    /// Whether connections continue after the proxy has closed, as they would without it: a server on this machine may
-    /// stop listening before it has answered its last requests.
-    keeps_connections: bool,
+    /// If present, connections outlast the proxy and end when this channel closes: a server on this machine may stop
+    /// listening before it has answered its last requests.
+    publication: Option<watch::Receiver<()>>,
     permits: ConnectionLimit,
     counters: Mutex<Counters>,
     common: Arc<Common>,
@@ -156,12 +156,11 @@ struct Upstream {
 impl Upstream {
     fn new(published: &PublishedService, target: Target, common: Arc<Common>) -> Self {
         let protocol = published.protocol;
-        let keeps_connections = published.proxies_loopback;
         let permits = ConnectionLimit::total(match protocol {
             Protocol::Tcp => CONNECTIONS_PER_SERVICE_MAX,
             Protocol::Udp => ASSOCIATIONS_PER_SERVICE_MAX,
         });
-        Self { protocol, target, keeps_connections, permits, counters: Mutex::default(), common }
+        Self { protocol, target, publication: None, permits, counters: Mutex::default(), common }
     }
 
     /// A permit for a connection or UDP client, unless the service, the source or the node is at its limit.
@@ -183,6 +182,8 @@ impl Upstream {
 #[derive(Debug)]
 pub struct ServiceProxy {
     running: BTreeMap<Identity, ProxiedService>,
+    /// The published ports that have had a proxy to a loopback address. Dropping a sender ends their connections.
+    publications: BTreeMap<(Protocol, u16), watch::Sender<()>>,
     /// The interfaces to accept traffic from. `None` stands for any interface.
     interfaces: Vec<Option<String>>,
     common: Arc<Common>,
@@ -210,7 +211,14 @@ impl ServiceProxy {
         };
         let common = Arc::new(common);
         let sites = Arc::new(Sites::new(common.clone()));
-        Self { running: BTreeMap::new(), interfaces, common, sites, thread: None }
+        Self {
+            running: BTreeMap::new(),
+            publications: BTreeMap::new(),
+            interfaces,
+            common,
+            sites,
+            thread: None,
+        }
     }
 
     /// Proxies a service at these addresses, replacing an earlier one with the same name and version. Does nothing
@@ -232,10 +240,12 @@ impl ServiceProxy {
             if self.running.len() >= PROXIED_SERVICES_MAX {
                 return Err(ProxyError::TooMany);
             }
+            let mut upstream = Upstream::new(published, target.clone(), self.common.clone());
             if published.proxies_loopback {
+                let publication = self.publications.entry((published.protocol, published.port));
+                upstream.publication = Some(publication.or_insert_with(|| watch::channel(()).0).subscribe());
                 tracing::info!(service = %published.name, %target, "proxying to a loopback address: all callers look local");
             }
-            let upstream = Upstream::new(published, target.clone(), self.common.clone());
             let mut proxied = ProxiedService::new(published.port, upstream);
             if published.is_https() {
                 proxied.site =
@@ -274,6 +284,13 @@ impl ServiceProxy {
             }
             proxied.problem = problem;
         }
+    }
+
+    /// Ends the connections to servers on loopback addresses that none of these services publishes any more.
+    pub fn end_unpublished(&mut self, published_services: &[PublishedService]) {
+        self.publications.retain(|port, _| {
+            published_services.iter().any(|ours| ours.proxies_loopback && (ours.protocol, ours.port) == *port)
+        });
     }
 
     /// Whether connections to the port of a service reach its target, even if another service has opened the proxy.

@@ -359,3 +359,20 @@ fn names_are_resolved_for_each_connection() {
         all == b"12"
     });
 }
+
+#[test]
+fn connections_to_a_loopback_server_outlast_its_listener_but_not_its_publication() {
+    let (listener, address) = target();
+    let port = free_port();
+    let published =
+        [PublishedService { proxies_loopback: true, ..service("db", Protocol::Tcp, port, address) }];
+    let mut proxied_services = proxied_services();
+    proxied_services.open(&published[0], &[MESH]).unwrap();
+    let mut client = connect(MESH, port);
+    let mut server = accept(&listener);
+    proxied_services.keep(std::iter::empty(), &[MESH]);
+    proxied_services.end_unpublished(&published);
+    talk(&mut client, &mut server);
+    proxied_services.end_unpublished(&[]);
+    assert!(is_reset(&mut client));
+}
