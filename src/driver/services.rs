@@ -122,10 +122,18 @@ impl Services {
     #[must_use]
     pub fn warning(&self, service: &PublishedService) -> Option<String> {
         if service.is_https() {
-            return application_warning(service.target.as_ref()?);
+            return application_warning(service.target.as_ref()?, service.port);
         }
         let port = service.port;
         match self.listeners.of(service)? {
+            Listener::Absent | Listener::Released
+                if service.proxies_loopback && service.health != HealthCheck::None =>
+            {
+                Some(format!(
+                    "Nothing listens on port {port} yet. Members can connect as soon as a server does, even if it listens \
+                 only on 127.0.0.1. All callers then look local to it: make sure that it does not trust them for that."
+                ))
+            }
             Listener::Absent | Listener::Released if service.health != HealthCheck::None => Some(format!(
                 "Nothing listens on port {port} yet. The name resolves as soon as a server does."
             )),
@@ -356,7 +364,7 @@ impl Services {
 }
 
 /// Warns if the application of an HTTPS service runs on this machine, and is absent or can be reached directly.
-fn application_warning(target: &Target) -> Option<String> {
+fn application_warning(target: &Target, https_port: u16) -> Option<String> {
     let port = target.port();
     let is_local = matches!(target.host(), overlay::Host::Name(name) if name == "localhost");
     let mut sockets = platform::listeners::list(Protocol::Tcp).ok().filter(|_| is_local)?;
@@ -365,6 +373,14 @@ fn application_warning(target: &Target) -> Option<String> {
         return Some(format!(
             "The application listens on all addresses, so callers can bypass HTTPS at port {port}, and forge the \
              header Hopmesh-Caller. Make it listen only on 127.0.0.1."
+        ));
+    }
+    // This includes our own proxy for another service, but not the one for HTTPS.
+    let other = sockets.iter().map(|socket| socket.ip().to_canonical()).find(|ip| !ip.is_loopback());
+    if let Some(ip) = other.filter(|_| port != https_port) {
+        return Some(format!(
+            "Port {port} is also open at {ip}, so callers can bypass HTTPS, and forge the header Hopmesh-Caller. Make \
+             the application listen only on 127.0.0.1, and unpublish other services with that port."
         ));
     }
     let is_absent = !sockets.iter().any(|socket| socket.ip().to_canonical().is_loopback());

@@ -41,8 +41,9 @@ impl api::services_server::Services for ControlThread {
         if reply.url.is_some()
             && let Err(error) = self.await_issuer(move |node, now| node.certificate(&name, now)).await?
         {
+            let other = reply.warning.take().map(|warning| format!(" {warning}")).unwrap_or_default();
             reply.warning = Some(format!(
-                "It has no certificate yet, because {error}. HTTPS starts as soon as the certificate arrives."
+                "It has no certificate yet, because {error}. HTTPS starts as soon as the certificate arrives.{other}"
             ));
         }
         Ok(Response::new(reply))

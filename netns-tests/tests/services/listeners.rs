@@ -37,6 +37,7 @@ fn a_server_on_loopback_is_proxied_and_can_restart_on_all_addresses() {
     let reply = a.json(&["publish", "app", "--port", "3000"]);
     assert_eq!(reply["dns_name"], "app.home.internal");
     assert!(reply["warning"].as_str().unwrap().starts_with("Nothing listens"), "{reply}");
+    assert!(reply["warning"].as_str().unwrap().contains("look local"), "{reply}");
     await_health(&b, "app", false);
 
     for loopback in ["::1", "127.0.0.1"] {
