@@ -12,7 +12,7 @@ use nat::Remote;
 use std::time::Instant;
 use wire::credential::{Place, SERIAL_BITS};
 use wire::enrolment::{Answer, EnrolmentRefusal, Offer, Request, Routing, SignedRequest};
-use wire::invite::{InviteProof, InviteRole, SignedTerms};
+use wire::invite::{InviteProof, SignedTerms};
 use wire::record::Content;
 use wire::{Chain, Commitment, Invite, InviteKey, Name, NetworkSecret, NodeId, NoisePublicKey, Record};
 
@@ -109,8 +109,7 @@ impl Joiner {
 
     /// Whether the responder is the admin that has signed our credential, so that we can trust the rest of its answer.
     fn is_signed_by(&self, chain: &Chain, responder: NoisePublicKey) -> bool {
-        let is_admin_invite = self.invite.role == InviteRole::Admin;
-        !chain.is_provisional() && chain.admin().map_or(is_admin_invite, |admin| admin.noise_key == responder)
+        !chain.is_provisional() && chain.admin().is_some_and(|admin| admin.noise_key == responder)
     }
 
     /// Our membership with the provisional chain, if an admin has committed to this secret.

@@ -30,10 +30,18 @@ impl Membership {
                     }
                     None => self.claims_of_invite(terms, joiner, noise_key, context)?,
                 };
+                self.check_role(terms, &claims)?;
                 self.sign_claims(claims, joiner.binding, context).map_err(|_| self.inability(terms))?
             }
         };
         if self.members.is_revoked(&chain) { Err(EnrolmentRefusal::Revoked) } else { Ok(chain) }
+    }
+
+    /// Fails for an admin's claims, unless the invite is our own. Any admin can publish any terms, so the root key must
+    /// not sign what they ask for.
+    fn check_role(&self, terms: &Terms, claims: &Claims) -> Result<(), EnrolmentRefusal> {
+        let is_allowed = !claims.roles.admin || self.issued(&terms.id).is_some();
+        if is_allowed { Ok(()) } else { Err(EnrolmentRefusal::NeedsAdmin) }
     }
 
     /// The credential of a machine that asks again, because the answer was lost or one of us has restarted.
@@ -62,6 +70,7 @@ impl Membership {
         chain: Chain,
         context: &Context<'_>,
     ) -> Result<Chain, EnrolmentRefusal> {
+        self.check_role(terms, chain.claims())?;
         let is_ours = chain.admin().is_none_or(|admin| admin.node == context.identity.node());
         if is_ours || self.issued(&terms.id).is_some() || self.members.is_revoked(&chain) {
             return Ok(chain);

@@ -1,4 +1,4 @@
-//! Hostile members, alone and together with the holder of an invite.
+//! Hostile members and admins, alone and together with the holder of an invite.
 
 use super::provisional::{set_rules, wake};
 use super::*;
@@ -11,7 +11,7 @@ use std::net::Ipv4Addr;
 use wire::credential::{Place, SERIAL_BITS};
 use wire::datagram::{Datagram, write_enrolment};
 use wire::enrolment::{Answer, FIRST_LENGTH, Offer, Request, Routing, SignedRequest};
-use wire::invite::{InviteProof, member_psk};
+use wire::invite::{InviteProof, Terms, member_psk};
 use wire::record::{Content, InviteFact, InviteStatus, MadeInvite};
 use wire::{cbor, secret};
 
@@ -94,6 +94,20 @@ fn inject(lab: &mut Lab, record: &[u8]) {
         }
     }
     lab.run(SECOND);
+}
+
+/// Publishes an invite of the hostile admin with terms that its command would refuse. That admin then falls silent.
+fn make_up(lab: &mut Lab, role: InviteRole, replaces: Option<wire::NodeId>) -> Invite {
+    let model = lab.invite(EVIL, &any_member());
+    lab.run(SECOND);
+    lab.machines[EVIL].is_up = false;
+    let MadeInvite { maker, terms } = made(lab, &model);
+    let invite = Invite { id: wire::InviteId([7; 16]), role, ..model };
+    let terms = Terms { id: invite.id, role, replaces, ..terms.terms().clone() };
+    let terms = terms.sign(&invite.network, &lab.machines[EVIL].identity.signing);
+    publish(lab, &invite, InviteFact::Made(Box::new(MadeInvite { maker, terms })));
+    publish(lab, &invite, InviteFact::MacKey(invite.mac_key().into()));
+    through(lab, 0, &invite)
 }
 
 fn is_accepted(lab: &Lab, at: usize, chain: &Chain) -> bool {
@@ -271,4 +285,40 @@ fn a_credential_for_any_reason_takes_the_use_of_a_provisional_member() {
     let (_, earlier) = forge(&lab, &invite, 51, "z", 51, 1);
     publish(&mut lab, &invite, InviteFact::Provisional(Box::new(earlier.clone())));
     assert!(!is_accepted(&lab, 2, &earlier));
+}
+
+#[test]
+fn the_root_key_makes_no_admin_for_the_invite_of_another_admin() {
+    for (role, replaces_founder) in [(InviteRole::Admin, false), (InviteRole::Member, true)] {
+        let mut lab = Lab::with_two_admins();
+        let replaces = replaces_founder.then_some(lab.id(0));
+        let invite = make_up(&mut lab, role, replaces);
+        assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::NeedsAdmin);
+        assert!(is_member(&lab, 2, 0));
+    }
+}
+
+#[test]
+fn a_new_admin_believes_only_the_issuer() {
+    let mut lab = Lab::with(&["evil", "c"]);
+    let invite = invite_and_sleep(&mut lab, &InviteRequest { role: InviteRole::Admin, ..any_member() });
+    lab.machines[EVIL].is_up = false;
+    let applicant = lab.apply(&invite, "nas");
+    let joiner = lab.identity_of(applicant);
+    // A member finds this chain in the records once the issuer has signed it.
+    let founder = &lab.machines[0].node.members().network;
+    let claims = founder.chain.claims().clone();
+    let claims = wire::Claims { node: joiner.node(), noise_key: joiner.noise_key(), ..claims };
+    let chain = Chain::of_root(claims, joiner.binding(&invite.network), founder.root.as_ref().unwrap());
+    let requests = intercept(&mut lab, &invite, applicant, |_| {
+        Some(Answer::Accepted {
+            network_name: name("home"),
+            chain: chain.encode().into(),
+            epoch: 1,
+            secret: [6; 32].into(),
+            contacts: vec![],
+            policy_number: None,
+        })
+    });
+    assert!(requests > 0 && chain_of(&lab, applicant).is_none());
 }
