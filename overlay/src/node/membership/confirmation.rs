@@ -3,6 +3,8 @@
 //!
 //! The holder of an expired invite and a hostile member can backdate a provisional chain, and a node that was off cannot
 //! tell. Closing the invite ends that.
+//!
+//! Any admin can make up the records on which these duties rest, so none of them uses the root key.
 
 use super::redemption::latest_use_s;
 use super::{Context, Membership, MembershipOutput, Step};
@@ -16,7 +18,7 @@ use ipnet::Ipv4Net;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 use wire::enrolment::Request;
-use wire::record::{Action, InviteFact, InviteStatus};
+use wire::record::{Action, InviteFact, InviteStatus, Key};
 use wire::{Chain, InviteId, Kind, NodeId};
 
 /// The work that an admin has noticed, and since when. It waits for the records that may change its decision.
@@ -34,7 +36,7 @@ impl Membership {
             return;
         }
         let delay = CONFIRMATION_DELAY + RENEWAL_CHECK_INTERVAL * self.stagger();
-        let undecided = self.undecided();
+        let undecided = self.undecided(context);
         for (invite, node) in due(&mut self.duties.undecided, undecided, |since| now >= since + delay, now) {
             self.push(MembershipOutput::Continue(Step::Decide(invite, node)));
         }
@@ -45,24 +47,39 @@ impl Membership {
     }
 
     /// The machines that need a confirmation or a revocation, and those whose predecessor still needs its revocation.
-    fn undecided(&self) -> BTreeSet<(InviteId, NodeId)> {
-        let is_revoked =
-            |node: &NodeId| self.members.is_revoked_by_others(node, self.members.has_admin_role(node));
+    fn undecided(&self, context: &Context<'_>) -> BTreeSet<(InviteId, NodeId)> {
         let mut undecided = BTreeSet::new();
         for invite in self.members.invites() {
+            let must_replace = invite.terms().replaces.is_some_and(|old| self.is_revocable_member(&old));
             for (rank, used) in invite.uses.iter().enumerate() {
+                let has_joined = || self.has_joined_with(invite, &used.node, context);
                 let is_open = match invite.invalid_rank(rank) {
-                    None => {
-                        used.is_provisional || invite.terms().replaces.is_some_and(|old| !is_revoked(&old))
-                    }
-                    Some(_) => !is_revoked(&used.node),
+                    None => used.is_provisional || (must_replace && has_joined()),
+                    Some(_) => self.is_revocable_member(&used.node) && has_joined(),
                 };
                 undecided.extend(is_open.then_some((invite.terms().id, used.node)));
             }
         }
-        let chains = self.members.provisional().filter(|chain| !is_revoked(&chain.claims().node));
+        let chains = self.members.provisional().filter(|it| self.is_revocable_member(&it.claims().node));
         undecided.extend(chains.filter_map(|chain| Some((chain.terms()?.id, chain.claims().node))));
         undecided
+    }
+
+    /// Whether a node's membership can rest on its use of an invite. The record of a use may name any node, so its owner
+    /// must also have signed a credential for it.
+    fn has_joined_with(&self, invite: &KnownInvite, node: &NodeId, context: &Context<'_>) -> bool {
+        // The credentials of ephemeral members do not last, and we may hold none.
+        let Some(chain) = self.members.chain(node) else { return invite.terms().is_ephemeral };
+        if let Some(terms) = chain.terms() {
+            return terms.id == invite.terms().id;
+        }
+        let has_signed = |owner: NodeId| {
+            let key = Key { kind: Kind::Reissue, owner, name: node.to_string() };
+            chain.claims().roles.is_ephemeral || context.registry.get(&key).is_some()
+        };
+        invite.facts().any(|(key, fact)| {
+            matches!(fact, InviteFact::Used { node: user, .. } if user == node) && has_signed(key.owner)
+        })
     }
 
     /// Confirms or refuses a machine that has used an invite.
@@ -70,7 +87,6 @@ impl Membership {
         let Some(invite) = self.members.invite(id) else { return };
         let used = invite.use_by(&node).copied();
         let replaces = invite.terms().replaces;
-        let is_ephemeral = invite.terms().is_ephemeral;
         // Ephemeral members would soon fill the log with their confirmations.
         let is_logged = !invite.terms().is_ephemeral;
         let invalid = invite.invalid_use(&node);
@@ -97,9 +113,9 @@ impl Membership {
         if objection.is_some() {
             self.refuse(node, action, context);
         } else if invalid.is_none() && used.is_provisional && is_logged {
-            self.outputs.extend((!is_ephemeral).then_some(MembershipOutput::Log(action)));
+            self.push(MembershipOutput::Log(action));
         } else if let Some(old) = replaces.filter(|_| invalid.is_none()) {
-            self.revoke_replaced(old, context);
+            self.revoke_replaced_member(old, context);
         }
     }
 
@@ -125,11 +141,8 @@ impl Membership {
 
     fn refuse(&mut self, node: NodeId, action: Action, context: &Context<'_>) {
         let own = context.identity.node();
-        let is_admin = self.members.has_admin_role(&node);
         let has_room = context.registry.of_owner(Kind::Revocation, own).count() < REFUSALS_MAX;
-        // Only the root key revokes an admin. The node that holds it has the same duty.
-        let is_due = has_room && node != own && !self.members.is_revoked_by_others(&node, is_admin);
-        if is_due && self.revoke_node(node, is_admin, context).is_ok() {
+        if has_room && self.is_revocable_member(&node) && self.revoke_node(node, false, context).is_ok() {
             self.push(MembershipOutput::Log(action));
         }
     }

@@ -322,3 +322,29 @@ fn a_new_admin_believes_only_the_issuer() {
     });
     assert!(requests > 0 && chain_of(&lab, applicant).is_none());
 }
+
+#[test]
+fn a_made_up_replacement_revokes_nobody() {
+    for victim in [0, 2] {
+        let mut lab = Lab::with_two_admins();
+        let replaces = Some(lab.id(victim));
+        let invite = make_up(&mut lab, InviteRole::Member, replaces);
+        publish(&mut lab, &invite, InviteFact::Used { node: wire::NodeId([9; 32]), at_s: 1 });
+        lab.run(60 * SECOND);
+        assert!(is_member(&lab, 0, victim) && is_member(&lab, 2, victim), "{victim}");
+    }
+}
+
+#[test]
+fn a_made_up_use_revokes_nobody() {
+    let mut lab = Lab::with_two_admins();
+    let admin = lab.enrol_admin("d");
+    lab.run(5 * SECOND);
+    let invite = make_up(&mut lab, InviteRole::Member, None);
+    for (at_s, node) in (0..).zip([wire::NodeId([9; 32]), lab.id(admin), lab.id(2)]) {
+        publish(&mut lab, &invite, InviteFact::Used { node, at_s });
+    }
+    lab.run(60 * SECOND);
+    assert_eq!(state(&lab, 0, &invite), (InviteState::UsedUp, 3));
+    assert!(is_member(&lab, 0, admin) && is_member(&lab, 0, 2));
+}
