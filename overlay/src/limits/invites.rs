@@ -27,6 +27,9 @@ pub const CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
 /// An admin stops revoking refused machines when it has this many revocations. The other half of its quota is for its
 /// user, whatever a hostile member and the holder of an invite make up.
 pub const REFUSALS_MAX: usize = wire::record::OWNER_VERDICTS_MAX / 2;
+/// An admin stops revoking the invalid provisional uses of an invite when its log has this many refusals for it, of two
+/// entries each. A member can make up any number with its own invite, and all nodes suspend them anyway.
+pub const INVITE_REFUSALS_MAX: usize = super::REQUESTED_ENTRIES_MAX / 2;
 /// An admin closes an expired invite only after it has had peers for this long, and so has their records.
 pub const CLOSING_DELAY: Duration = Duration::from_secs(60);
 /// While some members are unreachable, it waits this many seconds after the expiry: they may have admitted a machine.

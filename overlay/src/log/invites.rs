@@ -4,7 +4,7 @@
 use super::{EventSource, Statement, Verb};
 use crate::members::{InvalidUse, KnownInvite, Members, Objection};
 use wire::invite::{InviteRole, Terms};
-use wire::record::{Action, Details, InviteFact, InviteStatus, Key};
+use wire::record::{Action, Change, Details, InviteFact, InviteStatus, Key};
 use wire::{Claims, InviteId, Name, NodeId};
 
 /// Number of characters of an invite's id, as in `hopmesh invite list`.
@@ -35,6 +35,14 @@ pub(crate) fn decided(invite: &InviteId, node: NodeId, name: &Name, objection: O
     let action = |verb: Verb| verb.of_node(node, name.as_str()).with(INVITE, short(invite));
     objection
         .map_or(action(Verb::Confirmed), |objection| action(Verb::Refused).with("reason", reason(objection)))
+}
+
+/// How many of these changes refuse a machine with this invite.
+pub(crate) fn refusal_count(invite: &InviteId, changes: impl Iterator<Item = Change>) -> usize {
+    let id = short(invite);
+    let refused = Verb::Refused.of(&id).name;
+    let is_refusal = |action: &Action| action.name == refused && action.details.get(INVITE) == Some(&id);
+    changes.filter(|change| matches!(change, Change::Other(action) if is_refusal(action))).count()
 }
 
 /// The actions that the records of an invite show. `date_s` returns the date of a record, in seconds since 1970.

@@ -123,6 +123,11 @@ impl KnownInvite {
         }
     }
 
+    /// Whether a machine's use is provisional, and does not count.
+    pub(crate) fn is_provisional_in_vain(&self, node: &NodeId) -> bool {
+        self.use_by(node).is_some_and(|it| it.is_provisional) && self.invalid_use(node).is_some()
+    }
+
     fn is_within_limit(&self, rank: usize) -> bool {
         self.terms().uses.is_none_or(|limit| rank < limit as usize)
     }

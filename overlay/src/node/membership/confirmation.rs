@@ -9,7 +9,8 @@
 use super::redemption::latest_use_s;
 use super::{Context, Membership, MembershipOutput, Step};
 use crate::limits::{
-    CLOSING_DELAY, CLOSING_PATIENCE_S, CONFIRMATION_DELAY, REFUSALS_MAX, RENEWAL_CHECK_INTERVAL,
+    CLOSING_DELAY, CLOSING_PATIENCE_S, CONFIRMATION_DELAY, INVITE_REFUSALS_MAX, REFUSALS_MAX,
+    RENEWAL_CHECK_INTERVAL,
 };
 use crate::log;
 use crate::members::{KnownInvite, Objection, may_admit};
@@ -19,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 use wire::enrolment::Request;
 use wire::record::{Action, InviteFact, InviteStatus, Key};
-use wire::{Chain, InviteId, Kind, NodeId};
+use wire::{Chain, InviteId, Kind, NodeId, Record};
 
 /// The work that an admin has noticed, and since when. It waits for the records that may change its decision.
 #[derive(Default)]
@@ -37,7 +38,15 @@ impl Membership {
         }
         let delay = CONFIRMATION_DELAY + RENEWAL_CHECK_INTERVAL * self.stagger();
         let undecided = self.undecided(context);
+        let mut refusals = BTreeMap::new();
         for (invite, node) in due(&mut self.duties.undecided, undecided, |since| now >= since + delay, now) {
+            if self.members.invite(&invite).is_some_and(|known| known.is_provisional_in_vain(&node)) {
+                let count = refusals.entry(invite).or_insert_with(|| logged_refusals(&invite, context));
+                *count += 1;
+                if *count > INVITE_REFUSALS_MAX {
+                    continue;
+                }
+            }
             self.push(MembershipOutput::Continue(Step::Decide(invite, node)));
         }
         let expired = self.expired(context);
@@ -199,6 +208,12 @@ impl Membership {
             self.publish_fact(id, fact);
         }
     }
+}
+
+/// How many machines with this invite we have refused, according to our log.
+fn logged_refusals(invite: &InviteId, context: &Context<'_>) -> usize {
+    let records = context.registry.of_owner(Kind::LogEntry, context.identity.node());
+    log::invites::refusal_count(invite, records.filter_map(Record::log_entry).map(|entry| entry.change))
 }
 
 /// Replaces the keys of `noticed` with `present`, and returns those that have waited long enough.

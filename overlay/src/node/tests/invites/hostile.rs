@@ -4,6 +4,7 @@ use super::provisional::{set_rules, wake};
 use super::*;
 use crate::Identity;
 use crate::answer::seal_answer;
+use crate::limits::INVITE_REFUSALS_MAX;
 use crate::node::tests::lab::Flight;
 use crate::noise::Noise;
 use crate::random::Random;
@@ -347,4 +348,20 @@ fn a_made_up_use_revokes_nobody() {
     lab.run(60 * SECOND);
     assert_eq!(state(&lab, 0, &invite), (InviteState::UsedUp, 3));
     assert!(is_member(&lab, 0, admin) && is_member(&lab, 0, 2));
+}
+
+#[test]
+fn a_member_with_a_used_invite_fills_neither_the_log_nor_the_revocations_of_an_admin() {
+    let mut lab = Lab::with(&["evil", "c"]);
+    let invite = lab.invite(0, &any_member());
+    join(&mut lab, &invite, "honest");
+    for seed in (100..).take(INVITE_REFUSALS_MAX + 5) {
+        let (_, chain) = forge(&lab, &invite, seed, &format!("x{seed}"), seed, 1);
+        publish(&mut lab, &invite, InviteFact::Provisional(Box::new(chain.clone())));
+        assert!(!is_accepted(&lab, 2, &chain));
+    }
+    lab.restart(0);
+    lab.run(60 * SECOND);
+    let revocations = lab.machines[0].node.directory.registry().of_kind(Kind::Revocation);
+    assert_eq!(revocations.count(), INVITE_REFUSALS_MAX);
 }
