@@ -22,7 +22,7 @@ impl Directory {
             return if self.is_closing { TTL_S_MIN } else { EPHEMERAL_TTL_S };
         }
         // A restriction must stay, like a revocation. Otherwise the machine could return with its earlier credential.
-        let is_restricted = self.registry.get(key).is_some_and(|held| held.ttl().is_none())
+        let is_restricted = self.reissues_for(claims.node).any(|held| held.ttl().is_none())
             || context.members.chain(&claims.node).is_some_and(|known| restricts(claims, known.claims()));
         if is_restricted { 0 } else { EPHEMERAL_TTL_S }
     }

@@ -9,6 +9,7 @@
 use super::{Context, Membership, MembershipOutput, Step};
 use crate::limits::DEMOTION_SERIAL_STEP;
 use crate::node::CommandError;
+use std::collections::BTreeSet;
 use wire::record::{Content, Key};
 use wire::{Claims, Kind, NodeId};
 
@@ -43,6 +44,7 @@ impl Membership {
         for revoked in self.members.revoked_only_by(&admin) {
             self.publish_revocation(revoked, false);
         }
+        self.recall_restricted(admin, context);
         for chain in self.members.chains_signed_by(admin) {
             if !self.members.is_void(&chain) {
                 // A credential that no longer fits must not block the change. Its node has to join again.
@@ -50,6 +52,24 @@ impl Membership {
             }
         }
         self.push(MembershipOutput::TakeOver(admin));
+    }
+
+    /// Recalls the credentials of absent ephemeral members from which an admin has taken a tag, a service name or a
+    /// subnet. The next review forgets them again.
+    fn recall_restricted(&mut self, admin: NodeId, context: &Context<'_>) {
+        let network = self.members.id();
+        let lasting = || context.registry.of_kind(Kind::Reissue).filter(|record| record.ttl().is_none());
+        let of_admin = lasting().filter(|record| record.body().owner == admin);
+        let nodes: BTreeSet<&String> = of_admin.map(|record| &record.body().name).collect();
+        // Another admin may have signed a later one.
+        for record in lasting().filter(|record| nodes.contains(&record.body().name)) {
+            if let Ok(Content::Reissue { chain }) = record.content(&network)
+                && chain.claims().roles.is_ephemeral
+                && !self.members.signer_is_revoked(&chain)
+            {
+                self.members.note_chain(chain);
+            }
+        }
     }
 
     /// Handles a demotion. Call [`Membership::review_revocation`] when the credentials that it affects are replaced.

@@ -70,6 +70,22 @@ fn it_cannot_return_with_a_tag_that_was_removed() {
 }
 
 #[test]
+fn the_removal_of_a_tag_outlasts_the_admin_that_removed_it() {
+    for pause in [SECOND, 2 * LEASE] {
+        let mut lab = Lab::with_two_admins();
+        let runner = join(&mut lab, &InviteRequest { tags: vec![name("deploy")], ..ephemeral() }, "ci");
+        lab.machines[runner].is_up = false;
+        lab.command(1, |node, now| node.tag("ci", vec![], now)).unwrap();
+        lab.run(pause);
+        lab.command(0, |node, now| node.demote("b", now)).unwrap();
+        lab.run(2 * LEASE);
+        lab.restart(runner);
+        lab.run(MINUTE);
+        assert_eq!(lab.machines[2].node.members().credentials(&lab.id(runner)).unwrap().tags, []);
+    }
+}
+
+#[test]
 fn a_revoked_one_disappears_and_stays_out() {
     for has_vanished in [false, true] {
         let mut lab = lab_with_runner();
