@@ -8,7 +8,7 @@ use crate::node::{CommandError, InviteState, InviteView};
 use crate::state::{IssuedInvite, StateFile};
 use std::collections::BTreeSet;
 use wire::invite::Terms;
-use wire::record::{InviteFact, Key, MadeInvite};
+use wire::record::{InviteFact, InviteStatus, Key, MadeInvite};
 use wire::{InviteId, InviteKey, Kind, NodeId};
 
 impl Membership {
@@ -88,7 +88,11 @@ impl Membership {
         let is_held = |key: &Key| context.registry.get(key).is_some();
         // Without a peer to correct it, our clock may be wrong.
         let trusts_clock = !context.peers.is_alone() || self.members.iter().nth(1).is_none();
+        let void = self.void_facts();
         obsolete.extend(self.members.prune_invites(is_held, trusts_clock.then_some(context.unix_s)));
+        for (id, fact) in void {
+            self.restate(id, fact);
+        }
         self.end_uncounted_invites(&obsolete);
         if !obsolete.is_empty() {
             self.push(MembershipOutput::Forget(obsolete));
@@ -96,6 +100,39 @@ impl Membership {
         }
         if self.members.review_provisional() {
             self.push(MembershipOutput::SuspensionsChanged);
+        }
+    }
+
+    /// The facts about our invites whose owners may no longer state them.
+    fn void_facts(&self) -> Vec<(InviteId, InviteFact)> {
+        let mut void = vec![];
+        for invite in self.invites.iter().filter_map(|issued| self.members.invite(&issued.id)) {
+            let id = invite.terms().id;
+            let facts =
+                invite.facts().filter(|(key, fact)| !self.members.accepts_fact(&key.owner, &id, fact));
+            void.extend(facts.map(|(_, fact)| (id, fact.clone())));
+        }
+        void
+    }
+
+    /// Publishes a use or a closing of a former admin as our own, unless the holder of the root key has. Otherwise the
+    /// invite would open again.
+    fn restate(&mut self, id: InviteId, fact: InviteFact) {
+        let Some(invite) = self.members.invite(&id).filter(|_| self.is_admin()) else { return };
+        let own = invite.status_of(self.members.own().claims().node);
+        let lost = match fact {
+            InviteFact::Used { node, at_s } => {
+                let is_lost = invite.use_by(&node).is_none_or(|known| known.is_provisional);
+                is_lost.then_some(InviteFact::Used { node, at_s })
+            }
+            InviteFact::Status(InviteStatus { closed_s, .. }) => {
+                let is_lost = closed_s.is_some() && invite.closed_s.is_none();
+                is_lost.then_some(InviteFact::Status(InviteStatus { closed_s, ..own }))
+            }
+            InviteFact::Made(_) | InviteFact::MacKey(_) | InviteFact::Provisional(_) => None,
+        };
+        if let Some(fact) = lost {
+            self.publish_fact(id, fact);
         }
     }
 

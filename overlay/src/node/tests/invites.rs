@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use wire::enrolment::EnrolmentRefusal;
 use wire::invite::InviteRole;
+use wire::record::{Content, Key};
 use wire::{Chain, Invite, Kind, Name};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -232,6 +233,31 @@ fn any_admin_cancels_an_invite_and_that_outlasts_its_revocation() {
     assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::Cancelled);
     assert!(is_member(&lab, 2, member));
     assert_has(&log(&lab, 2), &format!("b cancelled the invite {}", &invite.id.to_string()[..8]));
+}
+
+#[test]
+fn an_invite_stays_closed_if_the_root_key_does_not_take_over_from_a_revoked_admin() {
+    let mut lab = Lab::with_two_admins();
+    let cancelled = lab.invite(0, &any_member());
+    let used = invite_and_sleep(&mut lab, &any_member());
+    cancel(&mut lab, 1, &cancelled);
+    join(&mut lab, &used, "d");
+    lab.restart(0);
+    lab.run(30 * SECOND);
+    // An older version publishes only the revocation.
+    let admin = lab.id(1);
+    let key = Key { kind: Kind::Revocation, owner: lab.id(0), name: admin.to_string() };
+    lab.command(0, |node, now| {
+        let network = node.members().network.clone();
+        let content = Content::Revocation { node: admin, by: Box::new(network.chain.clone()), by_root: true };
+        node.publish_record(&content, &key, network.root.as_ref(), now);
+    });
+    lab.run(30 * SECOND);
+    for at in [0, 2] {
+        assert!(!is_member(&lab, at, 1));
+        assert_eq!(state(&lab, at, &cancelled), (InviteState::Cancelled, 0));
+        assert_eq!(state(&lab, at, &used), (InviteState::UsedUp, 1));
+    }
 }
 
 #[test]
