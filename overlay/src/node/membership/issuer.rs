@@ -449,11 +449,11 @@ impl Membership {
         self.push(MembershipOutput::Admitted { node: claims.node, noise_key: claims.noise_key, candidate });
     }
 
-    /// The credentials from used invites.
+    /// The credentials from used invites. An ephemeral member publishes its own for as long as it runs.
     pub(crate) fn issued_chains(&self) -> Vec<Chain> {
         let network = self.members.id();
         let chain = |issued: &IssuedInvite| Chain::verify(issued.chain.as_deref()?, &network).ok();
-        self.invites.iter().filter_map(chain).collect()
+        self.invites.iter().filter_map(chain).filter(|chain| !chain.claims().roles.is_ephemeral).collect()
     }
 
     /// Publishes a credential from a used invite again, if its record was lost in a restart.

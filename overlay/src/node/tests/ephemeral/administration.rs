@@ -125,3 +125,13 @@ fn it_does_not_keep_a_service_name_that_the_policy_uses() {
     lab.run(15 * SECOND);
     assert_eq!(seen(&lab, 0), Some((lab.id(1), vec![lab.id(1)])));
 }
+
+#[test]
+fn a_restart_of_its_issuer_does_not_bring_it_back() {
+    let mut lab = lab_with_runner();
+    shut_down(&mut lab, 2);
+    lab.run(2 * LEASE);
+    lab.restart(0);
+    lab.run(MINUTE);
+    assert!(!knows(&lab, 0, 2) && !knows(&lab, 1, 2));
+}
