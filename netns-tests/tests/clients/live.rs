@@ -8,8 +8,10 @@ use serde_json::Value;
 /// the terminal, and SIGTERM is passed to the command. At the end, prints whether the terminal settings were restored.
 const TERMINAL: &str = r#"
 import fcntl, os, pty, signal, struct, sys, termios
+gate, opener = os.pipe()
 pid, terminal = pty.fork()
 if pid == 0:
+    os.read(gate, 1)
     os.execv(sys.argv[1], sys.argv[1:])
 def size(lines, columns):
     fcntl.ioctl(terminal, termios.TIOCSWINSZ, struct.pack("HHHH", lines, columns, 0, 0))
@@ -18,6 +20,7 @@ before = termios.tcgetattr(terminal)
 signal.signal(signal.SIGUSR1, lambda *_: os.write(terminal, b"q"))
 signal.signal(signal.SIGUSR2, lambda *_: size(10, 30))
 signal.signal(signal.SIGTERM, lambda *_: os.kill(pid, signal.SIGTERM))
+os.write(opener, b".")
 while True:
     try:
         said = os.read(terminal, 4096)
