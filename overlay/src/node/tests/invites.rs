@@ -278,6 +278,7 @@ fn a_cancellation_frees_the_name_and_revokes_a_machine_that_joins_later_in_a_par
 fn the_invites_of_a_revoked_or_demoted_admin_end() {
     for is_demoted in [false, true] {
         let mut lab = Lab::with_two_admins();
+        let before = held(&lab, 0);
         let invite = lab.invite(1, &with_uses(None));
         lab.run(SECOND);
         if is_demoted {
@@ -290,7 +291,7 @@ fn the_invites_of_a_revoked_or_demoted_admin_end() {
         let applicant = lab.apply(&invite, "d");
         finish(&mut lab, &[applicant]);
         assert!(chain_of(&lab, applicant).is_none());
-        assert_eq!((held(&lab, 0), held(&lab, 2)), (0, 0));
+        assert_eq!((held(&lab, 0), held(&lab, 2)), (before, before));
     }
 }
 
