@@ -105,7 +105,7 @@ mod tests {
         let passed_on = PublishedService { version: Some("3".parse().unwrap()), target, ..published.clone() };
         let https =
             PublishedService { protocol: Protocol::Tcp, ..published.clone() }.with_https(443).unwrap();
-        let fields = minicbor::Decoder::new(&wire::cbor::encode(&https)).array().unwrap();
+        let fields = minicbor::Decoder::new(&cbor::encode(&https)).array().unwrap();
         assert_eq!(
             fields,
             Some(11),
