@@ -97,10 +97,10 @@ impl<'w> Context<'w> {
         format!("{} {command}", self.program())
     }
 
-    /// Adds `--network` to the commands in an error message, if the user has selected a network with it.
+    /// Adds `--network` to the commands in an error message, unless they select this network without it.
     pub fn adapt_hints(&self, failure: Failure) -> Failure {
         match (failure, &self.global.network) {
-            (Failure::Failed(message), Some(network)) => {
+            (Failure::Failed(message), Some(network)) if network != default_network(&self.networks) => {
                 Failure::Failed(hint::adapt(&message, &format!("hopmesh --network {network}")))
             }
             (failure, _) => failure,
