@@ -32,6 +32,8 @@ pub struct LogSources {
     pub(crate) entries: Vec<Record>,
     /// The admins whose logs are sealed, with the number of their last entry.
     pub(crate) sealed: BTreeMap<NodeId, u64>,
+    /// The admins whose seals had no room for another entry.
+    pub(crate) full_seals: BTreeSet<NodeId>,
     pub(crate) revoked_admins: BTreeSet<NodeId>,
     /// The latest credentials of all permanent members, also of former ones.
     pub(crate) credentials: BTreeMap<NodeId, Credential>,
@@ -106,6 +108,10 @@ pub enum GapReason {
     Missing,
     /// Entries are dated before earlier ones.
     Backdated,
+    /// Entries repeat the numbers of others, so their dates cannot be checked.
+    Forked,
+    /// The seal names as many last entries as it can. Any further ones were deleted, with their ancestors.
+    Pruned,
     /// Signed changes have no entry.
     Unlogged,
     /// The admin was revoked, but the root key has not sealed its log.

@@ -4659,10 +4659,12 @@ pub enum GapReason {
     Backdated = 3,
     /// Signed changes have no entry.
     Unlogged = 4,
-    /// The admin was revoked, but the root key has not sealed its log yet.
+    /// The admin was revoked or demoted, but the root key has not sealed its log yet.
     Unsealed = 5,
     /// Versions of the access policy are missing.
     PolicyVersions = 6,
+    /// The admin has several histories. If the count is 0, its seal could not name them all.
+    Forked = 7,
 }
 impl GapReason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -4678,6 +4680,7 @@ impl GapReason {
             Self::Unlogged => "GAP_REASON_UNLOGGED",
             Self::Unsealed => "GAP_REASON_UNSEALED",
             Self::PolicyVersions => "GAP_REASON_POLICY_VERSIONS",
+            Self::Forked => "GAP_REASON_FORKED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -4690,6 +4693,7 @@ impl GapReason {
             "GAP_REASON_UNLOGGED" => Some(Self::Unlogged),
             "GAP_REASON_UNSEALED" => Some(Self::Unsealed),
             "GAP_REASON_POLICY_VERSIONS" => Some(Self::PolicyVersions),
+            "GAP_REASON_FORKED" => Some(Self::Forked),
             _ => None,
         }
     }

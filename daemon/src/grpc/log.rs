@@ -76,6 +76,15 @@ fn gap(Gap { admin, reason, count }: Gap) -> api::LogGap {
             let entries = counted("entry", "entries");
             (api::GapReason::Backdated, format!("{name} has dated {entries} before earlier ones"))
         }
+        GapReason::Forked => {
+            let entries = counted("entry", "entries");
+            let causes = "it was restored from a backup, or runs a modified program";
+            (api::GapReason::Forked, format!("{name} has signed {entries} under a used number: {causes}"))
+        }
+        GapReason::Pruned => {
+            let problem = "more histories than its seal can name, so entries may be gone";
+            (api::GapReason::Forked, format!("{name} had {problem}"))
+        }
         GapReason::Unlogged => {
             let changes = counted("change", "changes");
             let causes = "it ran an older version, or the entries were lost or suppressed";

@@ -29,6 +29,13 @@ impl LogSources {
             if backdated > 0 {
                 add(GapReason::Backdated, backdated);
             }
+            let repeated = log.windows(2).filter(|pair| pair[0].number == pair[1].number).count();
+            if repeated > 0 {
+                add(GapReason::Forked, repeated as u64);
+            }
+            if self.full_seals.contains(&admin) {
+                add(GapReason::Pruned, 0);
+            }
             if sealed.is_none() && self.revoked_admins.contains(&admin) {
                 add(GapReason::Unsealed, log.len() as u64);
             }

@@ -39,6 +39,7 @@ impl Node {
         Ok(LogSources {
             entries: self.directory.log_entries().cloned().collect(),
             sealed: self.directory.sealed_logs().collect(),
+            full_seals: self.directory.full_seals().collect(),
             revoked_admins: self.revoked_admins(),
             credentials: chains.map(credential).collect(),
             revocations: registry.of_kind(Kind::Revocation).cloned().collect(),

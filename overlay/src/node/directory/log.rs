@@ -17,6 +17,8 @@ use wire::{Kind, NodeId, Record};
 pub(super) struct SealedLog {
     /// The highest number that the seal names.
     last: u64,
+    /// Whether the seal had no room for another entry.
+    is_full: bool,
     /// The record names of the valid entries that have arrived.
     reached: BTreeSet<String>,
     /// Valid entries that have not arrived.
@@ -132,6 +134,11 @@ impl Directory {
         self.sealed_logs.iter().map(|(admin, sealed)| (*admin, sealed.last))
     }
 
+    /// The admins whose seals may have left out entries for lack of room.
+    pub(crate) fn full_seals(&self) -> impl Iterator<Item = NodeId> {
+        self.sealed_logs.iter().filter(|(_, sealed)| sealed.is_full).map(|(admin, _)| *admin)
+    }
+
     /// Whether a record is a log entry that its owner may not sign. If the owner's credential has not arrived yet, peers
     /// will send the entry again.
     pub(super) fn is_outside_log(&self, record: &Record, context: &Context<'_>) -> bool {
@@ -150,7 +157,9 @@ impl Directory {
             if let Some(heads) = &seal.heads {
                 let last = heads.iter().map(|id| id.number).max().unwrap_or(0);
                 let awaited = heads.iter().copied().collect();
-                self.sealed_logs.insert(seal.admin, SealedLog { last, reached: BTreeSet::new(), awaited });
+                let is_full = heads.len() >= SEAL_HEADS_MAX;
+                let sealed = SealedLog { last, is_full, reached: BTreeSet::new(), awaited };
+                self.sealed_logs.insert(seal.admin, sealed);
             }
             self.review_sealed_log(seal.admin);
         } else if matches!(content, Content::LogEntry { .. }) {

@@ -177,7 +177,7 @@ fn an_admin_that_was_restored_from_a_backup_destroys_no_entry() {
     for line in ["b tagged c with first", "b tagged c with second", "b tagged d with third"] {
         assert_has(&log, line);
     }
-    assert_eq!(log.gaps, []);
+    assert_eq!(gaps(&log), [("b", GapReason::Forked, 1)]);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::limits::{RENAME_PAUSE_S, REQUESTED_ENTRIES_MAX};
 use crate::log::{GapReason, Verb, credential_change};
 use crate::node::tests::lab::Lab;
 use std::time::Duration;
-use wire::record::{Change, Content, LogEntry, OWNER_LOG_ENTRIES_MAX};
+use wire::record::{Change, Content, LogEntry, OWNER_LOG_ENTRIES_MAX, SEAL_HEADS_MAX};
 use wire::{Claims, Kind, Record};
 
 const FOUNDER: usize = 0;
@@ -86,6 +86,23 @@ fn skipped_numbers_and_earlier_dates_are_gaps() {
     let backdated = LogEntry { signed_s: 5, ..filler(&lab, 5, 0) };
     spread(&mut lab, [backdated]);
     assert_eq!(gaps(&agreed(&lab, &HONEST)), [("b", GapReason::Missing, 3), ("b", GapReason::Backdated, 1)]);
+}
+
+#[test]
+fn an_old_date_under_a_used_number_is_a_gap() {
+    let mut lab = lab();
+    let hidden = LogEntry { signed_s: 5, ..filler(&lab, 1, 0) };
+    spread(&mut lab, [hidden]);
+    assert_eq!(gaps(&agreed(&lab, &HONEST)), [("b", GapReason::Forked, 1)]);
+}
+
+#[test]
+fn crowding_entries_out_of_the_seal_leaves_a_gap() {
+    let mut lab = lab();
+    let entries: Vec<LogEntry> = (0..SEAL_HEADS_MAX).map(|n| filler(&lab, n as u64 + 2, n)).collect();
+    spread(&mut lab, entries);
+    act(&mut lab, FOUNDER, |node, now| node.revoke("b", now));
+    assert!(gaps(&agreed(&lab, &HONEST)).contains(&("b", GapReason::Pruned, 0)));
 }
 
 #[test]
