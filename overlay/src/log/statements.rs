@@ -62,6 +62,8 @@ impl LogSources {
     /// The events of nodes that have left, and of the revocations that are not among `logged`.
     pub(super) fn revocation_events(&self, logged: &[LogEvent]) -> Vec<LogEvent> {
         let admin = |event: &LogEvent| event.actor.as_ref().map(|actor| actor.node);
+        let take_overs = logged.iter().filter(|event| event.action.name == Verb::KeptRevocations.name());
+        let take_overs: BTreeSet<_> = take_overs.map(|event| (admin(event), event.unix_s)).collect();
         let logged = logged.iter().filter(|event| Verb::is_revocation(&event.action));
         let logged: BTreeSet<_> = logged.map(|event| (admin(event), event.action.node)).collect();
         let mut events = vec![];
@@ -81,7 +83,12 @@ impl LogSources {
                 events.extend(was_member.then(|| event(Verb::Left, EventSource::Record)));
             } else if !self.is_former_admin(&body.owner) && !logged.contains(&(Some(body.owner), Some(node)))
             {
-                events.push(event(Verb::Revoked, EventSource::Unlogged));
+                if !take_overs.contains(&(Some(body.owner), body.not_before_s)) {
+                    events.push(event(Verb::Revoked, EventSource::Unlogged));
+                } else if self.credentials.contains_key(&node) {
+                    // A false entry about a take-over must not hide the revocation of a member.
+                    events.push(event(Verb::ConfirmedRevocation, EventSource::Record));
+                }
             }
         }
         events

@@ -44,6 +44,7 @@ verbs! {
     Revoked               "revoked"                "revoked {}",
     RevokedOldKeys        "revoked-old-keys"       "revoked the old keys of {}",
     ConfirmedRevocation   "confirmed-revocation"   "confirmed the revocation of {}",
+    KeptRevocations       "kept-revocations"       "kept the revocations by {} in force: {count}",
     RemovedGuest          "removed-guest"          "removed the guest {}",
     Left                  "left"                   "left the network",
     RotatedNetworkKey     "rotated-network-key"    "rotated the network key",
@@ -96,7 +97,7 @@ impl Verb {
             .any(|verb| verb.name() == action.name)
     }
 
-    fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         VERBS[self as usize].0
     }
 }

@@ -1,9 +1,11 @@
 //! The public functions that change a node's role, and the effects of an admin's end on the other components.
 
 use super::{CommandError, Node, Selected};
+use crate::log::Verb;
+use std::collections::BTreeSet;
 use std::time::Instant;
-use wire::record::{Content, Key};
-use wire::{Chain, Kind, Name, NodeId, Record, Revision};
+use wire::record::{Content, Key, OWNER_VERDICTS_MAX};
+use wire::{Chain, Claims, Kind, Name, NodeId, Record, Revision};
 
 /// The result of a promotion or demotion.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,11 +88,39 @@ impl Node {
 
     /// Publishes an admin's decisions in records of our own, before its records become invalid.
     pub(super) fn take_over_records(&mut self, admin: NodeId, now: Instant) {
+        self.take_over_revocations(admin, now);
         self.take_over_policy(admin, now);
         let removals = self.directory.registry().of_owner(Kind::GuestRemoval, admin);
-        for guest in removals.filter_map(Record::removed_guest).collect::<Vec<_>>() {
+        let mut guests: Vec<_> = removals.filter_map(Record::removed_guest).collect();
+        let hosts: BTreeSet<_> = self.members().iter().map(Claims::ipv6).collect();
+        guests.sort_by_key(|guest| !hosts.contains(&guest.host));
+        guests.truncate(self.room_for_take_over(Kind::GuestRemoval));
+        for guest in guests {
             self.publish_guest_removal(guest, now);
         }
+    }
+
+    /// All revocations share one entry, so that the admin cannot flush our log with them.
+    fn take_over_revocations(&mut self, admin: NodeId, now: Instant) {
+        let mut nodes = self.members().revoked_only_by(&admin);
+        nodes.sort_by_key(|node| self.members().chain(node).is_none());
+        nodes.truncate(self.room_for_take_over(Kind::Revocation));
+        if nodes.is_empty() {
+            return;
+        }
+        let action = Verb::KeptRevocations.of_node(admin, self.members().name_of(&admin).as_str());
+        self.log_action(action.with("count", nodes.len()), now);
+        for node in nodes {
+            let key = Key { kind: Kind::Revocation, owner: self.identity.node(), name: node.to_string() };
+            let by = Box::new(self.members().own().clone());
+            self.publish_record(&Content::Revocation { node, by, by_root: false }, &key, None, now);
+        }
+    }
+
+    /// Number of an admin's verdicts that we copy at most. Half of our free quota stays for our own.
+    fn room_for_take_over(&self, kind: Kind) -> usize {
+        let used = self.directory.registry().of_owner(kind, self.identity.node()).count();
+        OWNER_VERDICTS_MAX.saturating_sub(used) / 2
     }
 
     /// Applies a demotion. `chain` is the node's credential as a member.

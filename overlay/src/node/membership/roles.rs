@@ -41,9 +41,6 @@ impl Membership {
     /// Signs again everything that an admin has signed, before its revocation or demotion invalidates that.
     pub(super) fn take_over(&mut self, admin: NodeId, context: &Context<'_>) {
         self.take_over_invites(admin);
-        for revoked in self.members.revoked_only_by(&admin) {
-            self.publish_revocation(revoked, false);
-        }
         self.recall_restricted(admin, context);
         for chain in self.members.chains_signed_by(admin) {
             if !self.members.is_void(&chain) {

@@ -6,7 +6,7 @@ use crate::log::{GapReason, Verb, credential_change};
 use crate::node::tests::lab::Lab;
 use std::time::Duration;
 use wire::record::{Change, Content, LogEntry, OWNER_LOG_ENTRIES_MAX, SEAL_HEADS_MAX};
-use wire::{Claims, Kind, Record};
+use wire::{Claims, Kind, NodeId, Record};
 
 const FOUNDER: usize = 0;
 const ADMIN: usize = 1;
@@ -208,4 +208,22 @@ fn forged_entries_that_arrive_before_the_seal_give_way_to_the_real_ones() {
         lab.machines[newcomer].node.directory.registry().of_owner(Kind::LogEntry, lab.id(ADMIN)).count(),
         2
     );
+}
+
+#[test]
+fn the_revocations_of_a_former_admin_take_one_entry_of_the_founder() {
+    let mut lab = lab();
+    let key = lab.machines[ADMIN].identity().signing;
+    let chain = lab.machines[ADMIN].node.members().own().clone();
+    let revocation = |seed: u8| {
+        let by = Box::new(chain.clone());
+        let content = Content::Revocation { node: NodeId([seed; 32]), by, by_root: false };
+        content.sign(1, lab.unix_s(), &key, None).unwrap()
+    };
+    let records: Vec<Record> = (1..=20).map(revocation).collect();
+    deliver(&mut lab, FOUNDER, &records);
+    act(&mut lab, FOUNDER, |node, now| node.revoke("b", now));
+    let log = log(&lab, FOUNDER);
+    assert_has(&log, "a kept the revocations by b in force: 20");
+    assert!(!lines(&log).iter().any(|line| line.contains("confirmed") || line.starts_with("? a revoked")));
 }
