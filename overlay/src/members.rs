@@ -230,8 +230,8 @@ impl Members {
     }
 
     /// Number of known revocations. Revocations of one node count once if it left by itself, once if any admin revoked
-    /// it, and once if the root key did. The number only grows, and nodes that know the same revocations have the same
-    /// number.
+    /// it, and once if the root key did. The number only grows, except for void revocations, and nodes that know the
+    /// same revocations have the same number.
     pub(crate) fn revocation_count(&self) -> u32 {
         let count = |revocation: &Revocation| {
             let Revocation { by_itself, by_root, admins } = revocation;

@@ -6,8 +6,9 @@
 //! To check a signer, use [`Members::is_admin`] for an id, and [`Members::is_void`] for a record with a chain.
 
 use super::Members;
-use wire::record::Content;
-use wire::{Chain, NodeId, Record};
+use registry::Registry;
+use wire::record::{Content, Key};
+use wire::{Chain, Kind, NodeId, Record};
 
 impl Members {
     /// Notes that a node's admin credentials are void, up to and including this serial.
@@ -62,6 +63,26 @@ impl Members {
             Content::Policy { by, .. } | Content::Epoch { by, .. } | Content::GuestRemoval { by, .. }
                 if self.is_void(by)
         )
+    }
+
+    /// Adds a revocation that was signed with a void credential. It only affects [`Members::revocation_count`].
+    pub(crate) fn note_void_revocation(&mut self, node: NodeId, by: NodeId, serial: u64) {
+        let known = self.revocations.entry(node).or_default().admins.entry(by).or_default();
+        *known = serial.max(*known);
+    }
+
+    /// Keeps only those void revocations that the registry holds. A demoted admin can sign any number of them, but the
+    /// registry is bounded, and the same on all nodes.
+    pub(crate) fn retain_void_revocations(&mut self, registry: &Registry) {
+        let demotions = &self.demotions;
+        self.revocations.retain(|node, revocation| {
+            revocation.admins.retain(|admin, serial| {
+                let is_void = demotions.get(admin).is_some_and(|void_max| *serial <= *void_max);
+                let key = || Key { kind: Kind::Revocation, owner: *admin, name: node.to_string() };
+                !is_void || registry.get(&key()).is_some()
+            });
+            revocation.by_itself || revocation.by_root || !revocation.admins.is_empty()
+        });
     }
 
     /// The part of [`Members::revocation_count`] that is only due to void revocations.

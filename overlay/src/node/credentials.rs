@@ -119,6 +119,7 @@ impl Node {
         self.report_policy(now);
         self.review_older_peers(now);
         self.review_sightings(now);
+        self.with_membership(|membership, context| membership.review_void_revocations(context), now);
         self.naming.find_exhausted_budgets(now);
         self.review_open_network(now);
         self.review_ephemerals(now);

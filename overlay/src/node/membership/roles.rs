@@ -77,6 +77,11 @@ impl Membership {
 
     /// Counts a revocation by a demoted admin, because older nodes include it in their epochs. It has no other effect.
     pub(crate) fn handle_void_revocation(&mut self, node: NodeId, by: &Claims) {
-        self.members.note_revocation(node, by.node, by.serial, false);
+        self.members.note_void_revocation(node, by.node, by.serial);
+    }
+
+    /// Forgets the void revocations that the registry has displaced.
+    pub(crate) fn review_void_revocations(&mut self, context: &Context<'_>) {
+        self.members.retain_void_revocations(context.registry);
     }
 }

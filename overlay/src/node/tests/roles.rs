@@ -274,3 +274,19 @@ fn the_founder_does_not_sign_a_revocation_of_itself_for_a_revoked_admin() {
     lab.run(2 * SECOND);
     assert!(!lab.view(FOUNDER).is_revoked && lab.connected(FOUNDER, MEMBER));
 }
+
+#[test]
+fn a_void_revocation_counts_only_while_the_registry_holds_it() {
+    let mut lab = Lab::with_two_admins();
+    let void = own_chain(&lab, ADMIN);
+    demote(&mut lab);
+    let count = |lab: &Lab| lab.machines[FOUNDER].node.members().revocation_count();
+    let before = count(&lab);
+    let revocation =
+        |seed| Content::Revocation { node: NodeId([seed; 32]), by: Box::new(void.clone()), by_root: false };
+    spread(&mut lab, &revocation(1), 1);
+    // This one has no record, as if a later one had displaced it.
+    lab.command(FOUNDER, |node, now| node.apply(revocation(2), now));
+    lab.run(30 * SECOND);
+    assert_eq!(count(&lab), before + 1);
+}
