@@ -30,6 +30,8 @@ pub(super) struct Sightings {
     losses: BTreeMap<NodeId, Loss>,
     /// The absences that have not ended, whoever reported them. If their reporter leaves, another node reports them.
     pub(super) absences: BTreeMap<NodeId, Sighting>,
+    /// The reporters of the absences that we have not observed ourselves.
+    reporters: BTreeMap<NodeId, NodeId>,
     /// Our own guests, except those that have never connected.
     pub(super) guests: Vec<Sighting>,
     /// Whether our records may be outdated.
@@ -112,6 +114,7 @@ impl Node {
             return;
         }
         let reported = self.reported_sightings();
+        self.note_reporters(&reported);
         let of_node = |(_, sighting): &(NodeId, Sighting)| Some((self.absent_node(sighting)?, *sighting));
         let known = self.sightings.absences.iter().map(|(node, sighting)| (*node, *sighting));
         let absences = known.chain(reported.iter().copied()).filter_map(|it| of_node(&it)).collect();
@@ -123,6 +126,25 @@ impl Node {
             self.publish_sightings(&reported, now);
             self.report_machine(now);
         }
+    }
+
+    /// Notes who has reported the absences that are new to us, and forgets the reporters of those that have ended.
+    fn note_reporters(&mut self, reported: &[(NodeId, Sighting)]) {
+        let known: BTreeSet<NodeId> =
+            self.sightings.absences.values().filter_map(|sighting| self.absent_node(sighting)).collect();
+        self.sightings.reporters.retain(|node, _| known.contains(node));
+        for (reporter, sighting) in reported {
+            if let Some(node) = self.absent_node(sighting).filter(|node| !known.contains(node)) {
+                self.sightings.reporters.insert(node, *reporter);
+            }
+        }
+    }
+
+    /// Whether we publish an absence that no record contains. If we repeated those that a member has withdrawn, it
+    /// could make all nodes publish, again and again.
+    fn may_report(&self, node: &NodeId) -> bool {
+        let reporter = self.sightings.reporters.get(node);
+        reporter.is_none_or(|it| *it == self.identity.node() || self.members().credentials(it).is_none())
     }
 
     /// Turns the losses of peers that have stayed away into absences.
@@ -140,6 +162,7 @@ impl Node {
             // If all peers are gone, it is probably this machine that has lost its connection.
             if !has_restarted && !self.transport.peers.is_alone() {
                 self.sightings.absences.insert(node, Sighting::NodeGone { node, seen_s, link_sequence });
+                self.sightings.reporters.remove(&node);
                 self.sightings.needs_review = true;
             }
         }
@@ -169,7 +192,8 @@ impl Node {
         };
         let by_us = absent_in(&ours);
         let by_others = absent_in(&others);
-        let is_unreported = |node: &NodeId| !by_us.contains(node) && !by_others.contains(node);
+        let is_unreported =
+            |node: &NodeId| !by_us.contains(node) && !by_others.contains(node) && self.may_report(node);
         let is_of_guest = |sighting: &&Sighting| !matches!(sighting, Sighting::NodeGone { .. });
         let guests = ours.iter().map(|(_, sighting)| sighting).filter(is_of_guest);
         let has_disappeared = |(_, sighting): &(NodeId, Sighting)| matches!(sighting, Sighting::NodeGone { node, .. } if self.members().chain(node).is_none());

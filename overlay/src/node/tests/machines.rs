@@ -125,6 +125,25 @@ fn a_node_refutes_the_report_that_it_is_gone() {
 }
 
 #[test]
+fn a_report_that_its_author_withdraws_is_not_repeated() {
+    let mut lab = Lab::with(&["b", "c"]);
+    lab.run(MINUTE);
+    let node = lab.id(1);
+    let reporter = lab.id(2);
+    let link_state = lab.machines[0].node.directory.registry().of_owner(Kind::LinkState, node).next();
+    let lie = Sighting::NodeGone { node, seen_s: 1, link_sequence: link_state.unwrap().body().sequence };
+    for (sequence, sightings) in [(1, vec![lie]), (2, vec![])] {
+        let content = Content::Sightings { node: reporter, page: 0, sightings };
+        let record = content.sign(sequence, lab.unix_s(), &lab.machines[2].identity().signing, None).unwrap();
+        lab.command(0, |node, now| {
+            node.consume_record(record.bytes(), None, None, now);
+            node.review_sightings(now);
+        });
+    }
+    assert_eq!(lab.machines[0].node.directory.registry().of_owner(Kind::Sightings, lab.id(0)).count(), 0);
+}
+
+#[test]
 fn a_guest_is_online_while_it_and_its_host_are() {
     let mut lab = Lab::with(&["b"]);
     lab.command(1, |node, now| node.add_guest(request("phone", 5, None), now)).unwrap();
