@@ -1,5 +1,6 @@
 //! Starts a node in this process: its runtime, its limits and its control socket.
 
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -41,11 +42,11 @@ impl LaunchParams {
 
 /// Runs the node until a signal or a command stops it. Calls `on_progress` for each step of the start, and `on_ready`
 /// once, when the node is connected and knows the network's names, or no other member has replied within two seconds.
-/// `on_ready` receives the node's status, and an invite or link to print.
+/// `on_ready` receives the node's status, and an invite or link to print. It can stop the node.
 pub(crate) fn run(
     mut params: LaunchParams,
     on_progress: &mut dyn FnMut(&Progress),
-    on_ready: impl FnOnce(api::StatusReply, Option<String>),
+    on_ready: impl FnOnce(api::StatusReply, Option<String>) -> ControlFlow<()>,
 ) -> Result<()> {
     let mut inherited = descriptor_store::inherit();
     let mut on_ready = Some(on_ready);

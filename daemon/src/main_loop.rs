@@ -1,5 +1,6 @@
 //! The main loop: runs the driver, the calls of the API, and the parts that only the daemon has.
 
+use std::ops::ControlFlow;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
@@ -47,7 +48,7 @@ pub(crate) async fn run(
     Started { member, socket, socket_path }: Started,
     file: ConfigFile,
     inherited: Inherited,
-    mut on_ready: Option<impl FnOnce(api::StatusReply, Option<String>)>,
+    mut on_ready: Option<impl FnOnce(api::StatusReply, Option<String>) -> ControlFlow<()>>,
 ) -> Result<Shutdown> {
     // From here on, signals end the node in an orderly way.
     let mut signals = Signals::listen()?;
@@ -70,7 +71,9 @@ pub(crate) async fn run(
         if std::mem::take(&mut daemon.must_announce) {
             if let Some(report) = on_ready.take() {
                 let invite = first_invite(&mut daemon.driver, is_new);
-                report(daemon.first_status(), invite);
+                if report(daemon.first_status(), invite).is_break() {
+                    break (Shutdown::Down, None);
+                }
             }
             daemon.supervisor.announce_ready(&daemon.driver.node);
             continue;

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::io::{self, IsTerminal, Write};
+use std::ops::ControlFlow;
 use std::path::Path;
 
 use clap::Subcommand;
@@ -52,12 +53,21 @@ impl Start {
         log::start(if is_watched { log::only_problems(level) } else { level })?;
         let change = if is_member { Change::Started } else { Change::NewMember };
         let line = RefCell::new(ProgressLine::new(self.title(context, is_member), err));
-        Ok(launch::run(params, &mut |step| line.borrow_mut().show(step), |status, invite| {
+        let mut outcome = Ok(());
+        launch::run(params, &mut |step| line.borrow_mut().show(step), |status, invite| {
             line.borrow_mut().clear();
+            if matches!(self, Self::Join(_)) {
+                outcome = ready::require_membership(context, &status);
+            }
+            if outcome.is_err() {
+                return ControlFlow::Break(());
+            }
             // The node keeps running even if its output is closed.
             let _lost = ready::announce(context, status, invite, change);
             log::set_level(level);
-        })?)
+            ControlFlow::Continue(())
+        })?;
+        outcome
     }
 
     /// Enrols this machine if it is not a member yet, so that the service can run the node.

@@ -44,6 +44,18 @@ fn join_takes_the_invite_from_a_file_a_credential_or_the_environment() {
 }
 
 #[test]
+fn join_fails_on_a_revoked_machine() {
+    let lab = Lab::new();
+    let (a, _, b, _) = lab.pair();
+    a.json(&["revoke", "b"]);
+    wait_until("b knows of its revocation", DEADLINE, || {
+        (b.json(&["status"])["is_revoked"] == true).then_some(())
+    });
+    b.stop();
+    b.refused(&["join", &a.invite(&[])], &["revoked", "leave"]);
+}
+
+#[test]
 fn commands_use_the_only_network_of_a_machine() {
     let lab = Lab::new();
     let a = lab.machine("a");
