@@ -24,16 +24,29 @@ const CREDENTIAL: &str = "hopmesh.invite";
 
 impl JoinArguments {
     /// The invite from the first of these: the argument, the file, the credential, the environment, and the input.
-    /// Returns `None` if the user has named no source, and the input is empty.
+    /// Returns `None` if the user has named no source, and the input is empty. Also does so if this machine
+    /// `is_member` and the file is missing or empty, because a secret is often removed after its use.
     ///
     /// # Errors
     /// If the source cannot be read or contains no invite, or if the invite cannot be hidden.
-    pub fn read_invite(&self, err: &mut dyn Write) -> Result<Option<Invite>, Failure> {
+    pub fn read_invite(&self, is_member: bool, err: &mut dyn Write) -> Result<Option<Invite>, Failure> {
         self.hide_invite()?;
         let text = match (&self.invite, self.file()) {
             (Some(invite), _) if invite != "-" => Zeroizing::new(invite.clone()),
             (None, Some(path)) => {
                 let text = File::open(&path).and_then(read_all);
+                let is_gone = match &text {
+                    Ok(text) => text.trim().is_empty(),
+                    Err(error) => error.kind() == io::ErrorKind::NotFound,
+                };
+                if is_member && is_gone {
+                    writeln!(
+                        err,
+                        "There is no invite in {}, but this machine is already a member.",
+                        path.display()
+                    )?;
+                    return Ok(None);
+                }
                 text.map_err(|error| unreadable(&path.display().to_string(), &error))?
             }
             _ if io::stdin().is_terminal() => ask_line("Invite", err)?,

@@ -105,7 +105,7 @@ impl Start {
     ) -> Result<Option<Invite>, Failure> {
         let invite = match self {
             Self::Up(_) => input::forget_invite().map(|()| None)?,
-            Self::Join(join) => join.read_invite(err)?,
+            Self::Join(join) => join.read_invite(driver::is_member(&context.paths.state_dir), err)?,
         };
         match &invite {
             Some(invite) if context.global.network.is_none() => {

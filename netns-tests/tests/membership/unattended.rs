@@ -35,6 +35,7 @@ fn join_takes_the_invite_from_a_file_a_credential_or_the_environment() {
         assert_eq!(first.json["is_new_member"], true);
         let environment = fs::read(format!("/proc/{}/environ", b.pid())).unwrap();
         assert!(!String::from_utf8_lossy(&environment).contains("hopmesh1"));
+        fs::remove_file(&file).unwrap();
         let again = b.launch(&wrap, &words, None).done(DEADLINE).ok();
         assert!(again.contains(r#""changed":false"#), "{again}");
         let log = b.stop();
