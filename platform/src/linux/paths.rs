@@ -50,15 +50,22 @@ fn networks_in(state_root: &Path, run_root: &Path) -> Vec<String> {
         let entries = folder.read_dir().into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.file_name().into_string().ok())
     };
-    // Other users cannot look into a state directory, and must assume a membership.
-    let is_member = |name: &String| match state_root.join(name).join(MEMBERSHIP_NAME).metadata() {
-        Ok(_) => true,
-        Err(error) => error.kind() == PermissionDenied,
+    let running: BTreeSet<String> =
+        names(run_root).filter_map(|name| Some(name.strip_suffix(".sock")?.to_owned())).collect();
+    let has_membership = |name: &String| {
+        let found = state_root.join(name).join(MEMBERSHIP_NAME).metadata();
+        is_member(name, found.err().map(|error| error.kind()), &running)
     };
     // Earlier versions created `state_root` so that only root can list it.
-    let running = names(run_root).filter_map(|name| Some(name.strip_suffix(".sock")?.to_owned()));
-    let valid = names(state_root).chain(running).filter(|name| name.parse::<wire::Name>().is_ok());
-    valid.filter(is_member).collect::<BTreeSet<_>>().into_iter().collect()
+    let all = names(state_root).chain(running.iter().cloned());
+    let valid = all.filter(|name| name.parse::<wire::Name>().is_ok());
+    valid.filter(has_membership).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// Whether this machine is in a network, given the `error` from looking for its membership. Other users cannot look
+/// into a state directory, which may be left from a failed `join`. They go by the running nodes, if there are any.
+fn is_member(network: &str, error: Option<io::ErrorKind>, running: &BTreeSet<String>) -> bool {
+    error.is_none_or(|error| error == PermissionDenied && (running.is_empty() || running.contains(network)))
 }
 
 /// The paths of one network.
@@ -139,6 +146,15 @@ mod tests {
         assert_eq!(default_network(&create("office", MEMBERSHIP_NAME)), "office");
         assert_eq!(create("office.bak", MEMBERSHIP_NAME), ["office"]);
         assert_eq!(default_network(&create("lab", MEMBERSHIP_NAME)), "home");
+    }
+
+    #[test]
+    fn a_closed_directory_is_no_network_while_only_another_node_runs() {
+        let running = BTreeSet::from(["office".to_owned()]);
+        assert!(is_member("office", Some(PermissionDenied), &running));
+        assert!(!is_member("home", Some(PermissionDenied), &running));
+        assert!(is_member("home", Some(PermissionDenied), &BTreeSet::new()));
+        assert!(is_member("home", None, &running));
     }
 
     #[test]
