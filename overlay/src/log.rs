@@ -34,7 +34,7 @@ pub struct LogSources {
     pub(crate) sealed: BTreeMap<NodeId, u64>,
     /// The admins whose seals had no room for another entry.
     pub(crate) full_seals: BTreeSet<NodeId>,
-    pub(crate) revoked_admins: BTreeSet<NodeId>,
+    pub(crate) former_admins: BTreeSet<NodeId>,
     /// The latest credentials of all permanent members, also of former ones.
     pub(crate) credentials: BTreeMap<NodeId, Credential>,
     pub(crate) revocations: Vec<Record>,
@@ -114,7 +114,7 @@ pub enum GapReason {
     Pruned,
     /// Signed changes have no entry.
     Unlogged,
-    /// The admin was revoked, but the root key has not sealed its log.
+    /// The admin was revoked or demoted, but the root key has not sealed its log.
     Unsealed,
     /// Versions of the policy are missing.
     PolicyVersions,

@@ -91,8 +91,8 @@ fn gap(Gap { admin, reason, count }: Gap) -> api::LogGap {
             (api::GapReason::Unlogged, format!("{name} has signed {changes} without an entry: {causes}"))
         }
         GapReason::Unsealed => {
-            let remedy = "until the machine with the root key is upgraded and online";
-            (api::GapReason::Unsealed, format!("{name} was revoked, but can add entries {remedy}"))
+            let remedy = "until the machine with the root key is upgraded, and has reached another one";
+            (api::GapReason::Unsealed, format!("{name} is no longer an admin, but can add entries {remedy}"))
         }
         GapReason::PolicyVersions => {
             let versions = counted("version", "versions");

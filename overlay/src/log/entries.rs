@@ -9,7 +9,7 @@ use wire::record::{EntryId, LogEntry, OWNER_LOG_ENTRIES_MAX};
 impl LogSources {
     pub(super) fn entry_gaps(&self, entries: &[(NodeId, LogEntry)]) -> Vec<Gap> {
         let mut logs: BTreeMap<NodeId, Vec<&LogEntry>> =
-            self.sealed.keys().map(|admin| (*admin, vec![])).collect();
+            self.sealed.keys().chain(&self.former_admins).map(|admin| (*admin, vec![])).collect();
         // The records of an admin are sorted latest first.
         for (admin, entry) in entries.iter().rev() {
             logs.entry(*admin).or_default().push(entry);
@@ -36,7 +36,7 @@ impl LogSources {
             if self.full_seals.contains(&admin) {
                 add(GapReason::Pruned, 0);
             }
-            if sealed.is_none() && self.revoked_admins.contains(&admin) {
+            if sealed.is_none() && self.former_admins.contains(&admin) {
                 add(GapReason::Unsealed, log.len() as u64);
             }
         }

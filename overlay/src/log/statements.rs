@@ -96,6 +96,6 @@ impl LogSources {
 
     /// Such a node can still sign records, but they have no effect.
     fn is_former_admin(&self, node: &NodeId) -> bool {
-        self.revoked_admins.contains(node) || self.sealed.contains_key(node)
+        self.former_admins.contains(node) || self.sealed.contains_key(node)
     }
 }

@@ -40,7 +40,7 @@ impl Node {
             entries: self.directory.log_entries().cloned().collect(),
             sealed: self.directory.sealed_logs().collect(),
             full_seals: self.directory.full_seals().collect(),
-            revoked_admins: self.revoked_admins(),
+            former_admins: self.former_admins(),
             credentials: chains.map(credential).collect(),
             revocations: registry.of_kind(Kind::Revocation).cloned().collect(),
             statements: of_invites.chain(others.filter_map(Statement::of_record)).collect(),
@@ -141,11 +141,11 @@ impl Node {
         self.with_directory(|directory, context| directory.append_to_log(change, context, now), now);
     }
 
-    /// Does an admin's regular upkeep. The root key seals the logs of admins that an earlier version has revoked.
+    /// Does an admin's regular upkeep. The root key seals the logs that it could not seal when their admins ended.
     pub(super) fn review_log(&mut self, now: Instant) {
         self.log_ephemeral_counts(now);
-        if self.members().network.root.is_some() && self.directory.has_whole_log() {
-            for admin in self.revoked_admins() {
+        if self.members().network.root.is_some() {
+            for admin in self.former_admins() {
                 self.set_sealed(admin, true, now);
             }
         }
@@ -172,18 +172,28 @@ impl Node {
 
     fn set_sealed(&mut self, admin: NodeId, is_sealed: bool, now: Instant) {
         let Some(root) = self.members().network.root.clone() else { return };
-        if is_sealed {
-            self.with_directory(|directory, context| directory.seal_log(admin, &root, context, now), now);
-        } else {
+        if !is_sealed {
             self.with_directory(|directory, context| directory.unseal_log(admin, &root, context, now), now);
+        } else if self.may_seal(admin) {
+            self.with_directory(|directory, context| directory.seal_log(admin, &root, context, now), now);
         }
     }
 
-    /// The admins that the root key has revoked.
-    fn revoked_admins(&self) -> BTreeSet<NodeId> {
+    /// A seal deletes the entries that we lack on all nodes, so it waits while other machines may hold some.
+    fn may_seal(&self, admin: NodeId) -> bool {
+        let members = self.members();
+        members.network.replaces == Some(admin)
+            || self.directory.has_whole_log(admin)
+            || members.invited().all(|claims| [admin, self.identity.node()].contains(&claims.node))
+    }
+
+    /// The admins that the root key has revoked or demoted.
+    fn former_admins(&self) -> BTreeSet<NodeId> {
         let members = self.members();
         let admins = members.revoked().filter(|claims| claims.roles.admin).map(|claims| claims.node);
-        admins.filter(|admin| members.is_revoked_by_others(admin, true)).collect()
+        let demoted =
+            members.chains().map(|chain| chain.claims().node).filter(|node| members.is_demoted(node));
+        admins.filter(|admin| members.is_revoked_by_others(admin, true)).chain(demoted).collect()
     }
 }
 

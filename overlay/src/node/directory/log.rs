@@ -90,12 +90,10 @@ impl Directory {
         self.publish_record(&Content::LogSeal { seal }, &key, Some(root), context, now);
     }
 
-    /// Whether we can expect to hold the whole log: some connected peers hold it, and all of them have our records.
-    pub(crate) fn has_whole_log(&self) -> bool {
-        let peers = self.peers.connected();
-        let mut holders =
-            peers.filter(|peer| self.peers.audience(&peer.node).includes_kind(Kind::LogEntry)).peekable();
-        holders.peek().is_some() && holders.all(|peer| self.agrees(peer))
+    /// Whether we can expect to hold an admin's whole log: we have caught up with another connected peer that holds it.
+    pub(crate) fn has_whole_log(&self, admin: NodeId) -> bool {
+        let mut others = self.peers.connected().filter(|peer| peer.node != admin);
+        others.any(|peer| peer.has_agreed && self.peers.audience(&peer.node).includes_kind(Kind::LogEntry))
     }
 
     /// An admin's entries that no other entry names as a parent, latest first.
@@ -145,7 +143,7 @@ impl Directory {
         let owner = &record.body().owner;
         let is_permitted = || match self.sealed_logs.get(owner) {
             Some(sealed) => sealed.permits(record),
-            None => context.members.has_admin_role(owner),
+            None => context.members.has_admin_role(owner) || context.members.is_demoted(owner),
         };
         record.body().kind == Kind::LogEntry && !is_permitted()
     }

@@ -23,6 +23,8 @@ pub(super) struct DirectoryPeer {
     pub(super) connection: Connection,
     /// Digest of its records and its shard, as last reported.
     pub(super) reported: Option<(u64, ShardReport)>,
+    /// Whether one of its reports in this session has matched our records.
+    pub(super) has_agreed: bool,
     /// When we last sent it a summary.
     pub(super) last_summary: Option<Instant>,
     /// Records that we sent in reply to its lookups in the current second.
@@ -62,6 +64,7 @@ impl DirectoryPeers {
             node,
             connection: Connection::default(),
             reported: None,
+            has_agreed: false,
             last_summary: None,
             lookup_replies: Window::default(),
             reply_budget: TokenBucket::default(),
@@ -145,6 +148,7 @@ impl Directory {
     fn forget_report(&mut self, node: &NodeId) {
         if let Some(peer) = self.peers.get_mut(node) {
             peer.reported = None;
+            peer.has_agreed = false;
         }
     }
 

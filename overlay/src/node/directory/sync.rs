@@ -94,6 +94,11 @@ impl Directory {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let before = peer.reported.replace((digest, share)).map(|(_, share)| share);
         self.note_report(before, share, now);
+        if self.peers.get(&node).is_some_and(|peer| !peer.has_agreed && self.agrees(peer))
+            && let Some(peer) = self.peers.get_mut(&node)
+        {
+            peer.has_agreed = true;
+        }
     }
 
     /// Compares a peer's digest with ours for the shard that both hold. If they differ, sends a summary of our records.

@@ -8,7 +8,7 @@ use super::policy::{heal, isolate, only, publish};
 use super::revision::range;
 use super::rotation::{replacing, rotate};
 use crate::log::invites::INVITE;
-use crate::log::{EventSource, GapReason, Log};
+use crate::log::{EventSource, GapReason, Log, Verb};
 use crate::{CommandError, GuestRequest, InviteRequest, Node};
 use std::time::{Duration, Instant};
 use wire::{GuestKey, Kind, Name, Revisions};
@@ -178,6 +178,27 @@ fn an_admin_that_was_restored_from_a_backup_destroys_no_entry() {
         assert_has(&log, line);
     }
     assert_eq!(gaps(&log), [("b", GapReason::Forked, 1)]);
+}
+
+#[test]
+fn the_seal_waits_for_the_entries_that_the_root_key_has_missed() {
+    for is_demoted in [false, true] {
+        let mut lab = Lab::with_two_admins();
+        isolate(&mut lab, 0);
+        lab.restart(0);
+        lab.command(1, |node, now| node.log_action(Verb::ChangedSetting.of("colour"), now));
+        if is_demoted {
+            act(&mut lab, 0, |node, now| node.demote("b", now));
+        } else {
+            act(&mut lab, 0, |node, now| node.revoke("b", now));
+        }
+        assert_eq!(gaps(&log(&lab, 0)), [("b", GapReason::Unsealed, 0)]);
+        heal(&mut lab);
+        lab.run(240 * SECOND);
+        let log = agreed(&lab, &[0, 2]);
+        assert_has(&log, "b changed the colour");
+        assert!(log.gaps.iter().all(|gap| gap.reason != GapReason::Unsealed));
+    }
 }
 
 #[test]

@@ -16,6 +16,7 @@ const HONEST: [usize; 2] = [FOUNDER, MEMBER];
 /// A lab in which the admin has one entry.
 fn lab() -> Lab {
     let mut lab = Lab::with_two_admins();
+    lab.run(30 * SECOND);
     tag(&mut lab, ADMIN, "c", "prod");
     lab
 }
