@@ -11819,6 +11819,7 @@ impl crate::Named for GapReason {
             Self::Unlogged => "unlogged",
             Self::Unsealed => "unsealed",
             Self::PolicyVersions => "policy-versions",
+            Self::Forked => "forked",
         }
     }
 }
