@@ -252,10 +252,11 @@ fn only_the_user_or_the_package_opens_the_kill_switch(ada: &Booted, bob: &mut Bo
         bob.run(&["hopmesh", "exit", "list"]).stdout.contains("ada").then_some(())
     });
     let _ = use_exit(bob);
-    assert!(
-        is_closed(bob) && bob.shell("resolvectl domain hm-home").contains(" ~.\n"),
-        "all names must be resolved through the exit"
-    );
+    assert!(is_closed(bob));
+    let domains = bob.shell("resolvectl domain hm-home");
+    let has = |domain| domains.split_whitespace().any(|word| word == domain);
+    assert!(has("~."), "all names must be resolved through the exit: {domains}");
+    assert!(has("short-names.home.internal"), "short names must keep working: {domains}");
     let _ = bob.shell("systemctl stop hopmesh@home");
     assert!(is_closed(bob), "the kill switch must stay closed while the service is stopped");
     let _ = bob.shell("hopmesh exit use none");
