@@ -28,7 +28,7 @@ use overlay::fastpath::SegmentBatches;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
-use wire::{InviteId, NodeId};
+use wire::{Chain, InviteId, NodeId};
 
 /// The wall clock at the beginning, in seconds since 1970.
 const UNIX_S: u64 = 1_800_000_000;
@@ -70,8 +70,8 @@ pub struct World {
     at: Duration,
     sequence: u64,
     queue: BTreeMap<(Duration, u64), ScheduledEvent>,
-    /// The node that each invite has enrolled.
-    enrolled: BTreeMap<InviteId, NodeId>,
+    /// The first credential of each node that an invite has enrolled.
+    pub(crate) enrolled: BTreeMap<InviteId, Vec<Chain>>,
     /// Recent datagrams, for replay.
     overheard: Vec<(SocketAddr, SocketAddr, Vec<u8>)>,
     violation: Option<Violation>,

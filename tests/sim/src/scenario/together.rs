@@ -83,8 +83,18 @@ pub fn apart(world: &World) -> Option<String> {
         }
     }
     claimed_twice(&truth)
+        .or_else(|| find_overused_invite(world, &truth))
         .or_else(|| find_connected_revoked(world, views.keys().copied()))
         .or_else(|| find_epoch_mismatch(world, &views))
+}
+
+/// Finds an invite through which more than one machine is still a member.
+fn find_overused_invite(world: &World, members: &Beliefs) -> Option<String> {
+    world.enrolled.iter().find_map(|(invite, chains)| {
+        let nodes = chains.iter().map(|chain| chain.claims().node);
+        let staying: BTreeSet<NodeId> = nodes.filter(|node| members.contains_key(node)).collect();
+        (staying.len() > 1).then(|| format!("the invite {invite} has admitted {staying:?}"))
+    })
 }
 
 /// Finds a revoked machine that is still connected to a member.

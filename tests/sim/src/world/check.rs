@@ -7,6 +7,7 @@ use overlay::Remote;
 use overlay::limits::STAGED_PACKETS_TOTAL_MAX;
 use std::net::IpAddr;
 use wire::datagram::{Datagram, OVERHEAD};
+use wire::{Chain, InviteId};
 
 /// Session slots that each peer may occupy: three sessions, and one attempt per second for five seconds under each of
 /// three network secrets, with some reserve.
@@ -35,6 +36,24 @@ impl World {
         }
         if session_slots > self.machines.len() * PLACES_PER_PEER_MAX {
             self.violate(format!("machine {machine} has {session_slots} places for sessions"));
+        }
+    }
+
+    /// Checks that no admin admits two machines with one invite. Different nodes may do so if they cannot reach each
+    /// other; `scenario::apart` checks that only one of the machines stays.
+    pub(super) fn check_enrolment(&mut self, machine: usize, invite: InviteId, chain: &Chain) {
+        let signer = |chain: &Chain| chain.admin().map(|admin| admin.node);
+        let is_second = |earlier: &Chain| {
+            let is_provisional = earlier.terms().is_some() || chain.terms().is_some();
+            earlier.claims().node != chain.claims().node
+                && !is_provisional
+                && signer(earlier) == signer(chain)
+        };
+        let enrolled = self.enrolled.entry(invite).or_default();
+        let was_used = enrolled.iter().any(is_second);
+        enrolled.push(chain.clone());
+        if was_used {
+            self.violate(format!("machine {machine} was enrolled by an invite that was used"));
         }
     }
 

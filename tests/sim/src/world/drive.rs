@@ -212,8 +212,8 @@ impl World {
             JoinOutput::Done(network, contacts) => {
                 self.trace.note(self.at, machine, "has joined", &[]);
                 let id = self.machines[machine].id();
-                if invite != wire::open::LINK_ID && *self.enrolled.entry(invite).or_insert(id) != id {
-                    self.violate(format!("machine {machine} was enrolled by an invite that was used"));
+                if invite != wire::open::LINK_ID {
+                    self.check_enrolment(machine, invite, &network.chain);
                 }
                 let member = &mut self.machines[machine];
                 member.write_membership(&network, &contacts);
