@@ -28,7 +28,7 @@ use overlay::fastpath::SegmentBatches;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
-use wire::{Chain, InviteId, NodeId};
+use wire::{Chain, InviteId};
 
 /// The wall clock at the beginning, in seconds since 1970.
 const UNIX_S: u64 = 1_800_000_000;
