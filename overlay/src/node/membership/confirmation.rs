@@ -13,7 +13,7 @@ use crate::limits::{
     RENEWAL_CHECK_INTERVAL,
 };
 use crate::log;
-use crate::members::{KnownInvite, Objection, may_admit};
+use crate::members::{InvalidUse, KnownInvite, Objection, may_admit};
 use crate::peer::Peer;
 use ipnet::Ipv4Net;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,16 +55,22 @@ impl Membership {
         }
     }
 
-    /// The machines that need a confirmation or a revocation, and those whose predecessor still needs its revocation.
+    /// The machines that need a confirmation or a revocation.
     fn undecided(&self, context: &Context<'_>) -> BTreeSet<(InviteId, NodeId)> {
         let mut undecided = BTreeSet::new();
         for invite in self.members.invites() {
-            let must_replace = invite.terms().replaces.is_some_and(|old| self.is_revocable_member(&old));
+            let own_closing_s = invite.status_of(context.identity.node()).closed_s;
             for (rank, used) in invite.uses.iter().enumerate() {
-                let has_joined = || self.has_joined_with(invite, &used.node, context);
+                // Another admin can backdate its closing, so only our own counts against a recorded use.
+                let is_late =
+                    used.is_provisional || own_closing_s.is_some_and(|closed_s| used.at_s > closed_s);
                 let is_open = match invite.invalid_rank(rank) {
-                    None => used.is_provisional || (must_replace && has_joined()),
-                    Some(_) => self.is_revocable_member(&used.node) && has_joined(),
+                    None => used.is_provisional,
+                    Some(InvalidUse::Closed) if !is_late => false,
+                    Some(_) => {
+                        self.is_revocable_member(&used.node)
+                            && self.has_joined_with(invite, &used.node, context)
+                    }
                 };
                 undecided.extend(is_open.then_some((invite.terms().id, used.node)));
             }
@@ -95,7 +101,6 @@ impl Membership {
     pub(super) fn decide(&mut self, id: &InviteId, node: NodeId, context: &mut Context<'_>) {
         let Some(invite) = self.members.invite(id) else { return };
         let used = invite.use_by(&node).copied();
-        let replaces = invite.terms().replaces;
         // Ephemeral members would soon fill the log with their confirmations.
         let is_logged = !invite.terms().is_ephemeral;
         let invalid = invite.invalid_use(&node);
@@ -123,8 +128,6 @@ impl Membership {
             self.refuse(node, action, context);
         } else if invalid.is_none() && used.is_provisional && is_logged {
             self.push(MembershipOutput::Log(action));
-        } else if let Some(old) = replaces.filter(|_| invalid.is_none()) {
-            self.revoke_replaced_member(old, context);
         }
     }
 

@@ -370,10 +370,8 @@ impl Membership {
         let answer = self.admission(&terms, &chain, way, context);
         self.send_answer(&requester, &answer, context);
         // Revoke the replaced node only now: it may be the member that relays the answer.
-        match terms.replaces {
-            Some(old) if self.issued(&invite).is_some() => self.revoke_replaced(old, context),
-            Some(old) => self.revoke_replaced_member(old, context),
-            None => {}
+        if let Some(old) = terms.replaces.filter(|_| self.issued(&invite).is_some()) {
+            self.revoke_replaced(old, context);
         }
     }
 

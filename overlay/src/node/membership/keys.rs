@@ -40,14 +40,6 @@ impl Membership {
         used.filter_map(|invite| invite.replaces).chain(self.members.network.replaces).collect()
     }
 
-    /// Revokes a node that the invite of another admin has replaced. That never justifies a use of the root key.
-    pub(super) fn revoke_replaced_member(&mut self, node: NodeId, context: &Context<'_>) {
-        if self.is_revocable_member(&node) {
-            // This fails if we are no longer an admin. Our revocation would not count then.
-            let _ = self.revoke_node(node, false, context);
-        }
-    }
-
     /// Whether a node is neither an admin, nor revoked by one.
     pub(super) fn is_revocable_member(&self, node: &NodeId) -> bool {
         !self.members.has_admin_role(node) && !self.members.is_revoked_by_others(node, false)

@@ -37,10 +37,11 @@ impl Membership {
         if self.members.is_revoked(&chain) { Err(EnrolmentRefusal::Revoked) } else { Ok(chain) }
     }
 
-    /// Fails for an admin's claims, unless the invite is our own. Any admin can publish any terms, so the root key must
-    /// not sign what they ask for.
+    /// Fails for an admin's claims and for a replacement, unless the invite is our own. Any admin can publish any terms,
+    /// so they must neither make the root key sign, nor make us revoke a member.
     fn check_role(&self, terms: &Terms, claims: &Claims) -> Result<(), EnrolmentRefusal> {
-        let is_allowed = !claims.roles.admin || self.issued(&terms.id).is_some();
+        let is_allowed =
+            (!claims.roles.admin && terms.replaces.is_none()) || self.issued(&terms.id).is_some();
         if is_allowed { Ok(()) } else { Err(EnrolmentRefusal::NeedsAdmin) }
     }
 

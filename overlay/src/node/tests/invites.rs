@@ -329,14 +329,14 @@ fn an_invite_from_before_the_upgrade_works_through_its_issuer_and_later_without_
 }
 
 #[test]
-fn another_admin_replaces_a_machine_but_makes_no_admin() {
+fn another_admin_neither_replaces_a_machine_nor_makes_an_admin() {
     let mut lab = Lab::with_two_admins();
     let for_admin = lab.invite(0, &InviteRequest { role: InviteRole::Admin, ..any_member() });
-    let invite = invite_and_sleep(&mut lab, &replacing("c"));
-    assert_eq!(refusal(&mut lab, &for_admin), EnrolmentRefusal::NeedsAdmin);
-    let successor = join(&mut lab, &invite, "whatever");
-    assert_eq!(lab.view(successor).own.name, name("c"));
-    assert!(!is_member(&lab, 1, 2));
+    let replacement = invite_and_sleep(&mut lab, &replacing("c"));
+    for invite in [for_admin, replacement] {
+        assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::NeedsAdmin);
+    }
+    assert!(is_member(&lab, 1, 2));
 }
 
 #[test]
