@@ -19,7 +19,7 @@ use ipnet::Ipv4Net;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 use wire::enrolment::Request;
-use wire::record::{Action, InviteFact, InviteStatus, Key};
+use wire::record::{Action, InviteFact, InviteStatus, Key, OWNER_VERDICTS_MAX};
 use wire::{Chain, InviteId, Kind, NodeId, Record};
 
 /// The work that an admin has noticed, and since when. It waits for the records that may change its decision.
@@ -88,12 +88,9 @@ impl Membership {
         if let Some(terms) = chain.terms() {
             return terms.id == invite.terms().id;
         }
-        let has_signed = |owner: NodeId| {
-            let key = Key { kind: Kind::Reissue, owner, name: node.to_string() };
-            chain.claims().roles.is_ephemeral || context.registry.get(&key).is_some()
-        };
+        let vouches = |owner| chain.claims().roles.is_ephemeral || has_signed(owner, node, context);
         invite.facts().any(|(key, fact)| {
-            matches!(fact, InviteFact::Used { node: user, .. } if user == node) && has_signed(key.owner)
+            matches!(fact, InviteFact::Used { node: user, .. } if user == node) && vouches(key.owner)
         })
     }
 
@@ -195,22 +192,56 @@ impl Membership {
     }
 
     /// States again what an admin has stated about the invites of others, before its records become invalid.
-    pub(super) fn take_over_invites(&mut self, admin: NodeId) {
-        let own = self.members.own().claims().node;
-        let mut facts = vec![];
-        for invite in self.members.invites().filter(|invite| invite.maker() != admin) {
-            let id = invite.terms().id;
-            let uses = invite.facts_of(admin).filter(|fact| matches!(fact, InviteFact::Used { .. }));
-            facts.extend(uses.map(|fact| (id, fact.clone())));
-            if invite.status_of(admin).closed_s.is_some() {
-                let status = InviteStatus { closed_s: invite.closed_s, ..invite.status_of(own) };
-                facts.push((id, InviteFact::Status(status)));
-            }
-        }
-        for (id, fact) in facts {
+    pub(super) fn take_over_invites(&mut self, admin: NodeId, context: &Context<'_>) {
+        let invites = self.members.invites().filter(|invite| invite.maker() != admin);
+        let facts = invites.flat_map(|invite| invite.facts_of(admin).map(move |fact| (invite, admin, fact)));
+        for (id, fact) in copies(facts, context) {
             self.publish_fact(id, fact);
         }
     }
+}
+
+/// What we may state in place of these facts of former admins, each given with its invite and its owner. They may be
+/// made up, so the copies must neither make us revoke a member, nor fill our quota.
+pub(super) fn copies<'a>(
+    facts: impl Iterator<Item = (&'a KnownInvite, NodeId, &'a InviteFact)>,
+    context: &Context<'_>,
+) -> Vec<(InviteId, InviteFact)> {
+    let own = context.identity.node();
+    let held = context.registry.of_owner(Kind::InviteUse, own).count();
+    let mut room = OWNER_VERDICTS_MAX.saturating_sub(held) / 2;
+    let mut copied = vec![];
+    for (invite, owner, fact) in facts {
+        let terms = invite.terms();
+        match fact {
+            InviteFact::Used { node, .. } => {
+                // Beside a credential that we have signed, the copy would prove that the node has used the invite.
+                let gains_weight = has_signed(own, node, context) && !has_signed(owner, node, context);
+                if room > 0 && !gains_weight && invite.invalid_use(node).is_none() {
+                    room -= 1;
+                    copied.push((terms.id, fact.clone()));
+                }
+            }
+            InviteFact::Status(InviteStatus { closed_s: Some(closed_s), .. }) => {
+                // We close it as of now, but a cancellation stays one.
+                let now_s = context.unix_s.min(terms.expires_s.saturating_sub(1));
+                let closed_s = latest_use_s(invite).max(now_s).max(*closed_s);
+                let mut status = invite.status_of(own);
+                status.closed_s = status.closed_s.or(Some(closed_s));
+                copied.push((terms.id, InviteFact::Status(status)));
+            }
+            InviteFact::Made(_)
+            | InviteFact::MacKey(_)
+            | InviteFact::Status(_)
+            | InviteFact::Provisional(_) => {}
+        }
+    }
+    copied
+}
+
+/// Whether we hold a credential that an admin has signed for a node.
+fn has_signed(admin: NodeId, node: &NodeId, context: &Context<'_>) -> bool {
+    context.registry.get(&Key { kind: Kind::Reissue, owner: admin, name: node.to_string() }).is_some()
 }
 
 /// How many machines with this invite we have refused, according to our log.

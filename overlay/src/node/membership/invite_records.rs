@@ -1,5 +1,6 @@
 //! Keeps the records of invites: publishes our own, applies and removes all, and lists and cancels invites.
 
+use super::confirmation::copies;
 use super::{Context, Membership, MembershipOutput};
 use crate::limits::ID_PREFIX_MIN;
 use crate::log;
@@ -88,7 +89,7 @@ impl Membership {
         let is_held = |key: &Key| context.registry.get(key).is_some();
         // Without a peer to correct it, our clock may be wrong.
         let trusts_clock = !context.peers.is_alone() || self.members.iter().nth(1).is_none();
-        let void = self.void_facts();
+        let void = self.void_facts(context);
         obsolete.extend(self.members.prune_invites(is_held, trusts_clock.then_some(context.unix_s)));
         for (id, fact) in void {
             self.restate(id, fact);
@@ -103,16 +104,16 @@ impl Membership {
         }
     }
 
-    /// The facts about our invites whose owners may no longer state them.
-    fn void_facts(&self) -> Vec<(InviteId, InviteFact)> {
+    /// Our copies of the facts about our invites whose owners may no longer state them.
+    fn void_facts(&self, context: &Context<'_>) -> Vec<(InviteId, InviteFact)> {
         let mut void = vec![];
         for invite in self.invites.iter().filter_map(|issued| self.members.invite(&issued.id)) {
             let id = invite.terms().id;
             let facts =
                 invite.facts().filter(|(key, fact)| !self.members.accepts_fact(&key.owner, &id, fact));
-            void.extend(facts.map(|(_, fact)| (id, fact.clone())));
+            void.extend(facts.map(|(key, fact)| (invite, key.owner, fact)));
         }
-        void
+        if void.is_empty() { vec![] } else { copies(void.into_iter(), context) }
     }
 
     /// Publishes a use or a closing of a former admin as our own, unless the holder of the root key has. Otherwise the

@@ -40,7 +40,7 @@ impl Membership {
 
     /// Signs again everything that an admin has signed, before its revocation or demotion invalidates that.
     pub(super) fn take_over(&mut self, admin: NodeId, context: &Context<'_>) {
-        self.take_over_invites(admin);
+        self.take_over_invites(admin, context);
         self.recall_restricted(admin, context);
         for chain in self.members.chains_signed_by(admin) {
             if !self.members.is_void(&chain) {

@@ -365,3 +365,23 @@ fn a_member_with_a_used_invite_fills_neither_the_log_nor_the_revocations_of_an_a
     let revocations = lab.machines[0].node.directory.registry().of_kind(Kind::Revocation);
     assert_eq!(revocations.count(), INVITE_REFUSALS_MAX);
 }
+
+#[test]
+fn neither_a_made_up_use_nor_a_backdated_closing_revokes_a_member_when_their_admin_ends() {
+    for is_closing in [false, true] {
+        let mut lab = Lab::with_two_admins();
+        let invite = lab.invite(0, &any_member());
+        let honest = join(&mut lab, &invite, "honest");
+        lab.machines[EVIL].is_up = false;
+        let fact = if is_closing {
+            InviteFact::Status(InviteStatus { count: 0, closed_s: Some(0) })
+        } else {
+            InviteFact::Used { node: lab.id(2), at_s: lab.unix_s() + 1 }
+        };
+        publish(&mut lab, &invite, fact);
+        lab.run(60 * SECOND);
+        lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+        lab.run(60 * SECOND);
+        assert!(is_member(&lab, 0, 2) && is_member(&lab, 0, honest), "closing: {is_closing}");
+    }
+}
