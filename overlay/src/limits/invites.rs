@@ -30,6 +30,10 @@ pub const REFUSALS_MAX: usize = wire::record::OWNER_VERDICTS_MAX / 2;
 /// An admin stops revoking the invalid provisional uses of an invite when its log has this many refusals for it, of two
 /// entries each. A member can make up any number with its own invite, and all nodes suspend them anyway.
 pub const INVITE_REFUSALS_MAX: usize = super::REQUESTED_ENTRIES_MAX / 2;
+/// An admin stops confirming and refusing machines with the invites of another admin when its log has this many such
+/// decisions, of two entries each, and leaves the rest to that admin. Any admin can make up uses, so this also limits the
+/// refusals for its own invites, except of machines that it has recorded itself.
+pub const MAKER_DECISIONS_MAX: usize = super::REQUESTED_ENTRIES_MAX;
 /// An admin closes an expired invite only after it has had peers for this long, and so has their records.
 pub const CLOSING_DELAY: Duration = Duration::from_secs(60);
 /// While some members are unreachable, it waits this many seconds after the expiry: they may have admitted a machine.

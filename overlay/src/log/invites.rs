@@ -37,12 +37,24 @@ pub(crate) fn decided(invite: &InviteId, node: NodeId, name: &Name, objection: O
         .map_or(action(Verb::Confirmed), |objection| action(Verb::Refused).with("reason", reason(objection)))
 }
 
-/// How many of these changes refuse a machine with this invite.
-pub(crate) fn refusal_count(invite: &InviteId, changes: impl Iterator<Item = Change>) -> usize {
-    let id = short(invite);
-    let refused = Verb::Refused.of(&id).name;
-    let is_refusal = |action: &Action| action.name == refused && action.details.get(INVITE) == Some(&id);
-    changes.filter(|change| matches!(change, Change::Other(action) if is_refusal(action))).count()
+/// A confirmation or a refusal in the log.
+pub(crate) struct Decision {
+    /// The short id of the invite.
+    pub(crate) invite: String,
+    pub(crate) is_refusal: bool,
+    /// Seconds since 1970.
+    pub(crate) signed_s: u64,
+}
+
+impl Decision {
+    /// `None` for any other change.
+    pub(crate) fn of(change: &Change, signed_s: u64) -> Option<Self> {
+        let Change::Other(action) = change else { return None };
+        let invite = action.details.get(INVITE)?.clone();
+        let is_refusal = action.name == Verb::Refused.of(&invite).name;
+        let is_decision = is_refusal || action.name == Verb::Confirmed.of(&invite).name;
+        is_decision.then_some(Self { invite, is_refusal, signed_s })
+    }
 }
 
 /// The actions that the records of an invite show. `date_s` returns the date of a record, in seconds since 1970.
@@ -116,6 +128,7 @@ fn reason(objection: Objection) -> &'static str {
     }
 }
 
-fn short(invite: &InviteId) -> String {
+/// An invite's id as the log shows it.
+pub(crate) fn short(invite: &InviteId) -> String {
     format!("{:.SHORT_ID_LENGTH$}", invite.to_string())
 }

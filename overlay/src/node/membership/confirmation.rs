@@ -9,10 +9,11 @@
 use super::redemption::latest_use_s;
 use super::{Context, Membership, MembershipOutput, Step};
 use crate::limits::{
-    CLOSING_DELAY, CLOSING_PATIENCE_S, CONFIRMATION_DELAY, INVITE_REFUSALS_MAX, REFUSALS_MAX,
-    RENEWAL_CHECK_INTERVAL,
+    CLOSING_DELAY, CLOSING_PATIENCE_S, CONFIRMATION_DELAY, INVITE_MEMORY_S, INVITE_REFUSALS_MAX,
+    MAKER_DECISIONS_MAX, REFUSALS_MAX, RENEWAL_CHECK_INTERVAL,
 };
 use crate::log;
+use crate::log::invites::Decision;
 use crate::members::{InvalidUse, KnownInvite, Objection, may_admit};
 use crate::peer::Peer;
 use ipnet::Ipv4Net;
@@ -38,21 +39,81 @@ impl Membership {
         }
         let delay = CONFIRMATION_DELAY + RENEWAL_CHECK_INTERVAL * self.stagger();
         let undecided = self.undecided(context);
-        let mut refusals = BTreeMap::new();
-        for (invite, node) in due(&mut self.duties.undecided, undecided, |since| now >= since + delay, now) {
-            if self.members.invite(&invite).is_some_and(|known| known.is_provisional_in_vain(&node)) {
-                let count = refusals.entry(invite).or_insert_with(|| logged_refusals(&invite, context));
-                *count += 1;
-                if *count > INVITE_REFUSALS_MAX {
-                    continue;
-                }
-            }
+        let ready = due(&mut self.duties.undecided, undecided, |since| now >= since + delay, now);
+        for (invite, node) in self.affordable(ready, context) {
             self.push(MembershipOutput::Continue(Step::Decide(invite, node)));
         }
         let expired = self.expired(context);
         for invite in due(&mut self.duties.expired, expired, |since| now >= since + CLOSING_DELAY, now) {
             self.close_invite(&invite, context);
         }
+    }
+
+    /// Leaves out the decisions with which others could fill our log and our revocations.
+    fn affordable(
+        &self,
+        mut ready: Vec<(InviteId, NodeId)>,
+        context: &Context<'_>,
+    ) -> Vec<(InviteId, NodeId)> {
+        if ready.is_empty() {
+            return ready;
+        }
+        let own = context.identity.node();
+        let records = context.registry.of_owner(Kind::LogEntry, own);
+        let entries = records.filter_map(Record::log_entry);
+        let logged: Vec<Decision> = entries.filter_map(|it| Decision::of(&it.change, it.signed_s)).collect();
+        let mut by_invite = BTreeMap::new();
+        let mut by_maker = BTreeMap::new();
+        ready.retain(|(id, node)| {
+            let Some(invite) = self.members.invite(id) else { return false };
+            if invite.is_provisional_in_vain(node) {
+                let short_id = log::invites::short(id);
+                let refusals = logged.iter().filter(|it| it.is_refusal && it.invite == short_id);
+                let count = by_invite.entry(*id).or_insert_with(|| refusals.count());
+                *count += 1;
+                if *count > INVITE_REFUSALS_MAX {
+                    return false;
+                }
+            }
+            if !self.is_limited(invite, node, own) {
+                return true;
+            }
+            let maker = invite.maker();
+            let count = by_maker.entry(maker).or_insert_with(|| self.decision_count(maker, &logged, context));
+            *count += 1;
+            *count <= MAKER_DECISIONS_MAX
+        });
+        ready
+    }
+
+    /// Whether [`MAKER_DECISIONS_MAX`] applies to the decision about a machine.
+    fn is_limited(&self, invite: &KnownInvite, node: &NodeId, own: NodeId) -> bool {
+        let is_valid = invite.invalid_use(node).is_none();
+        if invite.maker() == own {
+            let is_its_use =
+                |fact: &InviteFact| matches!(fact, InviteFact::Used { node: user, .. } if user == node);
+            return !is_valid && invite.use_by(node).is_some() && !invite.facts_of(own).any(is_its_use);
+        }
+        // The confirmation of an ephemeral member leaves no entry.
+        let objection = self.members.chain(node).and_then(|chain| self.members.objection(chain));
+        let is_confirmation = is_valid && matches!(objection, None | Some(Objection::Displaced));
+        invite.use_by(node).is_some() && !(invite.terms().is_ephemeral && is_confirmation)
+    }
+
+    /// How many of our decisions count against the maker of invites: for our own invites, only the refusals.
+    fn decision_count(&self, maker: NodeId, logged: &[Decision], context: &Context<'_>) -> usize {
+        let is_own = maker == context.identity.node();
+        let makers: BTreeSet<(String, NodeId)> =
+            self.members.invites().map(|it| (log::invites::short(&it.terms().id), it.maker())).collect();
+        let counts = |decision: &&Decision| {
+            if makers.contains(&(decision.invite.clone(), maker)) {
+                return decision.is_refusal || !is_own;
+            }
+            // An admin can make nodes forget its invites early.
+            let is_recent = context.unix_s < decision.signed_s.saturating_add(INVITE_MEMORY_S);
+            !is_own && is_recent && !makers.iter().any(|(id, _)| *id == decision.invite)
+        };
+        logged.iter().filter(counts).count()
     }
 
     /// The machines that need a confirmation or a revocation.
@@ -242,12 +303,6 @@ pub(super) fn copies<'a>(
 /// Whether we hold a credential that an admin has signed for a node.
 fn has_signed(admin: NodeId, node: &NodeId, context: &Context<'_>) -> bool {
     context.registry.get(&Key { kind: Kind::Reissue, owner: admin, name: node.to_string() }).is_some()
-}
-
-/// How many machines with this invite we have refused, according to our log.
-fn logged_refusals(invite: &InviteId, context: &Context<'_>) -> usize {
-    let records = context.registry.of_owner(Kind::LogEntry, context.identity.node());
-    log::invites::refusal_count(invite, records.filter_map(Record::log_entry).map(|entry| entry.change))
 }
 
 /// Replaces the keys of `noticed` with `present`, and returns those that have waited long enough.

@@ -4,7 +4,7 @@ use super::provisional::{set_rules, wake};
 use super::*;
 use crate::Identity;
 use crate::answer::seal_answer;
-use crate::limits::INVITE_REFUSALS_MAX;
+use crate::limits::{INVITE_REFUSALS_MAX, MAKER_DECISIONS_MAX};
 use crate::node::tests::lab::Flight;
 use crate::noise::Noise;
 use crate::random::Random;
@@ -383,5 +383,25 @@ fn neither_a_made_up_use_nor_a_backdated_closing_revokes_a_member_when_their_adm
         lab.command(0, |node, now| node.revoke("b", now)).unwrap();
         lab.run(60 * SECOND);
         assert!(is_member(&lab, 0, 2) && is_member(&lab, 0, honest), "closing: {is_closing}");
+    }
+}
+
+#[test]
+fn made_up_uses_fill_neither_the_log_nor_the_revocations_of_another_admin() {
+    for maker in [0, EVIL] {
+        let mut lab = Lab::with_two_admins();
+        let invite = lab.invite(maker, &InviteRequest { is_ephemeral: true, ..any_member() });
+        lab.run(SECOND);
+        lab.machines[EVIL].is_up = false;
+        for seed in (100..=u8::MAX).take(MAKER_DECISIONS_MAX + 5) {
+            publish(
+                &mut lab,
+                &invite,
+                InviteFact::Used { node: wire::NodeId([seed; 32]), at_s: seed.into() },
+            );
+        }
+        lab.run(60 * SECOND);
+        let revocations = lab.machines[0].node.directory.registry().of_kind(Kind::Revocation);
+        assert!(revocations.count() <= MAKER_DECISIONS_MAX, "maker {maker}");
     }
 }
