@@ -13,6 +13,7 @@ use super::Node;
 use crate::limits::{
     GUEST_ONLINE_TIME, LAST_SEEN_DELAY, LAST_SEEN_INTERVAL, OFFLINE_AFTER, REFUTATION_PAUSE,
 };
+use crate::members::may_admit;
 use crate::state::{LastSeen, StateFile};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
@@ -30,8 +31,9 @@ pub(super) struct Sightings {
     losses: BTreeMap<NodeId, Loss>,
     /// The absences that have not ended, whoever reported them. If their reporter leaves, another node reports them.
     pub(super) absences: BTreeMap<NodeId, Sighting>,
-    /// The reporters of the absences that we have not observed ourselves.
-    reporters: BTreeMap<NodeId, NodeId>,
+    /// The reporters of the absences that we have not observed ourselves, and whether each was a permanent,
+    /// confirmed member.
+    reporters: BTreeMap<NodeId, (NodeId, bool)>,
     /// Our own guests, except those that have never connected.
     pub(super) guests: Vec<Sighting>,
     /// Whether our records may be outdated.
@@ -135,16 +137,19 @@ impl Node {
         self.sightings.reporters.retain(|node, _| known.contains(node));
         for (reporter, sighting) in reported {
             if let Some(node) = self.absent_node(sighting).filter(|node| !known.contains(node)) {
-                self.sightings.reporters.insert(node, *reporter);
+                let is_permanent = self.members().chain(reporter).is_some_and(may_admit);
+                self.sightings.reporters.insert(node, (*reporter, is_permanent));
             }
         }
     }
 
     /// Whether we publish an absence that no record contains. If we repeated those that a member has withdrawn, it
-    /// could make all nodes publish, again and again.
+    /// could make all nodes publish, again and again. So could one that disappears and returns at will.
     fn may_report(&self, node: &NodeId) -> bool {
         let reporter = self.sightings.reporters.get(node);
-        reporter.is_none_or(|it| *it == self.identity.node() || self.members().credentials(it).is_none())
+        reporter.is_none_or(|(it, is_permanent)| {
+            *it == self.identity.node() || (*is_permanent && self.members().credentials(it).is_none())
+        })
     }
 
     /// Turns the losses of peers that have stayed away into absences.
