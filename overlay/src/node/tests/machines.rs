@@ -217,7 +217,9 @@ fn the_report_of_an_ephemeral_member_is_not_repeated_when_it_disappears() {
     lab.command(runner, |node, now| {
         node.publish_record(&content, &key, None, now);
     });
-    lab.run(6 * SECOND);
+    lab.run(SECOND);
+    lab.command(0, |node, now| node.review_sightings(now));
+    // It disappears before the founder notices the absence itself.
     stop(&mut lab, runner);
     lab.run(MINUTE);
     assert!(lab.machines[0].node.reported_sightings().iter().all(|(_, sighting)| *sighting != lie));
