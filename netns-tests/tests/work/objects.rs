@@ -89,7 +89,7 @@ fn without_a_policy_a_member_neither_deploys_nor_reads_secrets_nor_takes_clients
     wait_until("b's instance no longer counts", PATIENCE, || {
         (!a.hopmesh(&["services"]).ok().contains("8080")).then_some(())
     });
-    await_output(&b, "publish web --port 8081", "name of a workload");
+    await_output(&b, "publish web --port 8081", "a workload that this machine may not host");
     await_output(&b, "work run mine -- /bin/true", "does not grant deploy:mine");
     await_output(&b, "can b host:web", "only admins");
     await_output(&a, "work run b -- /bin/true", "name of a machine");
