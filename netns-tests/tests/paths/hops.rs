@@ -148,6 +148,10 @@ fn a_malicious_hop_is_detected_or_harmless() {
     with(Fault::default());
     let honest = internet.public("honest");
     honest.join(&evil.invite(&[]));
+    // Their first session with it may run over the relay that is about to fail.
+    for machine in [&a, &b] {
+        await_path(machine, "honest", FOUND, PathKind::is_direct);
+    }
     let running = a.ping_on(joined.v4.into(), 20);
     with(Fault { dropped: 1.0, ..meant });
     await_path(&a, "b", FOUND, |path| *path == via(&["honest"]));
