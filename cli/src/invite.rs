@@ -167,7 +167,7 @@ fn short_id(invite: &InviteSummary) -> String {
     invite.id.chars().take(ID_SHOWN).collect()
 }
 
-/// What an invite grants, the most important first.
+/// The terms of an invite, the most important first.
 fn terms(invite: &InviteSummary) -> String {
     let flags =
         [(invite.is_admin, "admin"), (invite.uses.is_none(), "reusable"), (invite.is_ephemeral, "ephemeral")];

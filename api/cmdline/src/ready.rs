@@ -18,7 +18,7 @@ pub struct Prepared {
     pub is_new: bool,
 }
 
-/// What `up` or `join` has changed.
+/// The change that `up` or `join` has made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
     /// The machine has become a member, and its node has started.

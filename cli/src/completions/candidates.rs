@@ -7,7 +7,7 @@ use clap::{Arg, Command};
 
 use crate::external;
 
-/// What the shell should offer.
+/// The completions that the shell should offer.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Completion {
     /// These words, each possibly followed by a tab and a description.

@@ -120,7 +120,7 @@ impl Start {
         Ok(invite)
     }
 
-    /// What the command is about to do. With `--json` there is no progress output.
+    /// The title of the progress line. With `--json` there is no progress output.
     fn title(&self, context: &Context<'_>, is_member: bool) -> Option<String> {
         let title = match self {
             _ if is_member => "Starting".to_owned(),

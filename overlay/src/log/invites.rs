@@ -1,4 +1,4 @@
-//! The events of invites. Admins write entries for their own actions. What members have done is taken from the records of
+//! The events of invites. Admins write entries for their own actions. Members' actions are taken from the records of
 //! the invite, and lasts as long as those; the admin that confirms or refuses a machine adds a lasting entry.
 
 use super::{EventSource, Statement, Verb};

@@ -24,7 +24,7 @@ pub struct MachineView {
     pub details: MachineDetails,
 }
 
-/// What is known only of nodes, or only of guests.
+/// The details that only nodes have, or only guests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MachineDetails {
     /// A member.
