@@ -25,7 +25,7 @@ impl api::log_server::Log for ControlThread {
     }
 }
 
-/// The part of the log that a request asks for. `member` is the node that its machine names now.
+/// The part of the log that a request asks for. `member` is the node that now has the requested name.
 fn select(mut log: Log, request: &api::LogRequest, member: Option<NodeId>) -> api::LogReply {
     if let Some(machine) = &request.machine {
         log.retain_machine(&machine.to_ascii_lowercase(), member);
@@ -60,6 +60,7 @@ fn event(event: LogEvent) -> api::LogEvent {
 fn gap(Gap { admin, reason, count }: Gap) -> api::LogGap {
     let name = admin.as_ref().map_or("an admin", |admin| &admin.name);
     let counted = |one: &str, several: &str| format!("{count} {}", if count == 1 { one } else { several });
+    let entries = counted("entry", "entries");
     let (reason, text) = match reason {
         GapReason::Displaced if count == 0 => {
             (api::GapReason::Displaced, format!("the log of {name} is full, so older entries may be gone"))
@@ -69,22 +70,17 @@ fn gap(Gap { admin, reason, count }: Gap) -> api::LogGap {
             (api::GapReason::Displaced, format!("the log of {name} is full, and {entries} gone"))
         }
         GapReason::Missing => {
-            let entries = counted("entry", "entries");
             (api::GapReason::Missing, format!("this machine has not received {entries} of {name}"))
         }
-        GapReason::Backdated => {
-            let entries = counted("entry", "entries");
-            (api::GapReason::Backdated, format!("{name} has dated {entries} before earlier ones"))
-        }
+        GapReason::Backdated => (api::GapReason::Backdated, format!("{name} has backdated {entries}")),
         GapReason::Forked => {
-            let entries = counted("entry", "entries");
             let causes = "it was restored from a backup, or runs a modified program";
-            (api::GapReason::Forked, format!("{name} has signed {entries} under a used number: {causes}"))
+            (api::GapReason::Forked, format!("{name} has signed {entries} with a reused number: {causes}"))
         }
-        GapReason::Pruned => {
-            let problem = "more histories than its seal can name, so entries may be gone";
-            (api::GapReason::Forked, format!("{name} had {problem}"))
-        }
+        GapReason::Pruned => (
+            api::GapReason::Forked,
+            format!("{name} signed too many conflicting logs, so entries may be gone"),
+        ),
         GapReason::Unlogged => {
             let changes = counted("change", "changes");
             let causes = "it ran an older version, or the entries were lost or suppressed";
