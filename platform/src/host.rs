@@ -15,7 +15,9 @@ pub(crate) use journal::JournalFile;
 pub use journal::{Journal, JournalError};
 #[cfg(test)]
 pub(crate) use plain_journal::PlainJournal;
-pub use state::{HostState, Interface, KillSwitch, Routing, Table, everything, table_number};
+pub use state::{
+    HostState, Interface, KillSwitch, Routing, ServiceRedirect, Table, everything, table_number,
+};
 pub use unmanaged::Unmanaged;
 
 use anyhow::Result;
@@ -68,7 +70,7 @@ pub struct HostStatus {
     pub is_ipv4_only: bool,
     /// Whether the machine could forward IPv6 packets.
     pub can_forward_ipv6: bool,
-    /// Whether [`Routing::port_redirects`] are in effect.
+    /// Whether [`Routing::port_redirects`] and [`Routing::service_redirects`] are in effect.
     pub redirects_ports: bool,
     /// Whether the machine's resolver sends us all queries, because it cannot choose a server by zone.
     pub sends_all_queries: bool,

@@ -261,14 +261,18 @@ impl Driver {
     }
 
     async fn apply_host(&mut self) {
-        self.drain_outputs();
-        while let Some(output) = self.host.apply(&mut self.node, self.files.directory()).await {
+        loop {
             self.drain_outputs();
-            if matches!(output, HostOutput::Readdressed) {
-                self.services.handle_addresses(&mut self.node, self.host.own_ips());
-                self.drain_outputs();
+            self.host.handle_service_redirects(self.services.proxy().redirects());
+            match self.host.apply(&mut self.node, self.files.directory()).await {
+                Some(HostOutput::Readdressed) => {
+                    self.services.handle_addresses(&mut self.node, self.host.own_ips())
+                }
+                Some(HostOutput::ExitChanged) => {}
+                None => break,
             }
         }
+        self.services.set_can_redirect(self.host.redirects_ports());
     }
 
     /// The next event. Take all of them after [`Driver::apply_changes`], until one is [`Event::Ended`].

@@ -122,11 +122,11 @@ impl Services {
     #[must_use]
     pub fn warning(&self, service: &PublishedService) -> Option<String> {
         if service.is_https() {
-            return application_warning(service.target.as_ref()?, service.port);
+            return application_warning(service.target.as_ref()?, service.port, &self.proxy);
         }
         let port = service.port;
         match self.listeners.of(service)? {
-            Listener::Absent | Listener::Released
+            Listener::Absent | Listener::Left(_)
                 if service.proxies_loopback && service.health != HealthCheck::None =>
             {
                 Some(format!(
@@ -134,7 +134,7 @@ impl Services {
                  only on 127.0.0.1. All callers then look local to it: make sure that it does not trust them for that."
                 ))
             }
-            Listener::Absent | Listener::Released if service.health != HealthCheck::None => Some(format!(
+            Listener::Absent | Listener::Left(_) if service.health != HealthCheck::None => Some(format!(
                 "Nothing listens on port {port} yet. The name resolves as soon as a server does."
             )),
             Listener::Loopback(ip) if self.is_reachable(&self.listeners.adapt(service)) => Some(format!(
@@ -142,9 +142,9 @@ impl Services {
                  sure that it does not trust them for that."
             )),
             Listener::Loopback(ip) => Some(format!(
-                "The server listens only on {ip}, and Hopmesh cannot proxy port {port}: make it listen on all addresses."
+                "The server listens only on {ip}, and Hopmesh cannot proxy to it: `hopmesh status` shows the reason."
             )),
-            Listener::Absent | Listener::Released | Listener::Ipv4Only | Listener::Mesh => None,
+            Listener::Absent | Listener::Left(_) | Listener::Ipv4Only | Listener::Mesh => None,
         }
     }
 
@@ -191,6 +191,11 @@ impl Services {
         self.refresh(node);
     }
 
+    /// Notes whether the host redirects ports. [`Self::retry`] opens the proxies that have waited for it.
+    pub(super) fn set_can_redirect(&mut self, can_redirect: bool) {
+        self.proxy.can_redirect = can_redirect;
+    }
+
     /// Starts to use the new certificate of a name.
     pub(super) fn handle_certificate(&mut self, node: &mut Node, name: &Name) {
         // A service that has waited for it must not also wait for its next health check.
@@ -217,7 +222,7 @@ impl Services {
         loop {
             tokio::select! {
                 verdict = self.health.next() => return ServiceEvent::Verdict(verdict),
-                () = self.listeners.due() => if self.listeners.scan(&self.addresses, &self.proxy) {
+                () = self.listeners.due() => if self.listeners.scan(&self.addresses) {
                     return ServiceEvent::Listeners;
                 },
             }
@@ -314,7 +319,7 @@ impl Services {
             with_https.filter_map(|ours| Some((ours.name.clone(), node.latest_certificate(&ours.name)?))),
         );
         self.listeners.keep(node.published_services());
-        self.listeners.scan(&self.addresses, &self.proxy);
+        self.listeners.scan(&self.addresses);
         self.apply_listeners(node);
     }
 
@@ -328,7 +333,6 @@ impl Services {
         let proxied =
             with_target.filter(|ours| !ours.proxies_loopback || ports.insert((ours.protocol, ours.port)));
         self.proxy.keep(proxied, &self.addresses);
-        self.proxy.end_unpublished(&adapted);
         self.refresh_health_checks(node);
         let listeners: Vec<_> = node.published_services().map(|ours| self.listeners.of(ours)).collect();
         for (ours, listener) in adapted.iter().zip(listeners) {
@@ -364,10 +368,12 @@ impl Services {
 }
 
 /// Warns if the application of an HTTPS service runs on this machine, and is absent or can be reached directly.
-fn application_warning(target: &Target, https_port: u16) -> Option<String> {
+fn application_warning(target: &Target, https_port: u16, proxy: &ServiceProxy) -> Option<String> {
     let port = target.port();
     let is_local = matches!(target.host(), overlay::Host::Name(name) if name == "localhost");
     let mut sockets = platform::listeners::list(Protocol::Tcp).ok().filter(|_| is_local)?;
+    let redirects = proxy.redirects().into_iter().filter(|redirect| redirect.protocol == Protocol::Tcp);
+    sockets.extend(redirects.map(|redirect| redirect.published));
     sockets.retain(|socket| socket.port() == port);
     if sockets.iter().any(|socket| socket.ip().is_unspecified()) {
         return Some(format!(
@@ -436,6 +442,7 @@ fn cannot_proxy(error: &ProxyError) -> CallError {
         | ProxyError::HttpsInUse(_)
         | ProxyError::HttpsNotPermitted(_)
         | ProxyError::OtherVersion(..)
+        | ProxyError::NoRedirect
         | ProxyError::TooMany
         | ProxyError::Os(..) => CallErrorKind::Precondition,
     };

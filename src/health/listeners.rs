@@ -1,28 +1,24 @@
 //! Follows where the servers of published services listen, and adapts their proxies and health checks to that.
 //!
 //! The kernel's list of sockets shows this without a connection, which a server would log, and it also works for UDP.
-//!
-//! While we proxy a port to a loopback address, no server can bind that port on all addresses. The proxy therefore
-//! exists only while the server's socket does, and the kernel notifies us as soon as that closes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use overlay::{HealthCheck, PublishedService};
-use platform::listeners::{self, Closings};
+use platform::listeners;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use wire::service::Protocol;
 
 use super::limits::SCAN_INTERVAL;
-use crate::proxy::ServiceProxy;
 
 /// Where a server of this machine listens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Listener {
     /// Neither at a mesh address nor at a loopback address.
     Absent,
-    /// Like `Absent`, until the next scan: our proxy may still be closing, and would pass a check by connection.
-    Released,
+    /// Like `Absent`, after `Loopback`. The proxy stays, because the server may still answer its last requests.
+    Left(IpAddr),
     /// Only at this loopback address.
     Loopback(IpAddr),
     /// At the IPv4 mesh address, but not at the IPv6 one.
@@ -36,9 +32,6 @@ pub(crate) enum Listener {
 pub(crate) struct Listeners {
     found: BTreeMap<(Protocol, u16), Listener>,
     ticks: Interval,
-    /// The ports with a [`Listener::Loopback`].
-    watched: BTreeSet<u16>,
-    closings: Option<Closings>,
     /// Whether the log already says that the kernel does not list sockets.
     has_warned: bool,
 }
@@ -48,7 +41,7 @@ impl Listeners {
     pub(crate) fn new() -> Self {
         let mut ticks = interval(SCAN_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { found: BTreeMap::new(), ticks, watched: BTreeSet::new(), closings: None, has_warned: false }
+        Self { found: BTreeMap::new(), ticks, has_warned: false }
     }
 
     /// Selects the ports to follow. Call [`Listeners::scan`] next.
@@ -59,28 +52,22 @@ impl Listeners {
 
     /// Waits until the next scan is due. Cancel-safe.
     pub(crate) async fn due(&mut self) {
-        match &self.closings {
-            _ if self.found.is_empty() => std::future::pending().await,
-            None => _ = self.ticks.tick().await,
-            Some(closings) => tokio::select! {
-                _ = self.ticks.tick() => {}
-                () = closings.next() => {}
-            },
+        if self.found.is_empty() {
+            std::future::pending::<()>().await;
         }
+        self.ticks.tick().await;
     }
 
     /// Reads the sockets of this machine, whose mesh addresses are `own`. Returns whether a listener has changed.
-    pub(crate) fn scan(&mut self, own: &[IpAddr], proxy: &ServiceProxy) -> bool {
+    pub(crate) fn scan(&mut self, own: &[IpAddr]) -> bool {
         let before = self.found.clone();
         for protocol in before.keys().map(|(protocol, _)| *protocol).collect::<BTreeSet<_>>() {
             let sockets = self.list(protocol);
             for ((_, port), listener) in self.found.range_mut((protocol, 0)..=(protocol, u16::MAX)) {
                 let at_port = sockets.iter().filter(|socket| socket.port() == *port);
                 let bound: Vec<IpAddr> = at_port.map(SocketAddr::ip).collect();
-                // If we proxy the port, the sockets at the mesh addresses are ours.
-                let mesh = if proxy.listens_on(protocol, *port) { &[] } else { own };
-                let found = match (*listener, classify(&bound, mesh)) {
-                    (Listener::Loopback(_), Listener::Absent) => Listener::Released,
+                let found = match (*listener, classify(&bound, own)) {
+                    (Listener::Loopback(ip) | Listener::Left(ip), Listener::Absent) => Listener::Left(ip),
                     (_, found) => found,
                 };
                 if std::mem::replace(listener, found) != found {
@@ -88,14 +75,14 @@ impl Listeners {
                 }
             }
         }
-        self.watch_loopback();
         self.found != before
     }
 
     /// Where the server of a service listens. `None` if the service does not follow its server.
     pub(crate) fn of(&self, service: &PublishedService) -> Option<Listener> {
         let listener = self.at_port_of(service);
-        let is_unreachable = matches!(listener, Listener::Loopback(_)) && !service.proxies_loopback;
+        let is_unreachable =
+            matches!(listener, Listener::Loopback(_) | Listener::Left(_)) && !service.proxies_loopback;
         follows_server(service).then_some(if is_unreachable { Listener::Absent } else { listener })
     }
 
@@ -103,7 +90,7 @@ impl Listeners {
     pub(crate) fn adapt(&self, service: &PublishedService) -> PublishedService {
         let mut adapted = service.clone();
         let listener = self.of(service).unwrap_or(Listener::Absent);
-        if let Listener::Loopback(ip) = listener {
+        if let Listener::Loopback(ip) | Listener::Left(ip) = listener {
             adapted.target = SocketAddr::new(ip, service.port).to_string().parse().ok();
         }
         if service.health == HealthCheck::Listening {
@@ -111,7 +98,7 @@ impl Listeners {
                 Listener::Loopback(_) | Listener::Ipv4Only | Listener::Mesh => HealthCheck::None,
                 // A firewall rule may forward the port to a container, which needs no socket here.
                 Listener::Absent if service.protocol == Protocol::Tcp => HealthCheck::Tcp,
-                Listener::Absent | Listener::Released => HealthCheck::Listening,
+                Listener::Absent | Listener::Left(_) => HealthCheck::Listening,
             };
         }
         adapted
@@ -131,27 +118,6 @@ impl Listeners {
             }
             vec![]
         })
-    }
-
-    fn watch_loopback(&mut self) {
-        let on_loopback = self.found.iter().filter(|(_, listener)| matches!(listener, Listener::Loopback(_)));
-        let ports: BTreeSet<u16> = on_loopback.map(|((_, port), _)| *port).collect();
-        if ports == self.watched {
-            return;
-        }
-        if ports.is_subset(&self.watched) {
-            // Leave the proxy time to close.
-            self.ticks.reset();
-        } else {
-            // A socket may have closed since the scan.
-            self.ticks.reset_immediately();
-        }
-        self.closings = None;
-        if !ports.is_empty() {
-            // Without notifications, the next regular scan notices a closed socket.
-            self.closings = Closings::watch(ports.iter().copied()).ok();
-        }
-        self.watched = ports;
     }
 }
 

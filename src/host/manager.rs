@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use ipnet::IpNet;
 use overlay::{HostAddresses, HostRoutes, Node, Selected};
 use platform::clock;
-use platform::host::{Host, HostError, HostState, everything};
+use platform::host::{Host, HostError, HostState, ServiceRedirect, everything};
 use platform::underlay::Underlay;
 use tokio::sync::oneshot;
 use wire::record::AdvertisedRoute;
@@ -64,6 +64,7 @@ pub struct HostManager {
     has_new_dns_entries: bool,
     /// Whether the Node was told that IPv6 is switched off on this machine.
     is_ipv4_only: bool,
+    redirects_ports: bool,
     /// The routes that this machine advertises.
     pub offers: Offers,
     /// Subnet routes of other members are accepted within these prefixes, if the configuration sets any.
@@ -98,6 +99,7 @@ impl HostManager {
             has_new_addresses: false,
             has_new_dns_entries: true,
             is_ipv4_only: false,
+            redirects_ports: false,
             offers: Offers(offers),
             accept: settings.routes.accept.clone(),
             exit_change: None,
@@ -168,6 +170,16 @@ impl HostManager {
     pub(crate) fn handle_routes(&mut self, routes: HostRoutes) {
         self.desired.routes.wanted = routes;
         self.is_outdated = true;
+    }
+
+    pub(crate) fn handle_service_redirects(&mut self, redirects: Vec<ServiceRedirect>) {
+        self.is_outdated |= redirects != self.desired.routes.service_redirects;
+        self.desired.routes.service_redirects = redirects;
+    }
+
+    /// Whether the host has redirected ports as requested. It cannot without nftables.
+    pub(crate) fn redirects_ports(&self) -> bool {
+        self.redirects_ports
     }
 
     pub(crate) fn handle_path_mtu(&mut self, mtu: u16) {
@@ -290,7 +302,9 @@ impl HostManager {
     /// Restores the settings that other programs have changed.
     pub(crate) async fn repair(&mut self, node: &mut Node, directory: &StateDirectory) {
         self.host.repair(directory).await;
-        self.desired.names.forwarding.serve_host(self.host.status().sends_all_queries);
+        let status = self.host.status();
+        self.redirects_ports = status.redirects_ports;
+        self.desired.names.forwarding.serve_host(status.sends_all_queries);
         self.report_ipv6(node);
     }
 
@@ -301,6 +315,7 @@ impl HostManager {
         loop {
             let _shown_in_status = self.host.apply(&self.desired.state(), directory).await;
             let status = self.host.status();
+            self.redirects_ports = status.redirects_ports;
             let Desired { names, interface, routes, .. } = &mut self.desired;
             names.forwarding.serve_host(status.sends_all_queries);
             // The server gives up its redirects only once, so there are at most two rounds.

@@ -3,7 +3,7 @@
 use ipnet::IpNet;
 use overlay::{HostRoutes, Node};
 use platform::clock;
-use platform::host::{PortRedirect, Routing, Table, everything, table_number};
+use platform::host::{PortRedirect, Routing, ServiceRedirect, Table, everything, table_number};
 use wire::NetworkId;
 use wire::credential::PREFIXES_MAX;
 use wire::record::AdvertisedRoute;
@@ -98,6 +98,7 @@ pub(super) struct Routes {
     /// Redirects to our DNS server, for this machine and for `dns_clients`.
     pub(super) port_redirects: Vec<PortRedirect>,
     pub(super) dns_clients: Vec<IpNet>,
+    pub(super) service_redirects: Vec<ServiceRedirect>,
 }
 
 impl Routes {
@@ -117,6 +118,7 @@ impl Routes {
             underlay_port: routes_outside_mesh.then_some(self.port),
             port_redirects: self.port_redirects.clone(),
             dns_clients: self.dns_clients.clone(),
+            service_redirects: self.service_redirects.clone(),
         }
     }
 }

@@ -16,6 +16,7 @@ use super::https::{self, Registration, Sites};
 use super::limits::{CLOSE_TIMEOUT, RESOLVING_MAX};
 use super::{ProxyError, Upstream, tcp, udp};
 use crate::sync::Task;
+use platform::host::ServiceRedirect;
 use platform::proxy::{self, Obstacle, obstacle};
 
 /// The thread that forwards all traffic. Dropping this ends its tasks.
@@ -57,24 +58,27 @@ impl Thread {
         Ok(Self { runtime: handle, sockets: vec![], shared: BTreeMap::new(), _end: end })
     }
 
-    /// Opens a socket and starts its task, or shares one for HTTPS. Dropping the task closes the socket.
+    /// Opens a socket and starts its task, or shares one for HTTPS. Returns its port, and the task, which closes the
+    /// socket when it is dropped.
     fn serve(
         &mut self,
         upstream: Arc<Upstream>,
         sites: Option<Arc<Sites>>,
         address: SocketAddr,
         interface: Option<&str>,
-    ) -> io::Result<Arc<Task>> {
+    ) -> io::Result<(u16, Arc<Task>)> {
         let shared_key = sites.is_some().then(|| (address, interface.map(str::to_owned)));
         if let Some(task) = shared_key.as_ref().and_then(|key| self.shared.get(key)?.upgrade()) {
-            return Ok(task);
+            return Ok((address.port(), task));
         }
         let _entered = self.runtime.enter();
         let (open, closed) = mpsc::channel();
+        let port;
         let task = match upstream.protocol {
             Protocol::Tcp => {
                 let socket =
                     TcpListener::from_std(bind(&mut self.sockets, || proxy::listen(address, interface))?)?;
+                port = socket.local_addr()?.port();
                 let listener = Bound { socket, _open: open };
                 match sites {
                     Some(sites) => tokio::spawn(https::serve(listener, sites)),
@@ -84,6 +88,7 @@ impl Thread {
             Protocol::Udp => {
                 let socket =
                     UdpSocket::from_std(bind(&mut self.sockets, || proxy::receive(address, interface))?)?;
+                port = socket.local_addr()?.port();
                 tokio::spawn(udp::serve(Arc::new(Bound { socket, _open: open }), upstream))
             }
         };
@@ -92,7 +97,7 @@ impl Thread {
         self.sockets.push(OpenSocket { task: Arc::downgrade(&task), closed });
         self.shared.retain(|_, task| task.strong_count() > 0);
         self.shared.extend(shared_key.map(|key| (key, Arc::downgrade(&task))));
-        Ok(task)
+        Ok((port, task))
     }
 }
 
@@ -112,18 +117,27 @@ fn bind<T>(sockets: &mut Vec<OpenSocket>, open: impl Fn() -> io::Result<T>) -> i
 #[derive(Debug)]
 pub(super) struct ProxiedService {
     pub(super) port: u16,
+    /// Whether it listens on other ports, to which the host redirects `port`.
+    pub(super) is_redirected: bool,
     pub(super) upstream: Arc<Upstream>,
     /// Present if it is served with HTTPS.
     pub(super) site: Option<Registration>,
     /// Why it does not listen on all addresses.
     pub(super) problem: Option<String>,
-    /// The task of each socket, by its address and the interface that it accepts traffic from.
-    sockets: BTreeMap<(IpAddr, Option<String>), Arc<Task>>,
+    /// The port and the task of each socket, by its address and the interface that it accepts traffic from.
+    sockets: BTreeMap<(IpAddr, Option<String>), (u16, Arc<Task>)>,
 }
 
 impl ProxiedService {
-    pub(super) fn new(port: u16, upstream: Upstream) -> Self {
-        Self { port, upstream: Arc::new(upstream), site: None, problem: None, sockets: BTreeMap::new() }
+    pub(super) fn new(published: &PublishedService, upstream: Upstream) -> Self {
+        Self {
+            port: published.port,
+            is_redirected: published.proxies_loopback,
+            upstream: Arc::new(upstream),
+            site: None,
+            problem: None,
+            sockets: BTreeMap::new(),
+        }
     }
 
     /// Whether it has the protocol, port and target of a service.
@@ -131,7 +145,16 @@ impl ProxiedService {
         (self.upstream.protocol, self.port) == (published.protocol, published.port)
             && published.target.as_ref() == Some(&self.upstream.target)
             && published.is_https() == self.site.is_some()
-            && published.proxies_loopback == self.upstream.publication.is_some()
+            && published.proxies_loopback == self.is_redirected
+    }
+
+    /// The redirects that clients need to reach it.
+    pub(super) fn redirects(&self) -> impl Iterator<Item = ServiceRedirect> {
+        self.sockets.iter().filter(|_| self.is_redirected).map(|((ip, _), (port, _))| ServiceRedirect {
+            protocol: self.upstream.protocol,
+            published: SocketAddr::new(*ip, self.port),
+            port: *port,
+        })
     }
 
     /// Listens on exactly these addresses, with one socket per interface. Sockets that are already open stay open.
@@ -142,13 +165,15 @@ impl ProxiedService {
         interfaces: &[Option<String>],
     ) -> Result<(), ProxyError> {
         self.sockets.retain(|(ip, _), _| addresses.contains(ip));
+        // A host that redirects ports also keeps other interfaces away from the mesh addresses.
+        let (port, interfaces) = if self.is_redirected { (0, &[None][..]) } else { (self.port, interfaces) };
         for ip in addresses {
-            let address = SocketAddr::new(*ip, self.port);
+            let address = SocketAddr::new(*ip, port);
             for interface in interfaces {
                 let Entry::Vacant(entry) = self.sockets.entry((*ip, interface.clone())) else { continue };
                 let sites = self.site.as_ref().map(|site| site.sites.clone());
                 match thread.serve(self.upstream.clone(), sites, address, interface.as_deref()) {
-                    Ok(task) => _ = entry.insert(task),
+                    Ok(socket) => _ = entry.insert(socket),
                     Err(error) => match obstacle(&error) {
                         Obstacle::NoFamily => {}
                         Obstacle::InUse if self.site.is_some() => {

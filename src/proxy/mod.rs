@@ -11,6 +11,9 @@
 //!
 //! For an HTTPS service, `https` takes the place of `tcp`, and the target is usually on this machine.
 //!
+//! A proxy for a server on a loopback address must leave the published port free, or that server could not restart on
+//! all addresses. It listens on any port, and the host redirects the published one.
+//!
 //! A proxied service listens on the mesh addresses, and accepts traffic only from the mesh interface and from this
 //! machine. Binding to the address is not enough: Linux accepts packets for any of its addresses on any interface, so
 //! the local network could connect too. Traffic from the mesh comes from a member or a member's guest, which was
@@ -36,7 +39,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use overlay::{Certificate, PublishedService, Target};
-use tokio::sync::{Semaphore, watch};
+use platform::host::ServiceRedirect;
+use tokio::sync::Semaphore;
 use wire::Name;
 use wire::service::{Protocol, Version};
 
@@ -82,6 +86,12 @@ pub enum ProxyError {
         "another version of {0} already has HTTPS on port {1}: unpublish it, or choose another --https-port"
     )]
     OtherVersion(Name, u16),
+    /// The host cannot redirect the published port.
+    #[error(
+        "that needs nftables: install it and restart the node, make the server listen on all addresses, or publish \
+         it with --to"
+    )]
+    NoRedirect,
     /// The target is not allowed.
     #[error("{0}")]
     UpstreamDialer(#[from] DialError),
@@ -145,9 +155,6 @@ struct Common {
 struct Upstream {
     protocol: Protocol,
     target: Target,
-    /// If present, connections outlast the proxy and end when this channel closes: a server on this machine may stop
-    /// listening before it has answered its last requests.
-    publication: Option<watch::Receiver<()>>,
     permits: ConnectionLimit,
     counters: Mutex<Counters>,
     common: Arc<Common>,
@@ -160,7 +167,7 @@ impl Upstream {
             Protocol::Tcp => CONNECTIONS_PER_SERVICE_MAX,
             Protocol::Udp => ASSOCIATIONS_PER_SERVICE_MAX,
         });
-        Self { protocol, target, publication: None, permits, counters: Mutex::default(), common }
+        Self { protocol, target, permits, counters: Mutex::default(), common }
     }
 
     /// A permit for a connection or UDP client, unless the service, the source or the node is at its limit.
@@ -182,8 +189,8 @@ impl Upstream {
 #[derive(Debug)]
 pub struct ServiceProxy {
     running: BTreeMap<Identity, ProxiedService>,
-    /// The published ports that have had a proxy to a loopback address. Dropping a sender ends their connections.
-    publications: BTreeMap<(Protocol, u16), watch::Sender<()>>,
+    /// Whether the host carries out [`ServiceProxy::redirects`].
+    pub(crate) can_redirect: bool,
     /// The interfaces to accept traffic from. `None` stands for any interface.
     interfaces: Vec<Option<String>>,
     common: Arc<Common>,
@@ -211,14 +218,7 @@ impl ServiceProxy {
         };
         let common = Arc::new(common);
         let sites = Arc::new(Sites::new(common.clone()));
-        Self {
-            running: BTreeMap::new(),
-            publications: BTreeMap::new(),
-            interfaces,
-            common,
-            sites,
-            thread: None,
-        }
+        Self { running: BTreeMap::new(), can_redirect: false, interfaces, common, sites, thread: None }
     }
 
     /// Proxies a service at these addresses, replacing an earlier one with the same name and version. Does nothing
@@ -240,13 +240,11 @@ impl ServiceProxy {
             if self.running.len() >= PROXIED_SERVICES_MAX {
                 return Err(ProxyError::TooMany);
             }
-            let mut upstream = Upstream::new(published, target.clone(), self.common.clone());
+            let upstream = Upstream::new(published, target.clone(), self.common.clone());
             if published.proxies_loopback {
-                let publication = self.publications.entry((published.protocol, published.port));
-                upstream.publication = Some(publication.or_insert_with(|| watch::channel(()).0).subscribe());
                 tracing::info!(service = %published.name, %target, "proxying to a loopback address: all callers look local");
             }
-            let mut proxied = ProxiedService::new(published.port, upstream);
+            let mut proxied = ProxiedService::new(published, upstream);
             if published.is_https() {
                 proxied.site =
                     Some(self.sites.register(published.port, &published.name, proxied.upstream.clone())?);
@@ -259,6 +257,10 @@ impl ServiceProxy {
         };
         let proxied =
             self.running.get_mut(&identity).expect("the entry was inserted above if it was missing");
+        if proxied.is_redirected && !self.can_redirect {
+            proxied.listen(thread, &[], &[])?;
+            return Err(ProxyError::NoRedirect);
+        }
         proxied.listen(thread, addresses, &self.interfaces)
     }
 
@@ -273,7 +275,14 @@ impl ServiceProxy {
             .filter(|published| published.target.is_some())
             .map(|published| (identity(published), published))
             .collect();
-        self.running.retain(|identity, proxied| wanted.get(identity).is_some_and(|it| proxied.is_for(it)));
+        for (owner, proxied) in std::mem::take(&mut self.running) {
+            // Services with the same server share a proxy, whose connections must outlast any one of them.
+            let mut users = wanted.iter().filter(|(_, published)| proxied.is_for(published));
+            if let Some((heir, _)) = users.find(|(identity, _)| **identity == owner || proxied.is_redirected)
+            {
+                self.running.insert(heir.clone(), proxied);
+            }
+        }
         for (identity, published) in wanted {
             let problem = self.open(published, addresses).err().map(|error| error.to_string());
             let Some(proxied) = self.running.get_mut(&identity) else { continue };
@@ -286,11 +295,10 @@ impl ServiceProxy {
         }
     }
 
-    /// Ends the connections to servers on loopback addresses that none of these services publishes any more.
-    pub fn end_unpublished(&mut self, published_services: &[PublishedService]) {
-        self.publications.retain(|port, _| {
-            published_services.iter().any(|ours| ours.proxies_loopback && (ours.protocol, ours.port) == *port)
-        });
+    /// The redirects that the proxies for servers on loopback addresses need.
+    #[must_use]
+    pub fn redirects(&self) -> Vec<ServiceRedirect> {
+        self.running.values().flat_map(ProxiedService::redirects).collect()
     }
 
     /// Whether connections to the port of a service reach its target, even if another service has opened the proxy.
@@ -304,13 +312,6 @@ impl ServiceProxy {
     /// Replaces the certificates of the HTTPS services. Open connections continue.
     pub fn set_certificates(&mut self, certificates: impl Iterator<Item = (Name, Certificate)>) {
         self.sites.set_certificates(certificates);
-    }
-
-    /// Whether a proxied service listens on this port at all mesh addresses.
-    #[must_use]
-    pub fn listens_on(&self, protocol: Protocol, port: u16) -> bool {
-        let mut open = self.running.values().filter(|proxied| proxied.problem.is_none());
-        open.any(|proxied| (proxied.upstream.protocol, proxied.port) == (protocol, port))
     }
 
     /// The status of each proxied service, ordered by name.

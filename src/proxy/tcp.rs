@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use tokio::io::copy_bidirectional_with_sizes;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
 
 use super::Upstream;
 use super::connection_limit::Permit;
@@ -14,29 +13,16 @@ use super::listening::Bound;
 use crate::socket::accept_all;
 use platform::proxy::{prepare, reset_when_closed};
 
-/// Accepts connections on one socket, forever. Dropping the future closes them, unless the service keeps them.
+/// Accepts connections on one socket, forever. Dropping the future closes them.
 pub(super) async fn serve(listener: Bound<TcpListener>, upstream: Arc<Upstream>) {
     accept_all(&listener.socket, |stream, source, tasks| match upstream.permit(source) {
-        Some(permit) => {
-            let forwarding = forward_traffic(stream, permit, upstream.clone());
-            match upstream.publication.clone() {
-                Some(publication) => drop(tokio::spawn(while_published(forwarding, publication))),
-                None => drop(tasks.spawn(forwarding)),
-            }
-        }
+        Some(permit) => drop(tasks.spawn(forward_traffic(stream, permit, upstream.clone()))),
         None => {
             upstream.count(|counters| counters.refused += 1);
             reset_when_closed(&stream);
         }
     })
     .await;
-}
-
-async fn while_published(forwarding: impl Future<Output = ()>, mut publication: watch::Receiver<()>) {
-    tokio::select! {
-        () = forwarding => {}
-        _ = publication.changed() => {}
-    }
 }
 
 async fn forward_traffic(client: TcpStream, _permit: Permit, upstream: Arc<Upstream>) {

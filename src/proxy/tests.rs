@@ -361,18 +361,24 @@ fn names_are_resolved_for_each_connection() {
 }
 
 #[test]
-fn connections_to_a_loopback_server_outlast_its_listener_but_not_its_publication() {
+fn a_loopback_proxy_leaves_its_port_free_and_lasts_until_its_last_service_is_withdrawn() {
     let (listener, address) = target();
-    let port = free_port();
-    let published =
-        [PublishedService { proxies_loopback: true, ..service("db", Protocol::Tcp, port, address) }];
+    let [app, db] = ["app", "db"].map(|name| PublishedService {
+        proxies_loopback: true,
+        ..service(name, Protocol::Tcp, address.port(), address)
+    });
     let mut proxied_services = proxied_services();
-    proxied_services.open(&published[0], &[MESH]).unwrap();
-    let mut client = connect(MESH, port);
+    assert!(matches!(proxied_services.open(&db, &[MESH]), Err(ProxyError::NoRedirect)));
+    proxied_services.can_redirect = true;
+    proxied_services.open(&db, &[MESH]).unwrap();
+    let redirect = proxied_services.redirects()[0];
+    assert_eq!(redirect.published, SocketAddr::new(MESH, address.port()));
+    TcpListener::bind(redirect.published).unwrap();
+    let mut client = connect(MESH, redirect.port);
     let mut server = accept(&listener);
-    proxied_services.keep(std::iter::empty(), &[MESH]);
-    proxied_services.end_unpublished(&published);
+    proxied_services.keep([&app].into_iter(), &[MESH]);
+    assert_eq!(proxied_services.redirects(), [redirect]);
     talk(&mut client, &mut server);
-    proxied_services.end_unpublished(&[]);
+    proxied_services.keep(std::iter::empty(), &[MESH]);
     assert!(is_reset(&mut client));
 }

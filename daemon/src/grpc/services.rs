@@ -38,6 +38,8 @@ impl api::services_server::Services for ControlThread {
         self.zone_with(&definition.name).await?;
         let name = definition.name.clone();
         let mut reply = self.run(move |driver| publish(driver, definition, &nodes)).await?;
+        // The next job runs after the host has redirected the port, so the caller can connect at once.
+        let _applied_or_busy = self.run(|_| Ok(())).await;
         if reply.url.is_some()
             && let Err(error) = self.await_issuer(move |node, now| node.certificate(&name, now)).await?
         {

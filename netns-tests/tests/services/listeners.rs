@@ -48,12 +48,61 @@ fn a_server_on_loopback_is_proxied_and_can_restart_on_all_addresses() {
         wget("alias");
     }
     let server = serve(&a, "0.0.0.0");
+    wait_until("the proxy has closed", DEADLINE, || {
+        a.status()["proxied_services"].as_array()?.is_empty().then_some(())
+    });
     wget("app");
     wget("a");
     let caller = server.wait_stderr(DEADLINE, |log| log.find(&format!("{} - -", joined.v4)));
     assert!(caller.is_some(), "requests must come from b, not from a proxy: {}", server.stderr());
     drop(server);
     await_health(&b, "app", false);
+}
+
+#[test]
+fn the_proxy_never_holds_the_published_port_and_hides_its_own() {
+    let lab = Lab::new();
+    let (a, up, b, _) = lab.pair();
+    let _tcp = a.enter(|| TcpListener::bind("127.0.0.1:3000")).unwrap();
+    let udp = a.enter(|| UdpSocket::bind("127.0.0.1:3000")).unwrap();
+    a.json(&["publish", "app", "--port", "3000"]);
+    a.json(&["publish", "game", "--port", "3000", "--protocol", "udp"]);
+    for own in [IpAddr::from(up.v4), up.v6.into()] {
+        a.enter(|| TcpListener::bind((own, 3000))).unwrap();
+        a.enter(|| UdpSocket::bind((own, 3000))).unwrap();
+        for machine in [&a, &b] {
+            machine.enter(|| TcpStream::connect((own, 3000))).unwrap();
+        }
+    }
+
+    let rules = a.run(&["nft", "list", "chain", "inet", "hopmesh-home", "requests"]).ok();
+    let (_, rest) = rules.split_once("udp dport 3000 udp dport set ").unwrap();
+    let hidden: u16 = rest.split(' ').next().unwrap().parse().unwrap();
+    let client = b.enter(|| UdpSocket::bind("0.0.0.0:0")).unwrap();
+    client.send_to(b"h", (up.v4, hidden)).unwrap();
+    client.send_to(b"p", (up.v4, 3000)).unwrap();
+    udp.set_read_timeout(Some(DEADLINE)).unwrap();
+    let mut received = [0];
+    let (_, proxy) = udp.recv_from(&mut received).unwrap();
+    assert_eq!(&received, b"p");
+    udp.send_to(b"r", proxy).unwrap();
+    client.set_read_timeout(Some(DEADLINE)).unwrap();
+    assert_eq!(client.recv_from(&mut received).unwrap().1.port(), 3000);
+}
+
+#[test]
+fn without_nftables_status_explains_why_a_loopback_server_is_not_proxied() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    a.adopt(a.launch(&["env", "PATH=/nowhere"], &["up", "--node-name", "a"], None));
+    let _server = a.enter(|| TcpListener::bind("127.0.0.1:3000")).unwrap();
+    let reply = a.json(&["publish", "app", "--port", "3000"]);
+    assert!(reply["warning"].as_str().unwrap().contains("cannot proxy"), "{reply}");
+    let problems = a.status()["problems"].to_string();
+    assert!(problems.contains("127.0.0.1:3000: that needs nftables"), "{problems}");
+    await_health(&a, "app", false);
+    a.json(&["publish", "app", "--port", "3000", "--to", "127.0.0.1:3000"]);
+    await_health(&a, "app", true);
 }
 
 #[test]
@@ -79,6 +128,8 @@ fn a_udp_service_is_healthy_only_while_its_port_is_bound() {
     await_health(&b, "game", false);
     let server = a.enter(|| UdpSocket::bind("127.0.0.1:7000")).unwrap();
     await_health(&b, "game", true);
+    // The daemon answers only after it has redirected the port.
+    await_health(&a, "game", true);
     let client = b.enter(|| UdpSocket::bind("0.0.0.0:0")).unwrap();
     client.send_to(b"x", (up.v4, 7000)).unwrap();
     server.set_read_timeout(Some(DEADLINE)).unwrap();

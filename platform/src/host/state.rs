@@ -1,10 +1,11 @@
 //! The desired state of a machine, as a plain value.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use ipnet::IpNet;
 use wire::NetworkId;
 use wire::record::AdvertisedRoute;
+use wire::service::Protocol;
 
 use super::{PortRedirect, ResolverPlan};
 
@@ -66,6 +67,19 @@ pub struct Routing {
     pub port_redirects: Vec<PortRedirect>,
     /// Mesh addresses whose DNS queries are redirected, in addition to this machine's own.
     pub dns_clients: Vec<IpNet>,
+    /// Published ports whose proxy listens on another port.
+    pub service_redirects: Vec<ServiceRedirect>,
+}
+
+/// A published port that must stay free for its server. Packets sent to it must be redirected to our proxy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ServiceRedirect {
+    /// TCP or UDP.
+    pub protocol: Protocol,
+    /// The mesh address and the port that clients use.
+    pub published: SocketAddr,
+    /// The port that we listen on, at the same IP address. Clients must not reach it directly.
+    pub port: u16,
 }
 
 /// The content of our routing table. The longest prefix decides.

@@ -1,23 +1,16 @@
-//! The sockets at which this machine's servers listen, and notifications when one closes (sock_diag(7)).
+//! The sockets at which this machine's servers listen (sock_diag(7)).
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::OwnedFd;
 
 use nix::libc;
-use rustix::net::netlink::{SOCK_DIAG, SocketAddrNetlink};
-use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with};
-use socket2::{SockFilter, Socket};
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
+use rustix::net::netlink::SOCK_DIAG;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
+use socket2::Socket;
 use wire::service::Protocol;
-
-use super::poll;
 
 /// `SOCK_DIAG_BY_FAMILY` in linux/sock_diag.h: the type of a request, and of each socket in the response.
 const BY_FAMILY: u16 = 20;
-/// `SKNLGRP_*` in linux/sock_diag.h, as bits: closed TCP and UDP sockets of both families.
-const CLOSED_GROUPS: u32 = 0b1111;
 /// `TCP_LISTEN` in linux/tcp_states.h.
 const STATE_LISTEN: u32 = 10;
 /// `TCP_CLOSE`, which is also the state of a UDP socket without a peer.
@@ -31,7 +24,6 @@ const DATAGRAM_LENGTH_MAX: usize = 32 * 1024;
 const TYPE: usize = 4;
 const FAMILY: usize = 16;
 const LOCAL_PORT: usize = 20;
-const REMOTE_PORT: usize = 22;
 const LOCAL_ADDRESS: usize = 24;
 const INTERFACE: usize = 56;
 
@@ -48,30 +40,6 @@ pub fn list(protocol: Protocol) -> io::Result<Vec<SocketAddr>> {
         read_dump(&mut socket, &mut addresses)?;
     }
     Ok(addresses)
-}
-
-/// Notifications about listening sockets that have closed.
-#[derive(Debug)]
-pub struct Closings(AsyncFd<OwnedFd>);
-
-impl Closings {
-    /// Watches the sockets with these ports. Must run on a tokio runtime.
-    ///
-    /// # Errors
-    /// If the kernel has no such notifications.
-    pub fn watch(ports: impl Iterator<Item = u16>) -> io::Result<Self> {
-        let socket = open()?;
-        socket.attach_filter(&filter(ports))?;
-        bind(&socket, &SocketAddrNetlink::new(0, CLOSED_GROUPS))?;
-        Ok(Self(poll::register(socket.into())?))
-    }
-
-    /// Waits until one of the sockets may have closed. Cancel-safe.
-    pub async fn next(&self) {
-        let read = self.0.async_io(Interest::READABLE, |socket| Ok(rustix::io::read(socket, &mut [0_u8])?));
-        // An error means that notifications were lost.
-        let _notified = read.await;
-    }
 }
 
 /// Never blocks: the kernel creates each part of a dump during the call that reads the previous one.
@@ -131,23 +99,6 @@ fn field<const N: usize>(message: &[u8], offset: usize) -> Option<[u8; N]> {
     message.get(offset..)?.first_chunk().copied()
 }
 
-/// A socket filter that passes only sockets with one of these ports and no peer, so that the connections of a busy
-/// machine do not wake us.
-fn filter(ports: impl Iterator<Item = u16>) -> Vec<SockFilter> {
-    let instruction = |code: u32, skip_if_true, skip_if_false, value| {
-        SockFilter::new(code as u16, skip_if_true, skip_if_false, value)
-    };
-    let load = |offset: usize| instruction(libc::BPF_LD | libc::BPF_H | libc::BPF_ABS, 0, 0, offset as u32);
-    let compare = libc::BPF_JMP | libc::BPF_JEQ;
-    let keep = |length| instruction(libc::BPF_RET, 0, 0, length);
-    let mut program = vec![load(REMOTE_PORT), instruction(compare, 1, 0, 0), keep(0), load(LOCAL_PORT)];
-    for port in ports {
-        program.extend([instruction(compare, 0, 1, port.into()), keep(u32::MAX)]);
-    }
-    program.push(keep(0));
-    program
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::{TcpListener, UdpSocket};
@@ -164,13 +115,5 @@ mod tests {
             udp.connect(tcp.local_addr().unwrap()).unwrap();
             assert!(!list(Protocol::Udp).unwrap().contains(&udp.local_addr().unwrap()));
         }
-    }
-
-    #[tokio::test]
-    async fn reports_a_listener_that_closes() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let closings = Closings::watch([1, listener.local_addr().unwrap().port()].into_iter()).unwrap();
-        drop(listener);
-        closings.next().await;
     }
 }

@@ -29,7 +29,7 @@ use wire::record::AdvertisedRoute;
 
 use super::netlink::Netlink;
 use super::nftables;
-use crate::host::{Journal, JournalFile, PortRedirect};
+use crate::host::{Journal, JournalFile, PortRedirect, ServiceRedirect};
 use switch::Switch;
 
 const JOURNAL: JournalFile = JournalFile {
@@ -51,6 +51,8 @@ pub(super) struct ForwardingPlan {
     pub(super) port_redirects: Vec<PortRedirect>,
     /// Mesh addresses whose DNS queries are redirected, in addition to this machine's own.
     pub(super) dns_clients: Vec<IpNet>,
+    /// Published ports whose proxy listens on another port.
+    pub(super) service_redirects: Vec<ServiceRedirect>,
     /// The port on which peers' datagrams arrive, if they must be marked. This is necessary if the kernel checks source
     /// addresses and the route to some of these sources otherwise leads into the mesh.
     pub(super) marked_port: Option<u16>,

@@ -12,10 +12,11 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use wire::record::AdvertisedRoute;
+use wire::service::Protocol;
 
 use super::ForwardingPlan;
 use super::switch::Switch;
-use crate::host::PortRedirect;
+use crate::host::{PortRedirect, ServiceRedirect};
 use crate::linux::mark::MARK;
 use crate::linux::nftables::{self, chain};
 
@@ -32,6 +33,9 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch]) -> String {
     }
     if !plan.port_redirects.is_empty() {
         chains.push(redirect_dns(plan));
+    }
+    if !plan.service_redirects.is_empty() {
+        chains.push(redirect_services(&plan.service_redirects));
     }
     if !plan.served.is_empty() {
         chains.extend([forward(plan, off), translate(plan)]);
@@ -93,7 +97,29 @@ fn redirect_dns(plan: &ForwardingPlan) -> String {
         + &chain("answered", "filter hook output priority raw", replies)
 }
 
-/// Every packet of the machine passes these chains, so the first rule ends them for all that cannot be DNS.
+/// Redirects published ports to our proxies, in the same way as [`redirect_dns`] and after it. Packets that are sent to
+/// a proxy's own port are dropped, because the access policy and firewalls know only the published one.
+fn redirect_services(redirects: &[ServiceRedirect]) -> String {
+    let ports = redirects.iter().flat_map(|it| [it.published.port(), it.port]);
+    let mut requests = vec![skip_other_ports("dport", ports)];
+    let mut replies = vec![skip_other_ports("sport", redirects.iter().map(|it| it.port))];
+    for ServiceRedirect { protocol, published, port } in redirects {
+        let own = published.ip();
+        let ip = family(own);
+        let published = published.port();
+        let l4 = match protocol {
+            Protocol::Tcp => "tcp",
+            Protocol::Udp => "udp",
+        };
+        requests.push(format!("{ip} daddr {own} {l4} dport {published} {l4} dport set {port} accept"));
+        requests.push(format!("{ip} daddr {own} {l4} dport {port} drop"));
+        replies.push(format!("{ip} saddr {own} {l4} sport {port} {l4} sport set {published} accept"));
+    }
+    chain("requests", "filter hook input priority security + 11", requests)
+        + &chain("replies", "filter hook output priority raw", replies)
+}
+
+/// Every packet of the machine passes the chains that redirect, so the first rule ends them for all other ports.
 fn skip_other_ports(field: &str, ports: impl Iterator<Item = u16>) -> String {
     let ports: BTreeSet<u16> = ports.collect();
     let others: Vec<String> = ports.iter().map(|port| format!("th {field} != {port}")).collect();
@@ -179,6 +205,7 @@ mod tests {
             own: vec!["10.77.0.1".parse().unwrap(), "fd77::1".parse().unwrap()],
             port_redirects: vec![],
             dns_clients: vec![],
+            service_redirects: vec![],
             marked_port: None,
             served: offers.iter().map(offer).collect(),
             confined: vec![],

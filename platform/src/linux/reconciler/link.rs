@@ -78,6 +78,7 @@ impl Link {
             own: self.addresses.iter().flatten().map(IpNet::addr).collect(),
             port_redirects: routing.port_redirects.clone(),
             dns_clients: routing.dns_clients.clone(),
+            service_redirects: routing.service_redirects.clone(),
             marked_port: routing.underlay_port.filter(|_| forwarding::is_strict()),
             served: routing.served.clone(),
             confined: routing.confined.clone(),
