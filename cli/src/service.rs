@@ -202,7 +202,7 @@ fn target_lines(services: &[Service]) -> impl Iterator<Item = String> {
     let instances = services.iter().flat_map(|service| service.instances.iter().map(move |i| (service, i)));
     instances.filter_map(|(Service { name, .. }, instance)| {
         let version = text::optional(" ", &instance.version);
-        let to = instance.to.as_ref()?;
+        let to = text::target(instance.to.as_ref()?);
         Some(text::clean(&format!("{name}{version} on this machine is proxied to {to}")))
     })
 }

@@ -144,7 +144,7 @@ fn add_internals(table: &mut Table<2>, reply: &StatusReply) {
 
 /// Example: `printer to 192.168.1.9:631`.
 fn proxied(service: &api::ProxiedService) -> String {
-    format!("{}{} to {}", service.name, text::optional(" ", &service.version), service.to)
+    format!("{}{} to {}", service.name, text::optional(" ", &service.version), text::target(&service.to))
 }
 
 /// Joins the counts that are not zero, if there are any: `5 connections, 7 refused`.

@@ -1,5 +1,6 @@
 //! Formats text for people: aligned tables, numbers with units, no control characters.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use time::OffsetDateTime;
@@ -12,6 +13,14 @@ pub(super) fn milliseconds(ms: f64) -> String {
         ms if ms < 0.1 => format!("{ms:.2} ms"),
         ms if ms < 100.0 => format!("{ms:.1} ms"),
         ms => format!("{ms:.0} ms"),
+    }
+}
+
+/// Formats the target of a proxy, with a warning if that is a loopback address.
+pub(super) fn target(to: &str) -> String {
+    match to.parse::<SocketAddr>() {
+        Ok(address) if address.ip().is_loopback() => format!("{to} (callers look local)"),
+        Ok(_) | Err(_) => to.to_owned(),
     }
 }
 

@@ -84,6 +84,14 @@ web   2        2/3      10.7.0.2:8080  b   a
 }
 
 #[test]
+fn a_proxy_to_a_loopback_address_is_listed_with_a_warning() {
+    let mut services = services();
+    services.services[1].instances[2].to = Some("[::1]:80".to_owned());
+    let out = daemon(services).run(&["services"]).out;
+    assert!(out.ends_with("proxied to [::1]:80 (callers look local)\n"), "{out}");
+}
+
+#[test]
 fn only_our_own_instance_has_a_target() {
     let mut services = services();
     services.services[1].instances[2].to = Some("printer:80".to_owned());
