@@ -44,6 +44,12 @@ impl Pings {
         Ok(pending)
     }
 
+    /// The number of pings that wait for their answer.
+    #[must_use]
+    pub fn unanswered(&self) -> usize {
+        self.0.len()
+    }
+
     /// Sends the result of a ping to its caller.
     pub(super) fn handle_done(&mut self, node: &Node, ticket: u64, outcome: Option<(Duration, Remote)>) {
         let Some((peer, reply)) = self.0.remove(&ticket) else { return };

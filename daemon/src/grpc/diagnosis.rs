@@ -50,8 +50,10 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
 
     async fn ping(&self, call: Request<api::PingRequest>) -> Reply<api::PingReply> {
         let (node, timeout) = parse_ping(call.into_inner())?;
-        let timeout = if self.is_viewer { timeout.min(viewers::PING_TIMEOUT_MAX) } else { timeout };
-        let pong = self.wait(move |driver| driver.pings.start(&mut driver.node, &node, timeout)).await?;
+        let pong = match self.is_viewer {
+            true => self.wait(move |driver| viewers::start_ping(driver, &node, timeout)).await?,
+            false => self.wait(move |driver| driver.pings.start(&mut driver.node, &node, timeout)).await?,
+        };
         let reachability = self.run(|driver| Ok(driver.report().reachability)).await?;
         Ok(Response::new(api::PingReply {
             node: pong.peer.name.to_string(),

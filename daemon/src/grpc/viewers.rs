@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use hopmesh::driver::{Driver, Pending, Pong};
+use hopmesh::{CallError, CallErrorKind};
 use tonic::Status;
 use wire::Admission;
 use wire::limiter::{Rate, TokenBucket};
@@ -18,10 +20,13 @@ const USER_CALLS: Rate = Rate::per_second(20, 200);
 const ALL_CALLS: Rate = Rate::per_second(40, 400);
 /// Pings of one viewer. ping(8) long allowed ordinary users as many.
 const USER_PINGS: Rate = Rate::per_second(5, 10);
-/// Pings of all viewers. Within [`PING_TIMEOUT_MAX`], they take at most 46 of the Node's 64 places.
+/// Pings of all viewers.
 const ALL_PINGS: Rate = Rate::per_second(10, 16);
+/// Viewers can ping only while fewer pings than this are unanswered, so that they cannot lock out root. The rates do
+/// not ensure that: a call is counted when it begins, and a client can hold back its request.
+const PINGS_MAX: usize = overlay::limits::PINGS_MAX / 2;
 /// Longest wait for the answer to a viewer's ping.
-pub(super) const PING_TIMEOUT_MAX: Duration = Duration::from_secs(3);
+const PING_TIMEOUT_MAX: Duration = Duration::from_secs(3);
 
 /// Whether viewers are admitted, and how much they have called. Clones share this state.
 #[derive(Debug, Clone, Default)]
@@ -79,6 +84,19 @@ impl Budget {
     }
 }
 
+/// Starts the ping of a viewer.
+pub(super) fn start_ping(
+    driver: &mut Driver,
+    peer: &str,
+    timeout: Duration,
+) -> Result<Pending<Pong>, CallError> {
+    if driver.pings.unanswered() >= PINGS_MAX {
+        let message = "too many pings are in progress: wait a moment, or use sudo".to_owned();
+        return Err(CallError { kind: CallErrorKind::Exhausted, message });
+    }
+    driver.pings.start(&mut driver.node, peer, timeout.min(PING_TIMEOUT_MAX))
+}
+
 /// The part of the status that viewers see. A new field stays hidden until it is listed here.
 pub(super) fn visible_status(daemon: &Daemon, former_members: bool) -> api::StatusReply {
     let full = super::status(daemon, former_members);
@@ -124,13 +142,12 @@ mod tests {
     }
 
     #[test]
-    fn viewers_leave_pings_for_root_however_many_users_they_are() {
+    fn the_number_of_remembered_users_is_bounded() {
         let viewers = Viewers::default();
         let start = platform::clock::now();
-        let each_ms = 0..u32::try_from(PING_TIMEOUT_MAX.as_millis()).unwrap();
-        let admitted =
-            each_ms.filter(|n| viewers.admit(*n, true, start + Duration::from_millis((*n).into())).is_ok());
-        assert!(admitted.count() < overlay::limits::PINGS_MAX);
+        for uid in 0..3000 {
+            let _admitted = viewers.admit(uid, true, start + Duration::from_millis(uid.into()));
+        }
         assert!(viewers.state().pings.users.len() < 100);
     }
 }

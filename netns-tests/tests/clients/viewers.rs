@@ -5,6 +5,30 @@ use std::os::unix::fs::PermissionsExt;
 
 use netns_tests::{Done, Lab, Machine, refused};
 
+/// As two users, begins 64 pings of `b` within the rate limits, and then sends their requests at once. The argument is
+/// the control socket.
+const HOARD_PINGS: &str = r#"
+import os, socket, sys, time
+def frame(kind, flags, stream, body):
+    return len(body).to_bytes(3, "big") + bytes([kind, flags]) + stream.to_bytes(4, "big") + body
+fields = [b":method POST", b":scheme http", b":path /hopmesh.v1.Diagnosis/Ping", b"content-type application/grpc"]
+headers = b"".join(bytes([0, len(k)]) + k + bytes([len(v)]) + v for k, v in map(bytes.split, fields))
+calls = []
+for number in range(32):
+    os.seteuid(60000 + number % 2)
+    connection = socket.socket(socket.AF_UNIX)
+    connection.connect(sys.argv[1])
+    os.seteuid(0)
+    connection.send(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0, 0, b""))
+    for stream in 1, 3:
+        connection.send(frame(1, 4, stream, headers))
+        calls.append((connection, stream))
+        time.sleep(0.11 if number >= 7 else 0)
+for connection, stream in calls:
+    connection.send(frame(0, 1, stream, b"\0\0\0\0\6\x0a\1b\x10\xb8\x17"))
+    time.sleep(0.002)
+"#;
+
 /// Runs a command as an ordinary user, who can reach the socket as in /run/hopmesh.
 fn user_runs(machine: &Machine, words: &str) -> Done {
     fs::set_permissions(machine.state_dir(), Permissions::from_mode(0o755))
@@ -28,6 +52,18 @@ fn any_user_may_look_until_the_owner_switches_that_off() {
     for words in looks {
         refused(user_runs(&a, words), &["user 65534 may not", "sudo"]);
     }
+}
+
+#[test]
+fn viewers_that_hold_back_their_pings_do_not_lock_out_root() {
+    let lab = Lab::new();
+    let (a, _, b, _) = lab.pair();
+    let _ = user_runs(&a, "status").ok();
+    b.unplug();
+    let socket = a.state_dir().join("control.sock");
+    let _ = a.run(&["python3", "-c", HOARD_PINGS, &socket.to_string_lossy()]).ok();
+    let done = a.hopmesh(&["ping", "b", "-c", "1"]);
+    assert!(done.stdout.contains("\"received\""), "{}{}", done.stdout, done.stderr);
 }
 
 #[test]
