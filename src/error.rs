@@ -113,6 +113,7 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::PolicyAhead
         | CommandError::NameInPolicy(_)
         | CommandError::FormerNameInPolicy(_)
+        | CommandError::RenamedRecently(_)
         | CommandError::Dns(_)
         | CommandError::Recovery(_)
         | CommandError::TooManyPings => CallErrorKind::Precondition,

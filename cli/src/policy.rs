@@ -20,7 +20,7 @@ use super::text::{self, Table, Tone};
 const SHORT_ID_LENGTH: usize = 10;
 /// The error of `edit` on other machines, before the user spends time in the editor.
 const NOT_ADMIN: &str =
-    "only an admin may do this: run the command on a machine whose `hopmesh status` shows the role admin";
+    "only an admin may do this: run the command on a machine with the role admin in `hopmesh machines`";
 
 /// Show, test and change the rules for which machines may reach what
 #[derive(Debug, Subcommand)]

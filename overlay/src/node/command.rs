@@ -18,7 +18,7 @@ use wire::{Claims, CredentialError, Name, NodeId, RecoveryError};
 pub enum CommandError {
     /// Only admins may do this.
     #[error(
-        "only an admin may do this: run the command on a machine whose `hopmesh status` shows the role admin"
+        "only an admin may do this: run the command on a machine with the role admin in `hopmesh machines`"
     )]
     NotAdmin,
     /// This needs the root key.
@@ -43,7 +43,7 @@ pub enum CommandError {
     #[error("this machine was revoked: run `hopmesh leave`, then join again with a new invite")]
     Revoked,
     /// No node has this name, address or id.
-    #[error("no node {0:?} in this network: `hopmesh peers` lists all nodes")]
+    #[error("no node {0:?} in this network: `hopmesh machines` lists all of them")]
     NoSuchNode(String),
     /// No node or guest has this name or address.
     #[error("no machine {0:?} in this network: `hopmesh machines` lists all of them")]
@@ -135,7 +135,7 @@ pub enum CommandError {
     #[error("the machine's credential is full: remove service names, tags or prefixes from it first")]
     TooLong,
     /// The selected node is this node.
-    #[error("{0} is this machine itself")]
+    #[error("{0} is this machine itself: name another, or run the command on another machine")]
     Oneself(Name),
     /// Without the root key on this node, the network could no longer make or revoke admins.
     #[error(
@@ -168,6 +168,9 @@ pub enum CommandError {
         "the access policy still calls this machine {0}: change that with `hopmesh policy edit` or `hopmesh dns forward` first"
     )]
     FormerNameInPolicy(Name),
+    /// Admins would ignore a request for another name for this many seconds.
+    #[error("this machine has just been renamed: try again in {0} s, or rename it on an admin's machine")]
+    RenamedRecently(u64),
     /// More tags than a credential can hold.
     #[error("a machine can have at most {TAGS_MAX} tags")]
     TooManyTags,

@@ -45,8 +45,13 @@ impl Membership {
         if is_own && !self.may_choose(&claims, &name) {
             return Err(CommandError::NameInPolicy(name));
         }
+        // If our clock is far behind, the admin's clock decides.
+        let pause_s = pause_left_s(&claims, context.unix_s);
         match self.reissue(renamed(claims, name.clone(), context.unix_s), context) {
             Err(CommandError::NotAdmin | CommandError::NotRoot) if is_own && !self.is_revoked => {
+                if (1..=RENAME_PAUSE_S).contains(&pause_s) {
+                    return Err(CommandError::RenamedRecently(pause_s));
+                }
                 self.wanted_name =
                     Some(WantedName { name, asked: 0, next: now, until: now + RENAME_TIMEOUT });
             }
@@ -90,13 +95,11 @@ impl Membership {
         let Some(claims) = self.members.chain(&node).map(|chain| chain.claims().clone()) else {
             return;
         };
-        let since = |former: &FormerName| former.until_s.saturating_sub(FORMER_NAME_LIFE_S);
         let unix_s = context.unix_s;
-        let is_recently_renamed = |former| unix_s < since(former) + RENAME_PAUSE_S;
         if claims.name != name
             && !claims.roles.is_public()
             && self.may_choose(&claims, &name)
-            && !claims.former_name.as_ref().is_some_and(is_recently_renamed)
+            && pause_left_s(&claims, unix_s) == 0
             && self.must_be_free_for(&claims, &name, context).is_ok()
         {
             // If this fails, another admin may be able to do it.
@@ -123,6 +126,13 @@ impl Membership {
         wanted.next = now + RENAME_RETRY_INTERVAL;
         self.wanted_name = Some(wanted);
     }
+}
+
+/// Seconds until admins rename this member on its request again.
+fn pause_left_s(claims: &Claims, unix_s: u64) -> u64 {
+    let Some(former) = &claims.former_name else { return 0 };
+    let renamed_s = former.until_s.saturating_sub(FORMER_NAME_LIFE_S);
+    (renamed_s + RENAME_PAUSE_S).saturating_sub(unix_s)
 }
 
 /// Claims with another name. The current one becomes the former name.

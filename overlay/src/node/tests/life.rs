@@ -108,6 +108,8 @@ fn a_renamed_member_can_still_be_selected_by_its_old_name() {
     lab.run(2 * SECOND);
     assert_eq!(lab.machines[1].node.name().as_str(), "desk");
     assert!(!lab.machines[1].node.wants_name());
+    let too_soon = lab.command(1, |node, now| node.rename(None, "table".parse().unwrap(), now));
+    assert!(matches!(too_soon, Err(CommandError::RenamedRecently(_))), "{too_soon:?}");
     for selector in ["desk", "b", "desk.home.internal", "B.home"] {
         let selected = lab.command(2, |node, _| node.select(selector)).unwrap();
         assert_eq!(selected.node, lab.id(1), "{selector}");
