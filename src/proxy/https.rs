@@ -100,9 +100,16 @@ impl Sites {
         lock(&self.certificates).values().any(|(certified, _)| certified == name)
     }
 
-    fn find(&self, port: u16, domain: &str) -> Option<(Site, Arc<ServerConfig>)> {
-        let (name, settings) = lock(&self.certificates).get(domain)?.clone();
-        Some((lock(&self.sites).get(&(port, name))?.clone(), settings))
+    /// The site for the name that a client requests, with its full name. No certificate is valid for a short name, but
+    /// with the one for the full name, the client can tell its user what is wrong.
+    fn find(&self, port: u16, requested: &str) -> Option<(Site, String, Arc<ServerConfig>)> {
+        let certificates = lock(&self.certificates);
+        let by_short_name = || certificates.iter().find(|(_, (name, _))| name.as_str() == requested);
+        let (domain, certified) = certificates.get_key_value(requested).or_else(by_short_name)?;
+        let domain = domain.clone();
+        let (name, settings) = certified.clone();
+        drop(certificates);
+        Some((lock(&self.sites).get(&(port, name))?.clone(), domain, settings))
     }
 }
 
@@ -143,8 +150,8 @@ async fn serve_connection(
     // These options are only optimizations.
     let _refused = prepare(&stream);
     let start = timeout(HANDSHAKE_TIMEOUT, LazyConfigAcceptor::new(Acceptor::default(), stream)).await??;
-    let domain = start.client_hello().server_name().unwrap_or_default().to_ascii_lowercase();
-    let (mut site, settings) = sites.find(port, &domain).ok_or(io::ErrorKind::NotFound)?;
+    let requested = start.client_hello().server_name().unwrap_or_default().to_ascii_lowercase();
+    let (mut site, domain, settings) = sites.find(port, &requested).ok_or(io::ErrorKind::NotFound)?;
     drop(handshake);
     let Some(_permit) = site.upstream.permit(source) else {
         site.upstream.count(|counters| counters.refused += 1);

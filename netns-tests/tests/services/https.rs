@@ -44,7 +44,7 @@ fn a_service_gets_https_and_no_client_can_forge_its_caller() {
     let c = lab.machine("c");
     let client = c.join(&a.invite(&[]));
     let desktop =
-        Desktop::new(&c, &format!("{} app.home.internal\n{} wiki.home.internal\n", server.v4, server.v6));
+        Desktop::new(&c, &format!("{} app.home.internal app\n{} wiki.home.internal\n", server.v4, server.v6));
     let (app, _wiki) = (application(&b, &["3000"]), application(&b, &["3001"]));
 
     let nginx = b.enter(|| TcpListener::bind("0.0.0.0:443").expect("the port is free"));
@@ -56,6 +56,7 @@ fn a_service_gets_https_and_no_client_can_forge_its_caller() {
     c.await_ping(server.v4.into(), DEADLINE);
     assert_eq!(desktop.curl(APP).code, Some(60), "the CA must not be trusted without `hopmesh trust`");
     let _ = desktop.trust(&[]).ok();
+    assert_eq!(desktop.curl("https://app").code, Some(60), "a short name must get a certificate error");
     let page = desktop.curl(APP).ok();
     let origin = format!("X-Forwarded-For: {}\n", client.v4);
     for line in ["port 3000", "Hopmesh-Caller: c\n", "X-Forwarded-Proto: https\n", &origin] {

@@ -74,7 +74,7 @@ impl Exchange {
     async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Result<Reply, Infallible> {
         let host = reverse_proxy::host(request.headers()).map(|host| host.trim_end_matches('.'));
         if !host.is_some_and(|host| host.eq_ignore_ascii_case(&self.domain)) {
-            return Ok(page(StatusCode::MISDIRECTED_REQUEST, "This connection is for another name."));
+            return Ok(page(StatusCode::MISDIRECTED_REQUEST, &format!("Use the name {}.", self.domain)));
         }
         if request.method() == Method::CONNECT {
             return Ok(page(StatusCode::NOT_IMPLEMENTED, "Hopmesh does not forward CONNECT requests."));
