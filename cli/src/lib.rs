@@ -26,6 +26,7 @@ mod log;
 mod machines;
 mod maintenance;
 mod membership;
+mod mistakes;
 mod network;
 mod observe;
 mod ping;
@@ -144,7 +145,7 @@ pub fn run(
             dispatch(command, &arguments, &mut context, err).map_err(|failure| context.adapt_hints(failure))
         }
         Err(error) if is_help(&error) => Err(grouped_help(&arguments, screen, error)),
-        Err(error) => Err(external_help(&arguments).unwrap_or(error.into())),
+        Err(error) => Err(external_help(&arguments).unwrap_or_else(|| mistakes::explain(error, &arguments))),
     };
     result.map_or_else(|failure| failure.report(asked_json, out, err), |()| 0)
 }
@@ -170,7 +171,7 @@ fn run_external(global: &Global, external: &[OsString], arguments: &[OsString]) 
     let built_in =
         Cli::command().allow_external_subcommands(false).external_subcommand_value_parser(Resettable::Reset);
     match built_in.try_get_matches_from(arguments) {
-        Err(error) => error.into(),
+        Err(error) => mistakes::explain(error, arguments),
         Ok(_) => Failure::Usage("unknown command".to_owned()),
     }
 }

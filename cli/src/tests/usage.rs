@@ -209,12 +209,27 @@ fn usage_errors_exit_with_code_2() {
         assert_eq!((done.code, done.out.as_str()), (2, ""), "{arguments:?}: {done:?}");
         assert!(!done.err.is_empty());
     }
-    assert!(hopmesh(&["stauts"]).err.contains("status"), "a typo must suggest a similar command");
     let done = hopmesh(&["invite", "--expires", "1w", "--json"]);
     let first = done.err.lines().next().unwrap();
     assert!(first.starts_with("hopmesh: invalid value '1w' for '--expires <TIME>'"), "{first}");
     assert_eq!(format!("hopmesh: {}", done.json()["error"].as_str().unwrap()), first);
     assert!(done.err.contains("--help"), "{}", done.err);
+}
+
+#[test]
+fn an_unknown_command_gets_one_suggestion() {
+    for (word, suggestion) in [("stauts", "status"), ("serve", "publish"), ("logout", "leave")] {
+        let error = hopmesh(&[word]).err;
+        assert!(error.contains(&format!("exists: '{suggestion}'\n")), "{error}");
+    }
+    assert!(!hopmesh(&["swarn"]).err.contains("swarm"), "hidden commands must stay hidden");
+}
+
+#[test]
+fn wrong_arguments_show_the_examples_of_the_command() {
+    let error = hopmesh(&["dns", "add", "printer", "192.168.9.20"]).err;
+    assert!(error.contains("Example:\n  hopmesh dns add printer A 192.168.9.20\n"), "{error}");
+    assert!(!error.contains("forward"), "{error}");
 }
 
 #[test]
