@@ -20,7 +20,8 @@ const MACHINES_SHOWN_MAX: usize = 5;
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "Example:\n  hopmesh invite --node-name laptop --expires 10m\n  \
-    hopmesh invite --uses 5 --tag server\n  hopmesh invite --reusable --ephemeral --expires 30d\n\n\
+    hopmesh invite --uses 5 --tag server\n  hopmesh invite --reusable --ephemeral --expires 30d\n  \
+    hopmesh invite cancel k3vq7dma\n\n\
     Keep the invite secret: the machines that use it first become members. It also works while this machine is off.")]
 pub(super) struct Invite {
     #[command(subcommand)]
@@ -106,7 +107,7 @@ impl Invite {
         }
     }
 
-    /// Only the invite goes to the standard output, so that scripts can capture it.
+    /// A pipe gets only the invite, so that scripts can capture it.
     fn create(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
         let role = match self.role {
             Role::Member => api::Role::Member,
@@ -132,7 +133,18 @@ impl Invite {
                 "Warning: an ephemeral machine cannot reach an older Hopmesh. These machines run one, or have not reported their version: {names}."
             );
         }
-        context.print(&reply, [&reply.invite])
+        if !context.screen.is_terminal {
+            return context.print(&reply, [&reply.invite]);
+        }
+        let uses = match self.uses {
+            _ if self.reusable => "any number of machines".to_owned(),
+            None | Some(1) => "one machine".to_owned(),
+            Some(uses) => format!("{uses} machines"),
+        };
+        let terms = format!("This invite is secret. It adds {uses} within {}:", text::duration(self.expires));
+        let cancel = context.command_line(&format!("invite cancel {}", short_id(&reply.id)));
+        let join = "On the new machine, run `sudo hopmesh join` and paste it.";
+        context.print(&reply, [&terms, "", &reply.invite, "", join, &format!("To cancel it: `{cancel}`")])
     }
 }
 
@@ -150,7 +162,7 @@ fn list(all: bool, context: &mut Context<'_>) -> Result<(), Failure> {
         let is_open = invite.state() == InviteState::Open;
         let used = invite.used;
         table.row([
-            short_id(invite),
+            short_id(&invite.id),
             invite.state().name().to_owned(),
             invite.uses.map_or_else(|| used.to_string(), |uses| format!("{used} of {uses}")),
             text::cell(is_open.then(|| text::duration(Duration::from_secs(invite.left_s)))),
@@ -163,8 +175,8 @@ fn list(all: bool, context: &mut Context<'_>) -> Result<(), Failure> {
     context.print(&reply, table.render(context.screen))
 }
 
-fn short_id(invite: &InviteSummary) -> String {
-    invite.id.chars().take(ID_SHOWN).collect()
+fn short_id(id: &str) -> String {
+    id.chars().take(ID_SHOWN).collect()
 }
 
 /// The terms of an invite, the most important first.
@@ -185,7 +197,7 @@ fn cancel(invite: String, context: &mut Context<'_>) -> Result<(), Failure> {
     let request = api::CancelInviteRequest { invite };
     let reply = client::call(context, async |client| client.membership().cancel_invite(request).await)?;
     let invite = reply.invite.clone().unwrap_or_default();
-    let id = short_id(&invite);
+    let id = short_id(&invite.id);
     let mut lines = vec![match invite.state() {
         InviteState::Open | InviteState::Unspecified => format!("cancelled invite {id}"),
         InviteState::Used => format!("invite {id} was already used"),

@@ -20,6 +20,9 @@ pub struct Screen {
     pub is_wide: bool,
     /// Whether the output may contain colours.
     pub has_colour: bool,
+    /// Whether a person reads the output, so that advice cannot confuse a script.
+    #[serde(default)]
+    pub is_terminal: bool,
 }
 
 /// The meaning of a colour. The text must carry the same meaning, because a pipe has no colours.
@@ -46,7 +49,7 @@ pub struct Line(String);
 
 impl Default for Screen {
     fn default() -> Self {
-        Self { columns: COLUMNS_DEFAULT, is_wide: false, has_colour: false }
+        Self { columns: COLUMNS_DEFAULT, is_wide: false, has_colour: false, is_terminal: false }
     }
 }
 
@@ -62,6 +65,7 @@ impl Screen {
             columns: size.map_or(COLUMNS_DEFAULT, |(width, _)| width.0.into()),
             is_wide: false,
             has_colour: stdout.is_terminal() && !refuses_colour && !is_dumb,
+            is_terminal: stdout.is_terminal(),
         }
     }
 

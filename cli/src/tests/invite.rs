@@ -2,7 +2,7 @@
 
 use api::{InviteState, InviteSummary};
 
-use super::{FakeDaemon, assert_sends, hopmesh};
+use super::{FakeDaemon, assert_sends, hopmesh, hopmesh_on};
 
 fn fleet() -> InviteSummary {
     InviteSummary {
@@ -37,6 +37,19 @@ fn arguments_about_invites_reach_the_daemon() {
         [&["invite", "--uses", "0"][..], &["invite", "--uses", "2", "--reusable"], &["invite", "cancel"]]
     {
         assert_eq!(hopmesh(words).code, 2, "{words:?}");
+    }
+}
+
+#[test]
+fn only_a_terminal_gets_advice_with_the_invite() {
+    let reply = api::InviteReply { invite: "hopmesh1abc".to_owned(), id: fleet().id, ..<_>::default() };
+    let daemon = FakeDaemon::new().on(move |_: api::InviteRequest| Ok(reply.clone()));
+    assert_eq!(daemon.run(&["invite"]).out, "hopmesh1abc\n");
+    let terminal = sdk::Screen { is_terminal: true, ..<_>::default() };
+    let state_dir = daemon.directory().to_str().unwrap();
+    let out = hopmesh_on(terminal, &["--state-dir", state_dir, "invite", "--uses", "3"]).out;
+    for part in ["3 machines within 1 h", "\nhopmesh1abc\n", "hopmesh join`", "invite cancel k3vq7dma`"] {
+        assert!(out.contains(part), "{out}");
     }
 }
 
