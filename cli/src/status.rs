@@ -77,7 +77,8 @@ fn summary(reply: &StatusReply, shares: &[Share], program: &str) -> Table<2> {
         network.admission.iter().for_each(|state| row("admission", super::network::describe(state)));
     }
     if let Some(node) = &reply.node {
-        row("node", format!("{}  {}", node.name, node.roles.join(" ")));
+        let roles = if reply.is_revoked { "revoked".to_owned() } else { node.roles.join(" ") };
+        row("node", format!("{}  {roles}", node.name));
         row("addresses", node.addresses.join("  "));
     }
     if let Some(dns) = &reply.dns {

@@ -176,7 +176,7 @@ impl Discovery {
     pub(super) fn dht_problem(&self, view: &View) -> Option<String> {
         let is_connected = |peer: &PeerView| peer.state == PeerState::Connected;
         let is_alone = !view.peers.is_empty() && !view.peers.iter().any(is_connected);
-        let waits = self.dht.is_some() && !self.state.is_entered && is_alone;
+        let waits = self.dht.is_some() && !self.state.is_entered && is_alone && !view.is_revoked;
         waits.then(|| "The DHT, through which members find each other, does not answer either: allow UDP to the internet, or set `dht.bootstrap` to a DHT node.".to_owned())
     }
 }

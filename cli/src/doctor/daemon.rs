@@ -21,6 +21,10 @@ pub(super) fn judge(reached: &Reached, network: &str, program: &str) -> Outcome 
             format!("the daemon of network {network} does not answer: {why}"),
             format!("check its log with `{}`", advice::show_log(network)),
         ),
+        Reached::Up(answers) if answers.status.is_revoked => Outcome::failed(
+            "this machine was revoked",
+            format!("run `{program} leave`, then `{program} join` with a new invite"),
+        ),
         Reached::Up(answers) if answers.status.problems.is_empty() => {
             Outcome::ok(format!("running, version {}", answers.status.version))
         }

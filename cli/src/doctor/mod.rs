@@ -90,6 +90,9 @@ impl Inputs {
     /// The daemon's responses, or the outcome of a check that cannot run without them.
     pub(crate) fn answers(&self) -> Result<&Answers, Outcome> {
         match &self.reached {
+            Reached::Up(answers) if answers.status.is_revoked => {
+                Err(Outcome::skipped("this machine was revoked"))
+            }
             Reached::Up(answers) => Ok(answers),
             Reached::Down => Err(Outcome::skipped("the daemon is not running")),
             Reached::NotPermitted => Err(Outcome::skipped("this user may not control the daemon")),

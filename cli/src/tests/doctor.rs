@@ -206,6 +206,19 @@ fn the_daemons_problems_are_included() {
 }
 
 #[test]
+fn a_revocation_is_not_mistaken_for_other_faults() {
+    let daemon = FakeDaemon::new()
+        .on(|_: api::StatusRequest| Ok(api::StatusReply { is_revoked: true, ..status() }))
+        .on(|_: api::NetcheckRequest| Ok(api::NetcheckReply::default()));
+    let said = daemon.run(&["doctor", "--json"]).json();
+    for (name, outcome) in [("daemon", "failed"), ("names", "skipped")] {
+        let check = said["checks"].as_array().unwrap().iter().find(|check| check["check"] == name).unwrap();
+        assert!(check["outcome"] == outcome && check["reason"] == "this machine was revoked", "{check}");
+    }
+    assert!(daemon.run(&["status"]).out.contains("a  revoked\n"));
+}
+
+#[test]
 fn a_bug_report_has_sections_and_no_public_addresses() {
     let daemon = complaining();
     let path = daemon.directory().join("report.txt");
