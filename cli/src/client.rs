@@ -49,10 +49,15 @@ impl Daemon {
     /// Connects to the daemon of the selected network.
     pub(super) fn reach(context: &Context<'_>) -> Result<Self, Failure> {
         Self::find(context)?.ok_or_else(|| {
-            let [up, join] = ["up", "join"].map(|command| context.command_line(command));
+            let needs_sudo = context.global.state_dir.is_none() && platform::process::effective_uid() != 0;
+            let sudo = if needs_sudo { "sudo " } else { "" };
+            let [up, join] = ["up", "join"].map(|command| format!("{sudo}{}", context.command_line(command)));
             // On a machine that should join a network, `up` would create another one.
             let mut advice = if context.lacks_membership() {
                 format!("enter an existing network with `{join}`, or start your own with `{up}`")
+            } else if needs_sudo {
+                // Only root can tell a member's directory from one that a failed `join` has left.
+                format!("start it with `{up}`; on a machine that is not a member yet, use `{join}`")
             } else {
                 format!("start it with `{up}`")
             };

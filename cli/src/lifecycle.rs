@@ -38,10 +38,13 @@ pub(super) enum Command {
         invite. With --json, `changed` shows whether it has done anything.")]
     Join(JoinArguments),
     /// Stop this machine's node; the machine remains a member
-    #[command(after_help = "Example:\n  hopmesh down")]
+    #[command(after_help = "Example:\n  hopmesh down\n\n\
+        The node stays down after a reboot, until `hopmesh up`.")]
     Down,
     /// Stop this machine's node and leave the network
-    #[command(after_help = "Example:\n  hopmesh leave")]
+    #[command(after_help = "Example:\n  hopmesh leave\n\n\
+        It deletes this machine's keys, so the machine needs a new invite to return. To disconnect for a while, use \
+        `hopmesh down`.")]
     Leave(LeaveArguments),
 }
 
@@ -56,12 +59,12 @@ impl Command {
         match self {
             Self::Up(arguments) => {
                 let goal = if arguments.open { Goal::Open } else { Goal::Up };
-                start(&arguments.start, goal, command_line, context)
+                start(&arguments.start, goal, command_line, context, err)
             }
             Self::Invite(invite) => invite.run(context, err),
             Self::Join(arguments) => {
                 arguments.hide_invite()?;
-                start(&arguments.start, Goal::Join, command_line, context)
+                start(&arguments.start, Goal::Join, command_line, context, err)
             }
             Self::Down => down(context),
             Self::Leave(arguments) => leave(arguments.force, context),
@@ -84,6 +87,7 @@ fn start(
     goal: Goal,
     command_line: &[OsString],
     context: &mut Context<'_>,
+    err: &mut dyn Write,
 ) -> Result<(), Failure> {
     let systemd = if options.foreground { None } else { service_manager(context) };
     let Some(systemd) = systemd else { return Err(hopmeshd::replace_process(command_line)) };
@@ -102,8 +106,11 @@ fn start(
     systemd.start(&network)?;
     let daemon = Daemon::reach(context)?;
     let status = daemon.status()?;
-    if goal == Goal::Join {
-        require_membership(context, &status)?;
+    require_membership(context, &status)?;
+    let name = status.node.as_ref().map(|node| &node.name);
+    if let Some(wanted) = options.node_name.as_ref().filter(|wanted| !is_new && name != Some(*wanted)) {
+        let rename = context.command_line(&format!("rename {wanted}"));
+        let _closed = writeln!(err, "Warning: a member keeps its name. `{rename}` changes it.");
     }
     let invite = if goal == Goal::Open {
         let request = api::AdmissionRequest::default();
@@ -143,6 +150,7 @@ fn down(context: &mut Context<'_>) -> Result<(), Failure> {
 }
 
 fn leave(force: bool, context: &mut Context<'_>) -> Result<(), Failure> {
+    context.require_named_network()?;
     match Daemon::find(context)? {
         Some(daemon) => {
             let request = api::LeaveRequest { force };

@@ -60,7 +60,15 @@ impl<'w> Context<'w> {
     /// Without `--network`, on a machine in several networks of which none is the default.
     pub fn require_network(&self) -> Result<(), Failure> {
         let is_member = self.networks.iter().any(|name| name == self.network());
-        if self.global.network.is_some() || self.networks.is_empty() || is_member {
+        if is_member { Ok(()) } else { self.require_named_network() }
+    }
+
+    /// Like [`Context::require_network`], for a command that cannot be undone: the default is not enough.
+    ///
+    /// # Errors
+    /// Without `--network`, on a machine in several networks.
+    pub fn require_named_network(&self) -> Result<(), Failure> {
+        if self.global.network.is_some() || self.networks.len() < 2 {
             return Ok(());
         }
         let names = self.networks.join(", ");

@@ -29,7 +29,7 @@ pub enum Change {
     Nothing,
 }
 
-/// Checks the result of `join` on a machine that was a member before.
+/// Checks the result of `up` or `join` on a machine that was a member before.
 ///
 /// # Errors
 /// If the machine was revoked, so that starting its node was not enough.
@@ -74,6 +74,9 @@ pub fn announce(
         row("name", format!("{}.{}", node.name, dns.domain));
     }
     context.print_lines(table.render(context.screen))?;
+    if node.roles.iter().any(|role| role == "provisional") {
+        context.print_line("It is a provisional member until an admin is online and confirms it.")?;
+    }
     if change == Change::NewMember && !context.other_networks().is_empty() {
         context.print_line(format!(
             "This machine is in several networks: select this one with --network {name}."
@@ -89,7 +92,7 @@ pub fn announce(
     } else {
         [
             "To add another machine, run `hopmesh join` there and paste this invite.",
-            "It is secret and works only once:",
+            "It is secret and works only once, within an hour:",
         ]
     };
     context.print_lines(["", advice[0], advice[1], "", &invite, ""])

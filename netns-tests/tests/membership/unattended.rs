@@ -83,6 +83,7 @@ fn commands_use_the_only_network_of_a_machine() {
     assert!(user_status().ok().contains("office"));
     drop(office);
     wait_until("the stopped network is named", DEADLINE, || user_status().stderr.find("for network office"));
+    assert!(user_status().stderr.contains("not a member yet, use `sudo hopmesh join`"));
     let office = up(&["up"]);
     assert!(office.stdout().contains("network office"), "{}", office.stdout());
 
@@ -91,4 +92,8 @@ fn commands_use_the_only_network_of_a_machine() {
         let refusal = start(&[], &[command]).done(DEADLINE).stderr;
         assert!(refusal.contains("several networks (lab, office)"), "{command}: {refusal}");
     }
+    let _home = up(&["--network", "home", "up"]);
+    assert!(start(&[], &["status"]).done(DEADLINE).ok().contains("home"));
+    let refusal = start(&[], &["leave"]).done(DEADLINE).stderr;
+    assert!(refusal.contains("several networks (home, lab, office)"), "{refusal}");
 }
