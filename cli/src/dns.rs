@@ -37,7 +37,8 @@ enum Command {
         value: String,
     },
     /// Remove the records of a name (admins only)
-    #[command(after_help = "Example:\n  hopmesh dns remove printer")]
+    #[command(after_help = "Example:\n  hopmesh dns remove printer\n\n\
+        For a forwarded domain, use `hopmesh dns unforward`.")]
     Remove {
         /// One label in the network's zone, or a full name with dots
         name: String,

@@ -101,7 +101,10 @@ impl Add {
             }));
         }
         let text = configuration.text();
-        context.print_lines(configuration.remarks())?;
+        for remark in configuration.remarks() {
+            let lines = text::wrap(remark.trim_start_matches("# "), context.screen.columns.saturating_sub(2));
+            context.print_lines(lines.iter().map(|line| format!("# {line}")))?;
+        }
         context.print_lines(text.lines())?;
         if configuration.is_complete() {
             // The QR code is commented out, so that the complete output is a valid file for wg-quick.

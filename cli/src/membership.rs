@@ -49,7 +49,8 @@ pub(super) enum Command {
         services: Vec<String>,
     },
     /// Remove a machine or a guest from the network permanently
-    #[command(after_help = "Example:\n  hopmesh revoke laptop\n  hopmesh revoke phone")]
+    #[command(after_help = "Example:\n  hopmesh revoke laptop\n  hopmesh revoke phone\n\n\
+        To bring a machine back, run `hopmesh leave` on it, and join with a new invite.")]
     Revoke {
         /// Name, mesh address or ID prefix of a node or guest
         #[arg(value_name = "MACHINE", value_parser = value::node)]

@@ -16,9 +16,9 @@ const HTTPS_PORT: u16 = 443;
 
 /// Publish a service of this machine, or of a host next to it, by name
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh publish web --port 8080 --health http:/healthz\n  \
-    hopmesh publish db --port 5432 --version 16 --label zone=eu --allow-publisher laptop\n  \
-    hopmesh publish app --port 3000 --https\n  \
+#[command(after_help = "Example:\n  hopmesh publish web --port 8080\n  \
+    hopmesh publish app --port 3000 --https --health http:/healthz\n  \
+    hopmesh publish db --port 5432 --version 16 --allow-publisher laptop\n  \
     hopmesh publish printer --port 631 --to 192.168.1.9:631\n\n\
     It stays published until `hopmesh unpublish`, even after a restart. The name resolves only while a server \
     listens on the port. If that listens only on 127.0.0.1 or ::1, this machine proxies to it, and all callers look \
@@ -28,13 +28,13 @@ pub(super) struct Publish {
     /// Name of the service
     #[arg(value_name = "NAME", value_parser = value::label)]
     name: String,
-    /// Port at this machine's mesh address
+    /// Port of the server; with --to, the port at this machine's mesh address
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1..))]
     port: u16,
     /// Proxy connections to this host: 192.168.1.9:631, [fd00::9]:631, nas.office:445
     #[arg(long, value_name = "HOST:PORT")]
     to: Option<Target>,
-    /// Serve the name with HTTPS, and send plain HTTP to the port on this machine, or to --to
+    /// Serve the full name with HTTPS, and send plain HTTP to the port on this machine, or to --to
     #[arg(long)]
     https: bool,
     /// Port for HTTPS, if another program uses 443

@@ -16,16 +16,16 @@ pub struct Global {
     /// Name of the network (default: the only one, else home)
     #[arg(long, global = true, help_heading = "Global options", value_name = "NAME", value_parser = label)]
     pub network: Option<String>,
-    /// Directory for keys, state and the control socket (default: /var/lib/hopmesh/NAME)
+    /// Keys and state (default: /var/lib/hopmesh/NAME)
     #[arg(long, global = true, help_heading = "Global options", value_name = "DIR")]
     pub state_dir: Option<PathBuf>,
-    /// Configuration file of the daemon (default: /etc/hopmesh/NAME.toml, if it exists)
+    /// Configuration (default: /etc/hopmesh/NAME.toml)
     #[arg(long, global = true, help_heading = "Global options", value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Print JSON for programs
     #[arg(long, global = true, help_heading = "Global options")]
     pub json: bool,
-    /// Show all columns and details, however long the lines become
+    /// Show all columns and details, in long lines
     #[arg(long, global = true, help_heading = "Global options")]
     pub wide: bool,
 }

@@ -55,7 +55,8 @@ from b 10.7.0.2: sequence 3, via c, 2.4 ms
     assert_eq!((done.code, done.out.as_str()), (0, golden));
     let done = silent().run(&["ping", "b", "-c1"]);
     assert_eq!(done.code, 1);
-    assert!(done.out.ends_with("1 sent, 0 received: no answer, see `hopmesh status`\n"), "{}", done.out);
+    let has_hint = done.out.ends_with(" why b`\n");
+    assert!(has_hint && done.out.contains("1 sent, 0 received: no answer"), "{}", done.out);
 }
 
 #[test]
