@@ -1,5 +1,6 @@
 //! Passes each output of the Node to the part that carries it out.
 
+use overlay::state::StateFile;
 use overlay::{HostedGuests, Output, SocketId};
 use platform::clock;
 
@@ -47,6 +48,9 @@ impl Driver {
                 Output::Persist { file, bytes, ticket } => {
                     let is_written = self.files.write(file, &bytes);
                     self.node.handle_persisted(ticket, is_written, clock::now());
+                    if file == StateFile::Certificates {
+                        self.snapshots.certificates.send_replace(());
+                    }
                 }
                 Output::PingDone { ticket, outcome } => self.pings.handle_done(&self.node, ticket, outcome),
                 Output::Addresses(addresses) => {

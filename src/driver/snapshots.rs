@@ -18,6 +18,8 @@ pub struct Snapshots {
     app_records: watch::Sender<Arc<overlay::AppRecords>>,
     /// The policy at the last change of grants. It is kept up to date only while it has subscribers.
     grants: watch::Sender<Option<Arc<policy::Table>>>,
+    /// Signals each change of this node's certificates, including the CA.
+    pub(super) certificates: watch::Sender<()>,
 }
 
 impl Snapshots {
@@ -27,6 +29,7 @@ impl Snapshots {
             zones: broadcast::Sender::new(ZONES_MAX),
             app_records: watch::Sender::new(node.app_records()),
             grants: watch::Sender::new(None),
+            certificates: watch::Sender::new(()),
         }
     }
 
@@ -79,6 +82,12 @@ impl Snapshots {
         let receiver = self.grants.subscribe();
         self.publish_grants(node);
         receiver
+    }
+
+    /// Signals each later change of this node's certificates, including the CA.
+    #[must_use]
+    pub fn subscribe_certificates(&self) -> watch::Receiver<()> {
+        self.certificates.subscribe()
     }
 
     /// The number of subscribers to application records.

@@ -15,10 +15,8 @@ use crate::control_thread::ControlThread;
 
 /// How long a call waits for an admin that is online. Admins attest a new name first, which takes some seconds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long it waits for a session with an admin, or for a better answer than a refusal.
+/// How long a call waits for a session with an admin, or for another admin after a refusal.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time between two looks at the Node's state.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Characters in a line of a PEM file (RFC 7468).
 const PEM_LINE_LENGTH: usize = 64;
 
@@ -35,7 +33,7 @@ impl api::certificates_server::Certificates for ControlThread {
             Ok(name)
         });
         let name = requested.await?;
-        let certificate = self.await_issuer(move |node, now| node.certificate(&name, now)).await?;
+        let certificate = self.await_certificate(move |node, now| node.certificate(&name, now)).await?;
         let certificate = certificate.map_err(unavailable)?;
         Ok(Response::new(api::GetCertificateReply {
             chain: certificate.chain.iter().map(|der| pem("CERTIFICATE", der)).collect(),
@@ -51,7 +49,7 @@ impl api::certificates_server::Certificates for ControlThread {
             Ok(driver.node.certificate_zone().to_owned())
         });
         let zone = requested.await?;
-        let der = self.await_issuer(Node::authority).await?.map_err(unavailable)?;
+        let der = self.await_certificate(Node::authority).await?.map_err(unavailable)?;
         let fingerprint = HEXUPPER.encode(digest(&SHA256, &der).as_ref());
         Ok(Response::new(api::GetAuthorityReply { zone, certificate: pem("CERTIFICATE", &der), fingerprint }))
     }
@@ -59,23 +57,29 @@ impl api::certificates_server::Certificates for ControlThread {
 
 impl ControlThread {
     /// Waits until `read` finds a certificate, or until none is likely to arrive soon.
-    pub(super) async fn await_issuer<T: Send + 'static>(
+    pub(super) async fn await_certificate<T: Send + 'static>(
         &self,
         read: impl Fn(&Node, Instant) -> Result<T, CertificateError> + Clone + Send + 'static,
     ) -> Result<Result<T, CertificateError>, Status> {
         let start = clock::now();
         loop {
             let read = read.clone();
-            let error = match self.run(move |driver| Ok(read(&driver.node, clock::now()))).await? {
-                Ok(certificate) => return Ok(Ok(certificate)),
-                Err(error) => error,
+            let checked = self.run(move |driver| {
+                Ok((read(&driver.node, clock::now()), driver.snapshots.subscribe_certificates()))
+            });
+            let (result, mut certificates) = checked.await?;
+            let waited = clock::now() - start;
+            let timeout = match &result {
+                Ok(_) => return Ok(result),
+                Err(_) if waited < CONNECT_TIMEOUT => CONNECT_TIMEOUT,
+                Err(CertificateError::Unconfirmed | CertificateError::Unanswered)
+                    if waited < ANSWER_TIMEOUT =>
+                {
+                    ANSWER_TIMEOUT
+                }
+                Err(_) => return Ok(result),
             };
-            let is_in_progress =
-                matches!(error, CertificateError::Unconfirmed | CertificateError::Unanswered);
-            if clock::now() >= start + if is_in_progress { ANSWER_TIMEOUT } else { CONNECT_TIMEOUT } {
-                return Ok(Err(error));
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            let _changed_or_late = tokio::time::timeout(timeout - waited, certificates.changed()).await;
         }
     }
 }

@@ -41,7 +41,7 @@ impl api::services_server::Services for ControlThread {
         // The next job runs after the host has redirected the port, so the caller can connect at once.
         let _applied_or_busy = self.run(|_| Ok(())).await;
         if reply.url.is_some()
-            && let Err(error) = self.await_issuer(move |node, now| node.certificate(&name, now)).await?
+            && let Err(error) = self.await_certificate(move |node, now| node.certificate(&name, now)).await?
         {
             let other = reply.warning.take().map(|warning| format!(" {warning}")).unwrap_or_default();
             reply.warning = Some(format!(
