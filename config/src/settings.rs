@@ -322,6 +322,14 @@ pub struct Dns {
     pub accept: Option<DnsAccept>,
 }
 
+impl Dns {
+    /// The domain of a network's names, in lower case and without a final dot: `home.internal`.
+    #[must_use]
+    pub fn zone(&self, network: &str) -> String {
+        format!("{network}.{}", self.suffix.trim_end_matches('.').to_ascii_lowercase())
+    }
+}
+
 /// Which of the admins' DNS entries a machine accepts. Each value includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]

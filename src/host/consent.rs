@@ -28,10 +28,9 @@ pub(crate) fn check_network(invite: &Invite, reached: &Reached, settings: &Setti
             "this network's id begins like that of the network in which this machine is {address}, so both would use one routing table: leave that network first, or join from another machine"
         );
     }
-    let zone = format!("{}.{}", invite.network_name, settings.dns.suffix.trim_end_matches('.'));
+    let zone = settings.dns.zone(invite.network_name.as_str());
     let is_resolved = settings.dns.enabled && settings.dns.host == DnsHost::Auto;
-    let is_taken =
-        |domain: &&String| format!(".{domain}").ends_with(&format!(".{zone}").to_ascii_lowercase());
+    let is_taken = |domain: &&String| format!(".{domain}").ends_with(&format!(".{zone}"));
     if is_resolved && let Some(domain) = reached.search_domains.iter().find(is_taken) {
         bail!(
             "this network would answer for the names below {zone}, but this machine already uses the domain {domain}: set another `dns.suffix` in the configuration"

@@ -454,12 +454,6 @@ impl HostManager {
         Ok(selected)
     }
 
-    /// The domain of the network's names on this machine.
-    #[must_use]
-    pub fn dns_zone(&self) -> String {
-        self.desired.names.zone()
-    }
-
     /// The admins' DNS entries, and their effect on this machine.
     pub fn dns_entries(&mut self, node: &Node) -> Vec<DnsEntryView> {
         self.is_outdated |= self.desired.names.refresh_entries(node);

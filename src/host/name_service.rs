@@ -142,18 +142,12 @@ impl NameService {
         }
         let mut rules = Rules::default();
         self.underlay_hosts.iter().for_each(|host| rules.exempt(host));
-        let zone = &self.zone();
+        let zone = &self.settings.zone(node.zone().network.as_str());
         let machine =
             Machine { node, zone, accept: self.settings.accept, uses_exit: self.resolves_all_names };
         let before = std::mem::replace(&mut self.entries, machine.apply(&mut rules));
         self.forwarding.set_rules(rules);
         before.domains != self.entries.domains || before.is_everything != self.entries.is_everything
-    }
-
-    /// The domain of the network's names, even if the server is not running.
-    pub(super) fn zone(&self) -> String {
-        let network = &self.sources.zone.load().network;
-        format!("{network}.{}", self.settings.suffix.trim_end_matches('.').to_ascii_lowercase())
     }
 
     /// The admins' entries, and their effect here.

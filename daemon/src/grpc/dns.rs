@@ -54,7 +54,7 @@ impl ControlThread {
         parse: impl FnOnce(&str) -> Result<Change, DnsError> + Send + 'static,
     ) -> Reply<api::DnsEntries> {
         let changed = self.run(|driver| {
-            let zone = driver.with_host(|host, _, _| host.dns_zone());
+            let zone = driver.settings().dns.zone(driver.node.zone().network.as_str());
             let change = parse(&zone).map_err(invalid)?;
             let (name, is_record) = match &change {
                 Change::Add(name, _) if !name.in_zone().is_none_or(hopmesh::dns::is_answerable) => {

@@ -127,8 +127,8 @@ fn publish(
         driver.node.may_have_certificates().map_err(certificates::unavailable)?;
     }
     let addresses = driver.report().addresses.into_iter().map(|ip| SocketAddr::new(ip, definition.port));
-    let suffix = driver.settings().dns.suffix.trim_end_matches('.').to_ascii_lowercase();
-    let dns_name = format!("{}.{}.{suffix}", definition.name, driver.node.zone().network);
+    let zone = driver.settings().dns.zone(driver.node.zone().network.as_str());
+    let dns_name = format!("{}.{zone}", definition.name);
     driver.services.publish(&mut driver.node, definition.clone(), nodes).map_err(status)?;
     driver.save().map_err(status)?;
     let port = if definition.port == 443 { String::new() } else { format!(":{}", definition.port) };
