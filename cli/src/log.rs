@@ -3,15 +3,13 @@
 use clap::Args;
 use cmdline::{Context, Failure};
 use platform::clock;
-use time::{Date, Month, OffsetDateTime};
+use time::{Date, Month};
 
 use super::text::{self, Line, Screen, Table, Tone};
 use super::{client, value};
 
 /// Number of events that are shown by default: one screen.
 const COUNT_DEFAULT: u32 = 20;
-/// Number of characters of a node's id that people see.
-const SHORT_ID_LENGTH: usize = 10;
 
 /// Show who admitted, revoked or changed what, and when
 #[derive(Debug, Args)]
@@ -50,18 +48,18 @@ fn lines(reply: &api::LogReply, screen: Screen) -> Vec<Line> {
     lines
 }
 
+/// Times are in UTC, so that all machines print the same log.
 fn table(events: &[api::LogEvent], screen: Screen) -> Table<6> {
     let headings = ["TIME (UTC)", "BY", "BY ID", "ENTRY", "MACHINE ID", "EVENT"];
     let mut table = Table::with_headings(headings).wide_only(&["BY ID", "ENTRY", "MACHINE ID"]);
-    let short = |id: &Option<String>| text::cell(id.as_ref().map(|id| format!("{id:.SHORT_ID_LENGTH$}")));
     for event in events {
         let mark = if event.is_unlogged { "[no entry] " } else { "" };
         table.row([
-            date_and_time(event.time_unix, screen.is_wide),
+            text::utc(event.time_unix, screen.is_wide),
             text::cell(event.by.as_ref()),
-            short(&event.by_id),
+            text::cell(event.by_id.as_deref().map(text::short_id)),
             text::cell(event.entry),
-            short(&event.subject_id),
+            text::cell(event.subject_id.as_deref().map(text::short_id)),
             format!("{mark}{}", event.text),
         ]);
         if event.is_unlogged {
@@ -69,14 +67,6 @@ fn table(events: &[api::LogEvent], screen: Screen) -> Table<6> {
         }
     }
     table
-}
-
-/// Formats seconds since 1970 in UTC, so that all machines print the same log.
-fn date_and_time(unix_s: u64, has_seconds: bool) -> String {
-    let time = i64::try_from(unix_s).ok().and_then(|unix_s| OffsetDateTime::from_unix_timestamp(unix_s).ok());
-    let Some(time) = time else { return "?".to_owned() };
-    let minute = format!("{} {:02}:{:02}", time.date(), time.hour(), time.minute());
-    if has_seconds { format!("{minute}:{:02}", time.second()) } else { minute }
 }
 
 /// A duration before now, or the start of a day in UTC, as seconds since 1970.

@@ -7,7 +7,7 @@ use super::client;
 use super::text::{self, Table, Tone};
 use super::value;
 
-/// Roles that say more about a machine than `member`, the most telling first.
+/// The table shows one role: the first of these that a machine has, or else `admin`, `member` or `guest`.
 const SPECIAL_ROLES: [&str; 3] = ["provisional", "ephemeral", "public"];
 
 #[derive(Debug, Subcommand)]
@@ -134,7 +134,7 @@ fn details(machine: &api::Machine) -> Table<2> {
     row("tags", &machine.tags.join(" "));
     row("system", &machine.system);
     row("version", version(machine));
-    row("joined", &machine.joined_unix.map(text::date).unwrap_or_default());
+    row("joined", &machine.joined_unix.map(date).unwrap_or_default());
     row("signed by", &machine.signed_by);
     row("reserved names", &machine.services.join(" "));
     row("subnets", &machine.subnets.join(" "));
@@ -147,9 +147,13 @@ fn last_seen(machine: &api::Machine) -> String {
     let short = text::last_seen(machine.is_online, machine.last_seen_s);
     match (machine.is_online, machine.last_seen_unix) {
         (None, _) => format!("{short}: the older Hopmesh on {} does not report its guests", machine.host),
-        (Some(false), Some(unix_s)) => format!("{short}, {}", text::date(unix_s)),
+        (Some(false), Some(unix_s)) => format!("{short}, {}", date(unix_s)),
         (Some(_), _) => short,
     }
+}
+
+fn date(unix_s: u64) -> String {
+    format!("{} UTC", text::utc(unix_s, false))
 }
 
 fn role_lines(reply: &api::RoleReply, role: &str) -> Vec<String> {

@@ -17,8 +17,6 @@ use super::{shares, value};
 
 /// Interval of `status --watch`, in milliseconds. People cannot read faster.
 const WATCH_INTERVAL_MS: u64 = 1000;
-/// Number of characters shown of a node ID: enough to distinguish the nodes in any list that a person would read.
-const ID_SHOWN: usize = 10;
 /// Provisional members that are named below the table of peers.
 const PROVISIONAL_SHOWN_MAX: usize = 3;
 
@@ -158,7 +156,7 @@ pub(super) fn peer_table<'a>(peers: impl IntoIterator<Item = &'a Peer>, screen: 
             text::ago(peer.last_handshake_s),
             last_seen,
             peer.post_quantum.map_or("-", |is| if is { "post-quantum" } else { "X25519" }).to_owned(),
-            short(&peer.id).to_owned(),
+            text::short_id(&peer.id),
             peer.addresses.get(1..).unwrap_or_default().join(" "),
         ]);
         table.colour("STATE", tone(peer.state()));
@@ -194,9 +192,4 @@ pub(super) fn path(path: Option<&api::Path>) -> String {
 /// Whether a path reaches its peer.
 pub(super) fn is_usable(path: &api::Path) -> bool {
     !matches!(path.kind(), PathKind::None | PathKind::Unspecified)
-}
-
-/// The first characters of an ID. An ID is text from the daemon and may contain any characters.
-pub(super) fn short(id: &str) -> &str {
-    id.char_indices().nth(ID_SHOWN).map_or(id, |(end, _)| &id[..end])
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use api::{Named, Peer, PeerState, StatusReply};
 use cmdline::hint;
 
-use super::observe::{peer_table, short};
+use super::observe::peer_table;
 use super::shares::{self, Share};
-use super::text::{self, Line, Screen, Table};
+use super::text::{self, Line, Screen, Table, short_id};
 
 /// Maximum number of lines: a screen of 24 lines without the prompt.
 const SCREEN_LINES: usize = 23;
@@ -117,7 +117,12 @@ fn add_internals(table: &mut Table<2>, reply: &StatusReply) {
     if let Some((network, node)) = reply.network.as_ref().zip(reply.node.as_ref()) {
         row(
             "ids",
-            format!("network {}  node {}  epoch {}", short(&network.id), short(&node.id), network.epoch),
+            format!(
+                "network {}  node {}  epoch {}",
+                short_id(&network.id),
+                short_id(&node.id),
+                network.epoch
+            ),
         );
         row("prefix", network.ipv6_prefix.clone());
     }

@@ -7,6 +7,9 @@ use time::OffsetDateTime;
 
 pub(super) use sdk::{Line, Screen, Table, Tone, abbreviate, clean, width, wrap};
 
+/// Number of characters shown of an ID: enough to distinguish the nodes in any list that a person would read.
+const ID_SHOWN: usize = 10;
+
 /// Formats milliseconds with a useful precision: 0.08, 0.8, 12.4, 180.
 pub(super) fn milliseconds(ms: f64) -> String {
     match ms {
@@ -88,10 +91,17 @@ pub(super) fn last_seen(is_online: Option<bool>, age_s: Option<f64>) -> String {
     }
 }
 
-/// Formats seconds since 1970: `2027-01-15 08:00 UTC`.
-pub(super) fn date(unix_s: u64) -> String {
+/// Formats seconds since 1970 in UTC: `2027-01-15 08:00`, or `2027-01-15 08:00:05`.
+pub(super) fn utc(unix_s: u64, has_seconds: bool) -> String {
     let time = i64::try_from(unix_s).ok().and_then(|unix_s| OffsetDateTime::from_unix_timestamp(unix_s).ok());
-    cell(time.map(|time| format!("{} {:02}:{:02} UTC", time.date(), time.hour(), time.minute())))
+    let Some(time) = time else { return "?".to_owned() };
+    let minute = format!("{} {:02}:{:02}", time.date(), time.hour(), time.minute());
+    if has_seconds { format!("{minute}:{:02}", time.second()) } else { minute }
+}
+
+/// The first characters of an ID.
+pub(super) fn short_id(id: &str) -> String {
+    id.chars().take(ID_SHOWN).collect()
 }
 
 /// The lines for the warnings in a reply.

@@ -43,7 +43,7 @@ impl<'w> Context<'w> {
         }
     }
 
-    /// The networks of this machine beside the selected one.
+    /// The networks of this machine, except the selected one.
     pub fn other_networks(&self) -> Vec<&str> {
         self.networks.iter().map(String::as_str).filter(|name| *name != self.network()).collect()
     }
@@ -54,7 +54,7 @@ impl<'w> Context<'w> {
         self.global.state_dir.is_none() && !self.networks.iter().any(|name| name == self.network())
     }
 
-    /// Checks that the command line leaves no doubt about the network.
+    /// Checks that the command line selects exactly one network.
     ///
     /// # Errors
     /// Without `--network`, on a machine in several networks of which none is the default.

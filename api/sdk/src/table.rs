@@ -1,6 +1,6 @@
 //! Tables that fit the screen.
 //!
-//! Put the most useful columns first. If a table is too wide, it gives up room in this order:
+//! Put the most useful columns first. If a table is too wide, it shrinks in this order:
 //!
 //! 1. Columns named in [`Table::abbreviating`] lose their last words, and the last column wraps.
 //! 2. A very long cell gets a line of its own, so that one long name does not cost every row a column.
@@ -18,9 +18,9 @@ use crate::text::{abbreviate, clean, width, wrap};
 const GAP: usize = 2;
 /// A wider cell may get a line of its own. Most host names and every IPv4 address with a port are shorter.
 const ALIGNED_WIDTH_MAX: usize = 30;
-/// The least room for an abbreviated column: a word or two, and the mark.
+/// Minimum width of an abbreviated column: a word or two, and `…`.
 const ABBREVIATED_WIDTH_MIN: usize = 14;
-/// The least room for wrapped text. A narrower column is hard to read.
+/// Minimum width of wrapped text. A narrower column is hard to read.
 const WRAPPED_WIDTH_MIN: usize = 24;
 
 /// A table of [`clean`] cells.
@@ -31,7 +31,7 @@ pub struct Table<const COLUMNS: usize> {
     rows: Vec<[Cell; COLUMNS]>,
 }
 
-/// How a column gives up room.
+/// How a column shrinks if the table is too wide.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Whole,
@@ -128,12 +128,6 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
         lines
     }
 
-    /// The lines for a pipe, as plain text.
-    #[must_use]
-    pub fn lines(&self) -> Vec<String> {
-        self.render(Screen::default()).iter().map(Line::to_string).collect()
-    }
-
     fn with_kind(mut self, headings: &[&str], kind: Kind) -> Self {
         for heading in headings {
             self.kinds[self.index_of(heading)] = kind;
@@ -146,7 +140,7 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
         index.expect("the caller names one of the headings that it has defined")
     }
 
-    /// The columns that the user has asked for, each with the least width that it accepts.
+    /// The columns that the user has asked for, each with its minimum width.
     fn narrowest_columns(&self, screen: Screen) -> Vec<Column> {
         let is_wanted = |index: &usize| screen.is_wide || self.kinds[*index] != Kind::WideOnly;
         let last = (0..COLUMNS).rfind(is_wanted);
@@ -199,7 +193,8 @@ fn total_width(columns: &[Column]) -> usize {
     columns.iter().map(|column| column.width + GAP).sum::<usize>().saturating_sub(GAP)
 }
 
-/// A text that would touch the previous one starts a new line. One that would cross the edge moves to the left.
+/// The lines of one row. A cell that would touch the previous one starts a new line. A cell that would cross the right
+/// edge moves to the left.
 fn render_row(row: &[Cell], columns: &[Column], room: usize, screen: Screen) -> Vec<Line> {
     let mut lines = vec![];
     let mut line = Line::default();

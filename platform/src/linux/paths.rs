@@ -63,7 +63,7 @@ fn networks_in(state_root: &Path, run_root: &Path) -> Vec<String> {
 }
 
 /// Whether this machine is in a network, given the `error` from looking for its membership. Other users cannot look
-/// into a state directory, which may be left from a failed `join`. They go by the running nodes, if there are any.
+/// into a state directory, which may be left from a failed `join`. For them, only networks with a running node count, unless none runs.
 fn is_member(network: &str, error: Option<io::ErrorKind>, running: &BTreeSet<String>) -> bool {
     error.is_none_or(|error| error == PermissionDenied && (running.is_empty() || running.contains(network)))
 }
