@@ -396,7 +396,10 @@ impl Node {
             self.with_peering(|peering, context| peering.deadline(context, now), now),
             self.naming.deadline(),
             self.access.deadline(),
-            due(self.certificates.as_ref().map(|certificates| certificates.next), WaitReason::Certificates),
+            due(
+                self.certificates.as_ref().map(|certificates| certificates.next_round),
+                WaitReason::Certificates,
+            ),
             self.inbound.filter.as_ref().map(|_| (self.inbound.next_aging, WaitReason::Policy)),
             due(self.files.due.values().min().copied(), WaitReason::Persist),
         ];

@@ -4,6 +4,7 @@
 //! never parses one. Signatures are deterministic (RFC 6979), and keys are derived from keys that the node already has.
 //!
 //! Must never change a byte of these forms: other nodes would reject the signatures. A test has their checksum.
+//! A [`Signed`] does not name its form, so another form needs a new message in a new protocol revision.
 
 use crate::limits::{
     AUTHORITY_FIRST_DAY, AUTHORITY_LIFE_DAYS, CERTIFICATE_LIFE_DAYS, INTERMEDIATE_LIFE_DAYS,
@@ -82,8 +83,8 @@ pub(crate) enum Level<'a> {
 }
 
 impl Level<'_> {
-    /// The day at whose beginning a certificate expires. It never outlasts its intermediate, so its own dates tell
-    /// the truth.
+    /// The day at whose beginning a certificate expires. A leaf never outlasts its intermediate, so the whole
+    /// chain is valid until the leaf's date.
     pub(crate) fn end_day(self, first_day: u16) -> u32 {
         let after = |life_days| u32::from(first_day) + life_days;
         match self {

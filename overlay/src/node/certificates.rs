@@ -12,7 +12,6 @@ mod requesting;
 mod status;
 mod store;
 
-pub(super) use issuing::may_have_certificates;
 pub use status::CertificateError;
 pub use store::{Certificate, SavedCertificates};
 
@@ -29,7 +28,7 @@ use wire::certificate::{CertificateMessage, Refusal, Subject};
 use wire::limiter::TokenBucket;
 use wire::{Claims, Name, NodeId, Revision, Shard};
 
-/// The state of the other components, as far as certificates read it.
+/// The state of other components that this one reads.
 pub(super) struct Context<'a> {
     pub(super) members: &'a Members,
     pub(super) is_revoked: bool,
@@ -63,10 +62,10 @@ pub(super) enum CertificatesOutput {
 pub(super) struct Certificates {
     store: Store,
     /// When the next round is due.
-    pub(super) next: Instant,
+    pub(super) next_round: Instant,
     /// Rounds since the last progress.
     failed_rounds: u32,
-    /// Counts all rounds, so that each asks other nodes.
+    /// Counts all rounds, so that each round asks different nodes.
     round: usize,
     /// Whether a user has asked for the CA. Otherwise no session is started for it.
     is_authority_wanted: bool,
@@ -90,7 +89,7 @@ impl Certificates {
     ) -> Self {
         Self {
             store: Store::new(zone, saved, root, own),
-            next: now,
+            next_round: now,
             failed_rounds: 0,
             round: 0,
             is_authority_wanted: false,
@@ -126,7 +125,7 @@ impl Certificates {
     /// Starts a round now, because it may succeed where earlier ones failed.
     pub(super) fn restart(&mut self, now: Instant) {
         self.failed_rounds = 0;
-        self.next = now;
+        self.next_round = now;
     }
 
     /// Handles a new session with a peer.
@@ -180,7 +179,7 @@ impl Certificates {
                 if is_changed {
                     self.outputs.push_back(CertificatesOutput::Write);
                     self.failed_rounds = 0;
-                    self.next = self.next.min(now + CERTIFICATE_RETRY);
+                    self.next_round = self.next_round.min(now + CERTIFICATE_RETRY);
                 }
             }
             CertificateMessage::Refused { reason, name } => {
@@ -247,16 +246,14 @@ impl Context<'_> {
             || self.naming.published_services().any(|service| service.name == *name)
     }
 
-    /// The connected admins that understand requests, or all such invited members.
-    fn issuers(&self, only_admins: bool) -> Vec<NodeId> {
-        let is_issuer = |peer: &&Peer| {
-            let has_role = if only_admins {
-                self.members.is_admin(&peer.node)
-            } else {
-                !self.members.is_public(&peer.node)
-            };
-            has_role && peer.revision() >= Some(Revision::SIXTH)
-        };
-        self.peers.connected().filter(is_issuer).map(|peer| peer.node).collect()
+    /// The connected invited members that understand requests for certificates. Each may have the CA.
+    fn capable_peers(&self) -> Vec<NodeId> {
+        let is_capable =
+            |peer: &&Peer| peer.revision() >= Some(Revision::SIXTH) && !self.members.is_public(&peer.node);
+        self.peers.connected().filter(is_capable).map(|peer| peer.node).collect()
+    }
+
+    fn capable_admins(&self) -> Vec<NodeId> {
+        self.capable_peers().into_iter().filter(|node| self.members.is_admin(node)).collect()
     }
 }

@@ -2,7 +2,6 @@
 
 use super::certificates::{
     Certificate, CertificateError, Certificates, CertificatesOutput, Context, SavedCertificates,
-    may_have_certificates,
 };
 use super::{Event, Node, Output};
 use crate::drops::DropReason;
@@ -41,7 +40,7 @@ impl Node {
     /// # Errors
     /// [`CertificateError::NotAdmitted`].
     pub fn may_have_certificates(&self) -> Result<(), CertificateError> {
-        may_have_certificates(self.claims()).then_some(()).ok_or(CertificateError::NotAdmitted)
+        if self.claims().roles.is_public() { Err(CertificateError::NotAdmitted) } else { Ok(()) }
     }
 
     /// Requests the certificate of this node's name or of one of its services, and renews it for as long as the node
@@ -72,7 +71,7 @@ impl Node {
     pub fn certificate(&self, name: &Name, now: Instant) -> Result<Certificate, CertificateError> {
         let certificates = self.certificates.as_ref().ok_or(CertificateError::Unanswered)?;
         let valid = certificates.certificate(name).filter(|_| certificates.is_valid(name, self.today(now)));
-        valid.ok_or_else(|| self.read_context(|context| certificates.obstacle(Some(name), context), now))
+        valid.ok_or_else(|| self.read_context(|context| certificates.why_missing(Some(name), context), now))
     }
 
     /// The CA's certificate in DER. The root key has signed it, and it permits only [`Node::certificate_zone`].
@@ -81,8 +80,8 @@ impl Node {
     /// The reason why this node does not have it.
     pub fn authority(&self, now: Instant) -> Result<Vec<u8>, CertificateError> {
         let certificates = self.certificates.as_ref().ok_or(CertificateError::Unanswered)?;
-        let obstacle = || self.read_context(|context| certificates.obstacle(None, context), now);
-        certificates.authority().ok_or_else(obstacle)
+        let reason = || self.read_context(|context| certificates.why_missing(None, context), now);
+        certificates.authority().ok_or_else(reason)
     }
 
     /// One sentence for each certificate that is missing or expires soon.
@@ -100,7 +99,7 @@ impl Node {
     }
 
     pub(super) fn run_certificates(&mut self, now: Instant) {
-        if self.certificates.as_ref().is_some_and(|certificates| now >= certificates.next) {
+        if self.certificates.as_ref().is_some_and(|certificates| now >= certificates.next_round) {
             self.with_certificates(|certificates, context| certificates.handle_timeout(context, now), now);
         }
     }

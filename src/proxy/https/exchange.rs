@@ -1,8 +1,7 @@
 //! Forwards the requests of one HTTPS connection to the application, and tells it who is calling.
 //!
 //! Must never: let a client's bytes reach the application as the head of a request. Each request therefore has its own
-//! connection, which the application is told to close: many servers take a body that they have not read for the next
-//! request.
+//! connection, which the application is told to close: many servers mistake an unread body for the next request.
 
 use std::convert::Infallible;
 use std::net::IpAddr;

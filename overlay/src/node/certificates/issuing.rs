@@ -10,7 +10,7 @@ use wire::certificate::{CertificateMessage, PublicKey, Refusal, Signed, Subject}
 use wire::{Claims, Name, NodeId, ShardKey};
 
 impl Certificates {
-    /// The answer to a request of a peer, or of this node itself. A node that is not responsible does not answer.
+    /// The answer to a request of a peer, or of this node itself. Only admins send refusals; other nodes stay silent.
     pub(super) fn answer(
         &mut self,
         node: NodeId,
@@ -32,8 +32,10 @@ impl Certificates {
         let (intermediate, leaf) = match subject {
             Subject::Authority => (None, None),
             Subject::Admin(key) => {
-                let may_sign = requester.roles.admin && self.may_sign(node, context, now);
-                (Some(may_sign.then(|| self.sign_intermediate(*key, context))??), None)
+                if !requester.roles.admin || !self.may_sign(node, context, now) {
+                    return None;
+                }
+                (Some(self.sign_intermediate(*key, context)?), None)
             }
             Subject::Name(name, key) => {
                 if !context.is_admin() || !context.may_certify(requester, name) {
@@ -43,8 +45,10 @@ impl Certificates {
                 let Some(intermediate) = self.store.saved.intermediate.filter(is_valid) else {
                     return refuse(Refusal::NoIntermediate);
                 };
-                let may_sign = self.may_sign(node, context, now);
-                let leaf = may_sign.then(|| self.sign_leaf(name, *key, &intermediate, context))??;
+                if !self.may_sign(node, context, now) {
+                    return None;
+                }
+                let leaf = self.sign_leaf(name, *key, &intermediate, context)?;
                 self.outputs.push_back(CertificatesOutput::Signed(node, name.clone()));
                 (Some(intermediate), Some((name.clone(), leaf)))
             }
@@ -64,6 +68,7 @@ impl Certificates {
         }
     }
 
+    /// Takes one signature from the budget that all peers share. This node's own requests are free.
     fn may_sign(&mut self, node: NodeId, context: &Context<'_>, now: Instant) -> bool {
         node == context.own().node || self.signatures.take(CERTIFICATE_SIGNATURE_RATE, 1, now)
     }
@@ -97,9 +102,9 @@ impl Context<'_> {
     }
 
     /// Whether a node may have the certificate of a name: its own name, or one under which it may publish.
-    pub(super) fn may_certify(&self, requester: &Claims, name: &Name) -> bool {
-        // An admin may still refuse a provisional member, and could not take a certificate back.
-        if !may_have_certificates(requester) || requester.roles.is_provisional {
+    fn may_certify(&self, requester: &Claims, name: &Name) -> bool {
+        // Anyone can become a public member. An admin may still refuse a provisional one, and cannot revoke a certificate.
+        if requester.roles.is_public() || requester.roles.is_provisional {
             return false;
         }
         if let Some(node) = self.naming.named_node(name, self.members) {
@@ -117,9 +122,4 @@ impl Context<'_> {
             || (!self.known.covers(ShardKey::of_name(name.as_str())) && (self.was_asked)(name));
         is_settled && !ownership.is_guest && ownership.admits(requester, name)
     }
-}
-
-/// Whether admins issue certificates to a node at all. Anyone can become a public member.
-pub(crate) fn may_have_certificates(claims: &Claims) -> bool {
-    !claims.roles.is_public()
 }

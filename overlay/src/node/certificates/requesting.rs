@@ -1,5 +1,5 @@
 //! Requests certificates in rounds. Each round lists what is missing or old, and asks this node itself and then some
-//! peers. Rounds become rare while they fail.
+//! peers. The pause between rounds grows while they fail.
 
 use super::store::Store;
 use super::{Certificates, CertificatesOutput, Context};
@@ -16,12 +16,12 @@ use wire::{Name, NodeId};
 impl Certificates {
     /// Runs a round.
     pub(crate) fn handle_timeout(&mut self, context: &Context<'_>, now: Instant) {
-        self.next = now + CERTIFICATE_RETRY_MAX;
+        self.next_round = now + CERTIFICATE_RETRY_MAX;
         if context.is_revoked {
             return;
         }
         self.sign_own_issuers(context);
-        self.store.forget_others(|name| context.is_own_name(name), context.today);
+        self.store.forget_lost_names(|name| context.is_own_name(name), context.today);
         for name in self.wanted_names(context) {
             self.store.saved.names.entry(name).or_default();
         }
@@ -30,7 +30,7 @@ impl Certificates {
         if context.is_admin() {
             self.ask_self(context, now);
         }
-        let subjects = self.due(context);
+        let subjects = self.due_requests(context);
         if subjects.is_empty() {
             return;
         }
@@ -38,7 +38,7 @@ impl Certificates {
         let lacks_name = self.store.saved.names.values().any(Option::is_none);
         let quick_rounds = if lacks_name { CERTIFICATE_QUICK_ROUNDS } else { 0 };
         let factor = 2_u32.saturating_pow(self.failed_rounds.saturating_sub(quick_rounds));
-        self.next = now + (CERTIFICATE_RETRY * factor).min(CERTIFICATE_RETRY_MAX);
+        self.next_round = now + (CERTIFICATE_RETRY * factor).min(CERTIFICATE_RETRY_MAX);
         self.failed_rounds = self.failed_rounds.saturating_add(1);
     }
 
@@ -50,7 +50,7 @@ impl Certificates {
     }
 
     /// The requests of one round.
-    fn due(&self, context: &Context<'_>) -> Vec<Subject> {
+    fn due_requests(&self, context: &Context<'_>) -> Vec<Subject> {
         let Store { zone, own, saved, .. } = &self.store;
         let mut subjects = vec![];
         if saved.authority.is_none() && (self.is_authority_wanted || !context.own().roles.is_public()) {
@@ -62,7 +62,7 @@ impl Certificates {
         let is_due =
             |name: &Name| self.store.needs_leaf(name, context.today) && context.check_request(name).is_ok();
         let names: Vec<Name> = self.wanted_names(context).into_iter().filter(is_due).collect();
-        for name in self.in_turn(&names, CERTIFICATE_REQUESTS_MAX) {
+        for name in self.round_robin(&names, CERTIFICATE_REQUESTS_MAX) {
             subjects.push(Subject::Name(name.clone(), Key::of_name(own, zone, name, context.today).public()));
         }
         subjects
@@ -71,7 +71,7 @@ impl Certificates {
     fn ask_self(&mut self, context: &Context<'_>, now: Instant) {
         let own = context.own().node;
         let zone = self.store.zone.clone();
-        for subject in self.due(context) {
+        for subject in self.due_requests(context) {
             if let Some(answer) = self.answer(own, &zone, &subject, context, now) {
                 self.consume(own, answer, context, now);
             }
@@ -81,10 +81,14 @@ impl Certificates {
     fn ask_peers(&mut self, subjects: &[Subject], context: &Context<'_>) {
         self.round = self.round.wrapping_add(1);
         for subject in subjects {
-            let issuers = context.issuers(*subject != Subject::Authority);
+            let issuers = if *subject == Subject::Authority {
+                context.capable_peers()
+            } else {
+                context.capable_admins()
+            };
             let request =
                 CertificateMessage::Request { zone: self.store.zone.clone(), subject: subject.clone() };
-            for node in self.in_turn(&issuers, CERTIFICATE_ISSUERS_MAX) {
+            for node in self.round_robin(&issuers, CERTIFICATE_ISSUERS_MAX) {
                 self.outputs.push_back(CertificatesOutput::Send(*node, Box::new(request.clone())));
             }
         }
@@ -92,14 +96,14 @@ impl Certificates {
             let is_absent = |node: &NodeId| context.peers.get(node).is_some_and(|peer| !peer.is_connected());
             let admins = context.members.iter().filter(|claims| claims.roles.admin);
             let absent: Vec<NodeId> = admins.map(|claims| claims.node).filter(is_absent).collect();
-            for admin in self.in_turn(&absent, CERTIFICATE_ISSUERS_MAX) {
+            for admin in self.round_robin(&absent, CERTIFICATE_ISSUERS_MAX) {
                 self.outputs.push_back(CertificatesOutput::NeedSession(*admin));
             }
         }
     }
 
-    /// At most `count` items. Each round takes the next ones.
-    fn in_turn<'a, T>(&self, items: &'a [T], count: usize) -> impl Iterator<Item = &'a T> + use<'a, T> {
+    /// At most `count` items. Each round continues where the previous one has stopped.
+    fn round_robin<'a, T>(&self, items: &'a [T], count: usize) -> impl Iterator<Item = &'a T> + use<'a, T> {
         let first = self.round.wrapping_mul(count) % items.len().max(1);
         items.iter().cycle().skip(first).take(count.min(items.len()))
     }

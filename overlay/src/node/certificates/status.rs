@@ -1,6 +1,5 @@
 //! Explains missing and expiring certificates to people.
 
-use super::issuing::may_have_certificates;
 use super::store::intermediate_days;
 use super::{Certificates, Context};
 use crate::limits::{CERTIFICATE_LIFE_DAYS, CERTIFICATE_WARNING_DAYS};
@@ -45,13 +44,13 @@ pub enum CertificateError {
 }
 
 impl Certificates {
-    /// Why the certificate of a name, or else that of the CA, is missing or not renewed.
-    pub(crate) fn obstacle(&self, name: Option<&Name>, context: &Context<'_>) -> CertificateError {
+    /// Why the certificate of a name, or the CA if `name` is `None`, is missing or not renewed.
+    pub(crate) fn why_missing(&self, name: Option<&Name>, context: &Context<'_>) -> CertificateError {
         if let Some(Err(error)) = name.map(|name| context.check_request(name)) {
             return error;
         }
         let is_admin_online = context.peers.connected().any(|peer| context.members.is_admin(&peer.node));
-        let has_issuer = context.is_admin() || !context.issuers(true).is_empty();
+        let has_issuer = context.is_admin() || !context.capable_admins().is_empty();
         match self.refusals.get(&name.cloned()) {
             _ if !has_issuer && is_admin_online => CertificateError::OldAdmins,
             _ if !has_issuer => CertificateError::NoAdmin,
@@ -74,8 +73,8 @@ impl Certificates {
                 }
                 Some(_) => continue,
             };
-            let obstacle = self.obstacle(Some(&name), context);
-            problems.push(format!("{name}.{} {state}, because {obstacle}.", self.store.zone));
+            let reason = self.why_missing(Some(&name), context);
+            problems.push(format!("{name}.{} {state}, because {reason}.", self.store.zone));
         }
         let intermediate = self.store.saved.intermediate.filter(|_| self.has_cut_short && context.is_admin());
         let days_left = intermediate.map(|it| intermediate_days(&it).end.saturating_sub(context.today));
@@ -94,7 +93,7 @@ impl Context<'_> {
     pub(super) fn check_request(&self, name: &Name) -> Result<(), CertificateError> {
         if self.is_revoked {
             Err(CertificateError::Revoked)
-        } else if !may_have_certificates(self.own()) {
+        } else if self.own().roles.is_public() {
             Err(CertificateError::NotAdmitted)
         } else if !self.is_own_name(name) {
             Err(CertificateError::NotOwn(name.clone()))

@@ -123,7 +123,7 @@ impl Store {
     }
 
     /// Forgets names that this node no longer has, unless their certificates may still be useful.
-    pub(super) fn forget_others(&mut self, is_own: impl Fn(&Name) -> bool, today: u32) {
+    pub(super) fn forget_lost_names(&mut self, is_own: impl Fn(&Name) -> bool, today: u32) {
         let has_room = self.saved.names.len() <= CERTIFICATES_KEPT_MAX;
         self.saved.names.retain(|name, leaf| {
             is_own(name) || (has_room && leaf.is_some_and(|leaf| today < leaf.days(name).end))
