@@ -18,7 +18,8 @@ const PRIVATE_DOMAINS: [&str; 7] = ["internal", "home.arpa", "test", "example", 
 #[command(after_help = "Example:\n  hopmesh trust\n  hopmesh trust --remove\n  \
     hopmesh trust --export home.crt\n\n\
     Run it with sudo. It installs the network's certificate authority (CA) in the system's store, and in \
-    those of Chromium and Firefox of the user who runs sudo. The CA can certify only the names of this network.")]
+    those of Chromium and Firefox of the user who runs sudo. If Firefox has a primary password, you are asked for it. \
+    The CA can certify only the names of this network.")]
 pub(super) struct Trust {
     /// Remove the CA again; this also works after `hopmesh leave`
     #[arg(long, conflicts_with_all = ["export", "public_zone"])]
@@ -85,17 +86,18 @@ fn export(authority: &api::GetAuthorityReply, file: &Path, context: &mut Context
 }
 
 fn remove(context: &mut Context<'_>) -> Result<(), Failure> {
-    let changes = trust::remove(context.network());
-    let summary = match trust::installed().first() {
-        _ if !changes.is_empty() => {
-            "The network's CA is no longer trusted. Restart your browsers.".to_owned()
-        }
-        None => format!("The CA of network {} was not installed.", context.network()),
-        Some(other) => format!(
-            "The CA of network {} was not installed. For that of {other}, run `hopmesh --network {other} trust --remove`.",
-            context.network()
-        ),
+    let network = context.network();
+    let changes = trust::remove(network);
+    let mut summary = if changes.is_empty() {
+        format!("The CA of network {network} was not installed.")
+    } else {
+        format!("The CA of network {network} is no longer trusted. Restart your browsers.")
     };
+    for other in trust::installed() {
+        summary += &format!(
+            " The CA of {other} is still trusted: `hopmesh --network {other} trust --remove` removes it."
+        );
+    }
     report(&changes, "Removed from", summary, context)
 }
 

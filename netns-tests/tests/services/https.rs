@@ -153,6 +153,15 @@ fn curl_and_chromium_accept_mesh_names_and_reject_all_others() {
     let _ = desktop.trust(&["--remove"]).ok();
     assert_eq!(desktop.stores(), before);
     assert_eq!(desktop.curl(urls[1]).code, Some(60));
+
+    // Firefox with a primary password, and no terminal to ask for it.
+    let protect =
+        "echo >old; echo secret >new; certutil -W -f old -@ new -d sql:/srv/ada/.mozilla/firefox/main";
+    a.up();
+    let _ = desktop.shell(protect).ok();
+    let locked = desktop.trust(&[]);
+    assert!(locked.code == Some(1) && locked.stdout.contains("primary password"), "{}", locked.stdout);
+    assert!(!desktop.stores().contains("Hopmesh network home"), "a failure must leave no entry in Firefox");
 }
 
 /// Runs `hopmesh cert` for the machine's own name, and returns the chain and the key.

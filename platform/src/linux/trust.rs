@@ -26,18 +26,22 @@ struct SystemStore {
     remove: &'static [&'static str],
 }
 
-const DEBIAN_ADD: &[&str] = &["update-ca-certificates"];
-const P11_KIT: &[&str] = &["update-ca-trust", "extract"];
+const UPDATE_CERTIFICATES: &[&str] = &["update-ca-certificates"];
+const UPDATE_TRUST: &[&str] = &["update-ca-trust", "extract"];
 
 /// The stores of Fedora, Arch Linux, openSUSE, and Debian with Alpine.
 const SYSTEM_STORES: [SystemStore; 4] = [
-    SystemStore { folder: "/etc/pki/ca-trust/source/anchors", add: P11_KIT, remove: P11_KIT },
-    SystemStore { folder: "/etc/ca-certificates/trust-source/anchors", add: P11_KIT, remove: P11_KIT },
-    SystemStore { folder: "/etc/pki/trust/anchors", add: DEBIAN_ADD, remove: DEBIAN_ADD },
-    // Without `--fresh`, links to the removed file would remain.
+    SystemStore { folder: "/etc/pki/ca-trust/source/anchors", add: UPDATE_TRUST, remove: UPDATE_TRUST },
+    SystemStore {
+        folder: "/etc/ca-certificates/trust-source/anchors",
+        add: UPDATE_TRUST,
+        remove: UPDATE_TRUST,
+    },
+    SystemStore { folder: "/etc/pki/trust/anchors", add: UPDATE_CERTIFICATES, remove: UPDATE_CERTIFICATES },
+    // Without `--fresh`, Debian keeps the links to the removed file. Alpine ignores the option.
     SystemStore {
         folder: "/usr/local/share/ca-certificates",
-        add: DEBIAN_ADD,
+        add: UPDATE_CERTIFICATES,
         remove: &["update-ca-certificates", "--fresh"],
     },
 ];
@@ -100,13 +104,13 @@ impl SystemStore {
         let earlier = fs::read_to_string(&file).ok();
         match &earlier {
             Some(earlier) if earlier != pem => self.remove(network)?,
-            // Another user of the machine only adds it to their browsers.
+            // The system has the CA already, so a user without root can add it to their browsers.
             Some(_) if process::effective_uid() != 0 => return Ok(()),
             Some(_) | None => {}
         }
         durable::write(&file, pem.as_bytes(), durable::PUBLIC).map_err(|error| explain(&error))?;
         run(self.add).inspect_err(|_| {
-            // A later update by another package must not complete what the user has seen fail.
+            // Otherwise the next update of the store would install the CA, although this command has failed.
             if earlier.is_none() {
                 let _reported_by_the_tool = fs::remove_file(&file);
             }

@@ -4,6 +4,7 @@
 
 use std::env;
 use std::fs;
+use std::io::{self, IsTerminal};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -32,23 +33,27 @@ const FIREFOX: [&str; 4] = [
 const FILES: [&str; 3] = ["cert9.db", "key4.db", "pkcs11.txt"];
 /// An empty file that marks a database that we have created.
 const MARKER: &str = "created-by-hopmesh";
-const NO_TOOL: &str =
-    "certutil is missing: install the package libnss3-tools or nss-tools, and run this again";
+/// The programs that use such databases.
+const BROWSERS: [&str; 4] = ["firefox", "chromium", "chromium-browser", "google-chrome"];
+const NO_TOOL: &str = "certutil is missing: install the package libnss3-tools, nss-tools or mozilla-nss-tools, and run this again";
 
-/// Adds the CA to each database. Creates Chromium's if the browser has not run yet.
+/// Adds the CA to each database. First creates the databases of browsers that have never run.
 pub(super) fn install(network: &str, pem: &str) -> Vec<Change> {
     let user = match User::invoking() {
         Ok(user) => user,
-        Err(unknown) => return vec![unknown],
+        Err(error) => return vec![failure(error)],
     };
-    let has_tool = is_installed("certutil");
-    let mut changes = vec![];
-    if has_tool && user.home.is_dir() && !user.has_database(CHROMIUM) && !user.has_database(CHROMIUM_XDG) {
-        changes.extend(user.create().err().map(|error| Change::new(&user.home.join(CHROMIUM), Err(error))));
+    if !user.home.is_dir() {
+        return vec![];
     }
+    if !is_installed("certutil") {
+        let has_browser = !user.databases().is_empty() || BROWSERS.into_iter().any(is_installed);
+        return if has_browser { vec![failure(NO_TOOL)] } else { vec![] };
+    }
+    let created = [user.create_chromium_database(), user.create_firefox_profile()];
+    let mut changes: Vec<Change> = created.into_iter().filter_map(Result::err).map(failure).collect();
     for database in user.databases() {
-        let outcome = if has_tool { user.add(&database, network, pem) } else { Err(NO_TOOL.to_owned()) };
-        changes.push(Change::new(&database, outcome));
+        changes.push(Change::new(&database, user.add(&database, network, pem)));
     }
     changes
 }
@@ -57,7 +62,7 @@ pub(super) fn install(network: &str, pem: &str) -> Vec<Change> {
 pub(super) fn remove(network: &str) -> Vec<Change> {
     let user = match User::invoking() {
         Ok(user) => user,
-        Err(unknown) => return vec![unknown],
+        Err(error) => return vec![failure(error)],
     };
     let has_tool = is_installed("certutil");
     let mut changes = vec![];
@@ -72,9 +77,18 @@ pub(super) fn remove(network: &str) -> Vec<Change> {
     changes
 }
 
+/// An error that concerns no particular database.
+fn failure(error: impl Into<String>) -> Change {
+    Change { store: "the browsers' stores".to_owned(), error: Some(error.into()) }
+}
+
 /// The name of a network's CA in a database.
 fn nickname(network: &str) -> String {
     format!("Hopmesh network {network}")
+}
+
+fn has_database(folder: &Path) -> bool {
+    folder.join(FILES[0]).is_file()
 }
 
 /// Whether a database may have the CA. This needs no certutil.
@@ -83,7 +97,7 @@ fn mentions(database: &Path, network: &str) -> bool {
     fs::read(file).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(&nickname(network)))
 }
 
-/// The user whose browsers are meant.
+/// The user who has run this command, directly or with sudo.
 struct User {
     home: PathBuf,
     /// The user and group IDs, if this process runs as root under sudo.
@@ -91,7 +105,7 @@ struct User {
 }
 
 impl User {
-    fn invoking() -> Result<Self, Change> {
+    fn invoking() -> Result<Self, &'static str> {
         let number = |name| env::var(name).ok()?.parse::<u32>().ok();
         let ids = number("SUDO_UID").zip(number("SUDO_GID")).filter(|_| process::effective_uid() == 0);
         let home = match ids {
@@ -101,32 +115,46 @@ impl User {
                 .and_then(|line| line.split(':').nth(5).map(PathBuf::from)),
             None => env::home_dir(),
         };
-        home.map(|home| Self { home, ids }).ok_or_else(|| Change {
-            store: "the browsers' stores".to_owned(),
-            error: Some("the home folder is unknown: set HOME, and run this without sudo".to_owned()),
-        })
+        let home = home.ok_or("the home folder is unknown: set HOME, and run this without sudo")?;
+        Ok(Self { home, ids })
     }
 
     fn databases(&self) -> Vec<PathBuf> {
         let chromium = [CHROMIUM, CHROMIUM_XDG].into_iter().chain(CONFINED_CHROMIUM);
+        let chromium = chromium.map(|folder| self.home.join(folder)).filter(|folder| has_database(folder));
+        chromium.chain(self.firefox_databases()).collect()
+    }
+
+    fn firefox_databases(&self) -> Vec<PathBuf> {
         let profiles =
             FIREFOX.iter().flat_map(|folder| fs::read_dir(self.home.join(folder))).flatten().flatten();
-        let folders = chromium.map(|folder| self.home.join(folder)).chain(profiles.map(|entry| entry.path()));
-        folders.filter(|folder| self.has_database(folder)).collect()
+        profiles.map(|profile| profile.path()).filter(|folder| has_database(folder)).collect()
     }
 
-    fn has_database(&self, folder: impl AsRef<Path>) -> bool {
-        self.home.join(folder).join(FILES[0]).is_file()
+    /// Lets Firefox create its first profile, because it uses no profile of ours by default. Taking a screenshot is
+    /// the one task after which it exits.
+    fn create_firefox_profile(&self) -> Result<(), String> {
+        if !self.firefox_databases().is_empty() || !is_installed("firefox") {
+            return Ok(());
+        }
+        let mut firefox = Command::new("firefox");
+        firefox.args(["--headless", "--offline", "--screenshot", "/dev/null", "about:blank"]);
+        firefox.env_clear().env("HOME", &self.home).current_dir(&self.home);
+        let outcome = self.run(&mut firefox, "").map(drop);
+        outcome.map_err(|error| format!("{error}: start Firefox once, and run this again"))
     }
 
-    fn create(&self) -> Result<(), String> {
+    fn create_chromium_database(&self) -> Result<(), String> {
         let database = self.home.join(CHROMIUM);
+        if has_database(&database) || has_database(&self.home.join(CHROMIUM_XDG)) {
+            return Ok(());
+        }
         self.run(Command::new("mkdir").args(["-p", "-m", "700"]).arg(&database), "")?;
         self.run(Command::new("touch").arg(database.join(MARKER)), "")?;
         self.certutil(&database, &["-N", "--empty-password"], "").map(drop)
     }
 
-    /// Removes the database that we have created, unless it has got other content.
+    /// Removes the database that we have created, unless the user has added something.
     fn remove_created(&self) {
         let database = self.home.join(CHROMIUM);
         if !database.join(MARKER).exists() {
@@ -150,9 +178,11 @@ impl User {
         }
         // `C,,` trusts it for servers, and not for mail or code.
         let added = self.certutil(database, &["-A", "-a", "-t", "C,,", "-n", &nickname(network)], pem);
-        added
-            .map(drop)
-            .map_err(|error| format!("{error}: import the file of `hopmesh trust --export` in the browser"))
+        added.map(drop).map_err(|error| {
+            // After a wrong password, the CA is in the database without trust, and the browser cannot import it.
+            let _may_be_absent = self.delete(database, network);
+            format!("{error}: if the browser has a primary password, run this in a terminal and enter it")
+        })
     }
 
     fn contains(&self, database: &Path, network: &str) -> bool {
@@ -165,8 +195,11 @@ impl User {
 
     fn certutil(&self, database: &Path, arguments: &[&str], input: &str) -> Result<String, String> {
         let mut command = Command::new("certutil");
-        // With an empty file for the password, a protected database fails instead of prompting.
-        command.args(arguments).args(["-f", "/dev/null", "-d"]).arg(format!("sql:{}", database.display()));
+        command.args(arguments).arg("-d").arg(format!("sql:{}", database.display()));
+        if !io::stdin().is_terminal() {
+            // With an empty file for the password, a protected database fails instead of prompting.
+            command.args(["-f", "/dev/null"]);
+        }
         self.run(&mut command, input)
     }
 
