@@ -389,9 +389,19 @@ fn application_warning(target: &Target, https_port: u16, proxy: &ServiceProxy) -
              the application listen only on 127.0.0.1, and unpublish other services with that port."
         ));
     }
-    let is_absent = !sockets.iter().any(|socket| socket.ip().to_canonical().is_loopback());
-    is_absent
-        .then(|| format!("Nothing listens on 127.0.0.1:{port} yet. The name resolves when a server does."))
+    let mut loopback: Vec<IpAddr> = sockets.iter().map(|socket| socket.ip().to_canonical()).collect();
+    loopback.retain(IpAddr::is_loopback);
+    if loopback.is_empty() {
+        return Some(format!(
+            "Nothing listens on 127.0.0.1:{port} yet. The name resolves when a server does."
+        ));
+    }
+    loopback.iter().all(IpAddr::is_ipv6).then(|| {
+        format!(
+            "The application listens only on ::1, so any local user can listen on 127.0.0.1:{port} and receive its \
+             requests. Make it listen on 127.0.0.1."
+        )
+    })
 }
 
 /// Converts a declaration to a service, and lists the nodes that may publish under the same name.
