@@ -69,19 +69,21 @@ impl Driver {
                     self.snapshots.publish_app_records(records);
                 }
                 Output::Found { name, zone } => self.lookups.handle_found(&name, zone.as_ref()),
-                Output::Event(event) => {
-                    events::log(&event);
-                    if let overlay::Event::Certified(name) = &event {
-                        self.services.handle_certificate(&mut self.node, name);
-                    }
-                    self.events.push_back(Event::Node(event));
-                }
+                Output::Event(event) => self.handle_node_event(event),
                 Output::Wait(deadline, _) => break self.lifecycle.set_deadline(deadline),
             }
         }
         if has_packets {
             self.shared.wake_first();
         }
+    }
+
+    fn handle_node_event(&mut self, event: overlay::Event) {
+        events::log(&event);
+        if let overlay::Event::Certified(name) = &event {
+            self.services.handle_certificate(&mut self.node, name);
+        }
+        self.events.push_back(Event::Node(event));
     }
 
     /// Opens and closes the tunnels of guests, and permits their DNS queries for names outside the mesh.
