@@ -139,12 +139,16 @@ impl Forwarding {
 
     /// Whether to forward queries of this source.
     pub(super) fn is_permitted(&self, source: IpAddr) -> bool {
+        let uses_exit = self.is_host(source) && self.uses_exit();
+        uses_exit || self.is_served_host(source) || self.is_listed(source)
+    }
+
+    /// Whether a source is in a permitted prefix: a guest, or a member that may use this machine as its exit.
+    pub(super) fn is_listed(&self, source: IpAddr) -> bool {
         let holds = |prefix: &IpNet| {
             prefix.contains(&source) && (!source.is_loopback() || prefix.network().is_loopback())
         };
-        let is_own = self.0.own.load().contains(&source);
-        let uses_exit = self.is_host(source) && self.uses_exit();
-        uses_exit || self.is_served_host(source) || (self.0.permitted.load().iter().any(holds) && !is_own)
+        self.0.permitted.load().iter().any(holds) && !self.0.own.load().contains(&source)
     }
 }
 

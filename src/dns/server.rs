@@ -86,6 +86,8 @@ async fn serve(server: Rc<Server>, sockets: Arc<Sockets>) {
 /// State that the tasks share.
 pub(super) struct Server {
     domain: Arc<Domain>,
+    /// The domain, as a search list has it.
+    zone_name: String,
     zone: Arc<ArcSwap<Zone>>,
     /// Built from the latest zone on the first query that needs it.
     authority: RefCell<Rc<Authority>>,
@@ -117,6 +119,7 @@ impl Server {
     ) -> Self {
         Self {
             authority: RefCell::new(Rc::new(Authority::new(domain.clone(), zone.load_full()))),
+            zone_name: domain.name(),
             domain,
             zone,
             lookups,
@@ -148,7 +151,7 @@ impl Server {
             Some(Err(fault)) => return Response::Now(self.count(fault.respond(answer))),
             None => return Response::Now(false),
         };
-        match self.step(source, &request, &self.authority()) {
+        match self.first_step(source, &request, &self.authority()) {
             Step::Answer(found) => Response::Now(self.count(request.respond(found, answer))),
             Step::Fail(code) => Response::Now(self.count(request.respond_empty(code, answer))),
             step @ (Step::Members(_) | Step::ShortName(_) | Step::Alias(_) | Step::Forward(_)) => {

@@ -6,7 +6,6 @@ use platform::host::SHORT_NAMES_LABEL;
 use wire::Shard;
 use wire::service::Protocol;
 
-use super::outside::{Suffix, is_etcd_peer};
 use super::{Authority, Offer, ServiceType};
 use crate::dns::reverse::Reverse;
 
@@ -54,11 +53,10 @@ impl Authority {
 
     /// The service that a name depends on, if the zone does not know it.
     pub(in crate::dns) fn unknown(&self, name: &Name) -> Option<wire::Name> {
-        if self.zone.known == Shard::WHOLE || !ends_in(name, self.domain.apex()) {
+        if self.zone.known == Shard::WHOLE {
             return None;
         }
-        let labels = lower_case(name)?;
-        let own = &labels[..labels.len() - self.domain.apex().iter().len()];
+        let own = self.relative(name)?;
         let labels: Vec<&str> = own.iter().map(String::as_str).collect();
         let is_node = |label: &str| label.parse().is_ok_and(|name| self.zone.nodes.contains_key(&name));
         let service = match labels[..] {
@@ -92,6 +90,14 @@ impl Authority {
     /// Whether a name of our zone exists, or may exist in a shard that this node does not hold.
     pub(in crate::dns) fn may_exist(&self, name: &Name) -> bool {
         self.unknown(name).is_some() || !matches!(self.find(name), None | Some((_, Entry::Nothing)))
+    }
+
+    /// The labels of a name below the domain, in lower case. Returns `None` for a name that cannot be in the zone.
+    pub(super) fn relative(&self, name: &Name) -> Option<Vec<String>> {
+        let apex = self.domain.apex();
+        let mut labels = ends_in(name, apex).then(|| lower_case(name))??;
+        labels.truncate(labels.len() - apex.iter().len());
+        Some(labels)
     }
 
     fn is_guest(&self, label: &str, node: &str) -> bool {
@@ -132,10 +138,6 @@ impl Authority {
     /// A node, a service, a guest, or a name below one. A node hides a service of the same name, and both hide a guest.
     fn named(&self, below: &[&str], parent: &str) -> Entry<'_> {
         let Ok(name) = parent.parse::<wire::Name>() else { return Entry::Nothing };
-        let suffix = if below.is_empty() { None } else { Suffix::of(parent) };
-        if suffix == Some(Suffix::Common) && !is_etcd_peer(below) {
-            return Entry::Nothing;
-        }
         if let Some(node) = self.zone.node(&name) {
             return match below {
                 [] => Entry::Node(node),
@@ -147,10 +149,7 @@ impl Authority {
             (None, []) => self.zone.guest(&name, None).map_or(Entry::Nothing, Entry::Guest),
             (None, _) => Entry::Nothing,
             (Some(service), []) => Entry::Instances(service.healthy().collect()),
-            (Some(_), [_, _, ..]) if suffix.is_some() => Entry::Nothing,
-            (Some(service), [hosts @ .., nearest]) => {
-                below_service(service, hosts, nearest, suffix.is_none())
-            }
+            (Some(service), [hosts @ .., nearest]) => below_service(service, hosts, nearest),
         }
     }
 
@@ -188,13 +187,8 @@ impl Authority {
 
 /// A name below a service: its instance on a node (`laptop.web`) or those of a version (`v2.web`). Any other host name
 /// stands for the service itself, so that a service can host several sites by name. This is the wildcard of RFC 4592,
-/// limited to host names, and only exists with `has_wildcard`.
-fn below_service<'a>(
-    service: &'a ZoneService,
-    hosts: &[&str],
-    nearest: &str,
-    has_wildcard: bool,
-) -> Entry<'a> {
+/// limited to host names.
+fn below_service<'a>(service: &'a ZoneService, hosts: &[&str], nearest: &str) -> Entry<'a> {
     let is_host = |label: &str| label.parse::<wire::Name>().is_ok();
     if !hosts.iter().all(|label| is_host(label)) {
         return Entry::Nothing;
@@ -211,7 +205,7 @@ fn below_service<'a>(
             // A query for a version that does not exist must not return another version.
             let is_version =
                 nearest.strip_prefix('v').is_some_and(|v| v.starts_with(|c: char| c.is_ascii_digit()));
-            if has_wildcard && is_host(nearest) && !is_version {
+            if is_host(nearest) && !is_version {
                 Entry::Instances(service.healthy().collect())
             } else {
                 Entry::Nothing
@@ -229,7 +223,7 @@ fn selected(service: &ZoneService, is_chosen: impl Fn(&Instance) -> bool) -> Opt
 }
 
 /// A version as a label: `v` and the version, with hyphens for dots and without trailing hyphens.
-fn version_label(instance: &Instance) -> Option<String> {
+pub(super) fn version_label(instance: &Instance) -> Option<String> {
     let version = instance.version.as_ref()?.as_str().replace('.', "-");
     Some(format!("v{}", version.trim_end_matches('-')))
 }

@@ -2,17 +2,22 @@
 //!
 //! Guests and workloads have the zone itself as their search domain. If `example.com` does not resolve for them, or has
 //! no IPv6 address, they ask for `example.com.home.internal`. A member that calls its service or machine `com` must not
-//! receive these connections.
+//! receive these connections. Such a query looks like one for a full name, so these clients lack some full names:
 //!
 //! | last label | not answered | still answered |
 //! |---|---|---|
-//! | `com`, `org`, `de`, `lan`, `internal`: [`Suffix::Common`] | every name below it | |
-//! | `app`, `dev`, `wiki`: [`Suffix::Word`] | the wildcard | the names of instances and guests, such as `0.app` |
+//! | `com`, `org`, `de`, `lan`, `internal` | every name below it | |
+//! | an ordinary word: `app`, `dev`, `wiki` | the wildcard | the names of instances and guests, such as `0.app` |
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
+use hickory_proto::rr::Name;
+use overlay::Instance;
 use platform::host::SHORT_NAMES_LABEL;
+
+use super::Authority;
+use super::entry::version_label;
 
 /// The top-level domains in IANA's list of 2025, without the internationalised ones.
 static DELEGATED: LazyLock<BTreeSet<&str>> =
@@ -27,36 +32,45 @@ const LOCAL_WORDS: [&str; 3] = ["test", "example", "private"];
 /// Length of the domain of a country, in letters.
 const COUNTRY_LENGTH: usize = 2;
 
-/// The last label of other networks' names.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Suffix {
-    /// Hardly a name for a machine or a service.
-    Common,
-    /// An ordinary word. Machines and services have such names, so the names of their instances must keep working.
-    Word,
-}
-
-impl Suffix {
-    /// Classifies a label in lower case. Returns `None` if no other network's names end in it.
-    pub(super) fn of(label: &str) -> Option<Self> {
-        let is_delegated = DELEGATED.contains(label);
-        let is_country = is_delegated && label.len() == COUNTRY_LENGTH;
-        if is_country || ORIGINAL.contains(&label) || LOCAL.contains(&label) || label.starts_with("xn--") {
-            return Some(Self::Common);
+impl Authority {
+    /// Whether `name` may be a name of another network, to which a client has appended the zone.
+    pub(in crate::dns) fn may_capture(&self, name: &Name) -> bool {
+        let labels = self.relative(name).unwrap_or_default();
+        let [below @ .., last] = &labels[..] else { return false };
+        let last = last.as_str();
+        if below.is_empty() || is_etcd_peer(below) {
+            return false;
         }
-        (is_delegated || LOCAL_WORDS.contains(&label)).then_some(Self::Word)
+        let is_delegated = DELEGATED.contains(last);
+        let is_country = is_delegated && last.len() == COUNTRY_LENGTH;
+        if is_country || ORIGINAL.contains(&last) || LOCAL.contains(&last) || last.starts_with("xn--") {
+            return true;
+        }
+        (is_delegated || LOCAL_WORDS.contains(&last)) && self.is_wildcard(below, last)
+    }
+
+    /// Whether `parent` is a service, and these labels name none of its instances.
+    fn is_wildcard(&self, below: &[String], parent: &str) -> bool {
+        let name = parent.parse().ok().filter(|name| self.zone.node(name).is_none());
+        let Some(service) = name.and_then(|name| self.zone.services.get(&name)) else { return false };
+        let [label] = below else { return true };
+        let is_named = |instance: &Instance| {
+            instance.node_name.as_str() == label || version_label(instance).as_ref() == Some(label)
+        };
+        let is_replica =
+            label.parse::<u32>().is_ok() && service.instances.iter().any(|it| it.guest().is_some());
+        !is_replica && !service.instances.iter().any(is_named)
     }
 }
 
 /// Whether an admin's record may have this name, which is relative to the zone and in lower case.
 #[must_use]
 pub fn is_answerable(relative: &str) -> bool {
-    let Some((_, last)) = relative.rsplit_once('.') else { return true };
-    last != SHORT_NAMES_LABEL && Suffix::of(last) != Some(Suffix::Common)
+    relative.rsplit_once('.').is_none_or(|(_, last)| last != SHORT_NAMES_LABEL)
 }
 
 /// Whether these labels are the guest of an etcd replica. Its cluster stores the name `db-etcd-0.MACHINE` for good,
 /// whatever the machine is called.
-pub(super) fn is_etcd_peer(labels: &[&str]) -> bool {
+pub(super) fn is_etcd_peer(labels: &[String]) -> bool {
     matches!(labels, [guest] if guest.parse().is_ok_and(|guest| policy::is_etcd_member(&guest)))
 }

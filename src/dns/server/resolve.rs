@@ -47,8 +47,24 @@ impl From<Found> for Step {
 }
 
 impl Server {
-    /// Decides the first step for a query.
-    pub(super) fn step(&self, source: IpAddr, request: &Request, authority: &Authority) -> Step {
+    /// Decides the first step for a client's query.
+    pub(super) fn first_step(&self, source: IpAddr, request: &Request, authority: &Authority) -> Step {
+        if self.searches_zone(source) && authority.may_capture(&request.question.name) {
+            return Step::Fail(ResponseCode::NXDomain);
+        }
+        self.step(source, request, authority)
+    }
+
+    /// Whether a client may have the zone itself as a search domain: a guest, or this machine if its owner has added it.
+    fn searches_zone(&self, source: IpAddr) -> bool {
+        let forwarding = &self.forwarder.forwarding;
+        let is_zone = |domain: &String| *domain == self.zone_name;
+        forwarding.is_listed(source)
+            || (forwarding.is_host(source) && self.forwarder.settings().search.iter().any(is_zone))
+    }
+
+    /// Decides who answers for a name.
+    fn step(&self, source: IpAddr, request: &Request, authority: &Authority) -> Step {
         let question = &request.question;
         if !is_supported(question) {
             return Step::Answer(Answer::empty(ResponseCode::Refused));
@@ -100,10 +116,14 @@ impl Server {
                     return self.count(request.respond(answer, into));
                 }
                 Step::Fail(code) => return self.count(request.respond_empty(code, into)),
-                Step::Members(service) => match self.look_up(service).await {
-                    Some(zone) => self.step(source, current, &Authority::new(self.domain.clone(), zone)),
-                    None => break,
-                },
+                Step::Members(service) => {
+                    let Some(zone) = self.look_up(service).await else { break };
+                    let authority = Authority::new(self.domain.clone(), zone);
+                    match redirected {
+                        Some(_) => self.step(source, current, &authority),
+                        None => self.first_step(source, current, &authority),
+                    }
+                }
                 Step::ShortName(_) if self.is_local_name(source, &current.question.name).await => {
                     Step::Fail(ResponseCode::NXDomain)
                 }

@@ -88,6 +88,22 @@ fn records_fill_only_the_names_that_the_zone_leaves_free() {
 }
 
 #[test]
+fn only_guests_lack_the_wildcard_below_a_top_level_domain() {
+    let (_dns, server, forwarding) = server(&[], PATIENCE);
+    forwarding.set_rules(records(&[("docs", "CNAME docs.wiki")]));
+    for (source, name, code) in [
+        (HOST, "docs.wiki.home.internal", 0),
+        (HOST, "docs.wiki.short-names.home.internal", NXDOMAIN),
+        (GUEST, "docs.wiki.home.internal", NXDOMAIN),
+        (GUEST, "docs.home.internal", 0),
+    ] {
+        let client = client(source, server);
+        client.send(&question(1, name)).unwrap();
+        assert_eq!(outcome(&client).0, code, "{name} from {source}");
+    }
+}
+
+#[test]
 fn names_near_a_record_and_targets_of_aliases_go_to_the_usual_upstream() {
     let usual = upstream();
     let (_dns, server, forwarding) = server(&[&usual], PATIENCE);
