@@ -150,9 +150,8 @@ impl Services {
             Some(NameClaim::new(credentials(node)?, name).attested_by(admins))
         };
         let workload = self.workload(name, &credentials);
-        let counts = |claim: &NameClaim| {
-            claim.is_delegated || workload.is_none_or(|workload| workload.hosts.contains(&claim.node))
-        };
+        let counts =
+            |claim: &NameClaim| claim.is_delegated || !self.excludes(name, &claim.node, &credentials);
         let mut holder =
             holder(claims().map(|(node, _)| node).chain(hosts).filter_map(name_claim).filter(counts));
         let is_open = holder.is_none_or(|holder| holder.basis() == OwnershipBasis::Claimed);
@@ -182,16 +181,23 @@ impl Services {
         (workload.is_deployed && !is_kept).then_some(workload)
     }
 
-    /// Whether a workload reserves a name against this node: the node has no delegation for it and may not host the
-    /// workload.
+    /// Whether a name is reserved against this node: the node has no delegation for it, and it is the name of a workload
+    /// that the node may not host, or the target of an alias without an owner.
     pub fn excludes<'b>(
         &self,
         name: &Name,
         node: &NodeId,
         credentials: impl Fn(&NodeId) -> Option<&'b Claims>,
     ) -> bool {
-        self.workload(name, &credentials).is_some_and(|workload| !workload.hosts.contains(node))
-            && credentials(node).is_none_or(|claims| !claims.services.contains(name))
+        let is_reserved = match self.workload(name, &credentials) {
+            Some(workload) => !workload.hosts.contains(node),
+            None => {
+                self.reservations.alias_targets.contains(name)
+                    && self.attested(name, &credentials).is_none()
+                    && credentials(node).is_none_or(|claims| !claims.roles.admin)
+            }
+        };
+        is_reserved && credentials(node).is_none_or(|claims| !claims.services.contains(name))
     }
 
     /// The node for which the most senior admin attests a name, with or without a claim.
@@ -295,6 +301,8 @@ impl Ownership<'_> {
 pub struct Reservations {
     /// The service names in the policy. Each stays with its attested owner, even while the owner has no claim.
     pub in_rules: BTreeSet<Name>,
+    /// The names to which the admins' aliases lead. Only an admin gives them an owner. They are in `in_rules` too.
+    pub alias_targets: BTreeSet<Name>,
     /// Whether the policy is missing or unreadable, so that `in_rules` is incomplete.
     pub lacks_policy: bool,
     /// The names of workloads, of their etcds, and of the Services that select them.

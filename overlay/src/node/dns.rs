@@ -1,7 +1,7 @@
 //! Admins' changes of DNS records and name servers, which are a part of the policy.
 
 use super::{CommandError, Node};
-use policy::dns::{Change, DnsError, Server};
+use policy::dns::{Change, DnsError, Server, Value};
 use std::time::Instant;
 use wire::{Name, Revision};
 
@@ -28,6 +28,12 @@ impl Node {
             }
         }
         let changed = change.apply(&files)?;
+        // From now on, an unconfirmed claim to the target does not count.
+        if let Change::Add(_, Value::Cname(target)) = &change
+            && let Some(name) = target.reserved_name()
+        {
+            self.with_naming(|naming, context| naming.attest_owner(name, context), now);
+        }
         let parents = policy.history.heads();
         if changed != *files || parents.len() > 1 {
             self.set_policy(&changed, parents, now)?;

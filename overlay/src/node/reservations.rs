@@ -63,7 +63,9 @@ impl Node {
         let lacks_policy = **document == Document::default();
         let context =
             naming::Context::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
-        self.naming.handle_reservations(Reservations { in_rules, lacks_policy, workloads }, context);
+        let alias_targets = dns.alias_targets().collect();
+        self.naming
+            .handle_reservations(Reservations { in_rules, alias_targets, lacks_policy, workloads }, context);
     }
 }
 

@@ -160,6 +160,15 @@ impl Naming {
         }
     }
 
+    /// Attests the current owner of a name without waiting, because an admin's command relies on it.
+    pub(crate) fn attest_owner(&mut self, name: Name, context: Context<'_>) {
+        let by = context.own().node;
+        let key = key_of_attestation(by, &name);
+        if let Some(node) = self.keeper(&name, context).filter(|_| context.has_room_for(&key)) {
+            self.publish_record(Content::Attestation { by, node, name }, key, 0);
+        }
+    }
+
     /// Claims that hold their name, lack an attestation and may get ours, as many as there is room for.
     fn unattested(&self, context: Context<'_>, facts: NamingInputs<'_>, now: Instant) -> Vec<(Name, NodeId)> {
         let own = context.own().node;

@@ -65,6 +65,9 @@ impl Naming {
             && self.ownership(&name, context.members).is_none_or(|ownership| ownership.is_guest);
         if !is_moving {
             self.must_be_free(&name, context.members, context.invites)?;
+            if self.services.excludes(&name, &context.own().node, |node| context.credentials(node)) {
+                return Err(CommandError::NameTaken(name));
+            }
         }
         if let Some(guest) = self.hosting.own.values().find(|guest| guest.key == key) {
             return Err(CommandError::GuestKeyTaken(guest.name.clone()));

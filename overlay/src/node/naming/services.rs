@@ -36,9 +36,9 @@ pub enum PublishError {
     /// The name belongs to a guest.
     #[error("{0} is the name of a WireGuard guest in this network: choose another name for the service")]
     GuestName(Name),
-    /// The name belongs to a DNS record, or to a workload that this node may not host.
+    /// The name belongs to a DNS record or its target, or to a workload that this node may not host.
     #[error(
-        "{0} is the name of a DNS record, or of a workload that this machine may not host: choose another name for the service"
+        "{0} is the name of a DNS record, of its target, or of a workload that this machine may not host: choose another name for the service, or ask an admin to delegate it"
     )]
     WorkloadName(Name),
     /// A public member cannot own a name.

@@ -132,6 +132,43 @@ fn no_new_machine_takes_the_name_of_a_record_or_of_the_target_of_an_alias() {
     assert_eq!(lab.machines[joiner].node.claims().name, name("b-2"));
 }
 
+/// The machines whose instances the founder lists for the service `web`.
+fn publishers(lab: &Lab) -> Vec<String> {
+    let zone = lab.machines[0].node.zone();
+    let instances = zone.services.get(&name("web")).into_iter().flat_map(|service| &service.instances);
+    instances.map(|instance| instance.node_name.to_string()).collect()
+}
+
+fn add_alias_of_web(lab: &mut Lab) {
+    change(lab, 0, Change::Add("git".parse().unwrap(), "CNAME web".parse().unwrap())).unwrap();
+}
+
+#[test]
+fn only_an_admin_gives_the_target_of_an_alias_an_owner() {
+    let mut lab = Lab::with(&["b", "c"]);
+    // Like a hostile member, b ignores the alias when it publishes.
+    isolate(&mut lab, 1);
+    add_alias_of_web(&mut lab);
+    publish(&mut lab, 1, web()).unwrap();
+    heal(&mut lab);
+    assert_eq!(publishers(&lab), [""; 0]);
+    assert_eq!(publish(&mut lab, 2, web()), Err(PublishError::WorkloadName(name("web"))));
+
+    lab.command(0, |node, now| node.delegate("b", vec![name("web")], now)).unwrap();
+    lab.run(SETTLE);
+    assert_eq!(publishers(&lab), ["b"]);
+}
+
+#[test]
+fn a_new_service_keeps_its_name_when_it_becomes_the_target_of_an_alias() {
+    let mut lab = Lab::with(&["b"]);
+    publish(&mut lab, 1, web()).unwrap();
+    lab.run(Duration::from_secs(1));
+    add_alias_of_web(&mut lab);
+    lab.run(SETTLE);
+    assert_eq!(publishers(&lab), ["b"]);
+}
+
 #[test]
 fn machines_that_ignore_dns_entries_are_named() {
     let mut lab = Lab::with(&["b", "c"]);
