@@ -74,6 +74,8 @@ struct Inner {
     rules: ArcSwap<Rules>,
     /// Whether this machine sends us its queries for all names.
     serves_host: AtomicBool,
+    /// Whether the firewall keeps this machine's queries for mesh names from other servers.
+    has_firewall: AtomicBool,
     /// Servers that replace the host's, for tests, whose resolvers have no port 53.
     fixed_upstreams: Option<Vec<SocketAddr>>,
     timeout: Duration,
@@ -87,6 +89,7 @@ impl Forwarding {
             exit: ArcSwapOption::empty(),
             rules: ArcSwap::default(),
             serves_host: AtomicBool::new(false),
+            has_firewall: AtomicBool::new(false),
             fixed_upstreams,
             timeout,
         }))
@@ -107,6 +110,15 @@ impl Forwarding {
     /// Sets whether to forward this machine's own queries, for any name, to the servers that it used before us.
     pub fn serve_host(&self, serves_host: bool) {
         self.0.serves_host.store(serves_host, Relaxed);
+    }
+
+    /// Sets whether the firewall keeps this machine's queries for mesh names from other servers.
+    pub(crate) fn set_has_firewall(&self, has_firewall: bool) {
+        self.0.has_firewall.store(has_firewall, Relaxed);
+    }
+
+    pub(super) fn has_firewall(&self) -> bool {
+        self.0.has_firewall.load(Relaxed)
     }
 
     /// Replaces the admins' entries.

@@ -112,15 +112,3 @@ fn dnsmasq_sends_all_names_to_our_server_while_an_exit_is_used() {
         resolver.revert(&state).await.unwrap();
     });
 }
-
-#[test]
-fn without_dnsmasq_network_manager_is_left_alone() {
-    alone(&PACKAGES, |_| async {
-        let _theirs = Server::theirs(THEIRS);
-        let _daemons = start_network_manager("default").await;
-        await_answer("www.example.org", THEIR_ANSWER);
-        let resolver = Resolver::detect(System::default()).await;
-        assert!(matches!(resolver.kind(), ResolverKind::Nothing(_)), "{:?}", resolver.kind());
-        assert!(resolver.describe().contains("dns=dnsmasq"), "{}", resolver.describe());
-    });
-}

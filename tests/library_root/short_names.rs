@@ -20,17 +20,6 @@ use crate::resolved::STUB;
 use crate::server::THEIR_ANSWER;
 use crate::world;
 
-/// Prints the first IPv4 address of a name.
-const PROGRAM: &str = r"
-#include <arpa/inet.h>
-#include <netdb.h>
-#include <stdio.h>
-int main(int count, char **words) {
-    struct addrinfo *found;
-    if (getaddrinfo(words[1], 0, 0, &found)) return 0;
-    while (found && found->ai_family != AF_INET) found = found->ai_next;
-    if (found) fputs(inet_ntoa(((struct sockaddr_in *) found->ai_addr)->sin_addr), stdout);
-}";
 const LOOPBACK: &str = "127.77.0.1";
 const NAS: &str = "10.77.0.3";
 
@@ -116,7 +105,7 @@ impl Network {
 }
 
 fn build_programs() {
-    fs::write("/run/look-up.c", PROGRAM).unwrap();
+    fs::write("/run/look-up.c", include_str!("look-up.c")).unwrap();
     run("gcc", "-o /run/glibc /run/look-up.c");
     run("musl-gcc", "-static -o /run/musl /run/look-up.c");
 }
@@ -230,7 +219,29 @@ fn work_with_network_manager() {
     });
 }
 
-/// systemd-resolved chooses the order of its links' domains, so the test writes both orders itself.
+#[test]
+fn work_with_network_manager_without_dnsmasq() {
+    alone(&PACKAGES, |netlink| async move {
+        let tun = join_mesh(&netlink).await;
+        let lan = Lan::start();
+        link_resolv_conf("/run/NetworkManager/resolv.conf");
+        let _daemons = start_network_manager("default").await;
+        await_answer("printer", THEIR_ANSWER);
+
+        let mut network = Network::home(tun.index()).await;
+        let manager = "org.freedesktop.NetworkManager";
+        let reload = format!("/org/freedesktop/NetworkManager {manager}.Reload uint32:2");
+        run("dbus-send", &format!("--system --print-reply --dest={manager} {reload}"));
+        assert!(network.resolver.is_lost(), "NetworkManager must write the file again");
+        network.resolver.apply(&network.plan, &network.state).await.unwrap();
+        assert_eq!(look_up("nas").as_deref(), Some(NAS));
+        network.stop().await;
+
+        check(tun.index(), lan).await;
+    });
+}
+
+/// A restart of systemd-resolved or a change of a link can give its links' domains either order for a moment.
 #[test]
 fn work_with_systemd_resolved_in_any_order() {
     alone(&["systemd-resolved"], |netlink| async move {
@@ -254,6 +265,10 @@ fn work_with_systemd_resolved_in_any_order() {
         let query = |name: &str| run("resolvectl", &format!("query -4 --cache=no --legend=no {name}"));
         assert!(query("printer").contains(THEIR_ANSWER) && query("nas").contains(NAS));
 
+        link_resolv_conf(STUB);
+        fs::write("/etc/resolv.conf", "nameserver 127.0.0.53\nsearch lan short-names.home.internal\n")
+            .unwrap();
+        network.resolver.order_search_domains(&network.state).await;
         let _silent = lan.silence();
         assert!(query("server").contains("10.77.0.2"));
         assert_resolves("laptop", OURS);

@@ -88,6 +88,36 @@ fn records_and_name_servers_apply_until_the_owner_refuses_them() {
 }
 
 #[test]
+fn short_names_yield_to_bare_local_names_and_overtake_a_fast_nxdomain() {
+    let lab = Lab::new();
+    let [nas, router] = ["nas", "router"].map(|name| lab.machine(name));
+    let options = ["-d", "-u", "root", "-C", "/dev/null", "--no-hosts", "--no-resolv", "--local=/#/"];
+    let server = router.start(&[&["dnsmasq", "--host-record=desktop,203.0.113.9"], &options[..]].concat());
+    server.wait_stderr(DEADLINE, |text| text.contains("started").then_some(())).expect("dnsmasq must start");
+    let local_server = router.underlay4().expect("the lab has IPv4");
+    let etc = OwnEtc::new(&nas, &format!("search lan\nnameserver {local_server}\n"));
+    nas.adopt(nas.launch(&etc.wrap(), &["up", "--node-name", "nas"], None));
+    nas.json(&["dns", "add", "desktop", "A", "192.168.9.20"]);
+    nas.json(&["dns", "add", "printer", "A", "192.168.9.21"]);
+    await_answer(&nas, &etc, "getent ahostsv4 printer", "192.168.9.21");
+
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/library_root/look-up.c");
+    let program = nas.folder().join("look-up").display().to_string();
+    for compiler in [&["gcc"][..], &["musl-gcc", "-static"]] {
+        let _ = nas.run(&[compiler, &["-o", &program, source]].concat()).ok();
+        for (name, address) in [
+            ("printer", "192.168.9.21"),
+            ("desktop", "203.0.113.9"),
+            ("nobody", ""),
+            ("printer.home.internal", "192.168.9.21"),
+        ] {
+            let found = nas.run(&[&etc.wrap()[..], &[&program, name]].concat());
+            assert_eq!(found.stdout, address, "{name} with {compiler:?}");
+        }
+    }
+}
+
+#[test]
 fn an_open_network_gets_no_search_domain_and_no_entries() {
     let lab = Lab::new();
     let a = lab.machine("a");

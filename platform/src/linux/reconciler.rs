@@ -13,7 +13,7 @@ use anyhow::Result;
 use super::changes::Changes;
 use super::{clock, forwarding, kill_switch, resolver};
 use crate::host::{
-    Host, HostError, HostState, HostStatus, Interface, Journal, KillSwitch, Routing, async_trait,
+    Host, HostError, HostState, HostStatus, Interface, Journal, KillSwitch, Routing, Zone, async_trait,
 };
 use crate::underlay::NetworkChanges;
 use dns::HostDns;
@@ -65,7 +65,9 @@ impl Host for Reconciler {
             self.apply_routing(routing, journal).await;
         }
         if desired.dns != before.dns {
+            let zone = self.dns.contested_zone();
             self.dns.apply(desired.dns.clone(), journal).await;
+            self.follow_resolver(zone, journal).await;
         }
         closed.map_err(HostError::KillSwitch)
     }
@@ -80,6 +82,7 @@ impl Host for Reconciler {
     }
 
     async fn repair(&mut self, journal: &dyn Journal) {
+        let zone = self.dns.contested_zone();
         for part in std::mem::take(&mut self.suspects) {
             if self.upkeep.is_paused(*part, clock::now()) {
                 continue;
@@ -94,6 +97,7 @@ impl Host for Reconciler {
             }
         }
         self.dns.retry(journal).await;
+        self.follow_resolver(zone, journal).await;
         self.dns.refresh_description();
         self.can_forward_ipv6 = forwarding::has_ipv6();
     }
@@ -178,13 +182,22 @@ impl Reconciler {
 
     async fn apply_routing(&mut self, routing: &Routing, journal: &dyn Journal) {
         let Some(link) = &mut self.link else { return };
-        let routed = link.apply_routing(routing, journal).await;
+        let routed = link.apply_routing(routing, self.dns.contested_zone(), journal).await;
         let blocked = self.hold_kill_switch_routes().await;
         self.routing_problem = routed.and(blocked).err().map(|error| {
             let problem = format!("Cannot configure all routes: {error}.");
             tracing::error!("{problem}");
             problem
         });
+    }
+
+    /// Updates the firewall if the zone that it must protect is no longer `before`.
+    async fn follow_resolver(&mut self, before: Option<Zone>, journal: &dyn Journal) {
+        if self.dns.contested_zone() != before
+            && let Some(routing) = self.desired.routing.clone()
+        {
+            self.apply_routing(&routing, journal).await;
+        }
     }
 
     /// Sets the routes of a closed kill switch, with the same exceptions as the table of the mesh. Returns whether any
@@ -222,7 +235,7 @@ impl Reconciler {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::host::{PlainJournal, ResolverPlan, Zone};
+    use crate::host::{PlainJournal, ResolverPlan};
     use resolver::{Resolver, System};
 
     #[tokio::test]

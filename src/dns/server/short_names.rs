@@ -7,8 +7,8 @@
 //! nas.short-names.home.internal  ─▶ an alias of nas.home.internal; NXDOMAIN if the local network has the name
 //! ```
 //!
-//! Both checks are needed. The C library ends its search at a timeout, and musl also at SERVFAIL. systemd-resolved does
-//! not let us choose the order of the domains.
+//! Both checks are needed. The C library ends its search at a timeout, and musl also at SERVFAIL. With systemd-resolved,
+//! the first query would not reach us, so our domain comes first there. The C library tries the bare name after all domains.
 
 use std::net::IpAddr;
 
@@ -42,26 +42,12 @@ impl Server {
             && self.may_exist(&full, &authority)
     }
 
-    /// Whether the first label of `name` has an address in one of the host's own search domains, or by itself if the
-    /// host has none.
+    /// Whether the first label of `name` has an address in one of the host's own search domains, or by itself.
     pub(super) async fn is_local_name(&self, source: IpAddr, name: &Name) -> bool {
-        let forwarding = &self.forwarder.forwarding;
-        if !forwarding.is_host(source) {
+        if !self.forwarder.forwarding.is_host(source) {
             return false;
         }
-        let settings = self.forwarder.settings();
-        // The C library tries the bare label only after our domain. systemd-resolved never sends it to a server.
-        let is_own = |domain: &String| !domain.is_empty() && zone_of_search_domain(domain).is_none();
-        if forwarding.is_served_host(source) && !settings.search.iter().any(is_own) {
-            let Some(bare) = with_parent(name, &Name::root()) else { return false };
-            return self.has_address(source, bare).await;
-        }
-        // A program that uses resolv.conf has tried the domains before ours. The answer must not wait then: musl also
-        // sends this query to the local server, and takes the first response.
-        let tried = self.position_in(&settings.search).filter(|_| forwarding.is_served_host(source));
-        let untried = &settings.search[tried.unwrap_or(0)..];
-        for domain in untried.iter().filter(|domain| zone_of_search_domain(domain).is_none()) {
-            let Some(domain) = parse(domain) else { continue };
+        for domain in self.untried_domains(source) {
             let local = with_parent(name, &domain).filter(|local| !self.authority().is_ours(local));
             if let Some(local) = local
                 && self.has_address(source, local).await
@@ -70,6 +56,27 @@ impl Server {
             }
         }
         false
+    }
+
+    /// The host's own domains that a program may search after ours. The root stands for the bare name.
+    fn untried_domains(&self, source: IpAddr) -> Vec<Name> {
+        let forwarding = &self.forwarder.forwarding;
+        let search = &self.forwarder.settings().search;
+        let is_own = |domain: &&String| zone_of_search_domain(domain).is_none();
+        let own = |domains: &[String]| -> Vec<Name> {
+            domains.iter().filter(is_own).filter_map(|domain| parse(domain)).collect()
+        };
+        // systemd-resolved searches all domains at once, and never sends a bare name to a DNS server.
+        if !forwarding.is_served_host(source) {
+            return own(search);
+        }
+        let mut untried = own(&search[self.position_in(search).unwrap_or(0)..]);
+        // musl also sends the query to the local server, whose NXDOMAIN arrives first unless the firewall drops that
+        // copy. Without a firewall, we therefore wait only if the local network has nothing but bare names.
+        if forwarding.has_firewall() || own(search).is_empty() {
+            untried.push(Name::root());
+        }
+        untried
     }
 
     async fn has_address(&self, source: IpAddr, name: Name) -> bool {
@@ -88,8 +95,7 @@ impl Server {
 
     /// The position of our search domain in a search list.
     fn position_in(&self, search: &[String]) -> Option<usize> {
-        let zone = self.domain.name();
-        search.iter().position(|domain| zone_of_search_domain(domain) == Some(zone.as_str()))
+        search.iter().position(|domain| zone_of_search_domain(domain) == Some(self.zone_name.as_str()))
     }
 }
 

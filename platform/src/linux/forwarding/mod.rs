@@ -29,7 +29,7 @@ use wire::record::AdvertisedRoute;
 
 use super::netlink::Netlink;
 use super::nftables;
-use crate::host::{Journal, JournalFile, PortRedirect, ServiceRedirect};
+use crate::host::{Journal, JournalFile, PortRedirect, ServiceRedirect, Zone};
 use switch::Switch;
 
 const JOURNAL: JournalFile = JournalFile {
@@ -53,6 +53,8 @@ pub(super) struct ForwardingPlan {
     pub(super) dns_clients: Vec<IpNet>,
     /// Published ports whose proxy listens on another port.
     pub(super) service_redirects: Vec<ServiceRedirect>,
+    /// Our zone, if resolv.conf lists our server beside others. Programs must not ask those for its names.
+    pub(super) zone: Option<Zone>,
     /// The port on which peers' datagrams arrive, if they must be marked. This is necessary if the kernel checks source
     /// addresses and the route to some of these sources otherwise leads into the mesh.
     pub(super) marked_port: Option<u16>,

@@ -16,9 +16,19 @@ use wire::service::Protocol;
 
 use super::ForwardingPlan;
 use super::switch::Switch;
-use crate::host::{PortRedirect, ServiceRedirect};
+use crate::host::{PortRedirect, ServiceRedirect, Zone};
 use crate::linux::mark::MARK;
 use crate::linux::nftables::{self, chain};
+
+/// Offset of a DNS query's number of additional records from the UDP header, in bytes (RFC 1035 section 4.1.1).
+const ADDITIONALS_OFFSET: usize = 18;
+/// Offset of its name, in bytes.
+const NAME_OFFSET: usize = 20;
+/// The most bytes before the zone in a name that the rules recognise. This covers every short name, and keeps all
+/// offsets below 256, the limit of older kernels.
+const PREFIX_LENGTH_MAX: usize = 76;
+/// The most bytes that nft compares in one expression.
+const MATCH_LENGTH_MAX: usize = 16;
 
 /// The rules for a plan. `off` lists the families for which forwarding was off: for them, only our own traffic is
 /// forwarded.
@@ -37,6 +47,7 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch]) -> String {
     if !plan.service_redirects.is_empty() {
         chains.push(redirect_services(&plan.service_redirects));
     }
+    chains.extend(plan.zone.iter().map(|zone| confine_names(&plan.interface, zone)));
     if !plan.served.is_empty() {
         chains.extend([forward(plan, off), translate(plan)]);
     }
@@ -117,6 +128,31 @@ fn redirect_services(redirects: &[ServiceRedirect]) -> String {
     }
     chain("requests", "filter hook input priority security + 11", requests)
         + &chain("replies", "filter hook output priority raw", replies)
+}
+
+/// Drops this machine's queries for names in our zone to other servers. musl sends each query to all servers at once
+/// and takes the first response, so their NXDOMAIN would overtake our answer. nft can only compare bytes at a fixed
+/// offset, so each position of the zone in a name has its own rule.
+fn confine_names(mesh: &str, zone: &Zone) -> String {
+    let mut encoded = vec![];
+    for label in zone.as_str().split('.').chain([""]) {
+        encoded.push(format!("{:02x}", label.len()));
+        encoded.extend(label.bytes().map(|byte| format!("{byte:02x}")));
+    }
+    let mut rules = vec![
+        "th dport != 53 accept".to_owned(),
+        format!("oifname {{ \"lo\", \"{mesh}\" }} accept"),
+        // musl has no EDNS. Programs that choose their server, such as dig and ACME clients, do.
+        format!("@th,{},16 != 0 accept", ADDITIONALS_OFFSET * 8),
+    ];
+    for start in NAME_OFFSET..=NAME_OFFSET + PREFIX_LENGTH_MAX {
+        let parts = (start..).step_by(MATCH_LENGTH_MAX).zip(encoded.chunks(MATCH_LENGTH_MAX));
+        let matches: Vec<String> = parts
+            .map(|(at, bytes)| format!("@th,{},{} 0x{}", at * 8, bytes.len() * 8, bytes.concat()))
+            .collect();
+        rules.push(format!("udp dport 53 {} drop", matches.join(" ")));
+    }
+    chain("names", "filter hook output priority filter", rules)
 }
 
 /// Every packet of the machine passes the chains that redirect, so the first rule ends them for all other ports.
@@ -206,6 +242,7 @@ mod tests {
             port_redirects: vec![],
             dns_clients: vec![],
             service_redirects: vec![],
+            zone: None,
             marked_port: None,
             served: offers.iter().map(offer).collect(),
             confined: vec![],

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::host::{Journal, ResolverPlan};
+use crate::host::{Journal, ResolverPlan, Zone};
 use crate::linux::resolver::{Resolver, ResolverKind, System, may_be_disk};
 
 /// The first wait after a disk may have prevented a change. Nothing reports that a disk is writable again.
@@ -52,6 +52,8 @@ impl HostDns {
     /// Restores the settings if another program has overwritten them. Returns whether it had.
     pub(super) async fn hold(&mut self, journal: &dyn Journal) -> bool {
         let Some((resolver, _)) = &mut self.managed else { return false };
+        // This is no repair: systemd-resolved writes its file after every change of a link, however often that is.
+        resolver.order_search_domains(journal).await;
         let is_lost = resolver.is_lost();
         if is_lost || self.problem.is_some() || matches!(resolver.kind(), ResolverKind::Nothing(_)) {
             // A different program may manage the host's resolver by now.
@@ -104,6 +106,13 @@ impl HostDns {
 
     pub(super) fn sends_all_queries(&self) -> bool {
         self.managed.as_ref().is_some_and(|(resolver, _)| resolver.sends_all_queries())
+    }
+
+    /// Our zone, if programs may send their queries for it to other servers too.
+    pub(super) fn contested_zone(&self) -> Option<Zone> {
+        let (_, plan) =
+            self.managed.as_ref().filter(|_| self.sends_all_queries() && self.problem.is_none())?;
+        plan.zones.first().cloned()
     }
 
     pub(super) fn refresh_description(&mut self) {

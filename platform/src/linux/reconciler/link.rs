@@ -3,7 +3,7 @@
 use anyhow::Result;
 use ipnet::IpNet;
 
-use crate::host::{Interface, Journal, Routing};
+use crate::host::{Interface, Journal, Routing, Zone};
 use crate::linux::forwarding::{self, Forwarding, ForwardingPlan};
 use crate::linux::mark::MARK;
 use crate::linux::netlink::Netlink;
@@ -71,7 +71,12 @@ impl Link {
         }
     }
 
-    pub(super) async fn apply_routing(&mut self, routing: &Routing, journal: &dyn Journal) -> Result<()> {
+    pub(super) async fn apply_routing(
+        &mut self,
+        routing: &Routing,
+        zone: Option<Zone>,
+        journal: &dyn Journal,
+    ) -> Result<()> {
         let plan = ForwardingPlan {
             network: routing.network.clone(),
             interface: self.name.clone(),
@@ -79,6 +84,7 @@ impl Link {
             port_redirects: routing.port_redirects.clone(),
             dns_clients: routing.dns_clients.clone(),
             service_redirects: routing.service_redirects.clone(),
+            zone,
             marked_port: routing.underlay_port.filter(|_| forwarding::is_strict()),
             served: routing.served.clone(),
             confined: routing.confined.clone(),

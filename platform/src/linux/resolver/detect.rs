@@ -18,9 +18,9 @@ const UPLINK_FILE: &str = "systemd/resolve/resolv.conf";
 /// Identifies both implementations of `resolvconf`: Debian's in the target of the link, openresolv in the file.
 const RESOLVCONF: &str = "resolvconf";
 
-/// Words in the comments of a generated resolv.conf, and the program that writes them.
-const WRITERS: [(&str, &str); 7] = [
-    ("networkmanager", "NetworkManager"),
+/// Words in the comments of a generated resolv.conf, and the program that writes them. NetworkManager is not listed: it
+/// writes the file only when a connection changes and never reverts an edit, so we add our lines again afterwards.
+const WRITERS: [(&str, &str); 6] = [
     ("resolvconf", "resolvconf"),
     ("systemd-resolved", "systemd-resolved"),
     ("dhcpcd", "dhcpcd"),
@@ -38,7 +38,7 @@ pub enum ResolverKind {
     NetworkManager,
     /// The C library, with a resolv.conf that `resolvconf` writes.
     Resolvconf,
-    /// The C library, with a resolv.conf that no program manages.
+    /// The C library, with a resolv.conf that NetworkManager or no program manages.
     File,
     /// The host uses a method that we do not change.
     Nothing(Obstacle),
@@ -58,7 +58,7 @@ pub enum Obstacle {
     )]
     ResolvedBypassed,
     /// The program with this name manages the file.
-    #[error("/etc/resolv.conf is managed by {0}: install systemd-resolved{other}", other = other_remedy(.0))]
+    #[error("/etc/resolv.conf is managed by {0}: install systemd-resolved")]
     Managed(&'static str),
     /// The file is a link to this unknown target.
     #[error("/etc/resolv.conf links to {}, which hopmesh does not support: install systemd-resolved", .0.display())]
@@ -68,10 +68,6 @@ pub enum Obstacle {
         "there is no /etc/resolv.conf: create it with your network's DNS server, or install systemd-resolved"
     )]
     Missing,
-}
-
-fn other_remedy(manager: &str) -> &'static str {
-    if manager == "NetworkManager" { ", or set `dns=dnsmasq` in its configuration" } else { "" }
 }
 
 /// Detects how `host` resolves names.
@@ -103,7 +99,7 @@ pub(super) async fn detect(host: &System) -> ResolverKind {
     if host.resolvconf().is_some() && (leads_to(RESOLVCONF) || writer == Some(RESOLVCONF)) {
         return ResolverKind::Resolvconf;
     }
-    match (writer, link) {
+    match (writer, link.filter(|_| host.plain_file() == host.resolv_conf())) {
         (Some(by), _) => ResolverKind::Nothing(Obstacle::Managed(by)),
         (None, Some(target)) => ResolverKind::Nothing(Obstacle::Link(target)),
         (None, None) => ResolverKind::File,

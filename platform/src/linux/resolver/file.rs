@@ -36,7 +36,7 @@ fn server(plan: &ResolverPlan) -> Option<IpAddr> {
 
 pub(super) fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journal) -> Result<()> {
     let server = usable_server(plan)?;
-    edit(&host.resolv_conf(), |found| {
+    edit(&host.plain_file(), |found| {
         let before = without_ours(host, found, &plan.interface);
         let after = with_ours(host, &before, plan)?;
         let interface = plan.interface.clone();
@@ -46,7 +46,7 @@ pub(super) fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journal) -> 
 }
 
 pub(super) fn undo(host: &System, lines: &Lines) -> Result<()> {
-    edit(&host.resolv_conf(), |found| {
+    edit(&host.plain_file(), |found| {
         // If the file is written in place, we may have been killed in the middle.
         if lines.after.starts_with(found) || found.trim_ascii_end() == lines.before.trim_ascii_end() {
             return Ok(lines.before.clone());
@@ -112,7 +112,7 @@ fn without_ours(host: &System, found: &[u8], interface: &str) -> Vec<u8> {
 }
 
 /// Replaces the content of the file with the result of `change`. Does nothing if it is not a regular file.
-fn edit(path: &Path, mut change: impl FnMut(&[u8]) -> Result<Vec<u8>>) -> Result<()> {
+pub(super) fn edit(path: &Path, mut change: impl FnMut(&[u8]) -> Result<Vec<u8>>) -> Result<()> {
     let os = |error| file_error(path, &error);
     let unfit =
         |why| anyhow!("{} {why}: check which program writes it, then restart hopmesh", path.display());

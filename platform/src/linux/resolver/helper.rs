@@ -22,7 +22,7 @@ use super::error::{DiskError, file_error};
 use super::journal::{JOURNAL, Undo};
 use super::limits::{HELPER_INTERFACES_MAX, HELPER_MESSAGE_LENGTH_MAX, HELPER_WAIT};
 use super::system::System;
-use super::{Resolver, file, network_manager, resolvconf, restore};
+use super::{Resolver, file, network_manager, resolvconf, resolved, restore};
 use crate::host::{Journal, JournalError, ResolverPlan};
 use crate::linux::process::effective_uid;
 use crate::linux::tun;
@@ -48,6 +48,8 @@ pub(super) enum Request {
         /// Name of the mesh interface.
         interface: String,
     },
+    /// Move our search domains to the front of systemd-resolved's list.
+    OrderSearchDomains,
 }
 
 /// Whether the node needs the helper and `host` has one.
@@ -107,7 +109,11 @@ pub async fn serve(
 }
 
 async fn carry_out(host: System, states: &Path, open: OpenJournal<'_>, request: Request) -> Result<()> {
-    let (Request::Apply(ResolverPlan { interface, .. }) | Request::Restore { interface }) = &request;
+    let (interface, plan) = match &request {
+        Request::Apply(plan) => (&plan.interface, Some(plan)),
+        Request::Restore { interface } => (interface, None),
+        Request::OrderSearchDomains => return resolved::put_ours_first(&host),
+    };
     if !tun::is_name(interface) {
         return Err(rejection(&format!("{interface:?} is not a valid interface name")));
     }
@@ -116,8 +122,8 @@ async fn carry_out(host: System, states: &Path, open: OpenJournal<'_>, request: 
     // just removed.
     let _turn = lock_exclusively(states).map_err(os)?;
     let path = states.join(interface);
-    let outcome = match &request {
-        Request::Apply(plan) => {
+    let outcome = match plan {
+        Some(plan) => {
             if !path.exists() && read_dir(states).map_err(os)?.count() >= HELPER_INTERFACES_MAX {
                 bail!(
                     "the helper cannot serve more networks on this machine: leave one of them with `hopmesh leave`"
@@ -126,8 +132,8 @@ async fn carry_out(host: System, states: &Path, open: OpenJournal<'_>, request: 
             let state = open(&path)?;
             Resolver::detect(host).await.apply(plan, &*state).await
         }
-        Request::Restore { .. } if path.exists() => restore(&host, &*open(&path)?).await.map(drop),
-        Request::Restore { .. } => remove_all(&host, interface).await,
+        None if path.exists() => restore(&host, &*open(&path)?).await.map(drop),
+        None => remove_all(&host, interface).await,
     };
     // Journals exist only for interfaces with changes.
     if path.exists() {

@@ -77,7 +77,24 @@ impl Resolver {
             return Err(error);
         }
         self.applied = Some(plan.clone());
+        self.order_search_domains(state).await;
         Ok(())
+    }
+
+    /// Makes programs ask us before a local server that may be silent, if the host uses systemd-resolved. Call this
+    /// after every change of resolv.conf.
+    pub async fn order_search_domains(&self, state: &dyn Journal) {
+        let has_short_names = self.applied.as_ref().is_some_and(|plan| plan.search.is_some());
+        if !has_short_names || !resolved::is_misordered(&self.host) {
+            return;
+        }
+        let outcome = match helper::is_used(&self.host) {
+            true => helper::ask(&self.host, Request::OrderSearchDomains, state).await,
+            false => resolved::put_ours_first(&self.host),
+        };
+        if let Err(error) = outcome {
+            tracing::warn!("short names will not resolve while the local DNS server is silent: {error}");
+        }
     }
 
     /// Restores the host's settings.

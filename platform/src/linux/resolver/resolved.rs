@@ -3,6 +3,11 @@
 //!
 //! Nothing needs to be undone after a kill -9: systemd-resolved drops the settings with the link, and the TUN
 //! disappears with our process.
+//!
+//! Programs that search the domains in resolv.conf give up at the first one whose server is silent, and
+//! systemd-resolved sends those queries past us. It also lists its links' domains in random order, and has no setting for
+//! that. We therefore move our domain to the front of its file. Our server then asks for the local name itself, with a
+//! timeout.
 
 use std::net::IpAddr;
 
@@ -12,6 +17,8 @@ use zbus::DynamicType;
 use zbus::fdo::Error::UnknownMethod;
 
 use super::bus::{Bus, Object};
+use super::system::System;
+use super::{file, search};
 use crate::host::{ResolverPlan, Zone};
 
 const MANAGER: Object = Object {
@@ -22,6 +29,8 @@ const MANAGER: Object = Object {
 };
 /// The interface that every D-Bus service implements.
 const PEER: Object = Object { interface: "org.freedesktop.DBus.Peer", ..MANAGER };
+/// The resolv.conf that systemd-resolved generates, relative to the host's root.
+const STUB_FILE: &str = "run/systemd/resolve/stub-resolv.conf";
 /// The error if the link has already disappeared.
 const NO_SUCH_LINK: &str = "org.freedesktop.resolve1.NoSuchLink";
 /// Address families, with the kernel's numbers.
@@ -64,6 +73,17 @@ pub(super) async fn revert(bus: &Bus, plan: &ResolverPlan) -> Result<()> {
     let is_gone =
         matches!(&failed.error, zbus::Error::MethodError(name, ..) if name.as_str() == NO_SUCH_LINK);
     if is_gone { Ok(()) } else { Err(failed.into()) }
+}
+
+/// Whether programs search one of the host's own domains before ours, and [`put_ours_first`] would change that.
+pub(super) fn is_misordered(host: &System) -> bool {
+    host.resolv_conf_target().ends_with(STUB_FILE)
+        && host.resolv_conf_text().is_some_and(|text| search::with_ours_first(&text) != text)
+}
+
+/// Needs no journal, because only the order changes, and systemd-resolved writes the file again after any change.
+pub(super) fn put_ours_first(host: &System) -> Result<()> {
+    file::edit(&host.root.join(STUB_FILE), |found| Ok(search::with_ours_first(found)))
 }
 
 /// Calls a method that old versions do not have.

@@ -10,6 +10,7 @@
 //! ```
 
 use super::text::{MARK, lines};
+use crate::host::zone_of_search_domain;
 
 /// The end of a marker line.
 const REASON: &str = " to the next search line; removed when hopmesh stops";
@@ -59,6 +60,19 @@ pub(super) fn remove_domain(text: &[u8], domain: &str) -> Vec<u8> {
         }
     }
     rest
+}
+
+/// Moves the domains of all networks of the mesh before the host's own ones.
+pub(super) fn with_ours_first(text: &[u8]) -> Vec<u8> {
+    let is_own = |domain: &String| zone_of_search_domain(domain).is_none();
+    let reordered = |line: &[u8]| match parse_list(line) {
+        Some(mut list) if !list.is_sorted_by_key(is_own) => {
+            list.sort_by_key(is_own);
+            format!("search {}\n", list.join(" ")).into_bytes()
+        }
+        _ => line.to_vec(),
+    };
+    lines(text).flat_map(reordered).collect()
 }
 
 /// The domains that programs search, in order, in lower case and without a final dot. `None` if there is no list.
@@ -175,6 +189,15 @@ mod tests {
         let edited = String::from_utf8(add(b"search lan\n", "hm0", "ours", None)).unwrap();
         for changed in [edited.replacen("lan", "new", 1), format!("{edited}search new\n")] {
             assert_eq!(list(&add(changed.as_bytes(), "hm0", "ours", None)), "new ours");
+        }
+    }
+
+    #[test]
+    fn our_domains_move_to_the_front_and_all_others_keep_their_order() {
+        let ordered = with_ours_first(b"# stub\nsearch lan short-names.b corp short-names.a\n");
+        assert_eq!(ordered, b"# stub\nsearch short-names.b short-names.a lan corp\n");
+        for text in [&ordered[..], b"search .\n", b"search  Lan corp"] {
+            assert_eq!(with_ours_first(text), text);
         }
     }
 

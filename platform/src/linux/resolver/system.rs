@@ -48,6 +48,12 @@ impl System {
         }
     }
 
+    /// The file to edit as a plain one: resolv.conf, or NetworkManager's copy if it links to that.
+    pub(super) fn plain_file(&self) -> PathBuf {
+        let target = self.resolv_conf_target();
+        if target.ends_with("run/NetworkManager/resolv.conf") { target } else { self.resolv_conf() }
+    }
+
     /// The content of resolv.conf as the C library reads it. Returns `None` if the file or the target of its link does
     /// not exist.
     pub(super) fn resolv_conf_text(&self) -> Option<Vec<u8>> {
