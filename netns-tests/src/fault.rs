@@ -19,6 +19,12 @@ pub fn with_mount(mount: &str) -> [String; 6] {
     ["unshare", "-m", "sh", "-c", &script, "sh"].map(str::to_owned)
 }
 
+/// Runs a command as if nftables were not installed. Changing `PATH` would not do: the daemon sets its own.
+#[must_use]
+pub fn without_nftables() -> [&'static str; 6] {
+    ["unshare", "-m", "sh", "-c", "mount -t tmpfs empty /usr/sbin && exec \"$@\"", "sh"]
+}
+
 impl Machine {
     /// Runs `hopmesh` as Debian's user `nobody` with this state directory, and waits for its end.
     #[must_use]

@@ -59,7 +59,7 @@ pub use binary::{hopmesh, oldest_hopmesh};
 pub use booted::Booted;
 pub use capture::{Capture, captured_udp};
 pub use emulated::{EMULATED_DEADLINE, Emulated, Running};
-pub use fault::{as_nobody, with_mount};
+pub use fault::{as_nobody, with_mount, without_nftables};
 pub use flood::Flood;
 pub use guest::Guest;
 pub use hub::Hub;

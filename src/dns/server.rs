@@ -46,7 +46,7 @@ pub(super) struct Sockets {
 /// Serves until the sender of `listening` is dropped.
 pub(super) async fn serve_all(server: Rc<Server>, mut listening: watch::Receiver<Listening>) {
     let mut tasks = JoinSet::new();
-    let mut open: BTreeMap<SocketAddr, AbortHandle> = BTreeMap::new();
+    let mut open = BTreeMap::new();
     loop {
         open_and_close(&server, &listening.borrow_and_update(), &mut open, &mut tasks);
         tokio::select! {
@@ -58,15 +58,16 @@ pub(super) async fn serve_all(server: Rc<Server>, mut listening: watch::Receiver
     }
 }
 
-/// Runs one task per listening address. Stops tasks of removed addresses and restarts failed ones.
+/// Runs one task per listening address and bound port. Stops tasks of removed sockets and restarts failed ones.
 fn open_and_close(
     server: &Rc<Server>,
     listening: &Listening,
-    open: &mut BTreeMap<SocketAddr, AbortHandle>,
+    open: &mut BTreeMap<(SocketAddr, u16), AbortHandle>,
     tasks: &mut JoinSet<()>,
 ) {
-    open.retain(|address, task| {
-        let stays = listening.contains_key(address) && !task.is_finished();
+    open.retain(|(address, port), task| {
+        let stays =
+            listening.get(address).is_some_and(|sockets| sockets.port == *port) && !task.is_finished();
         if !stays {
             task.abort();
         }
@@ -75,7 +76,7 @@ fn open_and_close(
     for (address, sockets) in listening {
         let server = server.clone();
         let sockets = sockets.clone();
-        open.entry(*address).or_insert_with(|| tasks.spawn_local(serve(server, sockets)));
+        open.entry((*address, sockets.port)).or_insert_with(|| tasks.spawn_local(serve(server, sockets)));
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use netns_tests::{
     DEADLINE, Lab, Machine, OwnEtc, Process, RESOLVER, cpu_seconds_exact, peak_rss_kib, peer, wait_until,
+    without_nftables,
 };
 
 /// Within this time, the node must restore settings that another program has changed.
@@ -110,7 +111,7 @@ fn the_machines_own_dns_server_gets_port_53_in_any_start_order() {
 fn the_dns_server_works_without_nftables() {
     let lab = Lab::new();
     let a = lab.machine("a");
-    a.adopt(a.launch(&["env", "PATH=/nowhere"], &["up", "--node-name", "a"], None));
+    a.adopt(a.launch(&without_nftables(), &["up", "--node-name", "a"], None));
     let own = a.status()["node"]["addresses"][0].as_str().expect("the node must have an address").to_owned();
     let said = a.run(&["dig", "+short", "+time=1", "+tries=1", &format!("@{own}"), "a.home.internal"]).stdout;
     assert_eq!(said.trim(), own);

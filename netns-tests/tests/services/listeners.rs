@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
 
-use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, wait_until};
+use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, wait_until, without_nftables};
 
 /// Waits until `machine` sees the only instance of a service with this health.
 fn await_health(machine: &Machine, name: &str, is_healthy: bool) {
@@ -94,7 +94,7 @@ fn the_proxy_never_holds_the_published_port_and_hides_its_own() {
 fn without_nftables_status_explains_why_a_loopback_server_is_not_proxied() {
     let lab = Lab::new();
     let a = lab.machine("a");
-    a.adopt(a.launch(&["env", "PATH=/nowhere"], &["up", "--node-name", "a"], None));
+    a.adopt(a.launch(&without_nftables(), &["up", "--node-name", "a"], None));
     let _server = a.enter(|| TcpListener::bind("127.0.0.1:3000")).unwrap();
     let reply = a.json(&["publish", "app", "--port", "3000"]);
     assert!(reply["warning"].as_str().unwrap().contains("cannot proxy"), "{reply}");
