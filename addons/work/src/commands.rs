@@ -275,19 +275,21 @@ async fn obstacle(agent: &Agent, name: &str, verdict: &Verdict) -> Option<String
     Some(if reason.is_empty() { "is still checking it".into() } else { format!("cannot start it: {reason}") })
 }
 
+/// The replicas, and then their problems, which would push the state off a narrow screen.
 fn replica_table(screen: Screen, replicas: &[Replica]) -> String {
+    let name = |one: &Replica| format!("{}.{}", one.ordinal, one.workload);
     let row = |one: &Replica| {
-        let state =
-            format!("{:?}{}", one.phase, if one.is_current { "" } else { ", outdated" }).to_lowercase();
         [
-            format!("{}.{}", one.ordinal, one.workload),
+            name(one),
+            format!("{:?}{}", one.phase, if one.is_current { "" } else { ", outdated" }).to_lowercase(),
             one.node.clone().unwrap_or("-".into()),
             one.addresses.first().map_or("-".into(), ToString::to_string),
             one.restarts.to_string(),
-            one.problem.iter().fold(state, |state, problem| format!("{state}: {problem}")),
         ]
     };
-    table(screen, ["REPLICA", "MACHINE", "ADDRESS", "RESTARTS", "STATE"], replicas.iter().map(row).collect())
+    let problems = replicas.iter().filter_map(|one| Some([name(one), one.problem.clone()?]));
+    table(screen, ["REPLICA", "STATE", "MACHINE", "ADDRESS", "RESTARTS"], replicas.iter().map(row).collect())
+        + &table(screen, ["REPLICA", "PROBLEM"], problems.collect())
 }
 
 /// A table and an empty line, or nothing if there are no rows.
@@ -301,4 +303,31 @@ fn table<const N: usize>(screen: Screen, headings: [&str; N], rows: Vec<[String;
         table.row(row.map(|cell| sdk::printable(&cell)));
     }
     table.render(screen).iter().map(|line| format!("{line}\n")).collect::<String>() + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_narrow_screen_shows_the_state_and_the_problem_of_a_replica() {
+        let replica = Replica {
+            workload: "invoice-renderer".into(),
+            node: Some("office-server-rack2".into()),
+            phase: Phase::Starting,
+            is_current: true,
+            addresses: vec![[10, 160, 255, 225].into()],
+            problem: Some("port 8080 does not accept connections".into()),
+            ..Replica::default()
+        };
+        let expected = "\
+REPLICA             STATE     MACHINE              ADDRESS         RESTARTS
+0.invoice-renderer  starting  office-server-rack2  10.160.255.225  0
+
+REPLICA             PROBLEM
+0.invoice-renderer  port 8080 does not accept connections
+
+";
+        assert_eq!(replica_table(Screen { columns: 80, ..Screen::default() }, &[replica]), expected);
+    }
 }
