@@ -20,9 +20,7 @@ use crate::{PROGRAM, web};
 #[derive(Debug, Parser)]
 #[command(bin_name = "hopmesh share", version, arg_required_else_help = true)]
 #[command(override_usage = "hopmesh share [OPTIONS] <NAME>\n       hopmesh share <COMMAND>")]
-#[command(
-    after_help = "Example:\n  systemctl enable --now hopmesh-share@home\n  hopmesh share web --port 8080 --for 2h\n\nVisitors use `hopmesh open`."
-)]
+#[command(after_help = "Example:\n  hopmesh share web --port 8080 --for 2h\n\nVisitors use `hopmesh open`.")]
 pub struct ShareCommand {
     #[command(subcommand)]
     action: Option<Action>,
@@ -135,10 +133,9 @@ async fn node_uses_dht(options: &Options) -> Option<bool> {
 
 fn describe_new(share: &Summary) -> String {
     let mut parts = vec![];
-    if std::io::stdout().is_terminal() {
-        // Capital letters make the code a third smaller.
-        let code = share.url.as_deref().map_or_else(|| sdk::qr::lines(&share.link), sdk::qr::exact_lines);
-        parts.push(code.join("\n"));
+    // A phone can open only the link for browsers.
+    if let Some(url) = share.url.as_deref().filter(|_| std::io::stdout().is_terminal()) {
+        parts.push(sdk::qr::exact_lines(url).join("\n"));
     }
     parts.push(format!("Sharing {} ({}). On any other machine, run:", share.name, terms(share)));
     parts.push(format!("  hopmesh open {}", share.link));

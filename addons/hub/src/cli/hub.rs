@@ -16,9 +16,7 @@ use crate::service::{self, Settings};
 /// Channels and topics between programs on different machines
 #[derive(Debug, Parser)]
 #[command(bin_name = "hopmesh hub", version)]
-#[command(
-    after_help = "Example:\n  systemctl enable --now hopmesh-hub@home\n  hopmesh hub token dashboard\n\nSee also `hopmesh topic`."
-)]
+#[command(after_help = "Example:\n  hopmesh hub token dashboard\n\nSee also `hopmesh topic`.")]
 pub struct HubCommand {
     #[command(subcommand)]
     action: Action,
