@@ -31,15 +31,7 @@ pub async fn call<T: DeserializeOwned>(
     let unit = format!("hopmesh-{program}@{}", options.network);
     let mut stream = match UnixStream::connect(&path).await {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
-            let networks = platform::paths::networks();
-            let is_member =
-                networks.is_empty() || options.state_dir.is_some() || networks.contains(&options.network);
-            ensure!(
-                is_member,
-                "choose one of this machine's networks with --network: {}",
-                networks.join(", ")
-            );
-            bail!("hopmesh-{program} is not running: start it with `systemctl enable --now {unit}`")
+            bail!(options.not_running(program))
         }
         result => result.with_context(|| format!("cannot connect to {}", path.display()))?,
     };

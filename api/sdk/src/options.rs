@@ -47,6 +47,13 @@ impl Options {
         Paths::socket_of(program, &self.network, self.state_dir.as_deref())
     }
 
+    /// The error message for a command that finds no service at the socket of `hopmesh-PROGRAM`.
+    #[must_use]
+    pub fn not_running(&self, program: &str) -> String {
+        let networks = if self.state_dir.is_some() { vec![self.network.clone()] } else { networks() };
+        not_running(program, &self.network, &networks)
+    }
+
     /// The private directory of `hopmesh-PROGRAM`.
     ///
     /// # Errors
@@ -64,7 +71,34 @@ impl Options {
     }
 }
 
+fn not_running(program: &str, network: &String, networks: &[String]) -> String {
+    if networks.is_empty() {
+        return "this machine is in no network: run `hopmesh up` or `hopmesh join` first".to_owned();
+    }
+    if !networks.contains(network) {
+        return format!("choose one of this machine's networks with --network: {}", networks.join(", "));
+    }
+    format!(
+        "hopmesh-{program} is not running: start it with `systemctl enable --now hopmesh-{program}@{network}`"
+    )
+}
+
 fn label(text: &str) -> Result<String, &'static str> {
     let is_valid = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     is_valid.then(|| text.to_owned()).ok_or("use letters, digits and hyphens")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_unit_of_an_existing_network_is_advised() {
+        let [home, lab] = ["home", "lab"].map(str::to_owned);
+        assert!(not_running("hub", &home, &[]).contains("`hopmesh up`"));
+        assert!(
+            not_running("hub", &home, &[lab.clone(), "work".to_owned()]).ends_with("--network: lab, work")
+        );
+        assert!(not_running("hub", &lab, &[home, lab.clone()]).ends_with("hopmesh-hub@lab`"));
+    }
 }

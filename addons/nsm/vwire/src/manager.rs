@@ -1,5 +1,7 @@
 //! Calls to the manager, and the conventions that Hopmesh adds to the NSM API.
 
+use std::io::ErrorKind;
+
 use anyhow::{Context, Result};
 use nsm_protocol::connection::monitor_connection_client::MonitorConnectionClient;
 use nsm_protocol::connection::{Connection, ConnectionEvent, Mechanism, MonitorScopeSelector, PathSegment};
@@ -26,10 +28,13 @@ pub(crate) type Map = std::collections::BTreeMap<String, String>;
 pub(crate) const ON_BEHALF_OF: &str = "on-behalf-of";
 
 pub(crate) async fn dial(options: &Options) -> Result<Dialled> {
-    let network = &options.network;
-    nsm_protocol::dial(&options.socket("nsm")).await.with_context(|| {
-        format!("cannot reach hopmesh-nsm; start it with `systemctl enable --now hopmesh-nsm@{network}`")
-    })
+    let path = options.socket("nsm");
+    match nsm_protocol::dial(&path).await {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
+            Err(anyhow::Error::msg(options.not_running("nsm")))
+        }
+        result => result.with_context(|| format!("cannot connect to {}", path.display())),
+    }
 }
 
 pub(crate) async fn call<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T> {
