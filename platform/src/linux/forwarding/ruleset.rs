@@ -141,6 +141,7 @@ fn confine_names(mesh: &str, zone: &Zone) -> String {
     }
     let mut rules = vec![
         "th dport != 53 accept".to_owned(),
+        // A DNS server on this machine may forward our zone to us, and have clients of its own.
         format!("oifname {{ \"lo\", \"{mesh}\" }} accept"),
         // musl has no EDNS. Programs that choose their server, such as dig and ACME clients, do.
         format!("@th,{},16 != 0 accept", ADDITIONALS_OFFSET * 8),
