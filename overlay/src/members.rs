@@ -96,6 +96,8 @@ pub(crate) struct Members {
     revocations: BTreeMap<NodeId, Revocation>,
     /// Demoted admins, each with the highest serial of its void credentials.
     demotions: BTreeMap<NodeId, u64>,
+    /// Number of void revocations that count without being in `revocations`.
+    untracked_revocations: u32,
     book: AddressBook<NodeId>,
     /// Public members whose member record we hold, and when its credential expires, in seconds since 1970.
     listed: BTreeMap<NodeId, u64>,
@@ -118,6 +120,7 @@ impl Members {
             chains: BTreeMap::new(),
             revocations: BTreeMap::new(),
             demotions: BTreeMap::new(),
+            untracked_revocations: 0,
             book: AddressBook::default(),
             listed: BTreeMap::new(),
             invites: BTreeMap::new(),
@@ -230,14 +233,14 @@ impl Members {
     }
 
     /// Number of known revocations. Revocations of one node count once if it left by itself, once if any admin revoked
-    /// it, and once if the root key did. The number only grows, except for void revocations, and nodes that know the
-    /// same revocations have the same number.
+    /// it, and once if the root key did. The number only grows, and nodes that know the same revocations have the
+    /// same number.
     pub(crate) fn revocation_count(&self) -> u32 {
         let count = |revocation: &Revocation| {
             let Revocation { by_itself, by_root, admins } = revocation;
             u32::from(*by_itself) + u32::from(!admins.is_empty()) + u32::from(*by_root)
         };
-        self.revocations.values().map(count).fold(0, u32::saturating_add)
+        self.revocations.values().map(count).fold(self.untracked_revocations, u32::saturating_add)
     }
 
     /// Whether a credential is invalid because the node left or was revoked, or because the admin that signed it was

@@ -7,7 +7,8 @@
 
 use super::Members;
 use registry::Registry;
-use wire::record::{Content, Key};
+use std::collections::BTreeMap;
+use wire::record::{Content, OWNER_VERDICTS_MAX};
 use wire::{Chain, Kind, NodeId, Record};
 
 impl Members {
@@ -71,16 +72,16 @@ impl Members {
         *known = serial.max(*known);
     }
 
-    /// Keeps only those void revocations that the registry holds. A demoted admin can sign any number of them, but the
-    /// registry is bounded, and the same on all nodes.
-    pub(crate) fn retain_void_revocations(&mut self, registry: &Registry) {
-        let demotions = &self.demotions;
-        self.revocations.retain(|node, revocation| {
-            revocation.admins.retain(|admin, serial| {
-                let is_void = demotions.get(admin).is_some_and(|void_max| *serial <= *void_max);
-                let key = || Key { kind: Kind::Revocation, owner: *admin, name: node.to_string() };
-                !is_void || registry.get(&key()).is_some()
-            });
+    /// Stops tracking the void revocations of demoted admins whose quota is full. Their new records displace old ones,
+    /// so the number of revoked nodes could fall below that of the latest epoch. They count as a whole quota instead.
+    pub(crate) fn review_void_revocations(&mut self, registry: &Registry) {
+        let full = self.demotions.iter().filter(|(admin, _)| !registry.has_room(Kind::Revocation, **admin));
+        let full: BTreeMap<&NodeId, &u64> = full.collect();
+        self.untracked_revocations = u32::try_from(full.len() * OWNER_VERDICTS_MAX).unwrap_or(u32::MAX);
+        self.revocations.retain(|_, revocation| {
+            revocation
+                .admins
+                .retain(|admin, serial| full.get(admin).is_none_or(|void_max| *serial > **void_max));
             revocation.by_itself || revocation.by_root || !revocation.admins.is_empty()
         });
     }
@@ -90,6 +91,6 @@ impl Members {
         let is_void = |(admin, serial): (&NodeId, &u64)| self.is_void_serial(admin, *serial);
         let void =
             self.revocations.values().filter(|it| !it.admins.is_empty() && it.admins.iter().all(is_void));
-        u32::try_from(void.count()).unwrap_or(u32::MAX)
+        u32::try_from(void.count()).unwrap_or(u32::MAX).saturating_add(self.untracked_revocations)
     }
 }

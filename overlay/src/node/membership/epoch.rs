@@ -202,7 +202,7 @@ impl Membership {
             self.epochs.due = Some(now + PERSIST_RETRY);
             return;
         }
-        self.members.retain_void_revocations(context.registry);
+        self.members.review_void_revocations(context.registry);
         let secret = NetworkSecret::new(number, context.random.bytes());
         let epoch = Epoch {
             number,

@@ -80,8 +80,8 @@ impl Membership {
         self.members.note_void_revocation(node, by.node, by.serial);
     }
 
-    /// Forgets the void revocations that the registry has displaced.
+    /// Limits the memory that void revocations take.
     pub(crate) fn review_void_revocations(&mut self, context: &Context<'_>) {
-        self.members.retain_void_revocations(context.registry);
+        self.members.review_void_revocations(context.registry);
     }
 }

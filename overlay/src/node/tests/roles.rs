@@ -6,10 +6,11 @@ use super::policy::{document, only, publish};
 use super::revision::{compared, range};
 use super::service::{publish as publish_service, web};
 use crate::limits::{EPOCH_PAUSE, POLICY_HANDOVER};
+use crate::random::Random;
 use crate::{CommandError, Identity, RoleChange};
 use std::time::Duration;
 use wire::policy::{PolicyVersion, VersionHeader};
-use wire::record::{Content, Epoch, MachineReport, RemovedGuest};
+use wire::record::{Content, Epoch, MachineReport, OWNER_VERDICTS_MAX, RemovedGuest};
 use wire::{Chain, Claims, Commitment, Kind, Name, NetworkSecret, NodeId};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -275,18 +276,37 @@ fn the_founder_does_not_sign_a_revocation_of_itself_for_a_revoked_admin() {
     assert!(!lab.view(FOUNDER).is_revoked && lab.connected(FOUNDER, MEMBER));
 }
 
+/// Gives the founder `b`'s revocations of these nodes.
+fn revoke_as(lab: &mut Lab, by: &Chain, nodes: &[NodeId]) {
+    let signing = lab.machines[ADMIN].identity().signing;
+    let from = Some(lab.id(ADMIN));
+    lab.command(FOUNDER, |founder, now| {
+        for &node in nodes {
+            let content = Content::Revocation { node, by: Box::new(by.clone()), by_root: false };
+            founder.consume_record(content.sign(1, UNIX_S, &signing, None).unwrap().bytes(), None, from, now);
+        }
+        founder.with_membership(|membership, context| membership.review_void_revocations(context), now);
+    });
+}
+
+/// Ids that belong to no machine, in the order of the names of their records.
+fn made_up_nodes(count: usize) -> Vec<NodeId> {
+    let mut random = Random::new([7; 32]);
+    let mut nodes: Vec<NodeId> = (0..count).map(|_| NodeId(random.bytes())).collect();
+    nodes.sort_by_cached_key(NodeId::to_string);
+    nodes
+}
+
 #[test]
-fn a_void_revocation_counts_only_while_the_registry_holds_it() {
+fn a_demoted_admin_can_neither_lower_the_number_of_revocations_nor_raise_it_without_limit() {
     let mut lab = Lab::with_two_admins();
     let void = own_chain(&lab, ADMIN);
     demote(&mut lab);
-    let count = |lab: &Lab| lab.machines[FOUNDER].node.members().revocation_count();
-    let before = count(&lab);
-    let revocation =
-        |seed| Content::Revocation { node: NodeId([seed; 32]), by: Box::new(void.clone()), by_root: false };
-    spread(&mut lab, &revocation(1), 1);
-    // This one has no record, as if a later one had displaced it.
-    lab.command(FOUNDER, |node, now| node.apply(revocation(2), now));
-    lab.run(30 * SECOND);
-    assert_eq!(count(&lab), before + 1);
+    let nodes = made_up_nodes(OWNER_VERDICTS_MAX + 2);
+    lab.command(FOUNDER, |node, now| node.revoke(&nodes[0].to_string(), now)).unwrap();
+    // A record with a lower name displaces another one.
+    for batch in [&nodes[2..], &nodes[1..2], &nodes[..1]] {
+        revoke_as(&mut lab, &void, batch);
+        assert_eq!(lab.machines[FOUNDER].node.members().revocation_count() as usize, 1 + OWNER_VERDICTS_MAX);
+    }
 }
