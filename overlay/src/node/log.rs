@@ -144,11 +144,24 @@ impl Node {
     /// Does an admin's regular upkeep. The root key seals the logs that it could not seal when their admins ended.
     pub(super) fn review_log(&mut self, now: Instant) {
         self.log_ephemeral_counts(now);
-        if self.members().network.root.is_some() {
-            for admin in self.former_admins() {
+        if self.members().network.root.is_none() {
+            return;
+        }
+        for admin in self.former_admins() {
+            if !self.is_promotion_pending(admin) {
                 self.set_sealed(admin, true, now);
             }
         }
+    }
+
+    /// Whether the root key has changed the seal of a demoted admin since the demotion. If the log is open, another
+    /// holder of that key has promoted the admin again, and the new credential has not arrived yet.
+    fn is_promotion_pending(&self, admin: NodeId) -> bool {
+        let date_s = |kind| {
+            let key = Key { kind, owner: NodeId(*self.members().own().root()), name: admin.to_string() };
+            self.directory.registry().get(&key).map(|record| record.body().not_before_s)
+        };
+        !self.members().is_revoked_by_others(&admin, true) && date_s(Kind::LogSeal) > date_s(Kind::Demotion)
     }
 
     /// Adds the number of machines of each ephemeral invite that has expired, before nodes forget the invite.

@@ -11,6 +11,7 @@ use crate::log::invites::INVITE;
 use crate::log::{EventSource, GapReason, Log, Verb};
 use crate::{CommandError, GuestRequest, InviteRequest, Node};
 use std::time::{Duration, Instant};
+use wire::record::{Content, LogSeal};
 use wire::{GuestKey, Kind, Name, Revisions};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -199,6 +200,20 @@ fn the_seal_waits_for_the_entries_that_the_root_key_has_missed() {
         assert_has(&log, "b changed the colour");
         assert!(log.gaps.iter().all(|gap| gap.reason != GapReason::Unsealed));
     }
+}
+
+#[test]
+fn a_log_is_not_sealed_again_while_the_promotion_of_its_admin_is_on_its_way() {
+    let mut lab = Lab::with_two_admins();
+    lab.run(30 * SECOND);
+    act(&mut lab, 0, |node, now| node.demote("b", now));
+    // Another holder of the root key promotes `b`, but only the end of the seal arrives.
+    let root = lab.machines[0].node.members().network.root.clone().unwrap();
+    let content = Content::LogSeal { seal: LogSeal { admin: lab.id(1), heads: None } };
+    let record = content.sign(1 << 60, lab.unix_s(), &root, Some(&root)).unwrap();
+    hostile::deliver(&mut lab, 0, &[record]);
+    lab.run(20 * SECOND);
+    assert_eq!(gaps(&log(&lab, 0)), [("b", GapReason::Unsealed, 0)]);
 }
 
 #[test]
