@@ -66,8 +66,7 @@ impl Guest {
             Self::Remove { name } => {
                 let request = api::RemoveGuestRequest { name };
                 let reply = client::call(context, async |client| client.guests().remove(request).await)?;
-                let mut lines = vec![format!("removed guest {}", reply.name)];
-                lines.extend(text::warnings(&reply.warnings));
+                let lines = text::with_warnings(format!("removed guest {}", reply.name), &reply.warnings);
                 context.print_ok(&reply, &lines)
             }
         }

@@ -105,5 +105,5 @@ fn revocation_lines(reply: &api::RevokeReply) -> Vec<String> {
     } else {
         format!("removed {node}, a guest of {host}")
     };
-    std::iter::once(done).chain(text::warnings(&reply.warnings)).collect()
+    text::with_warnings(done, &reply.warnings)
 }

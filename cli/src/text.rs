@@ -109,6 +109,11 @@ pub(super) fn warnings(warnings: &[String]) -> impl Iterator<Item = String> {
     warnings.iter().map(|warning| format!("Warning: {warning}"))
 }
 
+/// The lines for a result and its warnings.
+pub(super) fn with_warnings(result: String, sentences: &[String]) -> Vec<String> {
+    std::iter::once(result).chain(warnings(sentences)).collect()
+}
+
 /// A table cell, with `-` for a missing value.
 pub(super) fn cell(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())

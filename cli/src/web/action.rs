@@ -74,7 +74,8 @@ impl Action {
             }
             Self::Revoke { node } => {
                 let reply = client.membership().revoke(api::RevokeRequest { node }).await?.into_inner();
-                sentence(&format!("Revoked {}; rotating the network key", reply.node))
+                let done = format!("Revoked {}; rotating the network key.", reply.node);
+                json!({ "lines": crate::text::with_warnings(done, &reply.warnings) })
             }
             Self::ReadTags { address } => {
                 let reply = client.identity().who_is(api::WhoIsRequest { address }).await?.into_inner();

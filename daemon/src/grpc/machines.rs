@@ -3,7 +3,6 @@
 use overlay::{GuestRevocation, MachineDetails, MachineView, Node, RoleChange};
 use platform::clock;
 use tonic::{Request, Response, Status};
-use wire::Name;
 
 use super::Reply;
 use super::convert::{parse_node, status, texts};
@@ -80,23 +79,14 @@ fn machine(view: MachineView, own: wire::NodeId) -> api::Machine {
 }
 
 fn role_reply(change: RoleChange) -> api::RoleReply {
-    let RoleChange { selected, is_changed, kept_members, outdated } = change;
+    let RoleChange { selected, is_changed, kept_members, warnings } = change;
     api::RoleReply {
         node: selected.name.to_string(),
         id: selected.node.to_string(),
         is_changed,
         kept_members: texts(&kept_members),
-        warnings: demotion_warnings(&selected.name, &outdated),
+        warnings,
     }
-}
-
-/// Names the machines for which a demoted admin is still an admin.
-pub(super) fn demotion_warnings(admin: &Name, outdated: &[Name]) -> Vec<String> {
-    if outdated.is_empty() {
-        return vec![];
-    }
-    let names = texts(outdated).join(", ");
-    vec![format!("an older Hopmesh on {names} still treats {admin} as an admin: upgrade it")]
 }
 
 /// Names the machines that a removed guest can still reach.

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use hopmesh::driver::{Driver, Rotated};
-use overlay::{AdmissionView, CommandError, InviteRequest, Node, Selected};
+use overlay::{AdmissionView, CommandError, InviteRequest, Node, RoleChange, Selected};
 use platform::clock;
 use tonic::{Request, Response, Status};
 use wire::invite::InviteRole;
@@ -12,7 +12,7 @@ use wire::{Invite, Name, RecoveryKey, Revision};
 use zeroize::Zeroizing;
 
 use super::convert::{invalid, parse_address, parse_names, parse_node, parse_tags, status, texts};
-use super::machines::{demotion_warnings, removal_warnings};
+use super::machines::removal_warnings;
 use super::{Reply, invites};
 use crate::control_thread::{ControlThread, ReplySender};
 
@@ -195,13 +195,13 @@ fn revoke(node: &mut Node, machine: &str, now: Instant) -> Result<api::RevokeRep
             warnings: removal_warnings(&revocation),
         });
     }
-    let revoked = node.revoke(machine, now)?;
+    let RoleChange { selected: revoked, warnings, .. } = node.revoke(machine, now)?;
     Ok(api::RevokeReply {
         node: revoked.name.to_string(),
         id: revoked.node.to_string(),
         keeps_key: node.claims().roles.admission != wire::Admission::Private,
         host: String::new(),
-        warnings: demotion_warnings(&revoked.name, &node.machines_ignoring_revocation(&revoked.node)),
+        warnings,
     })
 }
 

@@ -81,6 +81,7 @@ struct Logged<'a> {
 struct Evidence {
     serial: u64,
     claims: Details,
+    /// The admin that made it, if that is known.
     signer: Option<NodeId>,
     /// When it existed at the latest, in seconds since 1970.
     seen_s: u64,
@@ -96,6 +97,7 @@ impl LogSources {
             }
         }
         let founder = self.founder();
+        let take_overs = self.first_take_overs(entries);
         let mut events = vec![];
         for (node, mut logged) in nodes {
             logged.sort_by_key(|logged| logged.change.serial);
@@ -110,10 +112,29 @@ impl LogSources {
                 );
             }
             if let Some(real) = self.credentials.get(&node).filter(|credential| !credential.is_void) {
-                events.extend(self.unlogged_changes(real, &logged, founder == Some(node)));
+                let evidence = evidence(real, &logged, &take_overs);
+                events.extend(self.unlogged_changes(real, evidence, &logged, founder == Some(node)));
             }
         }
         events
+    }
+
+    /// When each admin first revoked or demoted another one, in seconds since 1970. It has then signed that admin's
+    /// credentials again, so its signature no longer shows who made a change.
+    fn first_take_overs(&self, entries: &[(NodeId, LogEntry)]) -> BTreeMap<NodeId, u64> {
+        let was_admin = |node: NodeId| self.credentials.get(&node).is_some_and(|it| it.was_admin);
+        let ends_admin = |change: &Change| match change {
+            Change::Credential(change) => {
+                change.previous.as_ref().is_some_and(|(_, changed)| !value(changed, ROLE).is_empty())
+            }
+            Change::Other(action) => Verb::is_revocation(action) && action.node.is_some_and(was_admin),
+        };
+        let mut first = BTreeMap::new();
+        for (admin, entry) in entries.iter().filter(|(_, entry)| ends_admin(&entry.change)) {
+            let first_s = first.entry(*admin).or_insert(u64::MAX);
+            *first_s = entry.signed_s.min(*first_s);
+        }
+        first
     }
 
     /// The first admin. No credential is dated before that of its signer, and the founder starts with the lowest address.
@@ -124,12 +145,18 @@ impl LogSources {
     }
 
     /// The changes of a node that its entries do not explain. `logged` is sorted by serial.
-    fn unlogged_changes(&self, real: &Credential, logged: &[Logged<'_>], is_founder: bool) -> Vec<LogEvent> {
+    fn unlogged_changes(
+        &self,
+        real: &Credential,
+        evidence: Vec<Evidence>,
+        logged: &[Logged<'_>],
+        is_founder: bool,
+    ) -> Vec<LogEvent> {
         let node = real.claims.node;
         let mut events = vec![];
         // The claims that the node is assumed to have started with, if its admission has no entry.
         let mut first: Option<Details> = None;
-        for evidence in evidence(real, logged) {
+        for evidence in evidence {
             let earlier = &logged[..logged.partition_point(|it| it.change.serial <= evidence.serial)];
             // Admins that could not reach each other may have used the same serial.
             let latest = earlier.chunk_by(|one, next| one.change.serial == next.change.serial).next_back();
@@ -168,7 +195,7 @@ impl LogSources {
 }
 
 /// The credentials that a node's entries have replaced, and then the real one.
-fn evidence(real: &Credential, logged: &[Logged<'_>]) -> Vec<Evidence> {
+fn evidence(real: &Credential, logged: &[Logged<'_>], take_overs: &BTreeMap<NodeId, u64>) -> Vec<Evidence> {
     let replaced = logged.iter().filter_map(|logged| {
         let (serial, claims) = claims_before(logged.change)?;
         Some(Evidence { serial, claims, signer: None, seen_s: logged.entry.signed_s })
@@ -177,7 +204,7 @@ fn evidence(real: &Credential, logged: &[Logged<'_>]) -> Vec<Evidence> {
     let real = Evidence {
         serial: real.claims.serial,
         claims: details_of(&real.claims),
-        signer: real.signer,
+        signer: real.signer.filter(|signer| take_overs.get(signer).is_none_or(|first_s| seen_s < *first_s)),
         seen_s,
     };
     replaced.chain([real]).collect()

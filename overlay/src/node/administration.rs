@@ -188,15 +188,6 @@ impl Node {
             .overlapping_network(&prefix)
             .map_or(Ok(()), |own| Err(CommandError::PrefixOfNetwork(prefix, own)))
     }
-
-    /// Removes a node from the network permanently.
-    ///
-    /// # Errors
-    /// [`CommandError`]; the state is unchanged.
-    pub fn revoke(&mut self, selector: &str, now: Instant) -> Result<Selected, CommandError> {
-        self.with_membership(|membership, context| membership.revoke(selector, context), now)
-            .map_err(|error| self.with_root_key_holder(error))
-    }
 }
 
 /// The network.

@@ -1,5 +1,7 @@
-//! The public functions that change a node's role, and the effects of an admin's end on the other components.
+//! The public functions that promote, demote and revoke a node, and the effects of an admin's end on the other
+//! components.
 
+use super::membership::{Context, Membership};
 use super::{CommandError, Node, Selected};
 use crate::log::Verb;
 use std::collections::BTreeSet;
@@ -7,17 +9,23 @@ use std::time::Instant;
 use wire::record::{Content, Key, OWNER_VERDICTS_MAX};
 use wire::{Chain, Claims, Kind, Name, NodeId, Record, Revision};
 
-/// The result of a promotion or demotion.
+/// The result of a promotion, demotion or revocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RoleChange {
     /// The node.
     pub selected: Selected,
     /// False if it already had the role.
     pub is_changed: bool,
-    /// The members whose credentials a demoted admin had signed. They stay members.
+    /// The members whose credentials a former admin had signed, and which stay members.
     pub kept_members: Vec<Name>,
-    /// The machines that may not know demotions, and so still obey a demoted admin.
-    pub outdated: Vec<Name>,
+    /// One sentence with the solution for each unwanted effect.
+    pub warnings: Vec<String>,
+}
+
+impl RoleChange {
+    fn new(selected: Selected, is_changed: bool) -> Self {
+        Self { selected, is_changed, kept_members: vec![], warnings: vec![] }
+    }
 }
 
 impl Node {
@@ -27,7 +35,7 @@ impl Node {
     /// [`CommandError`]; the state is unchanged.
     pub fn promote(&mut self, selector: &str, now: Instant) -> Result<RoleChange, CommandError> {
         self.membership.must_hold_root_key().map_err(|error| self.with_root_key_holder(error))?;
-        let mut claims = self.select_node(selector)?;
+        let mut claims = self.membership.select_claims(selector, &self.naming)?;
         if claims.roles.is_ephemeral {
             return Err(CommandError::EphemeralAdmin);
         }
@@ -35,8 +43,7 @@ impl Node {
             return Err(CommandError::Unconfirmed(claims.name));
         }
         let is_changed = !std::mem::replace(&mut claims.roles.admin, true);
-        let selected = self.amend(claims, now)?;
-        Ok(RoleChange { selected, is_changed, kept_members: vec![], outdated: vec![] })
+        Ok(RoleChange::new(self.amend(claims, now)?, is_changed))
     }
 
     /// Makes an admin a member. It need not be online. What it has decided so far stays in force.
@@ -45,28 +52,94 @@ impl Node {
     /// [`CommandError`]; the state is unchanged.
     pub fn demote(&mut self, selector: &str, now: Instant) -> Result<RoleChange, CommandError> {
         self.membership.must_hold_root_key().map_err(|error| self.with_root_key_holder(error))?;
-        let claims = self.select_node(selector)?;
-        let selected = Selected::from(&claims);
-        let is_changed = claims.roles.admin;
-        let mut kept_members = vec![];
-        if is_changed {
-            // This machine holds the root key, so the network always keeps an admin.
-            if self.holds_root_key(&claims.node) {
-                return Err(CommandError::HoldsRootKey(claims.name));
-            }
-            kept_members = self.members_signed_by(claims.node);
-            self.with_membership(|membership, context| membership.demote(claims, context), now)?;
+        let claims = self.membership.select_claims(selector, &self.naming)?;
+        // This machine holds the root key, so the network always keeps an admin.
+        if self.holds_root_key(&claims.node) {
+            return Err(CommandError::HoldsRootKey(claims.name));
         }
-        let is_demoted = self.members().is_demoted(&selected.node);
-        let outdated = if is_demoted { self.machines_before(Revision::SIXTH) } else { vec![] };
-        Ok(RoleChange { selected, is_changed, kept_members, outdated })
+        let selected = Selected::from(&claims);
+        let mut change = RoleChange::new(selected, claims.roles.admin);
+        if change.is_changed {
+            self.end_admin(&mut change, |membership, context| membership.demote(claims, context), now)?;
+        }
+        change.warnings.extend(self.demotion_warnings(&change.selected.node));
+        Ok(change)
     }
 
-    /// The machines that would ignore our revocation of a node, because it is still an admin for them.
+    /// Removes a node from the network permanently.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn revoke(&mut self, selector: &str, now: Instant) -> Result<RoleChange, CommandError> {
+        let mut change = RoleChange::new(self.membership.select_revocable(selector, &self.naming)?, true);
+        let node = change.selected.node;
+        if self.members().has_admin_role(&node) {
+            self.end_admin(&mut change, |membership, context| membership.revoke(node, context), now)?;
+        } else {
+            self.with_membership(|membership, context| membership.revoke(node, context), now)?;
+        }
+        // Older nodes accept the revocation of a demoted admin only from the root key.
+        if self.members().network.root.is_none() {
+            change.warnings.extend(self.demotion_warnings(&node));
+        }
+        Ok(change)
+    }
+
+    /// Names the machines for which a demoted admin is still an admin. They keep its credential from the root key,
+    /// which outranks all later ones. Empty for other nodes.
     #[must_use]
-    pub fn machines_ignoring_revocation(&self, node: &NodeId) -> Vec<Name> {
-        let is_ignored = self.members().is_demoted(node) && self.members().network.root.is_none();
-        if is_ignored { self.machines_before(Revision::SIXTH) } else { vec![] }
+    pub fn demotion_warnings(&self, node: &NodeId) -> Vec<String> {
+        let older =
+            if self.members().is_demoted(node) { self.machines_before(Revision::SIXTH) } else { vec![] };
+        if older.is_empty() {
+            return vec![];
+        }
+        let name = self.name_of(node);
+        vec![format!(
+            "an older Hopmesh on {} still treats {name} as an admin, and ignores changes to it: upgrade it",
+            list(&older)
+        )]
+    }
+
+    /// Runs `end`, which revokes or demotes an admin, and adds the effects on the admin's decisions to `change`.
+    fn end_admin(
+        &mut self,
+        change: &mut RoleChange,
+        end: impl FnOnce(&mut Membership, &mut Context<'_>) -> Result<(), CommandError>,
+        now: Instant,
+    ) -> Result<(), CommandError> {
+        let Selected { node, name } = &change.selected;
+        let mut signed = self.members().chains_signed_by(*node);
+        signed.retain(|chain| !self.members().is_revoked(chain) && !chain.claims().roles.is_public());
+        signed.sort_by(|one, other| one.claims().name.cmp(&other.claims().name));
+        let revocations = self.members().revoked_only_by(node).len();
+        let removals = self.directory.registry().of_owner(Kind::GuestRemoval, *node).count();
+        let dropped = revocations.saturating_sub(self.room_for_take_over(Kind::Revocation))
+            + removals.saturating_sub(self.room_for_take_over(Kind::GuestRemoval));
+
+        self.with_membership(end, now).map_err(|error| self.with_root_key_holder(error))?;
+
+        let mut lost = vec![];
+        for claims in signed.iter().map(Chain::claims) {
+            let is_kept = self.members().credentials(&claims.node).is_some();
+            let names = if is_kept { &mut change.kept_members } else { &mut lost };
+            names.push(claims.name.clone());
+        }
+        if !lost.is_empty() {
+            change.warnings.push(format!(
+                "this machine cannot sign the credentials of {} again, so they are no longer members: they must leave, and join with a new invite",
+                list(&lost)
+            ));
+        }
+        if dropped > 0 {
+            change.warnings.push(format!(
+                "there is no room to keep {dropped} of the revocations by {name}, so these machines can return: watch `hopmesh machines`, and revoke them again"
+            ));
+        }
+        change.warnings.push(format!(
+            "browsers that trust this network's CA accept certificates from {name} for up to two more years: if {name} is in the wrong hands, run `hopmesh trust --remove` on their machines"
+        ));
+        Ok(())
     }
 
     /// Adds the machine that holds the root key to [`CommandError::NotRoot`], if we know it.
@@ -76,14 +149,6 @@ impl Node {
         }
         let holder = self.members().invited().find(|claims| self.holds_root_key(&claims.node));
         holder.map_or(error, |claims| CommandError::RootKeyElsewhere(claims.name.clone()))
-    }
-
-    fn members_signed_by(&self, admin: NodeId) -> Vec<Name> {
-        let mut chains = self.members().chains_signed_by(admin);
-        chains.retain(|chain| !self.members().is_revoked(chain) && !chain.claims().roles.is_public());
-        let mut names: Vec<Name> = chains.iter().map(|chain| chain.claims().name.clone()).collect();
-        names.sort();
-        names
     }
 
     /// Publishes an admin's decisions in records of our own, before its records become invalid.
@@ -117,7 +182,7 @@ impl Node {
         }
     }
 
-    /// Number of an admin's verdicts that we copy at most. Half of our free quota stays for our own.
+    /// How many of an admin's revocations, or removals of guests, we copy at most. Half of our free quota stays for our own.
     fn room_for_take_over(&self, kind: Kind) -> usize {
         let used = self.directory.registry().of_owner(kind, self.identity.node()).count();
         OWNER_VERDICTS_MAX.saturating_sub(used) / 2
@@ -161,4 +226,8 @@ impl Node {
             }
         }
     }
+}
+
+fn list(names: &[Name]) -> String {
+    names.iter().map(Name::as_str).collect::<Vec<_>>().join(", ")
 }

@@ -44,7 +44,7 @@ impl Membership {
         self.recall_restricted(admin, context);
         for chain in self.members.chains_signed_by(admin) {
             if !self.members.is_void(&chain) {
-                // A credential that no longer fits must not block the change. Its node has to join again.
+                // A credential that no longer fits must not block the change. The command names its node.
                 let _too_long = self.reissue(chain.claims().clone(), context);
             }
         }

@@ -3,6 +3,7 @@
 use super::{Context, Membership, MembershipOutput, Step};
 use crate::limits::CREDENTIAL_LIFE_S;
 use crate::members::{Objection, serial};
+use crate::node::naming::Naming;
 use crate::node::{CommandError, Event, Selected};
 use ipnet::Ipv4Net;
 use std::net::Ipv4Addr;
@@ -130,20 +131,24 @@ impl Membership {
         self.publish(Content::Reissue { chain }, key, true);
     }
 
-    pub(crate) fn revoke(&mut self, selector: &str, context: &Context<'_>) -> Result<Selected, CommandError> {
+    /// Finds a node that this admin may try to revoke.
+    pub(crate) fn select_revocable(&self, selector: &str, naming: &Naming) -> Result<Selected, CommandError> {
         self.must_be_admin()?;
         // Include admins that have left: their signatures stay valid until the root key revokes them.
         let selected = self
-            .select_or_departed(selector, context.naming, |claims| claims.roles.admin)
+            .select_or_departed(selector, naming, |claims| claims.roles.admin)
             .or_else(|error| self.select_unlisted(selector).or(self.select_unknown(selector)).ok_or(error))?;
-        if selected.node == context.identity.node() {
+        if selected.node == self.members.own().claims().node {
             return Err(CommandError::Oneself(selected.name));
         }
-        // For older nodes, a demoted admin is still an admin, which only the root key can revoke.
-        let needs_root_key = self.members.has_admin_role(&selected.node)
-            || (self.members.is_demoted(&selected.node) && self.members.network.root.is_some());
-        self.revoke_node(selected.node, needs_root_key, context)?;
         Ok(selected)
+    }
+
+    pub(crate) fn revoke(&mut self, node: NodeId, context: &Context<'_>) -> Result<(), CommandError> {
+        // For older nodes, a demoted admin is still an admin, which only the root key can revoke.
+        let needs_root_key = self.members.has_admin_role(&node)
+            || (self.members.is_demoted(&node) && self.members.network.root.is_some());
+        self.revoke_node(node, needs_root_key, context)
     }
 
     pub(super) fn revoke_node(

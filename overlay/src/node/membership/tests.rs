@@ -218,7 +218,9 @@ fn a_failed_write_refuses_the_joiner_and_opens_the_invite_again() {
 fn after_a_revocation_a_new_secret_is_used_as_soon_as_it_is_on_disk() {
     let mut bench = Bench::founder();
     let member = Bench::member_of(&mut bench, "b").identity.node();
-    bench.input(|membership, context, _| membership.revoke("b", context)).unwrap();
+    let selected = bench.input(|membership, context, _| membership.select_revocable("b", context.naming));
+    let node = selected.unwrap().node;
+    bench.input(|membership, context, _| membership.revoke(node, context)).unwrap();
     let outputs = bench.outputs();
     let [MembershipOutput::Publish { key, .. }, MembershipOutput::Continue(step)] = &outputs[..] else {
         panic!()
@@ -285,7 +287,7 @@ fn a_revoked_node_is_reinstated_when_the_admin_that_revoked_it_is_revoked() {
     };
     member.membership.handle_revocation(node, admin, 0, false);
     assert!(is_new(member.outputs()) && member.membership.is_revoked());
-    let refused = member.input(|membership, context, _| membership.revoke("a", context));
+    let refused = member.input(|membership, context, _| membership.revoke(admin, context));
     assert_eq!(refused, Err(CommandError::Revoked));
     member.membership.handle_revocation(admin, NodeId([9; 32]), 0, true);
     assert!(is_new(member.outputs()) && !member.membership.is_revoked());

@@ -9,6 +9,7 @@ use crate::limits::{EPOCH_PAUSE, POLICY_HANDOVER};
 use crate::random::Random;
 use crate::{CommandError, Identity, RoleChange};
 use std::time::Duration;
+use wire::credential::TAGS_MAX;
 use wire::policy::{PolicyVersion, VersionHeader};
 use wire::record::{Content, Epoch, MachineReport, OWNER_VERDICTS_MAX, RemovedGuest};
 use wire::{Chain, Claims, Commitment, Kind, Name, NetworkSecret, NodeId};
@@ -136,6 +137,8 @@ fn role_changes_need_the_root_key_and_name_its_holder() {
         assert_eq!(lab.command(at, |node, now| node.promote("c", now)), refused);
         assert_eq!(lab.command(at, |node, now| node.demote("b", now)), refused);
     }
+    let renamed = lab.command(ADMIN, |node, now| node.rename(Some("a"), name("desk"), now));
+    assert_eq!(renamed, Err(CommandError::RootKeyElsewhere(name("a"))));
 }
 
 #[test]
@@ -161,7 +164,8 @@ fn the_decisions_of_a_demoted_admin_stay_in_force() {
     lab.machines[kept].is_up = false;
     lab.run(2 * SECOND);
     let change = demote(&mut lab);
-    assert_eq!((change.kept_members, change.outdated), (vec![name("kept")], vec![]));
+    assert_eq!(change.kept_members, [name("kept")]);
+    assert!(matches!(&change.warnings[..], [only] if only.starts_with("browsers ")), "{change:?}");
     lab.run(2 * POLICY_HANDOVER);
     for at in [FOUNDER, ADMIN, MEMBER, kept] {
         lab.restart(at);
@@ -254,7 +258,10 @@ fn a_demotion_names_older_nodes_and_causes_no_endless_comparisons() {
     lab.restart(MEMBER);
     admit(&mut lab, "d");
     lab.run(20 * SECOND);
-    assert_eq!(demote(&mut lab).outdated, [name("c")]);
+    let warning = demote(&mut lab).warnings.pop().unwrap();
+    assert!(warning.starts_with("an older Hopmesh on c still treats b as an admin"), "{warning}");
+    let warnings = |at| lab.machines[FOUNDER].node.demotion_warnings(&lab.id(at));
+    assert_eq!((warnings(ADMIN), warnings(MEMBER)), (vec![warning], vec![]));
     lab.run(120 * SECOND);
     assert!(is_admin(&lab, MEMBER, ADMIN) && lab.connected(MEMBER, ADMIN));
     let before = compared(&lab, FOUNDER);
@@ -309,4 +316,28 @@ fn a_demoted_admin_can_neither_lower_the_number_of_revocations_nor_raise_it_with
         revoke_as(&mut lab, &void, batch);
         assert_eq!(lab.machines[FOUNDER].node.members().revocation_count() as usize, 1 + OWNER_VERDICTS_MAX);
     }
+}
+
+#[test]
+fn revoking_an_admin_warns_of_browsers_and_of_revocations_that_find_no_room() {
+    let mut lab = Lab::with_two_admins();
+    let by = own_chain(&lab, ADMIN);
+    revoke_as(&mut lab, &by, &made_up_nodes(OWNER_VERDICTS_MAX / 2 + 3));
+    let warnings = lab.command(FOUNDER, |node, now| node.revoke("b", now)).unwrap().warnings;
+    assert!(warnings[0].contains("3 of the revocations by b"), "{warnings:?}");
+    assert!(warnings[1].starts_with("browsers "), "{warnings:?}");
+    assert!(lab.command(FOUNDER, |node, now| node.revoke("c", now)).unwrap().warnings.is_empty());
+}
+
+#[test]
+fn a_member_whose_credential_no_longer_fits_is_not_listed_as_kept() {
+    let mut lab = Lab::with_two_admins();
+    let tags = |count, length: usize| (0..count).map(|n| name(&format!("t{n:0length$}"))).collect::<Vec<_>>();
+    // A credential contains that of its signer, and the founder's is longer than that of `b`.
+    lab.command(FOUNDER, |node, now| node.tag("a", tags(1, 40), now)).unwrap();
+    let fits = |length| lab.command(ADMIN, |node, now| node.tag("c", tags(TAGS_MAX, length), now)).is_ok();
+    assert!((1..63).rev().any(fits));
+    lab.run(2 * SECOND);
+    let change = demote(&mut lab);
+    assert!(change.kept_members.is_empty() && change.warnings[0].contains("credentials of c "), "{change:?}");
 }

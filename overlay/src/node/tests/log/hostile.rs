@@ -1,6 +1,7 @@
 //! A malicious second admin tries to hide or rewrite its history.
 
 use super::{SECOND, act, agreed, assert_has, gaps, lines, log, name, tag};
+use crate::Node;
 use crate::limits::{RENAME_PAUSE_S, REQUESTED_ENTRIES_MAX};
 use crate::log::{GapReason, Verb, credential_change};
 use crate::node::tests::lab::Lab;
@@ -124,6 +125,18 @@ fn a_change_without_an_entry_is_shown_even_after_it_was_undone() {
     assert_eq!(gaps(&log(&lab, MEMBER)), [("b", GapReason::Unlogged, 1)]);
     tag(&mut lab, ADMIN, "c", "prod");
     assert_has(&agreed(&lab, &HONEST), "? somebody tagged c with secret");
+}
+
+#[test]
+fn the_founder_is_not_blamed_for_a_change_that_it_has_taken_over() {
+    for end in [Node::revoke, Node::demote] {
+        let mut lab = lab();
+        tag_silently(&mut lab, "secret");
+        act(&mut lab, FOUNDER, |node, now| end(node, "b", now));
+        let log = agreed(&lab, &HONEST);
+        assert_has(&log, "? somebody tagged c with secret");
+        assert_eq!(gaps(&log), [("", GapReason::Unlogged, 1)]);
+    }
 }
 
 #[test]
