@@ -72,7 +72,8 @@ fn of_command(error: &CommandError) -> CallError {
     let kind = match error {
         CommandError::NoSuchNode(_)
         | CommandError::Ambiguous(_)
-        | CommandError::NoSuchMachine(_)
+        | CommandError::UnknownGuest(_)
+        | CommandError::IsGuest(..)
         | CommandError::AmbiguousGuest(..)
         | CommandError::NoSuchInvite(_)
         | CommandError::AmbiguousInvite(_)
@@ -90,7 +91,10 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::RootKeyElsewhere(_)
         | CommandError::HoldsRootKey(_)
         | CommandError::Unconfirmed(_)
-        | CommandError::IsGuest(..)
+        | CommandError::GuestAddress(..)
+        | CommandError::GuestElsewhere(..)
+        | CommandError::GuestNameInUse(_)
+        | CommandError::TransientGuest(_)
         | CommandError::TooManyRemovals(_)
         | CommandError::GuestKeyRemoved
         | CommandError::Revoked

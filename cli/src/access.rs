@@ -6,7 +6,7 @@ use clap::Subcommand;
 use cmdline::{Context, Failure};
 
 use super::client::{self, Daemon};
-use super::value;
+use super::{text, value};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -46,7 +46,7 @@ impl Command {
                     [] => format!("{} now has no tags", reply.machine),
                     tags => format!("{} is now tagged {}", reply.machine, tags.join(", ")),
                 };
-                context.print(&reply, [line])
+                context.print(&reply, text::with_warnings(line, &reply.warnings))
             }
             Self::Can { from, to } => {
                 let (destination, port) = split_port(&to);

@@ -18,13 +18,13 @@ pub(super) enum Command {
     #[command(after_help = "Example:\n  hopmesh rename desk\n  hopmesh rename laptop travel")]
     #[command(allow_missing_positional = true)]
     Rename {
-        /// Name, mesh address or ID prefix of another machine (admins only; default: this machine)
-        #[arg(value_name = "NODE", value_parser = value::node, conflicts_with = "node")]
+        /// Name, mesh address or ID prefix of another node (admins only) or of a guest of this one (default: this machine)
+        #[arg(value_name = "MACHINE", value_parser = value::node, conflicts_with = "node")]
         other: Option<String>,
         /// The new name
         #[arg(value_name = "NEW", value_parser = value::label, allow_hyphen_values = true)]
         name: String,
-        /// The same as the argument NODE
+        /// The same as the argument MACHINE
         #[arg(long, value_name = "NODE", value_parser = value::node)]
         node: Option<String>,
     },
@@ -65,18 +65,21 @@ impl Command {
                 let request = api::RenameRequest { name, node: other.or(node) };
                 let reply = Daemon::reach(context)?
                     .call_within(RENAME_TIMEOUT, async |client| client.membership().rename(request).await)?;
-                let api::RenameReply { node, former_name, .. } = &reply;
+                let api::RenameReply { node, id, former_name, warnings } = &reply;
                 let line = if node == former_name {
                     format!("{node} already has this name")
+                } else if id.is_empty() {
+                    format!("renamed the guest {former_name} to {node}; the old name no longer works")
                 } else {
                     format!("renamed {former_name} to {node}; the old name keeps working for 30 days")
                 };
-                context.print(&reply, [line])
+                context.print(&reply, text::with_warnings(line, warnings))
             }
             Self::Assign { node, address } => {
                 let request = api::AssignRequest { node, address: address.to_string() };
                 let reply = client::call(context, async |client| client.membership().assign(request).await)?;
-                context.print(&reply, [format!("{} now has the address {}", reply.node, reply.address)])
+                let line = format!("{} now has the address {}", reply.node, reply.address);
+                context.print(&reply, text::with_warnings(line, &reply.warnings))
             }
             Self::Delegate { node, services } => {
                 let request = api::DelegateRequest { node, services };
@@ -86,7 +89,7 @@ impl Command {
                     [] => format!("{} no longer has reserved service names", reply.node),
                     names => format!("{} owns {}", reply.node, names.join(", ")),
                 };
-                context.print(&reply, [line])
+                context.print(&reply, text::with_warnings(line, &reply.warnings))
             }
             Self::Revoke { node } => {
                 let request = api::RevokeRequest { node };

@@ -76,14 +76,20 @@ impl Route {
             Self::Approve(Target { node, prefix }) => {
                 let request = api::ApproveRouteRequest { node, prefix: prefix.to_string() };
                 let reply = client::call(context, async |client| client.routes().approve(request).await)?;
-                let json = json!({ "node": reply.node, "id": reply.id, "prefix": prefix.to_string() });
-                context.print(&json, [format!("{} is approved as a router for {prefix}", reply.node)])
+                let line = format!("{} is approved as a router for {prefix}", reply.node);
+                let json = json!({
+                    "node": reply.node, "id": reply.id, "prefix": prefix.to_string(), "warnings": reply.warnings,
+                });
+                context.print(&json, text::with_warnings(line, &reply.warnings))
             }
             Self::Reject(Target { node, prefix }) => {
                 let request = api::RejectRouteRequest { node, prefix: prefix.to_string() };
                 let reply = client::call(context, async |client| client.routes().reject(request).await)?;
-                let json = json!({ "node": reply.node, "id": reply.id, "prefix": prefix.to_string() });
-                context.print(&json, [format!("{} is no longer a router for {prefix}", reply.node)])
+                let line = format!("{} is no longer a router for {prefix}", reply.node);
+                let json = json!({
+                    "node": reply.node, "id": reply.id, "prefix": prefix.to_string(), "warnings": reply.warnings,
+                });
+                context.print(&json, text::with_warnings(line, &reply.warnings))
             }
             Self::List => list(context),
         }

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use hopmesh::CallError;
 use hopmesh::driver::{Driver, Pending};
-use overlay::{CommandError, Node};
+use overlay::{CommandError, Node, Selected};
 use platform::clock;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
@@ -70,6 +70,20 @@ impl ControlThread {
             let done = command(&mut driver.node, clock::now()).map_err(status)?;
             driver.save().map_err(status)?;
             Ok(done)
+        })
+        .await
+    }
+
+    /// Like [`ControlThread::change`], for a command that changes the credential of a node. Also returns the warnings
+    /// about machines that would ignore that.
+    pub(crate) async fn amend(
+        &self,
+        command: impl FnOnce(&mut Node, Instant) -> Result<Selected, CommandError> + Send + 'static,
+    ) -> Result<(Selected, Vec<String>), Status> {
+        self.change(|node, now| {
+            let selected = command(node, now)?;
+            let warnings = node.demotion_warnings(&selected.node);
+            Ok((selected, warnings))
         })
         .await
     }

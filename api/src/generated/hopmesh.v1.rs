@@ -5117,7 +5117,7 @@ pub struct RoleReply {
     /// The members whose credentials a demoted admin had signed. They stay members.
     #[prost(string, repeated, tag = "4")]
     pub kept_members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// One sentence with the solution for each group of machines that would not enforce the change.
+    /// One sentence with the solution for each unwanted effect, such as machines that would not enforce the change.
     #[prost(string, repeated, tag = "5")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -5767,7 +5767,7 @@ pub struct RenameReply {
     #[prost(string, tag = "1")]
     #[serde(serialize_with = "crate::json::text")]
     pub node: ::prost::alloc::string::String,
-    /// Node ID in base32.
+    /// Node ID in base32; empty for a guest.
     #[prost(string, tag = "2")]
     #[serde(serialize_with = "crate::json::text")]
     pub id: ::prost::alloc::string::String,
@@ -5775,6 +5775,9 @@ pub struct RenameReply {
     #[prost(string, tag = "3")]
     #[serde(serialize_with = "crate::json::text")]
     pub former_name: ::prost::alloc::string::String,
+    /// One sentence with the solution for each group of machines that would ignore the change.
+    #[prost(string, repeated, tag = "4")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Request to assign a mesh address to a node.
 #[derive(serde::Serialize)]
@@ -5805,6 +5808,9 @@ pub struct AssignReply {
     #[prost(string, tag = "3")]
     #[serde(serialize_with = "crate::json::text")]
     pub address: ::prost::alloc::string::String,
+    /// One sentence with the solution for each group of machines that would ignore the change.
+    #[prost(string, repeated, tag = "4")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Request to reserve service names for a node.
 #[derive(serde::Serialize)]
@@ -5833,6 +5839,9 @@ pub struct DelegateReply {
     /// All names that are reserved for the node.
     #[prost(string, repeated, tag = "3")]
     pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// One sentence with the solution for each group of machines that would ignore the change.
+    #[prost(string, repeated, tag = "4")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Request to revoke a node.
 #[derive(serde::Serialize)]
@@ -5862,7 +5871,7 @@ pub struct RevokeReply {
     #[prost(string, tag = "4")]
     #[serde(serialize_with = "crate::json::text")]
     pub host: ::prost::alloc::string::String,
-    /// One sentence with the solution for each group of machines that would not enforce the revocation.
+    /// One sentence with the solution for each unwanted effect, such as machines that would not enforce the revocation.
     #[prost(string, repeated, tag = "5")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -7408,6 +7417,9 @@ pub struct TagReply {
     /// Its tags now.
     #[prost(string, repeated, tag = "2")]
     pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// One sentence with the solution for each group of machines that would ignore the change.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// How the policy on a machine compares with the latest one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -9157,6 +9169,9 @@ pub struct ApproveRouteReply {
     #[prost(string, tag = "2")]
     #[serde(serialize_with = "crate::json::text")]
     pub id: ::prost::alloc::string::String,
+    /// One sentence with the solution for each group of machines that would ignore the change.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Request to revoke the approval of a router.
 #[derive(serde::Serialize)]
@@ -9183,6 +9198,9 @@ pub struct RejectRouteReply {
     #[prost(string, tag = "2")]
     #[serde(serialize_with = "crate::json::text")]
     pub id: ::prost::alloc::string::String,
+    /// One sentence with the solution for each group of machines that would ignore the change.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Request for all subnet routes.
 #[derive(serde::Serialize)]

@@ -140,8 +140,11 @@ fn invite_assign_revoke_down_leave() {
             &["invite"][..],
             json!({ "invite": "hopmesh1x", "expires_unix": 1_800_000_000, "older_machines": [], "id": null }),
         ),
-        (&["assign", "b", "10.7.0.9"], json!({ "node": "b", "id": "b0", "address": "10.7.0.9" })),
-        (&["delegate", "b", "web"], json!({ "node": "b", "id": "b0", "services": ["web"] })),
+        (
+            &["assign", "b", "10.7.0.9"],
+            json!({ "node": "b", "id": "b0", "address": "10.7.0.9", "warnings": [] }),
+        ),
+        (&["delegate", "b", "web"], json!({ "node": "b", "id": "b0", "services": ["web"], "warnings": [] })),
         (
             &["revoke", "b"],
             json!({ "ok": true, "node": "b", "id": "b0", "keeps_key": false, "host": null, "warnings": [] }),
@@ -204,9 +207,11 @@ pub(super) fn admin() -> FakeDaemon {
                 ..<_>::default()
             })
         })
-        .on(move |api::AssignRequest { node, address }| Ok(api::AssignReply { node, id: id(), address }))
+        .on(move |api::AssignRequest { node, address }| {
+            Ok(api::AssignReply { node, id: id(), address, warnings: vec![] })
+        })
         .on(move |api::DelegateRequest { node, services }| {
-            Ok(api::DelegateReply { node, id: id(), services })
+            Ok(api::DelegateReply { node, id: id(), services, warnings: vec![] })
         })
         .on(move |api::RevokeRequest { node }| Ok(api::RevokeReply { node, id: id(), ..<_>::default() }))
         .on(|_: api::DownRequest| Ok(api::DownReply {}))

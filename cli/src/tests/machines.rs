@@ -73,7 +73,15 @@ fn changes_that_older_machines_ignore_print_a_warning() {
             ..api::RevokeReply::default()
         })
     };
-    let daemon = FakeDaemon::new().on(demote).on(revoke);
+    let daemon = FakeDaemon::new()
+        .on(demote)
+        .on(revoke)
+        .on(move |_: api::TagRequest| Ok(api::TagReply { warnings: warnings(), ..<_>::default() }))
+        .on(move |_: api::RenameRequest| Ok(api::RenameReply { warnings: warnings(), ..<_>::default() }))
+        .on(move |_: api::AssignRequest| Ok(api::AssignReply { warnings: warnings(), ..<_>::default() }));
+    for command in [["tag", "b", "prod"], ["rename", "b", "nas"], ["assign", "b", "10.7.0.9"]] {
+        assert!(daemon.run(&command).out.ends_with("\nWarning: upgrade c\n"), "{command:?}");
+    }
     assert_eq!(
         daemon.run(&["demote", "b"]).out,
         "b is now a member\nthe machines that it had admitted stay members: d, e\nWarning: upgrade c\n"

@@ -51,8 +51,12 @@ fn route_commands_print_their_results() {
         .on(|_: api::ListRoutesRequest| Ok(routes()))
         .on(|request: api::AdvertiseRouteRequest| Ok(advertised(request)))
         .on(|_: api::WithdrawRouteRequest| Ok(api::WithdrawRouteReply {}))
-        .on(move |api::ApproveRouteRequest { node, .. }| Ok(api::ApproveRouteReply { node, id: id() }))
-        .on(move |api::RejectRouteRequest { node, .. }| Ok(api::RejectRouteReply { node, id: id() }));
+        .on(move |api::ApproveRouteRequest { node, .. }| {
+            Ok(api::ApproveRouteReply { node, id: id(), warnings: vec![] })
+        })
+        .on(move |api::RejectRouteRequest { node, .. }| {
+            Ok(api::RejectRouteReply { node, id: id(), warnings: vec![] })
+        });
     let listed = daemon.run(&["route", "list", "--json"]).json();
     assert_eq!(
         listed["routes"][0],
@@ -77,7 +81,7 @@ fn route_commands_print_their_results() {
         assert!(daemon.run(&arguments).out.starts_with(&format!("b {is}")), "{word}");
         assert_eq!(
             daemon.run(&[&["--json"], &arguments[..]].concat()).json(),
-            json!({ "node": "b", "id": "b0b1", "prefix": "10.50.1.0/24" })
+            json!({ "node": "b", "id": "b0b1", "prefix": "10.50.1.0/24", "warnings": [] })
         );
     }
     assert_eq!(

@@ -72,10 +72,15 @@ impl api::membership_server::Membership for ControlThread {
         let api::AssignRequest { node, address } = call.into_inner();
         let machine = parse_node(node)?;
         let address = parse_address(&address)?;
-        let Selected { name, node } =
-            self.change(move |node, now| node.assign(&machine, address, now)).await?;
+        let (Selected { name, node }, warnings) =
+            self.amend(move |node, now| node.assign(&machine, address, now)).await?;
         let address = address.to_string();
-        Ok(Response::new(api::AssignReply { node: name.to_string(), id: node.to_string(), address }))
+        Ok(Response::new(api::AssignReply {
+            node: name.to_string(),
+            id: node.to_string(),
+            address,
+            warnings,
+        }))
     }
 
     async fn delegate(&self, call: Request<api::DelegateRequest>) -> Reply<api::DelegateReply> {
@@ -83,9 +88,14 @@ impl api::membership_server::Membership for ControlThread {
         let machine = parse_node(node)?;
         let names = parse_names(&services)?;
         let services = texts(&names);
-        let Selected { name, node } =
-            self.change(move |node, now| node.delegate(&machine, names, now)).await?;
-        Ok(Response::new(api::DelegateReply { node: name.to_string(), id: node.to_string(), services }))
+        let (Selected { name, node }, warnings) =
+            self.amend(move |node, now| node.delegate(&machine, names, now)).await?;
+        Ok(Response::new(api::DelegateReply {
+            node: name.to_string(),
+            id: node.to_string(),
+            services,
+            warnings,
+        }))
     }
 
     async fn revoke(&self, call: Request<api::RevokeRequest>) -> Reply<api::RevokeReply> {
@@ -241,6 +251,10 @@ impl Renaming {
         name: Name,
         reply: ReplySender<api::RenameReply>,
     ) {
+        if let Some(guest) = machine.filter(|machine| driver.node.is_guest(machine)) {
+            let _gone = reply.send(rename_guest(driver, guest, name));
+            return;
+        }
         let answer = match driver.node.rename(machine, name.clone(), clock::now()) {
             Ok(selected) if driver.node.wants_name() => {
                 if let Some(earlier) = self.0.replace(Waiting { selected, name, reply }) {
@@ -249,7 +263,7 @@ impl Renaming {
                 }
                 return;
             }
-            Ok(selected) => driver.save().map(|()| renamed_to(&selected, &name)),
+            Ok(selected) => driver.save().map(|()| renamed_to(&selected, &name, &driver.node)),
             Err(error) => Err(error.into()),
         };
         let _gone = reply.send(answer.map_err(status));
@@ -259,7 +273,7 @@ impl Renaming {
     pub(crate) fn review(&mut self, node: &Node) {
         let Some(Waiting { selected, name, reply }) = self.0.take_if(|_| !node.wants_name()) else { return };
         let answer = if *node.name() == name {
-            Ok(renamed_to(&selected, &name))
+            Ok(renamed_to(&selected, &name, node))
         } else {
             let message = "an admin must sign the new name, but none has answered: start an admin's machine, or the founder's if this machine \
                 is an admin, and try again";
@@ -269,11 +283,19 @@ impl Renaming {
     }
 }
 
-fn renamed_to(selected: &Selected, name: &Name) -> api::RenameReply {
+fn rename_guest(driver: &mut Driver, guest: &str, name: Name) -> Result<api::RenameReply, Status> {
+    let node = name.to_string();
+    let former_name = driver.node.rename_guest(guest, name, clock::now()).map_err(status)?.to_string();
+    driver.save().map_err(status)?;
+    Ok(api::RenameReply { node, former_name, ..<_>::default() })
+}
+
+fn renamed_to(selected: &Selected, name: &Name, node: &Node) -> api::RenameReply {
     api::RenameReply {
         node: name.to_string(),
         id: selected.node.to_string(),
         former_name: selected.name.to_string(),
+        warnings: node.demotion_warnings(&selected.node),
     }
 }
 

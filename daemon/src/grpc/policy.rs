@@ -111,8 +111,12 @@ impl api::policy_server::Policy for ControlThread {
         let machine = parse_node(machine)?;
         let tags = parse_tags(&tags)?;
         let names = texts(&tags);
-        let machine = self.change(move |node, now| node.tag(&machine, tags, now)).await?;
-        Ok(Response::new(api::TagReply { machine, tags: names }))
+        let reply = self.change(move |node, now| {
+            let name = node.tag(&machine, tags, now)?;
+            let warnings = node.select(&machine).map(|selected| node.demotion_warnings(&selected.node));
+            Ok(api::TagReply { machine: name, tags: names, warnings: warnings.unwrap_or_default() })
+        });
+        reply.await.map(Response::new)
     }
 }
 

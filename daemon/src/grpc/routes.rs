@@ -44,18 +44,18 @@ impl api::routes_server::Routes for ControlThread {
         let api::ApproveRouteRequest { node, prefix } = call.into_inner();
         let router = parse_node(node)?;
         let prefix = parse_prefix(&prefix)?;
-        let Selected { name, node } =
-            self.change(move |node, now| node.approve_route(&router, prefix, now)).await?;
-        Ok(Response::new(api::ApproveRouteReply { node: name.to_string(), id: node.to_string() }))
+        let (Selected { name, node }, warnings) =
+            self.amend(move |node, now| node.approve_route(&router, prefix, now)).await?;
+        Ok(Response::new(api::ApproveRouteReply { node: name.to_string(), id: node.to_string(), warnings }))
     }
 
     async fn reject(&self, call: Request<api::RejectRouteRequest>) -> Reply<api::RejectRouteReply> {
         let api::RejectRouteRequest { node, prefix } = call.into_inner();
         let router = parse_node(node)?;
         let prefix = parse_prefix(&prefix)?;
-        let Selected { name, node } =
-            self.change(move |node, now| node.reject_route(&router, prefix, now)).await?;
-        Ok(Response::new(api::RejectRouteReply { node: name.to_string(), id: node.to_string() }))
+        let (Selected { name, node }, warnings) =
+            self.amend(move |node, now| node.reject_route(&router, prefix, now)).await?;
+        Ok(Response::new(api::RejectRouteReply { node: name.to_string(), id: node.to_string(), warnings }))
     }
 
     async fn list(&self, _: Request<api::ListRoutesRequest>) -> Reply<api::ListRoutesReply> {

@@ -21,6 +21,11 @@ fn an_admin_sees_and_removes_a_phone_whose_host_is_off() {
     let pings = || pocket.run(&["ping", "-c", "1", "-W", "1", &founder.v4.to_string()]).code == Some(0);
     wait_until("the phone reaches a", DEADLINE, || pings().then_some(()));
     shows(&a, "phone", "is online", |phone| phone["is_online"] == true && phone["host"] == "b");
+    let refused = a.hopmesh(&["rename", "phone", "mobile"]);
+    assert!(refused.stderr.contains("run this command on b"), "{refused:?}");
+    assert_eq!(b.json(&["rename", "phone", "mobile"])["former_name"], "phone");
+    shows(&a, "mobile", "is online", |phone| phone["is_online"] == true);
+    wait_until("the renamed phone reaches a", DEADLINE, || pings().then_some(()));
 
     let _ = b.stop();
     let _ = a.stop();
@@ -28,7 +33,7 @@ fn an_admin_sees_and_removes_a_phone_whose_host_is_off() {
     let host = a.json(&["machines", "show", "b"]);
     assert!(host["is_online"] == false && host["last_seen_s"].is_number(), "{host}");
     assert!(host["system"].is_string() && host["version"] == a.status()["version"], "{host}");
-    assert_eq!(a.json(&["revoke", "phone"])["host"], "b");
+    assert_eq!(a.json(&["revoke", "mobile"])["host"], "b");
 
     b.run_node(&["up"]);
     shows(&b, "b", "has no guests", |host| host["guests"] == serde_json::json!([]));

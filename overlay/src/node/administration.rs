@@ -66,7 +66,7 @@ impl Node {
     /// Finds a node by its name, also in DNS form, its mesh address, or the beginning of its id.
     ///
     /// # Errors
-    /// [`CommandError::NoSuchNode`] and [`CommandError::Ambiguous`].
+    /// [`CommandError`] if no node matches, or several do; [`CommandError::IsGuest`] for a guest.
     pub fn select(&self, selector: &str) -> Result<Selected, CommandError> {
         self.membership.select(selector, &self.naming)
     }
@@ -82,7 +82,6 @@ impl Node {
         name: Name,
         now: Instant,
     ) -> Result<Selected, CommandError> {
-        selector.map(|selector| self.select_node(selector)).transpose()?;
         self.with_membership(|membership, context| membership.rename(selector, name, context, now), now)
             .map_err(|error| self.with_root_key_holder(error))
     }
@@ -98,7 +97,12 @@ impl Node {
         now: Instant,
     ) -> Result<Selected, CommandError> {
         self.membership.must_be_admin()?;
-        let mut claims = self.membership.select_claims(selector, &self.naming)?;
+        let mut claims = match self.membership.select_claims(selector, &self.naming) {
+            Err(CommandError::IsGuest(guest, host)) => {
+                return Err(CommandError::GuestAddress(guest, host, address));
+            }
+            claims => claims?,
+        };
         let requested = self.membership.requested_ipv4(address)?;
         if claims.ipv4.addr() != requested {
             let address = self.membership.free_address(Some(requested), None)?;

@@ -42,20 +42,36 @@ pub enum CommandError {
     /// This node was revoked.
     #[error("this machine was revoked: run `hopmesh leave`, then join again with a new invite")]
     Revoked,
-    /// No node has this name, address or id.
-    #[error("no node {0:?} in this network: `hopmesh machines` lists all of them")]
-    NoSuchNode(String),
-    /// No node or guest has this name or address.
+    /// Neither a node nor a guest has this name, address or id.
     #[error("no machine {0:?} in this network: `hopmesh machines` lists all of them")]
-    NoSuchMachine(String),
+    NoSuchNode(String),
+    /// No guest of any host has this name or address.
+    #[error("no guest {0:?} in this network: `hopmesh guest list` lists them")]
+    UnknownGuest(String),
     /// Several guests have this name. The second field names the host of one.
     #[error("several machines have a guest {0}: add the name of the host, as in {0}.{1}")]
     AmbiguousGuest(Name, Name),
     /// The command applies only to nodes. The second field names the guest's host.
     #[error(
-        "{0} is a guest of {1}, so it has no role and keeps its name: for another name, remove it and add it again"
+        "{0} is a guest, and this command is only for nodes: all its traffic passes {1}, where `hopmesh guest list` shows its last handshake"
     )]
     IsGuest(Name, Name),
+    /// A guest cannot learn of a new address. The second field names its host.
+    #[error(
+        "{0} is a guest, whose address is part of its configuration: on {1}, run `hopmesh guest remove {0}`, then `hopmesh guest add {0} --address {2}`"
+    )]
+    GuestAddress(Name, Name, IpAddr),
+    /// Only its host, which the second field names, can rename a guest.
+    #[error("{0} is a guest, and only its host can rename it: run this command on {1}")]
+    GuestElsewhere(Name, Name),
+    /// A new name would cut a guest off from its tags or services.
+    #[error(
+        "tags or services refer to the name {0}: remove them with `hopmesh tag {0} --clear` or `hopmesh unpublish NAME`, and add them again under the new name"
+    )]
+    GuestNameInUse(Name),
+    /// The guest is a wire or a replica.
+    #[error("{0} belongs to a program on this machine: change its name there")]
+    TransientGuest(Name),
     /// There is no room for the removal of another guest of this host.
     #[error("this machine cannot remove more guests of other machines: remove the guest on {0}")]
     TooManyRemovals(Name),

@@ -1,7 +1,8 @@
-//! The public functions that find and remove the guests of any host.
+//! The public functions that find, rename and remove the guests of any host.
 
 use super::{CommandError, Node};
 use crate::log::Verb;
+use policy::files::guest_tags;
 use registry::ZoneGuest;
 use std::time::Instant;
 use wire::record::{Content, Key, RemovedGuest};
@@ -18,37 +19,40 @@ pub struct GuestRevocation {
 }
 
 impl Node {
-    /// Finds a guest by its name, also as `NAME.HOST` or in DNS form, or by its mesh address. If several guests have
-    /// the name, it selects our own.
+    /// Finds a guest by its name, also as `NAME.HOST`, `NAME@HOST` or in DNS form, or by its mesh address. If several
+    /// guests have the name, it selects our own.
     ///
     /// # Errors
-    /// [`CommandError::NoSuchMachine`] and [`CommandError::AmbiguousGuest`].
+    /// [`CommandError::UnknownGuest`] and [`CommandError::AmbiguousGuest`].
     pub fn select_guest(&self, selector: &str) -> Result<ZoneGuest, CommandError> {
-        let mut guests = self.guests();
-        guests.retain(|guest| is_selected(guest, selector, &self.members().network.name));
-        let own = guests.iter().find(|guest| guest.host == self.identity.node());
-        match (own, &guests[..]) {
-            (Some(guest), _) | (None, [guest]) => Ok(guest.clone()),
-            (None, []) => Err(CommandError::NoSuchMachine(selector.to_owned())),
-            (None, [first, ..]) => {
-                Err(CommandError::AmbiguousGuest(first.name.clone(), first.host_name.clone()))
-            }
-        }
+        self.membership.select_guest(selector, &self.naming)
     }
 
     /// Whether a selector refers to a guest, and to no node.
     #[must_use]
     pub fn is_guest(&self, selector: &str) -> bool {
-        self.select(selector).is_err()
-            && !matches!(self.select_guest(selector), Err(CommandError::NoSuchMachine(_)))
+        matches!(self.select(selector), Err(CommandError::IsGuest(..) | CommandError::AmbiguousGuest(..)))
     }
 
-    /// The claims of the selected node, for commands that do not apply to guests.
-    pub(super) fn select_node(&self, selector: &str) -> Result<Claims, CommandError> {
-        self.membership.select_claims(selector, &self.naming).map_err(|error| {
-            self.select_guest(selector)
-                .map_or(error, |guest| CommandError::IsGuest(guest.name, guest.host_name))
-        })
+    /// Renames a guest of this node. It keeps its key, its addresses and its session. Returns its former name.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn rename_guest(&mut self, selector: &str, name: Name, now: Instant) -> Result<Name, CommandError> {
+        let guest = self.select_guest(selector)?;
+        if guest.name == name {
+            return Ok(name);
+        }
+        if guest.host != self.identity.node() {
+            return Err(CommandError::GuestElsewhere(guest.name, guest.host_name));
+        }
+        let files = self.policy().files.clone().unwrap_or_default();
+        let has_tags = !guest_tags(&files, &guest.name, &guest.addresses()).is_empty();
+        if has_tags || self.published_services().any(|service| service.guest() == Some(guest.name.as_str())) {
+            return Err(CommandError::GuestNameInUse(guest.name));
+        }
+        self.with_naming(|naming, context| naming.rename_guest(&guest.name, name, context), now)?;
+        Ok(guest.name)
     }
 
     /// Removes a guest of this node, or as an admin the guest of any host. The host need not be online.
@@ -84,15 +88,4 @@ impl Node {
         let by = Box::new(self.members().own().clone());
         self.publish_record(&Content::GuestRemoval { guest, by }, &key, None, now);
     }
-}
-
-fn is_selected(guest: &ZoneGuest, selector: &str, network: &Name) -> bool {
-    if let Ok(address) = selector.parse() {
-        return guest.addresses().contains(&address);
-    }
-    let selector = selector.to_ascii_lowercase();
-    let mut labels = selector.split('.');
-    let is_named = labels.next() == Some(guest.name.as_str());
-    is_named
-        && labels.next().is_none_or(|second| second == guest.host_name.as_str() || second == network.as_str())
 }

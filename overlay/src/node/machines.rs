@@ -77,7 +77,7 @@ impl Node {
     /// [`CommandError`] if no machine matches, or several do.
     pub fn select_machine(&self, selector: &str) -> Result<Ipv6Addr, CommandError> {
         match self.membership.select_claims(selector, &self.naming) {
-            Err(CommandError::NoSuchNode(_)) => Ok(self.select_guest(selector)?.v6),
+            Err(CommandError::IsGuest(..)) => Ok(self.select_guest(selector)?.v6),
             claims => Ok(claims?.ipv6()),
         }
     }

@@ -75,25 +75,23 @@ impl Node {
         if tags.len() > TAGS_MAX {
             return Err(CommandError::TooManyTags);
         }
-        let inventory = self.inventory();
-        let machine = inventory.find(selector).map(|at| &inventory.machines[at]);
-        let Some(guest) = machine.filter(|machine| machine.host.is_some() && self.select(selector).is_err())
-        else {
+        if !self.is_guest(selector) {
             let mut claims = self.membership.select_claims(selector, &self.naming)?;
             if claims.tags != tags {
                 claims.tags = tags;
                 claims.serial = claims.serial.saturating_add(TAG_SERIAL_STEP);
             }
             return Ok(self.amend(claims, now)?.name.to_string());
-        };
-        if guest.tags != tags {
-            let PolicyView { history, files, .. } = self.policy().clone();
-            let text: String = tags.iter().map(|tag| format!("{tag}\n")).collect();
-            let file = files::of_guest(&guest.name, &guest.addresses);
-            let files = files::with(&files.unwrap_or_default(), &file, &text);
-            self.set_policy(&files, history.heads(), now)?;
         }
-        Ok(guest.label())
+        let guest = self.select_guest(selector)?;
+        let PolicyView { history, files, .. } = self.policy().clone();
+        let files = files.unwrap_or_default();
+        if files::guest_tags(&files, &guest.name, &guest.addresses()) != tags {
+            let text: String = tags.iter().map(|tag| format!("{tag}\n")).collect();
+            let file = files::of_guest(&guest.name, &guest.addresses());
+            self.set_policy(&files::with(&files, &file, &text), history.heads(), now)?;
+        }
+        Ok(format!("{}@{}", guest.name, guest.host_name))
     }
 
     /// Questions for the Rego documents. Call it after [`Node::poll_output`], and answer with [`Node::handle_rego`].

@@ -76,11 +76,13 @@ fn an_admin_sets_tags_publishes_a_service_and_approves_a_route() {
     };
     let routers = vec![router("b", true), router("c", false)];
     let route = api::Route { prefix: "10.9.0.0/24".into(), routers, ..<_>::default() };
-    let (tag, tags) = recording(api::TagReply { machine: "a".into(), tags: vec!["db".into()] });
+    let (tag, tags) =
+        recording(api::TagReply { machine: "a".into(), tags: vec!["db".into()], warnings: vec![] });
     let addresses = vec!["10.7.0.1:53".into()];
     let (publish, services) =
         recording(api::PublishReply { name: "dns".into(), addresses, ..<_>::default() });
-    let (approve, approvals) = recording(api::ApproveRouteReply { node: "c".into(), id: "c0".into() });
+    let (approve, approvals) =
+        recording(api::ApproveRouteReply { node: "c".into(), id: "c0".into(), warnings: vec![] });
     let daemon = daemon()
         .on(move |_: api::ListRoutesRequest| Ok(api::ListRoutesReply { routes: vec![route.clone()] }))
         .on(|_: api::WhoIsRequest| Ok(api::WhoIsReply { tags: vec!["old".into()], ..<_>::default() }))

@@ -1,15 +1,21 @@
-//! Finds nodes by name, address or id.
+//! Finds nodes and guests by name, address or id.
 
 use super::Membership;
 use crate::limits::ID_PREFIX_MIN;
 use crate::node::naming::Naming;
 use crate::node::{CommandError, Selected};
+use registry::ZoneGuest;
 use std::net::IpAddr;
 use wire::{Claims, Name, NodeId};
 
 impl Membership {
+    /// Finds a node. If the selector refers to a guest, the error says so.
     pub(crate) fn select(&self, selector: &str, naming: &Naming) -> Result<Selected, CommandError> {
-        let no_such_node = || CommandError::NoSuchNode(selector.to_owned());
+        let no_such_node = || match self.select_guest(selector, naming) {
+            Ok(guest) => CommandError::IsGuest(guest.name, guest.host_name),
+            Err(ambiguous @ CommandError::AmbiguousGuest(..)) => ambiguous,
+            Err(_) => CommandError::NoSuchNode(selector.to_owned()),
+        };
         if let Ok(address) = selector.parse::<IpAddr>() {
             let owns = |c: &&Claims| c.ipv4.addr() == address || c.ipv6() == address;
             return self.members.iter().find(owns).map(Selected::from).ok_or_else(no_such_node);
@@ -22,6 +28,20 @@ impl Membership {
         }
         let matching = self.members.iter().filter(|claims| has_id(claims, selector));
         only_one(matching, selector)?.ok_or_else(no_such_node)
+    }
+
+    /// Finds a guest. If several have the name, it selects our own.
+    pub(crate) fn select_guest(&self, selector: &str, naming: &Naming) -> Result<ZoneGuest, CommandError> {
+        let mut guests = naming.guests(&self.members);
+        guests.retain(|guest| is_selected(guest, selector, &self.members.network.name));
+        let own = guests.iter().find(|guest| guest.host == self.members.own().claims().node);
+        match (own, &guests[..]) {
+            (Some(guest), _) | (None, [guest]) => Ok(guest.clone()),
+            (None, []) => Err(CommandError::UnknownGuest(selector.to_owned())),
+            (None, [first, ..]) => {
+                Err(CommandError::AmbiguousGuest(first.name.clone(), first.host_name.clone()))
+            }
+        }
     }
 
     /// The claims in the credential of the selected node.
@@ -75,4 +95,15 @@ fn only_one<'a>(
 ) -> Result<Option<Selected>, CommandError> {
     let first = matching.next().map(Selected::from);
     if matching.next().is_none() { Ok(first) } else { Err(CommandError::Ambiguous(selector.to_owned())) }
+}
+
+fn is_selected(guest: &ZoneGuest, selector: &str, network: &Name) -> bool {
+    if let Ok(address) = selector.parse() {
+        return guest.addresses().contains(&address);
+    }
+    let selector = selector.to_ascii_lowercase();
+    let mut labels = selector.split(['.', '@']);
+    let is_named = labels.next() == Some(guest.name.as_str());
+    is_named
+        && labels.next().is_none_or(|second| second == guest.host_name.as_str() || second == network.as_str())
 }

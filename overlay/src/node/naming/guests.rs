@@ -79,6 +79,23 @@ impl Naming {
         Ok(position)
     }
 
+    /// Renames one of our guests, unless it is transient: its program has chosen that name.
+    pub(crate) fn rename_guest(
+        &mut self,
+        old: &Name,
+        new: Name,
+        context: Context<'_>,
+    ) -> Result<(), CommandError> {
+        self.must_be_free(&new, context.members, context.invites)?;
+        let Hosting { own, transient, .. } = &mut self.hosting;
+        let stored =
+            own.iter_mut().find(|(position, guest)| guest.name == *old && !transient.contains(*position));
+        let (_, guest) = stored.ok_or_else(|| CommandError::TransientGuest(old.clone()))?;
+        guest.name = new;
+        self.guests_changed(true, context);
+        Ok(())
+    }
+
     pub(crate) fn remove_guest(&mut self, name: &Name, context: Context<'_>) -> Result<(), CommandError> {
         let guest = self.hosting.own.iter().find(|(_, guest)| guest.name == *name);
         let Some(position) = guest.map(|(position, _)| *position) else {

@@ -1,8 +1,9 @@
-//! An admin removes a guest that another member hosts.
+//! Commands for the guests of any host: an admin removes them, and their host renames them.
 
 use super::guest::request;
 use super::lab::{Lab, packet};
 use super::revision::range;
+use super::service::name;
 use crate::{CommandError, GuestRevocation};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -95,7 +96,41 @@ fn a_member_removes_only_its_own_guests() {
     let d = lab.enrol("d");
     lab.run(3 * SECOND);
     assert!(matches!(remove(&mut lab, d, "phone"), Err(CommandError::NoSuchGuest(_, Some(_)))));
-    assert!(matches!(remove(&mut lab, 0, "watch"), Err(CommandError::NoSuchMachine(_))));
+    assert!(matches!(remove(&mut lab, 0, "watch"), Err(CommandError::UnknownGuest(_))));
     remove(&mut lab, HOST, "phone.home.internal").unwrap();
     assert!(!knows_phone(&lab, d));
+}
+
+#[test]
+fn a_renamed_guest_keeps_its_addresses_and_loses_no_tags() {
+    let mut lab = lab();
+    let before = addresses(&lab, "phone");
+    let rename =
+        |lab: &mut Lab, old, new| lab.command(HOST, |node, now| node.rename_guest(old, name(new), now));
+    assert_eq!(rename(&mut lab, "phone", "tablet"), Err(CommandError::NameTaken(name("tablet"))));
+    assert_eq!(rename(&mut lab, "phone", "mobile"), Ok(name("phone")));
+    lab.command(0, |node, now| node.tag("tablet.c", vec![name("staff")], now)).unwrap();
+    lab.run(2 * SECOND);
+    assert_eq!(rename(&mut lab, "tablet", "pad"), Err(CommandError::GuestNameInUse(name("tablet"))));
+    lab.restart(HOST);
+    lab.run(10 * SECOND);
+    assert!(!knows_phone(&lab, 0) && lab.machines[0].node.is_guest("mobile"));
+    assert_eq!((accepted(&mut lab, &before), addresses(&lab, "mobile")), (2, before));
+}
+
+#[test]
+fn commands_for_nodes_recognize_a_guest() {
+    let mut lab = lab();
+    let is_guest = CommandError::IsGuest(name("phone"), name("c"));
+    let subnet = "192.168.5.0/24".parse().unwrap();
+    let address = [10, 7, 0, 99].into();
+    lab.command(0, |node, now| {
+        assert_eq!(node.select_exit("phone").unwrap_err(), is_guest);
+        assert_eq!(node.ping("phone.c", SECOND, now).unwrap_err(), is_guest);
+        assert_eq!(node.promote("phone", now).unwrap_err(), is_guest);
+        assert_eq!(node.delegate("phone", vec![], now).unwrap_err(), is_guest);
+        assert_eq!(node.approve_route("phone", subnet, now).unwrap_err(), is_guest);
+        let refused = node.assign("phone", address, now).unwrap_err();
+        assert_eq!(refused, CommandError::GuestAddress(name("phone"), name("c"), address));
+    });
 }

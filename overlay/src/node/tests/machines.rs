@@ -195,8 +195,8 @@ fn any_admin_renames_a_member_that_is_off() {
     lab.command(1, |node, now| node.rename(Some("c"), name("nas"), now)).unwrap();
     lab.run(MINUTE);
     assert_eq!(offline(&lab, 0), ["nas", "phone"]);
-    let guest = lab.command(1, |node, now| node.rename(Some("phone"), name("mobile"), now));
-    assert_eq!(guest, Err(CommandError::IsGuest(name("phone"), name("nas"))));
+    let guest = lab.command(1, |node, now| node.rename_guest("phone", name("mobile"), now));
+    assert_eq!(guest, Err(CommandError::GuestElsewhere(name("phone"), name("nas"))));
     lab.restart(2);
     lab.run(10 * SECOND);
     assert_eq!(lab.view(2).own.name, name("nas"));
