@@ -13,7 +13,6 @@ use super::Node;
 use crate::limits::{
     GUEST_ONLINE_TIME, LAST_SEEN_DELAY, LAST_SEEN_INTERVAL, OFFLINE_AFTER, REFUTATION_PAUSE,
 };
-use crate::members::may_admit;
 use crate::state::{LastSeen, StateFile};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
@@ -29,11 +28,11 @@ pub(super) struct Sightings {
     pub(super) last_seen: BTreeMap<Ipv6Addr, u64>,
     /// Peers that have just gone, and may return in a moment.
     losses: BTreeMap<NodeId, Loss>,
-    /// The absences that have not ended, whoever reported them. If their reporter leaves, another node reports them.
+    /// The absences that have not ended, whoever reported them. They outlast the records of their reporters.
     pub(super) absences: BTreeMap<NodeId, Sighting>,
-    /// The reporters of the absences that we have not observed ourselves, and whether each was a permanent,
-    /// confirmed member.
-    reporters: BTreeMap<NodeId, (NodeId, bool)>,
+    /// The absences that we have observed ourselves, each with the sequence of the node's link state. We report only
+    /// these. Otherwise a member could make all nodes publish, by withdrawing its reports again and again.
+    observed: BTreeMap<NodeId, u64>,
     /// Our own guests, except those that have never connected.
     pub(super) guests: Vec<Sighting>,
     /// Whether our records may be outdated.
@@ -116,10 +115,10 @@ impl Node {
             return;
         }
         let reported = self.reported_sightings();
-        self.note_reporters(&reported);
-        let of_node = |(_, sighting): &(NodeId, Sighting)| Some((self.absent_node(sighting)?, *sighting));
-        let known = self.sightings.absences.iter().map(|(node, sighting)| (*node, *sighting));
-        let absences = known.chain(reported.iter().copied()).filter_map(|it| of_node(&it)).collect();
+        let known = self.sightings.absences.values().chain(reported.iter().map(|(_, sighting)| sighting));
+        let absences: BTreeMap<NodeId, Sighting> =
+            known.filter_map(|sighting| Some((self.absent_node(sighting)?, *sighting))).collect();
+        self.sightings.observed.retain(|node, _| absences.contains_key(node));
         self.sightings.absences = absences;
         if self.sightings.absences.remove(&self.identity.node()).is_some() {
             self.refute_absence(now);
@@ -128,28 +127,6 @@ impl Node {
             self.publish_sightings(&reported, now);
             self.report_machine(now);
         }
-    }
-
-    /// Notes who has reported the absences that are new to us, and forgets the reporters of those that have ended.
-    fn note_reporters(&mut self, reported: &[(NodeId, Sighting)]) {
-        let known: BTreeSet<NodeId> =
-            self.sightings.absences.values().filter_map(|sighting| self.absent_node(sighting)).collect();
-        self.sightings.reporters.retain(|node, _| known.contains(node));
-        for (reporter, sighting) in reported {
-            if let Some(node) = self.absent_node(sighting).filter(|node| !known.contains(node)) {
-                let is_permanent = self.members().chain(reporter).is_some_and(may_admit);
-                self.sightings.reporters.insert(node, (*reporter, is_permanent));
-            }
-        }
-    }
-
-    /// Whether we publish an absence that no record contains. If we repeated those that a member has withdrawn, it
-    /// could make all nodes publish, again and again. So could one that disappears and returns at will.
-    fn may_report(&self, node: &NodeId) -> bool {
-        let reporter = self.sightings.reporters.get(node);
-        reporter.is_none_or(|(it, is_permanent)| {
-            *it == self.identity.node() || (*is_permanent && self.members().credentials(it).is_none())
-        })
     }
 
     /// Turns the losses of peers that have stayed away into absences.
@@ -167,7 +144,7 @@ impl Node {
             // If all peers are gone, it is probably this machine that has lost its connection.
             if !has_restarted && !self.transport.peers.is_alone() {
                 self.sightings.absences.insert(node, Sighting::NodeGone { node, seen_s, link_sequence });
-                self.sightings.reporters.remove(&node);
+                self.sightings.observed.insert(node, link_sequence);
                 self.sightings.needs_review = true;
             }
         }
@@ -197,11 +174,16 @@ impl Node {
         };
         let by_us = absent_in(&ours);
         let by_others = absent_in(&others);
+        let is_observed =
+            |node: &NodeId| self.sightings.observed.get(node) == Some(&self.link_sequence(*node));
         let is_unreported =
-            |node: &NodeId| !by_us.contains(node) && !by_others.contains(node) && self.may_report(node);
+            |node: &NodeId| is_observed(node) && !by_us.contains(node) && !by_others.contains(node);
         let is_of_guest = |sighting: &&Sighting| !matches!(sighting, Sighting::NodeGone { .. });
         let guests = ours.iter().map(|(_, sighting)| sighting).filter(is_of_guest);
-        let has_disappeared = |(_, sighting): &(NodeId, Sighting)| matches!(sighting, Sighting::NodeGone { node, .. } if self.members().chain(node).is_none());
+        let has_disappeared = |(_, sighting): &(NodeId, Sighting)| match sighting {
+            Sighting::NodeGone { node, .. } => self.members().chain(node).is_none(),
+            Sighting::GuestOnline { .. } | Sighting::GuestGone { .. } => false,
+        };
         if guests.eq(&self.sightings.guests)
             && !ours.iter().any(has_disappeared)
             && !self.sightings.absences.keys().any(is_unreported)

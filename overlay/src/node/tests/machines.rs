@@ -201,26 +201,3 @@ fn any_admin_renames_a_member_that_is_off() {
     lab.run(10 * SECOND);
     assert_eq!(lab.view(2).own.name, name("nas"));
 }
-
-#[test]
-fn the_report_of_an_ephemeral_member_is_not_repeated_when_it_disappears() {
-    let mut lab = Lab::with(&["b"]);
-    let runner = super::ephemeral::join(&mut lab, &super::ephemeral::ephemeral(), "ci");
-    lab.run(MINUTE);
-    let node = lab.id(1);
-    let link_state = lab.machines[0].node.directory.registry().of_owner(Kind::LinkState, node).next();
-    let lie = Sighting::NodeGone { node, seen_s: 1, link_sequence: link_state.unwrap().body().sequence };
-    let reporter = lab.id(runner);
-    lab.machines[1].is_up = false;
-    let content = Content::Sightings { node: reporter, page: 0, sightings: vec![lie] };
-    let key = wire::record::Key { kind: Kind::Sightings, owner: reporter, name: "0".to_owned() };
-    lab.command(runner, |node, now| {
-        node.publish_record(&content, &key, None, now);
-    });
-    lab.run(SECOND);
-    lab.command(0, |node, now| node.review_sightings(now));
-    // It disappears before the founder notices the absence itself.
-    stop(&mut lab, runner);
-    lab.run(MINUTE);
-    assert!(lab.machines[0].node.reported_sightings().iter().all(|(_, sighting)| *sighting != lie));
-}
