@@ -1,7 +1,7 @@
 //! Ephemeral members: machines that are members only while they run.
 //!
 //! ```text
-//! the machine signs its member record as a lease, and renews it halfway     no admin is needed
+//! the machine signs its member record as a lease, and renews it in time     no admin is needed
 //! it shuts down ─▶ a last lease of a few seconds
 //! the lease ends ─▶ each node removes all that it knows about the machine   no message, revocation or new secret
 //! it returns ─▶ a member again; an admin replaces a name or address that another machine has got

@@ -97,6 +97,16 @@ fn it_stays_a_member_while_all_admins_are_off() {
 }
 
 #[test]
+fn its_renewals_cost_each_node_less_than_two_bytes_a_second() {
+    let lab = lab_with_runner();
+    let lease = lab.machines[0].node.directory.registry().of_owner(Kind::Member, lab.id(2)).next().unwrap();
+    // On average, each node forwards one copy of a new record.
+    let length = lease.bytes().len() as u64;
+    println!("a lease has {length} bytes");
+    assert!(length < 2 * EPHEMERAL_RENEWAL.as_secs(), "{length} bytes");
+}
+
+#[test]
 fn it_disappears_after_a_crash_without_a_new_secret() {
     let mut lab = lab_with_runner();
     let address = lab.mesh(2)[0];
