@@ -117,6 +117,12 @@ impl Start {
             }
             Some(_) | None => context.require_network()?,
         }
+        if let Some(network) = unfinished_network(context) {
+            return Err(Failure::Failed(format!(
+                "this machine has not finished joining {network}: run `hopmesh join` with an invite, or create a \
+                network with `hopmesh --network NAME up`"
+            )));
+        }
         Ok(invite)
     }
 
@@ -156,6 +162,19 @@ impl Start {
             file,
         })
     }
+}
+
+/// If the command would create the default network, another one for which a failed `join` has left keys. The user
+/// probably wants that one, and users without root even see it as a network whose node is not running.
+fn unfinished_network(context: &Context<'_>) -> Option<String> {
+    if context.global.network.is_some() || !context.lacks_membership() {
+        return None;
+    }
+    let has_files = |path: &Path| path.read_dir().is_ok_and(|mut files| files.next().is_some());
+    let directories = context.paths.state_dir.parent()?.read_dir().ok()?.flatten();
+    let used = directories.filter(|entry| has_files(&entry.path()));
+    let mut names = used.filter_map(|entry| entry.file_name().into_string().ok());
+    names.find(|name| name != context.network() && name.parse::<wire::Name>().is_ok())
 }
 
 /// The status of the selected node, if it is running.

@@ -79,6 +79,13 @@ fn commands_use_the_only_network_of_a_machine() {
     };
     let user_status = || start(&as_nobody(), &["status"]).done(DEADLINE);
 
+    // The remains of a failed `join`.
+    let unfinished = state.join("hopmesh/guest");
+    fs::create_dir_all(&unfinished).unwrap();
+    fs::write(unfinished.join("identity.state"), "").unwrap();
+    let refusal = start(&[], &["up"]).done(DEADLINE).stderr;
+    assert!(refusal.contains("has not finished joining guest"), "{refusal}");
+
     let office = up(&["--network", "office", "up"]);
     assert!(user_status().ok().contains("office"));
     drop(office);
