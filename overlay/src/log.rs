@@ -13,6 +13,7 @@ mod credentials;
 mod entries;
 pub(crate) mod invites;
 mod policies;
+pub(crate) mod reliance;
 mod statements;
 mod verb;
 

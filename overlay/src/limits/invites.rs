@@ -27,13 +27,14 @@ pub const CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
 /// An admin stops revoking refused machines when it has this many revocations. The other half of its quota is for its
 /// user, whatever a hostile member and the holder of an invite make up.
 pub const REFUSALS_MAX: usize = wire::record::OWNER_VERDICTS_MAX / 2;
-/// An admin stops revoking the invalid provisional uses of an invite when its log has this many refusals for it, of two
-/// entries each. A member can make up any number with its own invite, and all nodes suspend them anyway.
-pub const INVITE_REFUSALS_MAX: usize = super::REQUESTED_ENTRIES_MAX / 2;
-/// An admin stops confirming and refusing machines with the invites of another admin when its log has this many such
-/// decisions, of two entries each, and leaves the rest to that admin. Any admin can make up uses, so this also limits the
-/// refusals for its own invites, except of machines that it has recorded itself.
-pub const MAKER_DECISIONS_MAX: usize = super::REQUESTED_ENTRIES_MAX;
+/// An admin that has made this many revocations in [`super::INVITE_MEMORY_S`] refuses only machines whose use it has
+/// recorded itself. Others can make up any number of uses, and each refusal takes two entries of its log.
+pub const RECENT_REFUSALS_MAX: usize = super::REQUESTED_ENTRIES_MAX;
+/// Credentials that an admin signs on the word of one other admin in [`super::INVITE_MEMORY_S`]. Each takes up to three
+/// of the 1,024 entries of its log. It admits further machines provisionally.
+pub const RELIANCES_PER_ADMIN: usize = 128;
+/// An admin remembers this many such credentials, as many as its log can hold.
+pub const RELIANCES_MAX: usize = 1024;
 /// An admin closes an expired invite only after it has had peers for this long, and so has their records.
 pub const CLOSING_DELAY: Duration = Duration::from_secs(60);
 /// While some members are unreachable, it waits this many seconds after the expiry: they may have admitted a machine.

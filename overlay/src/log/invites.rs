@@ -1,10 +1,10 @@
 //! The events of invites. Admins write entries for their own actions. Members' actions are taken from the records of
-//! the invite, and lasts as long as those; the admin that confirms or refuses a machine adds a lasting entry.
+//! the invite, and last as long as those; the admin that confirms or refuses a machine adds a lasting entry.
 
 use super::{EventSource, Statement, Verb};
 use crate::members::{InvalidUse, KnownInvite, Members, Objection};
 use wire::invite::{InviteRole, Terms};
-use wire::record::{Action, Change, Details, InviteFact, InviteStatus, Key};
+use wire::record::{Action, Details, InviteFact, InviteStatus, Key};
 use wire::{Claims, InviteId, Name, NodeId};
 
 /// Number of characters of an invite's id, as in `hopmesh invite list`.
@@ -35,26 +35,6 @@ pub(crate) fn decided(invite: &InviteId, node: NodeId, name: &Name, objection: O
     let action = |verb: Verb| verb.of_node(node, name.as_str()).with(INVITE, short(invite));
     objection
         .map_or(action(Verb::Confirmed), |objection| action(Verb::Refused).with("reason", reason(objection)))
-}
-
-/// A confirmation or a refusal in the log.
-pub(crate) struct Decision {
-    /// The short id of the invite.
-    pub(crate) invite: String,
-    pub(crate) is_refusal: bool,
-    /// Seconds since 1970.
-    pub(crate) signed_s: u64,
-}
-
-impl Decision {
-    /// `None` for any other change.
-    pub(crate) fn of(change: &Change, signed_s: u64) -> Option<Self> {
-        let Change::Other(action) = change else { return None };
-        let invite = action.details.get(INVITE)?.clone();
-        let is_refusal = action.name == Verb::Refused.of(&invite).name;
-        let is_decision = is_refusal || action.name == Verb::Confirmed.of(&invite).name;
-        is_decision.then_some(Self { invite, is_refusal, signed_s })
-    }
 }
 
 /// The actions that the records of an invite show. `date_s` returns the date of a record, in seconds since 1970.
@@ -129,6 +109,6 @@ fn reason(objection: Objection) -> &'static str {
 }
 
 /// An invite's id as the log shows it.
-pub(crate) fn short(invite: &InviteId) -> String {
+fn short(invite: &InviteId) -> String {
     format!("{:.SHORT_ID_LENGTH$}", invite.to_string())
 }

@@ -1,5 +1,6 @@
 //! The types of events that this version writes, and their words.
 
+use super::reliance::{ADMIN_ID, LATEST_TIME};
 use wire::NodeId;
 use wire::record::{Action, Details};
 
@@ -29,6 +30,7 @@ verbs! {
     CountedEphemerals     "counted-ephemerals"     "counted ephemeral machines of the invite {}: {count}",
     Confirmed             "confirmed"              "confirmed {}",
     Refused               "refused"                "refused {}, because {reason}",
+    Relied                "relied"                 "took the word of {admin} for {}",
     AllowedProvisional    "allowed-provisional"    "switched provisional admission on",
     ForbadeProvisional    "forbade-provisional"    "switched provisional admission off",
     Renamed               "renamed"                "renamed {former name} to {}",
@@ -62,8 +64,10 @@ verbs! {
     Limited               "limited"                "limited public members to {limit}",
 }
 
-/// The detail with the number of a network key. Only programs need it.
+/// The detail with the number of a network key.
 const EPOCH: &str = "epoch";
+/// The details that only programs need.
+const HIDDEN: [&str; 3] = [EPOCH, ADMIN_ID, LATEST_TIME];
 
 impl Verb {
     /// An action that concerns the whole network.
@@ -109,7 +113,7 @@ pub(super) fn sentence(action: &Action) -> String {
     let known = VERBS.iter().find(|(name, _)| *name == action.name);
     let template = known.map_or_else(unknown, |(_, template)| (*template).to_owned());
     let mut details = action.details.clone();
-    details.remove(EPOCH);
+    details.retain(|name, _| !HIDDEN.contains(&name.as_str()));
     let mut text = String::new();
     for part in template.split_inclusive('}') {
         let (words, name) = part.trim_end_matches('}').split_once('{').unzip();

@@ -123,9 +123,9 @@ impl KnownInvite {
         }
     }
 
-    /// Whether a machine's use is provisional, and does not count.
-    pub(crate) fn is_provisional_in_vain(&self, node: &NodeId) -> bool {
-        self.use_by(node).is_some_and(|it| it.is_provisional) && self.invalid_use(node).is_some()
+    /// Whether this admin has recorded a machine's use.
+    pub(crate) fn is_recorded_by(&self, admin: NodeId, node: NodeId) -> bool {
+        self.facts.contains_key(&InviteFact::Used { node, at_s: 0 }.key(admin, &self.terms().id))
     }
 
     fn is_within_limit(&self, rank: usize) -> bool {

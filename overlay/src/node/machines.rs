@@ -102,10 +102,7 @@ impl Node {
 
     /// Whether a node is known to hold the root key.
     pub(super) fn holds_root_key(&self, node: &NodeId) -> bool {
-        if *node == self.identity.node() {
-            return self.members().network.root.is_some();
-        }
-        matches!(self.held_machine_report(*node), Some(Content::MachineReport { has_root_key: true, .. }))
+        self.membership.holds_root_key(*node, self.directory.registry())
     }
 
     /// The highest protocol revision that a node is known to support.

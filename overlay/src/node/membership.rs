@@ -9,6 +9,7 @@
 //! * `invites` and `signing` carry out an admin's commands, and `credential_renewal` an admin's duties.
 //! * `invite_records` replicates invites. `responders` chooses the node that answers a joiner, and `enrolment_relay` leads there.
 //! * `issuer` runs the enrolment. An admin decides in `redemption`, any other member in `provisional`; `confirmation` reviews that.
+//! * `reliance` undoes what an admin has signed on the word of a former admin.
 //! * In an open network, `admission` admits machines with the link, `link_relay` helps them, and `lease` keeps them members.
 //! * `epoch` replaces the network secret after a revocation.
 //! * `keys` replaces a node's keys and recovers a lost root key, and `renaming` replaces a node's name.
@@ -31,6 +32,7 @@ mod lease;
 mod link_relay;
 mod provisional;
 mod redemption;
+mod reliance;
 mod renaming;
 mod responders;
 mod roles;
@@ -47,6 +49,7 @@ use crate::drops::DropReason;
 use crate::handshake_limiter::HandshakeLimiter;
 use crate::identity::Identity;
 use crate::limits::RENEWAL_CHECK_INTERVAL;
+use crate::log::reliance::Reliance;
 use crate::members::Members;
 use crate::peers::Peers;
 use crate::random::Random;
@@ -170,6 +173,8 @@ pub(super) struct Membership {
     responders: responders::Responders,
     offers: provisional::Offers,
     duties: confirmation::Duties,
+    /// The oldest first.
+    reliances: Vec<Reliance>,
     epochs: Epochs,
     admissions: admission::Admissions,
     /// The latest first.
@@ -194,6 +199,7 @@ impl Membership {
             responders: responders::Responders::default(),
             offers: provisional::Offers::default(),
             duties: confirmation::Duties::default(),
+            reliances: vec![],
             epochs: Epochs::default(),
             admissions: admission::Admissions::default(),
             link_joiners: VecDeque::new(),

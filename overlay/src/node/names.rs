@@ -86,8 +86,10 @@ impl Node {
                 }
                 NamingOutput::Reissue(claims) => {
                     // Only the root key can sign an admin's credential. Without it, we leave this to the founder.
-                    let _ =
-                        self.with_membership(|membership, context| membership.reissue(*claims, context), now);
+                    let _ = self.with_membership(
+                        |membership, context| membership.reissue_unasked(*claims, context),
+                        now,
+                    );
                 }
                 NamingOutput::Zone(zone) => {
                     self.outputs.push_back(Output::Zone(zone));

@@ -7,113 +7,51 @@
 //! Any admin can make up the records on which these duties rest, so none of them uses the root key.
 
 use super::redemption::latest_use_s;
+use super::reliance::has_signed;
 use super::{Context, Membership, MembershipOutput, Step};
 use crate::limits::{
-    CLOSING_DELAY, CLOSING_PATIENCE_S, CONFIRMATION_DELAY, INVITE_MEMORY_S, INVITE_REFUSALS_MAX,
-    MAKER_DECISIONS_MAX, REFUSALS_MAX, RENEWAL_CHECK_INTERVAL,
+    CLOSING_DELAY, CLOSING_PATIENCE_S, CONFIRMATION_DELAY, INVITE_MEMORY_S, RECENT_REFUSALS_MAX,
+    REFUSALS_MAX, RENEWAL_CHECK_INTERVAL,
 };
 use crate::log;
-use crate::log::invites::Decision;
 use crate::members::{InvalidUse, KnownInvite, Objection, may_admit};
 use crate::peer::Peer;
 use ipnet::Ipv4Net;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use wire::enrolment::Request;
-use wire::record::{Action, InviteFact, InviteStatus, Key, OWNER_VERDICTS_MAX};
-use wire::{Chain, InviteId, Kind, NodeId, Record};
+use wire::record::{Action, InviteFact, InviteStatus, OWNER_VERDICTS_MAX};
+use wire::{Chain, InviteId, Kind, NodeId};
 
 /// The work that an admin has noticed, and since when. It waits for the records that may change its decision.
 #[derive(Default)]
 pub(super) struct Duties {
     undecided: BTreeMap<(InviteId, NodeId), Instant>,
     expired: BTreeMap<InviteId, Instant>,
+    admitted_too_late: BTreeMap<NodeId, Instant>,
 }
 
 impl Membership {
     /// Does the duties that are due.
     pub(super) fn review_duties(&mut self, context: &Context<'_>, now: Instant) {
+        let too_late = self.admitted_too_late(context);
+        for node in due(&mut self.duties.admitted_too_late, too_late, CONFIRMATION_DELAY, now) {
+            self.refuse(node, log::reliance::refused(node, &self.members.name_of(&node)), context);
+        }
         if context.peers.is_alone() || self.members.allows_provisional.is_none() {
-            self.duties = Duties::default();
+            self.duties.undecided.clear();
+            self.duties.expired.clear();
             return;
         }
         let delay = CONFIRMATION_DELAY + RENEWAL_CHECK_INTERVAL * self.stagger();
         let undecided = self.undecided(context);
-        let ready = due(&mut self.duties.undecided, undecided, |since| now >= since + delay, now);
-        for (invite, node) in self.affordable(ready, context) {
+        for (invite, node) in due(&mut self.duties.undecided, undecided, delay, now) {
             self.push(MembershipOutput::Continue(Step::Decide(invite, node)));
         }
         let expired = self.expired(context);
-        for invite in due(&mut self.duties.expired, expired, |since| now >= since + CLOSING_DELAY, now) {
+        for invite in due(&mut self.duties.expired, expired, CLOSING_DELAY, now) {
             self.close_invite(&invite, context);
         }
-    }
-
-    /// Leaves out the decisions with which others could fill our log and our revocations.
-    fn affordable(
-        &self,
-        mut ready: Vec<(InviteId, NodeId)>,
-        context: &Context<'_>,
-    ) -> Vec<(InviteId, NodeId)> {
-        if ready.is_empty() {
-            return ready;
-        }
-        let own = context.identity.node();
-        let records = context.registry.of_owner(Kind::LogEntry, own);
-        let entries = records.filter_map(Record::log_entry);
-        let logged: Vec<Decision> = entries.filter_map(|it| Decision::of(&it.change, it.signed_s)).collect();
-        let mut by_invite = BTreeMap::new();
-        let mut by_maker = BTreeMap::new();
-        ready.retain(|(id, node)| {
-            let Some(invite) = self.members.invite(id) else { return false };
-            if invite.is_provisional_in_vain(node) {
-                let short_id = log::invites::short(id);
-                let refusals = logged.iter().filter(|it| it.is_refusal && it.invite == short_id);
-                let count = by_invite.entry(*id).or_insert_with(|| refusals.count());
-                *count += 1;
-                if *count > INVITE_REFUSALS_MAX {
-                    return false;
-                }
-            }
-            if !self.is_limited(invite, node, own) {
-                return true;
-            }
-            let maker = invite.maker();
-            let count = by_maker.entry(maker).or_insert_with(|| self.decision_count(maker, &logged, context));
-            *count += 1;
-            *count <= MAKER_DECISIONS_MAX
-        });
-        ready
-    }
-
-    /// Whether [`MAKER_DECISIONS_MAX`] applies to the decision about a machine.
-    fn is_limited(&self, invite: &KnownInvite, node: &NodeId, own: NodeId) -> bool {
-        let is_valid = invite.invalid_use(node).is_none();
-        if invite.maker() == own {
-            let is_its_use =
-                |fact: &InviteFact| matches!(fact, InviteFact::Used { node: user, .. } if user == node);
-            return !is_valid && invite.use_by(node).is_some() && !invite.facts_of(own).any(is_its_use);
-        }
-        // The confirmation of an ephemeral member leaves no entry.
-        let objection = self.members.chain(node).and_then(|chain| self.members.objection(chain));
-        let is_confirmation = is_valid && matches!(objection, None | Some(Objection::Displaced));
-        invite.use_by(node).is_some() && !(invite.terms().is_ephemeral && is_confirmation)
-    }
-
-    /// How many of our decisions count against the maker of invites: for our own invites, only the refusals.
-    fn decision_count(&self, maker: NodeId, logged: &[Decision], context: &Context<'_>) -> usize {
-        let is_own = maker == context.identity.node();
-        let makers: BTreeSet<(String, NodeId)> =
-            self.members.invites().map(|it| (log::invites::short(&it.terms().id), it.maker())).collect();
-        let counts = |decision: &&Decision| {
-            if makers.contains(&(decision.invite.clone(), maker)) {
-                return decision.is_refusal || !is_own;
-            }
-            // An admin can make nodes forget its invites early.
-            let is_recent = context.unix_s < decision.signed_s.saturating_add(INVITE_MEMORY_S);
-            !is_own && is_recent && !makers.iter().any(|(id, _)| *id == decision.invite)
-        };
-        logged.iter().filter(counts).count()
     }
 
     /// The machines that need a confirmation or a revocation.
@@ -141,18 +79,21 @@ impl Membership {
         undecided
     }
 
-    /// Whether a node's membership can rest on its use of an invite. The record of a use may name any node, so its owner
-    /// must also have signed a credential for it.
+    /// Whether a node's membership rests on its use of an invite. The record of a use may name any node, so we believe it
+    /// only from the admins that have signed the node's credentials: from ourselves, or from all of them.
     fn has_joined_with(&self, invite: &KnownInvite, node: &NodeId, context: &Context<'_>) -> bool {
+        let own = context.identity.node();
+        let has_recorded = |admin| invite.is_recorded_by(admin, *node);
         // The credentials of ephemeral members do not last, and we may hold none.
-        let Some(chain) = self.members.chain(node) else { return invite.terms().is_ephemeral };
+        let Some(chain) = self.members.chain(node) else { return has_recorded(own) };
         if let Some(terms) = chain.terms() {
             return terms.id == invite.terms().id;
         }
-        let vouches = |owner| chain.claims().roles.is_ephemeral || has_signed(owner, node, context);
-        invite.facts().any(|(key, fact)| {
-            matches!(fact, InviteFact::Used { node: user, .. } if user == node) && vouches(key.owner)
-        })
+        let admins = self.members.iter().filter(|claims| claims.roles.admin).map(|claims| claims.node);
+        let mut signers: BTreeSet<NodeId> =
+            admins.filter(|admin| has_signed(*admin, node, context)).collect();
+        signers.extend(chain.admin().map(|admin| admin.node));
+        (signers.contains(&own) && has_recorded(own)) || signers.into_iter().all(has_recorded)
     }
 
     /// Confirms or refuses a machine that has used an invite.
@@ -162,10 +103,13 @@ impl Membership {
         // Ephemeral members would soon fill the log with their confirmations.
         let is_logged = !invite.terms().is_ephemeral;
         let invalid = invite.invalid_use(&node);
+        let may_refuse = invite.is_recorded_by(context.identity.node(), node) || has_few_revocations(context);
+        let may_confirm = self.may_rely_on(invite.maker(), context);
         let chain = self.members.chain(&node).cloned();
         let objection = match &chain {
             Some(chain) if chain.terms().is_some_and(|terms| terms.id == *id) => {
                 match self.members.objection(chain) {
+                    None | Some(Objection::Displaced) if !may_confirm => return,
                     None | Some(Objection::Displaced) => {
                         self.confirm(chain, context).is_none().then_some(Objection::Displaced)
                     }
@@ -177,7 +121,7 @@ impl Membership {
             Some(_) if used.is_none_or(|used| used.is_provisional) => None,
             Some(_) | None => invalid.map(Objection::Use),
         };
-        let Some(used) = used else { return };
+        let Some(used) = used.filter(|_| objection.is_none() || may_refuse) else { return };
         let action = log::invites::decided(id, node, &self.members.name_of(&node), objection);
         if invalid.is_none() {
             self.record_use(id, node, context);
@@ -206,7 +150,7 @@ impl Membership {
             let address = self.any_free_address(terms.is_ephemeral, context).ok()?;
             claims.ipv4 = Ipv4Net::new_assert(address, claims.ipv4.prefix_len());
         }
-        self.reissue(claims, context).ok()
+        self.reissue_unasked(claims, context).ok()
     }
 
     fn refuse(&mut self, node: NodeId, action: Action, context: &Context<'_>) {
@@ -300,18 +244,20 @@ pub(super) fn copies<'a>(
     copied
 }
 
-/// Whether we hold a credential that an admin has signed for a node.
-fn has_signed(admin: NodeId, node: &NodeId, context: &Context<'_>) -> bool {
-    context.registry.get(&Key { kind: Kind::Reissue, owner: admin, name: node.to_string() }).is_some()
+/// Whether we have room for refusals that rest on the records of others.
+fn has_few_revocations(context: &Context<'_>) -> bool {
+    let since_s = context.unix_s.saturating_sub(INVITE_MEMORY_S);
+    let revocations = context.registry.of_owner(Kind::Revocation, context.identity.node());
+    revocations.filter(|record| record.body().not_before_s > since_s).count() < RECENT_REFUSALS_MAX
 }
 
-/// Replaces the keys of `noticed` with `present`, and returns those that have waited long enough.
+/// Replaces the keys of `noticed` with `present`, and returns those that have waited for `delay`.
 fn due<K: Ord + Copy>(
     noticed: &mut BTreeMap<K, Instant>,
     present: BTreeSet<K>,
-    has_waited: impl Fn(Instant) -> bool,
+    delay: Duration,
     now: Instant,
 ) -> Vec<K> {
     noticed.retain(|key, _| present.contains(key));
-    present.into_iter().filter(|key| has_waited(*noticed.entry(*key).or_insert(now))).collect()
+    present.into_iter().filter(|key| now >= *noticed.entry(*key).or_insert(now) + delay).collect()
 }

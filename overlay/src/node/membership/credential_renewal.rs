@@ -56,7 +56,7 @@ impl Membership {
     pub(super) fn renew(&mut self, node: &NodeId, context: &mut Context<'_>) {
         if let Some(claims) = self.claims_signed_here(node) {
             // Only the root key can renew an admin's credential.
-            let _ = self.reissue(claims, context);
+            let _ = self.reissue_unasked(claims, context);
         }
     }
 
@@ -87,6 +87,6 @@ impl Membership {
             // The lost name must become free when its new owner has gone.
             claims.former_name.take_if(|_| claims.roles.is_ephemeral);
         }
-        let _ = self.reissue(claims, context);
+        let _ = self.reissue_unasked(claims, context);
     }
 }

@@ -15,12 +15,13 @@ use super::provisional::Decision;
 use super::{Context, Membership, MembershipOutput};
 use crate::answer::seal_answer;
 use crate::limits::{ENROLMENT_LIFE, ENROLMENTS_PER_SECOND};
+use crate::members::KnownInvite;
 use crate::node::Event;
 use crate::noise::{Handshake, Noise, RawKeys};
 use crate::random::Random;
 use crate::state::{self, IssuedInvite, StateFile};
 use nat::Remote;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;
 use wire::control::Message;
 use wire::datagram::{Enrolment, write_enrolment};
@@ -236,7 +237,7 @@ impl Membership {
         let (requester, payload) = self.read_third(message, way, context)?;
         let terms = self.terms(&message.invite, context)?;
         let (request, shown) = self.verify_request(&terms, &payload, &requester.noise_key)?;
-        let decision = if self.is_admin() || self.issued(&terms.id).is_some() {
+        let decision = if self.may_redeem(&terms.id, context) {
             let chain = self.redeem(&terms, &request, requester.noise_key, context);
             chain.map(|chain| Decision::Admit(Box::new(chain)))
         } else {
@@ -386,7 +387,8 @@ impl Membership {
 
     /// The answer to a joiner that we have admitted.
     fn admission(&self, terms: &Terms, chain: &Chain, way: JoinerPath, context: &Context<'_>) -> Answer {
-        if self.is_admin() || self.issued(&terms.id).is_some() {
+        let is_final = !chain.is_provisional() && (self.is_admin() || self.issued(&terms.id).is_some());
+        if is_final {
             self.accepted(chain, self.relaying_members(context), way, context)
         } else {
             self.provisional_answer(terms, way, context)
@@ -428,7 +430,14 @@ impl Membership {
             // First, so that the log can name the invite.
             self.record_use(&terms.id, claims.node, context);
             if self.members.chain(&claims.node) != Some(chain) {
+                // If the machine asks again, its claims are those of the credential that it has got before.
+                let earlier = self.members.chain(&claims.node).filter(|_| has_used);
+                let signer = earlier.and_then(Chain::admin).map(|admin| admin.node);
+                let maker = self.members.invite(&terms.id).map(KnownInvite::maker);
                 self.publish_chain(chain.clone());
+                for admin in BTreeSet::from([signer, maker]).into_iter().flatten() {
+                    self.note_reliance(admin, claims, context);
+                }
             }
         } else if !terms.is_only_counted()
             && self.members.best(chain) == chain

@@ -16,9 +16,11 @@ use crate::members::serial;
 use crate::node::{CommandError, Selected};
 use crate::random::Random;
 use crate::state::{Network, StateFile};
+use registry::Registry;
 use wire::credential::{Claims, Roles};
+use wire::record::{Content, Key};
 use wire::recovery::SHARES;
-use wire::{Name, NodeId, NoisePublicKey, RecoveryKey};
+use wire::{Kind, Name, NodeId, NoisePublicKey, RecoveryKey};
 
 impl Membership {
     pub(crate) fn successor(
@@ -32,6 +34,16 @@ impl Membership {
         let claims = self.successor_claims(&old, next.node(), next.noise_key(), context);
         let chain = self.sign_claims(claims, next.binding(&self.members.id()), context)?;
         Ok(Network { chain, replaces: Some(old.node), ..self.members.network.clone() })
+    }
+
+    /// Whether a node is known to hold the root key.
+    pub(crate) fn holds_root_key(&self, node: NodeId, registry: &Registry) -> bool {
+        if node == self.members.own().claims().node {
+            return self.members.network.root.is_some();
+        }
+        let report = registry.get(&Key { kind: Kind::MachineReport, owner: node, name: String::new() });
+        let content = report.and_then(|record| record.content(&self.members.id()).ok());
+        matches!(content, Some(Content::MachineReport { has_root_key: true, .. }))
     }
 
     /// Nodes that were replaced, by this one or with its invites.

@@ -11,6 +11,12 @@ use wire::record::{Content, InviteFact};
 use wire::{Chain, InviteId, Kind, Name, NodeId, NoisePublicKey};
 
 impl Membership {
+    /// Whether we sign the credentials of this invite's joiners. Otherwise we can only admit them provisionally.
+    pub(super) fn may_redeem(&self, id: &InviteId, context: &Context<'_>) -> bool {
+        let trusts_maker = |invite: &KnownInvite| self.may_rely_on(invite.maker(), context);
+        self.issued(id).is_some() || (self.is_admin() && self.members.invite(id).is_some_and(trusts_maker))
+    }
+
     /// Decides whether to admit a joiner, and signs its credential.
     pub(super) fn redeem(
         &self,

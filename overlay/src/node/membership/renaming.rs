@@ -103,7 +103,7 @@ impl Membership {
             && self.must_be_free_for(&claims, &name, context).is_ok()
         {
             // If this fails, another admin may be able to do it.
-            let _refused = self.reissue(renamed(claims, name, unix_s), context);
+            let _refused = self.reissue_unasked(renamed(claims, name, unix_s), context);
         }
     }
 

@@ -1,5 +1,6 @@
 //! Replicated invites: other admins redeem them, and all nodes count their uses.
 
+mod former_admin;
 mod hostile;
 mod log;
 mod provisional;
@@ -215,6 +216,20 @@ fn the_later_of_two_machines_that_admins_admit_in_a_partition_is_revoked() {
         assert!(is_member(&lab, at, early) && !is_member(&lab, at, late), "at {at}");
         assert!(lab.view(at).epoch > lab.view(late).epoch);
     }
+}
+
+#[test]
+fn a_surplus_machine_is_revoked_while_the_admin_that_admitted_it_is_off() {
+    let mut lab = Lab::with_two_admins();
+    let invite = lab.invite(0, &any_member());
+    lab.run(SECOND);
+    partition(&mut lab, &[0]);
+    let [with_a, with_b] = [0, 1].map(|at| through(&lab, at, &invite));
+    let early = join(&mut lab, &with_a, "early");
+    let late = join(&mut lab, &with_b, "late");
+    lab.machines[1].is_up = false;
+    heal(&mut lab);
+    assert!(is_member(&lab, 2, early) && !is_member(&lab, 2, late));
 }
 
 #[test]

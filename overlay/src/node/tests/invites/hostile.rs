@@ -4,7 +4,7 @@ use super::provisional::{set_rules, wake};
 use super::*;
 use crate::Identity;
 use crate::answer::seal_answer;
-use crate::limits::{INVITE_REFUSALS_MAX, MAKER_DECISIONS_MAX};
+use crate::limits::RECENT_REFUSALS_MAX;
 use crate::node::tests::lab::Flight;
 use crate::noise::Noise;
 use crate::random::Random;
@@ -351,11 +351,23 @@ fn a_made_up_use_revokes_nobody() {
 }
 
 #[test]
+fn a_made_up_use_with_a_credential_revokes_no_member_of_another_admin() {
+    let mut lab = Lab::with_two_admins();
+    lab.command(EVIL, |node, now| node.rename(Some("c"), name("victim"), now)).unwrap();
+    let invite = make_up(&mut lab, InviteRole::Member, None);
+    for (at_s, node) in (0..).zip([wire::NodeId([9; 32]), lab.id(2)]) {
+        publish(&mut lab, &invite, InviteFact::Used { node, at_s });
+    }
+    lab.run(60 * SECOND);
+    assert!(is_member(&lab, 0, 2));
+}
+
+#[test]
 fn a_member_with_a_used_invite_fills_neither_the_log_nor_the_revocations_of_an_admin() {
     let mut lab = Lab::with(&["evil", "c"]);
     let invite = lab.invite(0, &any_member());
     join(&mut lab, &invite, "honest");
-    for seed in (100..).take(INVITE_REFUSALS_MAX + 5) {
+    for seed in (100..).take(RECENT_REFUSALS_MAX + 5) {
         let (_, chain) = forge(&lab, &invite, seed, &format!("x{seed}"), seed, 1);
         publish(&mut lab, &invite, InviteFact::Provisional(Box::new(chain.clone())));
         assert!(!is_accepted(&lab, 2, &chain));
@@ -363,7 +375,7 @@ fn a_member_with_a_used_invite_fills_neither_the_log_nor_the_revocations_of_an_a
     lab.restart(0);
     lab.run(60 * SECOND);
     let revocations = lab.machines[0].node.directory.registry().of_kind(Kind::Revocation);
-    assert_eq!(revocations.count(), INVITE_REFUSALS_MAX);
+    assert_eq!(revocations.count(), RECENT_REFUSALS_MAX);
 }
 
 #[test]
@@ -393,7 +405,7 @@ fn made_up_uses_fill_neither_the_log_nor_the_revocations_of_another_admin() {
         let invite = lab.invite(maker, &InviteRequest { is_ephemeral: true, ..any_member() });
         lab.run(SECOND);
         lab.machines[EVIL].is_up = false;
-        for seed in (100..=u8::MAX).take(MAKER_DECISIONS_MAX + 5) {
+        for seed in 100..110 {
             publish(
                 &mut lab,
                 &invite,
@@ -402,6 +414,6 @@ fn made_up_uses_fill_neither_the_log_nor_the_revocations_of_another_admin() {
         }
         lab.run(60 * SECOND);
         let revocations = lab.machines[0].node.directory.registry().of_kind(Kind::Revocation);
-        assert!(revocations.count() <= MAKER_DECISIONS_MAX, "maker {maker}");
+        assert_eq!(revocations.count(), 0, "maker {maker}");
     }
 }

@@ -1,0 +1,118 @@
+//! A revoked or demoted admin reaches another admin before the news does.
+
+use super::*;
+use crate::limits::RELIANCES_PER_ADMIN;
+use crate::node::tests::log::sentences;
+
+const FORMER: usize = 1;
+const MEMBER: usize = 2;
+/// The admin that misses the end of [`FORMER`]. It does not hold the root key.
+const UNAWARE: usize = 3;
+
+fn three_admins() -> Lab {
+    let mut lab = Lab::with_two_admins();
+    lab.enrol_admin("d");
+    lab.run(15 * SECOND);
+    lab
+}
+
+/// The founder removes [`FORMER`], and no other machine learns of it.
+fn end_unnoticed(lab: &mut Lab, is_demoted: bool) {
+    partition(lab, &[0]);
+    if is_demoted {
+        lab.command(0, |node, now| node.demote("b", now)).unwrap();
+    } else {
+        lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    }
+    lab.run(30 * SECOND);
+}
+
+fn assert_revoked(lab: &Lab, puppet: usize, case: &str) {
+    for at in [0, MEMBER, UNAWARE] {
+        assert!(
+            lab.machines[at].node.members().is_revoked_by_others(&lab.id(puppet), false),
+            "{case} at {at}"
+        );
+    }
+}
+
+#[test]
+fn a_machine_that_joins_with_the_invite_of_a_former_admin_is_revoked() {
+    for case in ["revoked", "demoted", "ephemeral", "provisional"] {
+        let mut lab = three_admins();
+        end_unnoticed(&mut lab, case == "demoted");
+        let invite =
+            lab.invite(FORMER, &InviteRequest { is_ephemeral: case == "ephemeral", ..with_uses(None) });
+        lab.run(SECOND);
+        lab.machines[FORMER].is_up = false;
+        lab.machines[UNAWARE].is_up = case != "provisional";
+        let invite = through(&lab, MEMBER, &invite);
+        let puppet = join(&mut lab, &invite, "puppet");
+        lab.restart(UNAWARE);
+        lab.run(60 * SECOND);
+        assert!(!lab.view(puppet).own.roles.is_provisional, "{case}");
+        // An ephemeral machine can hide until all have forgotten it.
+        lab.command(puppet, |node, now| node.close(now));
+        lab.machines[puppet].is_up = false;
+        lab.run(30 * SECOND);
+        heal(&mut lab);
+        assert_revoked(&lab, puppet, case);
+        let refusals = sentences(&log(&lab, MEMBER));
+        assert!(refusals.iter().any(|line| line.ends_with("a former admin had vouched for it")), "{case}");
+    }
+}
+
+#[test]
+fn a_new_name_from_another_admin_saves_no_machine_that_a_former_admin_has_admitted() {
+    let mut lab = three_admins();
+    let invite = lab.invite(FORMER, &with_uses(None));
+    let honest = join(&mut lab, &invite, "honest");
+    end_unnoticed(&mut lab, false);
+    let puppet = join(&mut lab, &invite, "puppet");
+    lab.machines[FORMER].is_up = false;
+    for (at, wish) in [(honest, "nas"), (puppet, "harmless")] {
+        lab.command(at, |node, now| node.rename(None, name(wish), now)).unwrap();
+        lab.run(30 * SECOND);
+        assert_eq!(lab.view(at).own.name, name(wish));
+    }
+    heal(&mut lab);
+    assert_revoked(&lab, puppet, "renamed");
+    assert!(is_member(&lab, 0, honest));
+}
+
+#[test]
+fn a_machine_that_joined_before_the_end_of_its_invites_maker_stays() {
+    let mut lab = three_admins();
+    let invite = lab.invite(FORMER, &any_member());
+    lab.run(SECOND);
+    lab.machines[FORMER].is_up = false;
+    partition(&mut lab, &[0]);
+    let invite = through(&lab, UNAWARE, &invite);
+    let nas = join(&mut lab, &invite, "nas");
+    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    heal(&mut lab);
+    assert!(is_member(&lab, 0, nas));
+    assert_has(&log(&lab, MEMBER), "d took the word of b for nas");
+}
+
+#[test]
+fn an_admin_admits_provisionally_before_another_admins_invite_fills_its_log() {
+    let mut lab = Lab::with_two_admins();
+    let invite = lab.invite(FORMER, &with_uses(None));
+    lab.run(SECOND);
+    lab.machines[FORMER].is_up = false;
+    let invite = through(&lab, 0, &invite);
+    let mut provisional = 0;
+    for number in 0..=RELIANCES_PER_ADMIN {
+        let applicant = lab.apply(&invite, &format!("x{number}"));
+        finish(&mut lab, &[applicant]);
+        provisional += usize::from(chain_of(&lab, applicant).unwrap().is_provisional());
+    }
+    lab.restart(0);
+    lab.run(30 * SECOND);
+    let unconfirmed = |lab: &Lab| lab.machines[MEMBER].node.members().provisional().count();
+    assert_eq!((provisional, unconfirmed(&lab)), (1, 1));
+    lab.restart(FORMER);
+    lab.run(30 * SECOND);
+    assert_eq!(unconfirmed(&lab), 0);
+}
