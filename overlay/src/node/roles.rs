@@ -16,7 +16,7 @@ pub struct RoleChange {
     pub selected: Selected,
     /// False if it already had the role.
     pub is_changed: bool,
-    /// The members whose credentials a former admin had signed, and which stay members.
+    /// The members whose credentials a former admin had signed, and this node has signed again.
     pub kept_members: Vec<Name>,
     /// One sentence with the solution for each unwanted effect.
     pub warnings: Vec<String>,
@@ -121,13 +121,14 @@ impl Node {
 
         let mut lost = vec![];
         for claims in signed.iter().map(Chain::claims) {
-            let is_kept = self.members().credentials(&claims.node).is_some();
+            let current = self.members().credentials(&claims.node);
+            let is_kept = current.is_some_and(|current| current.serial > claims.serial);
             let names = if is_kept { &mut change.kept_members } else { &mut lost };
             names.push(claims.name.clone());
         }
         if !lost.is_empty() {
             change.warnings.push(format!(
-                "this machine cannot sign the credentials of {} again, so they are no longer members: they must leave, and join with a new invite",
+                "this machine cannot sign the credentials of {} again, so they return to earlier ones or are no longer members: check them with `hopmesh machines`",
                 list(&lost)
             ));
         }
