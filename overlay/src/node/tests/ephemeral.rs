@@ -97,12 +97,11 @@ fn it_stays_a_member_while_all_admins_are_off() {
 }
 
 #[test]
-fn its_renewals_cost_each_node_less_than_two_bytes_a_second() {
+fn its_leases_add_up_to_less_than_two_bytes_a_second() {
     let lab = lab_with_runner();
     let lease = lab.machines[0].node.directory.registry().of_owner(Kind::Member, lab.id(2)).next().unwrap();
     // On average, each node forwards one copy of a new record.
     let length = lease.bytes().len() as u64;
-    println!("a lease has {length} bytes");
     assert!(length < 2 * EPHEMERAL_RENEWAL.as_secs(), "{length} bytes");
 }
 
