@@ -158,8 +158,8 @@ fn build(zone: &str, level: Level<'_>, key: &PublicKey, first_day: u16, sign: Si
     let end = level.end_day(first_day).to_be_bytes();
     let serial = digest(&SHA256, &[&key[..], &first_day.to_be_bytes(), &end, name.as_bytes()].concat());
     params.serial_number = Some(serial.as_ref()[..16].to_vec().into());
-    let issuer = Issuer::new(issuer, Signing { key: Point(issuer_key), sign });
-    Some(params.signed_by(&Point(key), &issuer).ok()?.der().to_vec())
+    let issuer = Issuer::new(issuer, RcgenKey { key: issuer_key, sign });
+    Some(params.signed_by(&RcgenKey { key, sign }, &issuer).ok()?.der().to_vec())
 }
 
 fn issuer_key<'a>(level: Level<'a>, own: &'a PublicKey) -> &'a PublicKey {
@@ -207,12 +207,15 @@ fn leaf_params(zone: &str, name: &Name) -> Option<CertificateParams> {
     Some(params)
 }
 
-/// A public key for rcgen.
-struct Point<'a>(&'a PublicKey);
+/// A public key for rcgen, which calls `sign` only for the issuer.
+struct RcgenKey<'a> {
+    key: &'a PublicKey,
+    sign: Sign<'a>,
+}
 
-impl PublicKeyData for Point<'_> {
+impl PublicKeyData for RcgenKey<'_> {
     fn der_bytes(&self) -> &[u8] {
-        &self.0[..]
+        &self.key[..]
     }
 
     fn algorithm(&self) -> &'static SignatureAlgorithm {
@@ -220,23 +223,7 @@ impl PublicKeyData for Point<'_> {
     }
 }
 
-/// An issuer's key for rcgen.
-struct Signing<'a> {
-    key: Point<'a>,
-    sign: Sign<'a>,
-}
-
-impl PublicKeyData for Signing<'_> {
-    fn der_bytes(&self) -> &[u8] {
-        self.key.der_bytes()
-    }
-
-    fn algorithm(&self) -> &'static SignatureAlgorithm {
-        self.key.algorithm()
-    }
-}
-
-impl rcgen::SigningKey for Signing<'_> {
+impl rcgen::SigningKey for RcgenKey<'_> {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
         let signature = (self.sign)(message).ok_or(rcgen::Error::RemoteKeyError)?;
         Ok(signature.to_der().as_bytes().to_vec())

@@ -60,7 +60,7 @@ pub(super) enum CertificatesOutput {
 
 /// The certificates of this node, and its requests.
 pub(super) struct Certificates {
-    store: Store,
+    pub(super) store: Store,
     /// When the next round is due.
     pub(super) next_round: Instant,
     /// Rounds since the last progress.
@@ -126,13 +126,6 @@ impl Certificates {
     pub(super) fn restart(&mut self, now: Instant) {
         self.failed_rounds = 0;
         self.next_round = now;
-    }
-
-    /// Handles a new session with a peer.
-    pub(super) fn handle_session(&mut self, node: &NodeId, members: &Members, now: Instant) {
-        if members.is_admin(node) {
-            self.restart(now);
-        }
     }
 
     /// Handles a message of a peer. Returns false if the peer has exceeded its budget.
@@ -204,29 +197,6 @@ impl Certificates {
             self.refusals.insert(Some(name), Refusal::NoIntermediate);
         }
         is_accepted
-    }
-
-    /// The latest certificate of a name, even if it has expired.
-    pub(super) fn certificate(&self, name: &Name) -> Option<Certificate> {
-        self.store.assemble(name, self.store.leaf(name)?)
-    }
-
-    /// Whether a name's certificate is valid today.
-    pub(super) fn is_valid(&self, name: &Name, today: u32) -> bool {
-        self.store.leaf(name).is_some_and(|leaf| leaf.days(name).contains(&today))
-    }
-
-    /// The CA's certificate in DER.
-    pub(super) fn authority(&self) -> Option<Vec<u8>> {
-        self.store.authority()
-    }
-
-    pub(super) fn zone(&self) -> &str {
-        &self.store.zone
-    }
-
-    pub(super) fn saved(&self) -> &SavedCertificates {
-        &self.store.saved
     }
 }
 

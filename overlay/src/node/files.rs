@@ -59,7 +59,7 @@ impl Node {
             StateFile::AppRecords => self.directory.encoded_app_records(),
             StateFile::LastSeen => self.encode_last_seen(now),
             StateFile::Certificates => match &self.certificates {
-                Some(certificates) => state::encode(certificates.saved()),
+                Some(certificates) => state::encode(&certificates.store.saved),
                 None => return,
             },
             // Only the daemon writes it.

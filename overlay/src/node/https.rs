@@ -25,14 +25,14 @@ impl Node {
     /// Applies a changed suffix. The certificates for the former zone are dropped.
     pub fn handle_suffix(&mut self, suffix: &str, now: Instant) {
         if let Some(certificates) = &self.certificates {
-            self.start_certificates(suffix, certificates.saved().clone(), now);
+            self.start_certificates(suffix, certificates.store.saved.clone(), now);
         }
     }
 
     /// The zone of the certificates, such as `home.internal`; empty before [`Node::start_certificates`].
     #[must_use]
     pub fn certificate_zone(&self) -> &str {
-        self.certificates.as_ref().map_or("", Certificates::zone)
+        self.certificates.as_ref().map_or("", |certificates| &certificates.store.zone)
     }
 
     /// Checks whether admins issue certificates to this node at all.
@@ -61,7 +61,7 @@ impl Node {
     /// The latest certificate of a name. It may have expired, or this machine's clock may be wrong.
     #[must_use]
     pub fn latest_certificate(&self, name: &Name) -> Option<Certificate> {
-        self.certificates.as_ref()?.certificate(name)
+        self.certificates.as_ref()?.store.certificate(name)
     }
 
     /// The certificate of a name, if it is valid.
@@ -70,7 +70,8 @@ impl Node {
     /// The reason why there is none.
     pub fn certificate(&self, name: &Name, now: Instant) -> Result<Certificate, CertificateError> {
         let certificates = self.certificates.as_ref().ok_or(CertificateError::Unanswered)?;
-        let valid = certificates.certificate(name).filter(|_| certificates.is_valid(name, self.today(now)));
+        let store = &certificates.store;
+        let valid = store.certificate(name).filter(|_| store.is_valid(name, self.today(now)));
         valid.ok_or_else(|| self.read_context(|context| certificates.why_missing(Some(name), context), now))
     }
 
@@ -81,7 +82,7 @@ impl Node {
     pub fn authority(&self, now: Instant) -> Result<Vec<u8>, CertificateError> {
         let certificates = self.certificates.as_ref().ok_or(CertificateError::Unanswered)?;
         let reason = || self.read_context(|context| certificates.why_missing(None, context), now);
-        certificates.authority().ok_or_else(reason)
+        certificates.store.authority().ok_or_else(reason)
     }
 
     /// One sentence for each certificate that is missing or expires soon.
@@ -91,7 +92,7 @@ impl Node {
         self.read_context(|context| certificates.problems(context), now)
     }
 
-    /// Starts a round of requests, because this node's services or its credential have changed.
+    /// Starts a round of requests, because an admin has connected, or this node's services or credential have changed.
     pub(super) fn review_certificates(&mut self, now: Instant) {
         if let Some(certificates) = &mut self.certificates {
             certificates.restart(now);

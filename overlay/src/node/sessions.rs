@@ -137,8 +137,8 @@ impl Node {
         if is_new {
             self.naming.handle_reachability(&node);
             self.with_directory(|directory, _| directory.handle_connected(node, now), now);
-            if let Some(certificates) = &mut self.certificates {
-                certificates.handle_session(&node, self.membership.members(), now);
+            if self.members().is_admin(&node) {
+                self.review_certificates(now);
             }
         }
     }

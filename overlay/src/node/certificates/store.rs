@@ -65,10 +65,10 @@ pub(super) fn intermediate_days(intermediate: &Signed) -> Range<u32> {
 }
 
 /// The certificates of one zone.
-pub(super) struct Store {
+pub(crate) struct Store {
     /// Such as `home.internal`.
-    pub(super) zone: String,
-    pub(super) saved: SavedCertificates,
+    pub(crate) zone: String,
+    pub(crate) saved: SavedCertificates,
     /// The network's root public key.
     root: [u8; 32],
     /// This node's key, from which the keys of its certificates are derived.
@@ -142,13 +142,22 @@ impl Store {
         self.saved.names.get(name)?.as_ref()
     }
 
+    /// The latest certificate of a name, even if it has expired.
+    pub(crate) fn certificate(&self, name: &Name) -> Option<Certificate> {
+        self.assemble(name, self.leaf(name)?)
+    }
+
+    pub(crate) fn is_valid(&self, name: &Name, today: u32) -> bool {
+        self.leaf(name).is_some_and(|leaf| leaf.days(name).contains(&today))
+    }
+
     /// The CA's certificate in DER.
-    pub(super) fn authority(&self) -> Option<Vec<u8>> {
+    pub(crate) fn authority(&self) -> Option<Vec<u8>> {
         x509::verify_authority(&self.root, &self.zone, self.saved.authority.as_ref()?)
     }
 
     /// Builds a certificate; `None` unless its chain verifies and this node has its key.
-    pub(super) fn assemble(&self, name: &Name, leaf: &Leaf) -> Option<Certificate> {
+    fn assemble(&self, name: &Name, leaf: &Leaf) -> Option<Certificate> {
         let level = Level::Leaf { name, intermediate: &leaf.intermediate };
         let chain = [
             x509::verify(&self.zone, level, &leaf.certificate)?,
