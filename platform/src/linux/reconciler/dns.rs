@@ -49,7 +49,7 @@ impl HostDns {
         self.refresh_description();
     }
 
-    /// Restores the settings if another program has overwritten them. Returns whether it had.
+    /// Restores the settings if another program has overwritten them. Returns whether it restored them.
     pub(super) async fn hold(&mut self, journal: &dyn Journal) -> bool {
         let Some((resolver, _)) = &mut self.managed else { return false };
         // This is no repair: systemd-resolved writes its file after every change of a link, however often that is.
@@ -63,7 +63,8 @@ impl HostDns {
             }
             self.configure(journal).await;
         }
-        is_lost
+        // NetworkManager lists no server while the machine is offline. A flapping link must not pause the repairs.
+        is_lost && self.problem.is_none()
     }
 
     /// Waits until [`Self::retry`] would make an attempt.
