@@ -1,4 +1,4 @@
-//! The entry with which an admin notes that it has signed a credential because another admin vouched for the node.
+//! The entry with which an admin notes that it has signed a credential on the word of another admin.
 
 use super::Verb;
 use wire::record::{Action, Change};
@@ -12,7 +12,7 @@ pub(super) const LATEST_TIME: &str = "latest time";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Reliance {
     pub(crate) node: NodeId,
-    /// The admin that vouched for it.
+    /// The admin whose word we have taken.
     pub(crate) admin: NodeId,
     /// When it was signed, in seconds since 1970: the later of the network time and the signer's own clock.
     pub(crate) at_s: u64,
@@ -34,7 +34,7 @@ impl Reliance {
     }
 }
 
-/// The entry for the revocation of a node for which a former admin had vouched.
+/// The entry for the revocation of a node for which only a former admin had vouched.
 pub(crate) fn refused(node: NodeId, name: &Name) -> Action {
-    Verb::Refused.of_node(node, name.as_str()).with("reason", "a former admin had vouched for it")
+    Verb::Refused.of_node(node, name.as_str()).with("reason", "only a former admin had vouched for it")
 }

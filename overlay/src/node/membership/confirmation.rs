@@ -89,10 +89,7 @@ impl Membership {
         if let Some(terms) = chain.terms() {
             return terms.id == invite.terms().id;
         }
-        let admins = self.members.iter().filter(|claims| claims.roles.admin).map(|claims| claims.node);
-        let mut signers: BTreeSet<NodeId> =
-            admins.filter(|admin| has_signed(*admin, node, context)).collect();
-        signers.extend(chain.admin().map(|admin| admin.node));
+        let signers = self.signers_of(node, context);
         (signers.contains(&own) && has_recorded(own)) || signers.into_iter().all(has_recorded)
     }
 

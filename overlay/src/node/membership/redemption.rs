@@ -82,6 +82,9 @@ impl Membership {
         if is_ours || self.issued(&terms.id).is_some() || self.members.is_revoked(&chain) {
             return Ok(chain);
         }
+        if chain.admin().is_some_and(|signer| !self.may_rely_on(signer.node, context)) {
+            return Err(self.inability(terms));
+        }
         let claims = Claims { serial: chain.claims().serial.saturating_add(1), ..chain.claims().clone() };
         self.sign_claims(claims, chain.binding(), context).map_err(|_| self.inability(terms))
     }

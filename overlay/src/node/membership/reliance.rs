@@ -1,9 +1,15 @@
-//! Credentials that an admin signs without a command, because another admin vouches for the node: with an invite, or
-//! with an earlier credential.
+//! Credentials that an admin signs without a command, on the word of another admin: for its invite, or for a member that
+//! only it has signed.
 //!
-//! The root key may have revoked or demoted that admin already, and our signature would outlast its own. Our log
-//! therefore notes each such *reliance*. When we learn of the admin's end, we revoke the nodes that it has vouched for
-//! since. The holder of the root key is exempt: nothing protects against it.
+//! The root key may have revoked or demoted that admin already, and our signature would outlast its own. Our log therefore
+//! notes each such *reliance*, unless that admin holds the root key:
+//!
+//! ```text
+//! the holder of the root key ends the admin ─▶ it signs the nodes of all reliances that it knows
+//! we learn of that ─▶ we revoke the nodes of our later reliances, unless it has signed them
+//! ```
+//!
+//! So a wrong clock alone revokes no machine, and neither does a partition alone.
 
 use super::{Context, Membership, MembershipOutput};
 use crate::limits::{INVITE_MEMORY_S, RELIANCES_MAX, RELIANCES_PER_ADMIN};
@@ -16,43 +22,46 @@ use wire::{Chain, Claims, Kind, NodeId, Record};
 impl Membership {
     /// Reads our reliances from our log.
     pub(crate) fn restore_reliances(&mut self, context: &Context<'_>) {
-        let records = context.registry.of_owner(Kind::LogEntry, context.identity.node());
-        let entries = records.filter_map(Record::log_entry);
-        self.reliances = entries.filter_map(|entry| Reliance::of(&entry.change)).collect();
+        self.reliances = reliances_in(context.registry.of_owner(Kind::LogEntry, context.identity.node()));
         self.reliances.sort_by_key(|reliance| reliance.at_s);
     }
 
-    /// Reissues a credential that no user has asked for. Does nothing if we have relied too often on the admin that has
-    /// signed the present one.
+    /// Reissues a credential that no user has asked for. Does nothing if we have relied too often on its signer.
     pub(crate) fn reissue_unasked(
         &mut self,
         claims: Claims,
         context: &Context<'_>,
     ) -> Result<(), CommandError> {
-        let signer = self.members.chain(&claims.node).and_then(Chain::admin).map(|admin| admin.node);
-        if signer.is_some_and(|signer| !self.may_rely_on(signer, context)) {
-            return Ok(());
-        }
-        self.reissue(claims.clone(), context)?;
-        if let Some(signer) = signer {
-            self.note_reliance(signer, &claims, context);
+        let [admin] = Vec::from_iter(self.signers_of(&claims.node, context))[..] else {
+            return self.reissue(claims, context);
+        };
+        if self.may_rely_on(admin, context) {
+            self.reissue(claims.clone(), context)?;
+            self.note_reliance(admin, &claims, context);
         }
         Ok(())
     }
 
-    /// Whether we may sign another credential because this admin vouches for its node.
+    /// The signer of a node's credential, and the present admins that have signed another one for it.
+    pub(super) fn signers_of(&self, node: &NodeId, context: &Context<'_>) -> BTreeSet<NodeId> {
+        let admins = self.members.iter().filter(|claims| claims.roles.admin).map(|claims| claims.node);
+        let signer = self.members.chain(node).and_then(Chain::admin).map(|admin| admin.node);
+        admins.filter(|admin| has_signed(*admin, node, context)).chain(signer).collect()
+    }
+
+    /// Whether we may sign another credential on the word of this admin.
     pub(super) fn may_rely_on(&self, admin: NodeId, context: &Context<'_>) -> bool {
         let since_s = context.unix_s.saturating_sub(INVITE_MEMORY_S);
         let recent = self.reliances.iter().filter(|it| it.admin == admin && it.at_s > since_s);
         recent.count() < RELIANCES_PER_ADMIN
     }
 
-    /// Notes that we have signed these claims because an admin vouches for their node.
+    /// Notes that we have signed these claims on the word of this admin.
     pub(super) fn note_reliance(&mut self, admin: NodeId, claims: &Claims, context: &Context<'_>) {
         let own = context.identity.node();
-        // With the root key we know of each end, so the note serves only to protect our log, where these leave no entry.
-        let is_harmless = claims.roles.is_ephemeral && self.holds_root_key(own, context.registry);
-        if admin == own || is_harmless || self.holds_root_key(admin, context.registry) {
+        // With the root key we miss no end, so the note only limits the other entries in our log. Ephemeral members have none.
+        let is_needless = claims.roles.is_ephemeral && self.holds_root_key(own, context.registry);
+        if is_needless || admin == own || self.holds_root_key(admin, context.registry) {
             return;
         }
         // The admin can invent nodes that vote the network time back.
@@ -62,6 +71,18 @@ impl Membership {
             self.reliances.remove(0);
         }
         self.reliances.push(reliance);
+    }
+
+    /// The credentials that other admins have signed on the word of this one.
+    pub(super) fn chains_relying_on(&self, admin: NodeId, context: &Context<'_>) -> Vec<Chain> {
+        let reliances = reliances_in(context.registry.of_kind(Kind::LogEntry));
+        let nodes: BTreeSet<NodeId> =
+            reliances.iter().filter(|it| it.admin == admin).map(|it| it.node).collect();
+        let is_of_third = |chain: &&Chain| {
+            let signer = chain.admin().filter(|_| !chain.is_provisional() && !self.members.is_revoked(chain));
+            signer.is_some_and(|signer| ![admin, context.identity.node()].contains(&signer.node))
+        };
+        nodes.iter().filter_map(|node| self.members.chain(node)).filter(is_of_third).cloned().collect()
     }
 
     /// The members for which we have relied on an admin after its end.
@@ -80,30 +101,31 @@ impl Membership {
     /// When the root key revoked or demoted an admin, in seconds since 1970.
     fn end_of(&self, admin: NodeId, context: &Context<'_>) -> Option<u64> {
         let name = admin.to_string();
-        let is_by_root = |record: &&Record| {
-            matches!(
-                record.content(&self.members.id()),
-                Ok(Content::Demotion { .. } | Content::Revocation { by_root: true, .. })
-            )
+        let is_end = |record: &&Record| match record.content(&self.members.id()) {
+            // The record outlasts a later promotion.
+            Ok(Content::Demotion { .. }) => self.members.is_demoted(&admin),
+            content => matches!(content, Ok(Content::Revocation { by_root: true, .. })),
         };
         let records = [Kind::Demotion, Kind::Revocation].map(|kind| context.registry.of_kind(kind));
-        let ends =
-            records.into_iter().flatten().filter(|record| record.body().name == name).filter(is_by_root);
+        let ends = records.into_iter().flatten().filter(|record| record.body().name == name).filter(is_end);
         ends.map(|record| record.body().not_before_s).min()
     }
 
-    /// Whether the machine that has removed an admin has signed a credential for a node itself.
+    /// Whether the machine that has ended an admin has signed a credential for a node itself.
     fn was_taken_over(&self, node: &NodeId, former: NodeId, context: &Context<'_>) -> bool {
-        // Older versions do not report that they hold the root key.
+        // That machine may have been replaced since, and then no longer reports that it holds the root key.
         let has_revoked = |owner| {
-            context.registry.get(&Key { kind: Kind::Revocation, owner, name: former.to_string() }).is_some()
+            let key = Key { kind: Kind::Revocation, owner, name: former.to_string() };
+            owner != former && context.registry.get(&key).is_some()
         };
-        let mut admins = self.members.iter().filter(|claims| claims.roles.admin).map(|claims| claims.node);
-        admins.any(|admin| {
-            has_signed(admin, node, context)
-                && (has_revoked(admin) || self.holds_root_key(admin, context.registry))
-        })
+        let admins = self.members.chains().map(Chain::claims).filter(|claims| claims.roles.admin);
+        let mut signers = admins.map(|claims| claims.node).filter(|admin| has_signed(*admin, node, context));
+        signers.any(|admin| has_revoked(admin) || self.holds_root_key(admin, context.registry))
     }
+}
+
+fn reliances_in<'a>(records: impl Iterator<Item = &'a Record>) -> Vec<Reliance> {
+    records.filter_map(Record::log_entry).filter_map(|entry| Reliance::of(&entry.change)).collect()
 }
 
 /// Whether we hold a credential that an admin has signed for a node.

@@ -58,7 +58,10 @@ fn a_machine_that_joins_with_the_invite_of_a_former_admin_is_revoked() {
         heal(&mut lab);
         assert_revoked(&lab, puppet, case);
         let refusals = sentences(&log(&lab, MEMBER));
-        assert!(refusals.iter().any(|line| line.ends_with("a former admin had vouched for it")), "{case}");
+        assert!(
+            refusals.iter().any(|line| line.ends_with("only a former admin had vouched for it")),
+            "{case}"
+        );
     }
 }
 
@@ -69,26 +72,57 @@ fn a_new_name_from_another_admin_saves_no_machine_that_a_former_admin_has_admitt
     let honest = join(&mut lab, &invite, "honest");
     end_unnoticed(&mut lab, false);
     let puppet = join(&mut lab, &invite, "puppet");
+    lab.command(FORMER, |node, now| node.rename(Some("c"), name("victim"), now)).unwrap();
+    lab.run(120 * SECOND);
     lab.machines[FORMER].is_up = false;
-    for (at, wish) in [(honest, "nas"), (puppet, "harmless")] {
+    for (at, wish) in [(MEMBER, "c"), (honest, "nas"), (puppet, "harmless")] {
         lab.command(at, |node, now| node.rename(None, name(wish), now)).unwrap();
         lab.run(30 * SECOND);
         assert_eq!(lab.view(at).own.name, name(wish));
     }
     heal(&mut lab);
     assert_revoked(&lab, puppet, "renamed");
-    assert!(is_member(&lab, 0, honest));
+    assert!(is_member(&lab, 0, honest) && is_member(&lab, 0, MEMBER));
+}
+
+/// Lets `nas` join through [`UNAWARE`] with an invite of [`FORMER`], which is off afterwards.
+fn join_on_its_word(lab: &mut Lab) -> usize {
+    let invite = lab.invite(FORMER, &InviteRequest { life: 7200 * SECOND, ..any_member() });
+    lab.run(SECOND);
+    lab.machines[FORMER].is_up = false;
+    partition(lab, &[0]);
+    let invite = through(lab, UNAWARE, &invite);
+    join(lab, &invite, "nas")
+}
+
+#[test]
+fn a_fast_clock_revokes_no_machine_that_the_root_key_knows() {
+    let mut lab = three_admins();
+    lab.set_clock(UNAWARE, 3000);
+    let nas = join_on_its_word(&mut lab);
+    heal(&mut lab);
+    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.run(60 * SECOND);
+    assert!(is_member(&lab, 0, nas));
+}
+
+#[test]
+fn a_demotion_does_not_count_against_the_invites_of_a_second_term() {
+    let mut lab = three_admins();
+    lab.command(0, |node, now| node.demote("b", now)).unwrap();
+    lab.run(15 * SECOND);
+    lab.command(0, |node, now| node.promote("b", now)).unwrap();
+    lab.run(15 * SECOND);
+    let nas = join_on_its_word(&mut lab);
+    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    heal(&mut lab);
+    assert!(is_member(&lab, 0, nas));
 }
 
 #[test]
 fn a_machine_that_joined_before_the_end_of_its_invites_maker_stays() {
     let mut lab = three_admins();
-    let invite = lab.invite(FORMER, &any_member());
-    lab.run(SECOND);
-    lab.machines[FORMER].is_up = false;
-    partition(&mut lab, &[0]);
-    let invite = through(&lab, UNAWARE, &invite);
-    let nas = join(&mut lab, &invite, "nas");
+    let nas = join_on_its_word(&mut lab);
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     heal(&mut lab);
     assert!(is_member(&lab, 0, nas));
