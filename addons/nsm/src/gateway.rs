@@ -2,6 +2,7 @@
 //!
 //! That manager owns the vwire and applies its own policy. After our restart, the client's next request finds the vwire again.
 
+use std::io::ErrorKind;
 use std::rc::Rc;
 
 use nsm_protocol::connection::monitor_connection_client::MonitorConnectionClient;
@@ -85,7 +86,10 @@ impl Gateway {
         let mut options = self.options.clone();
         options.network = network.into();
         options.state_dir = options.state_dir.map(|directory| directory.with_file_name(network));
-        let other = dial(&options).await?;
+        let not_running = format!(
+            "the manager of the network {network} is not running: start it with `systemctl enable --now hopmesh-nsm@{network}`"
+        );
+        let other = dial(&options, not_running).await?;
         if !other.peer.is_operator {
             return Err(nsm_protocol::denied());
         }
@@ -97,13 +101,14 @@ impl Gateway {
     }
 }
 
-/// Connects to the manager of the network that `options` selects.
-pub(crate) async fn dial(options: &Options) -> Result<Dialled> {
-    let network = &options.network;
-    nsm_protocol::dial(&options.socket(PROGRAM)).await.map_err(|error| {
-        Status::unavailable(format!(
-            "cannot reach the manager of the network {network}: {error}; start it with `systemctl enable --now hopmesh-nsm@{network}`"
-        ))
+/// Connects to the manager of the network that `options` selects. `not_running` is the error message if there is none.
+pub(crate) async fn dial(options: &Options, not_running: String) -> Result<Dialled> {
+    let path = options.socket(PROGRAM);
+    nsm_protocol::dial(&path).await.map_err(|error| {
+        if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) {
+            return Status::unavailable(not_running);
+        }
+        Status::unavailable(format!("cannot connect to {}: {error}", path.display()))
     })
 }
 

@@ -98,7 +98,7 @@ fn main() -> ExitCode {
 async fn status(options: &Options) -> Result<()> {
     let socket = options.socket(PROGRAM);
     let workloads = manager::workload_socket(options);
-    let channel = gateway::dial(options).await?.channel;
+    let channel = gateway::dial(options, options.not_running(PROGRAM)).await?.channel;
     let mut monitor = MonitorConnectionClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
     let mut events = monitor.monitor_connections(MonitorScopeSelector::default()).await?.into_inner();
     let ends = events.message().await?.unwrap_or_default().connections.len();
