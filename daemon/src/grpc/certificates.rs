@@ -17,6 +17,8 @@ use crate::control_thread::ControlThread;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a call waits for a session with an admin, or for another admin after a refusal.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time between two looks for a refusal. The driver signals only new certificates.
+const REFUSAL_INTERVAL: Duration = Duration::from_secs(1);
 /// Characters in a line of a PEM file (RFC 7468).
 const PEM_LINE_LENGTH: usize = 64;
 
@@ -68,18 +70,13 @@ impl ControlThread {
                 Ok((read(&driver.node, clock::now()), driver.snapshots.subscribe_certificates()))
             });
             let (result, mut certificates) = checked.await?;
-            let waited = clock::now() - start;
-            let timeout = match &result {
-                Ok(_) => return Ok(result),
-                Err(_) if waited < CONNECT_TIMEOUT => CONNECT_TIMEOUT,
-                Err(CertificateError::Unconfirmed | CertificateError::Unanswered)
-                    if waited < ANSWER_TIMEOUT =>
-                {
-                    ANSWER_TIMEOUT
-                }
-                Err(_) => return Ok(result),
-            };
-            let _changed_or_late = tokio::time::timeout(timeout - waited, certificates.changed()).await;
+            let is_in_progress =
+                matches!(result, Err(CertificateError::Unconfirmed | CertificateError::Unanswered));
+            let timeout = if is_in_progress { ANSWER_TIMEOUT } else { CONNECT_TIMEOUT };
+            if result.is_ok() || clock::now() >= start + timeout {
+                return Ok(result);
+            }
+            let _changed_or_late = tokio::time::timeout(REFUSAL_INTERVAL, certificates.changed()).await;
         }
     }
 }
