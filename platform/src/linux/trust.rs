@@ -24,6 +24,8 @@ struct SystemStore {
     folder: &'static str,
     add: &'static [&'static str],
     remove: &'static [&'static str],
+    /// Whether the distribution's browsers read it, through p11-kit.
+    serves_browsers: bool,
 }
 
 const UPDATE_CERTIFICATES: &[&str] = &["update-ca-certificates"];
@@ -31,18 +33,30 @@ const UPDATE_TRUST: &[&str] = &["update-ca-trust", "extract"];
 
 /// The stores of Fedora, Arch Linux, openSUSE, and Debian with Alpine.
 const SYSTEM_STORES: [SystemStore; 4] = [
-    SystemStore { folder: "/etc/pki/ca-trust/source/anchors", add: UPDATE_TRUST, remove: UPDATE_TRUST },
+    SystemStore {
+        folder: "/etc/pki/ca-trust/source/anchors",
+        add: UPDATE_TRUST,
+        remove: UPDATE_TRUST,
+        serves_browsers: true,
+    },
     SystemStore {
         folder: "/etc/ca-certificates/trust-source/anchors",
         add: UPDATE_TRUST,
         remove: UPDATE_TRUST,
+        serves_browsers: true,
     },
-    SystemStore { folder: "/etc/pki/trust/anchors", add: UPDATE_CERTIFICATES, remove: UPDATE_CERTIFICATES },
+    SystemStore {
+        folder: "/etc/pki/trust/anchors",
+        add: UPDATE_CERTIFICATES,
+        remove: UPDATE_CERTIFICATES,
+        serves_browsers: true,
+    },
     // Without `--fresh`, Debian keeps the links to the removed file. Alpine ignores the option.
     SystemStore {
         folder: "/usr/local/share/ca-certificates",
         add: UPDATE_CERTIFICATES,
         remove: &["update-ca-certificates", "--fresh"],
+        serves_browsers: false,
     },
 ];
 
@@ -68,14 +82,16 @@ impl Change {
 pub fn install(network: &str, pem: &str) -> Vec<Change> {
     // Installers of other programs create the folders of other distributions.
     let exists = |store: &&SystemStore| Path::new(store.folder).is_dir() && is_installed(store.add[0]);
-    let system = match SYSTEM_STORES.iter().find(exists) {
+    let store = SYSTEM_STORES.iter().find(exists);
+    let system = match store {
         Some(store) => Change::new(&store.file(network), store.install(network, pem)),
         None => Change {
             store: "the system's store".to_owned(),
             error: Some("none was found: install the package ca-certificates".to_owned()),
         },
     };
-    std::iter::once(system).chain(nss::install(network, pem)).collect()
+    let browsers = nss::install(network, pem, store.is_some_and(|store| store.serves_browsers));
+    std::iter::once(system).chain(browsers).collect()
 }
 
 /// Undoes [`install`]. The result lists only the stores that had the CA.

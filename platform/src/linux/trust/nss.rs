@@ -38,7 +38,7 @@ const BROWSERS: [&str; 4] = ["firefox", "chromium", "chromium-browser", "google-
 const NO_TOOL: &str = "certutil is missing: install the package libnss3-tools, nss-tools or mozilla-nss-tools, and run this again";
 
 /// Adds the CA to each database. First creates the databases of browsers that have never run.
-pub(super) fn install(network: &str, pem: &str) -> Vec<Change> {
+pub(super) fn install(network: &str, pem: &str, browsers_read_system: bool) -> Vec<Change> {
     let user = match User::invoking() {
         Ok(user) => user,
         Err(error) => return vec![failure(error)],
@@ -47,8 +47,7 @@ pub(super) fn install(network: &str, pem: &str) -> Vec<Change> {
         return vec![];
     }
     if !is_installed("certutil") {
-        let has_browser = !user.databases().is_empty() || BROWSERS.into_iter().any(is_installed);
-        return if has_browser { vec![failure(NO_TOOL)] } else { vec![] };
+        return if user.needs_certutil(browsers_read_system) { vec![failure(NO_TOOL)] } else { vec![] };
     }
     let created = [user.create_chromium_database(), user.create_firefox_profile()];
     let mut changes: Vec<Change> = created.into_iter().filter_map(Result::err).map(failure).collect();
@@ -117,6 +116,15 @@ impl User {
         };
         let home = home.ok_or("the home folder is unknown: set HOME, and run this without sudo")?;
         Ok(Self { home, ids })
+    }
+
+    /// Whether the user has a browser that the system's store does not reach. It never reaches a snap.
+    fn needs_certutil(&self, browsers_read_system: bool) -> bool {
+        let databases = self.databases();
+        if browsers_read_system {
+            return databases.iter().any(|database| database.starts_with(self.home.join("snap")));
+        }
+        !databases.is_empty() || BROWSERS.into_iter().any(is_installed)
     }
 
     fn databases(&self) -> Vec<PathBuf> {
@@ -208,5 +216,22 @@ impl User {
             command.uid(uid).gid(gid);
         }
         subprocess::run_command(command, input, TOOL_TIME_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certutil_is_needed_only_for_browsers_that_ignore_the_systems_store() {
+        for (folder, is_needed) in [(CHROMIUM, false), (CONFINED_CHROMIUM[0], true)] {
+            let home = tempfile::tempdir().unwrap();
+            let user = User { home: home.path().to_owned(), ids: None };
+            fs::create_dir_all(user.home.join(folder)).unwrap();
+            fs::write(user.home.join(folder).join(FILES[0]), "").unwrap();
+            assert!(user.needs_certutil(false));
+            assert_eq!(user.needs_certutil(true), is_needed, "{folder}");
+        }
     }
 }
