@@ -1,6 +1,6 @@
 //! A single health check: a TCP connection, optionally with an HTTP request.
 
-use std::io;
+use std::io::{self, ErrorKind};
 
 use overlay::{HealthCheck, HttpPath};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
@@ -36,6 +36,18 @@ pub(super) enum CheckFailure {
     /// The response has an error status.
     #[error("the response has status {0}")]
     Status(u16),
+}
+
+impl CheckFailure {
+    /// The reason for people, who would not recognise a missing server in "Connection refused".
+    pub(super) fn explain(&self) -> String {
+        if let Self::Connection(error) | Self::Target(DialError::Io(error)) = self
+            && error.kind() == ErrorKind::ConnectionRefused
+        {
+            return Self::NotListening.to_string();
+        }
+        self.to_string()
+    }
 }
 
 /// Runs one check.

@@ -16,7 +16,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use overlay::{HealthCheck, PublishedService, Target};
@@ -24,8 +24,8 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use crate::proxy::{Identity, UpstreamDialer, identity};
-use crate::sync::Task;
-use check::check;
+use crate::sync::{Task, lock};
+use check::{CheckFailure, check};
 use judge::CheckHistory;
 use limits::{CHECK_INTERVAL, CHECKS_AT_ONCE_MAX, PHASES, VERDICTS_MAX};
 
@@ -67,6 +67,8 @@ struct Check {
     at: CheckTarget,
     /// Keeps a late verdict from an aborted task from being attributed to its successor.
     number: u32,
+    /// Why the service is unhealthy, and what to do.
+    problem: Mutex<Option<String>>,
     shared: Arc<Shared>,
 }
 
@@ -122,6 +124,11 @@ impl Checker {
         self.running.remove(identity);
     }
 
+    /// One sentence for each service that fails its check.
+    pub fn problems(&self) -> impl Iterator<Item = String> {
+        self.running.values().filter_map(|(check, _)| lock(&check.problem).clone())
+    }
+
     /// Returns the next verdict. Cancel-safe.
     pub async fn next(&mut self) -> Verdict {
         loop {
@@ -133,20 +140,16 @@ impl Checker {
     }
 
     fn start(&mut self, identity: Identity, health: HealthCheck, at: CheckTarget) -> (Arc<Check>, Task) {
-        let check =
-            Arc::new(Check { identity, health, at, number: self.started, shared: self.shared.clone() });
+        let check = Arc::new(Check {
+            identity,
+            health,
+            at,
+            number: self.started,
+            problem: Mutex::default(),
+            shared: self.shared.clone(),
+        });
         self.started = self.started.wrapping_add(1);
         (check.clone(), Task(tokio::spawn(check.run())))
-    }
-}
-
-impl CheckTarget {
-    /// A hint for the operator when a check fails.
-    fn hint(&self) -> String {
-        match self {
-            Self::Own(_) => "is it running and listening at the mesh address?".to_owned(),
-            Self::Target(target) => format!("is {target} running and reachable from this machine?"),
-        }
     }
 }
 
@@ -173,17 +176,30 @@ impl Check {
         let result = check(&self.health, &self.at, &self.shared.dialer).await;
         drop(slot);
         let is_healthy = judge.judge(result.is_ok());
-        let service = &self.identity.0;
+        let problem = result.err().filter(|_| !is_healthy).map(|failure| self.describe(&failure));
         let check = &self.health;
-        match result {
+        match &problem {
             _ if reported.replace(is_healthy) == Some(is_healthy) => {}
-            Err(error) if !is_healthy => tracing::warn!(
-                %service, %check, "the service is unhealthy, so other machines do not use it: {error}; {}", self.at.hint()
-            ),
-            Ok(()) | Err(_) => tracing::info!(%service, %check, "the service is healthy"),
+            Some(problem) => tracing::warn!(%check, "{problem}"),
+            None => tracing::info!(service = %self.identity.0, %check, "the service is healthy"),
         }
+        *lock(&self.problem) = problem;
         let verdict = Verdict { identity: self.identity.clone(), is_healthy };
         // Sending fails only while the daemon shuts down, which also ends this task.
         let _gone = self.shared.verdicts.send((self.number, verdict)).await;
+    }
+
+    fn describe(&self, failure: &CheckFailure) -> String {
+        let (name, version) = &self.identity;
+        let option = version.as_ref().map(|version| format!(" --version {version}")).unwrap_or_default();
+        let server = match &self.at {
+            CheckTarget::Own(addresses) => addresses.first().map(ToString::to_string).unwrap_or_default(),
+            CheckTarget::Target(target) => target.to_string(),
+        };
+        format!(
+            "Service {name} is unhealthy ({}): start or repair its server at {server}, or run \
+             `hopmesh unpublish {name}{option}`.",
+            failure.explain()
+        )
     }
 }

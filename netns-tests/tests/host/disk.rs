@@ -59,7 +59,8 @@ fn carries_on(fault: &Fault) {
     // Not earlier: the node saves the records of the new member a moment after it has joined.
     let before = files(&a, &disk);
 
-    for args in [&["invite"][..], &["publish", "web", "--port", "80"], &["delegate", "b", "mail"]] {
+    let publish = ["publish", "web", "--port", "80", "--health", "none"];
+    for args in [&["invite"][..], &publish, &["delegate", "b", "mail"]] {
         refused(hopmesh(&a, &disk, args), &fault.words);
     }
     // The issuer cannot record that the invite has been used.
