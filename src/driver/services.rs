@@ -126,7 +126,7 @@ impl Services {
         }
         let port = service.port;
         match self.listeners.of(service)? {
-            Listener::Absent | Listener::Left(_)
+            Listener::Absent | Listener::Left(_) | Listener::Released
                 if service.proxies_loopback && service.health != HealthCheck::None =>
             {
                 Some(format!(
@@ -134,9 +134,13 @@ impl Services {
                  only on 127.0.0.1. All callers then look local to it: make sure that it does not trust them for that."
                 ))
             }
-            Listener::Absent | Listener::Left(_) if service.health != HealthCheck::None => Some(format!(
-                "Nothing listens on port {port} yet. The name resolves as soon as a server does."
-            )),
+            Listener::Absent | Listener::Left(_) | Listener::Released
+                if service.health != HealthCheck::None =>
+            {
+                Some(format!(
+                    "Nothing listens on port {port} yet. The name resolves as soon as a server does."
+                ))
+            }
             Listener::Loopback(ip) if self.is_reachable(&self.listeners.adapt(service)) => Some(format!(
                 "The server listens only on {ip}, so Hopmesh proxies to it. All callers look local to the server: make \
                  sure that it does not trust them for that."
@@ -144,7 +148,11 @@ impl Services {
             Listener::Loopback(ip) => Some(format!(
                 "The server listens only on {ip}, and Hopmesh cannot proxy to it: `hopmesh status` shows the reason."
             )),
-            Listener::Absent | Listener::Left(_) | Listener::Ipv4Only | Listener::Mesh => None,
+            Listener::Absent
+            | Listener::Left(_)
+            | Listener::Released
+            | Listener::Ipv4Only
+            | Listener::Mesh => None,
         }
     }
 
@@ -222,7 +230,7 @@ impl Services {
         loop {
             tokio::select! {
                 verdict = self.health.next() => return ServiceEvent::Verdict(verdict),
-                () = self.listeners.due() => if self.listeners.scan(&self.addresses) {
+                () = self.listeners.due() => if self.listeners.scan(&self.addresses, &self.proxy) {
                     return ServiceEvent::Listeners;
                 },
             }
@@ -240,14 +248,14 @@ impl Services {
     }
 
     /// One sentence for each configured service that could not be published, and for each service that cannot be
-    /// proxied. The Node reports names that belong to other members.
+    /// proxied or fails its health check. The Node reports names that belong to other members.
     pub(super) fn problems(&self) -> Vec<String> {
         let failed = self.failed.iter().map(|(_, problem)| problem.clone());
         let unproxied = self.proxy.views().filter_map(|service| {
             let problem = service.problem?;
             Some(format!("Service {} cannot be proxied to {}: {problem}.", service.name, service.target))
         });
-        failed.chain(unproxied).collect()
+        failed.chain(unproxied).chain(self.health.problems()).collect()
     }
 
     fn publish_declared(&mut self, node: &mut Node, services: Vec<config::Service>) {
@@ -319,7 +327,7 @@ impl Services {
             with_https.filter_map(|ours| Some((ours.name.clone(), node.latest_certificate(&ours.name)?))),
         );
         self.listeners.keep(node.published_services());
-        self.listeners.scan(&self.addresses);
+        self.listeners.scan(&self.addresses, &self.proxy);
         self.apply_listeners(node);
     }
 
@@ -360,6 +368,10 @@ impl Services {
     }
 
     fn refresh_health_checks(&mut self, node: &Node) {
+        // Before `start`, a check would fail for lack of an address.
+        if self.addresses.is_empty() {
+            return;
+        }
         let adapted = self.adapted(node);
         self.health.keep(adapted.iter(), |ours| {
             ours.guest().and_then(|guest| self.guests.get(guest)).unwrap_or(&self.addresses).clone()
@@ -371,7 +383,8 @@ impl Services {
 fn application_warning(target: &Target, https_port: u16, proxy: &ServiceProxy) -> Option<String> {
     let port = target.port();
     let is_local = matches!(target.host(), overlay::Host::Name(name) if name == "localhost");
-    let mut sockets = platform::listeners::list(Protocol::Tcp).ok().filter(|_| is_local)?;
+    let listed = platform::listeners::list(Protocol::Tcp).ok().filter(|_| is_local)?;
+    let mut sockets: Vec<_> = listed.iter().map(|socket| socket.address).collect();
     let redirects = proxy.redirects().into_iter().filter(|redirect| redirect.protocol == Protocol::Tcp);
     sockets.extend(redirects.map(|redirect| redirect.published));
     sockets.retain(|socket| socket.port() == port);

@@ -6,19 +6,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use overlay::{HealthCheck, PublishedService};
-use platform::listeners;
+use platform::listeners::{self, ServerSocket};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use wire::service::Protocol;
 
 use super::limits::SCAN_INTERVAL;
+use crate::proxy::ServiceProxy;
 
 /// Where a server of this machine listens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Listener {
     /// Neither at a mesh address nor at a loopback address.
     Absent,
-    /// Like `Absent`, after `Loopback`. The proxy stays, because the server may still answer its last requests.
+    /// Like `Absent`, after `Loopback`. The proxy stays while it has clients, which the server may still answer.
     Left(IpAddr),
+    /// Like `Absent`, for one scan after `Left`: the proxy is still closing, and would pass a check by connection.
+    Released,
     /// Only at this loopback address.
     Loopback(IpAddr),
     /// At the IPv4 mesh address, but not at the IPv6 one.
@@ -59,14 +62,16 @@ impl Listeners {
     }
 
     /// Reads the sockets of this machine, whose mesh addresses are `own`. Returns whether a listener has changed.
-    pub(crate) fn scan(&mut self, own: &[IpAddr]) -> bool {
+    pub(crate) fn scan(&mut self, own: &[IpAddr], proxy: &ServiceProxy) -> bool {
         let before = self.found.clone();
         for protocol in before.keys().map(|(protocol, _)| *protocol).collect::<BTreeSet<_>>() {
             let sockets = self.list(protocol);
             for ((_, port), listener) in self.found.range_mut((protocol, 0)..=(protocol, u16::MAX)) {
-                let at_port = sockets.iter().filter(|socket| socket.port() == *port);
-                let bound: Vec<IpAddr> = at_port.map(SocketAddr::ip).collect();
+                let bound = bound_addresses(&sockets, *port, *listener);
                 let found = match (*listener, classify(&bound, own)) {
+                    (Listener::Left(_), Listener::Absent) if !proxy.has_clients(protocol, *port) => {
+                        Listener::Released
+                    }
                     (Listener::Loopback(ip) | Listener::Left(ip), Listener::Absent) => Listener::Left(ip),
                     (_, found) => found,
                 };
@@ -98,7 +103,7 @@ impl Listeners {
                 Listener::Loopback(_) | Listener::Ipv4Only | Listener::Mesh => HealthCheck::None,
                 // A firewall rule may forward the port to a container, which needs no socket here.
                 Listener::Absent if service.protocol == Protocol::Tcp => HealthCheck::Tcp,
-                Listener::Absent | Listener::Left(_) => HealthCheck::Listening,
+                Listener::Absent | Listener::Left(_) | Listener::Released => HealthCheck::Listening,
             };
         }
         adapted
@@ -108,7 +113,7 @@ impl Listeners {
         self.found.get(&(service.protocol, service.port)).copied().unwrap_or(Listener::Absent)
     }
 
-    fn list(&mut self, protocol: Protocol) -> Vec<SocketAddr> {
+    fn list(&mut self, protocol: Protocol) -> Vec<ServerSocket> {
         listeners::list(protocol).unwrap_or_else(|error| {
             if !std::mem::replace(&mut self.has_warned, true) {
                 tracing::warn!(
@@ -124,6 +129,15 @@ impl Listeners {
 fn follows_server(service: &PublishedService) -> bool {
     let runs_here = service.target.is_none() && service.guest().is_none();
     runs_here && (service.proxies_loopback || service.health == HealthCheck::Listening)
+}
+
+/// The addresses of the sockets at a port. The port of a server on a loopback address stays free at all others, so only
+/// that server's user and root count while it listens. Otherwise any local user could take over its clients.
+fn bound_addresses(sockets: &[ServerSocket], port: u16, before: Listener) -> Vec<IpAddr> {
+    let at_port = || sockets.iter().filter(|socket| socket.address.port() == port);
+    let server = at_port().find(|socket| before == Listener::Loopback(socket.address.ip()));
+    let counts = |socket: &&ServerSocket| server.is_none_or(|server| [server.uid, 0].contains(&socket.uid));
+    at_port().filter(counts).map(|socket| socket.address.ip()).collect()
 }
 
 /// The listener of a port that has sockets at the addresses `bound`.
@@ -142,6 +156,19 @@ fn classify(bound: &[IpAddr], mesh: &[IpAddr]) -> Listener {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_its_own_user_and_root_can_take_over_from_a_server_on_loopback() {
+        let socket = |address: &str, uid| ServerSocket { address: address.parse().unwrap(), uid };
+        let before = Listener::Loopback(Ipv6Addr::LOCALHOST.into());
+        for address in ["0.0.0.0:3000", "127.0.0.1:3000"] {
+            for (uid, expected) in [(1000, 2), (0, 2), (1001, 1)] {
+                let sockets = [socket(address, uid), socket("[::1]:3000", 1000)];
+                assert_eq!(bound_addresses(&sockets, 3000, before).len(), expected, "{address} of {uid}");
+                assert_eq!(bound_addresses(&sockets[..1], 3000, before).len(), 1);
+            }
+        }
+    }
 
     #[test]
     fn a_server_is_proxied_only_if_members_cannot_reach_it() {

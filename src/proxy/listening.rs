@@ -165,15 +165,14 @@ impl ProxiedService {
         interfaces: &[Option<String>],
     ) -> Result<(), ProxyError> {
         self.sockets.retain(|(ip, _), _| addresses.contains(ip));
-        // A host that redirects ports also keeps other interfaces away from the mesh addresses.
-        let (port, interfaces) = if self.is_redirected { (0, &[None][..]) } else { (self.port, interfaces) };
         for ip in addresses {
-            let address = SocketAddr::new(*ip, port);
+            let mut address = SocketAddr::new(*ip, if self.is_redirected { 0 } else { self.port });
             for interface in interfaces {
                 let Entry::Vacant(entry) = self.sockets.entry((*ip, interface.clone())) else { continue };
                 let sites = self.site.as_ref().map(|site| site.sites.clone());
                 match thread.serve(self.upstream.clone(), sites, address, interface.as_deref()) {
-                    Ok(socket) => _ = entry.insert(socket),
+                    // A redirect leads to the same port on all interfaces.
+                    Ok(socket) => address.set_port(entry.insert(socket).0),
                     Err(error) => match obstacle(&error) {
                         Obstacle::NoFamily => {}
                         Obstacle::InUse if self.site.is_some() => {

@@ -261,7 +261,12 @@ impl ServiceProxy {
             proxied.listen(thread, &[], &[])?;
             return Err(ProxyError::NoRedirect);
         }
-        proxied.listen(thread, addresses, &self.interfaces)
+        let listening = proxied.listen(thread, addresses, &self.interfaces);
+        if proxied.is_redirected && listening.is_err() {
+            // Another program has the port on one interface. It must get no clients, and the retry takes another port.
+            proxied.listen(thread, &[], &[])?;
+        }
+        listening
     }
 
     /// Proxies exactly these services at these addresses, and closes all others. Retries those that could not
@@ -298,7 +303,15 @@ impl ServiceProxy {
     /// The redirects that the proxies for servers on loopback addresses need.
     #[must_use]
     pub fn redirects(&self) -> Vec<ServiceRedirect> {
-        self.running.values().flat_map(ProxiedService::redirects).collect()
+        let mut redirects: Vec<_> = self.running.values().flat_map(ProxiedService::redirects).collect();
+        // The sockets of one address share a redirect.
+        redirects.dedup();
+        redirects
+    }
+
+    /// Whether a proxy for this port has connections or UDP clients.
+    pub(crate) fn has_clients(&self, protocol: Protocol, port: u16) -> bool {
+        self.views().any(|view| (view.protocol, view.port) == (protocol, port) && view.connections > 0)
     }
 
     /// Whether connections to the port of a service reach its target, even if another service has opened the proxy.

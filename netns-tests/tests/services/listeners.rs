@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
 
-use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, wait_until, without_nftables};
+use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, as_nobody, wait_until, without_nftables};
 
 /// Waits until `machine` sees the only instance of a service with this health.
 fn await_health(machine: &Machine, name: &str, is_healthy: bool) {
@@ -39,6 +39,9 @@ fn a_server_on_loopback_is_proxied_and_can_restart_on_all_addresses() {
     assert!(reply["warning"].as_str().unwrap().starts_with("Nothing listens"), "{reply}");
     assert!(reply["warning"].as_str().unwrap().contains("look local"), "{reply}");
     await_health(&b, "app", false);
+    wait_until("status reports the missing server", DEADLINE, || {
+        a.status()["problems"].to_string().find("Service app is unhealthy (nothing listens")
+    });
 
     for loopback in ["::1", "127.0.0.1"] {
         let _server = serve(&a, loopback);
@@ -53,6 +56,7 @@ fn a_server_on_loopback_is_proxied_and_can_restart_on_all_addresses() {
     });
     wget("app");
     wget("a");
+    assert!(!a.status()["problems"].to_string().contains("unhealthy"));
     let caller = server.wait_stderr(DEADLINE, |log| log.find(&format!("{} - -", joined.v4)));
     assert!(caller.is_some(), "requests must come from b, not from a proxy: {}", server.stderr());
     drop(server);
@@ -78,6 +82,11 @@ fn the_proxy_never_holds_the_published_port_and_hides_its_own() {
     let rules = a.run(&["nft", "list", "chain", "inet", "hopmesh-home", "requests"]).ok();
     let (_, rest) = rules.split_once("udp dport 3000 udp dport set ").unwrap();
     let hidden: u16 = rest.split(' ').next().unwrap().parse().unwrap();
+    let sockets = a.run(&["ss", "-Hlun", &format!("sport = :{hidden}")]).ok();
+    assert!(
+        sockets.contains("%hm-home:"),
+        "the LAN must not reach it while the rules are flushed: {sockets}"
+    );
     let client = b.enter(|| UdpSocket::bind("0.0.0.0:0")).unwrap();
     client.send_to(b"h", (up.v4, hidden)).unwrap();
     client.send_to(b"p", (up.v4, 3000)).unwrap();
@@ -88,6 +97,21 @@ fn the_proxy_never_holds_the_published_port_and_hides_its_own() {
     udp.send_to(b"r", proxy).unwrap();
     client.set_read_timeout(Some(DEADLINE)).unwrap();
     assert_eq!(client.recv_from(&mut received).unwrap().1.port(), 3000);
+}
+
+#[test]
+fn another_user_cannot_take_over_a_proxied_port() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    let own = a.up().v4.to_string();
+    let _server = a.enter(|| TcpListener::bind("127.0.0.1:3000")).unwrap();
+    a.json(&["publish", "app", "--port", "3000"]);
+    let words = ["/usr/bin/python3", "-Iu", "-m", "http.server", "3000", "--bind", &own];
+    let thief = a.start(&[&as_nobody()[..], &words].concat());
+    assert!(thief.wait_stdout(DEADLINE, |text| text.find("Serving HTTP")).is_some(), "{}", thief.stderr());
+    // This reads the list of sockets again.
+    let reply = a.json(&["publish", "app", "--port", "3000"]);
+    assert!(reply["warning"].to_string().contains("so Hopmesh proxies to it"), "{reply}");
 }
 
 #[test]
@@ -118,6 +142,14 @@ fn a_proxied_connection_outlives_the_servers_listening_socket() {
     await_health(&a, "once", false);
     server.write_all(b"x").unwrap();
     client.read_exact(&mut [0]).unwrap();
+
+    // The firewall then forwards the port, as it does for a container.
+    drop((client, server));
+    let _container = a.enter(|| TcpListener::bind("0.0.0.0:3001")).unwrap();
+    let rule = format!("ip daddr {0} tcp dport 3000 dnat to {0}:3001", up.v4);
+    let table = format!("table ip engine {{ chain out {{ type nat hook output priority -100; {rule}; }}; }}");
+    let _ = a.run(&["nft", &table]).ok();
+    await_health(&a, "once", true);
 }
 
 #[test]

@@ -26,20 +26,30 @@ const FAMILY: usize = 16;
 const LOCAL_PORT: usize = 20;
 const LOCAL_ADDRESS: usize = 24;
 const INTERFACE: usize = 56;
+const UID: usize = 80;
 
-/// The local addresses of the sockets that wait for clients. A socket that listens on all addresses of one interface
-/// is left out, because that may be any interface.
+/// A socket that waits for clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ServerSocket {
+    /// Its local address.
+    pub address: SocketAddr,
+    /// The user who has created it.
+    pub uid: u32,
+}
+
+/// The sockets that wait for clients. A socket that listens on all addresses of one interface is left out, because that
+/// may be any interface.
 ///
 /// # Errors
 /// If the kernel does not provide the list.
-pub fn list(protocol: Protocol) -> io::Result<Vec<SocketAddr>> {
+pub fn list(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
     let mut socket = open()?;
-    let mut addresses = Vec::new();
+    let mut found = Vec::new();
     for family in [libc::AF_INET, libc::AF_INET6] {
         socket.write_all(&request(family as u8, protocol))?;
-        read_dump(&mut socket, &mut addresses)?;
+        read_dump(&mut socket, &mut found)?;
     }
-    Ok(addresses)
+    Ok(found)
 }
 
 /// Never blocks: the kernel creates each part of a dump during the call that reads the previous one.
@@ -63,7 +73,7 @@ fn request(family: u8, protocol: Protocol) -> Vec<u8> {
     request
 }
 
-fn read_dump(socket: &mut Socket, addresses: &mut Vec<SocketAddr>) -> io::Result<()> {
+fn read_dump(socket: &mut Socket, found: &mut Vec<ServerSocket>) -> io::Result<()> {
     let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
     loop {
         let length = socket.read(&mut buffer)?;
@@ -78,13 +88,13 @@ fn read_dump(socket: &mut Socket, addresses: &mut Vec<SocketAddr>) -> io::Result
                     error => Err(io::Error::from_raw_os_error(-error)),
                 };
             }
-            addresses.extend(local_address(message));
+            found.extend(parse(message));
             rest = after;
         }
     }
 }
 
-fn local_address(message: &[u8]) -> Option<SocketAddr> {
+fn parse(message: &[u8]) -> Option<ServerSocket> {
     let ip = match i32::from(*message.get(FAMILY)?) {
         libc::AF_INET => IpAddr::from(field::<4>(message, LOCAL_ADDRESS)?),
         _ => IpAddr::from(field::<16>(message, LOCAL_ADDRESS)?).to_canonical(),
@@ -92,7 +102,8 @@ fn local_address(message: &[u8]) -> Option<SocketAddr> {
     if ip.is_unspecified() && field(message, INTERFACE)? != [0; 4] {
         return None;
     }
-    Some(SocketAddr::new(ip, u16::from_be_bytes(field(message, LOCAL_PORT)?)))
+    let address = SocketAddr::new(ip, u16::from_be_bytes(field(message, LOCAL_PORT)?));
+    Some(ServerSocket { address, uid: u32::from_ne_bytes(field(message, UID)?) })
 }
 
 fn field<const N: usize>(message: &[u8], offset: usize) -> Option<[u8; N]> {
@@ -107,13 +118,14 @@ mod tests {
 
     #[test]
     fn lists_listening_sockets_of_both_protocols_and_families() {
+        let ours = |address| ServerSocket { address, uid: crate::process::effective_uid() };
         for address in ["127.0.0.1:0", "[::1]:0"] {
             let tcp = TcpListener::bind(address).unwrap();
-            assert!(list(Protocol::Tcp).unwrap().contains(&tcp.local_addr().unwrap()));
+            assert!(list(Protocol::Tcp).unwrap().contains(&ours(tcp.local_addr().unwrap())));
             let udp = UdpSocket::bind(address).unwrap();
-            assert!(list(Protocol::Udp).unwrap().contains(&udp.local_addr().unwrap()));
+            assert!(list(Protocol::Udp).unwrap().contains(&ours(udp.local_addr().unwrap())));
             udp.connect(tcp.local_addr().unwrap()).unwrap();
-            assert!(!list(Protocol::Udp).unwrap().contains(&udp.local_addr().unwrap()));
+            assert!(!list(Protocol::Udp).unwrap().contains(&ours(udp.local_addr().unwrap())));
         }
     }
 }
