@@ -72,11 +72,13 @@ impl Changes {
     }
 
     /// Watches the file itself too. If it is a mount point, as in containers, writing to it causes no event in its
-    /// directory.
+    /// directory. Neither does replacing the target of a link. That always changes the old file's number of links, whereas
+    /// its deletion is not reported while a container has mounted it.
     fn watch_file(&self) {
         if let Some(path) = &self.file {
             // If the file does not exist, the watch on the directory reports its creation.
-            let _absent = inotify::add_watch(self.source.get_ref(), path, WatchFlags::CLOSE_WRITE);
+            let events = WatchFlags::CLOSE_WRITE | WatchFlags::ATTRIB;
+            let _absent = inotify::add_watch(self.source.get_ref(), path, events);
         }
     }
 
@@ -135,5 +137,19 @@ mod tests {
             }
             tokio::time::timeout(Duration::from_secs(30), watch.next()).await.expect(way).unwrap();
         }
+    }
+
+    #[tokio::test]
+    async fn replacing_the_target_of_a_link_is_noticed_while_it_is_in_use() {
+        let etc = tempfile::tempdir().unwrap();
+        let run = tempfile::tempdir().unwrap();
+        let link = etc.path().join("resolv.conf");
+        let target = run.path().join("stub-resolv.conf");
+        fs::write(&target, "old").unwrap();
+        std::os::unix::fs::symlink(&target, &link).unwrap();
+        let _in_use = fs::File::open(&target).unwrap();
+        let mut watch = Changes::of_file(&link).unwrap();
+        crate::linux::durable::install(&target, "new").unwrap();
+        tokio::time::timeout(Duration::from_secs(30), watch.next()).await.unwrap().unwrap();
     }
 }
