@@ -11,7 +11,7 @@ use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow};
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{FallocateFlags, XattrFlags, fallocate, fsetxattr, getxattr};
 use rustix::io::Errno;
 
 use super::error::file_error;
@@ -21,6 +21,11 @@ use super::system::System;
 use super::{search, text};
 use crate::host::{Journal, ResolverPlan, Zone, zone_of_search_domain};
 use crate::linux::durable::{self, Replacement};
+
+/// The extended attribute that holds a file's SELinux label.
+const SELINUX_LABEL: &str = "security.selinux";
+/// Buffer size for that label, in bytes. Usual ones have about 40.
+const LABEL_LENGTH_MAX: usize = 256;
 
 /// The content and metadata of the file.
 struct Found {
@@ -173,12 +178,16 @@ fn overwrite(path: &Path, text: &[u8], old_length: usize) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Keeps the owner and mode of the file.
+/// Keeps the owner, mode and SELinux label of the file. With the label of /etc, NetworkManager could not replace it.
 fn rename_over(path: &Path, found: &Found, text: &[u8]) -> io::Result<bool> {
     let replacement = Replacement::begin(path, found.metadata.mode() & 0o777)?;
     let mut file = replacement.file();
     file.write_all(text)?;
     fchown(file, Some(found.metadata.uid()), Some(found.metadata.gid()))?;
+    let mut label = [0; LABEL_LENGTH_MAX];
+    if let Ok(length) = getxattr(path, SELINUX_LABEL, &mut label) {
+        let _unsupported = fsetxattr(file, SELINUX_LABEL, &label[..length], XattrFlags::empty());
+    }
     // Sync before the comparison, so that little time passes between it and the rename.
     file.sync_all()?;
     if read(path)?.is_none_or(|now| now.text != found.text) {
