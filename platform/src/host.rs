@@ -72,6 +72,8 @@ pub struct HostStatus {
     pub can_forward_ipv6: bool,
     /// Whether [`Routing::port_redirects`] and [`Routing::service_redirects`] are in effect.
     pub redirects_ports: bool,
+    /// Whether the firewall keeps musl's queries for mesh names from other servers.
+    pub confines_names: bool,
     /// Whether the machine's resolver sends us all queries, because it cannot choose a server by zone.
     pub sends_all_queries: bool,
     /// How the machine resolves names of the mesh. `None` if its resolver is left alone.

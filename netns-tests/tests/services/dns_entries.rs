@@ -1,6 +1,7 @@
 //! `hopmesh dns` with the real daemon, the C library, dig, and dnsmasq as the name servers.
 
-use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, wait_until};
+use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, wait_until, with_mount};
+use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 /// Starts dnsmasq at all addresses of a machine. It resolves the names below `domain` to `address`.
 fn dnsmasq(machine: &Machine, etc: &[&str], domain: &str, address: &str) -> Process {
@@ -92,7 +93,8 @@ fn short_names_yield_to_bare_local_names_and_overtake_a_fast_nxdomain() {
     let lab = Lab::new();
     let [nas, router] = ["nas", "router"].map(|name| lab.machine(name));
     let options = ["-d", "-u", "root", "-C", "/dev/null", "--no-hosts", "--no-resolv", "--local=/#/"];
-    let server = router.start(&[&["dnsmasq", "--host-record=desktop,203.0.113.9"], &options[..]].concat());
+    let record = "--host-record=desktop,office.home.internal,203.0.113.9";
+    let server = router.start(&[&["dnsmasq", record], &options[..]].concat());
     server.wait_stderr(DEADLINE, |text| text.contains("started").then_some(())).expect("dnsmasq must start");
     let local_server = router.underlay4().expect("the lab has IPv4");
     let etc = OwnEtc::new(&nas, &format!("search lan\nnameserver {local_server}\n"));
@@ -115,6 +117,43 @@ fn short_names_yield_to_bare_local_names_and_overtake_a_fast_nxdomain() {
             assert_eq!(found.stdout, address, "{name} with {compiler:?}");
         }
     }
+    // A program that chooses its server reaches it.
+    await_answer(&nas, &etc, &format!("host -t A office.home.internal {local_server}"), "203.0.113.9");
+}
+
+#[test]
+fn the_other_rules_apply_if_nft_rejects_those_for_musl() {
+    let lab = Lab::new();
+    let nas = lab.machine("nas");
+    let etc = OwnEtc::new(&nas, "nameserver 192.0.2.53\n");
+    let folder = nas.folder().display().to_string();
+    let script = format!("#!/bin/sh\nsed s/@askers/@unknown/ | {folder}/nft \"$@\"\n");
+    std::fs::write(nas.folder().join("old-nft"), script).unwrap();
+    let old_nft = with_mount(&format!(
+        "cp /usr/sbin/nft {folder} && chmod +x {folder}/old-nft && mount --bind {folder}/old-nft /usr/sbin/nft"
+    ));
+    let wrap: Vec<&str> = old_nft.iter().map(String::as_str).chain(etc.wrap()).collect();
+    nas.adopt(nas.launch(&wrap, &["up", "--node-name", "nas"], None));
+    nas.json(&["dns", "add", "printer", "A", "192.168.9.21"]);
+    await_answer(&nas, &etc, "getent ahostsv4 printer.home.internal", "192.168.9.21");
+    let rules = nas.run(&["nft", "list", "ruleset"]).stdout;
+    assert!(rules.contains("chain asked") && !rules.contains("chain names"), "{rules}");
+    assert_eq!(nas.status()["problems"], serde_json::json!([]));
+}
+
+#[test]
+fn resolv_conf_keeps_its_selinux_label() {
+    const LABEL: &[u8] = b"system_u:object_r:net_conf_t:s0\0";
+    let lab = Lab::new();
+    let nas = lab.machine("nas");
+    let etc = OwnEtc::new(&nas, "nameserver 192.0.2.53\n");
+    let path = nas.folder().join("etc/resolv.conf");
+    setxattr(&path, "security.selinux", LABEL, XattrFlags::empty()).unwrap();
+    nas.adopt(nas.launch(&etc.wrap(), &["up", "--node-name", "nas"], None));
+    wait_until("the node adds its lines", DEADLINE, || etc.resolv_conf().contains("hopmesh").then_some(()));
+    let mut label = [0; LABEL.len()];
+    getxattr(&path, "security.selinux", &mut label).unwrap();
+    assert_eq!(label, LABEL);
 }
 
 #[test]

@@ -13,7 +13,8 @@ use anyhow::Result;
 use super::changes::Changes;
 use super::{clock, forwarding, kill_switch, resolver};
 use crate::host::{
-    Host, HostError, HostState, HostStatus, Interface, Journal, KillSwitch, Routing, Zone, async_trait,
+    Host, HostError, HostState, HostStatus, Interface, Journal, KillSwitch, ResolverPlan, Routing,
+    async_trait,
 };
 use crate::underlay::NetworkChanges;
 use dns::HostDns;
@@ -65,9 +66,9 @@ impl Host for Reconciler {
             self.apply_routing(routing, journal).await;
         }
         if desired.dns != before.dns {
-            let zone = self.dns.contested_zone();
+            let contested = self.dns.contested_plan();
             self.dns.apply(desired.dns.clone(), journal).await;
-            self.follow_resolver(zone, journal).await;
+            self.follow_resolver(contested, journal).await;
         }
         closed.map_err(HostError::KillSwitch)
     }
@@ -82,7 +83,7 @@ impl Host for Reconciler {
     }
 
     async fn repair(&mut self, journal: &dyn Journal) {
-        let zone = self.dns.contested_zone();
+        let contested = self.dns.contested_plan();
         for part in std::mem::take(&mut self.suspects) {
             if self.upkeep.is_paused(*part, clock::now()) {
                 continue;
@@ -97,7 +98,7 @@ impl Host for Reconciler {
             }
         }
         self.dns.retry(journal).await;
-        self.follow_resolver(zone, journal).await;
+        self.follow_resolver(contested, journal).await;
         self.dns.refresh_description();
         self.can_forward_ipv6 = forwarding::has_ipv6();
     }
@@ -111,6 +112,7 @@ impl Host for Reconciler {
             is_ipv4_only: link.is_some_and(|link| link.is_ipv4_only),
             can_forward_ipv6: self.can_forward_ipv6,
             redirects_ports: link.is_some_and(|link| link.forwarding.has_rules()),
+            confines_names: link.is_some_and(|link| link.forwarding.confines_names()),
             sends_all_queries: self.dns.sends_all_queries(),
             resolver: self.dns.description.clone(),
             problems: problems.chain(self.upkeep.problems(clock::now())).collect(),
@@ -182,7 +184,7 @@ impl Reconciler {
 
     async fn apply_routing(&mut self, routing: &Routing, journal: &dyn Journal) {
         let Some(link) = &mut self.link else { return };
-        let routed = link.apply_routing(routing, self.dns.contested_zone(), journal).await;
+        let routed = link.apply_routing(routing, self.dns.contested_plan(), journal).await;
         let blocked = self.hold_kill_switch_routes().await;
         self.routing_problem = routed.and(blocked).err().map(|error| {
             let problem = format!("Cannot configure all routes: {error}.");
@@ -191,9 +193,9 @@ impl Reconciler {
         });
     }
 
-    /// Updates the firewall if the zone that it must protect is no longer `before`.
-    async fn follow_resolver(&mut self, before: Option<Zone>, journal: &dyn Journal) {
-        if self.dns.contested_zone() != before
+    /// Updates the firewall if the plan that it must protect is no longer `before`.
+    async fn follow_resolver(&mut self, before: Option<ResolverPlan>, journal: &dyn Journal) {
+        if self.dns.contested_plan() != before
             && let Some(routing) = self.desired.routing.clone()
         {
             self.apply_routing(&routing, journal).await;
@@ -235,7 +237,7 @@ impl Reconciler {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::host::{PlainJournal, ResolverPlan};
+    use crate::host::{PlainJournal, Zone};
     use resolver::{Resolver, System};
 
     #[tokio::test]

@@ -29,7 +29,7 @@ use wire::record::AdvertisedRoute;
 
 use super::netlink::Netlink;
 use super::nftables;
-use crate::host::{Journal, JournalFile, PortRedirect, ServiceRedirect, Zone};
+use crate::host::{Journal, JournalFile, PortRedirect, ResolverPlan, ServiceRedirect};
 use switch::Switch;
 
 const JOURNAL: JournalFile = JournalFile {
@@ -53,8 +53,8 @@ pub(super) struct ForwardingPlan {
     pub(super) dns_clients: Vec<IpNet>,
     /// Published ports whose proxy listens on another port.
     pub(super) service_redirects: Vec<ServiceRedirect>,
-    /// Our zone, if resolv.conf lists our server beside others. Programs must not ask those for its names.
-    pub(super) zone: Option<Zone>,
+    /// Our DNS server and its zone, if resolv.conf lists it before others.
+    pub(super) resolver: Option<ResolverPlan>,
     /// The port on which peers' datagrams arrive, if they must be marked. This is necessary if the kernel checks source
     /// addresses and the route to some of these sources otherwise leads into the mesh.
     pub(super) marked_port: Option<u16>,
@@ -113,7 +113,7 @@ impl ForwardingPlan {
 impl Forwarding {
     /// Applies `plan`, replacing the previous one. Does nothing if both are the same. After a failure, no subnet is
     /// forwarded.
-    pub(super) async fn apply(&mut self, plan: ForwardingPlan, state: &dyn Journal) -> Result<()> {
+    pub(super) async fn apply(&mut self, mut plan: ForwardingPlan, state: &dyn Journal) -> Result<()> {
         if self.applied.as_ref() == Some(&plan) {
             return Ok(());
         }
@@ -121,7 +121,12 @@ impl Forwarding {
         if Switch::ALL.iter().any(|s| self.undo.has(*s) && plan.switches().all(|needed| needed != *s)) {
             self.undo.restore_switches()?;
         }
-        if let Err(error) = self.change(&plan, state).await {
+        let mut outcome = self.change(&plan, state).await;
+        // The rules for musl need more features of nftables than the others, and matter less.
+        if outcome.is_err() && plan.resolver.take().is_some() {
+            outcome = self.change(&plan, state).await;
+        }
+        if let Err(error) = outcome {
             self.applied = None;
             // Changes that cannot be undone now remain in the journal. Return the first error, because it explains
             // more.
@@ -141,6 +146,11 @@ impl Forwarding {
     /// Whether our rules are in place. They are not on a machine without nftables.
     pub(super) fn has_rules(&self) -> bool {
         self.applied.is_some()
+    }
+
+    /// Whether our rules keep musl's queries for mesh names from other servers.
+    pub(super) fn confines_names(&self) -> bool {
+        self.applied.as_ref().is_some_and(|plan| plan.resolver.is_some())
     }
 
     /// Stops forwarding and removes our rules. The machine is then as it was found, except for the routing table.

@@ -16,13 +16,14 @@ use wire::service::Protocol;
 
 use super::ForwardingPlan;
 use super::switch::Switch;
-use crate::host::{PortRedirect, ServiceRedirect, Zone};
+use crate::host::{PortRedirect, ResolverPlan, ServiceRedirect};
 use crate::linux::mark::MARK;
 use crate::linux::nftables::{self, chain};
 
-/// Offset of a DNS query's number of additional records from the UDP header, in bytes (RFC 1035 section 4.1.1).
-const ADDITIONALS_OFFSET: usize = 18;
-/// Offset of its name, in bytes.
+/// The local ports that have just sent a query to our DNS server. If the set is full, musl's copies pass.
+const ASKERS: &str =
+    "\tset askers { type inet_service; size 65535; flags dynamic,timeout; timeout 1s; gc-interval 10s; }\n";
+/// Offset of a DNS query's name from the UDP header, in bytes (RFC 1035 section 4.1).
 const NAME_OFFSET: usize = 20;
 /// The most bytes before the zone in a name that the rules recognise. This covers every short name, and keeps all
 /// offsets below 256, the limit of older kernels.
@@ -47,7 +48,7 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch]) -> String {
     if !plan.service_redirects.is_empty() {
         chains.push(redirect_services(&plan.service_redirects));
     }
-    chains.extend(plan.zone.iter().map(|zone| confine_names(&plan.interface, zone)));
+    chains.extend(plan.resolver.as_ref().and_then(confine_names));
     if !plan.served.is_empty() {
         chains.extend([forward(plan, off), translate(plan)]);
     }
@@ -130,30 +131,31 @@ fn redirect_services(redirects: &[ServiceRedirect]) -> String {
         + &chain("replies", "filter hook output priority raw", replies)
 }
 
-/// Drops this machine's queries for names in our zone to other servers. musl sends each query to all servers at once
-/// and takes the first response, so their NXDOMAIN would overtake our answer. nft can only compare bytes at a fixed
-/// offset, so each position of the zone in a name has its own rule.
-fn confine_names(mesh: &str, zone: &Zone) -> String {
-    let mut encoded = vec![];
-    for label in zone.as_str().split('.').chain([""]) {
-        encoded.push(format!("{:02x}", label.len()));
-        encoded.extend(label.bytes().map(|byte| format!("{byte:02x}")));
+/// Drops musl's copies of a query for a name in our zone. musl sends each query from one socket to all servers, ours
+/// first, and takes the first response, so their NXDOMAIN would overtake our answer. Other programs use a socket for each
+/// server, and are not affected.
+///
+/// nft can only compare bytes at a fixed offset, so each position of the zone in a name has its own rule. Dropping the
+/// copies of all queries would need none of these, but would leave musl without DNS after the node has been killed.
+fn confine_names(resolver: &ResolverPlan) -> Option<String> {
+    let mut zone = vec![];
+    for label in resolver.zones.first()?.as_str().split('.').chain([""]) {
+        zone.push(format!("{:02x}", label.len()));
+        zone.extend(label.bytes().map(|byte| format!("{byte:02x}")));
     }
-    let mut rules = vec![
-        "th dport != 53 accept".to_owned(),
-        // A DNS server on this machine may forward our zone to us, and have clients of its own.
-        format!("oifname {{ \"lo\", \"{mesh}\" }} accept"),
-        // musl has no EDNS. Programs that choose their server, such as dig and ACME clients, do.
-        format!("@th,{},16 != 0 accept", ADDITIONALS_OFFSET * 8),
-    ];
+    let mut rules = vec!["th dport != 53 accept".to_owned(), "meta l4proto != udp accept".to_owned()];
+    for server in &resolver.servers {
+        rules.push(format!("{} daddr {server} update @askers {{ udp sport }} accept", family(*server)));
+    }
+    rules.push("udp sport != @askers accept".to_owned());
     for start in NAME_OFFSET..=NAME_OFFSET + PREFIX_LENGTH_MAX {
-        let parts = (start..).step_by(MATCH_LENGTH_MAX).zip(encoded.chunks(MATCH_LENGTH_MAX));
+        let parts = (start..).step_by(MATCH_LENGTH_MAX).zip(zone.chunks(MATCH_LENGTH_MAX));
         let matches: Vec<String> = parts
             .map(|(at, bytes)| format!("@th,{},{} 0x{}", at * 8, bytes.len() * 8, bytes.concat()))
             .collect();
-        rules.push(format!("udp dport 53 {} drop", matches.join(" ")));
+        rules.push(format!("{} drop", matches.join(" ")));
     }
-    chain("names", "filter hook output priority filter", rules)
+    Some(ASKERS.to_owned() + &chain("names", "filter hook output priority filter", rules))
 }
 
 /// Every packet of the machine passes the chains that redirect, so the first rule ends them for all other ports.
@@ -243,7 +245,7 @@ mod tests {
             port_redirects: vec![],
             dns_clients: vec![],
             service_redirects: vec![],
-            zone: None,
+            resolver: None,
             marked_port: None,
             served: offers.iter().map(offer).collect(),
             confined: vec![],

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::host::{Journal, ResolverPlan, Zone};
+use crate::host::{Journal, ResolverPlan};
 use crate::linux::resolver::{Resolver, ResolverKind, System, may_be_disk};
 
 /// The first wait after a disk may have prevented a change. Nothing reports that a disk is writable again.
@@ -109,11 +109,9 @@ impl HostDns {
         self.managed.as_ref().is_some_and(|(resolver, _)| resolver.sends_all_queries())
     }
 
-    /// Our zone, if programs may send their queries for it to other servers too.
-    pub(super) fn contested_zone(&self) -> Option<Zone> {
-        let (_, plan) =
-            self.managed.as_ref().filter(|_| self.sends_all_queries() && self.problem.is_none())?;
-        plan.zones.first().cloned()
+    /// The plan, if programs may send their queries for our zone to other servers too.
+    pub(super) fn contested_plan(&self) -> Option<ResolverPlan> {
+        self.managed.as_ref().filter(|_| self.sends_all_queries()).map(|(_, plan)| plan.clone())
     }
 
     pub(super) fn refresh_description(&mut self) {

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use ipnet::IpNet;
 
-use crate::host::{Interface, Journal, Routing, Zone};
+use crate::host::{Interface, Journal, ResolverPlan, Routing};
 use crate::linux::forwarding::{self, Forwarding, ForwardingPlan};
 use crate::linux::mark::MARK;
 use crate::linux::netlink::Netlink;
@@ -74,7 +74,7 @@ impl Link {
     pub(super) async fn apply_routing(
         &mut self,
         routing: &Routing,
-        zone: Option<Zone>,
+        resolver: Option<ResolverPlan>,
         journal: &dyn Journal,
     ) -> Result<()> {
         let plan = ForwardingPlan {
@@ -84,7 +84,7 @@ impl Link {
             port_redirects: routing.port_redirects.clone(),
             dns_clients: routing.dns_clients.clone(),
             service_redirects: routing.service_redirects.clone(),
-            zone,
+            resolver,
             marked_port: routing.underlay_port.filter(|_| forwarding::is_strict()),
             served: routing.served.clone(),
             confined: routing.confined.clone(),
