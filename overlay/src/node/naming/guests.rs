@@ -64,10 +64,7 @@ impl Naming {
             && self.named_node(&name, context.members).is_none()
             && self.ownership(&name, context.members).is_none_or(|ownership| ownership.is_guest);
         if !is_moving {
-            self.must_be_free(&name, context.members, context.invites)?;
-            if self.services.excludes(&name, &context.own().node, |node| context.credentials(node)) {
-                return Err(CommandError::NameTaken(name));
-            }
+            self.must_be_free_for_guest(&name, context)?;
         }
         if let Some(guest) = self.hosting.own.values().find(|guest| guest.key == key) {
             return Err(CommandError::GuestKeyTaken(guest.name.clone()));
@@ -79,6 +76,12 @@ impl Naming {
         Ok(position)
     }
 
+    fn must_be_free_for_guest(&self, name: &Name, context: Context<'_>) -> Result<(), CommandError> {
+        self.must_be_free(name, context.members, context.invites)?;
+        let is_reserved = self.services.excludes(name, &context.own().node, |node| context.credentials(node));
+        if is_reserved { Err(CommandError::NameTaken(name.clone())) } else { Ok(()) }
+    }
+
     /// Renames one of our guests, unless it is transient: its program has chosen that name.
     pub(crate) fn rename_guest(
         &mut self,
@@ -86,7 +89,7 @@ impl Naming {
         new: Name,
         context: Context<'_>,
     ) -> Result<(), CommandError> {
-        self.must_be_free(&new, context.members, context.invites)?;
+        self.must_be_free_for_guest(&new, context)?;
         let Hosting { own, transient, .. } = &mut self.hosting;
         let stored =
             own.iter_mut().find(|(position, guest)| guest.name == *old && !transient.contains(*position));
