@@ -75,8 +75,9 @@ impl Members {
     /// Stops tracking the void revocations of demoted admins whose quota is full. Their new records displace old ones,
     /// so the number of revoked nodes could fall below that of the latest epoch. They count as a whole quota instead.
     pub(crate) fn review_void_revocations(&mut self, registry: &Registry) {
-        let full = self.demotions.iter().filter(|(admin, _)| !registry.has_room(Kind::Revocation, **admin));
-        let full: BTreeMap<&NodeId, &u64> = full.collect();
+        let is_full = |admin| registry.of_owner(Kind::Revocation, admin).count() >= OWNER_VERDICTS_MAX;
+        let full: BTreeMap<&NodeId, &u64> =
+            self.demotions.iter().filter(|(admin, _)| is_full(**admin)).collect();
         self.untracked_revocations = u32::try_from(full.len() * OWNER_VERDICTS_MAX).unwrap_or(u32::MAX);
         self.revocations.retain(|_, revocation| {
             revocation
