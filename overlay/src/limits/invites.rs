@@ -35,8 +35,8 @@ pub const RECENT_REFUSALS_MAX: usize = super::REQUESTED_ENTRIES_MAX;
 pub const RELIANCES_PER_ADMIN: usize = 128;
 /// An admin remembers this many such credentials, as many as its log can hold.
 pub const RELIANCES_MAX: usize = 1024;
-/// An admin closes an expired invite only after it has had peers for this long, and so has their records.
-pub const CLOSING_DELAY: Duration = Duration::from_secs(60);
+/// An admin acts on the absence of a record only after it has had peers for this long, and so has their records.
+pub const SYNC_DELAY: Duration = Duration::from_secs(60);
 /// While some members are unreachable, it waits this many seconds after the expiry: they may have admitted a machine.
 pub const CLOSING_PATIENCE_S: u64 = 24 * 3600;
 /// Shortest prefix of an id that selects a node or an invite, in characters.

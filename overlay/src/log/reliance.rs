@@ -38,3 +38,14 @@ impl Reliance {
 pub(crate) fn refused(node: NodeId, name: &Name) -> Action {
     Verb::Refused.of_node(node, name.as_str()).with("reason", "only a former admin had vouched for it")
 }
+
+/// The entry that ends our reliances for a node, because the holder of the root key has signed it.
+pub(crate) fn kept(node: NodeId, name: &Name) -> Action {
+    Verb::Kept.of_node(node, name.as_str())
+}
+
+/// The node of such an entry; `None` for any other change.
+pub(crate) fn kept_node(change: &Change) -> Option<NodeId> {
+    let Change::Other(action) = change else { return None };
+    action.node.filter(|_| action.name == Verb::Kept.name())
+}

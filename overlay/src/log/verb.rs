@@ -31,6 +31,7 @@ verbs! {
     Confirmed             "confirmed"              "confirmed {}",
     Refused               "refused"                "refused {}, because {reason}",
     Relied                "relied"                 "took the word of {admin} for {}",
+    Kept                  "kept"                   "kept {}, which the holder of the root key has signed too",
     AllowedProvisional    "allowed-provisional"    "switched provisional admission on",
     ForbadeProvisional    "forbade-provisional"    "switched provisional admission off",
     Renamed               "renamed"                "renamed {former name} to {}",

@@ -109,7 +109,7 @@ impl Node {
         now: Instant,
     ) -> Result<(), CommandError> {
         let Selected { node, name } = &change.selected;
-        let mut signed = self.members().chains_signed_by(*node);
+        let mut signed = self.membership.chains_resting_on(*node, self.directory.registry());
         signed.retain(|chain| !self.members().is_revoked(chain) && !chain.claims().roles.is_public());
         signed.sort_by(|one, other| one.claims().name.cmp(&other.claims().name));
         let revocations = self.members().revoked_only_by(node).len();

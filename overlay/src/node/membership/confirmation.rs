@@ -10,8 +10,8 @@ use super::redemption::latest_use_s;
 use super::reliance::has_signed;
 use super::{Context, Membership, MembershipOutput, Step};
 use crate::limits::{
-    CLOSING_DELAY, CLOSING_PATIENCE_S, CONFIRMATION_DELAY, INVITE_MEMORY_S, RECENT_REFUSALS_MAX,
-    REFUSALS_MAX, RENEWAL_CHECK_INTERVAL,
+    CLOSING_PATIENCE_S, CONFIRMATION_DELAY, INVITE_MEMORY_S, RECENT_REFUSALS_MAX, REFUSALS_MAX,
+    RENEWAL_CHECK_INTERVAL, SYNC_DELAY,
 };
 use crate::log;
 use crate::members::{InvalidUse, KnownInvite, Objection, may_admit};
@@ -28,17 +28,21 @@ use wire::{Chain, InviteId, Kind, NodeId};
 pub(super) struct Duties {
     undecided: BTreeMap<(InviteId, NodeId), Instant>,
     expired: BTreeMap<InviteId, Instant>,
-    admitted_too_late: BTreeMap<NodeId, Instant>,
+    unfounded: BTreeMap<NodeId, Instant>,
 }
 
 impl Membership {
     /// Does the duties that are due.
     pub(super) fn review_duties(&mut self, context: &Context<'_>, now: Instant) {
-        let too_late = self.admitted_too_late(context);
-        for node in due(&mut self.duties.admitted_too_late, too_late, CONFIRMATION_DELAY, now) {
+        let unfounded = self.review_reliances(context);
+        if context.peers.is_alone() {
+            self.duties = Duties::default();
+            return;
+        }
+        for node in due(&mut self.duties.unfounded, unfounded, SYNC_DELAY, now) {
             self.refuse(node, log::reliance::refused(node, &self.members.name_of(&node)), context);
         }
-        if context.peers.is_alone() || self.members.allows_provisional.is_none() {
+        if self.members.allows_provisional.is_none() {
             self.duties.undecided.clear();
             self.duties.expired.clear();
             return;
@@ -49,7 +53,7 @@ impl Membership {
             self.push(MembershipOutput::Continue(Step::Decide(invite, node)));
         }
         let expired = self.expired(context);
-        for invite in due(&mut self.duties.expired, expired, CLOSING_DELAY, now) {
+        for invite in due(&mut self.duties.expired, expired, SYNC_DELAY, now) {
             self.close_invite(&invite, context);
         }
     }

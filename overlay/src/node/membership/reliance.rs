@@ -9,21 +9,30 @@
 //! we learn of that ─▶ we revoke the nodes of our later reliances, unless it has signed them
 //! ```
 //!
-//! So a wrong clock alone revokes no machine, and neither does a partition alone.
+//! A wrong clock therefore affects only machines that the holder of the root key did not know as members at that time.
 
 use super::{Context, Membership, MembershipOutput};
 use crate::limits::{INVITE_MEMORY_S, RELIANCES_MAX, RELIANCES_PER_ADMIN};
+use crate::log;
 use crate::log::reliance::Reliance;
 use crate::node::CommandError;
-use std::collections::BTreeSet;
-use wire::record::{Content, Key};
+use registry::Registry;
+use std::collections::{BTreeMap, BTreeSet};
+use wire::record::{Content, Key, LogEntry};
 use wire::{Chain, Claims, Kind, NodeId, Record};
 
 impl Membership {
     /// Reads our reliances from our log.
     pub(crate) fn restore_reliances(&mut self, context: &Context<'_>) {
-        self.reliances = reliances_in(context.registry.of_owner(Kind::LogEntry, context.identity.node()));
-        self.reliances.sort_by_key(|reliance| reliance.at_s);
+        let records = context.registry.of_owner(Kind::LogEntry, context.identity.node());
+        let mut entries: Vec<LogEntry> = records.filter_map(Record::log_entry).collect();
+        entries.sort_by_key(|entry| entry.number);
+        for entry in entries {
+            self.reliances.extend(Reliance::of(&entry.change));
+            if let Some(node) = log::reliance::kept_node(&entry.change) {
+                self.reliances.retain(|reliance| reliance.node != node);
+            }
+        }
     }
 
     /// Reissues a credential that no user has asked for. Does nothing if we have relied too often on its signer.
@@ -73,29 +82,40 @@ impl Membership {
         self.reliances.push(reliance);
     }
 
-    /// The credentials that other admins have signed on the word of this one.
-    pub(super) fn chains_relying_on(&self, admin: NodeId, context: &Context<'_>) -> Vec<Chain> {
-        let reliances = reliances_in(context.registry.of_kind(Kind::LogEntry));
-        let nodes: BTreeSet<NodeId> =
-            reliances.iter().filter(|it| it.admin == admin).map(|it| it.node).collect();
+    /// The credentials that an admin has signed, and those that third admins have signed on its word.
+    pub(crate) fn chains_resting_on(&self, admin: NodeId, registry: &Registry) -> Vec<Chain> {
+        let own = self.members.own().claims().node;
+        let entries = registry.of_kind(Kind::LogEntry).filter_map(Record::log_entry);
+        let reliances = entries.filter_map(|entry| Reliance::of(&entry.change));
+        let nodes: BTreeSet<NodeId> = reliances.filter(|it| it.admin == admin).map(|it| it.node).collect();
         let is_of_third = |chain: &&Chain| {
             let signer = chain.admin().filter(|_| !chain.is_provisional() && !self.members.is_revoked(chain));
-            signer.is_some_and(|signer| ![admin, context.identity.node()].contains(&signer.node))
+            signer.is_some_and(|signer| ![admin, own].contains(&signer.node))
         };
-        nodes.iter().filter_map(|node| self.members.chain(node)).filter(is_of_third).cloned().collect()
+        let of_thirds = nodes.iter().filter_map(|node| self.members.chain(node)).filter(is_of_third);
+        self.members.chains_signed_by(admin).into_iter().chain(of_thirds.cloned()).collect()
     }
 
-    /// The members for which we have relied on an admin after its end.
-    pub(super) fn admitted_too_late(&self, context: &Context<'_>) -> BTreeSet<NodeId> {
+    /// Returns the members for which we have relied on an admin after its end, unless they were taken over. The evidence
+    /// for that does not last, so our log notes it.
+    pub(super) fn review_reliances(&mut self, context: &Context<'_>) -> BTreeSet<NodeId> {
         let admins: BTreeSet<NodeId> = self.reliances.iter().map(|reliance| reliance.admin).collect();
-        let mut nodes = BTreeSet::new();
-        for admin in admins.into_iter().filter(|admin| !self.members.is_admin(admin)) {
-            let Some(end_s) = self.end_of(admin, context) else { continue };
-            let late = self.reliances.iter().filter(|it| it.admin == admin && it.at_s > end_s);
-            let members = late.map(|it| it.node).filter(|node| self.is_revocable_member(node));
-            nodes.extend(members.filter(|node| !self.was_taken_over(node, admin, context)));
+        let former = admins.into_iter().filter(|admin| !self.members.is_admin(admin));
+        let ends: BTreeMap<NodeId, u64> =
+            former.filter_map(|it| Some((it, self.end_of(it, context)?))).collect();
+        let is_late = |it: &&Reliance| ends.get(&it.admin).is_some_and(|end_s| it.at_s > *end_s);
+        let late: BTreeMap<NodeId, NodeId> =
+            self.reliances.iter().filter(is_late).map(|it| (it.node, it.admin)).collect();
+        let mut unfounded = BTreeSet::new();
+        for (node, admin) in late {
+            if self.was_taken_over(&node, admin, context) {
+                self.reliances.retain(|reliance| reliance.node != node);
+                self.push(MembershipOutput::Log(log::reliance::kept(node, &self.members.name_of(&node))));
+            } else if self.is_revocable_member(&node) {
+                unfounded.insert(node);
+            }
         }
-        nodes
+        unfounded
     }
 
     /// When the root key revoked or demoted an admin, in seconds since 1970.
@@ -113,7 +133,7 @@ impl Membership {
 
     /// Whether the machine that has ended an admin has signed a credential for a node itself.
     fn was_taken_over(&self, node: &NodeId, former: NodeId, context: &Context<'_>) -> bool {
-        // That machine may have been replaced since, and then no longer reports that it holds the root key.
+        // Older versions do not report that they hold the root key.
         let has_revoked = |owner| {
             let key = Key { kind: Kind::Revocation, owner, name: former.to_string() };
             owner != former && context.registry.get(&key).is_some()
@@ -122,10 +142,6 @@ impl Membership {
         let mut signers = admins.map(|claims| claims.node).filter(|admin| has_signed(*admin, node, context));
         signers.any(|admin| has_revoked(admin) || self.holds_root_key(admin, context.registry))
     }
-}
-
-fn reliances_in<'a>(records: impl Iterator<Item = &'a Record>) -> Vec<Reliance> {
-    records.filter_map(Record::log_entry).filter_map(|entry| Reliance::of(&entry.change)).collect()
 }
 
 /// Whether we hold a credential that an admin has signed for a node.

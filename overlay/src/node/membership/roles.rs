@@ -42,7 +42,7 @@ impl Membership {
     pub(super) fn take_over(&mut self, admin: NodeId, context: &Context<'_>) {
         self.take_over_invites(admin, context);
         self.recall_restricted(admin, context);
-        for chain in [self.members.chains_signed_by(admin), self.chains_relying_on(admin, context)].concat() {
+        for chain in self.chains_resting_on(admin, context.registry) {
             if !self.members.is_void(&chain) {
                 // A credential that no longer fits must not block the change. The command names its node.
                 let _too_long = self.reissue(chain.claims().clone(), context);

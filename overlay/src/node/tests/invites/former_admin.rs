@@ -1,7 +1,7 @@
 //! A revoked or demoted admin reaches another admin before the news does.
 
 use super::*;
-use crate::limits::RELIANCES_PER_ADMIN;
+use crate::limits::{RELIANCES_PER_ADMIN, SYNC_DELAY};
 use crate::node::tests::log::sentences;
 
 const FORMER: usize = 1;
@@ -27,7 +27,8 @@ fn end_unnoticed(lab: &mut Lab, is_demoted: bool) {
     lab.run(30 * SECOND);
 }
 
-fn assert_revoked(lab: &Lab, puppet: usize, case: &str) {
+fn assert_revoked(lab: &mut Lab, puppet: usize, case: &str) {
+    lab.run(SYNC_DELAY);
     for at in [0, MEMBER, UNAWARE] {
         assert!(
             lab.machines[at].node.members().is_revoked_by_others(&lab.id(puppet), false),
@@ -56,7 +57,7 @@ fn a_machine_that_joins_with_the_invite_of_a_former_admin_is_revoked() {
         lab.machines[puppet].is_up = false;
         lab.run(30 * SECOND);
         heal(&mut lab);
-        assert_revoked(&lab, puppet, case);
+        assert_revoked(&mut lab, puppet, case);
         let refusals = sentences(&log(&lab, MEMBER));
         assert!(
             refusals.iter().any(|line| line.ends_with("only a former admin had vouched for it")),
@@ -81,13 +82,13 @@ fn a_new_name_from_another_admin_saves_no_machine_that_a_former_admin_has_admitt
         assert_eq!(lab.view(at).own.name, name(wish));
     }
     heal(&mut lab);
-    assert_revoked(&lab, puppet, "renamed");
+    assert_revoked(&mut lab, puppet, "renamed");
     assert!(is_member(&lab, 0, honest) && is_member(&lab, 0, MEMBER));
 }
 
 /// Lets `nas` join through [`UNAWARE`] with an invite of [`FORMER`], which is off afterwards.
-fn join_on_its_word(lab: &mut Lab) -> usize {
-    let invite = lab.invite(FORMER, &InviteRequest { life: 7200 * SECOND, ..any_member() });
+fn join_on_its_word(lab: &mut Lab, is_ephemeral: bool) -> usize {
+    let invite = lab.invite(FORMER, &InviteRequest { life: 7200 * SECOND, is_ephemeral, ..any_member() });
     lab.run(SECOND);
     lab.machines[FORMER].is_up = false;
     partition(lab, &[0]);
@@ -97,13 +98,19 @@ fn join_on_its_word(lab: &mut Lab) -> usize {
 
 #[test]
 fn a_fast_clock_revokes_no_machine_that_the_root_key_knows() {
-    let mut lab = three_admins();
-    lab.set_clock(UNAWARE, 3000);
-    let nas = join_on_its_word(&mut lab);
-    heal(&mut lab);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
-    lab.run(60 * SECOND);
-    assert!(is_member(&lab, 0, nas));
+    for is_ephemeral in [false, true] {
+        let mut lab = three_admins();
+        lab.set_clock(UNAWARE, 3000);
+        let nas = join_on_its_word(&mut lab, is_ephemeral);
+        heal(&mut lab);
+        let change = lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+        assert_eq!(change.kept_members, [name("nas")]);
+        // The founder's credential for an ephemeral member is a lease, which ends in this time.
+        lab.run(700 * SECOND);
+        lab.restart(UNAWARE);
+        lab.run(120 * SECOND);
+        assert!(is_member(&lab, 0, nas), "ephemeral: {is_ephemeral}");
+    }
 }
 
 #[test]
@@ -113,18 +120,20 @@ fn a_demotion_does_not_count_against_the_invites_of_a_second_term() {
     lab.run(15 * SECOND);
     lab.command(0, |node, now| node.promote("b", now)).unwrap();
     lab.run(15 * SECOND);
-    let nas = join_on_its_word(&mut lab);
+    let nas = join_on_its_word(&mut lab, false);
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     heal(&mut lab);
+    lab.run(SYNC_DELAY);
     assert!(is_member(&lab, 0, nas));
 }
 
 #[test]
 fn a_machine_that_joined_before_the_end_of_its_invites_maker_stays() {
     let mut lab = three_admins();
-    let nas = join_on_its_word(&mut lab);
+    let nas = join_on_its_word(&mut lab, false);
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     heal(&mut lab);
+    lab.run(SYNC_DELAY);
     assert!(is_member(&lab, 0, nas));
     assert_has(&log(&lab, MEMBER), "d took the word of b for nas");
 }
