@@ -17,8 +17,8 @@ use self::candidates::{Completion, Kind, Position};
 use super::client::Daemon;
 use super::{Cli, help, value};
 
-/// How long a key press may wait for each answer of the daemon. A busy machine needs more than half a second.
-const NAMES_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a key press may wait for each answer of the daemon.
+const NAMES_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {

@@ -53,6 +53,10 @@ fn each_shell_completes_commands_machines_and_services() {
     let laptop = lab.machine("laptop");
     laptop.join(&a.invite(&["--node-name", "laptop"]));
     let _ = a.json(&["publish", "photos", "--port", "80"]);
+    // A node that has just started listens to its peers before it claims a name.
+    wait_until("the service is listed", DEADLINE, || {
+        a.json(&["services"]).to_string().contains("photos").then_some(())
+    });
     let folder = a.folder().display();
     std::os::unix::fs::symlink(a.state_dir(), a.folder().join("s")).unwrap();
     fs::write(a.folder().join("rules.toml"), "").unwrap();
