@@ -142,6 +142,19 @@ fn the_other_rules_apply_if_nft_rejects_those_for_musl() {
 }
 
 #[test]
+fn a_killed_node_refuses_queries_so_that_programs_try_the_next_server_at_once() {
+    let lab = Lab::new();
+    let nas = lab.machine("nas");
+    let etc = OwnEtc::new(&nas, "nameserver 192.0.2.53\n");
+    nas.adopt(nas.launch(&etc.wrap(), &["up", "--node-name", "nas"], None));
+    wait_until("the node sets its rules", DEADLINE, || {
+        nas.run(&["nft", "list", "ruleset"]).stdout.contains("chain names").then_some(())
+    });
+    nas.kill();
+    await_answer(&nas, &etc, "dig +time=1 +tries=1 www.example", "refused");
+}
+
+#[test]
 fn resolv_conf_keeps_its_selinux_label() {
     const LABEL: &[u8] = b"system_u:object_r:net_conf_t:s0\0";
     let lab = Lab::new();

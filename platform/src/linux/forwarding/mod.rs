@@ -122,7 +122,7 @@ impl Forwarding {
             self.undo.restore_switches()?;
         }
         let mut outcome = self.change(&plan, state).await;
-        // The rules for musl need more features of nftables than the others, and matter less.
+        // The rules for the resolver need more features of nftables than the others, and matter less.
         if outcome.is_err() && plan.resolver.take().is_some() {
             outcome = self.change(&plan, state).await;
         }

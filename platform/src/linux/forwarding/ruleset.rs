@@ -48,7 +48,11 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch]) -> String {
     if !plan.service_redirects.is_empty() {
         chains.push(redirect_services(&plan.service_redirects));
     }
-    chains.extend(plan.resolver.as_ref().and_then(confine_names));
+    if let Some(resolver) = &plan.resolver {
+        let refusals = plan.port_redirects.iter().filter_map(redirect_refusal);
+        let rules = refusals.chain(confine_names(resolver));
+        chains.extend([ASKERS.to_owned(), chain("names", "filter hook output priority raw", rules)]);
+    }
     if !plan.served.is_empty() {
         chains.extend([forward(plan, off), translate(plan)]);
     }
@@ -131,15 +135,28 @@ fn redirect_services(redirects: &[ServiceRedirect]) -> String {
         + &chain("replies", "filter hook output priority raw", replies)
 }
 
+/// Restores the asked port in the ICMP error that a query causes after the node has been killed. Otherwise, the client's
+/// socket would miss the error, and glibc would wait 5 s before it tries the next server. The error quotes the port at byte
+/// 30. Its unused bytes 4 and 5 take the difference, which keeps the checksum valid (RFC 792).
+fn redirect_refusal(&PortRedirect { asked, port }: &PortRedirect) -> Option<String> {
+    let own = Some(asked.ip()).filter(|own| own.is_ipv4() && own.is_loopback())?;
+    let asked = asked.port();
+    let difference = port.checked_sub(asked)?;
+    Some(format!(
+        "icmp type destination-unreachable ip saddr {own} @th,240,16 {port} @th,240,16 set {asked} @th,32,16 set {difference}"
+    ))
+}
+
 /// Drops musl's copies of a query for a name in our zone. musl sends each query from one socket to all servers, ours
 /// first, and takes the first response, so their NXDOMAIN would overtake our answer. Other programs use a socket for each
 /// server, and are not affected.
 ///
 /// nft can only compare bytes at a fixed offset, so each position of the zone in a name has its own rule. Dropping the
 /// copies of all queries would need none of these, but would leave musl without DNS after the node has been killed.
-fn confine_names(resolver: &ResolverPlan) -> Option<String> {
+fn confine_names(resolver: &ResolverPlan) -> Vec<String> {
+    let Some(name) = resolver.zones.first() else { return vec![] };
     let mut zone = vec![];
-    for label in resolver.zones.first()?.as_str().split('.').chain([""]) {
+    for label in name.as_str().split('.').chain([""]) {
         zone.push(format!("{:02x}", label.len()));
         zone.extend(label.bytes().map(|byte| format!("{byte:02x}")));
     }
@@ -155,7 +172,7 @@ fn confine_names(resolver: &ResolverPlan) -> Option<String> {
             .collect();
         rules.push(format!("{} drop", matches.join(" ")));
     }
-    Some(ASKERS.to_owned() + &chain("names", "filter hook output priority filter", rules))
+    rules
 }
 
 /// Every packet of the machine passes the chains that redirect, so the first rule ends them for all other ports.
