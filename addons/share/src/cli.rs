@@ -133,9 +133,10 @@ async fn node_uses_dht(options: &Options) -> Option<bool> {
 
 fn describe_new(share: &Summary) -> String {
     let mut parts = vec![];
-    // A phone can open only the link for browsers.
-    if let Some(url) = share.url.as_deref().filter(|_| std::io::stdout().is_terminal()) {
-        parts.push(sdk::qr::exact_lines(url).join("\n"));
+    if std::io::stdout().is_terminal() {
+        // Capital letters make the code a third smaller.
+        let code = share.url.as_deref().map_or_else(|| sdk::qr::lines(&share.link), sdk::qr::exact_lines);
+        parts.push(code.join("\n"));
     }
     parts.push(format!("Sharing {} ({}). On any other machine, run:", share.name, terms(share)));
     parts.push(format!("  hopmesh open {}", share.link));

@@ -10,7 +10,7 @@ pub(crate) const PORT: u16 = 7890;
 pub(crate) const LIFETIME_DEFAULT_S: u64 = 86_400;
 /// Longest limited lifetime, in seconds. The expiry in a link has 32 bits.
 pub(crate) const LIFETIME_MAX_S: u64 = 3650 * 86_400;
-/// Addresses of each role in a link. Each one lengthens the link, and a visitor sends datagrams to all.
+/// Addresses of each role in a link. Each one enlarges the QR code, and a visitor sends datagrams to all.
 pub(crate) const ADDRESSES_MAX: usize = 2;
 /// Bytes that `open` reads from standard input: a link within a message.
 pub(crate) const INPUT_BYTES_MAX: u64 = 16 << 10;
