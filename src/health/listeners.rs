@@ -34,6 +34,8 @@ pub(crate) enum Listener {
 #[derive(Debug)]
 pub(crate) struct Listeners {
     found: BTreeMap<(Protocol, u16), Listener>,
+    /// The user of the first server at each port.
+    owners: BTreeMap<(Protocol, u16), u32>,
     ticks: Interval,
     /// Whether the log already says that the kernel does not list sockets.
     has_warned: bool,
@@ -44,13 +46,14 @@ impl Listeners {
     pub(crate) fn new() -> Self {
         let mut ticks = interval(SCAN_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { found: BTreeMap::new(), ticks, has_warned: false }
+        Self { found: BTreeMap::new(), owners: BTreeMap::new(), ticks, has_warned: false }
     }
 
     /// Selects the ports to follow. Call [`Listeners::scan`] next.
     pub(crate) fn keep<'a>(&mut self, services: impl Iterator<Item = &'a PublishedService>) {
         let followed = services.filter(|ours| follows_server(ours));
         self.found = followed.map(|ours| ((ours.protocol, ours.port), self.at_port_of(ours))).collect();
+        self.owners.retain(|port, _| self.found.contains_key(port));
     }
 
     /// Waits until the next scan is due. Cancel-safe.
@@ -67,7 +70,11 @@ impl Listeners {
         for protocol in before.keys().map(|(protocol, _)| *protocol).collect::<BTreeSet<_>>() {
             let sockets = self.list(protocol);
             for ((_, port), listener) in self.found.range_mut((protocol, 0)..=(protocol, u16::MAX)) {
-                let bound = bound_addresses(&sockets, *port, *listener);
+                let at_port: Vec<ServerSocket> =
+                    sockets.iter().filter(|it| it.address.port() == *port).copied().collect();
+                let first = at_port.iter().min_by_key(|socket| !socket.address.ip().is_loopback());
+                let owner = first.map(|socket| *self.owners.entry((protocol, *port)).or_insert(socket.uid));
+                let bound = owner.map(|owner| bound_addresses(&at_port, owner)).unwrap_or_default();
                 let found = match (*listener, classify(&bound, own)) {
                     (Listener::Left(_), Listener::Absent) if !proxy.has_clients(protocol, *port) => {
                         Listener::Released
@@ -131,13 +138,12 @@ fn follows_server(service: &PublishedService) -> bool {
     runs_here && (service.proxies_loopback || service.health == HealthCheck::Listening)
 }
 
-/// The addresses of the sockets at a port. The port of a server on a loopback address stays free at all others, so only
-/// that server's user and root count while it listens. Otherwise any local user could take over its clients.
-fn bound_addresses(sockets: &[ServerSocket], port: u16, before: Listener) -> Vec<IpAddr> {
-    let at_port = || sockets.iter().filter(|socket| socket.address.port() == port);
-    let server = at_port().find(|socket| before == Listener::Loopback(socket.address.ip()));
-    let counts = |socket: &&ServerSocket| server.is_none_or(|server| [server.uid, 0].contains(&socket.uid));
-    at_port().filter(counts).map(|socket| socket.address.ip()).collect()
+/// The addresses of the sockets at one port. A server leaves its port free at other addresses, so only the user `owner` and
+/// root count while the owner listens. Otherwise any local user could take over its clients.
+fn bound_addresses(sockets: &[ServerSocket], owner: u32) -> Vec<IpAddr> {
+    let is_listening = sockets.iter().any(|socket| socket.uid == owner);
+    let counts = |socket: &&ServerSocket| !is_listening || [owner, 0].contains(&socket.uid);
+    sockets.iter().filter(counts).map(|socket| socket.address.ip()).collect()
 }
 
 /// The listener of a port that has sockets at the addresses `bound`.
@@ -160,14 +166,20 @@ mod tests {
     #[test]
     fn only_its_own_user_and_root_can_take_over_from_a_server_on_loopback() {
         let socket = |address: &str, uid| ServerSocket { address: address.parse().unwrap(), uid };
-        let before = Listener::Loopback(Ipv6Addr::LOCALHOST.into());
         for address in ["0.0.0.0:3000", "127.0.0.1:3000"] {
             for (uid, expected) in [(1000, 2), (0, 2), (1001, 1)] {
                 let sockets = [socket(address, uid), socket("[::1]:3000", 1000)];
-                assert_eq!(bound_addresses(&sockets, 3000, before).len(), expected, "{address} of {uid}");
-                assert_eq!(bound_addresses(&sockets[..1], 3000, before).len(), 1);
+                assert_eq!(bound_addresses(&sockets, 1000).len(), expected, "{address} of {uid}");
+                assert_eq!(bound_addresses(&sockets[..1], 1000).len(), 1);
             }
         }
+    }
+
+    #[test]
+    fn a_server_that_restarts_gets_its_clients_back_from_another_user() {
+        let thief = ServerSocket { address: "[::1]:3000".parse().unwrap(), uid: 1001 };
+        let server = ServerSocket { address: "0.0.0.0:3000".parse().unwrap(), uid: 1000 };
+        assert_eq!(bound_addresses(&[thief, server], server.uid), [server.address.ip()]);
     }
 
     #[test]
