@@ -299,9 +299,10 @@ impl Driver {
     #[must_use]
     pub fn problems(&self, view: &View) -> Vec<String> {
         let here = [self.files.problem(), self.discovery.dht_problem(view)];
-        let services =
-            self.services.problems().into_iter().chain(self.node.certificate_problems(clock::now()));
-        here.into_iter().flatten().chain(services).chain(self.host.problems()).collect()
+        let certificates = self.node.certificate_problems(clock::now());
+        // Only the first few are shown, and many services may fail at once.
+        let services = self.services.problems();
+        here.into_iter().flatten().chain(self.host.problems()).chain(certificates).chain(services).collect()
     }
 
     /// The tunnel of the guest at this position.

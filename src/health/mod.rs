@@ -65,6 +65,8 @@ struct Check {
     identity: Identity,
     health: HealthCheck,
     at: CheckTarget,
+    /// Whether the server is a guest, such as the replica of a workload. Its program starts, repairs and withdraws it.
+    is_guest: bool,
     /// Keeps a late verdict from an aborted task from being attributed to its successor.
     number: u32,
     /// Why the service is unhealthy, and what to do.
@@ -113,8 +115,7 @@ impl Checker {
             };
             let unchanged =
                 before.remove(&identity).filter(|(old, _)| old.health == published.health && old.at == at);
-            let running =
-                unchanged.unwrap_or_else(|| self.start(identity.clone(), published.health.clone(), at));
+            let running = unchanged.unwrap_or_else(|| self.start(published, at));
             self.running.insert(identity, running);
         }
     }
@@ -124,9 +125,10 @@ impl Checker {
         self.running.remove(identity);
     }
 
-    /// One sentence for each service that fails its check.
+    /// One sentence for each service that fails its check, except those of guests.
     pub fn problems(&self) -> impl Iterator<Item = String> {
-        self.running.values().filter_map(|(check, _)| lock(&check.problem).clone())
+        let checks = self.running.values().map(|(check, _)| check).filter(|check| !check.is_guest);
+        checks.filter_map(|check| lock(&check.problem).clone())
     }
 
     /// Returns the next verdict. Cancel-safe.
@@ -139,11 +141,12 @@ impl Checker {
         }
     }
 
-    fn start(&mut self, identity: Identity, health: HealthCheck, at: CheckTarget) -> (Arc<Check>, Task) {
+    fn start(&mut self, published: &PublishedService, at: CheckTarget) -> (Arc<Check>, Task) {
         let check = Arc::new(Check {
-            identity,
-            health,
+            identity: identity(published),
+            health: published.health.clone(),
             at,
+            is_guest: published.guest().is_some(),
             number: self.started,
             problem: Mutex::default(),
             shared: self.shared.clone(),
@@ -191,6 +194,9 @@ impl Check {
 
     fn describe(&self, failure: &CheckFailure) -> String {
         let (name, version) = &self.identity;
+        if self.is_guest {
+            return format!("Service {name} is unhealthy ({}).", failure.explain());
+        }
         let option = version.as_ref().map(|version| format!(" --version {version}")).unwrap_or_default();
         let server = match &self.at {
             CheckTarget::Own(addresses) => addresses.first().map(ToString::to_string).unwrap_or_default(),

@@ -217,3 +217,20 @@ async fn the_host_header_names_the_target() {
     let request = requests.recv().await.unwrap();
     assert!(request.contains(&format!("\r\nHost: {target}\r\n")), "{request}");
 }
+
+#[tokio::test]
+async fn an_unhealthy_replica_is_no_problem_of_the_node() {
+    // No server can listen on port 0.
+    let server = published("db", 0, "tcp");
+    let mut replica = published("web", 0, "tcp");
+    replica.labels.insert("hopmesh.guest".to_owned(), "web-0".to_owned());
+    let mut checker = Checker::every(QUICK, dialer());
+    checker.keep([&server, &replica].into_iter(), |_| LOCAL.to_vec());
+    let mut checked = BTreeSet::new();
+    while checked.len() < 2 {
+        let verdict = checker.next().await;
+        checked.extend((!verdict.is_healthy).then_some(verdict.identity));
+    }
+    let problems: Vec<String> = checker.problems().collect();
+    assert!(matches!(&problems[..], [only] if only.contains("unpublish db")), "{problems:?}");
+}
