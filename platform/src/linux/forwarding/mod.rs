@@ -123,8 +123,13 @@ impl Forwarding {
         }
         let mut outcome = self.change(&plan, state).await;
         // The rules for the resolver need more features of nftables than the others, and matter less.
-        if outcome.is_err() && plan.resolver.take().is_some() {
-            outcome = self.change(&plan, state).await;
+        if let (Err(error), Some(_)) = (&outcome, &plan.resolver) {
+            let simpler = ForwardingPlan { resolver: None, ..plan.clone() };
+            if self.change(&simpler, state).await.is_ok() {
+                tracing::warn!(%error, "programs with musl may miss mesh names: nftables rejects the rules for them");
+                plan = simpler;
+                outcome = Ok(());
+            }
         }
         if let Err(error) = outcome {
             self.applied = None;
@@ -133,7 +138,7 @@ impl Forwarding {
             if let Err(second) = self.undo.restore_switches() {
                 tracing::warn!("{second}");
             }
-            let bare = ForwardingPlan { served: vec![], marked_port: None, ..plan };
+            let bare = ForwardingPlan { served: vec![], marked_port: None, resolver: None, ..plan };
             if self.change(&bare, state).await.is_ok() {
                 self.applied = Some(bare);
             }
