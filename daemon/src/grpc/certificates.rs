@@ -64,6 +64,7 @@ impl ControlThread {
         read: impl Fn(&Node, Instant) -> Result<T, CertificateError> + Clone + Send + 'static,
     ) -> Result<Result<T, CertificateError>, Status> {
         let start = clock::now();
+        let mut stalled: Option<Instant> = None;
         loop {
             let read = read.clone();
             let checked = self.run(move |driver| {
@@ -72,8 +73,10 @@ impl ControlThread {
             let (result, mut certificates) = checked.await?;
             let is_in_progress =
                 matches!(result, Err(CertificateError::Unconfirmed | CertificateError::Unanswered));
-            let timeout = if is_in_progress { ANSWER_TIMEOUT } else { CONNECT_TIMEOUT };
-            if result.is_ok() || clock::now() >= start + timeout {
+            // After a refusal, another admin may still answer.
+            stalled = if is_in_progress { None } else { stalled.or(Some(clock::now())) };
+            let has_given_up = stalled.is_some_and(|since| clock::now() >= since + CONNECT_TIMEOUT);
+            if result.is_ok() || has_given_up || clock::now() >= start + ANSWER_TIMEOUT {
                 return Ok(result);
             }
             let _changed_or_late = tokio::time::timeout(REFUSAL_INTERVAL, certificates.changed()).await;
