@@ -18,7 +18,7 @@ use super::client::Daemon;
 use super::{Cli, help, value};
 
 /// How long a key press may wait for each answer of the daemon.
-const NAMES_TIMEOUT: Duration = Duration::from_millis(500);
+const NAMES_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
