@@ -9,7 +9,8 @@
 //! we learn of that ─▶ we revoke the nodes of our later reliances, unless it has signed them
 //! ```
 //!
-//! A wrong clock therefore affects only machines that the holder of the root key did not know as members at that time.
+//! A wrong clock therefore affects only machines that the holder of the root key did not know as members at that time, and
+//! ephemeral ones if we are away until its credential for them, a lease, has ended.
 
 use super::{Context, Membership, MembershipOutput};
 use crate::limits::{INVITE_MEMORY_S, RELIANCES_MAX, RELIANCES_PER_ADMIN};
