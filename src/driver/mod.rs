@@ -456,7 +456,7 @@ impl Driver {
         Ok(invite)
     }
 
-    /// Replaces this machine's keys. When that has succeeded, the node ends with [`super::Shutdown::NewKeys`].
+    /// Replaces this machine's keys. When that has succeeded, the node ends with [`Shutdown::NewKeys`].
     ///
     /// # Errors
     /// If an earlier request is unanswered, the invite is for another network, or the new keys cannot be saved.
@@ -464,7 +464,7 @@ impl Driver {
         self.rotation.start(&mut self.node, self.files.directory(), invite)
     }
 
-    /// Revokes this node. Then close it with [`super::Shutdown::Leave`].
+    /// Revokes this node. Then close it with [`Shutdown::Leave`].
     ///
     /// # Errors
     /// If the disk is read-only, or if only this machine holds the root key and `force` is not set.
