@@ -146,7 +146,9 @@ fn a_proxied_printer_has_a_name_that_only_members_can_use() {
     }
     assert!(resolved(&b, "scanner").is_none(), "a service that was never healthy must not resolve");
     let error = prints(&b, at(&up, 6566)[0]).expect_err("the connection must fail");
-    assert!(matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe), "{error}");
+    // The error depends on which call meets the reset.
+    let resets = [ErrorKind::ConnectionReset, ErrorKind::BrokenPipe, ErrorKind::NotConnected];
+    assert!(resets.contains(&error.kind()), "{error}");
 
     let instance = |of: &Machine| of.json(&["services"])["services"][0]["instances"][0].clone();
     assert_eq!(instance(&a)["to"], to.as_str());
