@@ -269,6 +269,7 @@ impl Node {
         for record in records {
             self.with_directory(|directory, context| directory.restore(record, context, now), now);
         }
+        self.with_membership(|membership, context| membership.restore_reliances(context), now);
         self.restore_issued(now);
         self.with_directory(|directory, context| directory.restore_leases(leases, context, now), now);
         for contact in contacts {

@@ -169,7 +169,6 @@ impl Node {
 
     /// Publishes credentials and revocations again that belong to used invites, if they were lost in a restart.
     pub(super) fn restore_issued(&mut self, now: Instant) {
-        self.with_membership(|membership, context| membership.restore_reliances(context), now);
         for chain in self.membership.issued_chains() {
             self.with_membership(|membership, _| membership.restore_issued(chain), now);
         }
