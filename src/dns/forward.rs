@@ -75,7 +75,7 @@ struct Inner {
     /// Whether this machine sends us its queries for all names.
     serves_host: AtomicBool,
     /// Whether the firewall keeps this machine's queries for mesh names from other servers.
-    has_firewall: AtomicBool,
+    confines_names: AtomicBool,
     /// Servers that replace the host's, for tests, whose resolvers have no port 53.
     fixed_upstreams: Option<Vec<SocketAddr>>,
     timeout: Duration,
@@ -89,7 +89,7 @@ impl Forwarding {
             exit: ArcSwapOption::empty(),
             rules: ArcSwap::default(),
             serves_host: AtomicBool::new(false),
-            has_firewall: AtomicBool::new(false),
+            confines_names: AtomicBool::new(false),
             fixed_upstreams,
             timeout,
         }))
@@ -113,12 +113,12 @@ impl Forwarding {
     }
 
     /// Sets whether the firewall keeps this machine's queries for mesh names from other servers.
-    pub(crate) fn set_has_firewall(&self, has_firewall: bool) {
-        self.0.has_firewall.store(has_firewall, Relaxed);
+    pub(crate) fn set_confines_names(&self, confines_names: bool) {
+        self.0.confines_names.store(confines_names, Relaxed);
     }
 
-    pub(super) fn has_firewall(&self) -> bool {
-        self.0.has_firewall.load(Relaxed)
+    pub(super) fn confines_names(&self) -> bool {
+        self.0.confines_names.load(Relaxed)
     }
 
     /// Replaces the admins' entries.

@@ -305,7 +305,7 @@ impl HostManager {
         let status = self.host.status();
         self.redirects_ports = status.redirects_ports;
         self.desired.names.forwarding.serve_host(status.sends_all_queries);
-        self.desired.names.forwarding.set_has_firewall(status.confines_names);
+        self.desired.names.forwarding.set_confines_names(status.confines_names);
         self.report_ipv6(node);
     }
 
@@ -319,7 +319,7 @@ impl HostManager {
             self.redirects_ports = status.redirects_ports;
             let Desired { names, interface, routes, .. } = &mut self.desired;
             names.forwarding.serve_host(status.sends_all_queries);
-            names.forwarding.set_has_firewall(status.confines_names);
+            names.forwarding.set_confines_names(status.confines_names);
             // The server gives up its redirects only once, so there are at most two rounds.
             if status.redirects_ports || !names.bind_directly(node.claims(), &interface.addresses) {
                 return;

@@ -73,7 +73,7 @@ impl Server {
         let mut untried = own(&search[self.position_in(search).unwrap_or(0)..]);
         // musl also sends the query to the local server, whose NXDOMAIN arrives first unless the firewall drops that
         // copy. Without a firewall, we therefore wait only if the local network has nothing but bare names.
-        if forwarding.has_firewall() || own(search).is_empty() {
+        if forwarding.confines_names() || own(search).is_empty() {
             untried.push(Name::root());
         }
         untried
