@@ -37,7 +37,8 @@ pub const RELIANCES_PER_ADMIN: usize = 128;
 pub const RELIANCES_MAX: usize = 1024;
 /// An admin acts on the absence of a record only after it has had peers for this long, and so has their records.
 pub const SYNC_DELAY: Duration = Duration::from_secs(60);
-/// While some members are unreachable, it waits this many seconds after the expiry: they may have admitted a machine.
+/// While some members are unreachable, an admin closes an invite only this many seconds after its expiry: they may have
+/// admitted a machine.
 pub const CLOSING_PATIENCE_S: u64 = 24 * 3600;
 /// Shortest prefix of an id that selects a node or an invite, in characters.
 pub const ID_PREFIX_MIN: usize = 4;

@@ -207,7 +207,7 @@ impl Membership {
     }
 }
 
-/// What we may state in place of these facts of former admins, each given with its invite and its owner. They may be
+/// Our copies of these facts of former admins, each given with its invite and its owner. The facts may be
 /// made up, so the copies must neither make us revoke a member, nor fill our quota.
 pub(super) fn copies<'a>(
     facts: impl Iterator<Item = (&'a KnownInvite, NodeId, &'a InviteFact)>,
