@@ -6,7 +6,6 @@
 
 mod changes;
 mod error;
-mod host;
 mod key;
 mod program;
 mod service;
@@ -15,7 +14,6 @@ mod value;
 
 pub use changes::{Effect, changes};
 pub use error::ConfigError;
-pub use host::{HostPort, HostPortError};
 pub use key::{KEYS, Key};
 pub use program::{Permission, Program};
 pub use service::{Protocol, Service};
@@ -24,6 +22,7 @@ pub use settings::{
     NetworkSettings, Node, Rate, Registry, Routes, Session, Settings, Stream, Stun, Switch,
 };
 pub use value::MTU_MIN;
+pub use wire::{HostPort, HostPortError};
 
 use toml::de::DeTable;
 

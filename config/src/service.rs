@@ -6,8 +6,8 @@ use std::num::NonZeroU16;
 use serde::{Deserialize, Serialize};
 use toml::de::DeTable;
 
+use crate::HostPort;
 use crate::error::{self, ConfigError};
-use crate::host::HostPort;
 use crate::key::{self, KEYS};
 use crate::value;
 

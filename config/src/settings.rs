@@ -7,7 +7,7 @@ use std::num::NonZeroUsize;
 use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
 
-use crate::host::HostPort;
+use crate::HostPort;
 use crate::service::Service;
 use crate::value;
 

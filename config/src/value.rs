@@ -8,7 +8,7 @@ use std::ops::RangeBounds;
 use ipnet::{IpNet, Ipv4Net};
 use serde::de::{Deserialize, Deserializer, Error};
 
-use crate::host::HostPort;
+use crate::HostPort;
 use crate::settings::Inbound;
 
 /// Maximum length of a node's name, in bytes: one DNS label (RFC 1035 section 2.3.4).

@@ -43,7 +43,7 @@ pub(crate) const CRATES: &[Crate] = &[
         "overlay",
         &["hopmesh-nat", "hopmesh-policy", "hopmesh-registry", "hopmesh-routing", "hopmesh-wire"],
     ),
-    below("hopmesh-config", "config", &[]),
+    below("hopmesh-config", "config", &["hopmesh-wire"]),
     below("hopmesh-sim", "tests/sim", &["hopmesh-overlay", "hopmesh-registry", "hopmesh-wire"]),
     below(
         "hopmesh-fuzz-bodies",
@@ -269,7 +269,7 @@ fn a_forbidden_dependency_is_noticed() {
     for (from, to) in [
         ("hopmesh-nat", "hopmesh-routing"),
         ("hopmesh-wire", "hopmesh-nat"),
-        ("hopmesh-config", "hopmesh-wire"),
+        ("hopmesh-wire", "hopmesh-config"),
         ("hopmesh-overlay", "hopmesh-config"),
         ("hopmesh", "hopmesh-registry"),
         ("hopmesh-sim", "hopmesh"),

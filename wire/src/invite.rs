@@ -4,16 +4,19 @@ mod terms;
 
 pub use terms::{InviteProof, MEMORY_S, SignedTerms, Terms, USES_MAX};
 
+use crate::endpoint::ENDPOINTS_MAX;
 use crate::line::{Format, LineError};
-use crate::{Candidate, InviteId, Name, NetworkId, NodeId, cbor, secret};
+use crate::{Candidate, Endpoint, InviteId, Name, NetworkId, NodeId, cbor, secret};
 use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
 use std::fmt;
 use std::str::FromStr;
 
-/// The start of every invite. The digit is the version of the format.
+/// The start of an invite, after its endpoints. The digit is the version of the format.
 const PREFIX: &str = "hopmesh1";
 const FORMAT: Format = Format { family: "hopmesh", version: '1' };
+/// The endpoints come first, as a line of their own in the same word, because older nodes skip text before an invite.
+const ENDPOINTS_FORMAT: Format = Format { family: "hopmeshvia", version: '1' };
 /// Maximum number of addresses in an invite.
 pub const ADDRESSES_MAX: usize = 8;
 
@@ -60,6 +63,9 @@ pub struct Invite {
     /// Where to reach the issuer, or other members that answer or relay enrolments.
     #[n(7)]
     pub addresses: Vec<Candidate>,
+    /// DNS names and URLs of such members, at most [`ENDPOINTS_MAX`].
+    #[cbor(skip)]
+    pub endpoints: Vec<Endpoint>,
 }
 
 /// Why a text is not a valid invite.
@@ -67,11 +73,11 @@ pub struct Invite {
 pub enum InviteError {
     /// The text does not contain an invite.
     #[error(
-        "this is not an invite: an invite is one line that begins with `{PREFIX}`, printed by `hopmesh invite`"
+        "this is not an invite: an invite is one line that begins with `{PREFIX}` or `hopmeshvia1`, printed by `hopmesh invite`"
     )]
     NotAnInvite,
     /// The invite is truncated, mistyped or altered.
-    #[error("this invite is damaged: copy the whole line again, from `{PREFIX}` to its end")]
+    #[error("this invite is damaged: copy the whole line again, from the first `hopmesh` to its end")]
     Damaged,
     /// The invite has another format version.
     #[error("this invite was created by another version of Hopmesh: use the same version on both machines")]
@@ -113,6 +119,9 @@ pub fn member_psk(mac_key: &[u8; 32]) -> [u8; 32] {
 /// Prints the invite, including its secret. It must never be logged.
 impl fmt::Display for Invite {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.endpoints.is_empty() {
+            f.write_str(&ENDPOINTS_FORMAT.write(&cbor::encode(&self.endpoints)))?;
+        }
         f.write_str(&FORMAT.write(&cbor::encode(self)))
     }
 }
@@ -126,8 +135,14 @@ impl FromStr for Invite {
             LineError::Damaged => InviteError::Damaged,
             LineError::Version => InviteError::Version,
         })?;
-        let invite: Self = cbor::decode(&content).map_err(|_| InviteError::Damaged)?;
-        if invite.addresses.len() > ADDRESSES_MAX { Err(InviteError::Damaged) } else { Ok(invite) }
+        let mut invite: Self = cbor::decode(&content).map_err(|_| InviteError::Damaged)?;
+        invite.endpoints = match ENDPOINTS_FORMAT.read_before(&FORMAT, text) {
+            Ok(content) => cbor::decode(&content).map_err(|_| InviteError::Damaged)?,
+            Err(LineError::Other | LineError::Version) => vec![],
+            Err(LineError::Damaged) => return Err(InviteError::Damaged),
+        };
+        let is_valid = invite.addresses.len() <= ADDRESSES_MAX && invite.endpoints.len() <= ENDPOINTS_MAX;
+        if is_valid { Ok(invite) } else { Err(InviteError::Damaged) }
     }
 }
 
@@ -145,6 +160,7 @@ mod tests {
             expires_s: 1_800_000_000,
             role: InviteRole::Member,
             addresses: vec![Candidate::new("192.0.2.1:41820".parse().unwrap()).unwrap()],
+            endpoints: vec![],
         }
     }
 
@@ -154,6 +170,19 @@ mod tests {
         assert!(line.chars().all(|c| c.is_ascii_alphanumeric()), "a double click must select all of {line}");
         assert_eq!(line.parse(), Ok(invite()));
         assert_eq!(format!("  {}\n", line.to_uppercase()).parse(), Ok(invite()));
+    }
+
+    #[test]
+    fn endpoints_precede_an_invite_that_older_nodes_can_read() {
+        let endpoints = ["wss://mesh.example", "home.example:41820"].map(|text| text.parse().unwrap());
+        let with_endpoints = Invite { endpoints: endpoints.to_vec(), ..invite() };
+        let line = with_endpoints.to_string();
+        assert!(line.chars().all(|c| c.is_ascii_alphanumeric()) && line.ends_with(&invite().to_string()));
+        assert_eq!(FORMAT.read(&line).unwrap().to_vec(), cbor::encode(&invite()));
+        let (first, second) = line.split_at(40);
+        let pasted = format!("hopmesh join {}\n> {second}\nZoe", first.to_uppercase());
+        assert_eq!(pasted.parse(), Ok(with_endpoints));
+        assert_eq!(format!("{}{second}", &first[..39]).parse::<Invite>(), Err(InviteError::Damaged));
     }
 
     #[test]

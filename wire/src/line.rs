@@ -59,8 +59,9 @@ impl Format {
             let begin = at + family.len();
             letters[begin..].chars().next().filter(char::is_ascii_digit).map(|version| (begin + 1, version))
         };
+        let prefixes = letters.match_indices(self.family).filter_map(version);
         let (begin, version) =
-            letters.match_indices(self.family).find_map(version).ok_or(LineError::Other)?;
+            prefixes.min_by_key(|(_, version)| *version != self.version).ok_or(LineError::Other)?;
         if version != self.version {
             return Err(LineError::Version);
         }
@@ -68,6 +69,15 @@ impl Format {
         // valid checksum.
         let bodies = ends_of_words.into_iter().filter(|end| *end > begin).map(|end| &letters[begin..end]);
         bodies.take(WORDS_MAX).find_map(content).ok_or(LineError::Damaged)
+    }
+
+    /// Like [`Format::read`], for a line that a line of the format `next` follows without a space.
+    pub(crate) fn read_before(&self, next: &Self, text: &str) -> Result<Zeroizing<Vec<u8>>, LineError> {
+        let letters = text.chars().filter(char::is_ascii_alphanumeric).take(TEXT_LENGTH_MAX);
+        let letters = Zeroizing::new(letters.map(|letter| letter.to_ascii_lowercase()).collect::<String>());
+        // Base32 has no digit 1, so the prefix cannot occur inside the first line.
+        let end = letters.find(&format!("{}{}", next.family, next.version)).ok_or(LineError::Other)?;
+        self.read(&letters[..end])
     }
 }
 

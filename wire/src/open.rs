@@ -70,7 +70,17 @@ pub enum Listing {
 pub fn link(network: NetworkId, network_name: Name, issuer: NodeId, addresses: Vec<Candidate>) -> Invite {
     let secret = link_secret(&network).into();
     let role = InviteRole::Public;
-    Invite { network, network_name, issuer, id: LINK_ID, secret, expires_s: NEVER_S, role, addresses }
+    Invite {
+        network,
+        network_name,
+        issuer,
+        id: LINK_ID,
+        secret,
+        expires_s: NEVER_S,
+        role,
+        addresses,
+        endpoints: vec![],
+    }
 }
 
 /// The value that a link has in place of an invite's secret.

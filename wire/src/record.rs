@@ -46,7 +46,7 @@ pub use machine::{
 };
 pub use payload::revocation_of_admin_message;
 pub use removal::RemovedGuest;
-pub use route::{AdvertisedRoute, ROUTE_OFFERS_MAX};
+pub use route::{AdvertisedRoute, FaultCause, ForwardingFault, ROUTE_OFFERS_MAX};
 
 use crate::credential::verify_signature;
 use crate::shard::{POSITION_BITS, ShardKey};

@@ -26,12 +26,14 @@ impl Revision {
     pub const FIFTH: Self = Self(5);
     /// Adds the records and messages that `PROTOCOL.md` marks with revision 6.
     pub const SIXTH: Self = Self(6);
+    /// Adds records of endpoints and of forwarding faults, and broadcast and multicast packets.
+    pub const SEVENTH: Self = Self(7);
     /// The revision of the oldest version that is supported. Earlier ones still connect.
     pub const OLDEST_SUPPORTED: Self = Self::FOURTH;
     /// The lowest revision that this code supports.
     pub const LOWEST: Self = Self::FIRST;
     /// The highest revision that this code supports.
-    pub const CURRENT: Self = Self::SIXTH;
+    pub const CURRENT: Self = Self::SEVENTH;
 
     /// Creates a revision; `None` for 0, which does not exist.
     #[must_use]

@@ -124,6 +124,8 @@ fn documented_constants_match_the_code() {
         ("VERSION", datagram::VERSION as usize),
         ("REVISION_LOWEST", Revision::LOWEST.number().into()),
         ("REVISION_CURRENT", Revision::CURRENT.number().into()),
+        ("ENDPOINTS_MAX", wire::endpoint::ENDPOINTS_MAX),
+        ("ENDPOINT_LENGTH_MAX", wire::endpoint::ENDPOINT_LENGTH_MAX),
         ("HEADER_LENGTH", datagram::HEADER_LENGTH),
         ("TAG_LENGTH", datagram::TAG_LENGTH),
         ("OVERHEAD", datagram::OVERHEAD),
@@ -742,6 +744,7 @@ fn documented_examples_match_the_code() {
         expires_s: 1000,
         role: InviteRole::Member,
         addresses: vec![candidate("192.0.2.1:5")],
+        endpoints: vec![],
     };
     let node = chain().claims().node;
     let response = datagram::write_response(1, 2, b"noise", &mac_keys());

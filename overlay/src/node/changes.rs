@@ -46,6 +46,7 @@ impl Node {
             Content::Routes { node, offers } => {
                 self.naming.handle_advertised_routes(node, offers, self.membership.members());
             }
+            Content::ForwardingFaults { .. } => {}
             // The rest of a report is read on demand.
             Content::PolicyReport { node, .. } => self.review_older_peer(node, now),
             // The log is read on demand.
@@ -53,6 +54,7 @@ impl Node {
             Content::MachineReport { node, .. } => {
                 self.sightings.needs_review |= node == self.identity.node()
             }
+            Content::Endpoints { .. } => {}
             Content::Sightings { .. } => self.sightings.needs_review = true,
             Content::GuestRemoval { .. } => self.apply_guest_removals(now),
             // Leases do not affect membership: see `apply_lease`.
@@ -213,6 +215,8 @@ impl Node {
         self.directory.forget(&key_of_report(node));
         self.directory.forget_owner(Kind::MachineReport, node);
         self.directory.forget_owner(Kind::Sightings, node);
+        self.directory.forget_owner(Kind::Endpoints, node);
+        self.directory.forget_owner(Kind::ForwardingFaults, node);
         self.sightings.needs_review = true;
         self.peering.link_states.forget(node);
         self.forget_offers(node, now);

@@ -3,11 +3,12 @@
 use super::{
     AdvertisedRoute, AppRecordName, Body, InviteFact, Key, Lease, LogEntry, LogSeal, Record, RecordError,
 };
-use super::{MachineReport, RemovedGuest, Sighting};
+use super::{ForwardingFault, MachineReport, RemovedGuest, Sighting};
 use crate::policy::PolicyChunk;
 use crate::service::{Protocol, Sharing, Version};
 use crate::{
-    Candidate, Chain, ChunkId, Commitment, Dependence, GuestKey, InviteId, Name, NatProfile, NodeId, Revision,
+    Candidate, Chain, ChunkId, Commitment, Dependence, Endpoint, GuestKey, InviteId, Name, NatProfile,
+    NodeId, Revision,
 };
 use ed25519_dalek::SigningKey;
 use minicbor::{Decode, Encode};
@@ -105,6 +106,20 @@ pub enum Content {
         report: MachineReport,
         /// Whether the node has proved that it holds the root key.
         has_root_key: bool,
+    },
+    /// The DNS names and URLs under which a node can be reached.
+    Endpoints {
+        /// The node. The reader must check that it is a member.
+        node: NodeId,
+        /// At most [`crate::endpoint::ENDPOINTS_MAX`], the preferred one first.
+        endpoints: Vec<Endpoint>,
+    },
+    /// The advertised routes that a node cannot forward.
+    ForwardingFaults {
+        /// The node. The reader must check that it is a member.
+        node: NodeId,
+        /// At most [`super::ROUTE_OFFERS_MAX`]; none if all routes work.
+        faults: Vec<ForwardingFault>,
     },
     /// A part of a node's observations of other machines.
     Sightings {

@@ -138,6 +138,12 @@ pub enum Kind {
     /// The MAC key of an invite.
     #[n(25)]
     InviteMacKey = 25,
+    /// The DNS names and URLs of a node.
+    #[n(26)]
+    Endpoints = 26,
+    /// The advertised routes that a node cannot forward.
+    #[n(27)]
+    ForwardingFaults = 27,
 }
 
 /// The rules for the records of one kind.
@@ -235,12 +241,13 @@ const SECOND: Revision = Revision::SECOND;
 const THIRD: Revision = Revision::THIRD;
 const FIFTH: Revision = Revision::FIFTH;
 const SIXTH: Revision = Revision::SIXTH;
+const SEVENTH: Revision = Revision::SEVENTH;
 /// The usual [`Holders`].
 const ALL_NODES: Holders = Everyone(KIND_RECORDS_MAX);
 
 /// One row for each kind, in the order of their numbers.
 #[rustfmt::skip]
-static KINDS: [Row; 25] = [
+static KINDS: [Row; 27] = [
     // kind             revision authority  life                            holders                 per owner                stored spread    component
     (Kind::Member,      FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_RECORDS_MAX,       true,  Gossip,   Membership),
     (Kind::Revocation,  FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
@@ -267,6 +274,8 @@ static KINDS: [Row; 25] = [
     (Kind::InviteUse,   SIXTH,   Recorded,  Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
     (Kind::Provisional, SIXTH,   Recorded,  Replaced,                       ALL_NODES,              OWNER_PROVISIONAL_MAX,   true,  Flooding, Membership),
     (Kind::InviteMacKey, SIXTH,  Recorded,  Replaced,                       ALL_NODES,              OWNER_INVITES_MAX,       true,  Flooding, Membership),
+    (Kind::Endpoints,   SEVENTH, AnyMember, Replaced,                       ALL_NODES,              1,                       true,  Gossip,   Peering),
+    (Kind::ForwardingFaults, SEVENTH, AnyMember, Replaced,                  ALL_NODES,              1,                       false, Gossip,   Naming),
 ];
 
 impl Kind {

@@ -6,9 +6,11 @@ use super::removal::{DemotionPayload, GuestRemovalPayload};
 use super::route::RoutesPayload;
 use super::{
     Body, CANDIDATES_MAX, Content, EPOCH_NODES_MAX, Epoch, InviteFact, Kind, LINKS_MAX, LinkState,
-    PolicyReport, REPORTED_VERSIONS_MAX, Record, RecordError, SHARED_NODES_MAX, key_of_service,
+    PolicyReport, REPORTED_VERSIONS_MAX, ROUTE_OFFERS_MAX, Record, RecordError, SHARED_NODES_MAX,
+    key_of_service,
 };
 use crate::credential::verify_signature;
+use crate::endpoint::ENDPOINTS_MAX;
 use crate::policy::{CHUNK_LENGTH_MAX, PolicyChunk};
 use crate::service::{Protocol, Sharing};
 use crate::{Candidate, Chain, Commitment, GuestKey, NetworkId, NodeId, cbor};
@@ -115,6 +117,16 @@ impl ClaimPayload {
     }
 }
 
+/// Decodes an array of at most `length_max` items.
+fn list<'b, T: Decode<'b, ()> + Encode<()>>(
+    payload: &'b [u8],
+    length_max: usize,
+) -> Result<Vec<T>, RecordError> {
+    let items: Vec<T> = cbor::decode(payload)?;
+    check_form(items.len() <= length_max)?;
+    Ok(items)
+}
+
 /// The message that the root key signs to revoke an admin.
 #[must_use]
 pub fn revocation_of_admin_message(network: &NetworkId, node: &NodeId) -> Vec<u8> {
@@ -137,6 +149,8 @@ impl Content {
             Self::Policy { chunk, .. } => (Kind::Policy, chunk.record_name()),
             Self::PolicyReport { .. } => (Kind::PolicyReport, String::new()),
             Self::MachineReport { .. } => (Kind::MachineReport, String::new()),
+            Self::Endpoints { .. } => (Kind::Endpoints, String::new()),
+            Self::ForwardingFaults { .. } => (Kind::ForwardingFaults, String::new()),
             Self::Sightings { page, .. } => (Kind::Sightings, page.to_string()),
             Self::GuestRemoval { guest, by } => (Kind::GuestRemoval, guest.record_name(&by.claims().network)),
             Self::Demotion { chain, .. } => (Kind::Demotion, chain.claims().node.to_string()),
@@ -181,6 +195,8 @@ impl Content {
             }
             Self::PolicyReport { report, .. } => cbor::encode(report),
             Self::MachineReport { node, report, .. } => encode_report(node, report, root),
+            Self::Endpoints { endpoints, .. } => cbor::encode(endpoints),
+            Self::ForwardingFaults { faults, .. } => cbor::encode(faults),
             Self::Sightings { sightings, .. } => cbor::encode(sightings),
             Self::GuestRemoval { guest, by } => {
                 cbor::encode(&GuestRemovalPayload { guest: guest.clone(), by: by.encode().into() })
@@ -298,6 +314,10 @@ impl Record {
             Kind::LogSeal => Content::LogSeal { seal: self.log_seal(network)? },
             Kind::LogEntry => Content::LogEntry { entry: self.log_entry().ok_or(RecordError::Malformed)? },
             Kind::MachineReport => self.machine_report(network)?,
+            Kind::Endpoints => Content::Endpoints { node: owner, endpoints: list(payload, ENDPOINTS_MAX)? },
+            Kind::ForwardingFaults => {
+                Content::ForwardingFaults { node: owner, faults: list(payload, ROUTE_OFFERS_MAX)? }
+            }
             Kind::Sightings => self.sightings()?,
             Kind::GuestRemoval => self.guest_removal(network)?,
             Kind::Demotion => self.demotion(network)?,

@@ -71,6 +71,32 @@ impl AdvertisedRoute {
     }
 }
 
+/// A router's statement that it cannot forward packets for one of its advertised routes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct ForwardingFault {
+    /// The [`AdvertisedRoute::prefix`].
+    #[cbor(n(0), encode_with = "encode_prefix", decode_with = "decode_prefix")]
+    pub prefix: IpNet,
+    /// The reason.
+    #[n(1)]
+    pub cause: FaultCause,
+}
+
+/// Why a router cannot forward.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[cbor(index_only)]
+pub enum FaultCause {
+    /// Its system has refused to enable forwarding, or the rules for it.
+    #[n(0)]
+    Refused,
+    /// Its firewall drops forwarded packets.
+    #[n(1)]
+    Firewall,
+    /// It has no route to the prefix.
+    #[n(2)]
+    NoRoute,
+}
+
 /// The payload of a route record.
 #[derive(Encode, Decode)]
 pub(super) struct RoutesPayload {

@@ -113,6 +113,7 @@ impl Membership {
             expires_s: issued.expires_s,
             role: issued.role,
             addresses: self.invite_addresses(context),
+            endpoints: vec![],
         })
     }
 

@@ -495,6 +495,7 @@ fn texts() -> Vec<Seed> {
         expires_s: world::NOT_BEFORE_S,
         role,
         addresses,
+        endpoints: vec![],
     };
     let shouted = format!("  {}\n", invite(InviteRole::Admin, vec![])).to_uppercase();
     let text = |text: &str| text.as_bytes().to_vec();

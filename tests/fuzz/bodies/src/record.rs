@@ -92,6 +92,8 @@ fn kind_of(choice: u8) -> Kind {
         _ if choice & 227 == 162 => Kind::InviteUse,
         _ if choice & 227 == 163 => Kind::Provisional,
         _ if choice & 227 == 192 => Kind::InviteMacKey,
+        _ if choice & 227 == 193 => Kind::Endpoints,
+        _ if choice & 227 == 194 => Kind::ForwardingFaults,
         98.. => Kind::Routes,
         97 => Kind::LogSeal,
         96.. => Kind::Guest,
@@ -162,6 +164,12 @@ fn judge(record: &Record) -> Option<Content> {
         }
         Content::MachineReport { node, report, .. } => {
             assert!(*node == owner && report.system().bytes().all(|byte| (b' '..=b'~').contains(&byte)));
+        }
+        Content::Endpoints { node, endpoints } => {
+            assert!(*node == owner && endpoints.len() <= wire::endpoint::ENDPOINTS_MAX);
+        }
+        Content::ForwardingFaults { node, faults } => {
+            assert!(*node == owner && faults.len() <= ROUTE_OFFERS_MAX)
         }
         Content::Sightings { node, sightings, .. } => {
             assert!(*node == owner && sightings.len() <= wire::record::PAGE_SIGHTINGS_MAX);

@@ -44,6 +44,7 @@ fn setup() -> Setup {
         expires_s: EXPIRES_S,
         role: InviteRole::Member,
         addresses: vec![],
+        endpoints: vec![],
     };
     let terms = Terms {
         id: invite.id,

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use serde::de::{Deserialize, Deserializer, Error, Visitor};
 
-use crate::value::is_label;
+use crate::{Name, NameError};
 
 /// Maximum length of a DNS name in text form, in bytes (RFC 1035 section 2.3.4).
 const NAME_LENGTH_MAX: usize = 253;
@@ -62,6 +62,7 @@ fn dialable(address: IpAddr) -> Option<String> {
 fn is_name(text: &str) -> bool {
     let text = text.strip_suffix('.').unwrap_or(text);
     let last = text.rsplit('.').next().unwrap_or_default();
+    let is_label = |label: &str| matches!(label.parse::<Name>(), Ok(_) | Err(NameError::Reserved));
     text.len() <= NAME_LENGTH_MAX
         && text.split('.').all(is_label)
         && !last.bytes().all(|byte| byte.is_ascii_digit())
