@@ -83,7 +83,13 @@ fn report(sections: Vec<Section>, redactor: &Redactor) -> String {
 fn redactor(inputs: &Inputs) -> Redactor {
     let settings = inputs.settings.clone().unwrap_or_default();
     let bootstrap = settings.dht.bootstrap.iter().flatten();
-    let hosts = settings.addresses.seeds.iter().chain(bootstrap).map(|host| host.host.clone());
+    let hosts = settings
+        .addresses
+        .seeds
+        .iter()
+        .chain(&settings.addresses.advertise)
+        .chain(bootstrap)
+        .map(|host| host.host.clone());
     let stun = settings.stun.servers.iter().filter_map(|server| Some(server.rsplit_once(':')?.0.to_owned()));
     let network = inputs.answers().ok().and_then(|answers| answers.status.network.as_ref());
     let mesh = network.into_iter().flat_map(|network| [&network.ipv4_range, &network.ipv6_prefix]);

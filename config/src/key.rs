@@ -50,7 +50,7 @@ pub const KEYS: &[Key] = &[
     key(
         "addresses",
         "advertise",
-        "at most 6 addresses with ports, like [\"198.51.100.7:51820\", \"[2001:db8::7]:51820\"]",
+        "at most 6 hosts with ports, 2 of them DNS names of up to 94 characters, like [\"home.example:41820\", \"198.51.100.7:41820\"]",
     ),
     key(
         "addresses",

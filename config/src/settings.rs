@@ -192,12 +192,19 @@ pub struct NetworkSettings {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Addresses {
-    /// Addresses and UDP ports at which this machine is reachable, in addition to those that it detects.
+    /// Addresses or DNS names, with UDP ports, at which this machine is reachable, in addition to those that it detects.
     #[serde(deserialize_with = "value::advertise")]
-    pub advertise: Vec<SocketAddr>,
+    pub advertise: Vec<HostPort>,
     /// Hosts at which members may be reachable. Used when no remembered address responds.
     #[serde(deserialize_with = "value::seeds")]
     pub seeds: Vec<HostPort>,
+}
+
+impl Addresses {
+    /// The entries of `advertise` that are DNS names.
+    pub fn advertised_names(&self) -> impl Iterator<Item = &HostPort> {
+        self.advertise.iter().filter(|host| host.address().is_none())
+    }
 }
 
 /// `[session]`: the keys between two nodes.

@@ -1,12 +1,14 @@
 //! Validates single values. The errors here have no useful text: [`crate::key::KEYS`] contains the explanations.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::ops::RangeBounds;
 
 use ipnet::{IpNet, Ipv4Net};
-use serde::de::{Deserialize, Deserializer, Error};
+use serde::de::{Deserialize, Deserializer, Error, Visitor};
+use wire::Endpoint;
 
 use crate::HostPort;
 use crate::settings::Inbound;
@@ -31,6 +33,8 @@ const REKEY_AFTER_S_MIN: u64 = 2;
 pub(crate) const REKEY_AFTER_S_MAX: u64 = 120;
 /// Maximum number of manually advertised addresses: peers do not probe more of one kind.
 const ADVERTISE_LENGTH_MAX: usize = 6;
+/// Maximum number of DNS names among them: the rest of the record of endpoints is for URLs.
+const ADVERTISED_NAMES_MAX: usize = 2;
 /// Maximum number of seeds: each is resolved periodically and contacted.
 const SEEDS_LENGTH_MAX: usize = 16;
 /// Maximum number of DHT bootstrap nodes: each is contacted at every start.
@@ -105,8 +109,41 @@ pub(crate) fn ipv4_range<'de, D: Deserializer<'de>>(input: D) -> Result<Option<I
     allowed(length && usable && first == range.addr(), Some(range))
 }
 
-pub(crate) fn advertise<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<SocketAddr>, D::Error> {
-    list(input, ..=ADVERTISE_LENGTH_MAX, is_dialable)
+pub(crate) fn advertise<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<HostPort>, D::Error> {
+    let entries: Vec<Advertised> = list(input, ..=ADVERTISE_LENGTH_MAX, |_| true)?;
+    let hosts: Vec<HostPort> = entries.into_iter().map(|entry| entry.0).collect();
+    let names = hosts.iter().filter(|host| host.address().is_none()).count();
+    allowed(names <= ADVERTISED_NAMES_MAX, hosts)
+}
+
+/// An entry of `addresses.advertise`: an address, which may have a zone, or a name that fits into an invite.
+struct Advertised(HostPort);
+
+impl<'de> Deserialize<'de> for Advertised {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        input.deserialize_str(AdvertisedText)
+    }
+}
+
+/// A visitor, so that the parser can report the position of an invalid entry.
+struct AdvertisedText;
+
+impl Visitor<'_> for AdvertisedText {
+    type Value = Advertised;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a host with a port")
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<Advertised, E> {
+        match (text.parse::<SocketAddr>(), text.parse::<Endpoint>()) {
+            (Ok(address), _) if is_dialable(&address) => {
+                Ok(Advertised(HostPort { host: address.ip().to_string(), port: address.port() }))
+            }
+            (_, Ok(Endpoint::Name(name))) => Ok(Advertised(name)),
+            _ => Err(E::custom(wire::HostPortError)),
+        }
+    }
 }
 
 pub(crate) fn seeds<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<HostPort>, D::Error> {

@@ -127,9 +127,9 @@ fn an_invalid_value_is_reported_with_the_allowed_values() {
         sentence.starts_with("line 2: `seeds` in [addresses] cannot be 'b.example': expected"),
         "{sentence}"
     );
-    let sentence = refusal("[addresses]\nadvertise = [\n  '192.0.2.1:1',\n  'example.com:2',\n]\n");
+    let sentence = refusal("[addresses]\nadvertise = [\n  '192.0.2.1:1',\n  'example.com',\n]\n");
     assert!(
-        sentence.starts_with("line 4: `advertise` in [addresses] cannot be 'example.com:2': "),
+        sentence.starts_with("line 4: `advertise` in [addresses] cannot be 'example.com': "),
         "{sentence}"
     );
     assert!(sentence.contains("expected at most 6 addresses with ports"), "{sentence}");
@@ -187,9 +187,10 @@ fn enforces_the_limits_of_numbers_keywords_and_prefixes() {
         ),
         (
             "addresses",
-            "advertise = ['[fe80::1%2]:1']",
+            "advertise = ['[fe80::1%2]:1']|advertise = ['a.example:1', 'b.example:1', '192.0.2.1:1']",
             "advertise = ['192.0.2.1']|advertise = ['192.0.2.1:0']|advertise = ['0.0.0.0:1']|advertise = ['[::]:1']|\
-             advertise = ['224.0.0.1:1']|advertise = '192.0.2.1:1'|advertise = [1]",
+             advertise = ['224.0.0.1:1']|advertise = '192.0.2.1:1'|advertise = [1]|\
+             advertise = ['wss://a.example']|advertise = ['a.example:1', 'b.example:1', 'c.example:1']",
         ),
         (
             "dns",

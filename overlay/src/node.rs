@@ -26,7 +26,7 @@
 //! the date with peers, `snapshot` builds the workers' tables, and `files` writes what must survive a restart.
 //! `ephemeral` renews and ends the leases of ephemeral members, and `older_peers` avoids nodes that cannot read our
 //! credential.
-//! `log` writes this admin's entries of the event log.
+//! `log` writes this admin's entries of the event log, and `endpoints` publishes and reads DNS names and URLs.
 //!
 //! The public functions are in `underlay` (addresses, packets and ways to find peers), `administration` (members and
 //! keys), `invites`, `services` (services, guests and routes), `vwires` and `programs` (application records and lookups); `command`
@@ -46,6 +46,7 @@ mod credentials;
 mod diagnosis;
 mod directory;
 mod dns;
+mod endpoints;
 mod ephemeral;
 mod files;
 mod guest_removal;
@@ -205,6 +206,8 @@ pub struct Node {
     sightings: sightings::Sightings,
     /// `None` until the caller has set it.
     machine_report: Option<wire::record::MachineReport>,
+    /// `None` until the caller has set them.
+    own_endpoints: Option<Vec<wire::Endpoint>>,
 }
 
 impl Node {
@@ -244,6 +247,7 @@ impl Node {
             counted_invites: BTreeSet::new(),
             sightings: sightings::Sightings::new(&params.last_seen),
             machine_report: None,
+            own_endpoints: None,
             membership: Membership::new(params.network, params.invites, now),
             naming: Naming::new(zone, params.published_services, params.guests, params.exit, now),
             identity: params.identity,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use overlay::{DialStreams, Node, Params};
 use platform::{clock, entropy, process};
+use wire::Endpoint;
 use wire::handshake::Suite;
 use wire::record::MachineReport;
 
@@ -43,6 +44,7 @@ pub(super) fn make_node(loaded: Loaded, settings: &config::Settings, test_port: 
     node.handle_offers(loaded.offers, clock::now());
     let report = MachineReport::new(&process::system_name(), env!("CARGO_PKG_VERSION"));
     node.handle_machine_report(report, clock::now());
+    node.handle_endpoints(own_endpoints(settings), clock::now());
     node.start_certificates(&settings.dns.suffix, loaded.certificates, clock::now());
     node
 }
@@ -51,6 +53,12 @@ pub(super) fn make_node(loaded: Loaded, settings: &config::Settings, test_port: 
 pub(super) fn apply(node: &mut Node, settings: &config::Settings) {
     let rekey_after = Duration::from_secs(settings.session.rekey_after_s);
     node.handle_settings(rekey_after, hop_params(settings), exit_params(settings), clock::now());
+    node.handle_endpoints(own_endpoints(settings), clock::now());
+}
+
+/// The DNS names and URLs under which this machine can be reached.
+fn own_endpoints(settings: &config::Settings) -> Vec<Endpoint> {
+    settings.addresses.advertised_names().cloned().map(Endpoint::Name).collect()
 }
 
 /// Limits for the traffic that this machine relays for other members.

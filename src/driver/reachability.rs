@@ -243,10 +243,11 @@ fn view_of(report: &Report) -> PortMappingView {
     }
 }
 
-/// The candidates from `addresses.advertise`. Addresses that cannot be dialled are logged and ignored.
+/// The candidates from `addresses.advertise`, without its names. Addresses that cannot be dialled are logged and ignored.
 fn advertised(settings: &config::Settings) -> Vec<Candidate> {
-    let candidate = |address: &SocketAddr| {
-        let candidate = Candidate::new(*address);
+    let candidate = |host: &config::HostPort| {
+        let address = SocketAddr::new(host.address()?, host.port);
+        let candidate = Candidate::new(address);
         if candidate.is_none() {
             tracing::warn!(
                 "ignoring {address} in `addresses.advertise`: no machine can connect to this address"

@@ -54,6 +54,8 @@ impl Node {
             Content::MachineReport { node, .. } => {
                 self.sightings.needs_review |= node == self.identity.node()
             }
+            // A peer may return a record that we have lost. Those of other nodes are read on demand.
+            Content::Endpoints { node, .. } if node == self.identity.node() => self.publish_endpoints(now),
             Content::Endpoints { .. } => {}
             Content::Sightings { .. } => self.sightings.needs_review = true,
             Content::GuestRemoval { .. } => self.apply_guest_removals(now),

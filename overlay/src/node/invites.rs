@@ -47,7 +47,8 @@ impl Node {
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
     pub fn invite(&mut self, request: &InviteRequest, now: Instant) -> Result<Invite, CommandError> {
-        self.with_membership(|membership, context| membership.invite(request, context), now)
+        let invite = self.with_membership(|membership, context| membership.invite(request, context), now)?;
+        Ok(Invite { endpoints: self.invite_endpoints(), ..invite })
     }
 
     /// Removes an invite whose state file could not be written.

@@ -43,7 +43,8 @@ impl Node {
     /// [`CommandError::NotOpen`].
     pub fn link(&mut self, now: Instant) -> Result<Invite, CommandError> {
         self.must_be_open()?;
-        Ok(self.with_membership(|membership, context| membership.link(context), now))
+        let link = self.with_membership(|membership, context| membership.link(context), now);
+        Ok(Invite { endpoints: self.invite_endpoints(), ..link })
     }
 
     /// The state of admission.

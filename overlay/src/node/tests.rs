@@ -8,6 +8,7 @@ mod clock;
 mod command;
 mod discovery;
 mod dns;
+mod endpoints;
 mod enrolment;
 mod enrolment_relay;
 mod ephemeral;
