@@ -114,6 +114,8 @@ impl Routes {
             table_number: self.table_number,
             table: content(wanted, self.exit_bypass.as_deref()),
             confined: [&wanted.mesh[..], &wanted.taken, &wanted.blocked].concat(),
+            // A kill switch leaves nothing to the local network that the user has not allowed.
+            nearby: if self.exit_bypass.is_some() { vec![] } else { wanted.nearby.clone() },
             served: wanted.served.clone(),
             underlay_port: routes_outside_mesh.then_some(self.port),
             port_redirects: self.port_redirects.clone(),

@@ -204,6 +204,45 @@ fn difference(before: &str, after: &str) -> String {
 }
 
 #[test]
+fn a_member_in_one_vlan_of_an_approved_subnet_reaches_the_others_and_answers_them() {
+    let lab = Lab::new();
+    let [router, gateway] = ["r", "gateway"].map(|name| lab.machine(name));
+    let vlans = [("desks", 2), ("servers", 3)].map(|(name, third)| lab.office(name, [192, 168, third]));
+    let desk = lab.machine("desk");
+    let server = vlans[1].machine("server");
+    let (desk_address, _) = vlans[0].plug(&desk);
+    let (router_address, _) = vlans[1].plug(&router);
+    let [desk_gateway, server_gateway] = [0, 1].map(|vlan| vlans[vlan].plug(&gateway).0);
+    let _ = gateway.run(&["sysctl", "-w", "net.ipv4.ip_forward=1"]).ok();
+    let _ = desk.run(&["sysctl", "-w", "net.ipv4.conf.all.rp_filter=1"]).ok();
+    // Such a route may come from a DHCP server.
+    desk.ip(&format!("route add 192.168.3.0/24 via {desk_gateway}"));
+    server.ip(&format!("route add 192.168.2.0/24 via {server_gateway}"));
+    router.up();
+    desk.join(&router.invite(&[]));
+    let source_seen = |client: &Machine, host: &Machine, address: IpAddr| {
+        let listener = host.enter(|| TcpListener::bind((address, 0)).unwrap());
+        let target = listener.local_addr().unwrap();
+        let _stream = client.enter(|| TcpStream::connect_timeout(&target, DEADLINE).unwrap());
+        listener.accept().unwrap().1.ip()
+    };
+    let server_address = server.underlay4().unwrap().into();
+    assert_eq!(source_seen(&desk, &server, server_address), desk_address);
+
+    let all = "192.168.0.0/16";
+    serve(&router, &router, &[(all, &[all])]);
+    await_state(&desk, all, "active");
+    assert_eq!(source_seen(&desk, &server, server_address), router_address);
+    assert_eq!(source_seen(&desk, &gateway, desk_gateway.into()), desk_address);
+    assert_eq!(source_seen(&server, &desk, desk_address.into()), server_address);
+
+    desk.configure("[routes]\naccept = []\n");
+    desk.json(&["reload"]);
+    await_state(&desk, all, "rejected");
+    assert_eq!(source_seen(&desk, &server, server_address), desk_address);
+}
+
+#[test]
 fn conflicting_subnets_are_refused_and_shown_and_never_misroute_packets() {
     let Fixture { founder, router, member, printer, office, lab, up } = ground();
     let [address, _] = addresses(&printer);
@@ -212,15 +251,13 @@ fn conflicting_subnets_are_refused_and_shown_and_never_misroute_packets() {
     member.must_ping(address);
     // The member connects to a local network with the same addresses. The local network must take precedence
     // immediately.
-    member.ip("link add home type bridge\nlink set home up\naddr add 192.168.9.200/25 dev home");
+    member.ip("link add home type bridge\nlink set home up\naddr add 192.168.9.200/24 dev home");
     let refused = await_state(&member, OFFICE, "rejected");
-    assert!(refused["reason"].as_str().is_some_and(|why| why.contains("192.168.9.128/25")), "{refused}");
+    assert!(refused["reason"].as_str().is_some_and(|why| why.contains("is connected")), "{refused}");
     let problems = member.status()["problems"].to_string();
     assert!(problems.contains(OFFICE), "{problems}");
     let leads = |words: &[&str]| member.run(&[&["ip", "route", "get"], words].concat());
-    assert!(leads(&["192.168.9.201"]).ok().contains("dev home"));
-    let rest = leads(&["192.168.9.10"]);
-    assert!(rest.code != Some(0) && rest.stderr.contains("No route to host"), "{rest:?}");
+    assert!(leads(&["192.168.9.10"]).ok().contains("dev home"));
     member.ip("link del home");
     await_state(&member, OFFICE, "active");
     member.must_ping(address);

@@ -37,6 +37,7 @@ impl Node {
         }
         problems.extend(self.names_of_others());
         problems.extend(self.naming.refused_routes());
+        problems.extend(self.naming.lost_surroundings(self.naming_context()));
         problems.extend(self.naming.range_problem(self.members()));
         problems
     }

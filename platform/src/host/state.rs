@@ -58,6 +58,8 @@ pub struct Routing {
     pub table: Table,
     /// Prefixes whose packets may leave only through the mesh interface, except those in [`Table::beside`].
     pub confined: Vec<IpNet>,
+    /// Confined prefixes whose hosts may also connect from outside the mesh. Replies to them take the same way back.
+    pub nearby: Vec<IpNet>,
     /// The subnets to forward packets to.
     pub served: Vec<AdvertisedRoute>,
     /// The node's UDP port, if peers may have addresses in prefixes that are routed into the mesh. Their datagrams must

@@ -9,9 +9,11 @@
 //! An exit is a router for everything else. It needs no approval, because only nodes that have chosen it send packets
 //! to it ([`exit`]).
 //!
-//! **Must never** accept a prefix only because a router advertises it, nor a prefix of the mesh or of this machine's
-//! own networks. Addresses that members advertise have no influence: packets to an approved subnet go to a router or
-//! are dropped.
+//! Between a subnet and a local network of this machine, the longer prefix wins.
+//!
+//! **Must never** accept a prefix only because a router advertises it, nor one that overlaps with this mesh or another.
+//! Addresses that members advertise and routes that a DHCP server offers have no influence: packets to an approved
+//! subnet go to a router or are dropped.
 
 mod consent;
 mod exit;
@@ -61,10 +63,8 @@ pub enum RouteRefusal {
     /// It overlaps with the mesh.
     #[error("it overlaps with the network's own addresses")]
     Network,
-    /// It overlaps with a network of this machine.
-    #[error(
-        "it overlaps with {0}, to which this machine is connected; packets to the rest of it are dropped"
-    )]
+    /// This machine reaches all of it without the mesh, or it overlaps with another mesh.
+    #[error("it overlaps with {0}, to which this machine is connected")]
     Local(IpNet),
 }
 
@@ -129,6 +129,33 @@ impl Subnets {
         self.consent.networks.attached.iter().copied().chain(offered)
     }
 
+    /// The networks of this machine that take precedence over a subnet, or over a part of it. A wider LAN or VPN does
+    /// not, except for the address of its router: the machine would lose the internet.
+    fn rivals_of(&self, subnet: IpNet) -> impl Iterator<Item = IpNet> {
+        let networks = &self.consent.networks;
+        let yields = move |other: &IpNet| {
+            let is_wider = other.prefix_len() < subnet.prefix_len();
+            is_wider && networks.local.contains(other) && !self.consent.is_public && !self.is_offered(other)
+        };
+        // A DHCP server can name a router anywhere.
+        let is_on_link = |router: &&IpNet| self.reached().any(|other| other.contains(*router));
+        let routers = networks.local.iter().filter(|it| !networks.attached.contains(it)).filter(is_on_link);
+        let rivals = self.reached().filter(move |other| !yields(other)).chain(routers.copied());
+        rivals.filter(move |other| host::overlap(&subnet, other).is_some())
+    }
+
+    /// Whether this node advertises a route to this real subnet.
+    fn is_offered(&self, subnet: &IpNet) -> bool {
+        self.own.iter().any(|offer| offer.subnet() == *subnet)
+    }
+
+    /// Whether this machine is in a local network that overlaps with a subnet.
+    fn is_nearby(&self, subnet: &IpNet) -> bool {
+        let networks = &self.consent.networks;
+        let mut lans = networks.attached.iter().filter(|it| networks.local.contains(it));
+        lans.any(|lan| host::overlap(subnet, lan).is_some())
+    }
+
     /// A node's advertised route to a prefix.
     fn offer(&self, node: &NodeId, prefix: &IpNet) -> Option<AdvertisedRoute> {
         self.offers.get(node)?.iter().find(|offer| offer.prefix == *prefix).copied()
@@ -143,7 +170,11 @@ impl Subnets {
                 (false, false) => RouteRefusal::PublicAddresses,
             });
         }
-        self.reached().find(|local| host::overlap(prefix, local).is_some()).map(RouteRefusal::Local)
+        // Two meshes never share a subnet, or an admin of one could take addresses from the other.
+        let is_mesh = |other: &IpNet| !self.consent.networks.local.contains(other) && !self.is_offered(other);
+        self.rivals_of(*prefix)
+            .find(|other| other.contains(prefix) || is_mesh(other))
+            .map(RouteRefusal::Local)
     }
 }
 
@@ -357,6 +388,32 @@ impl Naming {
             RouteView { prefix, state, is_blocked: self.subnets.emitted.blocked.contains(&prefix), routers }
         };
         views.into_iter().map(view).collect()
+    }
+
+    /// One sentence for each subnet around this machine that it cannot reach, because the mesh takes it and no router
+    /// answers.
+    pub(crate) fn lost_surroundings(&self, context: Context<'_>) -> Vec<String> {
+        let is_silent = |node: &NodeId| {
+            context
+                .peers
+                .get(node)
+                .is_some_and(|peer| !peer.is_connected() && peer.connect_state != ConnectState::Idle)
+        };
+        let is_lost = |(prefix, state): &(&IpNet, &RouteState)| match state {
+            RouteState::Active(router) => is_silent(router),
+            RouteState::PendingApproval => self.subnets.emitted.blocked.contains(prefix),
+            RouteState::Serving | RouteState::Rejected(_) => false,
+        };
+        let is_around =
+            |prefix: &&IpNet| self.subnets.is_nearby(prefix) && self.subnets.refusal_of(prefix).is_none();
+        let lost = self.subnets.states.iter().filter(is_lost).map(|(prefix, _)| prefix).filter(is_around);
+        let problem = |prefix: &IpNet| {
+            let setting = self.subnets.consent.setting_without(prefix);
+            format!(
+                "This machine's local network overlaps with the subnet {prefix}, which it reaches through the mesh, but no router for it answers. Start the router. To use the machine's own routes instead, unencrypted, set {setting} and run `hopmesh reload`."
+            )
+        };
+        lost.map(problem).collect()
     }
 
     /// One sentence for each approved prefix that is rejected, unless the owner does not want it.

@@ -323,7 +323,7 @@ fn a_new_guest_is_published_and_an_admin_grants_its_host_addresses() {
 }
 
 #[test]
-fn an_approved_subnet_is_routed_unless_it_overlaps_a_local_network() {
+fn an_approved_subnet_is_routed_unless_it_overlaps_another_mesh() {
     let mut bench = Bench::new();
     let b = bench.add_member(2, "b", |claims| claims.prefixes = vec![net(OFFICE)]);
     bench.refresh_routes();

@@ -159,8 +159,10 @@ fn a_route_that_would_misdirect_packets_is_rejected_and_reported() {
         Some(RouteState::Rejected(refusal)) => Some(refusal),
         _ => None,
     };
-    for local in ["192.168.0.0/16", "192.168.9.128/25", "192.168.9.77/32"] {
-        lab.command(3, |node, _| node.handle_host_networks(lans(&[local]), None));
+    let other_mesh = |prefix: &str| HostNetworks { attached: vec![net(prefix)], ..HostNetworks::default() };
+    for local in [OFFICE, "192.168.0.0/16", "192.168.9.128/25", "192.168.9.77/32"] {
+        let networks = if local == OFFICE { lans(&[local]) } else { other_mesh(local) };
+        lab.command(3, |node, _| node.handle_host_networks(networks, None));
         assert_eq!(refused(&lab, OFFICE), Some(RouteRefusal::Local(net(local))));
         assert!(lab.view(3).problems.iter().any(|problem| problem.contains(OFFICE)), "{local}");
         let host = &lab.machines[3].host_routes;
@@ -178,6 +180,46 @@ fn a_route_that_would_misdirect_packets_is_rejected_and_reported() {
     assert_eq!(lab.machines[3].host_routes.blocked, [], "a prefix that is not accepted must not be blocked");
     lab.command(3, |node, _| node.handle_host_networks(lans(&["192.168.8.0/24"]), None));
     assert!(matches!(state(&lab, 3, OFFICE), Some(RouteState::Active(_))));
+}
+
+#[test]
+fn the_longer_prefix_wins_between_a_subnet_and_a_local_network() {
+    let mut lab = office();
+    for (lan, gateway, direct) in [
+        ("192.168.9.128/25", "192.168.9.129/32", &["192.168.9.128/25", "192.168.9.129/32"][..]),
+        ("192.168.0.0/16", "192.168.0.1/32", &[]),
+        ("192.168.0.0/16", "192.168.9.1/32", &["192.168.9.1/32"]),
+        // A hostile DHCP server poses as the printer.
+        ("192.168.9.128/25", "192.168.9.10/32", &["192.168.9.128/25"]),
+    ] {
+        let routed = vec![net("192.168.9.0/28")];
+        let networks = HostNetworks { local: vec![net(lan), net(gateway)], routed, ..lans(&[lan]) };
+        lab.command(3, |node, _| node.handle_host_networks(networks, None));
+        let host = &lab.machines[3].host_routes;
+        assert_eq!((&host.taken[..], &host.nearby[..]), (&[net(OFFICE)][..], &[net(OFFICE)][..]));
+        assert_eq!(host.local, direct.iter().copied().map(net).collect::<Vec<_>>(), "{lan} via {gateway}");
+        assert!(came_by(&mut lab, 3).is_some());
+        assert_eq!(lab.view(3).problems, Vec::<String>::new());
+    }
+}
+
+#[test]
+fn a_machine_inside_a_subnet_without_a_router_is_told_how_to_opt_out() {
+    let mut lab = office();
+    lab.command(3, |node, _| node.handle_host_networks(lans(&["192.168.9.128/25"]), None));
+    let is_told = |lab: &Lab| lab.view(3).problems.iter().any(|it| it.contains("no router for it answers"));
+    for router in [1, 2] {
+        lab.machines[router].is_up = false;
+    }
+    for _ in 0..60 {
+        came_by(&mut lab, 3);
+        lab.run(SECOND);
+    }
+    assert!(is_told(&lab), "{:?}", lab.view(3).problems);
+    let accept = Some(vec![net("10.0.0.0/8")]);
+    lab.command(3, |node, _| node.handle_host_networks(lans(&["192.168.9.128/25"]), accept));
+    let host = &lab.machines[3].host_routes;
+    assert!(!is_told(&lab) && host.taken.is_empty() && host.blocked.is_empty());
 }
 
 #[test]

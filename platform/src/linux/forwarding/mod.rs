@@ -62,6 +62,8 @@ pub(super) struct ForwardingPlan {
     pub(super) served: Vec<AdvertisedRoute>,
     /// Prefixes whose packets may leave only through the mesh interface.
     pub(super) confined: Vec<IpNet>,
+    /// Confined prefixes whose hosts may also connect from outside the mesh.
+    pub(super) nearby: Vec<IpNet>,
     /// Exceptions from `confined`: networks that this machine reaches without the mesh.
     pub(super) beside: Vec<IpNet>,
 }

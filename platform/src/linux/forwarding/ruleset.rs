@@ -42,6 +42,9 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch]) -> String {
     if !plan.confined.is_empty() {
         chains.push(confine(plan));
     }
+    if !plan.nearby.is_empty() {
+        chains.push(reply_directly(plan));
+    }
     if !plan.port_redirects.is_empty() {
         chains.push(redirect_dns(plan));
     }
@@ -87,6 +90,25 @@ fn confine(plan: &ForwardingPlan) -> String {
         }
     }
     chain("astray", "filter hook postrouting priority filter", rules)
+}
+
+/// Marks the connections that reach this machine from a nearby subnet without the mesh, so that replies bypass it too.
+///
+/// A connection that we open through the mesh has a mesh address as its source, so no neighbour can get it marked. That
+/// does not hold in a family without a mesh address.
+fn reply_directly(plan: &ForwardingPlan) -> String {
+    let has_own = |subnet: &&IpNet| plan.own.iter().any(|own| family(*own) == family(subnet.addr()));
+    let remember = |subnet: &IpNet| {
+        format!(
+            "iifname != {{ \"lo\", \"{}\" }} {} saddr {subnet} fib daddr type local ct mark set {MARK:#x}",
+            plan.interface,
+            family(subnet.addr())
+        )
+    };
+    let restore = format!("ct mark {MARK:#x} meta mark set {MARK:#x}");
+    let arriving = plan.nearby.iter().filter(has_own).map(remember).chain([restore.clone()]);
+    chain("visitors", "filter hook prerouting priority mangle + 1", arriving)
+        + &chain("returning", "route hook output priority mangle", [restore])
 }
 
 /// Redirects DNS queries to the port of our server. Many machines run another DNS server that occupies port 53 at every
@@ -266,6 +288,7 @@ mod tests {
             marked_port: None,
             served: offers.iter().map(offer).collect(),
             confined: vec![],
+            nearby: vec![],
             beside: vec![],
         }
     }

@@ -88,6 +88,7 @@ impl Link {
             marked_port: routing.underlay_port.filter(|_| forwarding::is_strict()),
             served: routing.served.clone(),
             confined: routing.confined.clone(),
+            nearby: routing.nearby.clone(),
             beside: routing.table.beside.clone(),
         };
         // Try every step even if another one fails. Traffic must not leave unencrypted, even without a disk or

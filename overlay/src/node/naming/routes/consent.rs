@@ -113,8 +113,12 @@ impl Consent {
 
     /// The setting that accepts a prefix in addition to those that are accepted now.
     pub(super) fn setting_with(&self, prefix: &IpNet) -> String {
-        let all: Vec<String> = self.accepted().chain([prefix]).map(|it| format!("\"{it}\"")).collect();
-        format!("`routes.accept = [{}]`", all.join(", "))
+        setting(self.accepted().chain([prefix]))
+    }
+
+    /// The setting that no longer accepts a prefix.
+    pub(super) fn setting_without(&self, prefix: &IpNet) -> String {
+        setting(self.accepted().filter(|accepted| !accepted.contains(prefix)))
     }
 
     fn accepted(&self) -> impl Iterator<Item = &IpNet> {
@@ -125,6 +129,11 @@ impl Consent {
         };
         lists.into_iter().flatten()
     }
+}
+
+fn setting<'a>(accepted: impl Iterator<Item = &'a IpNet>) -> String {
+    let all: Vec<String> = accepted.map(|prefix| format!("\"{prefix}\"")).collect();
+    format!("`routes.accept = [{}]`", all.join(", "))
 }
 
 fn is_narrow(prefix: &IpNet) -> bool {

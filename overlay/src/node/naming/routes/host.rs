@@ -1,7 +1,7 @@
 //! The routes that the host needs for the mesh and for subnets.
 //!
 //! ```text
-//! networks of this machine          ──▶ their own routes, except for addresses of members
+//! networks of this machine          ──▶ their own routes, except for addresses of members and narrower subnets
 //! members in ceded prefixes         ──▶ dropped; on a public member, the machine's own routes
 //! the mesh, active subnets          ──▶ the interface
 //! approved subnets without a route  ──▶ dropped
@@ -26,9 +26,11 @@ pub struct HostRoutes {
     pub members: Vec<IpNet>,
     /// Subnets that other nodes are routers for. They are routed to the interface.
     pub taken: Vec<IpNet>,
+    /// Those of them that overlap with a local network. Their hosts may also connect to this machine without the mesh.
+    pub nearby: Vec<IpNet>,
     /// Approved subnets without a usable router, and addresses that both a member and a local network claim. Packets to them are dropped.
     pub blocked: Vec<IpNet>,
-    /// Parts of the mesh's prefixes and of blocked subnets that this machine reaches without the mesh.
+    /// Parts of the mesh's prefixes and of subnets that this machine reaches without the mesh.
     pub local: Vec<IpNet>,
     /// Subnets that this machine is a router for, and the default routes if it is an exit.
     pub served: Vec<AdvertisedRoute>,
@@ -67,13 +69,18 @@ impl Naming {
         let network = own.network_prefixes();
         let parts = network
             .iter()
-            .chain(&blocked)
             .flat_map(|prefix| self.subnets.reached().filter_map(|reached| overlap(prefix, &reached)));
-        let mut local: BTreeSet<IpNet> = parts.chain(consent.ceded.iter().copied()).collect();
+        let taken: Vec<IpNet> = of(|state| matches!(state, RouteState::Active(_))).collect();
+        let subnet_parts = taken
+            .iter()
+            .chain(&blocked)
+            .flat_map(|subnet| self.subnets.rivals_of(*subnet).filter_map(|rival| overlap(subnet, &rival)));
+        let mut local: BTreeSet<IpNet> =
+            parts.chain(subnet_parts).chain(consent.ceded.iter().copied()).collect();
         let mesh = network.into_iter().filter(|prefix| !local.contains(prefix)).collect();
         let is_local = |address: &IpNet| local.iter().any(|part| part.contains(address));
-        let nearby = self.member_prefixes(context.members).filter(|it| own.is_of_network(it) && is_local(it));
-        let (members, contested): (Vec<IpNet>, Vec<IpNet>) = nearby.partition(|it| consent.grants(it));
+        let within = self.member_prefixes(context.members).filter(|it| own.is_of_network(it) && is_local(it));
+        let (members, contested): (Vec<IpNet>, Vec<IpNet>) = within.partition(|it| consent.grants(it));
         // Neither side gets a contested address: an admin could pose as the router, and a DHCP server as a
         // member. On a public member, the address is not even blocked.
         let is_host = |prefix: &IpNet| prefix.prefix_len() == prefix.max_prefix_len();
@@ -84,7 +91,8 @@ impl Naming {
         HostRoutes {
             mesh,
             members,
-            taken: of(|state| matches!(state, RouteState::Active(_))).collect(),
+            nearby: taken.iter().copied().filter(|subnet| self.subnets.is_nearby(subnet)).collect(),
+            taken,
             blocked,
             local: local.into_iter().collect(),
             served: of(|state| matches!(state, RouteState::Serving))
