@@ -55,6 +55,7 @@ impl From<RequestError> for CallError {
             | RequestError::AlreadyAdvertised { .. }
             | RequestError::UsesExit
             | RequestError::IsExit
+            | RequestError::CutsConnection { .. }
             | RequestError::NoDnsServer => CallErrorKind::Precondition,
             RequestError::Store(_) | RequestError::Host(_) => CallErrorKind::Internal,
         };

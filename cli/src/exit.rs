@@ -34,6 +34,9 @@ pub(super) enum Exit {
         /// Keep local networks reachable, such as printers and the router, but not their name servers
         #[arg(long)]
         allow_lan: bool,
+        /// Continue even if that cuts connections from outside the mesh, such as a login over SSH
+        #[arg(long)]
+        force: bool,
     },
     /// List all exits, and the one that this machine uses
     #[command(after_help = "Example:\n  hopmesh exit list")]
@@ -45,11 +48,13 @@ impl Exit {
         match self {
             Self::Offer => offer(context, false),
             Self::Withdraw => offer(context, true),
-            Self::Use { node, allow_lan: true } if node == NONE => {
+            Self::Use { node, allow_lan: true, .. } if node == NONE => {
                 Err(Failure::Usage("--allow-lan has no effect without an exit: leave it out".to_owned()))
             }
             Self::Use { node, .. } if node == NONE => use_none(context),
-            Self::Use { node, allow_lan } => use_node(context, node, allow_lan),
+            Self::Use { node, allow_lan, force } => {
+                use_node(context, api::SelectExitRequest { node: Some(node), allow_lan, force })
+            }
             Self::List => list(context),
         }
     }
@@ -68,8 +73,7 @@ fn offer(context: &mut Context<'_>, withdraw: bool) -> Result<(), Failure> {
     context.print(&json!({ "ok": true, "is_exit": !withdraw }), [line])
 }
 
-fn use_node(context: &mut Context<'_>, node: String, allow_lan: bool) -> Result<(), Failure> {
-    let request = api::SelectExitRequest { node: Some(node), allow_lan };
+fn use_node(context: &mut Context<'_>, request: api::SelectExitRequest) -> Result<(), Failure> {
     let reply = client::call(context, async |client| client.exits().select(request).await)?;
     let besides = if reply.allow_lan { "; local networks remain reachable" } else { "" };
     context.print(&reply, [format!("all traffic of this machine now goes through {}{besides}", reply.node)])

@@ -1,5 +1,7 @@
 //! Errors of requests about routes and exits.
 
+use std::net::IpAddr;
+
 use ipnet::IpNet;
 use overlay::CommandError;
 use wire::credential::PREFIXES_MAX;
@@ -32,6 +34,23 @@ pub enum RequestError {
     /// An exit cannot use another one.
     #[error("this machine is an exit itself: run `hopmesh exit withdraw` first")]
     IsExit,
+    /// The kill switch would cut a connection that has come in from outside the mesh.
+    #[error(
+        "nothing was changed, because an exit would cut the incoming connection from {from} to port {port}, and block new ones even after a reboot: {}",
+        if *is_on_lan {
+            "add --allow-lan to keep it, or --force to cut it"
+        } else {
+            "make sure that you can log in through the mesh, and then add --force"
+        }
+    )]
+    CutsConnection {
+        /// The client.
+        from: IpAddr,
+        /// The server's TCP port.
+        port: u16,
+        /// Whether the client is in a local network.
+        is_on_lan: bool,
+    },
     /// The DNS server does not listen where members expect an exit's.
     #[error(
         "an exit must answer DNS queries at its mesh addresses: in the configuration, set `dns.enabled = true` and remove `dns.listen`"

@@ -10,6 +10,7 @@
 //! **Must never** open a kill switch that the user has closed. Neither a stop nor a crash nor
 //! [`super::restore_host`] opens it.
 
+use std::net::IpAddr;
 use std::path::Path;
 
 use ipnet::IpNet;
@@ -105,6 +106,15 @@ impl Exit {
 
     pub(super) fn allows_lan(&self) -> bool {
         self.choice().is_some_and(|choice| choice.allow_lan)
+    }
+
+    /// Whether a new choice would cut off an address outside the mesh that can be reached now.
+    pub(super) fn would_cut(&self, address: IpAddr, allow_lan: bool) -> bool {
+        if self.lan.iter().any(|prefix| prefix.contains(&address)) {
+            !allow_lan && (!self.is_closed() || self.allows_lan())
+        } else {
+            !self.is_closed()
+        }
     }
 
     /// Updates the local networks. Returns whether they have changed.

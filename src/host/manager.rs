@@ -6,6 +6,7 @@ use ipnet::IpNet;
 use overlay::{HostAddresses, HostRoutes, Node, Selected};
 use platform::clock;
 use platform::host::{Host, HostError, HostState, ServiceRedirect, everything};
+use platform::listeners::{self, IncomingConnection};
 use platform::underlay::Underlay;
 use tokio::sync::oneshot;
 use wire::record::AdvertisedRoute;
@@ -454,6 +455,26 @@ impl HostManager {
         let choice = selected.as_ref().map(|selected| Choice { node: selected.node, allow_lan });
         self.exit_change = Some(ExitChange { choice, is_announced: false, done });
         Ok(selected)
+    }
+
+    /// Checks that an exit would cut no connection that has come in from outside the mesh, such as the owner's login.
+    ///
+    /// # Errors
+    /// [`RequestError::CutsConnection`], which names one of them.
+    pub fn check_incoming(&self, allow_lan: bool) -> Result<(), RequestError> {
+        let own = &self.desired.interface.addresses.own;
+        let exit = &self.desired.exit;
+        let is_cut = |IncomingConnection { local, remote }: &IncomingConnection| {
+            let is_outside = own.iter().all(|own| own.addr() != local.ip()) && !local.ip().is_loopback();
+            is_outside && remote.ip() != local.ip() && exit.would_cut(remote.ip(), allow_lan)
+        };
+        // A system that cannot list its sockets can still use an exit.
+        let incoming = listeners::incoming().unwrap_or_default();
+        let Some(cut) = incoming.into_iter().filter(is_cut).min_by_key(|it| it.local.port()) else {
+            return Ok(());
+        };
+        let is_on_lan = !exit.would_cut(cut.remote.ip(), true);
+        Err(RequestError::CutsConnection { from: cut.remote.ip(), port: cut.local.port(), is_on_lan })
     }
 
     /// The admins' DNS entries, and their effect on this machine.

@@ -3210,6 +3210,10 @@ pub struct SelectExitRequest {
     /// Whether local networks remain reachable.
     #[prost(bool, tag = "2")]
     pub allow_lan: bool,
+    /// Use the exit even if that cuts TCP connections that have come in from outside the mesh. Otherwise, the call fails
+    /// with FAILED_PRECONDITION.
+    #[prost(bool, tag = "3")]
+    pub force: bool,
 }
 /// The exit in use.
 #[derive(serde::Serialize)]

@@ -51,7 +51,7 @@ office       reachable        -                  IPv4
 
 #[test]
 fn exit_use_selects_an_exit_or_none() {
-    let daemon = FakeDaemon::new().on(|api::SelectExitRequest { node, allow_lan }| {
+    let daemon = FakeDaemon::new().on(|api::SelectExitRequest { node, allow_lan, .. }| {
         let (node, id) = node.map_or_else(Default::default, |node| (node, "b0b1".to_owned()));
         Ok(api::SelectExitReply { node, id, allow_lan })
     });
@@ -86,7 +86,7 @@ fn exit_arguments_reach_the_daemon() {
         assert_sends::<_, api::OfferExitReply>(&["exit", word], api::OfferExitRequest { withdraw });
     }
     for (word, node) in [("b", Some("b".to_owned())), ("none", None)] {
-        let request = api::SelectExitRequest { node, allow_lan: false };
+        let request = api::SelectExitRequest { node, ..<_>::default() };
         assert_sends::<_, api::SelectExitReply>(&["exit", "use", word], request);
     }
     assert_sends::<_, api::ListExitsReply>(&["exit", "list"], api::ListExitsRequest {});

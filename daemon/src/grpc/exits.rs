@@ -23,13 +23,19 @@ impl api::exits_server::Exits for ControlThread {
     }
 
     async fn select(&self, call: Request<api::SelectExitRequest>) -> Reply<api::SelectExitReply> {
-        let api::SelectExitRequest { node, allow_lan } = call.into_inner();
+        let api::SelectExitRequest { node, allow_lan, force } = call.into_inner();
         let node = node.map(parse_node).transpose()?;
         let (done, outcome) = oneshot::channel();
         let selected = self
             .run(move |driver| {
                 driver
-                    .with_host(|host, own, _| host.use_exit(node.as_deref(), allow_lan, done, own))
+                    .with_host(|host, own, _| {
+                        if let Some(node) = node.as_deref().filter(|_| !force) {
+                            own.select_exit(node)?;
+                            host.check_incoming(allow_lan)?;
+                        }
+                        host.use_exit(node.as_deref(), allow_lan, done, own)
+                    })
                     .map_err(status)
             })
             .await?;

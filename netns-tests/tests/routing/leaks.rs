@@ -1,7 +1,7 @@
 //! Traffic must not leak when a file is damaged, when the node is dead, or when another VPN starts.
 
 use std::fs;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 
 use netns_tests::{DEADLINE, Guest, Internet, Lab, Machine, Underlay, Up, wait_until};
 use rustix::process::Signal;
@@ -100,6 +100,36 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
     user.json(&["exit", "use", "none"]);
     assert_eq!((leaks(), file.exists()), (2, false));
     assert_eq!(shell(&user, "ip rule; ip -6 rule; nft list ruleset"), rules);
+}
+
+#[test]
+fn exit_use_cuts_an_incoming_connection_only_when_forced() {
+    let internet = Internet::new();
+    let [exit, server, owner] = ["e", "s", "o"].map(|name| internet.public(name));
+    exit.up();
+    exit.json(&["exit", "offer"]);
+    server.configure("[stream]\nlisten = 443\n");
+    let own = server.join(&exit.invite(&[]));
+    exit.await_ping(own.v4.into(), DEADLINE);
+    let public = server.underlay4().unwrap();
+    let _sshd = server.enter(|| TcpListener::bind("[::]:2222").unwrap());
+    let _through_mesh = exit.enter(|| TcpStream::connect((own.v4, 2222)).unwrap());
+    let stream = owner.enter(|| TcpStream::connect((public, 443)).unwrap());
+    let login = owner.enter(|| TcpStream::connect((public, 2222)).unwrap());
+    let warning = format!("incoming connection from {} to port 2222", owner.underlay4().unwrap());
+    wait_until("the command warns", DEADLINE, || {
+        let refused = server.hopmesh(&["exit", "use", "e"]);
+        assert_ne!(refused.code, Some(0));
+        refused.stdout.contains(&warning).then_some(())
+    });
+    owner.must_ping(public.into());
+    server.json(&["exit", "use", "e", "--force"]);
+    server.json(&["exit", "use", "none"]);
+
+    // Connections through the mesh, and the streams that carry it, pass the kill switch.
+    drop(login);
+    use_exit(&server, &["e"]);
+    drop(stream);
 }
 
 /// The configurations of a provider and of its client, which sends everything through the tunnel.

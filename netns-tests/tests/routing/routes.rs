@@ -212,7 +212,9 @@ fn a_member_in_one_vlan_of_an_approved_subnet_reaches_the_others_and_answers_the
     let server = vlans[1].machine("server");
     let (desk_address, _) = vlans[0].plug(&desk);
     let (router_address, _) = vlans[1].plug(&router);
-    let [desk_gateway, server_gateway] = [0, 1].map(|vlan| vlans[vlan].plug(&gateway).0);
+    let (desk_gateway, _) = vlans[0].plug(&gateway);
+    gateway.ip("link set eth1 down\nlink set eth1 name desks\nlink set desks up");
+    let (server_gateway, _) = vlans[1].plug(&gateway);
     let _ = gateway.run(&["sysctl", "-w", "net.ipv4.ip_forward=1"]).ok();
     let _ = desk.run(&["sysctl", "-w", "net.ipv4.conf.all.rp_filter=1"]).ok();
     // Such a route may come from a DHCP server.

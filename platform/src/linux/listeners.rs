@@ -1,4 +1,4 @@
-//! The sockets at which this machine's servers listen (sock_diag(7)).
+//! The sockets at which this machine's servers listen, and their clients (sock_diag(7)).
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr};
@@ -9,9 +9,13 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use socket2::Socket;
 use wire::service::Protocol;
 
+use super::mark::MARK;
+
 /// `SOCK_DIAG_BY_FAMILY` in linux/sock_diag.h: the type of a request, and of each socket in the response.
 const BY_FAMILY: u16 = 20;
-/// `TCP_LISTEN` in linux/tcp_states.h.
+/// `TCP_ESTABLISHED` in linux/tcp_states.h.
+const STATE_ESTABLISHED: u32 = 1;
+/// `TCP_LISTEN`.
 const STATE_LISTEN: u32 = 10;
 /// `TCP_CLOSE`, which is also the state of a UDP socket without a peer.
 const STATE_UNCONNECTED: u32 = 7;
@@ -19,14 +23,21 @@ const STATE_UNCONNECTED: u32 = 7;
 const REQUEST_LENGTH: u32 = 72;
 /// The kernel sends no longer datagram in a dump, in bytes.
 const DATAGRAM_LENGTH_MAX: usize = 32 * 1024;
+/// `INET_DIAG_MARK` in linux/inet_diag.h: the attribute with the mark of a socket.
+const MARK_ATTRIBUTE: u16 = 15;
+/// An SSH server keeps its sessions when it stops listening.
+const SSH_PORT: u16 = 22;
 
 // Offsets in a message, which is an `nlmsghdr` and an `inet_diag_msg`.
 const TYPE: usize = 4;
 const FAMILY: usize = 16;
 const LOCAL_PORT: usize = 20;
+const REMOTE_PORT: usize = 22;
 const LOCAL_ADDRESS: usize = 24;
+const REMOTE_ADDRESS: usize = 40;
 const INTERFACE: usize = 56;
 const UID: usize = 80;
+const ATTRIBUTES: usize = 88;
 
 /// A socket that waits for clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,17 +48,50 @@ pub struct ServerSocket {
     pub uid: u32,
 }
 
+/// A TCP connection that a server of this machine has accepted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct IncomingConnection {
+    /// The server's address.
+    pub local: SocketAddr,
+    /// The client's address.
+    pub remote: SocketAddr,
+}
+
 /// The sockets that wait for clients. A socket that listens on all addresses of one interface is left out, because that
 /// may be any interface.
 ///
 /// # Errors
 /// If the kernel does not provide the list.
 pub fn list(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
+    match protocol {
+        Protocol::Tcp => dump(libc::IPPROTO_TCP, STATE_LISTEN, server_socket),
+        Protocol::Udp => dump(libc::IPPROTO_UDP, STATE_UNCONNECTED, server_socket),
+    }
+}
+
+/// The open TCP connections to this machine's servers, except for those that carry a mesh.
+///
+/// # Errors
+/// If the kernel does not provide the list.
+pub fn incoming() -> io::Result<Vec<IncomingConnection>> {
+    let port = |message: &[u8]| field(message, LOCAL_PORT).map(u16::from_be_bytes);
+    let mut ports = dump(libc::IPPROTO_TCP, STATE_LISTEN, port)?;
+    ports.push(SSH_PORT);
+    dump(libc::IPPROTO_TCP, STATE_ESTABLISHED, |message| {
+        let local = address(message, LOCAL_ADDRESS, LOCAL_PORT)?;
+        let remote = address(message, REMOTE_ADDRESS, REMOTE_PORT)?;
+        let is_incoming = ports.contains(&local.port()) && mark(message) != Some(MARK);
+        is_incoming.then_some(IncomingConnection { local, remote })
+    })
+}
+
+/// Parses each socket of a protocol that is in a state.
+fn dump<T>(protocol: i32, state: u32, parse: impl Fn(&[u8]) -> Option<T>) -> io::Result<Vec<T>> {
     let mut socket = open()?;
     let mut found = Vec::new();
     for family in [libc::AF_INET, libc::AF_INET6] {
-        socket.write_all(&request(family as u8, protocol))?;
-        read_dump(&mut socket, &mut found)?;
+        socket.write_all(&request(family as u8, protocol as u8, state))?;
+        read_dump(&mut socket, |message| found.extend(parse(message)))?;
     }
     Ok(found)
 }
@@ -58,22 +102,18 @@ fn open() -> io::Result<Socket> {
     Ok(socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, Some(SOCK_DIAG))?.into())
 }
 
-fn request(family: u8, protocol: Protocol) -> Vec<u8> {
-    let (number, state) = match protocol {
-        Protocol::Tcp => (libc::IPPROTO_TCP, STATE_LISTEN),
-        Protocol::Udp => (libc::IPPROTO_UDP, STATE_UNCONNECTED),
-    };
+fn request(family: u8, protocol: u8, state: u32) -> Vec<u8> {
     let mut request = REQUEST_LENGTH.to_ne_bytes().to_vec();
     request.extend(BY_FAMILY.to_ne_bytes());
     request.extend(((libc::NLM_F_REQUEST | libc::NLM_F_DUMP) as u16).to_ne_bytes());
     request.resize(FAMILY, 0);
-    request.extend([family, number as u8, 0, 0]);
+    request.extend([family, protocol, 0, 0]);
     request.extend((1_u32 << state).to_ne_bytes());
     request.resize(REQUEST_LENGTH as usize, 0);
     request
 }
 
-fn read_dump(socket: &mut Socket, found: &mut Vec<ServerSocket>) -> io::Result<()> {
+fn read_dump(socket: &mut Socket, mut take: impl FnMut(&[u8])) -> io::Result<()> {
     let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
     loop {
         let length = socket.read(&mut buffer)?;
@@ -88,22 +128,35 @@ fn read_dump(socket: &mut Socket, found: &mut Vec<ServerSocket>) -> io::Result<(
                     error => Err(io::Error::from_raw_os_error(-error)),
                 };
             }
-            found.extend(parse(message));
+            take(message);
             rest = after;
         }
     }
 }
 
-fn parse(message: &[u8]) -> Option<ServerSocket> {
-    let ip = match i32::from(*message.get(FAMILY)?) {
-        libc::AF_INET => IpAddr::from(field::<4>(message, LOCAL_ADDRESS)?),
-        _ => IpAddr::from(field::<16>(message, LOCAL_ADDRESS)?).to_canonical(),
-    };
-    if ip.is_unspecified() && field(message, INTERFACE)? != [0; 4] {
+fn server_socket(message: &[u8]) -> Option<ServerSocket> {
+    let address = address(message, LOCAL_ADDRESS, LOCAL_PORT)?;
+    if address.ip().is_unspecified() && field(message, INTERFACE)? != [0; 4] {
         return None;
     }
-    let address = SocketAddr::new(ip, u16::from_be_bytes(field(message, LOCAL_PORT)?));
     Some(ServerSocket { address, uid: u32::from_ne_bytes(field(message, UID)?) })
+}
+
+fn address(message: &[u8], ip_offset: usize, port_offset: usize) -> Option<SocketAddr> {
+    let ip = match i32::from(*message.get(FAMILY)?) {
+        libc::AF_INET => IpAddr::from(field::<4>(message, ip_offset)?),
+        _ => IpAddr::from(field::<16>(message, ip_offset)?).to_canonical(),
+    };
+    Some(SocketAddr::new(ip, u16::from_be_bytes(field(message, port_offset)?)))
+}
+
+/// The mark of a socket. The kernel reveals it only to `CAP_NET_ADMIN`. Each attribute starts with its length and type.
+fn mark(message: &[u8]) -> Option<u32> {
+    let mut at = ATTRIBUTES;
+    while u16::from_ne_bytes(field(message, at + 2)?) != MARK_ATTRIBUTE {
+        at += usize::from(u16::from_ne_bytes(field(message, at)?)).max(1).next_multiple_of(4);
+    }
+    field(message, at + 4).map(u32::from_ne_bytes)
 }
 
 fn field<const N: usize>(message: &[u8], offset: usize) -> Option<[u8; N]> {
