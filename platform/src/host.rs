@@ -10,7 +10,7 @@ mod plain_journal;
 mod state;
 mod unmanaged;
 
-pub use dns::{PortRedirect, ResolverPlan, SHORT_NAMES_LABEL, Zone, zone_of_search_domain};
+pub use dns::{ContainerDns, PortRedirect, ResolverPlan, SHORT_NAMES_LABEL, Zone, zone_of_search_domain};
 pub(crate) use journal::JournalFile;
 pub use journal::{Journal, JournalError};
 #[cfg(test)]

@@ -78,6 +78,25 @@ pub struct Interface {
     pub name: String,
 }
 
+/// A bridge of the machine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Bridge {
+    /// The kernel's name of the interface.
+    pub name: String,
+    /// The kernel's index of the interface.
+    pub index: u32,
+    /// The prefixes of its containers or virtual machines. Empty if it may also lead to other machines.
+    pub containers: Vec<IpNet>,
+}
+
+impl Bridge {
+    /// The prefixes of the containers on all of these bridges.
+    #[must_use]
+    pub fn all_containers(bridges: &[Self]) -> Vec<IpNet> {
+        bridges.iter().flat_map(|bridge| &bridge.containers).copied().collect()
+    }
+}
+
 /// The router that receives this machine's IPv4 packets to the internet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DefaultGateway {
@@ -105,6 +124,8 @@ pub struct Reached {
     pub routed: Vec<IpNet>,
     /// The address of the IPv4 default gateway, if there is one.
     pub gateways: Vec<IpNet>,
+    /// The machine's bridges.
+    pub bridges: Vec<Bridge>,
     /// The machine's addresses in other meshes.
     pub mesh_addresses: Vec<IpAddr>,
     /// The addresses of our interface.

@@ -8,6 +8,7 @@
 //! | this machine: loopback, or an address that we listen on | answered | refused, with the two exceptions below |
 //! | another mesh address | answered | refused |
 //! | a permitted source, in the mesh or not | answered | forwarded, unless the name must stay here ([`foreign`]) |
+//! | a container on this machine | answered | forwarded |
 //! | any other source | no response | no response |
 //!
 //! This machine's own queries are refused, even if a permitted prefix such as `0.0.0.0/0` contains its address, to
@@ -66,6 +67,8 @@ pub struct Forwarding(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     permitted: ArcSwap<Vec<IpNet>>,
+    /// The prefixes of this machine's containers.
+    containers: ArcSwap<Vec<IpNet>>,
     /// The addresses that we listen on.
     own: ArcSwap<BTreeSet<IpAddr>>,
     /// The DNS servers of the exit, while one is in use.
@@ -85,6 +88,7 @@ impl Forwarding {
     fn new(fixed_upstreams: Option<Vec<SocketAddr>>, timeout: Duration) -> Self {
         Self(Arc::new(Inner {
             permitted: ArcSwap::default(),
+            containers: ArcSwap::default(),
             own: ArcSwap::default(),
             exit: ArcSwapOption::empty(),
             rules: ArcSwap::default(),
@@ -99,6 +103,11 @@ impl Forwarding {
     /// addresses only if the prefix itself is a loopback one.
     pub fn permit(&self, prefixes: &[IpNet]) {
         self.0.permitted.store(Arc::new(prefixes.to_vec()));
+    }
+
+    /// Replaces the prefixes of this machine's containers.
+    pub(crate) fn serve_containers(&self, prefixes: Vec<IpNet>) {
+        self.0.containers.store(Arc::new(prefixes));
     }
 
     /// Forwards all queries to the exit's DNS servers at these addresses, including this machine's own. `None` ends
@@ -144,6 +153,11 @@ impl Forwarding {
         source.is_loopback() || self.0.own.load().contains(&source)
     }
 
+    /// Whether a source is a container on this machine.
+    pub(super) fn is_container(&self, source: IpAddr) -> bool {
+        self.0.containers.load().iter().any(|prefix| prefix.contains(&source)) && !self.is_host(source)
+    }
+
     /// Sets the addresses that we listen on.
     pub(super) fn set_own(&self, addresses: impl Iterator<Item = SocketAddr>) {
         self.0.own.store(Arc::new(addresses.map(|address| address.ip()).collect()));
@@ -152,7 +166,7 @@ impl Forwarding {
     /// Whether to forward queries of this source.
     pub(super) fn is_permitted(&self, source: IpAddr) -> bool {
         let uses_exit = self.is_host(source) && self.uses_exit();
-        uses_exit || self.is_served_host(source) || self.is_listed(source)
+        uses_exit || self.is_served_host(source) || self.is_listed(source) || self.is_container(source)
     }
 
     /// Whether a source is in a permitted prefix: a guest, or a member that may use this machine as its exit.

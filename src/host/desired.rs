@@ -50,7 +50,7 @@ impl Desired {
                 mtu: configured_mtu.unwrap_or(*path_mtu).into(),
                 addresses: (self.stage != Stage::Claiming).then(|| addresses.own.clone()),
             }),
-            routing: (self.stage == Stage::Running).then(|| self.routes.desired()),
+            routing: (self.stage == Stage::Running).then(|| self.routes.desired(self.names.for_containers())),
             dns: self.names.desired(name, *index),
         }
     }

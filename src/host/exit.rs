@@ -16,7 +16,7 @@ use std::path::Path;
 use ipnet::IpNet;
 use minicbor::{Decode, Encode};
 use platform::host::{Host, HostState, KillSwitch};
-use platform::underlay::Reached;
+use platform::underlay::{Bridge, Reached};
 use wire::NodeId;
 
 use super::RequestError;
@@ -70,6 +70,8 @@ pub(super) struct Exit {
     lan: Vec<IpNet>,
     /// Addresses of the default gateways.
     gateways: Vec<IpNet>,
+    /// The machine's bridges.
+    bridges: Vec<Bridge>,
 }
 
 impl Exit {
@@ -89,6 +91,7 @@ impl Exit {
             name: format!("hopmesh-{network}-exit"),
             lan: vec![],
             gateways: vec![],
+            bridges: vec![],
         }
     }
 
@@ -110,7 +113,9 @@ impl Exit {
 
     /// Whether a new choice would cut off an address outside the mesh that can be reached now.
     pub(super) fn would_cut(&self, address: IpAddr, allow_lan: bool) -> bool {
-        if self.lan.iter().any(|prefix| prefix.contains(&address)) {
+        if Bridge::all_containers(&self.bridges).iter().any(|prefix| prefix.contains(&address)) {
+            false
+        } else if self.lan.iter().any(|prefix| prefix.contains(&address)) {
             !allow_lan && (!self.is_closed() || self.allows_lan())
         } else {
             !self.is_closed()
@@ -120,7 +125,9 @@ impl Exit {
     /// Updates the local networks. Returns whether they have changed.
     pub(super) fn handle_networks(&mut self, reached: &Reached) -> bool {
         let lan = lan(&reached.routes);
-        let is_changed = lan != self.lan || reached.gateways != self.gateways;
+        let is_changed =
+            lan != self.lan || reached.gateways != self.gateways || reached.bridges != self.bridges;
+        self.bridges.clone_from(&reached.bridges);
         self.gateways.clone_from(&reached.gateways);
         self.lan = lan;
         is_changed
@@ -133,6 +140,7 @@ impl Exit {
             name: self.name.clone(),
             interface: interface.map(str::to_owned),
             lan,
+            bridges: self.bridges.clone(),
         })
     }
 

@@ -7,7 +7,7 @@ use overlay::{HostAddresses, HostRoutes, Node, Selected};
 use platform::clock;
 use platform::host::{Host, HostError, HostState, ServiceRedirect, everything};
 use platform::listeners::{self, IncomingConnection};
-use platform::underlay::Underlay;
+use platform::underlay::{Bridge, Underlay};
 use tokio::sync::oneshot;
 use wire::record::AdvertisedRoute;
 use wire::{Claims, NodeId};
@@ -151,6 +151,8 @@ impl HostManager {
             Err(error) => return tracing::warn!("{error}; using the previous list of routes"),
         };
         if self.desired.exit.handle_networks(&reached) {
+            self.desired.names.forwarding.serve_containers(Bridge::all_containers(&reached.bridges));
+            self.desired.routes.bridges.clone_from(&reached.bridges);
             self.desired.routes.exit_bypass = self.desired.exit.bypass();
             self.is_outdated = true;
         }

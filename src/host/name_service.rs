@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use config::DnsHost;
 use ipnet::IpNet;
 use overlay::{HostAddresses, Node};
-use platform::host::{PortRedirect, ResolverPlan, SHORT_NAMES_LABEL, Zone};
+use platform::host::{ContainerDns, PortRedirect, ResolverPlan, SHORT_NAMES_LABEL, Zone};
 use tokio::sync::mpsc;
 use wire::address::ipv6_prefix;
 use wire::credential::{Admission, Claims};
@@ -190,6 +190,18 @@ impl NameService {
             zones: [&server.zones[..], &self.entries.domains].concat(),
             is_everything: self.resolves_all_names || self.entries.is_everything,
             search: server.search.clone(),
+        })
+    }
+
+    /// The server as the machine's containers can reach it.
+    pub(super) fn for_containers(&self) -> Option<ContainerDns> {
+        let server = self.server.as_ref()?;
+        let is_reachable = |address: &SocketAddr| address.port() == PORT && !address.ip().is_loopback();
+        let servers = server.dns.addresses().into_iter().filter(is_reachable).map(|address| address.ip());
+        Some(ContainerDns {
+            servers: servers.filter(|server| !server.is_unspecified()).collect(),
+            zone: Zone::new(&server.domain)?,
+            uses_exit: self.resolves_all_names,
         })
     }
 

@@ -3,7 +3,8 @@
 use ipnet::IpNet;
 use overlay::{HostRoutes, Node};
 use platform::clock;
-use platform::host::{PortRedirect, Routing, ServiceRedirect, Table, everything, table_number};
+use platform::host::{ContainerDns, PortRedirect, Routing, ServiceRedirect, Table, everything, table_number};
+use platform::underlay::Bridge;
 use wire::NetworkId;
 use wire::credential::PREFIXES_MAX;
 use wire::record::AdvertisedRoute;
@@ -99,6 +100,7 @@ pub(super) struct Routes {
     pub(super) port_redirects: Vec<PortRedirect>,
     pub(super) dns_clients: Vec<IpNet>,
     pub(super) service_redirects: Vec<ServiceRedirect>,
+    pub(super) bridges: Vec<Bridge>,
 }
 
 impl Routes {
@@ -106,13 +108,13 @@ impl Routes {
         Self { network, table_number: table_number(id), port, ..Self::default() }
     }
 
-    pub(super) fn desired(&self) -> Routing {
+    pub(super) fn desired(&self, container_dns: Option<ContainerDns>) -> Routing {
         let wanted = &self.wanted;
         let routes_outside_mesh = !wanted.taken.is_empty() || self.exit_bypass.is_some();
         Routing {
             network: self.network.clone(),
             table_number: self.table_number,
-            table: content(wanted, self.exit_bypass.as_deref()),
+            table: content(wanted, self.exit_bypass.as_deref(), &self.bridges),
             confined: [&wanted.mesh[..], &wanted.taken, &wanted.blocked].concat(),
             // A kill switch leaves nothing to the local network that the user has not allowed.
             nearby: if self.exit_bypass.is_some() { vec![] } else { wanted.nearby.clone() },
@@ -121,12 +123,15 @@ impl Routes {
             port_redirects: self.port_redirects.clone(),
             dns_clients: self.dns_clients.clone(),
             service_redirects: self.service_redirects.clone(),
+            bridges: self.bridges.clone(),
+            container_dns,
         }
     }
 }
 
-/// The content of our routing table. With `bypass`, all traffic uses the exit, except to these prefixes.
-fn content(wanted: &HostRoutes, bypass: Option<&[IpNet]>) -> Table {
+/// The content of our routing table. With `bypass`, all traffic uses the exit, except to these prefixes and to
+/// containers.
+fn content(wanted: &HostRoutes, bypass: Option<&[IpNet]>, bridges: &[Bridge]) -> Table {
     let through = || wanted.members.iter().chain(&wanted.taken);
     // Mesh prefixes never bypass the exit: a route from a DHCP server must not divert their packets, which would
     // leave unencrypted.
@@ -134,7 +139,10 @@ fn content(wanted: &HostRoutes, bypass: Option<&[IpNet]>) -> Table {
         through().chain(&wanted.mesh).chain(&wanted.blocked).any(|ours| ours.contains(prefix))
     };
     let beside = bypass.into_iter().flatten().filter(|prefix| !is_ours(prefix));
+    let containers = bridges.iter().flat_map(|it| it.containers.iter().map(|prefix| (it.index, *prefix)));
+    let is_direct = |prefix: &IpNet| bypass.is_some() && (!is_ours(prefix) || wanted.local.contains(prefix));
     Table {
+        containers: containers.filter(|(_, prefix)| is_direct(prefix)).collect(),
         beside: wanted.local.iter().chain(beside).copied().collect(),
         blocked: wanted.blocked.clone(),
         mesh: wanted.mesh.clone(),
@@ -155,9 +163,11 @@ mod tests {
             ..HostRoutes::default()
         };
         let lan = ["10.77.0.2/32", "10.0.0.0/8", "192.168.9.5/32", "192.168.1.0/24"].map(net);
-        let table = content(&wanted, Some(&lan));
+        let bridges = [Bridge { name: "docker0".to_owned(), index: 3, containers: lan[2..].to_vec() }];
+        let table = content(&wanted, Some(&lan), &bridges);
+        assert_eq!(table.containers, [(3, net("192.168.1.0/24"))]);
         assert_eq!(table.beside, ["10.0.0.0/8", "192.168.1.0/24"].map(net));
         assert_eq!((table.mesh.len(), table.through.len()), (1, 3));
-        assert_eq!(content(&wanted, None).through, [net("192.168.9.0/24")]);
+        assert_eq!(content(&wanted, None, &bridges).through, [net("192.168.9.0/24")]);
     }
 }

@@ -38,6 +38,17 @@ pub struct ResolverPlan {
     pub search: Option<Zone>,
 }
 
+/// The DNS server for the machine's containers, which do not use the host's resolver.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContainerDns {
+    /// The mesh addresses at which our server answers on port 53.
+    pub servers: Vec<IpAddr>,
+    /// The zone of the network's names.
+    pub zone: Zone,
+    /// Whether an exit is in use, so that the name servers of the local network are blocked.
+    pub uses_exit: bool,
+}
+
 /// A DNS address whose port may belong to another program. Queries sent to it must be redirected to our port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PortRedirect {

@@ -7,7 +7,8 @@ use wire::NetworkId;
 use wire::record::AdvertisedRoute;
 use wire::service::Protocol;
 
-use super::{PortRedirect, ResolverPlan};
+use super::{ContainerDns, PortRedirect, ResolverPlan};
+use crate::underlay::Bridge;
 
 /// Everything that a node wants from its machine. A starting node fills in one part after the other.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,6 +32,8 @@ pub struct KillSwitch {
     pub interface: Option<String>,
     /// Prefixes of local networks, if they may be reached directly.
     pub lan: Option<Vec<IpNet>>,
+    /// The machine's bridges. Packets may cross them, and reach their containers.
+    pub bridges: Vec<Bridge>,
 }
 
 /// The mesh interface, which exists already.
@@ -71,6 +74,10 @@ pub struct Routing {
     pub dns_clients: Vec<IpNet>,
     /// Published ports whose proxy listens on another port.
     pub service_redirects: Vec<ServiceRedirect>,
+    /// The machine's bridges. Their containers count as a part of this machine.
+    pub bridges: Vec<Bridge>,
+    /// The DNS server for these containers, if it runs.
+    pub container_dns: Option<ContainerDns>,
 }
 
 /// A published port that must stay free for its server. Packets sent to it must be redirected to our proxy.
@@ -95,6 +102,9 @@ pub struct Table {
     pub blocked: Vec<IpNet>,
     /// Prefixes for which the machine's other tables decide.
     pub beside: Vec<IpNet>,
+    /// Prefixes of containers, each with the index of the bridge to which it is routed. The kill switch has these routes
+    /// too. Unlike `beside`, they also take DNS queries past it, and can never lead to another interface.
+    pub containers: Vec<(u32, IpNet)>,
 }
 
 /// The default routes of both address families.

@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use super::mark::MARK;
 use super::netlink::Netlink;
 use super::nftables;
-use crate::host::KillSwitch;
+use crate::host::{KillSwitch, Table};
 
 /// Multicast and broadcast addresses of a local network, which routers do not forward.
 const LAN_V4: [&str; 2] = ["224.0.0.0/24", "255.255.255.255"];
@@ -33,9 +33,10 @@ pub(super) async fn hold_rules(plan: &KillSwitch) -> Result<bool> {
     nftables::reapply_if_missing(&plan.name, &ruleset(plan)).await.map_err(rules_error)
 }
 
-/// Sets the routes, which reject everything except the prefixes in `beside`. Returns whether any was missing.
-pub(super) async fn hold_routes(name: &str, beside: &[IpNet], netlink: &Netlink) -> io::Result<bool> {
-    netlink.block(routing_table(name), MARK, beside).await
+/// Sets the routes, which reject everything except what bypasses the table of the `mesh`. Returns whether any was
+/// missing.
+pub(super) async fn hold_routes(name: &str, mesh: &Table, netlink: &Netlink) -> io::Result<bool> {
+    netlink.block(routing_table(name), MARK, mesh).await
 }
 
 /// Restores both layers after a reboot, even if one of them fails. Keeps the exceptions of a kill switch that is still
@@ -43,7 +44,9 @@ pub(super) async fn hold_routes(name: &str, beside: &[IpNet], netlink: &Netlink)
 pub(super) async fn close_again(plan: &KillSwitch) -> Result<()> {
     let was_missing = hold_rules(plan).await;
     if !matches!(was_missing, Ok(false)) {
-        hold_routes(&plan.name, &[], &Netlink::open().map_err(routes_error)?).await.map_err(routes_error)?;
+        hold_routes(&plan.name, &Table::default(), &Netlink::open().map_err(routes_error)?)
+            .await
+            .map_err(routes_error)?;
     }
     was_missing.map(drop)
 }
@@ -63,17 +66,19 @@ fn routing_table(name: &str) -> u32 {
     u32::from_be_bytes([b'H', b'K', high, low])
 }
 
-/// Two chains that accept packets to this machine, into the mesh and, if allowed, to local networks. This machine may
-/// also send the datagrams that carry the mesh, and configure its addresses. It may also forward packets from the mesh,
-/// for example to its containers. All other packets are dropped.
+/// Two chains that accept packets to this machine and its containers, into the mesh and, if allowed, to local networks.
+/// This machine may also send the datagrams that carry the mesh, and configure its addresses. It may also forward packets
+/// from the mesh, and across a bridge. All other packets are dropped.
 fn ruleset(plan: &KillSwitch) -> String {
     let mesh = plan.interface.as_ref().map(|interface| format!(", \"{interface}\"")).unwrap_or_default();
     let to_mesh = format!("oifname {{ \"lo\"{mesh} }} accept");
     let from_mesh = plan.interface.iter().map(|interface| format!("iifname \"{interface}\" accept"));
     let mut output = vec![to_mesh.clone(), format!("meta mark {MARK:#x} accept")];
     output.extend(ADDRESS_CONFIGURATION.map(String::from));
-    let forward = from_mesh.chain([to_mesh]).collect();
+    let forward = from_mesh.chain([to_mesh]).chain(nftables::accept_bridged(&plan.bridges)).collect();
+    let containers = nftables::container_interfaces(&plan.bridges);
     let chains = [("output", output), ("forward", forward)].map(|(hook, mut rules)| {
+        rules.extend(containers.iter().map(|containers| format!("oifname {containers} accept")));
         rules.extend(plan.lan.as_deref().into_iter().flat_map(lan_rules));
         rules.push("counter drop".to_owned());
         nftables::chain(hook, &format!("filter hook {hook} priority filter"), rules)
@@ -115,6 +120,7 @@ mod tests {
             name: TABLE.to_owned(),
             interface: Some("hm-home".to_owned()),
             lan: lan.map(|lan| lan.iter().map(|prefix| prefix.parse().unwrap()).collect()),
+            bridges: vec![],
         }
     }
 

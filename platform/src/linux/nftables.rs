@@ -1,6 +1,7 @@
 //! Writes nftables rules, and applies them with the program `nft`. Errors are sentences for the user.
 
 use super::subprocess;
+use crate::underlay::Bridge;
 
 /// Applies a set of rules atomically.
 pub(super) async fn apply(rules: &str) -> Result<(), String> {
@@ -28,4 +29,17 @@ pub(super) fn table(name: &str, chains: &[String]) -> String {
 pub(super) fn chain(name: &str, kind: &str, rules: impl IntoIterator<Item = String>) -> String {
     let rules: String = rules.into_iter().map(|rule| format!("\t\t{rule}\n")).collect();
     format!("\tchain {name} {{\n\t\ttype {kind}; policy accept;\n{rules}\t}}\n")
+}
+
+/// The set of the interfaces that lead only to containers. `None` if there are none, because a set cannot be empty.
+pub(super) fn container_interfaces(bridges: &[Bridge]) -> Option<String> {
+    let with_containers = bridges.iter().filter(|bridge| !bridge.containers.is_empty());
+    let names: Vec<String> = with_containers.map(|bridge| format!("\"{}\"", bridge.name)).collect();
+    (!names.is_empty()).then(|| format!("{{ {} }}", names.join(", ")))
+}
+
+/// Rules that accept packets which stay on a bridge. Once a container engine has loaded `br_netfilter`, these pass the
+/// forward hook on every bridge, although nothing routes them.
+pub(super) fn accept_bridged(bridges: &[Bridge]) -> impl Iterator<Item = String> {
+    bridges.iter().map(|Bridge { name, .. }| format!("iifname \"{name}\" oifname \"{name}\" accept"))
 }

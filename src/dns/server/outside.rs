@@ -70,7 +70,7 @@ impl Server {
                 fallback: has_fallback.then_some(usual),
                 ..Forward::to(self.forwarder.with_timeout(servers))
             },
-            None if is_host || may_leave(question) => Forward::to(usual),
+            None if is_host || forwarding.is_container(source) || may_leave(question) => Forward::to(usual),
             None => return Step::Fail(ResponseCode::NXDomain),
         };
         if forwarding.is_served_host(source) && self.precedes_our_short_name(question) {

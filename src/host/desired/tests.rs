@@ -160,8 +160,12 @@ async fn the_routes_to_the_exit_return_if_the_kill_switch_cannot_open() {
 fn an_unreadable_choice_blocks_everything() {
     let (mut desired, ..) = running();
     desired.exit = Exit::unreadable("home");
-    let expected =
-        KillSwitch { name: "hopmesh-home-exit".to_owned(), interface: Some("hm-home".to_owned()), lan: None };
+    let expected = KillSwitch {
+        name: "hopmesh-home-exit".to_owned(),
+        interface: Some("hm-home".to_owned()),
+        lan: None,
+        bridges: vec![],
+    };
     assert_eq!(desired.state().kill_switch, Some(expected));
     assert!(desired.exit.problem().is_some());
 }

@@ -13,7 +13,11 @@
 //! **Must never** forward traffic that the user did not ask for. If forwarding was off, our rules drop everything
 //! except our own traffic. If it was on, they only affect packets from and to the mesh. Even if the process is killed
 //! at any moment, [`restore`] leaves the machine as it was found.
+//!
+//! The exception is a container engine that starts later. It finds forwarding on and relies on it, so we share the
+//! switch from then on: our rules pass its containers, and forwarding stays on at the end.
 
+mod container_dns;
 mod ruleset;
 mod switch;
 
@@ -29,7 +33,8 @@ use wire::record::AdvertisedRoute;
 
 use super::netlink::Netlink;
 use super::nftables;
-use crate::host::{Journal, JournalFile, PortRedirect, ResolverPlan, ServiceRedirect};
+use crate::host::{ContainerDns, Journal, JournalFile, PortRedirect, ResolverPlan, ServiceRedirect};
+use crate::underlay::Bridge;
 use switch::Switch;
 
 const JOURNAL: JournalFile = JournalFile {
@@ -55,6 +60,10 @@ pub(super) struct ForwardingPlan {
     pub(super) service_redirects: Vec<ServiceRedirect>,
     /// Our DNS server and its zone, if resolv.conf lists it before others.
     pub(super) resolver: Option<ResolverPlan>,
+    /// The machine's bridges. Their containers may reach our mesh addresses.
+    pub(super) bridges: Vec<Bridge>,
+    /// The DNS server for these containers.
+    pub(super) container_dns: Option<ContainerDns>,
     /// The port on which peers' datagrams arrive, if they must be marked. This is necessary if the kernel checks source
     /// addresses and the route to some of these sources otherwise leads into the mesh.
     pub(super) marked_port: Option<u16>,
@@ -73,6 +82,8 @@ pub(super) struct ForwardingPlan {
 pub(super) struct Forwarding {
     applied: Option<ForwardingPlan>,
     undo: Undo,
+    /// The names of the bridges that existed before we turned on forwarding, and therefore do not need it.
+    earlier_bridges: Vec<String>,
 }
 
 /// The changes to undo.
@@ -125,10 +136,10 @@ impl Forwarding {
         }
         let mut outcome = self.change(&plan, state).await;
         // The rules for the resolver need more features of nftables than the others, and matter less.
-        if let (Err(error), Some(_)) = (&outcome, &plan.resolver) {
-            let simpler = ForwardingPlan { resolver: None, ..plan.clone() };
-            if self.change(&simpler, state).await.is_ok() {
-                tracing::warn!(%error, "programs with musl may miss mesh names: nftables rejects the rules for them");
+        if let Err(error) = &outcome {
+            let simpler = ForwardingPlan { resolver: None, container_dns: None, ..plan.clone() };
+            if simpler != plan && self.change(&simpler, state).await.is_ok() {
+                tracing::warn!(%error, "containers and programs with musl may miss mesh names: nftables rejects the rules for them");
                 plan = simpler;
                 outcome = Ok(());
             }
@@ -140,7 +151,13 @@ impl Forwarding {
             if let Err(second) = self.undo.restore_switches() {
                 tracing::warn!("{second}");
             }
-            let bare = ForwardingPlan { served: vec![], marked_port: None, resolver: None, ..plan };
+            let bare = ForwardingPlan {
+                served: vec![],
+                marked_port: None,
+                resolver: None,
+                container_dns: None,
+                ..plan
+            };
             if self.change(&bare, state).await.is_ok() {
                 self.applied = Some(bare);
             }
@@ -197,6 +214,7 @@ impl Forwarding {
     }
 
     async fn change(&mut self, plan: &ForwardingPlan, state: &dyn Journal) -> Result<()> {
+        self.share_switches(&plan.bridges);
         for switch in plan.switches() {
             // If we turned it on earlier, the journal already has the original value.
             if !self.undo.has(switch) && !switch.is_on()? {
@@ -214,8 +232,23 @@ impl Forwarding {
         self.turned_on(plan).iter().try_for_each(|switch| switch.turn_on())
     }
 
+    /// Shares our switches with the container networks that have appeared since we turned them on.
+    fn share_switches(&mut self, bridges: &[Bridge]) {
+        if !self.undo.has(Switch::V4) && !self.undo.has(Switch::V6) {
+            self.earlier_bridges = bridges.iter().map(|bridge| bridge.name.clone()).collect();
+        }
+        let later = bridges.iter().filter(|bridge| !self.earlier_bridges.contains(&bridge.name));
+        let prefixes: Vec<&IpNet> = later.flat_map(|bridge| &bridge.containers).collect();
+        for switch in Switch::ALL {
+            if self.undo.has(switch) && prefixes.iter().any(|prefix| switch.forwards(prefix)) {
+                self.undo.share(switch);
+            }
+        }
+    }
+
     fn rules(&self, plan: &ForwardingPlan) -> String {
-        ruleset::ruleset(plan, &self.turned_on(plan))
+        let shared: Vec<Switch> = plan.switches().filter(|switch| self.undo.is_shared(*switch)).collect();
+        ruleset::ruleset(plan, &self.turned_on(plan), &shared)
     }
 
     /// The switches of a plan that we turn on ourselves because they were off before.
@@ -251,6 +284,16 @@ impl Undo {
     /// Whether we have changed a switch.
     fn has(&self, switch: Switch) -> bool {
         self.switches.iter().any(|(path, _)| path == switch.path())
+    }
+
+    /// Makes "on" the value to restore, and keeps the settings that belong to it.
+    fn share(&mut self, switch: Switch) {
+        self.switches.retain(|(path, _)| !switch.has_file(path));
+        self.switches.push((switch.path().to_owned(), "1".to_owned()));
+    }
+
+    fn is_shared(&self, switch: Switch) -> bool {
+        self.switches.iter().any(|(path, value)| path == switch.path() && value == "1")
     }
 
     /// Turns forwarding off before removing the rules that restrict it.

@@ -14,11 +14,11 @@ use ipnet::IpNet;
 use wire::record::AdvertisedRoute;
 use wire::service::Protocol;
 
-use super::ForwardingPlan;
 use super::switch::Switch;
+use super::{ForwardingPlan, container_dns};
 use crate::host::{PortRedirect, ResolverPlan, ServiceRedirect};
 use crate::linux::mark::MARK;
-use crate::linux::nftables::{self, chain};
+use crate::linux::nftables::{self, accept_bridged, chain, container_interfaces};
 
 /// The local ports that have just sent a query to our DNS server. If the set is full, musl's copies pass.
 const ASKERS: &str =
@@ -32,8 +32,8 @@ const PREFIX_LENGTH_MAX: usize = 76;
 const MATCH_LENGTH_MAX: usize = 16;
 
 /// The rules for a plan. `off` lists the families for which forwarding was off: for them, only our own traffic is
-/// forwarded.
-pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch]) -> String {
+/// forwarded, and that of containers if the family is also in `shared`.
+pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch], shared: &[Switch]) -> String {
     let mut chains = vec![arrive(plan)];
     if plan.marked_port.is_some() {
         let remember_mark = format!("meta mark {MARK:#x} ct mark set {MARK:#x}");
@@ -56,8 +56,9 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch]) -> String {
         let rules = refusals.chain(confine_names(resolver));
         chains.extend([ASKERS.to_owned(), chain("names", "filter hook output priority raw", rules)]);
     }
+    chains.extend(container_dns::chains(plan));
     if !plan.served.is_empty() {
-        chains.extend([forward(plan, off), translate(plan)]);
+        chains.extend([forward(plan), drop_others(plan, off, shared), translate(plan), enter_mesh(plan)]);
     }
     nftables::table(&plan.table(), &chains)
 }
@@ -66,8 +67,9 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch]) -> String {
 /// this machine to containers.
 fn arrive(plan: &ForwardingPlan) -> String {
     let mesh = &plan.interface;
-    let only_from_mesh =
-        |own: &IpAddr| format!("iifname != {{ \"lo\", \"{mesh}\" }} {} daddr {own} drop", family(*own));
+    let outside = container_interfaces(&plan.bridges).map(|containers| format!("iifname != {containers} "));
+    let outside = format!("iifname != {{ \"lo\", \"{mesh}\" }} {}", outside.unwrap_or_default());
+    let only_from_mesh = |own: &IpAddr| format!("{outside}{} daddr {own} drop", family(*own));
     let mut rules: Vec<String> = plan.own.iter().map(only_from_mesh).collect();
     if let Some(port) = plan.marked_port {
         rules.push(format!("ct mark {MARK:#x} meta mark set {MARK:#x}"));
@@ -124,7 +126,9 @@ fn redirect_dns(plan: &ForwardingPlan) -> String {
         let asked = asked.port();
         let clients = plan.dns_clients.iter().filter(|it| family(it.addr()) == ip && !own.is_loopback());
         let from_mesh = clients.map(|client| format!("iifname \"{}\" {ip} saddr {client}", plan.interface));
-        for from in from_mesh.chain(["iifname \"lo\"".to_owned()]) {
+        let containers = container_interfaces(&plan.bridges).filter(|_| !own.is_loopback());
+        let from_containers = containers.map(|containers| format!("iifname {containers}"));
+        for from in from_mesh.chain(from_containers).chain(["iifname \"lo\"".to_owned()]) {
             let query = |l4| format!("{from} {ip} daddr {own} {l4} dport {asked} {l4} dport set {port}");
             queries.extend(["udp", "tcp"].map(query));
         }
@@ -173,28 +177,36 @@ fn redirect_refusal(&PortRedirect { asked, port }: &PortRedirect) -> Option<Stri
 /// first, and takes the first response, so their NXDOMAIN would overtake our answer. Other programs use a socket for each
 /// server, and are not affected.
 ///
-/// nft can only compare bytes at a fixed offset, so each position of the zone in a name has its own rule. Dropping the
-/// copies of all queries would need none of these, but would leave musl without DNS after the node has been killed.
+/// Dropping the copies of all queries would need far fewer rules, but would leave musl without DNS after the node has
+/// been killed.
 fn confine_names(resolver: &ResolverPlan) -> Vec<String> {
     let Some(name) = resolver.zones.first() else { return vec![] };
-    let mut zone = vec![];
-    for label in name.as_str().split('.').chain([""]) {
-        zone.push(format!("{:02x}", label.len()));
-        zone.extend(label.bytes().map(|byte| format!("{byte:02x}")));
-    }
     let mut rules = vec!["th dport != 53 accept".to_owned(), "meta l4proto != udp accept".to_owned()];
     for server in &resolver.servers {
         rules.push(format!("{} daddr {server} update @askers {{ udp sport }} accept", family(*server)));
     }
     rules.push("udp sport != @askers accept".to_owned());
+    rules.extend(zone_matches(name.as_str()).iter().map(|name| format!("{name} drop")));
+    rules
+}
+
+/// Conditions of which one holds if a DNS query over UDP is for a name in a zone. nft can only compare bytes at a fixed
+/// offset, so each position of the zone in a name has its own.
+pub(super) fn zone_matches(name: &str) -> Vec<String> {
+    let mut zone = vec![];
+    for label in name.split('.').chain([""]) {
+        zone.push(format!("{:02x}", label.len()));
+        zone.extend(label.bytes().map(|byte| format!("{byte:02x}")));
+    }
+    let mut conditions = vec![];
     for start in NAME_OFFSET..=NAME_OFFSET + PREFIX_LENGTH_MAX {
         let parts = (start..).step_by(MATCH_LENGTH_MAX).zip(zone.chunks(MATCH_LENGTH_MAX));
         let matches: Vec<String> = parts
             .map(|(at, bytes)| format!("@th,{},{} 0x{}", at * 8, bytes.len() * 8, bytes.concat()))
             .collect();
-        rules.push(format!("{} drop", matches.join(" ")));
+        conditions.push(matches.join(" "));
     }
-    rules
+    conditions
 }
 
 /// Every packet of the machine passes the chains that redirect, so the first rule ends them for all other ports.
@@ -205,8 +217,9 @@ fn skip_other_ports(field: &str, ports: impl Iterator<Item = u16>) -> String {
 }
 
 /// Accepts and marks our forwarded packets. The mark prevents the rules of another network on this machine from
-/// dropping them.
-fn forward(plan: &ForwardingPlan, off: &[Switch]) -> String {
+/// dropping them. Other packets from the mesh pass only if another program has asked for them. [`enter_mesh`] decides
+/// about those to the mesh.
+fn forward(plan: &ForwardingPlan) -> String {
     let mesh = &plan.interface;
     let accept = format!("meta mark set {MARK:#x} accept");
     let mut rules = vec![];
@@ -221,17 +234,50 @@ fn forward(plan: &ForwardingPlan, off: &[Switch]) -> String {
     }
     // ICMP errors from routers on the path to a subnet.
     rules.push(format!("iifname != \"{mesh}\" oifname \"{mesh}\" ct state related {accept}"));
-    rules.extend([format!("iifname \"{mesh}\" drop"), format!("oifname \"{mesh}\" drop")]);
-    let were_off = off.iter().filter_map(|switch| switch.family());
-    let others = were_off.map(|family| format!("meta mark != {MARK:#x} meta nfproto {family} drop"));
+    // Requests to a published port of a container, and replies to a container.
+    rules.extend(["ct status dnat accept", "ct direction reply accept"].map(String::from));
+    rules.push(format!("iifname \"{mesh}\" drop"));
     chain("forward", "filter hook forward priority filter", rules)
-        + &chain("others", "filter hook forward priority filter + 10", others)
+}
+
+/// Drops the packets that would not be forwarded if we had not turned on forwarding.
+fn drop_others(plan: &ForwardingPlan, off: &[Switch], shared: &[Switch]) -> String {
+    let mut rules: Vec<String> = accept_bridged(&plan.bridges).collect();
+    if let Some(containers) = container_interfaces(&plan.bridges) {
+        for family in shared.iter().filter_map(|switch| switch.family()) {
+            let accept = |side| format!("meta nfproto {family} {side} {containers} accept");
+            rules.extend(["iifname", "oifname"].map(accept));
+        }
+    }
+    let were_off = off.iter().filter_map(|switch| switch.family());
+    rules.extend(were_off.map(|family| format!("meta mark != {MARK:#x} meta nfproto {family} drop")));
+    chain("others", "filter hook forward priority filter + 10", rules)
+}
+
+/// Keeps other machines from opening connections into the mesh with the source addresses that a router may use. It
+/// follows source NAT: packets that another program has given our address, such as those of containers, could enter the
+/// mesh before we became a router.
+fn enter_mesh(plan: &ForwardingPlan) -> String {
+    let mut rules = vec![
+        format!("oifname != \"{}\" accept", plan.interface),
+        // This machine's own packets have no input interface.
+        "iif 0 accept".to_owned(),
+        "ct state established,related accept".to_owned(),
+    ];
+    let routed = plan.served.iter().filter(|offer| !offer.is_masqueraded).map(|offer| offer.prefix);
+    let sources = plan.own.iter().copied().map(IpNet::from).chain(routed);
+    rules.extend(sources.map(|source| format!("{} saddr {source} accept", family(source.addr()))));
+    rules.push("drop".to_owned());
+    chain("entering", "filter hook postrouting priority srcnat + 10", rules)
 }
 
 fn translate(plan: &ForwardingPlan) -> String {
     let mesh = &plan.interface;
     let mut dnat = vec![];
     let mut snat = vec![];
+    // The replies of containers return through this machine anyway, so they can see the member's address.
+    let containers = container_interfaces(&plan.bridges);
+    let not_to_containers = containers.map(|names| format!("oifname != {names} ")).unwrap_or_default();
     for offer in subnets(plan).chain(exits(plan)) {
         let subnet = offer.subnet();
         let ip = family(offer.prefix.addr());
@@ -241,7 +287,10 @@ fn translate(plan: &ForwardingPlan) -> String {
             false if exits(plan).next().is_some() => "accept",
             false => continue,
         };
-        snat.push(format!("iifname \"{mesh}\" oifname != \"{mesh}\" {ip} daddr {subnet} {verdict}"));
+        let exception = if offer.is_exit() { &*not_to_containers } else { "" };
+        snat.push(format!(
+            "iifname \"{mesh}\" oifname != \"{mesh}\" {exception}{ip} daddr {subnet} {verdict}"
+        ));
     }
     for (prefix, behind) in plan.served.iter().filter_map(|offer| Some((offer.prefix, offer.behind?))) {
         let ip = family(prefix.addr());
@@ -263,7 +312,7 @@ fn exits(plan: &ForwardingPlan) -> impl Iterator<Item = &AdvertisedRoute> {
 }
 
 /// The address family, as nft names it.
-fn family(address: IpAddr) -> &'static str {
+pub(super) fn family(address: IpAddr) -> &'static str {
     if address.is_ipv4() { "ip" } else { "ip6" }
 }
 
@@ -285,6 +334,8 @@ mod tests {
             dns_clients: vec![],
             service_redirects: vec![],
             resolver: None,
+            bridges: vec![],
+            container_dns: None,
             marked_port: None,
             served: offers.iter().map(offer).collect(),
             confined: vec![],
@@ -301,7 +352,7 @@ mod tests {
 
     #[test]
     fn a_masqueraded_subnet_can_only_send_replies() {
-        let rules = ruleset(&plan(&[("192.168.9.0/24", None, true)]), &[Switch::V4]);
+        let rules = ruleset(&plan(&[("192.168.9.0/24", None, true)]), &[Switch::V4], &[]);
         let expected = r#"table inet hopmesh-home
 delete table inet hopmesh-home
 table inet hopmesh-home {
@@ -315,8 +366,9 @@ table inet hopmesh-home {
 		iifname "hm-home" oifname != "hm-home" ip daddr 192.168.9.0/24 meta mark set 0x484d accept
 		iifname != "hm-home" oifname "hm-home" ip saddr 192.168.9.0/24 ct state established,related meta mark set 0x484d accept
 		iifname != "hm-home" oifname "hm-home" ct state related meta mark set 0x484d accept
+		ct status dnat accept
+		ct direction reply accept
 		iifname "hm-home" drop
-		oifname "hm-home" drop
 	}
 	chain others {
 		type filter hook forward priority filter + 10; policy accept;
@@ -329,6 +381,15 @@ table inet hopmesh-home {
 		type nat hook postrouting priority srcnat; policy accept;
 		iifname "hm-home" oifname != "hm-home" ip daddr 192.168.9.0/24 masquerade
 	}
+	chain entering {
+		type filter hook postrouting priority srcnat + 10; policy accept;
+		oifname != "hm-home" accept
+		iif 0 accept
+		ct state established,related accept
+		ip saddr 10.77.0.1/32 accept
+		ip6 saddr fd77::1/128 accept
+		drop
+	}
 }
 "#;
         assert_eq!(rules, expected);
@@ -336,9 +397,10 @@ table inet hopmesh-home {
 
     #[test]
     fn a_machine_without_subnets_filters_only_packets_for_its_mesh_addresses() {
-        let rules = ruleset(&plan(&[]), &[]);
+        let rules = ruleset(&plan(&[]), &[], &[]);
         assert_eq!((rules.matches("chain").count(), rules.matches("drop").count()), (1, 2), "{rules}");
-        let marked = ruleset(&ForwardingPlan { marked_port: Some(41820), ..plan(&[]) }, &[Switch::Marks]);
+        let marked =
+            ruleset(&ForwardingPlan { marked_port: Some(41820), ..plan(&[]) }, &[Switch::Marks], &[]);
         for line in [
             "fib daddr type local udp dport 41820 meta mark set 0x484d",
             "meta mark 0x484d ct mark set 0x484d",
@@ -358,6 +420,7 @@ table inet hopmesh-home {
                 ..plan(&[])
             },
             &[],
+            &[],
         );
         let asked: Vec<&str> =
             rules.lines().filter(|line| line.contains("udp dport set")).map(str::trim).collect();
@@ -375,7 +438,7 @@ table inet hopmesh-home {
     #[test]
     fn an_exit_masquerades_everything_except_subnets_with_a_return_route() {
         let offers = [("0.0.0.0/0", None, true), ("192.168.9.0/24", None, false), ("::/0", None, true)];
-        let rules = ruleset(&plan(&offers), &[]);
+        let rules = ruleset(&plan(&offers), &[], &[]);
         let place = |line: &str| rules.find(line).unwrap_or_else(|| panic!("no {line:?} in\n{rules}"));
         let mesh = "iifname \"hm-home\" oifname != \"hm-home\"";
         let subnet = place(&format!("{mesh} ip daddr 192.168.9.0/24 accept"));
@@ -389,7 +452,7 @@ table inet hopmesh-home {
     #[test]
     fn a_subnet_with_another_prefix_is_translated_one_to_one_both_ways() {
         let offers = [("10.50.1.0/24", Some("192.168.1.0/24"), false), ("fd00:9::/64", None, false)];
-        let rules = ruleset(&plan(&offers), &[]);
+        let rules = ruleset(&plan(&offers), &[], &[]);
         for line in [
             "iifname \"hm-home\" oifname != \"hm-home\" ip daddr 192.168.1.0/24 meta mark set 0x484d accept",
             "iifname != \"hm-home\" oifname \"hm-home\" ip saddr 192.168.1.0/24 meta mark set 0x484d accept",

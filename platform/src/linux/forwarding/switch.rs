@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::{Error, Result, anyhow};
+use ipnet::IpNet;
 
 const IPV4: &str = "/proc/sys/net/ipv4/ip_forward";
 const IPV4_INTERFACES: &str = "/proc/sys/net/ipv4/conf";
@@ -56,6 +57,21 @@ impl Switch {
             Self::V6 => IPV6,
             Self::Marks => IPV4_MARKS,
         }
+    }
+
+    /// Whether this switch forwards the packets of a prefix.
+    pub(super) fn forwards(self, prefix: &IpNet) -> bool {
+        self == if prefix.addr().is_ipv4() { Self::V4 } else { Self::V6 }
+    }
+
+    /// Whether [`Switch::changes`] may list this file.
+    pub(super) fn has_file(self, path: &str) -> bool {
+        path == self.path()
+            || match self {
+                Self::V4 => path.starts_with(IPV4_INTERFACES) && path != IPV4_MARKS,
+                Self::V6 => path.starts_with(IPV6_INTERFACES),
+                Self::Marks => false,
+            }
     }
 
     /// Whether the switch is on.

@@ -35,6 +35,8 @@ const NO_INTERFACE: u32 = 0;
 enum RouteAction {
     Reject,
     Beside,
+    /// To the bridge with this index.
+    Bridge(u32),
     Through,
 }
 
@@ -47,9 +49,12 @@ impl Table {
         let through = || self.mesh.iter().chain(&self.through);
         // Default routes need no fallback: the kill switch has a table of its own.
         let backed = through().filter(|prefix| prefix.prefix_len() > 0).chain(&self.blocked);
+        let is_bridged = |prefix: &IpNet| self.containers.iter().any(|(_, other)| other == prefix);
+        let beside = self.beside.iter().filter(|prefix| !is_bridged(prefix));
         let own = backed
             .map(|prefix| (RouteAction::Reject, prefix))
-            .chain(self.beside.iter().map(|prefix| (RouteAction::Beside, prefix)))
+            .chain(beside.map(|prefix| (RouteAction::Beside, prefix)))
+            .chain(self.containers.iter().map(|(index, prefix)| (RouteAction::Bridge(*index), prefix)))
             .chain(through().map(|prefix| (RouteAction::Through, prefix)))
             .map(|(action, prefix)| (action, number, prefix.trunc()));
         own.chain(self.mesh.iter().map(|prefix| (RouteAction::Reject, MAIN, prefix.trunc()))).collect()
@@ -64,12 +69,12 @@ impl Table {
 }
 
 impl Netlink {
-    /// Rejects packets without `mark` that the mesh does not take, except to the prefixes in `beside`. Uses `table`,
-    /// and needs no interface. Returns whether a route or a rule was missing.
-    pub async fn block(&self, table: u32, mark: u32, beside: &[IpNet]) -> io::Result<bool> {
+    /// Rejects packets without `mark` that the mesh does not take, except to the `beside` and `containers` of
+    /// `mesh`. Uses `table`, and needs no interface. Returns whether a route or a rule was missing.
+    pub async fn block(&self, table: u32, mark: u32, mesh: &Table) -> io::Result<bool> {
         // Use a route instead of a rejecting rule, because the kernel skips a route when it checks the gateway of a new
         // one.
-        let content = Table { blocked: everything().into(), beside: beside.to_vec(), ..Table::default() };
+        let content = Table { blocked: everything().into(), mesh: vec![], through: vec![], ..mesh.clone() };
         let is_filled = self.fill(table, NO_INTERFACE, &content).await?;
         Ok(self.set_rules(table, |all| blocking_rules(all, mark)).await? | is_filled)
     }
@@ -142,10 +147,16 @@ impl Netlink {
                 builder.kind(RouteType::Unreachable).scope(RouteScope::Universe).priority(LAST)
             }
             RouteAction::Beside => builder.kind(RouteType::Throw).scope(RouteScope::Universe),
+            RouteAction::Bridge(index) => builder.output_interface(index).scope(scope),
             RouteAction::Through => builder.output_interface(interface).scope(scope),
+        };
+        // Engines remove their bridges at any time.
+        let is_bridge_gone = |errno: Option<Errno>| {
+            matches!((action, errno), (RouteAction::Bridge(_), Some(Errno::NODEV | Errno::NETDOWN)))
         };
         match self.handle.route().add(route.build()).execute().await {
             Ok(()) => Ok(true),
+            Err(error) if is_bridge_gone(errno(&error)) => Ok(false),
             Err(error) if errno(&error) == Some(Errno::EXIST) || is_ipv6_off(&prefix, &error) => Ok(false),
             Err(error) => Err(failure(&format!("setting the route to {prefix}"), &error)),
         }
@@ -165,7 +176,8 @@ impl Netlink {
 fn action_of(route: &RouteMessage, interface: u32) -> Option<RouteAction> {
     let actions = [(RouteType::Unreachable, RouteAction::Reject), (RouteType::Throw, RouteAction::Beside)];
     if route.header.kind == RouteType::Unicast {
-        return (output_of(route) == Some(interface)).then_some(RouteAction::Through);
+        let output = output_of(route)?;
+        return Some(if output == interface { RouteAction::Through } else { RouteAction::Bridge(output) });
     }
     actions.into_iter().find(|(kind, _)| *kind == route.header.kind).map(|(_, action)| action)
 }

@@ -9,6 +9,7 @@ macro_rules! attribute {
     };
 }
 
+mod bridges;
 mod configure;
 mod diversion;
 mod reached;

@@ -12,6 +12,7 @@ use rtnetlink::LinkUnspec;
 use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
 use rtnetlink::packet_route::route::{RouteMessage, RouteType};
 
+use super::bridges::bridges;
 use super::{
     Netlink, address_of, destination, has_neighbours, is_choosable, is_tun, name_of, output_of, table_of,
 };
@@ -66,8 +67,10 @@ impl Netlink {
                 reached.add_route(prefix, role_of(output_of(route)));
             }
         }
-        for message in self.dump_addresses().await? {
-            if let Some(own) = address_of(&message) {
+        let addresses = self.dump_addresses().await?;
+        reached.bridges = bridges(&links, &addresses, &routes);
+        for message in &addresses {
+            if let Some(own) = address_of(message) {
                 reached.add_address(own.addr(), own.trunc(), role_of(Some(message.header.index)));
             }
         }

@@ -85,6 +85,8 @@ impl Link {
             dns_clients: routing.dns_clients.clone(),
             service_redirects: routing.service_redirects.clone(),
             resolver,
+            bridges: routing.bridges.clone(),
+            container_dns: routing.container_dns.clone(),
             marked_port: routing.underlay_port.filter(|_| forwarding::is_strict()),
             served: routing.served.clone(),
             confined: routing.confined.clone(),
