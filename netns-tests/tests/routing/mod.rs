@@ -1,6 +1,7 @@
 //! Traffic to and from machines outside the mesh: subnets, exits and guests, and traffic that must not leak.
 
 mod clear;
+mod containers;
 mod exits;
 mod guests;
 mod leaks;

@@ -8,7 +8,7 @@ use crate::privilege::Privilege;
 use crate::process::{Failure, announce, checkout, run, unusable};
 
 /// Packages for `netns-tests` and for tests with other projects' programs, in addition to Debian's base system.
-const PACKAGES: [&str; 48] = [
+const PACKAGES: [&str; 50] = [
     "bind9-dnsutils",
     // A browser without a user interface, for the tests of `hopmesh web`: 64 MB.
     "chromium-headless-shell",
@@ -17,6 +17,8 @@ const PACKAGES: [&str; 48] = [
     // For the downloads of pip and npm.
     "ca-certificates",
     "conntrack",
+    // The bridge networks of podman.
+    "containernetworking-plugins",
     "curl",
     // Contains only the program. The package `dbus` would also start it as a service.
     "dbus-daemon",
@@ -36,6 +38,7 @@ const PACKAGES: [&str; 48] = [
     "gcc",
     "iperf3",
     "iproute2",
+    "iptables",
     "iputils-ping",
     "libc6-dev",
     // Contains certutil, with which `hopmesh trust` changes the stores of browsers.
