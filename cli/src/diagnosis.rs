@@ -82,6 +82,9 @@ fn netcheck_lines(reply: &NetcheckReply, screen: Screen) -> Vec<Line> {
     row("UDP", reply.udp().name().to_owned());
     row("TCP", reply.tcp().name().to_owned());
     row("IPv6", ipv6(reply));
+    if let Some(prefix) = &reply.nat64_prefix {
+        row("IPv4", format!("through NAT64 ({prefix})"));
+    }
     row("seen as", or(seen(reply), "not known yet"));
     row("candidates", or(listed(reply.candidates.clone(), "  "), "none"));
     let mapping = reply.port_mapping.as_ref().map(|mapping| mapping.summary.clone());

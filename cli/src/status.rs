@@ -84,6 +84,9 @@ fn summary(reply: &StatusReply, shares: &[Share], program: &str) -> Table<2> {
     if let Some(dns) = &reply.dns {
         row("names", dns.host_resolver.clone());
     }
+    if let Some(prefix) = &reply.nat64_prefix {
+        row("IPv4", format!("through NAT64 ({prefix})"));
+    }
     if let Some(exit) = &reply.exit {
         let besides = if reply.allow_lan { ", LAN allowed" } else { "" };
         let state = super::exit::describe_state(exit.state());

@@ -26,7 +26,7 @@
 //! | `system_host` | netlink, nftables and the resolver. Return [`host::Unmanaged`] at first; a VPN needs a real one. |
 //! | `tun` | queues and offloads, which are optional. Only a VPN needs a device that works. |
 //! | `poll` | epoll, eventfd and timerfd; use kqueue |
-//! | `udp` | options for buffers and fragmentation; segmentation, which is optional |
+//! | `udp` | options for buffers and fragmentation; segmentation, which is optional. Like `stream`, it must apply [`nat64`]. |
 //! | `mark` | `SO_MARK`, which keeps the node's own datagrams out of the mesh's routes; `/proc/self/fd` |
 //! | `vwire` | TUN ioctls and epoll. `VwireDevice::adopt` may fail with `Unsupported`; `DeviceSet::new` must succeed. |
 //! | `dns`, `multicast`, `proxy`, `stream` | binding to an interface or to an absent address; `TCP_NOTSENT_LOWAT` |
@@ -55,6 +55,7 @@ pub mod connections;
 pub mod device;
 pub mod host;
 pub mod loopback;
+pub mod nat64;
 pub mod outcome;
 pub mod reverse_proxy;
 pub mod underlay;

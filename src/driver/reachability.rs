@@ -95,7 +95,12 @@ impl Reachability {
     /// The state of all mechanisms, for reports.
     pub(super) fn view(&self, dht: DhtView) -> report::Reachability {
         let streams = self.stream_remotes.clone();
-        report::Reachability { port_mapping: self.mapping_view.clone(), dht: Some(dht), streams }
+        report::Reachability {
+            port_mapping: self.mapping_view.clone(),
+            dht: Some(dht),
+            streams,
+            nat64: platform::nat64::prefix(),
+        }
     }
 
     /// Sends datagrams over streams. `None` if streams are disabled.

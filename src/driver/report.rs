@@ -50,6 +50,8 @@ pub struct Reachability {
     pub dht: Option<DhtView>,
     /// The remote addresses of the TCP streams that carry datagrams, by stream number.
     pub streams: BTreeMap<u32, SocketAddr>,
+    /// The NAT64 prefix through which IPv4 addresses are reached, if any.
+    pub nat64: Option<ipnet::Ipv6Net>,
 }
 
 impl Report {

@@ -1128,6 +1128,9 @@ pub struct StatusReply {
     /// Whether an admin has revoked this machine.
     #[prost(bool, tag = "20")]
     pub is_revoked: bool,
+    /// The prefix through which this machine reaches IPv4 addresses; present only in a network with just IPv6 and NAT64.
+    #[prost(string, optional, tag = "25")]
+    pub nat64_prefix: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The ends of wires that have the same service, role and peer.
 #[derive(serde::Serialize)]
@@ -1502,6 +1505,9 @@ pub struct NetcheckReply {
     /// Current problems: one sentence each, with the solution.
     #[prost(string, repeated, tag = "14")]
     pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The prefix through which this machine reaches IPv4 addresses; present only in a network with just IPv6 and NAT64.
+    #[prost(string, optional, tag = "20")]
+    pub nat64_prefix: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The behaviour of the NAT or firewall in front of a node, in the terms of RFC 4787.
 #[derive(serde::Serialize)]

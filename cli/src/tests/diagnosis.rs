@@ -52,6 +52,7 @@ fn netcheck() -> api::NetcheckReply {
         lan: Some(api::Lan { beacons: 2 }),
         dht: Some(api::Dht { enabled: true, nodes: 120, bootstrapped: true, last_published_s: Some(305.0) }),
         keepalive_s: Some(25.0),
+        nat64_prefix: None,
         problems: vec![text("The NAT is hard: do something.")],
     }
 }
@@ -128,6 +129,7 @@ fn netcheck_as_json() {
             "lan": { "beacons": 2 },
             "dht": { "enabled": true, "nodes": 120, "bootstrapped": true, "last_published_s": 305.0 },
             "keepalive_s": 25.0,
+            "nat64_prefix": null,
             "problems": ["The NAT is hard: do something."],
         })
     );

@@ -104,6 +104,7 @@ pub(super) fn status() -> api::StatusReply {
     };
     let none = api::Path { kind: api::PathKind::None.into(), ..api::Path::default() };
     api::StatusReply {
+        nat64_prefix: None,
         exit: Some(exit()),
         allow_lan: true,
         is_exit: false,

@@ -119,6 +119,7 @@ pub(super) fn visible_status(daemon: &Daemon, former_members: bool) -> api::Stat
         dns: full.dns,
         registry: full.registry,
         proxied_services: full.proxied_services,
+        nat64_prefix: full.nat64_prefix,
         exit: full.exit,
         allow_lan: full.allow_lan,
         is_exit: full.is_exit,

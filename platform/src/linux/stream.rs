@@ -27,11 +27,12 @@ pub fn listen(local: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-/// Connects to `remote`.
+/// Connects to `remote`, through NAT64 if necessary.
 ///
 /// # Errors
 /// Any system error.
 pub async fn connect(remote: SocketAddr) -> io::Result<TcpStream> {
+    let remote = crate::nat64::outbound(remote);
     let socket = if remote.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     mark(&socket)?;
     socket.connect(remote).await

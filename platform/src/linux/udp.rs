@@ -374,7 +374,11 @@ fn reachable(remote: SocketAddr) -> io::Result<SocketAddr> {
             !remote.ip().is_unspecified() && (!remote.ip().is_unicast_link_local() || remote.scope_id() != 0)
         }
     };
-    if valid && remote.port() != 0 { Ok(remote) } else { Err(io::ErrorKind::InvalidInput.into()) }
+    if valid && remote.port() != 0 {
+        Ok(crate::nat64::outbound(remote))
+    } else {
+        Err(io::ErrorKind::InvalidInput.into())
+    }
 }
 
 /// Converts an IPv4-mapped IPv6 address to IPv4. Returns other addresses unchanged.

@@ -30,6 +30,7 @@ pub(super) fn netcheck(view: &Netcheck, reachability: &Reachability) -> api::Net
         }),
         anchors: view.anchors.iter().map(|view| anchor(view, reachability)).collect(),
         is_anchor: view.is_anchor,
+        nat64_prefix: reachability.nat64.map(|prefix| prefix.to_string()),
         lan: view.beacons.map(|beacons| api::Lan { beacons }),
         dht: reachability.dht.map(|dht| api::Dht {
             enabled: dht.is_enabled,

@@ -67,6 +67,7 @@ pub(crate) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply 
         exit: exits.into_iter().find(|exit| exit.is_selected),
         allow_lan,
         is_exit,
+        nat64_prefix: report.reachability.nat64.map(|prefix| prefix.to_string()),
         is_root_key_only_here: view.is_root_key_only_here,
         is_revoked: view.is_revoked,
     }

@@ -39,7 +39,7 @@ pub struct ReceiveBuffers {
 /// last may be shorter.
 #[derive(Debug, Clone)]
 pub struct ReceivedSegments {
-    /// The sender. Never an IPv4-mapped IPv6 address.
+    /// The sender. Never an IPv4-mapped IPv6 address, or one that NAT64 has synthesised.
     pub remote: SocketAddr,
     /// The position of the segment batch in [`ReceiveBuffers::bytes`].
     pub range: Range<usize>,
@@ -63,7 +63,8 @@ impl ReceiveBuffers {
         let begin = position * RECEIVE_SIZE;
         let meta = &self.meta[position];
         let range = begin..begin + meta.len.min(RECEIVE_SIZE);
-        ReceivedSegments { remote: canonical(meta.addr), range, stride: meta.stride.max(1) }
+        let remote = crate::nat64::inbound(canonical(meta.addr));
+        ReceivedSegments { remote, range, stride: meta.stride.max(1) }
     }
 
     /// All buffers, as one slice.

@@ -49,6 +49,7 @@ fn view() -> Netcheck {
 fn the_netcheck_reply_has_all_fields_of_the_view() {
     let reachability = Reachability {
         port_mapping: mapped(),
+        nat64: None,
         dht: Some(DhtView {
             is_enabled: true,
             nodes: 120,
