@@ -53,6 +53,9 @@ pub(super) struct Add {
     /// Public key of the guest, from `wg pubkey` (default: create a key pair and print it once)
     #[arg(long, value_name = "K", value_parser = value::guest_key, allow_hyphen_values = true)]
     public_key: Option<[u8; 32]>,
+    /// DNS name or address at which the guest reaches this machine (default: from `addresses.advertise`, or detected)
+    #[arg(long, value_name = "HOST:PORT")]
+    endpoint: Option<config::HostPort>,
     /// Route all traffic of the guest through this machine, which must be an exit or use one
     #[arg(long)]
     full_tunnel: bool,
@@ -88,8 +91,12 @@ impl Add {
             address: self.address.map(|address| address.to_string()),
             full_tunnel: self.full_tunnel,
         };
-        let reply = Daemon::reach(context)?
+        let mut reply = Daemon::reach(context)?
             .call_within(ADD_TIMEOUT, async |client| client.guests().add(request).await)?;
+        if let Some(endpoint) = self.endpoint {
+            // The warning is about the addresses that the daemon has detected.
+            reply = api::AddGuestReply { endpoints: vec![endpoint.to_string()], warning: None, ..reply };
+        }
         let configuration = Configuration { reply: &reply, secret: secret.as_deref() };
         if context.json() {
             return context.print_json(&json!({

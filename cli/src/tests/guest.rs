@@ -67,6 +67,15 @@ fn a_guest_can_route_all_traffic_through_its_host() {
 }
 
 #[test]
+fn the_endpoint_can_be_a_dns_name() {
+    let (daemon, _asked) = daemon();
+    let done = daemon.run(&["guest", "add", "phone", "--endpoint", "Home.Example:41820"]);
+    assert!(done.out.contains("\nEndpoint = home.example:41820\n"), "{}", done.out);
+    let refused = daemon.run(&["guest", "add", "phone", "--endpoint", "home.example"]);
+    assert!(refused.err.contains("a host with a port"), "{}", refused.err);
+}
+
+#[test]
 fn generates_a_key_pair_and_prints_the_private_key_once() {
     let (daemon, asked) = daemon();
     let done = daemon.run(&["guest", "add", "Phone"]);

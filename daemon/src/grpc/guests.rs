@@ -191,7 +191,7 @@ pub(crate) fn guest_network(driver: &Driver) -> GuestNetwork {
     GuestNetwork { routes: mesh_prefixes.into_iter().chain(subnets).collect(), dns, domain }
 }
 
-/// The addresses at which this machine can be dialled, best first, and a warning if they may not work.
+/// The names and addresses at which this machine can be dialled, best first, and a warning if they may not work.
 fn endpoints(driver: &Driver, report: &Report) -> (Vec<String>, Option<String>) {
     let netcheck = driver.node.netcheck(clock::now());
     let mapped = match report.reachability.port_mapping {
@@ -211,16 +211,17 @@ fn endpoints(driver: &Driver, report: &Report) -> (Vec<String>, Option<String>) 
     endpoints.sort_by_key(rank);
     endpoints.dedup();
     let port = report.port;
-    let is_certain = !advertised.is_empty() || mapped.is_some() || netcheck.is_anchor;
+    let names = texts(driver.settings().addresses.advertised_names());
+    let is_certain = !names.is_empty() || !advertised.is_empty() || mapped.is_some() || netcheck.is_anchor;
     let is_open = !netcheck.profile.translates && endpoints.first().is_some_and(|a| !is_private(a.ip()));
     let warning = (!is_certain && !is_open).then(|| {
             format!(
                 "No peer has reached this machine from outside, so the guest may only be able to connect from this machine's local \
                  network: forward UDP port {port} on the router, or set `addresses.advertise` in the configuration to a public \
-                 address, or add the guest on another machine."
+                 address or DNS name, or add the guest on another machine."
             )
         });
-    (texts(&endpoints), warning)
+    ([names, texts(&endpoints)].concat(), warning)
 }
 
 #[cfg(test)]
