@@ -27,9 +27,12 @@ pub(crate) async fn accept_all(listener: &TcpListener, serve: impl Fn(TcpStream,
 
 /// A UDP socket on a random port. The kernel drops datagrams from other sources than `remote`.
 pub(crate) async fn connect_udp(remote: SocketAddr) -> io::Result<UdpSocket> {
-    let any: IpAddr =
-        if remote.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0)).await?;
+    let socket = UdpSocket::bind((unspecified(remote), 0)).await?;
     socket.connect(remote).await?;
     Ok(socket)
+}
+
+/// The local address for a socket that sends to `remote`.
+pub(crate) fn unspecified(remote: SocketAddr) -> IpAddr {
+    if remote.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
 }

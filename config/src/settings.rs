@@ -195,7 +195,7 @@ pub struct Addresses {
     /// Addresses or DNS names, with UDP ports, at which this machine is reachable, in addition to those that it detects.
     #[serde(deserialize_with = "value::advertise")]
     pub advertise: Vec<HostPort>,
-    /// Hosts at which members may be reachable. Used when no remembered address responds.
+    /// Hosts at which members may be reachable. Used while one of them is missing.
     #[serde(deserialize_with = "value::seeds")]
     pub seeds: Vec<HostPort>,
 }

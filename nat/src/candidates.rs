@@ -16,6 +16,8 @@ pub enum Source {
     Lan,
     /// The peer's address record, received another way.
     AddressRecord,
+    /// A DNS name that the peer advertises.
+    Name,
 }
 
 /// Addresses where a peer may be reached; bounded.
@@ -26,6 +28,7 @@ pub struct Candidates {
     invite: Vec<Candidate>,
     lan: Vec<Candidate>,
     address_record: Vec<Candidate>,
+    name: Vec<Candidate>,
 }
 
 impl Candidates {
@@ -37,6 +40,7 @@ impl Candidates {
             Source::Invite => (&mut self.invite, PER_SOURCE_MAX),
             Source::Lan => (&mut self.lan, PER_SOURCE_MAX),
             Source::AddressRecord => (&mut self.address_record, PER_SOURCE_MAX),
+            Source::Name => (&mut self.name, PER_SOURCE_MAX),
         };
         *list = candidates.iter().copied().take(max).collect();
     }
@@ -64,9 +68,10 @@ impl Candidates {
     #[must_use]
     pub fn targets(&self) -> Vec<Candidate> {
         // Start with the most recent and the nearest sources, but leave room for the others.
-        let first = [(&self.remembered, 2), (&self.lan, 2), (&self.address_record, 4)];
+        let first = [(&self.remembered, 2), (&self.lan, 2), (&self.name, 4), (&self.address_record, 4)];
         let first = first.into_iter().flat_map(|(list, count)| list.iter().take(count));
-        let others = [&self.record, &self.invite, &self.remembered, &self.lan, &self.address_record];
+        let others =
+            [&self.record, &self.invite, &self.remembered, &self.lan, &self.address_record, &self.name];
         distinct(first.chain(others.into_iter().flatten()).copied(), DIALLED_MAX)
     }
 }

@@ -122,6 +122,11 @@ impl Peers {
         self.connected().next().is_none()
     }
 
+    /// Whether a peer is connected at this address.
+    pub(crate) fn is_connected_at(&self, address: std::net::SocketAddr) -> bool {
+        self.connected().any(|peer| peer.paths.primary().and_then(|remote| remote.address()) == Some(address))
+    }
+
     /// Peers that we reach without a hop, with round trips in milliseconds (50 if unknown).
     pub(crate) fn links(&self) -> Vec<(NodeId, u32)> {
         let link = |peer: &Peer| {

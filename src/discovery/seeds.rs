@@ -1,22 +1,30 @@
-//! Seeds: configured hosts at which members may be reachable.
+//! Resolves the hosts at which members may be reachable: configured seeds, and the names that members advertise.
 //!
-//! A resolved name is resolved again after `RESOLVE_INTERVAL`, since home addresses change. After a failure, the next
-//! attempt follows with exponential backoff. Each seed has its own task, so a slow name delays no other.
+//! Home addresses change, so a name is resolved again and again while it is needed. Each round starts a few lookups,
+//! for the names that have waited longest. Each lookup has its own task, so a slow name delays no other.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use config::HostPort;
-use tokio::sync::{mpsc, watch};
+use platform::nat64;
 use tokio::task::JoinSet;
+use wire::NodeId;
 
-/// How long a result is used: a changed home address is found within this time.
-const RESOLVE_INTERVAL: Duration = Duration::from_secs(600);
-/// Shortest and longest delay after a failure.
-const RETRY_MIN: Duration = Duration::from_secs(2);
-const RETRY_MAX: Duration = Duration::from_secs(300);
+use super::local_servers;
+
+/// Minimum time between two lookups of a name. With a round every 10 s, a changed address is found within 20 s.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(15);
+/// The same for a name without addresses, or after a change of network.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// Lookups per round while no peer is connected.
+const ROUND_LOOKUPS_ISOLATED: usize = 8;
+/// Lookups per round otherwise. A member may be off for months, and one lookup per round already takes 40 B/s.
+const ROUND_LOOKUPS: usize = 1;
+/// Maximum number of running lookups. Each occupies a thread.
+const RUNNING_MAX: usize = 16;
 /// Maximum number of addresses per name: a resolver may return any number.
 const ADDRESSES_MAX: usize = 8;
 /// Timeout of a lookup: resolvers give up after 10 to 30 s.
@@ -32,164 +40,177 @@ pub async fn lookup(host: &HostPort) -> io::Result<Vec<SocketAddr>> {
     }
     let resolving = tokio::net::lookup_host((host.host.as_str(), host.port));
     let resolved = tokio::time::timeout(LOOKUP_TIMEOUT, resolving).await.map_err(io::Error::from)??;
-    Ok(resolved.take(ADDRESSES_MAX).collect())
+    Ok(normalise(resolved))
 }
 
-type Lookup = fn(HostPort) -> Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
+/// Like [`lookup`], but asks the name servers of the local network first.
+async fn lookup_locally(host: &HostPort) -> io::Result<Vec<SocketAddr>> {
+    if host.address().is_none()
+        && let Some(found) = local_servers::lookup(&host.host).await.filter(|found| !found.is_empty())
+    {
+        return Ok(normalise(found.into_iter().map(|ip| SocketAddr::new(ip, host.port))));
+    }
+    lookup(host).await
+}
 
-/// All configured seeds. Dropping this stops their lookups.
-pub struct Seeds {
-    unstarted: Vec<HostPort>,
-    lookup: Lookup,
-    tasks: JoinSet<()>,
-    refresh: watch::Sender<()>,
-    results: mpsc::Sender<Vec<SocketAddr>>,
-    resolved: mpsc::Receiver<Vec<SocketAddr>>,
+/// Replaces the addresses that DNS64 has synthesised, and undoes the server's rotation.
+fn normalise(addresses: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
+    let sorted: BTreeSet<SocketAddr> = addresses.map(nat64::inbound).take(ADDRESSES_MAX).collect();
+    sorted.into_iter().collect()
+}
+
+/// A host at which a member may be reachable.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Seed {
+    /// The member that advertises it; `None` if it is from the configuration.
+    pub(crate) member: Option<NodeId>,
+    pub(crate) host: HostPort,
+}
+
+/// The state of the node in a round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Urgency {
+    /// Other peers are connected.
+    Connected,
+    /// No peer is connected.
+    Isolated,
+    /// No peer is connected, and the machine's network has just changed.
+    Moved,
+}
+
+/// The lookups of all seeds. Dropping this stops them.
+#[derive(Default)]
+pub(crate) struct Seeds {
+    known: BTreeMap<Seed, Known>,
+    running: JoinSet<(Seed, io::Result<Vec<SocketAddr>>)>,
+}
+
+#[derive(Default)]
+struct Known {
+    /// When the last lookup began.
+    started: Option<Instant>,
+    /// The result of the last successful one.
+    addresses: Vec<SocketAddr>,
 }
 
 impl Seeds {
-    /// The lookups begin with the first call of [`Seeds::next`], when the host's resolver is set up.
-    #[must_use]
-    pub fn new(seeds: Vec<HostPort>) -> Self {
-        Self::with_lookup(seeds, |host| Box::pin(async move { lookup(&host).await }))
-    }
-
-    fn with_lookup(unstarted: Vec<HostPort>, lookup: Lookup) -> Self {
-        let (results, resolved) = mpsc::channel(1);
-        Self { unstarted, lookup, tasks: JoinSet::new(), refresh: watch::Sender::new(()), results, resolved }
-    }
-
-    /// Resolves all seeds again, after the machine's network has changed. A running lookup is repeated when it ends,
-    /// because its result may be outdated.
-    pub fn refresh(&self) {
-        self.refresh.send_replace(());
-    }
-
-    /// Waits for the addresses of a seed, at least one. Cancel-safe. Without seeds, it waits forever.
-    pub async fn next(&mut self) -> Vec<SocketAddr> {
-        for seed in self.unstarted.drain(..) {
-            self.tasks.spawn(resolve_forever(
-                seed,
-                self.lookup,
-                self.refresh.subscribe(),
-                self.results.clone(),
-            ));
+    /// Starts a round. `needs_mesh` tells whether the system's resolver would need the mesh for a name.
+    pub(crate) fn resolve(
+        &mut self,
+        wanted: &BTreeSet<Seed>,
+        urgency: Urgency,
+        needs_mesh: impl Fn(&str) -> bool,
+        now: Instant,
+    ) {
+        for seed in self.take_due(wanted, urgency, now) {
+            let needs_mesh = needs_mesh(&seed.host.host);
+            self.running.spawn(async move {
+                let found =
+                    if needs_mesh { lookup_locally(&seed.host).await } else { lookup(&seed.host).await };
+                (seed, found)
+            });
         }
-        self.resolved.recv().await.expect("`self` also holds a sender")
     }
-}
 
-async fn resolve_forever(
-    seed: HostPort,
-    lookup: Lookup,
-    mut refresh: watch::Receiver<()>,
-    results: mpsc::Sender<Vec<SocketAddr>>,
-) {
-    let mut failures = 0;
-    loop {
-        refresh.mark_unchanged();
-        match lookup(seed.clone()).await {
-            Ok(addresses) if !addresses.is_empty() => {
-                failures = 0;
-                let _stopping = results.send(addresses).await;
-            }
-            failed => {
-                failures += 1;
-                let error = failed.err().map(|error| error.to_string());
-                tracing::debug!(%seed, error, "cannot resolve a seed");
+    fn take_due(&mut self, wanted: &BTreeSet<Seed>, urgency: Urgency, now: Instant) -> Vec<Seed> {
+        self.known.retain(|seed, _| seed.member.is_none() || wanted.contains(seed));
+        let mut due = vec![];
+        for seed in wanted {
+            let known = self.known.entry(seed.clone()).or_default();
+            let is_urgent = known.addresses.is_empty() || urgency == Urgency::Moved;
+            let interval = if is_urgent { RETRY_INTERVAL } else { RESOLVE_INTERVAL };
+            let is_due = |started| seed.host.address().is_none() && now >= started + interval;
+            if known.started.is_none_or(is_due) {
+                due.push((known.started, seed.clone()));
             }
         }
-        tokio::select! {
-            () = tokio::time::sleep(delay_after(failures)) => {}
-            Ok(()) = refresh.changed() => failures = 0,
+        due.sort();
+        let round_max = if urgency == Urgency::Connected { ROUND_LOOKUPS } else { ROUND_LOOKUPS_ISOLATED };
+        due.truncate(round_max.min(RUNNING_MAX.saturating_sub(self.running.len())));
+        for (_, seed) in &due {
+            self.known.entry(seed.clone()).or_default().started = Some(now);
         }
+        due.into_iter().map(|(_, seed)| seed).collect()
     }
-}
 
-/// The time until the next lookup, after this many failures in a row.
-fn delay_after(failures: u32) -> Duration {
-    match failures {
-        0 => RESOLVE_INTERVAL,
-        _ => RETRY_MIN.saturating_mul(2_u32.saturating_pow(failures - 1)).min(RETRY_MAX),
+    /// The latest addresses of a seed.
+    pub(crate) fn addresses(&self, seed: &Seed) -> &[SocketAddr] {
+        self.known.get(seed).map_or(&[], |known| &known.addresses)
+    }
+
+    /// The latest addresses of all names of a member.
+    pub(crate) fn addresses_of_member(&self, member: NodeId) -> Vec<SocketAddr> {
+        let names = self.known.iter().filter(|(seed, _)| seed.member == Some(member));
+        names.flat_map(|(_, known)| known.addresses.iter().copied()).collect()
+    }
+
+    /// Waits until a seed has new addresses. Cancel-safe.
+    pub(crate) async fn next(&mut self) -> Seed {
+        while let Some(ended) = self.running.join_next().await {
+            match ended {
+                Ok((seed, Ok(addresses))) => {
+                    if let Some(known) =
+                        self.known.get_mut(&seed).filter(|known| known.addresses != addresses)
+                    {
+                        known.addresses = addresses;
+                        return seed;
+                    }
+                }
+                Ok((seed, Err(error))) => tracing::debug!(host = %seed.host, %error, "cannot resolve a name"),
+                Err(_aborted) => {}
+            }
+        }
+        std::future::pending().await
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::sync::Semaphore;
-
     use super::*;
 
-    async fn next(seeds: &mut Seeds) -> Vec<SocketAddr> {
-        let resolved = tokio::time::timeout(Duration::from_secs(60), seeds.next()).await;
-        resolved.expect("a seed must be resolved in time")
+    const ROUND: Duration = Duration::from_secs(10);
+
+    fn names(count: u8) -> BTreeSet<Seed> {
+        let seed = |number| Seed { member: Some(NodeId([number; 32])), host: "a.example:1".parse().unwrap() };
+        (0..count).map(seed).collect()
     }
 
     #[test]
-    fn names_resolve_periodically_and_failures_back_off() {
-        assert_eq!(delay_after(0), RESOLVE_INTERVAL);
-        let pauses: Vec<u64> = (1..=10).map(|failures| delay_after(failures).as_secs()).collect();
-        assert_eq!(pauses, [2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
-        assert_eq!(delay_after(u32::MAX), RETRY_MAX);
+    fn a_name_is_resolved_every_second_round_and_sooner_after_a_failure_or_a_move() {
+        let mut seeds = Seeds::default();
+        let start = platform::clock::now();
+        let due = |seeds: &mut Seeds, urgency, round| {
+            seeds.take_due(&names(1), urgency, start + ROUND * round).len()
+        };
+        assert_eq!([0, 1].map(|round| due(&mut seeds, Urgency::Isolated, round)), [1, 1]);
+        seeds.known.values_mut().for_each(|known| known.addresses = vec![([192, 0, 2, 1], 1).into()]);
+        assert_eq!([2, 3, 4, 5].map(|round| due(&mut seeds, Urgency::Isolated, round)), [0, 1, 0, 1]);
+        assert_eq!([6, 6].map(|round| due(&mut seeds, Urgency::Moved, round)), [1, 0]);
+    }
+
+    #[test]
+    fn many_names_take_turns_and_are_forgotten_when_no_longer_wanted() {
+        let mut seeds = Seeds::default();
+        let start = platform::clock::now();
+        let rounds =
+            (0..20).flat_map(|round| seeds.take_due(&names(20), Urgency::Connected, start + ROUND * round));
+        assert_eq!(rounds.collect::<Vec<_>>(), Vec::from_iter(names(20)));
+        assert_eq!(
+            seeds.take_due(&names(20), Urgency::Isolated, start + ROUND * 20).len(),
+            ROUND_LOOKUPS_ISOLATED
+        );
+        assert!(seeds.take_due(&names(0), Urgency::Isolated, start).is_empty() && seeds.known.is_empty());
     }
 
     #[tokio::test]
-    async fn a_failed_lookup_is_retried_after_a_delay() {
-        static FAILURES: Semaphore = Semaphore::const_new(1);
-        let mut seeds = Seeds::with_lookup(vec!["192.0.2.1:5".parse().unwrap()], |host| {
-            Box::pin(
-                async move { if FAILURES.forget_permits(1) == 1 { Ok(vec![]) } else { lookup(&host).await } },
-            )
-        });
-        let started = platform::clock::now();
-        next(&mut seeds).await;
-        assert!(platform::clock::now() >= started + RETRY_MIN);
-    }
-
-    #[tokio::test]
-    async fn a_network_change_repeats_all_lookups_including_running_ones() {
-        static STARTED: Semaphore = Semaphore::const_new(0);
-        static MAY_END: Semaphore = Semaphore::const_new(0);
-        let mut seeds = Seeds::with_lookup(vec!["192.0.2.1:5".parse().unwrap()], |host| {
-            Box::pin(async move {
-                STARTED.add_permits(1);
-                MAY_END.acquire().await.unwrap().forget();
-                lookup(&host).await
-            })
-        });
-        tokio::select! {
-            addresses = seeds.next() => panic!("the lookup must not end yet: {addresses:?}"),
-            _ = STARTED.acquire() => {}
-        }
-        seeds.refresh();
-        MAY_END.add_permits(3);
-        let first = next(&mut seeds).await;
-        assert_eq!(next(&mut seeds).await, first, "lookups that began before the change must be repeated");
-        seeds.refresh();
-        assert_eq!(next(&mut seeds).await, first, "finished lookups must be repeated");
-    }
-
-    #[tokio::test]
-    async fn unresolvable_names_do_not_delay_other_seeds() {
-        let seeds = ["192.0.2.1:5", "good.example:6", "bad.example:7", "empty.example:8", "[2001:db8::1]:9"];
-        let seeds = seeds.map(|seed| seed.parse().unwrap()).to_vec();
-        let mut seeds = Seeds::with_lookup(seeds, |host| {
-            Box::pin(async move {
-                match host.host.as_str() {
-                    "good.example" => Ok(vec![SocketAddr::from(([198, 51, 100, 1], host.port))]),
-                    "bad.example" => Err(io::ErrorKind::NotFound.into()),
-                    "empty.example" => Ok(vec![]),
-                    _ => lookup(&host).await,
-                }
-            })
-        });
-        let mut found = Vec::new();
-        for _ in 0..3 {
-            found.push(format!("{:?}", next(&mut seeds).await));
-        }
-        found.sort();
-        assert_eq!(found, ["[192.0.2.1:5]", "[198.51.100.1:6]", "[[2001:db8::1]:9]"]);
-        seeds.refresh();
-        assert!(!next(&mut seeds).await.is_empty(), "all seeds must be reported again after a change");
+    async fn an_address_is_reported_once() {
+        let seed = Seed { member: None, host: "192.0.2.1:5".parse().unwrap() };
+        let wanted = BTreeSet::from([seed.clone()]);
+        let mut seeds = Seeds::default();
+        let start = platform::clock::now();
+        seeds.resolve(&wanted, Urgency::Isolated, |_| true, start);
+        assert_eq!(seeds.next().await, seed);
+        assert_eq!(seeds.addresses(&seed), [SocketAddr::from(([192, 0, 2, 1], 5))]);
+        assert!(seeds.take_due(&wanted, Urgency::Moved, start + ROUND * 9).is_empty());
     }
 }

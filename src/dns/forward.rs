@@ -52,7 +52,7 @@ use platform::{clock, resolver};
 use super::counters::Counters;
 use super::limits::UPSTREAM_TIMEOUT;
 use super::message::{HEADER_LENGTH, Request};
-use super::rules::Rules;
+use super::rules::{self, Rules};
 use exchange::exchange;
 use upstreams::SettingsCache;
 
@@ -133,6 +133,12 @@ impl Forwarding {
     /// Replaces the admins' entries.
     pub(crate) fn set_rules(&self, rules: Rules) {
         self.0.rules.store(Arc::new(rules));
+    }
+
+    /// Whether one of the admins' entries applies to a name.
+    pub(crate) fn has_entry_for(&self, name: &str) -> bool {
+        let entries = self.rules();
+        rules::parse(name).is_some_and(|name| entries.attracts(&name) && entries.may_apply(&name))
     }
 
     pub(super) fn rules(&self) -> Arc<Rules> {

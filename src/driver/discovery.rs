@@ -3,6 +3,7 @@
 //! Each mechanism has its own module. This one passes their events to the Node and the Node's requests to them. Lost
 //! messages are not resent here: the Node asks again.
 
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,12 +12,13 @@ use overlay::{Carriers, DhtEvent, DhtRequest, DhtState, DhtView, Node, PeerState
 
 use super::state;
 use crate::discovery::dht::{self, Dht};
-use crate::discovery::seeds::Seeds;
+use crate::discovery::seeds::{Seed, Seeds, Urgency};
+use crate::host::HostManager;
 use crate::store::StateDirectory;
 use crate::sync::or_pending;
 use platform::clock;
 use platform::multicast::{Multicast, ReceivedBeacon};
-use platform::underlay::{Interface, Underlay};
+use platform::underlay::Underlay;
 
 /// Buffer size: the longest valid datagram plus one byte, so that a longer one is not mistaken for a valid one.
 const RECEIVE_BUFFER_SIZE: usize = wire::datagram::SLOW_LENGTH_MAX + 1;
@@ -34,23 +36,22 @@ pub(super) struct Discovery {
     state: DhtState,
     /// The DHT contacts that were saved last, and when.
     saved: (Vec<SocketAddrV4>, Option<Instant>),
-    interfaces: Vec<Interface>,
 }
 
 /// An event of a discovery mechanism.
 pub(super) enum DiscoveryEvent {
     /// A datagram to the multicast group, and its sender.
     ReceivedBeacon(SocketAddr, Vec<u8>),
-    /// The addresses of a seed name.
-    Seed(Vec<SocketAddr>),
+    /// A seed or a member's name has new addresses.
+    Seed(Seed),
     /// An event of the DHT client.
     Dht(dht::Event),
 }
 
 impl Discovery {
-    /// Replaces the seeds. Must be called in a tokio runtime.
-    pub(super) fn set_seeds(&mut self, seeds: Vec<config::HostPort>) {
-        self.seeds = Seeds::new(seeds);
+    /// Forgets all resolved names, because the configured seeds have changed.
+    pub(super) fn forget_seeds(&mut self) {
+        self.seeds = Seeds::default();
     }
 
     /// Starts the mechanisms that the configuration enables. Must be called in a tokio runtime.
@@ -64,12 +65,11 @@ impl Discovery {
         Self {
             underlay,
             lan: settings.lan.enabled.then(Multicast::default),
-            seeds: Seeds::new(settings.addresses.seeds.clone()),
+            seeds: Seeds::default(),
             dht,
             buffer: vec![0; RECEIVE_BUFFER_SIZE].into(),
             state: DhtState::default(),
             saved: (contacts, None),
-            interfaces: vec![],
         }
     }
 
@@ -78,8 +78,7 @@ impl Discovery {
         Carriers { lan: self.lan.is_some(), dht: self.dht.is_some() }
     }
 
-    /// Joins the multicast group on the machine's current interfaces. If these have changed, resolves the seed names
-    /// again.
+    /// Joins the multicast group on the machine's current interfaces.
     pub(super) async fn refresh_links(&mut self) {
         let interfaces = match self.underlay.lan_interfaces().await {
             Ok(interfaces) => interfaces,
@@ -90,10 +89,33 @@ impl Discovery {
         for (interface, error) in self.lan.iter_mut().flat_map(|lan| lan.join(&interfaces)) {
             tracing::debug!(interface = interface.name, %error, "no beacons on this interface");
         }
-        if interfaces != self.interfaces {
-            self.interfaces = interfaces;
-            self.seeds.refresh();
+    }
+
+    /// Starts a round of lookups for the seeds and names that may lead to a missing peer.
+    pub(super) fn resolve_names(
+        &mut self,
+        node: &Node,
+        host: &HostManager,
+        settings: &config::Settings,
+        has_moved: bool,
+    ) {
+        let urgency = match (node.is_isolated(), has_moved) {
+            (true, true) => Urgency::Moved,
+            (true, false) => Urgency::Isolated,
+            (false, false) => Urgency::Connected,
+            (false, true) => return,
+        };
+        let configured =
+            settings.addresses.seeds.iter().map(|host| Seed { member: None, host: host.clone() });
+        let mut wanted: BTreeSet<Seed> =
+            configured.filter(|seed| node.needs_seed(self.seeds.addresses(seed))).collect();
+        for (member, host) in node.names_of_missing_peers() {
+            wanted.insert(Seed { member: Some(member), host });
         }
+        // Mesh names lead to no underlay address, and must never reach another server.
+        let zone = format!(".{}", settings.dns.zone(node.zone().network.as_str()));
+        wanted.retain(|seed| !seed.host.host.trim_end_matches('.').ends_with(&zone));
+        self.seeds.resolve(&wanted, urgency, |name| host.resolves_through_mesh(name, node), clock::now());
     }
 
     /// Waits for the next event. Cancel-safe.
@@ -102,7 +124,7 @@ impl Discovery {
         let beacon = or_pending(lan.as_mut().map(|lan| lan.receive(buffer)));
         tokio::select! {
             ReceivedBeacon { from, length, .. } = beacon => DiscoveryEvent::ReceivedBeacon(from, buffer[..length].to_vec()),
-            addresses = seeds.next() => DiscoveryEvent::Seed(addresses),
+            seed = seeds.next() => DiscoveryEvent::Seed(seed),
             event = or_pending(dht.as_mut().map(Dht::next)) => DiscoveryEvent::Dht(event),
         }
     }
@@ -117,7 +139,10 @@ impl Discovery {
         let now = clock::now();
         match event {
             DiscoveryEvent::ReceivedBeacon(from, bytes) => node.handle_group(&bytes, from, now),
-            DiscoveryEvent::Seed(addresses) => node.handle_seed(&addresses, now),
+            DiscoveryEvent::Seed(Seed { member: Some(member), .. }) => {
+                node.handle_resolved(member, &self.seeds.addresses_of_member(member), now);
+            }
+            DiscoveryEvent::Seed(seed) => node.handle_seed(self.seeds.addresses(&seed), now),
             DiscoveryEvent::Dht(dht::Event::ForNode(event)) => {
                 if let DhtEvent::State(state) = &event {
                     self.state.clone_from(state);
@@ -151,11 +176,8 @@ impl Discovery {
         tracing::trace!(sent, "beacon");
     }
 
-    /// Passes a request to the DHT client. `Refresh` also resolves the seed names again.
-    pub(super) fn ask_dht(&mut self, request: DhtRequest) {
-        if request == DhtRequest::Refresh {
-            self.seeds.refresh();
-        }
+    /// Passes a request to the DHT client.
+    pub(super) fn ask_dht(&self, request: DhtRequest) {
         if let Some(dht) = &self.dht {
             dht.command(request);
         }

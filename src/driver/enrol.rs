@@ -1,5 +1,6 @@
 //! Enrolment from the joiner's side: runs the sans-IO `Joiner` on real sockets, before there is a Node.
 
+mod names;
 mod rendezvous;
 
 pub(super) use rendezvous::DhtParams;
@@ -60,12 +61,13 @@ pub(super) struct Joined {
 /// for a while.
 pub(super) async fn enrol(
     Transports { udp, lan, tcp, dht }: Transports<'_>,
-    invite: Invite,
+    mut invite: Invite,
     identity: Identity,
     name: Name,
     requires_name: bool,
     on_progress: impl FnMut(&Progress),
 ) -> Result<Joined> {
+    names::add_addresses(&mut invite).await;
     let has_only_dht = invite.addresses.is_empty() && lan.is_empty();
     if has_only_dht && dht.is_none() {
         bail!(

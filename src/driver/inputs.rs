@@ -17,7 +17,8 @@ use crate::dns::LookupRequest;
 use crate::worker::ToNode;
 
 /// How often the Node gets the wall-clock time, in addition to every command. Only credentials and invites depend on
-/// it, and a corrected clock should take effect before the user notices a delay.
+/// it, and a corrected clock should take effect before the user notices a delay. It is also the interval of the rounds in
+/// `discovery::seeds`.
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of further worker messages that are handled before the Node's outputs are carried out.
 const SLOW_BATCH: usize = 64;

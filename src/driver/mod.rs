@@ -70,6 +70,7 @@ use crate::dns::LOOKUPS_MAX;
 use crate::error::{CallError, CallErrorKind};
 use crate::guests::{GuestThread, Guests};
 use crate::host::{HostManager, HostOutput, HostParams, NameSources, consent};
+use crate::reach::nat64::Nat64Discovery;
 use crate::store::StateDirectory;
 use crate::worker::{RELEASED_MAX, SLOW_MAX, Shared, ToNode, ToWorker, WorkerPool};
 
@@ -93,6 +94,7 @@ pub struct Driver {
     host: HostManager,
     reach: reachability::Reachability,
     discovery: Discovery,
+    nat64: Nat64Discovery,
     settings: config::Settings,
     lifecycle: Lifecycle,
     inputs: Inputs,
@@ -132,6 +134,7 @@ impl Driver {
             pings: Pings::default(),
             rotation: KeyRotation::new(&settings, underlay.clone()),
             discovery: Discovery::start(&settings, underlay.clone(), &directory),
+            nat64: Nat64Discovery::start(underlay.clone(), device.name()),
             files: StateFiles::new(directory),
             lifecycle: Lifecycle::new(clock::now()),
             events: VecDeque::new(),
@@ -176,6 +179,7 @@ impl Driver {
             input = self.inputs.next(self.lifecycle.deadline()) => input,
             event = self.discovery.next() => InputKind::Discovery(event),
             event = self.reach.next() => InputKind::Reachability(event),
+            () = self.nat64.changed() => InputKind::Network,
             () = self.host.changed() => InputKind::Host,
             answer = self.rotation.next_answer() => InputKind::Rotation(Box::new(answer)),
             event = self.services.next() => InputKind::Service(event),
@@ -192,6 +196,8 @@ impl Driver {
             InputKind::Discovery(event) => self.discovery.handle_event(event, node, self.files.directory()),
             InputKind::Reachability(event) => self.reach.handle_event(event, &self.shared, node),
             InputKind::Network => {
+                self.nat64.handle_network_change();
+                self.discovery.resolve_names(node, &self.host, &self.settings, true);
                 self.discovery.refresh_links().await;
                 self.host.refresh_networks(&*self.underlay, node, self.files.directory()).await;
                 self.reach.refresh_addresses(&self.shared.udp, node).await;
@@ -230,6 +236,7 @@ impl Driver {
             self.drain_outputs();
         }
         self.files.catch_up();
+        self.discovery.resolve_names(&self.node, &self.host, &self.settings, false);
         self.services.retry(&mut self.node);
         self.files.save_guest_places(self.shared.guests.places(), &self.node.hosted_guests());
         self.report_guest_sessions();
@@ -493,7 +500,8 @@ impl Driver {
         if has("addresses") {
             self.host.handle_underlay_settings(&settings);
             self.reach.apply_settings(&settings);
-            self.discovery.set_seeds(settings.addresses.seeds.clone());
+            self.discovery.forget_seeds();
+            self.discovery.resolve_names(&self.node, &self.host, &settings, false);
             self.node.handle_carriers(self.discovery.carriers(), clock::now());
             self.reach.refresh_addresses(&self.shared.udp, &mut self.node).await;
         }

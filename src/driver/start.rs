@@ -157,6 +157,7 @@ impl<D: Device> Opened<D> {
                 loaded
             }
             (None, Some(invite)) => {
+                crate::reach::nat64::discover(&*underlay, &name).await;
                 let reached = underlay.reached_beside(&name).await?;
                 let lan = match params.settings.lan.enabled {
                     true => MulticastClient::new(&underlay.lan_interfaces().await?),

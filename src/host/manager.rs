@@ -205,6 +205,14 @@ impl HostManager {
         self.has_new_dns_entries = true;
     }
 
+    /// Whether this machine's lookups of a name would go to an exit that is lost, or follow an admin's DNS entry.
+    pub(crate) fn resolves_through_mesh(&self, name: &str, node: &Node) -> bool {
+        if self.desired.exit.is_closed() {
+            return node.exit().is_none_or(|exit| exit.state != overlay::ExitState::Reached);
+        }
+        self.desired.names.forwarding.has_entry_for(name)
+    }
+
     /// Takes effect with the next [`Self::refresh_networks`].
     pub(crate) fn handle_route_settings(&mut self, settings: &config::Routes) {
         self.accept.clone_from(&settings.accept);

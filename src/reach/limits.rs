@@ -64,3 +64,8 @@ pub const STUN_NAME_TTL: Duration = Duration::from_secs(3600);
 pub(super) const STUN_ADDRESSES_MAX: usize = 2;
 /// Timeout for resolving the name of a server: the host's resolvers give up after about 5 s each.
 pub(super) const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Interval at which a machine with only IPv6 looks for the NAT64 prefix. A lookup takes some 500 bytes.
+pub const NAT64_INTERVAL: Duration = Duration::from_secs(30);
+/// First pause after a lookup without a prefix. It doubles, up to [`NAT64_INTERVAL`].
+pub const NAT64_RETRY_MIN: Duration = Duration::from_secs(1);

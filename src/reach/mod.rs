@@ -5,6 +5,7 @@
 //! the bytes to send.
 
 pub mod limits;
+pub(crate) mod nat64;
 pub mod port_mapping;
 pub mod resolve;
 pub mod stun;

@@ -35,6 +35,8 @@ pub const SEARCH_PAUSES: [Duration; 5] = [
 ];
 /// Seed addresses that a node stores and queries.
 pub const SEED_ADDRESSES_MAX: usize = 64;
+/// DNS names of one member that are resolved: as many as it can configure.
+pub const MEMBER_NAMES_MAX: usize = 2;
 /// Addresses without a known key that are queried at the same time.
 pub const ASKED_MAX: usize = 64;
 /// Minimum time between two queries to the same address.

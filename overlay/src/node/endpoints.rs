@@ -1,12 +1,15 @@
 //! Endpoints: publishes the DNS names and URLs of this node, and reads those of other members.
 
 use super::Node;
+use crate::limits::MEMBER_NAMES_MAX;
 use crate::members::may_admit;
 use crate::peer::Peer;
+use nat::Source;
+use std::net::SocketAddr;
 use std::time::Instant;
 use wire::endpoint::ENDPOINTS_MAX;
 use wire::record::{Content, Key};
-use wire::{Endpoint, Kind, NodeId};
+use wire::{Candidate, Endpoint, HostPort, Kind, NodeId};
 
 impl Node {
     /// Sets the DNS names and URLs under which this node can be reached, the preferred one first. Only the first
@@ -21,6 +24,45 @@ impl Node {
     pub fn endpoints(&self) -> impl Iterator<Item = (NodeId, Endpoint)> + '_ {
         let others = self.endpoint_owners().filter(|node| *node != self.identity.node());
         others.flat_map(|node| self.endpoints_of(node).into_iter().map(move |endpoint| (node, endpoint)))
+    }
+
+    /// The DNS names to resolve now: those of the members that we need and do not reach. An isolated node needs any.
+    #[must_use]
+    pub fn names_of_missing_peers(&self) -> Vec<(NodeId, HostPort)> {
+        let is_isolated = self.is_isolated();
+        let is_needed = |node: &NodeId| {
+            self.transport.peers.get(node).is_some_and(|peer| is_isolated || peer.is_missing())
+        };
+        let mut all = vec![];
+        for node in self.endpoint_owners().filter(is_needed).filter(|_| !self.membership.is_revoked()) {
+            let names = self.endpoints_of(node).into_iter().filter_map(|endpoint| match endpoint {
+                Endpoint::Name(name) => Some((node, name)),
+                Endpoint::Url(_) => None,
+            });
+            all.extend(names.take(MEMBER_NAMES_MAX));
+        }
+        all
+    }
+
+    /// Sets the addresses of a member's DNS names. They get no more datagrams than any address that it announces.
+    pub fn handle_resolved(&mut self, node: NodeId, addresses: &[SocketAddr], now: Instant) {
+        let is_usable = |candidate: &Candidate| {
+            let address = candidate.socket_address();
+            !address.ip().is_loopback() && !self.naming.is_inside(address, self.members())
+        };
+        let candidates: Vec<Candidate> =
+            addresses.iter().copied().filter_map(Candidate::new).filter(is_usable).collect();
+        let is_isolated = self.is_isolated();
+        let Some(peer) = self.transport.peers.get_mut(&node) else { return };
+        peer.paths.candidates.replace(Source::Name, &candidates);
+        if !candidates.is_empty() && !peer.is_connected() {
+            if is_isolated {
+                peer.mark_used(now);
+            }
+            // A new address often lies beside the old one, whose silence has used up the budget of their network.
+            peer.paths.handle_sign_of_life(now);
+            peer.reset_backoff(now);
+        }
     }
 
     /// Publishes our endpoints if the record has others. A missing record counts as an empty one.

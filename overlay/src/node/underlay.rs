@@ -134,7 +134,24 @@ impl Node {
         );
     }
 
-    /// Adds addresses where members may be. We ask them until we have a session with any member.
+    /// Whether no peer is connected.
+    #[must_use]
+    pub fn is_isolated(&self) -> bool {
+        self.transport.peers.is_alone()
+    }
+
+    /// Whether to resolve a seed again, whose name had these addresses: a peer is missing, and none is connected there.
+    #[must_use]
+    pub fn needs_seed(&self, addresses: &[SocketAddr]) -> bool {
+        let peers = &self.transport.peers;
+        let is_searching = peers.is_alone() || peers.missing().next().is_some();
+        is_searching
+            && !self.membership.is_revoked()
+            && !addresses.iter().any(|address| peers.is_connected_at(*address))
+    }
+
+    /// Adds new addresses where members may be. We ask them until we have a session with any member, and a few times
+    /// if another one is missing.
     pub fn handle_seed(&mut self, addresses: &[SocketAddr], now: Instant) {
         self.peering.discovery.handle_seed(addresses, now);
     }

@@ -195,7 +195,7 @@ impl Discovery {
         }
     }
 
-    /// Adds addresses where members may be. We ask them until we have a session with any member.
+    /// Adds new addresses where members may be.
     pub(crate) fn handle_seed(&mut self, addresses: &[SocketAddr], now: Instant) {
         self.asks.handle_seed(addresses, now);
     }

@@ -2,6 +2,8 @@
 
 use super::lab::{Lab, any_member};
 use super::open::garden;
+use nat::Remote;
+use std::net::SocketAddr;
 use std::time::Duration;
 use wire::{Endpoint, Kind};
 
@@ -66,4 +68,66 @@ fn a_link_has_no_endpoints_of_public_members() {
         let link = lab.command(at, |node, now| node.link(now)).unwrap();
         assert_eq!(link.endpoints, parse(&["a.example:1"]));
     }
+}
+
+/// The founder moves, and cannot reach the other two, which stay connected. Returns its new address.
+fn move_founder(lab: &mut Lab) -> SocketAddr {
+    lab.machines[0].is_up = false;
+    lab.run(3600 * SECOND);
+    lab.carry(0, 100);
+    let moved = lab.machines[0].remote;
+    lab.lose = Box::new(move |flight| flight.from == moved);
+    lab.restart(0);
+    lab.run(3600 * SECOND);
+    // Its pauses between attempts are long by now.
+    lab.lose = Box::new(|_| false);
+    assert!(lab.connected(1, 2) && !lab.connected(1, 0));
+    moved.address().unwrap()
+}
+
+#[test]
+fn a_name_is_resolved_only_while_its_member_is_missing() {
+    let mut lab = Lab::with(&["b", "c"]);
+    publish(&mut lab, 0, &["a.example:7000", "wss://a.example"]);
+    assert!(lab.machines[1].node.names_of_missing_peers().is_empty());
+    let address = move_founder(&mut lab);
+    let founder = lab.id(0);
+    assert_eq!(lab.machines[1].node.names_of_missing_peers(), [(founder, "a.example:7000".parse().unwrap())]);
+    lab.command(1, |node, now| node.handle_resolved(founder, &[address], now));
+    lab.run(SECOND);
+    assert!(lab.connected(1, 0));
+    assert!(lab.machines[1].node.names_of_missing_peers().is_empty());
+}
+
+#[test]
+fn a_seed_leads_to_a_missing_member_while_others_are_connected() {
+    let mut lab = Lab::with(&["b", "c"]);
+    assert!(!lab.machines[1].node.needs_seed(&[]));
+    let address = move_founder(&mut lab);
+    assert!(lab.machines[1].node.needs_seed(&[]));
+    assert!(!lab.machines[1].node.needs_seed(&[lab.machines[2].remote.address().unwrap()]));
+    lab.command(1, |node, now| node.handle_seed(&[address], now));
+    lab.run(3 * SECOND);
+    assert!(lab.connected(1, 0));
+}
+
+#[test]
+fn a_hostile_name_causes_no_flood_and_reaches_neither_loopback_nor_the_mesh() {
+    let mut lab = Lab::with(&["b", "c"]);
+    lab.machines[0].is_up = false;
+    lab.run(600 * SECOND);
+    lab.sent.clear();
+    let hostile = lab.id(0);
+    let forbidden: [SocketAddr; 2] = [([127, 0, 0, 1], 53).into(), (lab.mesh(2)[0], 53).into()];
+    let victim = |round: u8| SocketAddr::from(([198, 51, 100, round], 53));
+    for round in 1..=30 {
+        lab.command(1, |node, now| {
+            node.handle_resolved(hostile, &[forbidden[0], forbidden[1], victim(round)], now)
+        });
+        lab.run(20 * SECOND);
+    }
+    let sent_to = |address| lab.sent.iter().filter(|flight| flight.to == Remote::udp(address)).count();
+    assert_eq!(forbidden.map(sent_to), [0, 0]);
+    let in_ten_minutes: usize = (1..=30).map(victim).map(sent_to).sum();
+    assert!((1..=60).contains(&in_ten_minutes), "{in_ten_minutes}");
 }

@@ -6,7 +6,7 @@
 
 use super::{AddressRecordSource, Received, RetrySchedule, own_address_record};
 use crate::address_record_limiter::opens;
-use crate::limits::{ASK_AGAIN, ASK_ROUND_TIME, ASKED_MAX, SEED_ADDRESSES_MAX};
+use crate::limits::{ASK_AGAIN, ASK_ROUND_TIME, ASKED_MAX, SEARCH_PAUSES, SEED_ADDRESSES_MAX};
 use crate::node::peering::{Context, PeeringOutput, Reachability};
 use crate::peers::Peers;
 use nat::Remote;
@@ -21,6 +21,8 @@ use wire::datagram::{AddressRecordMessage, AddressRecordStage, write_address_rec
 #[derive(Default)]
 pub(super) struct AddressQueries {
     seeds: Vec<SocketAddr>,
+    /// The latest of them, during their first attempts. These are also asked while other peers are connected.
+    fresh: Vec<SocketAddr>,
     pace: Option<RetrySchedule>,
     round: Option<Round>,
     /// Key of the answers to the previous round.
@@ -42,15 +44,15 @@ impl AddressQueries {
         }
     }
 
-    /// Adds addresses where members may be. We ask them until we have a session with any member.
+    /// Adds new addresses where members may be.
     pub(super) fn handle_seed(&mut self, addresses: &[SocketAddr], now: Instant) {
         for address in addresses {
-            if !self.seeds.contains(address) {
-                self.seeds.insert(0, *address);
-                self.pace = Some(RetrySchedule::at_once(now));
-            }
+            self.seeds.retain(|known| known != address);
+            self.seeds.insert(0, *address);
+            self.pace = Some(RetrySchedule::at_once(now));
         }
         self.seeds.truncate(SEED_ADDRESSES_MAX);
+        self.fresh = self.seeds.iter().copied().take(addresses.len()).collect();
     }
 
     pub(super) fn restart(&mut self, now: Instant) {
@@ -65,19 +67,29 @@ impl AddressQueries {
         now: Instant,
     ) {
         self.asked.retain(|_, at| now < *at + ASK_ROUND_TIME);
-        if !context.transport.peers.is_alone() {
+        let peers = &context.transport.peers;
+        if !self.is_searching(peers) {
+            self.fresh.clear();
             // If all sessions are lost, asks start again at once.
             self.pace = self.pace.map(|_| RetrySchedule::at_once(now));
         } else if let Some(pace) = self.pace.as_mut().filter(|pace| pace.is_due(now)) {
             pace.tried(context.random, now);
-            let seeds = self.seeds.clone();
+            self.fresh.retain(|address| !peers.is_connected_at(*address));
+            let seeds = if peers.is_alone() { self.seeds.clone() } else { self.fresh.clone() };
+            if pace.tries >= SEARCH_PAUSES.len() {
+                self.fresh.clear();
+            }
             self.ask(&seeds, reachability, context, now);
         }
     }
 
+    fn is_searching(&self, peers: &Peers) -> bool {
+        peers.is_alone() || (!self.fresh.is_empty() && peers.missing().next().is_some())
+    }
+
     pub(super) fn deadline(&self, peers: &Peers) -> Option<Instant> {
         let forget = self.asked.values().min().map(|at| *at + ASK_ROUND_TIME);
-        let pace = self.pace.filter(|_| peers.is_alone()).map(|pace| pace.next);
+        let pace = self.pace.filter(|_| self.is_searching(peers)).map(|pace| pace.next);
         forget.into_iter().chain(pace).min()
     }
 
