@@ -9,6 +9,7 @@ mod hops;
 mod matrix;
 mod meetings;
 mod mtu;
+mod names;
 mod port_mapping;
 mod roaming;
 mod unauthenticated;

@@ -81,11 +81,11 @@ const PACKAGES: [&str; 50] = [
     "zsh",
 ];
 
-/// Packages that the tests of the host's resolver unpack in an isolated folder. They must never be installed: systemd-resolved
+/// Packages that tests unpack in an isolated folder. They must never be installed: systemd-resolved
 /// would replace the host's resolv.conf, NetworkManager would take over its interfaces, and the two packages with
-/// `resolvconf` conflict.
-const DOWNLOADED: [&str; 6] =
-    ["dnsmasq-base", "libndp0", "network-manager", "openresolv", "resolvconf", "systemd-resolved"];
+/// `resolvconf` conflict. tayga would start a NAT.
+const DOWNLOADED: [&str; 7] =
+    ["dnsmasq-base", "libndp0", "network-manager", "openresolv", "resolvconf", "systemd-resolved", "tayga"];
 /// The download folder, relative to the repository.
 const DOWNLOADS: &str = "target/debian";
 
