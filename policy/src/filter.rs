@@ -3,6 +3,7 @@
 //! A packet is accepted if a rule allows it, or if it is a reply:
 //!
 //! * **UDP, ping and other protocols:** this side has recently sent a request that a rule allows.
+//!   The reply to a broadcast may come from any port.
 //! * **TCP:** this side has sent the SYN. Connections must outlive the daemon, so without that memory a segment is also
 //!   accepted if a rule allows the opposite direction, unless the ports show that this side is the server. Such a segment
 //!   cannot open a connection.
@@ -58,6 +59,21 @@ impl Filter {
         self.tracker.note_sent(packet, bytes, |flow| self.allows(flow));
     }
 
+    /// Whether a machine may see a broadcast of this side, because a rule allows it or the request that it may answer.
+    /// Records it, so that replies are accepted. The destination in `copy` must be that machine.
+    #[must_use]
+    pub fn release_broadcast(&self, copy: &Packet, bytes: &[u8]) -> bool {
+        let Some((flow, role)) = Flow::of(copy, bytes) else { return false };
+        if role == Role::LaterFragment {
+            return self.allows_any(&flow) || self.allows_any(&flow.reversed());
+        }
+        if self.allows(&flow) {
+            self.tracker.flows.note_sent(&flow.as_broadcast());
+            return true;
+        }
+        role == Role::Either && self.allows(&flow.reversed())
+    }
+
     /// Lets idle flows expire. Call it every [`crate::limits::FLOW_AGE_INTERVAL`].
     pub fn age_flows(&self) {
         self.tracker.age();
@@ -103,7 +119,9 @@ impl Filter {
 
     /// Without the check of the rules, two forbidden machines could talk by sending to each other at the same time.
     fn is_requested(&self, request: &Flow) -> bool {
-        self.tracker.flows.was_sent(request) && (self.allows(request) || self.may_be_service(request))
+        let flows = &self.tracker.flows;
+        (flows.was_sent(request) && (self.allows(request) || self.may_be_service(request)))
+            || (flows.was_sent(&request.as_broadcast()) && self.allows_any(request))
     }
 
     /// A recorded connection needs no check of the rules: the server's node decides, and no SYN can pose as a reply.

@@ -21,6 +21,7 @@ pub(super) struct Flow {
     pub(super) source_port: u16,
     pub(super) destination_port: u16,
     is_ping: bool,
+    is_broadcast: bool,
 }
 
 /// The role of a packet in its flow.
@@ -87,7 +88,15 @@ impl Flow {
             _ if is_ping => (word(4)?, word(4)?),
             _ => (0, 0),
         };
-        Some(Self { source, destination, protocol, source_port, destination_port, is_ping })
+        Some(Self {
+            source,
+            destination,
+            protocol,
+            source_port,
+            destination_port,
+            is_ping,
+            is_broadcast: false,
+        })
     }
 
     pub(super) fn reversed(&self) -> Self {
@@ -98,6 +107,12 @@ impl Flow {
             destination_port: self.source_port,
             ..*self
         }
+    }
+
+    /// The form in which the copy of a broadcast is recorded. It has no destination port, because servers such as those
+    /// of SSDP reply from another one.
+    pub(super) fn as_broadcast(&self) -> Self {
+        Self { destination_port: 0, is_broadcast: true, ..*self }
     }
 
     /// False if only the destination port is ephemeral. Some clients, such as NFS, have low ports too.

@@ -50,6 +50,13 @@ impl InboundFilter {
         self.tracker.note_sent(packet, bytes, |flow| self.is_open(flow));
     }
 
+    /// Records a broadcast of this machine, so that replies from the destination in `copy` are accepted.
+    pub fn note_broadcast(&self, copy: &Packet, bytes: &[u8]) {
+        if let Some((flow, Role::Request | Role::Either)) = Flow::of(copy, bytes) {
+            self.tracker.flows.note_sent(&flow.as_broadcast());
+        }
+    }
+
     /// Lets idle flows expire. Call it every [`crate::limits::FLOW_AGE_INTERVAL`].
     pub fn age_flows(&self) {
         self.tracker.age();
@@ -60,8 +67,8 @@ impl InboundFilter {
         let Some((flow, role)) = Flow::of(packet, bytes) else { return false };
         let is_accepted = match role {
             Role::Request => self.is_open(&flow),
-            Role::Reply => self.tracker.flows.was_sent(&flow.reversed()),
-            Role::Either => self.is_open(&flow) || self.tracker.flows.was_sent(&flow.reversed()),
+            Role::Reply => self.is_requested(&flow.reversed()),
+            Role::Either => self.is_open(&flow) || self.is_requested(&flow.reversed()),
             Role::Segment => self.is_open(&flow) || self.is_ours(&flow.reversed()),
             // A reset reaches no program, and a later fragment is discarded unless the first one is accepted too.
             Role::Reset | Role::LaterFragment => true,
@@ -81,6 +88,10 @@ impl InboundFilter {
 
     fn is_open(&self, flow: &Flow) -> bool {
         self.open.contains(flow.traffic())
+    }
+
+    fn is_requested(&self, request: &Flow) -> bool {
+        self.tracker.flows.was_sent(request) || self.tracker.flows.was_sent(&request.as_broadcast())
     }
 
     /// Whether this machine has started a flow. TCP connections outlive the daemon, so a client's port suffices for them.
