@@ -18,7 +18,7 @@ const OTHERS: [Group; 10] = [
     ("Stop", &["unpublish", "down", "leave"]),
     ("Manage machines", &["rename", "assign", "tag", "promote", "demote", "revoke", "log"]),
     ("Names and HTTPS", &["dns", "cert", "trust", "delegate"]),
-    ("Phones, subnets, internet", &["guest", "route", "exit"]),
+    ("Phones, subnets, internet", &["guest", "route", "exit", "broadcast"]),
     ("Control access", &["policy", "can", "network"]),
     ("Watch the network", &["peers", "top", "web", "metrics"]),
     ("Find faults", &["doctor", "netcheck", "why", "bug-report"]),

@@ -92,7 +92,7 @@ enum Command {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Setting {
+pub(super) enum Setting {
     On,
     Off,
 }

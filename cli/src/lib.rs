@@ -5,6 +5,7 @@
 //! leaves that to `hopmeshd`. The crate [`cmdline`] has the options, the output and the errors of both programs.
 
 mod access;
+mod broadcast;
 mod bug_report;
 mod cert;
 mod client;
@@ -104,6 +105,7 @@ enum Command {
     Route(route::Route),
     #[command(subcommand)]
     Exit(exit::Exit),
+    Broadcast(broadcast::Broadcast),
     Dns(dns::Dns),
     Publish(publish::Publish),
     Unpublish(publish::Unpublish),
@@ -224,6 +226,7 @@ fn dispatch(
         Command::Guest(command) => command.run(context),
         Command::Route(command) => command.run(context),
         Command::Exit(command) => command.run(context),
+        Command::Broadcast(command) => command.run(context),
         Command::Dns(command) => command.run(context),
         Command::Publish(command) => command.run(context),
         Command::Unpublish(command) => command.run(context),

@@ -75,6 +75,9 @@ fn summary(reply: &StatusReply, shares: &[Share], program: &str) -> Table<2> {
     if let Some(network) = &reply.network {
         row("network", format!("{}  {}", network.name, network.ipv4_range));
         network.admission.iter().for_each(|state| row("admission", super::network::describe(state)));
+        if network.is_broadcast_on {
+            row("broadcast", super::broadcast::describe(network.takes_part_in_broadcast).to_owned());
+        }
     }
     if let Some(node) = &reply.node {
         let roles = if reply.is_revoked { "revoked".to_owned() } else { node.roles.join(" ") };

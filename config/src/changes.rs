@@ -17,13 +17,14 @@ pub enum Effect {
 }
 
 /// Tables that a running node can reload. The others affect sockets, threads and devices that are created at the start.
-const AT_ONCE: [&str; 11] = [
+const AT_ONCE: [&str; 12] = [
     "hop",
     "exit",
     "addresses",
     "session",
     "routes",
     "inbound",
+    "broadcast",
     "log",
     "dns",
     "metrics",

@@ -79,6 +79,8 @@ pub const KEYS: &[Key] = &[
         "allow",
         "at most 64 entries like \"published\", \"everything\", \"ping\", \"tcp/22\" or \"udp/53,6000-6100\", or [] for none",
     ),
+    key("broadcast", "enabled", "true or false"),
+    key("broadcast", "default_route", "true or false"),
     key("dns", "enabled", "true or false"),
     key("dns", "suffix", "DNS labels separated by dots, at most 62 characters, like \"internal\""),
     key("dns", "listen", "1 to 8 addresses with ports, like [\"127.0.0.1:5353\"]"),

@@ -18,8 +18,8 @@ pub use key::{KEYS, Key};
 pub use program::{Permission, Program};
 pub use service::{Protocol, Service};
 pub use settings::{
-    Addresses, Dht, Dns, DnsAccept, DnsHost, Hop, Inbound, Interface, Listen, Log, LogLevel, Metrics,
-    NetworkSettings, Node, Rate, Registry, Routes, Session, Settings, Stream, Stun, Switch,
+    Addresses, Broadcast, Dht, Dns, DnsAccept, DnsHost, Hop, Inbound, Interface, Listen, Log, LogLevel,
+    Metrics, NetworkSettings, Node, Rate, Registry, Routes, Session, Settings, Stream, Stun, Switch,
 };
 pub use value::MTU_MIN;
 pub use wire::{HostPort, HostPortError};

@@ -49,6 +49,8 @@ pub struct Settings {
     pub routes: Routes,
     /// `[inbound]`
     pub inbound: Inbound,
+    /// `[broadcast]`
+    pub broadcast: Broadcast,
     /// `[dns]`
     pub dns: Dns,
     /// `[metrics]`
@@ -84,6 +86,30 @@ pub struct Routes {
     /// also lets members have public and local addresses. `None`: private prefixes, or none on a public member.
     #[serde(deserialize_with = "value::accept")]
     pub accept: Option<Vec<IpNet>>,
+}
+
+/// `[broadcast]`: broadcast and multicast in the mesh, if an admin has switched them on.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Broadcast {
+    /// Whether this machine sends and accepts them.
+    pub enabled: bool,
+    /// Whether programs that choose no interface use the mesh for them, instead of the local network.
+    pub default_route: bool,
+}
+
+impl Default for Broadcast {
+    fn default() -> Self {
+        Self { enabled: true, default_route: false }
+    }
+}
+
+impl Broadcast {
+    /// Whether the machine routes IPv4 broadcast and multicast into the mesh.
+    #[must_use]
+    pub fn takes_routes(&self) -> bool {
+        self.enabled && self.default_route
+    }
 }
 
 /// `[node]`: this machine.

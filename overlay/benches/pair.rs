@@ -126,6 +126,7 @@ impl Pair {
                 | Output::Beacon(_)
                 | Output::Dht(_)
                 | Output::Release(_)
+                | Output::Broadcast { .. }
                 | Output::Unreachable { .. }
                 | Output::Persist { .. }
                 | Output::PingDone { .. }

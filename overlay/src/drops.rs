@@ -43,8 +43,10 @@ reasons! {
     Policy = "policy:access.toml",
     /// The inbound filter of this machine does not allow the packet.
     InboundFilter = "inbound_filter",
-    /// A multicast or broadcast packet from this host or a guest, for example multicast DNS. The mesh does not carry these.
+    /// A multicast or broadcast packet that the mesh does not carry: the setting is off, or this kind never crosses.
     Multicast = "multicast",
+    /// This node or a peer exceeded the rate for broadcast and multicast.
+    BroadcastBudget = "broadcast_budget",
     /// A packet from this host or from a guest, with a source address that is not behind that port.
     ForeignSource = "foreign_source",
     /// No node owns the destination.

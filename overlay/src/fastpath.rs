@@ -9,6 +9,7 @@
 //! halves ([`Inbound::Fragment`]). Anything that they cannot decide becomes a [`SlowInput`] for the Node, and only then
 //! are bytes copied. Datagrams of unauthenticated senders are dropped and counted here.
 
+mod broadcast;
 mod coalescer;
 mod fit;
 mod fragment;
@@ -20,6 +21,7 @@ mod segment_batch;
 mod segmenter;
 mod vwire;
 
+pub use broadcast::outbound_copy;
 pub use coalescer::{Coalescer, Joins, Written};
 pub use guest::{GUEST_MTU, for_guest, sum};
 pub use inbound::inbound;
@@ -45,6 +47,8 @@ pub enum Outbound {
     /// The peer at this position owns the destination, but has no session or has used up its exit budget. Pass the
     /// packet to the Node, see [`whole_packets`].
     Stage(usize),
+    /// A broadcast or multicast packet. Pass it to [`crate::Node::handle_broadcast`], see [`whole_packets`].
+    Broadcast,
     /// The packet leaves through this port: see [`for_guest`] if it is a guest's.
     Deliver(Port),
     /// Send the source an ICMP error, and count the drop.

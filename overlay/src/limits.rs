@@ -1,5 +1,6 @@
 //! Every limit and every duration of the overlay, with its reason. Nothing in this crate grows or waits without a bound.
 
+mod broadcast;
 mod certificates;
 mod clock;
 mod discovery;
@@ -7,6 +8,7 @@ mod invites;
 mod open;
 mod presence;
 
+pub use broadcast::*;
 pub use certificates::*;
 pub use clock::*;
 pub use discovery::*;

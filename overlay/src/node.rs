@@ -27,6 +27,7 @@
 //! `ephemeral` renews and ends the leases of ephemeral members, and `older_peers` avoids nodes that cannot read our
 //! credential.
 //! `log` writes this admin's entries of the event log, and `endpoints` publishes and reads DNS names and URLs.
+//! `broadcast` chooses the peers that get a broadcast.
 //!
 //! The public functions are in `underlay` (addresses, packets and ways to find peers), `administration` (members and
 //! keys), `invites`, `services` (services, guests and routes), `vwires` and `programs` (application records and lookups); `command`
@@ -36,6 +37,7 @@
 
 mod access;
 mod administration;
+mod broadcast;
 mod budgets;
 mod certificates;
 mod changes;
@@ -81,6 +83,7 @@ mod vwires;
 mod whois;
 
 pub use access::{PolicyView, RegoRequest, add_service};
+pub(crate) use broadcast::BROADCAST_ON;
 pub use certificates::{Certificate, CertificateError, SavedCertificates};
 pub(crate) use clock::ClockReading;
 pub use command::{CommandError, InviteRequest, Selected};
@@ -199,6 +202,7 @@ pub struct Node {
     /// `None` until [`Node::start_certificates`].
     certificates: Option<certificates::Certificates>,
     inbound: inbound::InboundState,
+    broadcasts: broadcast::Broadcasts,
     workloads: reservations::Workloads,
     sweep: open::Sweep,
     /// The ephemeral invites whose number of machines is in the log.
@@ -242,6 +246,7 @@ impl Node {
             access: Access::new(open::required_policy(&params.network), params.revisions.highest(), now),
             certificates: None,
             inbound: inbound::InboundState::new(now),
+            broadcasts: broadcast::Broadcasts::default(),
             workloads: reservations::Workloads::default(),
             sweep: open::Sweep::default(),
             counted_invites: BTreeSet::new(),
@@ -390,6 +395,7 @@ impl Node {
         self.run_access(now);
         self.run_certificates(now);
         self.inbound.age_flows(now);
+        self.send_broadcasts(now);
         self.write_files(now, now);
     }
 

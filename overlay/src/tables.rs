@@ -14,7 +14,7 @@ use nat::{Mtu, Remote};
 use policy::{Filter, InboundFilter};
 use routing::RouteTable;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use wire::address::is_internet;
@@ -134,6 +134,10 @@ pub struct Routes {
     pub(crate) shares: Vec<Option<ExitShare>>,
     /// Position of the exit that we use, for each family that it offers.
     pub exit: ByFamily<Option<usize>>,
+    /// The broadcast address of the network's IPv4 range.
+    pub(crate) broadcast_address: Option<IpAddr>,
+    /// The peers with which we exchange broadcasts, by position, and their own addresses. Empty while broadcast is off.
+    pub(crate) broadcast_peers: BTreeMap<usize, ByFamily<IpAddr>>,
 }
 
 impl Routes {
@@ -144,6 +148,13 @@ impl Routes {
         self.own.contains(&address)
             || self.served.iter().any(|prefix| prefix.contains(&address))
             || self.is_exit_traffic(address)
+    }
+
+    /// Whether a destination is a multicast group, or the limited or the directed broadcast address.
+    pub(crate) fn is_group(&self, destination: IpAddr) -> bool {
+        destination.is_multicast()
+            || destination == Ipv4Addr::BROADCAST
+            || Some(destination) == self.broadcast_address
     }
 
     /// The port behind which an address is; `None` if it is not on this machine.

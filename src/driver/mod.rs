@@ -222,6 +222,7 @@ impl Driver {
                     self.node.handle_too_long(remote, clock::now());
                 }
                 ToNode::DeviceGone(port) => self.events.push_back(Event::DeviceGone(port)),
+                ToNode::Broadcast(packet) => self.node.handle_broadcast(packet, clock::now()),
                 ToNode::Packet(position, packet) => self.node.handle_packet(position, packet, clock::now()),
             }
         }
@@ -377,6 +378,10 @@ impl Driver {
                     packets.into_iter().for_each(|packet| self.shared.queue(ToWorker::Released(packet)));
                     has_packets = true;
                 }
+                Output::Broadcast { packet, peers } => {
+                    self.shared.queue(ToWorker::Broadcast(packet, peers));
+                    has_packets = true;
+                }
                 Output::Unreachable { packet, reason } => {
                     self.shared.queue(ToWorker::Unreachable(packet, reason));
                     has_packets = true;
@@ -516,6 +521,10 @@ impl Driver {
         }
         if has("inbound") {
             self.node.handle_exposure(consent::exposure(&settings.inbound));
+        }
+        if has("broadcast") {
+            self.node.handle_broadcast_consent(settings.broadcast.enabled);
+            self.host.handle_broadcast_settings(&settings.broadcast);
         }
         if has("service") {
             self.services.reconfigure(&mut self.node, settings.service.clone());

@@ -41,6 +41,7 @@ pub(super) fn make_node(loaded: Loaded, settings: &config::Settings, test_port: 
     };
     let mut node = Node::new(params, clock::now());
     node.handle_exposure(consent::exposure(&settings.inbound));
+    node.handle_broadcast_consent(settings.broadcast.enabled);
     node.handle_offers(loaded.offers, clock::now());
     let report = MachineReport::new(&process::system_name(), env!("CARGO_PKG_VERSION"));
     node.handle_machine_report(report, clock::now());

@@ -92,6 +92,7 @@ impl HostManager {
             exit: guarded.exit,
             names: NameService::new(settings.dns.clone(), names),
         };
+        desired.routes.takes_groups = settings.broadcast.takes_routes();
         desired.names.underlay_hosts = underlay_hosts(settings);
         Self {
             host: guarded.host,
@@ -216,6 +217,12 @@ impl HostManager {
     /// Takes effect with the next [`Self::refresh_networks`].
     pub(crate) fn handle_route_settings(&mut self, settings: &config::Routes) {
         self.accept.clone_from(&settings.accept);
+    }
+
+    /// Adds or removes the routes for broadcast and multicast.
+    pub(crate) fn handle_broadcast_settings(&mut self, settings: &config::Broadcast) {
+        self.desired.routes.takes_groups = settings.takes_routes();
+        self.is_outdated = true;
     }
 
     /// Restarts the DNS server with these settings.

@@ -1,5 +1,7 @@
 //! Routes to the mesh and to subnets: the ones that this machine advertises, and the ones that it wants in the kernel.
 
+use std::net::{IpAddr, Ipv4Addr};
+
 use ipnet::IpNet;
 use overlay::{HostRoutes, Node};
 use platform::clock;
@@ -12,6 +14,12 @@ use wire::record::AdvertisedRoute;
 use super::RequestError;
 use crate::driver::state;
 use crate::store::StateDirectory;
+
+/// The IPv4 destinations for which a program that chooses no interface would get that of the default route.
+const GROUPS: [IpNet; 2] = [
+    IpNet::new_assert(IpAddr::V4(Ipv4Addr::BROADCAST), 32),
+    IpNet::new_assert(IpAddr::V4(Ipv4Addr::new(224, 0, 0, 0)), 4),
+];
 
 /// The routes that this machine advertises, as chosen by the user.
 pub struct Offers(pub(super) Vec<AdvertisedRoute>);
@@ -96,6 +104,8 @@ pub(super) struct Routes {
     pub(super) wanted: HostRoutes,
     /// With `Some`, all traffic is routed into the mesh, except to these prefixes.
     pub(super) exit_bypass: Option<Vec<IpNet>>,
+    /// Whether the machine routes [`GROUPS`] into the mesh.
+    pub(super) takes_groups: bool,
     /// Redirects to our DNS server, for this machine and for `dns_clients`.
     pub(super) port_redirects: Vec<PortRedirect>,
     pub(super) dns_clients: Vec<IpNet>,
@@ -111,10 +121,14 @@ impl Routes {
     pub(super) fn desired(&self, container_dns: Option<ContainerDns>) -> Routing {
         let wanted = &self.wanted;
         let routes_outside_mesh = !wanted.taken.is_empty() || self.exit_bypass.is_some();
+        let mut table = content(wanted, self.exit_bypass.as_deref(), &self.bridges);
+        if self.takes_groups {
+            table.through.extend(GROUPS);
+        }
         Routing {
             network: self.network.clone(),
             table_number: self.table_number,
-            table: content(wanted, self.exit_bypass.as_deref(), &self.bridges),
+            table,
             confined: [&wanted.mesh[..], &wanted.taken, &wanted.blocked].concat(),
             // A kill switch leaves nothing to the local network that the user has not allowed.
             nearby: if self.exit_bypass.is_some() { vec![] } else { wanted.nearby.clone() },

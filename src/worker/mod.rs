@@ -68,6 +68,8 @@ pub(crate) enum ToNode {
     Stun(SocketAddr, Vec<u8>),
     /// A packet for the peer at this position, which has no session.
     Packet(usize, Vec<u8>),
+    /// A broadcast or multicast packet of a local program.
+    Broadcast(Vec<u8>),
     /// Datagrams to this remote had to be fragmented.
     TooLong(Remote),
     /// The device of the wire with this port was deleted.
@@ -78,6 +80,8 @@ pub(crate) enum ToNode {
 pub(crate) enum ToWorker {
     /// A packet that was waiting for a session.
     Released(Vec<u8>),
+    /// A broadcast or multicast packet, and the positions of the peers that get a copy.
+    Broadcast(Vec<u8>, Vec<usize>),
     /// A packet that arrived over TCP, and its position in the bytes.
     Received(Opened, Vec<u8>),
     /// A packet that cannot be delivered.
@@ -304,6 +308,7 @@ impl<D: Device> Worker<D> {
         while let Ok(message) = from_node.try_recv() {
             match message {
                 ToWorker::Released(mut packet) => self.send_own(tables, &mut packet, &mut buffers.sending),
+                ToWorker::Broadcast(packet, peers) => self.send_copies(&packet, &peers, &mut buffers.sending),
                 ToWorker::Received(opened, mut bytes) => {
                     buffers.load.received_bytes += bytes.len();
                     let Buffers { coalescer, sending, .. } = &mut *buffers;

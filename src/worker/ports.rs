@@ -3,7 +3,9 @@
 use std::net::IpAddr;
 use std::ops::Range;
 
-use overlay::fastpath::{Coalescer, Opened, Outbound, SegmentBatch, for_guest, outbound, sum, whole_packets};
+use overlay::fastpath::{
+    Coalescer, Opened, Outbound, SegmentBatch, for_guest, outbound, outbound_copy, sum, whole_packets,
+};
 use overlay::{DropReason, Port, Remote, Tables};
 use wire::icmp::{self, Unreachable};
 use wire::offload::Offload;
@@ -37,6 +39,18 @@ impl<D: Device> Worker<D> {
         self.send_packet(tables, from, Offload::NONE, packet, sending);
     }
 
+    /// Sends a copy of a broadcast to each peer at these positions.
+    pub(super) fn send_copies(&self, packet: &[u8], peers: &[usize], sending: &mut Sending) {
+        // The tables of this round may be older than the sessions that the Node has chosen.
+        let tables = self.shared.tables.load();
+        let mut send = |segment_batch: &SegmentBatch| self.send_segment_batch(segment_batch);
+        for position in peers {
+            if let Err(reason) = outbound_copy(&tables, *position, packet, &mut sending.batches, &mut send) {
+                self.shared.drops.count(reason);
+            }
+        }
+    }
+
     /// Finishes the processing of a packet after [`outbound`].
     fn finish_outbound(
         &self,
@@ -51,6 +65,9 @@ impl<D: Device> Worker<D> {
             Outbound::Deliver(port) => self.deliver(tables, port, offload, packet, sending),
             Outbound::Stage(position) => whole_packets(offload, packet, |packet| {
                 self.notify_node(ToNode::Packet(position, packet.to_vec()));
+            }),
+            Outbound::Broadcast => whole_packets(offload, packet, |packet| {
+                self.notify_node(ToNode::Broadcast(packet.to_vec()));
             }),
             Outbound::Unreachable(reason, drop) => {
                 self.shared.drops.count(drop);

@@ -69,6 +69,7 @@ impl<D: Device> Worker<D> {
                     self.write_vwire(Port::Vwire(port), Offload::NONE, once(&report[..]));
                 }
             }
+            Outbound::Broadcast => self.shared.drops.count(DropReason::Multicast),
             Outbound::Stage(_) => self.shared.drops.count(DropReason::PeerOffline),
             Outbound::Unreachable(_, reason) | Outbound::Drop(reason) => self.shared.drops.count(reason),
         }

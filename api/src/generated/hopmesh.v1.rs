@@ -1255,6 +1255,12 @@ pub struct Network {
     /// Absent in a private network, and until this node has the access policy.
     #[prost(message, optional, tag = "6")]
     pub admission: ::core::option::Option<AdmissionState>,
+    /// Whether the mesh carries broadcast and multicast.
+    #[prost(bool, tag = "7")]
+    pub is_broadcast_on: bool,
+    /// Whether this machine sends and accepts them.
+    #[prost(bool, tag = "8")]
+    pub takes_part_in_broadcast: bool,
 }
 /// The node of this daemon.
 #[derive(serde::Serialize)]
@@ -5757,6 +5763,31 @@ pub struct ProvisionalAdmissionReply {
     #[prost(bool, tag = "1")]
     pub is_allowed: bool,
 }
+/// A change of broadcast and multicast.
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BroadcastRequest {
+    /// Whether to switch them on; absent: unchanged.
+    #[prost(bool, optional, tag = "1")]
+    pub is_on: ::core::option::Option<bool>,
+}
+/// The setting of broadcast and multicast.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BroadcastReply {
+    /// Whether the mesh carries them.
+    #[prost(bool, tag = "1")]
+    pub is_on: bool,
+    /// Whether this machine sends and accepts them. A public member never does, and the owner can refuse.
+    #[prost(bool, tag = "2")]
+    pub takes_part: bool,
+    /// Whether the network is so large that they reach only the peers with an open session.
+    #[prost(bool, tag = "3")]
+    pub is_partial: bool,
+    /// Names of the invited members that are not known to run a version that takes part. Empty while the setting is off.
+    #[prost(string, repeated, tag = "4")]
+    pub older_machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 /// Request to rename a node.
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6224,6 +6255,29 @@ pub mod membership_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Returns whether the mesh carries broadcast and multicast, after changing that if the request says so. A change
+        /// requires an admin.
+        pub async fn broadcast(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BroadcastRequest>,
+        ) -> std::result::Result<tonic::Response<super::BroadcastReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Membership/Broadcast",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Membership", "Broadcast"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Renames a node. The old name remains valid for 30 days. A member that renames itself asks an admin:
         /// DEADLINE_EXCEEDED means that no admin has answered.
         pub async fn rename(
@@ -6455,6 +6509,12 @@ pub mod membership_server {
             tonic::Response<super::ProvisionalAdmissionReply>,
             tonic::Status,
         >;
+        /// Returns whether the mesh carries broadcast and multicast, after changing that if the request says so. A change
+        /// requires an admin.
+        async fn broadcast(
+            &self,
+            request: tonic::Request<super::BroadcastRequest>,
+        ) -> std::result::Result<tonic::Response<super::BroadcastReply>, tonic::Status>;
         /// Renames a node. The old name remains valid for 30 days. A member that renames itself asks an admin:
         /// DEADLINE_EXCEEDED means that no admin has answered.
         async fn rename(
@@ -6747,6 +6807,51 @@ pub mod membership_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ProvisionalAdmissionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Membership/Broadcast" => {
+                    #[allow(non_camel_case_types)]
+                    struct BroadcastSvc<T: Membership>(pub Arc<T>);
+                    impl<
+                        T: Membership,
+                    > tonic::server::UnaryService<super::BroadcastRequest>
+                    for BroadcastSvc<T> {
+                        type Response = super::BroadcastReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BroadcastRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Membership>::broadcast(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BroadcastSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

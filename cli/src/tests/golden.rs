@@ -34,7 +34,8 @@ fn status_and_peers() {
         json!({
             "version": "0.1.0",
             "network": { "name": "home", "id": "00112233445566778899aabbccddeeff",
-                         "ipv4_range": "10.7.0.0/16", "ipv6_prefix": "fd12::/48", "epoch": 3, "admission": null },
+                         "ipv4_range": "10.7.0.0/16", "ipv6_prefix": "fd12::/48", "epoch": 3, "admission": null,
+                         "is_broadcast_on": false, "takes_part_in_broadcast": false },
             "node": { "name": "a", "id": "a0a1a2a3a4a5a6a7", "addresses": ["10.7.0.1", "fd12::1"],
                       "roles": ["admin"] },
             "interface": { "name": "hm-home", "mtu": 1420 },

@@ -161,5 +161,7 @@ fn network() -> api::Network {
         ipv6_prefix: "fd12::/48".to_owned(),
         epoch: 3,
         admission: None,
+        is_broadcast_on: false,
+        takes_part_in_broadcast: false,
     }
 }

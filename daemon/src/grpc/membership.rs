@@ -58,6 +58,24 @@ impl api::membership_server::Membership for ControlThread {
         Ok(Response::new(api::ProvisionalAdmissionReply { is_allowed }))
     }
 
+    async fn broadcast(&self, call: Request<api::BroadcastRequest>) -> Reply<api::BroadcastReply> {
+        if let Some(is_on) = call.into_inner().is_on {
+            self.change(move |node, now| node.switch_broadcast(is_on, now)).await?;
+        }
+        let reply = self.run(|driver| {
+            let node = &driver.node;
+            let is_on = node.is_broadcast_on();
+            let older = if is_on { node.machines_before(Revision::SEVENTH) } else { vec![] };
+            Ok(api::BroadcastReply {
+                is_on,
+                takes_part: node.takes_part_in_broadcast(),
+                is_partial: node.is_broadcast_partial(),
+                older_machines: texts(&older),
+            })
+        });
+        reply.await.map(Response::new)
+    }
+
     async fn rename(&self, call: Request<api::RenameRequest>) -> Reply<api::RenameReply> {
         let api::RenameRequest { name, node } = call.into_inner();
         let node = node.map(parse_node).transpose()?;

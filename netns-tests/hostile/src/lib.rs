@@ -191,6 +191,7 @@ impl Hostile {
                 | Output::Beacon(_)
                 | Output::Dht(_)
                 | Output::Release(_)
+                | Output::Broadcast { .. }
                 | Output::Unreachable { .. }
                 | Output::PingDone { .. }
                 | Output::Addresses(_)

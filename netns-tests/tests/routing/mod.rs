@@ -1,5 +1,6 @@
 //! Traffic to and from machines outside the mesh: subnets, exits and guests, and traffic that must not leak.
 
+mod broadcast;
 mod clear;
 mod containers;
 mod exits;

@@ -1,7 +1,7 @@
 //! From the network to a port: datagrams become packets.
 
 use super::vwire::inbound_vwire;
-use super::{Inbound, Opened, SlowInput};
+use super::{Inbound, Opened, SlowInput, broadcast};
 use crate::drops::DropReason;
 use crate::forwarding::Label;
 use crate::handshake_limiter::{Verdict, address_of};
@@ -196,6 +196,10 @@ fn admit(
     let bytes = &mut buffer[range.clone()];
     let (packet, port) = match check(tables, session.peer, bytes) {
         Ok(checked) => checked,
+        Err(DropReason::Multicast) => {
+            let sender = Sender { session, peer };
+            return broadcast::inbound(tables, sender, buffer, range, notice.is_some(), remote);
+        }
         Err(reason) => return Inbound::Drop(reason),
     };
     if let Some(filter) = &peer.filter
@@ -295,10 +299,12 @@ fn check(tables: &Tables, sender: usize, bytes: &[u8]) -> Result<(Packet, Port),
     if !tables.routes.permits(packet.source, sender) {
         return Err(DropReason::SourceCheck);
     }
+    let refusal =
+        |reason| if tables.routes.is_group(packet.destination) { DropReason::Multicast } else { reason };
     if packet.forbidden().is_some() {
-        return Err(DropReason::MalformedPacket);
+        return Err(refusal(DropReason::MalformedPacket));
     }
-    let port = tables.routes.port(packet.destination).ok_or(DropReason::Destination)?;
+    let port = tables.routes.port(packet.destination).ok_or_else(|| refusal(DropReason::Destination))?;
     Ok((packet, port))
 }
 

@@ -3,7 +3,7 @@
 use super::fit::{Form, fit, needs_two_datagrams};
 use super::segment_batch::{Destination, SegmentBatch, SegmentBatches};
 use super::segmenter::Segmenter;
-use super::{GUEST_MTU, Outbound};
+use super::{GUEST_MTU, Outbound, broadcast};
 use crate::drops::DropReason;
 use crate::session::{PlaintextKind, Session};
 use crate::tables::{PeerRow, PeerShared, Port, Tables};
@@ -54,6 +54,7 @@ pub fn outbound(
 ) -> Outbound {
     let parsed = match admit(tables, from, packet) {
         Ok(parsed) => parsed,
+        Err(DropReason::Multicast) => return broadcast::outbound(tables, from, packet),
         Err(reason) => return Outbound::Drop(reason),
     };
     if let Port::Guest(_) = from
@@ -108,6 +109,9 @@ pub fn outbound(
 fn admit(tables: &Tables, from: Port, packet: &[u8]) -> Result<Packet, DropReason> {
     let parsed = Packet::parse(packet).map_err(|_| DropReason::MalformedPacket)?;
     match parsed.forbidden() {
+        None if Some(parsed.destination) == tables.routes.broadcast_address => {
+            return Err(DropReason::Multicast);
+        }
         None => {}
         Some(Forbidden::Multicast | Forbidden::Broadcast) => return Err(DropReason::Multicast),
         Some(Forbidden::Unspecified | Forbidden::Loopback | Forbidden::LinkLocal | Forbidden::Mapped) => {
@@ -175,7 +179,7 @@ fn deliver(tables: &Tables, from: Port, to: Port, parsed: &Packet, packet: &[u8]
 
 /// Encrypts `count` packets. For each of them, `length` returns the length and `write` writes the content. Returns the
 /// number of packets.
-fn seal_pieces(
+pub(super) fn seal_pieces(
     way: &PeerRoute<'_>,
     kind: PlaintextKind,
     count: usize,

@@ -212,9 +212,11 @@ fn the_inner_destination_must_be_ours() {
         assert_eq!(pair.forged_packet(pair.a[0], address(destination)), elsewhere, "{destination}");
     }
     assert_eq!(pair.forged_packet(pair.a[1], address("fd00::9")), elsewhere);
-    for nowhere in ["127.0.0.1", "224.0.0.1", "255.255.255.255"] {
-        let outcome = pair.forged_packet(pair.a[0], address(nowhere));
-        assert_eq!(outcome, Inbound::Drop(DropReason::MalformedPacket), "{nowhere}");
+    let loopback = pair.forged_packet(pair.a[0], address("127.0.0.1"));
+    assert_eq!(loopback, Inbound::Drop(DropReason::MalformedPacket));
+    for group in ["224.0.0.1", "255.255.255.255", "10.7.0.255"] {
+        let outcome = pair.forged_packet(pair.a[0], address(group));
+        assert_eq!(outcome, Inbound::Drop(DropReason::Multicast), "{group}");
     }
 }
 

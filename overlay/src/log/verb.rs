@@ -34,6 +34,8 @@ verbs! {
     Kept                  "kept"                   "kept {}, which the holder of the root key has signed too",
     AllowedProvisional    "allowed-provisional"    "switched provisional admission on",
     ForbadeProvisional    "forbade-provisional"    "switched provisional admission off",
+    AllowedBroadcast      "allowed-broadcast"      "switched broadcast and multicast on",
+    ForbadeBroadcast      "forbade-broadcast"      "switched broadcast and multicast off",
     Renamed               "renamed"                "renamed {former name} to {}",
     Assigned              "assigned"               "assigned {address} to {}",
     Tagged                "tagged"                 "tagged {} with {tags}",

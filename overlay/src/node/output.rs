@@ -65,6 +65,13 @@ pub enum Output {
     Publish(Arc<Tables>),
     /// Run these packets through the fast path again, because there is a session now.
     Release(Vec<Vec<u8>>),
+    /// Send a copy of a packet to each of these peers, with [`crate::fastpath::outbound_copy`].
+    Broadcast {
+        /// The packet, with all its checksums.
+        packet: Vec<u8>,
+        /// Positions in the tables.
+        peers: Vec<usize>,
+    },
     /// Tell the local sender that this packet cannot be delivered.
     Unreachable {
         /// The packet.

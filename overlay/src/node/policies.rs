@@ -106,6 +106,7 @@ impl Node {
 
     /// Applies new policy records, and does what is due.
     pub(super) fn run_access(&mut self, now: Instant) {
+        let was_broadcast_on = self.is_broadcast_on();
         let has_changed =
             self.access.handle_records(self.directory.registry(), self.membership.members(), now);
         if has_changed {
@@ -115,6 +116,9 @@ impl Node {
                 self.membership.handle_settings(crate::open::Settings::read(files));
                 self.peering.connections.handle_change(now);
             }
+        }
+        if self.is_broadcast_on() != was_broadcast_on {
+            self.naming.outdate_routes();
         }
         self.membership.handle_provisional_setting(self.allows_provisional().ok());
         // The revocation of an admin can lower the number without changing the rules.

@@ -27,6 +27,11 @@ impl Node {
         self.tables.are_old || self.naming.has_new_routes() || self.access.needs_inventory()
     }
 
+    /// The routes of the latest snapshot.
+    pub(super) fn routes_in_use(&self) -> &Routes {
+        &self.tables.routes
+    }
+
     /// The current snapshot, for starting workers. Later ones arrive as [`Output::Publish`].
     #[must_use]
     pub fn snapshot(&mut self) -> Arc<Tables> {
@@ -93,6 +98,7 @@ impl Node {
                 }
             }
         }
+        self.add_broadcast_routes(&mut routes);
         routes
     }
 }

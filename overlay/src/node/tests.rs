@@ -3,6 +3,7 @@
 mod app_records;
 mod attestation;
 mod authority;
+mod broadcast;
 mod certificates;
 mod clock;
 mod command;

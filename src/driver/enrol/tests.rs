@@ -125,6 +125,7 @@ fn answer(node: &mut Node, socket: &UdpSocket) {
             | Output::Routes(_)
             | Output::Found { .. }
             | Output::Release(_)
+            | Output::Broadcast { .. }
             | Output::Unreachable { .. }
             | Output::PingDone { .. }
             | Output::Addresses(_)

@@ -8,7 +8,7 @@ use crate::privilege::Privilege;
 use crate::process::{Failure, announce, checkout, run, unusable};
 
 /// Packages for `netns-tests` and for tests with other projects' programs, in addition to Debian's base system.
-const PACKAGES: [&str; 50] = [
+const PACKAGES: [&str; 52] = [
     "bind9-dnsutils",
     // A browser without a user interface, for the tests of `hopmesh web`: 64 MB.
     "chromium-headless-shell",
@@ -40,7 +40,10 @@ const PACKAGES: [&str; 50] = [
     "iproute2",
     "iptables",
     "iputils-ping",
+    // This and libdaemon0 are dependencies of avahi-daemon, which is only downloaded.
+    "libavahi-core7",
     "libc6-dev",
+    "libdaemon0",
     // Contains certutil, with which `hopmesh trust` changes the stores of browsers.
     "libnss3-tools",
     // Dependencies of the packages that are only downloaded: two for NetworkManager and one for systemd-resolved.
@@ -84,8 +87,17 @@ const PACKAGES: [&str; 50] = [
 /// Packages that tests unpack in an isolated folder. They must never be installed: systemd-resolved
 /// would replace the host's resolv.conf, NetworkManager would take over its interfaces, and the two packages with
 /// `resolvconf` conflict. tayga would start a NAT.
-const DOWNLOADED: [&str; 7] =
-    ["dnsmasq-base", "libndp0", "network-manager", "openresolv", "resolvconf", "systemd-resolved", "tayga"];
+/// avahi-daemon would announce the host on its local network.
+const DOWNLOADED: [&str; 8] = [
+    "avahi-daemon",
+    "dnsmasq-base",
+    "libndp0",
+    "network-manager",
+    "openresolv",
+    "resolvconf",
+    "systemd-resolved",
+    "tayga",
+];
 /// The download folder, relative to the repository.
 const DOWNLOADS: &str = "target/debian";
 

@@ -36,6 +36,8 @@ pub(crate) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply 
             ipv6_prefix: ipv6_prefix(&own.network).to_string(),
             epoch: view.epoch,
             admission: admission_state(&driver.node),
+            is_broadcast_on: driver.node.is_broadcast_on(),
+            takes_part_in_broadcast: driver.node.takes_part_in_broadcast(),
         }),
         node: Some(api::Node {
             name: own.name.to_string(),

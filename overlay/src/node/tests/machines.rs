@@ -41,7 +41,7 @@ fn set_guest_session(lab: &mut Lab, age: Option<Duration>) {
 }
 
 /// A network that is too large for sessions between all nodes. The node at position `n` is called `mn`.
-fn large() -> Lab {
+pub(super) fn large() -> Lab {
     let mut lab = Lab::new();
     for at in 1..FULL_MESH_MAX + 8 {
         lab.enrol(&format!("m{at}"));

@@ -93,6 +93,7 @@ impl World {
                 up.staged += 1;
                 up.node.handle_packet(position, packet, now);
             }
+            Outbound::Broadcast => self.refuse(machine, &packet, "for a group"),
             Outbound::Deliver(_) => self.refuse(machine, &packet, "for another port"),
             Outbound::TooBig(mtu) => self.refuse(machine, &packet, &format!("longer than {mtu}")),
             Outbound::Unreachable(_, reason) | Outbound::Drop(reason) => {
@@ -140,6 +141,7 @@ impl World {
             // Simulated machines have no TCP streams.
             Output::Dial(address) => self.violate(format!("machine {machine} dials {address}")),
             Output::CloseStream(number) => self.violate(format!("machine {machine} has a stream {number}")),
+            Output::Broadcast { .. } => self.violate(format!("machine {machine} broadcasts unasked")),
             // Simulated machines have neither LAN beacons nor a DHT.
             Output::Beacon(_) | Output::Dht(_) => {}
             Output::Publish(tables) => up.tables = tables,

@@ -35,6 +35,7 @@ impl Lab {
                 }
             }
             Outbound::Stage(position) => machine.node.handle_packet(*position, packet.to_vec(), now),
+            Outbound::Broadcast => machine.node.handle_broadcast(packet.to_vec(), now),
             Outbound::Deliver(Port::Guest(guest)) => machine.for_guests.push((*guest, packet.to_vec())),
             Outbound::Deliver(Port::Vwire(_)) => panic!("no address is behind a wire"),
             Outbound::Deliver(Port::Host) => machine.tun.push(packet.to_vec()),
@@ -46,6 +47,18 @@ impl Lab {
             Outbound::Drop(reason) => machine.node.drops().count(*reason),
         }
         outcome
+    }
+
+    /// Sends a broadcast to the peers at these positions like a worker.
+    fn send_copies(&mut self, at: usize, packet: &[u8], peers: &[usize]) {
+        let from = self.machines[at].remote;
+        for position in peers {
+            let tables = &self.machines[at].tables;
+            fastpath::outbound_copy(tables, *position, packet, &mut self.batches, &mut |_| {}).unwrap();
+            for (to, bytes) in self.batches.take() {
+                self.fly(Flight { from, to, bytes, ttl: None });
+            }
+        }
     }
 
     /// Puts a datagram on the wire.
@@ -159,6 +172,7 @@ impl Lab {
                 Output::Release(packets) => packets.iter().for_each(|packet| {
                     self.outbound(at, packet);
                 }),
+                Output::Broadcast { packet, peers } => self.send_copies(at, &packet, &peers),
                 Output::Unreachable { packet, reason } => machine.unreachable.push((packet, reason)),
                 Output::Persist { file, bytes, ticket } => match written {
                     None => machine.held_writes.push(ticket),

@@ -1,0 +1,230 @@
+//! Broadcast and multicast: who gets a copy, which packets cross, and what a modified member can do.
+
+use super::lab::{Lab, packet};
+use super::{log, machines, open, policy, revision};
+use crate::fastpath::{Outbound, SegmentBatches, outbound};
+use crate::limits::{BROADCASTS_ACCEPTED_PER_SECOND, BROADCASTS_PER_SECOND};
+use crate::tables::Port;
+use crate::{CommandError, DropReason, Exposure};
+use std::net::IpAddr;
+use std::time::Duration;
+use wire::offload::Offload;
+use wire::packet::protocol::{ICMP, ICMPV6, UDP};
+use wire::record::AdvertisedRoute;
+
+const SECOND: Duration = Duration::from_secs(1);
+const NOBODY: [usize; 0] = [];
+const SSDP: &str = "239.255.255.250";
+
+fn ip(text: &str) -> IpAddr {
+    text.parse().unwrap()
+}
+
+fn of_protocol(source: IpAddr, destination: IpAddr, protocol: u8, payload: &[u8]) -> Vec<u8> {
+    let mut bytes = packet(source, destination, payload);
+    bytes[if source.is_ipv4() { 9 } else { 6 }] = protocol;
+    bytes
+}
+
+fn udp(source: IpAddr, destination: IpAddr, ports: [u16; 2]) -> Vec<u8> {
+    let header = [ports[0], ports[1], 8, 0].map(u16::to_be_bytes);
+    of_protocol(source, destination, UDP, header.as_flattened())
+}
+
+/// A query of a machine from port 40000 to port 1900 of a group.
+fn query(lab: &Lab, from: usize, group: &str) -> Vec<u8> {
+    let group = ip(group);
+    udp(lab.mesh(from)[usize::from(group.is_ipv6())], group, [40_000, 1900])
+}
+
+fn switch(lab: &mut Lab, is_on: bool) {
+    lab.command(0, |node, now| node.switch_broadcast(is_on, now)).unwrap();
+    lab.run(3 * SECOND);
+}
+
+fn switched_on(names: &[&str]) -> Lab {
+    let mut lab = Lab::with(names);
+    switch(&mut lab, true);
+    lab
+}
+
+/// The machines whose TUN has got this packet, once for each copy.
+fn receivers(lab: &mut Lab, packet: &[u8]) -> Vec<usize> {
+    lab.run(2 * SECOND);
+    let mut all = vec![];
+    for (at, machine) in lab.machines.iter_mut().enumerate() {
+        all.extend(machine.tun.drain(..).filter(|got| got == packet).map(|_| at));
+    }
+    all
+}
+
+/// Sends a packet from a local program, and returns the machines that get it.
+fn send(lab: &mut Lab, from: usize, packet: &[u8]) -> Vec<usize> {
+    lab.outbound(from, packet);
+    lab.command(from, |_, _| ());
+    receivers(lab, packet)
+}
+
+fn ask(lab: &mut Lab, from: usize, group: &str) -> Vec<usize> {
+    let packet = query(lab, from, group);
+    send(lab, from, &packet)
+}
+
+/// Sends a packet like a modified member, which checks nothing.
+fn force(lab: &mut Lab, from: usize, to: usize, packet: &[u8]) {
+    let (remote, session) = (lab.machines[to].remote, lab.session(from, to).unwrap());
+    let mut bytes = [&[0; wire::datagram::HEADER_LENGTH], packet, &[0; wire::datagram::TAG_LENGTH]].concat();
+    session.seal(crate::session::PlaintextKind::Data, &mut bytes).unwrap();
+    lab.fly(super::lab::Flight { from: lab.machines[from].remote, to: remote, bytes, ttl: None });
+}
+
+fn assert_refused(lab: &mut Lab, from: usize, to: usize, packet: &[u8]) {
+    assert_eq!(send(lab, from, packet), NOBODY, "the sender must drop {packet:?}");
+    force(lab, from, to, packet);
+    assert_eq!(receivers(lab, packet), NOBODY, "the receiver must drop {packet:?}");
+}
+
+#[test]
+fn only_an_admin_switches_it_on_and_every_other_member_gets_one_copy() {
+    let mut lab = Lab::with(&["b", "c"]);
+    let packet = query(&lab, 1, SSDP);
+    assert_refused(&mut lab, 1, 2, &packet);
+    assert_eq!(lab.command(1, |node, now| node.switch_broadcast(true, now)), Err(CommandError::NotAdmin));
+    switch(&mut lab, true);
+    lab.restart(2);
+    lab.run(3 * SECOND);
+    for group in [SSDP, "224.0.0.251", "255.255.255.255", "10.7.0.255", "ff02::fb", "ff05::c"] {
+        assert_eq!(ask(&mut lab, 1, group), [0, 2], "{group}");
+    }
+    force(&mut lab, 1, 2, &packet);
+    assert_eq!(receivers(&mut lab, &packet), [2], "a receiver must not pass a copy on");
+    switch(&mut lab, false);
+    assert_refused(&mut lab, 1, 2, &packet);
+    let sentences = log::sentences(&log::log(&lab, 2)).join("\n");
+    assert!(sentences.contains("multicast on") && sentences.contains("multicast off"), "{sentences}");
+}
+
+#[test]
+fn packets_that_configure_a_link_never_cross() {
+    const IGMP: u8 = 2;
+    let mut lab = switched_on(&["b"]);
+    let [v4, v6] = lab.mesh(1);
+    let icmpv6 = |kind: u8| of_protocol(v6, ip("ff02::1"), ICMPV6, &[kind, 0, 0, 0, 0, 0, 0, 0]);
+    // MLD, router solicitations and advertisements, neighbour discovery and redirects.
+    let mut packets = Vec::from([130, 131, 133, 134, 135, 136, 137, 143].map(icmpv6));
+    packets.push(of_protocol(v4, ip("224.0.0.22"), IGMP, &[0x22; 8]));
+    packets.push(of_protocol(v4, ip("224.0.0.1"), ICMP, &[9; 8]));
+    packets.extend([67, 68].map(|port| udp(v4, ip("255.255.255.255"), [68, port])));
+    packets.extend([546, 547].map(|port| udp(v6, ip("ff02::1:2"), [546, port])));
+    packets.push(udp(v4, ip("239.255.104.109"), [41_819, 41_819]));
+    for packet in packets {
+        assert_refused(&mut lab, 1, 0, &packet);
+    }
+    assert_eq!(send(&mut lab, 1, &icmpv6(128)), [0], "a ping must cross");
+}
+
+#[test]
+fn only_the_own_address_of_a_node_may_be_the_source() {
+    let mut lab = switched_on(&["b", "c"]);
+    let prefix = "192.168.9.0/24".parse().unwrap();
+    let offers = vec![AdvertisedRoute { prefix, behind: None, is_masqueraded: false }];
+    lab.command(1, |node, now| node.handle_offers(offers, now));
+    lab.run(SECOND);
+    lab.command(0, |node, now| node.approve_route("b", prefix, now)).unwrap();
+    lab.run(3 * SECOND);
+    let unicast = udp(ip("192.168.9.5"), lab.mesh(0)[0], [1, 2]);
+    assert_eq!(send(&mut lab, 1, &unicast), [0], "the subnet must pass the source check");
+    for source in [ip("192.168.9.5"), lab.mesh(2)[0], ip("10.99.0.1")] {
+        assert_refused(&mut lab, 1, 0, &udp(source, ip(SSDP), [1, 2]));
+    }
+    let mut packet = query(&lab, 1, SSDP);
+    let tables = &lab.machines[1].tables;
+    let of_guest =
+        outbound(tables, Port::Guest(0), Offload::NONE, &mut packet, &mut SegmentBatches::new(), &mut |_| {});
+    assert_eq!(of_guest, Outbound::Drop(DropReason::Multicast));
+}
+
+#[test]
+fn both_ends_apply_the_policy_and_replies_may_come_from_any_port() {
+    let mut lab = switched_on(&["b", "c"]);
+    let rules = "default = 'deny'\n[[allow]]\nfrom = 'node:a'\nto = 'node:b udp/1900'\n";
+    policy::publish(&mut lab, 0, rules).unwrap();
+    let [a, b, c] = [0, 1, 2].map(|at| lab.mesh(at)[0]);
+    let reply = udp(b, a, [50_000, 40_000]);
+    assert_eq!(send(&mut lab, 1, &reply), NOBODY, "nothing has been asked yet");
+
+    assert_eq!(ask(&mut lab, 0, SSDP), [1]);
+    assert_eq!(lab.drops(2, DropReason::Policy), 0, "a forbidden member must not even get the datagram");
+    assert_eq!(send(&mut lab, 1, &reply), [0]);
+    assert_eq!(send(&mut lab, 1, &udp(b, ip(SSDP), [1900, 40_000])), [0], "a reply may go to the group");
+    assert_eq!(send(&mut lab, 1, &udp(b, a, [1900, 22])), NOBODY);
+    assert_eq!(send(&mut lab, 2, &udp(c, a, [1900, 40_000])), NOBODY);
+    assert_refused(&mut lab, 0, 1, &udp(a, ip(SSDP), [40_000, 1901]));
+    assert_refused(&mut lab, 0, 2, &udp(a, ip("10.7.0.255"), [40_000, 1901]));
+
+    policy::publish(&mut lab, 0, &policy::only(&[])).unwrap();
+    assert_eq!(send(&mut lab, 1, &reply), NOBODY, "a new policy must end the replies");
+}
+
+#[test]
+fn the_owner_filters_or_refuses_it() {
+    let mut lab = switched_on(&["b", "c"]);
+    let closed = Exposure { has_published: false, ports: ::policy::Ports::default() };
+    lab.command(1, |node, _| node.handle_exposure(Some(closed)));
+    assert_eq!(ask(&mut lab, 0, SSDP), [2]);
+    assert_eq!(ask(&mut lab, 1, SSDP), [0, 2]);
+    let reply = udp(lab.mesh(2)[0], lab.mesh(1)[0], [50_000, 40_000]);
+    assert_eq!(send(&mut lab, 2, &reply), [1]);
+
+    lab.command(2, |node, _| node.handle_broadcast_consent(false));
+    assert_eq!(ask(&mut lab, 1, SSDP), [0]);
+    assert_eq!(ask(&mut lab, 2, SSDP), NOBODY);
+}
+
+#[test]
+fn both_ends_limit_the_rate() {
+    let mut lab = switched_on(&["b"]);
+    let packet = query(&lab, 1, SSDP);
+    for _ in 0..2 {
+        for _ in 0..1000 {
+            lab.outbound(1, &packet);
+        }
+        lab.command(1, |_, _| ());
+        assert_eq!(receivers(&mut lab, &packet).len(), BROADCASTS_PER_SECOND as usize);
+    }
+    lab.command(0, |_, _| ());
+    (0..1000).for_each(|_| force(&mut lab, 1, 0, &packet));
+    let accepted = receivers(&mut lab, &packet).len() as u32;
+    assert!((1..=2 * BROADCASTS_ACCEPTED_PER_SECOND).contains(&accepted), "{accepted}");
+    assert_eq!(ask(&mut lab, 1, SSDP), [0], "the budget must return");
+}
+
+#[test]
+fn public_members_neither_send_nor_receive() {
+    let (mut lab, _) = open::garden();
+    let invited = lab.enrol("c");
+    switch(&mut lab, true);
+    assert_eq!(ask(&mut lab, 0, SSDP), [invited]);
+    assert_eq!(lab.drops(1, DropReason::Multicast), 0, "a public member must not even get the datagram");
+    let packet = query(&lab, 1, SSDP);
+    assert_refused(&mut lab, 1, 0, &packet);
+}
+
+#[test]
+fn older_and_offline_members_get_no_copy() {
+    let mut lab = switched_on(&["b", "c", "d"]);
+    lab.machines[1].revisions = revision::range(1, 6);
+    lab.restart(1);
+    lab.machines[2].is_up = false;
+    lab.run(120 * SECOND);
+    assert_eq!(ask(&mut lab, 0, SSDP), [3]);
+}
+
+#[test]
+fn a_broadcast_opens_the_sessions_that_a_larger_network_lacks() {
+    let mut lab = machines::large();
+    switch(&mut lab, true);
+    let last = lab.machines.len() - 1;
+    assert!((0..last).any(|other| !lab.connected(last, other)), "some sessions must be closed");
+    assert_eq!(ask(&mut lab, last, SSDP), Vec::from_iter(0..last));
+}
