@@ -22,6 +22,7 @@ pub use unmanaged::Unmanaged;
 
 use anyhow::Result;
 pub use async_trait::async_trait;
+use ipnet::IpNet;
 
 /// Applies a desired state to the machine, repairs it, and undoes it. The text of an error says what to do.
 ///
@@ -70,6 +71,8 @@ pub struct HostStatus {
     pub is_ipv4_only: bool,
     /// Whether the machine could forward IPv6 packets.
     pub can_forward_ipv6: bool,
+    /// The prefixes of [`Routing::served`] to which the machine does not forward, because it refuses a rule or a setting.
+    pub refused_routes: Vec<IpNet>,
     /// Whether [`Routing::port_redirects`] and [`Routing::service_redirects`] are in effect.
     pub redirects_ports: bool,
     /// Whether the firewall keeps musl's queries for mesh names from other servers.

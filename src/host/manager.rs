@@ -321,6 +321,8 @@ impl HostManager {
     pub(crate) async fn repair(&mut self, node: &mut Node, directory: &StateDirectory) {
         self.host.repair(directory).await;
         let status = self.host.status();
+        // Without the redirects, the DNS server must move to port 53.
+        self.is_outdated |= self.redirects_ports && !status.redirects_ports;
         self.redirects_ports = status.redirects_ports;
         self.desired.names.forwarding.serve_host(status.sends_all_queries);
         self.desired.names.forwarding.set_confines_names(status.confines_names);

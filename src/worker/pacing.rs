@@ -1,5 +1,6 @@
 //! Adapts a worker to its traffic, between two rounds. The measurements are in docs/internals/performance.md.
 
+use std::sync::Once;
 use std::time::{Duration, Instant};
 
 use platform::{clock, process};
@@ -65,7 +66,13 @@ pub(super) struct Priority {
 
 impl Priority {
     pub(super) fn set(is_realtime: bool) -> Self {
-        process::set_realtime(is_realtime);
+        // Many ordinary hosts refuse this, and it only affects latency under load, so it is no problem for `status`.
+        static LOGGED: Once = Once::new();
+        if !process::set_realtime(is_realtime) {
+            LOGGED.call_once(|| {
+                tracing::info!("this machine refuses real-time priority; using the normal one")
+            });
+        }
         let since = clock::now();
         let cpu_before = clock::thread_cpu();
         Self { is_realtime, since, cpu_before, rounds: 0, saturated_rounds: 0, other_datagrams: 0 }

@@ -37,6 +37,8 @@ pub(super) struct Changes {
     source: AsyncFd<OwnedFd>,
     /// The watched file. `None` for a netlink socket.
     file: Option<PathBuf>,
+    /// Other folders that are watched while they exist.
+    folders: &'static [&'static str],
     /// The end of the waiting time after a message.
     settled: Option<Instant>,
 }
@@ -54,21 +56,34 @@ impl Changes {
     }
 
     /// Notifies when a file in the directory of `path` is written, replaced or removed. Only the directory must exist.
-    pub(super) fn of_file(path: &Path) -> io::Result<Self> {
+    /// Also notifies about the files in `folders`. One that appears later is watched from the next notification on.
+    pub(super) fn of_files(path: &Path, folders: &'static [&'static str]) -> io::Result<Self> {
         let inotify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
         let events =
             WatchFlags::CLOSE_WRITE | WatchFlags::MOVED_TO | WatchFlags::MOVED_FROM | WatchFlags::DELETE;
         inotify::add_watch(&inotify, path.parent().unwrap_or(Path::new("/")), events)?;
-        let changes = Self { source: poll::register(inotify)?, file: Some(path.to_owned()), settled: None };
+        let changes =
+            Self { source: poll::register(inotify)?, file: Some(path.to_owned()), folders, settled: None };
         changes.watch_file();
         Ok(changes)
+    }
+
+    /// Forgets the pending notifications.
+    pub(super) fn discard(&self) {
+        let mut buffer = [0; NOTICE_LENGTH_MAX];
+        for _ in 0..NOTICES_MAX {
+            if rustix::io::read(self.source.get_ref(), &mut buffer).is_err() {
+                break;
+            }
+        }
+        self.watch_file();
     }
 
     fn of_netlink(protocol: Option<Protocol>, groups: u32) -> io::Result<Self> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol)?;
         bind(&socket, &SocketAddrNetlink::new(0, groups))?;
-        Ok(Self { source: poll::register(socket)?, file: None, settled: None })
+        Ok(Self { source: poll::register(socket)?, file: None, folders: &[], settled: None })
     }
 
     /// Watches the file itself too. If it is a mount point, as in containers, writing to it causes no event in its
@@ -79,6 +94,10 @@ impl Changes {
             // If the file does not exist, the watch on the directory reports its creation.
             let events = WatchFlags::CLOSE_WRITE | WatchFlags::ATTRIB;
             let _absent = inotify::add_watch(self.source.get_ref(), path, events);
+        }
+        for folder in self.folders {
+            let events = WatchFlags::CREATE | WatchFlags::CLOSE_WRITE | WatchFlags::MOVE | WatchFlags::DELETE;
+            let _absent = inotify::add_watch(self.source.get_ref(), *folder, events);
         }
     }
 
@@ -91,9 +110,10 @@ impl Changes {
         tokio::time::sleep_until(settled).await;
         self.settled = None;
         let mut buffer = [0; NOTICE_LENGTH_MAX];
-        let mut matters = self.file.is_some();
+        let mut matters = false;
         for _ in 0..NOTICES_MAX {
             match readable.try_io(|source| Ok(rustix::io::read(source, &mut buffer)?)) {
+                Ok(Ok(_)) if self.file.is_some() => matters = true,
                 Ok(Ok(length)) => matters = matters || !netlink::is_route_of_others(&buffer[..length]),
                 // The socket's buffer has overflowed, so a relevant message may be lost.
                 Ok(Err(error)) if Errno::from_io_error(&error) == Some(Errno::NOBUFS) => matters = true,
@@ -124,7 +144,7 @@ mod tests {
     async fn writing_and_replacing_are_noticed() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("resolv.conf");
-        let mut watch = Changes::of_file(&path).unwrap();
+        let mut watch = Changes::of_files(&path, &[]).unwrap();
         for way in ["written", "written again", "replaced", "removed"] {
             match way {
                 "replaced" => {
@@ -148,7 +168,7 @@ mod tests {
         fs::write(&target, "old").unwrap();
         std::os::unix::fs::symlink(&target, &link).unwrap();
         let _in_use = fs::File::open(&target).unwrap();
-        let mut watch = Changes::of_file(&link).unwrap();
+        let mut watch = Changes::of_files(&link, &[]).unwrap();
         crate::linux::durable::install(&target, "new").unwrap();
         tokio::time::timeout(Duration::from_secs(30), watch.next()).await.unwrap().unwrap();
     }

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 
 use super::mark::MARK;
 use super::netlink::Netlink;
-use super::nftables;
+use super::nftables::{self, Baseline};
 use crate::host::{KillSwitch, Table};
 
 /// Multicast and broadcast addresses of a local network, which routers do not forward.
@@ -28,9 +28,9 @@ pub(super) async fn set_rules(plan: &KillSwitch) -> Result<()> {
     nftables::apply(&ruleset(plan)).await.map_err(rules_error)
 }
 
-/// Sets the nftables rules if they are missing. Returns whether they were.
-pub(super) async fn hold_rules(plan: &KillSwitch) -> Result<bool> {
-    nftables::reapply_if_missing(&plan.name, &ruleset(plan)).await.map_err(rules_error)
+/// Sets the nftables rules again if another program has changed them. Returns whether it has.
+pub(super) async fn hold_rules(plan: &KillSwitch, baseline: &mut Baseline) -> Result<bool> {
+    baseline.hold(&plan.name, &ruleset(plan)).await.map_err(rules_error)
 }
 
 /// Sets the routes, which reject everything except what bypasses the table of the `mesh`. Returns whether any was
@@ -42,18 +42,23 @@ pub(super) async fn hold_routes(name: &str, mesh: &Table, netlink: &Netlink) -> 
 /// Restores both layers after a reboot, even if one of them fails. Keeps the exceptions of a kill switch that is still
 /// in place.
 pub(super) async fn close_again(plan: &KillSwitch) -> Result<()> {
-    let was_missing = hold_rules(plan).await;
-    if !matches!(was_missing, Ok(false)) {
-        hold_routes(&plan.name, &Table::default(), &Netlink::open().map_err(routes_error)?)
-            .await
-            .map_err(routes_error)?;
+    if nftables::list(&plan.name).await.is_some_and(|rules| rules.contains("drop")) {
+        return Ok(());
     }
-    was_missing.map(drop)
+    let rules = set_rules(plan).await;
+    hold_routes(&plan.name, &Table::default(), &Netlink::open().map_err(routes_error)?)
+        .await
+        .map_err(routes_error)?;
+    rules
 }
 
-/// Removes both layers, even if one of them fails.
-pub(super) async fn open(name: &str) -> Result<()> {
-    let rules = nftables::apply(&nftables::removal(name)).await.map_err(rules_error);
+/// Removes both layers, even if one of them fails. Unless this process `has_set_rules`, a machine without nftables has
+/// none to remove. Its owner could not even install nftables behind a closed kill switch.
+pub(super) async fn open(name: &str, has_set_rules: bool) -> Result<()> {
+    let mut rules = nftables::apply(&nftables::removal(name)).await.map_err(rules_error);
+    if rules.is_err() && !has_set_rules && nftables::list(name).await.is_none() {
+        rules = Ok(());
+    }
     let routes = Netlink::open().map_err(routes_error)?.undivert(routing_table(name)).await;
     rules.and(routes.map_err(routes_error))
 }

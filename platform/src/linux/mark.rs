@@ -6,6 +6,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4, UdpSocket};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 
+use nix::errno::Errno;
 use nix::sys::socket::{SockType, SockaddrStorage, getsockname, getsockopt, setsockopt, sockopt};
 
 /// The mark (`SO_MARK`, socket(7)): "HM" in ASCII. All networks on a machine share it, because none of them carries
@@ -58,15 +59,21 @@ pub fn addresses_to_internet() -> Vec<IpAddr> {
     somewhere.into_iter().filter_map(towards).collect()
 }
 
-/// Marks everything that a socket sends. Without the privilege, which tests do not need, its packets stay unmarked.
+/// Marks everything that a socket sends. If the machine refuses marks, its packets stay unmarked.
 ///
 /// # Errors
-/// Any error of the kernel except EPERM.
+/// Any other error of the kernel.
 pub fn mark(socket: &impl AsFd) -> io::Result<()> {
     match setsockopt(&socket.as_fd(), sockopt::Mark, &MARK) {
-        Err(nix::errno::Errno::EPERM) => Ok(()),
+        Err(Errno::EPERM | Errno::EACCES | Errno::ENOPROTOOPT | Errno::EOPNOTSUPP | Errno::ENOSYS) => Ok(()),
         outcome => Ok(outcome?),
     }
+}
+
+/// Whether the machine refuses marks, as some sandboxes do.
+pub(super) fn is_refused() -> bool {
+    UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))
+        .is_ok_and(|socket| setsockopt(&socket, sockopt::Mark, &MARK).is_err())
 }
 
 #[cfg(test)]

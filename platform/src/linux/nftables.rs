@@ -8,11 +8,46 @@ pub(super) async fn apply(rules: &str) -> Result<(), String> {
     subprocess::feed("nft", &["-f", "-"], rules).await
 }
 
-/// Applies `rules` again if the `inet` table with this name is missing. Returns whether it was. If `nft` cannot list
-/// the table, it counts as missing.
-pub(super) async fn reapply_if_missing(table: &str, rules: &str) -> Result<bool, String> {
-    let is_there = subprocess::feed("nft", &["list", "table", "inet", table], "").await.is_ok();
-    if is_there { Ok(false) } else { apply(rules).await.map(|()| true) }
+/// Asks the kernel whether it would accept a set of rules. Changes nothing.
+pub(super) async fn check(rules: &str) -> Result<(), String> {
+    subprocess::feed("nft", &["-f", "-", "--check"], rules).await
+}
+
+/// The rules of an `inet` table, without counters and the elements of named sets. `None` if `nft` cannot list it.
+pub(super) async fn list(table: &str) -> Option<String> {
+    subprocess::exchange("nft", &["--stateless", "--terse", "list", "table", "inet", table], "").await.ok()
+}
+
+/// How `nft` has listed one of our tables while it was intact. `nft` rewords rules, so their text cannot be compared
+/// with a listing. Start a new baseline whenever the rules change.
+#[derive(Debug, Default)]
+pub(super) struct Baseline(Option<String>);
+
+impl Baseline {
+    /// Applies `rules` again if another program has removed or changed their table. Returns whether it has.
+    pub(super) async fn hold(&mut self, table: &str, rules: &str) -> Result<bool, String> {
+        if list(table).await.is_some_and(|listing| self.accepts(&listing, rules)) {
+            return Ok(false);
+        }
+        self.0 = None;
+        apply(rules).await.map(|()| true)
+    }
+
+    /// The first listing becomes the baseline, unless rules were removed or added before it.
+    fn accepts(&mut self, listing: &str, rules: &str) -> bool {
+        chain_lengths(listing) == chain_lengths(rules)
+            && self.0.get_or_insert_with(|| listing.to_owned()).as_str() == listing
+    }
+}
+
+/// The number of lines in each chain.
+fn chain_lengths(rules: &str) -> Vec<usize> {
+    let mut lines = rules.lines().map(str::trim);
+    let mut lengths = vec![];
+    while lines.any(|line| line.starts_with("chain ")) {
+        lengths.push(lines.by_ref().take_while(|line| *line != "}").count());
+    }
+    lengths
 }
 
 /// Rules that remove an `inet` table, whether it exists or not.
@@ -42,4 +77,22 @@ pub(super) fn container_interfaces(bridges: &[Bridge]) -> Option<String> {
 /// forward hook on every bridge, although nothing routes them.
 pub(super) fn accept_bridged(bridges: &[Bridge]) -> impl Iterator<Item = String> {
     bridges.iter().map(|Bridge { name, .. }| format!("iifname \"{name}\" oifname \"{name}\" accept"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_complete_listing_becomes_the_baseline() {
+        let of = |rules: &[&str]| {
+            table("t", &[chain("c", "filter hook input priority 0", rules.iter().map(ToString::to_string))])
+        };
+        let rules = of(&["meta mark 0x1 drop"]);
+        let reworded = of(&["meta mark 0x00000001 drop"]);
+        let mut baseline = Baseline::default();
+        assert!(!baseline.accepts(&of(&[]), &rules) && !baseline.accepts(&table("t", &[]), &rules));
+        assert!(baseline.accepts(&reworded, &rules) && baseline.accepts(&reworded, &rules));
+        assert!(!baseline.accepts(&of(&["meta mark 0x00000001 accept"]), &rules));
+    }
 }

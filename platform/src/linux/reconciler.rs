@@ -4,14 +4,18 @@ mod dns;
 mod link;
 mod upkeep;
 
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::io;
 use std::path::Path;
+use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use super::changes::Changes;
-use super::{clock, forwarding, kill_switch, resolver};
+use super::forwarding::Forwarding;
+use super::nftables::Baseline;
+use super::{clock, forwarding, kill_switch, mark, resolver};
 use crate::host::{
     Host, HostError, HostState, HostStatus, Interface, Journal, KillSwitch, ResolverPlan, Routing,
     async_trait,
@@ -23,11 +27,21 @@ use upkeep::{Part, Upkeep};
 
 /// The host's resolver configuration, whichever program manages it.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
+/// The problem of a machine whose interface got no IPv6 address.
+const NO_IPV6: &str = "IPv6 is switched off, so this machine uses only IPv4 in the mesh. To change that, run \
+    `sysctl -w net.ipv6.conf.all.disable_ipv6=0`, and boot without `ipv6.disable=1`.";
+/// Why a machine that refuses marks cannot use an exit.
+const NO_MARKS: &str = "this machine refuses to mark packets (SO_MARK), which exits and peers inside routed subnets \
+    need: run the node in a sandbox that permits it";
 
 /// The host that manages this machine. Changes nothing until it is given a state.
 #[must_use]
 pub fn system_host() -> Box<dyn Host> {
-    Box::new(Reconciler { can_forward_ipv6: forwarding::has_ipv6(), ..Reconciler::default() })
+    Box::new(Reconciler {
+        can_forward_ipv6: forwarding::has_ipv6(),
+        lacks_marks: mark::is_refused(),
+        ..Reconciler::default()
+    })
 }
 
 #[derive(Default)]
@@ -36,18 +50,20 @@ struct Reconciler {
     desired: HostState,
     /// The kill switch whose nftables rules are in place.
     kill_switch: Option<KillSwitch>,
-    kill_switch_problem: Option<String>,
+    kill_switch_baseline: Baseline,
     link: Option<Link>,
-    routing_problem: Option<String>,
     dns: HostDns,
     can_forward_ipv6: bool,
+    lacks_marks: bool,
+    /// Why the last attempt to set a part has failed. Forwarding and DNS keep their own problems.
+    failures: BTreeMap<Part, String>,
+    /// The problems that the log already has.
+    logged: Vec<String>,
     /// Notices that another program may have changed our settings. `None` before there is a link, or if the machine
     /// cannot report them.
     network_changes: Option<Changes>,
     firewall_changes: Option<Changes>,
     resolver_changes: Option<Changes>,
-    /// The parts that the next repair checks.
-    suspects: &'static [Part],
     upkeep: Upkeep,
 }
 
@@ -70,52 +86,47 @@ impl Host for Reconciler {
             self.dns.apply(desired.dns.clone(), journal).await;
             self.follow_resolver(contested, journal).await;
         }
+        self.follow_problems();
         closed.map_err(HostError::KillSwitch)
     }
 
     async fn changed(&mut self) {
-        self.suspects = tokio::select! {
+        let suspects: &[Part] = tokio::select! {
             Ok(()) = next(&mut self.network_changes) => &[Part::Interface, Part::Routes, Part::Forwarding],
             Ok(()) = next(&mut self.firewall_changes) => &[Part::Firewall],
             Ok(()) = next(&mut self.resolver_changes) => &[Part::Resolver],
-            () = self.dns.retry_due() => self.suspects,
+            () = sleep_until(self.upkeep.deadline()) => &[],
         };
+        self.upkeep.suspect(suspects, clock::now());
     }
 
     async fn repair(&mut self, journal: &dyn Journal) {
         let contested = self.dns.contested_plan();
-        for part in std::mem::take(&mut self.suspects) {
-            if self.upkeep.is_paused(*part, clock::now()) {
-                continue;
-            }
-            match self.restore(*part, journal).await {
-                Ok(false) => {}
-                Ok(true) => {
-                    tracing::warn!("another program changed {}: restored the original state", part.name());
-                    self.upkeep.record_repair(*part, clock::now());
-                }
-                Err(error) => tracing::error!("cannot restore {}: {error}", part.name()),
+        for part in self.upkeep.take_due(clock::now()) {
+            let outcome = self.restore(part, journal).await;
+            self.note_outcome(part, &outcome);
+            if matches!(outcome, Ok(true)) {
+                self.upkeep.record_repair(part, clock::now());
             }
         }
-        self.dns.retry(journal).await;
         self.follow_resolver(contested, journal).await;
         self.dns.refresh_description();
         self.can_forward_ipv6 = forwarding::has_ipv6();
+        self.follow_problems();
     }
 
     fn status(&self) -> HostStatus {
         let link = self.link.as_ref();
-        let problems = [&self.dns.problem, &self.routing_problem, &self.kill_switch_problem];
-        let problems = link.map(|link| &link.problem).into_iter().chain(problems).flatten().cloned();
         HostStatus {
             mtu: link.map_or(0, |link| link.mtu),
             is_ipv4_only: link.is_some_and(|link| link.is_ipv4_only),
             can_forward_ipv6: self.can_forward_ipv6,
-            redirects_ports: link.is_some_and(|link| link.forwarding.has_rules()),
+            refused_routes: link.map(|link| link.forwarding.refused_routes()).unwrap_or_default(),
+            redirects_ports: link.is_some_and(|link| link.forwarding.redirects_ports()),
             confines_names: link.is_some_and(|link| link.forwarding.confines_names()),
             sends_all_queries: self.dns.sends_all_queries(),
             resolver: self.dns.description.clone(),
-            problems: problems.chain(self.upkeep.problems(clock::now())).collect(),
+            problems: self.problems(),
         }
     }
 
@@ -141,9 +152,10 @@ impl Host for Reconciler {
 
     async fn open_kill_switch(&mut self, name: &str) -> Result<()> {
         self.desired.kill_switch = None;
+        self.failures.remove(&Part::Firewall);
+        kill_switch::open(name, self.kill_switch.is_some()).await?;
         self.kill_switch = None;
-        self.kill_switch_problem = None;
-        kill_switch::open(name).await
+        Ok(())
     }
 }
 
@@ -154,18 +166,40 @@ async fn next(changes: &mut Option<Changes>) -> io::Result<()> {
     }
 }
 
+async fn sleep_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep(deadline.saturating_duration_since(clock::now())).await,
+        None => pending().await,
+    }
+}
+
 impl Reconciler {
     async fn apply_kill_switch(&mut self) -> Result<()> {
-        self.kill_switch_problem = None;
-        let Some(plan) = &self.desired.kill_switch else { return Ok(()) };
-        if self.kill_switch.as_ref() != Some(plan) {
-            if let Err(error) = kill_switch::set_rules(plan).await {
-                self.kill_switch_problem = Some(format!("The kill switch is not up to date: {error}."));
-                return Err(error);
-            }
-            self.kill_switch = Some(plan.clone());
+        if self.desired.kill_switch.is_none() {
+            return Ok(());
         }
+        if self.kill_switch != self.desired.kill_switch {
+            let outcome = self.hold_kill_switch_rules().await;
+            self.note_outcome(Part::Firewall, &outcome);
+            outcome?;
+        }
+        // The kill switch would block the mesh too.
+        ensure!(!self.lacks_marks, NO_MARKS);
         Ok(())
+    }
+
+    /// Sets the rules of the desired kill switch. Returns whether another program had changed them.
+    async fn hold_kill_switch_rules(&mut self) -> Result<bool> {
+        let Some(plan) = self.desired.kill_switch.as_ref().or(self.kill_switch.as_ref()) else {
+            return Ok(false);
+        };
+        if self.kill_switch.as_ref() == Some(plan) {
+            return kill_switch::hold_rules(plan, &mut self.kill_switch_baseline).await;
+        }
+        kill_switch::set_rules(plan).await?;
+        self.kill_switch = Some(plan.clone());
+        self.kill_switch_baseline = Baseline::default();
+        Ok(false)
     }
 
     /// Returns whether the addresses have changed.
@@ -174,11 +208,11 @@ impl Reconciler {
             return link.update(interface).await;
         }
         let link = self.link.insert(Link::label(interface).await?);
-        self.resolver_changes = Changes::of_file(Path::new(RESOLV_CONF)).ok();
+        self.resolver_changes = Changes::of_files(Path::new(RESOLV_CONF), &resolver::FOLDERS).ok();
         self.network_changes = Some(Changes::of_routing()?);
         self.firewall_changes = Changes::of_firewall().ok();
         // The first repair restores anything that has changed before the subscription.
-        self.suspects = &[Part::Interface, Part::Routes, Part::Forwarding, Part::Resolver];
+        self.upkeep.suspect(&[Part::Interface, Part::Routes, Part::Forwarding, Part::Resolver], clock::now());
         link.update(interface).await
     }
 
@@ -186,11 +220,7 @@ impl Reconciler {
         let Some(link) = &mut self.link else { return };
         let routed = link.apply_routing(routing, self.dns.contested_plan(), journal).await;
         let blocked = self.hold_kill_switch_routes().await;
-        self.routing_problem = routed.and(blocked).err().map(|error| {
-            let problem = format!("Cannot configure all routes: {error}.");
-            tracing::error!("{problem}");
-            problem
-        });
+        self.note_outcome(Part::Routes, &routed.and(blocked));
     }
 
     /// Updates the firewall if the plan that it must protect is no longer `before`.
@@ -214,23 +244,82 @@ impl Reconciler {
 
     /// Restores a part if necessary, the kill switch first. Returns whether it was necessary.
     async fn restore(&mut self, part: Part, journal: &dyn Journal) -> Result<bool> {
-        let kill_switch = match (part, &self.kill_switch) {
-            // The routes of the mesh are restored even if this fails.
-            (Part::Routes, _) => self.hold_kill_switch_routes().await,
-            (Part::Firewall, Some(plan)) => Ok(kill_switch::hold_rules(plan).await?),
-            _ => Ok(false),
+        // The settings of the mesh are restored even if this fails.
+        let kill_switch = match part {
+            Part::Routes => self.hold_kill_switch_routes().await,
+            Part::Firewall => self.hold_kill_switch_rules().await,
+            Part::Interface | Part::Refused | Part::Forwarding | Part::Resolver => Ok(false),
         };
-        let Some(link) = &mut self.link else { return Ok(false) };
+        let Some(link) = &mut self.link else { return kill_switch };
         let mesh = match (part, &self.desired.routing) {
             (Part::Interface, _) => link.hold_addresses().await,
-            (Part::Routes, Some(routing)) => link.hold_routes(routing).await,
-            (Part::Routes, None) => Ok(false),
-            (Part::Firewall, _) => link.forwarding.hold_rules().await,
-            (Part::Forwarding, _) => link.forwarding.hold_switches(),
-            (Part::Resolver, _) => Ok(self.dns.hold(journal).await),
+            (Part::Resolver, _) => {
+                let is_restored = self.dns.hold(journal).await;
+                // A failed attempt changes files too, and must not cause the next one.
+                if let Some(changes) = self.resolver_changes.as_ref().filter(|_| self.dns.problem.is_some()) {
+                    changes.discard();
+                }
+                Ok(is_restored)
+            }
+            (_, None) => Ok(false),
+            (Part::Routes, Some(routing)) => {
+                let noted = link.forwarding.note_table(Some(routing.table_number), journal);
+                noted.and(link.hold_routes(routing).await)
+            }
+            (Part::Firewall, Some(_)) => Ok(link.forwarding.hold_rules(journal).await),
+            (Part::Refused, Some(_)) => {
+                link.forwarding.enforce(journal).await;
+                Ok(false)
+            }
+            (Part::Forwarding, Some(routing)) => {
+                // The plan depends on the reverse-path filter, which `sysctl --system` may have turned on.
+                link.apply_forwarding(routing, self.dns.contested_plan(), journal).await;
+                Ok(link.forwarding.hold_switches())
+            }
         };
-        let is_kill_switch_restored = kill_switch?;
-        mesh.map(|is_restored| is_restored || is_kill_switch_restored)
+        Ok(kill_switch? | mesh?)
+    }
+
+    fn note_outcome<T>(&mut self, part: Part, outcome: &Result<T>) {
+        match outcome {
+            Ok(_) => self.failures.remove(&part),
+            Err(error) => self.failures.insert(part, format!("Cannot configure {}: {error}.", part.name())),
+        };
+    }
+
+    /// Logs new problems, and schedules the checks that no notification would cause.
+    fn follow_problems(&mut self) {
+        let problems = self.problems();
+        for problem in problems.iter().filter(|problem| !self.logged.contains(problem)) {
+            tracing::warn!("{problem}");
+        }
+        self.logged = problems;
+        let forwarding = self.link.as_ref().map(|link| &link.forwarding);
+        for part in Part::ALL {
+            let is_polled = match part {
+                Part::Interface | Part::Routes | Part::Firewall => self.failures.contains_key(&part),
+                Part::Refused => forwarding.is_some_and(|forwarding| !forwarding.problems().is_empty()),
+                // The kernel reports no change of `accept_ra` and `src_valid_mark`.
+                Part::Forwarding => forwarding.is_some_and(Forwarding::has_switches),
+                // The machine may have run out of inotify instances.
+                Part::Resolver => self.dns.is_failing() || self.resolver_changes.is_none(),
+            };
+            self.upkeep.set_polled(part, is_polled, clock::now());
+        }
+    }
+
+    fn problems(&self) -> Vec<String> {
+        let mut problems: Vec<String> = self.failures.values().chain(&self.dns.problem).cloned().collect();
+        if let Some(link) = &self.link {
+            problems.extend(link.problem.clone());
+            problems.extend(link.forwarding.problems());
+            problems.extend(link.is_ipv4_only.then(|| NO_IPV6.to_owned()));
+        }
+        if self.lacks_marks && self.desired.routing.as_ref().is_some_and(|it| it.underlay_port.is_some()) {
+            problems.push(format!("Some peers may be unreachable, because {NO_MARKS}."));
+        }
+        problems.extend(self.upkeep.problems(clock::now()));
+        problems
     }
 }
 

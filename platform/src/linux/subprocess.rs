@@ -41,10 +41,15 @@ pub fn run_path(program: &Path, arguments: &[OsString]) -> Result<String, String
 
 /// Like [`run`], with `input` on its standard input and without its output. Does not block the thread.
 pub(super) async fn feed(program: &str, arguments: &[&str], input: &str) -> Result<(), String> {
+    exchange(program, arguments, input).await.map(drop)
+}
+
+/// Like [`run`], with `input` on its standard input. Does not block the thread.
+pub(super) async fn exchange(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
     let mut command = tokio::process::Command::new(program);
-    command.args(arguments).envs(ENVIRONMENT);
+    command.args(arguments).envs(ENVIRONMENT).stdout(Stdio::piped());
     match tokio::time::timeout(TIME_MAX, output(&mut command, input)).await {
-        Ok(Ok(output)) if output.status.success() => Ok(()),
+        Ok(Ok(output)) if output.status.success() => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         Ok(Ok(output)) => Err(failed(program, &output.stderr)),
         Ok(Err(error)) => Err(not_run(program, &error)),
         Err(_) => Err(format!("{program} did not exit within {} s", TIME_MAX.as_secs())),
@@ -53,7 +58,7 @@ pub(super) async fn feed(program: &str, arguments: &[&str], input: &str) -> Resu
 
 /// Runs a command with `input` on its standard input, and collects its error output. Cancelling this kills the program.
 pub(super) async fn output(command: &mut tokio::process::Command, input: &str) -> io::Result<Output> {
-    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+    command.stdin(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.kill_on_drop(true).spawn()?;
     let mut stdin = child.stdin.take().expect("stdin was configured as a pipe");
     // A program that does not read its input may have ended already. Only its exit status matters.

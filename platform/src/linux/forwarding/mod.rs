@@ -7,6 +7,8 @@
 //! stop:   restore forwarding ──▶ delete the table ──▶ empty the journal
 //! ```
 //!
+//! A rule or a switch that the machine refuses disables only the feature that needs it (`refusal`).
+//!
 //! The journal also contains the routing table for the mesh (`netlink`). This table outlives a crash, so that
 //! packets for the mesh do not leave unencrypted until the next start.
 //!
@@ -18,11 +20,13 @@
 //! switch from then on: our rules pass its containers, and forwarding stays on at the end.
 
 mod container_dns;
+mod refusal;
 mod ruleset;
 mod switch;
 
 pub(super) use switch::{has_ipv6, is_strict};
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -32,9 +36,10 @@ use minicbor::{Decode, Encode};
 use wire::record::AdvertisedRoute;
 
 use super::netlink::Netlink;
-use super::nftables;
+use super::nftables::{self, Baseline};
 use crate::host::{ContainerDns, Journal, JournalFile, PortRedirect, ResolverPlan, ServiceRedirect};
 use crate::underlay::Bridge;
+use refusal::{Feature, Refusal};
 use switch::Switch;
 
 const JOURNAL: JournalFile = JournalFile {
@@ -69,6 +74,8 @@ pub(super) struct ForwardingPlan {
     pub(super) marked_port: Option<u16>,
     /// The subnets to forward packets to.
     pub(super) served: Vec<AdvertisedRoute>,
+    /// Whether subnets were left out of `served`, although peers accept their addresses from us.
+    pub(super) has_refused_routes: bool,
     /// Prefixes whose packets may leave only through the mesh interface.
     pub(super) confined: Vec<IpNet>,
     /// Confined prefixes whose hosts may also connect from outside the mesh.
@@ -80,10 +87,18 @@ pub(super) struct ForwardingPlan {
 /// Our changes on this machine.
 #[derive(Debug, Default)]
 pub(super) struct Forwarding {
+    wanted: Option<ForwardingPlan>,
+    /// The part of `wanted` whose rules are in place.
     applied: Option<ForwardingPlan>,
+    baseline: Baseline,
     undo: Undo,
     /// The names of the bridges that existed before we turned on forwarding, and therefore do not need it.
     earlier_bridges: Vec<String>,
+    /// Why no rules could be set.
+    failure: Option<String>,
+    refused_rules: Vec<Refusal>,
+    /// The switches of `applied` that are off, with the reason.
+    refused_switches: BTreeMap<Switch, String>,
 }
 
 /// The changes to undo.
@@ -124,52 +139,57 @@ impl ForwardingPlan {
 }
 
 impl Forwarding {
-    /// Applies `plan`, replacing the previous one. Does nothing if both are the same. After a failure, no subnet is
-    /// forwarded.
-    pub(super) async fn apply(&mut self, mut plan: ForwardingPlan, state: &dyn Journal) -> Result<()> {
-        if self.applied.as_ref() == Some(&plan) {
-            return Ok(());
+    /// Applies as much of `plan` as the machine accepts, replacing the previous one. Does nothing if both are the same.
+    pub(super) async fn apply(&mut self, plan: ForwardingPlan, state: &dyn Journal) {
+        if self.wanted.as_ref() != Some(&plan) {
+            self.wanted = Some(plan);
+            self.enforce(state).await;
         }
-        // Restore a switch as soon as it is no longer needed, even if other subnets remain.
-        if Switch::ALL.iter().any(|s| self.undo.has(*s) && plan.switches().all(|needed| needed != *s)) {
-            self.undo.restore_switches()?;
-        }
-        let mut outcome = self.change(&plan, state).await;
-        // The rules for the resolver need more features of nftables than the others, and matter less.
-        if let Err(error) = &outcome {
-            let simpler = ForwardingPlan { resolver: None, container_dns: None, ..plan.clone() };
-            if simpler != plan && self.change(&simpler, state).await.is_ok() {
-                tracing::warn!(%error, "containers and programs with musl may miss mesh names: nftables rejects the rules for them");
-                plan = simpler;
-                outcome = Ok(());
-            }
-        }
-        if let Err(error) = outcome {
-            self.applied = None;
-            // Changes that cannot be undone now remain in the journal. Return the first error, because it explains
-            // more.
-            if let Err(second) = self.undo.restore_switches() {
-                tracing::warn!("{second}");
-            }
-            let bare = ForwardingPlan {
-                served: vec![],
-                marked_port: None,
-                resolver: None,
-                container_dns: None,
-                ..plan
-            };
-            if self.change(&bare, state).await.is_ok() {
-                self.applied = Some(bare);
-            }
-            return Err(error);
-        }
-        self.applied = Some(plan);
-        Ok(())
     }
 
-    /// Whether our rules are in place. They are not on a machine without nftables.
-    pub(super) fn has_rules(&self) -> bool {
+    /// Applies the last plan, or tries again where the machine has refused it.
+    pub(super) async fn enforce(&mut self, state: &dyn Journal) {
+        let Some(wanted) = self.wanted.clone() else { return };
+        self.failure = self.change_where_accepted(&wanted, state).await.err().map(|error| error.to_string());
+        if self.failure.is_some() {
+            self.applied = None;
+            self.refused_switches.clear();
+            // Changes that cannot be undone now remain in the journal.
+            if let Err(error) = self.undo.restore_switches() {
+                tracing::warn!("{error}");
+            }
+        }
+    }
+
+    /// One sentence for each part of the plan that is not in effect.
+    pub(super) fn problems(&self) -> Vec<String> {
+        if let Some(failure) = &self.failure {
+            return vec![format!("Cannot configure the firewall: {failure}.")];
+        }
+        let switches = self.refused_switches.iter().map(|(switch, why)| format!("{}: {why}.", switch.loss()));
+        switches.chain(self.refused_rules.iter().map(Refusal::problem)).collect()
+    }
+
+    /// The prefixes of the plan to which the machine does not forward.
+    pub(super) fn refused_routes(&self) -> Vec<IpNet> {
+        let is_forwarded = |offer: &AdvertisedRoute| {
+            let switch = if offer.prefix.addr().is_ipv4() { Switch::V4 } else { Switch::V6 };
+            self.applied.as_ref().is_some_and(|plan| plan.served.contains(offer))
+                && !self.refused_switches.contains_key(&switch)
+        };
+        let offers = self.wanted.iter().flat_map(|plan| &plan.served);
+        offers.filter(|offer| !is_forwarded(offer)).map(|offer| offer.prefix).collect()
+    }
+
+    /// Whether the machine redirects ports. It does not without nftables.
+    pub(super) fn redirects_ports(&self) -> bool {
         self.applied.is_some()
+            && self.refused_rules.iter().all(|refusal| refusal.feature != Feature::Redirects)
+    }
+
+    /// Whether the plan needs any of the kernel's switches.
+    pub(super) fn has_switches(&self) -> bool {
+        self.applied.as_ref().is_some_and(|plan| plan.switches().next().is_some())
     }
 
     /// Whether our rules keep musl's queries for mesh names from other servers.
@@ -180,6 +200,7 @@ impl Forwarding {
     /// Stops forwarding and removes our rules. The machine is then as it was found, except for the routing table.
     /// After a failure, [`restore`] undoes the remaining changes.
     pub(super) async fn revert(&mut self, state: &dyn Journal) -> Result<()> {
+        self.wanted = None;
         self.applied = None;
         self.undo.revert_forwarding(state).await
     }
@@ -193,43 +214,85 @@ impl Forwarding {
         Ok(())
     }
 
-    /// Restores our nftables rules if another program has removed them. Returns whether this was necessary. After a
-    /// failure, the next change of any nftables rules is an opportunity to retry.
-    pub(super) async fn hold_rules(&self) -> Result<bool> {
-        let Some(plan) = &self.applied else { return Ok(false) };
-        nftables::reapply_if_missing(&plan.table(), &self.rules(plan)).await.map_err(rules_error)
+    /// Restores our nftables rules if another program has changed them. Returns whether this was necessary.
+    pub(super) async fn hold_rules(&mut self, state: &dyn Journal) -> bool {
+        let Some(plan) = &self.applied else { return false };
+        let rules = self.rules(plan);
+        if let Ok(is_restored) = self.baseline.hold(&plan.table(), &rules).await {
+            return is_restored;
+        }
+        self.applied = None;
+        self.enforce(state).await;
+        self.applied.is_some()
     }
 
-    /// Turns forwarding on again if another program has turned it off. Returns whether this was necessary.
-    pub(super) fn hold_switches(&self) -> Result<bool> {
-        let Some(plan) = &self.applied else { return Ok(false) };
-        let mut is_off = false;
+    /// Turns on the switches of the plan that are off. Returns whether there were any.
+    pub(super) fn hold_switches(&mut self) -> bool {
+        let Some(plan) = &self.applied else { return false };
+        let mut is_restored = false;
         for switch in plan.switches() {
-            if !switch.is_on()? {
-                switch.turn_on()?;
-                is_off = true;
+            // A refused switch is not in the journal, so only `change` may try it again.
+            if self.refused_switches.contains_key(&switch) && !switch.is_on().unwrap_or(false) {
+                continue;
+            }
+            self.refused_switches.remove(&switch);
+            match switch.hold(&plan.interface, self.undo.has(switch)) {
+                Ok(is_changed) => is_restored |= is_changed,
+                Err(error) => drop(self.refused_switches.insert(switch, error.to_string())),
             }
         }
-        Ok(is_off)
+        is_restored
     }
 
+    async fn change_where_accepted(&mut self, wanted: &ForwardingPlan, state: &dyn Journal) -> Result<()> {
+        let expects_success = self.failure.is_none() && self.refused_rules.is_empty();
+        if expects_success && self.change(wanted, state).await.is_ok() {
+            return Ok(());
+        }
+        let mut refusals = refusal::find(wanted).await.map_err(rules_error)?;
+        // The node withdraws refused redirects. If that ended the refusal, it would request them again.
+        if refusals.iter().all(|refusal| refusal.feature != Feature::Redirects) {
+            let earlier = self.refused_rules.iter().find(|refusal| refusal.feature == Feature::Redirects);
+            refusals.extend(earlier.cloned());
+        }
+        self.refused_rules = refusals;
+        let accepted = refusal::without(wanted, self.refused_rules.iter().map(|refusal| refusal.feature));
+        self.change(&accepted, state).await
+    }
+
+    /// Sets all rules of `plan` or none, and then those of its switches that the machine permits.
     async fn change(&mut self, plan: &ForwardingPlan, state: &dyn Journal) -> Result<()> {
+        if self.applied.as_ref() == Some(plan)
+            && !self.refused_switches.keys().any(|switch| switch.can_turn_on())
+        {
+            return Ok(());
+        }
+        // Restore a switch as soon as it is no longer needed, even if other subnets remain.
+        if Switch::ALL.iter().any(|s| self.undo.has(*s) && plan.switches().all(|needed| needed != *s)) {
+            self.undo.restore_switches()?;
+            self.applied = None;
+        }
         self.share_switches(&plan.bridges);
+        let before = self.undo.clone();
         for switch in plan.switches() {
             // If we turned it on earlier, the journal already has the original value.
-            if !self.undo.has(switch) && !switch.is_on()? {
+            if !self.undo.has(switch) && switch.can_turn_on() {
                 self.undo.switches.extend(switch.changes()?);
             }
         }
-        let before = self.undo.rules.replace(plan.table());
+        self.undo.rules = Some(plan.table());
         self.undo.save(state)?;
         if let Err(error) = nftables::apply(&self.rules(plan)).await {
             // Either all rules were rejected or there is no `nft`, so there is nothing to remove.
-            self.undo.rules = before;
+            self.undo = before;
             self.undo.save(state)?;
             return Err(rules_error(error));
         }
-        self.turned_on(plan).iter().try_for_each(|switch| switch.turn_on())
+        self.applied = Some(plan.clone());
+        self.baseline = Baseline::default();
+        self.refused_switches.clear();
+        self.hold_switches();
+        Ok(())
     }
 
     /// Shares our switches with the container networks that have appeared since we turned them on.

@@ -59,6 +59,9 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch], shared: &[Switch]) 
     chains.extend(container_dns::chains(plan));
     if !plan.served.is_empty() {
         chains.extend([forward(plan), drop_others(plan, off, shared), translate(plan), enter_mesh(plan)]);
+    } else if plan.has_refused_routes {
+        // Another program may have turned on forwarding.
+        chains.push(enter_mesh(plan));
     }
     nftables::table(&plan.table(), &chains)
 }
@@ -262,8 +265,11 @@ fn enter_mesh(plan: &ForwardingPlan) -> String {
         format!("oifname != \"{}\" accept", plan.interface),
         // This machine's own packets have no input interface.
         "iif 0 accept".to_owned(),
-        "ct state established,related accept".to_owned(),
     ];
+    // A router whose routes were all refused may have no connection tracking.
+    if !plan.served.is_empty() {
+        rules.push("ct state established,related accept".to_owned());
+    }
     let routed = plan.served.iter().filter(|offer| !offer.is_masqueraded).map(|offer| offer.prefix);
     let sources = plan.own.iter().copied().map(IpNet::from).chain(routed);
     rules.extend(sources.map(|source| format!("{} saddr {source} accept", family(source.addr()))));
@@ -296,6 +302,10 @@ fn translate(plan: &ForwardingPlan) -> String {
         let ip = family(prefix.addr());
         dnat.push(format!("iifname \"{mesh}\" dnat {ip} prefix to {ip} daddr map {{ {prefix} : {behind} }}"));
         snat.push(format!("oifname \"{mesh}\" snat {ip} prefix to {ip} saddr map {{ {behind} : {prefix} }}"));
+    }
+    // A kernel without NAT rejects even empty chains.
+    if dnat.is_empty() && snat.is_empty() {
+        return String::new();
     }
     chain("prerouting", "nat hook prerouting priority dstnat", dnat)
         + &chain("postrouting", "nat hook postrouting priority srcnat", snat)
@@ -337,6 +347,7 @@ mod tests {
             bridges: vec![],
             container_dns: None,
             marked_port: None,
+            has_refused_routes: false,
             served: offers.iter().map(offer).collect(),
             confined: vec![],
             nearby: vec![],

@@ -5,11 +5,14 @@
 //! advertisements by default, and would lose its own default route. We therefore enable them explicitly on each
 //! interface that accepted them before.
 
+use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use anyhow::{Error, Result, anyhow};
 use ipnet::IpNet;
+
+use super::refusal::MARKS_LOSS;
 
 const IPV4: &str = "/proc/sys/net/ipv4/ip_forward";
 const IPV4_INTERFACES: &str = "/proc/sys/net/ipv4/conf";
@@ -29,7 +32,7 @@ pub(in crate::linux) fn is_strict() -> bool {
 }
 
 /// A kernel switch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Switch {
     /// Forwards IPv4.
     V4,
@@ -92,12 +95,47 @@ impl Switch {
         changes.into_iter().map(change).collect()
     }
 
-    /// Turns it on.
-    pub(super) fn turn_on(self) -> Result<()> {
+    /// Whether the switch is off, and we may change that.
+    pub(super) fn can_turn_on(self) -> bool {
+        self.is_on().is_ok_and(|is_on| !is_on) && File::options().write(true).open(self.path()).is_ok()
+    }
+
+    /// Turns the switch on if it is off, and restores the settings of single interfaces that depend on it. Unless the
+    /// switch `is_ours`, these belong to other programs, except for those of the interface `mesh`. Returns whether
+    /// anything has changed.
+    pub(super) fn hold(self, mesh: &str, is_ours: bool) -> Result<bool> {
+        let was_off = !self.is_on()?;
+        if was_off {
+            self.turn_on()?;
+        }
+        let (mut files, value): (Vec<PathBuf>, _) = match self {
+            Self::V4 if is_ours => (files_of(IPV4_INTERFACES, "forwarding").collect(), "1"),
+            Self::V4 => (vec![Path::new(IPV4_INTERFACES).join(mesh).join("forwarding")], "1"),
+            Self::V6 if is_ours => (accept_ra_files().collect(), "2"),
+            Self::V6 | Self::Marks => return Ok(was_off),
+        };
+        files.retain(|path| read(path).is_ok_and(|found| found != value));
+        files.iter().try_for_each(|path| set(path, value))?;
+        Ok(was_off || !files.is_empty())
+    }
+
+    /// What does not work while the switch is off, as the start of a sentence.
+    pub(super) fn loss(self) -> &'static str {
+        match self {
+            Self::V4 => "This machine does not forward IPv4",
+            Self::V6 => "This machine does not forward IPv6",
+            Self::Marks => MARKS_LOSS,
+        }
+    }
+
+    fn turn_on(self) -> Result<()> {
+        // Change no other setting for a switch that is read-only.
+        let path = Path::new(self.path());
+        File::options().write(true).open(path).map_err(|error| refusal(path, "1", &error))?;
         if self == Self::V6 {
             accept_ra_files().try_for_each(|path| set(&path, "2"))?;
         }
-        set(Path::new(self.path()), "1")
+        set(path, "1")
     }
 }
 
@@ -108,25 +146,32 @@ fn accept_ra_files() -> impl Iterator<Item = PathBuf> {
 
 /// The files with this name, for all interfaces where their value is 1.
 fn with_one(interfaces: &str, name: &'static str) -> impl Iterator<Item = PathBuf> {
+    files_of(interfaces, name).filter(|path| read(path).is_ok_and(|value| value == "1"))
+}
+
+/// The files with this name, for all interfaces.
+fn files_of(interfaces: &str, name: &'static str) -> impl Iterator<Item = PathBuf> {
     let entries = fs::read_dir(interfaces).into_iter().flatten();
-    let files = entries.filter_map(move |entry| Some(entry.ok()?.path().join(name)));
-    files.filter(|path| read(path).is_ok_and(|value| value == "1"))
+    entries.filter_map(move |entry| Some(entry.ok()?.path().join(name)))
 }
 
 fn read(path: &Path) -> Result<String> {
-    Ok(fs::read_to_string(path).map_err(|error| failure(path, &error))?.trim_end().to_owned())
+    let unreadable = |error: io::Error| {
+        anyhow!("cannot read {}: {error}; check that the kernel supports it, and mount /proc", path.display())
+    };
+    Ok(fs::read_to_string(path).map_err(unreadable)?.trim_end().to_owned())
 }
 
-/// Sets a switch. Ignores switches of interfaces that no longer exist.
+/// Sets a switch. Ignores switches of interfaces that no longer exist, and read-only ones that have this value.
 pub(super) fn set(path: &Path, value: &str) -> Result<()> {
-    match fs::write(path, value) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        outcome => outcome.map_err(|error| failure(path, &error)),
-    }
+    let Err(error) = fs::write(path, value) else { return Ok(()) };
+    let is_harmless = error.kind() == io::ErrorKind::NotFound || read(path).is_ok_and(|found| found == value);
+    if is_harmless { Ok(()) } else { Err(refusal(path, value, &error)) }
 }
 
-fn failure(path: &Path, error: &io::Error) -> Error {
-    let remedy =
-        "if hopmesh runs as a service, its unit must allow this (`hopmesh install` creates one that does)";
-    anyhow!("cannot set {}: {error}; {remedy}", path.display())
+fn refusal(path: &Path, value: &str, error: &io::Error) -> Error {
+    let name = path.strip_prefix("/proc/sys").unwrap_or(path).to_string_lossy().replace('/', ".");
+    anyhow!(
+        "cannot set {name}: {error}; run `sysctl -w {name}={value}`, or start the container with `--sysctl {name}={value}`"
+    )
 }

@@ -11,7 +11,7 @@ use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags};
 use rtnetlink::packet_route::link::{AfSpecInet6, AfSpecUnspec, In6AddrGenMode, LinkAttribute, LinkFlags};
 use rustix::io::Errno;
 
-use super::{Netlink, address_of, errno, failure, is_choosable, is_ipv6_off};
+use super::{Netlink, address_of, errno, failure, is_choosable};
 
 /// The result of [`Netlink::hold_interface`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,7 +97,7 @@ impl Netlink {
         }
     }
 
-    /// Returns false if an IPv6 address could not be set because IPv6 is off.
+    /// Returns false if an IPv6 address could not be set, usually because IPv6 is off.
     async fn add_addresses(&self, index: u32, addresses: &[IpNet]) -> io::Result<bool> {
         let mut ipv6 = true;
         for prefix in addresses {
@@ -107,7 +107,7 @@ impl Netlink {
             request.message_mut().attributes.push(AddressAttribute::Flags(flags));
             match request.execute().await {
                 Ok(()) => {}
-                Err(error) if is_ipv6_off(prefix, &error) => ipv6 = false,
+                Err(_) if prefix.addr().is_ipv6() => ipv6 = false,
                 Err(error) => return Err(failure(&format!("setting the address {prefix}"), &error)),
             }
         }

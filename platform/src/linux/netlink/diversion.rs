@@ -20,7 +20,7 @@ use rtnetlink::packet_route::route::{RouteAttribute, RouteHeader, RouteMessage, 
 use rustix::io::Errno;
 
 use super::rules::blocking_rules;
-use super::{Netlink, destination, errno, failure, is_ipv6_off, output_of, table_of};
+use super::{Netlink, any_change, destination, errno, failure, is_ipv6_off, output_of, table_of};
 use crate::host::{Table, everything};
 
 /// The metric of `unreachable` routes. It gives them the lowest priority.
@@ -75,8 +75,26 @@ impl Netlink {
         // Use a route instead of a rejecting rule, because the kernel skips a route when it checks the gateway of a new
         // one.
         let content = Table { blocked: everything().into(), mesh: vec![], through: vec![], ..mesh.clone() };
-        let is_filled = self.fill(table, NO_INTERFACE, &content).await?;
-        Ok(self.set_rules(table, |all| blocking_rules(all, mark)).await? | is_filled)
+        let selected = self.set_rules(table, |all| blocking_rules(all, mark)).await;
+        // A kernel without rules would put the routes into the main table.
+        if selected.is_err() && !self.is_selected(table).await {
+            return selected;
+        }
+        any_change(vec![selected, self.fill(table, NO_INTERFACE, &content).await])
+    }
+
+    /// Routes `prefixes` to `interface` in the main table, for a machine that refuses rules. The routes disappear with
+    /// the interface.
+    pub(in crate::linux) async fn route_in_main(
+        &self,
+        interface: &str,
+        prefixes: &[IpNet],
+    ) -> io::Result<()> {
+        let index = self.index(interface).await?;
+        for prefix in prefixes {
+            self.add_route(index, (RouteAction::Through, MAIN, prefix.trunc())).await?;
+        }
+        Ok(())
     }
 
     /// Removes all rules for `table`, and its routes. Does nothing if there are none.
@@ -94,8 +112,8 @@ impl Netlink {
         Ok(())
     }
 
-    /// Makes `content` the exact content of the table with this number. Returns whether any route was missing. Routes set
-    /// before a failure remain.
+    /// Makes `content` the exact content of the table with this number. Returns whether any route was missing. A refused
+    /// route does not keep out the others.
     pub async fn fill_table(&self, number: u32, interface: &str, content: &Table) -> io::Result<bool> {
         self.fill(number, self.index(interface).await?, content).await
     }
@@ -117,21 +135,21 @@ impl Netlink {
                 stale.push(route);
             }
         }
-        let mut is_changed = false;
+        let mut outcomes = vec![];
         // Add the fallbacks first. While a prefix has no other route, its packets are rejected instead of leaving
         // unencrypted.
         let (first, then): (Vec<_>, Vec<_>) =
             missing.into_iter().partition(|(action, ..)| *action == RouteAction::Reject);
         for entry in first {
-            is_changed |= self.add_route(index, entry).await?;
+            outcomes.push(self.add_route(index, entry).await);
         }
         for route in stale {
-            self.remove_route(route).await?;
+            outcomes.push(self.remove_route(route).await.map(|()| false));
         }
         for entry in then {
-            is_changed |= self.add_route(index, entry).await?;
+            outcomes.push(self.add_route(index, entry).await);
         }
-        Ok(is_changed)
+        any_change(outcomes)
     }
 
     /// Returns whether the route was added. It is not if it exists already, or if the machine does not have the

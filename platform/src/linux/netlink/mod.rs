@@ -159,6 +159,11 @@ fn is_choosable(prefix: &IpNet) -> bool {
     }
 }
 
+/// Whether any of several steps has changed something, or the first error.
+fn any_change(outcomes: Vec<io::Result<bool>>) -> io::Result<bool> {
+    outcomes.into_iter().try_fold(false, |is_changed, outcome| Ok(outcome? || is_changed))
+}
+
 fn errno(error: &rtnetlink::Error) -> Option<Errno> {
     let rtnetlink::Error::NetlinkError(message) = error else { return None };
     Some(Errno::from_raw_os_error(message.raw_code().abs()))

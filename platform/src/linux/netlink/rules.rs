@@ -16,7 +16,7 @@ use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage, RulePortRange};
 use rustix::io::Errno;
 
-use super::{Netlink, errno, failure, is_family_off};
+use super::{Netlink, any_change, errno, failure, is_family_off};
 
 /// Priority of the rule for the mesh, unless a rule of another VPN comes earlier.
 const MESH: u32 = 30_000;
@@ -47,39 +47,58 @@ impl Netlink {
         table: u32,
         wanted: impl Fn(&[RuleMessage]) -> Vec<RuleMessage>,
     ) -> io::Result<bool> {
-        let mut is_new = false;
-        for (version, family) in [(IpVersion::V4, AddressFamily::Inet), (IpVersion::V6, AddressFamily::Inet6)]
-        {
-            let mut all: Vec<RuleMessage> =
-                match self.handle.rule().get(version).execute().try_collect().await {
-                    Ok(rules) => rules,
-                    Err(error) if is_family_off(errno(&error)) => continue,
-                    Err(error) => return Err(failure("listing the rules", &error)),
-                };
-            // A kernel without this family answers with the rules of all others.
-            all.retain(|rule| rule.header.family == family);
-            let wanted = wanted(&all);
-            let were_missing = all.iter().all(|rule| table_of(rule) != Some(table));
-            // Add before removing, so that a rule that moves is never absent.
-            for rule in &wanted {
-                is_new |= self.add_rule(family, table, rule.clone()).await? && were_missing;
-            }
-            let is_stale = |rule: &RuleMessage| {
-                table_of(rule) == Some(table)
-                    && wanted.iter().all(|new| priority_of(new) != priority_of(rule))
-            };
-            for rule in all.into_iter().filter(is_stale) {
-                match self.handle.rule().del(rule).execute().await {
-                    Ok(()) => {}
-                    Err(error) if errno(&error) == Some(Errno::NOENT) => {}
-                    Err(error) => return Err(failure(&format!("removing a rule for table {table}"), &error)),
-                }
-            }
-        }
-        Ok(is_new)
+        let v4 = self.set_rules_of(AddressFamily::Inet, table, &wanted).await;
+        let v6 = self.set_rules_of(AddressFamily::Inet6, table, &wanted).await;
+        Ok(v4? | v6?)
     }
 
-    /// Returns whether the rule was added. It is not if it exists already, or if the machine does not have the family.
+    /// Whether any IPv4 rule selects `table`.
+    pub(in crate::linux) async fn is_selected(&self, table: u32) -> bool {
+        let rules = self.dump_rules(AddressFamily::Inet).await;
+        rules.is_ok_and(|rules| rules.iter().any(|rule| table_of(rule) == Some(table)))
+    }
+
+    async fn set_rules_of(
+        &self,
+        family: AddressFamily,
+        table: u32,
+        wanted: &impl Fn(&[RuleMessage]) -> Vec<RuleMessage>,
+    ) -> io::Result<bool> {
+        let all = self.dump_rules(family).await?;
+        let wanted = wanted(&all);
+        let were_missing = all.iter().all(|rule| table_of(rule) != Some(table));
+        // Add before removing, so that a rule that moves is never absent. A refused rule does not keep out the others.
+        let mut outcomes = vec![];
+        for rule in &wanted {
+            outcomes.push(self.add_rule(family, table, rule.clone()).await);
+        }
+        let is_added = any_change(outcomes)?;
+        let is_stale = |rule: &RuleMessage| {
+            table_of(rule) == Some(table) && wanted.iter().all(|new| priority_of(new) != priority_of(rule))
+        };
+        for rule in all.into_iter().filter(is_stale) {
+            match self.handle.rule().del(rule).execute().await {
+                Ok(()) => {}
+                Err(error) if errno(&error) == Some(Errno::NOENT) => {}
+                Err(error) => return Err(failure(&format!("removing a rule for table {table}"), &error)),
+            }
+        }
+        Ok(is_added && were_missing)
+    }
+
+    async fn dump_rules(&self, family: AddressFamily) -> io::Result<Vec<RuleMessage>> {
+        let version = if family == AddressFamily::Inet { IpVersion::V4 } else { IpVersion::V6 };
+        let mut all: Vec<RuleMessage> = match self.handle.rule().get(version).execute().try_collect().await {
+            Ok(rules) => rules,
+            Err(error) if is_family_off(errno(&error)) => vec![],
+            Err(error) => return Err(failure("listing the rules", &error)),
+        };
+        // A kernel without this family answers with the rules of all others.
+        all.retain(|rule| rule.header.family == family);
+        Ok(all)
+    }
+
+    /// Returns whether the rule was added. It is not if it exists already, or if it is for IPv6 and the machine has none.
     async fn add_rule(&self, family: AddressFamily, table: u32, mut rule: RuleMessage) -> io::Result<bool> {
         rule.header.family = family;
         rule.attributes.push(RuleAttribute::Table(table));
@@ -87,7 +106,8 @@ impl Netlink {
         *request.message_mut() = rule;
         match request.execute().await {
             Ok(()) => Ok(true),
-            Err(error) if errno(&error) == Some(Errno::EXIST) || is_family_off(errno(&error)) => Ok(false),
+            Err(error) if errno(&error) == Some(Errno::EXIST) => Ok(false),
+            Err(error) if family == AddressFamily::Inet6 && is_family_off(errno(&error)) => Ok(false),
             Err(error) => Err(failure(&format!("adding a rule for table {table}"), &error)),
         }
     }

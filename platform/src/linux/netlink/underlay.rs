@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ipnet::IpNet;
+use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, AddressScope};
 use rtnetlink::packet_route::link::{LinkFlags, LinkMessage};
 use rtnetlink::packet_route::route::{RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteType};
@@ -130,7 +131,8 @@ fn lan_interface(link: &LinkMessage) -> Option<Interface> {
 }
 
 fn is_usable_default(route: &RouteMessage) -> bool {
-    route.header.destination_prefix_length == 0
+    route.header.address_family == AddressFamily::Inet
+        && route.header.destination_prefix_length == 0
         && route.header.kind == RouteType::Unicast
         && route.header.table == RouteHeader::RT_TABLE_MAIN
         && !route.header.flags.intersects(RouteFlags::Dead | RouteFlags::Linkdown)

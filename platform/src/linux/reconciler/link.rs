@@ -1,6 +1,6 @@
 //! The mesh interface: its addresses and MTU, the routes into it, and forwarding.
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use ipnet::IpNet;
 
 use crate::host::{Interface, Journal, ResolverPlan, Routing};
@@ -77,6 +77,20 @@ impl Link {
         resolver: Option<ResolverPlan>,
         journal: &dyn Journal,
     ) -> Result<()> {
+        // Try every step even if another one fails. Traffic must not leave unencrypted, even without a disk or
+        // nftables.
+        let noted = self.forwarding.note_table(Some(routing.table_number), journal);
+        self.apply_forwarding(routing, resolver, journal).await;
+        let routed = self.hold_routes(routing).await;
+        noted.and(routed.map(drop))
+    }
+
+    pub(super) async fn apply_forwarding(
+        &mut self,
+        routing: &Routing,
+        resolver: Option<ResolverPlan>,
+        journal: &dyn Journal,
+    ) {
         let plan = ForwardingPlan {
             network: routing.network.clone(),
             interface: self.name.clone(),
@@ -89,16 +103,12 @@ impl Link {
             container_dns: routing.container_dns.clone(),
             marked_port: routing.underlay_port.filter(|_| forwarding::is_strict()),
             served: routing.served.clone(),
+            has_refused_routes: false,
             confined: routing.confined.clone(),
             nearby: routing.nearby.clone(),
             beside: routing.table.beside.clone(),
         };
-        // Try every step even if another one fails. Traffic must not leave unencrypted, even without a disk or
-        // nftables.
-        let noted = self.forwarding.note_table(Some(routing.table_number), journal);
-        let forwarded = self.forwarding.apply(plan, journal).await;
-        let routed = self.hold_routes(routing).await;
-        noted.and(forwarded).and(routed.map(drop))
+        self.forwarding.apply(plan, journal).await;
     }
 
     /// Restores the machine's routing. With `is_restart`, our table stays and drops packets for the mesh.
@@ -113,18 +123,34 @@ impl Link {
         }
     }
 
-    /// Brings the interface up and restores missing addresses. Returns whether this was necessary.
+    /// Restores the MTU, brings the interface up and restores missing addresses. Returns whether this was necessary.
     pub(super) async fn hold_addresses(&mut self) -> Result<bool> {
         let Some(addresses) = &self.addresses else { return Ok(false) };
+        // The MTU comes first, because an interface below 1280 bytes gets no IPv6 address.
+        let is_resized = self.netlink.mtu(&self.name).await? != self.mtu;
+        if is_resized {
+            self.netlink.set_mtu(&self.name, self.mtu).await?;
+        }
         let held = self.netlink.hold_interface(&self.name, addresses).await?;
         self.is_ipv4_only = !held.ipv6;
-        Ok(held.is_restored)
+        Ok(held.is_restored || is_resized)
     }
 
     /// Restores missing routes in our table, and the rule that selects the table. Returns whether anything was missing.
     pub(super) async fn hold_routes(&self, routing: &Routing) -> Result<bool> {
-        // Fill the table before the rule selects it.
-        let is_filled = self.netlink.fill_table(routing.table_number, &self.name, &routing.table).await?;
-        Ok(self.netlink.divert(routing.table_number, MARK).await? | is_filled)
+        let number = routing.table_number;
+        let fill = || self.netlink.fill_table(number, &self.name, &routing.table);
+        let error = match self.netlink.divert(number, MARK).await {
+            Ok(is_diverted) => return Ok(fill().await? || is_diverted),
+            Err(error) => error,
+        };
+        // A kernel without rules would put all routes into the main table.
+        if self.netlink.is_selected(number).await {
+            fill().await?;
+        }
+        self.netlink.route_in_main(&self.name, &routing.table.mesh).await?;
+        Err(anyhow!(
+            "{error}; members are reachable, but subnets and exits need a kernel with policy routing (`ip rule`)"
+        ))
     }
 }

@@ -1,24 +1,30 @@
-//! Counts repairs. If another program keeps changing a setting, the node pauses for a while and reports the problem.
+//! Decides when each part of the machine's configuration is checked: after a notification, and periodically only while
+//! it fails or if the kernel does not report its changes. Slows down if another program keeps changing a part.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// If a part was restored more often than this...
 const REPAIRS_MAX: usize = 8;
-/// ...within this time, the other program wins...
+/// ...within this time, another program keeps changing it...
 const REPAIR_WINDOW: Duration = Duration::from_secs(60);
-/// ...and the node leaves the part alone for this long.
-const REPAIR_PAUSE: Duration = Duration::from_secs(600);
+/// ...and the node waits this long after each repair, so that the two do not keep the machine busy.
+const REPAIR_PAUSE: Duration = Duration::from_secs(5);
+/// The first wait between two periodic checks. It doubles up to [`Part::poll_interval_max`].
+const POLL_INTERVAL_MIN: Duration = Duration::from_secs(2);
 
-/// A part of the machine's configuration that the node maintains.
+/// A part of the machine's configuration that the node maintains, in the order of repairs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Part {
-    /// Addresses and state of the mesh interface.
+    /// Addresses, MTU and state of the mesh interface.
     Interface,
     /// Our routing table, and the rule that selects it.
     Routes,
     /// The nftables rules.
     Firewall,
+    /// The rules and switches that the machine has refused. Trying them runs `nft` several times, so no notification
+    /// causes it.
+    Refused,
     /// The kernel's settings for IP forwarding.
     Forwarding,
     /// The DNS settings of this machine.
@@ -26,52 +32,119 @@ pub(super) enum Part {
 }
 
 impl Part {
+    pub(super) const ALL: [Self; 6] =
+        [Self::Interface, Self::Routes, Self::Firewall, Self::Refused, Self::Forwarding, Self::Resolver];
+
     /// The name of the part, for use in a sentence.
     pub(super) fn name(self) -> &'static str {
         match self {
-            Self::Interface => "the addresses of the mesh interface",
+            Self::Interface => "the settings of the mesh interface",
             Self::Routes => "the routes of the mesh",
-            Self::Firewall => "this node's nftables rules",
-            Self::Forwarding => "IP forwarding, which this router needs",
+            Self::Firewall | Self::Refused => "this node's nftables rules",
+            Self::Forwarding => "the kernel's settings for forwarding",
             Self::Resolver => "this machine's DNS configuration",
         }
     }
+
+    fn poll_interval_max(self) -> Duration {
+        Duration::from_secs(match self {
+            // A check only reads a few small files.
+            Self::Forwarding => 4,
+            // A user who has followed the advice of `status` waits for this.
+            Self::Interface | Self::Routes | Self::Firewall | Self::Refused => 32,
+            // Each attempt may start the privileged helper.
+            Self::Resolver => 256,
+        })
+    }
 }
 
-/// The recent restorations of each part.
+/// The schedule of each part.
 #[derive(Debug, Default)]
-pub(super) struct Upkeep {
-    repairs: BTreeMap<Part, Vec<Instant>>,
-    paused_until: BTreeMap<Part, Instant>,
+pub(super) struct Upkeep(BTreeMap<Part, Schedule>);
+
+#[derive(Debug, Default)]
+struct Schedule {
+    /// When a notification arrived that no check has followed yet.
+    suspected: Option<Instant>,
+    poll: Option<Poll>,
+    /// The times of the latest repairs.
+    repairs: Vec<Instant>,
+}
+
+/// The next periodic check.
+#[derive(Debug, Clone, Copy)]
+struct Poll {
+    at: Instant,
+    interval: Duration,
 }
 
 impl Upkeep {
-    /// Whether the node leaves this part alone at the moment.
-    pub(super) fn is_paused(&self, part: Part, now: Instant) -> bool {
-        self.paused_until.get(&part).is_some_and(|until| now < *until)
+    /// Notes that these parts may have changed.
+    pub(super) fn suspect(&mut self, parts: &[Part], now: Instant) {
+        for part in parts {
+            self.0.entry(*part).or_default().suspected = Some(now);
+        }
     }
 
-    /// Records that a part was restored. Starts a pause if this happened too often.
+    /// Starts or ends the periodic checks of a part.
+    pub(super) fn set_polled(&mut self, part: Part, is_polled: bool, now: Instant) {
+        let schedule = self.0.entry(part).or_default();
+        let first = Poll { at: now + POLL_INTERVAL_MIN, interval: POLL_INTERVAL_MIN };
+        schedule.poll = is_polled.then(|| schedule.poll.unwrap_or(first));
+    }
+
+    /// The time of the next check.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.0.values().filter_map(Schedule::deadline).min()
+    }
+
+    /// The parts that the caller must check now.
+    pub(super) fn take_due(&mut self, now: Instant) -> Vec<Part> {
+        let mut due = vec![];
+        for (part, schedule) in &mut self.0 {
+            if schedule.deadline().is_none_or(|deadline| now < deadline) {
+                continue;
+            }
+            schedule.suspected = None;
+            if let Some(poll) = schedule.poll.as_mut().filter(|poll| poll.at <= now) {
+                poll.interval = part.poll_interval_max().min(poll.interval * 2);
+                poll.at = now + poll.interval;
+            }
+            due.push(*part);
+        }
+        due
+    }
+
+    /// Records that a part was restored, and logs it unless that has become a problem.
     pub(super) fn record_repair(&mut self, part: Part, now: Instant) {
-        let repairs = self.repairs.entry(part).or_default();
+        let repairs = &mut self.0.entry(part).or_default().repairs;
         repairs.retain(|at| now < *at + REPAIR_WINDOW);
         repairs.push(now);
-        if repairs.len() > REPAIRS_MAX {
-            repairs.clear();
-            self.paused_until.insert(part, now + REPAIR_PAUSE);
+        if repairs.len() <= REPAIRS_MAX {
+            tracing::warn!("another program changed {}: restored the original state", part.name());
         }
     }
 
     /// One sentence for each part that another program keeps changing.
     pub(super) fn problems(&self, now: Instant) -> Vec<String> {
-        let lost = self.paused_until.keys().filter(|part| self.is_paused(**part, now));
-        lost.map(|part| {
+        let contested = self.0.iter().filter(|(_, schedule)| {
+            schedule.repairs.iter().filter(|at| now < **at + REPAIR_WINDOW).count() > REPAIRS_MAX
+        });
+        let problem = |(part, _): (&Part, _)| {
             format!(
-                "Another program keeps changing {}. This node has stopped restoring it, and will try again in some minutes: find that program, and stop it from making these changes.",
+                "Another program keeps changing {}, and this node undoes that every few seconds: find that program, and stop it from making these changes.",
                 part.name()
             )
-        })
-        .collect()
+        };
+        contested.map(problem).collect()
+    }
+}
+
+impl Schedule {
+    fn deadline(&self) -> Option<Instant> {
+        let wanted = self.suspected.into_iter().chain(self.poll.map(|poll| poll.at)).min()?;
+        let pause = self.repairs.last().filter(|_| self.repairs.len() > REPAIRS_MAX);
+        Some(pause.map_or(wanted, |last| wanted.max(*last + REPAIR_PAUSE)))
     }
 }
 
@@ -81,23 +154,37 @@ mod tests {
     use crate::linux::clock;
 
     #[test]
-    fn repairs_pause_when_another_program_keeps_undoing_them() {
+    fn repairs_slow_down_but_never_end_when_another_program_keeps_undoing_them() {
         let mut upkeep = Upkeep::default();
         let mut now = clock::now();
         for _ in 0..100 {
             upkeep.record_repair(Part::Routes, now);
             now += REPAIR_WINDOW / 4;
         }
-        assert!(
-            !upkeep.is_paused(Part::Routes, now) && upkeep.problems(now).is_empty(),
-            "occasional repairs must not cause a pause"
-        );
+        assert!(upkeep.problems(now).is_empty(), "occasional repairs are no problem");
         for _ in 0..=REPAIRS_MAX {
             upkeep.record_repair(Part::Resolver, now);
         }
-        assert!(upkeep.is_paused(Part::Resolver, now) && !upkeep.is_paused(Part::Routes, now));
+        upkeep.suspect(&[Part::Routes, Part::Resolver], now);
+        assert_eq!(upkeep.take_due(now), [Part::Routes]);
         assert!(upkeep.problems(now)[0].contains("DNS"));
-        now += REPAIR_PAUSE;
-        assert!(!upkeep.is_paused(Part::Resolver, now) && upkeep.problems(now).is_empty());
+        assert_eq!(upkeep.deadline(), Some(now + REPAIR_PAUSE));
+        assert_eq!(upkeep.take_due(now + REPAIR_PAUSE), [Part::Resolver]);
+        assert_eq!(upkeep.deadline(), None);
+        assert!(upkeep.problems(now + REPAIR_WINDOW).is_empty());
+    }
+
+    #[test]
+    fn a_failing_part_is_tried_less_and_less_often_until_it_works() {
+        let mut upkeep = Upkeep::default();
+        let mut now = clock::now();
+        for seconds in [2, 4, 8, 16, 32, 32] {
+            upkeep.set_polled(Part::Refused, true, now);
+            now += Duration::from_secs(seconds);
+            assert_eq!(upkeep.deadline(), Some(now));
+            assert_eq!(upkeep.take_due(now), [Part::Refused]);
+        }
+        upkeep.set_polled(Part::Refused, false, now);
+        assert_eq!(upkeep.deadline(), None);
     }
 }

@@ -1,9 +1,13 @@
 //! The system bus: calls with a timeout, and errors that name the service and the method.
 
+use std::collections::HashMap;
+
 use anyhow::{Result, anyhow};
 use serde::Serialize;
 use tokio::time::timeout;
 use zbus::connection::Builder;
+use zbus::fdo::Error::{AccessDenied, InteractiveAuthorizationRequired};
+use zbus::wire::OwnedVariant;
 use zbus::{Connection, DynamicType, Message};
 
 use super::limits::BUS_WAIT;
@@ -21,11 +25,20 @@ pub(super) struct Object {
 
 /// A service has rejected a call or has not responded.
 #[derive(Debug, thiserror::Error)]
-#[error("{method} of {} failed: {error}; see `journalctl --unit {}`", object.service, object.unit)]
+#[error("{method} of {} failed: {error}; {}", object.service, remedy(object, error))]
 pub(super) struct CallError {
     object: &'static Object,
     method: &'static str,
     pub(super) error: zbus::Error,
+}
+
+fn remedy(object: &Object, error: &zbus::Error) -> String {
+    let is_denied = matches!(error, zbus::Error::FDO(it) if matches!(**it, AccessDenied(_) | InteractiveAuthorizationRequired(_)));
+    if is_denied {
+        return "polkit must permit this: install polkitd and run `hopmesh install`, or run the node as root"
+            .to_owned();
+    }
+    format!("see `journalctl --unit {}`", object.unit)
 }
 
 /// A short-lived connection to the host's system bus.
@@ -52,6 +65,18 @@ impl Bus {
         let answer =
             self.0.call_method(Some(object.service), object.path, Some(object.interface), method, body).await;
         answer.map_err(|error| CallError { object, method, error })
+    }
+
+    /// All properties of an interface of the object at `path`.
+    pub(super) async fn properties(
+        &self,
+        service: &str,
+        path: &str,
+        interface: &str,
+    ) -> Result<HashMap<String, OwnedVariant>> {
+        let properties = Some("org.freedesktop.DBus.Properties");
+        let answer = self.0.call_method(Some(service), path, properties, "GetAll", &(interface,)).await?;
+        Ok(answer.body().deserialize()?)
     }
 
     /// Whether `service` is on the bus. The call does not start it.

@@ -18,16 +18,10 @@ const UPLINK_FILE: &str = "systemd/resolve/resolv.conf";
 /// Identifies both implementations of `resolvconf`: Debian's in the target of the link, openresolv in the file.
 const RESOLVCONF: &str = "resolvconf";
 
-/// Words in the comments of a generated resolv.conf, and the program that writes them. NetworkManager is not listed: it
-/// writes the file only when a connection changes and never reverts an edit, so we add our lines again afterwards.
-const WRITERS: [(&str, &str); 6] = [
-    ("resolvconf", "resolvconf"),
-    ("systemd-resolved", "systemd-resolved"),
-    ("dhcpcd", "dhcpcd"),
-    ("connman", "ConnMan"),
-    ("netconfig", "netconfig"),
-    ("wsl", "WSL"),
-];
+/// Words in the comments of a generated resolv.conf, and the program that writes them. NetworkManager, dhcpcd and
+/// ConnMan are not listed: they write the file only when a connection changes and never revert an edit, so we add our
+/// lines again afterwards. The words of systemd-resolved in a regular file only show that it is a copy.
+const WRITERS: [(&str, &str); 3] = [("resolvconf", "resolvconf"), ("netconfig", "netconfig"), ("wsl", "WSL")];
 
 /// How a host resolves names.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,7 +32,7 @@ pub enum ResolverKind {
     NetworkManager,
     /// The C library, with a resolv.conf that `resolvconf` writes.
     Resolvconf,
-    /// The C library, with a resolv.conf that NetworkManager or no program manages.
+    /// The C library, with a resolv.conf that a DHCP client or no program manages.
     File,
     /// The host uses a method that we do not change.
     Nothing(Obstacle),
@@ -77,14 +71,18 @@ pub(super) async fn detect(host: &System) -> ResolverKind {
     let servers = host.servers();
     let bus = Bus::connect(host).await.ok();
 
-    let to_stub = STUB_FILES.into_iter().any(leads_to) || servers.iter().any(|server| STUBS.contains(server));
+    let to_stub = STUB_FILES.into_iter().any(leads_to) || lists_stub(host);
     if to_stub || leads_to(UPLINK_FILE) {
         let answers = if let Some(bus) = &bus { resolved::answers(bus).await } else { false };
-        return match answers {
-            true if to_stub || host.has_nss_resolve() => ResolverKind::Resolved,
-            true => ResolverKind::Nothing(Obstacle::ResolvedBypassed),
-            false => ResolverKind::Nothing(Obstacle::ResolvedSilent),
-        };
+        // A container may have a copy of its host's file, and another server may use the address. If systemd-resolved
+        // runs here, it would read our server from the file, and send our queries back to us.
+        let is_elsewhere = link.is_none() && !host.root.join("run").join(UPLINK_FILE).exists();
+        match answers {
+            true if to_stub || host.has_nss_resolve() => return ResolverKind::Resolved,
+            true => return ResolverKind::Nothing(Obstacle::ResolvedBypassed),
+            false if is_elsewhere => {}
+            false => return ResolverKind::Nothing(Obstacle::ResolvedSilent),
+        }
     }
     if let Some(bus) = &bus
         && servers.iter().any(IpAddr::is_loopback)
@@ -104,6 +102,11 @@ pub(super) async fn detect(host: &System) -> ResolverKind {
         (None, Some(target)) => ResolverKind::Nothing(Obstacle::Link(target)),
         (None, None) => ResolverKind::File,
     }
+}
+
+/// Whether resolv.conf lists an address of systemd-resolved.
+pub(super) fn lists_stub(host: &System) -> bool {
+    host.servers().iter().any(|server| STUBS.contains(server))
 }
 
 /// The program that a comment in the file names as its manager.

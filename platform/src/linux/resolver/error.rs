@@ -1,22 +1,10 @@
-//! Errors that a later attempt may not have. All errors of this folder name a solution.
+//! The error for a file. All errors of this folder name a solution.
 
 use std::io;
 use std::path::Path;
 
-use anyhow::Error;
+use anyhow::{Error, anyhow};
 use rustix::io::Errno;
-
-use crate::host::JournalError;
-
-/// A failure that a full or read-only disk may have caused.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(super) struct DiskError(pub(super) String);
-
-/// Whether a change may succeed when the disk is writable again.
-pub(in crate::linux) fn may_be_disk(error: &Error) -> bool {
-    error.is::<DiskError>() || error.is::<JournalError>()
-}
 
 /// The error for a file that cannot be read or written, with the solution if it has a typical cause with resolv.conf.
 pub(super) fn file_error(path: &Path, error: &io::Error) -> Error {
@@ -30,5 +18,5 @@ pub(super) fn file_error(path: &Path, error: &io::Error) -> Error {
         }
         _ => "",
     };
-    DiskError(format!("cannot change {}: {error}{advice}", path.display())).into()
+    anyhow!("cannot change {}: {error}{advice}", path.display())
 }

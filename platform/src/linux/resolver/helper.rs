@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
-use super::error::{DiskError, file_error};
+use super::error::file_error;
 use super::journal::{JOURNAL, Undo};
 use super::limits::{HELPER_INTERFACES_MAX, HELPER_MESSAGE_LENGTH_MAX, HELPER_WAIT};
 use super::system::System;
@@ -72,7 +72,7 @@ pub(super) async fn ask(host: &System, request: Request, state: &dyn Journal) ->
         Ok(answer) if answer.is_empty() => bail!(
             "the helper that changes the resolver for nodes without root did not respond: see `journalctl --unit 'hopmesh-resolver@*'`"
         ),
-        Ok(sentence) => Err(DiskError(sentence).into()),
+        Ok(sentence) => Err(anyhow!(sentence)),
         Err(error) => bail!(
             "cannot reach the helper that changes the resolver for nodes without root ({error}): run `systemctl start hopmesh-resolver.socket`"
         ),

@@ -25,7 +25,6 @@ mod system;
 mod text;
 
 pub use detect::{Obstacle, ResolverKind};
-pub(super) use error::may_be_disk;
 pub use helper::{OpenJournal, serve};
 pub use system::System;
 
@@ -38,19 +37,26 @@ use journal::{JOURNAL, Undo};
 
 use crate::host::{Journal, ResolverPlan, Zone};
 
+/// The folders in which a change of our settings shows, besides that of resolv.conf. systemd-resolved writes its files
+/// again when it starts, and whenever the servers or domains of a link change. Its folder may appear later.
+pub(super) const FOLDERS: [&str; 3] =
+    ["/run/systemd", "/run/systemd/resolve", "/etc/NetworkManager/dnsmasq.d"];
+
 /// The host's resolver, and the plan that was applied to it.
 #[derive(Debug)]
 pub struct Resolver {
     host: System,
     kind: ResolverKind,
     applied: Option<ResolverPlan>,
+    /// Whether resolv.conf had our search domain after the plan was applied.
+    had_search_domain: bool,
 }
 
 impl Resolver {
     /// Detects how `host` resolves names. Changes nothing.
     pub async fn detect(host: System) -> Self {
         let kind = detect::detect(&host).await;
-        Self { host, kind, applied: None }
+        Self { host, kind, applied: None, had_search_domain: false }
     }
 
     /// How the host resolves names.
@@ -77,6 +83,7 @@ impl Resolver {
             return Err(error);
         }
         self.applied = Some(plan.clone());
+        self.had_search_domain = self.has_search_domain(plan);
         self.order_search_domains(state).await;
         Ok(())
     }
@@ -127,10 +134,35 @@ impl Resolver {
     #[must_use]
     pub fn is_lost(&self) -> bool {
         let Some(plan) = &self.applied else { return false };
-        if self.kind == ResolverKind::NetworkManager && network_manager::needs_lines(plan) {
-            return !file::is_in_effect(&self.host, plan) && file::has_room(&self.host, plan);
+        match self.kind {
+            ResolverKind::NetworkManager => {
+                let lacks_lines = network_manager::needs_lines(plan) && !file::is_in_effect(&self.host, plan);
+                !network_manager::is_installed(&self.host, plan)
+                    || (lacks_lines && file::has_room(&self.host, plan))
+            }
+            ResolverKind::Resolvconf if self.had_search_domain && !self.has_search_domain(plan) => true,
+            ResolverKind::Resolvconf
+            | ResolverKind::Resolved
+            | ResolverKind::File
+            | ResolverKind::Nothing(_) => !self.is_in_effect(),
         }
-        !self.is_in_effect()
+    }
+
+    /// Whether systemd-resolved has lost settings of our link, or does not respond.
+    pub async fn is_link_reset(&self) -> bool {
+        let (ResolverKind::Resolved, Some(plan)) = (&self.kind, &self.applied) else { return false };
+        let Ok(bus) = Bus::connect(&self.host).await else { return true };
+        !resolved::has_settings(&bus, plan).await.unwrap_or(false)
+    }
+
+    /// Whether the host may need another kind of settings although ours are intact.
+    pub(super) fn may_change_kind(&self) -> bool {
+        matches!(self.kind, ResolverKind::Resolved | ResolverKind::Nothing(_))
+            || detect::lists_stub(&self.host)
+    }
+
+    fn has_search_domain(&self, plan: &ResolverPlan) -> bool {
+        plan.search.as_ref().is_none_or(|domain| self.host.search_list().contains(&domain.to_string()))
     }
 
     /// Whether the host sends us its queries for all names, because resolv.conf lists our server first.
@@ -164,9 +196,8 @@ impl Resolver {
             Some(plan) if plan.is_everything => format!("all names are resolved through the mesh (by {by})"),
             Some(plan) => {
                 let zone = plan.zones.first().map_or("no zone", Zone::as_str);
-                let is_missing = |domain: &Zone| !self.host.search_list().contains(&domain.to_string());
                 // systemd-resolved may be used without resolv.conf.
-                if self.kind != ResolverKind::Resolved && plan.search.as_ref().is_some_and(is_missing) {
+                if self.kind != ResolverKind::Resolved && !self.has_search_domain(plan) {
                     return format!(
                         "names under {zone} are resolved by {by}; short names are not, because /etc/resolv.conf lacks our search domain"
                     );

@@ -6,6 +6,8 @@
 //!
 //! Search domains have the order of their records, so ours is in a second record that comes last.
 
+use std::process::Stdio;
+
 use anyhow::{Context, Result, bail, ensure};
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -85,7 +87,7 @@ pub(super) fn interface(record: &str) -> &str {
 }
 
 async fn run(command: &mut Command, input: &str) -> Result<()> {
-    let reason = match timeout(PROGRAM_WAIT, output(command, input)).await {
+    let reason = match timeout(PROGRAM_WAIT, output(command.stdout(Stdio::null()), input)).await {
         Ok(Ok(output)) if output.status.success() => return Ok(()),
         Ok(Ok(output)) => first_error_line(&output.stderr, ERROR_TEXT_LENGTH_MAX),
         Ok(Err(error)) => error.to_string(),

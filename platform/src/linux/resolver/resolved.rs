@@ -11,10 +11,10 @@
 
 use std::net::IpAddr;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use serde::Serialize;
-use zbus::DynamicType;
 use zbus::fdo::Error::UnknownMethod;
+use zbus::{DynamicType, OwnedObjectPath};
 
 use super::bus::{Bus, Object};
 use super::system::System;
@@ -27,6 +27,8 @@ const MANAGER: Object = Object {
     interface: "org.freedesktop.resolve1.Manager",
     unit: "systemd-resolved",
 };
+/// The interface of a link's object.
+const LINK: &str = "org.freedesktop.resolve1.Link";
 /// The interface that every D-Bus service implements.
 const PEER: Object = Object { interface: "org.freedesktop.DBus.Peer", ..MANAGER };
 /// The resolv.conf that systemd-resolved generates, relative to the host's root.
@@ -49,13 +51,8 @@ pub(super) async fn answers(bus: &Bus) -> bool {
 pub(super) async fn apply(bus: &Bus, plan: &ResolverPlan) -> Result<()> {
     let index = index(plan);
     // Set the zones before the servers: systemd-resolved would send every query to a link that has servers but no
-    // zones. The root zone takes precedence over other links that are used by default only because no link has it.
-    let everything = plan.is_everything.then_some(".");
-    let zones = plan.zones.iter().map(Zone::as_str).chain(everything);
-    // The flag means that a domain only routes queries, and is not searched.
-    let search = plan.search.iter().map(|domain| (domain.as_str(), false));
-    let zones: Vec<(&str, bool)> = zones.map(|zone| (zone, true)).chain(search).collect();
-    bus.call(&MANAGER, "SetLinkDomains", &(index, zones)).await?;
+    // zones.
+    bus.call(&MANAGER, "SetLinkDomains", &(index, domains(plan))).await?;
     set_if_known(bus, "SetLinkDefaultRoute", &(index, plan.is_everything)).await?;
     for method in SWITCHED_OFF {
         set_if_known(bus, method, &(index, "no")).await?;
@@ -64,8 +61,34 @@ pub(super) async fn apply(bus: &Bus, plan: &ResolverPlan) -> Result<()> {
     let servers: Vec<(i32, Vec<u8>)> = plan.servers.iter().map(bytes).collect();
     bus.call(&MANAGER, "SetLinkDNS", &(index, servers)).await?;
     // The cache may contain negative responses of other servers for our names.
-    bus.call(&MANAGER, "FlushCaches", &()).await?;
+    let _entries_expire_anyway = bus.call(&MANAGER, "FlushCaches", &()).await;
     Ok(())
+}
+
+/// Whether the link still has everything that [`apply`] has set. Servers and domains that the owner has added may stay.
+pub(super) async fn has_settings(bus: &Bus, plan: &ResolverPlan) -> Result<bool> {
+    let path: OwnedObjectPath = bus.call(&MANAGER, "GetLink", &(index(plan),)).await?.body().deserialize()?;
+    let mut link = bus.properties(MANAGER.service, &path, LINK).await?;
+    let servers: Vec<(i32, Vec<u8>)> = link.remove("DNS").context("no servers")?.try_into()?;
+    let listed: Vec<(String, bool)> = link.remove("Domains").context("no domains")?.try_into()?;
+    let is_listed = |(domain, _): &(&str, bool)| listed.iter().any(|(other, _)| other == domain);
+    // Old versions lack these properties.
+    let is_default: Option<bool> = link.remove("DefaultRoute").and_then(|value| value.try_into().ok());
+    let modes = SWITCHED_OFF.iter().filter_map(|method| link.remove(method.trim_start_matches("SetLink")));
+    let modes: Vec<String> = modes.filter_map(|mode| mode.try_into().ok()).collect();
+    Ok(plan.servers.iter().all(|server| servers.contains(&bytes(server)))
+        && domains(plan).iter().all(is_listed)
+        && is_default.is_none_or(|is_default| is_default == plan.is_everything)
+        && modes.iter().all(|mode| mode == "no"))
+}
+
+/// The domains of our link. The flag means that a domain only routes queries, and is not searched.
+fn domains(plan: &ResolverPlan) -> Vec<(&str, bool)> {
+    // The root zone takes precedence over other links that are used by default only because no link has it.
+    let everything = plan.is_everything.then_some(".");
+    let zones = plan.zones.iter().map(Zone::as_str).chain(everything);
+    let search = plan.search.iter().map(|domain| (domain.as_str(), false));
+    zones.map(|zone| (zone, true)).chain(search).collect()
 }
 
 pub(super) async fn revert(bus: &Bus, plan: &ResolverPlan) -> Result<()> {

@@ -10,6 +10,8 @@ use crate::host::Zone;
 /// The paths of `resolvconf` on Debian, Arch and Alpine.
 const RESOLVCONF: [&str; 4] =
     ["usr/sbin/resolvconf", "sbin/resolvconf", "usr/bin/resolvconf", "bin/resolvconf"];
+/// Targets of the resolv.conf link that may be edited like a plain file.
+const PLAIN_TARGETS: [&str; 2] = ["run/NetworkManager/resolv.conf", "run/connman/resolv.conf"];
 /// The files in which local stub resolvers list their servers, in the format of resolv.conf.
 const UPSTREAM_LISTS: [&str; 2] =
     ["run/systemd/resolve/resolv.conf", "run/NetworkManager/no-stub-resolv.conf"];
@@ -48,10 +50,10 @@ impl System {
         }
     }
 
-    /// The file to edit as a plain one: resolv.conf, or NetworkManager's copy if it links to that.
+    /// The file to edit as a plain one: resolv.conf, or the copy of NetworkManager or ConnMan if it links to that.
     pub(super) fn plain_file(&self) -> PathBuf {
         let target = self.resolv_conf_target();
-        if target.ends_with("run/NetworkManager/resolv.conf") { target } else { self.resolv_conf() }
+        if PLAIN_TARGETS.iter().any(|plain| target.ends_with(plain)) { target } else { self.resolv_conf() }
     }
 
     /// The content of resolv.conf as the C library reads it. Returns `None` if the file or the target of its link does

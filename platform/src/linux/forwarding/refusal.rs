@@ -1,0 +1,130 @@
+//! Finds the features whose nftables rules a machine rejects, so that all others stay in effect. Kernels of small systems
+//! often lack a module, and `nft` applies either all rules or none.
+
+use ipnet::IpNet;
+
+use super::switch::Switch;
+use super::{ForwardingPlan, ruleset};
+use crate::linux::nftables;
+
+/// What does not work without [`Feature::Marks`].
+pub(super) const MARKS_LOSS: &str =
+    "The reverse-path filter (rp_filter) drops datagrams from an exit, and from peers in routed subnets";
+
+/// A part of a plan that the others do not need.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Feature {
+    /// Accepting packets for our mesh addresses only from the mesh.
+    Guard,
+    Confinement,
+    /// The redirects of DNS and of published ports, which need the same from the kernel.
+    Redirects,
+    /// Confining musl's queries.
+    Names,
+    ContainerNames,
+    /// Replying to a nearby subnet without the mesh.
+    DirectReplies,
+    Marks,
+    /// Forwarding to the subnet or the exit with this prefix.
+    Route(IpNet),
+}
+
+/// A feature that nftables has rejected.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Refusal {
+    pub(super) feature: Feature,
+    reason: String,
+}
+
+/// The features of `wanted` that nftables rejects. Changes nothing, so the rules that are in place keep protecting.
+///
+/// # Errors
+/// The reason, if nftables rejects even a plan without features.
+pub(super) async fn find(wanted: &ForwardingPlan) -> Result<Vec<Refusal>, String> {
+    let mut omitted = features(wanted);
+    check(wanted, &omitted).await?;
+    let mut refusals = vec![];
+    for feature in omitted.clone() {
+        omitted.retain(|other| *other != feature);
+        if let Err(reason) = check(wanted, &omitted).await {
+            omitted.push(feature);
+            refusals.push(Refusal { feature, reason });
+        }
+    }
+    Ok(refusals)
+}
+
+/// A plan without these features.
+pub(super) fn without(plan: &ForwardingPlan, features: impl IntoIterator<Item = Feature>) -> ForwardingPlan {
+    let mut plan = plan.clone();
+    for feature in features {
+        match feature {
+            Feature::Guard => plan.own.clear(),
+            Feature::Confinement => plan.confined.clear(),
+            Feature::Redirects => {
+                plan.port_redirects.clear();
+                plan.service_redirects.clear();
+            }
+            Feature::Names => plan.resolver = None,
+            Feature::ContainerNames => plan.container_dns = None,
+            Feature::DirectReplies => plan.nearby.clear(),
+            Feature::Marks => plan.marked_port = None,
+            Feature::Route(prefix) => {
+                plan.served.retain(|offer| offer.prefix != prefix);
+                plan.has_refused_routes = true;
+            }
+        }
+    }
+    plan
+}
+
+/// The features that a plan uses, those that protect first.
+fn features(plan: &ForwardingPlan) -> Vec<Feature> {
+    let general = [
+        Feature::Guard,
+        Feature::Confinement,
+        Feature::Redirects,
+        Feature::Names,
+        Feature::ContainerNames,
+        Feature::DirectReplies,
+        Feature::Marks,
+    ];
+    let routes = plan.served.iter().map(|offer| Feature::Route(offer.prefix));
+    general.into_iter().chain(routes).filter(|feature| without(plan, [*feature]) != *plan).collect()
+}
+
+async fn check(plan: &ForwardingPlan, omitted: &[Feature]) -> Result<(), String> {
+    nftables::check(&ruleset::ruleset(&without(plan, omitted.iter().copied()), &Switch::ALL, &Switch::ALL))
+        .await
+}
+
+impl Refusal {
+    /// A sentence for `status`.
+    pub(super) fn problem(&self) -> String {
+        let unforwarded;
+        let (loss, modules) = match self.feature {
+            Feature::Guard => ("Neighbours can reach services at this machine's mesh addresses", "nf_tables"),
+            Feature::Confinement => ("Another VPN could take packets for the mesh", "nf_tables"),
+            Feature::Redirects => (
+                "The DNS server occupies port 53, and servers on 127.0.0.1 are not proxied until a restart",
+                "nf_tables",
+            ),
+            Feature::Names => ("Programs with musl may miss names of the mesh", "nf_tables"),
+            Feature::ContainerNames => {
+                ("Containers do not resolve names of the mesh", "nft_chain_nat, nft_nat and nft_fib_inet")
+            }
+            Feature::DirectReplies => {
+                ("Machines in routed subnets reach this one only through the mesh", "nft_ct")
+            }
+            Feature::Marks => (MARKS_LOSS, "nft_ct and nft_fib_inet"),
+            Feature::Route(prefix) => {
+                unforwarded = format!("This machine does not forward to {prefix}");
+                (unforwarded.as_str(), "nft_ct, nft_chain_nat, nft_nat and nft_masq")
+            }
+        };
+        format!(
+            "{loss}, because nftables rejects a rule ({}): use a current kernel with {modules}.",
+            self.reason
+        )
+    }
+}
