@@ -4,15 +4,16 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use hopmesh::dns::{Dns, Domain, Forwarding};
 use hopmesh::store::StateDirectory;
-use platform::host::ResolverPlan;
+use platform::host::{HostState, Interface, ResolverPlan};
 use platform::netlink::Netlink;
 use platform::resolver::{Obstacle, Resolver, ResolverKind, System, restore};
 
-use crate::bus::{Daemon, start_bus, start_resolved};
+use crate::bus::{Daemon, PATIENCE, start_bus, start_resolved};
 use crate::machine::{
     INTERFACE, OURS, OURS_ON_LOOPBACK, THEIRS, alone, join_mesh, link_resolv_conf, look_up, plan, run,
 };
@@ -23,6 +24,8 @@ pub(crate) const STUB: &str = "../run/systemd/resolve/stub-resolv.conf";
 /// The environment variable that tells the child process of `kill_9_leaves_nothing` to apply the plan and wait to be
 /// killed.
 const TO_BE_KILLED: &str = "HOPMESH_TEST_TO_BE_KILLED";
+/// Longer than the host waits for further notifications.
+const QUIET: Duration = Duration::from_millis(400);
 
 /// Starts systemd-resolved as on a machine whose network has a DNS server.
 async fn start() -> (Daemon, Daemon, Server) {
@@ -205,6 +208,44 @@ fn a_restarted_resolver_keeps_the_settings() {
         drop(resolved);
         let _resolved = start_resolved().await;
         assert!(query("a.home.internal").contains(OUR_ANSWER));
+    });
+}
+
+#[test]
+fn the_settings_of_the_link_return_when_another_program_removes_them() {
+    alone(&["systemd-resolved"], |netlink| async move {
+        let (_bus, resolved, _theirs) = start().await;
+        let tun = join_mesh(&netlink).await;
+        let state = state();
+        let interface =
+            Interface { name: INTERFACE.into(), is_public_member: false, mtu: 1420, addresses: None };
+        let dns = ResolverPlan { is_everything: true, ..plan(tun.index(), &[OURS]) };
+        let desired = HostState { interface: Some(interface), dns: Some(dns), ..HostState::default() };
+        let mut host = platform::system_host();
+        host.apply(&desired, &state).await.unwrap();
+        let settings = || run("resolvectl", &format!("status {INTERFACE}"));
+        let is_complete =
+            || ["~home.internal", OURS, "+DefaultRoute", "-LLMNR"].iter().all(|it| settings().contains(it));
+        let mut await_repair = async |change: &str| {
+            assert!(!is_complete(), "{change} must change something");
+            while !is_complete() {
+                tokio::time::timeout(PATIENCE, host.changed()).await.expect(change);
+                host.repair(&state).await;
+            }
+            // The repair causes notifications too. They must end.
+            while tokio::time::timeout(QUIET, host.changed()).await.is_ok() {
+                host.repair(&state).await;
+                assert_eq!(host.status().problems, [""; 0]);
+            }
+        };
+        for change in ["revert hm0", "dns hm0 192.0.2.9", "domain hm0 lan", "default-route hm0 no"] {
+            run("resolvectl", change);
+            await_repair(change).await;
+        }
+        drop(resolved);
+        std::fs::remove_dir_all("/run/systemd/resolve").unwrap();
+        let _resolved = start_resolved().await;
+        await_repair("a restart without state").await;
     });
 }
 

@@ -200,7 +200,7 @@ fn a_subnet_router_keeps_forwarding_when_another_program_turns_it_off() {
 }
 
 #[test]
-fn a_program_that_keeps_undoing_our_settings_is_reported_and_not_fought() {
+fn a_program_that_keeps_undoing_our_settings_is_reported() {
     let lab = Lab::new();
     let a = lab.machine("a");
     let etc = OwnEtc::new(&a, "nameserver 192.0.2.53\n");
@@ -214,9 +214,8 @@ fn a_program_that_keeps_undoing_our_settings_is_reported_and_not_fought() {
         problems.contains("keeps changing").then_some(problems)
     });
     assert!(problem.contains("DNS"), "{problem}");
-    let text = etc.resolv_conf();
-    std::thread::sleep(Duration::from_secs(1));
-    assert_eq!(etc.resolv_conf(), text);
+    std::fs::write(&path, "nameserver 192.0.2.54\n").expect("the test's folder must be writable");
+    wait_until("the node has not given up", DEADLINE, || etc.resolv_conf().contains("hopmesh").then_some(()));
 }
 
 #[test]
@@ -241,6 +240,7 @@ fn dns_omits_ipv6_addresses_that_a_machine_does_not_have() {
         asked("b.home.internal", "AAAA").is_empty().then_some(())
     });
     assert_eq!(asked("a.home.internal", "AAAA"), up.v6.to_string());
+    assert!(b.status()["problems"].to_string().contains("IPv6 is switched off"));
 }
 
 #[test]

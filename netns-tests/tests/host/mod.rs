@@ -5,5 +5,7 @@ mod coexistence;
 mod disk;
 mod emulated;
 mod priority;
+mod refusals;
 mod reload;
+mod repair;
 mod requirements;

@@ -176,6 +176,8 @@ fn the_default_gateway_is_that_of_the_best_route() {
         expect("the source that the route prefers", Some(["192.168.5.254", "10.9.9.9"])).await;
         ip("link set eth7 down");
         expect("the routes of a link that is down are gone", Some(["192.168.8.1", "192.168.8.7"])).await;
+        ip("-6 route add default dev eth8 metric 10");
+        expect("an IPv6 route does not count", Some(["192.168.8.1", "192.168.8.7"])).await;
         ip("route add default dev eth8 metric 5");
         expect("what is sent goes past the router", None).await;
     });
