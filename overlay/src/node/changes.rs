@@ -46,7 +46,7 @@ impl Node {
             Content::Routes { node, offers } => {
                 self.naming.handle_advertised_routes(node, offers, self.membership.members());
             }
-            Content::ForwardingFaults { .. } => {}
+            Content::ForwardingFaults { node, faults } => self.naming.handle_faults(node, faults),
             // The rest of a report is read on demand.
             Content::PolicyReport { node, .. } => self.review_older_peer(node, now),
             // The log is read on demand.
@@ -132,6 +132,8 @@ impl Node {
         if matches!(key.kind, Kind::Member | Kind::Routes) {
             self.announce(now);
             self.with_naming(|naming, context| naming.announce_offers(context), now);
+        } else if key.kind == Kind::ForwardingFaults {
+            self.with_naming(|naming, context| naming.announce_faults(context), now);
         } else {
             self.with_naming(|naming, context| naming.handle_own_lease(key, context, now), now);
         }
@@ -140,6 +142,7 @@ impl Node {
     /// Drops the leases and advertised routes of a node that is no longer a member.
     pub(super) fn forget_offers(&mut self, node: NodeId, now: Instant) {
         self.directory.forget(&Key { kind: Kind::Routes, owner: node, name: String::new() });
+        self.directory.forget_owner(Kind::ForwardingFaults, node);
         for kind in Kind::all().filter(|kind| kind.can_be_withdrawn()) {
             self.directory.forget_owner(kind, node);
         }
@@ -218,7 +221,6 @@ impl Node {
         self.directory.forget_owner(Kind::MachineReport, node);
         self.directory.forget_owner(Kind::Sightings, node);
         self.directory.forget_owner(Kind::Endpoints, node);
-        self.directory.forget_owner(Kind::ForwardingFaults, node);
         self.sightings.needs_review = true;
         self.peering.link_states.forget(node);
         self.forget_offers(node, now);

@@ -28,6 +28,7 @@ impl Node {
         problems.extend(self.access.problems());
         problems.extend(self.naming.exit_problem(self.naming_context()));
         problems.extend(silence(peers));
+        problems.extend(self.naming.fault_problems(self.naming_context()));
         problems.extend(self.refusals(now));
         problems.extend(self.revision_mismatches());
         problems.extend(self.clock_mismatches(peers));

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use registry::{Zone, ZoneGuest};
 use std::sync::Arc;
 use std::time::Instant;
-use wire::record::AdvertisedRoute;
+use wire::record::{AdvertisedRoute, ForwardingFault};
 use wire::service::Version;
 use wire::{Name, NodeId};
 
@@ -145,6 +145,11 @@ impl Node {
     /// each prefix.
     pub fn handle_offers(&mut self, offers: Vec<AdvertisedRoute>, now: Instant) {
         self.with_naming(|naming, context| naming.handle_offers(offers, context), now);
+    }
+
+    /// Sets the advertised routes that this machine cannot forward. Other nodes then prefer another router.
+    pub fn handle_forwarding_faults(&mut self, faults: Vec<ForwardingFault>, now: Instant) {
+        self.with_naming(|naming, context| naming.handle_own_faults(faults, context), now);
     }
 
     /// Sets what this machine reaches without the mesh, and `routes.accept` if its owner has set it.

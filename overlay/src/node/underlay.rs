@@ -1,6 +1,7 @@
 //! The public functions for everything below the mesh: addresses of this machine, packets without a session, TCP streams,
 //! and the ways to find peers.
 
+use super::invites::{InviteState, InviteView};
 use super::peering::{Carriers, DhtEvent, path_mtu};
 use super::{CommandError, Node, Selected};
 use crate::drops::DropReason;
@@ -36,6 +37,19 @@ impl Node {
     /// Sets the TCP port on which this host accepts datagrams in WebSockets.
     pub fn handle_stream_port(&mut self, port: Option<u16>, now: Instant) {
         self.with_prober(|prober, _| prober.handle_stream_port(port), now);
+    }
+
+    /// Whether other machines depend on sending to our port first: this node is alone, has a public address, has an open
+    /// invite, or has guests. Other nodes work behind a closed firewall, as they do behind a NAT.
+    #[must_use]
+    pub fn expects_to_be_dialled(&self, now: Instant) -> bool {
+        let own = self.claims();
+        let is_ours = |invite: &InviteView| invite.state == InviteState::Open && invite.maker == own.name;
+        let is_alone = self.members().iter().all(|claims| claims.node == own.node);
+        let is_entry_node = own.roles.admin && self.admission().is_ok_and(|admission| admission.is_open);
+        let has_guests = self.hosted_guests().values().any(|guest| !guest.is_transient);
+        let is_public = !own.roles.is_public() && self.peering.reachability().may_be_dialled();
+        is_alone || is_entry_node || has_guests || is_public || self.invites(now).iter().any(is_ours)
     }
 
     /// Replaces all sessions and renews the services of this node after the machine was suspended. The time of `now` stood

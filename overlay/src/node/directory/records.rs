@@ -186,7 +186,10 @@ impl Directory {
         } else {
             self.push(DirectoryOutput::Changed(Box::new(content)));
         }
-        if is_outdated && (key.kind.can_be_withdrawn() || matches!(key.kind, Kind::Member | Kind::Routes)) {
+        if is_outdated
+            && (key.kind.can_be_withdrawn()
+                || matches!(key.kind, Kind::Member | Kind::Routes | Kind::ForwardingFaults))
+        {
             self.handle_outdated(key, context, now);
         }
     }

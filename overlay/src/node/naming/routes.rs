@@ -17,6 +17,7 @@
 
 mod consent;
 mod exit;
+mod faults;
 mod host;
 
 pub use consent::{Consent, HostNetworks};
@@ -32,7 +33,7 @@ use crate::tables::Routes;
 use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
-use wire::record::{AdvertisedRoute, Content, Key};
+use wire::record::{AdvertisedRoute, Content, ForwardingFault, Key};
 use wire::{Kind, Name, NodeId, Record};
 
 /// The state of a route to a prefix on this machine.
@@ -92,6 +93,8 @@ pub struct RouterView {
     pub offer: Option<AdvertisedRoute>,
     /// Whether an admin has approved it.
     pub is_approved: bool,
+    /// Why it cannot forward the prefix, as a sentence with the solution.
+    pub problem: Option<String>,
 }
 
 /// Advertised routes, and what this node has decided about them.
@@ -101,6 +104,10 @@ pub(super) struct Subnets {
     offers: BTreeMap<NodeId, Vec<AdvertisedRoute>>,
     /// Routes that this node advertises.
     own: Vec<AdvertisedRoute>,
+    /// Routes that their routers cannot forward, including this one.
+    faults: BTreeMap<NodeId, Vec<ForwardingFault>>,
+    /// Routes that this node cannot forward.
+    own_faults: Vec<ForwardingFault>,
     /// The exit that was chosen for this machine, whether it is available or not.
     exit: Option<NodeId>,
     consent: Consent,
@@ -252,6 +259,7 @@ impl Naming {
     /// Drops the routes of a node that is no longer a member.
     pub(super) fn forget_offers(&mut self, node: &NodeId) {
         self.subnets.offers.remove(node);
+        self.subnets.faults.remove(node);
         self.outdate_routes();
     }
 
@@ -338,13 +346,15 @@ impl Naming {
     }
 
     /// The best router among those that are approved and advertise the prefix: first by how certain it is that a router
-    /// answers, then by round trip. The current one stays unless another is clearly nearer.
+    /// answers and forwards, then by round trip.
+    /// The current one stays unless another is clearly nearer.
     fn nearest(&self, prefix: &IpNet, current: Option<NodeId>, context: Context<'_>) -> Option<NodeId> {
         let usable = |node: &NodeId| {
             let claims = context.members.chain(node)?.claims();
             let is_approved = claims.prefixes.contains(prefix);
             (is_approved && self.subnets.offer(node, prefix).is_some()).then(|| context.peers.get(node))?
         };
+        let nearness = |peer: &Peer| nearness(peer, self.fault(&peer.node, prefix).is_some());
         let best =
             self.subnets.offers.keys().filter_map(usable).min_by_key(|peer| (nearness(peer), peer.node))?;
         match current.as_ref().and_then(usable) {
@@ -380,6 +390,7 @@ impl Naming {
                     name: claims.name.clone(),
                     offer: self.subnets.offer(&claims.node, &prefix),
                     is_approved: claims.prefixes.contains(&prefix),
+                    problem: self.router_problem(&claims.node, &claims.name, &prefix),
                 });
             }
         }
@@ -432,13 +443,26 @@ impl Naming {
     }
 }
 
-/// Sort key of a router: how uncertain it is that the peer answers, and its round trip.
-fn nearness(peer: &Peer) -> (u8, Duration) {
+/// Sort key of a router: how uncertain it is that the peer answers and forwards, and its round trip. A fault may
+/// affect only some packets, so it is better than silence.
+fn nearness(peer: &Peer, has_fault: bool) -> (u8, Duration) {
     let certainty = match peer.connect_state {
-        _ if peer.is_connected() && !peer.paths.is_overdue() => 0,
-        ConnectState::Idle => 1,
-        _ if peer.is_connected() => 2,
-        ConnectState::Established | ConnectState::Handshaking { .. } => 3,
+        _ if peer.is_connected() && !peer.paths.is_overdue() => {
+            if has_fault {
+                2
+            } else {
+                0
+            }
+        }
+        ConnectState::Idle => {
+            if has_fault {
+                3
+            } else {
+                1
+            }
+        }
+        _ if peer.is_connected() => 4,
+        ConnectState::Established | ConnectState::Handshaking { .. } => 5,
     };
     (certainty, peer.paths.round_trip().unwrap_or(Duration::MAX))
 }

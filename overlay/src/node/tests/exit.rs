@@ -6,7 +6,7 @@ use crate::{ByFamily, CommandError, DropReason, ExitState};
 use ipnet::IpNet;
 use std::net::IpAddr;
 use std::time::Duration;
-use wire::record::AdvertisedRoute;
+use wire::record::{AdvertisedRoute, FaultCause, ForwardingFault};
 
 const SECOND: Duration = Duration::from_secs(1);
 const SITES: [&str; 2] = ["21.1.2.3", "2a00:1::7"];
@@ -47,6 +47,29 @@ fn is_answered(lab: &mut Lab, by: usize, to: usize, site: &str) -> bool {
     lab.outbound(by, &packet(ip(site), own, b"welcome"));
     lab.run(SECOND / 10);
     lab.received(to) == [b"welcome"]
+}
+
+#[test]
+fn a_user_learns_why_its_exit_cannot_forward_unless_it_only_lacks_ipv6() {
+    let mut lab = Lab::with(&["b", "c"]);
+    offer(&mut lab, 1, &["0.0.0.0/0", "::/0"]);
+    choose(&mut lab, 2, Some(1));
+    for (prefix, cause, expected) in [
+        (
+            "0.0.0.0/0",
+            FaultCause::Refused,
+            Some("exit b cannot forward traffic to the internet, because its system"),
+        ),
+        ("::/0", FaultCause::Firewall, Some("IPv6 traffic to the internet, because its firewall")),
+        ("::/0", FaultCause::NoRoute, None),
+    ] {
+        let faults = vec![ForwardingFault { prefix: prefix.parse().unwrap(), cause }];
+        lab.command(1, |node, now| node.handle_forwarding_faults(faults, now));
+        lab.run(SECOND);
+        let problems = lab.view(2).problems.concat();
+        assert!(expected.map_or(problems.is_empty(), |text| problems.contains(text)), "{problems}");
+        assert_eq!(came_by(&mut lab, 2, SITES[0]), Some(1), "a fault must not end the use of an exit");
+    }
 }
 
 #[test]

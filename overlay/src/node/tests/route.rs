@@ -6,7 +6,7 @@ use crate::{CommandError, Consent, DropReason, HostNetworks, RouteRefusal, Route
 use ipnet::IpNet;
 use std::net::IpAddr;
 use std::time::Duration;
-use wire::record::AdvertisedRoute;
+use wire::record::{AdvertisedRoute, FaultCause, ForwardingFault};
 
 const SECOND: Duration = Duration::from_secs(1);
 const OFFICE: &str = "192.168.9.0/24";
@@ -112,6 +112,47 @@ fn a_subnet_fails_over_to_its_other_router_within_3_s() {
     offer(&mut lab, first, &[OFFICE]);
     lab.run(20 * SECOND);
     assert_eq!(came_by(&mut lab, 3), Some(other), "the route must not move back to an equally good router");
+}
+
+fn report_firewall(lab: &mut Lab, at: usize, prefixes: &[&str]) {
+    let fault = |prefix: &&str| ForwardingFault { prefix: net(prefix), cause: FaultCause::Firewall };
+    let faults = prefixes.iter().map(fault).collect();
+    lab.command(at, |node, now| node.handle_forwarding_faults(faults, now));
+    lab.run(SECOND);
+}
+
+#[test]
+fn a_router_that_cannot_forward_is_used_only_without_another_one() {
+    let mut lab = office();
+    let first = came_by(&mut lab, 3).expect("one of the two routers must be used");
+    let other = 3 - first;
+    report_firewall(&mut lab, first, &[OFFICE]);
+    assert_eq!(came_by(&mut lab, 3), Some(other));
+    assert!(lab.view(3).problems.is_empty(), "a router that is not in use is no problem");
+    offer(&mut lab, other, &[]);
+    lab.run(SECOND);
+    assert_eq!(came_by(&mut lab, 3), Some(first));
+    assert!(lab.view(3).problems.concat().contains("192.168.9.0/24, because its firewall drops"));
+    report_firewall(&mut lab, first, &[]);
+    assert!(lab.view(3).problems.is_empty());
+}
+
+#[test]
+fn a_router_that_restarts_without_a_fault_withdraws_its_old_one() {
+    let mut lab = Lab::with(&["b", "c"]);
+    offer(&mut lab, 1, &[OFFICE]);
+    approve(&mut lab, "b", OFFICE);
+    let records = lab.view(2).held.records;
+    report_firewall(&mut lab, 1, &[]);
+    assert_eq!(lab.view(2).held.records, records, "a router that never had a fault must publish nothing");
+    report_firewall(&mut lab, 1, &[OFFICE]);
+    let has_problem = |lab: &Lab| lab.machines[2].node.routes()[0].routers[0].problem.is_some();
+    assert!(has_problem(&lab));
+    lab.restart(1);
+    offer(&mut lab, 1, &[OFFICE]);
+    lab.run(10 * SECOND);
+    assert_eq!(state(&lab, 2, OFFICE), Some(RouteState::Active(lab.id(1))));
+    assert!(!has_problem(&lab));
 }
 
 #[test]

@@ -34,6 +34,8 @@ pub struct ExitView {
     pub families: ByFamily<bool>,
     /// Whether this machine has chosen it.
     pub is_chosen: bool,
+    /// Why it cannot forward, as a sentence with the solution.
+    pub problem: Option<String>,
 }
 
 impl Naming {
@@ -63,9 +65,11 @@ impl Naming {
 
     /// One sentence if packets to the internet are being dropped.
     pub(crate) fn exit_problem(&self, context: Context<'_>) -> Option<String> {
-        let ExitView { name, state, .. } = self.exit(context)?;
+        let ExitView { name, state, problem, .. } = self.exit(context)?;
         let why = match state {
-            ExitState::Reached => return None,
+            ExitState::Reached => {
+                return problem.map(|problem| format!("{problem} Until then, choose another exit with `hopmesh exit use NODE`, or none with `hopmesh exit use none`."));
+            }
             ExitState::Silent => "does not answer",
             ExitState::NotOffered => "is no longer an exit",
             ExitState::Gone => "is no longer a member of the network",
@@ -87,9 +91,11 @@ impl Naming {
         } else {
             ExitState::Silent
         };
+        let name = context.members.name_of(&node);
         ExitView {
             node,
-            name: context.members.name_of(&node),
+            problem: self.exit_fault(&node, &name),
+            name,
             state,
             families: self.families_of(&node),
             is_chosen: self.subnets.exit == Some(node),

@@ -1,0 +1,97 @@
+//! Routes that a router or an exit advertises, but cannot forward.
+//!
+//! A fault is only advice: a router without one is preferred, but a route or an exit is never given up because of it.
+
+use super::{Context, Naming, RouteState};
+use ipnet::IpNet;
+use wire::record::{Content, FaultCause, ForwardingFault, Key, ROUTE_OFFERS_MAX};
+use wire::{Kind, Name, NodeId, Record};
+
+impl Naming {
+    pub(crate) fn handle_own_faults(&mut self, mut faults: Vec<ForwardingFault>, context: Context<'_>) {
+        faults.sort_unstable();
+        faults.truncate(ROUTE_OFFERS_MAX);
+        self.subnets.own_faults = faults;
+        self.announce_faults(context);
+    }
+
+    /// Publishes our faults if they have changed. A node that has never had any publishes no record.
+    pub(crate) fn announce_faults(&mut self, context: Context<'_>) {
+        let node = context.own().node;
+        let key = Key { kind: Kind::ForwardingFaults, owner: node, name: String::new() };
+        let faults = &self.subnets.own_faults;
+        let content = Content::ForwardingFaults { node, faults: faults.clone() };
+        let is_equivalent = |record: &Record| record.content(&context.members.id()).as_ref() == Ok(&content);
+        let is_published = context.registry.get(&key).map_or(faults.is_empty(), is_equivalent);
+        if !is_published && !context.is_revoked {
+            self.publish_record(content, key, 0);
+        }
+    }
+
+    /// Stores the faults that a node has published.
+    pub(crate) fn handle_faults(&mut self, node: NodeId, faults: Vec<ForwardingFault>) {
+        self.subnets.faults.insert(node, faults);
+        // The next review of the routers is soon enough for a node that is not in use.
+        self.routes_are_old |= self.subnets.states.values().any(|state| *state == RouteState::Active(node));
+    }
+
+    /// Why a node cannot forward a prefix that it advertises.
+    pub(super) fn fault(&self, node: &NodeId, prefix: &IpNet) -> Option<FaultCause> {
+        self.subnets.offer(node, prefix)?;
+        let faults = self.subnets.faults.get(node)?;
+        faults.iter().find(|fault| fault.prefix == *prefix).map(|fault| fault.cause)
+    }
+
+    /// A sentence with the solution, if the router `name` cannot forward `prefix`.
+    pub(super) fn router_problem(&self, node: &NodeId, name: &Name, prefix: &IpNet) -> Option<String> {
+        let cause = explain(self.fault(node, prefix)?, name);
+        Some(format!("The router {name} cannot forward packets to {prefix}, because {cause}."))
+    }
+
+    /// A sentence with the solution, if the exit `name` cannot forward an address family. Many networks have no IPv6,
+    /// so a missing route for it is normal.
+    pub(super) fn exit_fault(&self, node: &NodeId, name: &Name) -> Option<String> {
+        let exits = self.subnets.offers.get(node)?.iter().filter(|offer| offer.is_exit());
+        let faults = exits.filter_map(|offer| Some((offer.prefix, self.fault(node, &offer.prefix)?)));
+        let is_abnormal =
+            |(prefix, cause): &(IpNet, _)| prefix.addr().is_ipv4() || *cause != FaultCause::NoRoute;
+        let (prefix, cause) = faults.filter(is_abnormal).min()?;
+        let traffic = if prefix.addr().is_ipv4() { "traffic" } else { "IPv6 traffic" };
+        let cause = explain(cause, name);
+        Some(format!("The exit {name} cannot forward {traffic} to the internet, because {cause}."))
+    }
+
+    /// One sentence for each router in use that has a fault, and for each of our own missing routes. The host reports
+    /// our other faults.
+    pub(crate) fn fault_problems(&self, context: Context<'_>) -> Vec<String> {
+        let mut problems = vec![];
+        for (prefix, state) in &self.subnets.states {
+            if let RouteState::Active(node) = state {
+                problems.extend(self.router_problem(node, &context.members.name_of(node), prefix));
+            }
+        }
+        for fault in self.subnets.own_faults.iter().filter(|fault| fault.cause == FaultCause::NoRoute) {
+            let Some(offer) = self.subnets.offer(&context.own().node, &fault.prefix) else { continue };
+            if !offer.is_exit() {
+                problems.push(format!(
+                    "This machine is a router for {}, but has no route to it: connect it to that subnet, or run `hopmesh route withdraw {}`.",
+                    offer.subnet(),
+                    offer.prefix
+                ));
+            } else if offer.prefix.addr().is_ipv4() {
+                problems.push("This machine is an exit, but has no IPv4 route to the internet: connect it, or run `hopmesh exit withdraw`.".to_owned());
+            }
+        }
+        problems
+    }
+}
+
+/// The cause and the solution.
+fn explain(cause: FaultCause, name: &Name) -> String {
+    let cause = match cause {
+        FaultCause::Refused => "its system refuses to enable forwarding",
+        FaultCause::Firewall => "its firewall drops the packets",
+        FaultCause::NoRoute => "it has no route there",
+    };
+    format!("{cause}: `hopmesh status` on {name} shows the solution")
+}
