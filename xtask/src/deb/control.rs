@@ -25,6 +25,7 @@ pub(super) fn all(build: &Build) -> Result<String, Failure> {
     }
     let size = installed_size(&build.tree).map_err(|error| unusable(&build.tree, &error))?;
     put_sums(build)?;
+    put_conffiles(build)?;
     let templates = if build.package.is_add_on() { "add-on" } else { "." };
     let control = build
         .template(&format!("{templates}/control"))?
@@ -75,6 +76,17 @@ fn put_sums(build: &Build) -> Result<(), Failure> {
     find.args(["-c", "find usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum"]);
     let sums = output(&mut find).ok_or_else(|| Failure::Failed("md5sum failed".into()))?;
     stage::put(build, "DEBIAN/md5sums", sums.as_bytes())
+}
+
+/// Writes `conffiles`, so that dpkg keeps an admin's changes to the files in /etc.
+fn put_conffiles(build: &Build) -> Result<(), Failure> {
+    if !build.tree.join("etc").exists() {
+        return Ok(());
+    }
+    let mut find = Command::new("sh");
+    find.current_dir(&build.tree).args(["-c", r"find etc -type f -printf '/%p\n' | LC_ALL=C sort"]);
+    let files = output(&mut find).ok_or_else(|| Failure::Failed("find failed".into()))?;
+    stage::put(build, "DEBIAN/conffiles", files.as_bytes())
 }
 
 #[cfg(test)]

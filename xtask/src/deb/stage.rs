@@ -17,6 +17,8 @@ const FILES: &[(&str, &str)] = &[
     ("systemd/sysusers.d/hopmesh.conf", "usr/lib/sysusers.d/hopmesh.conf"),
     ("systemd/tmpfiles.d/hopmesh.conf", "usr/lib/tmpfiles.d/hopmesh.conf"),
     ("systemd/polkit/50-hopmesh.rules", "usr/share/polkit-1/rules.d/50-hopmesh.rules"),
+    ("packaging/firewall/firewalld.xml", "usr/lib/firewalld/services/hopmesh.xml"),
+    ("packaging/firewall/ufw", "etc/ufw/applications.d/hopmesh"),
     ("config/example.toml", "usr/share/doc/hopmesh/examples/example.toml"),
 ];
 /// Files and folders of the repository that the node's package installs in [`PAGES`].
