@@ -5,7 +5,7 @@ use cmdline::{Context, Failure};
 use serde_json::json;
 
 use super::client::{self, Daemon};
-use super::text::{Line, Table, Tone};
+use super::text::{self, Line, Table, Tone};
 use super::{hopmeshd, value};
 
 /// Stands for no exit. A node with this name can be selected by its address or ID.
@@ -76,7 +76,9 @@ fn offer(context: &mut Context<'_>, withdraw: bool) -> Result<(), Failure> {
 fn use_node(context: &mut Context<'_>, request: api::SelectExitRequest) -> Result<(), Failure> {
     let reply = client::call(context, async |client| client.exits().select(request).await)?;
     let besides = if reply.allow_lan { "; local networks remain reachable" } else { "" };
-    context.print(&reply, [format!("all traffic of this machine now goes through {}{besides}", reply.node)])
+    let result = Line::from(format!("all traffic of this machine now goes through {}{besides}", reply.node));
+    let problems = text::problems([&reply.problem], context);
+    context.print(&reply, [result].into_iter().chain(problems))
 }
 
 /// Works without a running daemon, so that users can always turn off the kill switch.
@@ -98,6 +100,7 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     let mut lines = Vec::from_iter(reply.is_exit.then(|| Line::from("this machine is an exit")));
     if !reply.exits.is_empty() {
         lines.extend(table(&reply).render(context.screen));
+        lines.extend(text::problems(reply.exits.iter().map(|exit| &exit.problem), context));
     } else if reply.is_exit {
         lines.push("there are no other exits".into());
     } else {
@@ -121,16 +124,17 @@ fn table(reply: &api::ListExitsReply) -> Table<4> {
             (true, false) => "used",
             (true, true) => "used, LAN allowed",
         };
-        table.row([exit.node.as_str(), describe_state(exit.state()), here, families].map(str::to_owned));
-        let is_reachable = exit.state() == api::ExitState::Reachable;
-        table.colour("STATE", if is_reachable { Tone::Good } else { Tone::Bad });
+        table.row([exit.node.as_str(), describe_state(exit), here, families].map(str::to_owned));
+        let works = exit.state() == api::ExitState::Reachable && exit.problem.is_empty();
+        table.colour("STATE", if works { Tone::Good } else { Tone::Bad });
     }
     table
 }
 
 /// The state in words, also used by `status`.
-pub(super) fn describe_state(state: api::ExitState) -> &'static str {
-    match state {
+pub(super) fn describe_state(exit: &api::Exit) -> &'static str {
+    match exit.state() {
+        api::ExitState::Reachable if !exit.problem.is_empty() => "cannot forward",
         api::ExitState::Reachable => "reachable",
         api::ExitState::Unreachable => "does not answer",
         api::ExitState::NotAnExit => "no longer an exit",

@@ -19,7 +19,7 @@ use platform::systemd::{Systemd, unit};
 use serde_json::json;
 
 use super::client::Daemon;
-use super::{hopmeshd, invite, shares};
+use super::{doctor, hopmeshd, invite, shares};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -105,7 +105,8 @@ fn start(
     };
     systemd.start(&network)?;
     let daemon = Daemon::reach(context)?;
-    let status = daemon.status()?;
+    let mut status = daemon.status()?;
+    doctor::add_legacy_problems(&mut status);
     require_membership(context, &status)?;
     let name = status.node.as_ref().map(|node| &node.name);
     if let Some(wanted) = options.node_name.as_ref().filter(|wanted| !is_new && name != Some(*wanted)) {

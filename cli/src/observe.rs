@@ -13,7 +13,7 @@ use super::client::{self, Daemon};
 use super::live::{Output, watch_status};
 use super::status::status_lines;
 use super::text::{self, Line, Screen, Table, Tone};
-use super::{shares, value};
+use super::{doctor, shares, value};
 
 /// Interval of `status --watch`, in milliseconds. People cannot read faster.
 const WATCH_INTERVAL_MS: u64 = 1000;
@@ -60,7 +60,8 @@ impl Command {
                 watch_status(context, Duration::from_millis(interval_ms), output)
             }
             Self::Status { watch: false, .. } => {
-                let status = &Daemon::reach(context)?.status()?;
+                let status = &mut Daemon::reach(context)?.status()?;
+                doctor::add_legacy_problems(status);
                 let shares = &shares::open(context);
                 let lines = status_lines(status, shares, &context.program(), context.screen);
                 context.print(&shares::StatusWithShares { status, shares }, lines)

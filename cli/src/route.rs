@@ -112,7 +112,10 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
         let command = context.command_line("route advertise PREFIX");
         return context.print(&reply, [format!("no routes yet: run `{command}` on a machine in the subnet")]);
     }
-    context.print(&reply, table(&reply.routes).render(context.screen))
+    let mut lines = table(&reply.routes).render(context.screen);
+    let routers = reply.routes.iter().flat_map(|route| &route.routers);
+    lines.extend(text::problems(routers.map(|router| &router.problem), context));
+    context.print(&reply, lines)
 }
 
 /// A table with one row per subnet and router.
@@ -141,6 +144,10 @@ fn table(routes: &[api::Route]) -> Table<6> {
 /// The use of this router on this machine.
 fn here(route: &api::Route, router: &api::SubnetRouter) -> String {
     match route.state() {
+        api::RouteState::Active if !router.problem.is_empty() => {
+            let role = if route.via == router.node { "used, but " } else { "" };
+            format!("{role}cannot forward")
+        }
         api::RouteState::Active if route.via == router.node => "used".to_owned(),
         api::RouteState::Active if router.is_approved && router.is_advertised => "standby".to_owned(),
         api::RouteState::Serving => "served by this machine".to_owned(),

@@ -92,7 +92,7 @@ fn summary(reply: &StatusReply, shares: &[Share], program: &str) -> Table<2> {
     }
     if let Some(exit) = &reply.exit {
         let besides = if reply.allow_lan { ", LAN allowed" } else { "" };
-        let state = super::exit::describe_state(exit.state());
+        let state = super::exit::describe_state(exit);
         row("exit", format!("all traffic goes through {} ({state}){besides}", exit.node));
     } else if reply.is_exit {
         row("exit", "this machine is an exit".to_owned());

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cmdline::{Context, hint};
 use time::OffsetDateTime;
 
 pub(super) use sdk::{Line, Screen, Table, Tone, abbreviate, clean, width, wrap};
@@ -137,6 +138,12 @@ pub(super) fn problem(problem: &str, screen: Screen) -> Vec<Line> {
     let marks = std::iter::once("! ").chain(std::iter::repeat("  "));
     let lines = marks.zip(wrap(&clean(problem), room));
     lines.map(|(mark, line)| screen.line(Tone::Warning, &format!("{mark}{line}"))).collect()
+}
+
+/// Formats the problems that are not empty.
+pub(super) fn problems<'a>(all: impl IntoIterator<Item = &'a String>, context: &Context<'_>) -> Vec<Line> {
+    let present = all.into_iter().filter(|text| !text.is_empty());
+    present.flat_map(|text| problem(&hint::adapt(text, &context.program()), context.screen)).collect()
 }
 
 #[cfg(test)]

@@ -96,7 +96,9 @@ pub(crate) fn render(daemon: &Daemon) -> String {
         proxy: proxy.counters(),
         wires: vwires.counts(),
         services: driver.node.zone().services.len(),
-        problems: view.problems.len() + daemon.problems(&view).len(),
+        problems: view.problems.len()
+            + daemon.problems(&view).len()
+            + daemon.driver.firewall().map_or(0, |it| it.problems.len()),
         mtu: report.mtu,
         started_unix_s: clock::unix_s().saturating_sub(telemetry.uptime(now).as_secs()),
     })

@@ -34,6 +34,7 @@
 //! | `clock`, `file`, `process` | `CLOCK_BOOTTIME`; memfd and fallocate; `/proc`, prctl and real-time scheduling |
 //! | `paths`, `spare` | the directories, such as `/run` |
 //! | `durable`, `entropy`, `lock` | little or nothing |
+//! | `firewall` | nftables and iptables. A port may report no findings. |
 //! | `resolver` | The library calls only `name_servers`. |
 //!
 //! **The daemon and the command line**, with `api/` and `api/cmdline/`, also need:
@@ -84,7 +85,7 @@ pub use linux::{
 pub use linux::trust;
 
 // Diagnosis of the machine.
-pub use linux::{doctor, inspect, subprocess};
+pub use linux::{doctor, firewall, inspect, subprocess};
 
 // Parts of Linux's `Host` and `Underlay` that other crates use directly: the resolver's servers and helper, and tests.
 pub use linux::{netlink, resolver};

@@ -5,6 +5,7 @@ mod rendezvous;
 
 pub(super) use rendezvous::DhtParams;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use overlay::limits::{JOINER_DHT_AFTER, JOINER_STREAM_AFTER, STREAM_PORT};
 use overlay::state::{Contact, Network};
-use overlay::{Identity, JoinOutput, Joiner, Remote};
+use overlay::{Identity, JoinError, JoinOutput, Joiner, Remote};
 use tokio::time::sleep_until;
 use wire::{Invite, Name};
 
@@ -83,6 +84,7 @@ pub(super) async fn enrol(
     };
     let dht_after = if has_only_dht { Duration::ZERO } else { JOINER_DHT_AFTER };
     let mut rendezvous = Rendezvous::new(dht, clock::now() + dht_after);
+    let hint = firewall_hint(&invite);
     let mut joiner = Joiner::new(invite, identity, name, requires_name, entropy::seed(), clock::now());
     let mut by_tcp = false;
     loop {
@@ -106,6 +108,9 @@ pub(super) async fn enrol(
                 let sockets = rendezvous.into_sockets(&joiner);
                 return Ok(Joined { network: *network, contacts, sockets, by_tcp });
             }
+            JoinOutput::Failed(error @ (JoinError::NoAnswer | JoinError::NoRendezvous)) => {
+                bail!("{error}{hint}")
+            }
             JoinOutput::Failed(error) => return Err(error.into()),
             JoinOutput::Wait(until) => {
                 if joiner.answered_by().is_none() {
@@ -127,6 +132,18 @@ pub(super) async fn enrol(
             }
         }
     }
+}
+
+/// The end of the message for a join without an answer.
+fn firewall_hint(invite: &Invite) -> String {
+    let ports: BTreeSet<u16> = invite.addresses.iter().map(|it| it.socket_address().port()).collect();
+    if ports.is_empty() {
+        return String::new();
+    }
+    let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(" or ");
+    format!(
+        ". A likely cause is a firewall that drops UDP port {ports}: `hopmesh status` on the inviting machine shows the command that opens its own; a hosting provider may have another one"
+    )
 }
 
 /// Waits until a datagram may have arrived, a stream or the DHT has an event for the joiner, or something is due.

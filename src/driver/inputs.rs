@@ -36,6 +36,8 @@ pub(super) enum InputKind {
     Network,
     /// Another program may have changed our settings.
     Host,
+    /// The firewall was inspected.
+    Firewall,
     Rotation(Box<Result<Joined>>),
     Service(ServiceEvent),
     WallClock,

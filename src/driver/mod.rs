@@ -17,6 +17,7 @@ mod discovery;
 pub(crate) mod enrol;
 mod events;
 mod files;
+mod firewall;
 mod inputs;
 mod lifecycle;
 mod lookup;
@@ -36,6 +37,7 @@ mod workloads;
 pub use crate::error::Pending;
 pub use crate::guests::GuestState;
 pub use crate::worker::vwire_devices;
+pub use firewall::FirewallView;
 pub use inputs::{Event, Input};
 pub use lifecycle::{Closed, Shutdown};
 pub use lookup::Lookups;
@@ -57,12 +59,14 @@ use overlay::state::StateFile;
 use overlay::{HostedGuests, InviteRequest, Node, Output, SocketId, View};
 use platform::clock;
 use platform::device::Device;
+use platform::firewall::Needs;
 use platform::underlay::Underlay;
 use tokio::sync::mpsc::channel;
 use wire::Invite;
 
 use self::discovery::Discovery;
 use self::files::StateFiles;
+use self::firewall::Firewall;
 use self::inputs::{InputKind, Inputs};
 use self::lifecycle::Lifecycle;
 use self::rotation::KeyRotation;
@@ -92,6 +96,7 @@ pub struct Driver {
     shared: Arc<Shared>,
     underlay: Arc<dyn Underlay>,
     host: HostManager,
+    firewall: Firewall,
     reach: reachability::Reachability,
     discovery: Discovery,
     nat64: Nat64Discovery,
@@ -128,6 +133,7 @@ impl Driver {
         let mut driver = Self {
             inputs: Inputs::new(from_worker, lookups, &*underlay)?,
             host: HostManager::new(host, node.claims(), params),
+            firewall: Firewall::default(),
             shared: Arc::new(shared),
             services: Services::new(device.name(), snapshots.zone()),
             lookups: Lookups::default(),
@@ -156,6 +162,9 @@ impl Driver {
         driver.services.start(&mut driver.node, driver.host.own_ips(), driver.settings.service.clone());
         // Restore anything that changed before we subscribed to changes.
         driver.host.repair(&mut driver.node, driver.files.directory()).await;
+        if interface_index != 0 {
+            driver.firewall.start(driver.firewall_needs()).await;
+        }
         tracing::info!(interface = %driver.host.name(), "up");
         Ok(driver)
     }
@@ -181,6 +190,7 @@ impl Driver {
             event = self.reach.next() => InputKind::Reachability(event),
             () = self.nat64.changed() => InputKind::Network,
             () = self.host.changed() => InputKind::Host,
+            () = self.firewall.changed() => InputKind::Firewall,
             answer = self.rotation.next_answer() => InputKind::Rotation(Box::new(answer)),
             event = self.services.next() => InputKind::Service(event),
         })
@@ -208,7 +218,7 @@ impl Driver {
             InputKind::Rotation(answer) => self.rotation.handle_answer(node, self.files.directory(), *answer),
             InputKind::Service(event) => self.services.handle_event(node, event),
             InputKind::WallClock => self.handle_wall_clock().await,
-            InputKind::Deadline => {}
+            InputKind::Firewall | InputKind::Deadline => {}
         }
     }
 
@@ -263,6 +273,9 @@ impl Driver {
     pub async fn apply_changes(&mut self) {
         self.reach.drain_stun(&self.shared, &mut self.node);
         self.apply_host().await;
+        if self.firewall.refresh(self.firewall_needs(), &self.host, &mut self.node) {
+            self.apply_host().await;
+        }
         if self.lifecycle.becomes_ready(&self.node) {
             self.events.push_back(Event::Ready);
             self.rotation.resume(&self.node, self.files.directory());
@@ -284,6 +297,10 @@ impl Driver {
         self.services.set_can_redirect(self.host.redirects_ports());
     }
 
+    fn firewall_needs(&self) -> Needs {
+        self.host.firewall_needs(self.shared.udp.port(), self.reach.stream_port())
+    }
+
     /// The next event. Take all of them after [`Driver::apply_changes`], until one is [`Event::Ended`].
     pub fn poll_event(&mut self) -> Option<Event> {
         self.events
@@ -303,7 +320,13 @@ impl Driver {
         Report::new(&self.host, &self.reach, self.discovery.dht_view(&self.node), &self.shared)
     }
 
-    /// One sentence per problem that the Node does not know about. `view` is the Node's.
+    /// The state of the machine's firewall; `None` if the node has no interface on the machine.
+    #[must_use]
+    pub fn firewall(&self) -> Option<FirewallView> {
+        self.firewall.view(&self.node, !self.settings.addresses.advertise.is_empty())
+    }
+
+    /// One sentence per problem that neither the Node nor [`Driver::firewall`] knows about. `view` is the Node's.
     #[must_use]
     pub fn problems(&self, view: &View) -> Vec<String> {
         let here = [self.files.problem(), self.discovery.dht_problem(view)];

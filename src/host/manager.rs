@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use ipnet::IpNet;
 use overlay::{HostAddresses, HostRoutes, Node, Selected};
 use platform::clock;
+use platform::firewall::Needs;
 use platform::host::{Host, HostError, HostState, ServiceRedirect, everything};
 use platform::listeners::{self, IncomingConnection};
 use platform::underlay::{Bridge, Underlay};
@@ -540,6 +541,24 @@ impl HostManager {
     /// `None` if the DNS server is not running.
     pub(crate) fn dns_counters(&self) -> Option<Counters> {
         self.desired.names.counters()
+    }
+
+    /// The traffic that the machine's firewall must accept, for a node with these ports.
+    pub(crate) fn firewall_needs(&self, port: u16, stream_port: Option<u16>) -> Needs {
+        let ranges = self.desired.interface.addresses.own.iter().map(IpNet::trunc);
+        let served = self.desired.routes.wanted.served.iter();
+        Needs {
+            interface: self.name().to_owned(),
+            ranges: ranges.filter(|range| range.addr().is_ipv4() || !self.is_ipv4_only).collect(),
+            port,
+            stream_port,
+            routes: served.map(|route| (route.prefix, route.subnet())).collect(),
+        }
+    }
+
+    /// The prefixes that this machine should forward, but for which it has refused a setting.
+    pub(crate) fn refused_routes(&self) -> Vec<IpNet> {
+        if self.desired.routes.wanted.served.is_empty() { vec![] } else { self.host.status().refused_routes }
     }
 
     /// One sentence per problem.

@@ -54,6 +54,7 @@ pub fn announce(
     let api::Network { name, id, ipv4_range, ipv6_prefix, .. } = status.network.unwrap_or_default();
     let node = status.node.unwrap_or_default();
     let interface = status.interface.unwrap_or_default();
+    let warnings = status.firewall.unwrap_or_default().problems;
     if context.json() {
         return context.print_json(&json!({
             "network": { "name": name, "id": id, "ipv4_range": ipv4_range, "ipv6_prefix": ipv6_prefix },
@@ -63,6 +64,7 @@ pub fn announce(
             "invite": invite,
             "changed": change != Change::Nothing,
             "is_new_member": change == Change::NewMember,
+            "warnings": warnings,
         }));
     }
     let state = if change == Change::Nothing { "is already up" } else { "is up" };
@@ -81,6 +83,10 @@ pub fn announce(
         context.print_line(format!(
             "This machine is in several networks: select this one with --network {name}."
         ))?;
+    }
+    for warning in warnings {
+        context.print_line("")?;
+        context.print_lines(sdk::wrap(&format!("Warning: {warning}"), context.screen.columns))?;
     }
     let Some(invite) = invite else { return Ok(()) };
     let is_link = invite.parse().is_ok_and(|invite: Invite| invite.id == wire::open::LINK_ID);
@@ -150,6 +156,7 @@ mod tests {
             "invite": "hopmesh1abc",
             "changed": true,
             "is_new_member": false,
+            "warnings": [],
         });
         assert_eq!(print(INVITE), golden);
         assert_eq!(print(None)["invite"], json!(null));

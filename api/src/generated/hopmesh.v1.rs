@@ -497,6 +497,10 @@ pub struct Exit {
     /// Whether this machine uses the exit.
     #[prost(bool, tag = "6")]
     pub is_selected: bool,
+    /// Why the exit cannot forward, as a sentence with the solution; empty if it reports no fault.
+    #[prost(string, tag = "7")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub problem: ::prost::alloc::string::String,
 }
 /// The admission of public members to an open network.
 #[derive(serde::Serialize)]
@@ -554,7 +558,7 @@ impl Protocol {
 pub enum ExitState {
     /// Unknown.
     Unspecified = 0,
-    /// The exit is connected and forwards packets.
+    /// The exit is connected. It forwards packets unless it has a problem.
     Reachable = 1,
     /// The exit does not answer.
     Unreachable = 2,
@@ -1131,6 +1135,35 @@ pub struct StatusReply {
     /// The prefix through which this machine reaches IPv4 addresses; present only in a network with just IPv6 and NAT64.
     #[prost(string, optional, tag = "25")]
     pub nat64_prefix: ::core::option::Option<::prost::alloc::string::String>,
+    /// The firewall of this machine.
+    #[prost(message, optional, tag = "21")]
+    pub firewall: ::core::option::Option<Firewall>,
+}
+/// The traffic that a machine's firewall must accept in addition to the UDP port, and the result of the last check.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Firewall {
+    /// Those of the node's problems that the firewall causes, each with the command that solves it.
+    #[prost(string, repeated, tag = "1")]
+    pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether other machines must be able to send to the node's ports first.
+    #[prost(bool, tag = "2")]
+    pub is_dialled: bool,
+    /// Whether members are meant to connect to programs on this machine.
+    #[prost(bool, tag = "3")]
+    pub is_server: bool,
+    /// The TCP port on which the node accepts streams, if it does.
+    #[prost(uint32, optional, tag = "4")]
+    pub stream_port: ::core::option::Option<u32>,
+    /// The prefixes of the mesh in which the machine has an address.
+    #[prost(string, repeated, tag = "5")]
+    pub ranges: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The prefixes that the machine forwards packets to, each with its real subnet.
+    #[prost(btree_map = "string, string", tag = "6")]
+    pub routes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// The ends of wires that have the same service, role and peer.
 #[derive(serde::Serialize)]
@@ -3242,6 +3275,10 @@ pub struct SelectExitReply {
     /// Whether local networks remain reachable.
     #[prost(bool, tag = "3")]
     pub allow_lan: bool,
+    /// Why the exit cannot forward, as a sentence with the solution; empty if it reports no fault.
+    #[prost(string, tag = "4")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub problem: ::prost::alloc::string::String,
 }
 /// Request for all exits.
 #[derive(serde::Serialize)]
@@ -9377,6 +9414,10 @@ pub struct SubnetRouter {
     /// Whether packets keep the source addresses of members.
     #[prost(bool, tag = "6")]
     pub no_snat: bool,
+    /// Why the node cannot forward to the subnet, as a sentence with the solution; empty if it reports no fault.
+    #[prost(string, tag = "7")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub problem: ::prost::alloc::string::String,
 }
 /// State of a route on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

@@ -25,12 +25,15 @@ pub(super) fn judge(reached: &Reached, network: &str, program: &str) -> Outcome 
             "this machine was revoked",
             format!("run `{program} leave`, then `{program} join` with a new invite"),
         ),
-        Reached::Up(answers) if answers.status.problems.is_empty() => {
-            Outcome::ok(format!("running, version {}", answers.status.version))
-        }
         // The daemon's messages already contain solutions.
         Reached::Up(answers) => {
-            let problems = &answers.status.problems;
+            // The firewall has its own check.
+            let firewall = answers.status.firewall.clone().unwrap_or_default().problems;
+            let problems: Vec<&String> =
+                answers.status.problems.iter().filter(|it| !firewall.contains(it)).collect();
+            if problems.is_empty() {
+                return Outcome::ok(format!("running, version {}", answers.status.version));
+            }
             let shown = problems.iter().take(PROBLEMS_MAX).map(|problem| problem.trim_end_matches('.'));
             let shown = shown.collect::<Vec<_>>().join("; ");
             let more = match problems.len().saturating_sub(PROBLEMS_MAX) {

@@ -3,7 +3,7 @@
 use ipnet::IpNet;
 use platform::{doctor, subprocess};
 
-use super::{Inputs, Outcome, port};
+use super::{Inputs, Outcome};
 use crate::hopmeshd;
 
 pub(super) fn capabilities(inputs: &Inputs) -> Outcome {
@@ -11,14 +11,6 @@ pub(super) fn capabilities(inputs: &Inputs) -> Outcome {
         (None, Err(outcome)) => outcome,
         (daemon, _) => doctor::check_capabilities(daemon.map(|(pid, _)| pid)),
     }
-}
-
-pub(super) fn firewall(status: &api::StatusReply) -> Outcome {
-    let Some(port) = port::listening_port(status) else {
-        return Outcome::skipped("the daemon does not report its port");
-    };
-    let network = status.network.clone().unwrap_or_default().name;
-    doctor::check_firewall(&network, port, &status.interface.clone().unwrap_or_default().name)
 }
 
 pub(super) fn routes(status: &api::StatusReply) -> Outcome {

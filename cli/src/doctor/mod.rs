@@ -9,10 +9,13 @@
 mod clock;
 mod daemon;
 mod dns;
+mod firewall;
 mod host;
 mod mtu;
 mod port;
 mod version;
+
+pub(crate) use firewall::add_legacy_problems;
 
 use std::cmp::Reverse;
 
@@ -143,7 +146,7 @@ pub(crate) fn examine(inputs: &Inputs) -> Vec<Finding> {
         ("clock", clock::check(inputs)),
         ("state", host::state(inputs)),
         ("port", port::check(inputs)),
-        ("firewall", with_answers(&|answers| host::firewall(&answers.status))),
+        ("firewall", with_answers(&|answers| firewall::check(&answers.status))),
         ("routes", with_answers(&|answers| host::routes(&answers.status))),
         ("MTU", with_answers(&|answers| mtu::check(&answers.status))),
         ("names", with_answers(&|answers| dns::check(inputs, &answers.status))),

@@ -12,6 +12,7 @@ fn exits() -> api::ListExitsReply {
         ipv4: true,
         ipv6,
         is_selected,
+        problem: String::new(),
     };
     api::ListExitsReply {
         exits: vec![
@@ -38,7 +39,7 @@ office       reachable        -                  IPv4
         listed["exits"][0],
         json!({
             "node": "home-server", "id": "home-server0home-server1", "state": "unreachable", "ipv4": true, "ipv6": true,
-            "is_selected": true,
+            "is_selected": true, "problem": null,
         })
     );
     let none = FakeDaemon::new().on(|_: api::ListExitsRequest| Ok(api::ListExitsReply::default()));
@@ -53,7 +54,7 @@ office       reachable        -                  IPv4
 fn exit_use_selects_an_exit_or_none() {
     let daemon = FakeDaemon::new().on(|api::SelectExitRequest { node, allow_lan, .. }| {
         let (node, id) = node.map_or_else(Default::default, |node| (node, "b0b1".to_owned()));
-        Ok(api::SelectExitReply { node, id, allow_lan })
+        Ok(api::SelectExitReply { node, id, allow_lan, ..<_>::default() })
     });
     let words = ["exit", "use", "b", "--allow-lan"];
     assert_eq!(
@@ -61,10 +62,24 @@ fn exit_use_selects_an_exit_or_none() {
         "all traffic of this machine now goes through b; local networks remain reachable\n"
     );
     let json = daemon.run(&["exit", "use", "b", "--json"]).json();
-    assert_eq!(json, json!({ "node": "b", "id": "b0b1", "allow_lan": false }));
+    assert_eq!(json, json!({ "node": "b", "id": "b0b1", "allow_lan": false, "problem": null }));
     assert_eq!(daemon.run(&["exit", "use", "none"]).out, "this machine uses no exit\n");
     assert_eq!(daemon.run(&["exit", "use", "none", "--json"]).json(), json!({ "node": null }));
     assert_eq!(daemon.run(&["exit", "use", "none", "--allow-lan"]).code, 2);
+}
+
+#[test]
+fn an_exit_that_cannot_forward_is_shown_with_its_problem() {
+    let problem = || "The exit office cannot forward.".to_owned();
+    let mut listed = exits();
+    listed.exits[1].problem = problem();
+    let daemon = FakeDaemon::new().on(move |_: api::ListExitsRequest| Ok(listed.clone())).on(
+        move |_: api::SelectExitRequest| Ok(api::SelectExitReply { problem: problem(), ..<_>::default() }),
+    );
+    assert!(daemon.run(&["exit", "list"]).out.contains("office       cannot forward"));
+    for words in [&["exit", "list"][..], &["exit", "use", "office"]] {
+        assert!(daemon.run(words).out.ends_with("! The exit office cannot forward.\n"), "{words:?}");
+    }
 }
 
 #[test]

@@ -80,6 +80,7 @@ fn exit() -> api::Exit {
         ipv4: true,
         ipv6: false,
         is_selected: true,
+        problem: String::new(),
     }
 }
 
@@ -110,6 +111,7 @@ pub(super) fn status() -> api::StatusReply {
         is_exit: false,
         is_root_key_only_here: false,
         is_revoked: false,
+        firewall: None,
         wires: vec![],
         version: text("0.1.0"),
         network: Some(network()),

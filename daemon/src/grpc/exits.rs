@@ -40,10 +40,12 @@ impl api::exits_server::Exits for ControlThread {
             })
             .await?;
         outcome.await.map_err(|_| shutting_down())?.map_err(status)?;
+        let problem = self.run(|driver| Ok(driver.node.exit().and_then(|exit| exit.problem))).await?;
         let reply = selected.map(|exit| api::SelectExitReply {
             node: exit.name.to_string(),
             id: exit.node.to_string(),
             allow_lan,
+            problem: problem.unwrap_or_default(),
         });
         Ok(Response::new(reply.unwrap_or_default()))
     }
@@ -77,5 +79,6 @@ fn exit(view: &ExitView) -> api::Exit {
         ipv4: view.families.v4,
         ipv6: view.families.v6,
         is_selected: view.is_chosen,
+        problem: view.problem.clone().unwrap_or_default(),
     }
 }

@@ -10,6 +10,7 @@ pub mod doctor;
 pub mod durable;
 pub mod entropy;
 pub mod file;
+pub mod firewall;
 mod forwarding;
 pub mod inspect;
 mod kill_switch;

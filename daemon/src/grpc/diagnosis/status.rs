@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-use hopmesh::driver::Reachability;
+use hopmesh::driver::{FirewallView, Reachability};
 use hopmesh::proxy::ProxiedServiceView;
 use overlay::{PathView, PeerState, PeerView, Presence, Remote};
 use platform::clock;
@@ -27,6 +27,8 @@ pub(crate) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply 
     let presence = driver.node.presence(now);
     let peers = view.peers.iter().filter(|peer| former_members || peer.state != PeerState::Revoked);
     let api::ListExitsReply { exits, allow_lan, is_exit } = exits(&driver.node, &report);
+    let firewall = driver.firewall().map(firewall);
+    let dropped = firewall.as_ref().map(|it| it.problems.clone()).unwrap_or_default();
     api::StatusReply {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         network: Some(api::Network {
@@ -50,7 +52,7 @@ pub(crate) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply 
         uptime_s: daemon.telemetry.uptime(now).as_secs(),
         peers: peers.map(|view| peer(view, &presence, &report.reachability)).collect(),
         drops: driver.node.drops().counted().map(|(reason, count)| (reason.to_owned(), count)).collect(),
-        problems: [view.problems.clone(), daemon.problems(&view)].concat(),
+        problems: [dropped, view.problems.clone(), daemon.problems(&view)].concat(),
         guests: guests(driver),
         wires: daemon.vwires.groups(),
         dns: report.dns.map(|dns| api::DnsServer {
@@ -72,6 +74,22 @@ pub(crate) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply 
         nat64_prefix: report.reachability.nat64.map(|prefix| prefix.to_string()),
         is_root_key_only_here: view.is_root_key_only_here,
         is_revoked: view.is_revoked,
+        firewall,
+    }
+}
+
+fn firewall(FirewallView { needs, audience, problems }: FirewallView) -> api::Firewall {
+    api::Firewall {
+        problems,
+        is_dialled: audience.is_dialled,
+        is_server: audience.is_server,
+        stream_port: needs.stream_port.map(u32::from),
+        ranges: texts(&needs.ranges),
+        routes: needs
+            .routes
+            .iter()
+            .map(|(prefix, subnet)| (prefix.to_string(), subnet.to_string()))
+            .collect(),
     }
 }
 

@@ -5,11 +5,9 @@
 
 pub mod advice;
 mod daemon;
-mod firewall;
 mod machine;
 mod route;
 
 pub use daemon::{check_capabilities, is_replaced, service_program};
-pub use firewall::check_firewall;
 pub use machine::{check_tun, describe_system, dns_obstacle};
 pub use route::{check_routes, default_interface};

@@ -12,6 +12,7 @@ macro_rules! attribute {
 mod bridges;
 mod configure;
 mod diversion;
+mod egress;
 mod reached;
 mod route_dump;
 mod rules;

@@ -1,0 +1,45 @@
+//! Checks whether this machine's firewall drops the traffic that the daemon needs.
+
+use ipnet::IpNet;
+use platform::firewall::{self, Audience, Findings, Needs};
+
+use super::{Outcome, port};
+
+/// Evaluates the rules as they are now. A user who may not read them gets the daemon's result.
+pub(super) fn check(status: &api::StatusReply) -> Outcome {
+    let outcome = inspect(status).map_or_else(Outcome::skipped, |(found, audience)| found.outcome(audience));
+    match (&outcome, &status.firewall) {
+        (Outcome::Skipped(_), Some(reported)) if !reported.problems.is_empty() => {
+            Outcome::warning(reported.problems.join(" "), "follow the advice in the message")
+        }
+        _ => outcome,
+    }
+}
+
+/// Adds the problems that rules of iptables-legacy cause. Only root can read those, and the service does not run as root.
+pub(crate) fn add_legacy_problems(status: &mut api::StatusReply) {
+    if firewall::has_legacy_rules()
+        && let Ok((findings, audience)) = inspect(status)
+        && let Some(reported) = &mut status.firewall
+    {
+        status.problems.retain(|problem| !reported.problems.contains(problem));
+        reported.problems = findings.problems(audience);
+        status.problems.splice(..0, reported.problems.clone());
+    }
+}
+
+fn inspect(status: &api::StatusReply) -> Result<(Findings, Audience), String> {
+    let (Some(reported), Some(port)) = (&status.firewall, port::listening_port(status)) else {
+        return Err("the daemon does not report its ports".to_owned());
+    };
+    let prefix = |text: &String| text.parse::<IpNet>().ok();
+    let needs = Needs {
+        interface: status.interface.clone().unwrap_or_default().name,
+        ranges: reported.ranges.iter().filter_map(prefix).collect(),
+        port,
+        stream_port: reported.stream_port.and_then(|port| port.try_into().ok()),
+        routes: reported.routes.iter().filter_map(|(known, real)| prefix(known).zip(prefix(real))).collect(),
+    };
+    let findings = firewall::inspect(&needs).map_err(|error| error.to_string())?;
+    Ok((findings, Audience { is_dialled: reported.is_dialled, is_server: reported.is_server }))
+}

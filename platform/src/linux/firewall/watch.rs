@@ -1,0 +1,140 @@
+//! Inspects the machine once, or whenever its rules, its routes or the node's traffic change.
+
+use std::future::pending;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::sleep;
+
+use super::packet::Family;
+use super::ruleset::Ruleset;
+use super::{Egress, Findings, Inspection, Needs, has_legacy_rules};
+use crate::linux::changes::Changes;
+use crate::linux::mark::MARK;
+use crate::linux::netlink::Netlink;
+use crate::underlay::NetworkChanges;
+
+/// Minimum time between two inspections. Programs such as fail2ban and kube-proxy change rules all the time.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Interval of the checks for changes that are not reported: those of iptables-legacy, and of routes via a gateway.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Inspects the machine once. Blocks the thread, which must not be in a tokio runtime.
+///
+/// # Errors
+/// If the routes cannot be read.
+pub fn inspect(needs: &Needs) -> io::Result<Findings> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let egress = runtime.block_on(egress(needs))?;
+    Ok(Inspection { needs, egress: &egress, ruleset: &Ruleset::read() }.findings())
+}
+
+/// Keeps the findings up to date in a task, because listing a large ruleset takes seconds.
+#[derive(Debug)]
+pub struct Watch {
+    needs: watch::Sender<Needs>,
+    findings: watch::Receiver<Findings>,
+    task: JoinHandle<()>,
+}
+
+impl Watch {
+    /// Starts the first inspection. Must be called in a tokio runtime.
+    #[must_use]
+    pub fn start(needs: Needs) -> Self {
+        let (needs, needs_receiver) = watch::channel(needs);
+        let (findings_sender, findings) = watch::channel(Findings::default());
+        Self { needs, findings, task: tokio::spawn(run(needs_receiver, findings_sender)) }
+    }
+
+    /// The traffic that is checked.
+    #[must_use]
+    pub fn needs(&self) -> Needs {
+        self.needs.borrow().clone()
+    }
+
+    /// Starts an inspection if `needs` have changed.
+    pub fn set_needs(&self, needs: Needs) {
+        if *self.needs.borrow() != needs {
+            self.needs.send_replace(needs);
+        }
+    }
+
+    /// Waits for the result of the next inspection. Cancel-safe.
+    pub async fn next(&mut self) -> Findings {
+        if self.findings.changed().await.is_err() {
+            return pending().await;
+        }
+        self.findings.borrow_and_update().clone()
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn run(mut needs: watch::Receiver<Needs>, findings: watch::Sender<Findings>) {
+    let mut rule_changes = Changes::of_firewall().ok();
+    let mut route_changes = Changes::of_routing().ok();
+    let mut ruleset = None;
+    loop {
+        let current = needs.borrow_and_update().clone();
+        let is_router = !current.routes.is_empty();
+        match inspect_again(current, &mut ruleset).await {
+            Ok(found) => drop(findings.send_replace(found)),
+            Err(error) => tracing::debug!(%error, "cannot inspect the firewall"),
+        }
+        sleep(PAUSE).await;
+        let are_rules_outdated = loop {
+            tokio::select! {
+                Ok(()) = next(&mut rule_changes) => break true,
+                Ok(()) = next(&mut route_changes) => break false,
+                Ok(()) = needs.changed() => break false,
+                () = sleep(POLL_INTERVAL) => if is_router || has_legacy_rules() {
+                    break false;
+                }
+            }
+        };
+        if are_rules_outdated || has_legacy_rules() {
+            ruleset = None;
+        }
+    }
+}
+
+/// Reads the rules only if `cached` has none.
+async fn inspect_again(needs: Needs, cached: &mut Option<Arc<Ruleset>>) -> io::Result<Findings> {
+    let ruleset = match cached.take() {
+        Some(ruleset) => ruleset,
+        None => Arc::new(spawn_blocking(Ruleset::read).await?),
+    };
+    *cached = Some(ruleset.clone());
+    let egress = egress(&needs).await?;
+    Ok(spawn_blocking(move || Inspection { needs: &needs, egress: &egress, ruleset: &ruleset }.findings())
+        .await?)
+}
+
+async fn next(changes: &mut Option<Changes>) -> io::Result<()> {
+    match changes {
+        Some(changes) => changes.next().await,
+        None => pending().await,
+    }
+}
+
+async fn egress(needs: &Needs) -> io::Result<Egress> {
+    let netlink = Netlink::open()?;
+    let links = netlink.working_links(&needs.interface).await?;
+    let mut egress = Egress::default();
+    for family in Family::ALL {
+        let mut interfaces = netlink.interfaces_to(family.internet_host(), MARK, &links).await?;
+        egress.underlay.extend(interfaces.pop_first().map(|name| (family, name)));
+    }
+    for &subnet in needs.routes.values() {
+        let target = if subnet.prefix_len() == 0 { Family::of(subnet).internet_host() } else { subnet };
+        egress.subnets.insert(subnet, netlink.interfaces_to(target, 0, &links).await?);
+    }
+    Ok(egress)
+}
