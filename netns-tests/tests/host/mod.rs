@@ -4,6 +4,7 @@ mod clock;
 mod coexistence;
 mod disk;
 mod emulated;
+mod firewalls;
 mod priority;
 mod refusals;
 mod reload;

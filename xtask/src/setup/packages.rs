@@ -8,7 +8,7 @@ use crate::privilege::Privilege;
 use crate::process::{Failure, announce, checkout, run, unusable};
 
 /// Packages for `netns-tests` and for tests with other projects' programs, in addition to Debian's base system.
-const PACKAGES: [&str; 52] = [
+const PACKAGES: [&str; 54] = [
     "bind9-dnsutils",
     // A browser without a user interface, for the tests of `hopmesh web`: 64 MB.
     "chromium-headless-shell",
@@ -68,6 +68,9 @@ const PACKAGES: [&str; 52] = [
     "procps",
     // Contains only the code. The package `certbot` would also start a timer.
     "python3-certbot",
+    // Dependencies of firewalld, which is only downloaded.
+    "python3-dbus",
+    "python3-gi",
     "python3-libtorrent",
     "python3-paho-mqtt",
     // The tests install a gRPC client for Python.
@@ -85,18 +88,22 @@ const PACKAGES: [&str; 52] = [
 ];
 
 /// Packages that tests unpack in an isolated folder. They must never be installed: systemd-resolved
-/// would replace the host's resolv.conf, NetworkManager would take over its interfaces, and the two packages with
-/// `resolvconf` conflict. tayga would start a NAT.
+/// would replace the host's resolv.conf, NetworkManager would take over its interfaces, ufw and firewalld would close its
+/// ports, and the two packages with `resolvconf` conflict. tayga would start a NAT.
 /// avahi-daemon would announce the host on its local network.
-const DOWNLOADED: [&str; 8] = [
+const DOWNLOADED: [&str; 12] = [
     "avahi-daemon",
     "dnsmasq-base",
+    "firewalld",
     "libndp0",
     "network-manager",
     "openresolv",
+    "python3-firewall",
+    "python3-nftables",
     "resolvconf",
     "systemd-resolved",
     "tayga",
+    "ufw",
 ];
 /// The download folder, relative to the repository.
 const DOWNLOADS: &str = "target/debian";
