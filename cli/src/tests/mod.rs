@@ -1,5 +1,6 @@
 //! Tests of the command line from its arguments to the exit status, with a real control socket and a fake daemon.
 
+mod broadcast;
 mod commands;
 mod diagnosis;
 mod dns;

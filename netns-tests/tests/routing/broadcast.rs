@@ -65,8 +65,6 @@ fn datagrams_to_broadcast_addresses_and_groups_arrive() {
     assert_eq!(hears(&server), Some(b"unicast".to_vec()));
 
     switch_on(&a, &[&b]);
-    let status = b.hopmesh(&["status"]).ok();
-    assert!(status.lines().any(|line| line.split_whitespace().eq(["broadcast", "on"])), "{status}");
     let addresses = a.run(&["ip", "-4", "address", "show", &up.interface]).ok();
     let directed = addresses.split_whitespace().skip_while(|word| *word != "brd").nth(1);
     let directed = directed.and_then(|text| text.parse().ok()).expect("games need a broadcast address");

@@ -203,9 +203,12 @@ fn both_ends_limit_the_rate() {
 fn public_members_neither_send_nor_receive() {
     let (mut lab, _) = open::garden();
     let invited = lab.enrol("c");
+    policy::publish(&mut lab, 0, "default = 'allow'").unwrap();
     switch(&mut lab, true);
     assert_eq!(ask(&mut lab, 0, SSDP), [invited]);
     assert_eq!(lab.drops(1, DropReason::Multicast), 0, "a public member must not even get the datagram");
+    let unicast = udp(lab.mesh(1)[0], lab.mesh(0)[0], [40_000, 1900]);
+    assert_eq!(send(&mut lab, 1, &unicast), [0], "the policy must not be what stops it");
     let packet = query(&lab, 1, SSDP);
     assert_refused(&mut lab, 1, 0, &packet);
 }
