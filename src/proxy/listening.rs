@@ -76,8 +76,8 @@ impl Thread {
         let port;
         let task = match upstream.protocol {
             Protocol::Tcp => {
-                let socket =
-                    TcpListener::from_std(bind(&mut self.sockets, || proxy::listen(address, interface))?)?;
+                let listen = if sites.is_some() { proxy::listen_beside_streams } else { proxy::listen };
+                let socket = TcpListener::from_std(bind(&mut self.sockets, || listen(address, interface))?)?;
                 port = socket.local_addr()?.port();
                 let listener = Bound { socket, _open: open };
                 match sites {

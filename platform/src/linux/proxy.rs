@@ -28,12 +28,25 @@ pub fn listen(address: SocketAddr, interface: Option<&str>) -> io::Result<TcpLis
     listen_with_backlog(address, interface, BACKLOG)
 }
 
+/// Like [`listen`], even if a node accepts streams on this port at all addresses. Connections to `address` come here.
+///
+/// # Errors
+/// Any system error.
+pub fn listen_beside_streams(address: SocketAddr, interface: Option<&str>) -> io::Result<TcpListener> {
+    let socket = open(address, interface, Type::STREAM, Protocol::TCP)?;
+    socket.set_reuse_port(true)?;
+    start_listening(socket, address, BACKLOG)
+}
+
 pub(super) fn listen_with_backlog(
     address: SocketAddr,
     interface: Option<&str>,
     backlog: i32,
 ) -> io::Result<TcpListener> {
-    let socket = open(address, interface, Type::STREAM, Protocol::TCP)?;
+    start_listening(open(address, interface, Type::STREAM, Protocol::TCP)?, address, backlog)
+}
+
+fn start_listening(socket: Socket, address: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
     // Remaining connections of an earlier run must not block the port.
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())?;

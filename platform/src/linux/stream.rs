@@ -1,12 +1,15 @@
 //! TCP sockets for the streams between nodes. Like the UDP sockets, they bypass the routes of the mesh.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::mark::mark;
+
+/// The port that streams share with the node's HTTPS services, which listen only at mesh addresses.
+const HTTPS_PORT: u16 = 443;
 
 /// Listens on `local`, with room for `backlog` waiting connections. On `[::]`, accepts IPv4 too. Must be called in a
 /// tokio runtime.
@@ -21,10 +24,23 @@ pub fn listen(local: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
     mark(&socket)?;
     // Remaining connections of an earlier run must not block the port.
     socket.set_reuse_address(true)?;
+    if local.port() == HTTPS_PORT {
+        check_free(local.port())?;
+        socket.set_reuse_port(true)?;
+    }
     socket.set_nonblocking(true)?;
     socket.bind(&local.into())?;
     socket.listen(backlog)?;
     TcpListener::from_std(socket.into())
+}
+
+/// Fails if a socket listens on this port at all addresses. With `SO_REUSEPORT`, we would share its connections if it
+/// belongs to our user, like that of another network's node.
+fn check_free(port: u16) -> io::Result<()> {
+    match std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => Err(error),
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 /// Connects to `remote`, through NAT64 if necessary.
