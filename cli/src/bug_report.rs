@@ -43,7 +43,9 @@ impl BugReport {
         let configuration = ConfigFile::of(context).read();
         let settings = configuration.as_ref().map(|read| read.settings.clone()).map_err(Clone::clone);
         let inputs = doctor::inputs(context, settings)?;
-        let text = report(sections(&inputs, &configuration), &redactor(&inputs));
+        let sections = sections(&inputs, &configuration);
+        let redactor = redactor(&inputs, &sections);
+        let text = report(sections, &redactor);
         // Create the file last, so that an interrupted command leaves nothing behind.
         let written = create_private(&path)
             .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()));
@@ -80,7 +82,7 @@ fn report(sections: Vec<Section>, redactor: &Redactor) -> String {
     redactor.mask(&text)
 }
 
-fn redactor(inputs: &Inputs) -> Redactor {
+fn redactor(inputs: &Inputs, sections: &[Section]) -> Redactor {
     let settings = inputs.settings.clone().unwrap_or_default();
     let bootstrap = settings.dht.bootstrap.iter().flatten();
     let hosts = settings
@@ -93,7 +95,24 @@ fn redactor(inputs: &Inputs) -> Redactor {
     let stun = settings.stun.servers.iter().filter_map(|server| Some(server.rsplit_once(':')?.0.to_owned()));
     let network = inputs.answers().ok().and_then(|answers| answers.status.network.as_ref());
     let mesh = network.into_iter().flat_map(|network| [&network.ipv4_range, &network.ipv6_prefix]);
-    Redactor::new(hosts.chain(stun), mesh.filter_map(|prefix| prefix.parse().ok()))
+    let own_url = settings.stream.url.iter().map(|url| url.server().host.clone());
+    let proxy = settings.stream.proxy.iter().map(|proxy| proxy.server.host.clone());
+    let urls = sections.iter().flat_map(|(_, body)| hosts_of_urls(body));
+    let hosts = hosts.chain(stun).chain(own_url).chain(proxy).chain(urls);
+    Redactor::new(hosts, mesh.filter_map(|prefix| prefix.parse().ok()))
+}
+
+/// The hosts in the URLs of streams, which paths and problems mention.
+fn hosts_of_urls(text: &str) -> impl Iterator<Item = String> {
+    let is_in_name = |letter: &char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '-');
+    text.split("wss://").skip(1).map(move |rest| rest.chars().take_while(is_in_name).collect())
+}
+
+/// Leaves out the lines that may have the password of a proxy, including comments.
+fn without_passwords(configuration: &str) -> String {
+    let kept =
+        |line| if str::contains(line, '@') { "# left out, because it may contain a password" } else { line };
+    configuration.lines().map(kept).collect::<Vec<_>>().join("\n")
 }
 
 fn sections(inputs: &Inputs, configuration: &Result<Configuration, String>) -> Vec<Section> {
@@ -122,7 +141,7 @@ fn written(configuration: &Result<Configuration, String>) -> String {
     match configuration {
         Ok(configuration) if configuration.text.is_empty() => "none".to_owned(),
         Ok(configuration) if configuration.text.len() > CONFIG_SIZE_MAX => "too long".to_owned(),
-        Ok(configuration) => configuration.text.clone(),
+        Ok(configuration) => without_passwords(&configuration.text),
         // The host names to mask come from the parsed configuration, so this text could not be masked.
         Err(_) => "left out, because it is invalid or not readable".to_owned(),
     }
@@ -131,6 +150,16 @@ fn written(configuration: &Result<Configuration, String>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn passwords_are_left_out_and_the_hosts_of_urls_are_found() {
+        let text = "[stream]\nproxy = 'http://ann:sesame@proxy'\n#proxy = 'ann:sesame@old'\n".to_owned();
+        let written = written(&Ok(Configuration { text, ..Configuration::default() }));
+        assert!(written.starts_with("[stream]\n# left out") && !written.contains("sesame"), "{written}");
+        assert!(
+            hosts_of_urls("wss://a.example/x and wss://b-1.example:8443").eq(["a.example", "b-1.example"])
+        );
+    }
 
     #[test]
     fn the_report_has_sections_and_is_masked_as_a_whole() {

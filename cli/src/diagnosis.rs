@@ -90,6 +90,9 @@ fn netcheck_lines(reply: &NetcheckReply, screen: Screen) -> Vec<Line> {
     let mapping = reply.port_mapping.as_ref().map(|mapping| mapping.summary.clone());
     row("port mapping", or(mapping.unwrap_or_default(), "not known"));
     row("anchors", anchors(reply));
+    if let Some(access) = &reply.web_access {
+        row("web access", web_access(access));
+    }
     row("LAN", lan(reply.lan));
     row("DHT", dht(reply.dht.as_ref()));
     let keepalive = reply.keepalive_s.and_then(text::seconds);
@@ -116,6 +119,15 @@ fn nat_detail(nat: &NatProfile) -> Option<String> {
     };
     let [mapping, filtering, allocation] = [nat.mapping().name(), nat.filtering().name(), nat.ports().name()];
     is_known.then(|| format!("mapping {mapping}, filtering {filtering}, ports {allocation}{ports}"))
+}
+
+fn web_access(access: &api::WebAccess) -> String {
+    if access.members.is_empty() {
+        return "none: no member accepts TLS on port 443, so machines in networks that allow only the web cannot \
+            connect; set `stream.url` on a public member"
+            .to_owned();
+    }
+    format!("TLS on port 443 at {}", listed(access.members.clone(), ", "))
 }
 
 fn ipv6(reply: &NetcheckReply) -> String {

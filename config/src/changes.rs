@@ -37,7 +37,8 @@ impl Key {
     /// When a change of this key takes effect.
     #[must_use]
     pub fn effect(&self) -> Effect {
-        if AT_ONCE.contains(&self.table) {
+        let is_stream_detail = self.table == "stream" && self.name != "enabled";
+        if AT_ONCE.contains(&self.table) || is_stream_detail {
             Effect::AtOnce
         } else if AT_JOINING.contains(&self.table) {
             Effect::AtJoining
@@ -99,6 +100,8 @@ mod tests {
             |table, name| KEYS.iter().find(|key| (key.table, key.name) == (table, name)).map(Key::effect);
         assert_eq!(effect("log", "level"), Some(Effect::AtOnce));
         assert_eq!(effect("exit", "max_rate"), Some(Effect::AtOnce));
+        assert_eq!(effect("stream", "url"), Some(Effect::AtOnce));
+        assert_eq!(effect("stream", "enabled"), Some(Effect::AtStart));
         assert_eq!(effect("listen", "port"), Some(Effect::AtStart));
         assert_eq!(effect("node", "name"), Some(Effect::AtJoining));
         assert_eq!(effect("interface", "name"), Some(Effect::AtStart));

@@ -32,7 +32,9 @@ pub(crate) fn value(text: &str, document: &DeTable<'_>, error: &Error) -> Config
     let Some((key, span)) = refused else { return syntax(text, error) };
     // The smallest invalid part of the text: a single list element if the parser reports its position.
     let element = text.get(at.clone()).filter(|piece| !piece.trim().is_empty());
-    let found = shown(element.or_else(|| text.get(span)).unwrap_or_default().trim());
+    let found = element.or_else(|| text.get(span)).unwrap_or_default().trim();
+    // The URL of a proxy may contain a password.
+    let found = if key.name == "proxy" { "this value".to_owned() } else { shown(found) };
     let heading = key::heading(key.table);
     at_offset(
         text,

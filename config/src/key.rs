@@ -39,6 +39,8 @@ pub const KEYS: &[Key] = &[
     key("listen", "port", "a UDP port from 1 to 65535, or 0 to pick a free one and keep it"),
     key("stream", "enabled", "true or false"),
     key("stream", "listen", "a TCP port from 1 to 65535, or 0 to accept no streams"),
+    key("stream", "url", "a URL of at most 100 characters, like \"wss://mesh.example.org\""),
+    key("stream", "proxy", "an HTTP proxy, like \"http://proxy.example.org:3128\""),
     key("hop", "enabled", "true or false"),
     key("hop", "max_rate", "a number of Mbit/s, or 0 for no limit"),
     key("exit", "max_rate", "a number of Mbit/s, or 0 for no limit"),

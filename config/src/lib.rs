@@ -8,6 +8,7 @@ mod changes;
 mod error;
 mod key;
 mod program;
+mod proxy;
 mod service;
 mod settings;
 mod value;
@@ -16,6 +17,7 @@ pub use changes::{Effect, changes};
 pub use error::ConfigError;
 pub use key::{KEYS, Key};
 pub use program::{Permission, Program};
+pub use proxy::{ProxyUrl, ProxyUrlError};
 pub use service::{Protocol, Service};
 pub use settings::{
     Addresses, Broadcast, Dht, Dns, DnsAccept, DnsHost, Hop, Inbound, Interface, Listen, Log, LogLevel,

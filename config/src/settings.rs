@@ -6,8 +6,10 @@ use std::num::NonZeroUsize;
 
 use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
+use wire::StreamUrl;
 
 use crate::HostPort;
+use crate::proxy::ProxyUrl;
 use crate::service::Service;
 use crate::value;
 
@@ -135,13 +137,28 @@ pub struct Listen {
 pub struct Stream {
     /// Whether streams are used.
     pub enabled: bool,
-    /// TCP port on which this node accepts streams. `None`: the same number as the UDP port. 0: accept none.
+    /// TCP port on which this node accepts streams. `None`: the port of `url`, or else the same number as the UDP port.
+    /// 0: accept none.
     pub listen: Option<u16>,
+    /// The URL at which other nodes open streams to this one, with TLS.
+    #[serde(deserialize_with = "value::parsed", serialize_with = "value::printed")]
+    pub url: Option<StreamUrl>,
+    /// The HTTP proxy through which this node opens streams. `None`: the one that the environment names.
+    #[serde(deserialize_with = "value::parsed")]
+    pub proxy: Option<ProxyUrl>,
+}
+
+impl Stream {
+    /// The URL, unless this node accepts no streams.
+    #[must_use]
+    pub fn served_url(&self) -> Option<&StreamUrl> {
+        self.url.as_ref().filter(|_| self.enabled && self.listen != Some(0))
+    }
 }
 
 impl Default for Stream {
     fn default() -> Self {
-        Self { enabled: true, listen: None }
+        Self { enabled: true, listen: None, url: None, proxy: None }
     }
 }
 

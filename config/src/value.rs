@@ -5,9 +5,11 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::ops::RangeBounds;
+use std::str::FromStr;
 
 use ipnet::{IpNet, Ipv4Net};
 use serde::de::{Deserialize, Deserializer, Error, Visitor};
+use serde::{Serialize, Serializer};
 use wire::Endpoint;
 
 use crate::HostPort;
@@ -71,6 +73,16 @@ const TTL_S_MIN: u32 = 5;
 const TTL_S_MAX: u32 = 3600;
 /// Maximum number of nodes in `with`. For more, use `any`.
 const WITH_LENGTH_MAX: usize = 24;
+
+/// A text that its type can parse.
+pub(crate) fn parsed<'de, D: Deserializer<'de>, T: FromStr>(input: D) -> Result<Option<T>, D::Error> {
+    String::deserialize(input)?.parse().map(Some).map_err(|_| Error::custom("invalid text"))
+}
+
+/// The opposite of [`parsed`].
+pub(crate) fn printed<S: Serializer, T: ToString>(value: &Option<T>, output: S) -> Result<S::Ok, S::Error> {
+    value.as_ref().map(T::to_string).serialize(output)
+}
 
 pub(crate) fn label<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
     name(input).map(Some)

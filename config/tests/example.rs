@@ -41,6 +41,8 @@ fn only_keys_without_a_fixed_default_are_commented_out() {
     let expected = [
         "name",
         "listen",
+        "url",
+        "proxy",
         "name",
         "mtu",
         "workers",

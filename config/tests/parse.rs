@@ -164,8 +164,8 @@ fn enforces_the_limits_of_numbers_keywords_and_prefixes() {
         ("listen", "port = 0|port = 65535", "port = -1|port = 65536|port = 1.5|port = true"),
         (
             "stream",
-            "listen = 0|listen = 65535|enabled = false",
-            "listen = -1|listen = 65536|listen = true|enabled = 1|enabled = 'yes'",
+            "listen = 0|listen = 65535|enabled = false|url = 'wss://a.example'|proxy = 'proxy:3128'",
+            "listen = -1|listen = 65536|listen = true|enabled = 1|enabled = 'yes'|url = 'a.example'|url = 1|proxy = ''",
         ),
         (
             "hop",

@@ -33,6 +33,7 @@ mod sent;
 mod service;
 pub mod session;
 pub mod state;
+mod stream_address;
 mod tables;
 mod vwire;
 pub mod x509;
@@ -64,6 +65,7 @@ pub use routing::range::{RangeError, choose_ipv4_range, choose_large_ipv4_range}
 pub use secrets::Secrets;
 pub use sent::{Counter, Handshakes, TrafficStats};
 pub use service::PublishedService;
+pub use stream_address::StreamAddress;
 pub use tables::{ByFamily, PeerRow, PeerShared, Port, Routes, Tables};
 pub use vwire::{VwireEnd, VwirePath};
 pub use wire::service::Sharing;

@@ -410,8 +410,13 @@ pub const JOINER_STREAM_AFTER: Duration = Duration::from_millis(1500);
 pub const DIRECT_INITIATION_AFTER: u32 = 2;
 /// TCP connections that a node opens at the same time.
 pub const STREAM_DIALS_MAX: usize = 6;
+/// URLs that a node dials in addition. One that works is enough.
+pub const STREAM_URL_DIALS_MAX: usize = 3;
 /// After this long, a node dials the next addresses.
 pub const STREAM_RETRY: Duration = Duration::from_secs(10);
+/// While a node has some peers, the pause doubles up to this one. The missing ones may just be off, and an attempt with
+/// TLS can cost 6 kB.
+pub const STREAM_RETRY_MAX: Duration = Duration::from_secs(120);
 /// An accepted TCP connection is closed if it has carried neither a session nor a joiner's message by then, because a
 /// node accepts only a few. Allows for three lost packets in a handshake.
 pub const STREAM_PROOF_TIME: Duration = Duration::from_secs(15);

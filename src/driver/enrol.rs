@@ -2,6 +2,7 @@
 
 mod names;
 mod rendezvous;
+mod tcp;
 
 pub(super) use rendezvous::DhtParams;
 
@@ -11,20 +12,20 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use overlay::limits::{JOINER_DHT_AFTER, JOINER_STREAM_AFTER, STREAM_PORT};
+use overlay::limits::{JOINER_DHT_AFTER, JOINER_STREAM_AFTER};
 use overlay::state::{Contact, Network};
 use overlay::{Identity, JoinError, JoinOutput, Joiner, Remote};
 use tokio::time::sleep_until;
-use wire::{Invite, Name};
+use wire::{Endpoint, Invite, Name, StreamUrl};
 
 use super::progress::{Progress, Steps};
 use crate::discovery::dht;
-use crate::stream::{StreamEvent, Streams};
-use crate::sync::or_pending;
+use crate::stream::Proxy;
 use platform::multicast::MulticastClient;
 use platform::udp::{Family, ReceiveBuffers, SocketId, TEST, Udp};
 use platform::{clock, entropy};
 use rendezvous::Rendezvous;
+use tcp::Tcp;
 
 /// Minimum sleep, so that a deadline that has just passed does not cause a busy loop.
 const SLEEP_MIN: Duration = Duration::from_millis(1);
@@ -40,6 +41,8 @@ pub(super) struct Transports<'a> {
     pub(super) lan: &'a MulticastClient,
     /// Whether to try TCP if the issuer does not answer over UDP.
     pub(super) tcp: bool,
+    /// The HTTP proxy for that.
+    pub(super) proxy: Option<Proxy>,
     /// The DHT, if it may be used.
     pub(super) dht: Option<DhtParams>,
 }
@@ -55,13 +58,15 @@ pub(super) struct Joined {
     pub(super) sockets: Option<Udp>,
     /// Whether the issuer answered over TCP, because UDP did not work.
     pub(super) by_tcp: bool,
+    /// The URLs of the invite, starting with the one that has answered.
+    pub(super) invite_urls: Vec<StreamUrl>,
 }
 
 /// Joins a network with an invite and reports progress. Fails if the issuer does not answer within 20 s, or within
 /// two minutes if a rendezvous record was published in the DHT. Tries TCP and the DHT if there is no answer over UDP
 /// for a while.
 pub(super) async fn enrol(
-    Transports { udp, lan, tcp, dht }: Transports<'_>,
+    Transports { udp, lan, tcp, proxy, dht }: Transports<'_>,
     mut invite: Invite,
     identity: Identity,
     name: Name,
@@ -69,7 +74,8 @@ pub(super) async fn enrol(
     on_progress: impl FnMut(&Progress),
 ) -> Result<Joined> {
     names::add_addresses(&mut invite).await;
-    let has_only_dht = invite.addresses.is_empty() && lan.is_empty();
+    let has_url = invite.endpoints.iter().any(|endpoint| matches!(endpoint, Endpoint::Url(_)));
+    let has_only_dht = invite.addresses.is_empty() && !has_url && lan.is_empty();
     if has_only_dht && dht.is_none() {
         bail!(
             "the invite contains no address of the machine that created it: connect that machine to a network, and create a new invite there"
@@ -77,16 +83,11 @@ pub(super) async fn enrol(
     }
     let mut buffers = ReceiveBuffers::new();
     let mut steps = Steps::new(on_progress, clock::now());
-    let mut tcp = Tcp {
-        dial_at: tcp.then(|| clock::now() + JOINER_STREAM_AFTER),
-        streams: None,
-        to: addresses(&invite),
-    };
+    let mut tcp = Tcp::new(&invite, proxy, tcp.then(|| clock::now() + JOINER_STREAM_AFTER));
     let dht_after = if has_only_dht { Duration::ZERO } else { JOINER_DHT_AFTER };
     let mut rendezvous = Rendezvous::new(dht, clock::now() + dht_after);
     let hint = firewall_hint(&invite);
     let mut joiner = Joiner::new(invite, identity, name, requires_name, entropy::seed(), clock::now());
-    let mut by_tcp = false;
     loop {
         match joiner.poll_output(clock::now()) {
             JoinOutput::Transmit { remote, bytes } => {
@@ -106,15 +107,22 @@ pub(super) async fn enrol(
             }
             JoinOutput::Done(network, contacts) => {
                 let sockets = rendezvous.into_sockets(&joiner);
-                return Ok(Joined { network: *network, contacts, sockets, by_tcp });
+                let by_tcp = tcp.has_answered();
+                return Ok(Joined {
+                    network: *network,
+                    contacts,
+                    sockets,
+                    by_tcp,
+                    invite_urls: tcp.into_urls(),
+                });
             }
             JoinOutput::Failed(error @ (JoinError::NoAnswer | JoinError::NoRendezvous)) => {
-                bail!("{error}{hint}")
+                bail!("{error}{hint}{}", tcp.hint())
             }
             JoinOutput::Failed(error) => return Err(error.into()),
             JoinOutput::Wait(until) => {
                 if joiner.answered_by().is_none() {
-                    tcp.dial_if_due(clock::now());
+                    tcp.dial_if_due(|url| steps.report(Progress::Dialling(url.clone())), clock::now());
                     if rendezvous.begin_if_due(&mut joiner, udp, clock::now()) {
                         steps.report(Progress::AskingDht);
                         continue;
@@ -124,7 +132,7 @@ pub(super) async fn enrol(
                 rendezvous.receive(&mut joiner, &mut buffers);
                 receive_udp(&mut joiner, udp, SocketId::MAIN, &mut buffers);
                 receive_lan(&mut joiner, lan);
-                by_tcp |= matches!(joiner.answered_by(), Some(Remote::Stream(_)));
+                tcp.note_answer(joiner.answered_by());
                 match joiner.answered_by().and_then(|remote| remote.address()) {
                     Some(address) => steps.answered(address),
                     None => steps.waiting(clock::now()),
@@ -159,11 +167,11 @@ async fn wait(
     if joiner.answered_by().is_none() {
         let lan_at = (!lan.is_empty()).then(|| now + LAN_POLL_INTERVAL);
         deadline =
-            [tcp.dial_at, rendezvous.begin_at(), lan_at].into_iter().flatten().fold(deadline, Ord::min);
+            [tcp.dial_at(), rendezvous.begin_at(), lan_at].into_iter().flatten().fold(deadline, Ord::min);
     }
     tokio::select! {
         readable = udp.readable() => readable?,
-        event = or_pending(tcp.streams.as_mut().map(Streams::next_event)) => handle_stream_event(joiner, event),
+        event = tcp.next_event() => Tcp::handle_event(event, joiner),
         event = rendezvous.next() => {
             if let Some(dht::Event::ForNode(event)) = event? {
                 joiner.handle_dht(event, clock::now());
@@ -192,54 +200,6 @@ fn receive_lan(joiner: &mut Joiner, lan: &MulticastClient) {
     let mut buffer = [0; wire::datagram::SLOW_LENGTH_MAX];
     while let Some((length, from)) = lan.receive(&mut buffer) {
         joiner.handle_datagram(&buffer[..length], from.into(), clock::now());
-    }
-}
-
-/// The addresses at which the invite's candidates may accept TCP connections.
-fn addresses(invite: &Invite) -> Vec<SocketAddr> {
-    let each = |candidate: &wire::Candidate| {
-        let address = candidate.socket_address();
-        [STREAM_PORT, address.port()].map(|port| SocketAddr::new(address.ip(), port))
-    };
-    let mut all: Vec<SocketAddr> = invite.addresses.iter().flat_map(each).collect();
-    all.dedup();
-    all
-}
-
-/// The state of enrolment over TCP.
-struct Tcp {
-    /// When to dial. `None` if TCP is disabled or was already tried.
-    dial_at: Option<Instant>,
-    streams: Option<Streams>,
-    to: Vec<SocketAddr>,
-}
-
-impl Tcp {
-    fn send(&self, remote: Remote, bytes: Vec<u8>) {
-        if let (Remote::Stream(number), Some(streams)) = (remote, &self.streams) {
-            // If the queue is full or the stream has closed, the joiner retries.
-            let _lost = streams.sender().try_send(number, bytes);
-        }
-    }
-
-    fn dial_if_due(&mut self, now: Instant) {
-        if self.dial_at.take_if(|at| now >= *at).is_some() {
-            let streams = Streams::new(None);
-            for address in &self.to {
-                let _full = streams.dial(*address);
-            }
-            self.streams = Some(streams);
-        }
-    }
-}
-
-fn handle_stream_event(joiner: &mut Joiner, event: StreamEvent) {
-    match event {
-        StreamEvent::Opened { number, .. } => joiner.handle_stream(Remote::Stream(number), clock::now()),
-        StreamEvent::Datagram { number, bytes } => {
-            joiner.handle_datagram(&bytes, Remote::Stream(number), clock::now())
-        }
-        StreamEvent::Closed { .. } => {}
     }
 }
 

@@ -18,6 +18,7 @@ pub(crate) mod enrol;
 mod events;
 mod files;
 mod firewall;
+mod http_proxy;
 mod inputs;
 mod lifecycle;
 mod lookup;
@@ -38,6 +39,7 @@ pub use crate::error::Pending;
 pub use crate::guests::GuestState;
 pub use crate::worker::vwire_devices;
 pub use firewall::FirewallView;
+pub use http_proxy::save_proxy;
 pub use inputs::{Event, Input};
 pub use lifecycle::{Closed, Shutdown};
 pub use lookup::Lookups;
@@ -178,8 +180,15 @@ impl Driver {
         self.apply_host().await;
         self.node.handle_carriers(self.discovery.carriers(), clock::now());
         self.reach.refresh_gateway().await;
-        self.node.handle_stream_port(self.reach.stream_port(), clock::now());
+        self.configure_streams().await;
         Ok(())
+    }
+
+    async fn configure_streams(&mut self) {
+        let settings = &self.settings.stream;
+        let proxy = http_proxy::select(settings, self.files.directory());
+        self.reach.configure_streams(settings, proxy, self.shared.udp.port()).await;
+        self.node.handle_stream_port(self.reach.stream_port(), clock::now());
     }
 
     /// Waits for the next input. Cancel-safe.
@@ -330,10 +339,11 @@ impl Driver {
     #[must_use]
     pub fn problems(&self, view: &View) -> Vec<String> {
         let here = [self.files.problem(), self.discovery.dht_problem(view)];
+        let here = here.into_iter().flatten().chain(self.reach.stream_problems(&self.node));
         let certificates = self.node.certificate_problems(clock::now());
         // Only the first few are shown, and many services may fail at once.
         let services = self.services.problems();
-        here.into_iter().flatten().chain(self.host.problems()).chain(certificates).chain(services).collect()
+        here.chain(self.host.problems()).chain(certificates).chain(services).collect()
     }
 
     /// The tunnel of the guest at this position.
@@ -383,7 +393,7 @@ impl Driver {
                 Output::InterfaceMtu(mtu) => self.host.handle_path_mtu(mtu),
                 Output::Beacon(bytes) => self.discovery.beacon(&bytes),
                 Output::Dht(request) => self.discovery.ask_dht(request),
-                Output::Dial(address) => self.reach.dial(address),
+                Output::Dial(to) => self.reach.dial(to, &self.node),
                 Output::CloseStream(number) => self.reach.close_stream(number),
                 Output::OpenSockets { first, count } => {
                     sockets(first, count).for_each(|id| self.shared.open_spare(id))
@@ -525,8 +535,10 @@ impl Driver {
         let changed = config::changes(&self.settings, &settings);
         let has = |table| changed.iter().any(|key| key.table == table);
         params::apply(&mut self.node, &settings);
-        if has("addresses") {
+        if has("addresses") || has("stream") {
             self.host.handle_underlay_settings(&settings);
+        }
+        if has("addresses") {
             self.reach.apply_settings(&settings);
             self.discovery.forget_seeds();
             self.discovery.resolve_names(&self.node, &self.host, &settings, false);
@@ -553,6 +565,10 @@ impl Driver {
             self.services.reconfigure(&mut self.node, settings.service.clone());
         }
         self.settings = settings;
+        if has("stream") || self.reach.has_url_problem() {
+            self.rotation.apply_settings(&self.settings);
+            self.configure_streams().await;
+        }
         self.apply_host().await;
     }
 }

@@ -42,6 +42,7 @@ pub(super) fn make_node(loaded: Loaded, settings: &config::Settings, test_port: 
     let mut node = Node::new(params, clock::now());
     node.handle_exposure(consent::exposure(&settings.inbound));
     node.handle_broadcast_consent(settings.broadcast.enabled);
+    node.handle_invite_urls(loaded.invite_urls);
     node.handle_offers(loaded.offers, clock::now());
     let report = MachineReport::new(&process::system_name(), env!("CARGO_PKG_VERSION"));
     node.handle_machine_report(report, clock::now());
@@ -59,7 +60,8 @@ pub(super) fn apply(node: &mut Node, settings: &config::Settings) {
 
 /// The DNS names and URLs under which this machine can be reached.
 fn own_endpoints(settings: &config::Settings) -> Vec<Endpoint> {
-    settings.addresses.advertised_names().cloned().map(Endpoint::Name).collect()
+    let url = settings.stream.served_url().cloned().map(Endpoint::Url);
+    url.into_iter().chain(settings.addresses.advertised_names().cloned().map(Endpoint::Name)).collect()
 }
 
 /// Limits for the traffic that this machine relays for other members.

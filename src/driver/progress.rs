@@ -20,6 +20,8 @@ pub enum Progress {
     LookingForPeers(usize),
     /// A request is sent to this address.
     Asking(SocketAddr),
+    /// A stream to this URL is opened.
+    Dialling(wire::StreamUrl),
     /// Beacons are sent to the local network.
     LookingOnLan,
     /// The node looks for the issuer of its invite in the DHT.
@@ -37,6 +39,7 @@ impl fmt::Display for Progress {
             Self::LookingForPeers(1) => f.write_str("connecting to the last known peer …"),
             Self::LookingForPeers(known) => write!(f, "connecting to {known} known peers …"),
             Self::Asking(remote) => write!(f, "contacting {remote} …"),
+            Self::Dialling(url) => write!(f, "contacting {url} …"),
             Self::LookingOnLan => f.write_str("searching the local network …"),
             Self::AskingDht => f.write_str("searching the DHT for the machine that invited you …"),
             Self::Answered(remote) => write!(f, "{remote} answered"),
@@ -48,7 +51,7 @@ impl fmt::Display for Progress {
 /// Reports the steps of one enrolment, each only once.
 pub(super) struct Steps<F> {
     on_progress: F,
-    /// This set stays small: the addresses are those of an invite, and one that answered.
+    /// This set stays small: the addresses and URLs are those of an invite, and one that answered.
     reported: BTreeSet<Progress>,
     started: Instant,
     /// When to report that there is no answer; `None` after the first answer.

@@ -8,7 +8,7 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Instant;
 
-use overlay::{DhtView, DropReason, Node, PortMappingView, Remote};
+use overlay::{DhtView, DropReason, Node, PortMappingView, Remote, StreamAddress};
 use platform::clock;
 use platform::udp::Udp;
 use platform::underlay::Underlay;
@@ -19,7 +19,7 @@ use super::report;
 use crate::reach::port_mapping::{Event, GatewayLink, MappingOutcome, Params, PortMapping, Report};
 use crate::reach::resolve::resolve;
 use crate::reach::stun_client::{self, StunClient};
-use crate::stream::{StreamEvent, StreamSender, StreamServer, Streams};
+use crate::stream::{Proxy, StreamEvent, StreamSender, StreamServer, Streams};
 use crate::sync::{or_pending, sleep_until};
 use crate::worker::Shared;
 
@@ -39,7 +39,9 @@ pub(super) struct Reachability {
     resolving: JoinSet<Resolved>,
     streams: Option<Streams>,
     /// The remote addresses of the open streams, by stream number.
-    stream_remotes: BTreeMap<u32, SocketAddr>,
+    stream_remotes: BTreeMap<u32, StreamAddress>,
+    /// Why this machine's URL cannot work.
+    url_problem: Option<String>,
 }
 
 /// The name of a STUN server and its addresses.
@@ -65,8 +67,6 @@ impl Reachability {
         interface: &str,
         port: u16,
     ) -> Self {
-        let stream = &settings.stream;
-        let server = stream.enabled.then(|| StreamServer::on_port(stream.listen.unwrap_or(port), port));
         let mapping = settings.port_mapping.enabled.then(|| NonZeroU16::new(port)).flatten();
         Self {
             underlay,
@@ -77,7 +77,8 @@ impl Reachability {
             stun: StunClient::new(&settings.stun.servers, clock::now()),
             stun_at: None,
             resolving: JoinSet::new(),
-            streams: stream.enabled.then(|| Streams::new(server.flatten())),
+            streams: settings.stream.enabled.then(|| Streams::new(None)),
+            url_problem: None,
             stream_remotes: BTreeMap::new(),
         }
     }
@@ -85,6 +86,33 @@ impl Reachability {
     /// Takes the advertised addresses of a new configuration. [`Self::refresh_addresses`] passes them to the Node.
     pub(super) fn apply_settings(&mut self, settings: &config::Settings) {
         self.advertised = advertised(settings);
+    }
+
+    /// Accepts and dials streams as the configuration says, for the node's UDP `port`. Open streams continue.
+    pub(super) async fn configure_streams(
+        &mut self,
+        settings: &config::Stream,
+        proxy: Option<Proxy>,
+        port: u16,
+    ) {
+        let Some(streams) = &mut self.streams else { return };
+        streams.set_proxy(proxy);
+        streams.stop_listening().await;
+        let (server, problem) = StreamServer::configured(settings, port);
+        streams.listen(server);
+        problem.iter().for_each(|problem| tracing::warn!("{problem}"));
+        self.url_problem = problem;
+    }
+
+    /// Whether this machine's URL cannot work, for example because its port was in use.
+    pub(super) fn has_url_problem(&self) -> bool {
+        self.url_problem.is_some()
+    }
+
+    /// One sentence per problem with streams. A failed dial only matters while the node is cut off.
+    pub(super) fn stream_problems(&self, node: &Node) -> impl Iterator<Item = String> {
+        let error = self.streams.as_ref().and_then(Streams::dial_error).filter(|_| node.is_cut_off());
+        error.map(|error| format!("This machine {error}.")).into_iter().chain(self.url_problem.clone())
     }
 
     /// The addresses from the configuration that others may dial.
@@ -142,9 +170,13 @@ impl Reachability {
     }
 
     /// Opens a stream that the Node has requested.
-    pub(super) fn dial(&self, address: SocketAddr) {
+    pub(super) fn dial(&self, to: StreamAddress, node: &Node) {
+        let fallback = match &to {
+            StreamAddress::Url(url) => node.addresses_behind(url),
+            StreamAddress::Ip(_) => vec![],
+        };
         // If there are too many streams already, one of them may serve the same purpose.
-        let _full = self.streams.as_ref().and_then(|streams| streams.dial(address));
+        let _full = self.streams.as_ref().and_then(|streams| streams.dial_with_fallback(to, fallback));
     }
 
     /// Closes a stream that the Node no longer needs.
@@ -177,8 +209,8 @@ impl Reachability {
             ReachabilityEvent::Mapping(Event::Lost) => node.handle_port_mapping(vec![], now),
             ReachabilityEvent::Mapping(Event::State(report)) => self.mapping_view = view_of(&report),
             ReachabilityEvent::Stream(StreamEvent::Opened { number, remote, dialled }) => {
+                node.handle_stream_opened(number, &remote, dialled, now);
                 self.stream_remotes.insert(number, remote);
-                node.handle_stream_opened(number, remote, dialled, now);
             }
             ReachabilityEvent::Stream(StreamEvent::Datagram { number, bytes }) => {
                 if let Some((input, remote)) = workers.receive_streamed(Remote::Stream(number), bytes) {

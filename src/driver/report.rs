@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use overlay::{DhtView, PortMappingView};
+use overlay::{DhtView, PortMappingView, StreamAddress};
 
 use super::reachability;
 use crate::dns;
@@ -49,7 +49,7 @@ pub struct Reachability {
     /// The DHT client.
     pub dht: Option<DhtView>,
     /// The remote addresses of the TCP streams that carry datagrams, by stream number.
-    pub streams: BTreeMap<u32, SocketAddr>,
+    pub streams: BTreeMap<u32, StreamAddress>,
     /// The NAT64 prefix through which IPv4 addresses are reached, if any.
     pub nat64: Option<ipnet::Ipv6Net>,
 }

@@ -19,9 +19,11 @@ use tokio::sync::oneshot;
 use wire::{Invite, Name, NodeId};
 
 use super::enrol::{self, Joined, Transports};
+use super::http_proxy;
 use super::state::{self, Rotation};
 use crate::error::{CallError, CallErrorKind, Pending, ReplySender};
 use crate::store::StateDirectory;
+use crate::stream::Proxy;
 use crate::sync::Task;
 
 /// The result of a request for new keys.
@@ -37,8 +39,8 @@ pub enum Rotated {
 
 /// The replacement of this machine's keys.
 pub(super) struct KeyRotation {
-    /// Whether the admin may be dialled over TCP.
-    may_stream: bool,
+    /// How the admin may be dialled over TCP.
+    streams: config::Stream,
     underlay: Arc<dyn Underlay>,
     state: State,
 }
@@ -60,7 +62,11 @@ struct Request {
 
 impl KeyRotation {
     pub(super) fn new(settings: &config::Settings, underlay: Arc<dyn Underlay>) -> Self {
-        Self { may_stream: settings.stream.enabled, underlay, state: State::Idle }
+        Self { streams: settings.stream.clone(), underlay, state: State::Idle }
+    }
+
+    pub(super) fn apply_settings(&mut self, settings: &config::Settings) {
+        self.streams = settings.stream.clone();
     }
 
     /// Whether the node must start again to use its new keys.
@@ -84,7 +90,7 @@ impl KeyRotation {
             Some(invite) => {
                 check_network(node, &invite)?;
                 state::save_rotation(directory, &Rotation::asked(&next, &invite)).map_err(unwritten)?;
-                return Ok(self.ask_admin(node, invite, next));
+                return Ok(self.ask_admin(node, directory, invite, next));
             }
             None if node.view(clock::now()).has_root_key => {
                 let network = node.successor(&next, clock::now())?;
@@ -102,12 +108,20 @@ impl KeyRotation {
     /// Repeats a request that was open before a crash. The admin may have agreed to it already and revoked this node.
     pub(super) fn resume(&mut self, node: &Node, directory: &StateDirectory) {
         if let Some((next, invite)) = state::load_asked(directory) {
-            drop(self.ask_admin(node, invite, next));
+            drop(self.ask_admin(node, directory, invite, next));
         }
     }
 
-    fn ask_admin(&mut self, node: &Node, invite: Invite, next: Identity) -> Pending<Rotated> {
-        let asking = ask(self.underlay.clone(), invite, next.clone(), node.name().clone(), self.may_stream);
+    fn ask_admin(
+        &mut self,
+        node: &Node,
+        directory: &StateDirectory,
+        invite: Invite,
+        next: Identity,
+    ) -> Pending<Rotated> {
+        let proxy = http_proxy::select(&self.streams, directory);
+        let name = node.name().clone();
+        let asking = ask(self.underlay.clone(), invite, next.clone(), name, self.streams.enabled, proxy);
         let (reply, pending) = oneshot::channel();
         self.state = State::Asking(Box::new(Request { next, task: Task(tokio::spawn(asking)), reply }));
         pending
@@ -174,9 +188,10 @@ async fn ask(
     identity: Identity,
     name: Name,
     tcp: bool,
+    proxy: Option<Proxy>,
 ) -> Result<Joined> {
     let udp = underlay.bind(0)?;
-    let transports = Transports { udp: &udp, lan: &MulticastClient::default(), tcp, dht: None };
+    let transports = Transports { udp: &udp, lan: &MulticastClient::default(), tcp, proxy, dht: None };
     enrol::enrol(transports, invite, identity, name, false, |_| {}).await
 }
 

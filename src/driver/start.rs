@@ -14,7 +14,7 @@ use wire::{Admission, Invite, Name};
 use super::discovery::dht_settings;
 use super::enrol::{DhtParams, Joined, Transports};
 use super::state::{self, Loaded, store_file};
-use super::{Progress, enrol};
+use super::{Progress, enrol, http_proxy};
 use crate::host::{self, GuardedHost, consent};
 use crate::store::StateDirectory;
 use crate::worker;
@@ -169,8 +169,9 @@ impl<D: Device> Opened<D> {
                 let dht = dht_settings(&params.settings, state::load_dht(&directory));
                 let dht =
                     dht.map(|settings| DhtParams { settings, underlay: underlay.clone(), local, may_move });
-                let transports =
-                    Transports { udp: &udp, lan: &lan, tcp: params.settings.stream.enabled, dht };
+                let tcp = params.settings.stream.enabled;
+                let proxy = http_proxy::select(&params.settings.stream, &directory);
+                let transports = Transports { udp: &udp, lan: &lan, tcp, proxy, dht };
                 let (loaded, sockets) =
                     join(&directory, &params, invite, transports, reached, on_progress).await?;
                 if let Some(sockets) = sockets {
@@ -361,7 +362,7 @@ async fn join(
     let (name, requires_name) = node_name(params)?;
     let identity = identity_of(directory)?;
     tracing::info!(network = %invite.network_name, "joining");
-    let Joined { network, contacts, sockets, by_tcp } =
+    let Joined { network, contacts, sockets, by_tcp, invite_urls } =
         enrol::enrol(transports, invite, identity.clone(), name, requires_name, on_progress)
             .await
             .context("cannot join")?;
@@ -370,7 +371,8 @@ async fn join(
     state::save_inherited(directory, &[]);
     directory.write(store_file(StateFile::Network), &network.encode())?;
     directory.write_or_defer(store_file(StateFile::Contacts), &overlay::state::encode(&contacts))?;
-    Ok((Loaded { by_tcp, ..fresh(identity, network, contacts) }, sockets))
+    state::save_invite_urls(directory, &invite_urls)?;
+    Ok((Loaded { by_tcp, invite_urls, ..fresh(identity, network, contacts) }, sockets))
 }
 
 fn fresh(identity: Identity, network: Network, contacts: Vec<Contact>) -> Loaded {
@@ -387,6 +389,7 @@ fn fresh(identity: Identity, network: Network, contacts: Vec<Contact>) -> Loaded
         last_seen: vec![],
         certificates: overlay::SavedCertificates::default(),
         offers: vec![],
+        invite_urls: vec![],
         by_tcp: false,
     }
 }

@@ -10,7 +10,7 @@ use minicbor::{Decode, Encode};
 use overlay::state::{self, Contact, IssuedInvite, LastSeen, Leases, Network, StateError};
 use overlay::{Guest, Identity, OwnAppRecord, PublishedService, SavedCertificates};
 use wire::record::{AdvertisedRoute, ROUTE_OFFERS_MAX};
-use wire::{Candidate, GuestKey, Invite, Record};
+use wire::{Candidate, GuestKey, Invite, Record, StreamUrl};
 use zeroize::Zeroizing;
 
 use crate::store::{StateDirectory, StateFile, StoreError};
@@ -24,6 +24,9 @@ const OFFERS: StateFile = StateFile::precious("offers");
 
 /// Prefixes that this machine accepted before they needed consent, one on each line.
 const INHERITED: StateFile = StateFile::rebuildable("inherited");
+
+/// The URLs of the invite with which this machine has joined, one on each line.
+const INVITE_URLS: StateFile = StateFile::rebuildable("invite-urls");
 
 /// DHT contacts, from which the client bootstraps after a restart.
 const DHT: StateFile = StateFile::rebuildable("dht");
@@ -135,6 +138,7 @@ pub(super) struct Loaded {
     pub(super) certificates: SavedCertificates,
     /// Routes that this machine advertises.
     pub(super) offers: Vec<AdvertisedRoute>,
+    pub(super) invite_urls: Vec<StreamUrl>,
     /// Whether this machine has just joined over TCP, because UDP did not work.
     pub(super) by_tcp: bool,
 }
@@ -186,6 +190,7 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
         contacts: load_rebuildable(directory, state::StateFile::Contacts, state::decode)?,
         last_seen: load_rebuildable(directory, state::StateFile::LastSeen, state::decode)?,
         offers: load_offers(directory)?,
+        invite_urls: load_invite_urls(directory),
         by_tcp: false,
     }))
 }
@@ -321,6 +326,21 @@ pub(crate) fn save_inherited(directory: &StateDirectory, subnets: &[IpNet]) {
     if let Err(error) = directory.write_or_defer(INHERITED, lines.join("\n").as_bytes()) {
         tracing::warn!("{error}");
     }
+}
+
+/// The URLs of the invite. Empty if the file is missing or damaged.
+fn load_invite_urls(directory: &StateDirectory) -> Vec<StreamUrl> {
+    let bytes = directory.read(INVITE_URLS).ok().flatten().unwrap_or_default();
+    String::from_utf8_lossy(&bytes).lines().filter_map(|line| line.parse().ok()).collect()
+}
+
+/// Saves the URLs of the invite, because the node may start in another process, and has no records yet.
+pub(super) fn save_invite_urls(directory: &StateDirectory, urls: &[StreamUrl]) -> Result<(), StoreError> {
+    if urls.is_empty() {
+        return Ok(());
+    }
+    let lines: Vec<String> = urls.iter().map(ToString::to_string).collect();
+    directory.write_or_defer(INVITE_URLS, lines.join("\n").as_bytes())
 }
 
 /// The guests' addresses before the restart. Empty if the file is missing or damaged.

@@ -1,19 +1,30 @@
 //! Limits the number and the rate of streams, in total and per source: an IPv4 address or an IPv6 /64.
+//!
+//! The clients of a reverse proxy count under their own addresses. If the proxy does not name them, only the totals apply.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 use wire::address::BlockSize;
 use wire::limiter::{Permit, Quota, Rate, TokenBucket};
 
 use super::limits::{
-    ACCEPTED_MAX, ACCEPTED_PER_PREFIX_MAX, DIALLED_MAX, PREFIX_BURST, PREFIX_INTERVAL, PREFIXES_MAX,
-    TOTAL_BURST, TOTAL_INTERVAL,
+    ACCEPTED_MAX, ACCEPTED_PER_PREFIX_MAX, DIALLED_MAX, FORWARDED_INTERVAL, PREFIX_BURST, PREFIX_INTERVAL,
+    PREFIXES_MAX, TOTAL_BURST, TOTAL_INTERVAL,
 };
 
 const PREFIX_RATE: Rate = Rate::every(PREFIX_INTERVAL, PREFIX_BURST);
 const TOTAL_RATE: Rate = Rate::every(TOTAL_INTERVAL, TOTAL_BURST);
+const FORWARDED_RATE: Rate = Rate::every(FORWARDED_INTERVAL, ACCEPTED_MAX as u32);
+
+/// The connections that share a limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Source {
+    Prefix(IpAddr),
+    /// One connection of a reverse proxy, from an unknown client.
+    Unnamed(SocketAddr),
+}
 
 /// The reason why a connection is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,16 +42,21 @@ pub(super) enum AdmissionError {
 /// The counts and rates of all connections.
 #[derive(Debug)]
 pub(super) struct Ledger {
-    accepted: Quota<IpAddr>,
+    accepted: Quota<Source>,
+    /// Connections of reverse proxies whose request has not arrived yet.
+    forwarded: Quota<()>,
+    forwarded_rate: TokenBucket,
     dialled: Quota<()>,
     total: TokenBucket,
-    prefixes: BTreeMap<IpAddr, TokenBucket>,
+    prefixes: BTreeMap<Source, TokenBucket>,
 }
 
 impl Default for Ledger {
     fn default() -> Self {
         Self {
             accepted: Quota::with_total(ACCEPTED_PER_PREFIX_MAX, ACCEPTED_MAX),
+            forwarded: Quota::new(ACCEPTED_MAX),
+            forwarded_rate: TokenBucket::default(),
             dialled: Quota::new(DIALLED_MAX),
             total: TokenBucket::default(),
             prefixes: BTreeMap::new(),
@@ -51,7 +67,31 @@ impl Default for Ledger {
 impl Ledger {
     /// Admits a connection from `ip`, or rejects it. A rejected connection does not count against the limits.
     pub(super) fn accept(&mut self, ip: IpAddr, now: Instant) -> Result<Permit, AdmissionError> {
-        let prefix = BlockSize::HOST.block_of(ip);
+        self.admit(Source::Prefix(BlockSize::HOST.block_of(ip)), now)
+    }
+
+    /// Admits a connection from a reverse proxy until its request has arrived, or rejects it.
+    pub(super) fn accept_proxy(&mut self, now: Instant) -> Result<Permit, AdmissionError> {
+        if !self.forwarded_rate.take(FORWARDED_RATE, 1, now) {
+            return Err(AdmissionError::TooFast);
+        }
+        self.forwarded.acquire(()).ok_or(AdmissionError::Full)
+    }
+
+    /// Admits the request that the reverse proxy at `proxy` has forwarded, or rejects it.
+    pub(super) fn accept_forwarded(
+        &mut self,
+        proxy: SocketAddr,
+        client: Option<IpAddr>,
+        now: Instant,
+    ) -> Result<Permit, AdmissionError> {
+        match client {
+            Some(client) => self.accept(client, now),
+            None => self.admit(Source::Unnamed(proxy), now),
+        }
+    }
+
+    fn admit(&mut self, prefix: Source, now: Instant) -> Result<Permit, AdmissionError> {
         if self.prefixes.len() >= PREFIXES_MAX {
             self.prefixes.retain(|_, bucket| !bucket.is_full(now));
         }
@@ -110,6 +150,18 @@ mod tests {
             let _same = ledger.accept(ip(same), now).unwrap();
             assert_eq!(ledger.counts(), (17, 0));
         }
+    }
+
+    #[test]
+    fn clients_of_a_reverse_proxy_do_not_share_its_limit() {
+        let mut ledger = Ledger::default();
+        let now = clock::now();
+        let mut forward = |port, client| ledger.accept_forwarded((ip("127.0.0.1"), port).into(), client, now);
+        let _unnamed: Vec<_> = (0..40).map(|port| forward(port, None).unwrap()).collect();
+        let attacker = Some(ip("192.0.2.1"));
+        let _attackers: Vec<_> = (40..56).map(|port| forward(port, attacker).unwrap()).collect();
+        assert_eq!(forward(56, attacker).err(), Some(AdmissionError::PrefixFull));
+        forward(57, Some(ip("192.0.2.2"))).unwrap();
     }
 
     #[test]

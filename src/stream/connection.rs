@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt, StreamExt};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_tungstenite::WebSocketStream;
@@ -16,81 +17,105 @@ use tokio_tungstenite::tungstenite::error::ProtocolError;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Bytes, Error, Message};
 
+use super::dial::{Dial, DialError};
 use super::limits::{DATAGRAM_LENGTH_MAX, READ_SIZE, SEND_QUEUE_MAX, WRITE_SIZE};
 use super::outbound::Registered;
-use super::upgrade::{self, UpgradeError};
-use super::{CloseReason, Shared, StreamEvent};
+use super::upgrade::{self, Answered, UpgradeError};
+use super::{CloseReason, Shared, StreamEvent, tls};
+use crate::sync::lock;
+use platform::clock;
 use wire::limiter::Permit;
 
-type Source = SplitStream<WebSocketStream<TcpStream>>;
-type Sink = SplitSink<WebSocketStream<TcpStream>, Message>;
+/// A TCP connection, with or without TLS.
+pub(super) type Connection = Box<dyn ByteStream>;
+
+/// The operations of a [`Connection`].
+pub(super) trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> ByteStream for T {}
+
+type Source = SplitStream<WebSocketStream<Connection>>;
+type Sink = SplitSink<WebSocketStream<Connection>, Message>;
+
+/// A TCP connection that the server has admitted.
+pub(super) struct Accepted {
+    pub(super) stream: TcpStream,
+    pub(super) remote: SocketAddr,
+    pub(super) permit: Permit,
+    /// Whether `remote` may be a reverse proxy. The permit is then only valid until the request has arrived.
+    pub(super) is_proxy: bool,
+}
 
 /// Handles a connection that another node has dialled.
-pub(super) async fn accept(shared: Arc<Shared>, permit: Permit, mut stream: TcpStream, remote: SocketAddr) {
+pub(super) async fn accept(shared: Arc<Shared>, tls: Arc<tls::Acceptor>, accepted: Accepted) {
+    let Accepted { stream, remote, mut permit, is_proxy } = accepted;
     prepare(&stream);
-    let answered = timeout(shared.timing.handshake, upgrade::answer(&mut stream));
     let answered = tokio::select! {
-        answered = answered => answered,
+        answered = timeout(shared.timing.handshake, answer(&tls, stream)) => answered,
         () = shared.events.closed() => return,
     };
-    match answered {
-        Ok(Ok(rest)) => {
-            let registered = shared.outbound.register();
-            let opened = StreamEvent::Opened { number: registered.number, remote, dialled: false };
-            shared.emit(opened).await;
-            let websocket = websocket(stream, rest, Role::Server).await;
-            carry(&shared, permit, registered, websocket).await;
-        }
+    let (connection, Answered { rest, forwarded_for }) = match answered {
+        Ok(Ok(answered)) => answered,
         Ok(Err(UpgradeError::Refused)) => {
-            tracing::debug!(%remote, "a TCP connection did not request a stream")
+            return tracing::debug!(%remote, "a TCP connection did not request a stream");
         }
         Ok(Err(UpgradeError::Io(error))) => {
-            tracing::debug!(%remote, %error, "a TCP connection failed before the stream was open")
+            return tracing::debug!(%remote, %error, "a TCP connection failed before the stream was open");
         }
-        Err(_late) => tracing::debug!(%remote, "a TCP connection did not request a stream in time"),
+        Err(_late) => return tracing::debug!(%remote, "a TCP connection did not request a stream in time"),
+    };
+    if is_proxy {
+        let admitted = lock(&shared.ledger).accept_forwarded(remote, forwarded_for, clock::now());
+        permit = match admitted {
+            Ok(permit) => permit,
+            Err(refusal) => return tracing::debug!(?forwarded_for, ?refusal, "a stream was refused"),
+        };
     }
+    let registered = shared.outbound.register();
+    let opened = StreamEvent::Opened { number: registered.number, remote: remote.into(), dialled: false };
+    shared.emit(opened).await;
+    let websocket = websocket(connection, rest, Role::Server).await;
+    carry(&shared, permit, registered, websocket).await;
+}
+
+async fn answer(tls: &tls::Acceptor, stream: TcpStream) -> Result<(Connection, Answered), UpgradeError> {
+    let mut connection = tls.accept(stream).await?;
+    let answered = upgrade::answer(&mut connection).await?;
+    Ok((connection, answered))
 }
 
 /// Dials a connection and handles it.
-pub(super) async fn dial(shared: Arc<Shared>, permit: Permit, registered: Registered, remote: SocketAddr) {
+pub(super) async fn dial(shared: Arc<Shared>, permit: Permit, registered: Registered, dial: Dial) {
     let number = registered.number;
     let stop = registered.stop();
-    let connected = tokio::select! {
-        connected = timeout(shared.timing.dial, connect(remote)) => connected,
+    let opened = tokio::select! {
+        opened = dial.open() => opened,
         () = stop.notified() => return,
         () = shared.events.closed() => return,
     };
-    let reason = match connected {
-        Ok(Ok((stream, rest))) => {
-            shared.emit(StreamEvent::Opened { number, remote, dialled: true }).await;
-            let websocket = websocket(stream, rest, Role::Client).await;
-            return carry(&shared, permit, registered, websocket).await;
+    match opened {
+        Ok((connection, rest)) => {
+            *lock(&shared.dial_error) = None;
+            shared.emit(StreamEvent::Opened { number, remote: dial.to, dialled: true }).await;
+            let websocket = websocket(connection, rest, Role::Client).await;
+            carry(&shared, permit, registered, websocket).await;
         }
-        Ok(Err(UpgradeError::Refused)) => CloseReason::NoNode,
-        // The server accepted the connection, but closed it when it received our request.
-        Ok(Err(UpgradeError::Io(error))) if is_end(&error) => CloseReason::NoNode,
-        Ok(Err(UpgradeError::Io(error))) => CloseReason::Os(error.kind()),
-        Err(_late) => CloseReason::NoAnswer,
-    };
-    drop((registered, permit));
-    shared.emit(StreamEvent::Closed { number, reason }).await;
-}
-
-async fn connect(remote: SocketAddr) -> Result<(TcpStream, Vec<u8>), UpgradeError> {
-    let mut stream = platform::stream::connect(remote).await?;
-    prepare(&stream);
-    let rest = upgrade::ask(&mut stream, remote).await?;
-    Ok((stream, rest))
+        Err(reason) => {
+            drop((registered, permit));
+            tracing::debug!(to = %dial.to, %reason, "cannot open a stream");
+            DialError::note(&mut lock(&shared.dial_error), dial.to, reason);
+            shared.emit(StreamEvent::Closed { number, reason }).await;
+        }
+    }
 }
 
 /// Sends small messages without delay, and keeps little data in the kernel's queue. Streams work without these
 /// options too.
-fn prepare(stream: &TcpStream) {
+pub(super) fn prepare(stream: &TcpStream) {
     let _slower = stream.set_nodelay(true);
     let _more_delay = platform::stream::limit_send_queue(stream, SEND_QUEUE_MAX);
 }
 
-async fn websocket(stream: TcpStream, rest: Vec<u8>, role: Role) -> WebSocketStream<TcpStream> {
+async fn websocket(stream: Connection, rest: Vec<u8>, role: Role) -> WebSocketStream<Connection> {
     let config = WebSocketConfig::default()
         .read_buffer_size(READ_SIZE)
         .write_buffer_size(WRITE_SIZE)
@@ -106,7 +131,7 @@ async fn carry(
     shared: &Shared,
     permit: Permit,
     mut registered: Registered,
-    websocket: WebSocketStream<TcpStream>,
+    websocket: WebSocketStream<Connection>,
 ) {
     let number = registered.number;
     let stop = registered.stop();
@@ -182,7 +207,7 @@ fn reason_of(error: &Error) -> CloseReason {
     }
 }
 
-fn is_end(error: &io::Error) -> bool {
+pub(super) fn is_end(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
     matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe)
 }

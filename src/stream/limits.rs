@@ -25,10 +25,22 @@ pub(super) const TOTAL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of prefixes whose rate is stored. Fewer can be admitted before the first is forgotten:
 /// `TOTAL_BURST`, and 20 per second for 32 s.
 pub(super) const PREFIXES_MAX: usize = 1024;
+/// Interval at which reverse proxies may open connections after a burst of [`ACCEPTED_MAX`]. Their clients are only known
+/// from the requests, so this limit comes first, and must be much wider than the others.
+pub(super) const FORWARDED_INTERVAL: Duration = Duration::from_millis(2);
 /// Connections that the kernel queues until we accept them.
 pub(super) const BACKLOG: i32 = 64;
 /// Pause after a failed accept, so that a lack of descriptors does not cause a busy loop.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Maximum number of a name's addresses that are tried: two of each IP version.
+pub(super) const CONNECTS_MAX: usize = 4;
+/// Delay between the attempts at these addresses (RFC 8305 section 5).
+pub(super) const CONNECT_DELAY: Duration = Duration::from_millis(250);
+/// Time to connect to a proxy, which is nearby if it exists in this network: two lost SYNs.
+pub(super) const PROXY_TIMEOUT: Duration = Duration::from_secs(4);
+/// Time to resolve a name if there are other addresses to try. With an exit, DNS works only while the mesh does.
+pub(super) const RESOLVE_PATIENCE: Duration = Duration::from_secs(3);
 
 /// Maximum size of the head of an HTTP request or response in bytes. Ours has 200; proxies may add to it.
 pub(super) const HEAD_LENGTH_MAX: usize = 4096;
@@ -52,13 +64,14 @@ pub(super) const WRITE_SIZE: usize = 16 << 10;
 /// The deadlines. Tests use shorter ones.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Timing {
-    /// From an accepted TCP connection to the end of the upgrade: three round trips in a slow network.
+    /// From an accepted TCP connection to the end of the upgrade, with TLS: four round trips in a slow network.
     pub(super) handshake: Duration,
     /// From dialling to the end of the upgrade: two lost SYNs (1 s, 2 s) and a slow network.
     pub(super) dial: Duration,
     /// Without receiving anything: three unanswered pings and a margin.
     pub(super) idle: Duration,
-    /// Between our pings: less than the 30 s after which the strictest routers forget a connection.
+    /// Between our pings: less than the 30 s after which the strictest routers forget a connection, and than
+    /// the 60 s after which nginx closes one.
     pub(super) ping: Duration,
     /// Without progress in sending.
     pub(super) write: Duration,

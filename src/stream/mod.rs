@@ -1,7 +1,7 @@
 //! Streams carry datagrams in a WebSocket over TCP, for networks that block UDP.
 //!
-//! One binary message is one datagram. Datagrams are already encrypted end to end, so there is no TLS: a plain
-//! WebSocket on port 443 passes a firewall that filters by port, but not one that inspects the traffic for TLS.
+//! One binary message is one datagram. For networks that allow only the web, the WebSocket can be inside TLS (`tls`)
+//! and a tunnel through an HTTP proxy (`proxy`).
 //! [`Streams`] owns all connections in both directions, on the control thread's runtime. Workers send through a
 //! [`StreamSender`]. This module does not authenticate the other end. Until the Node has done so, the number, rate,
 //! duration and memory of connections are limited (`limits`). If a queue is full, the datagram is dropped and
@@ -9,25 +9,31 @@
 
 mod admission;
 mod connection;
+mod dial;
 mod limits;
 mod outbound;
+mod proxy;
 mod server;
+mod tls;
 mod upgrade;
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
+use overlay::StreamAddress;
 use tokio::sync::mpsc;
 
 use crate::sync::{Task, lock};
 use admission::Ledger;
+use dial::Dial;
 use limits::{EVENTS_MAX, Timing};
 
+pub use dial::DialError;
 pub use limits::{ACCEPTED_MAX, ACCEPTED_PER_PREFIX_MAX, DATAGRAM_LENGTH_MAX, DIALLED_MAX};
 pub use outbound::{SendError, StreamSender};
+pub use proxy::Proxy;
 pub use server::StreamServer;
-pub use upgrade::PATH;
 
 /// An event on a stream. Each number has one `Opened`, then datagrams, then one `Closed`. If dialling fails, there is
 /// only `Closed`.
@@ -37,8 +43,8 @@ pub enum StreamEvent {
     Opened {
         /// The stream's number, for `Remote::Stream`.
         number: u32,
-        /// The address of the other end. Never an IPv4-mapped IPv6 address.
-        remote: SocketAddr,
+        /// The other end, which is never an IPv4-mapped IPv6 address. Behind a reverse proxy, it is that proxy.
+        remote: StreamAddress,
         /// Whether this node dialled.
         dialled: bool,
     },
@@ -78,8 +84,28 @@ pub enum CloseReason {
     #[error("no answer")]
     NoAnswer,
     /// Dialled, but the server is not a node that accepts streams.
-    #[error("the server is not a Hopmesh node")]
+    #[error("the server is not a Hopmesh node, and does not forward WebSockets to one")]
     NoNode,
+    /// Dialled, but the name in the URL has no address.
+    #[error("the name cannot be resolved; if this network needs a proxy, set `stream.proxy`")]
+    NoAddress,
+    /// Dialled, but the TLS handshake has failed.
+    #[error("the TLS handshake failed; a firewall may block this name, or the web server does not know it")]
+    NoTls,
+    /// The proxy cannot be reached, or does not speak HTTP.
+    #[error("the proxy does not answer; check its address in `stream.proxy` or HTTPS_PROXY")]
+    NoProxy,
+    /// The proxy has answered with this HTTP status, because our credentials are missing or wrong.
+    #[error(
+        "the proxy requires a valid user and password (HTTP {0}); put them into its URL in `stream.proxy` or HTTPS_PROXY"
+    )]
+    ProxyPassword(u16),
+    /// The proxy has refused the tunnel with this HTTP status.
+    #[error("the proxy forbids the connection (HTTP {0}); ask its operator to allow this host and port")]
+    ProxyForbids(u16),
+    /// The proxy has failed with this HTTP status.
+    #[error("the proxy cannot reach the server (HTTP {0})")]
+    ProxyFails(u16),
     /// A system error.
     #[error("{0}")]
     Os(io::ErrorKind),
@@ -89,6 +115,8 @@ pub enum CloseReason {
 struct Shared {
     outbound: Arc<StreamSender>,
     ledger: Mutex<Ledger>,
+    /// Why dialling has failed since the last success.
+    dial_error: Mutex<Option<DialError>>,
     events: mpsc::Sender<StreamEvent>,
     timing: Timing,
 }
@@ -105,8 +133,9 @@ pub struct Streams {
     shared: Arc<Shared>,
     /// When this is dropped, the tasks of the streams end by themselves.
     events: mpsc::Receiver<StreamEvent>,
-    _accepting: Option<Task>,
+    accepting: Option<Task>,
     port: Option<u16>,
+    proxy: Option<Proxy>,
 }
 
 impl Streams {
@@ -118,11 +147,36 @@ impl Streams {
 
     fn with_timing(server: Option<StreamServer>, timing: Timing) -> Self {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
-        let shared = Shared { outbound: Arc::default(), ledger: Mutex::default(), events: sender, timing };
-        let shared = Arc::new(shared);
-        let port = server.as_ref().map(StreamServer::port);
-        let accepting = server.map(|server| Task(tokio::spawn(server.serve(Arc::clone(&shared)))));
-        Self { shared, events, _accepting: accepting, port }
+        let shared = Arc::new(Shared {
+            outbound: Arc::default(),
+            ledger: Mutex::default(),
+            dial_error: Mutex::default(),
+            events: sender,
+            timing,
+        });
+        let mut streams = Self { shared, events, accepting: None, port: None, proxy: None };
+        streams.listen(server);
+        streams
+    }
+
+    /// Accepts streams from `server` from now on. Open streams continue.
+    pub fn listen(&mut self, server: Option<StreamServer>) {
+        self.port = server.as_ref().map(StreamServer::port);
+        self.accepting = server.map(|server| Task(tokio::spawn(server.serve(Arc::clone(&self.shared)))));
+    }
+
+    /// Stops accepting streams, and waits until the port is free. Open streams continue.
+    pub async fn stop_listening(&mut self) {
+        self.port = None;
+        if let Some(mut accepting) = self.accepting.take() {
+            accepting.0.abort();
+            let _cancelled = (&mut accepting.0).await;
+        }
+    }
+
+    /// Sets the proxy for the streams that are dialled from now on.
+    pub fn set_proxy(&mut self, proxy: Option<Proxy>) {
+        self.proxy = proxy;
     }
 
     /// Waits for the next event. Cancel-safe.
@@ -130,15 +184,28 @@ impl Streams {
         self.events.recv().await.expect("`shared` holds a sender as long as this lives")
     }
 
-    /// Dials `remote` and immediately returns the stream's number. Datagrams that are sent before the stream is open
+    /// Dials `to` and immediately returns the stream's number. Datagrams that are sent before the stream is open
     /// wait in its queue. Returns `None` if there are [`DIALLED_MAX`] dialled streams already.
     #[must_use]
-    pub fn dial(&self, remote: SocketAddr) -> Option<u32> {
+    pub fn dial(&self, to: impl Into<StreamAddress>) -> Option<u32> {
+        self.dial_with_fallback(to.into(), vec![])
+    }
+
+    /// Like [`Streams::dial`], with addresses to try if the name in a URL cannot be resolved.
+    #[must_use]
+    pub fn dial_with_fallback(&self, to: StreamAddress, fallback: Vec<IpAddr>) -> Option<u32> {
         let permit = lock(&self.shared.ledger).dial()?;
         let stream = self.shared.outbound.register();
         let number = stream.number;
-        tokio::spawn(connection::dial(Arc::clone(&self.shared), permit, stream, remote));
+        let dial = Dial { to, fallback, proxy: self.proxy.clone(), timing: self.shared.timing };
+        tokio::spawn(connection::dial(Arc::clone(&self.shared), permit, stream, dial));
         Some(number)
+    }
+
+    /// Why a URL or the proxy has failed, unless a dial has succeeded since.
+    #[must_use]
+    pub fn dial_error(&self) -> Option<DialError> {
+        lock(&self.shared.dial_error).clone()
     }
 
     /// Closes a stream at once. Its queue is lost, and there is no `Closed` event, but earlier events may still

@@ -5,10 +5,12 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use tokio::net::TcpListener;
+use wire::StreamUrl;
+use wire::address::is_private;
 
-use super::Shared;
-use super::connection;
+use super::connection::{self, Accepted};
 use super::limits::{ACCEPT_PAUSE, BACKLOG};
+use super::{Shared, tls};
 use crate::sync::lock;
 use platform::clock;
 
@@ -16,9 +18,25 @@ use platform::clock;
 pub struct StreamServer {
     listener: TcpListener,
     port: u16,
+    url: Option<StreamUrl>,
 }
 
 impl StreamServer {
+    /// Listens as the configuration says, or else on the number of the UDP port. Also returns a sentence for the operator
+    /// if the URL cannot work.
+    #[must_use]
+    pub fn configured(settings: &config::Stream, udp_port: u16) -> (Option<Self>, Option<String>) {
+        let Some(url) = settings.served_url() else {
+            return (Self::on_port(settings.listen.unwrap_or(udp_port), udp_port), None);
+        };
+        let port = settings.listen.unwrap_or(url.server().port);
+        let (server, problem) = match Self::on_every_address(port) {
+            Ok(server) => (Some(server), None),
+            Err(error) => (Self::on_port(udp_port, udp_port), Some(problem(url, port, udp_port, &error))),
+        };
+        (server.map(|server| Self { url: Some(url.clone()), ..server }), problem)
+    }
+
     /// Listens on `local`. On `[::]`, accepts IPv4 too. Must be called in a tokio runtime.
     ///
     /// # Errors
@@ -26,7 +44,7 @@ impl StreamServer {
     pub fn bind(local: SocketAddr) -> io::Result<Self> {
         let listener = platform::stream::listen(local, BACKLOG)?;
         let port = listener.local_addr()?.port();
-        Ok(Self { listener, port })
+        Ok(Self { listener, port, url: None })
     }
 
     /// Listens on every address, on `port` or otherwise on `other_port`. If `port` is 0, does not listen at all. It
@@ -66,14 +84,21 @@ impl StreamServer {
 
     /// Accepts connections forever. Each has its own task.
     pub(super) async fn serve(self, shared: Arc<Shared>) {
+        let host = self.url.as_ref().map_or("localhost", |url| &url.server().host);
+        let tls = Arc::new(tls::Acceptor::new(host));
         loop {
             match self.listener.accept().await {
                 Ok((stream, remote)) => {
                     let remote = SocketAddr::new(remote.ip().to_canonical(), remote.port());
-                    let admitted = lock(&shared.ledger).accept(remote.ip(), clock::now());
+                    let is_proxy = self.url.is_some() && is_nearby(remote, stream.local_addr().ok());
+                    let admitted = match is_proxy {
+                        true => lock(&shared.ledger).accept_proxy(clock::now()),
+                        false => lock(&shared.ledger).accept(remote.ip(), clock::now()),
+                    };
                     match admitted {
                         Ok(permit) => {
-                            tokio::spawn(connection::accept(Arc::clone(&shared), permit, stream, remote));
+                            let accepted = Accepted { stream, remote, permit, is_proxy };
+                            tokio::spawn(connection::accept(Arc::clone(&shared), Arc::clone(&tls), accepted));
                         }
                         Err(refusal) => tracing::debug!(%remote, ?refusal, "a stream was refused"),
                     }
@@ -85,4 +110,26 @@ impl StreamServer {
             }
         }
     }
+}
+
+/// Whether a connection may come from the operator's reverse proxy: on this machine, in a container or in the LAN.
+fn is_nearby(remote: SocketAddr, local: Option<SocketAddr>) -> bool {
+    is_private(remote.ip()) || local.is_some_and(|local| local.ip().to_canonical() == remote.ip())
+}
+
+/// Explains why `url` cannot be served on `port`, and what to do.
+fn problem(url: &StreamUrl, port: u16, other_port: u16, error: &io::Error) -> String {
+    let failure = format!("Cannot accept streams for {url} on TCP port {port}");
+    if error.kind() != io::ErrorKind::AddrInUse || port != url.server().port {
+        return format!(
+            "{failure}: {error}; set `stream.listen` to another port, and forward the URL to it."
+        );
+    }
+    let path = url.path();
+    format!(
+        "{failure}, because another program uses it: set `stream.listen = {other_port}`, and let your web server forward \
+         the URL. Caddy: `reverse_proxy {path} 127.0.0.1:{other_port}`. nginx: `location = {path} {{ proxy_pass \
+         http://127.0.0.1:{other_port}; proxy_http_version 1.1; proxy_set_header Upgrade $http_upgrade; proxy_set_header \
+         Connection upgrade; proxy_set_header X-Forwarded-For $remote_addr; }}`."
+    )
 }

@@ -1,6 +1,6 @@
 //! Streams over loopback, between two nodes and with misbehaving clients.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -29,18 +29,21 @@ async fn pair() -> ((Streams, u32), (Streams, u32)) {
     let (mut there, address) = server(Timing::default());
     let mut here = Streams::new(None);
     let ours = here.dial(address).unwrap();
-    assert_eq!(next(&mut here).await, StreamEvent::Opened { number: ours, remote: address, dialled: true });
+    assert_eq!(
+        next(&mut here).await,
+        StreamEvent::Opened { number: ours, remote: address.into(), dialled: true }
+    );
     let StreamEvent::Opened { number: theirs, remote, dialled: false } = next(&mut there).await else {
         panic!("not opened");
     };
-    assert_eq!(remote.ip(), Ipv4Addr::LOCALHOST);
+    assert_eq!(remote.server().host, "127.0.0.1");
     ((there, theirs), (here, ours))
 }
 
 /// An upgraded client under the test's control.
 async fn stranger(streams: &mut Streams, address: SocketAddr) -> (TcpStream, u32) {
     let mut stream = TcpStream::connect(address).await.unwrap();
-    assert!(upgrade::ask(&mut stream, address).await.unwrap().is_empty());
+    assert!(upgrade::ask(&mut stream, &address.into()).await.unwrap().is_empty());
     let StreamEvent::Opened { number, dialled: false, .. } = next(streams).await else {
         panic!("not opened");
     };
@@ -94,6 +97,47 @@ async fn datagrams_of_every_length_go_both_ways() {
         assert_eq!(next(&mut here).await, StreamEvent::Datagram { number: ours, bytes });
     }
     assert_eq!((there.counts(), here.counts()), ((1, 0), (0, 1)));
+}
+
+/// The settings of a node whose URL is on this port of the loopback address.
+fn settings(port: u16) -> config::Stream {
+    config::Stream { url: format!("wss://127.0.0.1:{port}/a").parse().ok(), ..config::Stream::default() }
+}
+
+#[tokio::test]
+async fn a_url_is_dialled_with_tls_on_the_port_that_also_accepts_plain_streams() {
+    let (mut there, address) = server(Timing::default());
+    let mut here = Streams::new(None);
+    let url = StreamAddress::Url(settings(address.port()).url.unwrap());
+    let ours = here.dial(url.clone()).unwrap();
+    assert_eq!(next(&mut here).await, StreamEvent::Opened { number: ours, remote: url, dialled: true });
+    let StreamEvent::Opened { number, .. } = next(&mut there).await else { panic!("not opened") };
+    let bytes = vec![7; DATAGRAM_LENGTH_MAX];
+    here.sender().try_send(ours, bytes.clone()).unwrap();
+    assert_eq!(next(&mut there).await, StreamEvent::Datagram { number, bytes: bytes.clone() });
+    there.sender().try_send(number, bytes.clone()).unwrap();
+    assert_eq!(next(&mut here).await, StreamEvent::Datagram { number: ours, bytes });
+    let _plain = stranger(&mut there, address).await;
+}
+
+#[tokio::test]
+async fn a_taken_port_of_the_url_is_explained_and_a_reverse_proxy_may_open_many_streams() {
+    let web_server = TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).await.unwrap();
+    let settings = settings(web_server.local_addr().unwrap().port());
+    let (_, problem) = StreamServer::configured(&settings, 0);
+    assert!(problem.unwrap().contains("`reverse_proxy /a 127.0.0.1:0`"));
+    drop(web_server);
+    let (server, problem) = StreamServer::configured(&settings, 0);
+    assert_eq!(problem, None);
+    let mut there = Streams::new(server);
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, there.port().unwrap()));
+    let mut clients = vec![];
+    for _ in 0..3 * ACCEPTED_PER_PREFIX_MAX {
+        clients.push(stranger(&mut there, address).await);
+    }
+    there.stop_listening().await;
+    assert_eq!(there.counts(), (clients.len(), 0));
+    assert_eq!(StreamServer::configured(&settings, 0).1, None);
 }
 
 #[tokio::test]
@@ -179,7 +223,7 @@ async fn accepts_sixteen_streams_per_address_and_dials_at_most_sixteen() {
     }
     assert_eq!((there.counts(), here.counts()), ((16, 0), (0, 16)));
     let mut one_more = TcpStream::connect(address).await.unwrap();
-    assert!(upgrade::ask(&mut one_more, address).await.is_err());
+    assert!(upgrade::ask(&mut one_more, &address.into()).await.is_err());
     here.close(numbers[3]);
     assert!(matches!(next(&mut there).await, StreamEvent::Closed { reason: CloseReason::Ended, .. }));
     let _again = stranger(&mut there, address).await;
@@ -336,7 +380,7 @@ async fn a_port_in_use_falls_back_to_another_and_port_0_disables_listening() {
         let here = Streams::new(None);
         let _number = here.dial(address).unwrap();
         let StreamEvent::Opened { remote, .. } = next(&mut there).await else { panic!("not opened") };
-        assert_eq!(remote.ip(), address.ip());
+        assert_eq!(remote.server().address(), Some(address.ip()));
         drop(here);
         assert!(matches!(next(&mut there).await, StreamEvent::Closed { .. }));
     }

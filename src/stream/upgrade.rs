@@ -5,8 +5,9 @@
 //! ([`judge`], [`is_our_answer`]) are separate from those that do I/O.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::IpAddr;
 
+use overlay::StreamAddress;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_tungstenite::tungstenite::Error;
 use tokio_tungstenite::tungstenite::error::ProtocolError::{WrongHttpMethod, WrongHttpVersion};
@@ -18,11 +19,10 @@ use tokio_tungstenite::tungstenite::http::header::{
     CONNECTION, HeaderMap, HeaderName, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
     UPGRADE,
 };
+use wire::endpoint::STREAM_PATH;
 
 use super::limits::{HEAD_LENGTH_MAX, HEADERS_MAX};
 
-/// The path of the WebSocket's URL.
-pub const PATH: &str = "/hopmesh";
 /// The subprotocol, which distinguishes Hopmesh from other WebSockets.
 const PROTOCOL: &str = "hopmesh";
 
@@ -41,27 +41,39 @@ impl From<io::Error> for UpgradeError {
     }
 }
 
+/// A request that was accepted.
+#[derive(Debug)]
+pub(super) struct Answered {
+    /// The bytes that followed it.
+    pub(super) rest: Vec<u8>,
+    /// The client that a reverse proxy has named. Any other sender can claim this too.
+    pub(super) forwarded_for: Option<IpAddr>,
+}
+
 /// The response to a request.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
     /// Accept the upgrade, with this proof.
     Switch(String),
-    /// 426: the path is right, but the request is not a valid upgrade.
+    /// 426: the path is our usual one, but the request is not a valid upgrade.
     UpgradeRequired,
     /// 404: there is nothing at this path.
     NotFound,
 }
 
-/// Reads a request and answers it. Returns the bytes that followed the request.
-pub(super) async fn answer<S>(stream: &mut S) -> Result<Vec<u8>, UpgradeError>
+/// Reads a request and answers it.
+pub(super) async fn answer<S>(stream: &mut S) -> Result<Answered, UpgradeError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let head = read_head(stream, b"GET /").await?;
     let verdict = head.as_ref().map_or(Verdict::NotFound, |(head, _)| judge(head));
     stream.write_all(response(&verdict).as_bytes()).await?;
+    stream.flush().await?;
     match (verdict, head) {
-        (Verdict::Switch(_), Some((_, rest))) => Ok(rest),
+        (Verdict::Switch(_), Some((head, rest))) => {
+            Ok(Answered { rest, forwarded_for: forwarded_for(&head) })
+        }
         (Verdict::Switch(_) | Verdict::UpgradeRequired | Verdict::NotFound, _) => {
             stream.shutdown().await?;
             Err(UpgradeError::Refused)
@@ -70,12 +82,13 @@ where
 }
 
 /// Requests an upgrade. Returns the bytes that followed the response.
-pub(super) async fn ask<S>(stream: &mut S, remote: SocketAddr) -> Result<Vec<u8>, UpgradeError>
+pub(super) async fn ask<S>(stream: &mut S, to: &StreamAddress) -> Result<Vec<u8>, UpgradeError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let key = generate_key();
-    stream.write_all(request(remote, &key).as_bytes()).await?;
+    stream.write_all(request(to, &key).as_bytes()).await?;
+    stream.flush().await?;
     match read_head(stream, b"HTTP/1.1 101").await? {
         Some((head, rest)) if is_our_answer(&head, &key) => Ok(rest),
         Some(_) | None => Err(UpgradeError::Refused),
@@ -84,7 +97,7 @@ where
 
 /// Reads up to the empty line that ends a head. Returns the head and the bytes that followed it, or `None` if the
 /// head does not start with `beginning` or is too long.
-async fn read_head<S>(stream: &mut S, beginning: &[u8]) -> io::Result<Option<(Vec<u8>, Vec<u8>)>>
+pub(super) async fn read_head<S>(stream: &mut S, beginning: &[u8]) -> io::Result<Option<(Vec<u8>, Vec<u8>)>>
 where
     S: AsyncRead + Unpin,
 {
@@ -111,11 +124,13 @@ where
     }
 }
 
-fn request(remote: SocketAddr, key: &str) -> String {
-    // Rebuild the address without its IPv6 scope, which has no meaning for other machines.
-    let host = SocketAddr::new(remote.ip(), remote.port());
+fn request(to: &StreamAddress, key: &str) -> String {
+    let (host, path) = match to {
+        StreamAddress::Ip(_) => (to.server().to_string(), STREAM_PATH),
+        StreamAddress::Url(url) => (url.authority(), url.path()),
+    };
     format!(
-        "GET {PATH} HTTP/1.1\r\nHost: {host}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+        "GET {path} HTTP/1.1\r\nHost: {host}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
          Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {key}\r\nSec-WebSocket-Protocol: {PROTOCOL}\r\n\r\n"
     )
 }
@@ -135,22 +150,28 @@ fn response(verdict: &Verdict) -> String {
     }
 }
 
-/// Decides how to answer a complete request head.
+/// Decides how to answer a complete request head. An upgrade may have any path, because a reverse proxy can change it.
 fn judge(head: &[u8]) -> Verdict {
-    if head.split(|byte| *byte == b' ').nth(1) != Some(PATH.as_bytes()) {
-        return Verdict::NotFound;
-    }
+    let is_usual_path = head.split(|byte| *byte == b' ').nth(1) == Some(STREAM_PATH.as_bytes());
+    let refusal = if is_usual_path { Verdict::UpgradeRequired } else { Verdict::NotFound };
     let request = match Request::try_parse(head) {
         Ok(Some((_, request))) if request.headers().len() <= HEADERS_MAX => request,
-        Err(Error::Protocol(WrongHttpMethod | WrongHttpVersion)) => return Verdict::UpgradeRequired,
+        Err(Error::Protocol(WrongHttpMethod | WrongHttpVersion)) => return refusal,
         Ok(_) | Err(_) => return Verdict::NotFound,
     };
     let headers = request.headers();
     let is_upgrade = create_response(&request).is_ok() && lists(headers, SEC_WEBSOCKET_PROTOCOL, PROTOCOL);
     match only(headers, SEC_WEBSOCKET_KEY) {
         Some(key) if is_upgrade => Verdict::Switch(derive_accept_key(key.as_bytes())),
-        Some(_) | None => Verdict::UpgradeRequired,
+        Some(_) | None => refusal,
     }
+}
+
+/// The last address in `X-Forwarded-For`. The nearest proxy has added it; the client may have made up the others.
+fn forwarded_for(head: &[u8]) -> Option<IpAddr> {
+    let (_, request) = Request::try_parse(head).ok()??;
+    let line = request.headers().get_all("x-forwarded-for").iter().next_back()?;
+    line.to_str().ok()?.rsplit(',').next()?.trim().parse().ok()
 }
 
 /// Whether a response accepts the upgrade that was requested with this key.

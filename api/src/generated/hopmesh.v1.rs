@@ -1400,7 +1400,7 @@ pub struct Path {
     #[prost(enumeration = "PathKind", tag = "1")]
     #[serde(serialize_with = "crate::json::name::<PathKind, _>")]
     pub kind: i32,
-    /// Address of the peer, as ADDRESS:PORT; absent without a direct path.
+    /// Address of the peer, as ADDRESS:PORT, or the URL of a stream; absent without a direct path.
     #[prost(string, optional, tag = "2")]
     pub remote: ::core::option::Option<::prost::alloc::string::String>,
     /// Round-trip time in milliseconds; absent until measured.
@@ -1547,6 +1547,17 @@ pub struct NetcheckReply {
     /// The prefix through which this machine reaches IPv4 addresses; present only in a network with just IPv6 and NAT64.
     #[prost(string, optional, tag = "20")]
     pub nat64_prefix: ::core::option::Option<::prost::alloc::string::String>,
+    /// Access from networks that allow only the web; absent in replies of older daemons.
+    #[prost(message, optional, tag = "15")]
+    pub web_access: ::core::option::Option<WebAccess>,
+}
+/// Access from networks that allow only the web.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WebAccess {
+    /// Names of the members that accept streams with TLS on port 443. Without one, machines in such networks cannot connect.
+    #[prost(string, repeated, tag = "1")]
+    pub members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The behaviour of the NAT or firewall in front of a node, in the terms of RFC 4787.
 #[derive(serde::Serialize)]

@@ -53,6 +53,7 @@ fn netcheck() -> api::NetcheckReply {
         dht: Some(api::Dht { enabled: true, nodes: 120, bootstrapped: true, last_published_s: Some(305.0) }),
         keepalive_s: Some(25.0),
         nat64_prefix: None,
+        web_access: Some(api::WebAccess { members: vec![text("b")] }),
         problems: vec![text("The NAT is hard: do something.")],
     }
 }
@@ -130,6 +131,7 @@ fn netcheck_as_json() {
             "dht": { "enabled": true, "nodes": 120, "bootstrapped": true, "last_published_s": 305.0 },
             "keepalive_s": 25.0,
             "nat64_prefix": null,
+            "web_access": { "members": ["b"] },
             "problems": ["The NAT is hard: do something."],
         })
     );
@@ -181,6 +183,7 @@ seen as       198.51.100.1:10300 by b, c; 198.51.100.1:3462 by d
 candidates    192.168.1.5:41820  198.51.100.1:10300
 port mapping  198.51.100.1:41820 via UPnP
 anchors       b 12.4 ms
+web access    TLS on port 443 at b
 LAN           on, 2 beacons received
 DHT           120 nodes known, published 5 min 5 s ago
 keepalive     every 25 s
@@ -221,6 +224,8 @@ fn netcheck_shows_the_anchor_role_and_the_dht_state() {
     };
     let out = said(api::NetcheckReply { is_anchor: true, ..<_>::default() });
     assert!(out.contains("anchors       this node is one; others: none known\n"), "{out}");
+    let out = said(api::NetcheckReply { web_access: Some(<_>::default()), ..<_>::default() });
+    assert!(out.contains("web access    none: no member") && out.contains("`stream.url`"), "{out}");
     let seen = |n| api::Observation { address: format!("192.0.2.{n}:7"), observer: text("b") };
     let out = said(api::NetcheckReply { observed: (1..=9).map(seen).collect(), ..<_>::default() });
     assert!(out.contains(" by b; and 5 more\n"), "{out}");

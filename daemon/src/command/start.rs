@@ -88,10 +88,15 @@ impl Start {
             log::start(log::only_problems(params.settings.log.level))?;
             let mut line = ProgressLine::new(self.title(context, false), err);
             launch::prepare(params, &mut |step| line.show(step))?;
+            driver::save_proxy(state_dir).map_err(anyhow::Error::from)?;
         } else {
             invite.map_or(Ok(()), |invite| driver::check_member_of(state_dir, &invite))?;
             if !Systemd::at(Path::new("/")).is_active(&network) {
                 clean_up_foreground_run(state_dir)?;
+                // A full disk must not keep a member from starting.
+                if let Err(error) = driver::save_proxy(state_dir) {
+                    let _lost = writeln!(err, "cannot save the proxy for the service: {error}");
+                }
             }
         }
         context.print_json(&Prepared { network, first_invite_s, is_new })

@@ -8,14 +8,15 @@ mod advice;
 
 pub use advice::describe_nat;
 
-use super::Node;
+use super::{Node, endpoints};
 use crate::limits::STREAM_PORT;
 use crate::peer::{ConnectState, Peer, PeerState};
 use advice::{Side, Situation, advise, reason};
 use nat::{PunchResult, Remote};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
-use wire::{Candidate, Name, NatProfile, NodeId};
+use wire::{Candidate, Name, NatProfile, NodeId, Revision};
 
 /// How packets travel to a peer.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -74,6 +75,8 @@ pub struct Netcheck {
     pub beacons: Option<u64>,
     /// Interval of the keepalives; `None` until the lifetime of NAT mappings is known.
     pub keepalive: Option<Duration>,
+    /// The members that accept streams with TLS on port 443, including ourselves.
+    pub web_members: Vec<Name>,
 }
 
 /// Our address as seen by another node or server.
@@ -250,7 +253,23 @@ impl Node {
             is_anchor: reachability.is_anchor,
             beacons: self.peering.discovery.beacons_received(),
             keepalive: self.peering.roster.idle_interval(),
+            web_members: self.web_members(),
         }
+    }
+
+    /// The members that have a URL on port 443, or listen there and are known to speak TLS.
+    fn web_members(&self) -> Vec<Name> {
+        let mut nodes = BTreeSet::new();
+        for (node, url) in endpoints::urls(&self.directory, self.members()) {
+            nodes.extend((url.server().port == STREAM_PORT).then_some(node));
+        }
+        for (node, state) in self.peering.link_states.topology().states() {
+            let revisions = self.transport.peers.get(node).and_then(|peer| peer.revisions);
+            let has_tls = *node == self.identity.node()
+                || revisions.is_some_and(|revisions| revisions.highest() >= Revision::SEVENTH);
+            nodes.extend((has_tls && state.stream_port == Some(STREAM_PORT)).then_some(*node));
+        }
+        nodes.iter().map(|node| self.name_of(node)).collect()
     }
 
     /// Explains how a node is reached. `None` for ourselves and for nodes that have never been members.
@@ -278,7 +297,7 @@ impl Node {
             },
             theirs,
             has_anchor: netcheck.is_anchor || !netcheck.anchors.is_empty(),
-            has_web_port: topology.states().any(|(_, state)| state.stream_port == Some(STREAM_PORT)),
+            has_web_port: !netcheck.web_members.is_empty(),
             addresses: targets.len(),
         };
         let (mut attempts, next_handshake) =

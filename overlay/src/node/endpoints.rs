@@ -1,15 +1,16 @@
 //! Endpoints: publishes the DNS names and URLs of this node, and reads those of other members.
 
 use super::Node;
+use super::directory::Directory;
 use crate::limits::MEMBER_NAMES_MAX;
-use crate::members::may_admit;
+use crate::members::{Members, may_admit};
 use crate::peer::Peer;
 use nat::Source;
 use std::net::SocketAddr;
 use std::time::Instant;
 use wire::endpoint::ENDPOINTS_MAX;
 use wire::record::{Content, Key};
-use wire::{Candidate, Endpoint, HostPort, Kind, NodeId};
+use wire::{Candidate, Endpoint, HostPort, Kind, NodeId, StreamUrl};
 
 impl Node {
     /// Sets the DNS names and URLs under which this node can be reached, the preferred one first. Only the first
@@ -95,18 +96,44 @@ impl Node {
         ranked.into_iter().map(|(_, endpoint)| endpoint).take(ENDPOINTS_MAX).collect()
     }
 
-    /// The members that have a record of endpoints.
     fn endpoint_owners(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let owners = self.directory.registry().of_kind(Kind::Endpoints).map(|record| record.body().owner);
-        owners.filter(|node| self.members().credentials(node).is_some())
+        owners(&self.directory, self.members())
     }
 
     fn endpoints_of(&self, node: NodeId) -> Vec<Endpoint> {
-        let record = self.directory.registry().get(&key_of_endpoints(node));
-        match record.and_then(|record| record.content(&self.members().id()).ok()) {
-            Some(Content::Endpoints { endpoints, .. }) => endpoints,
-            _ => vec![],
+        published_by(node, &self.directory, self.members())
+    }
+}
+
+/// The URLs of all members, including ours. They are unverified claims.
+pub(super) fn urls(directory: &Directory, members: &Members) -> Vec<(NodeId, StreamUrl)> {
+    let mut urls = vec![];
+    for node in owners(directory, members) {
+        for endpoint in published_by(node, directory, members) {
+            if let Endpoint::Url(url) = endpoint {
+                urls.push((node, url));
+            }
         }
+    }
+    urls
+}
+
+/// The members that claim this URL.
+pub(super) fn owners_of(url: &StreamUrl, directory: &Directory, members: &Members) -> Vec<NodeId> {
+    urls(directory, members).into_iter().filter(|(_, other)| other == url).map(|(node, _)| node).collect()
+}
+
+/// The members that have a record of endpoints.
+fn owners<'a>(directory: &'a Directory, members: &'a Members) -> impl Iterator<Item = NodeId> + 'a {
+    let owners = directory.registry().of_kind(Kind::Endpoints).map(|record| record.body().owner);
+    owners.filter(|node| members.credentials(node).is_some())
+}
+
+fn published_by(node: NodeId, directory: &Directory, members: &Members) -> Vec<Endpoint> {
+    let record = directory.registry().get(&key_of_endpoints(node));
+    match record.and_then(|record| record.content(&members.id()).ok()) {
+        Some(Content::Endpoints { endpoints, .. }) => endpoints,
+        _ => vec![],
     }
 }
 

@@ -1,5 +1,6 @@
 //! A Node's requests to its environment, and the events that it reports.
 
+use crate::StreamAddress;
 use crate::app_record::AppRecords;
 use crate::guest::HostedGuests;
 use crate::state::StateFile;
@@ -7,7 +8,7 @@ use crate::tables::Tables;
 use ipnet::IpNet;
 use nat::{Remote, SocketId};
 use registry::Zone;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::icmp::Unreachable;
@@ -40,7 +41,7 @@ pub enum Output {
     /// Set the MTU of the interface, in bytes.
     InterfaceMtu(u16),
     /// Open a TCP stream to this address, then call [`super::Node::handle_stream_opened`].
-    Dial(SocketAddr),
+    Dial(StreamAddress),
     /// Close a stream that another node opened.
     CloseStream(u32),
     /// Open UDP sockets on any free ports, with consecutive ids.

@@ -51,6 +51,7 @@ pub(super) use handshake::initiator::handle_cookie_reply;
 pub(crate) use punching::Punching;
 
 pub use stream::DialStreams;
+pub(super) use stream::is_cut_off;
 pub(super) use transport::Transport;
 
 use crate::drops::DropReason;

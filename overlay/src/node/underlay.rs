@@ -2,15 +2,16 @@
 //! and the ways to find peers.
 
 use super::invites::{InviteState, InviteView};
-use super::peering::{Carriers, DhtEvent, path_mtu};
-use super::{CommandError, Node, Selected};
+use super::peering::{Carriers, DhtEvent, is_cut_off, path_mtu};
+use super::{CommandError, Node, Selected, endpoints};
+use crate::StreamAddress;
 use crate::drops::DropReason;
 use crate::state::Contact;
 use nat::{Remote, Source};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 use wire::datagram::{AddressRecordStage, Datagram};
-use wire::{Candidate, NodeId};
+use wire::{Candidate, NodeId, StreamUrl};
 
 /// The addresses of this machine.
 impl Node {
@@ -74,8 +75,33 @@ impl Node {
 
     /// A stream was opened, and `remote` is its other end. If we opened it, starts handshakes with the peers that may
     /// be there.
-    pub fn handle_stream_opened(&mut self, number: u32, remote: SocketAddr, dialled: bool, now: Instant) {
-        self.peering.streams.handle_opened(number, remote, dialled, &mut self.transport.peers, now);
+    pub fn handle_stream_opened(&mut self, number: u32, remote: &StreamAddress, dialled: bool, now: Instant) {
+        self.with_peering(
+            |peering, context| peering.streams.handle_opened(number, remote, dialled, context, now),
+            now,
+        );
+    }
+
+    /// Sets the URLs of the invite with which this node has joined, the most promising first. They are dialled while it
+    /// knows no member's URL.
+    pub fn handle_invite_urls(&mut self, urls: Vec<StreamUrl>) {
+        self.peering.streams.invite_urls = urls;
+    }
+
+    /// The addresses of the members that have this URL, in case its name cannot be resolved.
+    #[must_use]
+    pub fn addresses_behind(&self, url: &StreamUrl) -> Vec<IpAddr> {
+        let owners = endpoints::owners_of(url, &self.directory, self.members());
+        let peers = owners.iter().filter_map(|node| self.transport.peers.get(node));
+        let candidates = peers.flat_map(|peer| peer.paths.candidates.targets());
+        nat::distinct(candidates.map(|candidate| candidate.socket_address().ip()), usize::MAX)
+    }
+
+    /// Whether peers are missing, and this machine's network may be the reason.
+    #[must_use]
+    pub fn is_cut_off(&self) -> bool {
+        let peers = &self.transport.peers;
+        peers.missing().next().is_some() && is_cut_off(peers, self.peering.link_states.topology())
     }
 
     /// A stream was closed.

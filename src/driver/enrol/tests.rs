@@ -151,7 +151,8 @@ fn a_joiner_reports_the_contacted_and_the_answering_nodes() {
     invite.addresses.insert(0, Candidate::new(deaf.local_addr().unwrap()).unwrap());
     let udp = Udp::bind(0).unwrap();
     let mut reported = vec![];
-    let transports = Transports { udp: &udp, lan: &MulticastClient::default(), tcp: false, dht: None };
+    let transports =
+        Transports { udp: &udp, lan: &MulticastClient::default(), tcp: false, proxy: None, dht: None };
     let identity = Identity::generate([7; 32]);
     let Joined { network, contacts, .. } =
         block_on(enrol(transports, invite, identity, name("b"), true, |step| {
@@ -175,7 +176,8 @@ fn an_invite_without_addresses_fails_with_a_remedy() {
     let udp = Udp::bind(0).unwrap();
     let mut reported = 0;
     let identity = Identity::generate([7; 32]);
-    let transports = Transports { udp: &udp, lan: &MulticastClient::default(), tcp: false, dht: None };
+    let transports =
+        Transports { udp: &udp, lan: &MulticastClient::default(), tcp: false, proxy: None, dht: None };
     let Err(error) = block_on(enrol(transports, invite, identity, name("b"), true, |_| reported += 1)) else {
         panic!("joined by nobody")
     };
@@ -192,8 +194,13 @@ fn a_joiner_does_not_block_other_tasks_of_its_runtime() {
     block_on(async {
         let joining = tokio::spawn(async {
             let udp = Udp::bind(0).unwrap();
-            let transports =
-                Transports { udp: &udp, lan: &MulticastClient::default(), tcp: false, dht: None };
+            let transports = Transports {
+                udp: &udp,
+                lan: &MulticastClient::default(),
+                tcp: false,
+                proxy: None,
+                dht: None,
+            };
             enrol(transports, invite, Identity::generate([7; 32]), name("b"), true, |_| {}).await.is_ok()
         });
         silent.set_nonblocking(true).unwrap();

@@ -6,13 +6,13 @@ use super::*;
 const KEY: &str = "dGhlIHNhbXBsZSBub25jZQ==";
 const PROOF: &str = "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=";
 
-fn remote() -> SocketAddr {
-    "[2001:db8::1]:443".parse().unwrap()
+fn remote() -> StreamAddress {
+    StreamAddress::Ip("[2001:db8::1]:443".parse().unwrap())
 }
 
 #[test]
 fn our_request_is_accepted_with_the_standard_accept_key() {
-    let request = request(remote(), KEY);
+    let request = request(&remote(), KEY);
     assert!(request.contains("\r\nHost: [2001:db8::1]:443\r\n"), "{request}");
     let verdict = judge(request.as_bytes());
     assert_eq!(verdict, Verdict::Switch(PROOF.to_owned()));
@@ -30,13 +30,26 @@ fn a_request_rewritten_by_a_proxy_is_accepted() {
 }
 
 #[test]
-fn another_path_or_a_non_http_request_gets_404() {
-    let right = request(remote(), KEY);
-    for (from, to) in
-        [("/hopmesh ", "/ "), ("/hopmesh ", "/hopmesh/ "), ("/hopmesh ", "/hopmesh?x "), ("HTTP/1.1", "HTTP")]
-    {
-        assert_eq!(judge(right.replacen(from, to, 1).as_bytes()), Verdict::NotFound, "{to}");
-    }
+fn a_url_gives_the_host_and_any_path() {
+    let request = request(&StreamAddress::Url("wss://mesh.example/a/b".parse().unwrap()), KEY);
+    assert!(request.starts_with("GET /a/b HTTP/1.1\r\nHost: mesh.example\r\n"), "{request}");
+    assert_eq!(judge(request.as_bytes()), Verdict::Switch(PROOF.to_owned()));
+}
+
+#[test]
+fn only_the_last_forwarded_address_counts() {
+    let named = |lines: &str| forwarded_for(format!("GET / HTTP/1.1\r\n{lines}\r\n").as_bytes());
+    let lines = "X-Forwarded-For: 192.0.2.1\r\nx-forwarded-for: 192.0.2.2, 2001:db8::3\r\n";
+    assert_eq!(named(lines), "2001:db8::3".parse().ok());
+    assert_eq!(named("X-Forwarded-For: 192.0.2.1, unknown\r\n"), None);
+    assert_eq!(named(""), None);
+}
+
+#[test]
+fn another_page_or_a_non_http_request_gets_404() {
+    let right = request(&remote(), KEY);
+    assert_eq!(judge(b"GET /hopmesh/ HTTP/1.1\r\n\r\n"), Verdict::NotFound);
+    assert_eq!(judge(right.replacen("HTTP/1.1", "HTTP", 1).as_bytes()), Verdict::NotFound);
     let many = "X: y\r\n".repeat(HEADERS_MAX);
     assert_eq!(judge(right.replacen("Host", &format!("{many}Host"), 1).as_bytes()), Verdict::NotFound);
     for garbage in [&b""[..], b"\r\n\r\n", b"\x16\x03\x01\x02\x00\x01\r\n\r\n", &[0xff; 4096]] {
@@ -46,7 +59,7 @@ fn another_path_or_a_non_http_request_gets_404() {
 
 #[test]
 fn a_request_for_our_path_must_be_a_valid_upgrade() {
-    let right = request(remote(), KEY);
+    let right = request(&remote(), KEY);
     for (from, to) in [
         ("GET", "POST"),
         ("HTTP/1.1", "HTTP/1.0"),
@@ -85,7 +98,7 @@ fn a_response_that_is_not_from_a_node_is_rejected() {
 }
 
 /// The result of `answer` for `bytes` that arrive in pieces, and its response.
-async fn answered(bytes: &[u8], piece: usize) -> (Result<Vec<u8>, UpgradeError>, String) {
+async fn answered(bytes: &[u8], piece: usize) -> (Result<Answered, UpgradeError>, String) {
     let (mut ours, theirs) = tokio::io::duplex(1 << 20);
     let (mut incoming, mut outgoing) = tokio::io::split(theirs);
     let send = async {
@@ -108,10 +121,10 @@ async fn answered(bytes: &[u8], piece: usize) -> (Result<Vec<u8>, UpgradeError>,
 #[tokio::test]
 async fn a_head_may_come_in_pieces_and_with_the_first_datagram() {
     for piece in [1, 3, 1000] {
-        let mut bytes = request(remote(), KEY).into_bytes();
+        let mut bytes = request(&remote(), KEY).into_bytes();
         bytes.extend_from_slice(b"\x82\x00\r\n\r\n");
         let (rest, said) = answered(&bytes, piece).await;
-        let rest = rest.unwrap();
+        let rest = rest.unwrap().rest;
         assert!(b"\x82\x00\r\n\r\n".starts_with(&rest), "{rest:?}");
         assert!(said.starts_with("HTTP/1.1 101 "), "{said}");
         assert!(piece != 1000 || rest.len() == 6);
@@ -120,8 +133,8 @@ async fn a_head_may_come_in_pieces_and_with_the_first_datagram() {
 
 #[tokio::test]
 async fn refusals_are_immediate_and_short() {
-    let wrong_path = request(remote(), KEY).replacen("/hopmesh", "/", 1);
-    let wrong_protocol = request(remote(), KEY).replacen("Protocol: hopmesh", "Protocol: x", 1);
+    let wrong_path = "GET / HTTP/1.1\r\n\r\n";
+    let wrong_protocol = request(&remote(), KEY).replacen("Protocol: hopmesh", "Protocol: x", 1);
     let long = format!("GET /hopmesh HTTP/1.1\r\nX: {}", "x".repeat(HEAD_LENGTH_MAX));
     for (bytes, status) in [
         (wrong_path.as_bytes(), "404"),

@@ -40,6 +40,7 @@ pub(super) fn netcheck(view: &Netcheck, reachability: &Reachability) -> api::Net
         }),
         keepalive_s: view.keepalive.map(|interval| interval.as_secs_f64()),
         problems: problems(view, reachability),
+        web_access: Some(api::WebAccess { members: texts(&view.web_members) }),
     }
 }
 

@@ -35,7 +35,7 @@ pub(super) struct Situation<'a> {
     pub(super) theirs: Side,
     /// Whether we know an anchor or are one.
     pub(super) has_anchor: bool,
-    /// Whether a member accepts TCP connections on port 443, which even the most restrictive networks allow.
+    /// Whether a member accepts TLS on port 443, which even the most restrictive networks allow.
     pub(super) has_web_port: bool,
     /// Number of addresses at which the peer may be dialled.
     pub(super) addresses: usize,
@@ -210,7 +210,7 @@ pub(super) fn advise(situation: &Situation<'_>) -> Vec<String> {
     }
     if **path == PathView::None && prospects != Prospects::Hopeless && !has_web_port {
         advice.push(
-            "If one of the two networks only allows web traffic, set `[stream] listen = 443` on a machine that is reachable from outside."
+            "If one of the two networks only allows web traffic, set `stream.url` on a machine that is reachable from outside."
                 .to_owned(),
         );
     }

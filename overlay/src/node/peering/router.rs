@@ -452,7 +452,7 @@ impl Peering {
         }
         let advertised = |node: &NodeId| self.link_states.topology().state(node)?.stream_port;
         let port_of = |node: &NodeId| advertised(node).or_else(|| self.discovered.stream_port(node));
-        self.streams.handle_timeout(port_of, context, now);
+        self.streams.handle_timeout(port_of, self.link_states.topology(), context, now);
     }
 
     /// Carries out the next action for the paths to a peer.

@@ -1,21 +1,24 @@
 //! Streams: datagrams over TCP, for networks that block UDP.
 //!
-//! While no peer is reachable over UDP, a node also opens TCP connections to all known addresses. A stream is one more
-//! path to the node at the other end. UDP is retried regularly and takes over as soon as it works.
+//! A node dials the URL of a peer that it cannot reach. While it is *cut off*, which means alone or only connected to
+//! machines that may be behind the same firewall, it dials all URLs and the addresses of all missing peers. A stream is
+//! one more path to the node at the other end. UDP is retried regularly and takes over as soon as it works.
 
 use super::Context;
+use crate::StreamAddress;
 use crate::limits::{
     STREAM_AFTER, STREAM_CHECK_INTERVAL, STREAM_DIALS_MAX, STREAM_PORT, STREAM_PROOF_TIME, STREAM_RETRY,
-    UDP_RETRY,
+    STREAM_RETRY_MAX, STREAM_URL_DIALS_MAX, UDP_RETRY,
 };
-use crate::node::Output;
+use crate::node::{Output, endpoints};
 use crate::peer::Peer;
 use crate::peers::Peers;
-use nat::{Remote, distinct};
+use nat::{Remote, Topology, distinct};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::Instant;
-use wire::{Candidate, NodeId};
+use std::time::{Duration, Instant};
+use wire::address::is_private;
+use wire::{NodeId, StreamUrl};
 
 /// When a node opens streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,9 +37,15 @@ pub(crate) struct Streams {
     /// Whether this host can open streams.
     is_enabled: bool,
     next_dial: Instant,
+    /// The pause after the next round of dials.
+    pause: Duration,
+    /// The number of rounds so far. Each takes the next addresses.
+    round: usize,
+    /// The number of missing peers at the last check.
+    missing: usize,
+    /// The URLs of our invite. They stand in for the records of members until we have those.
+    pub(crate) invite_urls: Vec<StreamUrl>,
     next_udp: Instant,
-    /// Position in the list of addresses where the next round starts.
-    turn: usize,
     /// Streams that other nodes opened, and when to check whether a peer uses them. The listener limits their number.
     accepted: BTreeMap<u32, Instant>,
 }
@@ -47,7 +56,10 @@ impl Streams {
             is_enabled: when != DialStreams::Never,
             next_dial: if when == DialStreams::AtOnce { now } else { now + STREAM_AFTER },
             next_udp: now + UDP_RETRY,
-            turn: 0,
+            pause: STREAM_RETRY,
+            round: 0,
+            missing: 0,
+            invite_urls: vec![],
             accepted: BTreeMap::new(),
         }
     }
@@ -57,9 +69,9 @@ impl Streams {
     pub(crate) fn handle_opened(
         &mut self,
         number: u32,
-        remote: SocketAddr,
+        remote: &StreamAddress,
         dialled: bool,
-        peers: &mut Peers,
+        context: &mut Context<'_>,
         now: Instant,
     ) {
         if !dialled {
@@ -67,14 +79,24 @@ impl Streams {
             self.accepted.insert(number, now + STREAM_PROOF_TIME);
             return;
         }
-        let stream = Remote::Stream(number);
-        for peer in peers.values_mut().filter(|peer| peer.is_missing()) {
-            let is_there =
-                peer.paths.candidates.targets().iter().any(|c| c.socket_address().ip() == remote.ip());
-            if is_there {
-                peer.paths.handle_stream(stream);
-                peer.reset_backoff(now);
+        let owners = match remote {
+            StreamAddress::Url(url) => endpoints::owners_of(url, context.directory, context.members),
+            StreamAddress::Ip(_) => vec![],
+        };
+        let may_be_there = |peer: &Peer| match remote {
+            StreamAddress::Ip(address) => {
+                peer.is_missing() && addresses_of(peer).any(|known| known.ip() == address.ip())
             }
+            // An invite does not say whose URL it is.
+            StreamAddress::Url(_) if owners.is_empty() => peer.is_missing(),
+            StreamAddress::Url(_) => !peer.is_connected() && owners.contains(&peer.node),
+        };
+        for peer in context.transport.peers.matching_mut(may_be_there) {
+            peer.paths.handle_stream(Remote::Stream(number));
+            if !peer.is_missing() {
+                peer.mark_used(now);
+            }
+            peer.reset_backoff(now);
         }
     }
 
@@ -109,30 +131,68 @@ impl Streams {
     pub(super) fn handle_timeout(
         &mut self,
         port_of: impl Fn(&NodeId) -> Option<u16>,
+        topology: &Topology,
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        if !context.transport.peers.is_alone() {
-            self.next_dial = now + STREAM_AFTER;
-            return self.retry_udp(&mut context.transport.peers, now);
+        let peers = &mut context.transport.peers;
+        if !peers.is_alone() {
+            self.retry_udp(peers, now);
         }
-        if !self.is_enabled || context.membership.is_revoked() || now < self.next_dial {
+        if !self.is_enabled || context.membership.is_revoked() || !self.begin_round(peers, now) {
             return;
         }
-        self.next_dial = now + STREAM_RETRY;
-        let mut addresses = vec![];
-        for peer in context.transport.peers.missing() {
-            let advertised = port_of(&peer.node);
-            for address in peer.paths.candidates.targets().iter().map(Candidate::socket_address) {
-                let ports = advertised.into_iter().chain([STREAM_PORT, address.port()]);
-                addresses.extend(ports.map(|port| SocketAddr::new(address.ip(), port)));
+        let is_cut_off = is_cut_off(peers, topology);
+        for url in self.urls(is_cut_off, context) {
+            context.transport.emit(Output::Dial(url.into()));
+        }
+        if is_cut_off {
+            let addresses = addresses_to_dial(port_of, &context.transport.peers);
+            for address in self.take_turn(addresses, STREAM_DIALS_MAX) {
+                context.transport.emit(Output::Dial(address.into()));
             }
         }
-        let addresses = distinct(addresses, usize::MAX);
-        for i in 0..addresses.len().min(STREAM_DIALS_MAX) {
-            context.transport.emit(Output::Dial(addresses[(self.turn + i) % addresses.len()]));
+        self.round += 1;
+    }
+
+    /// Whether a round of dials is due. If so, schedules the next one.
+    fn begin_round(&mut self, peers: &Peers, now: Instant) -> bool {
+        let before = std::mem::replace(&mut self.missing, peers.missing().count());
+        if before == 0 && !peers.is_alone() {
+            self.next_dial = now + STREAM_AFTER;
         }
-        self.turn += STREAM_DIALS_MAX;
+        if self.missing > before {
+            self.next_dial = self.next_dial.min(now + STREAM_AFTER);
+        }
+        if self.missing > before || peers.is_alone() {
+            self.pause = STREAM_RETRY;
+        }
+        if now < self.next_dial {
+            return false;
+        }
+        self.next_dial = now + self.pause;
+        self.pause = STREAM_RETRY_MAX.min(2 * self.pause);
+        true
+    }
+
+    /// The URLs to dial in this round.
+    fn urls(&self, is_cut_off: bool, context: &Context<'_>) -> Vec<StreamUrl> {
+        let mut urls = endpoints::urls(context.directory, context.members);
+        if urls.is_empty() && is_cut_off {
+            // One at a time, because each stream is offered to all peers, which keep only the latest.
+            return self.take_turn(self.invite_urls.clone(), 1);
+        }
+        let is_needed = |peer: &Peer| peer.is_missing() || (is_cut_off && !peer.is_connected());
+        urls.retain(|(node, _)| context.transport.peers.get(node).is_some_and(is_needed));
+        self.take_turn(urls.into_iter().map(|(_, url)| url).collect(), STREAM_URL_DIALS_MAX)
+    }
+
+    /// The at most `count` items whose turn it is in this round.
+    fn take_turn<T>(&self, mut all: Vec<T>, count: usize) -> Vec<T> {
+        let first = (self.round * count).checked_rem(all.len()).unwrap_or(0);
+        all.rotate_left(first);
+        all.truncate(count);
+        all
     }
 
     /// Tries UDP again with peers that are connected over TCP.
@@ -141,19 +201,42 @@ impl Streams {
             return;
         }
         self.next_udp = now + UDP_RETRY;
-        let by_stream = |peer: &Peer| matches!(peer.paths.primary(), Some(Remote::Stream(_)));
-        peers.matching_mut(by_stream).for_each(|peer| peer.paths.handle_upgrade(now));
+        peers.matching_mut(uses_stream).for_each(|peer| peer.paths.handle_upgrade(now));
     }
 
     pub(super) fn deadline(&self, context: &Context<'_>) -> Option<Instant> {
         let peers = &context.transport.peers;
-        let dialling = if peers.is_alone() {
-            (self.is_enabled && !context.membership.is_revoked() && !peers.is_empty())
-                .then_some(self.next_dial)
-        } else {
-            // Without streams there is nothing to replace.
-            (self.is_enabled || !self.accepted.is_empty()).then_some(self.next_udp)
-        };
-        self.accepted.values().copied().chain(dialling).min()
+        let may_dial = self.is_enabled && !context.membership.is_revoked() && !peers.is_empty();
+        let dial = (may_dial && (peers.is_alone() || self.missing > 0)).then_some(self.next_dial);
+        // Without streams there is nothing to replace.
+        let may_have_streams = self.is_enabled || !self.accepted.is_empty();
+        let udp = (may_have_streams && !peers.is_alone()).then_some(self.next_udp);
+        self.accepted.values().copied().chain(dial).chain(udp).min()
     }
+}
+
+/// Whether nothing shows that we get beyond our own network: we reach no anchor, and no peer over a stream.
+pub(crate) fn is_cut_off(peers: &Peers, topology: &Topology) -> bool {
+    !peers.connected().any(|peer| topology.is_anchor(&peer.node) || uses_stream(peer))
+}
+
+fn uses_stream(peer: &Peer) -> bool {
+    matches!(peer.paths.primary(), Some(Remote::Stream(_)))
+}
+
+/// The addresses at which missing peers may accept streams. Private ones are left out if UDP reaches a peer.
+fn addresses_to_dial(port_of: impl Fn(&NodeId) -> Option<u16>, peers: &Peers) -> Vec<SocketAddr> {
+    let mut addresses = vec![];
+    for peer in peers.missing() {
+        let advertised = port_of(&peer.node);
+        for address in addresses_of(peer).filter(|address| peers.is_alone() || !is_private(address.ip())) {
+            let ports = advertised.into_iter().chain([STREAM_PORT, address.port()]);
+            addresses.extend(ports.map(|port| SocketAddr::new(address.ip(), port)));
+        }
+    }
+    distinct(addresses, usize::MAX)
+}
+
+fn addresses_of(peer: &Peer) -> impl Iterator<Item = SocketAddr> {
+    peer.paths.candidates.targets().into_iter().map(|candidate| candidate.socket_address())
 }

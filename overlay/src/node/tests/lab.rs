@@ -170,6 +170,8 @@ impl Lab {
             addresses: vec![],
             host_routes: crate::HostRoutes::default(),
             dht: vec![],
+            streams: crate::DialStreams::Never,
+            dials: vec![],
             closed_streams: vec![],
             wake_ups: 0,
             found: vec![],
@@ -217,6 +219,7 @@ impl Lab {
             suites: machine.suites.clone(),
             full_replication_max: machine.full_replication_max,
             revisions: machine.revisions,
+            streams: machine.streams,
             ..params_of(&machine.identity, &machine.network, &machine.files, unix_s)
         };
         machine.node = Node::new(params, now);

@@ -1,16 +1,20 @@
-//! Inbound streams: which are kept and which are closed.
+//! Streams: which are dialled, which are kept and which are closed.
 
 use super::lab::{Flight, Lab, any_member};
-use crate::limits::{ENROLMENT_LIFE, STREAM_CHECK_INTERVAL, STREAM_PROOF_TIME};
+use crate::limits::{
+    ENROLMENT_LIFE, STREAM_CHECK_INTERVAL, STREAM_PROOF_TIME, STREAM_RETRY, STREAM_RETRY_MAX,
+};
+use crate::{DialStreams, StreamAddress};
 use nat::Remote;
 use std::time::Duration;
 use wire::datagram::Datagram;
+use wire::{Endpoint, StreamUrl};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 fn open(lab: &mut Lab, at: usize, number: u32) {
-    let remote = ([198, 51, 100, 7], 40_000).into();
-    lab.command(at, |node, now| node.handle_stream_opened(number, remote, false, now));
+    let remote = StreamAddress::Ip(([198, 51, 100, 7], 40_000).into());
+    lab.command(at, |node, now| node.handle_stream_opened(number, &remote, false, now));
 }
 
 #[test]
@@ -51,4 +55,70 @@ fn a_joiners_stream_stays_open_until_enrolment_times_out() {
     assert_eq!(lab.machines[0].closed_streams, [2]);
     lab.run(ENROLMENT_LIFE);
     assert_eq!(lab.machines[0].closed_streams, [2, 1]);
+}
+
+fn url(host: &str) -> StreamUrl {
+    format!("wss://{host}").parse().unwrap()
+}
+
+/// The URLs that a machine has dialled since the last call.
+fn dialled_urls(lab: &mut Lab, at: usize) -> Vec<StreamUrl> {
+    let url = |to| if let StreamAddress::Url(url) = to { Some(url) } else { None };
+    lab.machines[at].dials.drain(..).filter_map(url).collect()
+}
+
+#[test]
+fn the_url_of_a_missing_member_is_dialled_less_and_less_often_while_another_peer_is_connected() {
+    let mut lab = Lab::with(&["b", "c"]);
+    lab.command(0, |node, now| node.handle_endpoints(vec![Endpoint::Url(url("a.example"))], now));
+    lab.run(60 * SECOND);
+    lab.machines[1].streams = DialStreams::WhenAlone;
+    lab.restart(1);
+    lab.run(60 * SECOND);
+    assert_eq!(lab.machines[1].dials, [], "UDP works");
+
+    lab.machines[0].is_up = false;
+    lab.restart(1);
+    lab.run(STREAM_RETRY);
+    assert!(lab.connected(1, 2));
+    assert_eq!(dialled_urls(&mut lab, 1), [url("a.example")]);
+    lab.run(3 * STREAM_RETRY_MAX);
+    dialled_urls(&mut lab, 1);
+    lab.run(5 * STREAM_RETRY_MAX);
+    assert_eq!(dialled_urls(&mut lab, 1).len(), 5);
+
+    let remote = StreamAddress::Url(url("a.example"));
+    lab.command(1, |node, now| node.handle_stream_opened(7, &remote, true, now));
+    let is_offered = |to| lab.machines[1].node.transport.peers[&lab.id(to)].paths.uses(Remote::Stream(7));
+    assert!(is_offered(0) && !is_offered(2));
+}
+
+#[test]
+fn the_urls_of_the_invite_are_dialled_in_turn_while_no_record_has_one() {
+    let mut lab = Lab::with(&["b"]);
+    lab.run(60 * SECOND);
+    lab.machines[0].is_up = false;
+    lab.machines[1].streams = DialStreams::WhenAlone;
+    lab.restart(1);
+    let urls = vec![url("one.example"), url("two.example")];
+    lab.command(1, |node, _| node.handle_invite_urls(urls.clone()));
+    lab.run(2 * STREAM_RETRY);
+    assert_eq!(dialled_urls(&mut lab, 1), urls);
+}
+
+#[test]
+fn netcheck_lists_the_members_with_tls_on_port_443() {
+    let mut lab = Lab::with(&["b", "c"]);
+    let mut members_after = |at, url: Option<StreamUrl>, port| {
+        lab.command(at, |node, now| {
+            node.handle_endpoints(url.into_iter().map(Endpoint::Url).collect(), now);
+            node.handle_stream_port(Some(port), now);
+        });
+        lab.run(60 * SECOND);
+        lab.command(0, |node, now| node.netcheck(now)).web_members.len()
+    };
+    assert_eq!(members_after(1, Some(url("b.example:8443")), 8443), 0);
+    assert_eq!(members_after(1, Some(url("b.example")), 8443), 1);
+    assert_eq!(members_after(2, None, 443), 2);
+    assert_eq!(members_after(0, None, 443), 3);
 }

@@ -29,6 +29,10 @@ pub(crate) fn name(bytes: &[u8]) -> bool {
 
 pub(crate) fn configuration(bytes: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
+    // The environment can hold the URL of a proxy without any TOML around it.
+    if let Ok(proxy) = text.parse::<config::ProxyUrl>() {
+        assert!(!proxy.server.to_string().contains('@'), "the printed part must not contain the password");
+    }
     match config::parse(text) {
         Ok(settings) => {
             // The comment is only appended. In front of the text, it could displace a byte order mark, which is valid

@@ -56,7 +56,7 @@ fn the_netcheck_reply_has_all_fields_of_the_view() {
             is_bootstrapped: true,
             last_published: Some(Duration::from_mins(1)),
         }),
-        streams: [(7, address("203.0.113.5:443"))].into(),
+        streams: [(7, address("203.0.113.5:443").into())].into(),
     };
     let reply = netcheck(&view(), &reachability);
     let nat = reply.nat.clone().unwrap();
@@ -183,7 +183,7 @@ fn each_path_converts_to_its_kind() {
     use api::PathKind::{Direct, None as Nowhere, Stream, Via};
     let direct = |remote| PathView::Direct { remote };
     let reachability =
-        Reachability { streams: [(7, address("203.0.113.5:443"))].into(), ..Reachability::default() };
+        Reachability { streams: [(7, address("203.0.113.5:443").into())].into(), ..Reachability::default() };
     for (view, kind, remote) in [
         (PathView::None, Nowhere, None),
         (direct(Remote::udp(address("203.0.113.5:1"))), Direct, Some("203.0.113.5:1")),

@@ -154,7 +154,8 @@ impl Lab {
             let from = machine.remote;
             let written = machine.disk;
             match machine.node.poll_output(now) {
-                Output::OpenSockets { .. } | Output::CloseSockets { .. } | Output::Dial(_) => {}
+                Output::OpenSockets { .. } | Output::CloseSockets { .. } => {}
+                Output::Dial(to) => machine.dials.push(to),
                 Output::CloseStream(number) => machine.closed_streams.push(number),
                 Output::Beacon(bytes) => self.beacon(at, &bytes),
                 Output::Dht(request) => machine.dht.push(request),

@@ -49,6 +49,9 @@ pub(crate) struct Machine {
     pub(crate) host_routes: crate::HostRoutes,
     /// Requests to the DHT.
     pub(crate) dht: Vec<crate::DhtRequest>,
+    /// When it opens streams, from its next start on.
+    pub(crate) streams: crate::DialStreams,
+    pub(crate) dials: Vec<crate::StreamAddress>,
     pub(crate) closed_streams: Vec<u32>,
     pub(crate) wake_ups: usize,
     /// Results of name lookups.

@@ -1,0 +1,140 @@
+//! Enrolment over streams, for a joiner that gets no answer over UDP.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use overlay::limits::STREAM_PORT;
+use overlay::{Joiner, Remote};
+use platform::clock;
+use wire::{Endpoint, Invite, StreamUrl};
+
+use crate::stream::{Proxy, StreamEvent, Streams};
+
+/// The streams to the URLs and addresses of an invite.
+pub(super) struct Tcp {
+    /// When to dial. `None` if TCP is disabled or was already tried.
+    dial_at: Option<Instant>,
+    has_dialled: bool,
+    has_proxy: bool,
+    streams: Streams,
+    urls: Vec<StreamUrl>,
+    addresses: Vec<SocketAddr>,
+    /// The dialled URLs by the numbers of their streams.
+    dialled_urls: BTreeMap<u32, StreamUrl>,
+    /// The stream through which the latest answer has arrived.
+    answered: Option<u32>,
+}
+
+impl Tcp {
+    pub(super) fn new(invite: &Invite, proxy: Option<Proxy>, dial_at: Option<Instant>) -> Self {
+        let url = |endpoint: &Endpoint| match endpoint {
+            Endpoint::Url(url) => Some(url.clone()),
+            Endpoint::Name(_) => None,
+        };
+        let has_proxy = proxy.is_some();
+        let mut streams = Streams::new(None);
+        streams.set_proxy(proxy);
+        Self {
+            dial_at,
+            has_dialled: false,
+            has_proxy,
+            streams,
+            urls: invite.endpoints.iter().filter_map(url).collect(),
+            addresses: addresses(invite),
+            dialled_urls: BTreeMap::new(),
+            answered: None,
+        }
+    }
+
+    /// When [`Self::dial_if_due`] has work to do.
+    pub(super) fn dial_at(&self) -> Option<Instant> {
+        self.dial_at
+    }
+
+    /// Dials everything once. The URLs come first, because the number of streams is limited.
+    pub(super) fn dial_if_due(&mut self, mut on_url: impl FnMut(&StreamUrl), now: Instant) {
+        if self.dial_at.take_if(|at| now >= *at).is_none() {
+            return;
+        }
+        self.has_dialled = true;
+        for url in &self.urls {
+            on_url(url);
+            let number = self.streams.dial(url.clone());
+            self.dialled_urls.extend(number.map(|number| (number, url.clone())));
+        }
+        for address in &self.addresses {
+            let _full = self.streams.dial(*address);
+        }
+    }
+
+    pub(super) fn send(&self, remote: Remote, bytes: Vec<u8>) {
+        if let Remote::Stream(number) = remote {
+            // If the queue is full or the stream has closed, the joiner retries.
+            let _lost = self.streams.sender().try_send(number, bytes);
+        }
+    }
+
+    /// Waits for the next event. Cancel-safe.
+    pub(super) async fn next_event(&mut self) -> StreamEvent {
+        self.streams.next_event().await
+    }
+
+    pub(super) fn handle_event(event: StreamEvent, joiner: &mut Joiner) {
+        match event {
+            StreamEvent::Opened { number, .. } => joiner.handle_stream(Remote::Stream(number), clock::now()),
+            StreamEvent::Datagram { number, bytes } => {
+                joiner.handle_datagram(&bytes, Remote::Stream(number), clock::now())
+            }
+            StreamEvent::Closed { .. } => {}
+        }
+    }
+
+    /// Notes the remote that has answered the joiner, if any.
+    pub(super) fn note_answer(&mut self, remote: Option<Remote>) {
+        if let Some(Remote::Stream(number)) = remote {
+            self.answered = Some(number);
+        }
+    }
+
+    pub(super) fn has_answered(&self) -> bool {
+        self.answered.is_some()
+    }
+
+    /// The URLs of the invite, starting with the one that has answered: the new member knows the keys of its owner.
+    pub(super) fn into_urls(mut self) -> Vec<StreamUrl> {
+        let answered = self.answered.and_then(|number| self.dialled_urls.remove(&number));
+        self.urls.sort_by_key(|url| Some(url) != answered.as_ref());
+        self.urls
+    }
+
+    /// The sentences that the streams can add to the error of an enrolment without an answer.
+    pub(super) fn hint(&self) -> String {
+        let mut text = String::new();
+        if !self.has_dialled || self.has_answered() {
+            return text;
+        }
+        if let Some(failure) = self.streams.dial_error() {
+            text += &format!(". This machine {failure}");
+        }
+        if !self.urls.iter().any(|url| url.server().port == STREAM_PORT) {
+            text += ". If this network allows only the web, a member must accept TLS on port 443, and the invite names \
+                none: set `stream.url` on a public member, then create a new invite";
+        }
+        if !self.has_proxy {
+            text += ". If this network needs an HTTP proxy, set HTTPS_PROXY; sudo removes it unless you use `sudo -E`";
+        }
+        text
+    }
+}
+
+/// The addresses at which the invite's candidates may accept TCP connections.
+fn addresses(invite: &Invite) -> Vec<SocketAddr> {
+    let each = |candidate: &wire::Candidate| {
+        let address = candidate.socket_address();
+        [STREAM_PORT, address.port()].map(|port| SocketAddr::new(address.ip(), port))
+    };
+    let mut all: Vec<SocketAddr> = invite.addresses.iter().flat_map(each).collect();
+    all.dedup();
+    all
+}

@@ -1,0 +1,126 @@
+//! TLS around a stream, for firewalls and proxies that pass nothing else.
+//!
+//! TLS is only a carrier: Noise authenticates the peer and encrypts every datagram. So the server's certificate is
+//! self-signed, and the client accepts any certificate, including that of a proxy that inspects TLS. **Must never** be
+//! used for data that relies on TLS.
+
+use std::io;
+use std::sync::{Arc, LazyLock, OnceLock};
+
+use rcgen::{CertificateParams, DnType, KeyPair};
+use tokio::net::TcpStream;
+use tokio_rustls::rustls::client::Resumption;
+use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::NoServerSessionStorage;
+use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use super::connection::Connection;
+
+/// The first byte of a TLS connection (RFC 8446 section 5.1). An HTTP request begins with a letter.
+const HANDSHAKE_RECORD: u8 = 22;
+/// The protocol for ALPN (RFC 7301). Without it, a web server might choose HTTP/2, which has no upgrade.
+const PROTOCOL: &[u8] = b"http/1.1";
+
+/// Starts TLS as a client. If `host` is a name, it is sent for SNI.
+pub(super) async fn connect(stream: TcpStream, host: &str) -> io::Result<Connection> {
+    static CONNECTOR: LazyLock<TlsConnector> = LazyLock::new(connector);
+    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+    Ok(Box::new(CONNECTOR.connect(name, stream).await?))
+}
+
+fn connector() -> TlsConnector {
+    let mut settings = ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .expect("ring supports the default versions")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(AnyCertificate))
+        .with_no_client_auth();
+    settings.alpn_protocols = vec![PROTOCOL.to_vec()];
+    settings.resumption = Resumption::disabled();
+    Arc::new(settings).into()
+}
+
+/// The server's side. Most nodes never see TLS, so the certificate is created for the first client.
+pub(super) struct Acceptor {
+    host: String,
+    acceptor: OnceLock<Result<TlsAcceptor, String>>,
+}
+
+impl Acceptor {
+    /// The certificate will be for `host`, a name or an IP address.
+    pub(super) fn new(host: &str) -> Self {
+        Self { host: host.trim_end_matches('.').to_owned(), acceptor: OnceLock::new() }
+    }
+
+    /// Starts TLS if the client does. Older nodes and reverse proxies send plain HTTP to the same port.
+    pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<Connection> {
+        let mut first = [0];
+        stream.peek(&mut first).await?;
+        if first != [HANDSHAKE_RECORD] {
+            return Ok(Box::new(stream));
+        }
+        let acceptor = self.acceptor.get_or_init(|| self_signed(&self.host).map_err(|e| e.to_string()));
+        let acceptor = acceptor.clone().map_err(io::Error::other)?;
+        Ok(Box::new(acceptor.accept(stream).await?))
+    }
+}
+
+fn self_signed(host: &str) -> anyhow::Result<TlsAcceptor> {
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    let mut params = CertificateParams::new([host.to_owned()])?;
+    params.distinguished_name.push(DnType::CommonName, host);
+    let chain = vec![params.self_signed(&key)?.der().clone()];
+    let mut settings = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_single_cert(chain, PrivateKeyDer::Pkcs8(key.serialize_der().into()))?;
+    settings.alpn_protocols = vec![PROTOCOL.to_vec()];
+    settings.session_storage = Arc::new(NoServerSessionStorage {});
+    Ok(Arc::new(settings).into())
+}
+
+#[expect(deprecated, reason = "ring lacks post-quantum key exchange, but nothing relies on this encryption")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
+
+#[derive(Debug)]
+struct AnyCertificate;
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        provider().signature_verification_algorithms.supported_schemes()
+    }
+}
