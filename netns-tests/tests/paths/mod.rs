@@ -13,3 +13,4 @@ mod names;
 mod port_mapping;
 mod roaming;
 mod unauthenticated;
+mod web_only;

@@ -51,6 +51,9 @@ fn a_service_gets_https_and_no_client_can_forge_its_caller() {
     let refused = b.hopmesh(&["publish", "app", "--port", "3000", "--https"]);
     assert!(refused.stderr.contains("--https-port"), "{}", refused.stderr);
     drop(nginx);
+    // The node's own streams on port 443 are no obstacle.
+    b.configure(&format!("[stream]\nurl = 'wss://{}'\n", b.underlay4().unwrap()));
+    b.json(&["reload"]);
     let published = patiently(&b, "publish app --port 3000 --https");
     assert!(published["url"] == APP && published["warning"].is_null(), "{published}");
     c.await_ping(server.v4.into(), DEADLINE);

@@ -8,7 +8,7 @@ use crate::privilege::Privilege;
 use crate::process::{Failure, announce, checkout, run, unusable};
 
 /// Packages for `netns-tests` and for tests with other projects' programs, in addition to Debian's base system.
-const PACKAGES: [&str; 54] = [
+const PACKAGES: [&str; 55] = [
     "bind9-dnsutils",
     // A browser without a user interface, for the tests of `hopmesh web`: 64 MB.
     "chromium-headless-shell",
@@ -81,6 +81,8 @@ const PACKAGES: [&str; 54] = [
     // Contains systemd-nspawn.
     "systemd-container",
     "tcpdump",
+    // Contains only the program. The package `tinyproxy` would also start it as a service.
+    "tinyproxy-bin",
     "tmux",
     "wireguard-go",
     "wireguard-tools",
@@ -89,10 +91,11 @@ const PACKAGES: [&str; 54] = [
 
 /// Packages that tests unpack in an isolated folder. They must never be installed: systemd-resolved
 /// would replace the host's resolv.conf, NetworkManager would take over its interfaces, ufw and firewalld would close its
-/// ports, and the two packages with `resolvconf` conflict. tayga would start a NAT.
+/// ports, and the two packages with `resolvconf` conflict. tayga would start a NAT, and Caddy a web server.
 /// avahi-daemon would announce the host on its local network.
-const DOWNLOADED: [&str; 12] = [
+const DOWNLOADED: [&str; 13] = [
     "avahi-daemon",
+    "caddy",
     "dnsmasq-base",
     "firewalld",
     "libndp0",
