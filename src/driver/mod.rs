@@ -307,7 +307,11 @@ impl Driver {
     }
 
     fn firewall_needs(&self) -> Needs {
-        self.host.firewall_needs(self.shared.udp.port(), self.reach.stream_port())
+        let url_port = self.settings.stream.served_url().map(|url| url.server().port);
+        // Behind a web server, our own port may stay closed.
+        let stream_port =
+            self.reach.stream_port().filter(|port| url_port.is_none_or(|public| public == *port));
+        self.host.firewall_needs(self.shared.udp.port(), stream_port)
     }
 
     /// The next event. Take all of them after [`Driver::apply_changes`], until one is [`Event::Ended`].
@@ -332,7 +336,8 @@ impl Driver {
     /// The state of the machine's firewall; `None` if the node has no interface on the machine.
     #[must_use]
     pub fn firewall(&self) -> Option<FirewallView> {
-        self.firewall.view(&self.node, !self.settings.addresses.advertise.is_empty())
+        let has_url = self.settings.stream.served_url().is_some();
+        self.firewall.view(&self.node, has_url || !self.settings.addresses.advertise.is_empty())
     }
 
     /// One sentence per problem that neither the Node nor [`Driver::firewall`] knows about. `view` is the Node's.

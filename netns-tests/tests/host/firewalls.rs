@@ -148,6 +148,19 @@ fn a_client_learns_that_its_exit_has_lost_its_route() {
     await_solution(&user, "cannot forward");
 }
 
+#[test]
+fn a_client_learns_that_its_router_has_lost_its_link() {
+    let lab = Lab::new();
+    let (router, _, user, _) = lab.pair();
+    router
+        .ip("link add lan0 type veth peer name switch0\nlink set lan0 up\naddr add 192.168.9.1/24 dev lan0");
+    router.json(&["route", "advertise", OFFICE]);
+    router.json(&["route", "approve", router.name(), OFFICE]);
+    await_problem(&user, "cannot forward packets to 192.168.9.0/24, because it has no route");
+    router.ip("link set switch0 up");
+    await_solution(&user, "cannot forward");
+}
+
 mod long {
     use super::*;
 

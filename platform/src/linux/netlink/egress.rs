@@ -42,8 +42,11 @@ impl Netlink {
     ) -> io::Result<BTreeSet<String>> {
         let attached = links.addresses.iter().filter(|(own, _)| prefix.contains(&own.trunc()));
         let mut indices: Vec<u32> = attached.map(|(_, index)| *index).collect();
-        for host in [prefix.hosts().next(), prefix.hosts().next_back()].into_iter().flatten() {
-            indices.extend(self.output_to(host, mark).await?);
+        // If a subnet of the machine has lost its link, the default route takes its packets, but does not lead there.
+        if !links.addresses.iter().any(|(own, _)| own.trunc() == prefix) {
+            for host in [prefix.hosts().next(), prefix.hosts().next_back()].into_iter().flatten() {
+                indices.extend(self.output_to(host, mark).await?);
+            }
         }
         Ok(indices.iter().filter_map(|index| links.names.get(index).cloned()).collect())
     }
