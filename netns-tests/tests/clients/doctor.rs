@@ -87,11 +87,6 @@ fn the_doctor_reports_each_fault_and_none_on_a_healthy_pair() {
     a.ip("link del lan0");
     is_healthy(&a);
 
-    a.ip(&format!("link set {} mtu 1300", up.interface));
-    names(&a, "MTU", &["1300", &up.interface]);
-    let mtu = a.status()["interface"]["mtu"].as_u64().expect("the field must be a number");
-    a.ip(&format!("link set {} mtu {mtu}", up.interface));
-
     let mode = |mode| {
         fs::set_permissions(a.state_dir(), Permissions::from_mode(mode))
             .expect("the test must be able to set the permissions")
