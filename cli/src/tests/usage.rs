@@ -42,6 +42,7 @@ const COMMANDS: &[&[&str]] = &[
     &["guest", "list"],
     &["route", "list"],
     &["exit", "list"],
+    &["broadcast"],
     &["dns"],
     &["publish", "web", "--port", "80"],
     &["unpublish", "web"],
