@@ -4,7 +4,7 @@ use std::fs;
 use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 
-use netns_tests::{DEADLINE, Lab, Machine, wait_until, with_mount, without_nftables};
+use netns_tests::{DEADLINE, Lab, Machine, hashed_transfer, wait_until, with_mount, without_nftables};
 
 const OFFICE: &str = "192.168.9.0/24";
 const OFFICE6: &str = "fd09:0:0:9::/64";
@@ -128,7 +128,7 @@ fn the_kill_switch_holds_without_nftables_and_its_owner_can_open_it() {
     let lab = Lab::new();
     let a = lab.machine("a");
     let outside = lab.machine("outside").underlay4().expect("IPv4").to_string();
-    let has_route = || a.run(&["ip", "route", "get", &outside]).code == Some(0);
+    let has_route = || a.run(&["ip", "route", "get", &outside]).stdout.contains("dev eth0");
     a.up();
     a.stop();
     // A damaged choice of an exit closes the kill switch.
@@ -141,7 +141,7 @@ fn the_kill_switch_holds_without_nftables_and_its_owner_can_open_it() {
 }
 
 #[test]
-fn members_are_reachable_from_a_sandbox_without_routing_rules_marks_and_ipv6() {
+fn members_are_reachable_from_a_sandbox_without_routing_rules_marks_ipv6_and_offloads() {
     let lab = Lab::new();
     let [a, b] = ["a", "b"].map(|name| lab.machine(name));
     let library = b.folder().join("sandbox.so").display().to_string();
@@ -149,9 +149,11 @@ fn members_are_reachable_from_a_sandbox_without_routing_rules_marks_and_ipv6() {
     let _ = b.run(&["cc", "-shared", "-fPIC", "-o", &library, source]).ok();
     let up = a.up();
     a.json(&["exit", "offer"]);
+    b.configure("[interface]\nworkers = 2\n");
     let preload = format!("LD_PRELOAD={library}");
     b.adopt(b.launch(&["env", &preload], &["join", &a.invite(&[]), "--node-name", "b"], None));
     b.await_ping(up.v4.into(), DEADLINE);
+    hashed_transfer(&b, &a, up.v4.into(), 300_000);
     await_problem(&b, "policy routing");
     assert!(resolves_own_name(&b));
     wait_until("the exit is known", DEADLINE, || b.json(&["exit", "list"])["exits"].get(0).map(drop));

@@ -1,6 +1,10 @@
-// Preloaded into a node, this makes the kernel look like that of a sandbox: no routing rules, marks or IPv6 sockets.
+// Preloaded into a node, this makes the kernel look like that of a sandbox: no routing rules, marks, IPv6 sockets
+// or offloads.
 #include <errno.h>
+#include <linux/if_tun.h>
+#include <linux/ioctl.h>
 #include <linux/rtnetlink.h>
+#include <netinet/in.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
 #include <unistd.h>
@@ -17,7 +21,7 @@ ssize_t sendto(int fd, const void *bytes, size_t length, int flags, const struct
 }
 
 int setsockopt(int fd, int level, int name, const void *value, socklen_t length) {
-    if (level == SOL_SOCKET && name == SO_MARK)
+    if ((level == SOL_SOCKET && name == SO_MARK) || level == IPPROTO_UDP)
         return errno = ENOPROTOOPT, -1;
     return syscall(SYS_setsockopt, fd, level, name, value, length);
 }
@@ -26,4 +30,10 @@ int socket(int family, int type, int protocol) {
     if (family == AF_INET6)
         return errno = EAFNOSUPPORT, -1;
     return syscall(SYS_socket, family, type, protocol);
+}
+
+int ioctl(int fd, unsigned long request, void *argument) {
+    if (request == TUNSETOFFLOAD)
+        return errno = EINVAL, -1;
+    return syscall(SYS_ioctl, fd, request, argument);
 }

@@ -46,7 +46,8 @@ pub fn explain(error: &io::Error, address: SocketAddr) -> io::Error {
         Obstacle::NotPermitted => "the port needs CAP_NET_BIND_SERVICE. \
             Run hopmesh as the service that `hopmesh install` creates, or as root"
             .to_owned(),
-        Obstacle::NoFamily | Obstacle::Other => format!("{error}. Check `dns.listen`"),
+        Obstacle::NoFamily => "this machine has no IPv6. Its IPv4 addresses are not affected".to_owned(),
+        Obstacle::Other => format!("{error}. Check `dns.listen`"),
     };
     io::Error::new(error.kind(), format!("The DNS server cannot listen at {address}: {reason}"))
 }

@@ -7,26 +7,33 @@
 //! the kernel has not segmented, and one write accepts such a superpacket. An [`Offload`] describes its segments. If
 //! the kernel refuses offload, packets are read and written one by one, and [`Device::offloads`] says so.
 
+use std::ffi::c_int;
 use std::fmt;
+use std::fs::File;
 use std::io;
 use std::num::NonZeroUsize;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, IntoRawFd};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
 use anyhow::{anyhow, ensure};
 use rustix::io::Errno;
+use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
 use rustix::net::netdevice::name_to_index;
 use tun_rs::{DeviceBuilder, DeviceBuilderGuard, SyncDevice};
 use wire::offload::{OFFLOAD_LENGTH, Offload};
 
 use super::poll::Readiness;
+use super::vwire::{IFNAMSIZ, IFREQ_LENGTH};
 use crate::device::{Device, Offloads};
 
 /// The device file through which TUN interfaces are created.
 pub(super) const DEVICE: &str = "/dev/net/tun";
 /// Maximum length of an interface name in bytes (IFNAMSIZ without the terminating zero).
 pub const NAME_LENGTH_MAX: usize = 15;
+/// From Linux's `if_tun.h`: the call that creates a device, and the flags `IFF_TUN` and `IFF_NO_PI`.
+const TUNSETIFF: Opcode = opcode::write::<c_int>(b'T', 202);
+const PLAIN_TUN: u16 = 0x0001 | 0x1000;
 
 /// The number of threads that read and write a TUN interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,17 +85,11 @@ impl Tun {
             Err(Errno::NODEV) => {}
             found => return Err(found.err().unwrap_or(Errno::EXIST).into()),
         }
-        let build = |offload: bool| {
-            let builder = DeviceBuilder::new().name(name).packet_information(false).inherit_enable_state();
-            let set_queues = |builder: &mut DeviceBuilderGuard<'_>| {
-                builder.multi_queue(queues == Queues::Several);
-            };
-            builder.offload(offload).with(set_queues).build_sync()
+        let builder = DeviceBuilder::new().name(name).packet_information(false).inherit_enable_state();
+        let set_queues = |builder: &mut DeviceBuilderGuard<'_>| {
+            builder.multi_queue(queues == Queues::Several);
         };
-        let device = match build(true) {
-            Err(error) if refuses_offload(&error) => build(false),
-            built => built,
-        }?;
+        let device = builder.offload(true).with(set_queues).build_sync().or_else(|_| open_plain(name))?;
         device.set_nonblocking(true)?;
         let index = device.if_index()?;
         Ok(Self { device, name: name.to_owned(), index })
@@ -117,7 +118,7 @@ impl Device for Tun {
         }
     }
 
-    /// Fails unless the interface was created with [`Queues::Several`].
+    /// Fails unless the interface was created with [`Queues::Several`], and has offload.
     fn another_queue(&self) -> io::Result<Self> {
         let device = self.device.try_clone()?;
         device.set_nonblocking(true)?;
@@ -160,9 +161,18 @@ pub fn is_name(name: &str) -> bool {
         && !name.contains(|c: char| c.is_whitespace() || c.is_control() || "/:%".contains(c))
 }
 
-/// Whether the error means that the kernel may provide the device without offload.
-fn refuses_offload(error: &io::Error) -> bool {
-    matches!(Errno::from_io_error(error), Some(Errno::INVAL | Errno::NOTTY | Errno::OPNOTSUPP))
+/// Creates a device with one queue and no offload. tun-rs cannot do that on a kernel that refuses `TUNSETOFFLOAD`, as
+/// sandboxes do, because it uses that call to turn offload off.
+#[expect(unsafe_code, reason = "no library creates a device without further calls")]
+fn open_plain(name: &str) -> io::Result<SyncDevice> {
+    let file = File::options().read(true).write(true).open(DEVICE)?;
+    let mut request = [0u8; IFREQ_LENGTH];
+    request[..name.len()].copy_from_slice(name.as_bytes());
+    request[IFNAMSIZ..][..2].copy_from_slice(&PLAIN_TUN.to_ne_bytes());
+    // SAFETY: the descriptor belongs to the TUN driver, which reads and writes one `struct ifreq` for this opcode.
+    unsafe { ioctl(&file, Updater::<TUNSETIFF, _>::new(&mut request)) }?;
+    // SAFETY: we own the descriptor, and its device has neither packet information nor a header for offload.
+    unsafe { SyncDevice::from_fd(file.into_raw_fd()) }
 }
 
 fn refusal(error: &io::Error, name: &str) -> anyhow::Error {

@@ -17,8 +17,8 @@ use wire::offload::{OFFLOAD_LENGTH, Offload, RUN_MAX};
 const TUNGETIFF: Opcode = opcode::read::<c_uint>(b'T', 210);
 const IFF_TAP: u16 = 0x0002;
 const IFF_VNET_HDR: u16 = 0x4000;
-const IFNAMSIZ: usize = 16;
-const IFREQ_LENGTH: usize = 40;
+pub(super) const IFNAMSIZ: usize = 16;
+pub(super) const IFREQ_LENGTH: usize = 40;
 /// Threads that close devices. The kernel sleeps for some 20 ms in each close, and these waits overlap.
 const CLOSERS_MAX: usize = 32;
 /// Devices that a worker reads before its other inputs get their turn. The kernel reports ready ones in rotation.

@@ -107,7 +107,7 @@ impl Refusal {
             Feature::Confinement => ("Another VPN could take packets for the mesh", "nf_tables"),
             Feature::Redirects => (
                 "The DNS server occupies port 53, and servers on 127.0.0.1 are not proxied until a restart",
-                "nf_tables",
+                "nf_tables, outside a user namespace",
             ),
             Feature::Names => ("Programs with musl may miss names of the mesh", "nf_tables"),
             Feature::ContainerNames => {

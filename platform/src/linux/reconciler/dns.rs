@@ -68,7 +68,7 @@ impl HostDns {
         }
         if plan.servers.is_empty() {
             self.problem =
-                Some("This machine cannot resolve names of the mesh, because its resolver only queries port 53: add an address with port 53 to `dns.listen`.".to_owned());
+                Some("This machine cannot resolve names of the mesh, because our DNS server does not listen on port 53: solve its problems, or add an address with port 53 to `dns.listen`.".to_owned());
         } else if let Err(error) = resolver.apply(plan, journal).await {
             self.problem = Some(format!("This machine does not resolve names of the mesh: {error}."));
         }
