@@ -260,13 +260,15 @@ impl Node {
     /// The members that have a URL on port 443, or listen there and are known to speak TLS.
     fn web_members(&self) -> Vec<Name> {
         let mut nodes = BTreeSet::new();
+        if self.peering.reachability().stream_port == Some(STREAM_PORT) {
+            nodes.insert(self.identity.node());
+        }
         for (node, url) in endpoints::urls(&self.directory, self.members()) {
             nodes.extend((url.server().port == STREAM_PORT).then_some(node));
         }
         for (node, state) in self.peering.link_states.topology().states() {
             let revisions = self.transport.peers.get(node).and_then(|peer| peer.revisions);
-            let has_tls = *node == self.identity.node()
-                || revisions.is_some_and(|revisions| revisions.highest() >= Revision::SEVENTH);
+            let has_tls = revisions.is_some_and(|revisions| revisions.highest() >= Revision::SEVENTH);
             nodes.extend((has_tls && state.stream_port == Some(STREAM_PORT)).then_some(*node));
         }
         nodes.iter().map(|node| self.name_of(node)).collect()

@@ -38,7 +38,7 @@ pub(crate) struct Reachability {
     /// Whether members in two different networks could dial us.
     pub(in crate::node) is_anchor: bool,
     /// TCP port on which we accept datagrams in WebSockets.
-    pub(super) stream_port: Option<u16>,
+    pub(in crate::node) stream_port: Option<u16>,
 
     /// Whether IPv6 is switched off on this host.
     pub(in crate::node) is_ipv4_only: bool,
