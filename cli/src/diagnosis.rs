@@ -124,7 +124,7 @@ fn nat_detail(nat: &NatProfile) -> Option<String> {
 fn web_access(access: &api::WebAccess) -> String {
     if access.members.is_empty() {
         return "none: no member accepts TLS on port 443, so machines in networks that allow only the web cannot \
-            connect; set `stream.url` on a public member"
+            connect; set `stream.url` on a member that is reachable from outside"
             .to_owned();
     }
     format!("TLS on port 443 at {}", listed(access.members.clone(), ", "))

@@ -117,7 +117,7 @@ pub(super) async fn enrol(
                 });
             }
             JoinOutput::Failed(error @ (JoinError::NoAnswer | JoinError::NoRendezvous)) => {
-                bail!("{error}{hint}{}", tcp.hint())
+                bail!("{}", tcp.explain(format!("{error}{hint}")))
             }
             JoinOutput::Failed(error) => return Err(error.into()),
             JoinOutput::Wait(until) => {

@@ -108,18 +108,18 @@ impl Tcp {
         self.urls
     }
 
-    /// The sentences that the streams can add to the error of an enrolment without an answer.
-    pub(super) fn hint(&self) -> String {
-        let mut text = String::new();
+    /// Adds what the streams can tell to the text of an enrolment's error, which begins with "no answer".
+    pub(super) fn explain(&self, silence: String) -> String {
         if !self.has_dialled || self.has_answered() {
-            return text;
+            return silence;
         }
-        if let Some(failure) = self.streams.dial_error() {
-            text += &format!(". This machine {failure}");
-        }
+        let mut text = match self.streams.dial_error() {
+            Some(failure) => format!("{failure}. There was {silence}"),
+            None => silence,
+        };
         if !self.urls.iter().any(|url| url.server().port == STREAM_PORT) {
             text += ". If this network allows only the web, a member must accept TLS on port 443, and the invite names \
-                none: set `stream.url` on a public member, then create a new invite";
+                none: set `stream.url` on a member that is reachable from outside, then create a new invite";
         }
         if !self.has_proxy {
             text += ". If this network needs an HTTP proxy, set HTTPS_PROXY; sudo removes it unless you use `sudo -E`";
