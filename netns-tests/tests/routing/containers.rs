@@ -148,6 +148,9 @@ fn a_router_and_an_exit_keep_their_containers_and_keep_neighbours_out() {
     must_connect(&printer, inside, 9000);
     assert!(!connects(&printer, own, 9000), "a neighbour must not reach the mesh address");
     assert!(!connects(&printer, peer, 9000), "a neighbour must not reach a member");
+    // NetworkManager shares a connection with such a rule.
+    shell(&host, "iptables -t nat -A POSTROUTING -s 192.168.9.0/24 ! -d 192.168.9.0/24 -j MASQUERADE");
+    assert!(!connects(&printer, peer, 9000), "a neighbour must not pose as the router");
 }
 
 #[test]

@@ -240,6 +240,13 @@ fn forward(plan: &ForwardingPlan) -> String {
     // Requests to a published port of a container, and replies to a container.
     rules.extend(["ct status dnat accept", "ct direction reply accept"].map(String::from));
     rules.push(format!("iifname \"{mesh}\" drop"));
+    // A masqueraded subnet opens no connections, even if a rule that was meant for the internet gives it our address.
+    rules
+        .extend(container_interfaces(&plan.bridges).map(|containers| format!("iifname {containers} accept")));
+    let closed = subnets(plan).filter(|offer| offer.is_masqueraded).map(AdvertisedRoute::subnet);
+    rules.extend(
+        closed.map(|subnet| format!("oifname \"{mesh}\" {} saddr {subnet} drop", family(subnet.addr()))),
+    );
     chain("forward", "filter hook forward priority filter", rules)
 }
 
@@ -380,6 +387,7 @@ table inet hopmesh-home {
 		ct status dnat accept
 		ct direction reply accept
 		iifname "hm-home" drop
+		oifname "hm-home" ip saddr 192.168.9.0/24 drop
 	}
 	chain others {
 		type filter hook forward priority filter + 10; policy accept;
