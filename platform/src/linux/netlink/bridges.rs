@@ -4,7 +4,7 @@
 //! our mesh addresses. A bridge therefore qualifies by its name and its ports, which only root can change.
 
 use ipnet::IpNet;
-use rtnetlink::packet_route::address::AddressMessage;
+use rtnetlink::packet_route::address::{AddressHeaderFlags, AddressMessage};
 use rtnetlink::packet_route::link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage};
 use rtnetlink::packet_route::route::RouteMessage;
 
@@ -14,8 +14,6 @@ use crate::underlay::Bridge;
 /// How Docker, podman, CNI plugins, nerdctl, libvirt, LXC, LXD and Incus begin the names of their bridges.
 const ENGINE_BRIDGES: [&str; 8] =
     ["docker", "podman", "cni", "nerdctl", "virbr", "lxcbr", "lxdbr", "incusbr"];
-/// How they begin the names of the ports, also on a bridge that the user has named.
-const ENGINE_PORTS: [&str; 2] = ["veth", "vnet"];
 /// Docker names the bridge of a user-defined network `br-` and this many hexadecimal digits.
 const DOCKER_ID_LENGTH: usize = 12;
 
@@ -45,18 +43,21 @@ pub(super) fn bridges(
 
 fn has_only_containers(name: &str, ports: &[&LinkMessage]) -> bool {
     let is_virtual = |port: &&LinkMessage| has_kind(port, InfoKind::Veth) || is_tun(port);
-    let has_engine_name = |port: &&LinkMessage| name_of(port).is_some_and(|it| begins(it, &ENGINE_PORTS));
-    let has_engine_ports = !ports.is_empty() && ports.iter().all(has_engine_name);
-    ports.iter().all(is_virtual) && (is_engine_name(name) || has_engine_ports)
+    if is_engine_name(name) {
+        return ports.iter().all(is_virtual);
+    }
+    !ports.is_empty() && ports.iter().all(|port| leads_to_container(port))
+}
+
+/// Whether an engine has connected this port to another namespace. A veth within ours may lead to the bridge of a LAN.
+fn leads_to_container(port: &LinkMessage) -> bool {
+    name_of(port).is_some_and(|name| name.starts_with("veth"))
+        && attribute!(port, LinkAttribute::LinkNetNsId).is_some()
 }
 
 fn is_engine_name(name: &str) -> bool {
     let is_id = |id: &str| id.len() == DOCKER_ID_LENGTH && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    begins(name, &ENGINE_BRIDGES) || name.strip_prefix("br-").is_some_and(is_id)
-}
-
-fn begins(name: &str, starts: &[&str]) -> bool {
-    starts.iter().any(|start| name.starts_with(start))
+    ENGINE_BRIDGES.iter().any(|start| name.starts_with(start)) || name.strip_prefix("br-").is_some_and(is_id)
 }
 
 /// Whether a name can stand in an nftables rule. Linux also allows quotes and wildcards.
@@ -68,8 +69,14 @@ fn has_kind(link: &LinkMessage, kind: InfoKind) -> bool {
     attribute!(link, LinkAttribute::LinkInfo).is_some_and(|infos| infos.contains(&LinkInfo::Kind(kind)))
 }
 
+/// The prefixes of an interface, except those with a lifetime: a server on another machine has assigned them.
 fn prefixes(interface: u32, addresses: &[AddressMessage]) -> Vec<IpNet> {
-    let own = addresses.iter().filter(|message| message.header.index == interface).filter_map(address_of);
+    let is_static = |message: &&AddressMessage| message.header.flags.contains(AddressHeaderFlags::Permanent);
+    let own = addresses
+        .iter()
+        .filter(|message| message.header.index == interface)
+        .filter(is_static)
+        .filter_map(address_of);
     own.map(|address| address.trunc()).filter(is_choosable).collect()
 }
 
@@ -95,11 +102,13 @@ mod tests {
         for (name, kind) in ports {
             let mut port = link(name, kind.clone());
             port.attributes.push(LinkAttribute::Controller(INDEX));
+            port.attributes.extend(name.ends_with("-ns").then_some(LinkAttribute::LinkNetNsId(0)));
             links.push(port);
         }
         let mut address = AddressMessage::default();
         address.header.index = INDEX;
         address.header.prefix_len = 16;
+        address.header.flags = AddressHeaderFlags::Permanent;
         address.attributes.push(AddressAttribute::Local([172, 17, 0, 1].into()));
         bridges(&links, &[address], routes).iter().any(|bridge| !bridge.containers.is_empty())
     }
@@ -109,12 +118,17 @@ mod tests {
         for name in ["docker0", "br-0123456789ab", "podman1", "cni-podman0", "virbr0"] {
             assert!(is_for_containers(name, &[], &[]), "{name}");
         }
-        assert!(is_for_containers("apps", &[("veth1", InfoKind::Veth), ("vnet0", InfoKind::Tun)], &[]));
+        assert!(is_for_containers("apps", &[("veth-ns", InfoKind::Veth)], &[]));
     }
 
     #[test]
     fn bridges_that_may_lead_to_other_machines_are_not_container_networks() {
-        let container = ("veth1", InfoKind::Veth);
+        let container = ("veth-ns", InfoKind::Veth);
+        assert!(!is_for_containers("br1", &[("veth0", InfoKind::Veth)], &[]), "a patch to another bridge");
+        assert!(
+            !is_for_containers("br1", &[("vnet0", InfoKind::Tun)], &[]),
+            "a firewall in a virtual machine"
+        );
         assert!(!is_for_containers("br-lan", &[], &[]));
         assert!(!is_for_containers("br0", &[container.clone(), ("eth0", InfoKind::Veth)], &[]));
         assert!(!is_for_containers("br0", &[("tap0", InfoKind::Tun)], &[]));
