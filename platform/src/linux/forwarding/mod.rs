@@ -113,6 +113,19 @@ struct Undo {
     /// The routing table that packets for the mesh use.
     #[n(2)]
     table: Option<u32>,
+    /// Outlasts the run, because the next one must still restrict what these switches allow.
+    #[n(3)]
+    shared: Option<Shared>,
+}
+
+/// The switches that we have turned on, and leave on for a container engine.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+struct Shared {
+    /// They are off again after a reboot.
+    #[n(0)]
+    boot_id: String,
+    #[n(1)]
+    paths: Vec<String>,
 }
 
 /// The name of a network's nftables table. `hopmesh-NETWORK-exit` is a kill switch, and strangers choose the names of
@@ -207,6 +220,9 @@ impl Forwarding {
 
     /// Records our routing table in the journal, or that there is none. After a failure, the next call tries again.
     pub(super) fn note_table(&mut self, table: Option<u32>, state: &dyn Journal) -> Result<()> {
+        if self.undo == Undo::default() {
+            self.undo.shared = Undo::load(state).ok().and_then(|earlier| earlier.shared);
+        }
         if self.undo.table != table {
             let before = std::mem::replace(&mut self.undo.table, table);
             self.undo.save(state).inspect_err(|_| self.undo.table = before)?;
@@ -268,7 +284,7 @@ impl Forwarding {
             return Ok(());
         }
         // Restore a switch as soon as it is no longer needed, even if other subnets remain.
-        if Switch::ALL.iter().any(|s| self.undo.has(*s) && plan.switches().all(|needed| needed != *s)) {
+        if Switch::ALL.iter().any(|s| self.undo.restores(*s) && plan.switches().all(|needed| needed != *s)) {
             self.undo.restore_switches()?;
             self.applied = None;
         }
@@ -303,7 +319,7 @@ impl Forwarding {
         let later = bridges.iter().filter(|bridge| !self.earlier_bridges.contains(&bridge.name));
         let prefixes: Vec<&IpNet> = later.flat_map(|bridge| &bridge.containers).collect();
         for switch in Switch::ALL {
-            if self.undo.has(switch) && prefixes.iter().any(|prefix| switch.forwards(prefix)) {
+            if self.undo.restores(switch) && prefixes.iter().any(|prefix| switch.forwards(prefix)) {
                 self.undo.share(switch);
             }
         }
@@ -331,13 +347,15 @@ pub(super) async fn restore(state: &dyn Journal, is_restart: bool) -> Result<boo
     }
     let Some(table) = undo.table.filter(|_| !is_restart) else { return Ok(has_rules) };
     Netlink::open()?.undivert(table).await?;
-    JOURNAL.clear(state)?;
+    Undo { table: None, ..undo }.save(state)?;
     Ok(true)
 }
 
 impl Undo {
     fn load(state: &dyn Journal) -> Result<Self> {
-        Ok(JOURNAL.read(state)?.unwrap_or_default())
+        let mut undo: Self = JOURNAL.read(state)?.unwrap_or_default();
+        undo.shared.take_if(|shared| shared.boot_id != boot_id());
+        Ok(undo)
     }
 
     fn save(&self, state: &dyn Journal) -> Result<()> {
@@ -346,17 +364,22 @@ impl Undo {
 
     /// Whether we have changed a switch.
     fn has(&self, switch: Switch) -> bool {
+        self.restores(switch) || self.is_shared(switch)
+    }
+
+    fn restores(&self, switch: Switch) -> bool {
         self.switches.iter().any(|(path, _)| path == switch.path())
     }
 
-    /// Makes "on" the value to restore, and keeps the settings that belong to it.
+    /// Leaves a switch on at the end, with the settings that belong to it.
     fn share(&mut self, switch: Switch) {
         self.switches.retain(|(path, _)| !switch.has_file(path));
-        self.switches.push((switch.path().to_owned(), "1".to_owned()));
+        let shared = self.shared.get_or_insert_with(|| Shared { boot_id: boot_id(), paths: vec![] });
+        shared.paths.push(switch.path().to_owned());
     }
 
     fn is_shared(&self, switch: Switch) -> bool {
-        self.switches.iter().any(|(path, value)| path == switch.path() && value == "1")
+        self.shared.iter().flat_map(|shared| &shared.paths).any(|path| path == switch.path())
     }
 
     /// Turns forwarding off before removing the rules that restrict it.
@@ -376,6 +399,11 @@ impl Undo {
         }
         Ok(())
     }
+}
+
+/// A text that changes with each boot (random(4)).
+fn boot_id() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
 }
 
 fn rules_error(reason: String) -> Error {
@@ -401,9 +429,13 @@ mod tests {
             rules: Some("hopmesh-home".to_owned()),
             switches: vec![("/proc/sys/net/ipv4/ip_forward".to_owned(), "0".to_owned())],
             table: Some(7),
+            shared: Some(Shared { boot_id: boot_id(), paths: vec![Switch::V6.path().to_owned()] }),
         };
         undo.save(&state).unwrap();
         assert_eq!(Undo::load(&state).unwrap(), undo);
+        let shared = Some(Shared { boot_id: "earlier".to_owned(), paths: vec![] });
+        Undo { shared, ..undo }.save(&state).unwrap();
+        assert_eq!(Undo::load(&state).unwrap().shared, None);
         Undo::default().save(&state).unwrap();
         assert_eq!(Undo::load(&state).unwrap(), Undo::default());
     }
