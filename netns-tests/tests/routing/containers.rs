@@ -1,7 +1,7 @@
 //! Containers on a member: with the rules that Docker writes, and with podman.
 
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::process::Command;
 use std::time::Duration;
 
@@ -208,6 +208,25 @@ fn containers_use_the_exit_of_their_host_and_never_leak() {
     assert!(!connects(&web, public, 80), "nothing may leak while the node is stopped");
     shell(&host, "while ip rule del pref 30001 2>/dev/null; do :; done");
     assert!(!connects(&web, public, 80), "the nftables rules alone must prevent leaks");
+}
+
+#[test]
+fn kube_proxy_does_not_masquerade_the_datagrams_of_the_mesh() {
+    let lab = Lab::new();
+    let [host, neighbour] = ["h", "n"].map(|name| lab.machine(name));
+    let rule = "iptables -t nat -A POSTROUTING -m mark --mark 0x4000/0x4000 -j MASQUERADE --random-fully";
+    shell(&host, rule);
+    host.up();
+    await_rule(&host, "astray");
+    let receiver = neighbour.enter(|| UdpSocket::bind("0.0.0.0:9").unwrap());
+    let to = neighbour.underlay4().unwrap();
+    let marked =
+        "import socket; s = socket.socket(type=socket.SOCK_DGRAM); s.setsockopt(1, socket.SO_MARK, 0x484d)";
+    let _ = host
+        .run(&["python3", "-c", &format!("{marked}; s.bind(('', 7777)); s.sendto(b'x', ('{to}', 9))")])
+        .ok();
+    receiver.set_read_timeout(Some(DEADLINE)).unwrap();
+    assert_eq!(receiver.recv_from(&mut [0]).unwrap().1.port(), 7777);
 }
 
 /// Podman in a machine, with storage of its own. Dropping it removes its containers.

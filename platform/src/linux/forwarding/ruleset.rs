@@ -94,7 +94,10 @@ fn confine(plan: &ForwardingPlan) -> String {
             rules.push(format!("{} daddr {{ {} }} {verdict}", family(set[0].addr()), elements.join(", ")));
         }
     }
+    // kube-proxy masquerades every packet that has one of the bits of our mark, and gives it a random port.
+    let unmark = format!("meta mark {MARK:#x} meta mark set 0");
     chain("astray", "filter hook postrouting priority filter", rules)
+        + &chain("unmarking", "filter hook postrouting priority srcnat - 1", [unmark])
 }
 
 /// Marks the connections that reach this machine from a nearby subnet without the mesh, so that replies bypass it too.
