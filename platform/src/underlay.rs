@@ -126,6 +126,8 @@ pub struct Reached {
     pub gateways: Vec<IpNet>,
     /// The machine's bridges.
     pub bridges: Vec<Bridge>,
+    /// The machine's addresses in networks that belong to no mesh.
+    pub local_addresses: Vec<IpAddr>,
     /// The machine's addresses in other meshes.
     pub mesh_addresses: Vec<IpAddr>,
     /// The addresses of our interface.

@@ -50,14 +50,23 @@ pub(crate) fn check_range(own: &Claims, reached: Reached, settings: &Settings) -
 
 /// The networks and name servers that the machine reaches without this mesh.
 pub(super) fn host_networks(reached: Reached, network: &NetworkId) -> HostNetworks {
-    let Reached { mut attached, held, local, routed, mesh_addresses, own_addresses, name_servers, .. } =
-        reached;
+    let Reached {
+        mut attached,
+        held,
+        local,
+        routed,
+        local_addresses,
+        mesh_addresses,
+        own_addresses,
+        name_servers,
+        ..
+    } = reached;
     attached.extend(
         held.into_iter().filter(|(number, _)| *number != table_number(network)).map(|(_, prefix)| prefix),
     );
     // This node may be among the name servers.
     let servers = name_servers.into_iter().filter(|server| !own_addresses.contains(server));
-    HostNetworks { attached, local, routed, name_servers: servers.collect(), mesh_addresses }
+    HostNetworks { attached, local, routed, name_servers: servers.collect(), local_addresses, mesh_addresses }
 }
 
 /// The ranges of the networks that have invited this machine and keep their state beside `state_dir`. The kernel shows them

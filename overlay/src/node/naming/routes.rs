@@ -137,12 +137,14 @@ impl Subnets {
     }
 
     /// The networks of this machine that take precedence over a subnet, or over a part of it. A wider LAN or VPN does
-    /// not, except for the address of its router: the machine would lose the internet.
+    /// not, unless the machine's own address is in the subnet. Its router always does, or the machine would lose the internet.
     fn rivals_of(&self, subnet: IpNet) -> impl Iterator<Item = IpNet> {
         let networks = &self.consent.networks;
+        let is_inside = networks.local_addresses.iter().any(|own| subnet.contains(own));
+        let may_yield = !is_inside && !self.consent.is_public;
         let yields = move |other: &IpNet| {
             let is_wider = other.prefix_len() < subnet.prefix_len();
-            is_wider && networks.local.contains(other) && !self.consent.is_public && !self.is_offered(other)
+            may_yield && is_wider && networks.local.contains(other) && !self.is_offered(other)
         };
         // A DHCP server can name a router anywhere.
         let is_on_link = |router: &&IpNet| self.reached().any(|other| other.contains(*router));

@@ -245,6 +245,18 @@ fn the_longer_prefix_wins_between_a_subnet_and_a_local_network() {
 }
 
 #[test]
+fn a_subnet_does_not_take_the_part_of_a_wider_network_that_the_machine_is_in() {
+    let mut lab = office();
+    let bridge = HostNetworks { local_addresses: vec![ip("192.168.9.1")], ..lans(&["192.168.0.0/16"]) };
+    lab.command(3, |node, _| node.handle_host_networks(bridge, None));
+    assert_eq!(
+        state(&lab, 3, OFFICE),
+        Some(RouteState::Rejected(RouteRefusal::Local(net("192.168.0.0/16"))))
+    );
+    assert_eq!(lab.machines[3].host_routes.local, [net(OFFICE)]);
+}
+
+#[test]
 fn a_machine_inside_a_subnet_without_a_router_is_told_how_to_opt_out() {
     let mut lab = office();
     lab.command(3, |node, _| node.handle_host_networks(lans(&["192.168.9.128/25"]), None));

@@ -105,7 +105,10 @@ impl Reached {
     fn add_address(&mut self, address: IpAddr, prefix: IpNet, role: InterfaceRole) {
         match role {
             InterfaceRole::Own => return self.own_addresses.push(address),
-            InterfaceRole::Lan | InterfaceRole::Tunnel => self.add_local(prefix),
+            InterfaceRole::Lan | InterfaceRole::Tunnel => {
+                self.add_local(prefix);
+                self.local_addresses.push(address);
+            }
             InterfaceRole::Mesh => {
                 self.attached.push(prefix);
                 self.mesh_addresses.push(address);
@@ -127,6 +130,7 @@ impl Reached {
             prefixes.dedup();
         }
         self.held.sort_unstable();
+        self.local_addresses.sort_unstable();
         self.mesh_addresses.sort_unstable();
         self.own_addresses.sort_unstable();
         self

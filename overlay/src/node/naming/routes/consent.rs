@@ -32,6 +32,8 @@ pub struct HostNetworks {
     pub routed: Vec<IpNet>,
     /// The addresses of its name servers.
     pub name_servers: Vec<IpAddr>,
+    /// Its addresses in the local networks.
+    pub local_addresses: Vec<IpAddr>,
     /// Its addresses in other meshes, which it never advertises.
     pub mesh_addresses: Vec<IpAddr>,
 }
