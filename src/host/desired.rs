@@ -1,7 +1,8 @@
 //! Computes the desired state of the host. Changes nothing on the machine.
 
 use overlay::HostAddresses;
-use platform::host::{HostState, Interface};
+use platform::host::{HostState, Interface, Routing};
+use wire::address::is_lan_range;
 
 use super::exit::Exit;
 use super::name_service::NameService;
@@ -50,9 +51,18 @@ impl Desired {
                 mtu: configured_mtu.unwrap_or(*path_mtu).into(),
                 addresses: (self.stage != Stage::Claiming).then(|| addresses.own.clone()),
             }),
-            routing: (self.stage == Stage::Running).then(|| self.routes.desired(self.names.for_containers())),
+            routing: (self.stage == Stage::Running).then(|| self.routing()),
             dns: self.names.desired(name, *index),
         }
+    }
+
+    fn routing(&self) -> Routing {
+        let mut routing = self.routes.desired(self.names.for_containers());
+        // Direct replies pass the kill switch.
+        if self.exit.is_closed() {
+            routing.nearby.retain(|subnet| self.exit.allows_lan() && is_lan_range(subnet));
+        }
+        routing
     }
 }
 

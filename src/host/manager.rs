@@ -485,8 +485,9 @@ impl HostManager {
         let own = &self.desired.interface.addresses.own;
         let exit = &self.desired.exit;
         let is_cut = |IncomingConnection { local, remote }: &IncomingConnection| {
-            let is_outside = own.iter().all(|own| own.addr() != local.ip()) && !local.ip().is_loopback();
-            is_outside && remote.ip() != local.ip() && exit.would_cut(remote.ip(), allow_lan)
+            let uses_mesh = own.iter().any(|own| own.addr() == local.ip() || own.contains(&remote.ip()));
+            let is_internal = local.ip().is_loopback() || remote.ip() == local.ip();
+            !uses_mesh && !is_internal && exit.would_cut(remote.ip(), allow_lan)
         };
         // A system that cannot list its sockets can still use an exit.
         let incoming = listeners::incoming().unwrap_or_default();

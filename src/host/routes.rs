@@ -130,8 +130,7 @@ impl Routes {
             table_number: self.table_number,
             table,
             confined: [&wanted.mesh[..], &wanted.taken, &wanted.blocked].concat(),
-            // A kill switch leaves nothing to the local network that the user has not allowed.
-            nearby: if self.exit_bypass.is_some() { vec![] } else { wanted.nearby.clone() },
+            nearby: wanted.nearby.clone(),
             served: wanted.served.clone(),
             underlay_port: routes_outside_mesh.then_some(self.port),
             port_redirects: self.port_redirects.clone(),

@@ -238,6 +238,13 @@ fn a_member_in_one_vlan_of_an_approved_subnet_reaches_the_others_and_answers_the
     assert_eq!(source_seen(&desk, &gateway, desk_gateway.into()), desk_address);
     assert_eq!(source_seen(&server, &desk, desk_address.into()), server_address);
 
+    router.json(&["exit", "offer"]);
+    wait_until("the offer is known", DEADLINE, || {
+        desk.hopmesh(&["exit", "use", "r", "--allow-lan"]).code.filter(|code| *code == 0)
+    });
+    assert_eq!(source_seen(&server, &desk, desk_address.into()), server_address);
+    desk.json(&["exit", "use", "none"]);
+
     desk.configure("[routes]\naccept = []\n");
     desk.json(&["reload"]);
     await_state(&desk, all, "rejected");
