@@ -9,7 +9,7 @@ use crate::HostPort;
 
 /// Maximum number of endpoints in a record or an invite: a name, a URL, and a spare of each.
 pub const ENDPOINTS_MAX: usize = 4;
-/// Maximum length of an endpoint as text, in bytes. It keeps the QR code of an invite readable.
+/// Maximum length of an endpoint as text, in bytes. It keeps an invite short enough to paste.
 pub const ENDPOINT_LENGTH_MAX: usize = 100;
 /// The path of a URL that has none.
 pub const STREAM_PATH: &str = "/hopmesh";

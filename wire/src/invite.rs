@@ -137,13 +137,19 @@ impl FromStr for Invite {
         })?;
         let mut invite: Self = cbor::decode(&content).map_err(|_| InviteError::Damaged)?;
         invite.endpoints = match ENDPOINTS_FORMAT.read_before(&FORMAT, text) {
-            Ok(content) => cbor::decode(&content).map_err(|_| InviteError::Damaged)?,
+            Ok(content) => known_endpoints(&content)?,
             Err(LineError::Other | LineError::Version) => vec![],
             Err(LineError::Damaged) => return Err(InviteError::Damaged),
         };
         let is_valid = invite.addresses.len() <= ADDRESSES_MAX && invite.endpoints.len() <= ENDPOINTS_MAX;
         if is_valid { Ok(invite) } else { Err(InviteError::Damaged) }
     }
+}
+
+/// Skips the forms of endpoints that a later revision has added.
+fn known_endpoints(content: &[u8]) -> Result<Vec<Endpoint>, InviteError> {
+    let texts: Vec<&str> = cbor::decode(content).map_err(|_| InviteError::Damaged)?;
+    Ok(texts.into_iter().filter_map(|text| text.parse().ok()).collect())
 }
 
 #[cfg(test)]
@@ -183,6 +189,13 @@ mod tests {
         let pasted = format!("hopmesh join {}\n> {second}\nZoe", first.to_uppercase());
         assert_eq!(pasted.parse(), Ok(with_endpoints));
         assert_eq!(format!("{}{second}", &first[..39]).parse::<Invite>(), Err(InviteError::Damaged));
+    }
+
+    #[test]
+    fn an_endpoint_of_an_unknown_form_is_skipped() {
+        let texts = vec!["quic://mesh.example", "home.example:41820"];
+        let line = format!("{}{}", *ENDPOINTS_FORMAT.write(&cbor::encode(&texts)), invite());
+        assert_eq!(line.parse(), Ok(Invite { endpoints: vec![texts[1].parse().unwrap()], ..invite() }));
     }
 
     #[test]

@@ -10,7 +10,9 @@ pub(crate) fn invite(bytes: &[u8]) -> bool {
     let letters = |text: &str| {
         text.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_ascii_lowercase()
     };
-    assert!(letters(text).contains(&line), "the pasted text must contain the invite");
+    // Endpoints of unknown forms are not printed again.
+    let bare = Invite { endpoints: vec![], ..invite.clone() }.to_string();
+    assert!(letters(text).contains(&bare), "the pasted text must contain the invite");
     assert_eq!(line.parse(), Ok(invite));
     true
 }
