@@ -14,8 +14,6 @@ use tokio::net::UdpSocket;
 
 use crate::socket::unspecified;
 
-/// The port of name servers.
-const PORT: u16 = 53;
 /// Maximum number of servers: the C library's three, and ours before them.
 const SERVERS_MAX: usize = 4;
 /// Timeout for one server. The caller tries again later, and then finds the answer in the server's cache.
@@ -29,9 +27,9 @@ pub(crate) async fn lookup(name: &str) -> Option<Vec<IpAddr>> {
     name.set_fqdn(true);
     let settings = resolver::settings();
     let servers = settings.behind_stub.unwrap_or(settings.servers);
-    for server in servers.into_iter().filter(|server| !server.is_loopback()).take(SERVERS_MAX) {
+    for server in servers.into_iter().filter(|server| !server.ip().is_loopback()).take(SERVERS_MAX) {
         let ask = async |kind| {
-            let asking = exchange((server, PORT).into(), Query::query(name.clone(), kind));
+            let asking = exchange(server, Query::query(name.clone(), kind));
             tokio::time::timeout(TIMEOUT, asking).await.ok()?.ok()
         };
         let (v4, v6) = tokio::join!(ask(RecordType::A), ask(RecordType::AAAA));

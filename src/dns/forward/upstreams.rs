@@ -10,8 +10,6 @@ use platform::resolver::Settings;
 
 use crate::dns::limits::UPSTREAMS_MAX;
 
-/// The port of the upstreams.
-const PORT: u16 = 53;
 /// Minimum time between two reads of the file: short enough to follow a change of network, and long enough that a flood
 /// of queries does not read it each time.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,15 +29,16 @@ impl SettingsCache {
 }
 
 /// The servers other than nodes, in order: guests and members must not see the names of another network.
-pub(super) fn except_nodes(servers: &[IpAddr], own: &BTreeSet<IpAddr>) -> Vec<SocketAddr> {
-    with_port(servers.iter().filter(|server| !own.contains(server) && !is_node(**server)))
+pub(super) fn except_nodes(servers: &[SocketAddr], own: &BTreeSet<IpAddr>) -> Vec<SocketAddr> {
+    let others = servers.iter().filter(|server| !own.contains(&server.ip()) && !is_node(server.ip()));
+    others.copied().take(UPSTREAMS_MAX).collect()
 }
 
 /// The servers that the host would ask after ours. They include the nodes of its other networks, so that their names
 /// resolve too. A query only moves down the list, so it cannot loop.
-pub(super) fn after_ours(servers: &[IpAddr], own: &BTreeSet<IpAddr>) -> Vec<SocketAddr> {
-    match servers.iter().rposition(|server| own.contains(server)) {
-        Some(ours) => with_port(servers[ours + 1..].iter()),
+pub(super) fn after_ours(servers: &[SocketAddr], own: &BTreeSet<IpAddr>) -> Vec<SocketAddr> {
+    match servers.iter().rposition(|server| own.contains(&server.ip())) {
+        Some(ours) => servers[ours + 1..].iter().copied().take(UPSTREAMS_MAX).collect(),
         None => except_nodes(servers, own),
     }
 }
@@ -49,17 +48,13 @@ pub(super) fn is_node(server: IpAddr) -> bool {
     matches!(server, IpAddr::V4(v4) if NODES.contains(&v4))
 }
 
-fn with_port<'a>(servers: impl Iterator<Item = &'a IpAddr>) -> Vec<SocketAddr> {
-    servers.take(UPSTREAMS_MAX).map(|server| SocketAddr::new(*server, PORT)).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use platform::clock;
 
-    fn addresses(text: &str) -> Vec<IpAddr> {
-        text.split(' ').map(|address| address.parse().unwrap()).collect()
+    fn addresses(text: &str) -> Vec<SocketAddr> {
+        text.split(' ').map(|address| SocketAddr::new(address.parse().unwrap(), 53)).collect()
     }
 
     #[test]
@@ -74,11 +69,10 @@ mod tests {
 
     #[test]
     fn only_the_hosts_own_queries_reach_other_nodes() {
-        let own = BTreeSet::from_iter(addresses("10.77.0.1"));
+        let own = BTreeSet::from([IpAddr::from([10, 77, 0, 1])]);
         let servers = addresses("127.77.1.1 10.77.0.1 127.77.3.4 127.0.0.53 2001:db8::1 192.0.2.1 192.0.2.2");
-        let expected = |text| with_port(addresses(text).iter());
-        assert_eq!(except_nodes(&servers, &own), expected("127.0.0.53 2001:db8::1 192.0.2.1"));
-        assert_eq!(after_ours(&servers, &own), expected("127.77.3.4 127.0.0.53 2001:db8::1"));
+        assert_eq!(except_nodes(&servers, &own), addresses("127.0.0.53 2001:db8::1 192.0.2.1"));
+        assert_eq!(after_ours(&servers, &own), addresses("127.77.3.4 127.0.0.53 2001:db8::1"));
         assert_eq!(after_ours(&servers[2..], &own), except_nodes(&servers, &own));
     }
 }

@@ -28,7 +28,7 @@ pub use detect::{Obstacle, ResolverKind};
 pub use helper::{OpenJournal, serve};
 pub use system::System;
 
-use std::net::IpAddr;
+use std::net::SocketAddr;
 
 use anyhow::Result;
 use bus::Bus;
@@ -258,9 +258,9 @@ pub async fn restore(host: &System, state: &dyn Journal) -> Result<bool> {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Settings {
     /// The servers that they query, in order.
-    pub servers: Vec<IpAddr>,
+    pub servers: Vec<SocketAddr>,
     /// The servers behind systemd-resolved or NetworkManager's dnsmasq, if they use one of these.
-    pub behind_stub: Option<Vec<IpAddr>>,
+    pub behind_stub: Option<Vec<SocketAddr>>,
     /// The domains that they append to short names, in order, in lower case and without a final dot.
     pub search: Vec<String>,
 }
@@ -269,5 +269,9 @@ pub struct Settings {
 #[must_use]
 pub fn settings() -> Settings {
     let host = System::default();
-    Settings { servers: host.servers(), behind_stub: host.servers_behind_stub(), search: host.search_list() }
+    Settings {
+        servers: host.socket_addresses(),
+        behind_stub: host.servers_behind_stub(),
+        search: host.search_list(),
+    }
 }

@@ -34,10 +34,10 @@ pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journa
     let name = record(&plan.interface);
     JOURNAL.write(state, &Undo::Record { name: name.clone() })?;
     run(Command::new(&program).args(["-a", &name]), &format!("nameserver {server}\n")).await?;
-    let servers = host.servers();
+    let servers = host.socket_addresses();
     let path = host.resolv_conf().display().to_string();
     ensure!(
-        servers.first() == Some(&server),
+        servers.first().is_some_and(|first| first.ip() == server),
         "{path} does not list our server first, perhaps because of a resolver on this machine or another VPN: configure that one to forward names of the mesh to our server"
     );
     ensure!(servers.len() > 1, "{path} {}", InsertError::NoOtherServer);

@@ -1,7 +1,7 @@
 //! Paths of the host's resolver settings, below the real root or that of a test.
 
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use super::{search, text};
@@ -74,7 +74,12 @@ impl System {
         Zone::new(domain.trim_end_matches('.')).map(|domain| domain.to_string())
     }
 
-    /// The servers that the C library uses, in order.
+    /// Where the C library sends its queries, in order.
+    pub(super) fn socket_addresses(&self) -> Vec<SocketAddr> {
+        self.resolv_conf_text().map_or(vec![], |text| text::socket_addresses(&text))
+    }
+
+    /// The servers that the C library uses, in order, except link-local ones.
     pub(super) fn servers(&self) -> Vec<IpAddr> {
         self.resolv_conf_text().map_or(vec![], |text| text::servers(&text).collect())
     }
@@ -85,11 +90,11 @@ impl System {
     }
 
     /// The servers behind the stub resolver that programs use. `None` if they use none that lists its servers.
-    pub(super) fn servers_behind_stub(&self) -> Option<Vec<IpAddr>> {
+    pub(super) fn servers_behind_stub(&self) -> Option<Vec<SocketAddr>> {
         let servers = self.servers();
         let mut stubs = STUBS.iter().zip(UPSTREAM_LISTS);
         let (_, list) = stubs.find(|(stub, _)| servers.contains(stub))?;
-        Some(text::servers(&fs::read(self.root.join(list)).ok()?).collect())
+        Some(text::socket_addresses(&fs::read(self.root.join(list)).ok()?))
     }
 
     /// The domains that the host appends to short names, in lower case and without a final dot.

@@ -4,10 +4,15 @@
 //! server is therefore the first, and forwards other names to those below it. If our server is not running, programs
 //! use the others.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr, SocketAddrV6};
+use std::os::unix::net::UnixDatagram;
+
+use rustix::net::netdevice::name_to_index;
 
 use super::limits::SERVERS_MAX;
 
+/// The port of all servers: the file cannot name another.
+const PORT: u16 = 53;
 /// The start of our marker line, before the interface's name.
 pub(super) const MARK: &str = "# hopmesh ";
 /// The end of the marker line: an explanation for readers of the file.
@@ -81,7 +86,12 @@ pub(super) fn has_server(text: &[u8], server: IpAddr) -> bool {
     servers(text).any(|listed| listed == server)
 }
 
-/// The servers that `text` lists, in order.
+/// Where to query the servers that `text` lists, in order.
+pub(super) fn socket_addresses(text: &[u8]) -> Vec<SocketAddr> {
+    lines(text).filter_map(socket_address).collect()
+}
+
+/// The servers that `text` lists without an interface, in order.
 pub(super) fn servers(text: &[u8]) -> impl Iterator<Item = IpAddr> {
     lines(text).filter_map(address)
 }
@@ -114,11 +124,25 @@ fn rotates(line: &[u8]) -> bool {
 }
 
 fn address(line: &[u8]) -> Option<IpAddr> {
+    server(line)?.parse().ok()
+}
+
+/// A link-local address ends in the name or the index of its interface: `fe80::1%eth0` (RFC 4007 section 11).
+fn socket_address(line: &[u8]) -> Option<SocketAddr> {
+    let Some((ip, interface)) = server(line)?.split_once('%') else {
+        return Some(SocketAddr::new(address(line)?, PORT));
+    };
+    let by_name = || name_to_index(UnixDatagram::unbound().ok()?, interface).ok();
+    let index = interface.parse().ok().or_else(by_name)?;
+    Some(SocketAddrV6::new(ip.parse().ok()?, PORT, 0, index).into())
+}
+
+fn server(line: &[u8]) -> Option<&str> {
     if !is_server(line) {
         return None;
     }
     let line = str::from_utf8(line).ok()?;
-    line.split_ascii_whitespace().nth(1)?.parse().ok()
+    line.split_ascii_whitespace().nth(1)
 }
 
 #[cfg(test)]
@@ -175,6 +199,14 @@ mod tests {
         let ours_alone =
             remove_server(put("nameserver 192.0.2.1\n", "hm0").as_bytes(), "192.0.2.1".parse().unwrap());
         assert_eq!(insert(&ours_alone, "hm1", SERVER), Err(InsertError::NoOtherServer));
+    }
+
+    #[test]
+    fn a_link_local_server_keeps_its_interface() {
+        let text =
+            b"nameserver fe80::1%lo\nnameserver fe80::2%7\nnameserver fe80::3%gone\nnameserver 192.0.2.1\n";
+        let found: Vec<String> = socket_addresses(text).iter().map(SocketAddr::to_string).collect();
+        assert_eq!(found, ["[fe80::1%1]:53", "[fe80::2%7]:53", "192.0.2.1:53"]);
     }
 
     #[test]
