@@ -92,6 +92,8 @@ enum Stage {
 /// An enrolment from the joiner's point of view.
 pub struct Joiner {
     invite: Invite,
+    /// How many of the invite's addresses come from its names.
+    resolved: usize,
     /// Connections over TCP, in case UDP is blocked.
     streams: Vec<Remote>,
     rendezvous: Option<Rendezvous>,
@@ -136,6 +138,7 @@ impl Joiner {
             attempts: 1,
             stage,
             invite,
+            resolved: 0,
             streams: vec![],
             rendezvous: None,
             socket: SocketId::MAIN,
@@ -145,6 +148,25 @@ impl Joiner {
             started: now,
             next: now,
             outputs: VecDeque::new(),
+        }
+    }
+
+    /// The addresses of the invite and of its names, in the order in which to dial them.
+    #[must_use]
+    pub fn addresses(&self) -> &[Candidate] {
+        &self.invite.addresses
+    }
+
+    /// Adds the addresses of one of the invite's names. They alternate with its own, so that neither kind displaces the
+    /// other: the name may be any member's, and the invite's addresses may be outdated.
+    pub fn handle_resolved(&mut self, candidates: Vec<Candidate>, now: Instant) {
+        let addresses = &mut self.invite.addresses;
+        for candidate in candidates {
+            if !addresses.contains(&candidate) {
+                addresses.insert(addresses.len().min(2 * self.resolved + 1), candidate);
+                self.resolved += 1;
+                self.next = now;
+            }
         }
     }
 

@@ -16,11 +16,12 @@ use overlay::limits::{JOINER_DHT_AFTER, JOINER_STREAM_AFTER};
 use overlay::state::{Contact, Network};
 use overlay::{Identity, JoinError, JoinOutput, Joiner, Remote};
 use tokio::time::sleep_until;
-use wire::{Endpoint, Invite, Name, StreamUrl};
+use wire::{Candidate, Invite, Name, StreamUrl};
 
 use super::progress::{Progress, Steps};
 use crate::discovery::dht;
 use crate::stream::Proxy;
+use names::Lookups;
 use platform::multicast::MulticastClient;
 use platform::udp::{Family, ReceiveBuffers, SocketId, TEST, Udp};
 use platform::{clock, entropy};
@@ -67,15 +68,13 @@ pub(super) struct Joined {
 /// for a while.
 pub(super) async fn enrol(
     Transports { udp, lan, tcp, proxy, dht }: Transports<'_>,
-    mut invite: Invite,
+    invite: Invite,
     identity: Identity,
     name: Name,
     requires_name: bool,
     on_progress: impl FnMut(&Progress),
 ) -> Result<Joined> {
-    names::add_addresses(&mut invite).await;
-    let has_url = invite.endpoints.iter().any(|endpoint| matches!(endpoint, Endpoint::Url(_)));
-    let has_only_dht = invite.addresses.is_empty() && !has_url && lan.is_empty();
+    let has_only_dht = invite.addresses.is_empty() && invite.endpoints.is_empty() && lan.is_empty();
     if has_only_dht && dht.is_none() {
         bail!(
             "the invite contains no address of the machine that created it: connect that machine to a network, and create a new invite there"
@@ -86,7 +85,7 @@ pub(super) async fn enrol(
     let mut tcp = Tcp::new(&invite, proxy, tcp.then(|| clock::now() + JOINER_STREAM_AFTER));
     let dht_after = if has_only_dht { Duration::ZERO } else { JOINER_DHT_AFTER };
     let mut rendezvous = Rendezvous::new(dht, clock::now() + dht_after);
-    let hint = firewall_hint(&invite);
+    let mut lookups = names::resolve(&invite);
     let mut joiner = Joiner::new(invite, identity, name, requires_name, entropy::seed(), clock::now());
     loop {
         match joiner.poll_output(clock::now()) {
@@ -117,18 +116,20 @@ pub(super) async fn enrol(
                 });
             }
             JoinOutput::Failed(error @ (JoinError::NoAnswer | JoinError::NoRendezvous)) => {
+                let hint = firewall_hint(joiner.addresses());
                 bail!("{}", tcp.explain(format!("{error}{hint}")))
             }
             JoinOutput::Failed(error) => return Err(error.into()),
             JoinOutput::Wait(until) => {
                 if joiner.answered_by().is_none() {
-                    tcp.dial_if_due(|url| steps.report(Progress::Dialling(url.clone())), clock::now());
+                    let on_url = |url: &StreamUrl| steps.report(Progress::Dialling(url.clone()));
+                    tcp.dial_if_due(joiner.addresses(), on_url, clock::now());
                     if rendezvous.begin_if_due(&mut joiner, udp, clock::now()) {
                         steps.report(Progress::AskingDht);
                         continue;
                     }
                 }
-                wait(&mut joiner, udp, lan, &mut tcp, &mut rendezvous, until).await?;
+                wait(&mut joiner, udp, lan, &mut tcp, &mut rendezvous, &mut lookups, until).await?;
                 rendezvous.receive(&mut joiner, &mut buffers);
                 receive_udp(&mut joiner, udp, SocketId::MAIN, &mut buffers);
                 receive_lan(&mut joiner, lan);
@@ -143,8 +144,8 @@ pub(super) async fn enrol(
 }
 
 /// The end of the message for a join without an answer.
-fn firewall_hint(invite: &Invite) -> String {
-    let ports: BTreeSet<u16> = invite.addresses.iter().map(|it| it.socket_address().port()).collect();
+fn firewall_hint(addresses: &[Candidate]) -> String {
+    let ports: BTreeSet<u16> = addresses.iter().map(|it| it.socket_address().port()).collect();
     if ports.is_empty() {
         return String::new();
     }
@@ -154,13 +155,14 @@ fn firewall_hint(invite: &Invite) -> String {
     )
 }
 
-/// Waits until a datagram may have arrived, a stream or the DHT has an event for the joiner, or something is due.
+/// Waits until a datagram may have arrived, a stream, a lookup or the DHT has an event for the joiner, or something is due.
 async fn wait(
     joiner: &mut Joiner,
     udp: &Udp,
     lan: &MulticastClient,
     tcp: &mut Tcp,
     rendezvous: &mut Rendezvous,
+    lookups: &mut Lookups,
     mut deadline: Instant,
 ) -> io::Result<()> {
     let now = clock::now();
@@ -172,6 +174,7 @@ async fn wait(
     tokio::select! {
         readable = udp.readable() => readable?,
         event = tcp.next_event() => Tcp::handle_event(event, joiner),
+        Some(Ok(found)) = lookups.join_next() => joiner.handle_resolved(found, clock::now()),
         event = rendezvous.next() => {
             if let Some(dht::Event::ForNode(event)) = event? {
                 joiner.handle_dht(event, clock::now());

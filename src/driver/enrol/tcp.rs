@@ -1,13 +1,13 @@
 //! Enrolment over streams, for a joiner that gets no answer over UDP.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Instant;
 
 use overlay::limits::STREAM_PORT;
 use overlay::{Joiner, Remote};
 use platform::clock;
-use wire::{Endpoint, Invite, StreamUrl};
+use wire::{Candidate, Endpoint, Invite, StreamUrl};
 
 use crate::stream::{Proxy, StreamEvent, Streams};
 
@@ -19,7 +19,7 @@ pub(super) struct Tcp {
     has_proxy: bool,
     streams: Streams,
     urls: Vec<StreamUrl>,
-    addresses: Vec<SocketAddr>,
+    dialled_addresses: BTreeSet<SocketAddr>,
     /// The dialled URLs by the numbers of their streams.
     dialled_urls: BTreeMap<u32, StreamUrl>,
     /// The stream through which the latest answer has arrived.
@@ -41,7 +41,7 @@ impl Tcp {
             has_proxy,
             streams,
             urls: invite.endpoints.iter().filter_map(url).collect(),
-            addresses: addresses(invite),
+            dialled_addresses: BTreeSet::new(),
             dialled_urls: BTreeMap::new(),
             answered: None,
         }
@@ -52,19 +52,29 @@ impl Tcp {
         self.dial_at
     }
 
-    /// Dials everything once. The URLs come first, because the number of streams is limited.
-    pub(super) fn dial_if_due(&mut self, mut on_url: impl FnMut(&StreamUrl), now: Instant) {
-        if self.dial_at.take_if(|at| now >= *at).is_none() {
+    /// Dials everything once, the URLs first. The number of streams is limited, so an address may have to wait for a later
+    /// call.
+    pub(super) fn dial_if_due(
+        &mut self,
+        candidates: &[Candidate],
+        mut on_url: impl FnMut(&StreamUrl),
+        now: Instant,
+    ) {
+        if self.dial_at.take_if(|at| now >= *at).is_some() {
+            self.has_dialled = true;
+            for url in &self.urls {
+                on_url(url);
+                let number = self.streams.dial(url.clone());
+                self.dialled_urls.extend(number.map(|number| (number, url.clone())));
+            }
+        }
+        if !self.has_dialled {
             return;
         }
-        self.has_dialled = true;
-        for url in &self.urls {
-            on_url(url);
-            let number = self.streams.dial(url.clone());
-            self.dialled_urls.extend(number.map(|number| (number, url.clone())));
-        }
-        for address in &self.addresses {
-            let _full = self.streams.dial(*address);
+        for address in candidates.iter().flat_map(stream_addresses) {
+            if !self.dialled_addresses.contains(&address) && self.streams.dial(address).is_some() {
+                self.dialled_addresses.insert(address);
+            }
         }
     }
 
@@ -128,13 +138,8 @@ impl Tcp {
     }
 }
 
-/// The addresses at which the invite's candidates may accept TCP connections.
-fn addresses(invite: &Invite) -> Vec<SocketAddr> {
-    let each = |candidate: &wire::Candidate| {
-        let address = candidate.socket_address();
-        [STREAM_PORT, address.port()].map(|port| SocketAddr::new(address.ip(), port))
-    };
-    let mut all: Vec<SocketAddr> = invite.addresses.iter().flat_map(each).collect();
-    all.dedup();
-    all
+/// The addresses at which a candidate may accept TCP connections.
+fn stream_addresses(candidate: &Candidate) -> [SocketAddr; 2] {
+    let address = candidate.socket_address();
+    [STREAM_PORT, address.port()].map(|port| SocketAddr::new(address.ip(), port))
 }

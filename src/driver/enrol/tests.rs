@@ -8,7 +8,6 @@ use std::thread::JoinHandle;
 
 use overlay::fastpath::SlowInput;
 use overlay::{InviteRequest, Node, Output, Params, found};
-use wire::Candidate;
 use wire::handshake::Suite;
 use wire::invite::InviteRole;
 
@@ -166,6 +165,34 @@ fn a_joiner_reports_the_contacted_and_the_answering_nodes() {
         reported,
         [Progress::Asking(deaf.local_addr().unwrap()), Progress::Asking(there), Progress::Answered(there),]
     );
+}
+
+#[test]
+fn names_do_not_displace_the_addresses_of_an_invite_and_all_are_dialled() {
+    let closed = |host: u8| Candidate::new(([127, 0, 9, host], 1).into()).unwrap();
+    let mut invite = Issuer::new().invite.clone();
+    invite.addresses = vec![closed(1), closed(2)];
+    block_on(async {
+        let now = clock::now();
+        let mut tcp = Tcp::new(&invite, None, Some(now));
+        let mut joiner = Joiner::new(invite, Identity::generate([7; 32]), name("b"), true, [1; 32], now);
+        joiner.handle_resolved((10..25).map(closed).collect(), now);
+        assert_eq!(joiner.addresses()[..4], [1, 10, 2, 11].map(closed));
+
+        let last = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        joiner.handle_resolved(vec![Candidate::new(last.local_addr().unwrap()).unwrap()], now);
+        let dialling = async {
+            loop {
+                tcp.dial_if_due(joiner.addresses(), |_| {}, now);
+                if tokio::time::timeout(LOOK, last.accept()).await.is_ok() {
+                    break;
+                }
+                let _closed = tokio::time::timeout(LOOK, tcp.next_event()).await;
+            }
+        };
+        let dialled = tokio::time::timeout(overlay::limits::ENROLMENT_TIMEOUT, dialling).await;
+        assert!(dialled.is_ok(), "the last address must get its turn");
+    });
 }
 
 #[test]
