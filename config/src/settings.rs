@@ -106,14 +106,6 @@ impl Default for Broadcast {
     }
 }
 
-impl Broadcast {
-    /// Whether the machine routes IPv4 broadcast and multicast into the mesh.
-    #[must_use]
-    pub fn takes_routes(&self) -> bool {
-        self.enabled && self.default_route
-    }
-}
-
 /// `[node]`: this machine.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]

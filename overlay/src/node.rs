@@ -83,7 +83,7 @@ mod vwires;
 mod whois;
 
 pub use access::{PolicyView, RegoRequest, add_service};
-pub(crate) use broadcast::BROADCAST_ON;
+pub(crate) use broadcast::{BROADCAST_FILE, BROADCAST_ON};
 pub use certificates::{Certificate, CertificateError, SavedCertificates};
 pub(crate) use clock::ClockReading;
 pub use command::{CommandError, InviteRequest, Selected};

@@ -3,7 +3,7 @@
 //! A packet is accepted if a rule allows it, or if it is a reply:
 //!
 //! * **UDP, ping and other protocols:** this side has recently sent a request that a rule allows.
-//!   The reply to a broadcast may come from any port.
+//!   Of broadcasts, only a client's query has replies. They may come from any port.
 //! * **TCP:** this side has sent the SYN. Connections must outlive the daemon, so without that memory a segment is also
 //!   accepted if a rule allows the opposite direction, unless the ports show that this side is the server. Such a segment
 //!   cannot open a connection.
@@ -60,7 +60,7 @@ impl Filter {
     }
 
     /// Whether a machine may see a broadcast of this side, because a rule allows it or the request that it may answer.
-    /// Records it, so that replies are accepted. The destination in `copy` must be that machine.
+    /// Records a query, so that replies are accepted. The destination in `copy` must be that machine.
     #[must_use]
     pub fn release_broadcast(&self, copy: &Packet, bytes: &[u8]) -> bool {
         let Some((flow, role)) = Flow::of(copy, bytes) else { return false };
@@ -68,7 +68,9 @@ impl Filter {
             return self.allows_any(&flow) || self.allows_any(&flow.reversed());
         }
         if self.allows(&flow) {
-            self.tracker.flows.note_sent(&flow.as_broadcast());
+            if flow.is_query() {
+                self.tracker.flows.note_sent(&flow.as_broadcast());
+            }
             return true;
         }
         role == Role::Either && self.allows(&flow.reversed())

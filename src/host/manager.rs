@@ -93,7 +93,7 @@ impl HostManager {
             exit: guarded.exit,
             names: NameService::new(settings.dns.clone(), names),
         };
-        desired.routes.takes_groups = settings.broadcast.takes_routes();
+        desired.routes.takes_groups = settings.broadcast.default_route;
         desired.names.underlay_hosts = underlay_hosts(settings);
         Self {
             host: guarded.host,
@@ -222,7 +222,7 @@ impl HostManager {
 
     /// Adds or removes the routes for broadcast and multicast.
     pub(crate) fn handle_broadcast_settings(&mut self, settings: &config::Broadcast) {
-        self.desired.routes.takes_groups = settings.takes_routes();
+        self.desired.routes.takes_groups = settings.default_route;
         self.is_outdated = true;
     }
 

@@ -104,7 +104,7 @@ pub(super) struct Routes {
     pub(super) wanted: HostRoutes,
     /// With `Some`, all traffic is routed into the mesh, except to these prefixes.
     pub(super) exit_bypass: Option<Vec<IpNet>>,
-    /// Whether the machine routes [`GROUPS`] into the mesh.
+    /// Whether the machine routes [`GROUPS`] into the mesh while that carries them.
     pub(super) takes_groups: bool,
     /// Redirects to our DNS server, for this machine and for `dns_clients`.
     pub(super) port_redirects: Vec<PortRedirect>,
@@ -122,7 +122,7 @@ impl Routes {
         let wanted = &self.wanted;
         let routes_outside_mesh = !wanted.taken.is_empty() || self.exit_bypass.is_some();
         let mut table = content(wanted, self.exit_bypass.as_deref(), &self.bridges);
-        if self.takes_groups {
+        if self.takes_groups && wanted.carries_broadcast {
             table.through.extend(GROUPS);
         }
         Routing {

@@ -77,6 +77,11 @@ fn datagrams_to_broadcast_addresses_and_groups_arrive() {
     a.json(&["reload"]);
     assert_arrives(&unbound, Ipv4Addr::BROADCAST, &server);
     assert_arrives(&unbound, GROUP, &server);
+
+    let has_route = || a.run(&["ip", "route", "show", "table", "all"]).ok().contains("224.0.0.0/4");
+    assert!(has_route());
+    a.json(&["broadcast", "off"]);
+    wait_until("multicast returns to the local network", DEADLINE, || (!has_route()).then_some(()));
 }
 
 /// A running avahi-daemon.

@@ -10,6 +10,7 @@
 
 use super::inbound::Sender;
 use super::outbound::{PeerRoute, seal_pieces};
+use super::segmenter::Segmenter;
 use super::{Inbound, Opened, Outbound, SegmentBatch, SegmentBatches, SlowInput};
 use crate::drops::DropReason;
 use crate::limits::{BROADCASTS_ACCEPTED_PER_SECOND, BROADCASTS_PER_SECOND};
@@ -18,6 +19,7 @@ use crate::tables::{Port, Tables};
 use nat::Remote;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
+use wire::offload::Offload;
 use wire::packet::Packet;
 use wire::packet::protocol::{ICMP, ICMPV6, UDP};
 
@@ -30,13 +32,14 @@ const ECHO_REQUEST_V6: u8 = 128;
 
 /// Decides whether the Node gets a packet that is addressed to a group.
 #[cold]
-pub(super) fn outbound(tables: &Tables, from: Port, bytes: &[u8]) -> Outbound {
+pub(super) fn outbound(tables: &Tables, from: Port, offload: Offload, bytes: &[u8]) -> Outbound {
     let Ok(packet) = Packet::parse(bytes) else { return Outbound::Drop(DropReason::MalformedPacket) };
     let is_own = from == Port::Host && tables.routes.own.contains(&packet.source);
     if tables.routes.broadcast_peers.is_empty() || !is_own || !may_cross(&packet, bytes) {
         return Outbound::Drop(DropReason::Multicast);
     }
-    if !tables.handshake_limiter.take_share("own broadcasts", BROADCASTS_PER_SECOND) {
+    let segments = Segmenter::of(offload, packet, bytes).map_or(1, |split| split.count());
+    if !(0..segments).all(|_| tables.handshake_limiter.take_share("own broadcasts", BROADCASTS_PER_SECOND)) {
         return Outbound::Drop(DropReason::BroadcastBudget);
     }
     Outbound::Broadcast

@@ -54,7 +54,7 @@ pub fn outbound(
 ) -> Outbound {
     let parsed = match admit(tables, from, packet) {
         Ok(parsed) => parsed,
-        Err(DropReason::Multicast) => return broadcast::outbound(tables, from, packet),
+        Err(DropReason::Multicast) => return broadcast::outbound(tables, from, offload, packet),
         Err(reason) => return Outbound::Drop(reason),
     };
     if let Port::Guest(_) = from

@@ -4,7 +4,7 @@
 
 use super::{EventSource, Gap, GapReason, LogEvent, LogSources, Verb};
 use crate::members::PROVISIONAL_OFF;
-use crate::node::BROADCAST_ON;
+use crate::node::{BROADCAST_FILE, BROADCAST_ON};
 use crate::open::{ADMISSION, LIMIT};
 use policy::dns;
 use policy::files::{self, RULES};
@@ -89,8 +89,8 @@ fn setting(name: &str, text: &str) -> Action {
         LIMIT => Verb::Limited.of_network().with("limit", text.parse::<u32>().unwrap_or(0)),
         PROVISIONAL_OFF if text.is_empty() => Verb::AllowedProvisional.of_network(),
         PROVISIONAL_OFF => Verb::ForbadeProvisional.of_network(),
-        BROADCAST_ON if text.is_empty() => Verb::ForbadeBroadcast.of_network(),
-        BROADCAST_ON => Verb::AllowedBroadcast.of_network(),
+        BROADCAST_FILE if text.trim() == BROADCAST_ON => Verb::AllowedBroadcast.of_network(),
+        BROADCAST_FILE => Verb::ForbadeBroadcast.of_network(),
         _ => Verb::ChangedSetting.of(name),
     }
 }

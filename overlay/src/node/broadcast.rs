@@ -19,8 +19,10 @@ use wire::limiter::Window;
 use wire::packet::Packet;
 use wire::{Claims, NodeId, Revision};
 
-/// The file of the policy that exists while broadcast is on.
-pub(crate) const BROADCAST_ON: &str = "broadcast";
+/// The file of the policy that switches broadcast on.
+pub(crate) const BROADCAST_FILE: &str = "broadcast";
+/// Its trimmed text. Any other means off, so that a later revision can add restrictions.
+pub(crate) const BROADCAST_ON: &str = "on";
 
 /// The state of broadcast on this node.
 #[derive(Default)]
@@ -44,7 +46,8 @@ impl Node {
     /// Whether an admin has switched broadcast on. False while this node has no policy.
     #[must_use]
     pub fn is_broadcast_on(&self) -> bool {
-        self.policy().files.as_ref().is_some_and(|files| files.contains_key(BROADCAST_ON))
+        let text = self.policy().files.as_ref().and_then(|files| files.get(BROADCAST_FILE));
+        text.is_some_and(|text| text.trim() == BROADCAST_ON)
     }
 
     /// Whether this node sends and accepts broadcasts.
@@ -69,7 +72,7 @@ impl Node {
         // A new version would replace rules that we have never seen.
         let current = policy.files.filter(|_| !policy.is_outdated).ok_or(CommandError::PolicyMissing)?;
         if self.is_broadcast_on() != is_on {
-            let changed = files::with(&current, BROADCAST_ON, if is_on { "on\n" } else { "" });
+            let changed = files::with(&current, BROADCAST_FILE, if is_on { "on\n" } else { "" });
             self.set_policy(&changed, policy.history.heads(), now)?;
         }
         Ok(())
@@ -93,7 +96,8 @@ impl Node {
         let peers = &self.transport.peers;
         let members = self.routes_in_use().broadcast_peers.keys();
         let members = members.filter_map(|position| peers.get(&peers.at(*position)?));
-        let allowed = members.filter(is_reachable).filter(|peer| self.release_copy(packet, &bytes, peer));
+        let members = members.filter(is_reachable).filter(|peer| !self.predates_broadcast(peer));
+        let allowed = members.filter(|peer| self.release_copy(packet, &bytes, peer));
         let receivers: Vec<NodeId> = allowed.map(|peer| peer.node).collect();
 
         let cost = (receivers.len() as u32).max(BROADCAST_COPIES_PER_SECOND / BROADCASTS_PER_SECOND);
@@ -142,7 +146,16 @@ impl Node {
         self.broadcasts.staged = all;
     }
 
-    /// Whether a peer may see a packet. If so, the filters accept its replies from now on.
+    /// Whether a peer is known to be too old. Without a session, its report counts first: an upgrade replaces that, but
+    /// not our memory of the last handshake.
+    fn predates_broadcast(&self, peer: &Peer) -> bool {
+        let reported = || Revision::new(self.held_report(peer.node)?.revision);
+        let in_handshake = peer.revisions.map(|revisions| revisions.highest());
+        let revision = peer.revision().or_else(reported).or(in_handshake);
+        revision.is_some_and(|revision| revision < Revision::SEVENTH)
+    }
+
+    /// Whether a peer may see a packet. If so, the filters may accept its replies from now on.
     ///
     /// Unlike for unicast, the sender asks the policy too: no program has chosen this receiver, which may ignore the rules.
     fn release_copy(&self, mut copy: Packet, bytes: &[u8], peer: &Peer) -> bool {

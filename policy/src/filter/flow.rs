@@ -115,6 +115,12 @@ impl Flow {
         Self { destination_port: 0, is_broadcast: true, ..*self }
     }
 
+    /// Whether a broadcast looks like a client's query. Servers announce themselves from the port on which they listen,
+    /// again and again, so replies to other broadcasts would open that port for good.
+    pub(super) fn is_query(&self) -> bool {
+        self.is_ping || (self.source_port >= EPHEMERAL_PORT_MIN && self.source_port != self.destination_port)
+    }
+
     /// False if only the destination port is ephemeral. Some clients, such as NFS, have low ports too.
     pub(super) fn may_be_from_client(&self) -> bool {
         self.source_port >= EPHEMERAL_PORT_MIN || self.destination_port < EPHEMERAL_PORT_MIN

@@ -50,9 +50,14 @@ impl InboundFilter {
         self.tracker.note_sent(packet, bytes, |flow| self.is_open(flow));
     }
 
-    /// Records a broadcast of this machine, so that replies from the destination in `copy` are accepted.
+    /// Records a broadcast of this machine, so that replies from the destination in `copy` are accepted: for a ping, and
+    /// for a query to a port that the owner has opened here too.
+    ///
+    /// An admin switches broadcast on, and no program chooses the receivers. So the owner must have named the protocol:
+    /// the ports alone cannot tell a client from a server with a high port.
     pub fn note_broadcast(&self, copy: &Packet, bytes: &[u8]) {
-        if let Some((flow, Role::Request | Role::Either)) = Flow::of(copy, bytes) {
+        let Some((flow, role)) = Flow::of(copy, bytes) else { return };
+        if role == Role::Request || (role == Role::Either && flow.is_query() && self.is_open(&flow)) {
             self.tracker.flows.note_sent(&flow.as_broadcast());
         }
     }

@@ -299,7 +299,7 @@ impl Naming {
     pub(crate) fn refresh_routes(&mut self, routes: &mut Routes, context: Context<'_>) -> RouteChanges {
         self.routes_are_old = false;
         let mut changes = RouteChanges { events: self.judge_routes(context), host: None };
-        let host = self.host_routes(context);
+        let host = self.host_routes(!routes.broadcast_peers.is_empty(), context);
         if host != self.subnets.emitted {
             self.subnets.emitted = host.clone();
             changes.host = Some(host);

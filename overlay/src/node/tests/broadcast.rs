@@ -8,7 +8,7 @@ use crate::tables::Port;
 use crate::{CommandError, DropReason, Exposure};
 use std::net::IpAddr;
 use std::time::Duration;
-use wire::offload::Offload;
+use wire::offload::{Offload, SegmentKind, Segments};
 use wire::packet::protocol::{ICMP, ICMPV6, UDP};
 use wire::record::AdvertisedRoute;
 
@@ -98,7 +98,9 @@ fn only_an_admin_switches_it_on_and_every_other_member_gets_one_copy() {
     }
     force(&mut lab, 1, 2, &packet);
     assert_eq!(receivers(&mut lab, &packet), [2], "a receiver must not pass a copy on");
+    assert!(lab.machines[1].host_routes.carries_broadcast);
     switch(&mut lab, false);
+    assert!(!lab.machines[1].host_routes.carries_broadcast);
     assert_refused(&mut lab, 1, 2, &packet);
     let sentences = log::sentences(&log::log(&lab, 2)).join("\n");
     assert!(sentences.contains("multicast on") && sentences.contains("multicast off"), "{sentences}");
@@ -174,11 +176,72 @@ fn the_owner_filters_or_refuses_it() {
     assert_eq!(ask(&mut lab, 0, SSDP), [2]);
     assert_eq!(ask(&mut lab, 1, SSDP), [0, 2]);
     let reply = udp(lab.mesh(2)[0], lab.mesh(1)[0], [50_000, 40_000]);
+    assert_eq!(send(&mut lab, 2, &reply), NOBODY, "an admin's switch must open nothing");
+    let ssdp = Exposure { has_published: false, ports: "udp/1900".parse().unwrap() };
+    lab.command(1, |node, _| node.handle_exposure(Some(ssdp)));
+    assert_eq!(ask(&mut lab, 1, SSDP), [0, 2]);
     assert_eq!(send(&mut lab, 2, &reply), [1]);
 
     lab.command(2, |node, _| node.handle_broadcast_consent(false));
     assert_eq!(ask(&mut lab, 1, SSDP), [0]);
     assert_eq!(ask(&mut lab, 2, SSDP), NOBODY);
+}
+
+/// Announces a server on machine 0 with these ports, and checks that machine 1 still cannot reach it.
+fn assert_stays_closed(lab: &mut Lab, [server, announced]: [u16; 2]) {
+    let [a, b] = [0, 1].map(|at| lab.mesh(at)[0]);
+    assert_eq!(send(lab, 0, &udp(a, ip(SSDP), [server, announced])), [1]);
+    for port in [announced, 50_000] {
+        assert_eq!(send(lab, 1, &udp(b, a, [port, server])), NOBODY, "from {port} to {server}");
+    }
+}
+
+#[test]
+fn an_announcement_does_not_open_the_port_of_its_server() {
+    let servers = [[17_500, 17_500], [27_015, 1900], [57_621, 57_621]];
+    let mut lab = switched_on(&["b"]);
+    let ssdp = Exposure { has_published: false, ports: "udp/1900".parse().unwrap() };
+    lab.command(0, |node, _| node.handle_exposure(Some(ssdp)));
+    for ports in servers.into_iter().chain([[34_197, 34_196], [34_197, 4445]]) {
+        assert_stays_closed(&mut lab, ports);
+    }
+
+    lab.command(0, |node, _| node.handle_exposure(None));
+    let rules = "default = 'deny'\n[[allow]]\nfrom = 'node:a'\nto = 'node:b udp/1-65535'\n";
+    policy::publish(&mut lab, 0, rules).unwrap();
+    for ports in servers {
+        assert_stays_closed(&mut lab, ports);
+    }
+}
+
+#[test]
+fn an_unknown_setting_means_off() {
+    let mut lab = switched_on(&["b"]);
+    let later = |node: &mut crate::Node, now| {
+        let policy = node.policy().clone();
+        let files = ::policy::files::with(&policy.files.unwrap(), "broadcast", "on\nonly mdns\n");
+        node.set_policy(&files, policy.history.heads(), now).unwrap();
+    };
+    lab.command(0, later);
+    lab.run(3 * SECOND);
+    assert_eq!(ask(&mut lab, 1, SSDP), NOBODY);
+}
+
+#[test]
+fn each_segment_of_a_superpacket_counts_for_the_rate() {
+    const SEGMENTS: u16 = 64;
+    let lab = switched_on(&["b"]);
+    let header = [40_000, 1900, 8 + SEGMENTS, 0].map(u16::to_be_bytes);
+    let payload = [header.as_flattened(), &[0; SEGMENTS as usize]].concat();
+    let mut packet = of_protocol(lab.mesh(1)[0], ip(SSDP), UDP, &payload);
+    let segments = Some(Segments { kind: SegmentKind::Udp, size: 1, headers: 28 });
+    let offload = Offload { segments, ..Offload::NONE };
+    let tables = &lab.machines[1].tables;
+    let mut batches = SegmentBatches::new();
+    let outcomes =
+        (0..10).map(|_| outbound(tables, Port::Host, offload, &mut packet, &mut batches, &mut |_| {}));
+    let passed = outcomes.filter(|outcome| *outcome == Outbound::Broadcast).count() as u32;
+    assert_eq!(passed, BROADCASTS_PER_SECOND / u32::from(SEGMENTS));
 }
 
 #[test]
@@ -221,6 +284,12 @@ fn older_and_offline_members_get_no_copy() {
     lab.machines[2].is_up = false;
     lab.run(120 * SECOND);
     assert_eq!(ask(&mut lab, 0, SSDP), [3]);
+
+    let ssdp = Exposure { has_published: false, ports: "udp/1900".parse().unwrap() };
+    lab.command(0, |node, _| node.handle_exposure(Some(ssdp)));
+    assert_eq!(ask(&mut lab, 0, SSDP), [3]);
+    let reply = udp(lab.mesh(1)[0], lab.mesh(0)[0], [1900, 40_000]);
+    assert_eq!(send(&mut lab, 1, &reply), NOBODY, "an older member must not count as a receiver");
 }
 
 #[test]

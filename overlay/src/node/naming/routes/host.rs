@@ -34,6 +34,8 @@ pub struct HostRoutes {
     pub local: Vec<IpNet>,
     /// Subnets that this machine is a router for, and the default routes if it is an exit.
     pub served: Vec<AdvertisedRoute>,
+    /// Whether the mesh carries this machine's broadcasts.
+    pub carries_broadcast: bool,
 }
 
 /// The addresses that the network has on this machine.
@@ -56,7 +58,7 @@ impl Naming {
         HostAddresses { own, ceded }
     }
 
-    pub(super) fn host_routes(&self, context: Context<'_>) -> HostRoutes {
+    pub(super) fn host_routes(&self, carries_broadcast: bool, context: Context<'_>) -> HostRoutes {
         let of = |wanted: fn(&RouteState) -> bool| {
             self.subnets.states.iter().filter(move |(_, state)| wanted(state)).map(|(prefix, _)| *prefix)
         };
@@ -99,6 +101,7 @@ impl Naming {
                 .filter_map(|prefix| self.subnets.offer(&own.node, &prefix))
                 .chain(exit.copied())
                 .collect(),
+            carries_broadcast,
         }
     }
 
