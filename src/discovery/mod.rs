@@ -6,5 +6,4 @@
 
 pub mod dht;
 pub mod dht_node;
-pub(crate) mod local_servers;
 pub mod seeds;

@@ -13,7 +13,7 @@ use platform::nat64;
 use tokio::task::JoinSet;
 use wire::NodeId;
 
-use super::local_servers;
+use crate::dns::local_servers;
 
 /// Minimum time between two lookups of a name. With a round every 10 s, a changed address is found within 20 s.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(15);

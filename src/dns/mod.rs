@@ -62,6 +62,7 @@ mod counters;
 mod domain;
 mod forward;
 mod limits;
+pub(crate) mod local_servers;
 mod message;
 mod reverse;
 mod rules;

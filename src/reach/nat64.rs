@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use super::limits::{NAT64_INTERVAL, NAT64_RETRY_MIN};
 use super::resolve::resolve;
-use crate::discovery::local_servers;
+use crate::dns::local_servers;
 use crate::sync::{Task, sleep_until};
 
 /// Keeps the prefix up to date until it is dropped.
