@@ -417,10 +417,10 @@ pub const STREAM_RETRY: Duration = Duration::from_secs(10);
 /// While a node has some peers, the pause doubles up to this one. The missing ones may just be off, and an attempt with
 /// TLS can cost 6 kB.
 pub const STREAM_RETRY_MAX: Duration = Duration::from_secs(120);
-/// An accepted TCP connection is closed if it has carried neither a session nor a joiner's message by then, because a
-/// node accepts only a few. Allows for three lost packets in a handshake.
+/// A stream is closed if it has carried neither a session nor a joiner's message by then, because a node accepts and
+/// dials only a few. Allows for three lost packets in a handshake.
 pub const STREAM_PROOF_TIME: Duration = Duration::from_secs(15);
-/// Afterwards, accepted connections are checked at this interval.
+/// Afterwards, streams are checked at this interval.
 pub const STREAM_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The TCP port that nearly every network allows.
 pub const STREAM_PORT: u16 = 443;

@@ -257,7 +257,7 @@ impl Node {
         }
     }
 
-    /// The members that have a URL on port 443, or listen there and are known to speak TLS.
+    /// The invited members that have a URL on port 443, or listen there and are known to speak TLS.
     fn web_members(&self) -> Vec<Name> {
         let mut nodes = BTreeSet::new();
         if self.peering.reachability().stream_port == Some(STREAM_PORT) {
@@ -271,6 +271,8 @@ impl Node {
             let has_tls = revisions.is_some_and(|revisions| revisions.highest() >= Revision::SEVENTH);
             nodes.extend((has_tls && state.stream_port == Some(STREAM_PORT)).then_some(*node));
         }
+        nodes
+            .retain(|node| self.members().chain(node).is_some_and(|chain| !chain.claims().roles.is_public()));
         nodes.iter().map(|node| self.name_of(node)).collect()
     }
 

@@ -75,6 +75,13 @@ impl Node {
         }
     }
 
+    /// A sentence if this node has a URL that it may not publish.
+    pub(super) fn url_problem(&self) -> Option<String> {
+        let has_url = self.own_endpoints.iter().flatten().any(|it| matches!(it, Endpoint::Url(_)));
+        let text = "Other machines do not learn this machine's `stream.url`, because it has joined without an invite: set it on an invited member instead.";
+        (has_url && self.membership.is_public()).then(|| text.to_owned())
+    }
+
     /// The endpoints for an invite or a link: ours, then those of members that answer or relay enrolments. One of them
     /// is a URL if there is any, because some networks allow nothing else.
     pub(super) fn invite_endpoints(&self) -> Vec<Endpoint> {

@@ -84,6 +84,7 @@ impl Node {
                         now,
                     );
                 }
+                NamingOutput::NeedSession(node) => self.transport.peers.need_session(&node, now),
                 NamingOutput::Reissue(claims) => {
                     // Only the root key can sign an admin's credential. Without it, we leave this to the founder.
                     let _ = self.with_membership(

@@ -128,6 +128,8 @@ pub(super) enum NamingOutput {
     Withdraw(Key),
     /// Look up a name of this node, unless all its records are here.
     LookUp(Name),
+    /// Establish a session with a router that may replace the current one.
+    NeedSession(NodeId),
     /// Issue a credential with these claims, which contain more addresses for a host's guests.
     Reissue(Box<Claims>),
     /// The zone has changed.

@@ -37,6 +37,7 @@ impl Node {
             problems.push("More services are published than the machines of this network can store, so some cannot be found: increase `registry.full_replication_max` on all machines.".to_owned());
         }
         problems.extend(self.names_of_others());
+        problems.extend(self.url_problem());
         problems.extend(self.naming.refused_routes());
         problems.extend(self.naming.lost_surroundings(self.naming_context()));
         problems.extend(self.naming.range_problem(self.members()));

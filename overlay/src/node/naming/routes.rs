@@ -24,7 +24,7 @@ pub use consent::{Consent, HostNetworks};
 pub use exit::{ExitState, ExitView};
 pub use host::{HostAddresses, HostRoutes};
 
-use super::{Context, Naming};
+use super::{Context, Naming, NamingOutput};
 use crate::limits::ROUND_TRIP_INTERVAL;
 use crate::members::Members;
 use crate::node::Event;
@@ -286,7 +286,28 @@ impl Naming {
                 RouteState::Serving | RouteState::PendingApproval | RouteState::Rejected(_) => false,
             };
             self.routes_are_old |= self.subnets.states.iter().any(choice);
+            self.wake_standbys(context);
         }
+    }
+
+    /// Connects to the idle routers that could replace one with a fault. They take over only if they answer.
+    fn wake_standbys(&mut self, context: Context<'_>) {
+        let mut standbys = BTreeSet::new();
+        for (prefix, state) in &self.subnets.states {
+            if !matches!(state, RouteState::Active(current) if self.fault(current, prefix).is_some()) {
+                continue;
+            }
+            let routers = self.subnets.offers.keys().filter_map(|node| self.router(node, prefix, context));
+            let idle = routers.filter(|peer| peer.connect_state == ConnectState::Idle);
+            standbys.extend(idle.map(|peer| peer.node).filter(|node| self.fault(node, prefix).is_none()));
+        }
+        self.outputs.extend(standbys.into_iter().map(NamingOutput::NeedSession));
+    }
+
+    /// The peer, if it is approved for the prefix and advertises it.
+    fn router<'a>(&self, node: &NodeId, prefix: &IpNet, context: Context<'a>) -> Option<&'a Peer> {
+        let is_approved = context.members.chain(node)?.claims().prefixes.contains(prefix);
+        (is_approved && self.subnets.offer(node, prefix).is_some()).then(|| context.peers.get(node))?
     }
 
     /// Sends all routes to the host again, whatever it has received before.
@@ -351,11 +372,7 @@ impl Naming {
     /// answers and forwards, then by round trip.
     /// The current one stays unless another is clearly nearer.
     fn nearest(&self, prefix: &IpNet, current: Option<NodeId>, context: Context<'_>) -> Option<NodeId> {
-        let usable = |node: &NodeId| {
-            let claims = context.members.chain(node)?.claims();
-            let is_approved = claims.prefixes.contains(prefix);
-            (is_approved && self.subnets.offer(node, prefix).is_some()).then(|| context.peers.get(node))?
-        };
+        let usable = |node: &NodeId| self.router(node, prefix, context);
         let nearness = |peer: &Peer| nearness(peer, self.fault(&peer.node, prefix).is_some());
         let best =
             self.subnets.offers.keys().filter_map(usable).min_by_key(|peer| (nearness(peer), peer.node))?;
@@ -446,25 +463,13 @@ impl Naming {
 }
 
 /// Sort key of a router: how uncertain it is that the peer answers and forwards, and its round trip. A fault may
-/// affect only some packets, so it is better than silence.
+/// affect only some packets, so it is better than a router that may be switched off.
 fn nearness(peer: &Peer, has_fault: bool) -> (u8, Duration) {
     let certainty = match peer.connect_state {
-        _ if peer.is_connected() && !peer.paths.is_overdue() => {
-            if has_fault {
-                2
-            } else {
-                0
-            }
-        }
-        ConnectState::Idle => {
-            if has_fault {
-                3
-            } else {
-                1
-            }
-        }
-        _ if peer.is_connected() => 4,
-        ConnectState::Established | ConnectState::Handshaking { .. } => 5,
+        _ if peer.is_connected() && !peer.paths.is_overdue() => u8::from(has_fault),
+        ConnectState::Idle => 2,
+        _ if peer.is_connected() => 3,
+        ConnectState::Established | ConnectState::Handshaking { .. } => 4,
     };
     (certainty, peer.paths.round_trip().unwrap_or(Duration::MAX))
 }

@@ -157,6 +157,7 @@ impl Bench {
                     self.apply(&self.own.clone(), &content, key, ttl_s, BTreeMap::new());
                 }
                 NamingOutput::LookUp(_)
+                | NamingOutput::NeedSession(_)
                 | NamingOutput::Reissue(_)
                 | NamingOutput::Zone(_)
                 | NamingOutput::Guests(_)

@@ -46,8 +46,8 @@ pub(crate) struct Streams {
     /// The URLs of our invite. They stand in for the records of members until we have those.
     pub(crate) invite_urls: Vec<StreamUrl>,
     next_udp: Instant,
-    /// Streams that other nodes opened, and when to check whether a peer uses them. The listener limits their number.
-    accepted: BTreeMap<u32, Instant>,
+    /// The open streams in both directions, and when to check whether a peer uses them. The driver limits their number.
+    open: BTreeMap<u32, Instant>,
 }
 
 impl Streams {
@@ -60,7 +60,7 @@ impl Streams {
             round: 0,
             missing: 0,
             invite_urls: vec![],
-            accepted: BTreeMap::new(),
+            open: BTreeMap::new(),
         }
     }
 
@@ -74,9 +74,9 @@ impl Streams {
         context: &mut Context<'_>,
         now: Instant,
     ) {
+        self.open.insert(number, now + STREAM_PROOF_TIME);
         if !dialled {
             // The other end sends first.
-            self.accepted.insert(number, now + STREAM_PROOF_TIME);
             return;
         }
         let owners = match remote {
@@ -102,7 +102,7 @@ impl Streams {
 
     /// A stream was closed. Returns the peers that have lost their path.
     pub(super) fn handle_closed(&mut self, number: u32, peers: &mut Peers) -> Vec<NodeId> {
-        self.accepted.remove(&number);
+        self.open.remove(&number);
         let stream = Remote::Stream(number);
         peers.values_mut().filter_map(|peer| peer.paths.handle_gone(stream).then_some(peer.node)).collect()
     }
@@ -110,7 +110,7 @@ impl Streams {
     /// Keeps a stream open until a deadline, because a joiner has sent a message through it.
     pub(crate) fn keep(&mut self, remote: Remote, until: Instant) {
         if let Remote::Stream(number) = remote
-            && let Some(check) = self.accepted.get_mut(&number)
+            && let Some(check) = self.open.get_mut(&number)
         {
             *check = until.max(*check);
         }
@@ -119,7 +119,7 @@ impl Streams {
     /// Returns the streams to close: those that no connected peer uses, including those that never authenticated.
     pub(super) fn take_unused(&mut self, peers: &Peers, now: Instant) -> Vec<u32> {
         let mut due = vec![];
-        for (number, check) in self.accepted.iter_mut().filter(|(_, check)| now >= **check) {
+        for (number, check) in self.open.iter_mut().filter(|(_, check)| now >= **check) {
             *check = now + STREAM_CHECK_INTERVAL;
             due.push(*number);
         }
@@ -209,9 +209,9 @@ impl Streams {
         let may_dial = self.is_enabled && !context.membership.is_revoked() && !peers.is_empty();
         let dial = (may_dial && (peers.is_alone() || self.missing > 0)).then_some(self.next_dial);
         // Without streams there is nothing to replace.
-        let may_have_streams = self.is_enabled || !self.accepted.is_empty();
+        let may_have_streams = self.is_enabled || !self.open.is_empty();
         let udp = (may_have_streams && !peers.is_alone()).then_some(self.next_udp);
-        self.accepted.values().copied().chain(dial).chain(udp).min()
+        self.open.values().copied().chain(dial).chain(udp).min()
     }
 }
 

@@ -70,6 +70,15 @@ fn a_link_has_no_endpoints_of_public_members() {
     }
 }
 
+#[test]
+fn a_public_member_is_told_that_its_url_is_not_published() {
+    let (mut lab, _) = garden();
+    for (at, is_told) in [(0, false), (1, true)] {
+        publish(&mut lab, at, &["wss://mesh.example"]);
+        assert_eq!(lab.view(at).problems.concat().contains("`stream.url`"), is_told);
+    }
+}
+
 /// The founder moves, and cannot reach the other two, which stay connected. Returns its new address.
 fn move_founder(lab: &mut Lab) -> SocketAddr {
     lab.machines[0].is_up = false;

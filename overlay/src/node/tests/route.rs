@@ -138,6 +138,31 @@ fn a_router_that_cannot_forward_is_used_only_without_another_one() {
 }
 
 #[test]
+fn a_router_with_a_fault_is_left_only_for_a_standby_that_answers() {
+    const CLIENT: usize = 20;
+    let mut lab = super::machines::large();
+    let idle: Vec<usize> = (1..CLIENT).filter(|at| !lab.connected(CLIENT, *at)).collect();
+    let [router, standby] = [idle[0], idle[1]];
+    for at in [router, standby] {
+        offer(&mut lab, at, &[OFFICE]);
+        approve(&mut lab, &format!("m{at}"), OFFICE);
+        lab.run(10 * SECOND);
+        came_by(&mut lab, CLIENT);
+    }
+    lab.machines[standby].is_up = false;
+    report_firewall(&mut lab, router, &[OFFICE]);
+    for _ in 0..200 {
+        assert_eq!(state(&lab, CLIENT, OFFICE), Some(RouteState::Active(lab.id(router))));
+        came_by(&mut lab, CLIENT);
+        lab.run(SECOND);
+    }
+    lab.restart(standby);
+    offer(&mut lab, standby, &[OFFICE]);
+    lab.run(120 * SECOND);
+    assert_eq!(state(&lab, CLIENT, OFFICE), Some(RouteState::Active(lab.id(standby))));
+}
+
+#[test]
 fn a_router_that_restarts_without_a_fault_withdraws_its_old_one() {
     let mut lab = Lab::with(&["b", "c"]);
     offer(&mut lab, 1, &[OFFICE]);

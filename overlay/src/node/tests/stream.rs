@@ -39,6 +39,19 @@ fn an_unauthenticated_stream_is_closed_and_a_peers_stream_lasts_as_long_as_the_p
 }
 
 #[test]
+fn a_dialled_stream_on_which_no_member_answers_is_closed() {
+    let mut lab = Lab::with(&["b"]);
+    lab.command(0, |node, now| node.handle_endpoints(vec![Endpoint::Url(url("a.example"))], now));
+    lab.run(60 * SECOND);
+    lab.machines[0].is_up = false;
+    lab.restart(1);
+    let remote = StreamAddress::Url(url("a.example"));
+    lab.command(1, |node, now| node.handle_stream_opened(7, &remote, true, now));
+    lab.run(STREAM_PROOF_TIME + SECOND);
+    assert_eq!(lab.machines[1].closed_streams, [7]);
+}
+
+#[test]
 fn a_joiners_stream_stays_open_until_enrolment_times_out() {
     let mut lab = Lab::with(&[]);
     let invite = lab.invite(0, &any_member());
