@@ -79,10 +79,12 @@ impl Firewall {
     /// others to dial.
     pub(super) fn view(&self, node: &Node, is_advertised: bool) -> Option<FirewallView> {
         let needs = self.watch.as_ref()?.needs();
+        let has_services = node.published_services().next().is_some();
         let audience = Audience {
             is_dialled: is_advertised || node.expects_to_be_dialled(clock::now()),
             // A public member accepts connections only to its services.
-            is_server: !node.claims().roles.is_public() || node.published_services().next().is_some(),
+            is_server: !node.claims().roles.is_public() || has_services,
+            expects_clients: has_services,
         };
         Some(FirewallView { needs, audience, problems: self.findings.problems(audience) })
     }

@@ -41,5 +41,8 @@ fn inspect(status: &api::StatusReply) -> Result<(Findings, Audience), String> {
         routes: reported.routes.iter().filter_map(|(known, real)| prefix(known).zip(prefix(real))).collect(),
     };
     let findings = firewall::inspect(&needs).map_err(|error| error.to_string())?;
-    Ok((findings, Audience { is_dialled: reported.is_dialled, is_server: reported.is_server }))
+    Ok((
+        findings,
+        Audience { is_dialled: reported.is_dialled, is_server: reported.is_server, expects_clients: false },
+    ))
 }

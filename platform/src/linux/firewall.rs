@@ -12,6 +12,7 @@ mod iptables;
 mod packet;
 mod remedy;
 mod ruleset;
+mod servers;
 mod walk;
 mod watch;
 
@@ -20,6 +21,7 @@ pub use iptables::has_legacy_rules;
 pub use watch::{Watch, inspect};
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use ipnet::IpNet;
 use wire::record::{FaultCause, ForwardingFault};
@@ -60,6 +62,7 @@ struct Egress {
 struct Inspection<'a> {
     needs: &'a Needs,
     egress: &'a Egress,
+    servers: &'a BTreeSet<SocketAddr>,
     ruleset: &'a Ruleset,
 }
 
@@ -127,7 +130,13 @@ impl Inspection<'_> {
         let first = self.member_packet(range);
         let reply = Packet { is_new: false, ..first };
         let sent = Packet { direction: Direction::Output, arrives: None, leaves: first.arrives, ..first };
-        let mut found = self.obstacles(Traffic::FromMembers, &first, Urgency::IfServer);
+        let is_closed = |server: &SocketAddr| {
+            let packet = Packet { port: Some(server.port()), ..first };
+            servers::listens_in(*server, range) && !walk::denials(self.ruleset, &packet).is_empty()
+        };
+        let urgency =
+            if self.servers.iter().any(is_closed) { Urgency::IfServer } else { Urgency::IfExpected };
+        let mut found = self.obstacles(Traffic::FromMembers, &first, urgency);
         found.extend(self.obstacles(Traffic::FromMembers, &reply, Urgency::Always));
         found.extend(self.obstacles(Traffic::ToMembers, &sent, Urgency::Always));
         found
@@ -191,7 +200,7 @@ impl Inspection<'_> {
         let mut found = vec![];
         for denial in walk::denials(self.ruleset, packet) {
             // A rule that names the mesh interface shows that the owner wants no connections from members.
-            let is_wanted = denial.is_specific && urgency == Urgency::IfServer;
+            let is_wanted = denial.is_specific && matches!(urgency, Urgency::IfServer | Urgency::IfExpected);
             found.push(Obstacle {
                 traffic,
                 target: packet.target(),

@@ -69,6 +69,13 @@ pub fn list(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
     }
 }
 
+/// The addresses of the TCP servers, except for those that carry a mesh.
+pub(super) fn tcp_servers() -> io::Result<Vec<SocketAddr>> {
+    dump(libc::IPPROTO_TCP, STATE_LISTEN, |message| {
+        server_socket(message).filter(|_| mark(message) != Some(MARK)).map(|server| server.address)
+    })
+}
+
 /// The open TCP connections to this machine's servers, except for those that carry a mesh.
 ///
 /// # Errors

@@ -22,6 +22,8 @@ pub struct Audience {
     pub is_dialled: bool,
     /// Whether members are meant to connect to programs on this machine.
     pub is_server: bool,
+    /// Whether that holds even while no TCP server listens on a closed port.
+    pub expects_clients: bool,
 }
 
 /// A packet that one base chain drops.
@@ -50,7 +52,10 @@ pub(super) enum Traffic {
 pub(super) enum Urgency {
     Never,
     IfDialled,
+    /// A server listens behind it.
     IfServer,
+    /// No server is known to listen behind it.
+    IfExpected,
     Always,
 }
 
@@ -68,8 +73,9 @@ impl Findings {
     /// The same for `doctor`, which also mentions dropped traffic that is not needed.
     #[must_use]
     pub fn outcome(&self, audience: Audience) -> Outcome {
-        let urgent = self.urgent_groups(audience);
-        let is_server_only = |it: &&Obstacle| matches!(it.urgency, Urgency::IfServer | Urgency::Never);
+        let urgent = self.urgent_groups(Audience { expects_clients: true, ..audience });
+        let is_server_only =
+            |it: &&Obstacle| matches!(it.urgency, Urgency::IfServer | Urgency::IfExpected | Urgency::Never);
         let severity =
             if urgent.iter().flatten().all(is_server_only) { Outcome::Warning } else { Outcome::Failed };
         let outcomes = urgent.iter().map(|group| {
@@ -94,6 +100,7 @@ impl Findings {
             Urgency::Never => false,
             Urgency::IfDialled => audience.is_dialled,
             Urgency::IfServer => audience.is_server,
+            Urgency::IfExpected => audience.is_server && audience.expects_clients,
             Urgency::Always => true,
         };
         let mut kinds = distinct(self.obstacles.iter().filter(is_urgent).map(|it| it.traffic));
@@ -127,9 +134,12 @@ fn trouble(group: &[&Obstacle]) -> Trouble {
     let commands = distinct(commands.chain(remedies.clone().filter_map(|remedy| remedy.finish))).join(" && ");
     let is_permanent = remedies.clone().all(|remedy| remedy.is_permanent);
     let save = if is_permanent { "" } else { ", and add the same to the firewall's configuration" };
+    let is_optional =
+        group.iter().all(|it| it.traffic == Traffic::FromMembers && it.urgency != Urgency::Always);
+    let less = if is_optional { "; a stricter rule for this interface also ends this message" } else { "" };
     Trouble {
         reason: format!("({culprit}) drops {effect}"),
-        to_do: format!("run `{commands}` as root{save}"),
+        to_do: format!("run `{commands}` as root{save}{less}"),
     }
 }
 

@@ -54,7 +54,8 @@ fn firewalld(denial: &Denial<'_>, packet: &Packet<'_>) -> Option<Remedy> {
     if !is_firewalld || packet.direction == Direction::Output {
         return None;
     }
-    let change = match packet.port {
+    // A port in a zone is open on all of its interfaces, which is too much for traffic of the mesh.
+    let change = match packet.port.filter(|_| packet.range.is_none()) {
         Some(port) => {
             let chains = denial.trail.iter().map(|chain| chain.trim_start_matches("filter_"));
             let mut zones = chains.filter_map(|chain| chain.strip_prefix("IN_"));

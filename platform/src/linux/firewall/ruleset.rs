@@ -1,6 +1,6 @@
 //! Reads the rules of other programs, from nftables and from both variants of iptables.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
@@ -86,7 +86,10 @@ impl Ruleset {
     /// Adds the items in the output of `nft --json list ruleset`. `sets` replace the references to them.
     pub(super) fn add_nftables(&mut self, items: &[Value], sets: &[Value]) {
         let chains = items.iter().filter_map(|item| item.get("chain"));
-        self.add(chains.filter(|json| !text_of(json, "table").starts_with(OWN_TABLES)).map(|json| Chain {
+        // Tables for NAT can be huge, and no walk enters them.
+        let walked: BTreeSet<Table> =
+            chains.clone().filter(|json| is_foreign_filter(json)).map(table).collect();
+        self.add(chains.filter(|json| walked.contains(&table(json))).map(|json| Chain {
             table: table(json),
             name: text_of(json, "name").to_owned(),
             family: text_of(json, "family").to_owned(),
@@ -120,6 +123,14 @@ impl Ruleset {
             chain.hook == direction.hook() && (chain.family == "inet" || chain.family == family.table())
         })
     }
+}
+
+/// Whether a chain is a base chain with which another program filters packets.
+fn is_foreign_filter(chain: &Value) -> bool {
+    let hooks = [Direction::Input, Direction::Output, Direction::Forward].map(Direction::hook);
+    hooks.contains(&text_of(chain, "hook"))
+        && chain["type"] != "nat"
+        && !text_of(chain, "table").starts_with(OWN_TABLES)
 }
 
 /// Runs `nft`, and returns the items that it lists.

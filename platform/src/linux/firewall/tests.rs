@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::*;
 
-const SERVER: Audience = Audience { is_dialled: true, is_server: true };
-const LAPTOP: Audience = Audience { is_dialled: false, is_server: true };
+const SERVER: Audience = Audience { is_dialled: true, is_server: true, expects_clients: true };
+const LAPTOP: Audience = Audience { is_dialled: false, is_server: true, expects_clients: true };
 const OFFICE: &str = "192.168.9.0/24";
 const EXIT: &str = "0.0.0.0/0";
 /// Drops new incoming packets.
@@ -19,6 +19,11 @@ fn net(text: &str) -> IpNet {
 
 /// Inspects a machine with IPv4 on `eth0`, which forwards `routes` to the named interfaces.
 fn inspected(ruleset: &Ruleset, routes: &[(&str, &[&str])]) -> Findings {
+    inspected_with(ruleset, routes, &[])
+}
+
+fn inspected_with(ruleset: &Ruleset, routes: &[(&str, &[&str])], servers: &[&str]) -> Findings {
+    let servers = servers.iter().map(|server| server.parse().unwrap()).collect();
     let needs = Needs {
         interface: "hm-home".to_owned(),
         ranges: vec![net("10.77.0.0/16")],
@@ -31,7 +36,7 @@ fn inspected(ruleset: &Ruleset, routes: &[(&str, &[&str])]) -> Findings {
         underlay: [(Family::V4, "eth0".to_owned())].into(),
         subnets: routes.iter().map(|(prefix, names)| (net(prefix), owned(names))).collect(),
     };
-    Inspection { needs: &needs, egress: &egress, ruleset }.findings()
+    Inspection { needs: &needs, egress: &egress, servers: &servers, ruleset }.findings()
 }
 
 fn saved(lines: &[&str]) -> Ruleset {
@@ -180,4 +185,38 @@ fn rules_and_verdict_maps_of_nftables_are_evaluated() {
     assert_eq!(commands(&stateful, LAPTOP), ["nft insert rule inet mine in iifname hm-home accept"]);
     assert_eq!(inspected(&listed("mine", "drop", &states(json!("@states"))), &[]), Findings::default());
     assert_eq!(inspected(&listed("hopmesh-home-exit", "drop", &[]), &[]), Findings::default());
+}
+
+#[test]
+fn a_closed_mesh_interface_is_a_problem_only_if_a_server_listens_on_a_closed_port() {
+    let member = Audience { expects_clients: false, ..LAPTOP };
+    let ruleset = saved(&[CLOSED, "-A INPUT -p tcp -m tcp --dport 80 -j ACCEPT"]);
+    for (servers, count) in [
+        (&[][..], 0),
+        (&["0.0.0.0:80", "127.0.0.1:631"], 0),
+        (&["0.0.0.0:22"], 1),
+        (&["[::]:22"], 1),
+        (&["10.77.0.2:22"], 1),
+    ] {
+        let findings = inspected_with(&ruleset, &[], servers);
+        assert_eq!(findings.problems(member).len(), count, "{servers:?}");
+        assert_eq!(findings.outcome(member).word(), "warning");
+    }
+}
+
+#[test]
+fn the_dns_port_of_an_exit_is_not_opened_in_a_zone_of_firewalld() {
+    let zone = ":INPUT_direct - [0:0]\n:IN_public - [0:0]\n-A INPUT -j INPUT_direct\n-A INPUT -j IN_public\n";
+    let findings =
+        inspected(&saved(&[CLOSED, PORT, zone, "-A INPUT -i hm-home -j DROP"]), &[(EXIT, &["eth0"])]);
+    let trust = "firewall-cmd --permanent --zone=trusted --change-interface=hm-home && firewall-cmd --reload";
+    assert_eq!(commands(&findings, SERVER), [trust]);
+}
+
+#[test]
+fn tables_that_only_translate_addresses_are_not_kept() {
+    let chain = json!({ "chain": { "family": "ip", "table": "nat", "name": "OUTPUT", "hook": "output", "type": "nat" } });
+    let mut ruleset = Ruleset::default();
+    ruleset.add_nftables(&[chain], &[]);
+    assert_eq!(ruleset.base_chains(Family::V4, Direction::Output).count(), 0);
 }

@@ -1,17 +1,19 @@
 //! Inspects the machine once, or whenever its rules, its routes or the node's traffic change.
 
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_blocking};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::packet::Family;
 use super::ruleset::Ruleset;
-use super::{Egress, Findings, Inspection, Needs, has_legacy_rules};
+use super::{Egress, Findings, Inspection, Needs, has_legacy_rules, servers};
 use crate::linux::changes::Changes;
 use crate::linux::mark::MARK;
 use crate::linux::netlink::Netlink;
@@ -19,7 +21,10 @@ use crate::underlay::NetworkChanges;
 
 /// Minimum time between two inspections. Programs such as fail2ban and kube-proxy change rules all the time.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Interval of the checks for changes that are not reported: those of iptables-legacy, and of routes via a gateway.
+/// After reading the rules, the next reading waits this many times as long, so that large rulesets cost at most 5% of a core.
+const READ_PAUSE_FACTOR: u32 = 20;
+/// Interval of the checks for changes that are not reported: those of iptables-legacy, of routes via a gateway, and of
+/// servers.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Inspects the machine once. Blocks the thread, which must not be in a tokio runtime.
@@ -29,7 +34,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 pub fn inspect(needs: &Needs) -> io::Result<Findings> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let egress = runtime.block_on(egress(needs))?;
-    Ok(Inspection { needs, egress: &egress, ruleset: &Ruleset::read() }.findings())
+    Ok(Inspection { needs, egress: &egress, servers: &servers::list(needs), ruleset: &Ruleset::read() }
+        .findings())
 }
 
 /// Keeps the findings up to date in a task, because listing a large ruleset takes seconds.
@@ -80,11 +86,12 @@ impl Drop for Watch {
 async fn run(mut needs: watch::Receiver<Needs>, findings: watch::Sender<Findings>) {
     let mut rule_changes = Changes::of_firewall().ok();
     let mut route_changes = Changes::of_routing().ok();
-    let mut ruleset = None;
+    let Ok((mut ruleset, mut next_read)) = read().await else { return };
     loop {
         let current = needs.borrow_and_update().clone();
         let is_router = !current.routes.is_empty();
-        match inspect_again(current, &mut ruleset).await {
+        let listening = servers::list(&current);
+        match inspect_again(current.clone(), listening.clone(), Arc::clone(&ruleset)).await {
             Ok(found) => drop(findings.send_replace(found)),
             Err(error) => tracing::debug!(%error, "cannot inspect the firewall"),
         }
@@ -94,27 +101,36 @@ async fn run(mut needs: watch::Receiver<Needs>, findings: watch::Sender<Findings
                 Ok(()) = next(&mut rule_changes) => break true,
                 Ok(()) = next(&mut route_changes) => break false,
                 Ok(()) = needs.changed() => break false,
-                () = sleep(POLL_INTERVAL) => if is_router || has_legacy_rules() {
+                () = sleep(POLL_INTERVAL) => if is_router || has_legacy_rules() || servers::list(&current) != listening {
                     break false;
                 }
             }
         };
         if are_rules_outdated || has_legacy_rules() {
-            ruleset = None;
+            sleep_until(next_read).await;
+            let Ok(again) = read().await else { return };
+            (ruleset, next_read) = again;
         }
     }
 }
 
-/// Reads the rules only if `cached` has none.
-async fn inspect_again(needs: Needs, cached: &mut Option<Arc<Ruleset>>) -> io::Result<Findings> {
-    let ruleset = match cached.take() {
-        Some(ruleset) => ruleset,
-        None => Arc::new(spawn_blocking(Ruleset::read).await?),
-    };
-    *cached = Some(ruleset.clone());
+/// Reads the rules. Also returns the earliest time to do so again.
+async fn read() -> io::Result<(Arc<Ruleset>, Instant)> {
+    let started = Instant::now();
+    let ruleset = spawn_blocking(Ruleset::read).await?;
+    Ok((Arc::new(ruleset), started + started.elapsed() * READ_PAUSE_FACTOR))
+}
+
+async fn inspect_again(
+    needs: Needs,
+    servers: BTreeSet<SocketAddr>,
+    ruleset: Arc<Ruleset>,
+) -> io::Result<Findings> {
     let egress = egress(&needs).await?;
-    Ok(spawn_blocking(move || Inspection { needs: &needs, egress: &egress, ruleset: &ruleset }.findings())
-        .await?)
+    let inspect = move || {
+        Inspection { needs: &needs, egress: &egress, servers: &servers, ruleset: &ruleset }.findings()
+    };
+    Ok(spawn_blocking(inspect).await?)
 }
 
 async fn next(changes: &mut Option<Changes>) -> io::Result<()> {
