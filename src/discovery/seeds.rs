@@ -44,7 +44,7 @@ pub async fn lookup(host: &HostPort) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// Like [`lookup`], but asks the name servers of the local network first.
-async fn lookup_locally(host: &HostPort) -> io::Result<Vec<SocketAddr>> {
+pub(crate) async fn lookup_locally(host: &HostPort) -> io::Result<Vec<SocketAddr>> {
     if host.address().is_none()
         && let Some(found) = local_servers::lookup(&host.host).await.filter(|found| !found.is_empty())
     {

@@ -112,9 +112,7 @@ impl Discovery {
         for (member, host) in node.names_of_missing_peers() {
             wanted.insert(Seed { member: Some(member), host });
         }
-        // Mesh names lead to no underlay address, and must never reach another server.
-        let zone = format!(".{}", settings.dns.zone(node.zone().network.as_str()));
-        wanted.retain(|seed| !seed.host.host.trim_end_matches('.').ends_with(&zone));
+        wanted.retain(|seed| !is_mesh_name(&seed.host.host, settings, node));
         self.seeds.resolve(&wanted, urgency, |name| host.resolves_through_mesh(name, node), clock::now());
     }
 
@@ -210,4 +208,10 @@ pub(super) fn dht_settings(
 ) -> Option<dht::Settings> {
     let bootstrap = settings.dht.bootstrap.clone();
     settings.dht.enabled.then_some(dht::Settings { bootstrap, contacts, bind: Ipv4Addr::UNSPECIFIED })
+}
+
+/// Mesh names lead to no underlay address, and must never reach another server.
+pub(super) fn is_mesh_name(name: &str, settings: &config::Settings, node: &Node) -> bool {
+    let zone = format!(".{}", settings.dns.zone(node.zone().network.as_str()));
+    name.trim_end_matches('.').ends_with(&zone)
 }

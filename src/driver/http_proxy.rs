@@ -38,14 +38,15 @@ pub(super) fn select(settings: &config::Stream, directory: &StateDirectory) -> O
 }
 
 /// Saves the proxy of this process's environment for a node that another process runs. An empty variable removes the
-/// saved proxy, and without a variable nothing changes.
+/// saved proxy, and without a variable nothing changes. Returns whether it has saved a password.
 ///
 /// # Errors
 /// If a node has the directory open, or the file cannot be written.
-pub fn save_proxy(state_dir: &Path) -> Result<(), StoreError> {
-    let Some(Variables { url, exceptions }) = from_environment() else { return Ok(()) };
+pub fn save_proxy(state_dir: &Path) -> Result<bool, StoreError> {
+    let Some(Variables { url, exceptions }) = from_environment() else { return Ok(false) };
     StateDirectory::take_over(state_dir)?;
-    StateDirectory::open(state_dir)?.write(SAVED, format!("{url}\n{exceptions}").as_bytes())
+    StateDirectory::open(state_dir)?.write(SAVED, format!("{url}\n{exceptions}").as_bytes())?;
+    Ok(url.contains('@'))
 }
 
 fn from_environment() -> Option<Variables> {

@@ -306,6 +306,14 @@ impl Driver {
         self.services.set_can_redirect(self.host.redirects_ports());
     }
 
+    fn dial(&self, to: overlay::StreamAddress) {
+        let needs_mesh = |name: &str| {
+            self.host.resolves_through_mesh(name, &self.node)
+                && !discovery::is_mesh_name(name, &self.settings, &self.node)
+        };
+        self.reach.dial(to, &self.node, needs_mesh);
+    }
+
     fn firewall_needs(&self) -> Needs {
         let url_port = self.settings.stream.served_url().map(|url| url.server().port);
         // Behind a web server, our own port may stay closed.
@@ -398,7 +406,7 @@ impl Driver {
                 Output::InterfaceMtu(mtu) => self.host.handle_path_mtu(mtu),
                 Output::Beacon(bytes) => self.discovery.beacon(&bytes),
                 Output::Dht(request) => self.discovery.ask_dht(request),
-                Output::Dial(to) => self.reach.dial(to, &self.node),
+                Output::Dial(to) => self.dial(to),
                 Output::CloseStream(number) => self.reach.close_stream(number),
                 Output::OpenSockets { first, count } => {
                     sockets(first, count).for_each(|id| self.shared.open_spare(id))

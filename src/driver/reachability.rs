@@ -169,14 +169,14 @@ impl Reachability {
         mapping.set_network(gateway.map(|g| GatewayLink { gateway: g.gateway, local: g.local }));
     }
 
-    /// Opens a stream that the Node has requested.
-    pub(super) fn dial(&self, to: StreamAddress, node: &Node) {
+    /// Opens a stream that the Node has requested. `needs_mesh`: see [`Streams::dial_member`].
+    pub(super) fn dial(&self, to: StreamAddress, node: &Node, needs_mesh: impl Fn(&str) -> bool) {
         let fallback = match &to {
             StreamAddress::Url(url) => node.addresses_behind(url),
             StreamAddress::Ip(_) => vec![],
         };
         // If there are too many streams already, one of them may serve the same purpose.
-        let _full = self.streams.as_ref().and_then(|streams| streams.dial_with_fallback(to, fallback));
+        let _full = self.streams.as_ref().and_then(|streams| streams.dial_member(to, fallback, needs_mesh));
     }
 
     /// Closes a stream that the Node no longer needs.

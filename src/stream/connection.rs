@@ -17,6 +17,7 @@ use tokio_tungstenite::tungstenite::error::ProtocolError;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Bytes, Error, Message};
 
+use super::admission::AdmissionError;
 use super::dial::{Dial, DialError};
 use super::limits::{DATAGRAM_LENGTH_MAX, READ_SIZE, SEND_QUEUE_MAX, WRITE_SIZE};
 use super::outbound::Registered;
@@ -47,13 +48,13 @@ pub(super) struct Accepted {
 
 /// Handles a connection that another node has dialled.
 pub(super) async fn accept(shared: Arc<Shared>, tls: Arc<tls::Acceptor>, accepted: Accepted) {
-    let Accepted { stream, remote, mut permit, is_proxy } = accepted;
-    prepare(&stream);
+    let remote = accepted.remote;
+    prepare(&accepted.stream);
     let answered = tokio::select! {
-        answered = timeout(shared.timing.handshake, answer(&tls, stream)) => answered,
+        answered = timeout(shared.timing.handshake, answer(&shared, &tls, accepted)) => answered,
         () = shared.events.closed() => return,
     };
-    let (connection, Answered { rest, forwarded_for }) = match answered {
+    let (connection, rest, permit) = match answered {
         Ok(Ok(answered)) => answered,
         Ok(Err(UpgradeError::Refused)) => {
             return tracing::debug!(%remote, "a TCP connection did not request a stream");
@@ -63,13 +64,6 @@ pub(super) async fn accept(shared: Arc<Shared>, tls: Arc<tls::Acceptor>, accepte
         }
         Err(_late) => return tracing::debug!(%remote, "a TCP connection did not request a stream in time"),
     };
-    if is_proxy {
-        let admitted = lock(&shared.ledger).accept_forwarded(remote, forwarded_for, clock::now());
-        permit = match admitted {
-            Ok(permit) => permit,
-            Err(refusal) => return tracing::debug!(?forwarded_for, ?refusal, "a stream was refused"),
-        };
-    }
     let registered = shared.outbound.register();
     let opened = StreamEvent::Opened { number: registered.number, remote: remote.into(), dialled: false };
     shared.emit(opened).await;
@@ -77,10 +71,26 @@ pub(super) async fn accept(shared: Arc<Shared>, tls: Arc<tls::Acceptor>, accepte
     carry(&shared, permit, registered, websocket).await;
 }
 
-async fn answer(tls: &tls::Acceptor, stream: TcpStream) -> Result<(Connection, Answered), UpgradeError> {
+/// Returns the upgraded connection, the bytes that followed the request, and the permit of the real client.
+async fn answer(
+    shared: &Shared,
+    tls: &tls::Acceptor,
+    accepted: Accepted,
+) -> Result<(Connection, Vec<u8>, Permit), UpgradeError> {
+    let Accepted { stream, remote, mut permit, mut is_proxy } = accepted;
+    let refused = |refusal: AdmissionError| io::Error::other(format!("over a limit: {refusal:?}"));
+    // A reverse proxy ends TLS. Whatever passes it on cannot have written the headers.
+    if is_proxy && tls::is_offered(&stream).await? {
+        permit = lock(&shared.ledger).accept(remote.ip(), clock::now()).map_err(refused)?;
+        is_proxy = false;
+    }
     let mut connection = tls.accept(stream).await?;
-    let answered = upgrade::answer(&mut connection).await?;
-    Ok((connection, answered))
+    let Answered { rest, forwarded_for } = upgrade::answer(&mut connection).await?;
+    if is_proxy {
+        permit =
+            lock(&shared.ledger).accept_forwarded(remote, forwarded_for, clock::now()).map_err(refused)?;
+    }
+    Ok((connection, rest, permit))
 }
 
 /// Dials a connection and handles it.

@@ -7,13 +7,13 @@ use futures_util::future::select_ok;
 use overlay::StreamAddress;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
-use wire::HostPort;
+use wire::{Candidate, HostPort};
 
 use super::connection::{Connection, is_end, prepare};
 use super::limits::{CONNECT_DELAY, CONNECTS_MAX, PROXY_TIMEOUT, RESOLVE_PATIENCE, Timing};
 use super::upgrade::{self, UpgradeError};
 use super::{CloseReason, Proxy, tls};
-use crate::reach::resolve::resolve;
+use crate::discovery::seeds::{lookup, lookup_locally};
 
 /// An upgraded connection, and the bytes that followed the response.
 type Opened = (Connection, Vec<u8>);
@@ -23,6 +23,10 @@ pub(super) struct Dial {
     pub(super) to: StreamAddress,
     /// Addresses to try if the name in a URL cannot be resolved.
     pub(super) fallback: Vec<IpAddr>,
+    /// The servers whose names the system would resolve through the mesh, which may depend on this stream.
+    pub(super) resolved_locally: Vec<HostPort>,
+    /// Whether a member has chosen `to`. Its URL must not lead to the servers on this machine's loopback interface.
+    pub(super) is_from_member: bool,
     pub(super) proxy: Option<Proxy>,
     pub(super) timing: Timing,
 }
@@ -69,7 +73,7 @@ impl Dial {
 
     async fn connect(&self, proxy: Option<&Proxy>) -> Result<TcpStream, CloseReason> {
         let Some(proxy) = proxy else { return connect_any(self.addresses().await).await };
-        let to_proxy = async { connect_any(addresses_of(&proxy.url.server).await).await };
+        let to_proxy = async { connect_any(self.resolve(&proxy.url.server).await).await };
         let Ok(Ok(mut stream)) = timeout(PROXY_TIMEOUT, to_proxy).await else {
             return Err(CloseReason::NoProxy);
         };
@@ -83,15 +87,23 @@ impl Dial {
             StreamAddress::Url(url) => url.server(),
         };
         let patience = if self.fallback.is_empty() { self.timing.dial } else { RESOLVE_PATIENCE };
-        match timeout(patience, addresses_of(server)).await {
-            Ok(resolved) if !resolved.is_empty() => resolved,
-            Ok(_) | Err(_) => self.fallback.iter().map(|ip| SocketAddr::new(*ip, server.port)).collect(),
+        let mut addresses = timeout(patience, self.resolve(server)).await.unwrap_or_default();
+        if addresses.is_empty() {
+            addresses.extend(self.fallback.iter().map(|ip| SocketAddr::new(*ip, server.port)));
         }
+        addresses.retain(|address| !self.is_from_member || is_remote(*address));
+        addresses
+    }
+
+    async fn resolve(&self, server: &HostPort) -> Vec<SocketAddr> {
+        let is_local = self.resolved_locally.contains(server);
+        let found = if is_local { lookup_locally(server).await } else { lookup(server).await };
+        found.unwrap_or_default()
     }
 }
 
-async fn addresses_of(server: &HostPort) -> Vec<SocketAddr> {
-    resolve(&server.to_string()).await
+fn is_remote(address: SocketAddr) -> bool {
+    Candidate::new(address).is_some_and(|candidate| !candidate.socket_address().ip().is_loopback())
 }
 
 /// Connects to the first address that answers. The attempts overlap and alternate between IPv6 and IPv4, as in RFC 8305.

@@ -39,7 +39,7 @@ pub(super) const CONNECTS_MAX: usize = 4;
 pub(super) const CONNECT_DELAY: Duration = Duration::from_millis(250);
 /// Time to connect to a proxy, which is nearby if it exists in this network: two lost SYNs.
 pub(super) const PROXY_TIMEOUT: Duration = Duration::from_secs(4);
-/// Time to resolve a name if there are other addresses to try. With an exit, DNS works only while the mesh does.
+/// Time to resolve a name if there are other addresses to try.
 pub(super) const RESOLVE_PATIENCE: Duration = Duration::from_secs(3);
 
 /// Maximum size of the head of an HTTP request or response in bytes. Ours has 200; proxies may add to it.

@@ -188,16 +188,38 @@ impl Streams {
     /// wait in its queue. Returns `None` if there are [`DIALLED_MAX`] dialled streams already.
     #[must_use]
     pub fn dial(&self, to: impl Into<StreamAddress>) -> Option<u32> {
-        self.dial_with_fallback(to.into(), vec![])
+        self.start(self.request(to.into()))
     }
 
-    /// Like [`Streams::dial`], with addresses to try if the name in a URL cannot be resolved.
+    /// Like [`Streams::dial`], for an address that a member has published. `fallback` is tried if the name in a URL
+    /// cannot be resolved. `needs_mesh` tells whether the system's resolver would need the mesh for a name.
     #[must_use]
-    pub fn dial_with_fallback(&self, to: StreamAddress, fallback: Vec<IpAddr>) -> Option<u32> {
+    pub fn dial_member(
+        &self,
+        to: StreamAddress,
+        fallback: Vec<IpAddr>,
+        needs_mesh: impl Fn(&str) -> bool,
+    ) -> Option<u32> {
+        let proxy = self.proxy.iter().map(|proxy| proxy.url.server.clone());
+        let resolved_locally = proxy.chain([to.server()]).filter(|server| needs_mesh(&server.host)).collect();
+        self.start(Dial { fallback, resolved_locally, is_from_member: true, ..self.request(to) })
+    }
+
+    fn request(&self, to: StreamAddress) -> Dial {
+        Dial {
+            to,
+            fallback: vec![],
+            resolved_locally: vec![],
+            is_from_member: false,
+            proxy: self.proxy.clone(),
+            timing: self.shared.timing,
+        }
+    }
+
+    fn start(&self, dial: Dial) -> Option<u32> {
         let permit = lock(&self.shared.ledger).dial()?;
         let stream = self.shared.outbound.register();
         let number = stream.number;
-        let dial = Dial { to, fallback, proxy: self.proxy.clone(), timing: self.shared.timing };
         tokio::spawn(connection::dial(Arc::clone(&self.shared), permit, stream, dial));
         Some(number)
     }

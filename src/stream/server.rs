@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tokio::net::TcpListener;
 use wire::StreamUrl;
-use wire::address::is_private;
+use wire::address::is_local;
 
 use super::connection::{self, Accepted};
 use super::limits::{ACCEPT_PAUSE, BACKLOG};
@@ -86,11 +86,12 @@ impl StreamServer {
     pub(super) async fn serve(self, shared: Arc<Shared>) {
         let host = self.url.as_ref().map_or("localhost", |url| &url.server().host);
         let tls = Arc::new(tls::Acceptor::new(host));
+        let is_forwarded = self.url.as_ref().is_some_and(|url| url.server().port != self.port);
         loop {
             match self.listener.accept().await {
                 Ok((stream, remote)) => {
                     let remote = SocketAddr::new(remote.ip().to_canonical(), remote.port());
-                    let is_proxy = self.url.is_some() && is_nearby(remote, stream.local_addr().ok());
+                    let is_proxy = is_forwarded && is_nearby(remote, stream.local_addr().ok());
                     let admitted = match is_proxy {
                         true => lock(&shared.ledger).accept_proxy(clock::now()),
                         false => lock(&shared.ledger).accept(remote.ip(), clock::now()),
@@ -114,7 +115,7 @@ impl StreamServer {
 
 /// Whether a connection may come from the operator's reverse proxy: on this machine, in a container or in the LAN.
 fn is_nearby(remote: SocketAddr, local: Option<SocketAddr>) -> bool {
-    is_private(remote.ip()) || local.is_some_and(|local| local.ip().to_canonical() == remote.ip())
+    is_local(remote.ip()) || local.is_some_and(|local| local.ip().to_canonical() == remote.ip())
 }
 
 /// Explains why `url` cannot be served on `port`, and what to do.

@@ -120,13 +120,53 @@ async fn a_url_is_dialled_with_tls_on_the_port_that_also_accepts_plain_streams()
     let _plain = stranger(&mut there, address).await;
 }
 
+/// The settings of a node that takes the port of `listener`, and whose URL has another one.
+fn behind_web_server(listener: TcpListener) -> config::Stream {
+    let port = listener.local_addr().unwrap().port();
+    drop(listener);
+    config::Stream { listen: Some(port), ..settings(443) }
+}
+
+#[tokio::test]
+async fn a_nearby_client_that_is_no_reverse_proxy_keeps_its_limit() {
+    for uses_tls in [false, true] {
+        let free = behind_web_server(TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).await.unwrap());
+        let port = free.listen.unwrap();
+        let own = if uses_tls { free } else { settings(port) };
+        let mut there = Streams::new(StreamServer::configured(&own, 0).0);
+        let to = match uses_tls {
+            true => StreamAddress::Url(settings(port).url.unwrap()),
+            false => StreamAddress::Ip((Ipv4Addr::LOCALHOST, port).into()),
+        };
+        let here = Streams::new(None);
+        for _ in 0..ACCEPTED_PER_PREFIX_MAX {
+            let _number = here.dial(to.clone()).unwrap();
+            assert!(matches!(next(&mut there).await, StreamEvent::Opened { .. }));
+        }
+        let mut late = Streams::new(None);
+        let _number = late.dial(to).unwrap();
+        assert!(matches!(next(&mut late).await, StreamEvent::Closed { .. }), "TLS: {uses_tls}");
+    }
+}
+
+#[tokio::test]
+async fn the_url_of_a_member_does_not_lead_to_this_machines_loopback() {
+    let (_there, address) = server(Timing::default());
+    let mut here = Streams::new(None);
+    for host in ["127.0.0.1", "localhost"] {
+        let url = StreamAddress::Url(format!("wss://{host}:{}", address.port()).parse().unwrap());
+        let number = here.dial_member(url, vec![], |_| false).unwrap();
+        assert_eq!(next(&mut here).await, StreamEvent::Closed { number, reason: CloseReason::NoAddress });
+    }
+}
+
 #[tokio::test]
 async fn a_taken_port_of_the_url_is_explained_and_a_reverse_proxy_may_open_many_streams() {
     let web_server = TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).await.unwrap();
     let settings = settings(web_server.local_addr().unwrap().port());
     let (_, problem) = StreamServer::configured(&settings, 0);
     assert!(problem.unwrap().contains("`reverse_proxy /a 127.0.0.1:0`"));
-    drop(web_server);
+    let settings = behind_web_server(web_server);
     let (server, problem) = StreamServer::configured(&settings, 0);
     assert_eq!(problem, None);
     let mut there = Streams::new(server);

@@ -57,15 +57,20 @@ impl Acceptor {
 
     /// Starts TLS if the client does. Older nodes and reverse proxies send plain HTTP to the same port.
     pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<Connection> {
-        let mut first = [0];
-        stream.peek(&mut first).await?;
-        if first != [HANDSHAKE_RECORD] {
+        if !is_offered(&stream).await? {
             return Ok(Box::new(stream));
         }
         let acceptor = self.acceptor.get_or_init(|| self_signed(&self.host).map_err(|e| e.to_string()));
         let acceptor = acceptor.clone().map_err(io::Error::other)?;
         Ok(Box::new(acceptor.accept(stream).await?))
     }
+}
+
+/// Whether the client begins with TLS. Waits for its first byte, and leaves it unread.
+pub(super) async fn is_offered(stream: &TcpStream) -> io::Result<bool> {
+    let mut first = [0];
+    stream.peek(&mut first).await?;
+    Ok(first == [HANDSHAKE_RECORD])
 }
 
 fn self_signed(host: &str) -> anyhow::Result<TlsAcceptor> {

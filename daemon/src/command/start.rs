@@ -88,15 +88,13 @@ impl Start {
             log::start(log::only_problems(params.settings.log.level))?;
             let mut line = ProgressLine::new(self.title(context, false), err);
             launch::prepare(params, &mut |step| line.show(step))?;
-            driver::save_proxy(state_dir).map_err(anyhow::Error::from)?;
+            drop(line);
+            save_proxy(state_dir, err);
         } else {
             invite.map_or(Ok(()), |invite| driver::check_member_of(state_dir, &invite))?;
             if !Systemd::at(Path::new("/")).is_active(&network) {
                 clean_up_foreground_run(state_dir)?;
-                // A full disk must not keep a member from starting.
-                if let Err(error) = driver::save_proxy(state_dir) {
-                    let _lost = writeln!(err, "cannot save the proxy for the service: {error}");
-                }
+                save_proxy(state_dir, err);
             }
         }
         context.print_json(&Prepared { network, first_invite_s, is_new })
@@ -198,4 +196,16 @@ fn clean_up_foreground_run(state_dir: &Path) -> Result<(), Failure> {
         block_on(host::restore_host(&mut *system_host(), state_dir, true))?;
     }
     Ok(())
+}
+
+/// Only warns about a failure, because a full disk must not keep a member from starting.
+fn save_proxy(state_dir: &Path, err: &mut dyn Write) {
+    let warning = match driver::save_proxy(state_dir) {
+        Ok(false) => return,
+        Ok(true) => "saved the proxy's password for the service, which sends it unencrypted in any network that blocks UDP; \
+            to remove it, start the node with an empty HTTPS_PROXY"
+            .to_owned(),
+        Err(error) => format!("cannot save the proxy for the service: {error}"),
+    };
+    let _lost = writeln!(err, "{warning}");
 }

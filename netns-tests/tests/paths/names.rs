@@ -26,18 +26,32 @@ fn join(machine: &Machine, etc: &OwnEtc, invite: &str) -> Up {
 
 #[test]
 fn a_name_leads_to_a_moved_member_from_an_invite_and_through_the_kill_switch() {
+    follow_a_moving_exit(NatKind::PortRestricted, "[addresses]\nadvertise = ['home.example:41820']\n");
+}
+
+#[test]
+fn a_url_leads_to_a_moved_member_through_the_kill_switch() {
+    follow_a_moving_exit(NatKind::UdpBlocked, "[stream]\nurl = 'wss://home.example'\n");
+}
+
+/// `settings` make the exit known as `home.example`.
+fn follow_a_moving_exit(nat: NatKind, settings: &str) {
     let internet = Internet::new();
-    let [server, provider] = ["server", "provider"].map(|name| internet.public(name));
-    let home = internet.home(NatKind::PortRestricted);
+    let server = internet.public("server");
+    let home = internet.home(nat);
+    let has_udp = !matches!(nat, NatKind::UdpBlocked);
+    let provider = if has_udp { internet.public("provider") } else { home.machine("provider") };
     let laptop = home.machine("laptop");
-    let etc = OwnEtc::new(&laptop, &format!("nameserver {}\n", provider.underlay4().unwrap()));
+    let etc = OwnEtc::new(&laptop, &format!("nameserver {}\n", provider.underlay4().expect("it has IPv4")));
     let move_server = || {
         server.readdress();
-        dnsmasq(&provider, &format!("home.example,{}", server.underlay4().unwrap()))
+        dnsmasq(&provider, &format!("home.example,{}", server.underlay4().expect("it has IPv4")))
     };
-    server.configure(&format!("{ONLY_DNS}[addresses]\nadvertise = ['home.example:41820']\n"));
+    server.configure(&format!("{ONLY_DNS}{settings}"));
     let up = server.up();
-    assert_eq!(server.json(&["guest", "add", "phone"])["endpoints"][0], "home.example:41820");
+    if has_udp {
+        assert_eq!(server.json(&["guest", "add", "phone"])["endpoints"][0], "home.example:41820");
+    }
     let invite = server.invite(&[]);
     let names = move_server();
     join(&laptop, &etc, &invite);
