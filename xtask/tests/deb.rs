@@ -73,6 +73,8 @@ fn the_package_contains_all_required_files() {
         ("-rw-r--r--", "./usr/lib/systemd/system/hopmesh-resolver@.service"),
         ("-rw-r--r--", "./usr/lib/sysusers.d/hopmesh.conf"),
         ("-rw-r--r--", "./usr/lib/tmpfiles.d/hopmesh.conf"),
+        ("-rw-r--r--", "./usr/lib/firewalld/services/hopmesh.xml"),
+        ("-rw-r--r--", "./etc/ufw/applications.d/hopmesh"),
         ("-rw-r--r--", "./usr/share/polkit-1/rules.d/50-hopmesh.rules"),
         ("-rw-r--r--", "./usr/share/bash-completion/completions/hopmesh"),
         ("-rw-r--r--", "./usr/share/zsh/vendor-completions/_hopmesh"),
@@ -90,7 +92,7 @@ fn the_package_contains_all_required_files() {
     }
     let contents: String = packages().iter().map(|package| dpkg_deb(&["--contents"], package)).collect();
     assert!(contents.lines().all(|line| line.contains(" root/root ")), "{contents}");
-    assert!(!contents.contains("/etc/"), "the package must not install configuration:\n{contents}");
+    assert!(!contents.contains("/etc/hopmesh"), "the package must not install configuration:\n{contents}");
     let docs =
         fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs")).expect("the folder docs exists");
     for name in docs.map(|entry| {
