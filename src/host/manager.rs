@@ -553,6 +553,7 @@ impl HostManager {
             ranges: ranges.filter(|range| range.addr().is_ipv4() || !self.is_ipv4_only).collect(),
             port,
             stream_port,
+            two_way: served.clone().filter(|route| !route.is_masqueraded).map(|route| route.prefix).collect(),
             routes: served.map(|route| (route.prefix, route.subnet())).collect(),
         }
     }

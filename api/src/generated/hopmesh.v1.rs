@@ -1164,6 +1164,9 @@ pub struct Firewall {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// Those of these prefixes whose hosts may open connections to members.
+    #[prost(string, repeated, tag = "7")]
+    pub two_way: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The ends of wires that have the same service, role and peer.
 #[derive(serde::Serialize)]

@@ -36,6 +36,7 @@ fn inspect(status: &api::StatusReply) -> Result<(Findings, Audience), String> {
     let needs = Needs {
         interface: status.interface.clone().unwrap_or_default().name,
         ranges: reported.ranges.iter().filter_map(prefix).collect(),
+        two_way: reported.two_way.iter().filter_map(prefix).collect(),
         port,
         stream_port: reported.stream_port.and_then(|port| port.try_into().ok()),
         routes: reported.routes.iter().filter_map(|(known, real)| prefix(known).zip(prefix(real))).collect(),

@@ -93,6 +93,9 @@ fn the_printed_commands_open_ufw() {
         "ufw allow in on hm-home",
     ];
     assert_eq!(commands, expected);
+    server.json(&["route", "advertise", OFFICE, "--no-snat"]);
+    let command = solve(&server, "from a subnet", &|line| ufw.shell(line));
+    assert_eq!(command, "ufw route allow out on hm-home");
     // The profile opens the same ports.
     let _open = server.invite(&[]);
     ufw.shell("ufw delete allow 41820/udp && ufw delete allow 41820/tcp");

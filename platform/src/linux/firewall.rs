@@ -47,6 +47,8 @@ pub struct Needs {
     pub stream_port: Option<u16>,
     /// The prefixes that it forwards packets to, each with its real subnet. Those of an exit have the length 0.
     pub routes: BTreeMap<IpNet, IpNet>,
+    /// Those of these prefixes whose hosts may open connections to members.
+    pub two_way: Vec<IpNet>,
 }
 
 /// The interfaces through which the machine sends packets.
@@ -87,6 +89,8 @@ impl Inspection<'_> {
             }
             if !found.is_empty() {
                 faults.push(ForwardingFault { prefix, cause: FaultCause::Firewall });
+            } else if self.needs.two_way.contains(&prefix) {
+                found = self.subnet_clients(range, subnet, interfaces);
             }
             obstacles.extend(found);
         }
@@ -174,6 +178,22 @@ impl Inspection<'_> {
                 return vec![];
             }
             found.extend(both.into_iter().flatten());
+        }
+        found
+    }
+
+    /// Connections from the hosts of a subnet to members.
+    fn subnet_clients(&self, range: IpNet, subnet: IpNet, interfaces: &BTreeSet<String>) -> Vec<Obstacle> {
+        let mut found = vec![];
+        for interface in interfaces.iter().filter(|interface| *interface != "lo") {
+            let first = Packet {
+                direction: Direction::Forward,
+                arrives: Some(interface),
+                leaves: Some(&self.needs.interface),
+                source: Some(subnet),
+                ..self.member_packet(range)
+            };
+            found.extend(self.obstacles(Traffic::FromSubnet, &first, Urgency::IfServer));
         }
         found
     }

@@ -85,6 +85,7 @@ fn firewall(FirewallView { needs, audience, problems }: FirewallView) -> api::Fi
         is_server: audience.is_server,
         stream_port: needs.stream_port.map(u32::from),
         ranges: texts(&needs.ranges),
+        two_way: texts(&needs.two_way),
         routes: needs
             .routes
             .iter()

@@ -42,6 +42,7 @@ pub(super) enum Traffic {
     Incoming,
     Outgoing,
     Forwarded,
+    FromSubnet,
     FromMembers,
     Queries,
     ToMembers,
@@ -125,6 +126,7 @@ fn trouble(group: &[&Obstacle]) -> Trouble {
         Traffic::Forwarded => {
             format!("packets forwarded for {target}, so members cannot reach anything behind this machine")
         }
+        Traffic::FromSubnet => format!("connections from a subnet to members, which leave through {target}"),
         Traffic::FromMembers => format!("connections from members, which arrive on {target}"),
         Traffic::Queries => format!("DNS queries on {target}, so users of this exit cannot resolve names"),
         Traffic::ToMembers => format!("connections to members, which leave through {target}"),
@@ -134,8 +136,8 @@ fn trouble(group: &[&Obstacle]) -> Trouble {
     let commands = distinct(commands.chain(remedies.clone().filter_map(|remedy| remedy.finish))).join(" && ");
     let is_permanent = remedies.clone().all(|remedy| remedy.is_permanent);
     let save = if is_permanent { "" } else { ", and add the same to the firewall's configuration" };
-    let is_optional =
-        group.iter().all(|it| it.traffic == Traffic::FromMembers && it.urgency != Urgency::Always);
+    let is_optional = matches!(group[0].traffic, Traffic::FromMembers | Traffic::FromSubnet)
+        && group.iter().all(|it| it.urgency != Urgency::Always);
     let less = if is_optional { "; a stricter rule for this interface also ends this message" } else { "" };
     Trouble {
         reason: format!("({culprit}) drops {effect}"),

@@ -30,6 +30,7 @@ fn inspected_with(ruleset: &Ruleset, routes: &[(&str, &[&str])], servers: &[&str
         port: 41820,
         stream_port: Some(41820),
         routes: routes.iter().map(|(prefix, _)| (net(prefix), net(prefix))).collect(),
+        two_way: vec![],
     };
     let owned = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect();
     let egress = Egress {
