@@ -16,6 +16,9 @@ pub struct Configuration {
     pub settings: Settings,
 }
 
+/// The words in the error for a file that this user may not read.
+pub const NO_PERMISSION: &str = "this user may not read it";
+
 /// The file from the command line, which must exist, or else the network's own file.
 #[derive(Debug, Clone, Default)]
 pub struct ConfigFile {
@@ -42,6 +45,11 @@ impl ConfigFile {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound && !self.is_required => {
                 return Ok(Configuration::default());
+            }
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                return Err(format!(
+                    "cannot read configuration {path}: {NO_PERMISSION}; for the service, give it the group hopmesh and mode 0640"
+                ));
             }
             Err(error) => return Err(format!("cannot read configuration {path}: {error}")),
         };

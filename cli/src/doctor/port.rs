@@ -1,5 +1,6 @@
 //! Checks which process uses our UDP port.
 
+use cmdline::configuration::NO_PERMISSION;
 use platform::doctor::advice;
 use platform::inspect;
 
@@ -26,6 +27,9 @@ pub(super) fn check(inputs: &Inputs) -> Outcome {
             return Outcome::skipped(
                 "the daemon does not report its port, and the configuration does not set one",
             );
+        }
+        (None, Err(why)) if why.contains(NO_PERMISSION) => {
+            return Outcome::skipped("reading the configuration needs sudo");
         }
         (None, Err(why)) => {
             return Outcome::failed(why, "correct the configuration: `config/example.toml` lists every key");
