@@ -299,4 +299,11 @@ fn podman_works_if_it_starts_after_the_node_has_turned_on_forwarding() {
     await_rule(&host, "192.168.9.0/24 masquerade");
     must_connect(&printer, inside, 8080);
     assert!(!connects(&printer, beyond, 9000), "a restart must not forget who has turned on forwarding");
+
+    host.stop();
+    shell(&host, "sysctl -qw net.ipv4.ip_forward=0");
+    host.up();
+    await_rule(&host, "192.168.9.0/24 masquerade");
+    host.stop();
+    assert_eq!(shell(&host, "sysctl -n net.ipv4.ip_forward").trim(), "0", "the owner's setting must return");
 }

@@ -313,6 +313,11 @@ impl Forwarding {
 
     /// Shares our switches with the container networks that have appeared since we turned them on.
     fn share_switches(&mut self, bridges: &[Bridge]) {
+        // No engine relies on a switch that somebody has turned off.
+        if let Some(shared) = &mut self.undo.shared {
+            shared.paths.retain(|path| !Switch::ALL.iter().any(|it| it.path() == path && it.can_turn_on()));
+        }
+        self.undo.shared.take_if(|shared| shared.paths.is_empty());
         if !self.undo.has(Switch::V4) && !self.undo.has(Switch::V6) {
             self.earlier_bridges = bridges.iter().map(|bridge| bridge.name.clone()).collect();
         }
