@@ -30,6 +30,8 @@ const NAME_OFFSET: usize = 20;
 const PREFIX_LENGTH_MAX: usize = 76;
 /// The most bytes that nft compares in one expression.
 const MATCH_LENGTH_MAX: usize = 16;
+/// The bit of a packet's mark with which kube-proxy requests masquerading.
+const KUBE_MASQUERADE_MARK: u32 = 0x4000;
 
 /// The rules for a plan. `off` lists the families for which forwarding was off: for them, only our own traffic is
 /// forwarded, and that of containers if the family is also in `shared`.
@@ -94,10 +96,16 @@ fn confine(plan: &ForwardingPlan) -> String {
             rules.push(format!("{} daddr {{ {} }} {verdict}", family(set[0].addr()), elements.join(", ")));
         }
     }
-    // kube-proxy masquerades every packet that has one of the bits of our mark, and gives it a random port.
-    let unmark = format!("meta mark {MARK:#x} meta mark set 0");
-    chain("astray", "filter hook postrouting priority filter", rules)
-        + &chain("unmarking", "filter hook postrouting priority srcnat - 1", [unmark])
+    chain("astray", "filter hook postrouting priority filter", rules) + &hide_mark()
+}
+
+/// Hides one bit of our mark during source NAT, or kube-proxy would give our datagrams a random port. Afterwards, a
+/// tunnel that runs over the mesh needs the whole mark: it inherits it, and so cannot carry the mesh in a loop.
+fn hide_mark() -> String {
+    let hidden = MARK & !KUBE_MASQUERADE_MARK;
+    let replace = |from: u32, to: u32| [format!("meta mark {from:#x} meta mark set {to:#x}")];
+    chain("before_nat", "filter hook postrouting priority srcnat - 1", replace(MARK, hidden))
+        + &chain("after_nat", "filter hook postrouting priority srcnat + 1", replace(hidden, MARK))
 }
 
 /// Marks the connections that reach this machine from a nearby subnet without the mesh, so that replies bypass it too.
