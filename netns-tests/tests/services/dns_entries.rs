@@ -138,7 +138,8 @@ fn the_other_rules_apply_if_nft_rejects_those_for_musl() {
     await_answer(&nas, &etc, "getent ahostsv4 printer.home.internal", "192.168.9.21");
     let rules = nas.run(&["nft", "list", "ruleset"]).stdout;
     assert!(rules.contains("chain asked") && !rules.contains("chain names"), "{rules}");
-    assert_eq!(nas.status()["problems"], serde_json::json!([]));
+    let problems = &nas.status()["problems"];
+    assert!(problems[0].to_string().contains("Programs with musl") && problems[1].is_null(), "{problems}");
 }
 
 #[test]
