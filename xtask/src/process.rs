@@ -55,7 +55,7 @@ pub(crate) fn plain_command(program: impl AsRef<OsStr>) -> Command {
 
 /// Creates a cargo command for all packages with all features. Commands with the same selection share their builds.
 pub(crate) fn workspace<const N: usize>(action: &str, arguments: [&str; N]) -> Command {
-    let mut command = cargo([action, "--locked", "--workspace", "--all-features"]);
+    let mut command = cargo([action, "--locked", "--workspace", "--features=hopmesh-daemon/rego"]);
     command.args(arguments);
     command
 }

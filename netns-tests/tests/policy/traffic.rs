@@ -279,7 +279,7 @@ fn two_admins_lose_nothing_at_the_same_time_or_in_a_partition() {
 fn sample_of_opa() -> String {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let output = Command::new(cargo)
-        .args(["metadata", "--format-version", "1", "--all-features", "--locked"])
+        .args(["metadata", "--format-version", "1", "--features=hopmesh-daemon/rego", "--locked"])
         .output();
     let metadata: Value = serde_json::from_slice(&output.unwrap().stdout).unwrap();
     let regorus =

@@ -43,11 +43,10 @@ impl<'a> Nextest<'a> {
         let folder = checkout().join("target/nextest");
         fs::create_dir_all(&folder).map_err(|error| unusable(&folder, &error))?;
         let create = |name| File::create(folder.join(name)).map_err(|error| unusable(&folder, &error));
-        run(
-            cargo(["metadata", "--format-version=1", "--locked", "--all-features"]).stdout(create(PACKAGES)?)
-        )?;
+        run(cargo(["metadata", "--format-version=1", "--locked", "--features=hopmesh-daemon/rego"])
+            .stdout(create(PACKAGES)?))?;
         let mut list = tools::command("cargo-nextest");
-        list.args(["nextest", "list", "--locked", "--workspace", "--all-features"]);
+        list.args(["nextest", "list", "--locked", "--workspace", "--features=hopmesh-daemon/rego"]);
         run(list.args(["--list-type=binaries-only", "--message-format=json"]).stdout(create(PROGRAMS)?))?;
         Ok(Self { folder, filters })
     }
