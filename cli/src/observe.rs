@@ -1,7 +1,7 @@
 //! `status`, `peers` and `whois`: show the state of the node and its peers.
 
 use std::io::{self, IsTerminal};
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use api::{Named, PathKind, Peer, PeerState, StatusReply};
@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::client::{self, Daemon};
 use super::live::{Output, watch_status};
+use super::publish::Protocol;
 use super::status::status_lines;
 use super::text::{self, Line, Screen, Table, Tone};
 use super::{doctor, shares, value};
@@ -43,12 +44,20 @@ pub(super) enum Command {
         all: bool,
     },
     /// Show the machine behind a mesh address
-    #[command(after_help = "Example:\n  hopmesh whois 10.7.0.2\n  hopmesh whois 10.7.0.2:51724 --json\n\n\
-        A server can identify its clients in this way: no other machine can use the address.")]
+    #[command(after_help = "Example:\n  hopmesh whois 10.7.0.2\n  hopmesh whois 127.0.0.1:51724 --json\n\n\
+        A server can identify its clients in this way: no other machine can use the address. If this node proxies a \
+        connection, give the address and port that the server sees. Add --server and --protocol if you do not trust the \
+        other users of this machine: their connections can have the same source.")]
     Whois {
-        /// Mesh address. A port after it is ignored: 10.7.0.2:51724, [fd00::2]:51724
+        /// Mesh address, or the source of a proxied connection: 10.7.0.2, [fd00::2]:51724, 127.0.0.1:51724
         #[arg(value_name = "ADDRESS", value_parser = value::address)]
-        address: IpAddr,
+        address: SocketAddr,
+        /// The server's end of the proxied connection
+        #[arg(long, value_name = "ADDRESS:PORT")]
+        server: Option<SocketAddr>,
+        /// Protocol of the proxied connection (default: either)
+        #[arg(long, value_enum)]
+        protocol: Option<Protocol>,
     },
 }
 
@@ -67,8 +76,13 @@ impl Command {
                 context.print(&shares::StatusWithShares { status, shares }, lines)
             }
             Self::Peers { all } => peers(all, context),
-            Self::Whois { address } => {
-                let request = api::WhoIsRequest { address: address.to_string() };
+            Self::Whois { address, server, protocol } => {
+                let request = api::WhoIsRequest {
+                    address: address.ip().to_string(),
+                    port: address.port().into(),
+                    server: server.map(|server| server.to_string()),
+                    protocol: protocol.map_or(api::Protocol::Unspecified, api::Protocol::from).into(),
+                };
                 let reply = client::call(context, async |client| client.identity().who_is(request).await)?;
                 context.print(&reply, whois_table(&reply).render(context.screen))
             }

@@ -40,6 +40,9 @@ pub(super) struct Publish {
     /// Port for HTTPS, if another program uses 443
     #[arg(long, value_name = "P", requires = "https", value_parser = clap::value_parser!(u16).range(1..))]
     https_port: Option<u16>,
+    /// Tell the server each caller's address in a header of the PROXY protocol, version 2
+    #[arg(long)]
+    proxy_protocol: bool,
     /// Protocol of the service
     #[arg(long, value_enum, default_value_t = Protocol::Tcp)]
     protocol: Protocol,
@@ -62,9 +65,18 @@ pub(super) struct Publish {
 
 /// Transport protocol of a service.
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Protocol {
+pub(super) enum Protocol {
     Tcp,
     Udp,
+}
+
+impl From<Protocol> for api::Protocol {
+    fn from(protocol: Protocol) -> Self {
+        match protocol {
+            Protocol::Tcp => Self::Tcp,
+            Protocol::Udp => Self::Udp,
+        }
+    }
 }
 
 /// Withdraw a service of this machine
@@ -83,11 +95,15 @@ impl Publish {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = self.request()?;
         let is_https = request.https_port.is_some();
+        let needs_header = request.proxy_protocol;
         let reply = client::call(context, async |client| client.services().publish(request).await)?;
-        if is_https && reply.url.is_none() {
-            let message = "the daemon is older than this command, and has published the service without HTTPS: \
-                restart it, and publish again";
-            return Err(Failure::Failed(message.to_owned()));
+        let lacks_https = is_https && reply.url.is_none();
+        if lacks_https || (needs_header && !reply.proxy_protocol) {
+            let feature = if lacks_https { "HTTPS" } else { "the PROXY protocol" };
+            return Err(Failure::Failed(format!(
+                "the daemon is older than this command, and has published the service without {feature}: \
+                 restart it, and publish again"
+            )));
         }
         let trust = context.command_line("trust");
         let hint = is_https.then(|| format!("On each machine that opens it, run `sudo {trust}` once."));
@@ -96,10 +112,6 @@ impl Publish {
     }
 
     fn request(self) -> Result<api::PublishRequest, Failure> {
-        let protocol = match self.protocol {
-            Protocol::Tcp => api::Protocol::Tcp,
-            Protocol::Udp => api::Protocol::Udp,
-        };
         let (sharing, sharing_nodes) = match self.allow_publisher {
             nobody if nobody.is_empty() => (api::Sharing::Owner, nobody),
             with if with.iter().any(|node| node == ANY) => (api::Sharing::Members, vec![]),
@@ -108,7 +120,7 @@ impl Publish {
         Ok(api::PublishRequest {
             name: self.name,
             version: self.version,
-            protocol: protocol.into(),
+            protocol: api::Protocol::from(self.protocol).into(),
             port: self.port.into(),
             labels: labels(self.label)?,
             health: self.health.map_or_else(String::new, |health| health.to_string()),
@@ -117,6 +129,7 @@ impl Publish {
             sharing_nodes,
             to: self.to.map(|to| to.to_string()),
             proxy_loopback: !self.https,
+            proxy_protocol: self.proxy_protocol,
             https_port: self.https.then(|| self.https_port.unwrap_or(HTTPS_PORT).into()),
         })
     }

@@ -29,10 +29,10 @@ pub(super) fn node(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// An IP address, possibly with a port, as programs print the address of a connection.
-pub(super) fn address(text: &str) -> Result<IpAddr, String> {
-    let with_port = |_| text.parse().map(|address: SocketAddr| address.ip());
-    let address = text.parse().or_else(with_port);
+/// An IP address, possibly with a port, as programs print the address of a connection. The default port is 0.
+pub(super) fn address(text: &str) -> Result<SocketAddr, String> {
+    let without_port = |_| text.parse().map(|ip: IpAddr| SocketAddr::new(ip, 0));
+    let address = text.parse().or_else(without_port);
     address.map_err(|_| "expected an address like 10.7.0.2, 10.7.0.2:443 or [fd00::2]:443".to_owned())
 }
 

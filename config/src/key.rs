@@ -95,6 +95,7 @@ pub const KEYS: &[Key] = &[
     key(LIST, "port", "a port from 1 to 65535"),
     key(LIST, "to", "a host with a port, like \"192.168.1.9:631\" or \"nas.office:445\""),
     key(LIST, "proxy_loopback", "true or false"),
+    key(LIST, "proxy_protocol", "true or false"),
     key(LIST, "https", "true or false"),
     key(LIST, "https_port", "a port from 1 to 65535"),
     key(LIST, "protocol", "\"tcp\" or \"udp\""),

@@ -27,6 +27,9 @@ pub struct Service {
     /// Whether this machine proxies connections to the server while that listens only at 127.0.0.1 or ::1.
     #[serde(default)]
     pub proxy_loopback: bool,
+    /// Whether this machine starts each connection to the server with a header of the PROXY protocol.
+    #[serde(default)]
+    pub proxy_protocol: bool,
     /// Whether this machine serves it with HTTPS, and sends plain HTTP to `to`, or else to `port` on this machine.
     #[serde(default)]
     pub https: bool,

@@ -49,6 +49,10 @@ pub struct PublishedService {
     /// and proxy plain TCP to an application that trusts the proxy's headers.
     #[cbor(n(10), skip_if = "std::ops::Not::not")]
     pub has_https_guard: bool,
+    /// Whether the proxy starts each connection with a PROXY header. Earlier versions refuse a file that sets this:
+    /// without the header, callers could send their own.
+    #[cbor(n(11), skip_if = "std::ops::Not::not")]
+    pub sends_proxy_header: bool,
 }
 
 impl PublishedService {
@@ -83,5 +87,14 @@ impl PublishedService {
             has_https_guard: true,
             ..self
         })
+    }
+
+    /// The same service behind a proxy that sends a PROXY header. `None` unless it is a TCP service that does not run
+    /// on a guest.
+    #[must_use]
+    pub fn with_proxy_header(self) -> Option<Self> {
+        let is_possible = self.protocol == Protocol::Tcp && self.guest().is_none();
+        let proxies_loopback = self.target.is_none();
+        is_possible.then_some(Self { proxies_loopback, sends_proxy_header: true, ..self })
     }
 }

@@ -431,8 +431,8 @@ fn parse_declared(service: &config::Service) -> anyhow::Result<(PublishedService
         config::Protocol::Udp => Protocol::Udp,
     };
     let is_https = service.https || service.https_port.is_some();
-    let proxies_loopback = (service.proxy_loopback || is_https) && target.is_none();
-    let published = PublishedService {
+    let proxies_loopback = (service.proxy_loopback || service.proxy_protocol || is_https) && target.is_none();
+    let mut published = PublishedService {
         name: service.name.parse()?,
         version: version.transpose()?,
         protocol,
@@ -447,7 +447,11 @@ fn parse_declared(service: &config::Service) -> anyhow::Result<(PublishedService
         target,
         proxies_loopback,
         has_https_guard: false,
+        sends_proxy_header: false,
     };
+    if service.proxy_protocol {
+        published = published.with_proxy_header().context("the PROXY protocol needs the protocol tcp")?;
+    }
     if !is_https {
         return Ok((published, nodes));
     }

@@ -30,6 +30,7 @@ fn published(name: &str, port: u16, health: &str) -> PublishedService {
         target: None,
         proxies_loopback: false,
         has_https_guard: false,
+        sends_proxy_header: false,
     }
 }
 

@@ -45,6 +45,7 @@ fn service(name: &str, protocol: Protocol, port: u16, target: impl ToString) -> 
         target: Some(target.to_string().parse().unwrap()),
         proxies_loopback: false,
         has_https_guard: false,
+        sends_proxy_header: false,
     }
 }
 

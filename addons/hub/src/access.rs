@@ -51,7 +51,7 @@ impl Access {
         let server = stream.local_addr()?;
         if !server.ip().is_loopback() && client.ip() != server.ip() {
             let address = client.ip().to_string();
-            let request = api::WhoIsRequest { address: address.clone() };
+            let request = api::WhoIsRequest { address: address.clone(), ..Default::default() };
             let machine = self.node.client()?.identity().who_is(request).await?.into_inner();
             let owner = match machine.guest {
                 Some(guest) => format!("guest:{guest}@{}", machine.host_id),

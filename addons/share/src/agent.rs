@@ -139,7 +139,14 @@ impl Agent {
     /// Whether the member with this node ID is an admin; `None` if the node does not know.
     pub(crate) async fn is_admin(&self, id: &str) -> Option<bool> {
         let address = self.node.grants(id).await.ok()?.addresses.into_iter().next()?;
-        let machine = self.node.client().ok()?.identity().who_is(api::WhoIsRequest { address }).await.ok()?;
+        let machine = self
+            .node
+            .client()
+            .ok()?
+            .identity()
+            .who_is(api::WhoIsRequest { address, ..Default::default() })
+            .await
+            .ok()?;
         Some(machine.get_ref().roles.iter().any(|role| role == "admin"))
     }
 

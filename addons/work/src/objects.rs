@@ -63,7 +63,10 @@ impl Agent {
             };
             let Some(address) = address else { continue };
             let mut identity = self.node.client().map_err(unavailable)?.identity();
-            let owner = identity.who_is(api::WhoIsRequest { address }).await.map_err(unavailable)?;
+            let owner = identity
+                .who_is(api::WhoIsRequest { address, ..Default::default() })
+                .await
+                .map_err(unavailable)?;
             if owner.get_ref().node == name {
                 return Err(Error::Invalid(format!(
                     "{name} is the name of a machine: choose another, or rename it"

@@ -138,7 +138,7 @@ impl Peers {
     async fn authenticate(&self, address: IpAddr, stream: &mut TcpStream) -> Option<Peer> {
         let received = stream.read_u128().await.ok()?;
         let mut changes = self.changes();
-        let request = api::WhoIsRequest { address: address.to_string() };
+        let request = api::WhoIsRequest { address: address.to_string(), ..Default::default() };
         let id = self.node.client().ok()?.identity().who_is(request).await.ok()?.into_inner().id;
         loop {
             if let Some(peer) = self.find(&id) {

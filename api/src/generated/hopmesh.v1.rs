@@ -4276,6 +4276,18 @@ pub struct WhoIsRequest {
     #[prost(string, tag = "1")]
     #[serde(serialize_with = "crate::json::text")]
     pub address: ::prost::alloc::string::String,
+    /// The client's port; 0: unknown. With it, the address may also be the source of a connection or datagram that this
+    /// node has proxied, such as 127.0.0.1. The reply then names the caller.
+    #[prost(uint32, tag = "2")]
+    pub port: u32,
+    /// The server's end of a proxied connection, as ADDRESS:PORT; absent: any. Connections to different servers can have
+    /// the same source, so set this and the protocol if you do not trust the other users of this machine.
+    #[prost(string, optional, tag = "3")]
+    pub server: ::core::option::Option<::prost::alloc::string::String>,
+    /// The protocol of a proxied connection. Here, unspecified means either.
+    #[prost(enumeration = "Protocol", tag = "4")]
+    #[serde(serialize_with = "crate::json::name::<Protocol, _>")]
+    pub protocol: i32,
 }
 /// The machine with the address: either a node or a guest.
 #[derive(serde::Serialize)]
@@ -10128,6 +10140,10 @@ pub struct PublishRequest {
     /// port above at 127.0.0.1 or ::1. The call then waits up to 20 seconds for the certificate. Absent: no HTTPS.
     #[prost(uint32, optional, tag = "12")]
     pub https_port: ::core::option::Option<u32>,
+    /// Whether this node starts each connection to the server with a header of the PROXY protocol, version 2. Only for
+    /// TCP. Without a target, it implies `proxy_loopback`.
+    #[prost(bool, tag = "13")]
+    pub proxy_protocol: bool,
 }
 /// The published instance.
 #[derive(serde::Serialize)]
@@ -10159,6 +10175,9 @@ pub struct PublishReply {
     /// The URL of a service with HTTPS. While it has no certificate, the warning says why.
     #[prost(string, optional, tag = "8")]
     pub url: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether the server receives a PROXY header. An older daemon ignores that request.
+    #[prost(bool, tag = "9")]
+    pub proxy_protocol: bool,
 }
 /// Request to withdraw instances of a service from this node.
 #[derive(serde::Serialize)]

@@ -69,11 +69,13 @@ fn json_distinguishes_a_guest_from_its_host() {
 }
 
 #[test]
-fn the_port_of_an_address_is_not_sent() {
-    for (word, address) in
-        [("fd12::9", "fd12::9"), ("[fd12::9]:443", "fd12::9"), ("[::ffff:10.7.0.2]:1", "::ffff:10.7.0.2")]
-    {
-        let request = api::WhoIsRequest { address: address.to_owned() };
+fn the_port_of_an_address_is_sent_separately() {
+    for (word, address, port) in [
+        ("fd12::9", "fd12::9", 0),
+        ("[fd12::9]:443", "fd12::9", 443),
+        ("[::ffff:10.7.0.2]:1", "::ffff:10.7.0.2", 1),
+    ] {
+        let request = api::WhoIsRequest { address: address.to_owned(), port, ..Default::default() };
         assert_sends::<_, api::WhoIsReply>(&["whois", word], request);
     }
 }

@@ -276,7 +276,16 @@ fn publish_prints_the_name_and_unpublish_confirms() {
             let addresses = vec!["10.7.0.1:80".to_owned(), "[fd12::1]:80".to_owned()];
             let warning = (name == "dead").then(|| "Nothing listens.".to_owned());
             let dns_name = format!("{name}.home.internal");
-            Ok(api::PublishReply { name, version, addresses, to, dns_name, port: 80, warning, url: None })
+            Ok(api::PublishReply {
+                name,
+                version,
+                addresses,
+                to,
+                dns_name,
+                port: 80,
+                warning,
+                ..Default::default()
+            })
         })
         .on(|api::UnpublishRequest { name, version }| {
             let withdrawn = if version.is_some() { 1 } else { 2 };
@@ -287,11 +296,13 @@ fn publish_prints_the_name_and_unpublish_confirms() {
     assert_eq!(
         daemon.run(&[&publish[..], &["--json"]].concat()).json(),
         json!({ "name": "web", "version": "2", "addresses": ["10.7.0.1:80", "[fd12::1]:80"], "to": null,
-            "dns_name": "web.home.internal", "port": 80, "warning": null, "url": null })
+            "dns_name": "web.home.internal", "port": 80, "warning": null, "url": null, "proxy_protocol": false })
     );
     assert!(
         daemon.run(&["publish", "dead", "--port", "80"]).out.ends_with(":80\nWarning: Nothing listens.\n")
     );
+    let ignored = daemon.run(&["publish", "web", "--port", "80", "--proxy-protocol"]);
+    assert_eq!(ignored.code, 1, "a daemon that ignores the option must be reported");
     let to = ["publish", "web", "--port", "80", "--to", "[fd00::9]:631"];
     let said = "web is published at web.home.internal:80, proxied to [fd00::9]:631\n";
     assert_eq!(daemon.run(&to).out, said);

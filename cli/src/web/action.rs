@@ -78,7 +78,11 @@ impl Action {
                 json!({ "lines": crate::text::with_warnings(done, &reply.warnings) })
             }
             Self::ReadTags { address } => {
-                let reply = client.identity().who_is(api::WhoIsRequest { address }).await?.into_inner();
+                let reply = client
+                    .identity()
+                    .who_is(api::WhoIsRequest { address, ..Default::default() })
+                    .await?
+                    .into_inner();
                 json!({ "tags": reply.tags })
             }
             Self::Tag { machine, tags } => {

@@ -101,7 +101,7 @@ async fn ask(client: api::Client) -> Result<api::WhoIsReply, Status> {
 #[tokio::test]
 async fn an_oversized_request_is_refused_and_the_next_one_is_served() {
     let mut house = TestServer::new();
-    let huge = api::WhoIsRequest { address: "x".repeat(1 << 20) };
+    let huge = api::WhoIsRequest { address: "x".repeat(1 << 20), ..Default::default() };
     assert!(house.client().await.identity().who_is(huge).await.is_err());
     assert!(house.calls.try_recv().is_err());
     let client = house.client().await;

@@ -141,6 +141,7 @@ fn publish(
         dns_name,
         port: definition.port.into(),
         warning: driver.services.warning(&definition),
+        proxy_protocol: definition.sends_proxy_header,
     })
 }
 
@@ -163,12 +164,13 @@ fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<
     let nodes = request.sharing_nodes.into_iter().map(parse_node).collect::<Result<_, _>>()?;
     let port = u16::try_from(request.port).ok().filter(|port| *port != 0);
     let target: Option<Target> = request.to.as_deref().map(str::parse).transpose().map_err(invalid)?;
-    let proxies_loopback = (request.proxy_loopback || request.https_port.is_some()) && target.is_none();
+    let is_proxied = request.proxy_loopback || request.proxy_protocol || request.https_port.is_some();
+    let proxies_loopback = is_proxied && target.is_none();
     let health = match request.health.as_str() {
         "" => HealthCheck::usual(protocol, target.as_ref(), proxies_loopback),
         text => text.parse().map_err(invalid)?,
     };
-    let published = PublishedService {
+    let mut published = PublishedService {
         name: request.name.parse().map_err(invalid)?,
         version: parse_version(request.version.as_deref())?,
         protocol,
@@ -180,7 +182,13 @@ fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<
         target,
         proxies_loopback,
         has_https_guard: false,
+        sends_proxy_header: false,
     };
+    if request.proxy_protocol {
+        published = published
+            .with_proxy_header()
+            .ok_or_else(|| invalid("the PROXY protocol needs the protocol tcp"))?;
+    }
     let Some(port) = request.https_port else { return Ok((published, nodes)) };
     let port = u16::try_from(port).ok().filter(|port| *port != 0);
     let published = port.and_then(|port| published.with_https(port));

@@ -94,6 +94,7 @@ mod tests {
             target: None,
             proxies_loopback: false,
             has_https_guard: false,
+            sends_proxy_header: false,
         };
         let plain = PublishedService {
             version: None,
@@ -111,7 +112,9 @@ mod tests {
             Some(11),
             "versions without HTTPS must refuse it, and they know at most 10 fields"
         );
-        let all = vec![published, plain, passed_on, https];
+        let with_header = https.clone().with_proxy_header().unwrap();
+        assert_eq!(minicbor::Decoder::new(&cbor::encode(&with_header)).array().unwrap(), Some(12));
+        let all = vec![published, plain, passed_on, https, with_header];
         assert_eq!(decode::<PublishedService>(&encode(&all)), Ok(all));
         assert_eq!(decode::<PublishedService>(b"x"), Err(StateError::Malformed));
     }

@@ -125,6 +125,7 @@ pub fn numbered(name: &str, number: u64, sharing: Sharing) -> PublishedService {
         target: None,
         proxies_loopback: false,
         has_https_guard: false,
+        sends_proxy_header: false,
     }
 }
 

@@ -271,6 +271,7 @@ fn publish_requests_become_published_services() {
         target: None,
         proxies_loopback: false,
         has_https_guard: false,
+        sends_proxy_header: false,
     };
     assert_eq!(parse_publish(plain.clone()).unwrap(), (usual.clone(), vec![]));
     let (followed, _) = parse_publish(api::PublishRequest { proxy_loopback: true, ..plain.clone() }).unwrap();

@@ -43,6 +43,7 @@ fn service(text: &str) -> PublishedService {
         target: None,
         proxies_loopback: false,
         has_https_guard: false,
+        sends_proxy_header: false,
     }
 }
 

@@ -78,6 +78,7 @@ fn list(lab: &mut Lab) {
             target: None,
             proxies_loopback: false,
             has_https_guard: false,
+            sends_proxy_header: false,
         };
         lab.command(at, |node, now| node.publish(service, now)).unwrap();
         lab.run(3 * SECOND);

@@ -27,6 +27,7 @@ pub(super) fn web() -> PublishedService {
         target: None,
         proxies_loopback: false,
         has_https_guard: false,
+        sends_proxy_header: false,
     }
 }
 

@@ -32,6 +32,7 @@ fn service(name: Name, port: u16) -> PublishedService {
         target: None,
         proxies_loopback: false,
         has_https_guard: false,
+        sends_proxy_header: false,
     }
 }
 

@@ -587,6 +587,7 @@ fn states() -> Vec<Seed> {
         target: None,
         proxies_loopback: false,
         has_https_guard: false,
+        sends_proxy_header: false,
     };
     let claim = leases().swap_remove(1).2;
     let sequence = overlay::Sequence { key: claim.key(), floor: 1 };

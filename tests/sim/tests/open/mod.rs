@@ -109,6 +109,7 @@ fn service(name: &str, sharing: Sharing) -> PublishedService {
         target: None,
         proxies_loopback: false,
         has_https_guard: false,
+        sends_proxy_header: false,
     }
 }
 
