@@ -45,32 +45,52 @@
 //! | write a file that survives a crash | [`durable`] |
 //!
 //! Everything runs on one thread: start tasks with `tokio::task::spawn_local`.
+//!
+//! Add-ons are Linux programs. Other systems have only the parts that `hopmesh` and `hopmeshd` use.
 
+#[cfg(target_os = "linux")]
 pub mod control;
+#[cfg(target_os = "linux")]
 mod grants;
+#[cfg(target_os = "linux")]
 mod limits;
+#[cfg(target_os = "linux")]
 pub mod link;
+#[cfg(target_os = "linux")]
 mod listen;
+#[cfg(target_os = "linux")]
 mod node;
+#[cfg(target_os = "linux")]
 mod options;
+#[cfg(target_os = "linux")]
 mod peers;
+#[cfg(target_os = "linux")]
 mod process;
 pub mod qr;
 mod screen;
 mod table;
 mod text;
 
+#[cfg(target_os = "linux")]
 pub use grants::GrantCache;
+#[cfg(target_os = "linux")]
 pub use listen::{accept, bind, listen_on_mesh};
+#[cfg(target_os = "linux")]
 pub use node::{Node, Records};
+#[cfg(target_os = "linux")]
 pub use options::Options;
+#[cfg(target_os = "linux")]
 pub use peers::{Peer, Peers};
+#[cfg(target_os = "linux")]
 pub use platform::accounts::Accounts;
 pub use platform::durable;
+#[cfg(target_os = "linux")]
 pub use platform::notify::Notifier;
 pub use platform::paths::Paths;
 pub use platform::reverse_proxy;
+#[cfg(target_os = "linux")]
 pub use platform::socket::Socket;
+#[cfg(target_os = "linux")]
 pub use process::{LocalExecutor, print_line, random, run, serve, unix_time};
 pub use screen::{Line, Screen, Tone};
 pub use table::Table;
