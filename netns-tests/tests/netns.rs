@@ -9,6 +9,7 @@ mod membership;
 mod nsm;
 mod packages;
 mod paths;
+mod platforms;
 mod policy;
 mod routing;
 mod services;

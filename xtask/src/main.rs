@@ -23,8 +23,9 @@ Usage: cargo xtask COMMAND
   join [ARGUMENTS]   builds hopmesh and runs `hopmesh join ARGUMENTS` as root, which asks for the invite
   test quick         compiles everything, and runs the unit tests of the packages that you have changed
   test [GROUP...]    installs the programs that the tests need, then runs everything that CI runs;
-                     GROUP is lint, unit, sim, netns or long (thousands of random networks in the
-                     simulator and the slow tests, for releases);
+                     GROUP is lint, unit, sim, netns, long (thousands of random networks in the
+                     simulator and the slow tests, for releases) or platforms (builds for other
+                     systems, tested in emulators and containers);
                      `test netns -- roaming`: only the tests with `roaming` in their name
   bench [ARGUMENTS]  runs the benchmarks, and compares Hopmesh with other tunnels;
                      `bench tunnels`: only the comparison;

@@ -3,12 +3,13 @@
 //! 1. Builds all tests once, and meanwhile installs the programs that they need.
 //! 2. Runs the groups `unit` and `netns`, whose tests use real time. `.config/nextest.toml` schedules them.
 //! 3. Meanwhile runs `sim`, `lint` and the doctests at idle priority. They only compute, so load cannot fail them.
-//! 4. Tests mixed networks if a format has changed, and runs `long` on request.
+//! 4. Tests mixed networks if a format has changed, and runs `long` and `platforms` on request.
 //!
 //! All steps run even if one fails. The last line of the output is the number of passed and failed tests.
 
 mod formats;
 mod nextest;
+mod platforms;
 mod quick;
 mod summary;
 
@@ -45,6 +46,7 @@ enum Group {
     Sim,
     Netns,
     Long,
+    Platforms,
     Quick,
 }
 
@@ -96,9 +98,10 @@ impl<'a> Selection<'a> {
             "sim" => Ok(Group::Sim),
             "netns" => Ok(Group::Netns),
             "long" => Ok(Group::Long),
+            "platforms" => Ok(Group::Platforms),
             "quick" => Ok(Group::Quick),
             _ => Err(Failure::Usage(format!(
-                "there is no test group `{name}`: use lint, unit, sim, netns, long or quick"
+                "there is no test group `{name}`: use lint, unit, sim, netns, long, platforms or quick"
             ))),
         };
         let groups = match (names, filters) {
@@ -121,7 +124,7 @@ impl<'a> Selection<'a> {
     }
 
     fn needs_root(&self) -> bool {
-        self.has(Group::Netns) || self.has(Group::Long)
+        self.has(Group::Netns) || self.has(Group::Long) || self.has(Group::Platforms)
     }
 
     fn needs_nextest(&self) -> bool {
@@ -136,6 +139,9 @@ fn prepare<'a>(selection: &Selection<'a>, root: Option<Privilege>) -> Result<Opt
             packages::install_for_tests(root)?;
             tools::NODE.provide()?;
             tools::KUBECTL.provide()?;
+            if selection.has(Group::Platforms) {
+                packages::install(root, packages::FOR_PLATFORMS)?;
+            }
         }
         if selection.needs_nextest() {
             tools::NEXTEST.provide()?;
@@ -174,6 +180,9 @@ fn run_tests(
     }
     if selection.has(Group::Long) {
         long(nextest, root, summary);
+    }
+    if selection.has(Group::Platforms) {
+        platforms::run(nextest, root, summary);
     }
 }
 

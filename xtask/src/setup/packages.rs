@@ -89,6 +89,18 @@ const PACKAGES: [&str; 55] = [
     "zsh",
 ];
 
+/// Further packages for `cargo xtask test platforms`.
+pub(crate) const FOR_PLATFORMS: &[&str] = &[
+    // The pause process of podman's pods.
+    "catatonit",
+    "gcc-mingw-w64-x86-64-win32",
+    "podman-compose",
+    "qemu-user",
+    "rpm",
+    "wine",
+    "wine64",
+];
+
 /// Packages that tests unpack in an isolated folder. They must never be installed: systemd-resolved
 /// would replace the host's resolv.conf, NetworkManager would take over its interfaces, ufw and firewalld would close its
 /// ports, and the two packages with `resolvconf` conflict. tayga would start a NAT, and Caddy a web server.
@@ -133,7 +145,11 @@ pub(crate) fn missing_for_tests() -> Vec<&'static str> {
     status(&PACKAGES).map(|status| missing(&PACKAGES, &status)).unwrap_or_default()
 }
 
-fn install(root: Privilege, packages: &[&str]) -> Result<(), Failure> {
+/// Installs those of `packages` that are missing.
+///
+/// # Errors
+/// If apt-get fails.
+pub(crate) fn install(root: Privilege, packages: &[&str]) -> Result<(), Failure> {
     let Some(status) = status(packages) else {
         println!(
             "This system is not Debian: install these packages or their equivalents yourself: {}.",

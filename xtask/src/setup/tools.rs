@@ -40,6 +40,35 @@ pub(crate) const KUBECTL: Tool = Tool {
     source: Source::Debian,
 };
 
+/// Compiles C and links for other systems.
+pub(crate) const ZIG: Tool = Tool {
+    name: "python-zig",
+    version_arguments: &["version"],
+    is_suitable: |version| version.starts_with(&[0, 17]),
+    source: Source::Python { requirement: "ziglang==0.17.1" },
+};
+/// Runs cargo with [`ZIG`].
+pub(crate) const ZIGBUILD: Tool = Tool {
+    name: "cargo-zigbuild",
+    version_arguments: &["--version"],
+    is_suitable: |version| version >= [0, 24].as_slice(),
+    source: Source::Python { requirement: "cargo-zigbuild==0.24.1" },
+};
+/// Builds the Python package.
+pub(crate) const MATURIN: Tool = Tool {
+    name: "maturin",
+    version_arguments: &["--version"],
+    is_suitable: |version| version >= [1, 17].as_slice(),
+    source: Source::Python { requirement: "maturin==1.17.*" },
+};
+/// Checks the workflows.
+pub(crate) const ACTIONLINT: Tool = Tool {
+    name: "actionlint",
+    version_arguments: &["--version"],
+    is_suitable: |version| version >= [1, 7].as_slice(),
+    source: Source::Conda { version: "1.7" },
+};
+
 /// A program that the tests need.
 pub(crate) struct Tool {
     name: &'static str,
@@ -52,6 +81,10 @@ pub(crate) struct Tool {
 enum Source {
     /// The build of conda-forge if micromamba is installed, because compiling takes minutes. Otherwise crates.io.
     Crate { version: &'static str },
+    /// The package of the same name in conda-forge.
+    Conda { version: &'static str },
+    /// A package of PyPI, in a virtual environment.
+    Python { requirement: &'static str },
     /// The package of the same name in [`RELEASE`].
     Debian,
     /// Node.js and npm of [`RELEASE`] with all their libraries, behind the script `node.sh`.
@@ -73,6 +106,8 @@ impl Tool {
         announce(&format!("installing {name} in target/tools"));
         let installed = match self.source {
             Source::Crate { version } => from_conda(name, version).or_else(|_| from_crates_io(name, version)),
+            Source::Conda { version } => from_conda(name, version),
+            Source::Python { requirement } => from_pypi(name, requirement),
             Source::Debian => unpack(name, RELEASE, &["download", name])
                 .and_then(|tree| link(name, &tree.join("usr/bin").join(name))),
             Source::DebianNode => unpack_node(),
@@ -91,7 +126,7 @@ impl Tool {
 /// Creates a command with [`path`] as its PATH.
 pub(crate) fn command(program: &str) -> Command {
     let mut command = plain_command(program);
-    command.env("PATH", path());
+    command.env("PATH", path()).env("CARGO_ZIGBUILD_ZIG_PATH", ZIG.name);
     command
 }
 
@@ -119,7 +154,8 @@ fn path() -> OsString {
     path
 }
 
-fn folder() -> PathBuf {
+/// The folder of our tools.
+pub(crate) fn folder() -> PathBuf {
     checkout().join("target/tools")
 }
 
@@ -130,12 +166,24 @@ fn parse_version(text: &str) -> Option<Vec<u32>> {
 }
 
 fn from_conda(name: &str, version: &str) -> Result<(), Failure> {
+    link(name, &conda_package(name, version)?.join("bin").join(name))
+}
+
+/// Unpacks a package of conda-forge with micromamba, and returns its folder.
+pub(super) fn conda_package(name: &str, version: &str) -> Result<PathBuf, Failure> {
     let prefix = folder().join(name);
     let mut create = Command::new("micromamba");
     create.args(["create", "--quiet", "--yes", "--no-deps", "--override-channels", "--channel=conda-forge"]);
     create.arg("--root-prefix").arg(folder().join("conda")).arg("--prefix").arg(&prefix);
     run(create.arg(format!("{name}={version}")).stdin(Stdio::null()))?;
-    link(name, &prefix.join("bin").join(name))
+    Ok(prefix)
+}
+
+fn from_pypi(name: &str, requirement: &str) -> Result<(), Failure> {
+    let environment = folder().join("python");
+    run(Command::new("python3").args(["-m", "venv"]).arg(&environment))?;
+    run(Command::new(environment.join("bin/pip")).args(["install", "--quiet", requirement]))?;
+    link(name, &environment.join("bin").join(name))
 }
 
 fn from_crates_io(name: &str, version: &str) -> Result<(), Failure> {

@@ -1,0 +1,2 @@
+//! Builds for other systems and processors. Only `cargo xtask test platforms` runs these tests, after it has built
+//! their programs and packages.
