@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use nix::libc::{
-    SCHED_OTHER, SCHED_RESET_ON_FORK, SCHED_RR, sched_getscheduler, sched_param, sched_setscheduler,
+    SCHED_OTHER, SCHED_RESET_ON_FORK, SCHED_RR, SYS_sched_getscheduler, SYS_sched_setscheduler, c_int,
+    syscall,
 };
 use rustix::process::{DumpableBehavior, Resource, Rlimit, Signal};
 use rustix::process::{
@@ -146,15 +147,17 @@ fn limit(resource: Resource, value: u64) -> io::Result<()> {
 ///
 /// Nothing changes if the administrator has chosen another policy. Returns false if the kernel refuses, for example
 /// because the thread has neither `CAP_SYS_NICE` nor an `RLIMIT_RTPRIO`.
-#[expect(unsafe_code, reason = "neither rustix nor nix wraps these calls")]
+#[expect(unsafe_code, reason = "neither rustix nor nix wraps these calls, and musl's wrappers always fail")]
 #[must_use]
 pub fn set_realtime(is_realtime: bool) -> bool {
     let [normal, realtime] = [SCHED_OTHER, SCHED_RR].map(|policy| policy | SCHED_RESET_ON_FORK);
-    let parameters = sched_param { sched_priority: is_realtime.into() };
-    // SAFETY: the calls only read `parameters`, which outlives them.
+    let policy = if is_realtime { realtime } else { normal };
+    // The kernel's `sched_param` has only this field.
+    let priority = c_int::from(is_realtime);
+    // SAFETY: the calls only read `priority`, which outlives them.
     unsafe {
-        ![SCHED_OTHER, normal, realtime].contains(&sched_getscheduler(0))
-            || sched_setscheduler(0, if is_realtime { realtime } else { normal }, &raw const parameters) == 0
+        ![SCHED_OTHER, normal, realtime].contains(&(syscall(SYS_sched_getscheduler, 0) as c_int))
+            || syscall(SYS_sched_setscheduler, 0, policy, &raw const priority) == 0
     }
 }
 
