@@ -51,41 +51,70 @@
 //! `zbus` dependencies of Linux only. The service files in `systemd/`, the packages, `xtask/`, the tests that need root,
 //! and the add-ons with `api/sdk/` assume Linux too.
 
-// These modules are the same on every system. They use `poll` and `udp` from below.
+// These modules are the same on every system. They use the selected modules below.
+pub mod clock;
 pub mod connections;
 pub mod device;
+pub mod entropy;
 pub mod host;
 pub mod loopback;
 pub mod nat64;
 pub mod outcome;
+pub mod process;
 pub mod reverse_proxy;
+pub mod subprocess;
 pub mod underlay;
 
+#[cfg(target_os = "linux")]
 mod linux;
+#[cfg(target_os = "macos")]
+mod macos;
+#[cfg(any(feature = "portable", not(target_os = "linux")))]
+mod portable;
+#[cfg(unix)]
+mod unix;
+#[cfg(windows)]
+mod windows;
+
+// `system` has what differs on every system, `family` what Linux and macOS share, and `extras` what only Linux has
+// in full.
+cfg_select! {
+    target_os = "linux" => { use {linux as system, unix as family, linux as extras}; }
+    target_os = "macos" => { use {macos as system, unix as family, portable as extras}; }
+    windows => { use {windows as system, windows as family, portable as extras}; }
+}
+
+// The feature `portable` lets tests on Linux run the network code of the other systems.
+cfg_select! {
+    any(feature = "portable", not(target_os = "linux")) => { use portable as network; }
+    _ => { use linux as network; }
+}
 
 // The implementations of the three interfaces.
-pub use linux::netlink::open_underlay;
-pub use linux::{system_host, tun};
+pub use network::{open_underlay, system_host, tun};
 
 // Packets: the node's UDP sockets, and the threads that serve them.
-pub use linux::{mark, poll, udp, vwire};
+pub use network::{mark, poll, udp, vwire};
 
 // Other sockets: LAN discovery, streams between nodes, the DNS server, proxies, and those of published servers.
-pub use linux::{dns, listeners, multicast, proxy, stream};
+pub use network::{dns, firewall, listeners, multicast, proxy, stream};
 
-// Files, time and randomness.
-pub use linux::{clock, durable, entropy, file, lock, paths, spare};
+// Files.
+pub use family::{durable, lock, spare};
+pub use system::{file, paths};
 
-// Processes and services: this process, its children, its terminal, its control socket, and the service manager.
-pub use linux::{
-    accounts, descriptor_store, descriptors, notify, process, signal, socket, systemd, terminal,
-};
+// This process's user, signals, control socket and terminal.
+pub use family::{accounts, signal, socket, terminal};
 
-// The certificate authorities that the machine and its browsers trust.
-pub use linux::trust;
+// The service manager, and descriptors that other processes pass.
+pub use extras::{descriptor_store, descriptors, notify};
 
-// Diagnosis of the machine.
-pub use linux::{doctor, firewall, inspect, subprocess};
+// The certificate authorities that the machine trusts, and the diagnosis of the machine.
+pub use extras::{doctor, inspect, trust};
 
-// Parts of Linux's `Host` and `Underlay` that other crates use directly: the resolver's servers and helper, and tests.
-pub use linux::{netlink, resolver};
+// The system's name servers, and the helper that changes its resolver.
+pub use system::resolver;
+
+// Only for add-ons and tests, which assume Linux.
+#[cfg(target_os = "linux")]
+pub use linux::{netlink, systemd};

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use crate::linux::durable;
+use crate::durable;
 
 use crate::host::{Journal, JournalError};
 

@@ -169,7 +169,7 @@ mod tests {
         std::os::unix::fs::symlink(&target, &link).unwrap();
         let _in_use = fs::File::open(&target).unwrap();
         let mut watch = Changes::of_files(&link, &[]).unwrap();
-        crate::linux::durable::install(&target, "new").unwrap();
+        crate::durable::install(&target, "new").unwrap();
         tokio::time::timeout(Duration::from_secs(30), watch.next()).await.unwrap().unwrap();
     }
 }

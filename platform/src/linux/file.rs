@@ -1,108 +1,13 @@
 //! Owners, permissions and disk space of files, and files in memory.
 
-use std::fs::{self, DirBuilder, File, Metadata, Permissions};
+use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, lchown};
-use std::path::Path;
+use std::os::unix::fs::FileExt;
 
-use rustix::fs::{Access, FallocateFlags, MemfdFlags, OFlags, access, fallocate, memfd_create};
-use rustix::io::Errno;
+use rustix::fs::{FallocateFlags, MemfdFlags, fallocate, memfd_create};
 
-use super::durable::{PRIVATE, Replacement};
-
-/// The user ID of the file's owner.
-#[must_use]
-pub fn owner(file: &Metadata) -> u32 {
-    file.uid()
-}
-
-/// The permission bits, as `chmod` takes them.
-#[must_use]
-pub fn mode(file: &Metadata) -> u32 {
-    file.mode() & 0o7777
-}
-
-/// Whether users other than the owner have any access.
-#[must_use]
-pub fn is_open_to_others(file: &Metadata) -> bool {
-    file.mode() & 0o077 != 0
-}
-
-/// Whether every user may write.
-#[must_use]
-pub fn is_writable_by_all(file: &Metadata) -> bool {
-    file.mode() & 0o002 != 0
-}
-
-/// A text for file names that changes whenever the file is modified or replaced. It is part of the state's format.
-#[must_use]
-pub fn version(file: &Metadata) -> String {
-    format!("{}-{}.{}", file.ino(), file.mtime(), file.mtime_nsec())
-}
-
-/// Whether `path` is on a file system that is mounted read-only.
-#[must_use]
-pub fn is_on_read_only_disk(path: &Path) -> bool {
-    access(path, Access::WRITE_OK) == Err(Errno::ROFS)
-}
-
-/// Begins to replace a file with a secret. A new file is private. An existing one keeps its owner, its group and the
-/// group's right to read, unless any user could have created it.
-///
-/// # Errors
-/// The system's.
-pub fn replace_secret(path: &Path) -> io::Result<Replacement> {
-    let folder = std::path::absolute(path)?.with_file_name(".").metadata()?;
-    let earlier = path.symlink_metadata().ok().filter(|file| file.is_file() && !is_writable_by_all(&folder));
-    let Some(earlier) = earlier else { return Replacement::begin(path, PRIVATE) };
-    let replacement = Replacement::begin(path, PRIVATE)?;
-    std::os::unix::fs::fchown(replacement.file(), Some(earlier.uid()), Some(earlier.gid()))?;
-    replacement.file().set_permissions(Permissions::from_mode(PRIVATE | earlier.mode() & 0o040))?;
-    Ok(replacement)
-}
-
-/// Lets only its owner access a directory.
-///
-/// # Errors
-/// The system's.
-pub fn make_directory_private(path: &Path) -> io::Result<()> {
-    fs::set_permissions(path, Permissions::from_mode(0o700))
-}
-
-/// Creates a private file, and opens it for writing.
-///
-/// # Errors
-/// If it exists, or any other system error.
-pub fn create_private(path: &Path) -> io::Result<File> {
-    File::options().write(true).create_new(true).mode(PRIVATE).open(path)
-}
-
-/// Creates a private directory.
-///
-/// # Errors
-/// If it exists, or any other system error.
-pub fn create_private_directory(path: &Path) -> io::Result<()> {
-    DirBuilder::new().mode(0o700).create(path)
-}
-
-/// Makes root the owner of a file. Does not follow a link.
-///
-/// # Errors
-/// The system's.
-pub fn give_to_root(path: &Path) -> io::Result<()> {
-    lchown(path, Some(0), Some(0))
-}
-
-/// Opens a file for overwriting in place, or creates it for its owner only. Does not follow a link.
-///
-/// # Errors
-/// The system's.
-pub fn open_in_place(path: &Path) -> io::Result<File> {
-    let mut options = File::options();
-    options.write(true).create(true).truncate(false).mode(PRIVATE);
-    options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed()).open(path)
-}
+pub use crate::unix::file::*;
 
 /// Allocates disk space for the first `length` bytes of a file, and extends it if it is shorter.
 ///

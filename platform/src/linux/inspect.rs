@@ -123,7 +123,7 @@ mod tests {
         let path = directory.path().join("socket");
         assert_eq!(listener(&path), None);
         let _listening = UnixListener::bind(&path).unwrap();
-        assert_eq!(listener(&path), Some((own, crate::linux::process::effective_uid())));
+        assert_eq!(listener(&path), Some((own, crate::process::effective_uid())));
         assert!(free_space(directory.path()).is_ok());
         assert!(free_space(&path.join("absent")).is_err());
     }

@@ -1,6 +1,6 @@
 //! Writes nftables rules, and applies them with the program `nft`. Errors are sentences for the user.
 
-use super::subprocess;
+use crate::subprocess;
 use crate::underlay::Bridge;
 
 /// Applies a set of rules atomically.

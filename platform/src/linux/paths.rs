@@ -5,8 +5,8 @@ use std::io;
 use std::io::ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
 use std::path::{Path, PathBuf};
 
-use super::socket::Socket;
-use super::{durable, spare};
+use crate::socket::Socket;
+use crate::{durable, spare};
 
 /// The name of a new network, and the network that commands use on a machine in several.
 pub const DEFAULT_NETWORK: &str = "home";

@@ -19,9 +19,9 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use wire::SocketId;
 
-use super::clock;
 use super::udp::{Family, Lane, SPARES_MAX, Udp};
 use super::vwire::DeviceSet;
+use crate::clock;
 
 /// Space for the device, vwires, the wake, the main and test sockets in both families, and [`SPARES_MAX`] spares, so that one
 /// wait can report them all.

@@ -1,10 +1,9 @@
-//! This process: its user, its limits and its priority, and the other programs of Hopmesh that it runs.
+//! The parts of [`crate::process`] that need `/proc`, prctl or Linux's scheduler.
 
 use std::ffi::OsString;
-use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::io;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use nix::libc::{
@@ -12,42 +11,15 @@ use nix::libc::{
     syscall,
 };
 use rustix::process::{DumpableBehavior, Resource, Rlimit, Signal};
-use rustix::process::{
-    geteuid, getrlimit, set_dumpable_behavior, set_parent_process_death_signal, setrlimit,
-};
-use rustix::time::{ClockId, clock_gettime};
+use rustix::process::{set_dumpable_behavior, set_parent_process_death_signal, setrlimit};
 
 use super::systemd::AFTER_SERVICE;
+pub use crate::unix::process::*;
 
 /// Packages install programs here that should not be on the PATH.
 pub const LIBEXEC: &str = "/usr/libexec/hopmesh";
-/// The file that contains the machine's name.
-const HOSTNAME: &str = "/proc/sys/kernel/hostname";
 /// The files that describe the distribution, in order of precedence: see os-release(5).
 const OS_RELEASE: [&str; 2] = ["/etc/os-release", "/usr/lib/os-release"];
-/// The number of descriptors that we want. Wires can use half of them.
-const DESCRIPTORS: u64 = 16_384;
-/// Maximum length of a DNS label in bytes (RFC 1035).
-const LABEL_LENGTH_MAX: usize = 63;
-
-/// The machine's name as a DNS label in lower case, as a default for the node's name. `None` if the machine has no
-/// meaningful name.
-#[must_use]
-pub fn hostname() -> Option<String> {
-    label(&std::fs::read_to_string(HOSTNAME).ok()?)
-}
-
-/// The first label of `hostname`. Characters other than letters and digits become hyphens.
-fn label(hostname: &str) -> Option<String> {
-    let first = hostname.trim().split('.').next()?;
-    let mapped: String = first
-        .chars()
-        .map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' })
-        .take(LABEL_LENGTH_MAX)
-        .collect();
-    let label = mapped.trim_matches('-');
-    (!label.is_empty() && label != "localhost" && label != "none").then(|| label.to_owned())
-}
 
 /// The operating system and its release, short enough for a table: `Debian 12`.
 #[must_use]
@@ -65,38 +37,6 @@ fn distribution(os_release: &str) -> String {
     value("VERSION_ID").map_or_else(|| name.to_owned(), |version| format!("{name} {version}"))
 }
 
-/// The effective user id of this process. 0 is root.
-#[must_use]
-pub fn effective_uid() -> u32 {
-    geteuid().as_raw()
-}
-
-/// Hides a secret in this process's arguments and environment, which its children would inherit: executes the program
-/// again in the same process without `variable`, with `-` instead of the secret, and with the secret on standard input.
-/// Returns if there is nothing to hide. The secret must be shorter than 4096 bytes, to fit into a pipe.
-///
-/// # Errors
-/// Any system error that prevents the program from being executed again.
-pub fn hide_secret(secret: Option<&str>, variable: &str) -> io::Result<()> {
-    let arguments: Vec<OsString> = std::env::args_os().collect();
-    let is_secret = |argument: &OsString| secret.is_some_and(|secret| argument == secret);
-    if !arguments.iter().any(is_secret) && std::env::var_os(variable).is_none() {
-        return Ok(());
-    }
-    let mut command = Command::new(std::env::current_exe()?);
-    if let Some(secret) = secret {
-        let (input, mut secret_goes_in) = io::pipe()?;
-        secret_goes_in.write_all(secret.as_bytes())?;
-        command.stdin(input);
-    }
-    let mut visible =
-        arguments.into_iter().map(|argument| if is_secret(&argument) { "-".into() } else { argument });
-    if let Some(name) = visible.next() {
-        command.arg0(name);
-    }
-    Err(command.args(visible).env_remove(variable).exec())
-}
-
 /// Keeps the keys in memory out of core files, and prevents other processes of the same user from attaching to this
 /// one. Must be called before the first key is created or read.
 ///
@@ -108,16 +48,6 @@ pub fn protect_memory() -> io::Result<()> {
     Ok(())
 }
 
-/// Raises the limit of open descriptors, as far as permitted.
-pub fn raise_descriptor_limit() {
-    let limit = getrlimit(Resource::Nofile);
-    let wanted = limit.maximum.map_or(DESCRIPTORS, |maximum| maximum.min(DESCRIPTORS));
-    if limit.current.is_some_and(|current| current < wanted) {
-        // If this fails, the old limit remains.
-        let _refused = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit });
-    }
-}
-
 /// Lets this process allocate at most `bytes`, and end without a core file if it needs more.
 ///
 /// # Errors
@@ -125,22 +55,6 @@ pub fn raise_descriptor_limit() {
 pub fn limit_memory(bytes: u64) -> io::Result<()> {
     limit(Resource::Core, 0)?;
     limit(Resource::Data, bytes)
-}
-
-/// Ends this process after it has used `seconds` of further CPU time. The kernel counts whole seconds, so the time that
-/// is already used is rounded up.
-///
-/// # Errors
-/// The system's, with the name of the limit.
-pub fn limit_further_cpu(seconds: u64) -> io::Result<()> {
-    let used_s = clock_gettime(ClockId::ProcessCPUTime).tv_sec.unsigned_abs() + 1;
-    limit(Resource::Cpu, used_s + seconds)
-}
-
-fn limit(resource: Resource, value: u64) -> io::Result<()> {
-    let limit = Rlimit { current: Some(value), ..getrlimit(resource) };
-    setrlimit(resource, limit)
-        .map_err(|error| io::Error::other(format!("cannot limit {resource:?}: {error}")))
 }
 
 /// Gives the calling thread the lowest real-time priority, or the normal one (sched(7)). Its children do not inherit it.
@@ -167,25 +81,6 @@ pub fn this_program() -> tokio::process::Command {
     tokio::process::Command::new("/proc/self/exe")
 }
 
-/// The path of the daemon that belongs to the command `hopmesh` at this path.
-#[must_use]
-pub fn daemon_beside(command: &Path) -> PathBuf {
-    command.with_file_name("hopmeshd")
-}
-
-/// Whether there is an executable file at `path`.
-#[must_use]
-pub fn is_executable(path: &Path) -> bool {
-    path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
-}
-
-/// Replaces this process with `program`, which keeps its ID, environment and inherited descriptors. Returns only if the
-/// program cannot be run.
-#[must_use]
-pub fn replace_process(program: &Path, arguments: &[OsString]) -> io::Error {
-    Command::new(program).args(arguments).exec()
-}
-
 /// Runs `program` for a part of this process's work, without a time limit, and collects its standard output. It shares
 /// standard input and standard error with this process, and gets SIGTERM if this process ends first.
 ///
@@ -203,7 +98,7 @@ pub fn delegate(program: &Path, arguments: &[OsString]) -> io::Result<Output> {
 
 #[cfg(test)]
 mod tests {
-    use rustix::process::dumpable_behavior;
+    use rustix::process::{dumpable_behavior, getrlimit};
 
     use super::*;
 
@@ -219,32 +114,9 @@ mod tests {
     }
 
     #[test]
-    fn a_hostname_becomes_a_label() {
-        for (hostname, expected) in [
-            ("Laptop\n", Some("laptop")),
-            ("web-1.example.org\n", Some("web-1")),
-            ("Zoë's_Mac", Some("zo--s-mac")),
-            ("-edge-", Some("edge")),
-            ("(none)", None),
-            ("localhost.localdomain", None),
-            ("", None),
-            (".", None),
-            ("___", None),
-        ] {
-            assert_eq!(label(hostname).as_deref(), expected, "wrong label for {hostname:?}");
-        }
-    }
-
-    #[test]
-    fn a_label_is_cut_to_63_bytes() {
-        assert_eq!(label(&"a".repeat(200)).map(|l| l.len()), Some(63));
-        assert_eq!(label(&format!("{}-b", "a".repeat(62))).map(|l| l.len()), Some(62));
-    }
-
-    #[test]
     fn reads_the_hostname_of_this_machine() {
-        let raw = std::fs::read_to_string(HOSTNAME).unwrap();
-        assert_eq!(hostname(), label(&raw));
+        let raw = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
+        assert_eq!(machine_name().as_deref(), Some(raw.trim()));
     }
 
     #[test]

@@ -15,7 +15,8 @@ use anyhow::{Result, ensure};
 use super::changes::Changes;
 use super::forwarding::Forwarding;
 use super::nftables::Baseline;
-use super::{clock, forwarding, kill_switch, mark, resolver};
+use super::{forwarding, kill_switch, mark, resolver};
+use crate::clock;
 use crate::host::{
     Host, HostError, HostState, HostStatus, Interface, Journal, KillSwitch, ResolverPlan, Routing,
     async_trait,

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::{durable, process, subprocess};
+use crate::{durable, process, subprocess};
 
 /// Maximum running time of a tool. Rebuilding Debian's store takes several seconds on a small computer.
 const TOOL_TIME_MAX: Duration = Duration::from_secs(120);

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::linux::subprocess;
 use crate::linux::systemd::{self, Systemd};
 use crate::outcome::Outcome;
+use crate::subprocess;
 
 /// Required to configure addresses, routes and the interface. The numbers are those of capabilities(7).
 const NET_ADMIN: u32 = 12;

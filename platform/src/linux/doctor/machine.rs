@@ -5,8 +5,9 @@ use std::io;
 
 use rustix::io::Errno;
 
-use crate::linux::{subprocess, systemd, tun};
+use crate::linux::{systemd, tun};
 use crate::outcome::{Outcome, Trouble};
+use crate::subprocess;
 
 /// Number of lines to include from the journal.
 const JOURNAL_LINES: &str = "500";

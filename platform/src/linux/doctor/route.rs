@@ -6,8 +6,8 @@ use ipnet::IpNet;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::linux::subprocess;
 use crate::outcome::Outcome;
+use crate::subprocess;
 
 /// Maximum number of prefixes that are tried, because each one runs a program.
 const PROBES_MAX: usize = 16;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::packet::Family;
 use super::ruleset::{Chain, Rule, Table};
-use crate::linux::subprocess;
+use crate::subprocess;
 
 /// The base chains of the table `filter`.
 pub(super) const BUILTIN_CHAINS: [&str; 3] = ["INPUT", "FORWARD", "OUTPUT"];

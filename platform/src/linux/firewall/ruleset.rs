@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::iptables::{self, Backend};
 use super::packet::{Direction, Family, text_of};
-use crate::linux::subprocess;
+use crate::subprocess;
 
 /// Maximum number of named sets that are read, because each one runs a program.
 const SETS_MAX: usize = 16;

@@ -151,7 +151,7 @@ impl Schedule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::linux::clock;
+    use crate::clock;
 
     #[test]
     fn repairs_slow_down_but_never_end_when_another_program_keeps_undoing_them() {

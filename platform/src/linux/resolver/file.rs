@@ -19,8 +19,8 @@ use super::journal::{JOURNAL, Lines, Undo};
 use super::limits::{EDITS_MAX, FILE_SIZE_MAX};
 use super::system::System;
 use super::{search, text};
+use crate::durable::{self, Replacement};
 use crate::host::{Journal, ResolverPlan, Zone, zone_of_search_domain};
-use crate::linux::durable::{self, Replacement};
 
 /// The extended attribute that holds a file's SELinux label.
 const SELINUX_LABEL: &str = "security.selinux";

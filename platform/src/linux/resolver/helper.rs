@@ -24,8 +24,8 @@ use super::limits::{HELPER_INTERFACES_MAX, HELPER_MESSAGE_LENGTH_MAX, HELPER_WAI
 use super::system::System;
 use super::{Resolver, file, network_manager, resolvconf, resolved, restore};
 use crate::host::{Journal, JournalError, ResolverPlan};
-use crate::linux::process::effective_uid;
 use crate::linux::tun;
+use crate::process::effective_uid;
 
 /// The socket on which systemd listens (`systemd/hopmesh-resolver.socket`), relative to the host's root.
 const SOCKET: &str = "run/hopmesh-resolver.socket";

@@ -17,8 +17,8 @@ use super::error::file_error;
 use super::file;
 use super::journal::{JOURNAL, Undo};
 use super::system::System;
+use crate::durable;
 use crate::host::{Journal, ResolverPlan};
-use crate::linux::durable;
 
 const MANAGER: Object = Object {
     service: "org.freedesktop.NetworkManager",

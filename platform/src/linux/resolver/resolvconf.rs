@@ -17,7 +17,7 @@ use super::limits::{ERROR_TEXT_LENGTH_MAX, PROGRAM_WAIT};
 use super::system::System;
 use super::text::InsertError;
 use crate::host::{Journal, ResolverPlan, Zone, zone_of_search_domain};
-use crate::linux::subprocess::{first_error_line, output};
+use crate::subprocess::{first_error_line, output};
 
 /// Prefix of our records' names.
 const RECORD: &str = "vpn.";

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Error, Result, anyhow, bail, ensure};
 
 use super::{Systemd, UNIT, UNIT_FOLDERS};
-use crate::linux::durable;
-use crate::linux::process::daemon_beside;
+use crate::durable;
+use crate::process::daemon_beside;
 
 /// Ends the first line of each installed file.
 /// Installed files contain this text, so it keeps the former spelling of the commands.

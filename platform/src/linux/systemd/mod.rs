@@ -14,7 +14,7 @@ use std::{fs, io};
 
 use anyhow::{Result, bail, ensure};
 
-use crate::linux::subprocess::{ERROR_TEXT_LENGTH_MAX, first_error_line};
+use crate::subprocess::{ERROR_TEXT_LENGTH_MAX, first_error_line};
 
 pub use installation::{check_binary, install, uninstall};
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::{Change, TOOL_TIME_MAX, is_installed};
-use crate::linux::{process, subprocess};
+use crate::{process, subprocess};
 
 /// Chromium's database, relative to the home. All versions use it if it exists.
 const CHROMIUM: &str = ".pki/nssdb";

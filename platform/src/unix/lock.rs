@@ -13,7 +13,7 @@ use std::time::Duration;
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 
-use super::clock;
+use crate::clock;
 
 /// Name of the lock file inside the state directory.
 pub const LOCK_FILE: &str = "lock";

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{Instant, sleep};
 
-use super::descriptors::DescriptorStream;
+use crate::descriptors::DescriptorStream;
 
 /// All users may connect, which requires write permission on the socket. The server decides what they may do.
 const SOCKET_MODE: u32 = 0o666;

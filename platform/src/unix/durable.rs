@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
 
-use super::entropy;
+use crate::entropy;
 
 /// The mode of a file that only its owner may read.
 pub const PRIVATE: u32 = 0o600;
@@ -36,7 +36,7 @@ pub fn write(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
 }
 
 /// Writes a file of the system's configuration, which all users may read, and creates its directory if necessary.
-pub(super) fn install(path: &Path, text: &str) -> io::Result<()> {
+pub(crate) fn install(path: &Path, text: &str) -> io::Result<()> {
     create_directory(directory_of(path), 0o755)?;
     write(path, text.as_bytes(), PUBLIC)
 }

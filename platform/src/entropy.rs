@@ -1,7 +1,6 @@
 //! Randomness from the kernel: the only source of keys, secrets and seeds.
 
-use rustix::io::Errno;
-use rustix::rand::{GetRandomFlags, getrandom};
+use ring::rand::{SecureRandom, SystemRandom};
 
 /// 32 random bytes to seed a generator.
 #[must_use]
@@ -13,15 +12,8 @@ pub fn seed() -> [u8; 32] {
 
 /// Fills `bytes` with random data. Right after boot, this waits until the kernel's generator is initialised.
 pub fn fill(bytes: &mut [u8]) {
-    let mut filled = 0;
-    while filled < bytes.len() {
-        match getrandom(&mut bytes[filled..], GetRandomFlags::empty()) {
-            Ok(n) => filled += n,
-            Err(Errno::INTR) => {}
-            // A node must not run without randomness, and there is no fallback.
-            Err(error) => panic!("the kernel provides no random bytes (getrandom: {error})"),
-        }
-    }
+    // A node must not run without randomness, and there is no fallback.
+    SystemRandom::new().fill(bytes).expect("the kernel provides random bytes");
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::io::AsyncWriteExt;
 
-use super::clock;
+use crate::clock;
 
 /// Maximum running time of a program.
 const TIME_MAX: Duration = Duration::from_secs(5);
@@ -19,7 +19,7 @@ const OUTPUT_SIZE_MAX: u64 = 8 << 20;
 /// `PATH` includes the directories of administrative programs, which that of an ordinary user lacks.
 const ENVIRONMENT: [(&str, &str); 2] = [("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"), ("LC_ALL", "C")];
 /// Maximum length of a program's error message in our own errors, in characters.
-pub(super) const ERROR_TEXT_LENGTH_MAX: usize = 200;
+pub(crate) const ERROR_TEXT_LENGTH_MAX: usize = 200;
 /// Polling interval while the program is running.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -40,12 +40,12 @@ pub fn run_path(program: &Path, arguments: &[OsString]) -> Result<String, String
 }
 
 /// Like [`run`], with `input` on its standard input and without its output. Does not block the thread.
-pub(super) async fn feed(program: &str, arguments: &[&str], input: &str) -> Result<(), String> {
+pub(crate) async fn feed(program: &str, arguments: &[&str], input: &str) -> Result<(), String> {
     exchange(program, arguments, input).await.map(drop)
 }
 
 /// Like [`run`], with `input` on its standard input. Does not block the thread.
-pub(super) async fn exchange(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
+pub(crate) async fn exchange(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
     let mut command = tokio::process::Command::new(program);
     command.args(arguments).envs(ENVIRONMENT).stdout(Stdio::piped());
     match tokio::time::timeout(TIME_MAX, output(&mut command, input)).await {
@@ -57,7 +57,7 @@ pub(super) async fn exchange(program: &str, arguments: &[&str], input: &str) -> 
 }
 
 /// Runs a command with `input` on its standard input, and collects its error output. Cancelling this kills the program.
-pub(super) async fn output(command: &mut tokio::process::Command, input: &str) -> io::Result<Output> {
+pub(crate) async fn output(command: &mut tokio::process::Command, input: &str) -> io::Result<Output> {
     command.stdin(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.kill_on_drop(true).spawn()?;
     let mut stdin = child.stdin.take().expect("stdin was configured as a pipe");
@@ -87,7 +87,7 @@ fn run_within(
 }
 
 /// Like [`run`], for a prepared command. `input` must fit in a pipe.
-pub(super) fn run_command(command: &mut Command, input: &str, time_max: Duration) -> Result<String, String> {
+pub(crate) fn run_command(command: &mut Command, input: &str, time_max: Duration) -> Result<String, String> {
     let program = &command.get_program().to_string_lossy().into_owned();
     command.envs(ENVIRONMENT).stdin(if input.is_empty() { Stdio::null() } else { Stdio::piped() });
     let spawned = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
@@ -118,7 +118,7 @@ pub(super) fn run_command(command: &mut Command, input: &str, time_max: Duration
 }
 
 /// The first non-empty line of a program's error output, truncated to `length_max` characters.
-pub(super) fn first_error_line(stderr: &[u8], length_max: usize) -> String {
+pub(crate) fn first_error_line(stderr: &[u8], length_max: usize) -> String {
     let stderr = String::from_utf8_lossy(stderr);
     let first = stderr.lines().map(str::trim).find(|line| !line.is_empty());
     first.unwrap_or("it gave no reason").chars().take(length_max).collect()

@@ -1,0 +1,1 @@
+//! The platform on macOS, beside `unix/` and `portable/`.

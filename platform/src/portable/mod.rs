@@ -1,0 +1,1 @@
+//! What Windows and macOS have in common. It uses only crates that exist for every system.

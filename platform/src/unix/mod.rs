@@ -1,0 +1,11 @@
+//! What Linux and macOS have in common. Each of them adds to `file` and `process`.
+
+pub mod accounts;
+pub mod durable;
+pub(crate) mod file;
+pub mod lock;
+pub(crate) mod process;
+pub mod signal;
+pub mod socket;
+pub mod spare;
+pub mod terminal;
