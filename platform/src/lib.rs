@@ -57,11 +57,13 @@ pub mod connections;
 pub mod device;
 pub mod entropy;
 pub mod host;
+pub mod lock;
 pub mod loopback;
 pub mod nat64;
 pub mod outcome;
 pub mod process;
 pub mod reverse_proxy;
+pub mod signal;
 pub mod subprocess;
 pub mod underlay;
 
@@ -100,11 +102,11 @@ pub use network::{mark, poll, udp, vwire};
 pub use network::{dns, firewall, listeners, multicast, proxy, stream};
 
 // Files.
-pub use family::{durable, lock, spare};
+pub use family::{durable, spare};
 pub use system::{file, paths};
 
-// This process's user, signals, control socket and terminal.
-pub use family::{accounts, signal, socket, terminal};
+// This process's user, control socket and terminal.
+pub use family::{accounts, socket, terminal};
 
 // The service manager, and descriptors that other processes pass.
 pub use extras::{descriptor_store, descriptors, notify};

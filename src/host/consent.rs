@@ -73,7 +73,7 @@ pub(super) fn host_networks(reached: Reached, network: &NetworkId) -> HostNetwor
 /// only while their nodes run, and a stranger's network must not receive their packets in between.
 pub(super) fn invited_ranges(state_dir: &Path) -> Vec<IpNet> {
     let is_protected =
-        |parent: &&Path| parent.metadata().is_ok_and(|it| !platform::file::is_writable_by_all(&it));
+        |parent: &&Path| parent.metadata().is_ok_and(|it| !platform::file::is_writable_by_all(parent, &it));
     let entries = state_dir.parent().filter(is_protected).and_then(|parent| parent.read_dir().ok());
     let range = |directory: &Path| {
         let network = peek_network(directory)?;

@@ -46,7 +46,7 @@ impl StateDirectory {
         })?;
         let metadata = fs::metadata(path).map_err(|error| StoreError::new(path, error))?;
         check_owner(path, &metadata)?;
-        if is_open_to_others(&metadata) {
+        if is_open_to_others(path, &metadata) {
             restrict_to_owner(path, &metadata)?;
         }
         let lock = StateLock::acquire(path).map_err(|error| StoreError::of_lock(path, error))?;
@@ -63,7 +63,7 @@ impl StateDirectory {
     /// # Errors
     /// [`StoreError`] if a daemon has the directory open or the system denies the change.
     pub fn take_over(path: &Path) -> Result<(), StoreError> {
-        let is_others = |metadata: fs::Metadata| metadata.is_dir() && owner(&metadata) != ROOT;
+        let is_others = |metadata: fs::Metadata| metadata.is_dir() && owner(path, &metadata) != ROOT;
         if effective_uid() != ROOT || !fs::symlink_metadata(path).is_ok_and(is_others) {
             return Ok(());
         }
@@ -114,7 +114,7 @@ impl StateDirectory {
         };
         let metadata = opened.metadata().map_err(os)?;
         check_owner(&path, &metadata)?;
-        if is_open_to_others(&metadata) {
+        if is_open_to_others(&path, &metadata) {
             return Err(too_open(&path, &metadata));
         }
         let bytes = read_frame(opened, &metadata).map_err(os)?;
@@ -245,7 +245,7 @@ fn erase(path: &Path) -> io::Result<()> {
 }
 
 fn check_owner(path: &Path, metadata: &fs::Metadata) -> Result<(), StoreError> {
-    let owner = owner(metadata);
+    let owner = owner(path, metadata);
     let us = effective_uid();
     if owner == us { Ok(()) } else { Err(StoreError::WrongOwner { path: path.to_owned(), owner, us }) }
 }
@@ -261,7 +261,7 @@ fn restrict_to_owner(path: &Path, metadata: &fs::Metadata) -> Result<(), StoreEr
 
 fn too_open(path: &Path, metadata: &fs::Metadata) -> StoreError {
     let wanted = if metadata.is_dir() { 0o700 } else { 0o600 };
-    StoreError::TooOpen { path: path.to_owned(), mode: mode(metadata) & 0o777, wanted }
+    StoreError::TooOpen { path: path.to_owned(), mode: mode(path, metadata) & 0o777, wanted }
 }
 
 /// Reads a state file, up to the maximum size of a frame. One extra byte detects a file that grows while it is read.

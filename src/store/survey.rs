@@ -64,8 +64,8 @@ fn inspect(path: &Path, name: &str) -> io::Result<Option<Found>> {
         return Ok((age > WRITE_TIME_MAX).then_some(Found::Leftover));
     }
     let Some(stem) = name.strip_suffix(EXTENSION) else { return Ok(Some(Found::SetAside)) };
-    if is_open_to_others(&metadata) {
-        return Ok(Some(Found::Exposed(mode(&metadata))));
+    if is_open_to_others(path, &metadata) {
+        return Ok(Some(Found::Exposed(mode(path, &metadata))));
     }
     let bytes = read_frame(File::open(path)?, &metadata)?;
     Ok(Some(match frame::open_named(stem.as_bytes(), &bytes) {

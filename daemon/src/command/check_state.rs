@@ -32,8 +32,8 @@ pub(super) fn check(path: &Path, user: Option<u32>) -> Outcome {
         Ok(metadata) => metadata,
         Err(error) => return absent(&path_text, &error),
     };
-    let owner = file::owner(&metadata);
-    let mode = file::mode(&metadata);
+    let owner = file::owner(path, &metadata);
+    let mode = file::mode(path, &metadata);
     // While the daemon is not running, the correct owner is unknown: a service takes over the directory when it starts.
     let user = user.unwrap_or(owner);
     if !metadata.is_dir() {

@@ -192,7 +192,7 @@ fn running_status(context: &Context<'_>) -> Result<Option<api::StatusReply>, Fai
 /// Fails if root runs this node in the foreground. If such a node was killed, undoes its changes to the host, because
 /// the service has no permission to do so.
 fn clean_up_foreground_run(state_dir: &Path) -> Result<(), Failure> {
-    if state_dir.metadata().is_ok_and(|metadata| file::owner(&metadata) == 0) {
+    if state_dir.metadata().is_ok_and(|metadata| file::owner(state_dir, &metadata) == 0) {
         block_on(host::restore_host(&mut *system_host(), state_dir, true))?;
     }
     Ok(())

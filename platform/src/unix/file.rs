@@ -10,27 +10,27 @@ use rustix::io::Errno;
 
 use super::durable::{PRIVATE, Replacement};
 
-/// The user ID of the file's owner.
+/// The user ID of the file's owner. This and the next functions take the path too, because Windows needs it.
 #[must_use]
-pub fn owner(file: &Metadata) -> u32 {
+pub fn owner(_path: &Path, file: &Metadata) -> u32 {
     file.uid()
 }
 
 /// The permission bits, as `chmod` takes them.
 #[must_use]
-pub fn mode(file: &Metadata) -> u32 {
+pub fn mode(_path: &Path, file: &Metadata) -> u32 {
     file.mode() & 0o7777
 }
 
 /// Whether users other than the owner have any access.
 #[must_use]
-pub fn is_open_to_others(file: &Metadata) -> bool {
+pub fn is_open_to_others(_path: &Path, file: &Metadata) -> bool {
     file.mode() & 0o077 != 0
 }
 
 /// Whether every user may write.
 #[must_use]
-pub fn is_writable_by_all(file: &Metadata) -> bool {
+pub fn is_writable_by_all(_path: &Path, file: &Metadata) -> bool {
     file.mode() & 0o002 != 0
 }
 
@@ -52,8 +52,9 @@ pub fn is_on_read_only_disk(path: &Path) -> bool {
 /// # Errors
 /// The system's.
 pub fn replace_secret(path: &Path) -> io::Result<Replacement> {
-    let folder = std::path::absolute(path)?.with_file_name(".").metadata()?;
-    let earlier = path.symlink_metadata().ok().filter(|file| file.is_file() && !is_writable_by_all(&folder));
+    let folder = std::path::absolute(path)?.with_file_name(".");
+    let is_shared = is_writable_by_all(&folder, &folder.metadata()?);
+    let earlier = path.symlink_metadata().ok().filter(|file| file.is_file() && !is_shared);
     let Some(earlier) = earlier else { return Replacement::begin(path, PRIVATE) };
     let replacement = Replacement::begin(path, PRIVATE)?;
     std::os::unix::fs::fchown(replacement.file(), Some(earlier.uid()), Some(earlier.gid()))?;

@@ -1,22 +1,21 @@
-//! Allows only one daemon per state directory. The advisory lock ends with its process, even after kill -9.
+//! The lock of a state directory as an advisory lock.
 //!
 //! A daemon locks the lock file exclusively, and the directory in shared mode. If a full or read-only disk has no lock
 //! file, it locks the directory exclusively instead.
 
 use std::fs::{File, OpenOptions, TryLockError};
+use std::io;
 use std::io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
-use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 
 use crate::clock;
+use crate::lock::{LOCK_FILE, LockError, read_pid, write_pid};
 
-/// Name of the lock file inside the state directory.
-pub const LOCK_FILE: &str = "lock";
 /// How long a lock may outlive its daemon. A child that the daemon was just starting shares its lock, sockets and
 /// interface until it executes its own program.
 const ORPHAN_WAIT: Duration = Duration::from_secs(3);
@@ -28,29 +27,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 pub struct StateLock {
     file: File,
     _directory: File,
-}
-
-/// The reason why a [`StateLock`] was not acquired.
-#[derive(Debug, thiserror::Error)]
-pub enum LockError {
-    /// Another process holds the lock.
-    #[error("a hopmesh daemon is already running{}: stop it with `hopmesh down` first", pid_text(*.pid))]
-    AlreadyRunning {
-        /// The id of that process, if the lock file contains it.
-        pid: Option<u32>,
-    },
-    /// The lock file cannot be created or locked.
-    #[error("cannot lock {}: {source}", path.display())]
-    Os {
-        /// The lock file.
-        path: PathBuf,
-        /// The system error.
-        source: io::Error,
-    },
-}
-
-fn pid_text(pid: Option<u32>) -> String {
-    pid.map_or_else(String::new, |pid| format!(" (process {pid})"))
 }
 
 impl StateLock {
@@ -120,19 +96,6 @@ fn is_running(pid: u32) -> bool {
 fn is_same_file(file: &File, path: &Path) -> bool {
     let (Ok(held), Ok(named)) = (file.metadata(), std::fs::metadata(path)) else { return false };
     (held.dev(), held.ino()) == (named.dev(), named.ino())
-}
-
-fn write_pid(file: &mut File) -> io::Result<()> {
-    file.set_len(0)?;
-    file.rewind()?;
-    file.write_all(std::process::id().to_string().as_bytes())
-}
-
-fn read_pid(file: &mut File) -> Option<u32> {
-    let mut text = String::new();
-    // No process id has more than ten digits.
-    file.take(10).read_to_string(&mut text).ok()?;
-    text.trim().parse().ok()
 }
 
 #[cfg(test)]

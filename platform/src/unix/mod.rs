@@ -3,9 +3,9 @@
 pub mod accounts;
 pub mod durable;
 pub(crate) mod file;
-pub mod lock;
+pub(crate) mod lock;
 pub(crate) mod process;
-pub mod signal;
+pub(crate) mod signal;
 pub mod socket;
 pub mod spare;
 pub mod terminal;
