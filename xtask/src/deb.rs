@@ -7,24 +7,27 @@ mod add_on;
 mod control;
 mod stage;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use crate::dist::Architecture;
 use crate::process::{Failure, build_programs, checkout, output, run, target_directory, unusable};
 use add_on::{ADD_ONS, NODE, Package};
 
 /// The version of the workspace.
-const VERSION: &str = env!("CARGO_PKG_VERSION");
+pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The inputs and outputs of a build.
-struct Build {
+pub(crate) struct Build {
     package: &'static Package,
+    /// The architecture of the static, stripped programs of a release. `None`: ordinary programs for this machine.
+    release: Option<&'static Architecture>,
     /// The folder with the content of the package.
-    tree: PathBuf,
+    pub(crate) tree: PathBuf,
     /// The `hopmesh` binary. The daemon and the programs of add-ons are in the same folder.
     binary: PathBuf,
     /// The time of the last commit, in seconds since 1970. All files get it, so that builds are reproducible.
-    unix_s: String,
+    pub(crate) unix_s: String,
     /// The same time in RFC 5322 format, for the changelog.
     date: String,
 }
@@ -70,21 +73,49 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
             None => build_programs(package.crates, profile)?.join(NODE.name),
         };
         let (unix_s, date) = time_of_last_commit()?;
-        Build { package, tree: folder.join(package.name), binary, unix_s, date }.pack()?;
+        let build = Build { package, release: None, tree: folder.join(package.name), binary, unix_s, date };
+        println!("{}", build.pack(&folder)?.display());
     }
     Ok(())
 }
 
 impl Build {
-    fn pack(&self) -> Result<(), Failure> {
+    /// The node's package with the static programs in the folder `programs`.
+    pub(crate) fn for_release(
+        architecture: &'static Architecture,
+        programs: &Path,
+        tree: PathBuf,
+    ) -> Result<Self, Failure> {
+        let (unix_s, date) = time_of_last_commit()?;
+        Ok(Self {
+            package: &NODE,
+            release: Some(architecture),
+            tree,
+            binary: programs.join(NODE.name),
+            unix_s,
+            date,
+        })
+    }
+
+    /// Stages the tree, packs it into a file in `folder`, and returns the path of that file.
+    pub(crate) fn pack(&self, folder: &Path) -> Result<PathBuf, Failure> {
         stage::all(self)?;
         let architecture = control::all(self)?;
-        let package = self.tree.with_file_name(format!("{}_{VERSION}_{architecture}.deb", self.package.name));
+        let package = folder.join(format!("{}_{VERSION}_{architecture}.deb", self.package.name));
         let mut pack = Command::new("dpkg-deb");
         pack.args(["--build", "--root-owner-group"]).arg(&self.tree).arg(&package);
         run(pack.env("SOURCE_DATE_EPOCH", &self.unix_s).stdout(Stdio::null()))?;
-        println!("{}", package.display());
-        Ok(())
+        Ok(package)
+    }
+
+    /// Creates a command that runs `hopmesh`, in an emulator if necessary.
+    fn hopmesh(&self) -> Command {
+        let Some(emulator) = self.release.and_then(Architecture::emulator) else {
+            return Command::new(&self.binary);
+        };
+        let mut command = Command::new(emulator);
+        command.arg(&self.binary);
+        command
     }
 
     /// The binaries of the package, with their target paths.
@@ -94,7 +125,7 @@ impl Build {
     }
 
     /// Reads a file in `packaging/deb`, and fills in the name, version, units and dependencies of the package.
-    fn template(&self, file: &str) -> Result<String, Failure> {
+    pub(crate) fn template(&self, file: &str) -> Result<String, Failure> {
         let path = checkout().join("packaging/deb").join(file);
         let text = std::fs::read_to_string(&path).map_err(|error| unusable(&path, &error))?;
         let Package { name, programs, units, depends, .. } = *self.package;

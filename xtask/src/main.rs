@@ -1,4 +1,4 @@
-//! The task runner: `cargo xtask up`, `join`, `test`, `bench` and `deb`. It needs only cargo, so it has no
+//! The task runner: `cargo xtask up`, `join`, `test`, `bench`, `deb` and `dist`. It needs only cargo, so it has no
 //! dependencies.
 //!
 //! Must never: install, change or run anything that the command does not need. Commands that need root run
@@ -6,6 +6,7 @@
 
 mod bench;
 mod deb;
+mod dist;
 mod node;
 mod privilege;
 mod process;
@@ -37,6 +38,8 @@ Usage: cargo xtask COMMAND
                      `bench paths`: cost of paths between machines behind NATs;
                      `bench names`: time until a published name resolves everywhere
   deb [PACKAGE...]   builds the Debian packages and prints their paths; `--profile dev` is faster
+  dist [ARCH...]     builds a release for Linux in target/dist: static programs, .deb and .rpm packages,
+                     a container image and checksums; ARCH is x86_64, aarch64 or armv7
 
 Example: cargo xtask up --network home
 ";
@@ -50,6 +53,7 @@ fn main() -> ExitCode {
         "test" => test::run(&rest),
         "bench" => bench::run_all(&rest),
         "deb" => deb::build(&rest),
+        "dist" => dist::build(&rest),
         "help" | "--help" | "-h" => {
             print!("{HELP}");
             return ExitCode::SUCCESS;

@@ -133,8 +133,12 @@ pub(crate) fn build_hopmesh(profile: &str) -> Result<PathBuf, Failure> {
 pub(crate) fn build_programs(packages: &[&str], profile: &str) -> Result<PathBuf, Failure> {
     let packages = packages.iter().flat_map(|package| ["--package", package]);
     run(cargo(["build", "--locked", "--bins", "--profile", profile]).args(packages))?;
-    let folder = if profile == "dev" { "debug" } else { profile };
-    Ok(target_directory()?.join(folder))
+    Ok(target_directory()?.join(profile_folder(profile)))
+}
+
+/// The name of the folder in which cargo puts the programs of a profile.
+pub(crate) fn profile_folder(profile: &str) -> &str {
+    if profile == "dev" { "debug" } else { profile }
 }
 
 /// Prints the beginning of a step.

@@ -16,13 +16,10 @@ const LIBC_VERSION: &[u8] = b"GLIBC_2.";
 
 /// Creates the folder DEBIAN and returns the architecture of the package.
 pub(super) fn all(build: &Build) -> Result<String, Failure> {
-    let architecture = output(Command::new("dpkg").arg("--print-architecture"))
-        .map(|name| name.trim().to_owned())
-        .ok_or_else(|| Failure::Failed("dpkg does not report this machine's architecture".into()))?;
-    let mut programs = vec![];
-    for path in build.programs().into_iter().map(|(_, to)| build.tree.join(to)) {
-        programs.extend(fs::read(&path).map_err(|error| unusable(&path, &error))?);
-    }
+    let (architecture, libraries) = match build.release {
+        Some(architecture) => (architecture.debian.to_owned(), String::new()),
+        None => (own_architecture()?, libraries(build)?),
+    };
     let size = installed_size(&build.tree).map_err(|error| unusable(&build.tree, &error))?;
     put_sums(build)?;
     put_conffiles(build)?;
@@ -32,7 +29,7 @@ pub(super) fn all(build: &Build) -> Result<String, Failure> {
         .replace("@DESCRIPTION@", &build.package.description.join("\n "))
         .replace("@ARCHITECTURE@", &architecture)
         .replace("@SIZE@", &size.to_string())
-        .replace("@LIBC@", &libc_version(&programs));
+        .replace("@LIBRARIES@", &libraries);
     stage::put(build, "DEBIAN/control", control.as_bytes())?;
     for name in SCRIPTS {
         let mut script = build.template(&format!("{templates}/{name}"))?;
@@ -42,6 +39,21 @@ pub(super) fn all(build: &Build) -> Result<String, Failure> {
     }
     stage::set_mode(&build.tree.join("DEBIAN"), 0o755)?;
     Ok(architecture)
+}
+
+fn own_architecture() -> Result<String, Failure> {
+    output(Command::new("dpkg").arg("--print-architecture"))
+        .map(|name| name.trim().to_owned())
+        .ok_or_else(|| Failure::Failed("dpkg does not report this machine's architecture".into()))
+}
+
+/// The packages with the shared libraries of the programs, each followed by a comma.
+fn libraries(build: &Build) -> Result<String, Failure> {
+    let mut programs = vec![];
+    for path in build.programs().into_iter().map(|(_, to)| build.tree.join(to)) {
+        programs.extend(fs::read(&path).map_err(|error| unusable(&path, &error))?);
+    }
+    Ok(format!("libc6 (>= {}), libgcc-s1, ", libc_version(&programs)))
 }
 
 /// The minimum version of the C library: the highest symbol version that the program references.

@@ -68,7 +68,7 @@ fn node_files(build: &Build) -> Result<(), Failure> {
     FILES.iter().try_for_each(|(from, to)| copy(build, from, to))?;
     NODE_PAGES.iter().try_for_each(|path| pages(build, path))?;
     for (shell, to) in COMPLETIONS {
-        let script = output(Command::new(&build.binary).args(["completions", shell]));
+        let script = output(build.hopmesh().args(["completions", shell]));
         let script = script.ok_or_else(|| Failure::Failed(format!("no completions for {shell}")))?;
         put(build, to, script.as_bytes())?;
     }
@@ -108,14 +108,16 @@ fn program(build: &Build, from: &Path, to: &str) -> Result<(), Failure> {
     let content = fs::read(from).map_err(|error| unusable(from, &error))?;
     put(build, to, &content)?;
     let path = build.tree.join(to);
-    run(Command::new("strip").args(["--strip-unneeded", "--remove-section=.comment"]).arg(&path))?;
+    if build.release.is_none() {
+        run(Command::new("strip").args(["--strip-unneeded", "--remove-section=.comment"]).arg(&path))?;
+    }
     set_mode(&path, 0o755)
 }
 
 fn manual(build: &Build) -> Result<(), Failure> {
     let folder = build.tree.join(MANUAL);
     fs::create_dir_all(&folder).map_err(|error| unusable(&folder, &error))?;
-    run(Command::new(&build.binary).arg("man").arg(&folder).stdout(Stdio::null()))?;
+    run(build.hopmesh().arg("man").arg(&folder).stdout(Stdio::null()))?;
     for entry in entries(&folder)? {
         set_mode(&entry.path(), 0o644)?;
         compress(&entry.path())?;

@@ -206,9 +206,23 @@ fn unpack_node() -> Result<(), Failure> {
 
 /// Unpacks the packages that apt-get downloads with these arguments from a Debian suite. Returns the tree of files.
 fn unpack(name: &str, suite: &str, arguments: &[&str]) -> Result<PathBuf, Failure> {
+    unpack_for("", name, suite, arguments)
+}
+
+/// Like [`unpack`], for a Debian architecture. An empty name means that of this machine.
+pub(crate) fn unpack_for(
+    architecture: &str,
+    name: &str,
+    suite: &str,
+    arguments: &[&str],
+) -> Result<PathBuf, Failure> {
     let own = folder().join(name);
     let mut script = Command::new("sh");
-    script.args(["-ec", include_str!("unpack.sh"), "unpack.sh"]).arg(&own).arg(suite).args(arguments);
+    script
+        .args(["-ec", include_str!("unpack.sh"), "unpack.sh"])
+        .arg(&own)
+        .args([suite, architecture])
+        .args(arguments);
     run(&mut script).map_err(|_| Failure::Failed(format!("the download from Debian {suite} failed")))?;
     Ok(own.join("tree"))
 }
