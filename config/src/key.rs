@@ -17,10 +17,17 @@ pub struct Key {
     pub allowed: &'static str,
 }
 
+impl Key {
+    /// Whether this is a key of `[[service]]`.
+    pub(crate) fn is_in_list(&self) -> bool {
+        self.table == LIST
+    }
+}
+
 impl std::fmt::Display for Key {
     /// The usual notation, such as `log.level`. All keys of a service are shown as `service`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if self.table == LIST { f.write_str(LIST) } else { write!(f, "{}.{}", self.table, self.name) }
+        if self.is_in_list() { f.write_str(LIST) } else { write!(f, "{}.{}", self.table, self.name) }
     }
 }
 

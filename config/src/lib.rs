@@ -12,6 +12,7 @@ mod proxy;
 mod service;
 mod settings;
 mod value;
+mod variables;
 
 pub use changes::{Effect, changes};
 pub use error::ConfigError;
@@ -24,6 +25,7 @@ pub use settings::{
     Metrics, NetworkSettings, Node, Rate, Registry, Routes, Session, Settings, Stream, Stun, Switch,
 };
 pub use value::MTU_MIN;
+pub use variables::{VariableError, parse_with_variables};
 pub use wire::{HostPort, HostPortError};
 
 use toml::de::DeTable;

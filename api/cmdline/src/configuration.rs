@@ -1,7 +1,7 @@
 //! Reads the configuration of the selected network.
 
 use std::path::PathBuf;
-use std::{fs, io};
+use std::{env, fs, io};
 
 use config::Settings;
 
@@ -12,7 +12,7 @@ use crate::Context;
 pub struct Configuration {
     /// Empty if there is no file.
     pub text: String,
-    /// The parsed text.
+    /// The parsed text, with the keys of the environment.
     pub settings: Settings,
 }
 
@@ -35,7 +35,7 @@ impl ConfigFile {
         Self { path: named.unwrap_or(&context.paths.config).clone(), is_required: named.is_some() }
     }
 
-    /// Reads the file. Returns the defaults if the network's own file does not exist.
+    /// Reads the file, and then the keys in the environment. The network's own file need not exist.
     ///
     /// # Errors
     /// A message for the user.
@@ -43,9 +43,7 @@ impl ConfigFile {
         let path = self.path.display();
         let text = match fs::read_to_string(&self.path) {
             Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !self.is_required => {
-                return Ok(Configuration::default());
-            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !self.is_required => String::new(),
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 return Err(format!(
                     "cannot read configuration {path}: {NO_PERMISSION}; for the service, give it the group hopmesh and mode 0640"
@@ -53,7 +51,14 @@ impl ConfigFile {
             }
             Err(error) => return Err(format!("cannot read configuration {path}: {error}")),
         };
-        let settings = config::parse(&text).map_err(|error| format!("in configuration {path}: {error}"))?;
+        config::parse(&text).map_err(|error| format!("in configuration {path}: {error}"))?;
+        let settings = config::parse_with_variables(&text, &variables())
+            .map_err(|error| format!("in the environment: {error}"))?;
         Ok(Configuration { text, settings })
     }
+}
+
+fn variables() -> Vec<(String, String)> {
+    let all = env::vars_os().map(|(name, value)| (name.display().to_string(), value.display().to_string()));
+    all.filter(|(name, _)| name.starts_with("HOPMESH_")).collect()
 }

@@ -19,6 +19,8 @@ const INPUT_LENGTH_MAX: u64 = 4096;
 const PASTE_PAUSE: Duration = Duration::from_millis(100);
 /// The environment variable with the invite.
 const VARIABLE: &str = "HOPMESH_INVITE";
+/// The environment variable with the path of a file that contains the invite.
+const FILE_VARIABLE: &str = "HOPMESH_INVITE_FILE";
 /// The name of the systemd credential with the invite.
 const CREDENTIAL: &str = "hopmesh.invite";
 
@@ -82,7 +84,8 @@ impl JoinArguments {
     }
 
     fn file(&self) -> Option<PathBuf> {
-        self.invite_file.clone().or_else(|| systemd::credential(CREDENTIAL))
+        let from_environment = env::var_os(FILE_VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from);
+        self.invite_file.clone().or(from_environment).or_else(|| systemd::credential(CREDENTIAL))
     }
 }
 

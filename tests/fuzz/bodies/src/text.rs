@@ -35,6 +35,9 @@ pub(crate) fn configuration(bytes: &[u8]) -> bool {
     if let Ok(proxy) = text.parse::<config::ProxyUrl>() {
         assert!(!proxy.server.to_string().contains('@'), "the printed part must not contain the password");
     }
+    for name in ["HOPMESH_INBOUND_ALLOW", "HOPMESH_SERVICE"] {
+        let _may_be_invalid = config::parse_with_variables("", &[(name.to_owned(), text.to_owned())]);
+    }
     match config::parse(text) {
         Ok(settings) => {
             // The comment is only appended. In front of the text, it could displace a byte order mark, which is valid
