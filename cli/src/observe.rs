@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use api::{Named, PathKind, Peer, PeerState, StatusReply};
 use clap::Subcommand;
+use cmdline::ready::require_membership;
 use cmdline::{Context, Failure};
 use serde_json::json;
 
@@ -35,6 +36,9 @@ pub(super) enum Command {
         /// Milliseconds between updates
         #[arg(long, value_name = "MS", requires = "watch", default_value_t = WATCH_INTERVAL_MS, value_parser = clap::value_parser!(u64).range(100..=3_600_000))]
         interval_ms: u64,
+        /// Print nothing, and fail unless the node runs and is still a member; for health checks
+        #[arg(long, conflicts_with = "watch")]
+        check: bool,
     },
     /// List the other nodes of the network and the paths to them
     #[command(after_help = "Example:\n  hopmesh peers\n  hopmesh peers --all --wide")]
@@ -64,7 +68,10 @@ pub(super) enum Command {
 impl Command {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         match self {
-            Self::Status { watch: true, interval_ms } => {
+            Self::Status { check: true, .. } => {
+                require_membership(context, &Daemon::reach(context)?.status()?)
+            }
+            Self::Status { watch: true, interval_ms, .. } => {
                 let output = if io::stdout().is_terminal() { Output::Terminal } else { Output::Pipe };
                 watch_status(context, Duration::from_millis(interval_ms), output)
             }

@@ -9,6 +9,7 @@ use cmdline::configuration::ConfigFile;
 use hopmesh::driver::{Interface, Launch, Member, Opened, Progress, Shutdown, StartParams};
 use platform::descriptor_store;
 use platform::paths::{Paths, create_state_root};
+use platform::signal::{SignalRequest, Signals};
 use platform::socket::Socket;
 use platform::tun::Tun;
 use platform::{process, system_host};
@@ -53,7 +54,11 @@ pub(crate) fn run(
     loop {
         // Use a new runtime each time, so that tasks of the previous run end with it.
         let shutdown = block_on(async {
-            let started = start(&params, on_progress).await?;
+            let started = tokio::select! {
+                biased;
+                stopped = container_stops() => return stopped.map(|()| Shutdown::Down),
+                started = start(&params, on_progress) => started?,
+            };
             let inherited = std::mem::take(&mut inherited);
             main_loop::run(started, params.file.clone(), inherited, on_ready.take()).await
         })?;
@@ -62,6 +67,17 @@ pub(crate) fn run(
         }
         params = params.into_restart();
     }
+}
+
+/// Waits for a request to stop, if this is the first process of a container. The kernel ends any other process for
+/// such a signal, but discards it for the first one until the main loop listens. A join could delay that for minutes.
+async fn container_stops() -> Result<()> {
+    if std::process::id() != 1 {
+        return std::future::pending().await;
+    }
+    let mut signals = Signals::listen()?;
+    while signals.next().await != SignalRequest::Stop {}
+    Ok(())
 }
 
 /// Makes this machine a member as [`Launch`] says, but does not run the node: another process will.
