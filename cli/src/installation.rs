@@ -1,26 +1,24 @@
-//! `install` and `uninstall`: run nodes as systemd services if no package has installed Hopmesh.
+//! `install` and `uninstall`: run nodes as services if no package has installed Hopmesh.
 
 use std::env;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use cmdline::{Context, Failure};
-use platform::systemd;
+use platform::service;
 use serde_json::json;
 
 use super::hopmeshd;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Install the systemd service for this binary and the hopmeshd beside it; packages already include it
+    /// Install the service for this binary and the hopmeshd beside it; packages already include it
     #[command(after_help = "Example:\n  hopmesh install\n\n\
-        Installs the units, their user and the files that they need. This does not start a node: run `hopmesh up` or \
+        Installs the files that the service manager needs. This does not start a node: run `hopmesh up` or \
         `hopmesh join`.")]
     Install(InstallLocation),
     /// Stop all nodes that run as services, and remove the files of `hopmesh install`
-    #[command(
-        after_help = "Example:\n  hopmesh uninstall\n\nKeys and state in /var/lib/hopmesh are never removed."
-    )]
+    #[command(after_help = "Example:\n  hopmesh uninstall\n\nKeys and state are never removed.")]
     Uninstall(InstallLocation),
 }
 
@@ -35,7 +33,7 @@ impl Command {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let (word, paths) = match self {
             Self::Install(place) => ("installed", install(&place.root)?),
-            Self::Uninstall(place) => ("removed", systemd::uninstall(&place.root)?),
+            Self::Uninstall(place) => ("removed", service::uninstall(&place.root)?),
         };
         let paths: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
         context.print(&json!({ word: paths }), paths.iter().map(|path| format!("{word} {path}")))
@@ -44,10 +42,8 @@ impl Command {
 
 fn install(root: &Path) -> Result<Vec<PathBuf>, Failure> {
     let binary = env::current_exe()?;
-    // In an image, the image's builder is responsible for the binaries and their permissions.
     if root == Path::new("/") {
-        let daemon = hopmeshd::find().map_err(Failure::Failed)?;
-        systemd::check_binary(&binary).and_then(|()| systemd::check_binary(&daemon))?;
+        hopmeshd::find().map_err(Failure::Failed)?;
     }
-    Ok(systemd::install(root, &binary)?)
+    Ok(service::install(root, &binary)?)
 }

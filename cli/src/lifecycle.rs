@@ -1,21 +1,19 @@
 //! `up`, `join`, `down` and `leave`: start and stop the node of this machine.
 //!
-//! If the systemd service is installed, `hopmeshd prepare` enrols the machine, and the service then runs the node.
+//! If the service is installed, `hopmeshd prepare` enrols the machine, and the service then runs the node.
 //! Enrolment and the first invite need the user's terminal, and can fail because of the user's input, so they happen
-//! outside the service. The systemd units work only with the default paths. If the user specifies a state directory or a
+//! outside the service. Services work only with the default paths. If the user specifies a state directory or a
 //! configuration, the node runs in the foreground.
 
 use std::ffi::OsString;
 use std::fs;
 use std::io::Write;
-use std::path::Path;
 
 use clap::Subcommand;
 use cmdline::arguments::{JoinArguments, LeaveArguments, StartOptions, UpArguments};
 use cmdline::ready::{Change, Prepared, announce, require_membership};
 use cmdline::{Context, Failure};
-use platform::process;
-use platform::systemd::{Systemd, unit};
+use platform::{process, service};
 use serde_json::json;
 
 use super::client::Daemon;
@@ -25,7 +23,7 @@ use super::{doctor, hopmeshd, invite, shares};
 pub(super) enum Command {
     /// Start this machine's node; create a network if it is in none
     #[command(after_help = "Example:\n  hopmesh up\n  hopmesh --network lab up --node-name desk\n\n\
-        If the systemd service is installed, it runs the node now and after each boot. Otherwise, or with \
+        If the service is installed, it runs the node now and after each boot. Otherwise, or with \
         --foreground, --state-dir or --config, the node runs in the foreground until `hopmesh down`, SIGINT or SIGTERM. \
         For a new network, the command also prints an invite for the next machine.")]
     Up(UpArguments),
@@ -89,8 +87,9 @@ fn start(
     context: &mut Context<'_>,
     err: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let systemd = if options.foreground { None } else { service_manager(context) };
-    let Some(systemd) = systemd else { return Err(hopmeshd::replace_process(command_line)) };
+    if options.foreground || !has_service(context) {
+        return Err(hopmeshd::replace_process(command_line));
+    }
     let output = hopmeshd::output(context, &[&["prepare".into()], command_line].concat())?;
     let Prepared { network, first_invite_s, is_new } = serde_json::from_slice(&output).map_err(|error| {
         Failure::Failed(format!(
@@ -98,12 +97,12 @@ fn start(
         ))
     })?;
     context.select_network(&network);
-    let change = match systemd.is_enabled(&network) && systemd.is_active(&network) {
+    let change = match service::is_enabled(&network) && service::is_active(&network) {
         _ if is_new => Change::NewMember,
         true => Change::Nothing,
         false => Change::Started,
     };
-    systemd.start(&network)?;
+    service::start(&network)?;
     let daemon = Daemon::reach(context)?;
     let mut status = daemon.status()?;
     doctor::add_legacy_problems(&mut status);
@@ -126,18 +125,18 @@ fn start(
     if context.json() {
         return Ok(());
     }
-    context.print_line(format!("{} runs the node, now and after each boot.", unit(&network)))
+    context.print_line(format!("{} runs the node, now and after each boot.", service::name(&network)))
 }
 
 fn down(context: &mut Context<'_>) -> Result<(), Failure> {
-    let service = enabled_service(context);
+    let is_enabled = starts_at_boot(context);
     // If the service is enabled but not running, it still has to be disabled.
-    let daemon = if service.is_some() { Daemon::find(context)? } else { Some(Daemon::reach(context)?) };
+    let daemon = if is_enabled { Daemon::find(context)? } else { Some(Daemon::reach(context)?) };
     let was_up = daemon.is_some();
     if let Some(daemon) = daemon {
         daemon.call(async |client| client.daemon().down(api::DownRequest {}).await)?;
     }
-    let stays = service.map(|systemd| disable(context, &systemd)).transpose()?;
+    let stays = is_enabled.then(|| disable(context)).transpose()?;
     if !was_up && process::effective_uid() == 0 {
         // The daemon may have been killed before it could undo its changes.
         hopmeshd::run(context, &["restore-host"])?;
@@ -161,9 +160,9 @@ fn leave(force: bool, context: &mut Context<'_>) -> Result<(), Failure> {
         None => hopmeshd::run(context, &["leave"])?,
     }
     shares::stop_all(context);
-    if let Some(systemd) = enabled_service(context) {
-        // Ignore the result: without a membership the unit does nothing, even if it remains enabled.
-        let _result = disable(context, &systemd)?;
+    if starts_at_boot(context) {
+        // Ignore the result: without a membership the service does nothing, even if it remains enabled.
+        let _result = disable(context)?;
     }
     // The service's user can empty its directory, but only root can remove it. A directory that is not empty is kept.
     let _not_empty = fs::remove_dir(&context.paths.state_dir);
@@ -179,23 +178,21 @@ fn done(context: &mut Context<'_>, what: &str) -> Result<(), Failure> {
     context.print(&json!({ "ok": true }), [format!("network {}: {what}", context.network())])
 }
 
-/// Returns systemd if it can run the selected node.
-fn service_manager(context: &Context<'_>) -> Option<Systemd> {
-    let systemd = Systemd::at(Path::new("/"));
+/// Whether the service manager can run the selected node.
+fn has_service(context: &Context<'_>) -> bool {
     let is_usual = context.global.state_dir.is_none() && context.global.config.is_none();
-    (is_usual && systemd.has_booted() && systemd.has_unit()).then_some(systemd)
+    is_usual && service::is_available()
 }
 
-/// Returns systemd if it starts the selected node at boot.
-fn enabled_service(context: &Context<'_>) -> Option<Systemd> {
-    service_manager(context).filter(|systemd| systemd.is_enabled(context.network()))
+fn starts_at_boot(context: &Context<'_>) -> bool {
+    has_service(context) && service::is_enabled(context.network())
 }
 
 /// Stops the selected node from starting at boot, if we run as root. Returns a description of the result.
-fn disable(context: &Context<'_>, systemd: &Systemd) -> Result<&'static str, Failure> {
+fn disable(context: &Context<'_>) -> Result<&'static str, Failure> {
     if process::effective_uid() != 0 {
         return Ok("the node is down until the next boot; to keep it down, run `sudo hopmesh down`");
     }
-    systemd.disable(context.network())?;
+    service::disable(context.network())?;
     Ok("the node is down, and will not start at boot")
 }

@@ -14,7 +14,7 @@ pub(super) enum Command {
     /// Reload the configuration of this machine's node without interrupting connections
     #[command(after_help = "Example:\n  hopmesh reload\n\n\
         The command lists the changes that need a restart. If the new configuration is invalid, the node keeps the \
-        current one. `systemctl reload` and SIGHUP do the same.")]
+        current one. On Linux and macOS, SIGHUP does the same.")]
     Reload,
 }
 

@@ -10,9 +10,12 @@ mod plain_journal;
 mod state;
 mod unmanaged;
 
-pub use dns::{ContainerDns, PortRedirect, ResolverPlan, SHORT_NAMES_LABEL, Zone, zone_of_search_domain};
+pub use dns::{
+    ContainerDns, PortRedirect, ResolverPlan, ResolverSettings, SHORT_NAMES_LABEL, Zone,
+    zone_of_search_domain,
+};
 pub(crate) use journal::JournalFile;
-pub use journal::{Journal, JournalError};
+pub use journal::{Journal, JournalError, OpenJournal};
 #[cfg(test)]
 pub(crate) use plain_journal::PlainJournal;
 pub use state::{

@@ -63,6 +63,7 @@ pub mod nat64;
 pub mod outcome;
 pub mod process;
 pub mod reverse_proxy;
+pub mod service;
 pub mod signal;
 pub mod subprocess;
 pub mod underlay;
@@ -82,8 +83,8 @@ mod windows;
 // in full.
 cfg_select! {
     target_os = "linux" => { use {linux as system, unix as family, linux as extras}; }
-    target_os = "macos" => { use {macos as system, unix as family, portable as extras}; }
-    windows => { use {windows as system, windows as family, portable as extras}; }
+    target_os = "macos" => { use {macos as system, unix as family, portable::extras}; }
+    windows => { use {windows as system, windows as family, portable::extras}; }
 }
 
 // The feature `portable` lets tests on Linux run the network code of the other systems.
@@ -102,13 +103,14 @@ pub use network::{mark, poll, udp, vwire};
 pub use network::{dns, firewall, listeners, multicast, proxy, stream};
 
 // Files.
-pub use family::{durable, spare};
-pub use system::{file, paths};
+pub use family::{durable, file, spare};
+pub use system::paths;
 
 // This process's user, control socket and terminal.
-pub use family::{accounts, socket, terminal};
+pub use family::{socket, terminal};
+pub use system::accounts;
 
-// The service manager, and descriptors that other processes pass.
+// Notifications for the service manager, and descriptors that other processes pass.
 pub use extras::{descriptor_store, descriptors, notify};
 
 // The certificate authorities that the machine trusts, and the diagnosis of the machine.
@@ -117,6 +119,13 @@ pub use extras::{doctor, inspect, trust};
 // The system's name servers, and the helper that changes its resolver.
 pub use system::resolver;
 
-// Only for add-ons and tests, which assume Linux.
+// Only for tests, which assume Linux.
 #[cfg(target_os = "linux")]
-pub use linux::{netlink, systemd};
+pub use linux::netlink;
+
+/// Whether nodes on this system have only been compiled and never run, with a TUN device or in userspace mode. The table
+/// in README.md has the evidence.
+#[must_use]
+pub const fn is_experimental(has_tun: bool) -> bool {
+    cfg!(target_os = "macos") || (cfg!(windows) && has_tun)
+}

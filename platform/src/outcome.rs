@@ -1,4 +1,4 @@
-//! The result of a check of `hopmesh doctor`.
+//! The result of a check of `hopmesh doctor`, and of a change by `hopmesh trust`.
 
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +22,15 @@ pub struct Trouble {
     pub reason: String,
     /// How to solve it.
     pub to_do: String,
+}
+
+/// The result of `hopmesh trust` for one store.
+#[derive(Debug)]
+pub struct Change {
+    /// The file or folder, for people.
+    pub store: String,
+    /// Why the store is unchanged, with the solution.
+    pub error: Option<String>,
 }
 
 impl Outcome {

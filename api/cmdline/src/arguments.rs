@@ -39,7 +39,7 @@ pub struct StartOptions {
     /// Name of this machine when it creates or joins a network (default: the host name)
     #[arg(long, value_name = "N", value_parser = label, allow_hyphen_values = true)]
     pub node_name: Option<String>,
-    /// Run the node in the foreground, even if the systemd service is installed
+    /// Run the node in the foreground, even if the service is installed
     #[arg(long)]
     pub foreground: bool,
 }

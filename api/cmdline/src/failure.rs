@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use clap::error::ErrorKind;
-use platform::systemd::journal;
+use platform::service::journal;
 use sdk::clean;
 
 /// Exit status of a command that failed.

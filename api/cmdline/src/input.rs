@@ -6,7 +6,7 @@ use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use platform::{process, systemd, terminal};
+use platform::{process, service, terminal};
 use wire::Invite;
 use zeroize::Zeroizing;
 
@@ -85,7 +85,7 @@ impl JoinArguments {
 
     fn file(&self) -> Option<PathBuf> {
         let from_environment = env::var_os(FILE_VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from);
-        self.invite_file.clone().or(from_environment).or_else(|| systemd::credential(CREDENTIAL))
+        self.invite_file.clone().or(from_environment).or_else(|| service::credential(CREDENTIAL))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Checks that the daemon is running, and repeats the problems that it reports, including those of the DHT.
 
-use platform::doctor::advice;
+use platform::service;
 
 use super::{Outcome, Reached};
 use crate::client::not_permitted;
@@ -19,7 +19,7 @@ pub(super) fn judge(reached: &Reached, network: &str, program: &str) -> Outcome 
         Reached::NotPermitted => Outcome::skipped(not_permitted(network)),
         Reached::Silent(why) => Outcome::failed(
             format!("the daemon of network {network} does not answer: {why}"),
-            format!("check its log with `{}`", advice::show_log(network)),
+            format!("check its log with `{}`", service::show_log(network)),
         ),
         Reached::Up(answers) if answers.status.is_revoked => Outcome::failed(
             "this machine was revoked",

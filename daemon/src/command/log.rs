@@ -7,7 +7,7 @@ use std::{env, fmt};
 
 use cmdline::Failure;
 use config::LogLevel;
-use platform::systemd::journal;
+use platform::service::{self, journal};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::{Format, Full, Writer};
@@ -27,7 +27,7 @@ pub(super) fn start(level: LogLevel) -> Result<(), Failure> {
     let (filter, handle) = reload::Layer::new(filter(env::var(VARIABLE).ok().as_deref(), level)?);
     let registry = tracing_subscriber::registry().with(filter);
     // If standard error is closed, the layer would report the write error there and panic.
-    let lines = tracing_subscriber::fmt::layer().log_internal_errors(false).with_writer(io::stderr);
+    let lines = tracing_subscriber::fmt::layer().log_internal_errors(false).with_writer(service::log);
     let started = if journal::is_stderr() {
         registry.with(lines.event_format(Journal::new())).try_init()
     } else {

@@ -47,6 +47,9 @@ enum Command {
     /// Make this machine a member so that the service can start, and print the result as JSON for `hopmesh`
     #[command(hide = true, subcommand)]
     Prepare(Start),
+    /// Run the node for launchd or Windows, unless this machine has left the network: only people create networks
+    #[command(hide = true, subcommand)]
+    Service(Start),
     /// Check the state directory, and print the result as JSON for `hopmesh doctor`
     #[command(hide = true)]
     CheckState {
@@ -76,6 +79,8 @@ fn dispatch(command: Command, context: &mut Context<'_>, err: &mut dyn Write) ->
     match command {
         Command::Start(start) => start.run(context, err),
         Command::Prepare(start) => start.prepare(context, err),
+        Command::Service(_) if !hopmesh::driver::is_member(&context.paths.state_dir) => Ok(()),
+        Command::Service(start) => start.run(context, err),
         Command::Leave(LeaveArguments { force }) => offline::leave(context, force),
         Command::OpenExit => offline::open_exit(context),
         Command::Standalone(Standalone::RestoreHost) => offline::restore_host(context),

@@ -1,12 +1,9 @@
 //! Commands that change the state or the host while no node runs in this process.
 
-use std::io::{stdin, stdout};
-
 use cmdline::{Context, Failure};
 use hopmesh::store::open_journal;
 use hopmesh::{driver, host};
-use platform::resolver::{System, serve};
-use platform::{system_host, systemd};
+use platform::{service, system_host};
 use serde_json::json;
 
 use super::block_on;
@@ -19,7 +16,7 @@ pub(super) fn leave(context: &mut Context<'_>, force: bool) -> Result<(), Failur
 
 /// Undoes the changes to this machine that a killed node left behind. The systemd unit runs this after the daemon.
 pub(super) fn restore_host(context: &mut Context<'_>) -> Result<(), Failure> {
-    let is_restart = systemd::is_after_service();
+    let is_restart = service::is_after_service();
     let restored = block_on(host::restore_host(&mut *system_host(), &context.paths.state_dir, is_restart))?;
     let text = if restored { "all changes were undone" } else { "there was nothing to undo" };
     context.print(&json!({ "restored": restored }), [text])
@@ -40,10 +37,11 @@ pub(super) fn open_exit(context: &mut Context<'_>) -> Result<(), Failure> {
 
 /// Answers one request of a node that may not change the resolver itself. systemd starts this as root.
 pub(super) fn set_resolver() -> Result<(), Failure> {
-    let Some(state) = systemd::state_directory() else {
-        return Err(Failure::Usage(
-            "only the unit hopmesh-resolver.socket can start this command".to_owned(),
-        ));
-    };
-    block_on(serve(System::default(), &state, &open_journal, stdin().lock(), stdout().lock()))
+    block_on(async {
+        let Some(served) = service::serve_resolver(&open_journal).await else {
+            let refusal = "only the unit hopmesh-resolver.socket can start this command";
+            return Err(Failure::Usage(refusal.to_owned()));
+        };
+        Ok(served?)
+    })
 }

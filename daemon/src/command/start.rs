@@ -13,8 +13,7 @@ use cmdline::{Context, Failure, input};
 use hopmesh::driver::{self, Launch};
 use hopmesh::host;
 use hopmesh::store::StateDirectory;
-use platform::systemd::Systemd;
-use platform::{file, process, system_host};
+use platform::{file, process, service, system_host};
 use wire::Invite;
 
 use super::progress::ProgressLine;
@@ -92,7 +91,7 @@ impl Start {
             save_proxy(state_dir, err);
         } else {
             invite.map_or(Ok(()), |invite| driver::check_member_of(state_dir, &invite))?;
-            if !Systemd::at(Path::new("/")).is_active(&network) {
+            if !service::is_active(&network) {
                 clean_up_foreground_run(state_dir)?;
                 save_proxy(state_dir, err);
             }

@@ -7,8 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use hopmesh::driver::vwire_devices::{Attached, slot_of};
-use platform::descriptor_store::{DescriptorStore, Inherited};
-use platform::file::MemoryFile;
+use platform::descriptor_store::{DescriptorStore, Inherited, MemoryFile};
 use platform::vwire::VwireDevice;
 
 use super::limits::{CHANGES_MAX, SAVED_LENGTH};

@@ -38,6 +38,17 @@ pub struct ResolverPlan {
     pub search: Option<Zone>,
 }
 
+/// How this machine's programs resolve names.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ResolverSettings {
+    /// The servers that they query, in order.
+    pub servers: Vec<SocketAddr>,
+    /// The servers behind systemd-resolved or NetworkManager's dnsmasq, if they use one of these.
+    pub behind_stub: Option<Vec<SocketAddr>>,
+    /// The domains that they append to short names, in order, in lower case and without a final dot.
+    pub search: Vec<String>,
+}
+
 /// The DNS server for the machine's containers, which do not use the host's resolver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerDns {

@@ -40,6 +40,9 @@ pub trait Journal: Send + Sync {
     fn wipe(self: Box<Self>) -> Result<(), JournalError>;
 }
 
+/// Opens the journal in a directory, which it creates if necessary.
+pub type OpenJournal<'a> = &'a (dyn Fn(&Path) -> Result<Box<dyn Journal>, JournalError> + Sync);
+
 /// Why a journal cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum JournalError {

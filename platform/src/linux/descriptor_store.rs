@@ -1,5 +1,7 @@
 //! systemd's file descriptor store, which keeps descriptors while a service restarts (sd_notify(3), sd_listen_fds(3)).
 
+mod memory_file;
+
 use std::collections::BTreeMap;
 use std::env;
 use std::io::{self, IoSlice};
@@ -14,6 +16,8 @@ use std::time::Duration;
 
 use rustix::io::{FdFlags, fcntl_setfd, retry_on_intr};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketAddrUnix, sendmsg_addr};
+
+pub use memory_file::MemoryFile;
 
 /// The first descriptor that systemd passes.
 const FIRST: RawFd = 3;

@@ -1,12 +1,12 @@
 //! The platform on Linux. `lib.rs` groups these modules by their purpose.
 
+pub mod accounts;
 mod changes;
 pub(crate) mod clock;
 pub mod descriptor_store;
 pub mod descriptors;
 pub mod dns;
 pub mod doctor;
-pub mod file;
 pub mod firewall;
 mod forwarding;
 pub mod inspect;
@@ -23,8 +23,9 @@ pub(crate) mod process;
 pub mod proxy;
 mod reconciler;
 pub mod resolver;
+pub(crate) mod service;
 pub mod stream;
-pub mod systemd;
+mod systemd;
 pub mod trust;
 pub mod tun;
 pub mod udp;

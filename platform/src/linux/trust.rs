@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+pub use crate::outcome::Change;
 use crate::{durable, process, subprocess};
 
 /// Maximum running time of a tool. Rebuilding Debian's store takes several seconds on a small computer.
@@ -59,15 +60,6 @@ const SYSTEM_STORES: [SystemStore; 4] = [
         serves_browsers: false,
     },
 ];
-
-/// The result for one store.
-#[derive(Debug)]
-pub struct Change {
-    /// The file or folder, for people.
-    pub store: String,
-    /// Why the store is unchanged, with the solution.
-    pub error: Option<String>,
-}
 
 impl Change {
     fn new(store: &Path, outcome: Result<(), String>) -> Self {

@@ -1,11 +1,11 @@
-//! Owners and permissions of files.
+//! Owners, permissions and disk space of files.
 
 use std::fs::{self, DirBuilder, File, Metadata, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, lchown};
 use std::path::Path;
 
-use rustix::fs::{Access, OFlags, access};
+use rustix::fs::{Access, FallocateFlags, OFlags, access, fallocate};
 use rustix::io::Errno;
 
 use super::durable::{PRIVATE, Replacement};
@@ -102,4 +102,12 @@ pub fn open_in_place(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     options.write(true).create(true).truncate(false).mode(PRIVATE);
     options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed()).open(path)
+}
+
+/// Allocates disk space for the first `length` bytes of a file, which must be shorter.
+///
+/// # Errors
+/// The system's.
+pub fn allocate(file: &File, length: u64) -> io::Result<()> {
+    Ok(fallocate(file, FallocateFlags::empty(), 0, length)?)
 }

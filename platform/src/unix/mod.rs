@@ -1,8 +1,7 @@
-//! What Linux and macOS have in common. Each of them adds to `file` and `process`.
+//! What Linux and macOS have in common. Each of them adds to `process`.
 
-pub mod accounts;
 pub mod durable;
-pub(crate) mod file;
+pub mod file;
 pub(crate) mod lock;
 pub(crate) mod process;
 pub(crate) mod signal;

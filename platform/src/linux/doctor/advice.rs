@@ -1,7 +1,5 @@
 //! Remedies that name the programs of this system.
 
-use crate::linux::systemd;
-
 /// Corrects the clock.
 pub const SET_CLOCK: &str =
     "set it with `timedatectl set-ntp true`, or with `date --set` if there is no network yet";
@@ -13,20 +11,14 @@ pub const INSTALL_RESOLVER: &str = "install systemd-resolved, or see docs/guide/
 /// Finds the cause of an I/O error.
 pub const CHECK_DISK: &str = "check `dmesg`: the disk may be damaged";
 
-/// The command that shows the log of the node in `network`.
-#[must_use]
-pub fn show_log(network: &str) -> String {
-    format!("journalctl --unit {}", systemd::unit(network))
-}
-
 /// The command that sets the MTU of `interface`, in bytes.
 #[must_use]
 pub fn set_mtu(interface: &str, mtu: u32) -> String {
     format!("ip link set {interface} mtu {mtu}")
 }
 
-/// The command that lists the processes that use a UDP port.
+/// The command that lists the processes that use a TCP or UDP port.
 #[must_use]
 pub fn list_port_users(port: u16) -> String {
-    format!("ss -lnup sport = :{port}")
+    format!("ss -lnp sport = :{port}")
 }

@@ -23,7 +23,7 @@ use super::journal::{JOURNAL, Undo};
 use super::limits::{HELPER_INTERFACES_MAX, HELPER_MESSAGE_LENGTH_MAX, HELPER_WAIT};
 use super::system::System;
 use super::{Resolver, file, network_manager, resolvconf, resolved, restore};
-use crate::host::{Journal, JournalError, ResolverPlan};
+use crate::host::{Journal, OpenJournal, ResolverPlan};
 use crate::linux::tun;
 use crate::process::effective_uid;
 
@@ -33,9 +33,6 @@ const SOCKET: &str = "run/hopmesh-resolver.socket";
 const STATE: &str = "var/lib/hopmesh-resolver";
 /// The response after success. Any other response is an error message.
 const DONE: &str = "done";
-
-/// Opens the journal in a directory, which it creates if necessary.
-pub type OpenJournal<'a> = &'a (dyn Fn(&Path) -> Result<Box<dyn Journal>, JournalError> + Sync);
 
 /// A node's request to the helper. The node is not trusted, so the request is validated: the interface becomes part of
 /// file names.

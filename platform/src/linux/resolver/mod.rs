@@ -25,10 +25,10 @@ mod system;
 mod text;
 
 pub use detect::{Obstacle, ResolverKind};
-pub use helper::{OpenJournal, serve};
+pub use helper::serve;
 pub use system::System;
 
-use std::net::SocketAddr;
+pub use crate::host::ResolverSettings as Settings;
 
 use anyhow::Result;
 use bus::Bus;
@@ -252,17 +252,6 @@ pub async fn restore(host: &System, state: &dyn Journal) -> Result<bool> {
     }
     JOURNAL.clear(state)?;
     Ok(true)
-}
-
-/// How this machine's programs resolve names.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Settings {
-    /// The servers that they query, in order.
-    pub servers: Vec<SocketAddr>,
-    /// The servers behind systemd-resolved or NetworkManager's dnsmasq, if they use one of these.
-    pub behind_stub: Option<Vec<SocketAddr>>,
-    /// The domains that they append to short names, in order, in lower case and without a final dot.
-    pub search: Vec<String>,
 }
 
 /// Reads this machine's current settings.

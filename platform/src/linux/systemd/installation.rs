@@ -62,7 +62,7 @@ const FILES: [(&str, &str); 7] = [
 ///
 /// # Errors
 /// A sentence with a solution. Files that we did not install are never changed.
-pub fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
+pub(crate) fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
     installed_files(root)?;
     for (path, packaged) in FILES {
         let comment = if path == POLKIT { "//" } else { "#" };
@@ -82,7 +82,7 @@ pub fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
     Ok(FILES.map(|(path, _)| root.join(path)).into())
 }
 
-/// Stops all nodes that run as services, and removes the files that [`install`] created. Returns their paths. Keeps the
+/// Stops all nodes that run as services, and removes the files that `install` created. Returns their paths. Keeps the
 /// state and the user of the nodes.
 ///
 /// # Errors
@@ -112,7 +112,7 @@ pub fn uninstall(root: &Path) -> Result<Vec<PathBuf>> {
 ///
 /// # Errors
 /// A sentence with a solution.
-pub fn check_binary(binary: &Path) -> Result<()> {
+pub(crate) fn check_binary(binary: &Path) -> Result<()> {
     let refused = |place: &Path, problem: &str| {
         bail!(
             "{} {problem}: copy both programs with `sudo install {} {} /usr/local/bin/`, then run `sudo /usr/local/bin/hopmesh install`",

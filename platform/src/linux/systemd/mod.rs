@@ -16,7 +16,8 @@ use anyhow::{Result, bail, ensure};
 
 use crate::subprocess::{ERROR_TEXT_LENGTH_MAX, first_error_line};
 
-pub use installation::{check_binary, install, uninstall};
+pub use installation::uninstall;
+pub(super) use installation::{check_binary, install};
 
 /// The template of the node units.
 const UNIT: &str = "hopmesh@.service";
@@ -34,38 +35,38 @@ pub(super) const AFTER_SERVICE: &str = "SERVICE_RESULT";
 
 /// systemd on one machine.
 #[derive(Debug, Clone)]
-pub struct Systemd {
+pub(super) struct Systemd {
     root: PathBuf,
 }
 
 impl Systemd {
     /// systemd on the machine whose root directory is `root`. It need not be running.
     #[must_use]
-    pub fn at(root: &Path) -> Self {
+    pub(super) fn at(root: &Path) -> Self {
         Self { root: root.to_owned() }
     }
 
     /// Whether systemd booted this machine.
     #[must_use]
-    pub fn has_booted(&self) -> bool {
+    pub(super) fn has_booted(&self) -> bool {
         self.root.join(BOOTED).is_dir()
     }
 
     /// Whether the unit template is installed, by a package or by [`install`].
     #[must_use]
-    pub fn has_unit(&self) -> bool {
+    pub(super) fn has_unit(&self) -> bool {
         UNIT_FOLDERS.iter().any(|folder| self.root.join(folder).join(UNIT).is_file())
     }
 
     /// Whether the unit of `network` starts at boot.
     #[must_use]
-    pub fn is_enabled(&self, network: &str) -> bool {
+    pub(super) fn is_enabled(&self, network: &str) -> bool {
         fs::symlink_metadata(self.root.join(WANTED_AT_BOOT).join(unit(network))).is_ok()
     }
 
     /// Whether the unit of `network` is running.
     #[must_use]
-    pub fn is_active(&self, network: &str) -> bool {
+    pub(super) fn is_active(&self, network: &str) -> bool {
         self.run("systemctl", &["is-active", "--quiet", &unit(network)]).is_ok()
     }
 
@@ -73,7 +74,7 @@ impl Systemd {
     ///
     /// # Errors
     /// If `systemctl` fails. A unit that was not enabled before is disabled again.
-    pub fn start(&self, network: &str) -> Result<()> {
+    pub(super) fn start(&self, network: &str) -> Result<()> {
         let unit = unit(network);
         let was_enabled = self.is_enabled(network);
         self.run("systemctl", &["enable", "--quiet", &unit])?;
@@ -92,7 +93,7 @@ impl Systemd {
     ///
     /// # Errors
     /// If `systemctl` fails.
-    pub fn disable(&self, network: &str) -> Result<()> {
+    pub(super) fn disable(&self, network: &str) -> Result<()> {
         self.run("systemctl", &["disable", "--quiet", &unit(network)])
     }
 
@@ -134,7 +135,7 @@ pub fn is_after_service() -> bool {
 
 /// The `StateDirectory=` of the unit that runs this process (systemd.exec(5)).
 #[must_use]
-pub fn state_directory() -> Option<PathBuf> {
+pub(super) fn state_directory() -> Option<PathBuf> {
     std::env::var_os("STATE_DIRECTORY").map(PathBuf::from)
 }
 

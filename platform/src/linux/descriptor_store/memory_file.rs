@@ -1,4 +1,4 @@
-//! Owners, permissions and disk space of files, and files in memory.
+//! Files in memory, for the descriptor store.
 
 use std::fs::File;
 use std::io;
@@ -6,16 +6,6 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 
 use rustix::fs::{FallocateFlags, MemfdFlags, fallocate, memfd_create};
-
-pub use crate::unix::file::*;
-
-/// Allocates disk space for the first `length` bytes of a file, and extends it if it is shorter.
-///
-/// # Errors
-/// The system's.
-pub fn allocate(file: &File, length: u64) -> io::Result<()> {
-    Ok(fallocate(file, FallocateFlags::empty(), 0, length)?)
-}
 
 /// A file in memory, which ends with its last descriptor. Only the parts that were written use memory.
 #[derive(Debug)]

@@ -1,0 +1,9 @@
+//! What only Linux has in full. These modules do what Windows and macOS can, and refuse the rest.
+
+pub mod descriptor_store;
+pub mod descriptors;
+pub mod doctor;
+pub mod inspect;
+pub mod notify;
+pub(crate) mod service;
+pub mod trust;

@@ -1,0 +1,8 @@
+//! The service manager, which runs the node of a network now and after each boot: systemd, launchd or that of Windows.
+//!
+//! The functions in `linux/service.rs` are the specification.
+
+pub use crate::extras::service::{credential, is_after_service, journal, log, serve_resolver};
+pub use crate::system::service::{
+    disable, install, is_active, is_available, is_enabled, name, show_log, start, uninstall,
+};
