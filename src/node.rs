@@ -71,8 +71,11 @@ impl Builder {
         // The machine does not have the mesh addresses, so no server can listen there.
         self.0.settings.dns.enabled = false;
         let (device, packets) = memory::open()?;
-        let node =
-            self.start(Box::new(Unmanaged::default()), |_, _| Ok(Interface { device, index: 0 })).await?;
+        let node = self
+            .start(Box::new(Unmanaged::default()), |_, _| {
+                Ok(Interface { device, index: 0, network: crate::net::Network::System })
+            })
+            .await?;
         Ok((node, packets))
     }
 

@@ -76,6 +76,7 @@ use crate::dns::LOOKUPS_MAX;
 use crate::error::{CallError, CallErrorKind};
 use crate::guests::{GuestThread, Guests};
 use crate::host::{HostManager, HostOutput, HostParams, NameSources, consent};
+use crate::net::Network;
 use crate::reach::nat64::Nat64Discovery;
 use crate::store::StateDirectory;
 use crate::worker::{RELEASED_MAX, SLOW_MAX, Shared, ToNode, ToWorker, WorkerPool};
@@ -97,6 +98,7 @@ pub struct Driver {
     files: StateFiles,
     shared: Arc<Shared>,
     underlay: Arc<dyn Underlay>,
+    network: Network,
     host: HostManager,
     firewall: Firewall,
     reach: reachability::Reachability,
@@ -117,7 +119,7 @@ impl Driver {
     /// If the interface cannot be configured, or a thread or a file descriptor cannot be created.
     pub async fn start<D: Device>(member: Member<D>) -> Result<Self> {
         let Member { directory, loaded, udp, interface, underlay, settings, host, .. } = member;
-        let Interface { device, index: interface_index } = interface;
+        let Interface { device, index: interface_index, network } = interface;
         let guest_key = loaded.identity.guest_key();
         let offers = loaded.offers.clone();
         let network_name = loaded.network.name.to_string();
@@ -149,6 +151,7 @@ impl Driver {
             threads: None,
             snapshots,
             underlay,
+            network,
             reach,
             settings,
             node,
@@ -335,6 +338,12 @@ impl Driver {
         &self.settings
     }
 
+    /// How programs on this machine reach the mesh.
+    #[must_use]
+    pub fn network(&self) -> &Network {
+        &self.network
+    }
+
     /// Status information that the Node does not track.
     #[must_use]
     pub fn report(&self) -> Report {
@@ -373,6 +382,9 @@ impl Driver {
 
     /// Notifies the peers, and undoes the changes to the machine, except for those that must outlast a restart.
     pub async fn close(mut self, shutdown: Shutdown) -> Closed {
+        if let Network::Stack(stack) = &self.network {
+            stack.close().await;
+        }
         if shutdown != Shutdown::Restart {
             // Do this while sessions still exist, so that the names of guests disappear on other nodes.
             self.node.begin_close(clock::now());

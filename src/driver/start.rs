@@ -16,8 +16,9 @@ use super::enrol::{DhtParams, Joined, Transports};
 use super::state::{self, Loaded, store_file};
 use super::{Progress, enrol, http_proxy};
 use crate::host::{self, GuardedHost, consent};
+use crate::stack::{Stack, StackDevice};
 use crate::store::StateDirectory;
-use crate::worker;
+use crate::{net, worker};
 use platform::device::Device;
 use platform::host::Host;
 use platform::multicast::MulticastClient;
@@ -70,6 +71,16 @@ pub struct Interface<D> {
     pub device: D,
     /// The system's index for it; 0 if the system does not know the device.
     pub index: u32,
+    /// How programs reach the mesh through it.
+    pub network: net::Network,
+}
+
+impl Interface<StackDevice> {
+    /// The interface of a node without privileges. Its host must be [`Stack::host`].
+    #[must_use]
+    pub fn userspace(device: StackDevice, stack: Stack) -> Self {
+        Self { device, index: 0, network: net::Network::Stack(stack) }
+    }
 }
 
 impl Interface<Tun> {
@@ -80,7 +91,7 @@ impl Interface<Tun> {
     pub fn tun(settings: &config::Settings, network: &Name) -> Result<Self> {
         let queues = Queues::for_workers(worker::count(settings.interface.workers));
         let device = Tun::create(&interface_name(settings, network)?, queues)?;
-        Ok(Self { index: device.index(), device })
+        Ok(Self { index: device.index(), device, network: net::Network::System })
     }
 }
 

@@ -51,7 +51,7 @@ pub struct Interface {
 }
 
 /// The packets that the machine routes into the mesh, accepts and forwards.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Routing {
     /// Name of the network.
     pub network: String,

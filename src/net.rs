@@ -1,0 +1,172 @@
+//! Connections that reach the mesh through the kernel or through the userspace [`Stack`], whichever the node has.
+
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::socket::connect_udp;
+use crate::stack::{self, Route, Stack};
+
+/// How programs on this machine reach the mesh. It is cheap to clone.
+#[derive(Debug, Clone)]
+pub enum Network {
+    /// Through the kernel and a TUN device.
+    System,
+    /// Through a stack in this process. Addresses outside the mesh are still reached through the kernel.
+    Stack(Stack),
+}
+
+impl Network {
+    /// Connects to any address, along its route.
+    ///
+    /// # Errors
+    /// Those of a connection, and `NetworkUnreachable` if the address has no route.
+    pub async fn connect(&self, remote: SocketAddr) -> io::Result<Connection> {
+        match self.stack_for(remote.ip())? {
+            Some(stack) => stack.connect(remote).await.map(Connection::Stack),
+            None => tokio::net::TcpStream::connect(remote).await.map(Connection::System),
+        }
+    }
+
+    /// Opens a UDP socket on a random port, which exchanges datagrams only with `remote`.
+    ///
+    /// # Errors
+    /// Like [`Network::connect`].
+    pub async fn connect_udp(&self, remote: SocketAddr) -> io::Result<Datagrams> {
+        let canonical = SocketAddr::new(remote.ip().to_canonical(), remote.port());
+        match self.stack_for(remote.ip())? {
+            Some(stack) => Ok(Datagrams::Stack(stack.bind(0)?, canonical)),
+            None => connect_udp(remote).await.map(Datagrams::System),
+        }
+    }
+
+    /// The stack, if traffic to `destination` must take it.
+    fn stack_for(&self, destination: IpAddr) -> io::Result<Option<&Stack>> {
+        let Self::Stack(stack) = self else { return Ok(None) };
+        match stack.route(destination) {
+            Route::Mesh => Ok(Some(stack)),
+            Route::Outside => Ok(None),
+            Route::Blocked => {
+                let message =
+                    format!("{destination} may be reached only through the mesh, which has no route to it");
+                Err(io::Error::new(ErrorKind::NetworkUnreachable, message))
+            }
+        }
+    }
+}
+
+/// A TCP connection.
+#[derive(Debug)]
+pub enum Connection {
+    /// One of the kernel.
+    System(tokio::net::TcpStream),
+    /// One of the userspace stack.
+    Stack(stack::TcpStream),
+}
+
+impl Connection {
+    /// The address of the other end.
+    ///
+    /// # Errors
+    /// If the kernel has forgotten it, because the connection was reset.
+    pub fn peer_addr(&self) -> io::Result<SocketAddr> {
+        match self {
+            Self::System(stream) => stream.peer_addr(),
+            Self::Stack(stream) => Ok(stream.peer_addr()),
+        }
+    }
+
+    /// The address of this end.
+    ///
+    /// # Errors
+    /// Any system error.
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        match self {
+            Self::System(stream) => stream.local_addr(),
+            Self::Stack(stream) => Ok(stream.local_addr()),
+        }
+    }
+
+    /// Makes the connection end with a reset, at the latest when it is dropped.
+    pub fn reset_when_closed(&self) {
+        match self {
+            Self::System(stream) => platform::proxy::reset_when_closed(stream),
+            Self::Stack(stream) => stream.reset(),
+        }
+    }
+
+    fn writer(&mut self) -> Pin<&mut (dyn AsyncWrite + Unpin)> {
+        match self {
+            Self::System(stream) => Pin::new(stream),
+            Self::Stack(stream) => Pin::new(stream),
+        }
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::System(stream) => Pin::new(stream).poll_read(context, buffer),
+            Self::Stack(stream) => Pin::new(stream).poll_read(context, buffer),
+        }
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        self.get_mut().writer().poll_write(context, data)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.get_mut().writer().poll_flush(context)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.get_mut().writer().poll_shutdown(context)
+    }
+}
+
+/// A UDP socket with one remote address.
+#[derive(Debug)]
+pub enum Datagrams {
+    /// One of the kernel.
+    System(tokio::net::UdpSocket),
+    /// One of the userspace stack, and the remote address.
+    Stack(stack::UdpSocket, SocketAddr),
+}
+
+impl Datagrams {
+    /// Sends a datagram, and returns its length in bytes.
+    ///
+    /// # Errors
+    /// If it is too long. The kernel also reports here that an earlier datagram was refused.
+    pub async fn send(&self, payload: &[u8]) -> io::Result<usize> {
+        match self {
+            Self::System(socket) => socket.send(payload).await,
+            Self::Stack(socket, remote) => socket.send_to(payload, *remote).await,
+        }
+    }
+
+    /// Receives a datagram from the remote address, and returns its length in bytes. Cancel-safe.
+    ///
+    /// # Errors
+    /// If the node has stopped. The kernel also reports here that an earlier datagram was refused.
+    pub async fn recv(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self {
+            Self::System(socket) => socket.recv(buffer).await,
+            Self::Stack(socket, remote) => loop {
+                let (length, from) = socket.recv_from(buffer).await?;
+                if from == *remote {
+                    return Ok(length);
+                }
+            },
+        }
+    }
+}

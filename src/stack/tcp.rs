@@ -1,0 +1,208 @@
+//! TCP: finds the connection or the listener of a segment, and knows which connections have something to send.
+//!
+//! smoltcp searches all of its sockets for each packet and each timer. So each connection has its own instance of it, and
+//! this table does the searching.
+
+mod buffers;
+mod connection;
+mod stream;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Instant;
+
+use tokio::sync::mpsc;
+use wire::offload::Offload;
+
+use super::limits::{CONNECTIONS_MAX, INCOMING_MAX, INCOMING_PER_SOURCE_MAX, POLL_INTERVAL_MIN};
+use super::ports::{self, Binding, Ports};
+use super::{Ends, icmp};
+use connection::{Connection, is_opening, refuse};
+
+pub use stream::{Incoming, TcpListener, TcpStream};
+
+/// Bytes that are kept of a SYN: the longest headers of IPv4 and TCP. Data in a SYN needs TCP Fast Open.
+const SYN_LENGTH_MAX: usize = 120;
+
+/// All connections and listeners.
+#[derive(Default)]
+pub(super) struct Table {
+    /// A connection stays while its stream exists.
+    connections: BTreeMap<Ends, Entry>,
+    /// The SYNs that a listener has not yet accepted or refused.
+    unanswered: BTreeMap<Ends, Vec<u8>>,
+    /// `unanswered` bounds the channels.
+    listeners: Ports<mpsc::UnboundedSender<Ends>>,
+    /// The connections that may have something to send, in the order of their turns.
+    ready: VecDeque<Ends>,
+    timers: BTreeSet<(Instant, Ends)>,
+}
+
+struct Entry {
+    connection: Connection,
+    /// Whether it is in [`Table::ready`].
+    is_ready: bool,
+    /// Its entry in [`Table::timers`]. It may be earlier than necessary, so that it does not move with each segment.
+    timer: Option<Instant>,
+}
+
+/// The side of the worker.
+impl Table {
+    /// Handles a segment, and returns an immediate answer.
+    pub(super) fn receive(
+        &mut self,
+        ends: Ends,
+        binding: Binding,
+        packet: &[u8],
+        now: Instant,
+    ) -> Option<Vec<u8>> {
+        if let Some(connection) = self.touch(ends) {
+            return connection.receive(packet, now);
+        }
+        if self.unanswered.contains_key(&ends) {
+            return None;
+        }
+        let listener = self.listeners.0.get(&binding);
+        let Some(listener) = listener.filter(|_| is_opening(packet) && self.has_room_for(ends.remote.ip()))
+        else {
+            return refuse(packet);
+        };
+        if packet.len() <= SYN_LENGTH_MAX && listener.send(ends).is_ok() {
+            self.unanswered.insert(ends, packet.to_vec());
+        }
+        None
+    }
+
+    fn has_room_for(&self, source: IpAddr) -> bool {
+        let count = self.connections.len() + self.unanswered.len();
+        let all = self.connections.keys().chain(self.unanswered.keys());
+        count < INCOMING_PER_SOURCE_MAX
+            || (count < INCOMING_MAX
+                && all.filter(|ends| ends.remote.ip() == source).count() < INCOMING_PER_SOURCE_MAX)
+    }
+
+    pub(super) fn handle_error(&mut self, ends: Ends, error: icmp::Error) {
+        if let Some(connection) = self.touch(ends) {
+            connection.handle_error(error);
+        }
+    }
+
+    /// Whether [`Table::poll_segment`] has work.
+    pub(super) fn has_output(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Writes the next segment or superpacket into `buffer`. Returns its offload information and its length in bytes.
+    pub(super) fn poll_segment(&mut self, buffer: &mut [u8], now: Instant) -> Option<(Offload, usize)> {
+        loop {
+            let ends = self.ready.pop_front()?;
+            let Some(entry) = self.connections.get_mut(&ends) else { continue };
+            if let Some(segment) = entry.connection.transmit(buffer, now) {
+                self.ready.push_back(ends);
+                return Some(segment);
+            }
+            entry.is_ready = false;
+            let is_finished = entry.connection.is_finished();
+            let deadline = entry.connection.deadline().map(|deadline| deadline.max(now + POLL_INTERVAL_MIN));
+            let timer = if is_finished { None } else { deadline.into_iter().chain(entry.timer).min() };
+            let before = std::mem::replace(&mut entry.timer, timer);
+            if before != timer {
+                if let Some(before) = before {
+                    self.timers.remove(&(before, ends));
+                }
+                self.timers.extend(timer.map(|timer| (timer, ends)));
+            }
+            if is_finished {
+                self.connections.remove(&ends);
+            }
+        }
+    }
+
+    /// When to call [`Table::handle_timeout`].
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.timers.first().map(|(deadline, _)| *deadline)
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant) {
+        while let Some(&(deadline, ends)) = self.timers.first()
+            && deadline <= now
+        {
+            self.timers.pop_first();
+            self.connections.entry(ends).and_modify(|entry| entry.timer = None);
+            self.touch(ends);
+        }
+    }
+
+    /// Whether the peers have acknowledged everything that was written.
+    pub(super) fn is_delivered(&mut self) -> bool {
+        self.connections.values_mut().all(|entry| entry.connection.is_delivered())
+    }
+
+    /// Resets the connections whose end the peer has not seen.
+    pub(super) fn reset_open(&mut self) {
+        for ends in self.connections.keys().copied().collect::<Vec<_>>() {
+            if let Some(connection) = self.touch(ends)
+                && !connection.has_ended_in_order()
+            {
+                connection.fail(ErrorKind::NotConnected);
+            }
+        }
+    }
+
+    /// Wakes all tasks with an error.
+    pub(super) fn stop(&mut self) {
+        self.connections.values_mut().for_each(|entry| entry.connection.fail(ErrorKind::NotConnected));
+        self.listeners.0.clear();
+    }
+}
+
+/// The side of the streams.
+impl Table {
+    /// The connection, for a change after which it may have something to send.
+    fn touch(&mut self, ends: Ends) -> Option<&mut Connection> {
+        let entry = self.connections.get_mut(&ends)?;
+        if !std::mem::replace(&mut entry.is_ready, true) {
+            self.ready.push_back(ends);
+        }
+        Some(&mut entry.connection)
+    }
+
+    /// Opens a connection from a free port of `source`. `mtu` is in bytes.
+    fn connect(&mut self, source: IpAddr, remote: SocketAddr, mtu: u16, now: Instant) -> io::Result<Ends> {
+        if self.connections.len() >= CONNECTIONS_MAX {
+            let message = format!("this node already has {CONNECTIONS_MAX} connections");
+            return Err(io::Error::new(ErrorKind::QuotaExceeded, message));
+        }
+        let from = |port| Ends { remote, local: SocketAddr::new(source, port) };
+        let port = ports::ephemeral(|port| {
+            let is_known =
+                self.connections.contains_key(&from(port)) || self.unanswered.contains_key(&from(port));
+            !is_known && !self.listeners.0.contains_key(&Binding::Port(port)) && from(port).local != remote
+        })?;
+        let ends = from(port);
+        self.add(ends, mtu, now)?.connect(ends)?;
+        Ok(ends)
+    }
+
+    /// Answers a SYN with a connection.
+    fn accept(&mut self, ends: Ends, mtu: u16, now: Instant) -> io::Result<()> {
+        let syn = self.unanswered.get(&ends).ok_or(ErrorKind::ConnectionAborted)?.clone();
+        self.add(ends, mtu, now)?.accept(ends, &syn, now);
+        self.unanswered.remove(&ends);
+        Ok(())
+    }
+
+    /// The reset for a SYN, unless it was accepted.
+    fn refuse(&mut self, ends: Ends) -> Option<Vec<u8>> {
+        refuse(&self.unanswered.remove(&ends)?)
+    }
+
+    fn add(&mut self, ends: Ends, mtu: u16, now: Instant) -> io::Result<&mut Connection> {
+        let used = self.connections.values().map(|entry| entry.connection.usage.cost()).sum();
+        let connection = Connection::new(buffers::Usage::for_new(used), mtu, now)?;
+        self.ready.push_back(ends);
+        let entry = Entry { connection, is_ready: true, timer: None };
+        Ok(&mut self.connections.entry(ends).insert_entry(entry).into_mut().connection)
+    }
+}
