@@ -124,7 +124,7 @@ impl Driver {
         let offers = loaded.offers.clone();
         let network_name = loaded.network.name.to_string();
         let port = udp.port();
-        let mut node = params::make_node(loaded, &settings, udp.test_port());
+        let mut node = params::make_node(loaded, &settings, &network, udp.test_port());
         let (guests, guest_datagrams) = Guests::new(guest_key, node.drops());
         let (to_node, from_worker) = channel(SLOW_MAX);
         let (to_worker, from_node) = mpsc::sync_channel(RELEASED_MAX);
@@ -139,7 +139,7 @@ impl Driver {
             host: HostManager::new(host, node.claims(), params),
             firewall: Firewall::default(),
             shared: Arc::new(shared),
-            services: Services::new(device.name(), snapshots.zone()),
+            services: Services::new(device.name(), network.clone(), snapshots.zone()),
             lookups: Lookups::default(),
             pings: Pings::default(),
             rotation: KeyRotation::new(&settings, underlay.clone()),
@@ -457,7 +457,7 @@ impl Driver {
                     self.host.handle_new_addresses();
                 }
                 Output::Guests(hosted) => self.set_guests(&hosted),
-                Output::Routes(routes) => self.host.handle_routes(routes),
+                Output::Routes(routes) => self.set_routes(routes),
                 Output::Zone(zone) => {
                     self.snapshots.publish_zone(zone);
                     self.host.handle_new_names();
@@ -483,6 +483,11 @@ impl Driver {
             self.services.handle_certificate(&mut self.node, name);
         }
         self.events.push_back(Event::Node(event));
+    }
+
+    fn set_routes(&mut self, routes: overlay::HostRoutes) {
+        self.services.handle_served_routes(&routes.served);
+        self.host.handle_routes(routes);
     }
 
     /// Opens and closes the tunnels of guests, and permits their DNS queries for names outside the mesh.
@@ -583,7 +588,7 @@ impl Driver {
             self.node.handle_exposure(consent::exposure(&settings.inbound));
         }
         if has("broadcast") {
-            self.node.handle_broadcast_consent(settings.broadcast.enabled);
+            self.node.handle_broadcast_consent(params::allows_broadcast(&settings, &self.network));
             self.host.handle_broadcast_settings(&settings.broadcast);
         }
         if has("service") {

@@ -10,8 +10,14 @@ use wire::record::MachineReport;
 
 use super::state::Loaded;
 use crate::host::consent;
+use crate::net::Network;
 
-pub(super) fn make_node(loaded: Loaded, settings: &config::Settings, test_port: u16) -> Node {
+pub(super) fn make_node(
+    loaded: Loaded,
+    settings: &config::Settings,
+    network: &Network,
+    test_port: u16,
+) -> Node {
     let params = Params {
         identity: loaded.identity,
         network: loaded.network,
@@ -41,7 +47,7 @@ pub(super) fn make_node(loaded: Loaded, settings: &config::Settings, test_port: 
     };
     let mut node = Node::new(params, clock::now());
     node.handle_exposure(consent::exposure(&settings.inbound));
-    node.handle_broadcast_consent(settings.broadcast.enabled);
+    node.handle_broadcast_consent(allows_broadcast(settings, network));
     node.handle_invite_urls(loaded.invite_urls);
     node.handle_offers(loaded.offers, clock::now());
     let report = MachineReport::new(&process::system_name(), env!("CARGO_PKG_VERSION"));
@@ -56,6 +62,11 @@ pub(super) fn apply(node: &mut Node, settings: &config::Settings) {
     let rekey_after = Duration::from_secs(settings.session.rekey_after_s);
     node.handle_settings(rekey_after, hop_params(settings), exit_params(settings), clock::now());
     node.handle_endpoints(own_endpoints(settings), clock::now());
+}
+
+/// Whether this machine takes part in broadcast. On the stack, no program could receive it.
+pub(super) fn allows_broadcast(settings: &config::Settings, network: &Network) -> bool {
+    settings.broadcast.enabled && matches!(network, Network::System)
 }
 
 /// The DNS names and URLs under which this machine can be reached.

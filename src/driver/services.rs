@@ -12,16 +12,21 @@ use overlay::{
 };
 use platform::clock;
 use wire::Name;
+use wire::record::AdvertisedRoute;
 use wire::service::{Protocol, Version};
 
 use crate::error::{CallError, CallErrorKind};
 use crate::health::{Checker, Listener, Listeners, Verdict};
+use crate::net::Network;
 use crate::proxy::{DialError, Identity, ProxyError, ServiceProxy, UpstreamDialer, identity};
 
 /// The value in the configuration that lets every member publish under the same name.
 const ANY: &str = "any";
 /// The port of HTTPS services, unless the user chooses another.
 const HTTPS_PORT: u16 = 443;
+/// The warning for a server that members reach only through the proxy.
+const LOOKS_LOCAL: &str = "Hopmesh proxies to the server, so all callers look local to it: make sure that it does not \
+    trust them for that. `hopmesh whois` and --proxy-protocol tell it who is calling.";
 
 /// The result of withdrawing a service.
 #[derive(Debug, Clone, Copy)]
@@ -56,19 +61,23 @@ pub struct Services {
     addresses: Vec<IpAddr>,
     /// The mesh addresses of our guests, by name.
     guests: BTreeMap<String, Vec<IpAddr>>,
+    /// Whether the node is on its own stack.
+    is_on_stack: bool,
 }
 
 impl Services {
-    pub(super) fn new(interface: &str, zone: Arc<ArcSwap<Zone>>) -> Self {
-        let dialer = UpstreamDialer::new(zone);
+    pub(super) fn new(interface: &str, network: Network, zone: Arc<ArcSwap<Zone>>) -> Self {
+        let is_on_stack = matches!(network, Network::Stack(_));
+        let dialer = UpstreamDialer::new(network, zone);
         Self {
             health: Checker::new(dialer.clone()),
-            listeners: Listeners::new(),
+            listeners: Listeners::new(is_on_stack),
             proxy: ServiceProxy::new(interface, dialer),
             configured: BTreeSet::new(),
             failed: vec![],
             addresses: vec![],
             guests: BTreeMap::new(),
+            is_on_stack,
         }
     }
 
@@ -87,6 +96,13 @@ impl Services {
         self.configured.remove(&identity);
         self.refresh(node);
         Ok(())
+    }
+
+    /// Declares that the server of a service is another program. On the stack, members reach it only through the proxy.
+    #[must_use]
+    pub fn for_other_program(&self, mut service: PublishedService) -> PublishedService {
+        service.proxies_loopback |= self.is_on_stack && service.target.is_none() && service.guest().is_none();
+        service
     }
 
     /// Withdraws one version of a service, or all versions that this machine publishes.
@@ -125,7 +141,19 @@ impl Services {
             return application_warning(service.target.as_ref()?, service.port, &self.proxy);
         }
         let port = service.port;
-        match self.listeners.of(service)? {
+        let listener = self.listeners.of(service)?;
+        if self.listeners.always_proxies(service) {
+            if !self.is_reachable(&self.listeners.adapt(service)) {
+                return Some(
+                    "Hopmesh cannot proxy to the server: `hopmesh status` shows the reason.".to_owned(),
+                );
+            }
+            let is_absent = matches!(listener, Listener::Absent | Listener::Left(_) | Listener::Released);
+            if !is_absent || !self.listeners.can_list() || service.health == HealthCheck::None {
+                return (!service.sends_proxy_header).then(|| LOOKS_LOCAL.to_owned());
+            }
+        }
+        match listener {
             Listener::Absent | Listener::Left(_) | Listener::Released
                 if service.proxies_loopback && service.health != HealthCheck::None =>
             {
@@ -199,6 +227,11 @@ impl Services {
         self.refresh(node);
     }
 
+    /// Notes the subnets that this machine is a router for, and whether it is an exit.
+    pub(super) fn handle_served_routes(&mut self, routes: &[AdvertisedRoute]) {
+        self.proxy.serve_routes(routes);
+    }
+
     /// Notes whether the host redirects ports. [`Self::retry`] opens the proxies that have waited for it.
     pub(super) fn set_can_redirect(&mut self, can_redirect: bool) {
         self.proxy.can_redirect = can_redirect;
@@ -255,13 +288,14 @@ impl Services {
             let problem = service.problem?;
             Some(format!("Service {} cannot be proxied to {}: {problem}.", service.name, service.target))
         });
-        failed.chain(unproxied).chain(self.health.problems()).collect()
+        failed.chain(unproxied).chain(self.proxy.route_problems()).chain(self.health.problems()).collect()
     }
 
     fn publish_declared(&mut self, node: &mut Node, services: Vec<config::Service>) {
         for service in services {
             let published = parse_declared(&service).and_then(|(definition, nodes)| {
                 let identity = identity(&definition);
+                let definition = self.for_other_program(definition);
                 self.offer(node, definition, &nodes, Node::publish_configured)?;
                 self.configured.insert(identity);
                 Ok(())
@@ -290,6 +324,7 @@ impl Services {
             let message = format!("this machine has no guest {guest}: `hopmesh guest list` shows all guests");
             return Err(CallError::new(CallErrorKind::NotFound, message));
         }
+        check_shared_server(node, &definition)?;
         if let Sharing::Nodes(ids) = &mut definition.sharing {
             for selector in sharing_nodes {
                 ids.push(node.select(selector)?.node);
@@ -352,7 +387,7 @@ impl Services {
             node.handle_ipv4_only_server(
                 &ours.name,
                 version,
-                listener == Some(Listener::Ipv4Only),
+                listener == Some(Listener::Ipv4Only) && ours.target.is_none(),
                 clock::now(),
             );
         }
@@ -377,6 +412,24 @@ impl Services {
             ours.guest().and_then(|guest| self.guests.get(guest)).unwrap_or(&self.addresses).clone()
         });
     }
+}
+
+/// Services with the same server share a proxy, so they must agree on the PROXY header. Without it, callers could send
+/// their own.
+fn check_shared_server(node: &Node, new: &PublishedService) -> Result<(), CallError> {
+    let disagrees = |other: &&PublishedService| {
+        (other.protocol, other.port) == (new.protocol, new.port)
+            && other.proxies_loopback
+            && new.proxies_loopback
+            && other.sends_proxy_header != new.sends_proxy_header
+            && identity(other) != identity(new)
+    };
+    let Some(other) = node.published_services().find(disagrees) else { return Ok(()) };
+    let message = format!(
+        "the service {} has the same server, so both need --proxy-protocol or neither: withdraw it first",
+        other.name
+    );
+    Err(CallError::new(CallErrorKind::Precondition, message))
 }
 
 /// Warns if the application of an HTTPS service runs on this machine, and is absent or can be reached directly.
@@ -465,6 +518,7 @@ fn cannot_proxy(error: &ProxyError) -> CallError {
         ProxyError::Thread(_) => CallErrorKind::Internal,
         ProxyError::UpstreamDialer(_)
         | ProxyError::InUse(..)
+        | ProxyError::InUseOnStack(_)
         | ProxyError::NotPermitted(..)
         | ProxyError::HttpsInUse(_)
         | ProxyError::HttpsNotPermitted(_)

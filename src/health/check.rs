@@ -1,13 +1,14 @@
 //! A single health check: a TCP connection, optionally with an HTTP request.
 
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 
 use overlay::{HealthCheck, HttpPath};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::proxy::{DialError, UpstreamDialer};
+use crate::net::{Connection, Network};
+use crate::proxy::{DialError, UpstreamDialer, header};
 
 use super::CheckTarget;
 use super::limits::{CHECK_TIMEOUT, HEAD_LENGTH_MAX, REST_LENGTH_MAX, REST_TIMEOUT};
@@ -50,10 +51,11 @@ impl CheckFailure {
     }
 }
 
-/// Runs one check.
+/// Runs one check. With `needs_header`, it starts with a PROXY header.
 pub(super) async fn check(
     health: &HealthCheck,
     at: &CheckTarget,
+    needs_header: bool,
     dialer: &UpstreamDialer,
 ) -> Result<(), CheckFailure> {
     let path = match health {
@@ -64,10 +66,13 @@ pub(super) async fn check(
         HealthCheck::Http(path) => Some(path),
     };
     let checked = async {
-        let (stream, host) = match at {
-            CheckTarget::Own(addresses) => (TcpStream::connect(&addresses[..]).await?, None),
+        let (mut stream, host) = match at {
+            CheckTarget::Own(addresses) => (connect(dialer.network(), addresses).await?, None),
             CheckTarget::Target(target) => (dialer.connect(target).await?, Some(target.to_string())),
         };
+        if needs_header {
+            stream.write_all(&header::without_client()).await?;
+        }
         match path {
             None => Ok(None),
             Some(path) => status(stream, host, path).await.map(Some),
@@ -82,13 +87,25 @@ pub(super) async fn check(
     }
 }
 
+/// Connects to the first address that accepts the connection.
+async fn connect(network: &Network, addresses: &[SocketAddr]) -> io::Result<Connection> {
+    let mut outcome = Err(ErrorKind::AddrNotAvailable.into());
+    for address in addresses {
+        outcome = network.connect(*address).await;
+        if outcome.is_ok() {
+            break;
+        }
+    }
+    outcome
+}
+
 /// Requests `path` and reads the response up to its status code. Without a `host`, the `Host` header contains the
 /// address.
 async fn status(
-    mut stream: TcpStream,
+    mut stream: Connection,
     host: Option<String>,
     path: &HttpPath,
-) -> Result<(u16, TcpStream), CheckFailure> {
+) -> Result<(u16, Connection), CheckFailure> {
     let host = match host {
         Some(host) => host,
         None => stream.peer_addr()?.to_string(),

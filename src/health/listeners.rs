@@ -37,16 +37,18 @@ pub(crate) struct Listeners {
     /// The user of the first server at each port.
     owners: BTreeMap<(Protocol, u16), u32>,
     ticks: Interval,
-    /// Whether the log already says that the kernel does not list sockets.
-    has_warned: bool,
+    /// Whether the node is on its own stack, so that members reach no server without the proxy.
+    is_on_stack: bool,
+    /// Whether the system has listed its sockets at the last attempt.
+    can_list: bool,
 }
 
 impl Listeners {
     /// Must run on a tokio runtime.
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(is_on_stack: bool) -> Self {
         let mut ticks = interval(SCAN_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { found: BTreeMap::new(), owners: BTreeMap::new(), ticks, has_warned: false }
+        Self { found: BTreeMap::new(), owners: BTreeMap::new(), ticks, is_on_stack, can_list: true }
     }
 
     /// Selects the ports to follow. Call [`Listeners::scan`] next.
@@ -102,6 +104,9 @@ impl Listeners {
     pub(crate) fn adapt(&self, service: &PublishedService) -> PublishedService {
         let mut adapted = service.clone();
         let listener = self.of(service).unwrap_or(Listener::Absent);
+        if self.always_proxies(service) {
+            return self.adapt_to_proxy(adapted, listener);
+        }
         if let Listener::Loopback(ip) | Listener::Left(ip) = listener {
             adapted.target = SocketAddr::new(ip, service.port).to_string().parse().ok();
         }
@@ -116,13 +121,52 @@ impl Listeners {
         adapted
     }
 
+    /// Whether members reach the server of a service through the proxy, wherever it listens.
+    pub(crate) fn always_proxies(&self, service: &PublishedService) -> bool {
+        follows_server(service)
+            && service.proxies_loopback
+            && (self.is_on_stack || service.sends_proxy_header)
+    }
+
+    /// Whether the listeners are known. Otherwise, they all seem absent.
+    pub(crate) fn can_list(&self) -> bool {
+        self.can_list
+    }
+
+    /// The proxy stays open without a server, so it does not depend on the list of sockets.
+    fn adapt_to_proxy(&self, mut service: PublishedService, listener: Listener) -> PublishedService {
+        let host = match listener {
+            // `localhost` prefers 127.0.0.1, where another user could listen.
+            Listener::Loopback(IpAddr::V6(_)) | Listener::Left(IpAddr::V6(_)) => "[::1]",
+            Listener::Loopback(_)
+            | Listener::Left(_)
+            | Listener::Absent
+            | Listener::Released
+            | Listener::Ipv4Only
+            | Listener::Mesh => "localhost",
+        };
+        service.target = format!("{host}:{}", service.port).parse().ok();
+        if service.health == HealthCheck::Listening {
+            let is_listed = matches!(listener, Listener::Loopback(_) | Listener::Ipv4Only | Listener::Mesh);
+            service.health = match service.protocol {
+                Protocol::Tcp if !is_listed => HealthCheck::Tcp,
+                // Nothing but the list reveals a UDP server.
+                Protocol::Udp if !is_listed && self.can_list => HealthCheck::Listening,
+                Protocol::Tcp | Protocol::Udp => HealthCheck::None,
+            };
+        }
+        service
+    }
+
     fn at_port_of(&self, service: &PublishedService) -> Listener {
         self.found.get(&(service.protocol, service.port)).copied().unwrap_or(Listener::Absent)
     }
 
     fn list(&mut self, protocol: Protocol) -> Vec<ServerSocket> {
-        listeners::list(protocol).unwrap_or_else(|error| {
-            if !std::mem::replace(&mut self.has_warned, true) {
+        let listed = listeners::list(protocol);
+        let could_list = std::mem::replace(&mut self.can_list, listed.is_ok());
+        listed.unwrap_or_else(|error| {
+            if could_list && !self.is_on_stack {
                 tracing::warn!(
                     %error,
                     "the kernel does not list its sockets: publish servers on 127.0.0.1 with --to, and UDP with --health none"
@@ -162,6 +206,7 @@ fn classify(bound: &[IpAddr], mesh: &[IpAddr]) -> Listener {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::health::tests::published;
 
     #[test]
     fn only_its_own_user_and_root_can_take_over_from_a_server_on_loopback() {
@@ -173,6 +218,18 @@ mod tests {
                 assert_eq!(bound_addresses(&sockets[..1], 1000).len(), 1);
             }
         }
+    }
+
+    #[tokio::test]
+    async fn on_the_stack_a_service_is_checked_by_connecting_if_the_system_lists_no_sockets() {
+        let listeners = Listeners { can_list: false, ..Listeners::new(true) };
+        let tcp = PublishedService { proxies_loopback: true, ..published("web", 80, "listening") };
+        let udp = PublishedService { protocol: Protocol::Udp, ..tcp.clone() };
+        let adapted = listeners.adapt(&tcp);
+        assert_eq!((adapted.health, adapted.target), (HealthCheck::Tcp, "localhost:80".parse().ok()));
+        assert_eq!(listeners.adapt(&udp).health, HealthCheck::None);
+        let in_program = published("chat", 80, "none");
+        assert_eq!(listeners.adapt(&in_program).target, None, "localhost must stay closed");
     }
 
     #[test]

@@ -65,6 +65,8 @@ struct Check {
     identity: Identity,
     health: HealthCheck,
     at: CheckTarget,
+    /// Whether the server expects a PROXY header.
+    needs_header: bool,
     /// Whether the server is a guest, such as the replica of a workload. Its program starts, repairs and withdraws it.
     is_guest: bool,
     /// Keeps a late verdict from an aborted task from being attributed to its successor.
@@ -113,8 +115,11 @@ impl Checker {
                 Some(target) => CheckTarget::Target(target.clone()),
                 None => CheckTarget::Own(addresses(published).iter().map(own).collect()),
             };
-            let unchanged =
-                before.remove(&identity).filter(|(old, _)| old.health == published.health && old.at == at);
+            let unchanged = before.remove(&identity).filter(|(old, _)| {
+                old.health == published.health
+                    && old.at == at
+                    && old.needs_header == published.sends_proxy_header
+            });
             let running = unchanged.unwrap_or_else(|| self.start(published, at));
             self.running.insert(identity, running);
         }
@@ -146,6 +151,7 @@ impl Checker {
             identity: identity(published),
             health: published.health.clone(),
             at,
+            needs_header: published.sends_proxy_header,
             is_guest: published.guest().is_some(),
             number: self.started,
             problem: Mutex::default(),
@@ -176,7 +182,7 @@ impl Check {
     /// next one.
     async fn once(&self, judge: &mut CheckHistory, reported: &mut Option<bool>) {
         let slot = self.shared.slots.acquire().await.expect("the semaphore is never closed");
-        let result = check(&self.health, &self.at, &self.shared.dialer).await;
+        let result = check(&self.health, &self.at, self.needs_header, &self.shared.dialer).await;
         drop(slot);
         let is_healthy = judge.judge(result.is_ok());
         let problem = result.err().filter(|_| !is_healthy).map(|failure| self.describe(&failure));

@@ -17,7 +17,7 @@ use super::*;
 const QUICK: Duration = Duration::from_millis(10);
 const LOCAL: [IpAddr; 1] = [IpAddr::V4(Ipv4Addr::LOCALHOST)];
 
-fn published(name: &str, port: u16, health: &str) -> PublishedService {
+pub(super) fn published(name: &str, port: u16, health: &str) -> PublishedService {
     PublishedService {
         name: name.parse().unwrap(),
         version: None,
@@ -41,11 +41,11 @@ fn verdict(name: &str, is_healthy: bool) -> Verdict {
 /// A dialer for targets in a network without nodes.
 fn dialer() -> UpstreamDialer {
     let zone = overlay::Zone::empty("home".parse().unwrap(), wire::NodeId([1; 32]));
-    UpstreamDialer::new(Arc::new(arc_swap::ArcSwap::from_pointee(zone)))
+    UpstreamDialer::new(crate::net::Network::System, Arc::new(arc_swap::ArcSwap::from_pointee(zone)))
 }
 
 async fn at(health: &HealthCheck, addresses: &[SocketAddr]) -> Result<(), CheckFailure> {
-    check(health, &CheckTarget::Own(addresses.to_vec()), &dialer()).await
+    check(health, &CheckTarget::Own(addresses.to_vec()), false, &dialer()).await
 }
 
 async fn listener() -> (TcpListener, SocketAddr) {
@@ -214,7 +214,7 @@ async fn the_host_header_names_the_target() {
     let (address, mut requests) = serve(b"HTTP/1.1 200 OK\r\n\r\n").await;
     let target = format!("localhost:{}", address.port());
     let place = CheckTarget::Target(target.parse().unwrap());
-    check(&"http:/".parse().unwrap(), &place, &dialer()).await.unwrap();
+    check(&"http:/".parse().unwrap(), &place, false, &dialer()).await.unwrap();
     let request = requests.recv().await.unwrap();
     assert!(request.contains(&format!("\r\nHost: {target}\r\n")), "{request}");
 }

@@ -7,12 +7,9 @@ mod exchange;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
-use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use overlay::Certificate;
-use platform::proxy::{prepare, reset_when_closed};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
@@ -22,10 +19,10 @@ use tokio_rustls::rustls::{self, ServerConfig};
 use wire::Name;
 
 use super::connection_limit::{ConnectionLimit, Permit};
-use super::limits::{HANDSHAKE_TIMEOUT, HANDSHAKES_MAX};
+use super::limits::HANDSHAKE_TIMEOUT;
 use super::listening::Bound;
+use super::socket::{Flow, Incoming, TcpListener};
 use super::{Common, ProxyError, Upstream};
-use crate::socket::accept_all;
 use crate::sync::lock;
 use exchange::Exchange;
 
@@ -64,7 +61,7 @@ impl Drop for Registration {
 
 impl Sites {
     pub(super) fn new(common: Arc<Common>) -> Self {
-        let handshakes = ConnectionLimit::total(HANDSHAKES_MAX);
+        let handshakes = ConnectionLimit::total(common.limits.connections.per_service);
         Self { sites: Mutex::default(), certificates: Mutex::default(), handshakes, common }
     }
 
@@ -125,40 +122,34 @@ fn tls_settings(certificate: &Certificate) -> Result<ServerConfig, rustls::Error
 
 /// Accepts connections on one socket, forever. Dropping the future closes them.
 pub(super) async fn serve(listener: Bound<TcpListener>, sites: Arc<Sites>) {
-    accept_all(&listener.socket, |stream, source, tasks| {
-        let Some(permit) = sites.handshakes.take_within(&sites.common.connections, source) else {
+    let serving = listener.socket.serve_all(|flow, client, tasks| {
+        let Some(permit) = sites.handshakes.take_within(&sites.common.connections, flow.source.ip()) else {
             lock(&sites.common.counters).refused += 1;
-            return reset_when_closed(&stream);
+            return;
         };
         let sites = sites.clone();
         tasks.spawn(async move {
-            if let Err(error) = serve_connection(stream, source, permit, &sites).await {
-                tracing::debug!(%source, %error, "an HTTPS connection failed");
+            if let Err(error) = serve_connection(flow, client, permit, &sites).await {
+                tracing::debug!(?flow, %error, "an HTTPS connection failed");
             }
         });
-    })
-    .await;
+    });
+    serving.await;
 }
 
-async fn serve_connection(
-    stream: TcpStream,
-    source: IpAddr,
-    handshake: Permit,
-    sites: &Sites,
-) -> io::Result<()> {
-    let port = stream.local_addr()?.port();
-    // These options are only optimizations.
-    let _refused = prepare(&stream);
+async fn serve_connection(flow: Flow, client: Incoming, handshake: Permit, sites: &Sites) -> io::Result<()> {
+    let port = flow.destination.port();
+    let stream = client.accept()?.into_inner();
     let start = timeout(HANDSHAKE_TIMEOUT, LazyConfigAcceptor::new(Acceptor::default(), stream)).await??;
     let requested = start.client_hello().server_name().unwrap_or_default().to_ascii_lowercase();
     let (mut site, domain, settings) = sites.find(port, &requested).ok_or(io::ErrorKind::NotFound)?;
     drop(handshake);
-    let Some(_permit) = site.upstream.permit(source) else {
+    let Some(_permit) = site.upstream.permit(flow.source.ip()) else {
         site.upstream.count(|counters| counters.refused += 1);
         return Err(io::ErrorKind::QuotaExceeded.into());
     };
     let stream = timeout(HANDSHAKE_TIMEOUT, start.into_stream(settings)).await??;
-    let exchange = Exchange::new(site.upstream, domain, source);
+    let exchange = Exchange::new(site.upstream, domain, flow);
     tokio::select! {
         outcome = exchange.run(stream) => outcome.map_err(io::Error::other),
         _withdrawn = site.open.changed() => Ok(()),

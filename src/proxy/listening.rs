@@ -6,15 +6,18 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Weak, mpsc};
 
-use overlay::PublishedService;
-use tokio::net::{TcpListener, UdpSocket};
+use overlay::{PublishedService, Target};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use wire::service::Protocol;
 
+use super::gateway::ServedRoutes;
 use super::https::{self, Registration, Sites};
 use super::limits::{CLOSE_TIMEOUT, RESOLVING_MAX};
-use super::{ProxyError, Upstream, tcp, udp};
+use super::socket::{TcpListener, UdpSocket};
+use super::{Common, Destination, ProxyError, Upstream, tcp, udp};
+use crate::net::Network;
+use crate::stack::Stack;
 use crate::sync::Task;
 use platform::host::ServiceRedirect;
 use platform::proxy::{self, Obstacle, obstacle};
@@ -71,40 +74,90 @@ impl Thread {
         if let Some(task) = shared_key.as_ref().and_then(|key| self.shared.get(key)?.upgrade()) {
             return Ok((address.port(), task));
         }
-        let _entered = self.runtime.enter();
-        let (open, closed) = mpsc::channel();
-        let port;
-        let task = match upstream.protocol {
+        let runtime = self.runtime.clone();
+        let _entered = runtime.enter();
+        let network = upstream.common.dialer.network().clone();
+        let (port, task) = match upstream.protocol {
             Protocol::Tcp => {
-                let listen = if sites.is_some() { proxy::listen_beside_streams } else { proxy::listen };
-                let socket = TcpListener::from_std(bind(&mut self.sockets, || listen(address, interface))?)?;
-                port = socket.local_addr()?.port();
-                let listener = Bound { socket, _open: open };
-                match sites {
-                    Some(sites) => tokio::spawn(https::serve(listener, sites)),
-                    None => tokio::spawn(tcp::serve(listener, upstream)),
-                }
+                let open = || listen(&network, address, interface, sites.is_some());
+                let (socket, port) = bind(&mut self.sockets, open)?;
+                let task = match sites {
+                    Some(sites) => self.spawn(socket, |socket| https::serve(socket, sites)),
+                    None => self.spawn(socket, |socket| tcp::serve(socket, upstream)),
+                };
+                (port, task)
             }
             Protocol::Udp => {
-                let socket =
-                    UdpSocket::from_std(bind(&mut self.sockets, || proxy::receive(address, interface))?)?;
-                port = socket.local_addr()?.port();
-                tokio::spawn(udp::serve(Arc::new(Bound { socket, _open: open }), upstream))
+                let (socket, port) = bind(&mut self.sockets, || receive(&network, address, interface))?;
+                (port, self.spawn(socket, |socket| udp::serve(Arc::new(socket), upstream)))
             }
         };
-        let task = Arc::new(Task(task));
-        self.sockets.retain(|socket| socket.closed.try_recv() == Err(mpsc::TryRecvError::Empty));
-        self.sockets.push(OpenSocket { task: Arc::downgrade(&task), closed });
         self.shared.retain(|_, task| task.strong_count() > 0);
         self.shared.extend(shared_key.map(|key| (key, Arc::downgrade(&task))));
         Ok((port, task))
     }
+
+    /// Starts the tasks that continue the traffic which the stack receives for `routes`.
+    pub(super) fn serve_gateway(
+        &mut self,
+        stack: &Stack,
+        routes: &Arc<ServedRoutes>,
+        common: &Arc<Common>,
+    ) -> io::Result<[Arc<Task>; 2]> {
+        let (listener, socket) = stack.forwarded()?;
+        let upstream =
+            |protocol| Arc::new(Upstream::new(protocol, Destination::Routed(routes.clone()), common.clone()));
+        Ok([
+            self.spawn(TcpListener::Stack(listener), |socket| tcp::serve(socket, upstream(Protocol::Tcp))),
+            self.spawn(UdpSocket::Stack(socket), |socket| {
+                udp::serve(Arc::new(socket), upstream(Protocol::Udp))
+            }),
+        ])
+    }
+
+    /// Starts the task that owns a socket.
+    fn spawn<S, F>(&mut self, socket: S, serve: impl FnOnce(Bound<S>) -> F) -> Arc<Task>
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (open, closed) = mpsc::channel();
+        let task = Arc::new(Task(self.runtime.spawn(serve(Bound { socket, _open: open }))));
+        self.sockets.retain(|socket| socket.closed.try_recv() == Err(mpsc::TryRecvError::Empty));
+        self.sockets.push(OpenSocket { task: Arc::downgrade(&task), closed });
+        task
+    }
+}
+
+/// Opens a TCP socket, and returns it with its port.
+fn listen(
+    network: &Network,
+    address: SocketAddr,
+    interface: Option<&str>,
+    is_https: bool,
+) -> io::Result<(TcpListener, u16)> {
+    if let Network::Stack(stack) = network {
+        return Ok((TcpListener::Stack(stack.listen(address.port())?), address.port()));
+    }
+    let listen = if is_https { proxy::listen_beside_streams } else { proxy::listen };
+    let socket = tokio::net::TcpListener::from_std(listen(address, interface)?)?;
+    let port = socket.local_addr()?.port();
+    Ok((TcpListener::System(socket), port))
+}
+
+/// Opens a UDP socket, and returns it with its port.
+fn receive(network: &Network, address: SocketAddr, interface: Option<&str>) -> io::Result<(UdpSocket, u16)> {
+    if let Network::Stack(stack) = network {
+        return Ok((UdpSocket::Stack(stack.bind(address.port())?), address.port()));
+    }
+    let socket = tokio::net::UdpSocket::from_std(proxy::receive(address, interface)?)?;
+    let local = socket.local_addr()?;
+    Ok((UdpSocket::System(socket, local), local.port()))
 }
 
 /// Opens a socket. If its port is in use, waits for the sockets whose task was dropped, and tries once more.
 fn bind<T>(sockets: &mut Vec<OpenSocket>, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
     match open() {
-        Err(error) if obstacle(&error) == Obstacle::InUse => {}
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
         outcome => return outcome,
     }
     for closing in sockets.extract_if(.., |socket| socket.task.strong_count() == 0) {
@@ -117,6 +170,10 @@ fn bind<T>(sockets: &mut Vec<OpenSocket>, open: impl Fn() -> io::Result<T>) -> i
 #[derive(Debug)]
 pub(super) struct ProxiedService {
     pub(super) port: u16,
+    pub(super) target: Target,
+    sends_proxy_header: bool,
+    /// Whether its target is the server at the same port of this machine. All services on that port share it.
+    pub(super) is_shared: bool,
     /// Whether it listens on other ports, to which the host redirects `port`.
     pub(super) is_redirected: bool,
     pub(super) upstream: Arc<Upstream>,
@@ -129,11 +186,16 @@ pub(super) struct ProxiedService {
 }
 
 impl ProxiedService {
-    pub(super) fn new(published: &PublishedService, upstream: Upstream) -> Self {
+    pub(super) fn new(published: &PublishedService, target: Target, common: Arc<Common>) -> Self {
+        let header_port = published.sends_proxy_header.then_some(published.port);
+        let destination = Destination::Server { target: target.clone(), header_port };
         Self {
             port: published.port,
-            is_redirected: published.proxies_loopback,
-            upstream: Arc::new(upstream),
+            target,
+            sends_proxy_header: published.sends_proxy_header,
+            is_shared: published.proxies_loopback,
+            is_redirected: published.proxies_loopback && !common.is_on_stack(),
+            upstream: Arc::new(Upstream::new(published.protocol, destination, common)),
             site: None,
             problem: None,
             sockets: BTreeMap::new(),
@@ -143,9 +205,10 @@ impl ProxiedService {
     /// Whether it has the protocol, port and target of a service.
     pub(super) fn is_for(&self, published: &PublishedService) -> bool {
         (self.upstream.protocol, self.port) == (published.protocol, published.port)
-            && published.target.as_ref() == Some(&self.upstream.target)
+            && published.target.as_ref() == Some(&self.target)
             && published.is_https() == self.site.is_some()
-            && published.proxies_loopback == self.is_redirected
+            && published.proxies_loopback == self.is_shared
+            && published.sends_proxy_header == self.sends_proxy_header
     }
 
     /// The redirects that clients need to reach it.
@@ -173,6 +236,11 @@ impl ProxiedService {
                 match thread.serve(self.upstream.clone(), sites, address, interface.as_deref()) {
                     // A redirect leads to the same port on all interfaces.
                     Ok(socket) => address.set_port(entry.insert(socket).0),
+                    Err(error)
+                        if error.kind() == io::ErrorKind::AddrInUse && self.upstream.common.is_on_stack() =>
+                    {
+                        return Err(ProxyError::InUseOnStack(self.port));
+                    }
                     Err(error) => match obstacle(&error) {
                         Obstacle::NoFamily => {}
                         Obstacle::InUse if self.site.is_some() => {

@@ -19,13 +19,21 @@
 //! the local network could connect too. Traffic from the mesh comes from a member or a member's guest, which was
 //! verified when the packet was decrypted.
 //!
+//! A node on its own stack has no other way in. It proxies every service, usually to localhost, listens on the stack, and
+//! needs neither redirects nor interfaces. `gateway` makes it a subnet router and an exit in the same way.
+//!
 //! Must never listen on other addresses, connect to a node of the network (see [`UpstreamDialer`]), or exceed the
 //! limits in `limits`.
 
+mod callers;
 mod connection_limit;
+mod destination;
+mod gateway;
+pub(crate) mod header;
 mod https;
 mod limits;
 mod listening;
+mod socket;
 mod tcp;
 #[cfg(test)]
 mod tests;
@@ -34,7 +42,7 @@ mod upstream;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -42,18 +50,19 @@ use overlay::{Certificate, PublishedService, Target};
 use platform::host::ServiceRedirect;
 use tokio::sync::Semaphore;
 use wire::Name;
+use wire::record::AdvertisedRoute;
 use wire::service::{Protocol, Version};
 
-use crate::sync::lock;
-use connection_limit::{ConnectionLimit, Permit};
+use crate::net::Network;
+use crate::sync::{Task, lock};
+use connection_limit::ConnectionLimit;
+use destination::{Destination, Upstream};
+use gateway::ServedRoutes;
 use https::Sites;
-use limits::{
-    ASSOCIATION_IDLE, ASSOCIATIONS_MAX, ASSOCIATIONS_PER_SERVICE_MAX, ASSOCIATIONS_PER_SOURCE_MAX,
-    CONNECTIONS_MAX, CONNECTIONS_PER_SERVICE_MAX, CONNECTIONS_PER_SOURCE_MAX, PROXIED_SERVICES_MAX,
-    WAITING_LENGTH_MAX,
-};
+use limits::{ASSOCIATION_IDLE, Limits, ON_STACK, WAITING_LENGTH_MAX, WITH_TUN};
 use listening::{ProxiedService, Thread};
 
+pub use callers::Callers;
 pub use upstream::{DialError, UpstreamDialer};
 
 /// Identifies a service: its name and version are unique on a node.
@@ -69,6 +78,12 @@ pub enum ProxyError {
         port = .0.port(), ip = .0.ip()
     )]
     InUse(SocketAddr),
+    /// Another part of a node on its own stack uses the port.
+    #[error(
+        "another service of this node, or its DNS server, already has port {0}: withdraw that service, or choose \
+         another port"
+    )]
+    InUseOnStack(u16),
     /// The port is privileged.
     #[error("port {port} needs root or CAP_NET_BIND_SERVICE: choose another --port, which can differ from the target's", port = .0.port())]
     NotPermitted(SocketAddr),
@@ -96,7 +111,7 @@ pub enum ProxyError {
     #[error("{0}")]
     UpstreamDialer(#[from] DialError),
     /// The limit for proxied services is reached.
-    #[error("a machine can proxy at most {PROXIED_SERVICES_MAX} services: withdraw one first")]
+    #[error("a machine can proxy at most {} services: withdraw one first", WITH_TUN.services)]
     TooMany,
     /// Any other I/O error.
     #[error("cannot listen at {0}: {1}")]
@@ -142,6 +157,8 @@ pub struct ProxiedServiceView {
 #[derive(Debug)]
 struct Common {
     dialer: UpstreamDialer,
+    callers: Callers,
+    limits: &'static Limits,
     connections: ConnectionLimit,
     associations: ConnectionLimit,
     /// Limits the bytes of all datagrams that wait for a name to be resolved.
@@ -150,38 +167,9 @@ struct Common {
     idle: Duration,
 }
 
-/// State that the connections or UDP clients of one proxied service share.
-#[derive(Debug)]
-struct Upstream {
-    protocol: Protocol,
-    target: Target,
-    permits: ConnectionLimit,
-    counters: Mutex<Counters>,
-    common: Arc<Common>,
-}
-
-impl Upstream {
-    fn new(published: &PublishedService, target: Target, common: Arc<Common>) -> Self {
-        let protocol = published.protocol;
-        let permits = ConnectionLimit::total(match protocol {
-            Protocol::Tcp => CONNECTIONS_PER_SERVICE_MAX,
-            Protocol::Udp => ASSOCIATIONS_PER_SERVICE_MAX,
-        });
-        Self { protocol, target, permits, counters: Mutex::default(), common }
-    }
-
-    /// A permit for a connection or UDP client, unless the service, the source or the node is at its limit.
-    fn permit(&self, source: IpAddr) -> Option<Permit> {
-        match self.protocol {
-            Protocol::Tcp => self.permits.take_within(&self.common.connections, source),
-            Protocol::Udp => self.permits.take_within(&self.common.associations, source),
-        }
-    }
-
-    /// Updates the counters of this service and those of the node.
-    fn count(&self, update: fn(&mut Counters)) {
-        update(&mut lock(&self.counters));
-        update(&mut lock(&self.common.counters));
+impl Common {
+    fn is_on_stack(&self) -> bool {
+        matches!(self.dialer.network(), Network::Stack(_))
     }
 }
 
@@ -195,7 +183,10 @@ pub struct ServiceProxy {
     interfaces: Vec<Option<String>>,
     common: Arc<Common>,
     sites: Arc<Sites>,
-    /// Started with the first proxied service.
+    served: Arc<ServedRoutes>,
+    /// The tasks of the gateway, once the node has served a route on its stack.
+    gateway: Option<[Arc<Task>; 2]>,
+    /// Started with the first proxied service or served route.
     thread: Option<Thread>,
 }
 
@@ -208,17 +199,32 @@ impl ServiceProxy {
 
     /// For tests, which have no mesh interface and need a shorter timeout.
     fn by(interfaces: Vec<Option<String>>, dialer: UpstreamDialer, idle: Duration) -> Self {
+        let limits = match dialer.network() {
+            Network::System => &WITH_TUN,
+            Network::Stack(_) => &ON_STACK,
+        };
         let common = Common {
             dialer,
-            connections: ConnectionLimit::new(CONNECTIONS_MAX, CONNECTIONS_PER_SOURCE_MAX),
-            associations: ConnectionLimit::new(ASSOCIATIONS_MAX, ASSOCIATIONS_PER_SOURCE_MAX),
+            callers: Callers::default(),
+            limits,
+            connections: ConnectionLimit::new(&limits.connections),
+            associations: ConnectionLimit::new(&limits.associations),
             waiting: Arc::new(Semaphore::new(WAITING_LENGTH_MAX)),
             counters: Mutex::default(),
             idle,
         };
         let common = Arc::new(common);
         let sites = Arc::new(Sites::new(common.clone()));
-        Self { running: BTreeMap::new(), can_redirect: false, interfaces, common, sites, thread: None }
+        Self {
+            running: BTreeMap::new(),
+            can_redirect: false,
+            interfaces,
+            common,
+            sites,
+            served: Arc::default(),
+            gateway: None,
+            thread: None,
+        }
     }
 
     /// Proxies a service at these addresses, replacing an earlier one with the same name and version. Does nothing
@@ -237,26 +243,26 @@ impl ServiceProxy {
         self.common.dialer.check(target)?;
         if !self.running.get(&identity).is_some_and(|proxied| proxied.is_for(published)) {
             self.running.remove(&identity);
-            if self.running.len() >= PROXIED_SERVICES_MAX {
+            if self.running.len() >= self.common.limits.services {
                 return Err(ProxyError::TooMany);
             }
-            let upstream = Upstream::new(published, target.clone(), self.common.clone());
             if published.proxies_loopback {
                 tracing::info!(service = %published.name, %target, "proxying to a loopback address: all callers look local");
             }
-            let mut proxied = ProxiedService::new(published, upstream);
+            let mut proxied = ProxiedService::new(published, target.clone(), self.common.clone());
             if published.is_https() {
                 proxied.site =
                     Some(self.sites.register(published.port, &published.name, proxied.upstream.clone())?);
             }
             self.running.insert(identity.clone(), proxied);
         }
-        let thread = match &mut self.thread {
-            Some(thread) => thread,
-            none => none.insert(Thread::start().map_err(ProxyError::Thread)?),
-        };
+        let thread = started(&mut self.thread).map_err(ProxyError::Thread)?;
         let proxied =
             self.running.get_mut(&identity).expect("the entry was inserted above if it was missing");
+        if self.common.is_on_stack() {
+            // One socket serves all addresses, and only the mesh reaches it.
+            return proxied.listen(thread, &[Ipv6Addr::UNSPECIFIED.into()], &[None]);
+        }
         if proxied.is_redirected && !self.can_redirect {
             proxied.listen(thread, &[], &[])?;
             return Err(ProxyError::NoRedirect);
@@ -283,8 +289,7 @@ impl ServiceProxy {
         for (owner, proxied) in std::mem::take(&mut self.running) {
             // Services with the same server share a proxy, whose connections must outlast any one of them.
             let mut users = wanted.iter().filter(|(_, published)| proxied.is_for(published));
-            if let Some((heir, _)) = users.find(|(identity, _)| **identity == owner || proxied.is_redirected)
-            {
+            if let Some((heir, _)) = users.find(|(identity, _)| **identity == owner || proxied.is_shared) {
                 self.running.insert(heir.clone(), proxied);
             }
         }
@@ -298,6 +303,32 @@ impl ServiceProxy {
             }
             proxied.problem = problem;
         }
+    }
+
+    /// Makes a node on its own stack a router for exactly these routes. With a TUN device, the system forwards instead.
+    pub(crate) fn serve_routes(&mut self, routes: &[AdvertisedRoute]) {
+        let Network::Stack(stack) = self.common.dialer.network() else { return };
+        self.served.set(routes.to_vec());
+        if self.gateway.is_none() && !routes.is_empty() {
+            let thread = started(&mut self.thread);
+            match thread.and_then(|thread| thread.serve_gateway(stack, &self.served, &self.common)) {
+                Ok(tasks) => self.gateway = Some(tasks),
+                Err(error) => {
+                    tracing::error!(%error, "cannot forward to subnets or the internet: restart the node")
+                }
+            }
+        }
+    }
+
+    /// One sentence for each route that the gateway cannot serve.
+    pub(crate) fn route_problems(&self) -> Vec<String> {
+        self.served.problems()
+    }
+
+    /// The clients behind the proxy's own sockets.
+    #[must_use]
+    pub fn callers(&self) -> Callers {
+        self.common.callers.clone()
     }
 
     /// The redirects that the proxies for servers on loopback addresses need.
@@ -334,7 +365,7 @@ impl ServiceProxy {
             version: version.clone(),
             protocol: proxied.upstream.protocol,
             port: proxied.port,
-            target: proxied.upstream.target.clone(),
+            target: proxied.target.clone(),
             connections: proxied.upstream.permits.taken(),
             counters: *lock(&proxied.upstream.counters),
             problem: proxied.problem.clone(),
@@ -351,6 +382,14 @@ impl ServiceProxy {
     #[must_use]
     pub fn taken(&self) -> (usize, usize) {
         (self.common.connections.taken(), self.common.associations.taken())
+    }
+}
+
+/// Starts the thread unless it is running.
+fn started(thread: &mut Option<Thread>) -> io::Result<&mut Thread> {
+    match thread {
+        Some(thread) => Ok(thread),
+        none => Ok(none.insert(Thread::start()?)),
     }
 }
 

@@ -1,67 +1,62 @@
-//! TCP: copies data between each accepted connection and a new one to the target, in both directions, until both sides
-//! have closed.
+//! TCP: connects to the target for each client, and copies data in both directions until both sides have closed.
 
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 
-use tokio::io::copy_bidirectional_with_sizes;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 
 use super::Upstream;
 use super::connection_limit::Permit;
 use super::limits::CHUNK_LENGTH;
 use super::listening::Bound;
-use crate::socket::accept_all;
-use platform::proxy::{prepare, reset_when_closed};
+use super::socket::{Flow, Incoming, ResetOnDrop, TcpListener};
 
 /// Accepts connections on one socket, forever. Dropping the future closes them.
 pub(super) async fn serve(listener: Bound<TcpListener>, upstream: Arc<Upstream>) {
-    accept_all(&listener.socket, |stream, source, tasks| match upstream.permit(source) {
-        Some(permit) => drop(tasks.spawn(forward_traffic(stream, permit, upstream.clone()))),
-        None => {
-            upstream.count(|counters| counters.refused += 1);
-            reset_when_closed(&stream);
-        }
-    })
-    .await;
+    let serving = listener.socket.serve_all(|flow, client, tasks| match upstream.permit(flow.source.ip()) {
+        Some(permit) => drop(tasks.spawn(forward_traffic(flow, client, permit, upstream.clone()))),
+        None => upstream.count(|counters| counters.refused += 1),
+    });
+    serving.await;
 }
 
-async fn forward_traffic(client: TcpStream, _permit: Permit, upstream: Arc<Upstream>) {
-    let client = ResetOnDrop { stream: client, is_over: false };
-    match upstream.common.dialer.connect(&upstream.target).await {
-        Ok(target) => {
+async fn forward_traffic(flow: Flow, client: Incoming, _permit: Permit, upstream: Arc<Upstream>) {
+    match upstream.connect(flow).await {
+        Ok((target, _caller)) => {
             upstream.count(|counters| counters.passed += 1);
-            copy(client, ResetOnDrop { stream: target, is_over: false }).await;
+            let _reset = copy(client, target).await;
         }
         Err(error) => {
-            tracing::debug!(target = %upstream.target, %error, "cannot proxy a connection");
+            tracing::debug!(?flow, %error, "cannot proxy a connection");
             upstream.count(|counters| counters.unreached += 1);
         }
     }
 }
 
 /// Copies until both sides have closed. After one side has closed, the other can still send.
-async fn copy(mut client: ResetOnDrop, mut target: ResetOnDrop) {
-    for stream in [&client.stream, &target.stream] {
-        // These options are only optimizations.
-        let _refused = prepare(stream);
-    }
-    let near = &mut client.stream;
-    let far = &mut target.stream;
-    let copied = copy_bidirectional_with_sizes(near, far, CHUNK_LENGTH, CHUNK_LENGTH).await;
-    client.is_over = copied.is_ok();
-    target.is_over = copied.is_ok();
+async fn copy(client: Incoming, mut target: ResetOnDrop) -> io::Result<()> {
+    let mut client = client.accept()?;
+    let (from_client, to_client) = split(client.connection());
+    let (from_target, to_target) = split(target.connection());
+    tokio::try_join!(copy_one_way(from_client, to_target), copy_one_way(from_target, to_client))?;
+    drop((client.into_inner(), target.into_inner()));
+    Ok(())
 }
 
-/// A connection that is reset when dropped, unless all data was copied: an interrupted transfer must not look complete.
-struct ResetOnDrop {
-    stream: TcpStream,
-    is_over: bool,
-}
-
-impl Drop for ResetOnDrop {
-    fn drop(&mut self) {
-        if !self.is_over {
-            reset_when_closed(&self.stream);
+/// Unlike [`tokio::io::copy`], this holds no buffer while it waits for data, so idle connections need little memory.
+async fn copy_one_way(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+    loop {
+        let reading = poll_fn(|context| {
+            let mut chunk = Vec::with_capacity(CHUNK_LENGTH);
+            let read = pin!(from.read_buf(&mut chunk)).poll(context);
+            read.map_ok(|_| chunk)
+        });
+        let chunk = reading.await?;
+        if chunk.is_empty() {
+            return to.shutdown().await;
         }
+        to.write_all(&chunk).await?;
     }
 }

@@ -25,7 +25,7 @@ fn dialer() -> UpstreamDialer {
     zone.nodes.insert(name.clone(), ZoneNode { node: NodeId([2; 32]), v4, v6: Ipv6Addr::UNSPECIFIED });
     let guest = IpAddr::from([127, 0, 0, 10]);
     zone.addresses.extend([(IpAddr::V4(v4), name.clone()), (guest, name)]);
-    UpstreamDialer::new(Arc::new(ArcSwap::from_pointee(zone)))
+    UpstreamDialer::new(Network::System, Arc::new(ArcSwap::from_pointee(zone)))
 }
 
 fn proxied_services() -> ServiceProxy {
@@ -328,6 +328,33 @@ fn a_mesh_node_is_refused_as_target_by_address_or_name() {
     proxied_services.open(&service("name", Protocol::Tcp, port, format!("localhost:{port}")), &own).unwrap();
     assert!(is_reset(&mut connect(MESH, port)));
     until("it is counted", || proxied_services.counters().unreached == 1);
+}
+
+#[test]
+fn a_server_learns_its_caller_from_the_header_and_from_whois() {
+    let (listener, address) = target();
+    let port = free_port();
+    let mut proxied_services = proxied_services();
+    let web = service("web", Protocol::Tcp, port, address).with_proxy_header().unwrap();
+    proxied_services.open(&web, &[MESH_V6]).unwrap();
+    let client = connect(MESH_V6, port);
+    let mut server = accept(&listener);
+    let source = server.peer_addr().unwrap();
+    let callers = proxied_services.callers();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    let find = |server, protocol| Vec::from_iter(runtime.block_on(callers.find(source, server, protocol)));
+    assert_eq!(find(None, None), [MESH_V6]);
+    assert_eq!(find(Some(address), Some(Protocol::Tcp)), [MESH_V6]);
+    assert!(find(Some(source), None).is_empty(), "a connection to another server must not match");
+    assert!(find(None, Some(Protocol::Udp)).is_empty(), "a datagram must not match");
+
+    let mut header = [0; 52];
+    server.read_exact(&mut header).unwrap();
+    assert_eq!(&header[..16], b"\r\n\r\n\0\r\nQUIT\n\x21\x21\0\x24");
+    assert_eq!(header[16..48], [Ipv6Addr::LOCALHOST.octets(); 2].concat());
+    assert_eq!(header[48..], [client.local_addr().unwrap().port(), port].map(u16::to_be_bytes).concat());
+    drop((client, server));
+    until("the caller is forgotten", || find(None, None).is_empty());
 }
 
 #[test]

@@ -3,18 +3,20 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use tokio::net::UdpSocket;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::coop::consume_budget;
+use tokio::task::{AbortHandle, JoinSet, yield_now};
 use tokio::time::{Instant, timeout};
 
 use super::Upstream;
 use super::connection_limit::Permit;
-use super::limits::{BATCH, DATAGRAM_LENGTH_MAX, WAITING_MAX};
+use super::limits::{DATAGRAM_LENGTH_MAX, WAITING_MAX};
 use super::listening::Bound;
+use super::socket::{Flow, UdpSocket};
+use crate::net::Datagrams;
 use crate::socket::SOCKET_RETRY_DELAY;
 
 /// A datagram for the target, and its share of the memory for waiting datagrams.
@@ -33,7 +35,7 @@ struct Association {
 struct Table {
     listener: Arc<Bound<UdpSocket>>,
     upstream: Arc<Upstream>,
-    known: BTreeMap<SocketAddr, Association>,
+    known: BTreeMap<Flow, Association>,
     tasks: JoinSet<()>,
 }
 
@@ -43,8 +45,8 @@ pub(super) async fn serve(listener: Arc<Bound<UdpSocket>>, upstream: Arc<Upstrea
     let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
     loop {
         tokio::select! {
-            received = table.listener.socket.recv_from(&mut buffer) => match received {
-                Ok((length, client)) => table.forward(client, &buffer[..length]),
+            received = table.listener.socket.receive(&mut buffer) => match received {
+                Ok((length, client)) => table.forward(client, &buffer[..length]).await,
                 Err(_) => tokio::time::sleep(SOCKET_RETRY_DELAY).await,
             },
             Some(ended) = table.tasks.join_next_with_id() => if let Ok((id, ())) = ended {
@@ -56,7 +58,7 @@ pub(super) async fn serve(listener: Arc<Bound<UdpSocket>>, upstream: Arc<Upstrea
 
 impl Table {
     /// Forwards a datagram. Drops it if there is no room.
-    fn forward(&mut self, client: SocketAddr, datagram: &[u8]) {
+    async fn forward(&mut self, client: Flow, datagram: &[u8]) {
         if !self.known.contains_key(&client) {
             self.associate(client);
         }
@@ -68,26 +70,32 @@ impl Table {
         if let Ok(share) = self.upstream.common.waiting.clone().try_acquire_many_owned(length) {
             let _full = association.to_target.try_send((datagram.to_vec(), share));
         }
+        if association.to_target.capacity() == 0 {
+            // The client's task runs on this thread, and must get its turn before the rest of a burst is lost.
+            yield_now().await;
+        }
     }
 
     /// Creates an association for a client if there is room. At a limit, the oldest association of the same source
     /// address is dropped to make room.
-    fn associate(&mut self, address: SocketAddr) {
-        let mut permit = self.upstream.permit(address.ip());
-        if permit.is_none() && self.give_up_oldest(address.ip()) {
+    fn associate(&mut self, flow: Flow) {
+        let mut permit = self.upstream.permit(flow.source.ip());
+        if permit.is_none() && self.give_up_oldest(flow.source.ip()) {
             self.upstream.count(|counters| counters.refused += 1);
-            permit = self.upstream.permit(address.ip());
+            permit = self.upstream.permit(flow.source.ip());
         }
         let Some(permit) = permit else { return };
         let (to_target, datagrams) = mpsc::channel(WAITING_MAX);
-        let client = Client { address, listener: self.listener.clone(), upstream: self.upstream.clone() };
+        let client = Client { flow, listener: self.listener.clone(), upstream: self.upstream.clone() };
         let task = self.tasks.spawn(client.forward_traffic(datagrams));
-        self.known.insert(address, Association { to_target, task, used: Instant::now(), _permit: permit });
+        self.known.insert(flow, Association { to_target, task, used: Instant::now(), _permit: permit });
     }
 
     fn give_up_oldest(&mut self, source: IpAddr) -> bool {
-        let ports = SocketAddr::new(source, 0)..=SocketAddr::new(source, u16::MAX);
-        let oldest = self.known.range(ports).min_by_key(|(_, association)| association.used);
+        let first =
+            Flow { source: SocketAddr::new(source, 0), destination: (Ipv4Addr::UNSPECIFIED, 0).into() };
+        let of_source = self.known.range(first..).take_while(|(flow, _)| flow.source.ip() == source);
+        let oldest = of_source.min_by_key(|(_, association)| association.used);
         let Some(client) = oldest.map(|(client, _)| *client) else { return false };
         if let Some(association) = self.known.remove(&client) {
             association.task.abort();
@@ -98,7 +106,7 @@ impl Table {
 
 /// A UDP client, as its own task sees it.
 struct Client {
-    address: SocketAddr,
+    flow: Flow,
     listener: Arc<Bound<UdpSocket>>,
     upstream: Arc<Upstream>,
 }
@@ -107,50 +115,71 @@ impl Client {
     /// Forwards datagrams in both directions until the association has been idle for long enough.
     async fn forward_traffic(self, mut datagrams: mpsc::Receiver<Waiting>) {
         let common = &self.upstream.common;
-        let target = match common.dialer.associate(&self.upstream.target).await {
-            Ok(target) => target,
+        let (target, _caller) = match self.upstream.associate(self.flow).await {
+            Ok(opened) => opened,
             Err(error) => {
-                tracing::debug!(target = %self.upstream.target, %error, "cannot proxy datagrams");
+                tracing::debug!(flow = ?self.flow, %error, "cannot proxy datagrams");
                 return self.upstream.count(|counters| counters.unreached += 1);
             }
         };
         self.upstream.count(|counters| counters.passed += 1);
         loop {
-            let receive = async {
+            let forward = async {
                 tokio::select! {
                     datagram = datagrams.recv() => self.send_to_target(&target, datagram).await,
-                    readable = target.readable() => readable.is_ok() && self.send_to_client(&target).await,
+                    response = receive(&target) => self.send_to_client(response).await,
                 }
             };
-            if !timeout(common.idle, receive).await.unwrap_or(false) {
+            if !timeout(common.idle, forward).await.unwrap_or(false) {
                 return;
             }
         }
     }
 
     /// Sends a datagram to the target. Returns `false` if the association was removed.
-    async fn send_to_target(&self, target: &UdpSocket, datagram: Option<Waiting>) -> bool {
+    async fn send_to_target(&self, target: &Datagrams, datagram: Option<Waiting>) -> bool {
         let Some((datagram, _share)) = datagram else { return false };
         // The error reports that an earlier datagram was rejected (ICMP port unreachable), and this one was not sent.
         // Send it again; on other errors it is lost.
-        if target.send(&datagram).await.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
+        if target.send(&datagram).await.is_err_and(|error| is_rejection(&error)) {
             let _lost = target.send(&datagram).await;
         }
         true
     }
 
-    /// Sends the target's responses to the client. Returns `false` if the socket failed.
-    async fn send_to_client(&self, target: &UdpSocket) -> bool {
-        let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
-        for _ in 0..BATCH {
-            match target.try_recv(&mut buffer) {
-                Ok(length) => drop(self.listener.socket.send_to(&buffer[..length], self.address).await),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return true,
-                // The target's port is closed. A program may open it later.
-                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
-                Err(_) => return false,
-            }
+    /// Sends a response to the client. Returns `false` if the target's socket failed.
+    async fn send_to_client(&self, response: io::Result<Vec<u8>>) -> bool {
+        match response {
+            Ok(response) => drop(self.listener.socket.reply(&response, self.flow).await),
+            // The target's port is closed. A program may open it later.
+            Err(error) if is_rejection(&error) => {}
+            Err(_) => return false,
         }
+        // A busy target must not starve the other clients.
+        consume_budget().await;
         true
+    }
+}
+
+/// Whether an error reports an ICMP port unreachable. Windows calls that a reset.
+fn is_rejection(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset)
+}
+
+/// Receives a datagram. With a socket of the system, no buffer is held while it waits. Cancel-safe.
+async fn receive(target: &Datagrams) -> io::Result<Vec<u8>> {
+    let Datagrams::System(socket) = target else {
+        let mut datagram = vec![0; DATAGRAM_LENGTH_MAX];
+        let length = target.recv(&mut datagram).await?;
+        datagram.truncate(length);
+        return Ok(datagram);
+    };
+    loop {
+        socket.readable().await?;
+        let mut datagram = Vec::with_capacity(DATAGRAM_LENGTH_MAX);
+        match socket.try_recv_buf(&mut datagram) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            received => return received.map(|_| datagram),
+        }
     }
 }

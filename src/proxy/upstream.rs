@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use overlay::{Host, Target, Zone, machine_address};
-use tokio::net::{TcpStream, UdpSocket, lookup_host};
+use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use super::limits::{ADDRESSES_MAX, CONNECT_TIMEOUT, RESOLVE_TIMEOUT};
-use crate::socket::connect_udp;
+use crate::net::{Connection, Datagrams, Network};
 
 /// Why a target cannot be reached.
 #[derive(Debug, thiserror::Error)]
@@ -21,6 +21,9 @@ pub enum DialError {
          or omit --to if it is this machine"
     )]
     Node(IpAddr),
+    /// The gateway does not forward to the address.
+    #[error("{0} is this machine, or is not in a subnet that it serves")]
+    NotRouted(IpAddr),
     /// The name has no usable address.
     #[error("the name {0} has no reachable address")]
     NoAddress(String),
@@ -39,6 +42,7 @@ pub enum DialError {
 /// connection would create another one, in an endless loop. A guest proxies nothing, so it may be a target.
 #[derive(Debug, Clone)]
 pub struct UpstreamDialer {
+    network: Network,
     zone: Arc<ArcSwap<Zone>>,
     /// Our own mesh addresses, which may not be in the zone yet.
     own: Arc<ArcSwap<Vec<IpAddr>>>,
@@ -47,8 +51,13 @@ pub struct UpstreamDialer {
 impl UpstreamDialer {
     /// Uses the latest `zone` to recognize nodes.
     #[must_use]
-    pub fn new(zone: Arc<ArcSwap<Zone>>) -> Self {
-        Self { zone, own: Arc::default() }
+    pub fn new(network: Network, zone: Arc<ArcSwap<Zone>>) -> Self {
+        Self { network, zone, own: Arc::default() }
+    }
+
+    /// The network through which it connects.
+    pub(crate) fn network(&self) -> &Network {
+        &self.network
     }
 
     /// The latest zone.
@@ -102,10 +111,10 @@ impl UpstreamDialer {
     ///
     /// # Errors
     /// [`DialError`] of the last address.
-    pub async fn connect(&self, target: &Target) -> Result<TcpStream, DialError> {
+    pub async fn connect(&self, target: &Target) -> Result<Connection, DialError> {
         let mut last = None;
         for address in self.addresses(target).await? {
-            last = Some(match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+            last = Some(match timeout(CONNECT_TIMEOUT, self.network.connect(address)).await {
                 Ok(Ok(stream)) => return Ok(stream),
                 Ok(Err(error)) => error.into(),
                 Err(_) => DialError::Timeout(address),
@@ -119,10 +128,10 @@ impl UpstreamDialer {
     ///
     /// # Errors
     /// [`DialError`] of the last address.
-    pub(super) async fn associate(&self, target: &Target) -> Result<UdpSocket, DialError> {
+    pub(super) async fn associate(&self, target: &Target) -> Result<Datagrams, DialError> {
         let mut last = None;
         for address in self.addresses(target).await? {
-            match connect_udp(address).await {
+            match self.network.connect_udp(address).await {
                 Ok(socket) => return Ok(socket),
                 Err(error) => last = Some(DialError::Io(error)),
             }

@@ -1,21 +1,58 @@
 //! Identifies the machine behind a mesh address.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
+use hopmesh::proxy::Callers;
 use overlay::{Node, WhoIs};
 use tonic::{Request, Response, Status};
 use wire::NodeId;
+use wire::service::Protocol;
 
 use super::Reply;
-use super::convert::{parse_address, texts};
+use super::convert::{invalid, parse_address, texts};
 use super::diagnosis::roles;
 use crate::control_thread::ControlThread;
 
 #[tonic::async_trait]
 impl api::identity_server::Identity for ControlThread {
     async fn who_is(&self, call: Request<api::WhoIsRequest>) -> Reply<api::WhoIsReply> {
-        let address = parse_address(&call.into_inner().address)?;
-        self.run(move |driver| who_is(&driver.node, address)).await.map(Response::new)
+        let request = call.into_inner();
+        let address = parse_address(&request.address)?;
+        let looked_up =
+            self.run(move |driver| Ok((who_is(&driver.node, address), driver.services.proxy().callers())));
+        let (machine, callers) = looked_up.await?;
+        if machine.is_ok() || request.port == 0 {
+            return machine.map(Response::new);
+        }
+        let caller = proxied_caller(&callers, address, &request).await?;
+        self.run(move |driver| who_is(&driver.node, caller)).await.map(Response::new)
+    }
+}
+
+/// The address of the client whose traffic the proxy sends from `address`.
+async fn proxied_caller(
+    callers: &Callers,
+    address: IpAddr,
+    request: &api::WhoIsRequest,
+) -> Result<IpAddr, Status> {
+    let port = u16::try_from(request.port).map_err(|_| invalid("the port must be a number up to 65535"))?;
+    let source = SocketAddr::new(address, port);
+    let server = request.server.as_deref().map(str::parse).transpose();
+    let server =
+        server.map_err(|_| invalid("the server must be an address with a port, like 127.0.0.1:80"))?;
+    let protocol = match request.protocol() {
+        api::Protocol::Unspecified => None,
+        api::Protocol::Tcp => Some(Protocol::Tcp),
+        api::Protocol::Udp => Some(Protocol::Udp),
+    };
+    match Vec::from_iter(callers.find(source, server, protocol).await)[..] {
+        [caller] => Ok(caller),
+        [] => Err(Status::not_found(format!(
+            "no machine of this network has the address {address}, and this node proxies no open connection from {source}"
+        ))),
+        _ => Err(Status::failed_precondition(format!(
+            "this node proxies several callers from {source}: add --server and --protocol"
+        ))),
     }
 }
 

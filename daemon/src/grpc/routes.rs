@@ -1,5 +1,6 @@
 //! The `Routes` service of the API.
 
+use hopmesh::net::Network;
 use ipnet::IpNet;
 use overlay::{RouteState, RouteView, RouterView, Selected};
 use tonic::{Request, Response, Status};
@@ -15,6 +16,12 @@ impl api::routes_server::Routes for ControlThread {
     async fn advertise(&self, call: Request<api::AdvertiseRouteRequest>) -> Reply<api::AdvertiseRouteReply> {
         let offer = parse_offer(&call.into_inner())?;
         let advertised = self.run(move |driver| {
+            if !offer.is_masqueraded && matches!(driver.network(), Network::Stack(_)) {
+                return Err(Status::failed_precondition(
+                    "with --userspace, a router forwards from its own address: leave out --no-snat, or run the node \
+                     with a TUN device",
+                ));
+            }
             driver
                 .with_host(|host, node, directory| host.offers.advertise(offer, node, directory))
                 .map_err(status)?;

@@ -123,6 +123,7 @@ fn publish(
     definition: PublishedService,
     nodes: &[String],
 ) -> Result<api::PublishReply, Status> {
+    let definition = driver.services.for_other_program(definition);
     if definition.is_https() {
         driver.node.may_have_certificates().map_err(certificates::unavailable)?;
     }

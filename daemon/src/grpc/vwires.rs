@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{iter, try_unfold};
+use hopmesh::net::Network;
 use platform::clock;
 use platform::vwire::VwireDevice;
 use tokio::time::{sleep, timeout};
@@ -29,6 +30,11 @@ impl api::wires_server::Wires for VwireService {
         let is_guest = call.get_ref().role() == api::WireRole::Guest;
         let terms = Terms::parse(call.into_inner(), self.caller)?;
         let opened = self.retry(POLICY_TIMEOUT, move |daemon| {
+            if matches!(daemon.driver.network(), Network::Stack(_)) {
+                return Err(Status::failed_precondition(
+                    "wires need a node with a TUN device: run it without --userspace",
+                ));
+            }
             let port = daemon.vwires.open(terms, &mut daemon.driver.node, clock::now())?;
             daemon.settle();
             port.map(|port| Ok((port, daemon.vwires.describe_port(port)?))).transpose()

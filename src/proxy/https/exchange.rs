@@ -16,12 +16,14 @@ use hyper::{Method, Request, Response, StatusCode, client, server};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use platform::reverse_proxy::{self, append};
 use tokio::io::copy_bidirectional;
-use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 use super::caller::Caller;
+use crate::net::Connection;
 use crate::proxy::Upstream;
+use crate::proxy::callers::Entry;
 use crate::proxy::limits::{HEAD_LENGTH_MAX, REQUEST_TIMEOUT};
+use crate::proxy::socket::Flow;
 use crate::sync::{Task, lock};
 
 /// Clients cannot send headers whose names start with this.
@@ -38,20 +40,20 @@ pub(super) struct Exchange {
     upstream: Arc<Upstream>,
     /// The name for which the connection was made.
     domain: String,
-    source: IpAddr,
+    client: Flow,
     /// Drives the connection to the application for the current request.
     application: Mutex<Option<Task>>,
-    /// Both ends of a WebSocket that the application has accepted.
-    upgrade: Mutex<Option<[OnUpgrade; 2]>>,
+    /// Both ends of a WebSocket that the application has accepted, and its entry for `whois`.
+    upgrade: Mutex<Option<([OnUpgrade; 2], Arc<Entry>)>>,
 }
 
 impl Exchange {
-    pub(super) fn new(upstream: Arc<Upstream>, domain: String, source: IpAddr) -> Self {
-        Self { upstream, domain, source, application: Mutex::default(), upgrade: Mutex::default() }
+    pub(super) fn new(upstream: Arc<Upstream>, domain: String, client: Flow) -> Self {
+        Self { upstream, domain, client, application: Mutex::default(), upgrade: Mutex::default() }
     }
 
     /// Answers requests, and then carries the WebSocket if there is one.
-    pub(super) async fn run(self, stream: TlsStream<TcpStream>) -> hyper::Result<()> {
+    pub(super) async fn run(self, stream: TlsStream<Connection>) -> hyper::Result<()> {
         let exchange = Arc::new(self);
         let shared = exchange.clone();
         server::conn::http1::Builder::new()
@@ -62,7 +64,7 @@ impl Exchange {
             .with_upgrades()
             .await?;
         let upgrade = lock(&exchange.upgrade).take();
-        if let Some([client, application]) = upgrade {
+        if let Some(([client, application], _entry)) = upgrade {
             let mut client = TokioIo::new(client.await?);
             let mut application = TokioIo::new(application.await?);
             let _closed = copy_bidirectional(&mut client, &mut application).await;
@@ -84,7 +86,7 @@ impl Exchange {
                 reply
             }
             Err(error) => {
-                tracing::debug!(target = %self.upstream.target, %error, "cannot proxy a request");
+                tracing::debug!(domain = %self.domain, %error, "cannot proxy a request");
                 self.upstream.count(|counters| counters.unreached += 1);
                 page(
                     StatusCode::BAD_GATEWAY,
@@ -95,25 +97,27 @@ impl Exchange {
     }
 
     async fn forward(&self, mut request: Request<Incoming>) -> anyhow::Result<Reply> {
-        let dialer = &self.upstream.common.dialer;
-        let stream = dialer.connect(&self.upstream.target).await?;
-        // These options are only optimizations.
-        let _refused = platform::proxy::prepare(&stream);
+        let (stream, entry) = self.upstream.connect(self.client).await?;
         let (mut sender, connection) = client::conn::http1::Builder::new()
             .max_buf_size(HEAD_LENGTH_MAX)
             .title_case_headers(true)
-            .handshake(TokioIo::new(stream))
+            .handshake(TokioIo::new(stream.into_inner()))
             .await?;
-        let task = tokio::spawn(async move { drop(connection.with_upgrades().await) });
+        let entry = Arc::new(entry);
+        let while_connected = entry.clone();
+        let task = tokio::spawn(async move {
+            let _closed = connection.with_upgrades().await;
+            drop(while_connected);
+        });
         *lock(&self.application) = Some(Task(task));
         let client = upgrade::on(&mut request);
-        let caller = Caller::at(self.source, &dialer.zone());
-        rewrite(&mut request, self.source, caller);
+        let source = self.client.source.ip();
+        rewrite(&mut request, source, Caller::at(source, &self.upstream.common.dialer.zone()));
         let may_upgrade = request.headers().contains_key(UPGRADE);
         let mut response = sender.send_request(request).await?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             anyhow::ensure!(may_upgrade, "the application switched protocols without a request");
-            *lock(&self.upgrade) = Some([client, upgrade::on(&mut response)]);
+            *lock(&self.upgrade) = Some(([client, upgrade::on(&mut response)], entry));
         }
         reverse_proxy::prepare_response(&mut response);
         Ok(response.map(Either::Right))
