@@ -41,6 +41,7 @@
 //! around [`driver::Driver`], and uses the other modules. Protocol decisions belong to `overlay`, and system calls to
 //! `platform`.
 
+pub mod dial;
 pub mod discovery;
 pub mod dns;
 pub mod driver;

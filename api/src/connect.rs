@@ -22,6 +22,7 @@ use crate::generated::policy_client::PolicyClient;
 use crate::generated::records_client::RecordsClient;
 use crate::generated::routes_client::RoutesClient;
 use crate::generated::services_client::ServicesClient;
+use crate::generated::tunnels_client::TunnelsClient;
 use crate::generated::wires_client::WiresClient;
 
 /// A client of the daemon behind one socket, with a client for each of its services.
@@ -108,6 +109,12 @@ impl Client {
     #[must_use]
     pub fn exits(&self) -> ExitsClient<Channel> {
         ExitsClient::new(self.0.clone())
+    }
+
+    /// Local ports that lead to other hosts.
+    #[must_use]
+    pub fn tunnels(&self) -> TunnelsClient<Channel> {
+        TunnelsClient::new(self.0.clone())
     }
 
     /// Virtual wires.

@@ -87,7 +87,7 @@ fn start(
     context: &mut Context<'_>,
     err: &mut dyn Write,
 ) -> Result<(), Failure> {
-    if options.foreground || !has_service(context) {
+    if options.foreground || options.userspace || !has_service(context) {
         return Err(hopmeshd::replace_process(command_line));
     }
     let output = hopmeshd::output(context, &[&["prepare".into()], command_line].concat())?;

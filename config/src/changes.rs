@@ -17,7 +17,7 @@ pub enum Effect {
 }
 
 /// Tables that a running node can reload. The others affect sockets, threads and devices that are created at the start.
-const AT_ONCE: [&str; 12] = [
+const AT_ONCE: [&str; 13] = [
     "hop",
     "exit",
     "addresses",
@@ -28,6 +28,7 @@ const AT_ONCE: [&str; 12] = [
     "log",
     "dns",
     "metrics",
+    "proxy",
     "viewers",
     "service",
 ];

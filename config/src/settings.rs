@@ -57,6 +57,8 @@ pub struct Settings {
     pub dns: Dns,
     /// `[metrics]`
     pub metrics: Metrics,
+    /// `[proxy]`
+    pub proxy: Proxy,
     /// `[viewers]`: local users without root, who may look at the node
     pub viewers: Switch,
     /// `[[service]]`, one element per table
@@ -195,6 +197,8 @@ impl Rate {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Interface {
+    /// Whether there is a device. `None`: as at the last start, and a TUN device at the first.
+    pub mode: Option<Mode>,
     /// Name of the device, at most 15 bytes. `None`: `hm-` and the name of the network.
     #[serde(deserialize_with = "value::interface_name")]
     pub name: Option<String>,
@@ -210,8 +214,20 @@ pub struct Interface {
 
 impl Default for Interface {
     fn default() -> Self {
-        Self { name: None, mtu: None, workers: None, realtime: true }
+        Self { mode: None, name: None, mtu: None, workers: None, realtime: true }
     }
+}
+
+/// How programs reach the mesh.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Mode {
+    /// Through a TUN device, which needs privileges.
+    Tun,
+    /// Through the node's proxy and its published ports.
+    Userspace,
+    /// Through a TUN device if one can be created, and otherwise in userspace.
+    Auto,
 }
 
 /// `[network]`: used only when this machine creates a network.
@@ -417,8 +433,25 @@ impl Default for Dns {
 pub struct Metrics {
     /// Loopback address and TCP port of the HTTP endpoint. `None`: metrics are only available through the control
     /// socket.
-    #[serde(deserialize_with = "value::metrics_listen")]
+    #[serde(deserialize_with = "value::loopback_listen")]
     pub listen: Option<SocketAddr>,
+}
+
+/// `[proxy]`: SOCKS5 and HTTP on one port, for the programs of this machine.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Proxy {
+    /// Loopback address and TCP port. `None`: port 1080 or another free one in userspace, and no proxy with a TUN device.
+    #[serde(deserialize_with = "value::loopback_listen")]
+    pub listen: Option<SocketAddr>,
+    /// Names or IDs of the users who may use it beside root and the node's own, or [`Self::EVERYONE`].
+    #[serde(deserialize_with = "value::users")]
+    pub allow: Vec<String>,
+}
+
+impl Proxy {
+    /// The entry for all users.
+    pub const EVERYONE: &str = "everyone";
 }
 
 #[cfg(test)]

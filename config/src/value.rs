@@ -48,6 +48,8 @@ const STUN_SERVERS_LENGTH_MAX: usize = 8;
 const ACCEPT_LENGTH_MAX: usize = 64;
 /// Maximum number of entries in `[inbound]`. One entry can list many ports.
 const INBOUND_LENGTH_MAX: usize = 64;
+/// Users in one list. More are better served by "everyone".
+const USERS_LENGTH_MAX: usize = 64;
 /// Maximum number of DNS server addresses: each needs two sockets.
 const DNS_LISTEN_LENGTH_MAX: usize = 8;
 /// Minimum of `full_replication_max`: even if members publish as much as they may, each record still has two replicas.
@@ -183,9 +185,13 @@ pub(crate) fn dns_listen<'de, D: Deserializer<'de>>(input: D) -> Result<Option<V
     list(input, 1..=DNS_LISTEN_LENGTH_MAX, is_dialable).map(Some)
 }
 
-pub(crate) fn metrics_listen<'de, D: Deserializer<'de>>(input: D) -> Result<Option<SocketAddr>, D::Error> {
+pub(crate) fn loopback_listen<'de, D: Deserializer<'de>>(input: D) -> Result<Option<SocketAddr>, D::Error> {
     let address = SocketAddr::deserialize(input)?;
     allowed(address.ip().is_loopback() && address.port() != 0, Some(address))
+}
+
+pub(crate) fn users<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
+    list(input, ..=USERS_LENGTH_MAX, |user: &String| !user.is_empty())
 }
 
 pub(crate) fn name<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {

@@ -43,6 +43,7 @@ fn only_keys_without_a_fixed_default_are_commented_out() {
         "listen",
         "url",
         "proxy",
+        "mode",
         "name",
         "mtu",
         "workers",
@@ -52,6 +53,7 @@ fn only_keys_without_a_fixed_default_are_commented_out() {
         "allow",
         "listen",
         "accept",
+        "listen",
         "listen",
     ];
     assert_eq!(off[..expected.len()], expected);

@@ -69,7 +69,7 @@ fn an_unknown_key_is_named_with_its_line_and_the_nearest_known_one() {
     let sentence = refusal("[node]\nname = 'a'\n\n[interface]\nmut = 1420\n");
     assert_eq!(
         sentence,
-        "line 5: unknown key `mut` in [interface]: did you mean `mtu`? Keys of [interface]: `name`, `mtu`, `workers`, `realtime`"
+        "line 5: unknown key `mut` in [interface]: did you mean `mtu`? Keys of [interface]: `mode`, `name`, `mtu`, `workers`, `realtime`"
     );
     let sentence = refusal("[session]\nfrequency = 3\n");
     assert_eq!(sentence, "line 2: unknown key `frequency` in [session]. Keys of [session]: `rekey_after_s`");

@@ -1,13 +1,16 @@
 //! Starts a node in this process: its runtime, its limits and its control socket.
 
 use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use cmdline::configuration::ConfigFile;
-use hopmesh::driver::{Interface, Launch, Member, Opened, Progress, Shutdown, StartParams};
+use config::Mode;
+use hopmesh::driver::{self, Driver, Interface, Launch, Member, Opened, Progress, Shutdown, StartParams};
+use hopmesh::stack::{self, StackDevice};
 use platform::descriptor_store;
+use platform::device::Device;
 use platform::paths::{Paths, create_state_root};
 use platform::signal::{SignalRequest, Signals};
 use platform::socket::Socket;
@@ -28,6 +31,8 @@ pub(crate) struct LaunchParams {
     /// The name that this machine requests when it creates or joins a network. `None`: the host name.
     pub(crate) node_name: Option<String>,
     pub(crate) launch: Launch,
+    /// Whether the command line asks for userspace, whatever the configuration says.
+    pub(crate) forces_userspace: bool,
     /// The file from which the running node reloads its configuration.
     pub(crate) file: ConfigFile,
 }
@@ -38,6 +43,20 @@ impl LaunchParams {
         // Read the configuration as at any start. If the file is broken now, use the last one.
         let settings = self.file.read().map_or(self.settings, |read| read.settings);
         Self { settings, node_name: None, launch: Launch::Up, ..self }
+    }
+
+    /// Whether the node runs without a TUN device.
+    fn is_userspace(&self, state_dir: &Path) -> Result<bool> {
+        Ok(match self.settings.interface.mode {
+            _ if self.forces_userspace => true,
+            None => driver::was_userspace(state_dir),
+            Some(Mode::Tun) => false,
+            Some(Mode::Userspace) => true,
+            // Try it first: a start with a TUN device may change the machine before it creates the device.
+            Some(Mode::Auto) => Interface::tun(&self.settings, &format!("t{}", std::process::id()).parse()?)
+                .inspect_err(|_| tracing::info!("no TUN device can be created: running in userspace"))
+                .is_err(),
+        })
     }
 }
 
@@ -87,16 +106,33 @@ pub(crate) fn prepare(params: LaunchParams, on_progress: &mut dyn FnMut(&Progres
 
 /// A member that is ready to run, with its control socket.
 pub(crate) struct Started {
-    pub(crate) member: Member<Tun>,
+    pub(crate) member: AnyMember,
     pub(crate) socket: Socket,
     pub(crate) socket_path: PathBuf,
+}
+
+/// A member with either kind of device.
+pub(crate) enum AnyMember {
+    Tun(Box<Member<Tun>>),
+    Userspace(Box<Member<StackDevice>>),
+}
+
+impl AnyMember {
+    /// Returns whether this start has created the network, and the running driver.
+    pub(crate) async fn start(self) -> Result<(bool, Driver)> {
+        Ok(match self {
+            Self::Tun(member) => (member.is_new, Driver::start(*member).await?),
+            Self::Userspace(member) => (member.is_new, Driver::start(*member).await?),
+        })
+    }
 }
 
 async fn start(params: &LaunchParams, on_progress: &mut dyn FnMut(&Progress)) -> Result<Started> {
     if params.state_dir.is_none() {
         create_state_root();
     }
-    let mut paths = Paths::new(params.network.as_deref(), params.state_dir.as_deref());
+    let paths = Paths::new(params.network.as_deref(), params.state_dir.as_deref());
+    let is_userspace = params.is_userspace(&paths.state_dir)?;
     let params = StartParams {
         state_dir: paths.state_dir.clone(),
         network: params.network.clone(),
@@ -104,10 +140,25 @@ async fn start(params: &LaunchParams, on_progress: &mut dyn FnMut(&Progress)) ->
         launch: params.launch.clone(),
         settings: params.settings.clone(),
     };
-    let opened = Opened::open(params, system_host(), Interface::tun).await?;
+    if is_userspace {
+        let (device, stack) = stack::open()?;
+        let opened = Opened::open(params, stack.host(), |_, _| Ok(Interface::userspace(device, stack))).await?;
+        become_member(opened, AnyMember::Userspace, paths, on_progress).await
+    } else {
+        let opened = Opened::open(params, system_host(), Interface::tun).await?;
+        become_member(opened, AnyMember::Tun, paths, on_progress).await
+    }
+}
+
+async fn become_member<D: Device>(
+    opened: Opened<D>,
+    wrap: fn(Box<Member<D>>) -> AnyMember,
+    mut paths: Paths,
+    on_progress: &mut dyn FnMut(&Progress),
+) -> Result<Started> {
     // Do this before the invite is used, because it can fail too.
     let socket = paths.bind()?;
-    let member = opened.become_member(on_progress).await?;
+    let member = wrap(Box::new(opened.become_member(on_progress).await?));
     Ok(Started { member, socket, socket_path: paths.socket })
 }
 

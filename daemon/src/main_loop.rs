@@ -52,9 +52,9 @@ pub(crate) async fn run(
 ) -> Result<Shutdown> {
     // From here on, signals end the node in an orderly way.
     let mut signals = Signals::listen()?;
-    let is_new = member.is_new;
+    let (is_new, driver) = member.start().await?;
     let (sender, mut jobs) = mpsc::channel(REQUESTS_MAX);
-    let mut daemon = Daemon::new(Driver::start(member).await?, file, &sender);
+    let mut daemon = Daemon::new(driver, file, &sender);
     daemon.telemetry.listen(daemon.driver.settings().metrics.listen).await;
     daemon.vwires.restore(inherited, &mut daemon.driver.node);
     let (stop_server, stopped) = oneshot::channel::<()>();

@@ -50,6 +50,7 @@ mod router;
 mod segment;
 mod share;
 mod traffic;
+mod userspace;
 mod wire;
 mod work;
 

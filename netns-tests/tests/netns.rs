@@ -14,4 +14,5 @@ mod policy;
 mod routing;
 mod services;
 mod share;
+mod userspace;
 mod work;

@@ -53,6 +53,7 @@ use super::counters::Counters;
 use super::limits::UPSTREAM_TIMEOUT;
 use super::message::{HEADER_LENGTH, Request};
 use super::rules::{self, Rules};
+use crate::net::Network;
 use exchange::exchange;
 use upstreams::SettingsCache;
 
@@ -82,10 +83,16 @@ struct Inner {
     /// Servers that replace the host's, for tests, whose resolvers have no port 53.
     fixed_upstreams: Option<Vec<SocketAddr>>,
     timeout: Duration,
+    network: Network,
 }
 
 impl Forwarding {
-    fn new(fixed_upstreams: Option<Vec<SocketAddr>>, timeout: Duration) -> Self {
+    /// Forwards to the host's resolvers, and reaches all servers through `network`. No source is permitted yet.
+    pub(crate) fn through(network: Network) -> Self {
+        Self::new(network, None, UPSTREAM_TIMEOUT)
+    }
+
+    fn new(network: Network, fixed_upstreams: Option<Vec<SocketAddr>>, timeout: Duration) -> Self {
         Self(Arc::new(Inner {
             permitted: ArcSwap::default(),
             containers: ArcSwap::default(),
@@ -96,6 +103,7 @@ impl Forwarding {
             confines_names: AtomicBool::new(false),
             fixed_upstreams,
             timeout,
+            network,
         }))
     }
 
@@ -137,8 +145,7 @@ impl Forwarding {
 
     /// Whether one of the admins' entries applies to a name.
     pub(crate) fn has_entry_for(&self, name: &str) -> bool {
-        let entries = self.rules();
-        rules::parse(name).is_some_and(|name| entries.attracts(&name) && entries.may_apply(&name))
+        rules::parse(name).is_some_and(|name| self.rules().applies_to(&name))
     }
 
     pub(super) fn rules(&self) -> Arc<Rules> {
@@ -187,7 +194,7 @@ impl Forwarding {
 impl Default for Forwarding {
     /// Forwards to the host's resolvers. No source is permitted yet.
     fn default() -> Self {
-        Self::new(None, UPSTREAM_TIMEOUT)
+        Self::through(Network::System)
     }
 }
 
@@ -276,7 +283,8 @@ impl Forwarder {
                 self.sent_locally.borrow_mut().insert(key_of(request));
                 LoopGuard(self, key_of(request))
             });
-            match tokio::time::timeout(upstreams.timeout, exchange(upstream, request, counters)).await {
+            let exchange = exchange(&self.forwarding.0.network, upstream, request, counters);
+            match tokio::time::timeout(upstreams.timeout, exchange).await {
                 Ok(Ok(response)) if !is_upstream_failure(&response) => return Some(response),
                 Ok(Ok(response)) => last = Some(response),
                 Ok(Err(error)) => tracing::debug!(%upstream, %error, "cannot query an upstream"),

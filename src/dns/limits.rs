@@ -29,6 +29,10 @@ pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_millis(2500);
 pub(super) const FORWARDS_MAX: usize = 128;
 /// Forwarded queries per source: a browser that opens a page with many third-party domains sends a few dozen at once.
 pub(super) const FORWARDS_PER_SOURCE_MAX: usize = 48;
+/// Queries of this process that depend on others at the same time. They fit the quota of their source.
+pub(super) const OWN_QUERIES_MAX: usize = 32;
+/// Questions of this process that wait for the server's thread. Further callers wait for room.
+pub(super) const JOBS_MAX: usize = 64;
 /// Time for one upstream to respond before the next one is tried. All three get their turn before a resolver that
 /// retries after 5 s gives up.
 pub(super) const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);

@@ -64,6 +64,7 @@ mod forward;
 mod limits;
 pub(crate) mod local_servers;
 mod message;
+mod resolver;
 mod reverse;
 mod rules;
 mod server;
@@ -73,8 +74,8 @@ mod tests;
 pub(crate) mod world;
 
 use std::collections::BTreeSet;
-use std::io;
-use std::net::SocketAddr;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
@@ -87,16 +88,18 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::LocalSet;
 
 use crate::error::CallError;
+use crate::stack::Stack;
 use crate::sync::lock;
 use platform::dns::{bind, bind_privileged, explain};
 use platform::host::PortRedirect;
-use server::{Listening, Server, Sockets};
+use server::{Job, Listening, Server, Sockets};
 
 pub use authority::is_answerable;
 pub use counters::Counters;
 pub use domain::{Domain, DomainError, loopback_address};
 pub use forward::Forwarding;
 pub(crate) use limits::LOOKUPS_MAX;
+pub(crate) use resolver::{Resolver, ShortNames};
 pub(crate) use rules::{Rules, Servers};
 
 /// A query for a service that the zone does not know.
@@ -112,6 +115,9 @@ pub struct LookupRequest {
 #[derive(Debug)]
 pub struct Dns {
     listening: watch::Sender<Listening>,
+    /// The addresses that are served on a userspace stack.
+    on_stack: Vec<SocketAddr>,
+    jobs: mpsc::Sender<Job>,
     problems: Vec<io::Error>,
     forwarding: Forwarding,
     counters: Arc<Mutex<Counters>>,
@@ -135,15 +141,16 @@ impl Dns {
         let handle = runtime.handle().clone();
         let counters = Arc::<Mutex<Counters>>::default();
         let (listening, changes) = watch::channel(Listening::new());
+        let (jobs, queue) = mpsc::channel(limits::JOBS_MAX);
         let thread = std::thread::Builder::new().name("dns".to_owned()).spawn({
             let forwarding = forwarding.clone();
             let counters = counters.clone();
             move || {
                 let server = Server::new(zone, Arc::new(domain), lookups, forwarding, counters);
-                LocalSet::new().block_on(&runtime, server::serve_all(Rc::new(server), changes));
+                LocalSet::new().block_on(&runtime, server::serve_all(Rc::new(server), changes, queue));
             }
         })?;
-        Ok(Self { listening, problems: vec![], forwarding, counters, runtime: handle, thread })
+        Ok(Self { listening, on_stack: vec![], jobs, problems: vec![], forwarding, counters, runtime: handle, thread })
     }
 
     /// Serves exactly these addresses, over UDP and TCP. Addresses that stay are served without interruption. An address
@@ -164,6 +171,23 @@ impl Dns {
         }
         self.forwarding.set_own(listening.keys().copied());
         self.listening.send_replace(listening);
+    }
+
+    /// Like [`Dns::rebind`], for the addresses of a userspace stack. They all have this port.
+    pub(crate) fn rebind_on_stack(&mut self, stack: &Stack, addresses: impl Iterator<Item = IpAddr>, port: u16) {
+        self.problems.clear();
+        if self.on_stack.is_empty() {
+            let started = stack.bind(port).and_then(|udp| {
+                let job = Job::ServeStack(udp, stack.listen(port)?);
+                self.jobs.try_send(job).map_err(|_| ErrorKind::ResourceBusy.into())
+            });
+            if let Err(error) = started {
+                let problem = format!("The DNS server cannot use port {port} ({error}): set `dns.listen`");
+                return self.problems.push(io::Error::other(problem));
+            }
+        }
+        self.on_stack = addresses.map(|address| SocketAddr::new(address, port)).collect();
+        self.forwarding.set_own(self.on_stack.iter().copied());
     }
 
     fn open(&self, address: SocketAddr, is_redirected: bool) -> io::Result<(SocketAddr, Arc<Sockets>)> {
@@ -190,7 +214,7 @@ impl Dns {
     /// The addresses at which names are answered.
     #[must_use]
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        self.listening.borrow().keys().copied().collect()
+        self.listening.borrow().keys().chain(&self.on_stack).copied().collect()
     }
 
     /// The addresses that could not be bound, and what to do about them.

@@ -76,6 +76,11 @@ impl Rules {
         !name.iter().any(is_discovery) && !self.exempt.contains(name)
     }
 
+    /// Whether an entry applies to a name outside the zone.
+    pub(super) fn applies_to(&self, name: &Name) -> bool {
+        self.attracts(name) && self.may_apply(name)
+    }
+
     /// Whether this name, or one below it, has records.
     pub(super) fn has_records_below(&self, name: &Name) -> bool {
         self.records.range(name..).next().is_some_and(|(first, _)| name.zone_of(first))

@@ -1,6 +1,8 @@
 //! The DNS server's thread: one task per address, and their shared state.
 
+mod on_stack;
 mod outside;
+mod own;
 mod resolve;
 mod short_names;
 mod tcp;
@@ -16,8 +18,8 @@ use arc_swap::ArcSwap;
 use hickory_proto::ProtoError;
 use overlay::Zone;
 use tokio::net::{TcpListener, UdpSocket};
-use tokio::sync::{mpsc, watch};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::task::{AbortHandle, JoinSet, spawn_local};
 use wire::limiter::{Permit, Quota};
 
 use super::LookupRequest;
@@ -26,9 +28,11 @@ use super::counters::Counters;
 use super::domain::Domain;
 use super::forward::{Forwarder, Forwarding};
 use super::limits::{
-    FORWARDS_MAX, FORWARDS_PER_SOURCE_MAX, LOOKUPS_MAX, TCP_CONNECTIONS_MAX, TCP_CONNECTIONS_PER_SOURCE,
+    FORWARDS_MAX, FORWARDS_PER_SOURCE_MAX, LOOKUPS_MAX, OWN_QUERIES_MAX, TCP_CONNECTIONS_MAX, TCP_CONNECTIONS_PER_SOURCE,
 };
 use super::message::{Request, ResponseSummary, Transport, parse};
+use super::resolver::Question;
+use crate::stack;
 use crate::sync::lock;
 use resolve::Step;
 
@@ -43,14 +47,26 @@ pub(super) struct Sockets {
     pub(super) tcp: TcpListener,
 }
 
+/// Other work for the server's thread.
+pub(super) enum Job {
+    /// Answer a question of this process.
+    Resolve(Question),
+    /// Serve these sockets from now on.
+    ServeStack(stack::UdpSocket, stack::TcpListener),
+}
+
 /// Serves until the sender of `listening` is dropped.
-pub(super) async fn serve_all(server: Rc<Server>, mut listening: watch::Receiver<Listening>) {
+pub(super) async fn serve_all(server: Rc<Server>, mut listening: watch::Receiver<Listening>, mut jobs: mpsc::Receiver<Job>) {
     let mut tasks = JoinSet::new();
     let mut open = BTreeMap::new();
     loop {
         open_and_close(&server, &listening.borrow_and_update(), &mut open, &mut tasks);
         tokio::select! {
             changed = listening.changed() => if changed.is_err() { return },
+            Some(job) = jobs.recv() => match job {
+                Job::Resolve(question) => drop(spawn_local(own::answer(server.clone(), question))),
+                Job::ServeStack(udp, tcp) => drop(tasks.spawn_local(on_stack::serve(server.clone(), udp, tcp))),
+            },
             Some(ended) = tasks.join_next() => if ended.is_err_and(|error| error.is_panic()) {
                 tracing::error!("a query caused an internal error in the DNS server, which continues to run. Please report this");
             },
@@ -100,6 +116,8 @@ pub(super) struct Server {
     forwards: Quota<IpAddr>,
     /// Queries that wait for information from other members.
     waiting: Quota<()>,
+    /// Queries of this process that depend on others. They cannot be retried, so further ones wait for their turn.
+    own_turns: Semaphore,
 }
 
 /// How a query is answered.
@@ -129,6 +147,7 @@ impl Server {
             connections: Quota::with_total(TCP_CONNECTIONS_PER_SOURCE, TCP_CONNECTIONS_MAX),
             forwards: Quota::with_total(FORWARDS_PER_SOURCE_MAX, FORWARDS_MAX),
             waiting: Quota::new(LOOKUPS_MAX),
+            own_turns: Semaphore::new(OWN_QUERIES_MAX),
         }
     }
 

@@ -43,7 +43,7 @@ pub use http_proxy::save_proxy;
 pub use inputs::{Event, Input};
 pub use lifecycle::{Closed, Shutdown};
 pub use lookup::Lookups;
-pub use offline::{check_member_of, is_member, leave_offline};
+pub use offline::{check_member_of, is_member, leave_offline, was_userspace};
 pub use ping::{Pings, Pong};
 pub use progress::Progress;
 pub use report::{Reachability, Report};
@@ -72,6 +72,7 @@ use self::firewall::Firewall;
 use self::inputs::{InputKind, Inputs};
 use self::lifecycle::Lifecycle;
 use self::rotation::KeyRotation;
+use crate::dial::Dialer;
 use crate::dns::LOOKUPS_MAX;
 use crate::error::{CallError, CallErrorKind};
 use crate::guests::{GuestThread, Guests};
@@ -131,7 +132,7 @@ impl Driver {
         let (lookup, lookups) = channel(LOOKUPS_MAX);
         let reach = reachability::Reachability::start(&settings, underlay.clone(), device.name(), port);
         let snapshots = Snapshots::new(&node);
-        let names = NameSources { zone: snapshots.zone(), lookups: lookup };
+        let names = NameSources { zone: snapshots.zone(), lookups: lookup, network: network.clone() };
         let params = HostParams { network_name, offers, settings: &settings, interface_index, port, names };
         let shared = Shared::new(&mut node, udp, reach.sender(), guests.clone(), to_worker, &settings)?;
         let mut driver = Self {
@@ -342,6 +343,18 @@ impl Driver {
     #[must_use]
     pub fn network(&self) -> &Network {
         &self.network
+    }
+
+    /// Whether the node has its own TCP/IP stack instead of an interface on the machine.
+    #[must_use]
+    pub fn is_userspace(&self) -> bool {
+        matches!(self.dialer().network(), Network::Stack(_))
+    }
+
+    /// Resolves the network's names, and connects to them.
+    #[must_use]
+    pub fn dialer(&self) -> Dialer {
+        self.host.dialer()
     }
 
     /// Status information that the Node does not track.

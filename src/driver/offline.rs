@@ -17,6 +17,12 @@ pub fn is_member(state_dir: &Path) -> bool {
     state::store_file(StateFile::Network).path_in(state_dir).exists()
 }
 
+/// Whether the node of this member last ran in userspace.
+#[must_use]
+pub fn was_userspace(state_dir: &Path) -> bool {
+    is_member(state_dir) && state::USERSPACE.path_in(state_dir).exists()
+}
+
 /// Checks that the membership in this state directory is in the network of an invite. Works while a node runs.
 ///
 /// # Errors

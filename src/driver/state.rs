@@ -314,6 +314,21 @@ pub(super) fn save_port(directory: &StateDirectory, port: u16) {
     }
 }
 
+/// Exists if the node last ran in userspace.
+pub(super) const USERSPACE: StateFile = StateFile::rebuildable("userspace");
+
+/// Saves whether the node runs in userspace, if that has changed.
+pub(super) fn save_mode(directory: &StateDirectory, is_userspace: bool) {
+    let saved = match (directory.read(USERSPACE), is_userspace) {
+        (Ok(Some(_)), true) | (Ok(None), false) => Ok(()),
+        (_, true) => directory.write(USERSPACE, &[]),
+        (_, false) => directory.remove(USERSPACE),
+    };
+    if let Err(error) = saved {
+        tracing::warn!("{error}");
+    }
+}
+
 /// The subnets that need no consent. `None` if only earlier versions have run here, and empty if the file is damaged.
 pub(crate) fn load_inherited(directory: &StateDirectory) -> Option<Vec<IpNet>> {
     let bytes = directory.read(INHERITED).transpose()?.unwrap_or_default();

@@ -21,6 +21,7 @@ use super::exit::Choice;
 use super::name_service::{self, NameService, NameServiceView, NameSources};
 use super::offline::GuardedHost;
 use super::routes::{Offers, Routes};
+use crate::dial::Dialer;
 use crate::dns::Counters;
 use crate::driver::state;
 use crate::store::StateDirectory;
@@ -209,6 +210,9 @@ impl HostManager {
 
     /// Whether this machine's lookups of a name would go to an exit that is lost, or follow an admin's DNS entry.
     pub(crate) fn resolves_through_mesh(&self, name: &str, node: &Node) -> bool {
+        if self.desired.names.is_userspace() {
+            return false;
+        }
         if self.desired.exit.is_closed() {
             return node.exit().is_none_or(|exit| exit.state != overlay::ExitState::Reached);
         }
@@ -482,6 +486,9 @@ impl HostManager {
     /// # Errors
     /// [`RequestError::CutsConnection`], which names one of them.
     pub fn check_incoming(&self, allow_lan: bool) -> Result<(), RequestError> {
+        if self.desired.names.is_userspace() {
+            return Ok(());
+        }
         let own = &self.desired.interface.addresses.own;
         let exit = &self.desired.exit;
         let is_cut = |IncomingConnection { local, remote }: &IncomingConnection| {
@@ -517,6 +524,10 @@ impl HostManager {
     /// Whether this machine can route a guest's internet traffic: through an exit, or because it is one.
     pub(crate) fn routes_to_internet(&self) -> bool {
         self.desired.exit.choice().is_some() || self.is_exit()
+    }
+
+    pub(crate) fn dialer(&self) -> Dialer {
+        self.desired.names.dialer()
     }
 
     /// Name of the mesh interface.

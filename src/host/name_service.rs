@@ -15,7 +15,9 @@ use wire::address::ipv6_prefix;
 use wire::credential::{Admission, Claims};
 
 use super::dns_entries::{Applied, DnsEntryView, Machine};
-use crate::dns::{Counters, Dns, Domain, Forwarding, LookupRequest, Rules, loopback_address};
+use crate::dial::Dialer;
+use crate::dns::{Counters, Dns, Domain, Forwarding, LookupRequest, Resolver, Rules, loopback_address};
+use crate::net::Network;
 
 /// The port that resolvers query. Most cannot use another one.
 pub(super) const PORT: u16 = 53;
@@ -26,6 +28,9 @@ pub(super) struct NameService {
     pub(super) settings: config::Dns,
     sources: NameSources,
     server: Option<Server>,
+    /// A server without addresses, which answers only `resolver` while the real one is disabled.
+    unbound: Option<Dns>,
+    resolver: Resolver,
     /// Why the server is not running.
     problem: Option<String>,
     /// Whether the host should send us queries for all names, not only for mesh names.
@@ -43,6 +48,8 @@ pub(crate) struct NameSources {
     pub(crate) zone: Arc<ArcSwap<overlay::Zone>>,
     /// Lookups that other members must answer.
     pub(crate) lookups: mpsc::Sender<LookupRequest>,
+    /// The way to other name servers.
+    pub(crate) network: Network,
 }
 
 /// The state of a running DNS server.
@@ -72,11 +79,13 @@ impl NameService {
     pub(super) fn new(settings: config::Dns, sources: NameSources) -> Self {
         Self {
             settings,
-            sources,
             server: None,
+            unbound: None,
+            resolver: Resolver::default(),
             problem: None,
             resolves_all_names: false,
-            forwarding: Forwarding::default(),
+            forwarding: Forwarding::through(sources.network.clone()),
+            sources,
             underlay_hosts: vec![],
             entries: Applied::default(),
         }
@@ -84,11 +93,9 @@ impl NameService {
 
     /// Starts the server. The interface must have its addresses.
     pub(super) fn start(&mut self, own: &Claims, addresses: &HostAddresses) {
-        if !self.settings.enabled {
-            return;
-        }
         match self.spawn(own, &addresses.ceded) {
-            Ok(server) => self.server = Some(server),
+            Ok(server) if self.settings.enabled => self.server = Some(server),
+            Ok(server) => self.unbound = Some(server.dns),
             Err(error) => {
                 let problem = format!("The DNS server is not running: {error}.");
                 tracing::warn!("{problem}");
@@ -104,7 +111,7 @@ impl NameService {
     }
 
     fn spawn(&self, own: &Claims, ceded: &[IpNet]) -> anyhow::Result<Server> {
-        let NameSources { zone, lookups } = &self.sources;
+        let NameSources { zone, lookups, .. } = &self.sources;
         let network = zone.load().network.clone();
         let domain =
             Domain::new(&network, &self.settings.suffix, own.ipv4.trunc(), ipv6_prefix(&own.network))?;
@@ -114,19 +121,24 @@ impl NameService {
             own.network_prefixes().into_iter().filter(|range| !ceded.iter().any(|part| range.contains(part)));
         // In an open network, strangers choose the names.
         let has_short_names = self.settings.short_names && own.roles.admission == Admission::Private;
+        let dns = Dns::start(zone.clone(), domain, lookups.clone(), self.forwarding.clone())?;
+        self.resolver.attach(&dns, has_short_names);
         Ok(Server {
             search: Zone::new(&format!("{SHORT_NAMES_LABEL}.{name}")).filter(|_| has_short_names),
-            dns: Dns::start(zone.clone(), domain, lookups.clone(), self.forwarding.clone())?,
+            dns,
             zones: Zone::new(&name).into_iter().chain(ranges.flat_map(Zone::reverse)).collect(),
             domain: name,
             // Configured addresses are bound with exactly their ports, so other programs must leave these free.
-            is_redirected: self.settings.listen.is_none(),
+            is_redirected: self.settings.listen.is_none() && !self.is_userspace(),
         })
     }
 
     /// Moves the server to this machine's mesh addresses, unless the configuration sets others.
     pub(super) fn rebind(&mut self, own: &Claims, addresses: &HostAddresses) {
         let Some(server) = &mut self.server else { return };
+        if let (Network::Stack(stack), None) = (&self.sources.network, &self.settings.listen) {
+            return server.dns.rebind_on_stack(stack, addresses.own.iter().map(IpNet::addr), PORT);
+        }
         let loopback = IpAddr::V4(loopback_address(&own.network));
         let usual =
             addresses.own.iter().map(IpNet::addr).chain([loopback]).map(|ip| SocketAddr::new(ip, PORT));
@@ -171,15 +183,24 @@ impl NameService {
 
     pub(super) fn stop(&mut self) {
         self.problem = None;
-        if let Some(server) = self.server.take() {
-            server.dns.shutdown();
+        if let Some(dns) = self.server.take().map(|server| server.dns).or(self.unbound.take()) {
+            dns.shutdown();
         }
+    }
+
+    pub(super) fn dialer(&self) -> Dialer {
+        Dialer::new(self.sources.network.clone(), self.resolver.clone())
+    }
+
+    /// Whether the machine has neither the mesh's addresses nor its routes.
+    pub(super) fn is_userspace(&self) -> bool {
+        matches!(self.sources.network, Network::Stack(_))
     }
 
     /// The settings for the host's resolver, if it should use the server. The mesh addresses come first, because every
     /// resolver can reach them through the interface.
     pub(super) fn desired(&self, interface: &str, index: u32) -> Option<ResolverPlan> {
-        let server = self.server.as_ref().filter(|_| self.settings.host == DnsHost::Auto)?;
+        let server = self.server.as_ref().filter(|_| self.settings.host == DnsHost::Auto && !self.is_userspace())?;
         let at_port = server.dns.addresses().into_iter().filter(|address| address.port() == PORT);
         let mut servers: Vec<IpAddr> = at_port.map(|address| address.ip()).collect();
         servers.sort_by_key(|address| (address.is_loopback(), address.is_ipv6()));
@@ -220,6 +241,9 @@ impl NameService {
         let Server { dns, domain, .. } = self.server.as_ref()?;
         let listen = dns.addresses();
         let mut host = resolver.unwrap_or_else(|| {
+            if self.is_userspace() {
+                return format!("names under {domain} work through the proxy");
+            }
             let listen = listen.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
             format!("names under {domain} are available at {listen}; this machine's resolver is not changed")
         });

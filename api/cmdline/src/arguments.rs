@@ -42,6 +42,9 @@ pub struct StartOptions {
     /// Run the node in the foreground, even if the service is installed
     #[arg(long)]
     pub foreground: bool,
+    /// Run the node without root or a TUN device; programs reach the mesh through a proxy
+    #[arg(long)]
+    pub userspace: bool,
 }
 
 /// Arguments of `up`.

@@ -55,6 +55,8 @@ fn status_and_peers() {
             "is_exit": false,
             "is_root_key_only_here": false,
             "is_revoked": false,
+            "is_userspace": false,
+            "proxy": null,
             "firewall": null,
             "guests": [],
             "wires": [],

@@ -112,6 +112,8 @@ pub(super) fn status() -> api::StatusReply {
         is_exit: false,
         is_root_key_only_here: false,
         is_revoked: false,
+        is_userspace: false,
+        proxy: None,
         firewall: None,
         wires: vec![],
         version: text("0.1.0"),

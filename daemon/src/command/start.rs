@@ -161,6 +161,7 @@ impl Start {
             node_name: start.node_name.clone().or_else(|| settings.node.name.clone()),
             settings,
             launch,
+            forces_userspace: start.userspace,
             file,
         })
     }

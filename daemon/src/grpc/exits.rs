@@ -41,11 +41,13 @@ impl api::exits_server::Exits for ControlThread {
             .await?;
         outcome.await.map_err(|_| shutting_down())?.map_err(status)?;
         let problem = self.run(|driver| Ok(driver.node.exit().and_then(|exit| exit.problem))).await?;
+        let is_userspace = self.run(|driver| Ok(driver.is_userspace())).await?;
         let reply = selected.map(|exit| api::SelectExitReply {
             node: exit.name.to_string(),
             id: exit.node.to_string(),
             allow_lan,
             problem: problem.unwrap_or_default(),
+            is_userspace,
         });
         Ok(Response::new(reply.unwrap_or_default()))
     }

@@ -5,12 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Mutex;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::dns::counters::Counters;
 use crate::dns::limits::{INVALID_ANSWERS_MAX, UPSTREAM_ANSWER_LENGTH_MAX};
 use crate::dns::message::{HEADER_LENGTH, Request, Transport};
-use crate::socket::connect_udp;
+use crate::net::Network;
 use crate::sync::lock;
 use platform::entropy;
 
@@ -21,6 +20,7 @@ const KIND_LENGTH: usize = 4;
 
 /// Sends the query and returns the first response that matches it, with the original id. Has no timeout of its own.
 pub(super) async fn exchange(
+    network: &Network,
     upstream: SocketAddr,
     request: &Request,
     counters: &Mutex<Counters>,
@@ -34,8 +34,8 @@ pub(super) async fn exchange(
         is_valid
     };
     let answer = match request.transport {
-        Transport::Udp => by_udp(upstream, &query, accept).await?,
-        Transport::Tcp => Some(by_tcp(upstream, &query).await?).filter(|answer| accept(answer)),
+        Transport::Udp => by_udp(network, upstream, &query, accept).await?,
+        Transport::Tcp => Some(by_tcp(network, upstream, &query).await?).filter(|answer| accept(answer)),
     };
     let mut answer = answer.ok_or_else(|| io::Error::other("its answers are to other questions"))?;
     answer[..ID_LENGTH].copy_from_slice(&request.bytes[..ID_LENGTH]);
@@ -51,11 +51,12 @@ pub(in crate::dns) fn is_upstream_failure(answer: &[u8]) -> bool {
 }
 
 async fn by_udp(
+    network: &Network,
     upstream: SocketAddr,
     query: &[u8],
     accept: impl Fn(&[u8]) -> bool,
 ) -> io::Result<Option<Vec<u8>>> {
-    let socket = connect_udp(upstream).await?;
+    let socket = network.connect_udp(upstream).await?;
     socket.send(query).await?;
     let mut answer = vec![0; UPSTREAM_ANSWER_LENGTH_MAX];
     for _ in 0..INVALID_ANSWERS_MAX {
@@ -68,8 +69,8 @@ async fn by_udp(
     Ok(None)
 }
 
-async fn by_tcp(upstream: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(upstream).await?;
+async fn by_tcp(network: &Network, upstream: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+    let mut stream = network.connect(upstream).await?;
     let length = u16::try_from(query.len()).expect("a question is at most QUESTION_LENGTH_MAX long");
     stream.write_all(&[&length.to_be_bytes(), query].concat()).await?;
     let mut answer = vec![0; usize::from(stream.read_u16().await?)];

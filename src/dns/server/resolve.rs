@@ -64,7 +64,7 @@ impl Server {
     }
 
     /// Decides who answers for a name.
-    fn step(&self, source: IpAddr, request: &Request, authority: &Authority) -> Step {
+    pub(super) fn step(&self, source: IpAddr, request: &Request, authority: &Authority) -> Step {
         let question = &request.question;
         if !is_supported(question) {
             return Step::Answer(Answer::empty(ResponseCode::Refused));

@@ -4,8 +4,8 @@ use std::io;
 use std::net::IpAddr;
 use std::rc::Rc;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 use super::{Permit, Response, Server};
@@ -17,19 +17,25 @@ use crate::sync::lock;
 /// Accepts connections on one socket, forever. Dropping the future closes them.
 pub(super) async fn serve(server: &Rc<Server>, listener: &TcpListener) {
     accept_all(listener, |stream, source, tasks| {
-        if !server.authorize(source) {
-            return;
-        }
-        match server.connections.acquire(source) {
-            Some(permit) => drop(tasks.spawn_local(serve_connection(server.clone(), stream, source, permit))),
-            None => lock(&server.counters).connections_refused += 1,
+        if let Some(permit) = admit(server, source) {
+            tasks.spawn_local(serve_connection(server.clone(), stream, source, permit));
         }
     })
     .await;
 }
 
+/// The permit for a new connection, unless it must be refused.
+pub(super) fn admit(server: &Server, source: IpAddr) -> Option<Permit> {
+    if !server.authorize(source) {
+        return None;
+    }
+    let permit = server.connections.acquire(source);
+    lock(&server.counters).connections_refused += u64::from(permit.is_none());
+    permit
+}
+
 /// Answers queries until the client is idle, disconnects, or sends a query that gets no response.
-async fn serve_connection(server: Rc<Server>, mut stream: TcpStream, source: IpAddr, _permit: Permit) {
+pub(super) async fn serve_connection(server: Rc<Server>, mut stream: impl AsyncRead + AsyncWrite + Unpin, source: IpAddr, _permit: Permit) {
     let mut question = Vec::new();
     let mut answer = Vec::new();
     while let Ok(Ok(())) = timeout(TCP_IDLE, receive(&mut stream, &mut question)).await {
@@ -44,7 +50,7 @@ async fn serve_connection(server: Rc<Server>, mut stream: TcpStream, source: IpA
     }
 }
 
-async fn receive(stream: &mut TcpStream, question: &mut Vec<u8>) -> io::Result<()> {
+async fn receive(stream: &mut (impl AsyncRead + Unpin), question: &mut Vec<u8>) -> io::Result<()> {
     let length = usize::from(stream.read_u16().await?);
     if length > QUESTION_LENGTH_MAX {
         return Err(io::ErrorKind::InvalidData.into());
@@ -55,7 +61,7 @@ async fn receive(stream: &mut TcpStream, question: &mut Vec<u8>) -> io::Result<(
 }
 
 /// Sends the length and the response in one write, because some resolvers do not wait for a second packet.
-async fn send(stream: &mut TcpStream, answer: &[u8]) -> io::Result<()> {
+async fn send(stream: &mut (impl AsyncWrite + Unpin), answer: &[u8]) -> io::Result<()> {
     let length = u16::try_from(answer.len()).expect("an answer is at most 64 KiB");
     stream.write_all(&[&length.to_be_bytes(), answer].concat()).await
 }

@@ -75,6 +75,8 @@ pub(crate) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply 
         is_root_key_only_here: view.is_root_key_only_here,
         is_revoked: view.is_revoked,
         firewall,
+        is_userspace: daemon.driver.is_userspace(),
+        proxy: None,
     }
 }
 

@@ -1,0 +1,3 @@
+//! Nodes without root and without a TUN device.
+
+mod life;
