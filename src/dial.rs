@@ -84,7 +84,8 @@ impl Dialer {
             return Some(addresses);
         }
         // Behind the kill switch, names must not leave either.
-        if matches!(&self.network, Network::Stack(stack) if !matches!(stack.route(INTERNET), Route::Outside)) {
+        if matches!(&self.network, Network::Stack(stack) if !matches!(stack.route(INTERNET), Route::Outside))
+        {
             return None;
         }
         let found = lookup_host((host, 0)).await.into_iter().flatten();

@@ -203,9 +203,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_path_too_long_for_a_socket_is_an_os_error() {
+    async fn a_path_too_long_for_a_socket_means_no_daemon() {
         let error = failure(Path::new(&format!("/{}", "x".repeat(200)))).await;
-        assert!(matches!(error, ConnectError::Os(_)), "{error}");
+        assert!(matches!(error, ConnectError::NoDaemon), "{error}");
     }
 
     #[test]

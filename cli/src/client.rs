@@ -49,7 +49,7 @@ impl Daemon {
     /// Connects to the daemon of the selected network.
     pub(super) fn reach(context: &Context<'_>) -> Result<Self, Failure> {
         Self::find(context)?.ok_or_else(|| {
-            let needs_sudo = context.global.state_dir.is_none() && platform::process::effective_uid() != 0;
+            let needs_sudo = context.state_dir().is_none() && platform::process::effective_uid() != 0;
             let sudo = if needs_sudo { "sudo " } else { "" };
             let [up, join] = ["up", "join"].map(|command| format!("{sudo}{}", context.command_line(command)));
             // On a machine that should join a network, `up` would create another one.
@@ -61,6 +61,9 @@ impl Daemon {
             } else {
                 format!("start it with `{up}`")
             };
+            if needs_sudo && context.lacks_membership() && context.other_networks().is_empty() {
+                advice += "; without root, use --userspace";
+            }
             let others = context.other_networks();
             if !others.is_empty() {
                 advice += &format!(", or choose another with --network ({})", others.join(", "));

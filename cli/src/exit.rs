@@ -16,7 +16,8 @@ const NONE: &str = "none";
 #[command(
     after_help = "Example:\n  hopmesh exit offer\n  hopmesh exit use home-server\n  hopmesh exit use none\n\n\
     Run the first command on the machine that becomes the exit. While an exit is in use, the kill switch blocks all \
-    other traffic, even if the exit fails or the node is not running, until you select another exit or none."
+    other traffic, even if the exit fails or the node is not running, until you select another exit or none. In \
+    userspace, all this applies only to the connections of the proxy, `forward` and `nc`."
 )]
 pub(super) enum Exit {
     /// Make this machine an exit for other members, now and after restarts
@@ -76,7 +77,11 @@ fn offer(context: &mut Context<'_>, withdraw: bool) -> Result<(), Failure> {
 fn use_node(context: &mut Context<'_>, request: api::SelectExitRequest) -> Result<(), Failure> {
     let reply = client::call(context, async |client| client.exits().select(request).await)?;
     let besides = if reply.allow_lan { "; local networks remain reachable" } else { "" };
-    let result = Line::from(format!("all traffic of this machine now goes through {}{besides}", reply.node));
+    let result = Line::from(if reply.is_userspace {
+        format!("only the connections of the proxy, forward and nc now go through {}{besides}", reply.node)
+    } else {
+        format!("all traffic of this machine now goes through {}{besides}", reply.node)
+    });
     let problems = text::problems([&reply.problem], context);
     context.print(&reply, [result].into_iter().chain(problems))
 }

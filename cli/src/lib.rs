@@ -47,6 +47,7 @@ mod tests;
 mod text;
 mod top;
 mod trust;
+mod tunnel;
 mod value;
 mod web;
 
@@ -109,6 +110,8 @@ enum Command {
     Dns(dns::Dns),
     Publish(publish::Publish),
     Unpublish(publish::Unpublish),
+    #[command(flatten)]
+    Tunnel(tunnel::Command),
     Cert(cert::Cert),
     Trust(trust::Trust),
     Services(service::Services),
@@ -230,6 +233,7 @@ fn dispatch(
         Command::Dns(command) => command.run(context),
         Command::Publish(command) => command.run(context),
         Command::Unpublish(command) => command.run(context),
+        Command::Tunnel(command) => command.run(context, err),
         Command::Cert(command) => command.run(context),
         Command::Trust(command) => command.run(context),
         Command::Services(command) => command.run(context),
@@ -240,6 +244,10 @@ fn dispatch(
         Command::Standalone(_) => Err(hopmeshd::replace_process(command_line)),
         Command::Installation(command) => command.run(context),
         Command::Completions(command) => command.run(context),
-        Command::External(external) => Err(run_external(&context.global, &external, arguments)),
+        Command::External(external) => {
+            // Add-ons know only the machine's directories.
+            let global = Global { state_dir: context.state_dir().map(Into::into), ..context.global.clone() };
+            Err(run_external(&global, &external, arguments))
+        }
     }
 }

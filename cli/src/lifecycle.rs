@@ -24,7 +24,7 @@ pub(super) enum Command {
     /// Start this machine's node; create a network if it is in none
     #[command(after_help = "Example:\n  hopmesh up\n  hopmesh --network lab up --node-name desk\n\n\
         If the service is installed, it runs the node now and after each boot. Otherwise, or with \
-        --foreground, --state-dir or --config, the node runs in the foreground until `hopmesh down`, SIGINT or SIGTERM. \
+        --foreground, --userspace, --state-dir or --config, the node runs in the foreground until `hopmesh down`, SIGINT or SIGTERM. \
         For a new network, the command also prints an invite for the next machine.")]
     Up(UpArguments),
     Invite(invite::Invite),
@@ -87,6 +87,7 @@ fn start(
     context: &mut Context<'_>,
     err: &mut dyn Write,
 ) -> Result<(), Failure> {
+    context.prepare_start(options.userspace)?;
     if options.foreground || options.userspace || !has_service(context) {
         return Err(hopmeshd::replace_process(command_line));
     }
@@ -180,7 +181,7 @@ fn done(context: &mut Context<'_>, what: &str) -> Result<(), Failure> {
 
 /// Whether the service manager can run the selected node.
 fn has_service(context: &Context<'_>) -> bool {
-    let is_usual = context.global.state_dir.is_none() && context.global.config.is_none();
+    let is_usual = context.state_dir().is_none() && context.global.config.is_none();
     is_usual && service::is_available()
 }
 

@@ -59,7 +59,8 @@ impl Ping {
         }
         let node = replies.first().map_or(&self.node, |first| &first.reply.node);
         let json = json!({ "node": node, "sent": self.count, "received": replies.len(), "replies": replies });
-        let why = context.command_line(&format!("why {node}"));
+        let sudo = if context.state_dir().is_none() { "sudo " } else { "" };
+        let why = sudo.to_owned() + &context.command_line(&format!("why {node}"));
         context.print(&json, [summary(self.count, &replies, &why)])?;
         if replies.is_empty() { Err(Failure::AlreadyReported) } else { Ok(()) }
     }
@@ -102,7 +103,7 @@ fn summary(sent: u32, replies: &[Numbered], why: &str) -> String {
     let counts = format!("{sent} sent, {received} received");
     let times = || replies.iter().map(|numbered| numbered.reply.rtt_ms);
     let (Some(least), Some(most)) = (times().reduce(f64::min), times().reduce(f64::max)) else {
-        return format!("{counts}: no answer, see `sudo {why}`");
+        return format!("{counts}: no answer, see `{why}`");
     };
     let mean = times().sum::<f64>() / f64::from(received);
     let [least, mean, most] = [least, mean, most].map(milliseconds);

@@ -58,7 +58,7 @@ pub(super) fn names(shares: &[Share]) -> String {
 
 /// The JSON output of a command of the agent, if that runs and the command succeeds.
 fn ask(context: &Context<'_>, command: &[&str]) -> Option<String> {
-    let state_dir = context.global.state_dir.as_deref();
+    let state_dir = context.state_dir();
     if !Paths::socket_of(SHARE, context.network(), state_dir).exists() {
         return None;
     }

@@ -84,6 +84,7 @@ fn summary(reply: &StatusReply, shares: &[Share], program: &str) -> Table<2> {
         row("node", format!("{}  {roles}", node.name));
         row("addresses", node.addresses.join("  "));
     }
+    cmdline::ready::proxy_rows(reply).into_iter().for_each(|(what, value)| row(what, value));
     if let Some(dns) = &reply.dns {
         row("names", dns.host_resolver.clone());
     }
@@ -93,7 +94,8 @@ fn summary(reply: &StatusReply, shares: &[Share], program: &str) -> Table<2> {
     if let Some(exit) = &reply.exit {
         let besides = if reply.allow_lan { ", LAN allowed" } else { "" };
         let state = super::exit::describe_state(exit);
-        row("exit", format!("all traffic goes through {} ({state}){besides}", exit.node));
+        let traffic = if reply.is_userspace { "the proxy's traffic" } else { "all traffic" };
+        row("exit", format!("{traffic} goes through {} ({state}){besides}", exit.node));
     } else if reply.is_exit {
         row("exit", "this machine is an exit".to_owned());
     }

@@ -142,7 +142,8 @@ async fn start(params: &LaunchParams, on_progress: &mut dyn FnMut(&Progress)) ->
     };
     if is_userspace {
         let (device, stack) = stack::open()?;
-        let opened = Opened::open(params, stack.host(), |_, _| Ok(Interface::userspace(device, stack))).await?;
+        let opened =
+            Opened::open(params, stack.host(), |_, _| Ok(Interface::userspace(device, stack))).await?;
         become_member(opened, AnyMember::Userspace, paths, on_progress).await
     } else {
         let opened = Opened::open(params, system_host(), Interface::tun).await?;

@@ -14,6 +14,7 @@ mod control;
 mod control_thread;
 mod grpc;
 mod launch;
+mod local_proxy;
 mod main_loop;
 mod metrics;
 mod rego;

@@ -19,6 +19,7 @@ use wire::invite::InviteRole;
 use crate::control_thread::{ControlThread, Job, REQUESTS_MAX, ReplySender};
 use crate::grpc::{self, NewGuests, Renaming, Viewers};
 use crate::launch::{FIRST_INVITE_LIFETIME, Started};
+use crate::local_proxy::LocalProxy;
 use crate::reload::Reload;
 use crate::supervisor::Supervisor;
 use crate::telemetry::Telemetry;
@@ -30,6 +31,7 @@ pub(crate) struct Daemon {
     pub(crate) driver: Driver,
     pub(crate) vwires: Vwires,
     pub(crate) telemetry: Telemetry,
+    pub(crate) local_proxy: LocalProxy,
     pub(crate) reload: Reload,
     pub(crate) renaming: Renaming,
     pub(crate) new_guests: NewGuests,
@@ -56,6 +58,7 @@ pub(crate) async fn run(
     let (sender, mut jobs) = mpsc::channel(REQUESTS_MAX);
     let mut daemon = Daemon::new(driver, file, &sender);
     daemon.telemetry.listen(daemon.driver.settings().metrics.listen).await;
+    daemon.local_proxy.configure(&daemon.driver);
     daemon.vwires.restore(inherited, &mut daemon.driver.node);
     let (stop_server, stopped) = oneshot::channel::<()>();
     daemon.viewers.set_enabled(daemon.driver.settings().viewers.enabled);
@@ -80,7 +83,9 @@ pub(crate) async fn run(
         }
         daemon.handle_next(&mut jobs, &mut signals).await;
     };
-    let Daemon { mut driver, mut vwires, supervisor, .. } = daemon;
+    let Daemon { mut driver, mut vwires, supervisor, local_proxy, .. } = daemon;
+    // While sessions exist, the other ends still learn that their connections are closed.
+    drop(local_proxy);
     if shutdown != Shutdown::Restart {
         // First, so that every neighbour gets the withdrawals of guests at once.
         driver.node.begin_close(clock::now());
@@ -115,6 +120,7 @@ impl Daemon {
             // Every local program can reach the metrics, so they get no reserved place in the queue.
             telemetry: Telemetry::new(ControlThread::new(jobs.clone(), false), clock::now()),
             reload: Reload::new(driver.settings().clone(), file),
+            local_proxy: LocalProxy::default(),
             renaming: Renaming::default(),
             new_guests: NewGuests::default(),
             viewers: Viewers::default(),
@@ -160,7 +166,7 @@ impl Daemon {
         if self.ending.is_some() {
             return;
         }
-        self.reload.run(&mut self.driver, &mut self.telemetry).await;
+        self.reload.run(&mut self.driver, &mut self.telemetry, &mut self.local_proxy).await;
         self.viewers.set_enabled(self.driver.settings().viewers.enabled);
         self.settle();
         self.new_guests.review(&mut self.driver);
@@ -212,6 +218,7 @@ impl Daemon {
     pub(crate) fn problems(&self, view: &View) -> Vec<String> {
         let mut problems = self.driver.problems(view);
         problems.extend(self.telemetry.problem());
+        problems.extend(self.local_proxy.problem());
         problems.extend(self.reload.problem(self.driver.settings()));
         problems.extend(control::problems(&CALLER_FOLDERS));
         problems

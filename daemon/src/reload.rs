@@ -8,6 +8,7 @@ use tonic::Status;
 
 use crate::command::log;
 use crate::control_thread::ReplySender;
+use crate::local_proxy::LocalProxy;
 use crate::telemetry::Telemetry;
 
 /// Everything that is needed to read the configuration again.
@@ -30,7 +31,12 @@ impl Reload {
     }
 
     /// Reloads the configuration if that was requested.
-    pub(crate) async fn run(&mut self, driver: &mut Driver, telemetry: &mut Telemetry) {
+    pub(crate) async fn run(
+        &mut self,
+        driver: &mut Driver,
+        telemetry: &mut Telemetry,
+        proxy: &mut LocalProxy,
+    ) {
         let Some(callers) = self.callers.take() else { return };
         let outcome = match self.file.read() {
             Ok(read) => Ok(self.apply(read.settings, driver, telemetry).await),
@@ -40,6 +46,7 @@ impl Reload {
                 Err(Status::failed_precondition(message))
             }
         };
+        proxy.configure(driver);
         for reply in callers {
             // The caller may have disconnected, so a failed send is ignored.
             let _gone = reply.send(outcome.clone());

@@ -67,6 +67,7 @@ pub mod service;
 pub mod signal;
 pub mod subprocess;
 pub mod underlay;
+pub mod user_dirs;
 
 #[cfg(target_os = "linux")]
 mod linux;

@@ -33,6 +33,24 @@ pub fn daemon_beside(command: &Path) -> PathBuf {
     command.with_file_name(format!("hopmeshd{EXE_SUFFIX}"))
 }
 
+/// Closes standard output, so that its reader sees the end. Afterwards, this process must neither print nor open a file.
+#[expect(unsafe_code, reason = "the standard library never closes it")]
+pub fn close_stdout() {
+    let stdout = std::io::stdout().lock();
+    // SAFETY: no value owns standard output, and the lock, which is never released, keeps other threads from it.
+    #[cfg(unix)]
+    drop(unsafe {
+        <std::fs::File as std::os::fd::FromRawFd>::from_raw_fd(std::os::fd::AsRawFd::as_raw_fd(&stdout))
+    });
+    // SAFETY: as above.
+    #[cfg(windows)]
+    drop(unsafe {
+        use std::os::windows::io::{AsRawHandle, FromRawHandle};
+        std::fs::File::from_raw_handle(stdout.as_raw_handle())
+    });
+    std::mem::forget(stdout);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -55,7 +55,7 @@ pub fn host(headers: &HeaderMap) -> Option<&str> {
 
 /// Removes hop-by-hop headers, except for upgrades to WebSocket. After an upgrade to HTTP/2, requests would
 /// bypass rewriting.
-fn remove_hop_by_hop(headers: &mut HeaderMap) {
+pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
     let upgrade = headers.remove(UPGRADE).filter(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket"));
     for name in HOP_BY_HOP {
         headers.remove(name);

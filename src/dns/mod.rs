@@ -150,7 +150,16 @@ impl Dns {
                 LocalSet::new().block_on(&runtime, server::serve_all(Rc::new(server), changes, queue));
             }
         })?;
-        Ok(Self { listening, on_stack: vec![], jobs, problems: vec![], forwarding, counters, runtime: handle, thread })
+        Ok(Self {
+            listening,
+            on_stack: vec![],
+            jobs,
+            problems: vec![],
+            forwarding,
+            counters,
+            runtime: handle,
+            thread,
+        })
     }
 
     /// Serves exactly these addresses, over UDP and TCP. Addresses that stay are served without interruption. An address
@@ -174,7 +183,12 @@ impl Dns {
     }
 
     /// Like [`Dns::rebind`], for the addresses of a userspace stack. They all have this port.
-    pub(crate) fn rebind_on_stack(&mut self, stack: &Stack, addresses: impl Iterator<Item = IpAddr>, port: u16) {
+    pub(crate) fn rebind_on_stack(
+        &mut self,
+        stack: &Stack,
+        addresses: impl Iterator<Item = IpAddr>,
+        port: u16,
+    ) {
         self.problems.clear();
         if self.on_stack.is_empty() {
             let started = stack.bind(port).and_then(|udp| {

@@ -28,7 +28,8 @@ use super::counters::Counters;
 use super::domain::Domain;
 use super::forward::{Forwarder, Forwarding};
 use super::limits::{
-    FORWARDS_MAX, FORWARDS_PER_SOURCE_MAX, LOOKUPS_MAX, OWN_QUERIES_MAX, TCP_CONNECTIONS_MAX, TCP_CONNECTIONS_PER_SOURCE,
+    FORWARDS_MAX, FORWARDS_PER_SOURCE_MAX, LOOKUPS_MAX, OWN_QUERIES_MAX, TCP_CONNECTIONS_MAX,
+    TCP_CONNECTIONS_PER_SOURCE,
 };
 use super::message::{Request, ResponseSummary, Transport, parse};
 use super::resolver::Question;
@@ -56,7 +57,11 @@ pub(super) enum Job {
 }
 
 /// Serves until the sender of `listening` is dropped.
-pub(super) async fn serve_all(server: Rc<Server>, mut listening: watch::Receiver<Listening>, mut jobs: mpsc::Receiver<Job>) {
+pub(super) async fn serve_all(
+    server: Rc<Server>,
+    mut listening: watch::Receiver<Listening>,
+    mut jobs: mpsc::Receiver<Job>,
+) {
     let mut tasks = JoinSet::new();
     let mut open = BTreeMap::new();
     loop {

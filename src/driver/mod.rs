@@ -348,7 +348,7 @@ impl Driver {
     /// Whether the node has its own TCP/IP stack instead of an interface on the machine.
     #[must_use]
     pub fn is_userspace(&self) -> bool {
-        matches!(self.dialer().network(), Network::Stack(_))
+        matches!(self.network, Network::Stack(_))
     }
 
     /// Resolves the network's names, and connects to them.

@@ -29,7 +29,10 @@ pub fn was_userspace(state_dir: &Path) -> bool {
 /// If it is in another network, or cannot be read.
 pub fn check_member_of(state_dir: &Path, invite: &Invite) -> anyhow::Result<()> {
     let Some(network) = state::peek_network(state_dir) else {
-        anyhow::bail!("cannot read the membership in {}: run `sudo hopmesh doctor`", state_dir.display());
+        anyhow::bail!(
+            "cannot read the membership in {}: run `hopmesh doctor` as its owner",
+            state_dir.display()
+        );
     };
     start::check_same_network(&network, invite)
 }

@@ -147,7 +147,7 @@ impl<D: Device> Opened<D> {
         let udp = bind(&*underlay, &directory, params.settings.listen.port)?;
         let interface = create_interface(&params.settings, &network_name)?;
         let name = interface.device.name().to_owned();
-        state::save_mode(&directory, matches!(interface.network, crate::net::Network::Stack(_)));
+        state::save_mode(&directory, matches!(interface.network, net::Network::Stack(_)));
         let host = GuardedHost::new(host, &name, network_name.as_str(), &*underlay, &directory).await?;
         Ok(Self { params, directory, loaded, network_name, udp, interface, underlay, host })
     }

@@ -200,7 +200,8 @@ impl NameService {
     /// The settings for the host's resolver, if it should use the server. The mesh addresses come first, because every
     /// resolver can reach them through the interface.
     pub(super) fn desired(&self, interface: &str, index: u32) -> Option<ResolverPlan> {
-        let server = self.server.as_ref().filter(|_| self.settings.host == DnsHost::Auto && !self.is_userspace())?;
+        let server =
+            self.server.as_ref().filter(|_| self.settings.host == DnsHost::Auto && !self.is_userspace())?;
         let at_port = server.dns.addresses().into_iter().filter(|address| address.port() == PORT);
         let mut servers: Vec<IpAddr> = at_port.map(|address| address.ip()).collect();
         servers.sort_by_key(|address| (address.is_loopback(), address.is_ipv6()));

@@ -63,6 +63,7 @@ use limits::{ASSOCIATION_IDLE, Limits, ON_STACK, WAITING_LENGTH_MAX, WITH_TUN};
 use listening::{ProxiedService, Thread};
 
 pub use callers::Callers;
+pub use tcp::relay;
 pub use upstream::{DialError, UpstreamDialer};
 
 /// Identifies a service: its name and version are unique on a node.

@@ -12,6 +12,7 @@ use super::connection_limit::Permit;
 use super::limits::CHUNK_LENGTH;
 use super::listening::Bound;
 use super::socket::{Flow, Incoming, ResetOnDrop, TcpListener};
+use crate::net::Connection;
 
 /// Accepts connections on one socket, forever. Dropping the future closes them.
 pub(super) async fn serve(listener: Bound<TcpListener>, upstream: Arc<Upstream>) {
@@ -26,7 +27,9 @@ async fn forward_traffic(flow: Flow, client: Incoming, _permit: Permit, upstream
     match upstream.connect(flow).await {
         Ok((target, _caller)) => {
             upstream.count(|counters| counters.passed += 1);
-            let _reset = copy(client, target).await;
+            if let Ok(client) = client.accept() {
+                let _reset = copy(client, target).await;
+            }
         }
         Err(error) => {
             tracing::debug!(?flow, %error, "cannot proxy a connection");
@@ -35,9 +38,16 @@ async fn forward_traffic(flow: Flow, client: Incoming, _permit: Permit, upstream
     }
 }
 
-/// Copies until both sides have closed. After one side has closed, the other can still send.
-async fn copy(client: Incoming, mut target: ResetOnDrop) -> io::Result<()> {
-    let mut client = client.accept()?;
+/// Copies data between two connections until both sides have closed. After one side has closed, the other can still send.
+/// An error, or dropping the future, resets both.
+///
+/// # Errors
+/// That of either connection.
+pub async fn relay(client: Connection, target: Connection) -> io::Result<()> {
+    copy(ResetOnDrop::new(client), ResetOnDrop::new(target)).await
+}
+
+async fn copy(mut client: ResetOnDrop, mut target: ResetOnDrop) -> io::Result<()> {
     let (from_client, to_client) = split(client.connection());
     let (from_target, to_target) = split(target.connection());
     tokio::try_join!(copy_one_way(from_client, to_target), copy_one_way(from_target, to_client))?;

@@ -35,6 +35,11 @@ impl ConfigFile {
         Self { path: named.unwrap_or(&context.paths.config).clone(), is_required: named.is_some() }
     }
 
+    /// A file that need not exist.
+    pub(crate) fn optional(path: PathBuf) -> Self {
+        Self { path, is_required: false }
+    }
+
     /// Reads the file, and then the keys in the environment. The network's own file need not exist.
     ///
     /// # Errors

@@ -1,11 +1,15 @@
 //! The context of a command: global options, the resulting paths, and the output, which removes control characters.
 
 use std::io::{self, Write};
+use std::path::Path;
 
+use config::Mode;
 use platform::paths::{self, default_network};
+use platform::user_dirs::{UserDirs, is_own};
 use sdk::{Line, Paths, Screen};
 use serde::Serialize;
 
+use crate::configuration::ConfigFile;
 use crate::{Failure, Global, hint};
 
 /// The context of one command.
@@ -18,6 +22,8 @@ pub struct Context<'w> {
     pub screen: Screen,
     /// The networks of this machine, after [`Context::find_networks`].
     networks: Vec<String>,
+    /// The user's directories, if they are used instead of the machine's.
+    user_dirs: Option<UserDirs>,
     out: &'w mut dyn Write,
 }
 
@@ -26,7 +32,7 @@ impl<'w> Context<'w> {
     pub fn new(global: Global, out: &'w mut dyn Write) -> Self {
         let paths = Paths::new(global.network.as_deref(), global.state_dir.as_deref());
         let screen = Screen { is_wide: global.wide, ..Screen::default() };
-        Self { global, paths, screen, networks: vec![], out }
+        Self { global, paths, screen, networks: vec![], user_dirs: None, out }
     }
 
     /// Declares that the output is this screen instead of a pipe.
@@ -35,12 +41,53 @@ impl<'w> Context<'w> {
         Self { screen: Screen { is_wide: self.global.wide, ..screen }, ..self }
     }
 
-    /// Reads which networks this machine is in. Without `--network`, selects the only one.
+    /// Reads which networks this machine is in. Without `--network`, selects the only one. The user's own networks hide
+    /// those of the machine, unless `--network` names one of these.
     pub fn find_networks(&mut self) {
         if self.global.state_dir.is_none() {
-            self.networks = paths::networks();
-            self.paths = Paths::new(Some(self.network()), None);
+            let is_selected = |name: &String| self.global.network.as_ref().is_none_or(|named| named == name);
+            self.use_directories(UserDirs::find().filter(|dirs| dirs.networks().iter().any(is_selected)));
         }
+    }
+
+    /// Moves a node that an ordinary user starts to that user's directories, if the command line or the user's
+    /// configuration asks for userspace.
+    ///
+    /// # Errors
+    /// If the directories cannot be created.
+    pub fn prepare_start(&mut self, is_userspace: bool) -> Result<(), Failure> {
+        // The user of a service or a container may own the machine's directory.
+        let needs_own = self.state_dir().is_none() && !is_own(&self.paths.state_dir);
+        let Some(dirs) = UserDirs::find().filter(|_| needs_own) else { return Ok(()) };
+        let network = self.global.network.as_deref().unwrap_or(paths::DEFAULT_NETWORK);
+        let file = self.global.config.clone().or_else(|| dirs.config(network));
+        let mode = ConfigFile::optional(file.unwrap_or_default())
+            .read()
+            .ok()
+            .and_then(|read| read.settings.interface.mode);
+        if is_userspace || mode.is_some_and(|mode| mode != Mode::Tun) {
+            dirs.create().map_err(anyhow::Error::from)?;
+            self.use_directories(Some(dirs));
+        }
+        Ok(())
+    }
+
+    fn use_directories(&mut self, user_dirs: Option<UserDirs>) {
+        self.networks = user_dirs.as_ref().map_or_else(paths::networks, UserDirs::networks);
+        self.user_dirs = user_dirs;
+        self.paths = self.paths_of(self.network());
+    }
+
+    fn paths_of(&self, network: &str) -> Paths {
+        match &self.user_dirs {
+            Some(dirs) => dirs.paths(network),
+            None => Paths::new(Some(network), self.global.state_dir.as_deref()),
+        }
+    }
+
+    /// The state directory, unless it is the machine's usual one: the user has named it, or it is the user's own.
+    pub fn state_dir(&self) -> Option<&Path> {
+        (self.global.state_dir.is_some() || self.user_dirs.is_some()).then_some(&self.paths.state_dir)
     }
 
     /// The networks of this machine, except the selected one.
@@ -79,7 +126,7 @@ impl<'w> Context<'w> {
 
     /// Selects a network, as `--network` does.
     pub fn select_network(&mut self, network: &str) {
-        self.paths = Paths::new(Some(network), self.global.state_dir.as_deref());
+        self.paths = self.paths_of(network);
         self.global.network = Some(network.to_owned());
     }
 

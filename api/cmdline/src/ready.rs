@@ -51,6 +51,7 @@ pub fn announce(
     invite: Option<String>,
     change: Change,
 ) -> Result<(), Failure> {
+    let proxy_rows = proxy_rows(&status);
     let api::Network { name, id, ipv4_range, ipv6_prefix, .. } = status.network.unwrap_or_default();
     let node = status.node.unwrap_or_default();
     let interface = status.interface.unwrap_or_default();
@@ -61,6 +62,8 @@ pub fn announce(
             "node": node,
             "interface": interface,
             "listen": status.listen,
+            "is_userspace": status.is_userspace,
+            "proxy": status.proxy,
             "invite": invite,
             "changed": change != Change::Nothing,
             "is_new_member": change == Change::NewMember,
@@ -74,6 +77,10 @@ pub fn announce(
     row("addresses", node.addresses.join("  "));
     if let Some(dns) = status.dns {
         row("name", format!("{}.{}", node.name, dns.domain));
+    }
+    proxy_rows.into_iter().for_each(|(what, value)| row(what, value));
+    if status.is_userspace {
+        row("state", context.paths.state_dir.display().to_string());
     }
     context.print_lines(table.render(context.screen))?;
     if node.roles.iter().any(|role| role == "provisional") {
@@ -102,6 +109,18 @@ pub fn announce(
         ]
     };
     context.print_lines(["", advice[0], advice[1], "", &invite, ""])
+}
+
+/// The rows of a table that say how programs reach the mesh, unless they simply use a TUN device.
+#[must_use]
+pub fn proxy_rows(status: &api::StatusReply) -> Vec<(&'static str, String)> {
+    let mode = "userspace: programs need the proxy, `hopmesh forward` or `hopmesh nc`";
+    let mode = status.is_userspace.then(|| ("mode", mode.to_owned()));
+    let proxy = status
+        .proxy
+        .as_ref()
+        .map(|address| ("proxy", format!("ALL_PROXY=socks5h://{address}, or http://{address}")));
+    mode.into_iter().chain(proxy).collect()
 }
 
 #[cfg(test)]
@@ -153,6 +172,8 @@ mod tests {
             "node": { "name": "a", "id": "a0", "addresses": ["10.7.0.1", "fd12::1"], "roles": ["admin"] },
             "interface": { "name": "hm-home", "mtu": 1420 },
             "listen": ["0.0.0.0:41641", "[::]:41641"],
+            "is_userspace": false,
+            "proxy": null,
             "invite": "hopmesh1abc",
             "changed": true,
             "is_new_member": false,

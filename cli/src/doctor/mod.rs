@@ -90,6 +90,16 @@ pub(crate) struct Answers {
 }
 
 impl Inputs {
+    /// Whether the node runs, or would run, without a TUN device.
+    fn is_userspace(&self) -> bool {
+        let mode = self.settings.as_ref().ok().and_then(|settings| settings.interface.mode);
+        match (&self.reached, mode) {
+            (Reached::Up(answers), _) => answers.status.is_userspace,
+            (_, Some(mode)) => mode != config::Mode::Tun,
+            (_, None) => self.paths.state_dir.join("userspace.state").exists(),
+        }
+    }
+
     /// The daemon's responses, or the outcome of a check that cannot run without them.
     pub(crate) fn answers(&self) -> Result<&Answers, Outcome> {
         match &self.reached {
@@ -139,17 +149,21 @@ fn reach(context: &Context<'_>) -> Result<Reached, Failure> {
 pub(crate) fn examine(inputs: &Inputs) -> Vec<Finding> {
     let with_answers =
         |check: &dyn Fn(&Answers) -> Outcome| inputs.answers().map_or_else(|skipped| skipped, check);
+    // These checks are about the machine's side of a TUN device.
+    let with_tun = |check: &dyn Fn() -> Outcome| {
+        if inputs.is_userspace() { Outcome::ok("not needed in userspace") } else { check() }
+    };
     let outcomes = [
         ("daemon", daemon::judge(&inputs.reached, &inputs.network, &inputs.program)),
-        ("TUN", platform::doctor::check_tun()),
-        ("capabilities", host::capabilities(inputs)),
+        ("TUN", with_tun(&platform::doctor::check_tun)),
+        ("capabilities", with_tun(&|| host::capabilities(inputs))),
         ("clock", clock::check(inputs)),
         ("state", host::state(inputs)),
         ("port", port::check(inputs)),
-        ("firewall", with_answers(&|answers| firewall::check(&answers.status))),
-        ("routes", with_answers(&|answers| host::routes(&answers.status))),
-        ("MTU", with_answers(&|answers| mtu::check(&answers.status))),
-        ("names", with_answers(&|answers| dns::check(inputs, &answers.status))),
+        ("firewall", with_tun(&|| with_answers(&|answers| firewall::check(&answers.status)))),
+        ("routes", with_tun(&|| with_answers(&|answers| host::routes(&answers.status)))),
+        ("MTU", with_tun(&|| with_answers(&|answers| mtu::check(&answers.status)))),
+        ("names", with_tun(&|| with_answers(&|answers| dns::check(inputs, &answers.status)))),
         ("DHT", with_answers(&|answers| daemon::judge_dht(answers.netcheck.dht.as_ref()))),
         ("version", version::check(inputs)),
     ];

@@ -34,7 +34,7 @@ pub(super) fn check(inputs: &Inputs) -> Outcome {
         daemon: status.map(|status| status.version.clone()),
         peers: status.into_iter().flat_map(|status| status.peers.iter().filter_map(revision_of)).collect(),
         is_replaced: inputs.daemon.is_some_and(|(pid, _)| doctor::is_replaced(pid)),
-        unit: doctor::service_program(&inputs.network),
+        unit: doctor::service_program(&inputs.network).filter(|_| !inputs.is_userspace()),
         called: std::env::current_exe().ok(),
     })
 }

@@ -62,7 +62,10 @@ fn exit_use_selects_an_exit_or_none() {
         "all traffic of this machine now goes through b; local networks remain reachable\n"
     );
     let json = daemon.run(&["exit", "use", "b", "--json"]).json();
-    assert_eq!(json, json!({ "node": "b", "id": "b0b1", "allow_lan": false, "problem": null, "is_userspace": false }));
+    assert_eq!(
+        json,
+        json!({ "node": "b", "id": "b0b1", "allow_lan": false, "problem": null, "is_userspace": false })
+    );
     assert_eq!(daemon.run(&["exit", "use", "none"]).out, "this machine uses no exit\n");
     assert_eq!(daemon.run(&["exit", "use", "none", "--json"]).json(), json!({ "node": null }));
     assert_eq!(daemon.run(&["exit", "use", "none", "--allow-lan"]).code, 2);

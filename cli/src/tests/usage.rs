@@ -46,6 +46,8 @@ const COMMANDS: &[&[&str]] = &[
     &["dns"],
     &["publish", "web", "--port", "80"],
     &["unpublish", "web"],
+    &["forward", "5432", "db:5432"],
+    &["nc", "b", "22"],
     &["cert"],
     &["trust"],
     &["services"],

@@ -35,6 +35,8 @@ pub(super) enum Start {
 impl Start {
     /// Runs the node until a signal or a command stops it.
     pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
+        let (Self::Up(UpArguments { start, .. }) | Self::Join(JoinArguments { start, .. })) = &self;
+        context.prepare_start(start.userspace)?;
         let invite = self.select_network(context, err)?;
         let is_member = driver::is_member(&context.paths.state_dir);
         if is_member
@@ -157,7 +159,7 @@ impl Start {
         };
         Ok(LaunchParams {
             network,
-            state_dir: context.global.state_dir.clone(),
+            state_dir: context.state_dir().map(Path::to_owned),
             node_name: start.node_name.clone().or_else(|| settings.node.name.clone()),
             settings,
             launch,

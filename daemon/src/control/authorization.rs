@@ -31,7 +31,7 @@ pub(crate) enum Access {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Caller {
     /// Effective user ID, if the kernel provides it.
-    pub(super) uid: Option<u32>,
+    pub(crate) uid: Option<u32>,
     rights: Rights,
 }
 

@@ -16,6 +16,7 @@ mod policy;
 mod records;
 mod routes;
 mod services;
+mod tunnels;
 mod viewers;
 mod vwires;
 
@@ -40,6 +41,7 @@ use api::policy_server::{self, PolicyServer};
 use api::records_server::{self, RecordsServer};
 use api::routes_server::{self, RoutesServer};
 use api::services_server::{self, ServicesServer};
+use api::tunnels_server::{self, TunnelsServer};
 use api::wires_server::{self, WiresServer};
 use config::Permission;
 use futures_util::stream::BoxStream;
@@ -50,6 +52,7 @@ use tonic::codegen::Service as _;
 use tonic::{Response, Status};
 
 use self::records::Records;
+use self::tunnels::TunnelService;
 use self::vwires::VwireService;
 use crate::control::{Access, Caller, GrpcFuture};
 use crate::control_thread::{ControlThread, Job};
@@ -139,6 +142,9 @@ fn answer(thread: ControlThread, caller: Caller, request: Request<Body>) -> Grpc
         records_server::SERVICE_NAME => RecordsServer::new(Records { thread, caller }).call(request),
         routes_server::SERVICE_NAME => RoutesServer::new(thread).call(request),
         services_server::SERVICE_NAME => ServicesServer::new(thread).call(request),
+        tunnels_server::SERVICE_NAME => {
+            TunnelsServer::new(TunnelService { thread, caller: caller.uid }).call(request)
+        }
         wires_server::SERVICE_NAME => {
             WiresServer::new(VwireService { thread, caller: caller.program() }).call(request)
         }

@@ -28,7 +28,7 @@ fn missing_root_privileges_are_reported() {
     let state = a.folder().join("theirs");
     fs::create_dir(&state).unwrap();
     chown(&state, Some(65534), Some(65534)).unwrap();
-    refused(a.nobody_runs(&state, &["up"]), &["root|CAP_NET_ADMIN"]);
+    refused(a.nobody_runs(&state, &["up"]), &["root|CAP_NET_ADMIN", "--userspace"]);
 }
 
 #[test]

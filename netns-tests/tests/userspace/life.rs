@@ -1,6 +1,6 @@
 //! A user starts, finds and stops a node.
 
-use netns_tests::{DEADLINE, Lab};
+use netns_tests::{DEADLINE, Lab, as_nobody, refused, with_mount};
 use serde_json::json;
 
 #[test]
@@ -19,4 +19,42 @@ fn a_node_without_privileges_answers_pings_and_names_and_keeps_its_mode() {
     b.run_node(&["up"]);
     let status = b.status();
     assert_eq!((&status["is_userspace"], &status["problems"]), (&json!(true), &json!([])));
+}
+
+#[test]
+fn a_user_without_a_home_finds_the_node_and_trusts_no_planted_directory() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    let shared = a.folder().join("tmp");
+    let root = shared.join("hopmesh-65534");
+    let _ = a.run(&["install", "-d", "-m", "1777", &shared.to_string_lossy(), &root.to_string_lossy()]).ok();
+    let mount = with_mount(&format!("mount --bind {} /var/tmp", shared.display()));
+    let mount = mount.each_ref().map(String::as_str);
+    let binary = a.public_binary().display().to_string();
+    let start = |args: &[&str]| a.start(&[&mount[..], &as_nobody(), &[&binary, "--json"], args].concat());
+    refused(start(&["up", "--userspace"]).done(DEADLINE), &["another user", "XDG_STATE_HOME"]);
+    std::fs::remove_dir(&root).unwrap();
+    a.adopt(start(&["--network", "lab", "up", "--userspace"]));
+    let doctor = start(&["doctor"]).done(DEADLINE).ok();
+    assert!(!doctor.contains("sudo"), "{doctor}");
+    let _ = start(&["down"]).done(DEADLINE).ok();
+    let _ = a.ended(DEADLINE).ok();
+    assert!(!refused(start(&["status"]).done(DEADLINE), &["network lab"]).stderr.contains("sudo"));
+    assert_eq!(a.adopt(start(&["up"])).json["proxy"], "127.0.0.1:1080");
+    let _ = start(&["leave", "--force"]).done(DEADLINE).ok();
+    let _ = a.ended(DEADLINE).ok();
+}
+
+#[test]
+fn auto_falls_back_to_userspace_even_in_a_directory_with_a_long_path() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    a.become_nobody();
+    a.configure("[interface]\nmode = 'auto'\n");
+    let state = a.state_dir().join("x".repeat(120));
+    let _taken = a.enter(|| std::net::TcpListener::bind("127.0.0.1:1080").unwrap());
+    assert_eq!(a.adopt(a.launch_at(&state, &["up"])).json["proxy"], "127.0.0.1:1081");
+    let _ = a.launch_at(&state, &["leave", "--force"]).done(DEADLINE).ok();
+    let _ = a.ended(DEADLINE).ok();
+    refused(a.launch_at(&state, &["status"]).done(DEADLINE), &["no daemon"]);
 }

@@ -4,7 +4,8 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
 use netns_tests::{
-    DEADLINE, Guest, Internet, Ipv6, Lab, Machine, NatKind, PathKind, Plan, await_path, hashed_transfer, wait_until,
+    DEADLINE, Guest, Internet, Ipv6, Lab, Machine, NatKind, PathKind, Plan, await_path, hashed_transfer,
+    wait_until,
 };
 
 use super::incoming::{connect, exchange_datagrams};

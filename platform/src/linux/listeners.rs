@@ -37,7 +37,10 @@ const LOCAL_ADDRESS: usize = 24;
 const REMOTE_ADDRESS: usize = 40;
 const INTERFACE: usize = 56;
 const UID: usize = 80;
+const INODE: usize = 84;
 const ATTRIBUTES: usize = 88;
+/// The offset of the socket's addresses in a request. They are laid out as in a message, from `LOCAL_PORT` on.
+const REQUEST_ID: usize = 24;
 
 /// A socket that waits for clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,12 +95,71 @@ pub fn incoming() -> io::Result<Vec<IncomingConnection>> {
     })
 }
 
+/// The user whose socket at `client` has connected, or sent a datagram, to `server`.
+///
+/// # Errors
+/// `NotFound` if the socket is closed, on another machine, or shares its port with another user's; or if the kernel does
+/// not answer.
+pub fn owner(protocol: Protocol, client: SocketAddr, server: SocketAddr) -> io::Result<u32> {
+    let client = SocketAddr::new(client.ip().to_canonical(), client.port());
+    let server = SocketAddr::new(server.ip().to_canonical(), server.port());
+    let mut owners = match protocol {
+        Protocol::Tcp => Vec::from_iter(tcp_owner(client, server)?),
+        // A datagram from another machine may have the port of a local socket that is bound to all addresses.
+        Protocol::Udp if !client.ip().is_loopback() => vec![],
+        Protocol::Udp => dump_states(libc::IPPROTO_UDP, u32::MAX, |message| {
+            let local = address(message, LOCAL_ADDRESS, LOCAL_PORT)?;
+            let may_send = local == client || (local.ip().is_unspecified() && local.port() == client.port());
+            field(message, UID).map(u32::from_ne_bytes).filter(|_| may_send)
+        })?,
+    };
+    owners.dedup();
+    if let [owner] = owners[..] { Ok(owner) } else { Err(io::ErrorKind::NotFound.into()) }
+}
+
+/// Asks for one connection. A dump would walk the kernel's whole table.
+fn tcp_owner(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> {
+    let family = if client.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 };
+    let mut request = request(family as u8, libc::IPPROTO_TCP as u8, libc::NLM_F_REQUEST, u32::MAX);
+    request.truncate(REQUEST_ID);
+    request.extend([client.port(), server.port()].map(u16::to_be_bytes).as_flattened());
+    for end in [client, server] {
+        match end.ip() {
+            IpAddr::V4(ip) => request.extend(ip.octets().into_iter().chain([0; 12])),
+            IpAddr::V6(ip) => request.extend(ip.octets()),
+        }
+    }
+    // Any interface, and no cookie.
+    request.extend([0; 4].into_iter().chain([u8::MAX; 8]));
+    let mut socket = open()?;
+    socket.write_all(&request)?;
+    let mut message = [0; 1024];
+    let length = socket.read(&mut message)?;
+    let message = &message[..length];
+    // Without such a connection, the kernel returns a listener at the client's port.
+    let is_found = field(message, TYPE) == Some(BY_FAMILY.to_ne_bytes())
+        && address(message, REMOTE_ADDRESS, REMOTE_PORT) == Some(server);
+    // A connection that its program has closed has no inode, and may be reported as root's.
+    let is_open = field(message, INODE) != Some([0; 4]);
+    Ok(field(message, UID).map(u32::from_ne_bytes).filter(|uid| is_found && (is_open || *uid != 0)))
+}
+
 /// Parses each socket of a protocol that is in a state.
 fn dump<T>(protocol: i32, state: u32, parse: impl Fn(&[u8]) -> Option<T>) -> io::Result<Vec<T>> {
+    dump_states(protocol, 1 << state, parse)
+}
+
+/// Like [`dump`], with one bit for each state.
+fn dump_states<T>(protocol: i32, states: u32, parse: impl Fn(&[u8]) -> Option<T>) -> io::Result<Vec<T>> {
     let mut socket = open()?;
     let mut found = Vec::new();
     for family in [libc::AF_INET, libc::AF_INET6] {
-        socket.write_all(&request(family as u8, protocol as u8, state))?;
+        socket.write_all(&request(
+            family as u8,
+            protocol as u8,
+            libc::NLM_F_REQUEST | libc::NLM_F_DUMP,
+            states,
+        ))?;
         read_dump(&mut socket, |message| found.extend(parse(message)))?;
     }
     Ok(found)
@@ -109,13 +171,13 @@ fn open() -> io::Result<Socket> {
     Ok(socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, Some(SOCK_DIAG))?.into())
 }
 
-fn request(family: u8, protocol: u8, state: u32) -> Vec<u8> {
+fn request(family: u8, protocol: u8, flags: i32, states: u32) -> Vec<u8> {
     let mut request = REQUEST_LENGTH.to_ne_bytes().to_vec();
     request.extend(BY_FAMILY.to_ne_bytes());
-    request.extend(((libc::NLM_F_REQUEST | libc::NLM_F_DUMP) as u16).to_ne_bytes());
+    request.extend((flags as u16).to_ne_bytes());
     request.resize(FAMILY, 0);
     request.extend([family, protocol, 0, 0]);
-    request.extend((1_u32 << state).to_ne_bytes());
+    request.extend(states.to_ne_bytes());
     request.resize(REQUEST_LENGTH as usize, 0);
     request
 }
@@ -172,9 +234,27 @@ fn field<const N: usize>(message: &[u8], offset: usize) -> Option<[u8; N]> {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{TcpListener, UdpSocket};
+    use std::net::{TcpListener, TcpStream, UdpSocket};
 
     use super::*;
+
+    #[test]
+    fn a_client_has_an_owner_only_while_its_socket_exists() {
+        let own = crate::process::effective_uid();
+        for address in ["127.0.0.1:0", "[::1]:0"] {
+            let listener = TcpListener::bind(address).unwrap();
+            let server = listener.local_addr().unwrap();
+            let tcp = TcpStream::connect(server).unwrap();
+            let udp = UdpSocket::bind(address).unwrap();
+            let clients =
+                [(Protocol::Tcp, tcp.local_addr().unwrap()), (Protocol::Udp, udp.local_addr().unwrap())];
+            let owners = || clients.map(|(protocol, client)| owner(protocol, client, server).ok());
+            assert_eq!(owners(), [Some(own); 2]);
+            assert!(owner(Protocol::Tcp, server, server).is_err(), "a listener must not count as a client");
+            drop((tcp, udp));
+            assert!(!owners().contains(&Some(0)), "a closed socket must not count as root's");
+        }
+    }
 
     #[test]
     fn lists_listening_sockets_of_both_protocols_and_families() {

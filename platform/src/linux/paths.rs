@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::io::ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+use std::io::ErrorKind::{InvalidInput, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
 use std::path::{Path, PathBuf};
 
 use crate::socket::Socket;
@@ -102,15 +102,15 @@ impl Paths {
         }
     }
 
-    /// Creates the control socket. If it belongs in the state directory, whose disk is full or read-only, it moves to
-    /// the [`spare`] directory.
+    /// Creates the control socket. If it belongs in the state directory, whose disk is full or read-only or whose path is
+    /// too long for a socket, it moves to the [`spare`] directory.
     ///
     /// # Errors
     /// Like [`Socket::bind`].
     pub fn bind(&mut self) -> io::Result<Socket> {
         let bound = Socket::bind(&self.socket);
         if let Err(error) = &bound
-            && matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem)
+            && matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem | InvalidInput)
             && self.socket.starts_with(&self.state_dir)
             && let Ok(spare) = spare::create(&self.state_dir)
         {

@@ -178,15 +178,17 @@ fn open_plain(name: &str) -> io::Result<SyncDevice> {
 fn refusal(error: &io::Error, name: &str) -> anyhow::Error {
     match Errno::from_io_error(error) {
         Some(Errno::PERM | Errno::ACCESS) => {
-            anyhow!("creating a network interface needs root or CAP_NET_ADMIN: run hopmesh with sudo")
+            anyhow!(
+                "creating a network interface needs root or CAP_NET_ADMIN: run hopmesh with sudo, or add --userspace"
+            )
         }
         Some(Errno::BUSY | Errno::EXIST) => anyhow!(
             "an interface named {name} already exists: set another `interface.name` in the configuration, or remove it with `ip link del {name}`"
         ),
         Some(Errno::NODEV | Errno::NXIO | Errno::NOENT) => anyhow!(
-            "{DEVICE} is missing: load it with `modprobe tun`, or add it to the container (`--device {DEVICE}`)"
+            "{DEVICE} is missing: load it with `modprobe tun`, or add it to the container (`--device {DEVICE}`); --userspace needs no device"
         ),
-        _ => anyhow!("cannot create a TUN interface: {error}"),
+        _ => anyhow!("cannot create a TUN interface: {error}; --userspace needs none"),
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
-use std::io::ErrorKind::{AddrInUse, AlreadyExists, ConnectionRefused, NotFound, WouldBlock};
+use std::io::ErrorKind::{AddrInUse, AlreadyExists, ConnectionRefused, InvalidInput, NotFound, WouldBlock};
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixStream as StdStream;
 use std::path::{Path, PathBuf};
@@ -117,6 +117,8 @@ impl Connection {
                 Err(error) if error.kind() == WouldBlock && Instant::now() < deadline => {
                     sleep(CONNECT_PAUSE).await
                 }
+                // The path is too long for a socket, so a running daemon has its socket elsewhere.
+                Err(error) if error.kind() == InvalidInput && !path.exists() => return Err(NotFound.into()),
                 connected => return connected.map(Self),
             }
         }

@@ -22,7 +22,7 @@ const REFUSED: u8 = 5;
 /// A server that forwards for the guest to these upstreams, with this timeout for each.
 fn server(upstreams: &[&UdpSocket], timeout: Duration) -> (Dns, SocketAddr, Forwarding) {
     let these = upstreams.iter().map(|upstream| upstream.local_addr().unwrap()).collect();
-    let forwarding = Forwarding::new(crate::net::Network::System, Some(these), timeout);
+    let forwarding = Forwarding::new(Network::System, Some(these), timeout);
     forwarding.permit(&["127.0.0.5/32".parse().unwrap()]);
     let (v4, v6) = world::RANGES;
     let zone = world::home();

@@ -61,7 +61,8 @@ impl Server {
             let Message { metadata, answers, .. } = Message::from_vec(&response).ok()?;
             if !metadata.truncation {
                 let addresses = answers.iter().filter_map(|record| record.data.ip_addr());
-                let is_final = matches!(metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
+                let is_final =
+                    matches!(metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
                 return is_final.then(|| addresses.map(|address| address.to_canonical()).collect());
             }
         }

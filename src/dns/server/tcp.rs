@@ -35,7 +35,12 @@ pub(super) fn admit(server: &Server, source: IpAddr) -> Option<Permit> {
 }
 
 /// Answers queries until the client is idle, disconnects, or sends a query that gets no response.
-pub(super) async fn serve_connection(server: Rc<Server>, mut stream: impl AsyncRead + AsyncWrite + Unpin, source: IpAddr, _permit: Permit) {
+pub(super) async fn serve_connection(
+    server: Rc<Server>,
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    source: IpAddr,
+    _permit: Permit,
+) {
     let mut question = Vec::new();
     let mut answer = Vec::new();
     while let Ok(Ok(())) = timeout(TCP_IDLE, receive(&mut stream, &mut question)).await {

@@ -50,7 +50,8 @@ fn running() -> (Desired, StateDirectory, tempfile::TempDir) {
     let parent = tempfile::tempdir().unwrap();
     let directory = StateDirectory::open(&parent.path().join("state")).unwrap();
     let zone = Arc::new(ArcSwap::from_pointee(crate::dns::world::home()));
-    let sources = NameSources { zone, lookups: tokio::sync::mpsc::channel(1).0, network: crate::net::Network::System };
+    let sources =
+        NameSources { zone, lookups: tokio::sync::mpsc::channel(1).0, network: crate::net::Network::System };
     let mut desired = Desired {
         stage: Stage::Running,
         interface: MeshInterface {
@@ -142,7 +143,11 @@ async fn the_routes_to_the_exit_return_if_the_kill_switch_cannot_open() {
         settings: &config::Settings::default(),
         interface_index: 7,
         port: 41820,
-        names: NameSources { zone, lookups: tokio::sync::mpsc::channel(1).0, network: crate::net::Network::System },
+        names: NameSources {
+            zone,
+            lookups: tokio::sync::mpsc::channel(1).0,
+            network: crate::net::Network::System,
+        },
     };
     let mut node = crate::driver::enrol::tests::node(1);
     let mut manager = HostManager::new(guarded, node.claims(), params);

@@ -8,7 +8,7 @@ use crate::privilege::Privilege;
 use crate::process::{Failure, announce, checkout, run, unusable};
 
 /// Packages for `netns-tests` and for tests with other projects' programs, in addition to Debian's base system.
-const PACKAGES: [&str; 55] = [
+const PACKAGES: [&str; 60] = [
     "bind9-dnsutils",
     // A browser without a user interface, for the tests of `hopmesh web`: 64 MB.
     "chromium-headless-shell",
@@ -36,6 +36,7 @@ const PACKAGES: [&str; 55] = [
     // The tests load the completions for fish and zsh.
     "fish",
     "gcc",
+    "git",
     "iperf3",
     "iproute2",
     "iptables",
@@ -50,6 +51,9 @@ const PACKAGES: [&str; 55] = [
     "libcurl3-gnutls",
     "libglib2.0-0",
     "libsystemd-shared",
+    // Dependencies of PostgreSQL and of the SSH server, which are only downloaded.
+    "libwrap0",
+    "libxml2",
     "lintian",
     "man-db",
     // Contains only the program. The package `miniupnpd` would also start it as a service.
@@ -61,10 +65,12 @@ const PACKAGES: [&str; 55] = [
     "nftables",
     // Debian has no package with only the program. On a host with systemd, disable the unit if port 80 must stay free.
     "nginx-light",
+    "openssh-client",
     "openssl",
     // An ACME server for tests.
     "pebble",
     "podman",
+    "postgresql-client-15",
     "procps",
     // Contains only the code. The package `certbot` would also start a timer.
     "python3-certbot",
@@ -104,8 +110,8 @@ pub(crate) const FOR_PLATFORMS: &[&str] = &[
 /// Packages that tests unpack in an isolated folder. They must never be installed: systemd-resolved
 /// would replace the host's resolv.conf, NetworkManager would take over its interfaces, ufw and firewalld would close its
 /// ports, and the two packages with `resolvconf` conflict. tayga would start a NAT, and Caddy a web server.
-/// avahi-daemon would announce the host on its local network.
-const DOWNLOADED: [&str; 13] = [
+/// avahi-daemon would announce the host on its local network. PostgreSQL and OpenSSH would start servers.
+const DOWNLOADED: [&str; 15] = [
     "avahi-daemon",
     "caddy",
     "dnsmasq-base",
@@ -113,6 +119,8 @@ const DOWNLOADED: [&str; 13] = [
     "libndp0",
     "network-manager",
     "openresolv",
+    "openssh-server",
+    "postgresql-15",
     "python3-firewall",
     "python3-nftables",
     "resolvconf",

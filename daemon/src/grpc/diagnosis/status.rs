@@ -76,7 +76,7 @@ pub(crate) fn status(daemon: &Daemon, former_members: bool) -> api::StatusReply 
         is_revoked: view.is_revoked,
         firewall,
         is_userspace: daemon.driver.is_userspace(),
-        proxy: None,
+        proxy: daemon.local_proxy.address().map(|address| address.to_string()),
     }
 }
 

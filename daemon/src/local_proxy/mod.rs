@@ -1,0 +1,147 @@
+//! The ports through which programs of this machine reach the mesh: the proxy, and those of `forward` and `nc`.
+//!
+//! ```text
+//!  program ─▶ gate: who is it? ─▶ socks, http, or a fixed target ─▶ hopmesh::dial::Dialer ─▶ the mesh, or outside
+//! ```
+//!
+//! They have their own thread, which starts with the first port. [`gate`] decides who may use them.
+
+mod gate;
+mod http;
+mod socks;
+mod tcp;
+mod tunnel;
+mod udp;
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::ops::RangeInclusive;
+
+use hopmesh::driver::Driver;
+use tokio::net::TcpStream;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+
+use gate::{Client, Gate, Quotas};
+pub(crate) use tunnel::Tunnels;
+
+/// The usual port of SOCKS, and the next ones, so that a second node gets the same port at each start.
+const DEFAULT_PORTS: RangeInclusive<u16> = 1080..=1089;
+
+/// The proxy, and the thread of all ports. Dropping it closes them, and their connections.
+#[derive(Default)]
+pub(crate) struct LocalProxy {
+    /// Dropping the sender stops the thread.
+    thread: Option<(Handle, oneshot::Sender<()>)>,
+    quotas: Quotas,
+    /// The settings of `port`.
+    settings: Option<config::Proxy>,
+    port: Option<Port>,
+    problem: Option<String>,
+}
+
+/// The open port of the proxy.
+struct Port {
+    listener: TcpListener,
+    /// Dropping the sender closes the connections.
+    _stop: oneshot::Sender<()>,
+}
+
+impl LocalProxy {
+    /// Opens, changes or closes the proxy as the configuration says. A change closes its connections, because their users
+    /// may no longer be allowed.
+    pub(crate) fn configure(&mut self, driver: &Driver) {
+        let settings = &driver.settings().proxy;
+        if self.settings.as_ref() == Some(settings) && self.problem.is_none() {
+            return;
+        }
+        let before = self.settings.replace(settings.clone()).and_then(|before| before.listen);
+        let stays = settings.listen == before || settings.listen == self.address();
+        let listener = match (self.port.take().filter(|_| stays), settings.listen) {
+            (Some(port), _) => Ok(port.listener),
+            (None, Some(address)) => platform::proxy::listen(address, None),
+            (None, None) if driver.is_userspace() => listen_at_default(),
+            (None, None) => return self.problem = None,
+        };
+        self.problem = listener.and_then(|listener| self.serve(listener, driver)).err().map(|error| {
+            let problem = format!(
+                "The proxy cannot listen ({error}): change `proxy.listen`, and run `hopmesh reload`."
+            );
+            tracing::warn!("{problem}");
+            problem
+        });
+    }
+
+    fn serve(&mut self, listener: TcpListener, driver: &Driver) -> io::Result<()> {
+        let gate =
+            Gate::of_proxy(driver.dialer(), self.quotas.clone(), driver.settings().proxy.allow.clone());
+        let runtime = self.runtime()?;
+        let _entered = runtime.enter();
+        let accepting = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
+        let (stop, stopped) = oneshot::channel();
+        runtime.spawn(async move {
+            tokio::select! {
+                () = tcp::accept_all(&accepting, &gate, |stream, client| serve_client(stream, client, gate.clone())) => {}
+                _ = stopped => {}
+            }
+        });
+        tracing::info!(address = %listener.local_addr()?, "the proxy is running");
+        self.port = Some(Port { listener, _stop: stop });
+        Ok(())
+    }
+
+    /// The means to open further ports for the user `caller`.
+    pub(crate) fn tunnels(
+        &mut self,
+        driver: &Driver,
+        caller: Option<u32>,
+        allow: Vec<String>,
+    ) -> io::Result<Tunnels> {
+        let users = allow.into_iter().chain(caller.map(|uid| uid.to_string())).collect();
+        Ok(Tunnels {
+            runtime: self.runtime()?,
+            gate: Gate::of_tunnel(driver.dialer(), self.quotas.clone(), users),
+        })
+    }
+
+    /// The address of the proxy, if it runs.
+    pub(crate) fn address(&self) -> Option<SocketAddr> {
+        self.port.as_ref()?.listener.local_addr().ok()
+    }
+
+    /// Why the proxy does not run, although it should.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.problem.clone()
+    }
+
+    fn runtime(&mut self) -> io::Result<Handle> {
+        if let Some((handle, _)) = &self.thread {
+            return Ok(handle.clone());
+        }
+        let runtime = Builder::new_current_thread().enable_io().enable_time().build()?;
+        let handle = runtime.handle().clone();
+        let (stop, stopped) = oneshot::channel();
+        std::thread::Builder::new().name("local-proxy".to_owned()).spawn(move || {
+            let _dropped = runtime.block_on(stopped);
+            // Do not wait for unanswered name lookups.
+            runtime.shutdown_background();
+        })?;
+        self.thread = Some((handle.clone(), stop));
+        Ok(handle)
+    }
+}
+
+fn listen_at_default() -> io::Result<TcpListener> {
+    let listen = |port| platform::proxy::listen((Ipv4Addr::LOCALHOST, port).into(), None);
+    DEFAULT_PORTS.into_iter().find_map(|port| listen(port).ok()).map_or_else(|| listen(0), Ok)
+}
+
+/// Serves one connection to the proxy. Its first byte tells the protocol.
+async fn serve_client(stream: TcpStream, client: Client, gate: Gate) -> anyhow::Result<()> {
+    let mut first = [0];
+    tokio::time::timeout(tcp::REQUEST_TIMEOUT, stream.peek(&mut first)).await??;
+    match first {
+        [fast_socks5::consts::SOCKS5_VERSION] => socks::serve(stream, client, gate).await,
+        _ => http::serve(stream, client).await,
+    }
+}

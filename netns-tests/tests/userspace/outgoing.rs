@@ -1,0 +1,177 @@
+//! The proxy, `forward` and `nc`: who may use them, and where their traffic goes.
+
+use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, as_nobody, refused, wait_until};
+
+/// Answers each TCP connection to port 7, after its end, and each datagram with the client's address and its data.
+const ECHO: &str = r#"
+import socket, threading
+tcp = socket.create_server(("", 7))
+udp = socket.socket(type=socket.SOCK_DGRAM)
+udp.bind(("", 7))
+def datagrams():
+    while True:
+        data, client = udp.recvfrom(9999)
+        udp.sendto(client[0].encode() + b" " + data, client)
+threading.Thread(target=datagrams).start()
+print("ready", flush=True)
+while True:
+    connection, client = tcp.accept()
+    with connection:
+        connection.sendall(client[0].encode() + b" " + connection.makefile("rb").read())
+"#;
+
+/// Sends "hi" to port 7 of the host `argv[2]`, in the way `argv[1]`, and prints the answer or "refused".
+const CLIENT: &str = r#"
+import socket, sys
+way, host = sys.argv[1], sys.argv[2].encode()
+target = bytes([3, len(host)]) + host + b"\0\7"
+def stream(port):
+    return socket.create_connection(("127.0.0.1", port), 20)
+def socks(command):
+    tcp = stream(1080)
+    tcp.sendall(b"\5\1\0\5" + command + b"\0" + target)
+    reply = tcp.recv(2) + tcp.recv(10)
+    assert reply[3] == 0
+    return tcp, int.from_bytes(reply[-2:], "big")
+def finish(tcp):
+    tcp.sendall(b"hi")
+    tcp.shutdown(socket.SHUT_WR)
+    return tcp.makefile("rb").read()
+def datagram(header, port):
+    udp = socket.socket(type=socket.SOCK_DGRAM)
+    udp.settimeout(1)
+    for _ in range(int(sys.argv[3])):
+        udp.sendto(header + b"hi", ("127.0.0.1", port))
+        try: return udp.recv(9999)[10 if header else 0:]
+        except TimeoutError: pass
+    assert False
+try:
+    if way == "socks":
+        answer = finish(socks(b"\1")[0])
+    elif way == "socks-udp":
+        tcp, port = socks(b"\3")
+        answer = datagram(b"\0\0\0" + target, port)
+    elif way == "http":
+        tcp = stream(1080)
+        tcp.sendall(b"CONNECT " + host + b":7 HTTP/1.1\r\n\r\n")
+        head, answer = finish(tcp).split(b"\r\n\r\n")
+        assert b" 200 " in head
+    elif way == "forward":
+        answer = finish(stream(7007))
+    else:
+        answer = datagram(b"", 7007)
+    print(answer.decode())
+except (AssertionError, OSError):
+    print("refused")
+"#;
+
+const WAYS: [&str; 5] = ["socks", "socks-udp", "http", "forward", "forward-udp"];
+const OTHER_USER: [&str; 6] = ["setpriv", "--reuid", "60001", "--regid", "60001", "--clear-groups"];
+
+fn echo(machine: &Machine) -> Process {
+    let server = machine.start(&["python3", "-c", ECHO]);
+    server.wait_stdout(DEADLINE, |text| text.contains("ready").then_some(())).expect("the server must start");
+    server
+}
+
+/// Forwards port 7007 for both protocols.
+fn forward(machine: &Machine, options: &[&str]) -> [Process; 2] {
+    [&[][..], &["--udp"]].map(|protocol| {
+        let run = machine.launch(&[], &[&["forward", "7007", "a:7"], protocol, options].concat(), None);
+        let is_open = run.wait_stdout(DEADLINE, |text| text.contains("127.0.0.1:7007").then_some(()));
+        assert!(is_open.is_some(), "{}", run.stderr());
+        run
+    })
+}
+
+/// Checks the answer that a user gets from `host`. Without a `source`, the user must be refused.
+fn expect(machine: &Machine, user: [&str; 6], (way, host): (&str, &str), source: Option<String>) {
+    let attempts = if source.is_some() { "20" } else { "1" };
+    let answer =
+        machine.run(&[&user[..], &["/usr/bin/python3", "-c", CLIENT, way, host, attempts]].concat()).ok();
+    assert_eq!(
+        answer.trim(),
+        source.map_or("refused".to_owned(), |source| format!("{source} hi")),
+        "{way} {host}"
+    );
+}
+
+#[test]
+fn other_users_need_permission_and_never_reach_this_machine() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    let b = lab.machine("b");
+    a.up();
+    let own = Some(b.join_userspace(&a.invite(&[])).v4.to_string());
+    let _servers = [echo(&a), echo(&b)];
+    let private = forward(&b, &[]);
+    for way in WAYS {
+        expect(&b, as_nobody(), (way, "a"), own.clone());
+        expect(&b, OTHER_USER, (way, "a"), None);
+    }
+    expect(&b, as_nobody(), ("socks", "localhost"), Some("127.0.0.1".to_owned()));
+    let page =
+        b.run_as_nobody(&["curl", "-s", "-w", "%{http_code}", "-H", "Host: a:7", "http://127.0.0.1:1080/"]);
+    assert!(page.ok().ends_with("400"), "a request that a web page can send must not be forwarded");
+
+    drop(private);
+    b.configure("[proxy]\nallow = ['60001']\n");
+    b.json(&["reload"]);
+    let _shared = forward(&b, &["--allow", "everyone"]);
+    for way in WAYS {
+        expect(&b, OTHER_USER, (way, "a"), own.clone());
+    }
+    for host in ["localhost", "0.0.0.0", "::ffff:127.0.0.1", &b.underlay4().unwrap().to_string()] {
+        expect(&b, OTHER_USER, ("socks", host), None);
+    }
+    expect(&b, OTHER_USER, ("socks-udp", "127.0.0.1"), None);
+}
+
+#[test]
+fn forward_nc_and_a_configured_proxy_work_with_a_tun_device() {
+    let lab = Lab::new();
+    let (a, _, b, joined) = lab.pair();
+    let _server = echo(&a);
+    assert!(b.status()["proxy"].is_null());
+    b.configure("[proxy]\nlisten = '127.0.0.1:1080'\nallow = ['nobody']\n");
+    b.json(&["reload"]);
+    let _ports = forward(&b, &["--allow", "nobody"]);
+    for way in WAYS {
+        expect(&b, as_nobody(), (way, "a"), Some(joined.v4.to_string()));
+    }
+    assert_eq!(
+        b.launch(&[], &["nc", "a", "7"], Some(b"hi")).done(DEADLINE).ok(),
+        format!("{} hi", joined.v4)
+    );
+    refused(b.hopmesh(&["nc", "a", "8"]), &["a:8", "refused"]);
+    refused(b.hopmesh(&["nc", "absent.home.internal", "7"]), &["no known address"]);
+}
+
+#[test]
+fn an_exit_carries_the_proxys_connections_and_names() {
+    let lab = Lab::new();
+    let [a, b, outside] = ["a", "b", "outside"].map(|name| lab.machine(name));
+    let _server = echo(&outside);
+    let [of_a, of_b, target] = [&a, &b, &outside].map(|machine| machine.underlay4().unwrap().to_string());
+    let record = format!("--host-record=far.example,{target}");
+    let _names =
+        a.start(&["dnsmasq", "--no-daemon", "-C", "/dev/null", "-R", "-z", "-a", "127.0.0.1", &record]);
+    let etc = OwnEtc::new(&a, "nameserver 127.0.0.1\n");
+    a.adopt(a.launch(&etc.wrap(), &["up", "--node-name", "a"], None));
+    a.json(&["exit", "offer"]);
+    b.join_userspace(&a.invite(&[]));
+    expect(&b, as_nobody(), ("socks", &target), Some(of_b.clone()));
+    let used = wait_until("the exit is known", DEADLINE, || {
+        Some(b.hopmesh(&["exit", "use", "a"])).filter(|done| done.code == Some(0))
+    });
+    assert!(used.stdout.contains("\"is_userspace\":true"), "{used:?}");
+    for way in ["socks-udp", "socks"] {
+        expect(&b, as_nobody(), (way, "far.example"), Some(of_a.clone()));
+    }
+    a.stop();
+    expect(&b, as_nobody(), ("socks-udp", &target), None);
+    b.stop();
+    b.json(&["exit", "use", "none"]);
+    b.run_node(&["up"]);
+    expect(&b, as_nobody(), ("socks", &target), Some(of_b));
+}
