@@ -61,6 +61,7 @@ pub mod lock;
 pub mod loopback;
 pub mod nat64;
 pub mod outcome;
+pub mod paths;
 pub mod process;
 pub mod reverse_proxy;
 pub mod service;
@@ -71,7 +72,7 @@ pub mod user_dirs;
 
 #[cfg(target_os = "linux")]
 mod linux;
-#[cfg(target_os = "macos")]
+#[cfg(any(target_os = "macos", all(test, unix)))]
 mod macos;
 #[cfg(any(feature = "portable", not(target_os = "linux")))]
 mod portable;
@@ -105,7 +106,6 @@ pub use network::{dns, firewall, listeners, multicast, proxy, stream};
 
 // Files.
 pub use family::{durable, file, spare};
-pub use system::paths;
 
 // This process's user, control socket and terminal.
 pub use family::{socket, terminal};

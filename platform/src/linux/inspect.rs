@@ -6,11 +6,12 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use super::netlink::Netlink;
 use nix::libc;
-use rustix::fs::statvfs;
 use rustix::net::sockopt::socket_peercred;
 use tokio::runtime::Builder;
+
+use super::netlink::Netlink;
+pub use crate::unix::file::free_space;
 
 /// Maximum number of open files to check per process. A daemon has some dozens.
 const OPEN_FILES_MAX: usize = 4096;
@@ -74,15 +75,6 @@ pub fn interface_mtu(interface: &str) -> Option<u32> {
     // Do not use /sys, which may show a different network namespace.
     let runtime = Builder::new_current_thread().enable_all().build().ok()?;
     runtime.block_on(async { Netlink::open().ok()?.mtu(interface).await.ok() })
-}
-
-/// The number of bytes that this user can still write to the file system of `path`.
-///
-/// # Errors
-/// Any error of the kernel.
-pub fn free_space(path: &Path) -> io::Result<u64> {
-    let space = statvfs(path)?;
-    Ok(space.f_bavail.saturating_mul(space.f_frsize))
 }
 
 /// Whether the clock is synchronised according to the kernel, or `None` if the kernel does not say.

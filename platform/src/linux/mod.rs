@@ -17,7 +17,6 @@ pub mod multicast;
 pub mod netlink;
 mod nftables;
 pub mod notify;
-pub mod paths;
 pub mod poll;
 pub(crate) mod process;
 pub mod proxy;

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, lchown};
 use std::path::Path;
 
-use rustix::fs::{Access, FallocateFlags, OFlags, access, fallocate};
+use rustix::fs::{Access, FallocateFlags, OFlags, access, fallocate, statvfs};
 use rustix::io::Errno;
 
 use super::durable::{PRIVATE, Replacement};
@@ -110,4 +110,13 @@ pub fn open_in_place(path: &Path) -> io::Result<File> {
 /// The system's.
 pub fn allocate(file: &File, length: u64) -> io::Result<()> {
     Ok(fallocate(file, FallocateFlags::empty(), 0, length)?)
+}
+
+/// The number of bytes that this user can still write to the file system of `path`.
+///
+/// # Errors
+/// Any error of the kernel.
+pub fn free_space(path: &Path) -> io::Result<u64> {
+    let space = statvfs(path)?;
+    Ok(space.f_bavail.saturating_mul(space.f_frsize))
 }

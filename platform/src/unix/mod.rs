@@ -2,6 +2,7 @@
 
 pub mod durable;
 pub mod file;
+pub(crate) mod folders;
 pub(crate) mod lock;
 pub(crate) mod process;
 pub(crate) mod signal;

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use ring::digest::{SHA256, digest};
 
+use super::folders::RUN_ROOT;
 use super::{durable, socket};
-use crate::paths::RUN_ROOT;
 
 /// The spare directory of `state_dir`, if it exists and only the owner of `state_dir` can enter it.
 #[must_use]

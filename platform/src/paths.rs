@@ -5,17 +5,12 @@ use std::io;
 use std::io::ErrorKind::{InvalidInput, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
 use std::path::{Path, PathBuf};
 
+use crate::family::folders::{config_root, run_root, state_root};
 use crate::socket::Socket;
 use crate::{durable, spare};
 
 /// The name of a new network, and the network that commands use on a machine in several.
 pub const DEFAULT_NETWORK: &str = "home";
-/// Contains one state directory per network.
-const STATE_ROOT: &str = "/var/lib/hopmesh";
-/// Contains one control socket per network. Emptied at boot.
-pub(crate) const RUN_ROOT: &str = "/run/hopmesh";
-/// Contains one configuration file per network.
-const CONFIG_ROOT: &str = "/etc/hopmesh";
 /// The folders with the permissions of programs: the administrator's, and the one of packages. A file in the first
 /// replaces the file with the same name in the second.
 pub const CALLER_FOLDERS: [&str; 2] = ["/etc/hopmesh/callers", "/usr/lib/hopmesh/callers"];
@@ -27,7 +22,7 @@ const MEMBERSHIP_NAME: &str = "network.state";
 /// The sorted names of the networks that this machine is in, whether or not their nodes run.
 #[must_use]
 pub fn networks() -> Vec<String> {
-    networks_in(Path::new(STATE_ROOT), Path::new(RUN_ROOT))
+    networks_in(&state_root(), &run_root())
 }
 
 /// The network that a command uses if none is named, on a machine in these networks.
@@ -42,7 +37,7 @@ pub fn default_network(networks: &[String]) -> &str {
 /// Creates the directory of all state directories so that every user can list it, as the package does.
 pub fn create_state_root() {
     // If the node needs the directory, it reports the error itself.
-    let _reported_later = durable::create_directory(Path::new(STATE_ROOT), 0o755);
+    let _reported_later = durable::create_directory(&state_root(), 0o755);
 }
 
 fn networks_in(state_root: &Path, run_root: &Path) -> Vec<String> {
@@ -86,7 +81,7 @@ impl Paths {
     #[must_use]
     pub fn new(network: Option<&str>, state_dir: Option<&Path>) -> Self {
         let network = network.unwrap_or(DEFAULT_NETWORK);
-        let config = Path::new(CONFIG_ROOT).join(format!("{network}.toml"));
+        let config = config_root().join(format!("{network}.toml"));
         match state_dir {
             Some(directory) => {
                 let moved = spare::find(directory).map(|spare| spare.join(SOCKET_NAME));
@@ -95,8 +90,8 @@ impl Paths {
                 Self { state_dir: directory.to_owned(), socket, config }
             }
             None => Self {
-                state_dir: Path::new(STATE_ROOT).join(network),
-                socket: Path::new(RUN_ROOT).join(format!("{network}.sock")),
+                state_dir: state_root().join(network),
+                socket: run_root().join(format!("{network}.sock")),
                 config,
             },
         }
