@@ -1,4 +1,4 @@
-//! Socket operations that the DNS server and the service proxy share.
+//! Socket operations that several parts of the node share.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -1,26 +1,34 @@
-//! The user `nobody` reaches a kernel peer with real programs.
+//! Real programs connect the user `nobody` and a kernel peer.
 
-use std::net::{IpAddr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, TcpStream};
 
-use netns_tests::{DEADLINE, Lab, Machine, as_nobody, wait_until};
+use netns_tests::{DEADLINE, Lab, Machine, Process, as_nobody, wait_until};
 
-/// Prepares a web page, a git repository, an SSH server and PostgreSQL in the folder `$0`, and runs them. `$1` has the
-/// downloaded packages.
-const SERVERS: &str = r#"cd "$0"
-for package in openssh-server postgresql-15; do dpkg-deb --extract "$(ls "$1/$package"_*.deb | tail -n 1)" tree; done
+/// Prepares an SSH server in the folder `$0`, and starts it. `$1` has the downloaded packages.
+const SSHD: &str = r#"cd "$0"
+dpkg-deb --extract "$(ls "$1"/openssh-server_*.deb | tail -n 1)" tree
+ssh-keygen -q -t ed25519 -N '' -f host && ssh-keygen -q -t ed25519 -N '' -f key && chown 65534 key
+printf 'admin:*:0:0::/:/bin/sh\nsshd:*:1:1::/:/bin/false\nnobody:*:65534:65534::/:/bin/false\n' >passwd
+mount --bind passwd /etc/passwd && mount -t tmpfs run /run && mkdir -m 755 /run/sshd
+"$0/tree/usr/sbin/sshd" -D -f /dev/null -h "$0/host" -o StrictModes=no -o "AuthorizedKeysFile=$0/key.pub" &"#;
+/// Continues with a web page, a git repository and PostgreSQL.
+const SERVERS: &str = r#"dpkg-deb --extract "$(ls "$1"/postgresql-15_*.deb | tail -n 1)" tree
 echo hello >page
 git init -q repository && cp page repository && git -C repository add page
 git -C repository -c user.name=a -c user.email=a@example.org commit -qm page
-ssh-keygen -q -t ed25519 -N '' -f host && ssh-keygen -q -t ed25519 -N '' -f key && chown 65534 key
 install -d -o 65534 client db
-printf 'admin:*:0:0::/:/bin/sh\nsshd:*:1:1::/:/bin/false\nnobody:*:65534:65534::/:/bin/false\n' >passwd
-mount --bind passwd /etc/passwd && mount -t tmpfs run /run && mkdir -m 755 /run/sshd
-"$0/tree/usr/sbin/sshd" -D -f /dev/null -h "$0/host" -o StrictModes=no -o "AuthorizedKeysFile=$0/key.pub" &
 python3 -m http.server 80 &
 postgres="setpriv --reuid 65534 --regid 65534 --clear-groups $0/tree/usr/lib/postgresql/15/bin"
 $postgres/initdb --no-sync --no-locale db
 echo 'host all all all trust' >db/pg_hba.conf
 $postgres/postgres -D db -h '*' -k '' -c jit=off -c dynamic_shared_memory_type=mmap"#;
+
+fn serve_ssh_and(machine: &Machine, script: &str) -> Process {
+    let folder = machine.folder().display().to_string();
+    let packages = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/debian");
+    let isolated = ["unshare", "--mount", "--ipc", "--pid", "--kill-child"];
+    machine.start(&[&isolated[..], &["sh", "-ec", &format!("{SSHD}\n{script}"), &folder, packages]].concat())
+}
 
 fn await_port(machine: &Machine, address: IpAddr, port: u16) {
     wait_until("the server listens", DEADLINE, || machine.enter(|| TcpStream::connect((address, port)).ok()));
@@ -32,9 +40,7 @@ fn curl_ssh_git_and_psql_work_without_root() {
     let a = lab.machine("a");
     let b = lab.machine("b");
     let folder = a.folder().display().to_string();
-    let packages = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/debian");
-    let isolated = ["unshare", "--mount", "--ipc", "--pid", "--kill-child"];
-    let servers = a.start(&[&isolated[..], &["sh", "-ec", SERVERS, &folder, packages]].concat());
+    let servers = serve_ssh_and(&a, SERVERS);
     let up = a.up();
     a.json(&["publish", "db", "--port", "5432"]);
     let joined = b.join_userspace(&a.invite(&[]));
@@ -74,4 +80,24 @@ fn curl_ssh_git_and_psql_work_without_root() {
     forward.wait_stdout(DEADLINE, |text| text.contains("127.0.0.1:15432").then_some(())).unwrap();
     let query = "/usr/lib/postgresql/15/bin/psql -At -h 127.0.0.1 -p 15432 -U nobody postgres -c 'select inet_client_addr()'";
     assert_eq!(shell(query).trim(), joined.v4.to_string());
+}
+
+#[test]
+fn a_login_to_a_userspace_node_can_ask_who_is_calling() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    let b = lab.machine("b");
+    let _sshd = serve_ssh_and(&b, "wait");
+    a.up();
+    let joined = b.join_userspace(&a.invite(&[]));
+    await_port(&b, Ipv4Addr::LOCALHOST.into(), 22);
+    b.json(&["publish", "ssh", "--port", "22"]);
+    await_port(&a, joined.v4.into(), 22);
+    let folder = b.folder().display();
+    let ssh =
+        format!("ssh -F none -i {folder}/key -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null");
+    let whois = format!("{folder}/hopmesh --state-dir {} --json whois $1:$2", b.state_dir().display());
+    let login =
+        a.run(&["sh", "-c", &format!("{ssh} admin@{} 'set -- $SSH_CLIENT; {whois}'", joined.v4)]).ok();
+    assert_eq!(serde_json::from_str::<serde_json::Value>(&login).unwrap()["node"], "a");
 }
