@@ -134,6 +134,11 @@ impl Table {
         }
     }
 
+    #[cfg(test)]
+    pub(super) fn is_empty(&self) -> bool {
+        self.connections.is_empty() && self.timers.is_empty()
+    }
+
     /// Whether the peers have acknowledged everything that was written.
     pub(super) fn is_delivered(&mut self) -> bool {
         self.connections.values_mut().all(|entry| entry.connection.is_delivered())

@@ -138,7 +138,7 @@ async fn tcp_carries_data_to_a_peer_to_the_node_itself_and_to_a_forwarded_addres
         assert_eq!((server.local_addr(), server.peer_addr()), (address(to), client.local_addr()));
         echo((client, server), 1_500_000).await;
     }
-    until(|| pair.a.lock().tcp.deadline().is_none() && pair.b.lock().tcp.deadline().is_none()).await;
+    until(|| pair.a.lock().tcp.is_empty() && pair.b.lock().tcp.is_empty()).await;
 }
 
 #[tokio::test]
@@ -193,7 +193,7 @@ async fn unread_data_outlasts_time_wait() {
     server.read_to_end(&mut vec![]).await.unwrap();
     server.write_all(b"late").await.unwrap();
     drop(server);
-    until(|| pair.b.lock().tcp.deadline().is_none()).await;
+    until(|| pair.b.lock().tcp.is_empty()).await;
     pair.a.change(|state| {
         let later = clock::now() + Duration::from_secs(3600);
         state.tcp.handle_timeout(later);

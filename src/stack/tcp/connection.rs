@@ -19,7 +19,7 @@ use wire::offload::Offload;
 use super::buffers::Usage;
 use crate::stack::limits::{CONNECT_TIMEOUT, KEEPALIVE_INTERVAL, ORPHAN_TIMEOUT, SILENCE_TIMEOUT};
 use crate::stack::{Ends, icmp};
-use link::Acknowledgement;
+use link::{Acknowledgement, Sizes};
 
 pub(super) use link::{is_opening, refuse};
 
@@ -41,8 +41,7 @@ pub(super) struct Connection {
     created: Instant,
     /// The time that smoltcp was last told.
     time: smoltcp::time::Instant,
-    /// Bytes of the longest packet.
-    mtu: u16,
+    sizes: Sizes,
     /// The highest acknowledgement from the peer.
     acknowledged: Option<TcpSeqNumber>,
     /// Whether the handshake has finished.
@@ -75,11 +74,11 @@ impl Connection {
         });
         Ok(Self {
             sockets,
-            interface: link::interface(mtu),
+            interface: link::interface(),
             usage,
             created: now,
             time: smoltcp::time::Instant::ZERO,
-            mtu,
+            sizes: Sizes::new(mtu),
             acknowledged: None,
             is_established: false,
             is_shut_down: false,
@@ -107,6 +106,9 @@ impl Connection {
 
     /// Handles a segment, and returns an immediate answer.
     pub(super) fn receive(&mut self, packet: &[u8], now: Instant) -> Option<Vec<u8>> {
+        if !self.is_established {
+            self.sizes.learn(packet);
+        }
         self.count_acknowledged_bytes(packet, now);
         let failure =
             if self.is_established { ErrorKind::ConnectionReset } else { ErrorKind::ConnectionRefused };
@@ -124,7 +126,7 @@ impl Connection {
             return;
         }
         self.acknowledged = Some(number);
-        let step = usize::from(self.mtu);
+        let step = usize::from(self.sizes.mtu);
         while previous + step < number {
             previous += step;
             let packet = acknowledgement.with_number(previous);
@@ -136,9 +138,9 @@ impl Connection {
 
     /// Writes the next segment or superpacket into `buffer`. Returns its offload information and its length in bytes.
     pub(super) fn transmit(&mut self, buffer: &mut [u8], now: Instant) -> Option<(Offload, usize)> {
-        let mtu = self.mtu;
+        let sizes = self.sizes;
         self.run(ErrorKind::TimedOut, now, |interface, sockets, time| {
-            link::transmit(interface, sockets, buffer, mtu, time)
+            link::transmit(interface, sockets, buffer, sizes, time)
         })
     }
 
@@ -197,7 +199,7 @@ impl Connection {
 
     pub(super) fn handle_error(&mut self, error: icmp::Error) {
         match error {
-            icmp::Error::TooBig(mtu) => self.mtu = self.mtu.min(mtu),
+            icmp::Error::TooBig(mtu) => self.sizes.mtu = self.sizes.mtu.min(mtu),
             // Later errors may be temporary (RFC 5461).
             icmp::Error::Unreachable(kind) if self.state() == State::SynSent => self.fail(kind),
             icmp::Error::Unreachable(_) => {}

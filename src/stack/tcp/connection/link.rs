@@ -3,9 +3,10 @@
 use std::num::NonZeroUsize;
 
 use smoltcp::iface::{Config, Interface, SocketSet};
-use smoltcp::phy::{self, Checksum, DeviceCapabilities, Medium, PacketMeta};
+use smoltcp::phy::{self, Checksum, DeviceCapabilities, Medium};
 use smoltcp::time::Instant;
 use smoltcp::wire::{HardwareAddress, Ipv4Packet, Ipv6Packet, TcpPacket, TcpSeqNumber};
+use wire::mss::{clamp_mss, is_syn};
 use wire::offload::{Offload, Segments};
 use wire::packet::Packet;
 use wire::transport::Transport;
@@ -16,14 +17,35 @@ const SUPERPACKET_LENGTH_MAX: usize = 60 << 10;
 const ANSWER_LENGTH_MAX: usize = 100;
 /// Bytes of a TCP header without options.
 const TCP_LENGTH: u8 = 20;
+/// The MSS of a peer that announces none (RFC 9293 section 3.7.1). We also use it instead of a smaller one.
+const MSS_DEFAULT: u16 = 536;
 
-/// An instance of smoltcp that accepts every address. `mtu` is in bytes.
-pub(super) fn interface(mtu: u16) -> Interface {
+/// The limits for the segments that we send, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sizes {
+    pub(super) mtu: u16,
+    peer_mss: u16,
+}
+
+impl Sizes {
+    pub(super) fn new(mtu: u16) -> Self {
+        Self { mtu, peer_mss: MSS_DEFAULT }
+    }
+
+    /// Notes the MSS in a SYN.
+    pub(super) fn learn(&mut self, packet: &[u8]) {
+        let announced = segment(packet).and_then(|(_, tcp)| tcp.options_summary().ok()?.max_segment_size);
+        self.peer_mss = announced.map_or(self.peer_mss, |mss| mss.max(MSS_DEFAULT));
+    }
+}
+
+/// An instance of smoltcp that accepts every address.
+pub(super) fn interface() -> Interface {
     let mut config = Config::new(HardwareAddress::Ip);
     let mut seed = [0; 8];
     platform::entropy::fill(&mut seed);
     config.random_seed = u64::from_ne_bytes(seed);
-    let mut link = Link { mtu, input: None, output: Output::new(&mut []) };
+    let mut link = Link { input: None, output: Output::new(&mut []) };
     let mut interface = Interface::new(config, &mut link, Instant::ZERO);
     interface.set_any_ip(true);
     interface
@@ -36,7 +58,7 @@ pub(in crate::stack::tcp) fn is_opening(packet: &[u8]) -> bool {
 
 /// The reset for a segment that belongs to no connection, if it needs one.
 pub(in crate::stack::tcp) fn refuse(packet: &[u8]) -> Option<Vec<u8>> {
-    receive(&mut interface(u16::MAX), &mut SocketSet::new(vec![]), packet, Instant::ZERO)
+    receive(&mut interface(), &mut SocketSet::new(vec![]), packet, Instant::ZERO)
 }
 
 /// Passes a segment to smoltcp, and returns its immediate answer.
@@ -47,7 +69,7 @@ pub(super) fn receive(
     time: Instant,
 ) -> Option<Vec<u8>> {
     let mut buffer = [0; ANSWER_LENGTH_MAX];
-    let mut link = Link { mtu: u16::MAX, input: Some(packet), output: Output::new(&mut buffer) };
+    let mut link = Link { input: Some(packet), output: Output::new(&mut buffer) };
     interface.poll_ingress_single(time, &mut link, sockets);
     let length = link.output.length?;
     let packet = Packet::parse(&buffer[..length]).ok()?;
@@ -55,23 +77,26 @@ pub(super) fn receive(
     Some(buffer[..length].to_vec())
 }
 
-/// Lets smoltcp write a superpacket whose segments fit `mtu`. Returns its offload information and its length in bytes.
+/// Lets smoltcp write a superpacket whose segments fit `sizes`. Returns its offload information and its length in bytes.
 pub(super) fn transmit(
     interface: &mut Interface,
     sockets: &mut SocketSet<'_>,
     buffer: &mut [u8],
-    mtu: u16,
+    sizes: Sizes,
     time: Instant,
 ) -> Option<(Offload, usize)> {
-    let mut link = Link { mtu, input: None, output: Output::new(buffer) };
+    let mut link = Link { input: None, output: Output::new(buffer) };
     interface.poll_egress(time, &mut link, sockets);
-    let Output { length, meta, .. } = link.output;
-    let packet = Packet::parse(&buffer[..length?]).ok()?;
+    let length = link.output.length?;
+    let packet = Packet::parse(&buffer[..length]).ok()?;
+    if is_syn(&packet, buffer) {
+        clamp_mss(&packet, buffer, sizes.mtu, false);
+    }
     let transport = Transport::of(&packet, buffer)?;
     let at = transport.start + transport.checksum_offset();
     buffer[at..at + 2].copy_from_slice(&transport.pseudo_header(&packet).folded());
     let headers = transport.headers as u16;
-    let size = meta.segmentation_offload_size.map_or(u16::MAX, u16::from).min(mtu - headers);
+    let size = sizes.peer_mss.min(sizes.mtu - headers);
     // Even a single segment is described as a superpacket, so that the fast path may split it for a narrow path.
     let segments = Segments { kind: transport.segment_kind(&packet), size, headers };
     let segments = (packet.length > transport.headers).then_some(segments);
@@ -124,7 +149,6 @@ fn segment(packet: &[u8]) -> Option<(usize, TcpPacket<&[u8]>)> {
 
 /// A device for one call of smoltcp. It has at most one packet, and takes at most one.
 struct Link<'a> {
-    mtu: u16,
     input: Option<&'a [u8]>,
     output: Output<'a>,
 }
@@ -135,12 +159,11 @@ struct Output<'a> {
     buffer: &'a mut [u8],
     /// Bytes of the packet in `buffer`.
     length: Option<usize>,
-    meta: PacketMeta,
 }
 
 impl<'a> Output<'a> {
     fn new(buffer: &'a mut [u8]) -> Self {
-        Self { buffer, length: None, meta: PacketMeta::default() }
+        Self { buffer, length: None }
     }
 }
 
@@ -165,7 +188,8 @@ impl<'a> phy::Device for Link<'a> {
     fn capabilities(&self) -> DeviceCapabilities {
         let mut capabilities = DeviceCapabilities::default();
         capabilities.medium = Medium::Ip;
-        capabilities.max_transmission_unit = self.mtu.into();
+        // With the real MTU, smoltcp 0.14 would drop its own IPv6 superpackets.
+        capabilities.max_transmission_unit = SUPERPACKET_LENGTH_MAX;
         // The device has verified what needs it, and the tunnel carries segments without a checksum.
         capabilities.checksum.ipv4 = Checksum::Tx;
         capabilities.checksum.tcp = Checksum::None;
@@ -191,9 +215,5 @@ impl phy::TxToken for &mut Output<'_> {
             // An ICMP error about an IPv6 extension header, which is not worth sending.
             None => write(&mut vec![0; length]),
         }
-    }
-
-    fn set_meta(&mut self, meta: PacketMeta) {
-        self.meta = meta;
     }
 }
