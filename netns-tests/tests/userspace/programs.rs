@@ -42,10 +42,11 @@ fn curl_ssh_git_and_psql_work_without_root() {
     let folder = a.folder().display().to_string();
     let servers = serve_ssh_and(&a, SERVERS);
     let up = a.up();
-    a.json(&["publish", "db", "--port", "5432"]);
     let joined = b.join_userspace(&a.invite(&[]));
     let is_ready = servers.wait_stderr(DEADLINE, |log| log.contains("ready to accept").then_some(()));
     assert!(is_ready.is_some(), "{}", servers.stderr());
+    a.json(&["publish", "db", "--port", "5432"]);
+    wait_until("b knows the service", DEADLINE, || b.hopmesh(&["ip", "db"]).code.filter(|code| *code == 0));
     await_port(&a, up.v4.into(), 80);
     await_port(&a, up.v4.into(), 22);
 
