@@ -42,6 +42,8 @@ pub(super) const ON_STACK: Limits = Limits {
 
 /// The most bytes that are read at once. Each direction of a connection holds them until the other side takes them.
 pub(super) const CHUNK_LENGTH: usize = 32 * 1024;
+/// The same for a new or a slow connection. A thousand of them then hold only a few MB.
+pub(super) const CHUNK_LENGTH_MIN: usize = 4 * 1024;
 /// How long `whois` waits for connections that the proxy is still opening. It learns their address within a
 /// millisecond after the server does, unless the machine is busy.
 pub(super) const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);

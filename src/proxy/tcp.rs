@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 
 use super::Upstream;
 use super::connection_limit::Permit;
-use super::limits::CHUNK_LENGTH;
+use super::limits::{CHUNK_LENGTH, CHUNK_LENGTH_MIN};
 use super::listening::Bound;
 use super::socket::{Flow, Incoming, ResetOnDrop, TcpListener};
 use crate::net::Connection;
@@ -56,10 +56,12 @@ async fn copy(mut client: ResetOnDrop, mut target: ResetOnDrop) -> io::Result<()
 }
 
 /// Unlike [`tokio::io::copy`], this holds no buffer while it waits for data, so idle connections need little memory.
+/// It reads little more than the other side took last time, so slow ones do not either.
 async fn copy_one_way(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+    let mut length = CHUNK_LENGTH_MIN;
     loop {
         let reading = poll_fn(|context| {
-            let mut chunk = Vec::with_capacity(CHUNK_LENGTH);
+            let mut chunk = Vec::with_capacity(length);
             let read = pin!(from.read_buf(&mut chunk)).poll(context);
             read.map_ok(|_| chunk)
         });
@@ -67,6 +69,8 @@ async fn copy_one_way(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite 
         if chunk.is_empty() {
             return to.shutdown().await;
         }
-        to.write_all(&chunk).await?;
+        let taken = to.write(&chunk).await?;
+        to.write_all(&chunk[taken..]).await?;
+        length = (2 * taken).clamp(CHUNK_LENGTH_MIN, CHUNK_LENGTH);
     }
 }

@@ -81,7 +81,7 @@ fn gain_access(us: u32) -> &'static str {
     if us == 0 {
         "run hopmesh as that user, or change the owner with `chown`"
     } else {
-        "run hopmesh with sudo; if this is its service, change the owner with `chown`"
+        "run hopmesh with sudo; if this is its service, change the owner with `chown`; --userspace starts a node of your own"
     }
 }
 
@@ -89,7 +89,7 @@ fn unlock(source: &io::Error) -> &'static str {
     if source.kind() == ReadOnlyFilesystem {
         "remount it writable (`mount -o remount,rw`), and check `dmesg` to see whether the disk is damaged"
     } else {
-        "run hopmesh with sudo, or choose another --state-dir"
+        "run hopmesh with sudo, start it with --userspace, or choose another --state-dir"
     }
 }
 

@@ -29,6 +29,9 @@ pub(crate) fn add_legacy_problems(status: &mut api::StatusReply) {
 }
 
 fn inspect(status: &api::StatusReply) -> Result<(Findings, Audience), String> {
+    if status.is_userspace {
+        return Err("not checked in userspace; `hopmesh netcheck` shows whether UDP works".to_owned());
+    }
     let (Some(reported), Some(port)) = (&status.firewall, port::listening_port(status)) else {
         return Err("the daemon does not report its ports".to_owned());
     };

@@ -160,7 +160,7 @@ pub(crate) fn examine(inputs: &Inputs) -> Vec<Finding> {
         ("clock", clock::check(inputs)),
         ("state", host::state(inputs)),
         ("port", port::check(inputs)),
-        ("firewall", with_tun(&|| with_answers(&|answers| firewall::check(&answers.status)))),
+        ("firewall", with_answers(&|answers| firewall::check(&answers.status))),
         ("routes", with_tun(&|| with_answers(&|answers| host::routes(&answers.status)))),
         ("MTU", with_tun(&|| with_answers(&|answers| mtu::check(&answers.status)))),
         ("names", with_tun(&|| with_answers(&|answers| dns::check(inputs, &answers.status)))),

@@ -74,7 +74,9 @@ impl Start {
     /// Enrols this machine if it is not a member yet, so that the service can run the node.
     pub(super) fn prepare(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
         if process::effective_uid() != 0 {
-            return Err(Failure::Failed("only root can start services: run it with sudo".to_owned()));
+            return Err(Failure::Failed(
+                "only root can start services: run it with sudo, or add --userspace".to_owned(),
+            ));
         }
         let invite = self.select_network(context, err)?;
         let network = context.network().to_owned();

@@ -148,6 +148,24 @@ fn forward_nc_and_a_configured_proxy_work_with_a_tun_device() {
 }
 
 #[test]
+fn the_proxy_follows_the_admins_records_and_name_servers() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    let b = lab.machine("b");
+    a.configure("[dns]\nenabled = false\n");
+    let server = a.up().v4.to_string();
+    let own = b.join_userspace(&a.invite(&[])).v4.to_string();
+    let _echo = echo(&a);
+    let record = format!("--host-record=nas.office.example,{server}");
+    let _names = a.start(&["dnsmasq", "--no-daemon", "-C", "/dev/null", "-R", "-z", "-a", &server, &record]);
+    a.json(&["dns", "add", "git.example.org", "CNAME", "a"]);
+    a.json(&["dns", "forward", "office.example", "a"]);
+    for name in ["nas.office.example", "git.example.org"] {
+        expect(&b, as_nobody(), ("socks-udp", name), Some(own.clone()));
+    }
+}
+
+#[test]
 fn an_exit_carries_the_proxys_connections_and_names() {
     let lab = Lab::new();
     let [a, b, outside] = ["a", "b", "outside"].map(|name| lab.machine(name));
