@@ -20,11 +20,12 @@ use crate::{Done, Machine, Process, Up, wait_for};
 /// Timeout for a boot or a command.
 pub const EMULATED_DEADLINE: Duration = Duration::from_secs(300);
 const UNPACK: &str = include_str!("emulator.sh");
+const UNPACK_PACKAGES: &str = include_str!("../../xtask/src/setup/unpack.sh");
 /// Adds the programs `$@` and their libraries to the guest's files in the tree `$0`, and creates an empty disk.
 const PREPARE: &str = r#"cp -a "$0/guest" guest
 for program; do
     program=$(command -v "$program")
-    strip -o "guest/bin/${program##*/}" "$program"
+    strip -o "guest/bin/${program##*/}" "$program" || cp "$program" guest/bin
     for library in $(ldd "$program" | grep -o '/[^ ]*'); do install -D "$library" "guest$library"; done
 done
 install -D /dev/stdin guest/etc/hopmesh/home.toml <<END
@@ -36,22 +37,44 @@ END
 (cd guest && find . | busybox cpio -o -H newc >../initrd)
 truncate -s 32M disk
 mkfs.ext4 -q -b 4096 disk"#;
-/// Runs QEMU from the tree `$0`, with the kernel's arguments `$1`. The second serial port is a shell.
+/// Runs QEMU from the tree `$0`, with the program and options `$1`, and the kernel's arguments `$2`.
 const QEMU: &str = r#"export LD_LIBRARY_PATH="$0/host/usr/lib/x86_64-linux-gnu:$0/host/lib/x86_64-linux-gnu"
 export QEMU_MODULE_DIR="$0/host/usr/lib/x86_64-linux-gnu/qemu"
-exec "$0/host/usr/bin/qemu-system-x86_64" -L "$0/host/usr/share/qemu" -L "$0/host/usr/share/seabios" \
-    -accel tcg -cpu qemu64,+rdrand -m 512 -nodefaults -display none -no-reboot -serial stdio -serial unix:shell \
+exec "$0"/host/usr/bin/$1 -L "$0/host/usr/share/qemu" -L "$0/host/usr/share/seabios" \
+    -accel tcg -m 512 -nodefaults -display none -no-reboot -chardev socket,id=shell,path=shell \
     -kernel "$0/kernel" -initrd initrd -drive file=disk,format=raw,if=virtio \
     -netdev tap,id=lan,ifname=tap0,script=no,downscript=no -device virtio-net-pci,netdev=lan,romfile= \
-    -append "console=ttyS0 quiet panic=-1 mitigations=off cryptomgr.notests no_timer_check $1""#;
+    -append "quiet panic=-1 mitigations=off cryptomgr.notests no_timer_check $2""#;
 /// `hopmesh` in the guest, with its state on the disk.
 const HOPMESH: &str = "hopmesh --state-dir /disk/state --json";
 /// The guest's shell prints this and a number after each command.
 const EXIT_CODE: &str = "exit code ";
 
+/// A kind of computer. Its first serial port is the console, and its second a shell.
+struct Model {
+    /// QEMU's Debian package, the guest's Debian architecture, and the package of its kernel.
+    packages: [&'static str; 3],
+    /// QEMU's program and options.
+    qemu: &'static str,
+    /// The names of the serial ports, as arguments for the kernel.
+    ports: &'static str,
+}
+
+const PC: Model = Model {
+    packages: ["qemu-system-x86", "amd64", "linux-image-cloud-amd64"],
+    qemu: "qemu-system-x86_64 -cpu qemu64,+rdrand -serial stdio -serial chardev:shell",
+    ports: "console=ttyS0 shell=ttyS1",
+};
+const ARM: Model = Model {
+    packages: ["qemu-system-arm", "arm64", "linux-image-cloud-arm64"],
+    qemu: "qemu-system-aarch64 -machine virt -cpu cortex-a53 -serial stdio -device pci-serial,chardev=shell",
+    ports: "console=ttyAMA0 shell=ttyS0",
+};
+
 /// A computer that takes over the cable and the IPv4 address of a machine. Its disk outlasts each [`Running`].
 pub struct Emulated {
     machine: Machine,
+    model: &'static Model,
     tree: PathBuf,
     address: Ipv4Addr,
     listener: UnixListener,
@@ -64,13 +87,26 @@ impl Emulated {
     /// If QEMU or the kernel cannot be downloaded.
     #[must_use]
     pub fn new(machine: Machine) -> Self {
-        let tree = once("emulator", UNPACK, |tree| {
+        Self::with(&PC, machine, &[programs(), vec!["wg".into()]].concat())
+    }
+
+    /// Like [`Emulated::new`], with a 64-bit ARM processor and these static programs.
+    #[must_use]
+    pub fn arm(machine: Machine, programs: &[PathBuf]) -> Self {
+        Self::with(&ARM, machine, programs)
+    }
+
+    fn with(model: &'static Model, machine: Machine, programs: &[PathBuf]) -> Self {
+        let tree = once(model.packages[0], UNPACK, |tree| {
             fs::create_dir(tree)?;
-            run(Command::new("sh").args(["-ec", UNPACK]).current_dir(tree))
+            run(Command::new("sh")
+                .args(["-ec", UNPACK, UNPACK_PACKAGES])
+                .args(model.packages)
+                .current_dir(tree))
         });
         let tree = tree.unwrap_or_else(|why| panic!("{why}"));
         let mut prepare = Command::new("sh");
-        prepare.args(["-ec", PREPARE]).arg(&tree).args(programs()).arg("wg").current_dir(machine.folder());
+        prepare.args(["-ec", PREPARE]).arg(&tree).args(programs).current_dir(machine.folder());
         run(&mut prepare).expect("cannot prepare the guest's files");
         let address = machine.underlay4().expect("the machine has IPv4");
         machine.ip("address flush dev eth0\ntuntap add tap0 mode tap\nlink add br0 up type bridge");
@@ -78,7 +114,7 @@ impl Emulated {
         let listener =
             UnixListener::bind(machine.folder().join("shell")).expect("the test's folder must be writable");
         listener.set_nonblocking(true).expect("the socket must accept the option");
-        Self { machine, tree, address, listener }
+        Self { machine, model, tree, address, listener }
     }
 
     /// Switches the computer on, and waits for its shell.
@@ -89,8 +125,9 @@ impl Emulated {
     pub fn boot(&self) -> Running {
         let folder = self.machine.folder().display().to_string();
         let tree = self.tree.display().to_string();
-        let address = format!("address={}/24", self.address);
-        let qemu = self.machine.start(&["env", "-C", &folder, "sh", "-c", QEMU, &tree, &address]);
+        let kernel = format!("{} address={}/24", self.model.ports, self.address);
+        let qemu =
+            self.machine.start(&["env", "-C", &folder, "sh", "-c", QEMU, &tree, self.model.qemu, &kernel]);
         let accepted = wait_for(EMULATED_DEADLINE, || self.listener.accept().ok());
         let (stream, _) = accepted.unwrap_or_else(|| panic!("QEMU does not start: {}", qemu.stderr()));
         stream.set_read_timeout(Some(EMULATED_DEADLINE)).expect("the socket must accept the option");

@@ -1,2 +1,6 @@
 //! Builds for other systems and processors. Only `cargo xtask test platforms` runs these tests, after it has built
 //! their programs and packages.
+
+mod arm;
+mod image;
+mod release;

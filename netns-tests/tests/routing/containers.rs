@@ -1,11 +1,9 @@
 //! Containers on a member: with the rules that Docker writes, and with podman.
 
-use std::fs;
 use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream, UdpSocket};
-use std::process::Command;
 use std::time::Duration;
 
-use netns_tests::{DEADLINE, Internet, Lab, Machine, OwnEtc, Process, RESOLVER, Up, wait_until};
+use netns_tests::{DEADLINE, Internet, Lab, Machine, OwnEtc, Podman, Process, RESOLVER, Up, wait_until};
 
 /// The bridge and the rules of Docker 27 after `docker run -p 8080:80 -p 5353:53`.
 const DOCKER: &str = "ip link add docker0 up type bridge; ip address add 172.17.0.1/16 dev docker0
@@ -229,38 +227,6 @@ fn kube_proxy_does_not_masquerade_the_datagrams_of_the_mesh() {
     assert_eq!(receiver.recv_from(&mut [0]).unwrap().1.port(), 7777);
 }
 
-/// Podman in a machine, with storage of its own. Dropping it removes its containers.
-struct Podman<'a>(&'a Machine);
-
-impl<'a> Podman<'a> {
-    fn new(machine: &'a Machine) -> Self {
-        let folder = machine.folder();
-        fs::create_dir(folder.join("root")).expect("the test's folder must be writable");
-        fs::copy("/bin/busybox", folder.join("root/busybox")).expect("BusyBox must be installed");
-        Self(machine)
-    }
-
-    /// Returns the output if the command succeeds. `ip netns exec` would hide the cgroups from podman.
-    fn run(&self, line: &str) -> Result<String, String> {
-        let folder = self.0.folder().display();
-        let own = format!("--root {folder}/g --runroot {folder}/r --network-config-dir {folder}/n");
-        let line = format!("{own} --storage-driver vfs --cgroup-manager cgroupfs --runtime runc {line}");
-        let mut command = Command::new("podman");
-        command.args(line.split(' '));
-        let output = self.0.enter(|| command.output()).map_err(|error| error.to_string())?;
-        match output.status.success() {
-            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-            false => Err(format!("{output:?}")),
-        }
-    }
-}
-
-impl Drop for Podman<'_> {
-    fn drop(&mut self) {
-        let _may_have_none = self.run("rm --all --force --time 0");
-    }
-}
-
 #[test]
 fn podman_works_if_it_starts_after_the_node_has_turned_on_forwarding() {
     let lab = Lab::new();
@@ -274,12 +240,17 @@ fn podman_works_if_it_starts_after_the_node_has_turned_on_forwarding() {
 
     let podman = Podman::new(&host);
     let root = host.folder().join("root");
-    let limits = "--timeout 300 --ulimit nofile=1024 --ulimit nproc=1024 --cap-add NET_RAW";
+    let _ = podman.shell("install -D /bin/busybox root/busybox").ok();
+    let limits = "--timeout 300 --cap-add NET_RAW";
     let network = "--publish 8080:80 --dns 192.168.9.53";
     let program = format!("--rootfs {} /busybox httpd -f", root.display());
-    podman.run(&format!("run --detach --rm --name web {limits} {network} {program}")).unwrap();
-    let must_run =
-        |line: &str| wait_until(line, DEADLINE, || podman.run(&format!("exec web /busybox {line}")).ok());
+    let _ = podman.shell(&format!("podman run --detach --rm --name web {limits} {network} {program}")).ok();
+    let must_run = |line: &str| {
+        wait_until(line, DEADLINE, || {
+            let done = podman.shell(&format!("podman exec web /busybox {line}"));
+            (done.code == Some(0)).then_some(done.stdout)
+        })
+    };
     let neighbour = printer.underlay4().expect("IPv4");
     must_run(&format!("ping -c 1 -W 1 {neighbour}"));
     must_run(&format!("ping -c 1 -W 1 {peer}"));

@@ -1,0 +1,119 @@
+//! The files of `cargo xtask dist`: checksums, archives, and packages with the real dpkg and rpm.
+
+use std::path::{Path, PathBuf};
+
+use netns_tests::package::{install, only_the_user_is_left, snapshot};
+use netns_tests::{Booted, DEADLINE, Lab, Machine, Process, wait_until};
+
+/// The folder of the release.
+pub(super) const DIST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/dist");
+/// Copies this machine's rpm with its libraries to the tree `$0`, which has none.
+const COPY_RPM: &str = r#"libraries=$(ldd /usr/bin/rpm | grep -o '/[^ ]*' | sed 's,^/lib,/usr/lib,')
+tar -chP /usr/bin/rpm /usr/lib/rpm $libraries | tar -x --skip-old-files -C "$0""#;
+
+fn shell(machine: &Machine, line: &str) -> String {
+    machine.run(&["sh", "-ec", &format!("cd {DIST}; {line}")]).ok()
+}
+
+/// The file of the release that matches a pattern of the shell.
+fn file(machine: &Machine, pattern: &str) -> PathBuf {
+    Path::new(DIST).join(shell(machine, &format!("ls {pattern}")).trim())
+}
+
+/// Unpacks the archive of an architecture, and returns the paths of `hopmesh` and `hopmeshd`.
+pub(super) fn programs(machine: &Machine, architecture: &str) -> [PathBuf; 2] {
+    let folder = machine.folder().display();
+    shell(
+        machine,
+        &format!("tar -xf hopmesh-*-linux-{architecture}.tar.gz --strip-components=1 -C {folder}"),
+    );
+    ["hopmesh", "hopmeshd"].map(|name| machine.folder().join(name))
+}
+
+/// Creates a network with the service `files`, whose page at port 8000 contains `here`. Returns its server.
+pub(super) fn found_with_service(founder: &Machine) -> Process {
+    std::fs::write(founder.folder().join("index.html"), "here").expect("the test's folder must be writable");
+    let folder = founder.folder().display().to_string();
+    let server = founder.start(&["busybox", "httpd", "-f", "-p", "8000", "-h", &folder]);
+    founder.configure("[[service]]\nname = 'files'\nport = 8000\n");
+    founder.up();
+    server
+}
+
+#[test]
+fn each_architecture_has_the_same_static_programs_in_all_formats() {
+    let lab = Lab::new();
+    let machine = lab.machine("m");
+    let checked = shell(&machine, "sha256sum --check SHA256SUMS");
+    assert_eq!(checked.lines().count(), 10, "{checked}");
+    for (name, debian, rpm, processor) in [
+        ("x86_64", "amd64", "x86_64", "X86-64"),
+        ("aarch64", "arm64", "aarch64", "AArch64"),
+        ("armv7", "armhf", "armv7hl", "ARM"),
+    ] {
+        assert_eq!(shell(&machine, &format!("dpkg-deb --field *_{debian}.deb Architecture")).trim(), debian);
+        assert_eq!(
+            shell(&machine, &format!("rpm --query --queryformat '%{{ARCH}}' --package *.{rpm}.rpm")),
+            rpm
+        );
+        let in_rpm = shell(&machine, &format!("rpm --query --dump --package *.{rpm}.rpm"));
+        for program in programs(&machine, name) {
+            let path = program.display();
+            let headers = shell(&machine, &format!("readelf --file-header --program-headers {path}"));
+            assert!(headers.contains(&format!("{processor}\n")) && !headers.contains("INTERP"), "{headers}");
+            let extract =
+                format!("dpkg-deb --fsys-tarfile *_{debian}.deb | tar -xO ./usr/bin/$(basename {path})");
+            shell(&machine, &format!("{extract} | cmp - {path}"));
+            assert!(in_rpm.contains(&shell(&machine, &format!("sha256sum {path}"))[..64]), "{in_rpm}");
+        }
+    }
+}
+
+/// Joins the founder's network as a service of systemd, and fetches the page of [`found_with_service`].
+fn join_and_fetch(booted: &Booted, founder: &Machine) {
+    booted.shell(&format!("hopmesh join {}", founder.invite(&[])));
+    booted.shell("systemctl is-active hopmesh@home");
+    wait_until("the service is reached by name", DEADLINE, || {
+        let page = booted.run(&["curl", "--silent", "--max-time", "2", "http://files.home.internal:8000"]);
+        (page.stdout == "here").then_some(())
+    });
+}
+
+#[test]
+fn dpkg_installs_a_working_service_and_purges_it() {
+    let lab = Lab::new();
+    let [founder, machine] = ["founder", "debian"].map(|name| lab.machine(name));
+    let _server = found_with_service(&founder);
+    let booted = Booted::start(&machine);
+    let before = snapshot(&booted);
+    booted.put(&file(&machine, "*_amd64.deb"), "root/release.deb");
+    install(&booted, "release.deb");
+    join_and_fetch(&booted, &founder);
+    booted.shell("apt-get purge --yes hopmesh");
+    only_the_user_is_left(&booted, &before, "hopmesh");
+}
+
+#[test]
+fn rpm_installs_upgrades_and_removes_a_working_service() {
+    let lab = Lab::new();
+    let [founder, machine] = ["founder", "fedora"].map(|name| lab.machine(name));
+    let _server = found_with_service(&founder);
+    let booted = Booted::start(&machine);
+    let _ = machine.run(&["sh", "-ec", COPY_RPM, &booted.path("").display().to_string()]).ok();
+    booted.put(&file(&machine, "*.x86_64.rpm"), "root/release.rpm");
+    // The dependencies are in dpkg's database.
+    let rpm = |arguments: &str| booted.shell(&format!("rpm --nodeps {arguments}"));
+    rpm("--install /root/release.rpm");
+    join_and_fetch(&booted, &founder);
+
+    let process = || booted.shell("systemctl show --value --property=MainPID hopmesh@home");
+    let first = process();
+    rpm("--reinstall /root/release.rpm");
+    booted.shell("hopmesh status --check");
+    assert_ne!(process(), first, "an upgrade must restart the node");
+
+    rpm("--erase hopmesh");
+    assert_eq!(process().trim(), "0");
+    assert!(!booted.shell("ip link; nft list ruleset").contains("hm-home"));
+    booted.shell("test ! -e /usr/bin/hopmeshd && test -e /var/lib/hopmesh/home/identity.state");
+}
