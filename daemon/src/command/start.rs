@@ -118,7 +118,7 @@ impl Start {
                 context.select_network(invite.network_name.as_str());
             }
             None if matches!(self, Self::Join(_)) && !driver::is_member(&context.paths.state_dir) => {
-                let advice = "run `hopmesh invite` on an admin's machine, and paste its output here";
+                let advice = "run `hopmesh invite` on an admin's machine, and paste its output here, or set HOPMESH_INVITE";
                 return Err(Failure::Usage(format!("no invite: {advice}")));
             }
             Some(_) | None => context.require_network()?,

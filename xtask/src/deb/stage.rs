@@ -22,7 +22,7 @@ const FILES: &[(&str, &str)] = &[
     ("config/example.toml", "usr/share/doc/hopmesh/examples/example.toml"),
 ];
 /// Files and folders of the repository that the node's package installs in [`PAGES`].
-const NODE_PAGES: [&str; 8] = [
+const NODE_PAGES: [&str; 9] = [
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
@@ -30,6 +30,7 @@ const NODE_PAGES: [&str; 8] = [
     "SECURITY.md",
     "config/example.toml",
     "docs",
+    "packaging/container",
     "wire/PROTOCOL.md",
 ];
 /// The folder for the pages of all packages. They keep their paths of the repository, so that their links work.
