@@ -94,6 +94,7 @@ fn the_proxy_never_holds_the_published_port_and_hides_its_own() {
     let mut received = [0];
     let (_, proxy) = udp.recv_from(&mut received).unwrap();
     assert_eq!(&received, b"p");
+    assert_eq!(a.json(&["whois", &proxy.to_string()])["node"], "b");
     udp.send_to(b"r", proxy).unwrap();
     client.set_read_timeout(Some(DEADLINE)).unwrap();
     assert_eq!(client.recv_from(&mut received).unwrap().1.port(), 3000);

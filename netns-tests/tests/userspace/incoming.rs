@@ -130,6 +130,9 @@ fn nginx_learns_the_caller_from_the_proxy_protocol_and_from_https() {
         machine.json(&["publish", name, "--port", "8080", "--proxy-protocol", "--health", "http:/"]);
         await_healthy(machine, name);
     }
+    u.stop();
+    u.up_userspace();
+    a.await_ping(joined.v4.into(), DEADLINE);
     u.refused(&["publish", "plain", "--port", "8080"], &["--proxy-protocol"]);
     for (own, address) in founder.addresses().into_iter().zip(joined.addresses()) {
         assert_eq!(curl(&a, address, 8080), format!("{own} 8080"));

@@ -1,5 +1,6 @@
 //! A node in userspace carries the traffic of others: as a subnet router, an exit, a relay and the host of a guest.
 
+use std::fs;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
@@ -36,6 +37,8 @@ fn a_userspace_router_reaches_its_subnets_but_not_itself() {
     let office = lab.office("office", [192, 168, 9]);
     let printer = office.machine("printer");
     let (inside4, inside6) = office.plug(&router);
+    // Routers with keepalived have this setting, with which every address can be bound.
+    router.enter(|| fs::write("/proc/sys/net/ipv4/ip_nonlocal_bind", "1")).unwrap();
     member.up();
     router.join_userspace(&member.invite(&[]));
     router.refused(&["route", "advertise", "192.168.9.0/24", "--no-snat"], &["--userspace"]);
