@@ -49,6 +49,11 @@ pub trait Host: Send + Sync {
     /// The abilities of the machine, and the parts of the desired state that are not in effect. Makes no system call.
     fn status(&self) -> HostStatus;
 
+    /// Checks that this kind of host can forward packets for other members, as a subnet router or an exit.
+    fn check_forwarding(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// Undoes the applied state when the node ends, and logs failures. With `is_restart`, packets for the mesh are still
     /// dropped afterwards.
     async fn undo(&mut self, is_restart: bool, journal: &dyn Journal);

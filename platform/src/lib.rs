@@ -55,22 +55,36 @@
 pub mod clock;
 pub mod connections;
 pub mod device;
+pub mod dns;
 pub mod entropy;
+pub mod firewall;
 pub mod host;
+pub mod listeners;
 pub mod lock;
 pub mod loopback;
+pub mod mark;
+pub mod multicast;
 pub mod nat64;
 pub mod outcome;
 pub mod paths;
+pub mod poll;
 pub mod process;
+pub mod proxy;
 pub mod reverse_proxy;
 pub mod service;
 pub mod signal;
+pub mod stream;
 pub mod subprocess;
+pub mod tun;
+pub mod udp;
 pub mod underlay;
 pub mod user_dirs;
 
 #[cfg(target_os = "linux")]
+#[cfg_attr(
+    feature = "portable",
+    expect(dead_code, unreachable_pub, unused_imports, reason = "`portable/` replaces a part")
+)]
 mod linux;
 #[cfg(any(target_os = "macos", all(test, unix)))]
 mod macos;
@@ -95,14 +109,8 @@ cfg_select! {
     _ => { use linux as network; }
 }
 
-// The implementations of the three interfaces.
-pub use network::{open_underlay, system_host, tun};
-
-// Packets: the node's UDP sockets, and the threads that serve them.
-pub use network::{mark, poll, udp, vwire};
-
-// Other sockets: LAN discovery, streams between nodes, the DNS server, proxies, and those of published servers.
-pub use network::{dns, firewall, listeners, multicast, proxy, stream};
+// Two of the three interfaces, and the devices of virtual wires.
+pub use network::{open_underlay, system_host, vwire};
 
 // Files.
 pub use family::{durable, file, spare};

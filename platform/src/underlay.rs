@@ -2,13 +2,18 @@
 //!
 //! An [`Underlay`] never changes the machine, and needs no privileges.
 
+mod reached;
+
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
 use async_trait::async_trait;
 use ipnet::IpNet;
+use wire::address::is_private;
 
 use crate::udp::{BindError, Udp};
+
+pub(crate) use reached::{InterfaceRole, NAME_START, is_choosable};
 
 /// Opens UDP sockets, and reports how the machine is connected. [`crate::open_underlay`] returns the one of this system.
 ///
@@ -67,6 +72,16 @@ pub struct LocalAddress {
     /// further addresses of an interface, and for addresses on an interface without neighbours, it uses another
     /// source.
     pub is_answered_from: bool,
+}
+
+impl LocalAddress {
+    /// `is_first_of_lan`: `ip` is the first address of its family on an interface with neighbours. `outward` are the
+    /// source addresses of packets to the internet.
+    pub(crate) fn new(ip: IpAddr, is_first_of_lan: bool, outward: &[IpAddr]) -> Self {
+        // Without a route to the internet, only neighbours can send datagrams.
+        let is_nearby = is_private(ip) || !outward.iter().any(|other| other.is_ipv4() == ip.is_ipv4());
+        Self { ip, is_answered_from: outward.contains(&ip) || (is_first_of_lan && is_nearby) }
+    }
 }
 
 /// A network interface of the machine.

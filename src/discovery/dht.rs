@@ -164,7 +164,10 @@ impl Actor {
                 // the exit.
                 let socket = socket_at(node.info().await.local_addr());
                 let socket = socket.and_then(|socket| mark(&socket).map(|()| socket));
-                if let Err(error) = &socket {
+                // A system without marks has no exits either.
+                if let Err(error) = &socket
+                    && error.kind() != std::io::ErrorKind::Unsupported
+                {
                     tracing::warn!(%error, "datagrams of the DHT may be routed through the exit");
                 }
                 Some((node, socket.ok().map(Polling)))

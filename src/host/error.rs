@@ -59,7 +59,7 @@ pub enum RequestError {
     /// The change cannot be saved.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The kill switch cannot be changed.
+    /// The host cannot change the kill switch, or cannot forward.
     #[error(transparent)]
     Host(anyhow::Error),
 }

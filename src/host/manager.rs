@@ -441,6 +441,17 @@ impl HostManager {
 
 /// Requests and questions of the user.
 impl HostManager {
+    /// Advertises a subnet, if this machine can forward to it.
+    pub fn advertise(
+        &mut self,
+        offer: AdvertisedRoute,
+        node: &mut Node,
+        directory: &StateDirectory,
+    ) -> Result<(), RequestError> {
+        self.host.check_forwarding().map_err(RequestError::Host)?;
+        self.offers.advertise(offer, node, directory)
+    }
+
     /// Starts or stops advertising this machine as an exit.
     pub fn offer_exit(
         &mut self,
@@ -448,6 +459,9 @@ impl HostManager {
         node: &mut Node,
         directory: &StateDirectory,
     ) -> Result<(), RequestError> {
+        if is_offered {
+            self.host.check_forwarding().map_err(RequestError::Host)?;
+        }
         if is_offered && self.desired.exit.is_closed() {
             return Err(RequestError::UsesExit);
         }

@@ -31,7 +31,7 @@ impl Offers {
     }
 
     /// Advertises a subnet.
-    pub fn advertise(
+    pub(super) fn advertise(
         &mut self,
         offer: AdvertisedRoute,
         node: &mut Node,

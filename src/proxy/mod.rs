@@ -195,7 +195,7 @@ impl ServiceProxy {
     /// Creates an empty proxy. Its services will accept traffic from `interface`, the mesh's, and from this machine.
     #[must_use]
     pub fn new(interface: &str, dialer: UpstreamDialer) -> Self {
-        Self::by(vec![Some(interface.to_owned()), Some("lo".to_owned())], dialer, ASSOCIATION_IDLE)
+        Self::by(platform::proxy::interfaces(interface), dialer, ASSOCIATION_IDLE)
     }
 
     /// For tests, which have no mesh interface and need a shorter timeout.

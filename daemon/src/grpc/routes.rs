@@ -23,7 +23,7 @@ impl api::routes_server::Routes for ControlThread {
                 ));
             }
             driver
-                .with_host(|host, node, directory| host.offers.advertise(offer, node, directory))
+                .with_host(|host, node, directory| host.advertise(offer, node, directory))
                 .map_err(status)?;
             let own = driver.node.claims();
             let is_approved = own.prefixes.contains(&offer.prefix);

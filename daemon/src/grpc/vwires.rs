@@ -27,6 +27,7 @@ pub(super) struct VwireService {
 #[tonic::async_trait]
 impl api::wires_server::Wires for VwireService {
     async fn open(&self, call: Request<api::OpenWireRequest>) -> Reply<api::Wire> {
+        platform::vwire::check_supported().map_err(|error| Status::failed_precondition(error.to_string()))?;
         let is_guest = call.get_ref().role() == api::WireRole::Guest;
         let terms = Terms::parse(call.into_inner(), self.caller)?;
         let opened = self.retry(POLICY_TIMEOUT, move |daemon| {

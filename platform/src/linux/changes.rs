@@ -11,10 +11,11 @@ use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use rustix::io::Errno;
 use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
 use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, bind, socket_with};
+use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::time::Instant;
 
-use super::{netlink, poll};
+use super::netlink;
 use crate::underlay::NetworkChanges;
 
 /// `RTMGRP_*` in linux/rtnetlink.h: links, then addresses, routes and rules of IPv4, then addresses and routes of
@@ -63,7 +64,7 @@ impl Changes {
             WatchFlags::CLOSE_WRITE | WatchFlags::MOVED_TO | WatchFlags::MOVED_FROM | WatchFlags::DELETE;
         inotify::add_watch(&inotify, path.parent().unwrap_or(Path::new("/")), events)?;
         let changes =
-            Self { source: poll::register(inotify)?, file: Some(path.to_owned()), folders, settled: None };
+            Self { source: register(inotify)?, file: Some(path.to_owned()), folders, settled: None };
         changes.watch_file();
         Ok(changes)
     }
@@ -83,7 +84,7 @@ impl Changes {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol)?;
         bind(&socket, &SocketAddrNetlink::new(0, groups))?;
-        Ok(Self { source: poll::register(socket)?, file: None, folders: &[], settled: None })
+        Ok(Self { source: register(socket)?, file: None, folders: &[], settled: None })
     }
 
     /// Watches the file itself too. If it is a mount point, as in containers, writing to it causes no event in its
@@ -132,6 +133,14 @@ impl NetworkChanges for Changes {
         self.watch_file();
         Ok(())
     }
+}
+
+/// Lets the current tokio runtime wait until a descriptor is readable.
+#[expect(unsafe_code, reason = "tokio asks that the descriptor stays open while it is registered")]
+pub(super) fn register(descriptor: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
+    // SAFETY: the `AsyncFd` owns the descriptor from here on, and an `OwnedFd` refers to the same open file until it is
+    // dropped.
+    Ok(unsafe { AsyncFd::register_with_interest(descriptor, Interest::READABLE) }?)
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ mod servers;
 mod walk;
 mod watch;
 
-pub use findings::{Audience, Findings};
+pub use findings::Findings;
 pub use iptables::has_legacy_rules;
 pub use watch::{Watch, inspect};
 
@@ -27,29 +27,13 @@ use ipnet::IpNet;
 use wire::record::{FaultCause, ForwardingFault};
 use wire::service::Protocol;
 
+use crate::firewall::Needs;
 use findings::{Obstacle, Traffic, Urgency};
 use packet::{Direction, Family, Packet};
 use ruleset::Ruleset;
 
 /// The port at which an exit answers the DNS queries of its users.
 const DNS_PORT: u16 = 53;
-
-/// The traffic of a node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Needs {
-    /// Name of the mesh interface.
-    pub interface: String,
-    /// The prefixes of the mesh in which the machine has an address.
-    pub ranges: Vec<IpNet>,
-    /// The node's UDP port.
-    pub port: u16,
-    /// The TCP port on which it accepts streams.
-    pub stream_port: Option<u16>,
-    /// The prefixes that it forwards packets to, each with its real subnet. Those of an exit have the length 0.
-    pub routes: BTreeMap<IpNet, IpNet>,
-    /// Those of these prefixes whose hosts may open connections to members.
-    pub two_way: Vec<IpNet>,
-}
 
 /// The interfaces through which the machine sends packets.
 #[derive(Debug, Default)]

@@ -9,7 +9,8 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use socket2::Socket;
 use wire::service::Protocol;
 
-use super::mark::MARK;
+use crate::listeners::{IncomingConnection, ServerSocket};
+use crate::mark::MARK;
 
 /// `SOCK_DIAG_BY_FAMILY` in linux/sock_diag.h: the type of a request, and of each socket in the response.
 const BY_FAMILY: u16 = 20;
@@ -41,24 +42,6 @@ const INODE: usize = 84;
 const ATTRIBUTES: usize = 88;
 /// The offset of the socket's addresses in a request. They are laid out as in a message, from `LOCAL_PORT` on.
 const REQUEST_ID: usize = 24;
-
-/// A socket that waits for clients.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ServerSocket {
-    /// Its local address.
-    pub address: SocketAddr,
-    /// The user who has created it.
-    pub uid: u32,
-}
-
-/// A TCP connection that a server of this machine has accepted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct IncomingConnection {
-    /// The server's address.
-    pub local: SocketAddr,
-    /// The client's address.
-    pub remote: SocketAddr,
-}
 
 /// The sockets that wait for clients. A socket that listens on all addresses of one interface is left out, because that
 /// may be any interface.

@@ -1,17 +1,14 @@
-//! The mark for datagrams that carry the mesh itself. Marked packets ignore the routes of the mesh and use the
-//! machine's own.
+//! Marks sockets with `SO_MARK`.
 
 use std::fs;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 
 use nix::errno::Errno;
 use nix::sys::socket::{SockType, SockaddrStorage, getsockname, getsockopt, setsockopt, sockopt};
 
-/// The mark (`SO_MARK`, socket(7)): "HM" in ASCII. All networks on a machine share it, because none of them carries
-/// another's datagrams.
-pub const MARK: u32 = 0x484d;
+pub(super) use crate::mark::MARK;
 
 /// A copy of this process's UDP socket at `local`. For sockets that belong to a library, which does not expose them.
 ///
@@ -42,23 +39,6 @@ pub fn socket_at(local: SocketAddrV4) -> io::Result<UdpSocket> {
     Err(io::ErrorKind::NotFound.into())
 }
 
-/// The local addresses from which this machine sends marked datagrams to the internet, at most one per family. Sends
-/// nothing.
-#[must_use]
-pub fn addresses_to_internet() -> Vec<IpAddr> {
-    // Root DNS servers. Any other internet address would work too.
-    let somewhere = [IpAddr::from([198, 41, 0, 4]), IpAddr::from([0x2001, 0x503, 0xba3e, 0, 0, 0, 2, 0x30])];
-    let towards = |there: IpAddr| {
-        let any: IpAddr =
-            if there.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-        let socket = UdpSocket::bind((any, 0)).ok()?;
-        mark(&socket).ok()?;
-        socket.connect((there, 53)).ok()?;
-        socket.local_addr().ok().map(|own| own.ip())
-    };
-    somewhere.into_iter().filter_map(towards).collect()
-}
-
 /// Marks everything that a socket sends. If the machine refuses marks, its packets stay unmarked.
 ///
 /// # Errors
@@ -68,6 +48,11 @@ pub fn mark(socket: &impl AsFd) -> io::Result<()> {
         Err(Errno::EPERM | Errno::EACCES | Errno::ENOPROTOOPT | Errno::EOPNOTSUPP | Errno::ENOSYS) => Ok(()),
         outcome => Ok(outcome?),
     }
+}
+
+/// Keeps a socket that is about to connect to `remote` out of the routes of the mesh.
+pub(crate) fn bypass_mesh(socket: &impl AsFd, _remote: SocketAddr) -> io::Result<()> {
+    mark(socket)
 }
 
 /// Whether the machine refuses marks, as some sandboxes do.

@@ -1,12 +1,11 @@
-//! Lets a worker wait until its device or a UDP socket is readable, a [`Wake`] is triggered, or a timeout has passed; and
-//! the control thread until a [`Timer`] expires.
+//! Waiting with epoll, eventfd and timerfd.
 //!
 //! [`Udp`] maintains the set of its sockets, because another thread opens and closes spare ones. A [`Poll`] adds the
 //! device and the wake to that set. Each round takes one system call, whose cost depends on the number of ready
 //! descriptors.
 
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
@@ -19,9 +18,11 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use wire::SocketId;
 
-use super::udp::{Family, Lane, SPARES_MAX, Udp};
+use super::changes::register;
 use super::vwire::DeviceSet;
 use crate::clock;
+use crate::poll::{Readiness, Ready, Token};
+use crate::udp::{Family, Lane, SPARES_MAX, Udp};
 
 /// Space for the device, vwires, the wake, the main and test sockets in both families, and [`SPARES_MAX`] spares, so that one
 /// wait can report them all.
@@ -62,29 +63,11 @@ impl Wake {
     }
 }
 
-/// The source through which a device wakes its worker.
-#[derive(Debug, Clone, Copy)]
-pub struct Readiness<'a>(pub(super) BorrowedFd<'a>);
-
-/// The reasons why a wait ended. All are unset after a timeout. A descriptor with an error counts as ready, so that
-/// the next read returns the error.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Ready<'a> {
-    /// The device has a packet from this machine.
-    pub device: bool,
-    /// The device of a vwire has a packet.
-    pub vwires: bool,
-    /// Another thread called [`Wake::wake`]. The wake has been reset.
-    pub wake: bool,
-    /// The sockets with datagrams. They are reported again until their datagrams are read, and may have been closed since.
-    pub sockets: &'a [(SocketId, Family)],
-}
-
 /// The descriptors on which one thread sleeps. Each [`Udp`] or [`Lane`] can have only one `Poll` at a time, because
 /// two would consume each other's wakes.
 pub struct Poll<'a> {
     device: Option<Readiness<'a>>,
-    epoll: &'a Epoll,
+    epoll: &'a SocketSet,
     wake: &'a Wake,
     events: Vec<Event>,
     sockets: Vec<(SocketId, Family)>,
@@ -96,7 +79,7 @@ impl<'a> Poll<'a> {
     /// # Errors
     /// When the kernel has no memory for it.
     pub fn new(device: Option<Readiness<'a>>, udp: &'a Udp, wake: &'a Wake) -> io::Result<Self> {
-        Self::on(&udp.epoll, device, wake)
+        Self::on(&udp.set, device, wake)
     }
 
     /// Like [`Poll::new`], for the thread of an additional lane.
@@ -104,10 +87,10 @@ impl<'a> Poll<'a> {
     /// # Errors
     /// When the kernel has no memory for it.
     pub fn new_on_lane(device: Readiness<'a>, lane: &'a Lane, wake: &'a Wake) -> io::Result<Self> {
-        Self::on(&lane.epoll, Some(device), wake)
+        Self::on(&lane.set, Some(device), wake)
     }
 
-    fn on(epoll: &'a Epoll, device: Option<Readiness<'a>>, wake: &'a Wake) -> io::Result<Self> {
+    fn on(epoll: &'a SocketSet, device: Option<Readiness<'a>>, wake: &'a Wake) -> io::Result<Self> {
         let events = vec![Event { flags: EventFlags::empty(), data: EventData::new_u64(0) }; EVENTS_MAX];
         let sockets = Vec::with_capacity(EVENTS_MAX);
         let poll = Self { device, epoll, wake, events, sockets };
@@ -193,19 +176,6 @@ impl Timer {
     }
 }
 
-/// The source that is readable.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Token {
-    /// The queue of the node's device.
-    Device,
-    /// The `Wake` of the sleeping thread.
-    Wake,
-    /// The set with the devices of vwires.
-    Vwires,
-    /// One of the UDP sockets.
-    Udp(SocketId, Family),
-}
-
 /// Larger than any value that a socket's id and family bit can have.
 const DEVICE: u64 = 1 << 32;
 const WAKE: u64 = 2 << 32;
@@ -241,39 +211,42 @@ impl Token {
 /// remove descriptors, even while another thread sleeps on the set. The set never owns its descriptors, and a report
 /// only means that a read is worth a try.
 #[derive(Debug)]
-pub(super) struct Epoll(OwnedFd);
+pub(crate) struct SocketSet(OwnedFd);
 
-impl Epoll {
+impl SocketSet {
     /// Creates an empty set. Fails if the process has no free descriptors.
-    pub(super) fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> io::Result<Self> {
         Ok(Self(epoll::create(CreateFlags::CLOEXEC)?))
     }
 
     /// Adds `source`, and wakes a thread that sleeps on the set if it is readable. Fails if `source` is in the set
     /// already, or if the kernel has no memory for it.
-    pub(super) fn add(&self, source: impl AsFd, token: Token) -> io::Result<()> {
+    pub(crate) fn add(&self, source: impl AsFd, token: Token) -> io::Result<()> {
         Ok(epoll::add(&self.0, source, EventData::new_u64(token.to_u64()), EventFlags::IN)?)
     }
 
     /// Removes `source` from the set, if it is there.
-    pub(super) fn remove(&self, source: impl AsFd) {
+    pub(crate) fn remove(&self, source: impl AsFd) {
         let _absent = epoll::delete(&self.0, source);
     }
 
     /// Waits in the current tokio runtime until a descriptor is ready. Cancel-safe.
-    pub(super) async fn readable(&self) -> io::Result<()> {
+    pub(crate) async fn readable(&self) -> io::Result<()> {
         // Tokio reports only changes, so register a copy each time: that also reports data that is already waiting.
         register(self.0.try_clone()?)?.readable().await.map(drop)
     }
 }
 
-/// Lets the current tokio runtime wait until a descriptor is readable.
-#[expect(unsafe_code, reason = "tokio asks that the descriptor stays open while it is registered")]
-pub(super) fn register(descriptor: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
-    // SAFETY: the `AsyncFd` owns the descriptor from here on, and an `OwnedFd` refers to the same open file until it is
-    // dropped.
-    Ok(unsafe { AsyncFd::register_with_interest(descriptor, Interest::READABLE) }?)
-}
-
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_round_trip() {
+        let sockets = [0, 1, 2, 301, u16::MAX].map(SocketId);
+        let udp = sockets.into_iter().flat_map(|id| [Family::V4, Family::V6].map(|f| Token::Udp(id, f)));
+        for token in [Token::Device, Token::Wake, Token::Vwires].into_iter().chain(udp) {
+            assert_eq!(Token::from_u64(token.to_u64()), token);
+        }
+    }
+}

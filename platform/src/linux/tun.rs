@@ -11,7 +11,6 @@ use std::ffi::c_int;
 use std::fmt;
 use std::fs::File;
 use std::io;
-use std::num::NonZeroUsize;
 use std::os::fd::{AsFd, IntoRawFd};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
@@ -23,36 +22,16 @@ use rustix::net::netdevice::name_to_index;
 use tun_rs::{DeviceBuilder, DeviceBuilderGuard, SyncDevice};
 use wire::offload::{OFFLOAD_LENGTH, Offload};
 
-use super::poll::Readiness;
 use super::vwire::{IFNAMSIZ, IFREQ_LENGTH};
 use crate::device::{Device, Offloads};
+use crate::poll::Readiness;
+use crate::tun::{NAME_LENGTH_MAX, Queues};
 
 /// The device file through which TUN interfaces are created.
 pub(super) const DEVICE: &str = "/dev/net/tun";
-/// Maximum length of an interface name in bytes (IFNAMSIZ without the terminating zero).
-pub const NAME_LENGTH_MAX: usize = 15;
 /// From Linux's `if_tun.h`: the call that creates a device, and the flags `IFF_TUN` and `IFF_NO_PI`.
 const TUNSETIFF: Opcode = opcode::write::<c_int>(b'T', 202);
 const PLAIN_TUN: u16 = 0x0001 | 0x1000;
-
-/// The number of threads that read and write a TUN interface.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Queues {
-    /// One.
-    One,
-    /// Several, each with its own queue ([`Device::another_queue`]). The kernel sends a flow's packets to the queue that
-    /// last received the flow's other direction. For such a device, the kernel allocates a queueing discipline for
-    /// each of 256 queues.
-    Several,
-}
-
-impl Queues {
-    /// The queues for this number of workers.
-    #[must_use]
-    pub fn for_workers(workers: NonZeroUsize) -> Self {
-        if workers.get() > 1 { Self::Several } else { Self::One }
-    }
-}
 
 /// One queue of our TUN interface.
 pub struct Tun {
@@ -154,7 +133,7 @@ impl fmt::Debug for Tun {
 /// Whether the kernel accepts the name (`dev_valid_name`). Excludes patterns with `%d`, which the kernel would fill
 /// in.
 #[must_use]
-pub fn is_name(name: &str) -> bool {
+pub(super) fn is_name(name: &str) -> bool {
     (1..=NAME_LENGTH_MAX).contains(&name.len())
         && name != "."
         && name != ".."

@@ -1,397 +1,134 @@
-//! The node's UDP sockets. The main pair, IPv4 and IPv6 on the same port, carries all traffic between nodes. A second
-//! pair on the test port lets peers observe how a NAT treats another port of ours. Spare IPv4 sockets are for
-//! punching through hard NATs. Additional threads have their own sockets on the main port ([`Lane`]).
-//!
-//! All methods take `&self`, so the workers and the control thread share one [`Udp`]. Only datagrams that must be
-//! sent whole or in fragments take a lock. There is no allocation per datagram: the kernel provides batches,
-//! segmentation (UDP_SEGMENT) and coalescing (UDP_GRO). By default, the kernel fragments a datagram that is longer
-//! than the path MTU it knows. Callers can forbid fragmentation, or allow it on the whole path.
+//! One UDP socket of one address family, with batches, segmentation (UDP_SEGMENT) and coalescing (UDP_GRO).
 
-mod family_socket;
-mod fragmenting;
-mod pair;
-mod spares;
+pub(crate) mod fragmenting;
 
-use std::io;
-use std::net::{IpAddr, SocketAddr};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::io::{self, IoSlice, IoSliceMut};
+use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
+use std::sync::{Arc, Mutex, PoisonError};
 
-use rustix::io::Errno;
+use arc_swap::ArcSwap;
+use nix::sys::socket::{ControlMessage, MsgFlags, SockaddrStorage, sendmsg};
+use quinn_udp::{Transmit, UdpSockRef, UdpSocketState};
+use socket2::Socket;
 
-use super::poll::Epoll;
-use family_socket::{FamilySocket, PortUse, SOCKET_BUFFER_SIZE, is_too_long, send_in_batches, set_buffers};
-use fragmenting::Fragmenting;
-use pair::Pair;
-use spares::Spares;
+use crate::udp::{Fragmenting, RECEIVE_SIZE, ReceiveBuffers, SEGMENT_BATCHES_MAX};
+use fragmenting::set_fragmenting;
 
-pub use wire::SocketId;
-
-pub use family_socket::{ReceiveBuffers, ReceivedSegments, SEGMENT_BATCHES_MAX, SendMode};
-pub use spares::{SPARE_FIRST, SPARES_MAX};
-
-/// The pair of sockets on the test port. The main pair is [`SocketId::MAIN`].
-pub const TEST: SocketId = SocketId(1);
-/// Buffer size of the test port in bytes. It receives some dozens of requests and answers, but never data.
-const TEST_BUFFER_SIZE: usize = 128 << 10;
-
-/// The address family, which selects a socket of a pair.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Family {
-    /// IPv4.
-    V4,
-    /// IPv6.
-    V6,
-}
-
-/// The node's UDP sockets.
+/// One UDP socket.
 #[derive(Debug)]
-pub struct Udp {
-    main: Pair,
-    test: Pair,
-    spares: Spares,
-    /// The set that contains all sockets.
-    pub(super) epoll: Epoll,
+pub(crate) struct FamilySocket {
+    pub(crate) socket: Socket,
+    pub(crate) local: SocketAddr,
+    /// Replaced as a whole to try segmentation again, because quinn-udp disables it permanently after a refusal.
+    state: ArcSwap<UdpSocketState>,
+    /// Whether the kernel supports segmentation.
+    has_segmentation: bool,
+    /// Serialises changes to the socket's options.
+    changing: Mutex<()>,
 }
 
-/// The reason why the sockets could not be opened.
-#[derive(Debug, thiserror::Error)]
-pub enum BindError {
-    /// Another program uses the port, for IPv4 or IPv6.
-    #[error("UDP port {port} is in use by another program: set another `listen.port`, or 0 for any free one")]
-    PortInUse {
-        /// The requested port.
-        port: u16,
-    },
-    /// The port is privileged.
-    #[error("UDP port {port} needs root: set a `listen.port` of 1024 or higher, or 0 for any free one")]
-    NotPermitted {
-        /// The requested port.
-        port: u16,
-    },
-    /// Any other system error.
-    #[error("cannot open a UDP socket: {0}")]
-    Os(#[from] io::Error),
-}
-
-impl Udp {
-    /// Opens the main sockets on `port` of every address. 0 selects a port that is free in both families. The test
-    /// port is the next one, so that a firewall can allow it, or any other port if that is in use.
-    ///
-    /// # Errors
-    /// [`BindError`].
-    pub fn bind(port: u16) -> Result<Self, BindError> {
-        let main = Pair::bind_free(port, SOCKET_BUFFER_SIZE)?;
-        let next = main.v4.local.port().checked_add(1);
-        let test = next
-            .and_then(|next| Pair::bind(next, PortUse::Alone, TEST_BUFFER_SIZE).ok())
-            .map_or_else(|| Pair::bind_free(0, TEST_BUFFER_SIZE), Ok)?;
-        let epoll = Epoll::new()?;
-        for (id, pair) in [(SocketId::MAIN, &main), (TEST, &test)] {
-            pair.add_to(&epoll, id)?;
-        }
-        Ok(Self { main, test, spares: Spares::default(), epoll })
+impl FamilySocket {
+    /// Takes over a socket that is bound to `local`.
+    pub(crate) fn new(socket: Socket, local: SocketAddr) -> io::Result<Self> {
+        let state = UdpSocketState::new(UdpSockRef::from(&socket))?;
+        // quinn-udp forbids fragmentation, which would lose datagrams that are too long for a path of unknown MTU.
+        set_fragmenting(&socket, local, Fragmenting::WhereKnown)?;
+        let has_segmentation = state.max_gso_segments() > 1;
+        Ok(Self {
+            socket,
+            local,
+            state: ArcSwap::from_pointee(state),
+            has_segmentation,
+            changing: Mutex::default(),
+        })
     }
 
-    /// Sends one datagram to `remote` from the main socket.
-    ///
-    /// # Errors
-    /// Normal results in a network, which the caller counts as drops: `WouldBlock` (socket buffer full),
-    /// `InvalidInput` (not a possible destination), ECONNREFUSED, ENETUNREACH, EHOSTUNREACH, EMSGSIZE (longer than
-    /// any datagram), EAFNOSUPPORT (IPv6 on a machine without it).
-    pub fn send(&self, remote: SocketAddr, bytes: &[u8]) -> io::Result<()> {
-        self.send_from(SocketId::MAIN, remote, bytes, None)
-    }
-
-    /// Sends `bytes` to `remote` from any of the sockets, as datagrams of `segment_size` bytes; the last one may be
-    /// shorter. Uses one system call if the kernel supports that.
-    ///
-    /// # Errors
-    /// See [`Udp::send_from`]. `InvalidInput` if `segment_size` is 0.
-    pub fn send_segments(
+    /// Sends one datagram, or several of `segment_size` bytes. The kernel must accept `remote` as a destination.
+    pub(crate) fn send(
         &self,
-        socket: SocketId,
         remote: SocketAddr,
-        bytes: &[u8],
-        segment_size: usize,
-    ) -> io::Result<SendMode> {
-        if segment_size == 0 {
-            return Err(io::ErrorKind::InvalidInput.into());
-        }
-        let remote = reachable(remote)?;
-        let send = |half: &FamilySocket| {
-            let send =
-                |batch: &[u8]| half.send(remote, batch, (batch.len() > segment_size).then_some(segment_size));
-            send_in_batches(bytes, segment_size, || half.segments_max(), send)
-        };
-        self.with(socket, remote, send)
-    }
-
-    /// Sends one datagram to `remote` from any of the sockets. `ttl` replaces the system's default for this datagram
-    /// only, even if other threads are sending at the same time.
-    ///
-    /// # Errors
-    /// See [`Udp::send`]. In addition, `NotFound` if there is no such socket, `InvalidInput` if `ttl` is 0, and
-    /// EAFNOSUPPORT for IPv6 from a spare socket.
-    pub fn send_from(
-        &self,
-        socket: SocketId,
-        remote: SocketAddr,
-        bytes: &[u8],
-        ttl: Option<u8>,
+        contents: &[u8],
+        segment_size: Option<usize>,
     ) -> io::Result<()> {
-        let remote = reachable(remote)?;
-        let send = |half: &FamilySocket| match ttl {
-            None => half.send(remote, bytes, None),
-            Some(ttl) => half.send_with_ttl(remote, bytes, ttl),
-        };
-        self.with(socket, remote, send)
+        let transmit = Transmit { destination: remote, ecn: None, contents, segment_size, src_ip: None };
+        self.state.load().try_send(UdpSockRef::from(&self.socket), &transmit)
     }
 
-    /// Like [`Udp::send_segments`], for datagrams that may be longer than the path's MTU. Over IPv4, any router may
-    /// fragment them. Over IPv6, only the kernel can, if it knows the path MTU.
-    ///
-    /// # Errors
-    /// See [`Udp::send_segments`].
-    pub fn send_in_fragments(
+    /// Sends datagrams of `segment_size` bytes one by one, with this treatment if they are too long.
+    pub(crate) fn send_as(
         &self,
-        socket: SocketId,
+        fragmenting: Fragmenting,
         remote: SocketAddr,
-        bytes: &[u8],
+        contents: &[u8],
         segment_size: usize,
     ) -> io::Result<()> {
-        let remote = reachable(remote)?;
-        self.with(socket, remote, |half| half.send_as(Fragmenting::Anywhere, remote, bytes, segment_size))
+        self.with_fragmenting(fragmenting, || {
+            contents.chunks(segment_size.max(1)).try_for_each(|datagram| self.send(remote, datagram, None))
+        })
     }
 
-    /// Sends one datagram to `remote` and forbids fragmentation on the whole path. Returns false if the datagram is
-    /// too long for the interface.
-    ///
-    /// # Errors
-    /// See [`Udp::send_from`].
-    pub fn send_whole(&self, socket: SocketId, remote: SocketAddr, bytes: &[u8]) -> io::Result<bool> {
-        let remote = reachable(remote)?;
-        let send = |half: &FamilySocket| half.send_as(Fragmenting::Never, remote, bytes, bytes.len());
-        match self.with(socket, remote, send) {
-            Err(error) if is_too_long(&error) => Ok(false),
-            result => result.map(|()| true),
-        }
-    }
-
-    /// Calls `act` with the socket for this id and the family of `remote`.
-    fn with<T>(
-        &self,
-        socket: SocketId,
-        remote: SocketAddr,
-        act: impl FnOnce(&FamilySocket) -> io::Result<T>,
-    ) -> io::Result<T> {
-        match socket {
-            SocketId::MAIN => act(self.main.half(remote)?),
-            TEST => act(self.test.half(remote)?),
-            spare => {
-                let act = |half: &FamilySocket| {
-                    let fits = half.local.is_ipv4() == remote.is_ipv4();
-                    if fits { act(half) } else { Err(Errno::AFNOSUPPORT.into()) }
-                };
-                self.spares.with(spare, act).unwrap_or_else(|| Err(no_such_socket(spare)))
-            }
-        }
-    }
-
-    /// Waits in the current tokio runtime until any of the sockets has a datagram. Cancel-safe. Each call takes
-    /// several system calls, so workers use [`super::poll::Poll`] instead.
-    ///
-    /// # Errors
-    /// When the process has no free descriptors, or the runtime is shutting down.
-    pub async fn readable(&self) -> io::Result<()> {
-        self.epoll.readable().await
-    }
-
-    /// Receives one batch from a socket, and calls `each` with every datagram and its sender. Returns the number of
-    /// datagrams, or 0 if the socket is empty or does not exist. A sender is never an IPv4-mapped IPv6 address.
-    ///
-    /// # Errors
-    /// Any error of the kernel. The socket remains usable.
-    pub fn receive(
-        &self,
-        socket: SocketId,
-        family: Family,
-        buffers: &mut ReceiveBuffers,
-        mut each: impl FnMut(SocketAddr, &mut [u8]),
-    ) -> io::Result<usize> {
-        let mut datagrams = 0;
-        for position in 0..self.receive_batch(socket, family, buffers)? {
-            let segment_batch = buffers.segment_batch(position);
-            for datagram in segment_batch.datagrams() {
-                each(segment_batch.remote, &mut buffers.bytes()[datagram]);
-                datagrams += 1;
-            }
-        }
-        Ok(datagrams)
-    }
-
-    /// Receives one batch from any of the sockets. Returns the number of segment batches in `buffers`, or 0 if the socket is
-    /// empty.
-    ///
-    /// # Errors
-    /// See [`Udp::receive`].
-    pub fn receive_batch(
-        &self,
-        socket: SocketId,
-        family: Family,
-        buffers: &mut ReceiveBuffers,
-    ) -> io::Result<usize> {
-        let receive = |half: &FamilySocket| half.receive_batch(buffers);
-        let half = match (socket, family) {
-            (SocketId::MAIN, _) => self.main.of(family),
-            (TEST, _) => self.test.of(family),
-            (spare, _) => return self.spares.with(spare, receive).unwrap_or(Ok(0)),
+    /// Sends one datagram, which the router that is `ttl` hops away drops. The TTL is passed with the datagram, because
+    /// the socket option would affect other threads that are sending at the same time.
+    pub(crate) fn send_with_ttl(&self, remote: SocketAddr, bytes: &[u8], ttl: u8) -> io::Result<()> {
+        let hops = i32::from(ttl);
+        let control = if remote.is_ipv4() {
+            ControlMessage::Ipv4Ttl(&hops)
+        } else {
+            ControlMessage::Ipv6HopLimit(&hops)
         };
-        half.map_or(Ok(0), receive)
+        let address = SockaddrStorage::from(remote);
+        sendmsg(
+            self.socket.as_raw_fd(),
+            &[IoSlice::new(bytes)],
+            &[control],
+            MsgFlags::empty(),
+            Some(&address),
+        )?;
+        Ok(())
     }
 
-    /// Opens an additional lane of the main port. The caller must receive from it from now on, because the datagrams
-    /// of some remotes arrive only there.
-    ///
-    /// # Errors
-    /// [`BindError`]. The existing lanes keep working.
-    pub fn open_lane(&self) -> Result<Lane, BindError> {
-        // The first lane was bound without SO_REUSEPORT, which proves that no other program had the port. The kernel
-        // still rejects programs that do not set this option, and those of other users.
-        self.main.share()?;
-        let pair = Pair::bind(self.port(), PortUse::Shared, SOCKET_BUFFER_SIZE)?;
-        let epoll = Epoll::new()?;
-        pair.add_to(&epoll, SocketId::MAIN)?;
-        Ok(Lane { pair, epoll })
+    /// Calls `act` while the socket has this treatment, then restores the default.
+    fn with_fragmenting(
+        &self,
+        fragmenting: Fragmenting,
+        act: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = set_fragmenting(&self.socket, self.local, fragmenting).and_then(|()| act());
+        set_fragmenting(&self.socket, self.local, Fragmenting::WhereKnown)?;
+        result
     }
 
-    /// Opens a spare IPv4 socket on a free port. The caller chooses its id, from [`SPARE_FIRST`] on. A thread that
-    /// sleeps on these sockets ([`super::poll::Poll`]) includes the new one immediately.
-    ///
-    /// # Errors
-    /// `InvalidInput` for an id below [`SPARE_FIRST`], `AlreadyExists` for one that is in use, `QuotaExceeded` if
-    /// there are [`SPARES_MAX`] already, or any error of the kernel, especially EMFILE.
-    pub fn open_spare(&self, id: SocketId) -> io::Result<()> {
-        self.spares.open(id, &self.epoll)
+    /// The maximum number of segments in one system call.
+    pub(crate) fn segments_max(&self) -> usize {
+        self.state.load().max_gso_segments()
     }
 
-    /// Opens a socket on the main port for each of these local addresses, and closes those for all others. Replies
-    /// then leave from the address that received the request, even if the kernel would choose another source.
-    /// Failures are logged, and such addresses use the main socket as before.
-    pub fn answer_from(&self, addresses: &[IpAddr]) {
-        if !addresses.is_empty()
-            && let Err(error) = self.main.share()
-        {
-            return tracing::warn!(%error, "replies may have another source address than the one that was contacted");
+    /// Tries segmentation again if it was refused. An interface whose MTU has shrunk refuses long segments with the
+    /// same error as one that does not support segmentation.
+    pub(crate) fn retry_segmentation(&self) {
+        if !self.has_segmentation || self.segments_max() > 1 {
+            return;
         }
-        self.spares.keep_at(addresses, self.port(), &self.epoll);
-    }
-
-    /// Closes a spare socket and discards its received datagrams. Does nothing if there is no such socket.
-    pub fn close_spare(&self, id: SocketId) {
-        self.spares.close(id, &self.epoll);
-    }
-
-    /// Gives a spare socket buffers as large as the main ones, because it will carry data after a successful hole
-    /// punch. Does nothing if there is no such socket.
-    pub fn enlarge_spare(&self, id: SocketId) {
-        let _absent = self.spares.with(id, |half| set_buffers(&half.socket, SOCKET_BUFFER_SIZE));
-    }
-
-    /// Tries segmentation again on interfaces that have refused it.
-    pub fn retry_segmentation(&self) {
-        self.main.sockets().for_each(FamilySocket::retry_segmentation);
-    }
-
-    /// The number of open spare sockets, including those for single addresses.
-    #[must_use]
-    pub fn spare_count(&self) -> usize {
-        self.spares.count()
-    }
-
-    /// The main port, which is the same in both families.
-    #[must_use]
-    pub fn port(&self) -> u16 {
-        self.main.v4.local.port()
-    }
-
-    /// The test port, which is the same in both families.
-    #[must_use]
-    pub fn test_port(&self) -> u16 {
-        self.test.v4.local.port()
-    }
-
-    /// The port of a socket, if it exists.
-    #[must_use]
-    pub fn port_of(&self, socket: SocketId) -> Option<u16> {
-        match socket {
-            SocketId::MAIN => Some(self.port()),
-            TEST => Some(self.test_port()),
-            spare => self.spares.with(spare, |half| half.local.port()),
+        let renewed = self.with_fragmenting(Fragmenting::WhereKnown, || {
+            self.state.store(Arc::new(UdpSocketState::new(UdpSockRef::from(&self.socket))?));
+            Ok(())
+        });
+        if let Err(error) = renewed {
+            tracing::debug!(%error, "cannot enable segmentation again");
         }
     }
 
-    /// The addresses of the main sockets: `0.0.0.0:PORT`, and `[::]:PORT` if the machine has IPv6.
-    #[must_use]
-    pub fn local_addresses(&self) -> Vec<SocketAddr> {
-        self.main.sockets().map(|half| half.local).collect()
-    }
-
-    /// The descriptors of the main sockets.
-    pub fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.main.sockets().map(|half| half.socket.as_fd())
-    }
-}
-
-/// An additional lane of the main port. It is only for receiving. All threads send through the first lane, because
-/// that takes no lock and the source port is the same.
-///
-/// The kernel distributes datagrams among the lanes by their source and destination (SO_REUSEPORT), so that all datagrams
-/// of a remote arrive at the same lane, in order.
-#[derive(Debug)]
-pub struct Lane {
-    pair: Pair,
-    pub(super) epoll: Epoll,
-}
-
-impl Lane {
-    /// Receives one batch. Returns the number of segment batches in `buffers`, or 0 if the socket is empty.
-    ///
-    /// # Errors
-    /// Any error of the kernel. The socket remains usable.
-    pub fn receive_batch(&self, family: Family, buffers: &mut ReceiveBuffers) -> io::Result<usize> {
-        self.pair.of(family).map_or(Ok(0), |half| half.receive_batch(buffers))
-    }
-}
-
-/// Converts `remote` to the form that the sockets expect. Fails if the kernel would reject it as a destination: sending
-/// would fail with EINVAL, which quinn-udp takes as a sign that the socket does not support segmentation. An
-/// unauthenticated sender could disable segmentation with such a candidate.
-fn reachable(remote: SocketAddr) -> io::Result<SocketAddr> {
-    let remote = canonical(remote);
-    let valid = match remote {
-        SocketAddr::V4(remote) => remote.ip().octets()[0] != 0,
-        SocketAddr::V6(remote) => {
-            !remote.ip().is_unspecified() && (!remote.ip().is_unicast_link_local() || remote.scope_id() != 0)
+    /// Receives one batch. Returns the number of segment batches, or 0 if the socket is empty.
+    pub(crate) fn receive_batch(&self, buffers: &mut ReceiveBuffers) -> io::Result<usize> {
+        let mut parts = buffers.bytes.chunks_exact_mut(RECEIVE_SIZE);
+        let mut slices: [_; SEGMENT_BATCHES_MAX] = std::array::from_fn(|_| {
+            IoSliceMut::new(parts.next().expect("SEGMENT_BATCHES_MAX buffers were made"))
+        });
+        match self.state.load().recv(UdpSockRef::from(&self.socket), &mut slices, &mut buffers.meta) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
+            received => received,
         }
-    };
-    if valid && remote.port() != 0 {
-        Ok(crate::nat64::outbound(remote))
-    } else {
-        Err(io::ErrorKind::InvalidInput.into())
     }
 }
-
-/// Converts an IPv4-mapped IPv6 address to IPv4. Returns other addresses unchanged.
-fn canonical(address: SocketAddr) -> SocketAddr {
-    match address.ip().to_canonical() {
-        IpAddr::V4(ip) => SocketAddr::from((ip, address.port())),
-        IpAddr::V6(_) => address,
-    }
-}
-
-fn no_such_socket(socket: SocketId) -> io::Error {
-    io::Error::new(io::ErrorKind::NotFound, format!("there is no socket {}", socket.0))
-}
-
-#[cfg(test)]
-mod tests;

@@ -24,6 +24,11 @@ const CLOSERS_MAX: usize = 32;
 /// Devices that a worker reads before its other inputs get their turn. The kernel reports ready ones in rotation.
 const READY_MAX: usize = 16;
 
+/// Checks that this system has virtual wires, as Linux does.
+pub fn check_supported() -> io::Result<()> {
+    Ok(())
+}
+
 /// A non-blocking device with offload. Any thread may drop it: another one does the slow closing.
 #[derive(Debug)]
 pub struct VwireDevice {

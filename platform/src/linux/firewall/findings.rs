@@ -3,6 +3,7 @@
 use wire::record::ForwardingFault;
 
 use super::remedy::Remedy;
+use crate::firewall::Audience;
 use crate::outcome::{Outcome, Trouble};
 
 /// The traffic that the firewall drops, and the routes that the machine cannot forward.
@@ -13,17 +14,6 @@ pub struct Findings {
     pub faults: Vec<ForwardingFault>,
     /// The reasons why rules may be missing.
     pub(super) unread: Vec<String>,
-}
-
-/// The machines that depend on reaching this one. A laptop that only opens connections works behind a closed firewall.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Audience {
-    /// Whether other machines must be able to send to the node's ports first.
-    pub is_dialled: bool,
-    /// Whether members are meant to connect to programs on this machine.
-    pub is_server: bool,
-    /// Whether that holds even while no TCP server listens on a closed port.
-    pub expects_clients: bool,
 }
 
 /// A packet that one base chain drops.

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::firewall::Audience;
 
 const SERVER: Audience = Audience { is_dialled: true, is_server: true, expects_clients: true };
 const LAPTOP: Audience = Audience { is_dialled: false, is_server: true, expects_clients: true };

@@ -32,6 +32,8 @@ use rtnetlink::{Handle, RouteMessageBuilder};
 use rustix::io::Errno;
 use tokio::task::JoinHandle;
 
+use crate::underlay::is_choosable;
+
 pub use configure::InterfaceRepair;
 pub(super) use route_dump::is_route_of_others;
 pub use underlay::open_underlay;
@@ -147,17 +149,6 @@ fn output_of(route: &RouteMessage) -> Option<u32> {
 
 fn table_of(route: &RouteMessage) -> u32 {
     attribute!(route, RouteAttribute::Table).copied().unwrap_or(route.header.table.into())
-}
-
-/// Whether a prefix can belong to a network: it is not a default route, loopback, link-local or multicast.
-fn is_choosable(prefix: &IpNet) -> bool {
-    if prefix.prefix_len() == 0 {
-        return false;
-    }
-    match prefix.network() {
-        IpAddr::V4(ip) => !(ip.is_loopback() || ip.is_link_local() || ip.is_multicast() || ip.is_broadcast()),
-        IpAddr::V6(ip) => !(ip.is_loopback() || ip.is_unicast_link_local() || ip.is_multicast()),
-    }
 }
 
 /// Whether any of several steps has changed something, or the first error.

@@ -13,34 +13,14 @@ use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
 use rtnetlink::packet_route::route::{RouteMessage, RouteType};
 
 use super::bridges::bridges;
-use super::{
-    Netlink, address_of, destination, has_neighbours, is_choosable, is_tun, name_of, output_of, table_of,
-};
-use crate::underlay::{Reached, Underlay};
+use super::{Netlink, address_of, destination, has_neighbours, is_tun, name_of, output_of, table_of};
+use crate::underlay::{InterfaceRole, NAME_START, Reached, Underlay};
 
 /// The alias of a mesh interface, and that of a public member's.
 const ALIAS: &str = "hopmesh";
 const PUBLIC_ALIAS: &str = "hopmesh public";
-/// The start of the default name of a mesh interface. Earlier versions set no alias.
-const NAME_START: &str = "hm-";
 /// The first two bytes of the number of a mesh's routing table.
 const TABLE_START: [u8; 2] = *b"HM";
-/// Minimum prefix length of a network, for IPv4 and IPv6. Other VPNs use shorter prefixes to capture all traffic.
-const NETWORK_LENGTH_MIN: [u8; 2] = [8, 16];
-
-/// How the addresses and routes of an interface count for a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum InterfaceRole {
-    Own,
-    /// An interface that belongs to no mesh and has neighbours.
-    Lan,
-    /// An interface that belongs to no mesh and has no neighbours.
-    Tunnel,
-    /// Another mesh, which keeps its addresses and routes in a conflict.
-    Mesh,
-    /// Another mesh, which yields to ours in a conflict.
-    YieldingMesh,
-}
 
 impl Netlink {
     /// Labels `interface` as that of a mesh, for the other nodes on this machine. Call it before it gets addresses.
@@ -83,57 +63,6 @@ impl Netlink {
         reached.local.extend(gateway.map(IpNet::from));
         reached.gateways.extend(gateway.map(IpNet::from));
         Ok(reached.sorted())
-    }
-}
-
-impl Reached {
-    fn add_route(&mut self, prefix: IpNet, role: InterfaceRole) {
-        if role != InterfaceRole::Own {
-            self.routes.push(prefix);
-        }
-        if prefix.prefix_len() < NETWORK_LENGTH_MIN[usize::from(prefix.addr().is_ipv6())] {
-            return;
-        }
-        match role {
-            InterfaceRole::Own | InterfaceRole::YieldingMesh => {}
-            InterfaceRole::Lan => self.routed.push(prefix),
-            InterfaceRole::Tunnel => self.add_local(prefix),
-            InterfaceRole::Mesh => self.attached.push(prefix),
-        }
-    }
-
-    fn add_address(&mut self, address: IpAddr, prefix: IpNet, role: InterfaceRole) {
-        match role {
-            InterfaceRole::Own => return self.own_addresses.push(address),
-            InterfaceRole::Lan | InterfaceRole::Tunnel => {
-                self.add_local(prefix);
-                self.local_addresses.push(address);
-            }
-            InterfaceRole::Mesh => {
-                self.attached.push(prefix);
-                self.mesh_addresses.push(address);
-            }
-            InterfaceRole::YieldingMesh => self.mesh_addresses.push(address),
-        }
-        self.routes.push(prefix);
-    }
-
-    fn add_local(&mut self, prefix: IpNet) {
-        self.attached.push(prefix);
-        self.local.push(prefix);
-    }
-
-    fn sorted(mut self) -> Self {
-        for prefixes in [&mut self.routes, &mut self.attached, &mut self.local, &mut self.routed] {
-            prefixes.retain(is_choosable);
-            prefixes.sort_unstable();
-            prefixes.dedup();
-        }
-        self.held.sort_unstable();
-        self.local_addresses.sort_unstable();
-        self.mesh_addresses.sort_unstable();
-        self.own_addresses.sort_unstable();
-        self
     }
 }
 

@@ -11,13 +11,12 @@ use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, AddressScope};
 use rtnetlink::packet_route::link::{LinkFlags, LinkMessage};
 use rtnetlink::packet_route::route::{RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteType};
-use wire::address::is_private;
 
 use super::reached::is_mesh;
 use super::{Netlink, address_of, destination, has_neighbours, ip_of, is_choosable, name_of, output_of};
 use crate::linux::changes::Changes;
-use crate::linux::mark::addresses_to_internet;
 use crate::linux::resolver::System;
+use crate::mark::addresses_to_internet;
 use crate::udp::{BindError, Udp};
 use crate::underlay::{DefaultGateway, Interface, LocalAddress, NetworkChanges, Reached, Underlay};
 
@@ -52,10 +51,7 @@ impl Underlay for Netlink {
                 continue;
             }
             let is_first = firsts.insert((message.header.index, ip.is_ipv4()));
-            // Without a route to the internet, only neighbours can send datagrams.
-            let is_nearby = || is_private(ip) || !outward.iter().any(|other| other.is_ipv4() == ip.is_ipv4());
-            let is_answered_from = outward.contains(&ip) || (is_first && *has_neighbours && is_nearby());
-            addresses.push(LocalAddress { ip, is_answered_from });
+            addresses.push(LocalAddress::new(ip, is_first && *has_neighbours, &outward));
         }
         addresses.sort_by_key(|address| !outward.contains(&address.ip));
         Ok(addresses)

@@ -7,43 +7,34 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 
 use nix::sys::socket::{setsockopt, sockopt};
 use rustix::net::sockopt::{
     Ipv4PathMtuDiscovery, Ipv6PathMtuDiscovery, set_ip_mtu_discover, set_ipv6_mtu_discover,
 };
-use socket2::Socket;
 
-/// The treatment of datagrams that are too long.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fragmenting {
-    /// The kernel fragments them if it knows that they are too long, from the interface's MTU or from a router's
-    /// report.
-    WhereKnown,
-    /// Sending fails with EMSGSIZE if they are too long for the interface. No router may fragment them, and earlier
-    /// reports of routers are ignored.
-    Never,
-    /// Like [`Fragmenting::WhereKnown`], but over IPv4 routers may fragment them too.
-    Anywhere,
-}
+use crate::udp::Fragmenting;
 
-impl Fragmenting {
-    /// Sets the treatment for all further datagrams of the socket at `local`.
-    pub(super) fn set(self, socket: &Socket, local: SocketAddr) -> io::Result<()> {
-        if local.is_ipv4() {
-            let discovery = match self {
-                Self::WhereKnown => Ipv4PathMtuDiscovery::WANT,
-                Self::Never => Ipv4PathMtuDiscovery::PROBE,
-                Self::Anywhere => Ipv4PathMtuDiscovery::DONT,
-            };
-            return Ok(set_ip_mtu_discover(socket, discovery)?);
-        }
-        let (discovery, is_whole) = match self {
-            // Routers never fragment IPv6. Only the kernel does, if it knows the path MTU.
-            Self::WhereKnown | Self::Anywhere => (Ipv6PathMtuDiscovery::WANT, false),
-            Self::Never => (Ipv6PathMtuDiscovery::PROBE, true),
+/// Sets the treatment for all further datagrams of the socket at `local`.
+pub(crate) fn set_fragmenting(
+    socket: &impl AsFd,
+    local: SocketAddr,
+    fragmenting: Fragmenting,
+) -> io::Result<()> {
+    if local.is_ipv4() {
+        let discovery = match fragmenting {
+            Fragmenting::WhereKnown => Ipv4PathMtuDiscovery::WANT,
+            Fragmenting::Never => Ipv4PathMtuDiscovery::PROBE,
+            Fragmenting::Anywhere => Ipv4PathMtuDiscovery::DONT,
         };
-        set_ipv6_mtu_discover(socket, discovery)?;
-        Ok(setsockopt(socket, sockopt::Ipv6DontFrag, &is_whole)?)
+        return Ok(set_ip_mtu_discover(socket, discovery)?);
     }
+    let (discovery, is_whole) = match fragmenting {
+        // Routers never fragment IPv6. Only the kernel does, if it knows the path MTU.
+        Fragmenting::WhereKnown | Fragmenting::Anywhere => (Ipv6PathMtuDiscovery::WANT, false),
+        Fragmenting::Never => (Ipv6PathMtuDiscovery::PROBE, true),
+    };
+    set_ipv6_mtu_discover(socket, discovery)?;
+    Ok(setsockopt(socket, sockopt::Ipv6DontFrag, &is_whole)?)
 }

@@ -1,15 +1,19 @@
 //! Sockets that accept traffic from only one interface: TCP or UDP at an address that the machine may not have yet.
 //!
 //! Linux accepts a packet for any of its addresses on any interface (the weak host model, RFC 1122 section 3.3.4.2),
-//! so binding to an address alone does not restrict the senders.
+//! so binding to an address alone does not restrict the senders. Other systems can neither bind a server to an interface
+//! nor to an absent address, so servers must also check each client with [`admits`].
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
-use std::os::fd::AsFd;
 use std::time::Duration;
 
+use rustix::fd::AsFd;
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
+
+pub use crate::network::sockets::{admits, interfaces};
+use crate::network::sockets::{prepare_server, reuse_address, share_port};
 
 /// Connections that the kernel queues until we accept them. Further clients have to retry.
 const BACKLOG: i32 = 128;
@@ -34,11 +38,11 @@ pub fn listen(address: SocketAddr, interface: Option<&str>) -> io::Result<TcpLis
 /// Any system error.
 pub fn listen_beside_streams(address: SocketAddr, interface: Option<&str>) -> io::Result<TcpListener> {
     let socket = open(address, interface, Type::STREAM, Protocol::TCP)?;
-    socket.set_reuse_port(true)?;
+    share_port(&socket)?;
     start_listening(socket, address, BACKLOG)
 }
 
-pub(super) fn listen_with_backlog(
+pub(crate) fn listen_with_backlog(
     address: SocketAddr,
     interface: Option<&str>,
     backlog: i32,
@@ -48,7 +52,7 @@ pub(super) fn listen_with_backlog(
 
 fn start_listening(socket: Socket, address: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
     // Remaining connections of an earlier run must not block the port.
-    socket.set_reuse_address(true)?;
+    reuse_address(&socket)?;
     socket.bind(&address.into())?;
     socket.listen(backlog)?;
     Ok(socket.into())
@@ -67,16 +71,10 @@ pub fn receive(address: SocketAddr, interface: Option<&str>) -> io::Result<UdpSo
 fn open(address: SocketAddr, interface: Option<&str>, kind: Type, protocol: Protocol) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), kind, Some(protocol))?;
     socket.set_nonblocking(true)?;
-    // Do this before binding the address: two sockets at the same address do not conflict if their interfaces differ.
-    if let Some(interface) = interface {
-        socket.bind_device(Some(interface.as_bytes()))?;
-    }
     if address.is_ipv6() {
         socket.set_only_v6(true)?;
-        socket.set_freebind_v6(true)?;
-    } else {
-        socket.set_freebind_v4(true)?;
     }
+    prepare_server(&socket, address, interface)?;
     Ok(socket)
 }
 
@@ -85,7 +83,8 @@ fn open(address: SocketAddr, interface: Option<&str>, kind: Type, protocol: Prot
 /// # Errors
 /// Any system error.
 pub fn prepare(stream: &impl AsFd) -> io::Result<()> {
-    let socket = SockRef::from(stream);
+    let stream = stream.as_fd();
+    let socket = SockRef::from(&stream);
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE_IDLE)
         .with_interval(KEEPALIVE_INTERVAL)
@@ -98,7 +97,7 @@ pub fn prepare(stream: &impl AsFd) -> io::Result<()> {
 /// at once.
 pub fn reset_when_closed(stream: &impl AsFd) {
     // If this fails, the connection ends normally.
-    let _refused = SockRef::from(stream).set_linger(Some(Duration::ZERO));
+    let _refused = SockRef::from(&stream.as_fd()).set_linger(Some(Duration::ZERO));
 }
 
 /// The reason for a failure to listen, as far as the system error reveals it.
@@ -139,10 +138,15 @@ mod tests {
     }
 
     #[test]
-    fn binds_an_unassigned_address_and_rejects_a_port_in_use() {
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
+    fn binds_an_unassigned_address() {
         // TEST-NET-1: no machine has this address.
         let address = listen("192.0.2.1:0".parse().unwrap(), None).unwrap().local_addr().unwrap();
         assert_ne!(address.port(), 0);
+    }
+
+    #[test]
+    fn rejects_a_port_in_use() {
         let first = receive("127.0.0.1:0".parse().unwrap(), None).unwrap();
         let second = receive(first.local_addr().unwrap(), None).unwrap_err();
         assert_eq!(obstacle(&second), Obstacle::InUse);

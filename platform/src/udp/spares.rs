@@ -10,9 +10,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use arc_swap::ArcSwap;
 use wire::SocketId;
 
-use super::family_socket::{FamilySocket, PortUse, SOCKET_BUFFER_SIZE};
-use super::{BindError, Family};
-use crate::linux::poll::{Epoll, Token};
+use super::pair::{PortUse, bind_socket};
+use super::{BindError, Family, SOCKET_BUFFER_SIZE};
+use crate::network::udp::FamilySocket;
+use crate::poll::{SocketSet, Token};
 
 /// Maximum number of spare sockets: the 256 of a birthday attack on a NAT's ports, and some that are in use. This is
 /// less than a third of the default `ulimit -n` of 1024.
@@ -41,7 +42,7 @@ pub(super) struct Spares {
 
 impl Spares {
     /// See [`super::Udp::open_spare`].
-    pub(super) fn open(&self, id: SocketId, epoll: &Epoll) -> io::Result<()> {
+    pub(super) fn open(&self, id: SocketId, set: &SocketSet) -> io::Result<()> {
         if id < SPARE_FIRST {
             return Err(io::ErrorKind::InvalidInput.into());
         }
@@ -53,7 +54,7 @@ impl Spares {
         if now.len() >= SPARES_MAX {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
-        let half = open(id, (Ipv4Addr::UNSPECIFIED, 0).into(), PortUse::Alone, BUFFER_SIZE, epoll)?;
+        let half = open(id, (Ipv4Addr::UNSPECIFIED, 0).into(), PortUse::Alone, BUFFER_SIZE, set)?;
         let mut table = Table::clone(&now);
         table.insert(id, half);
         self.table.store(Arc::new(table));
@@ -61,14 +62,14 @@ impl Spares {
     }
 
     /// Opens a socket on `port` for each of these addresses, and closes those for all others.
-    pub(super) fn keep_at(&self, addresses: &[IpAddr], port: u16, epoll: &Epoll) {
+    pub(super) fn keep_at(&self, addresses: &[IpAddr], port: u16, set: &SocketSet) {
         let _replacing = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut table = Table::clone(&self.table.load());
         let mut is_changed = false;
         table.retain(|id, half| {
             let stays = *id < ADDRESS_FIRST || addresses.contains(&half.local.ip());
             if !stays {
-                epoll.remove(&half.socket);
+                set.remove(&half.socket);
                 is_changed = true;
             }
             stays
@@ -80,7 +81,7 @@ impl Spares {
             else {
                 continue;
             };
-            match open(id, (*ip, port).into(), PortUse::Shared, SOCKET_BUFFER_SIZE, epoll) {
+            match open(id, (*ip, port).into(), PortUse::Shared, SOCKET_BUFFER_SIZE, set) {
                 Ok(half) => {
                     table.insert(id, half);
                     is_changed = true;
@@ -94,12 +95,12 @@ impl Spares {
     }
 
     /// See [`super::Udp::close_spare`].
-    pub(super) fn close(&self, id: SocketId, epoll: &Epoll) {
+    pub(super) fn close(&self, id: SocketId, set: &SocketSet) {
         let _replacing = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut table = Table::clone(&self.table.load());
         if let Some(half) = table.remove(&id) {
             // Remove it explicitly: if another thread is reading from the socket, its descriptor closes only later.
-            epoll.remove(&half.socket);
+            set.remove(&half.socket);
             self.table.store(Arc::new(table));
         }
     }
@@ -120,12 +121,12 @@ fn open(
     local: SocketAddr,
     use_of_port: PortUse,
     buffer_size: usize,
-    epoll: &Epoll,
+    set: &SocketSet,
 ) -> io::Result<Arc<FamilySocket>> {
-    let half = FamilySocket::bind(local, use_of_port, buffer_size).map_err(|error| match error {
+    let half = bind_socket(local, use_of_port, buffer_size).map_err(|error| match error {
         BindError::Os(error) => error,
         other @ (BindError::PortInUse { .. } | BindError::NotPermitted { .. }) => io::Error::other(other),
     })?;
-    epoll.add(&half.socket, Token::Udp(id, if local.is_ipv4() { Family::V4 } else { Family::V6 }))?;
+    set.add(&half.socket, Token::Udp(id, if local.is_ipv4() { Family::V4 } else { Family::V6 }))?;
     Ok(Arc::new(half))
 }

@@ -2,9 +2,11 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::*;
-use crate::linux::udp::{ReceiveBuffers, SPARE_FIRST, TEST};
+use crate::clock;
+use crate::udp::{ReceiveBuffers, SPARE_FIRST, TEST, Udp};
 
 /// Maximum time to wait for a datagram at a spare socket that another thread has opened.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -142,15 +144,6 @@ fn a_closed_spare_is_not_waited_for() {
     udp.send(loopback(&udp, SPARE_FIRST), b"x").unwrap();
     udp.close_spare(SPARE_FIRST);
     assert_eq!(poll.wait(Some(Duration::ZERO)).unwrap(), Ready::default());
-}
-
-#[test]
-fn tokens_round_trip() {
-    let sockets = [0, 1, 2, 301, u16::MAX].map(SocketId);
-    let udp = sockets.into_iter().flat_map(|id| [Family::V4, Family::V6].map(|f| Token::Udp(id, f)));
-    for token in [Token::Device, Token::Wake, Token::Vwires].into_iter().chain(udp) {
-        assert_eq!(Token::from_u64(token.to_u64()), token);
-    }
 }
 
 #[tokio::test]

@@ -1,12 +1,20 @@
-//! The sockets of the DNS server: UDP and TCP at the same address, which the machine may not have yet.
+//! The sockets of the DNS server: UDP and TCP at the same address. On Linux, the machine may not have it yet.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::RangeInclusive;
 
-use rustix::net::sockopt::set_socket_recv_buffer_size_force;
+use crate::network::sockets::set_receive_buffer;
+use crate::proxy::{self, Obstacle, obstacle};
 
-use super::proxy::{self, Obstacle, obstacle};
+/// Whether the machine has all addresses of 127.0.0.0/8. macOS has only 127.0.0.1.
+pub const HAS_LOOPBACK_RANGE: bool = !cfg!(target_os = "macos");
+/// The command that finds the user of a port, without the port's number.
+const FIND_PORT: &str = cfg_select! {
+    windows => { "netstat -ano | findstr :" }
+    target_os = "macos" => { "sudo lsof -i :" }
+    _ => { "ss -lnp sport = :" }
+};
 
 /// Connections that the kernel queues until we accept them. Further clients have to retry.
 const BACKLOG: i32 = 64;
@@ -40,7 +48,7 @@ pub fn bind_privileged(ip: IpAddr) -> io::Result<(UdpSocket, TcpListener)> {
 pub fn explain(error: &io::Error, address: SocketAddr) -> io::Error {
     let reason = match obstacle(error) {
         Obstacle::InUse => format!(
-            "another program uses the port. Find it with `ss -lnp sport = :{}`, and keep it off this address",
+            "another program uses the port. Find it with `{FIND_PORT}{}`, and keep it off this address",
             address.port()
         ),
         Obstacle::NotPermitted => "the port needs CAP_NET_BIND_SERVICE. \
@@ -65,8 +73,7 @@ fn bind_first_free(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<(U
 
 fn bind_both(address: SocketAddr) -> io::Result<(UdpSocket, TcpListener)> {
     let udp = proxy::receive(address, None)?;
-    // Without the privilege, the kernel's default limit has to suffice.
-    let _refused = set_socket_recv_buffer_size_force(&udp, RECEIVE_BUFFER_SIZE);
+    set_receive_buffer(&udp, RECEIVE_BUFFER_SIZE);
     let tcp = proxy::listen_with_backlog(udp.local_addr()?, None, BACKLOG)?;
     Ok((udp, tcp))
 }
@@ -76,6 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     fn binds_an_address_that_is_not_assigned_yet() {
         // TEST-NET-1: no machine has this address.
         let (udp, tcp) = bind("192.0.2.1:0".parse().unwrap()).unwrap();
@@ -89,7 +97,7 @@ mod tests {
         let address = udp.local_addr().unwrap();
         let error = bind(address).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
-        assert!(error.to_string().contains(&format!("sport = :{}", address.port())), "{error}");
+        assert!(error.to_string().contains(&format!("{FIND_PORT}{}", address.port())), "{error}");
         let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
         assert_eq!(bind(tcp.local_addr().unwrap()).unwrap_err().kind(), io::ErrorKind::AddrInUse);
     }

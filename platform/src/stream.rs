@@ -3,10 +3,12 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 
-use socket2::{Domain, Protocol, SockRef, Socket, Type};
+use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-use super::mark::mark;
+use crate::network::mark::{bypass_mesh, mark};
+pub use crate::network::sockets::limit_send_queue;
+use crate::network::sockets::{reuse_address, share_port};
 
 /// The port that streams share with the node's HTTPS services, which listen only at mesh addresses.
 const HTTPS_PORT: u16 = 443;
@@ -23,10 +25,10 @@ pub fn listen(local: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
     }
     mark(&socket)?;
     // Remaining connections of an earlier run must not block the port.
-    socket.set_reuse_address(true)?;
+    reuse_address(&socket)?;
     if local.port() == HTTPS_PORT {
         check_free(local.port())?;
-        socket.set_reuse_port(true)?;
+        share_port(&socket)?;
     }
     socket.set_nonblocking(true)?;
     socket.bind(&local.into())?;
@@ -50,14 +52,6 @@ fn check_free(port: u16) -> io::Result<()> {
 pub async fn connect(remote: SocketAddr) -> io::Result<TcpStream> {
     let remote = crate::nat64::outbound(remote);
     let socket = if remote.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    mark(&socket)?;
+    bypass_mesh(&socket, remote)?;
     socket.connect(remote).await
-}
-
-/// Accepts writes only while fewer than `bytes` have not been sent yet.
-///
-/// # Errors
-/// Any system error. The connection still works.
-pub fn limit_send_queue(stream: &TcpStream, bytes: u32) -> io::Result<()> {
-    SockRef::from(stream).set_tcp_notsent_lowat(bytes)
 }

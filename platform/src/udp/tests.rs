@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::pair::FREE_PORT_ATTEMPTS;
 use super::*;
-use crate::linux::poll::{Poll, Wake};
+use crate::poll::{Poll, Wake};
 use rustix::net::sockopt::socket_recv_buffer_size;
 
 const PATIENCE: Duration = Duration::from_secs(5);

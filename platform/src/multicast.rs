@@ -1,6 +1,6 @@
 //! Multicast on the machine's local networks.
 //!
-//! There is one socket per interface and family, bound to the device. Each datagram therefore has a known interface,
+//! There is one socket per interface and family. Each datagram therefore has a known interface,
 //! and leaves only through the intended one. Several programs, and several Hopmesh networks, share the port. We also
 //! receive our own datagrams, which the caller has to recognise.
 
@@ -10,11 +10,12 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::task::{Context, Poll};
 
-use socket2::{Domain, InterfaceIndexOrAddress, Protocol, SockRef, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::io::ReadBuf;
 use tokio::net::UdpSocket;
 
-use super::mark::mark;
+use crate::mark::mark;
+use crate::network::sockets::{join_group, select_multicast_interface};
 use crate::underlay::Interface;
 
 /// The IPv4 group: of local scope (RFC 2365), with no other meaning.
@@ -185,16 +186,7 @@ fn groups(interface: u32) -> [SocketAddr; 2] {
 
 fn open_member(interface: &Interface, group: SocketAddr) -> io::Result<UdpSocket> {
     let socket = open(interface, group)?;
-    // With address reuse, each program receives its own copy of a multicast datagram.
-    socket.set_reuse_address(true)?;
-    // Bind to the group's address, so that the socket receives only datagrams to the group.
-    socket.bind(&group.into())?;
-    match group.ip() {
-        IpAddr::V4(ip) => {
-            socket.join_multicast_v4_n(&ip, &InterfaceIndexOrAddress::Index(interface.index))?
-        }
-        IpAddr::V6(ip) => socket.join_multicast_v6(&ip, interface.index)?,
-    }
+    join_group(&socket, interface, group)?;
     UdpSocket::from_std(socket.into())
 }
 
@@ -206,12 +198,12 @@ fn open_client(interface: &Interface, group: SocketAddr) -> io::Result<std::net:
     Ok(socket.into())
 }
 
-/// A socket that sends to `group` through this interface only. Binding to a device needs no privilege since Linux 5.7.
+/// A socket that sends to `group` through this interface only.
 fn open(interface: &Interface, group: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(group), Type::DGRAM, Some(Protocol::UDP))?;
     mark(&socket)?;
     socket.set_nonblocking(true)?;
-    socket.bind_device(Some(interface.name.as_bytes()))?;
+    select_multicast_interface(&socket, interface, group)?;
     if group.is_ipv4() {
         socket.set_multicast_ttl_v4(TTL)?;
     } else {
