@@ -14,17 +14,16 @@ const DAILY: [Group; 2] = [
 ];
 
 /// All other commands. Only `--wide` shows their descriptions.
-const OTHERS: [Group; 11] = [
+const OTHERS: [Group; 10] = [
     ("Stop", &["unpublish", "down", "leave"]),
     ("Manage machines", &["rename", "assign", "tag", "promote", "demote", "revoke", "log"]),
     ("Names and HTTPS", &["dns", "cert", "trust", "delegate"]),
     ("Phones, subnets, internet", &["guest", "route", "exit", "broadcast"]),
-    ("Connect without root", &["forward", "nc"]),
     ("Control access", &["policy", "can", "network"]),
     ("Watch the network", &["peers", "top", "web", "metrics"]),
     ("Find faults", &["doctor", "netcheck", "why", "bug-report"]),
     ("Back up and replace keys", &["recovery", "rotate-key"]),
-    ("For your own programs", &["whois", "record", "dht-node"]),
+    ("For your own programs", &["forward", "nc", "whois", "record", "dht-node"]),
     ("Set up this machine", &["install", "uninstall", "reload", "completions", "version"]),
 ];
 

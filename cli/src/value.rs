@@ -195,7 +195,8 @@ mod tests {
             ("[fd00::2]:443", "fd00::2"),
             ("[::ffff:10.7.0.2]:443", "::ffff:10.7.0.2"),
         ] {
-            assert_eq!(address(text), Ok(parsed.parse().unwrap()), "{text}");
+            let port = if text.ends_with(":443") { 443 } else { 0 };
+            assert_eq!(address(text), Ok(SocketAddr::new(parsed.parse().unwrap(), port)), "{text}");
         }
         for text in ["", "b", "10.7.0", "10.7.0.2:", "10.7.0.2:65536", "[fd00::2]", "10.7.0.2/16"] {
             assert!(address(text).is_err(), "{text:?}");

@@ -25,6 +25,14 @@ fn exits() -> api::ListExitsReply {
 }
 
 #[test]
+fn in_userspace_an_exit_is_said_to_cover_only_the_proxy() {
+    let reply = api::SelectExitReply { node: "b".to_owned(), is_userspace: true, ..<_>::default() };
+    let daemon = FakeDaemon::new().on(move |_: api::SelectExitRequest| Ok(reply.clone()));
+    let said = daemon.run(&["exit", "use", "b"]).out;
+    assert_eq!(said, "only the connections of the proxy, forward and nc now go through b\n");
+}
+
+#[test]
 fn exit_list_prints_one_line_per_exit() {
     let daemon = FakeDaemon::new().on(|_: api::ListExitsRequest| Ok(exits()));
     let golden = "\
