@@ -95,7 +95,7 @@ pub use resolver::RESOLVER;
 pub use router::{Ipv6, Plan, Router};
 pub use share::{Echo, Share, Visitor};
 pub use traffic::{hashed_transfer, iperf_server, iperf_tcp, iperf_udp, receives};
-pub use wire::{Fault, LinkConditions, Wire, WireCounters};
+pub use wire::{Bottleneck, Fault, LinkConditions, Wire, WireCounters};
 pub use work::Work;
 
 /// Polling interval for conditions outside this process.

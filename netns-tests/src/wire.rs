@@ -1,8 +1,8 @@
 //! A cable with link conditions: delay, jitter, loss, and deliberate faults.
 //!
 //! This works without netem in the kernel: both ends are TAP devices, and a thread of this process copies frames
-//! between them. A wire transmits at most some ten thousand frames per second, so it must not be part of a throughput
-//! measurement.
+//! between them. A wire transmits at most some ten thousand frames per second, so it can measure throughput only with a
+//! [`Bottleneck`] below that.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -37,6 +37,17 @@ pub struct LinkConditions {
     pub loss: f64,
     /// Additional faults for UDP datagrams.
     pub fault: Option<Fault>,
+    /// A limit for the rate.
+    pub bottleneck: Option<Bottleneck>,
+}
+
+/// A rate, and a queue before it that drops what it has no room for.
+#[derive(Debug, Clone, Copy)]
+pub struct Bottleneck {
+    /// The rate in bits of Ethernet frames per second.
+    pub bit_s: f64,
+    /// The longest time that a frame waits.
+    pub queue: Duration,
 }
 
 impl LinkConditions {
@@ -113,6 +124,7 @@ impl Wire {
             in_flight: BTreeMap::new(),
             numbered: 0,
             latest: [Instant::now(); 2],
+            busy_until: [Instant::now(); 2],
             rng: SplitMix64::new(1),
         };
         let carrier = std::thread::spawn(move || carrier.run(&stopped));
@@ -159,6 +171,8 @@ struct Carrier {
     numbered: u64,
     /// Arrival time of the last frame to each end that was not deliberately reordered.
     latest: [Instant; 2],
+    /// When the bottleneck towards each end has sent its queue.
+    busy_until: [Instant; 2],
     rng: SplitMix64,
 }
 
@@ -202,7 +216,15 @@ impl Carrier {
 
     /// Applies the link conditions to a frame.
     fn send(&mut self, to: usize, mut bytes: Vec<u8>, conditions: &LinkConditions, tally: &mut WireCounters) {
-        let now = Instant::now();
+        let mut now = Instant::now();
+        if let Some(Bottleneck { bit_s, queue }) = conditions.bottleneck {
+            if self.busy_until[to] > now + queue {
+                tally.lost += 1;
+                return;
+            }
+            now = now.max(self.busy_until[to]) + Duration::from_secs_f64(8.0 * bytes.len() as f64 / bit_s);
+            self.busy_until[to] = now;
+        }
         let jitter = conditions.jitter.mul_f64(self.fraction());
         // Jitter must not reorder frames.
         let mut due = (now + conditions.delay + jitter).max(self.latest[to]);

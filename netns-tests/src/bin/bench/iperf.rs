@@ -19,7 +19,17 @@ pub(crate) struct Iperf {
 impl Iperf {
     /// Starts a run of `seconds` from one machine to the other.
     pub(crate) fn start(from: &Machine, to: &Machine, address: IpAddr, seconds: u32, args: &[&str]) -> Self {
-        let server = iperf_server(to, address);
+        Self::with_server(from, iperf_server(to, address), address, seconds, args)
+    }
+
+    /// Like [`Iperf::start`], for a server that `from` reaches at `address`.
+    pub(crate) fn with_server(
+        from: &Machine,
+        server: Process,
+        address: IpAddr,
+        seconds: u32,
+        args: &[&str],
+    ) -> Self {
         let address = address.to_string();
         let length = seconds.to_string();
         let words = ["iperf3", "-J", "-c", &address, "-t", &length, "--connect-timeout", "5000"];

@@ -25,6 +25,7 @@ mod round;
 mod start;
 mod table;
 mod topics;
+mod userspace;
 mod wires;
 mod work;
 
@@ -40,8 +41,20 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let (what, words) = match words.split_first() {
         Some((first, rest))
-            if ["flood", "guest", "hop", "idle", "many", "policy", "start", "topics", "wires", "work"]
-                .contains(&first.as_str()) =>
+            if [
+                "flood",
+                "guest",
+                "hop",
+                "idle",
+                "many",
+                "policy",
+                "start",
+                "topics",
+                "userspace",
+                "wires",
+                "work",
+            ]
+            .contains(&first.as_str()) =>
         {
             (first.clone(), rest.to_vec())
         }
@@ -65,6 +78,7 @@ fn main() -> ExitCode {
         "policy" => policy::measure(&arguments),
         "start" => start::measure(arguments.rounds, arguments.writes),
         "topics" => topics::measure(&arguments),
+        "userspace" => userspace::measure(&arguments),
         "wires" => wires::measure(&arguments),
         "work" => work::measure(&arguments),
         _ => compare(&arguments),
