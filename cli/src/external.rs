@@ -2,6 +2,7 @@
 //! with that name.
 
 use std::collections::BTreeSet;
+use std::env::consts::{EXE_SUFFIX, OS};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -52,6 +53,11 @@ pub(super) fn package_of(command: &str) -> Option<&'static str> {
 /// The error for a command of one of our add-ons that is not installed.
 pub(super) fn missing(command: &str) -> Option<Failure> {
     let package = package_of(command)?;
+    if OS != "linux" {
+        return Some(Failure::Failed(format!(
+            "`hopmesh {command}` needs {package}, which runs only on Linux"
+        )));
+    }
     Some(Failure::Failed(format!(
         "`hopmesh {command}` needs the package {package}, which is not installed: in Hopmesh's source tree, run \
         `cargo xtask deb {package}`, then `sudo apt install ./target/package/{package}_*.deb`"
@@ -69,14 +75,16 @@ pub(super) fn folders() -> Vec<PathBuf> {
 /// The program that provides the command `name`, if it is installed.
 pub(super) fn find(name: &str, folders: &[PathBuf]) -> Option<PathBuf> {
     // A name with a slash could refer to a file outside these directories.
-    let file = (!name.contains('/')).then(|| format!("{PREFIX}{name}"))?;
+    let file = (!name.contains(std::path::is_separator)).then(|| format!("{PREFIX}{name}{EXE_SUFFIX}"))?;
     folders.iter().map(|folder| folder.join(&file)).find(|path| is_executable(path))
 }
 
 /// The names of all commands that installed programs provide, without the helpers that only systemd starts.
 pub(super) fn installed(folders: &[PathBuf]) -> BTreeSet<String> {
     let entries = folders.iter().filter_map(|folder| folder.read_dir().ok()).flatten().flatten();
-    let name = |path: &Path| path.file_name()?.to_str()?.strip_prefix(PREFIX).map(str::to_owned);
+    let name = |path: &Path| {
+        path.file_name()?.to_str()?.strip_prefix(PREFIX)?.strip_suffix(EXE_SUFFIX).map(str::to_owned)
+    };
     let paths = entries.map(|entry| entry.path());
     let names = paths.filter_map(|path| name(&path).filter(|_| is_executable(&path)));
     names.filter(|name| !HELPERS.contains(&name.as_str())).collect()

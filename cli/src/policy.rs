@@ -151,10 +151,13 @@ fn edit(document: &str, yes: bool, context: &mut Context<'_>) -> Result<(), Fail
 }
 
 fn read(file: &Path) -> Result<api::PolicyChange, Failure> {
-    let path = if file == Path::new("-") { Path::new("/dev/stdin") } else { file };
     let mut text = String::new();
-    let read = fs::File::open(path)
-        .and_then(|file| file.take(FILES_LENGTH_MAX as u64 + 1).read_to_string(&mut text));
+    let mut read_from =
+        |source: &mut dyn Read| source.take(FILES_LENGTH_MAX as u64 + 1).read_to_string(&mut text);
+    let read = match file == Path::new("-") {
+        true => read_from(&mut stdin()),
+        false => fs::File::open(file).and_then(|mut file| read_from(&mut file)),
+    };
     read.map_err(|error| Failure::Failed(format!("cannot read {}: {error}", file.display())))?;
     let name = file.file_name().and_then(|name| name.to_str()).filter(|name| name.ends_with(".rego"));
     Ok(api::PolicyChange { document: name.unwrap_or(RULES).to_owned(), text, base: None })

@@ -52,6 +52,7 @@
 //! and the add-ons with `api/sdk/` assume Linux too.
 
 // These modules are the same on every system. They use the selected modules below.
+pub mod advice;
 pub mod clock;
 pub mod connections;
 pub mod device;

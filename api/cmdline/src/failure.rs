@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use clap::error::ErrorKind;
+use platform::advice;
 use platform::service::journal;
 use sdk::clean;
 
@@ -52,7 +53,7 @@ impl Failure {
 /// Prints `hopmesh: MESSAGE` to standard error, and an object to standard output if JSON was requested. Write errors
 /// are ignored, because there is no other place to report them.
 fn print_error(message: &str, more: &str, json: bool, out: &mut dyn Write, err: &mut dyn Write) {
-    let message = clean(message);
+    let message = clean(&advice::adapt(message));
     let _lost = write!(err, "{}hopmesh: {message}\n{more}", journal::error_prefix());
     if json {
         let _lost = writeln!(out, "{}", serde_json::json!({ "error": message }));
@@ -62,7 +63,7 @@ fn print_error(message: &str, more: &str, json: bool, out: &mut dyn Write, err: 
 fn report_parser(error: &clap::Error, json: bool, out: &mut dyn Write, err: &mut dyn Write) -> u8 {
     let rendered = error.render();
     if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
-        let _lost = write!(out, "{rendered}");
+        let _lost = write!(out, "{}", advice::adapt(&rendered.to_string()));
         return 0;
     }
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {

@@ -61,10 +61,12 @@ impl Screen {
         let size = terminal_size::terminal_size_of(&stdout);
         let refuses_colour = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         let is_dumb = std::env::var_os("TERM").is_some_and(|name| name == "dumb");
+        // The classic console of Windows understands colours only on request.
+        let has_colour = || anstyle_query::windows::enable_ansi_colors().unwrap_or(true);
         Self {
             columns: size.map_or(COLUMNS_DEFAULT, |(width, _)| width.0.into()),
             is_wide: false,
-            has_colour: stdout.is_terminal() && !refuses_colour && !is_dumb,
+            has_colour: stdout.is_terminal() && !refuses_colour && !is_dumb && has_colour(),
             is_terminal: stdout.is_terminal(),
         }
     }
