@@ -3,5 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    ExitCode::from(daemon::run(std::env::args_os(), &mut std::io::stdout(), &mut std::io::stderr()))
+    let run = || daemon::run(std::env::args_os(), &mut std::io::stdout(), &mut std::io::stderr());
+    ExitCode::from(platform::service::host(run))
 }

@@ -6,3 +6,11 @@ pub use crate::extras::service::{credential, is_after_service, journal, log, ser
 pub use crate::system::service::{
     disable, install, is_active, is_available, is_enabled, name, show_log, start, uninstall,
 };
+
+/// Runs the daemon's main function, and returns its exit status. On Windows, it also reports to the service manager.
+pub fn host(main: fn() -> u8) -> u8 {
+    cfg_select! {
+        windows => { crate::system::service::host(main) }
+        _ => { main() }
+    }
+}
