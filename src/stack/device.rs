@@ -71,7 +71,7 @@ impl Device for StackDevice {
         let mut joined = self.joined.borrow_mut();
         joined.clear();
         parts.for_each(|part| joined.extend_from_slice(part));
-        let received = self.stack.change(|state| self.receive(state, offload, &joined, clock::now()));
+        let received = self.stack.change(|state| self.receive(state, offload, &mut joined, clock::now()));
         received.map(|()| joined.len()).ok_or_else(|| ErrorKind::InvalidInput.into())
     }
 }
@@ -82,7 +82,7 @@ impl StackDevice {
     }
 
     /// Handles a packet for this node. `None` if it is malformed, or finds no room.
-    fn receive(&self, state: &mut State, offload: Offload, bytes: &[u8], now: Instant) -> Option<()> {
+    fn receive(&self, state: &mut State, offload: Offload, bytes: &mut [u8], now: Instant) -> Option<()> {
         let packet = Packet::parse(bytes).ok()?;
         if state.settings.binding(packet.destination, 0).is_none() || packet.forbidden().is_some() {
             // A broadcast, or a packet that was sent before our addresses changed.
@@ -90,7 +90,7 @@ impl StackDevice {
         }
         if packet.is_fragment {
             let whole = state.reassembly.add(&packet, bytes, now);
-            return whole.map_or(Some(()), |whole| self.receive(state, Offload::NONE, &whole, now));
+            return whole.map_or(Some(()), |mut whole| self.receive(state, Offload::NONE, &mut whole, now));
         }
         let Some(transport) = Transport::of(&packet, bytes) else {
             self.receive_icmp(state, &packet, bytes);
@@ -108,7 +108,7 @@ impl StackDevice {
         let ends = Ends { remote, local: SocketAddr::new(packet.destination, word(2)) };
         let binding = state.settings.binding(packet.destination, ends.local.port())?;
         let answer = match (transport.kind, state.udp.0.get(&binding)) {
-            (TransportKind::Tcp, _) => state.tcp.receive(ends, binding, &bytes[..packet.length], now),
+            (TransportKind::Tcp, _) => state.tcp.receive(ends, binding, &mut bytes[..packet.length], now),
             (TransportKind::Udp, None) => icmp::port_unreachable(&packet, bytes),
             (TransportKind::Udp, Some(inbox)) => {
                 return inbox.deliver(ends, &bytes[transport.headers..packet.length]).then_some(());

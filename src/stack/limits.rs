@@ -9,8 +9,7 @@ pub(super) const INCOMING_MAX: usize = 3584;
 /// Connections with one address, above which it can open no more. One member must not lock out the others.
 pub(super) const INCOMING_PER_SOURCE_MAX: usize = 2048;
 
-/// Bytes of the buffer for each direction of a connection: 140 Mbit/s at a round trip of 30 ms. A larger window
-/// overflows the queues of slow links, from which smoltcp recovers slowly.
+/// Bytes of the buffer for each direction of a connection: 140 Mbit/s at a round trip of 30 ms.
 pub(super) const BUFFER_LENGTH_MAX: usize = 512 << 10;
 /// The same while memory is short.
 pub(super) const BUFFER_LENGTH_MIN: usize = 16 << 10;
@@ -24,6 +23,14 @@ pub(super) const UNUSED_BUFFER_DIVISOR: usize = 4;
 
 /// Time for the handshake of TCP. It includes that of a new session.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time until data is sent again while the round trip is unknown (RFC 6298).
+pub(super) const RETRANSMISSION_TIMEOUT_FIRST: Duration = Duration::from_secs(1);
+/// Later it is the round trip and at least this much, as on Linux: peers delay their acknowledgements.
+pub(super) const RETRANSMISSION_MARGIN: Duration = Duration::from_millis(200);
+/// The time doubles up to this, so that a connection resumes soon after its path has returned.
+pub(super) const RETRANSMISSION_TIMEOUT_MAX: Duration = Duration::from_secs(15);
+/// Separate ranges that a peer can report as arrived: every second segment of a full window.
+pub(super) const SACK_RANGES_MAX: usize = 256;
 /// Interval of the probes on an idle connection.
 pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 /// A connection ends if the other end is silent for this long. It outlasts a tunnel on a train.

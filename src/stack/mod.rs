@@ -9,7 +9,7 @@
 //! The stack has no thread. The worker passes packets in and takes packets out, and tasks of any runtime read and write
 //! the sockets' buffers. They share one lock. A task only wakes the worker when a timer of TCP expires.
 //!
-//! TCP is smoltcp's, and only `tcp/connection.rs` knows that. The stack also answers pings, and fragments and
+//! TCP is smoltcp's, except for loss recovery; only `tcp/connection` knows that. The stack also answers pings, and fragments and
 //! reassembles UDP. A port is closed unless a socket is bound to it.
 
 mod device;

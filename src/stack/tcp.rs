@@ -54,7 +54,7 @@ impl Table {
         &mut self,
         ends: Ends,
         binding: Binding,
-        packet: &[u8],
+        packet: &mut [u8],
         now: Instant,
     ) -> Option<Vec<u8>> {
         if let Some(connection) = self.touch(ends) {
@@ -192,8 +192,8 @@ impl Table {
 
     /// Answers a SYN with a connection.
     fn accept(&mut self, ends: Ends, mtu: u16, now: Instant) -> io::Result<()> {
-        let syn = self.unanswered.get(&ends).ok_or(ErrorKind::ConnectionAborted)?.clone();
-        self.add(ends, mtu, now)?.accept(ends, &syn, now);
+        let mut syn = self.unanswered.get(&ends).ok_or(ErrorKind::ConnectionAborted)?.clone();
+        self.add(ends, mtu, now)?.accept(ends, &mut syn, now);
         self.unanswered.remove(&ends);
         Ok(())
     }

@@ -157,6 +157,22 @@ async fn tcp_repairs_lost_and_damaged_segments() {
 }
 
 #[tokio::test]
+async fn tcp_survives_random_loss_in_both_directions_at_once() {
+    let mut random = wire::SplitMix64::new(2);
+    let pair = pair_with(move |_| random.below(100) > 0).await;
+    let listener = pair.b.listen(80).unwrap();
+    let (client, server) = connect(&pair.a, &listener, "[fd07::2]:80").await;
+    let sent: Vec<u8> = (0..1_000_000).map(|at| (at % 251) as u8).collect();
+    let exchange = async |stream: TcpStream| {
+        let (mut reader, mut writer) = tokio::io::split(stream);
+        let mut received = vec![0; sent.len()];
+        tokio::try_join!(writer.write_all(&sent), reader.read_exact(&mut received)).unwrap();
+        assert!(received == sent);
+    };
+    tokio::join!(exchange(client), exchange(server));
+}
+
+#[tokio::test]
 async fn a_closed_port_and_a_dropped_caller_are_refused() {
     let pair = pair().await;
     let call = async || pair.a.connect(address("10.7.0.2:80")).await.unwrap_err().kind();

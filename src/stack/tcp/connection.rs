@@ -1,6 +1,8 @@
 //! One TCP connection, on its own instance of smoltcp.
 
 mod link;
+mod segments;
+mod sender;
 
 use std::io::{self, ErrorKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,14 +14,13 @@ use self_cell::{MutBorrow, self_cell};
 use smoltcp::iface::{Interface, SocketSet};
 use smoltcp::socket::AnySocket;
 use smoltcp::socket::tcp::{CongestionControl, RecvError, Socket, SocketBuffer, State};
-use smoltcp::wire::TcpSeqNumber;
 use tokio::io::ReadBuf;
 use wire::offload::Offload;
 
 use super::buffers::Usage;
 use crate::stack::limits::{CONNECT_TIMEOUT, KEEPALIVE_INTERVAL, ORPHAN_TIMEOUT, SILENCE_TIMEOUT};
 use crate::stack::{Ends, icmp};
-use link::{Acknowledgement, Sizes};
+use segments::Segments;
 
 pub(super) use link::{is_opening, refuse};
 
@@ -41,9 +42,7 @@ pub(super) struct Connection {
     created: Instant,
     /// The time that smoltcp was last told.
     time: smoltcp::time::Instant,
-    sizes: Sizes,
-    /// The highest acknowledgement from the peer.
-    acknowledged: Option<TcpSeqNumber>,
+    segments: Segments,
     /// Whether the handshake has finished.
     is_established: bool,
     /// Whether the FIN follows the data that was written.
@@ -62,7 +61,8 @@ impl Connection {
         let sockets = Sockets::new(MutBorrow::new(memory), |memory| {
             let (receiving, sending) = memory.borrow_mut().split_at_mut(usage.length);
             let mut socket = Socket::new(SocketBuffer::new(receiving), SocketBuffer::new(sending));
-            socket.set_congestion_control(CongestionControl::Cubic);
+            // `sender` does this.
+            socket.set_congestion_control(CongestionControl::None);
             socket.set_nagle_enabled(false);
             // The worker takes one acknowledgement after each batch of segments.
             socket.set_ack_delay(None);
@@ -78,8 +78,7 @@ impl Connection {
             usage,
             created: now,
             time: smoltcp::time::Instant::ZERO,
-            sizes: Sizes::new(mtu),
-            acknowledged: None,
+            segments: Segments::new(mtu),
             is_established: false,
             is_shut_down: false,
             is_orphan: false,
@@ -98,50 +97,37 @@ impl Connection {
         })
     }
 
-    pub(super) fn accept(&mut self, ends: Ends, syn: &[u8], now: Instant) {
+    pub(super) fn accept(&mut self, ends: Ends, syn: &mut [u8], now: Instant) {
         // If the port is 0 or the SYN is malformed, the connection fails below.
         let _invalid = self.socket(|socket| socket.listen(ends.local));
         self.receive(syn, now);
     }
 
     /// Handles a segment, and returns an immediate answer.
-    pub(super) fn receive(&mut self, packet: &[u8], now: Instant) -> Option<Vec<u8>> {
-        if !self.is_established {
-            self.sizes.learn(packet);
-        }
-        self.count_acknowledged_bytes(packet, now);
+    pub(super) fn receive(&mut self, packet: &mut [u8], now: Instant) -> Option<Vec<u8>> {
+        let queued = self.socket(|socket| socket.send_queue());
+        self.segments.incoming(packet, queued, self.is_established, now);
         let failure =
             if self.is_established { ErrorKind::ConnectionReset } else { ErrorKind::ConnectionRefused };
-        self.run(failure, now, |interface, sockets, time| link::receive(interface, sockets, packet, time))
-    }
-
-    /// smoltcp widens its window by one segment for each acknowledgement, but peers acknowledge a whole batch at once. So
-    /// it first gets the acknowledgements in between, which amounts to counting bytes (RFC 3465).
-    fn count_acknowledged_bytes(&mut self, packet: &[u8], now: Instant) {
-        let Some(mut acknowledgement) = Acknowledgement::of(packet) else { return };
-        let number = acknowledgement.number();
-        let mut previous = *self.acknowledged.get_or_insert(number);
-        // The addition is for the FIN.
-        if number <= previous || number > previous + self.socket(|socket| socket.send_queue()) + 1 {
-            return;
-        }
-        self.acknowledged = Some(number);
-        let step = usize::from(self.sizes.mtu);
-        while previous + step < number {
-            previous += step;
-            let packet = acknowledgement.with_number(previous);
-            self.run(ErrorKind::ConnectionReset, now, |interface, sockets, time| {
-                link::receive(interface, sockets, packet, time)
-            });
-        }
+        let answer = self
+            .run(failure, now, |interface, sockets, time| link::receive(interface, sockets, packet, time));
+        answer.inspect(|answer| self.segments.remember_headers(answer))
     }
 
     /// Writes the next segment or superpacket into `buffer`. Returns its offload information and its length in bytes.
     pub(super) fn transmit(&mut self, buffer: &mut [u8], now: Instant) -> Option<(Offload, usize)> {
-        let sizes = self.sizes;
-        self.run(ErrorKind::TimedOut, now, |interface, sockets, time| {
-            link::transmit(interface, sockets, buffer, sizes, time)
-        })
+        if self.socket(|socket| socket.is_open())
+            && let Some(lost) = self.segments.poll_retransmission(buffer, now)
+        {
+            return Some(lost);
+        }
+        if self.socket(|socket| socket.send_queue()) == 0 {
+            self.segments.sender.shrink();
+        }
+        let length = self.run(ErrorKind::TimedOut, now, |interface, sockets, time| {
+            link::transmit(interface, sockets, buffer, time)
+        })?;
+        self.segments.outgoing(&mut buffer[..length], now)
     }
 
     /// Runs smoltcp. If that ends the connection without a handshake of FINs, the reason is `failure`.
@@ -199,7 +185,7 @@ impl Connection {
 
     pub(super) fn handle_error(&mut self, error: icmp::Error) {
         match error {
-            icmp::Error::TooBig(mtu) => self.sizes.mtu = self.sizes.mtu.min(mtu),
+            icmp::Error::TooBig(mtu) => self.segments.mtu = self.segments.mtu.min(mtu),
             // Later errors may be temporary (RFC 5461).
             icmp::Error::Unreachable(kind) if self.state() == State::SynSent => self.fail(kind),
             icmp::Error::Unreachable(_) => {}
@@ -211,8 +197,9 @@ impl Connection {
         if !self.socket(|socket| socket.is_open()) {
             return None;
         }
-        let time = self.sockets.with_dependent(|_, sockets| self.interface.poll_at(self.time, sockets))?;
-        Some(self.created + Duration::from_micros(time.total_micros().try_into().ok()?))
+        let time = self.sockets.with_dependent(|_, sockets| self.interface.poll_at(self.time, sockets));
+        let own = time.map(|time| self.created + Duration::from(time - smoltcp::time::Instant::ZERO));
+        own.into_iter().chain(self.segments.sender.deadline()).min()
     }
 
     /// Whether [`Connection::transmit`] has work now.

@@ -5,9 +5,7 @@ use std::num::NonZeroUsize;
 use smoltcp::iface::{Config, Interface, SocketSet};
 use smoltcp::phy::{self, Checksum, DeviceCapabilities, Medium};
 use smoltcp::time::Instant;
-use smoltcp::wire::{HardwareAddress, Ipv4Packet, Ipv6Packet, TcpPacket, TcpSeqNumber};
-use wire::mss::{clamp_mss, is_syn};
-use wire::offload::{Offload, Segments};
+use smoltcp::wire::{HardwareAddress, TcpPacket};
 use wire::packet::Packet;
 use wire::transport::Transport;
 
@@ -15,29 +13,6 @@ use wire::transport::Transport;
 const SUPERPACKET_LENGTH_MAX: usize = 60 << 10;
 /// Bytes of an answer: the headers of IPv6 and TCP with all options.
 const ANSWER_LENGTH_MAX: usize = 100;
-/// Bytes of a TCP header without options.
-const TCP_LENGTH: u8 = 20;
-/// The MSS of a peer that announces none (RFC 9293 section 3.7.1). We also use it instead of a smaller one.
-const MSS_DEFAULT: u16 = 536;
-
-/// The limits for the segments that we send, in bytes.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Sizes {
-    pub(super) mtu: u16,
-    peer_mss: u16,
-}
-
-impl Sizes {
-    pub(super) fn new(mtu: u16) -> Self {
-        Self { mtu, peer_mss: MSS_DEFAULT }
-    }
-
-    /// Notes the MSS in a SYN.
-    pub(super) fn learn(&mut self, packet: &[u8]) {
-        let announced = segment(packet).and_then(|(_, tcp)| tcp.options_summary().ok()?.max_segment_size);
-        self.peer_mss = announced.map_or(self.peer_mss, |mss| mss.max(MSS_DEFAULT));
-    }
-}
 
 /// An instance of smoltcp that accepts every address.
 pub(super) fn interface() -> Interface {
@@ -53,7 +28,9 @@ pub(super) fn interface() -> Interface {
 
 /// Whether a segment asks for a new connection.
 pub(in crate::stack::tcp) fn is_opening(packet: &[u8]) -> bool {
-    segment(packet).is_some_and(|(_, tcp)| tcp.syn() && !tcp.ack() && !tcp.rst())
+    let segment =
+        Packet::parse(packet).map(|parsed| TcpPacket::new_checked(&packet[parsed.payload_offset..]));
+    matches!(segment, Ok(Ok(tcp)) if tcp.syn() && !tcp.ack() && !tcp.rst())
 }
 
 /// The reset for a segment that belongs to no connection, if it needs one.
@@ -77,74 +54,16 @@ pub(super) fn receive(
     Some(buffer[..length].to_vec())
 }
 
-/// Lets smoltcp write a superpacket whose segments fit `sizes`. Returns its offload information and its length in bytes.
+/// Lets smoltcp write a superpacket without a checksum, and returns its length in bytes.
 pub(super) fn transmit(
     interface: &mut Interface,
     sockets: &mut SocketSet<'_>,
     buffer: &mut [u8],
-    sizes: Sizes,
     time: Instant,
-) -> Option<(Offload, usize)> {
+) -> Option<usize> {
     let mut link = Link { input: None, output: Output::new(buffer) };
     interface.poll_egress(time, &mut link, sockets);
-    let length = link.output.length?;
-    let packet = Packet::parse(&buffer[..length]).ok()?;
-    if is_syn(&packet, buffer) {
-        clamp_mss(&packet, buffer, sizes.mtu, false);
-    }
-    let transport = Transport::of(&packet, buffer)?;
-    let at = transport.start + transport.checksum_offset();
-    buffer[at..at + 2].copy_from_slice(&transport.pseudo_header(&packet).folded());
-    let headers = transport.headers as u16;
-    let size = sizes.peer_mss.min(sizes.mtu - headers);
-    // Even a single segment is described as a superpacket, so that the fast path may split it for a narrow path.
-    let segments = Segments { kind: transport.segment_kind(&packet), size, headers };
-    let segments = (packet.length > transport.headers).then_some(segments);
-    Some((Offload { checksum: Some(transport.partial_checksum()), segments }, packet.length))
-}
-
-/// A copy of a segment without its options and its data.
-pub(super) struct Acknowledgement {
-    bytes: [u8; ANSWER_LENGTH_MAX],
-    /// Where the TCP header starts.
-    start: usize,
-}
-
-impl Acknowledgement {
-    /// `None` if the segment acknowledges nothing.
-    pub(super) fn of(packet: &[u8]) -> Option<Self> {
-        let (start, _) = segment(packet).filter(|(_, tcp)| tcp.ack() && !tcp.rst())?;
-        let length = start + usize::from(TCP_LENGTH);
-        let mut bytes = [0; ANSWER_LENGTH_MAX];
-        bytes.get_mut(..length)?.copy_from_slice(&packet[..length]);
-        if bytes[0] >> 4 == 4 {
-            Ipv4Packet::new_unchecked(&mut bytes).set_total_len(length as u16);
-        } else {
-            let mut header = Ipv6Packet::new_unchecked(&mut bytes);
-            header.set_payload_len((length - header.header_len()) as u16);
-        }
-        let mut tcp = TcpPacket::new_unchecked(&mut bytes[start..]);
-        tcp.set_header_len(TCP_LENGTH);
-        tcp.clear_flags();
-        tcp.set_ack(true);
-        Some(Self { bytes, start })
-    }
-
-    pub(super) fn number(&self) -> TcpSeqNumber {
-        TcpPacket::new_unchecked(&self.bytes[self.start..]).ack_number()
-    }
-
-    /// The packet, with another acknowledgement number.
-    pub(super) fn with_number(&mut self, number: TcpSeqNumber) -> &[u8] {
-        TcpPacket::new_unchecked(&mut self.bytes[self.start..]).set_ack_number(number);
-        &self.bytes[..self.start + usize::from(TCP_LENGTH)]
-    }
-}
-
-/// The TCP segment of a packet, and its offset.
-fn segment(packet: &[u8]) -> Option<(usize, TcpPacket<&[u8]>)> {
-    let start = Packet::parse(packet).ok()?.payload_offset;
-    Some((start, TcpPacket::new_checked(&packet[start..]).ok()?))
+    link.output.length
 }
 
 /// A device for one call of smoltcp. It has at most one packet, and takes at most one.
