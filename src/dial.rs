@@ -36,11 +36,13 @@ pub struct Dialer {
     network: Network,
     resolver: Resolver,
     short_names: ShortNames,
+    /// Whether names that the node does not know go to the system's resolver.
+    asks_system: bool,
 }
 
 impl Dialer {
     pub(crate) fn new(network: Network, resolver: Resolver) -> Self {
-        Self { network, resolver, short_names: ShortNames::Always }
+        Self { network, resolver, short_names: ShortNames::Always, asks_system: true }
     }
 
     /// A dialer for programs that may mean the local network when they say `router`. It finds short names in the mesh
@@ -48,6 +50,11 @@ impl Dialer {
     #[must_use]
     pub fn for_any_program(self) -> Self {
         Self { short_names: ShortNames::AsConfigured, ..self }
+    }
+
+    /// A dialer that finds only the names that the network defines.
+    pub(crate) fn without_system_resolver(self) -> Self {
+        Self { asks_system: false, ..self }
     }
 
     /// The network through which this dialer connects.
@@ -83,6 +90,9 @@ impl Dialer {
         if let Some(addresses) = self.resolver.resolve(host, self.short_names).await.ok()? {
             return Some(addresses);
         }
+        if !self.asks_system {
+            return Some(vec![]);
+        }
         // Behind the kill switch, names must not leave either.
         if matches!(&self.network, Network::Stack(stack) if !matches!(stack.route(INTERNET), Route::Outside))
         {
@@ -105,14 +115,19 @@ impl Dialer {
     /// # Errors
     /// That of the attempt that failed first, or `TimedOut` after 30 seconds.
     pub async fn connect_any(&self, addresses: &[IpAddr], port: u16) -> io::Result<Connection> {
+        let addresses: Vec<_> = addresses.iter().map(|ip| SocketAddr::new(*ip, port)).collect();
+        self.connect_first(&addresses).await
+    }
+
+    /// Like [`Dialer::connect_any`], with a port for each address.
+    pub(crate) async fn connect_first(&self, addresses: &[SocketAddr]) -> io::Result<Connection> {
         let race = async {
             let mut untried = addresses.iter().take(ADDRESSES_MAX);
             let mut attempts = JoinSet::new();
             let mut failure = None;
             loop {
-                if let Some(address) = untried.next() {
+                if let Some(&address) = untried.next() {
                     let network = self.network.clone();
-                    let address = SocketAddr::new(*address, port);
                     attempts.spawn(async move { network.connect(address).await });
                 }
                 tokio::select! {

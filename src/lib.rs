@@ -1,67 +1,74 @@
-//! A Hopmesh node, as a library.
-//!
-//! The crate is not on crates.io. Depend on a clone of the repository:
-//!
-//! ```toml
-//! [dependencies]
-//! hopmesh = { path = "../hopmesh" }
-//! anyhow = "1"
-//! tokio = { version = "1", features = ["macros", "rt"] }
-//! ```
+//! Makes a program a member of a Hopmesh network: it serves and calls other members by name, through encrypted
+//! peer-to-peer connections. It needs no daemon, no privileges and no network interface.
 //!
 //! ```no_run
-//! #[tokio::main(flavor = "current_thread")]
-//! async fn main() -> anyhow::Result<()> {
-//!     let state = std::path::Path::new("state");
-//!     let mut builder = hopmesh::Builder::new(state).name("sensor");
-//!     // Only the first start takes an invite, which `hopmesh invite` prints.
-//!     if !hopmesh::driver::is_member(state) {
-//!         let mut invite = String::new();
-//!         std::io::stdin().read_line(&mut invite)?;
-//!         builder = builder.join(invite.trim().parse()?);
-//!     }
-//!     let (node, mut packets) = builder.start_in_memory().await?;
-//!     println!("this node is {:?}", node.addresses().await?);
-//!     if let Some(packet) = packets.recv().await {
-//!         println!("received an IP packet of {} bytes", packet.len());
-//!     }
-//!     node.shutdown().await
+//! use tokio::io::AsyncWriteExt;
+//!
+//! # async fn example(dir: &str, invite: String) -> hopmesh::Result<()> {
+//! let node = hopmesh::Node::builder().state_dir(dir).join(invite).await?;
+//!
+//! let mut database = node.connect("db:5432").await?;
+//! database.write_all(b"ping").await?;
+//!
+//! let listener = node.publish("chat", 7000).await?;
+//! loop {
+//!     let (mut stream, caller) = listener.accept().await?;
+//!     stream.write_all(format!("hello, {}\n", caller.name).as_bytes()).await?;
 //! }
+//! # }
 //! ```
 //!
-//! [`Builder::start_in_memory`] needs no privileges, and gives the program raw IP packets: there is no TCP or UDP stack.
-//! To use ordinary sockets, call [`Builder::start_with_tun`], which needs the privileges of `hopmeshd`. An embedded node
-//! has no control socket, so the `hopmesh` command and the add-ons cannot reach it.
+//! | to | use |
+//! |---|---|
+//! | join or create a network, with state on a disk or in memory | [`Builder`] |
+//! | serve and call over TCP | [`Node::publish`], [`Node::connect`] |
+//! | use UDP | [`Node::publish_udp`], [`Node::bind_udp`] |
+//! | know who is calling | [`Identity`] |
+//! | run several instances of a service, and follow them | [`Service::shared`], [`Node::watch`] |
+//! | admit and remove machines | [`Node::invite`], [`Node::link`], [`Node::revoke`] |
 //!
-//! A node runs as a task on the caller's tokio runtime, which needs I/O and time. That task writes state files itself.
-//! Packets, DNS queries and proxied services have their own threads. The library handles no signals, changes no
-//! process limits and prints nothing; it logs with `tracing`. Several nodes can run in one process.
-//!
-//! [`Builder`] and [`Node`] are enough for most programs; `examples/` has a complete one. `hopmeshd` runs its own loop
-//! around [`driver::Driver`], and uses the other modules. Protocol decisions belong to `overlay`, and system calls to
-//! `platform`.
+//! Call it from any tokio runtime with I/O and time enabled; all futures are `Send`. A node has its own threads, and several
+//! nodes can run in one process. The library handles no signals and prints nothing; it logs with `tracing`.
+//! `examples/` has a web server, an HTTP client and a chat.
 
+mod node;
+
+pub use node::{
+    Builder, Error, Identity, Instance, InviteTerms, Listener, Node, Result, Service, TcpStream, UdpSocket,
+    Watch,
+};
+
+// Everything below is the machinery of a node. The public parts are only for `hopmeshd`, which runs its own loop around
+// `driver::Driver`, and they change without notice.
+#[doc(hidden)]
 pub mod dial;
+#[doc(hidden)]
 pub mod discovery;
+#[doc(hidden)]
 pub mod dns;
+#[doc(hidden)]
 pub mod driver;
 mod error;
 mod guests;
+#[doc(hidden)]
 pub mod health;
+#[doc(hidden)]
 pub mod host;
+#[doc(hidden)]
 pub mod net;
-mod node;
+#[doc(hidden)]
 pub mod proxy;
+#[doc(hidden)]
 pub mod reach;
 mod socket;
+#[doc(hidden)]
 pub mod stack;
+#[doc(hidden)]
 pub mod store;
+#[doc(hidden)]
 pub mod stream;
 mod sync;
 mod worker;
 
-pub use config::Settings;
+#[doc(hidden)]
 pub use error::{CallError, CallErrorKind};
-pub use node::{Builder, Node};
-pub use platform::device::memory::{PacketSender, Packets};
-pub use wire::Invite;

@@ -3,8 +3,6 @@
 //! Workers are generic over it, so a packet costs no dynamic dispatch. A batch is a superpacket: up to 64 KiB of one
 //! flow with an [`Offload`] that describes its segments. A device without offloads passes one packet at a time.
 
-pub mod memory;
-
 use std::io;
 
 use wire::offload::Offload;

@@ -8,7 +8,6 @@ mod journal;
 #[cfg(test)]
 mod plain_journal;
 mod state;
-mod unmanaged;
 
 pub use dns::{
     ContainerDns, PortRedirect, ResolverPlan, ResolverSettings, SHORT_NAMES_LABEL, Zone,
@@ -21,7 +20,6 @@ pub(crate) use plain_journal::PlainJournal;
 pub use state::{
     HostState, Interface, KillSwitch, Routing, ServiceRedirect, Table, everything, table_number,
 };
-pub use unmanaged::Unmanaged;
 
 use anyhow::Result;
 pub use async_trait::async_trait;

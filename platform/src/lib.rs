@@ -9,9 +9,9 @@
 //!
 //! | interface | does | on Linux | without privileges |
 //! |---|---|---|---|
-//! | [`device::Device`] | reads and writes the IP packets of the mesh | [`tun::Tun`] | [`device::memory`] |
+//! | [`device::Device`] | reads and writes the IP packets of the mesh | [`tun::Tun`] | the library's TCP/IP stack |
 //! | [`underlay::Underlay`] | opens UDP sockets; reports addresses, routes, name servers and changes | [`open_underlay`] | the same |
-//! | [`host::Host`] | applies, repairs and undoes addresses, routes, DNS, forwarding and the kill switch | [`system_host`] | [`host::Unmanaged`] |
+//! | [`host::Host`] | applies, repairs and undoes addresses, routes, DNS, forwarding and the kill switch | [`system_host`] | that stack |
 //!
 //! # Porting to another system
 //!
@@ -23,7 +23,7 @@
 //! | name | what is specific to Linux |
 //! |---|---|
 //! | `open_underlay` | netlink |
-//! | `system_host` | netlink, nftables and the resolver. Return [`host::Unmanaged`] at first; a VPN needs a real one. |
+//! | `system_host` | netlink, nftables and the resolver. |
 //! | `tun` | queues and offloads, which are optional. Only a VPN needs a device that works. |
 //! | `poll` | epoll, eventfd and timerfd; use kqueue |
 //! | `udp` | options for buffers and fragmentation; segmentation, which is optional. Like `stream`, it must apply [`nat64`]. |

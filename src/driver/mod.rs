@@ -34,6 +34,7 @@ mod snapshots;
 mod start;
 pub(crate) mod state;
 mod workloads;
+mod zone_watch;
 
 pub use crate::error::Pending;
 pub use crate::guests::GuestState;
@@ -50,7 +51,9 @@ pub use report::{Reachability, Report};
 pub use rotation::Rotated;
 pub use services::{Services, Withdrawn};
 pub use snapshots::{Snapshots, ZONES_MAX};
+pub(crate) use start::ExpiredInvite;
 pub use start::{Interface, Launch, Member, Opened, StartParams};
+pub use zone_watch::ZoneWatch;
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
@@ -131,7 +134,7 @@ impl Driver {
         let (to_worker, from_node) = mpsc::sync_channel(RELEASED_MAX);
         let (lookup, lookups) = channel(LOOKUPS_MAX);
         let reach = reachability::Reachability::start(&settings, underlay.clone(), device.name(), port);
-        let snapshots = Snapshots::new(&node);
+        let snapshots = Snapshots::new(&node, lookup.clone());
         let names = NameSources { zone: snapshots.zone(), lookups: lookup, network: network.clone() };
         let params = HostParams { network_name, offers, settings: &settings, interface_index, port, names };
         let shared = Shared::new(&mut node, udp, reach.sender(), guests.clone(), to_worker, &settings)?;

@@ -105,6 +105,23 @@ impl Services {
         service
     }
 
+    /// Publishes a service until this node stops. If another machine has its name, the service waits for it.
+    pub(crate) fn publish_unsaved(
+        &mut self,
+        node: &mut Node,
+        definition: PublishedService,
+    ) -> Result<(), CallError> {
+        self.offer(node, definition, &[], Node::publish_configured)?;
+        self.refresh(node);
+        Ok(())
+    }
+
+    /// Withdraws a service of [`Self::publish_unsaved`]. Other versions stay, even if this one has no version.
+    pub(crate) fn withdraw_unsaved(&mut self, node: &mut Node, name: &Name, version: Option<&Version>) {
+        let _not_there = node.unpublish(name, version, clock::now());
+        self.refresh(node);
+    }
+
     /// Withdraws one version of a service, or all versions that this machine publishes.
     ///
     /// # Errors

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use tokio::sync::{broadcast, watch};
+use tokio::sync::{broadcast, mpsc, watch};
+
+use super::ZoneWatch;
+use crate::dns::LookupRequest;
 
 /// Number of zones that a subscriber may lag behind before it misses one. All subscribers share the same zones.
 pub const ZONES_MAX: usize = 32;
@@ -14,6 +17,8 @@ pub struct Snapshots {
     zone: Arc<ArcSwap<overlay::Zone>>,
     /// Sends each new zone to all subscribers, without waiting for slow ones.
     zones: broadcast::Sender<Arc<overlay::Zone>>,
+    /// Where subscribers look up the names of other shards.
+    lookups: mpsc::Sender<LookupRequest>,
     /// The application records that this node holds. Subscribers receive each change.
     app_records: watch::Sender<Arc<overlay::AppRecords>>,
     /// The policy at the last change of grants. It is kept up to date only while it has subscribers.
@@ -23,10 +28,11 @@ pub struct Snapshots {
 }
 
 impl Snapshots {
-    pub(super) fn new(node: &overlay::Node) -> Self {
+    pub(super) fn new(node: &overlay::Node, lookups: mpsc::Sender<LookupRequest>) -> Self {
         Self {
             zone: Arc::new(ArcSwap::new(node.zone())),
             zones: broadcast::Sender::new(ZONES_MAX),
+            lookups,
             app_records: watch::Sender::new(node.app_records()),
             grants: watch::Sender::new(None),
             certificates: watch::Sender::new(()),
@@ -43,10 +49,10 @@ impl Snapshots {
         let _nobody = self.zones.send(zone);
     }
 
-    /// All later zones.
+    /// The current zone, and all later ones.
     #[must_use]
-    pub fn subscribe_zones(&self) -> broadcast::Receiver<Arc<overlay::Zone>> {
-        self.zones.subscribe()
+    pub fn subscribe_zones(&self, node: &overlay::Node) -> ZoneWatch {
+        ZoneWatch::new(node.zone(), self.zones.subscribe(), self.lookups.clone())
     }
 
     /// The number of subscribers to zones.

@@ -221,13 +221,17 @@ fn check_invite(params: &StartParams, invite: Option<&Invite>) -> Result<()> {
     Ok(())
 }
 
+/// An invite that has expired this many minutes ago.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "this invite expired {0} minutes ago by this machine's clock: create a new one with `hopmesh invite`, or set the clock"
+)]
+pub(crate) struct ExpiredInvite(u64);
+
 fn check_expiry(invite: &Invite) -> Result<()> {
     let now = clock::unix_s();
     if now > invite.expires_s + wire::credential::CLOCK_SKEW_S {
-        bail!(
-            "this invite expired {} minutes ago by this machine's clock: create a new one with `hopmesh invite`, or set the clock",
-            (now - invite.expires_s) / 60
-        );
+        bail!(ExpiredInvite((now - invite.expires_s) / 60));
     }
     Ok(())
 }

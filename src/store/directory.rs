@@ -8,6 +8,7 @@ use platform::durable::{self, sync_directory};
 use zeroize::Zeroizing;
 
 use super::error::StoreError;
+use super::memory::{IN_MEMORY, Memory};
 use super::reserve::RESERVE_FILE;
 use super::{CONTENT_SIZE_MAX, EXTENSION, StateFile, frame};
 use platform::file::{give_to_root, is_open_to_others, make_directory_private, mode, owner};
@@ -25,7 +26,14 @@ const CORRUPT_MAX: u32 = 9;
 #[derive(Debug)]
 pub struct StateDirectory {
     path: PathBuf,
-    _lock: StateLock,
+    place: Place,
+}
+
+/// Where the files are.
+#[derive(Debug)]
+enum Place {
+    Disk { _lock: StateLock },
+    Memory(Memory),
 }
 
 impl StateDirectory {
@@ -36,6 +44,9 @@ impl StateDirectory {
     /// [`StoreError`] if a daemon has the directory open, if it belongs to another user, if other users can access it,
     /// or if it does not exist and cannot be created.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
+        if path == Path::new(IN_MEMORY) {
+            return Ok(Self { path: path.to_owned(), place: Place::Memory(Memory::default()) });
+        }
         durable::create_directory(path, 0o700).map_err(|error| {
             // `path` is a file.
             if error.kind() == io::ErrorKind::AlreadyExists {
@@ -50,7 +61,7 @@ impl StateDirectory {
             restrict_to_owner(path, &metadata)?;
         }
         let lock = StateLock::acquire(path).map_err(|error| StoreError::of_lock(path, error))?;
-        let directory = Self { path: path.to_owned(), _lock: lock };
+        let directory = Self { path: path.to_owned(), place: Place::Disk { _lock: lock } };
         for name in directory.names()?.iter().filter(|name| is_temporary(name)) {
             let _disk_may_be_read_only = erase(&path.join(name));
         }
@@ -105,6 +116,9 @@ impl StateDirectory {
     /// # Errors
     /// [`StoreError`]; [`StoreError::Corrupt`] if the content differs from what was written.
     pub fn read(&self, file: StateFile) -> Result<Option<Zeroizing<Vec<u8>>>, StoreError> {
+        if let Place::Memory(memory) = &self.place {
+            return Ok(memory.read(file));
+        }
         let path = self.copy_of(file).unwrap_or_else(|| self.path_of(file));
         let os = |error| StoreError::new(&path, error);
         let opened = match File::open(&path) {
@@ -133,6 +147,10 @@ impl StateDirectory {
         if content.len() > CONTENT_SIZE_MAX {
             return Err(StoreError::TooLarge(path, content.len()));
         }
+        if let Place::Memory(memory) = &self.place {
+            memory.write(file, content);
+            return Ok(());
+        }
         durable::write(&path, &frame::seal(file, content), durable::PRIVATE)
             .map_err(|error| StoreError::new(&path, error))
     }
@@ -158,6 +176,10 @@ impl StateDirectory {
     /// # Errors
     /// [`StoreError`].
     pub fn remove(&self, file: StateFile) -> Result<(), StoreError> {
+        if let Place::Memory(memory) = &self.place {
+            memory.remove(file);
+            return Ok(());
+        }
         let path = self.path_of(file);
         // Rename it first: a power failure while it is overwritten must not leave a damaged file under its name.
         let doomed = self.path.join(format!(".{}{}0", file.file_name(), durable::TEMPORARY));
@@ -209,6 +231,9 @@ impl StateDirectory {
 
     /// Sorted names of all directory entries. Invalid UTF-8 is replaced.
     fn names(&self) -> Result<Vec<String>, StoreError> {
+        if matches!(self.place, Place::Memory(_)) {
+            return Ok(vec![]);
+        }
         let names: io::Result<Vec<_>> = fs::read_dir(&self.path).and_then(|entries| {
             entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
         });

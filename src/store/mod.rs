@@ -11,6 +11,7 @@ mod directory;
 mod error;
 mod frame;
 mod journal;
+mod memory;
 mod reserve;
 mod survey;
 
@@ -22,6 +23,7 @@ pub use directory::StateDirectory;
 pub use error::StoreError;
 pub use frame::Damage;
 pub use journal::open_journal;
+pub(crate) use memory::IN_MEMORY;
 pub use survey::{Found, survey};
 
 /// Maximum content of a file, in bytes. No node comes close to it, and a file of this size can still be read quickly.

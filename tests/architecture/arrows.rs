@@ -70,6 +70,7 @@ pub(crate) const CRATES: &[Crate] = &[
         "src",
         &["hopmesh-config", "hopmesh-overlay", "hopmesh-platform", "hopmesh-policy", "hopmesh-wire"],
     ),
+    above("hopmesh-python", "python", &["hopmesh"]),
     above("hopmesh-platform", "platform", &["hopmesh-wire"]),
     above(
         "hopmesh-cmdline",
@@ -191,6 +192,10 @@ const IMPURE: [&str; 17] = [
 /// Packages that crates below the line must not depend on directly, because they provide randomness without a seed.
 const ENTROPY: [&str; 4] = ["fastrand", "getrandom", "rand", "rand_os"];
 
+/// The packages of the command line and of the gRPC server. A program that embeds a node must not have to build them.
+const PROGRAMS_ONLY: [&str; 9] =
+    ["axum", "clap", "crossterm", "prost", "qrcode", "ratatui", "regorus", "tonic", "tracing-subscriber"];
+
 fn wrong_arrows(graph: &Graph) -> Vec<String> {
     let mut wrong = Vec::new();
     for (_, package) in graph.members() {
@@ -241,6 +246,14 @@ fn crossings_of_the_line(graph: &Graph) -> Vec<String> {
     wrong
 }
 
+fn ballast_of_the_library(graph: &Graph) -> Vec<String> {
+    let (id, _) =
+        graph.members().find(|(_, package)| package.name == "hopmesh").expect("the crate is in the table");
+    let reached = graph.reached_from(id).into_iter().map(|(to, by)| (graph.name(to), graph.name(by)));
+    let ballast = reached.filter(|(to, _)| PROGRAMS_ONLY.contains(to));
+    ballast.map(|(to, by)| format!("the library reaches {to} through {by}")).collect()
+}
+
 fn dependencies_of_the_task_runner(graph: &Graph) -> Vec<String> {
     let (_, package) =
         graph.members().find(|(_, package)| package.name == "xtask").expect("the crate is in the table");
@@ -256,6 +269,14 @@ fn our_crates_have_only_permitted_dependencies() {
 #[test]
 fn sans_io_crates_do_not_depend_on_the_operating_system() {
     assert_none(&crossings_of_the_line(&Graph::of_this_workspace()));
+}
+
+#[test]
+fn the_library_does_not_depend_on_the_command_line_or_the_grpc_server() {
+    let graph = Graph::of_this_workspace();
+    assert_none(&ballast_of_the_library(&graph));
+    let wrong = ballast_of_the_library(&graph.with_arrow("hopmesh-config", "clap"));
+    assert_eq!(wrong, ["the library reaches clap through hopmesh-config"]);
 }
 
 #[test]

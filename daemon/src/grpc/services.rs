@@ -11,14 +11,13 @@ mod zone;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use hopmesh::driver::Driver;
+use hopmesh::driver::{Driver, ZoneWatch};
 use overlay::{HealthCheck, PublishedService, Sharing, Target, Zone};
 use tonic::{Request, Response, Status};
 use wire::Name;
 use wire::record::SHARED_NODES_MAX;
 use wire::service::{Protocol, Version};
 
-use self::watch::Watching;
 use self::zone::Query;
 use super::convert::{invalid, parse_node, status, texts};
 use super::{Replies, Reply, certificates};
@@ -84,15 +83,11 @@ impl api::services_server::Services for ControlThread {
 
     async fn watch(&self, call: Request<api::WatchRequest>) -> Reply<Self::WatchStream> {
         let name = call.into_inner().name.map(|name| name.parse::<Name>().map_err(invalid)).transpose()?;
-        let mut watching = self.run(|driver| start_watch(driver)).await?;
-        let unknown = name.as_ref().filter(|name| !watching.zone.knows(name));
-        if let Some(name) = unknown {
-            let found = self.find(name.clone()).await?;
-            let mut zone = Zone::clone(&watching.zone);
-            zone.services.extend(found.services.get(name).map(|service| (name.clone(), service.clone())));
-            watching.zone = Arc::new(zone);
+        let mut zones = self.run(|driver| start_watch(driver)).await?;
+        if let Some(name) = name.clone() {
+            zones.follow(name).await.map_err(status)?;
         }
-        Ok(Response::new(watch::stream(watching, name, self.clone())))
+        Ok(Response::new(watch::stream(zones, name)))
     }
 }
 
@@ -146,12 +141,12 @@ fn publish(
     })
 }
 
-fn start_watch(driver: &Driver) -> Result<Watching, Status> {
+fn start_watch(driver: &Driver) -> Result<ZoneWatch, Status> {
     if driver.snapshots.zone_subscribers() >= WATCHERS_MAX {
         let message = format!("{WATCHERS_MAX} watches are already open: close one of them first");
         return Err(Status::resource_exhausted(message));
     }
-    Ok(Watching { zone: driver.node.zone(), zones: driver.snapshots.subscribe_zones() })
+    Ok(driver.snapshots.subscribe_zones(&driver.node))
 }
 
 /// The service, and the nodes that may also publish under its name, which are not looked up yet. The Node

@@ -2,7 +2,7 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
-use platform::host::{Host, HostError, HostStatus, Journal, KillSwitch, Unmanaged, async_trait, everything};
+use platform::host::{Host, HostError, HostStatus, Journal, KillSwitch, async_trait, everything};
 use platform::underlay::Reached;
 use wire::{NetworkId, NodeId};
 
@@ -15,13 +15,20 @@ const CHOICE: Choice = Choice { node: NodeId([7; 32]), allow_lan: true };
 
 /// A host that accepts and records every state, and cannot open its kill switch.
 #[derive(Default)]
-struct StuckClosed(Arc<Mutex<HostState>>);
+struct Stuck {
+    applied: Arc<Mutex<HostState>>,
+    /// Whether it rejects every state instead, so that its kill switch never closes.
+    is_open: bool,
+}
 
 #[async_trait]
-impl Host for StuckClosed {
+impl Host for Stuck {
     async fn apply(&mut self, state: &HostState, journal: &dyn Journal) -> Result<(), HostError> {
         assert!(journal.read("exit").unwrap().is_some(), "the choice must be saved before the host changes");
-        *self.0.lock().unwrap() = state.clone();
+        if self.is_open {
+            return Err(HostError::KillSwitch(anyhow::anyhow!("stuck")));
+        }
+        *self.applied.lock().unwrap() = state.clone();
         Ok(())
     }
     async fn changed(&mut self) {}
@@ -102,7 +109,7 @@ async fn an_exit_gets_all_traffic_except_that_for_local_networks() {
         gateways: vec![gateway],
         ..Reached::default()
     });
-    desired.exit.close(CHOICE, desired.state(), &mut StuckClosed::default(), &directory).await.unwrap();
+    desired.exit.close(CHOICE, desired.state(), &mut Stuck::default(), &directory).await.unwrap();
     desired.routes.exit_bypass = desired.exit.bypass();
     assert_eq!(desired.state().kill_switch.unwrap().lan, Some(vec![lan]));
     let routing = desired.state().routing.unwrap();
@@ -115,7 +122,8 @@ async fn an_exit_gets_all_traffic_except_that_for_local_networks() {
 #[tokio::test]
 async fn a_choice_is_dropped_if_the_kill_switch_cannot_close() {
     let (mut desired, directory, _parent) = running();
-    desired.exit.close(CHOICE, desired.state(), &mut Unmanaged::default(), &directory).await.unwrap_err();
+    let mut host = Stuck { is_open: true, ..Stuck::default() };
+    desired.exit.close(CHOICE, desired.state(), &mut host, &directory).await.unwrap_err();
     assert_eq!(desired.state().kill_switch, None);
     assert!(!may_be_chosen(directory.path()));
 }
@@ -123,8 +131,8 @@ async fn a_choice_is_dropped_if_the_kill_switch_cannot_close() {
 #[tokio::test]
 async fn a_choice_is_kept_if_the_kill_switch_cannot_open() {
     let (mut desired, directory, _parent) = running();
-    desired.exit.close(CHOICE, desired.state(), &mut StuckClosed::default(), &directory).await.unwrap();
-    desired.exit.open(&mut StuckClosed::default(), &directory).await.unwrap_err();
+    desired.exit.close(CHOICE, desired.state(), &mut Stuck::default(), &directory).await.unwrap();
+    desired.exit.open(&mut Stuck::default(), &directory).await.unwrap_err();
     assert!(desired.state().kill_switch.is_some());
     assert_eq!(Exit::load(&directory, "home").choice(), Some(CHOICE));
 }
@@ -132,9 +140,9 @@ async fn a_choice_is_kept_if_the_kill_switch_cannot_open() {
 #[tokio::test]
 async fn the_routes_to_the_exit_return_if_the_kill_switch_cannot_open() {
     let (mut desired, directory, _parent) = running();
-    desired.exit.close(CHOICE, desired.state(), &mut StuckClosed::default(), &directory).await.unwrap();
+    desired.exit.close(CHOICE, desired.state(), &mut Stuck::default(), &directory).await.unwrap();
     let applied = Arc::<Mutex<HostState>>::default();
-    let host = Box::new(StuckClosed(applied.clone()));
+    let host = Box::new(Stuck { applied: applied.clone(), is_open: false });
     let guarded = GuardedHost { host, exit: desired.exit, interface: "hm-home".to_owned() };
     let zone = Arc::new(ArcSwap::from_pointee(crate::dns::world::home()));
     let params = HostParams {

@@ -179,7 +179,7 @@ fn ended() -> ControlThread {
 }
 
 /// The messages that a watcher receives, one per line.
-async fn changes_of(watching: Watching, name: Option<Name>) -> Vec<String> {
+async fn changes_of(watching: ZoneWatch, name: Option<Name>) -> Vec<String> {
     let line = |change: Result<api::WatchReply, Status>| match change {
         Ok(change) => {
             let who = change.instance.as_ref().map_or(&change.owner, |instance| &instance.node);
@@ -187,11 +187,15 @@ async fn changes_of(watching: Watching, name: Option<Name>) -> Vec<String> {
         }
         Err(end) => format!("{:?}", end.code()),
     };
-    watch::stream(watching, name, ended()).map(line).collect().await
+    watch::stream(watching, name).map(line).collect().await
+}
+
+fn watch_of(zones: broadcast::Receiver<Arc<Zone>>) -> ZoneWatch {
+    ZoneWatch::new(Arc::new(zone()), zones, mpsc::channel(1).0)
 }
 
 /// A zone that changes once before the daemon ends.
-fn changing() -> Watching {
+fn changing() -> ZoneWatch {
     let mut later = zone();
     later.services.remove(&name("db"));
     let web = later.services.get_mut(&name("web")).unwrap();
@@ -200,7 +204,7 @@ fn changing() -> Watching {
     web.instances[0].is_healthy = false;
     let (sender, zones) = broadcast::channel(4);
     sender.send(Arc::new(later)).unwrap();
-    Watching { zone: Arc::new(zone()), zones }
+    watch_of(zones)
 }
 
 #[tokio::test]
@@ -232,8 +236,7 @@ async fn a_slow_watcher_is_notified() {
     for _ in 0..2 {
         sender.send(Arc::new(zone())).unwrap();
     }
-    let watching = Watching { zone: Arc::new(zone()), zones };
-    let last = watch::stream(watching, Some(name("db")), ended()).collect::<Vec<_>>().await.pop().unwrap();
+    let last = watch::stream(watch_of(zones), Some(name("db"))).collect::<Vec<_>>().await.pop().unwrap();
     let end = last.unwrap_err();
     let sentence = "changes were read too slowly, and some were lost: start the watch again";
     assert_eq!((end.code(), end.message()), (Code::ResourceExhausted, sentence));
@@ -242,7 +245,7 @@ async fn a_slow_watcher_is_notified() {
 #[tokio::test]
 async fn a_watcher_is_freed_when_it_disconnects() {
     let (sender, zones) = broadcast::channel(ZONES_MAX);
-    let mut stream = watch::stream(Watching { zone: Arc::new(zone()), zones }, None, ended());
+    let mut stream = watch::stream(watch_of(zones), None);
     assert!(stream.next().await.unwrap().is_ok());
     assert_eq!(sender.receiver_count(), 1);
     drop(stream);

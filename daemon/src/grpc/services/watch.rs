@@ -4,91 +4,50 @@
 //! fast as its caller does. If the ring buffer overtakes a watcher, changes are lost, so its stream ends with an error.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::stream::try_unfold;
+use hopmesh::driver::ZoneWatch;
 use overlay::{Zone, ZoneChange, changes};
-use tokio::sync::broadcast::{self, error::RecvError};
-use tokio::time::Interval;
+use tokio::sync::broadcast::error::RecvError;
 use tonic::Status;
-use wire::{Name, NodeId, ShardKey};
+use wire::{Name, NodeId};
 
 use super::zone::{instance, names_of};
-use crate::control_thread::ControlThread;
 use crate::grpc::Replies;
 use crate::grpc::convert::shutting_down;
 
-/// The current zone, and a channel with all later ones.
-#[derive(Debug)]
-pub(super) struct Watching {
-    pub(super) zone: Arc<Zone>,
-    /// Later zones. The channel closes when the daemon stops.
-    pub(super) zones: broadcast::Receiver<Arc<Zone>>,
-}
-
 /// Streams the changes of the service `name`, or of all services.
-pub(super) fn stream(
-    watching: Watching,
-    name: Option<Name>,
-    thread: ControlThread,
-) -> Replies<api::WatchReply> {
-    let Watching { zone, zones } = watching;
+pub(super) fn stream(zones: ZoneWatch, name: Option<Name>) -> Replies<api::WatchReply> {
+    let zone = zones.zone();
     let nothing = Zone::empty(zone.network.clone(), zone.own);
-    let mut queued: VecDeque<_> = replies(&nothing, &zone, name.as_ref()).into();
+    let mut queued: VecDeque<_> = replies(&nothing, zone, name.as_ref()).into();
     queued.push_back(reply(api::ChangeKind::Present, String::new()));
-    let again = tokio::time::interval(LOOKUP_INTERVAL);
-    let watcher = Watcher { zone, zones, name, queued, thread, again };
+    let watcher = Watcher { zones, name, queued };
     Box::pin(try_unfold(watcher, |mut watcher| async { Ok(Some((watcher.next().await?, watcher))) }))
 }
 
 /// The state of one stream.
 struct Watcher {
-    /// The latest zone whose changes are in `queued` or were already sent.
-    zone: Arc<Zone>,
-    zones: broadcast::Receiver<Arc<Zone>>,
+    /// Its current zone is the latest whose changes are in `queued` or were already sent.
+    zones: ZoneWatch,
     name: Option<Name>,
     /// Changes that were not sent yet: at most the difference between two zones.
     queued: VecDeque<api::WatchReply>,
-    /// Looks up a name that only other nodes know, at each tick of `again`.
-    thread: ControlThread,
-    again: Interval,
 }
 
-/// The Node keeps a looked-up name for 30 s (`overlay::limits::LOOKUP_IDLE_TIMEOUT`). Looking it up more often keeps it
-/// in the zone.
-const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
-
 impl Watcher {
-    /// Looks the name up again. The result arrives with the next zones.
-    async fn ask_again(&self) {
-        let unknown =
-            self.name.as_ref().filter(|name| !self.zone.known.covers(ShardKey::of_name(name.as_str())));
-        if let Some(name) = unknown {
-            let _in_the_zones = self.thread.find(name.clone()).await;
-        }
-    }
-
     async fn next(&mut self) -> Result<api::WatchReply, Status> {
         loop {
             if let Some(change) = self.queued.pop_front() {
                 return Ok(change);
             }
-            let next = tokio::select! {
-                next = self.zones.recv() => next,
-                _ = self.again.tick() => {
-                    self.ask_again().await;
-                    continue;
-                }
-            };
-            let next = next.map_err(|error| match error {
+            let before = self.zones.advance().await.map_err(|error| match error {
                 RecvError::Closed => shutting_down(),
                 RecvError::Lagged(_) => Status::resource_exhausted(
                     "changes were read too slowly, and some were lost: start the watch again",
                 ),
             })?;
-            self.queued = replies(&self.zone, &next, self.name.as_ref()).into();
-            self.zone = next;
+            self.queued = replies(&before, self.zones.zone(), self.name.as_ref()).into();
         }
     }
 }

@@ -1,0 +1,85 @@
+//! Identifies the machine behind a mesh address.
+
+use std::net::IpAddr;
+
+use overlay::WhoIs;
+use wire::{Claims, Name};
+
+use super::{Control, Error, Node, Result};
+
+/// A machine of the network. A packet's source address proves it: every node drops packets with a forged one.
+///
+/// ```no_run
+/// # async fn example(listener: hopmesh::Listener) -> hopmesh::Result<()> {
+/// let (stream, caller) = listener.accept().await?;
+/// if caller.has_tag("billing") {
+///     println!("{} may read invoices", caller.name);
+/// }
+/// # Ok(()) }
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Identity {
+    /// Its name. That of a guest is `GUEST.HOST`, so it never equals a member's. Another machine can get a name later.
+    pub name: String,
+    /// Its public key as text, which no other machine can have. That of a guest is only as reliable as its host.
+    pub id: String,
+    /// The tags that an admin has given it.
+    pub tags: Vec<String>,
+    /// Whether it is a stock WireGuard client behind a member.
+    pub is_guest: bool,
+    /// Whether it has joined an open network with the link, as any stranger can.
+    pub is_public: bool,
+}
+
+impl Identity {
+    /// Whether an admin has given it this tag.
+    #[must_use]
+    pub fn has_tag(&self, tag: &str) -> bool {
+        self.tags.iter().any(|own| own == tag)
+    }
+
+    fn of(machine: WhoIs) -> Self {
+        match machine {
+            WhoIs::Node(claims) => Self::of_member(&claims),
+            WhoIs::Guest(guest, tags) => Self {
+                name: format!("{}.{}", guest.name, guest.host_name),
+                id: guest.key.to_string(),
+                tags: tags.iter().map(Name::to_string).collect(),
+                is_guest: true,
+                is_public: false,
+            },
+        }
+    }
+
+    fn of_member(claims: &Claims) -> Self {
+        Self {
+            name: claims.name.to_string(),
+            id: claims.node.to_string(),
+            tags: claims.tags.iter().map(Name::to_string).collect(),
+            is_guest: false,
+            is_public: claims.roles.is_public(),
+        }
+    }
+}
+
+impl Node {
+    /// The identity under which others see this node.
+    pub async fn identity(&self) -> Result<Identity> {
+        self.control.call(|driver| Ok(Identity::of_member(driver.node.claims()))).await
+    }
+
+    /// The machine with this mesh address, such as the sender of a datagram.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if no member or guest has it.
+    pub async fn whois(&self, address: IpAddr) -> Result<Identity> {
+        whois(&self.control, address).await
+    }
+}
+
+pub(super) async fn whois(control: &Control, address: IpAddr) -> Result<Identity> {
+    let machine = control.call(move |driver| Ok(driver.node.who_is(address))).await?;
+    let unknown = || Error::NotFound(format!("no machine of this network has the address {address}"));
+    machine.map(Identity::of).ok_or_else(unknown)
+}
