@@ -3,4 +3,5 @@
 
 mod arm;
 mod image;
+mod python;
 mod release;

@@ -1,0 +1,54 @@
+"""Awaits the futures of the native module; src/operation.rs explains how."""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import contextlib
+import functools
+import threading
+from typing import TypeVar
+
+from . import _native
+
+T = TypeVar("T")
+
+# No operation has this number.
+_STOP = 0
+# The loop and the event of each running operation, by its number.
+_running: dict[int, tuple[asyncio.AbstractEventLoop, asyncio.Event]] = {}
+
+
+async def run(operation: _native.Operation[T]) -> T:
+    """Returns the result of an operation. Cancelling the task cancels the operation."""
+    _start_thread()
+    woken = asyncio.Event()
+    _running[operation.number] = (asyncio.get_running_loop(), woken)
+    try:
+        while (result := operation.poll()) is None:
+            await woken.wait()
+            woken.clear()
+        return result[0]
+    finally:
+        del _running[operation.number]
+        operation.close()
+
+
+@functools.cache
+def _start_thread() -> None:
+    thread = threading.Thread(target=_wake_tasks, name="hopmesh-waker", daemon=True)
+    thread.start()
+    # The thread must leave native code before the interpreter ends. These run in reverse order.
+    atexit.register(thread.join)
+    atexit.register(_native.wake, _STOP)
+
+
+def _wake_tasks() -> None:
+    while (number := _native.next_woken()) != _STOP:
+        if running := _running.get(number):
+            loop, woken = running
+            # The loop may be closed.
+            with contextlib.suppress(RuntimeError):
+                loop.call_soon_threadsafe(woken.set)
+    # Threads that start at the same time can each create one of these.
+    _native.wake(_STOP)

@@ -1,0 +1,120 @@
+"""Tests of the installed package, with several nodes in one process: `python -m unittest discover python/tests`."""
+
+import asyncio
+import subprocess
+import sys
+import tempfile
+import unittest
+
+import hopmesh
+
+# Turns off every mechanism that would send beyond this machine.
+SETTINGS = "dht.enabled = false\nlan.enabled = false\nport_mapping.enabled = false\nstream.enabled = false"
+
+
+class TwoNodes(unittest.IsolatedAsyncioTestCase):
+    async def asyncSetUp(self) -> None:
+        self.server = await hopmesh.create("lab", name="server", settings=SETTINGS)
+        self.addAsyncCleanup(self.server.close)
+        self.client = await hopmesh.join(await self.server.invite(tags=["web"]), name="client", settings=SETTINGS)
+        self.addAsyncCleanup(self.client.close)
+        self.listener = await self.server.publish("db", 5432)
+
+    async def test_a_large_transfer_waits_for_its_reader_and_ends_in_one_direction(self) -> None:
+        reader, writer = await self.client.connect("db:5432")
+        remote_reader, remote_writer, caller = await self.listener.accept()
+        self.assertEqual((caller.name, caller.tags), ("client", ["web"]))
+        self.assertEqual(writer.get_extra_info("sockname"), remote_writer.get_extra_info("peername"))
+        data = bytes(range(256)) * 100_000
+        writer.write(data)
+        writer.write_eof()
+        with self.assertRaises(asyncio.TimeoutError):
+            await asyncio.wait_for(writer.drain(), 0.2)
+        self.assertTrue(await remote_reader.read() == data)
+        remote_writer.write(b"thanks")
+        remote_writer.close()
+        await remote_writer.wait_closed()
+        self.assertEqual(await reader.read(), b"thanks")
+        writer.close()
+
+    async def test_closing_a_node_delivers_what_was_written(self) -> None:
+        _, writer = await self.client.connect("db")
+        reader, remote_writer, _ = await self.listener.accept()
+        reading = asyncio.create_task(reader.read())
+        writer.write(bytes(3_000_000))
+        writer.close()
+        await self.client.close()
+        self.assertEqual(len(await reading), 3_000_000)
+        remote_writer.close()
+
+    async def test_an_abort_and_a_closed_node_are_errors(self) -> None:
+        reader, writer = await self.client.connect("db")
+        _, remote_writer, _ = await self.listener.accept()
+        remote_writer.transport.abort()
+        with self.assertRaises(ConnectionError):
+            await reader.read()
+        reader, writer = await self.client.connect("db")
+        await self.client.close()
+        with self.assertRaises(OSError):
+            await reader.read()
+        with self.assertRaises(hopmesh.ClosedError):
+            await self.client.identity()
+
+    async def test_a_cancelled_accept_loses_no_connection(self) -> None:
+        accepting = asyncio.create_task(self.listener.accept())
+        await asyncio.sleep(0)
+        accepting.cancel()
+        _, writer = await self.client.connect(("db", 5432))
+        _, remote_writer, _ = await self.listener.accept()
+        writer.close()
+        remote_writer.close()
+
+    async def test_closing_a_listener_ends_its_accept_and_its_service(self) -> None:
+        watch = self.client.watch("db")
+        while not await anext(watch):
+            pass
+        accepting = asyncio.create_task(self.listener.accept())
+        await asyncio.sleep(0)
+        self.listener.close()
+        await self.server.publish("mail", 5432)
+        with self.assertRaises(hopmesh.ClosedError):
+            await accepting
+        self.assertEqual(await anext(watch), [])
+
+    async def test_a_datagram_is_answered(self) -> None:
+        with await self.server.publish_udp("clock", 0) as service, await self.client.bind_udp() as socket:
+            await socket.sendto(b"time?", (await self.client.resolve("clock"))[0])
+            datagram, sender = await service.recvfrom()
+            self.assertEqual((datagram, await self.server.whois(sender[0])), (b"time?", await self.client.identity()))
+            await service.sendto(b"noon", sender)
+            self.assertEqual((await socket.recvfrom())[0], b"noon")
+
+    async def test_errors_have_their_classes(self) -> None:
+        with self.assertRaises(ConnectionRefusedError):
+            await self.client.connect("server:1")
+        with self.assertRaises(hopmesh.InUseError):
+            await self.server.publish("mail", 5432)
+        with self.assertRaises(hopmesh.DeniedError):
+            await self.client.invite()
+        with self.assertRaises(hopmesh.InvalidInputError):
+            await hopmesh.join("hello")
+        with tempfile.TemporaryDirectory() as empty, self.assertRaises(hopmesh.NotFoundError):
+            await hopmesh.start(empty)
+
+    async def test_the_interpreter_exits_quietly_and_stops_a_forgotten_node(self) -> None:
+        program = f"""
+import asyncio, hopmesh, sys
+async def main():
+    global node, listener, streams, accepting
+    node = await hopmesh.join(sys.argv[1], name="job", settings={SETTINGS!r})
+    listener = await node.publish("work", 1)
+    streams = await node.connect("db")
+    accepting = asyncio.create_task(listener.accept())
+asyncio.run(main())
+"""
+        command = [sys.executable, "-c", program, await self.server.invite()]
+        done = await asyncio.to_thread(lambda: subprocess.run(command, capture_output=True))
+        self.assertEqual((done.returncode, done.stderr), (0, b""))
+        async for instances in self.server.watch("work"):
+            if not instances:
+                break
