@@ -18,8 +18,8 @@ pub(super) const BUFFERS_BUDGET: usize = 40 << 20;
 /// That share is one in this many.
 pub(super) const BUFFER_SHARE_DIVISOR: usize = 48;
 /// The part of a buffer that was never written needs no memory. One in this many of its bytes counts, so that idle
-/// connections leave large buffers for busy ones. If all of them become busy, they need at most 300 MiB.
-pub(super) const UNUSED_BUFFER_DIVISOR: usize = 4;
+/// connections leave large buffers for busy ones. If all of them become busy, they need at most 200 MiB.
+pub(super) const UNUSED_BUFFER_DIVISOR: usize = 2;
 
 /// Time for the handshake of TCP. It includes that of a new session.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);

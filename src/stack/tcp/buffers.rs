@@ -46,8 +46,8 @@ mod tests {
 
     #[test]
     fn idle_connections_leave_large_buffers_and_busy_ones_stay_within_a_bound() {
-        assert!(lengths(150, 1000)[149] >= BUFFER_LENGTH_MAX / 2);
+        assert!(lengths(70, 1000)[69] >= BUFFER_LENGTH_MAX / 2);
         assert!(2 * lengths(1000, u64::MAX).iter().sum::<usize>() < 70 << 20);
-        assert!(2 * lengths(CONNECTIONS_MAX, 0).iter().sum::<usize>() < 300 << 20);
+        assert!(2 * lengths(CONNECTIONS_MAX, 0).iter().sum::<usize>() < 200 << 20);
     }
 }
