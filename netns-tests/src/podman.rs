@@ -67,7 +67,9 @@ impl Drop for Podman<'_> {
                 self.shell("podman ps --all; for id in $(podman ps --all --quiet); do podman logs $id; done");
             eprintln!("{}{}", logs.stdout, logs.stderr);
         }
-        let _may_have_none =
-            self.shell("podman pod rm --all --force --time 0; podman rm --all --force --depend --time 0");
+        // Removing fails if containers depend on each other, or restart meanwhile.
+        for command in ["stop --all", "pod rm --all --force", "rm --all --force --depend"] {
+            let _may_have_none = self.shell(&format!("podman {command} --time 0"));
+        }
     }
 }

@@ -7,8 +7,8 @@ services:
     image: localhost/hopmesh
     restart: unless-stopped
     environment:
-      # Needed only at the first start.
-      HOPMESH_INVITE: ${HOPMESH_INVITE:-}
+      # From your environment. Only the first start needs it.
+      HOPMESH_INVITE:
       HOPMESH_NODE_NAME: compose
       HOPMESH_SERVICE: '[{ name = "web", port = 8080 }]'
     volumes:

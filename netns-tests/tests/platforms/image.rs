@@ -12,7 +12,12 @@ const SIZE_MAX: u64 = 15_000_000;
 /// Creates the image of the examples' web server, which no registry provides here.
 const IMPORT_BUSYBOX: &str = "install -D /bin/busybox root/bin/busybox; install -d --mode=1777 root/tmp
 for program in sh httpd wget; do ln -s busybox root/bin/$program; done
-tar -cC root . | podman import - docker.io/library/busybox:1.37";
+tar -cC root . | podman import --change 'ENV PATH=/bin' - docker.io/library/busybox:1.37";
+/// Serves Docker's API until the shell ends.
+const SERVE_API: &str = r#"export DOCKER_HOST="unix://$PWD/api"
+podman system service --time 0 "$DOCKER_HOST" >api.log 2>&1 &
+trap "kill $!" EXIT
+until [ -S api ]; do sleep 0.1; done"#;
 /// The page of `found_with_service`.
 const FETCH: &str = "wget -q -O - http://files.home.internal:8000";
 const TUN: &str = "--cap-add NET_ADMIN --device /dev/net/tun";
@@ -154,8 +159,8 @@ fn the_compose_file_publishes_a_server() {
     let [founder, host] = ["founder", "host"].map(|name| lab.machine(name));
     let _server = found_with_service(&founder);
     let podman = load(&host);
-    let compose = format!("podman-compose --project-name app --file {EXAMPLES}/compose.yaml up --detach");
-    let _ = podman.shell(&format!("HOPMESH_INVITE={} {compose}", founder.invite(&[]))).ok();
+    let compose = format!("docker-compose --project-name app --file {EXAMPLES}/compose.yaml up --detach");
+    let _ = podman.shell(&format!("{SERVE_API}; HOPMESH_INVITE={} {compose}", founder.invite(&[]))).ok();
     assert_eq!(status(&podman, "app_hopmesh_1")["is_userspace"], false);
     await_example(&founder);
     await_output(&podman, &format!("podman exec app_web_1 {FETCH}"), "here");
@@ -167,11 +172,10 @@ fn the_kubernetes_manifest_runs_a_sidecar() {
     let [founder, host] = ["founder", "host"].map(|name| lab.machine(name));
     let _server = found_with_service(&founder);
     let podman = load(&host);
-    let secret =
-        format!("kubectl create secret generic hopmesh --from-literal=invite={}", founder.invite(&[]));
-    let manifests =
-        format!("{secret} --dry-run=client --output=yaml; echo ---; cat {EXAMPLES}/kubernetes.yaml");
-    let _ = podman.shell(&format!("({manifests}) | podman kube play -")).ok();
+    // Podman 4.3 reads a secret of Kubernetes only in this form.
+    let secret = format!(r#"printf '{{"invite":"%s"}}' $(echo {} | base64 --wrap=0)"#, founder.invite(&[]));
+    let _ = podman.shell(&format!("{secret} | podman secret create hopmesh -")).ok();
+    let _ = podman.shell(&format!("podman kube play {EXAMPLES}/kubernetes.yaml")).ok();
     await_example(&founder);
     let container = |name: &str| format!("$(podman ps --quiet --filter 'name=.-{name}$')");
     await_output(&podman, &format!("podman exec {} {FETCH}", container("web")), "here");

@@ -99,8 +99,8 @@ const PACKAGES: [&str; 60] = [
 pub(crate) const FOR_PLATFORMS: &[&str] = &[
     // The pause process of podman's pods.
     "catatonit",
+    "docker-compose",
     "gcc-mingw-w64-x86-64-win32",
-    "podman-compose",
     "qemu-user",
     "rpm",
     "wine",
