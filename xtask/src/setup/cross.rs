@@ -59,7 +59,9 @@ rm -r target"#;
         .and_then(|()| fs::write(folder.join("lib.rs"), ""))
         .map_err(|error| unusable(&folder, &error))?;
     let mut build = cargo(["build", "--release", "-Zbuild-std=std,panic_unwind,test", "--target-dir=target"]);
-    run(build.args(["--target", target]).env("RUSTC_BOOTSTRAP", "1").current_dir(&folder))?;
+    // The release profile's link-time optimisation needs the bitcode.
+    build.env("RUSTC_BOOTSTRAP", "1").env("RUSTFLAGS", "-C embed-bitcode=yes");
+    run(build.args(["--target", target]).current_dir(&folder))?;
     let mut install = Command::new("sh");
     install.args(["-ec", INSTALL, &format!("target/{target}/release/deps")]).arg(destination);
     run(install.current_dir(&folder))
