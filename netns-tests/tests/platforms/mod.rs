@@ -5,3 +5,4 @@ mod arm;
 mod image;
 mod python;
 mod release;
+mod wine;

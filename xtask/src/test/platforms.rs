@@ -19,6 +19,7 @@ type Step = fn() -> Result<Command, Failure>;
 const STEPS: &[(&str, Step)] = &[
     ("dist", || Ok(cargo(["xtask", "dist"]))),
     ("Windows", windows),
+    ("Windows tests", windows_tests),
     ("macOS", || cross::build(MACOS, NODE_CRATES)),
     ("wheel", wheel),
     ("workflows", workflows),
@@ -41,6 +42,11 @@ fn windows() -> Result<Command, Failure> {
     let mut build = cargo(["build", "--locked", "--bins", "--target", WINDOWS]);
     build.args(NODE_CRATES.iter().flat_map(|package| ["--package", package]));
     Ok(build)
+}
+
+/// Builds the unit tests of `platform`, some of which run under Wine.
+fn windows_tests() -> Result<Command, Failure> {
+    Ok(cargo(["test", "--locked", "--no-run", "--lib", "--package=hopmesh-platform", "--target", WINDOWS]))
 }
 
 /// Builds the Python package in `target/dist`, for all systems with glibc 2.17 or later.
