@@ -1,7 +1,7 @@
 //! Rewrites the advice in messages for Windows. The other crates write it for Unix.
 
 /// Phrases and their replacements, in the order in which they are applied.
-const PHRASES: [(&str, &str); 13] = [
+const PHRASES: [(&str, &str); 14] = [
     ("use sudo, or join the group hopmesh", "use sudo"),
     ("; sudo removes it unless you use `sudo -E`", ""),
     ("with sudo", "as an administrator"),
@@ -9,6 +9,7 @@ const PHRASES: [(&str, &str); 13] = [
     ("needs sudo", "needs an administrator"),
     ("who runs sudo", "who runs it"),
     ("  sudo ", "  "),
+    ("without root", "without an administrator"),
     ("only root", "only an administrator"),
     ("`chown`", "`icacls /setowner`"),
     ("run `chmod 700 ", "remove their access with `icacls "),

@@ -98,6 +98,10 @@ impl UserDirs {
 /// Whether this user owns `path` or, if it does not exist, its nearest parent. A link counts if it is the user's or root's.
 #[must_use]
 pub fn is_own(path: &Path) -> bool {
+    // Only administrators keep state in the machine's folder, whoever has created it.
+    if cfg!(windows) && path.starts_with(crate::family::folders::state_root()) {
+        return false;
+    }
     let uid = effective_uid();
     let mut existing = path.ancestors().filter_map(|path| Some((path, path.symlink_metadata().ok()?)));
     let Some((path, link)) = existing.next() else { return false };

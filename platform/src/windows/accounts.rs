@@ -9,6 +9,7 @@ use std::os::windows::io::{AsRawHandle, BorrowedHandle, OwnedHandle};
 use std::sync::LazyLock;
 use std::{io, ptr, slice};
 
+use windows_registry::LOCAL_MACHINE;
 use windows_sys::Win32::Foundation::HANDLE;
 use windows_sys::Win32::Security::Authorization::ConvertSidToStringSidW;
 use windows_sys::Win32::Security::{
@@ -39,6 +40,9 @@ pub(super) static OWN: LazyLock<User> = LazyLock::new(|| {
     // SAFETY: the handle of the current process is always valid.
     User::of_handle(unsafe { GetCurrentProcess() }).expect("a process may always read its own token")
 });
+
+/// Wine stores no owners: it reports its user as the owner of every file. Only administrators can create this key.
+static IS_WINE: LazyLock<bool> = LazyLock::new(|| LOCAL_MACHINE.open(r"SOFTWARE\Wine").is_ok());
 
 /// The user of a token.
 #[derive(Debug)]
@@ -114,7 +118,7 @@ impl User {
         if ADMINISTRATORS.contains(&sid) {
             return 0;
         }
-        if sid == self.sid && !self.is_elevated {
+        if sid == self.sid && (!self.is_elevated || !self.is_administrator || *IS_WINE) {
             return self.id();
         }
         Some(relative_id(sid)).filter(|id| *id != self.id()).unwrap_or(STRANGER)

@@ -6,12 +6,18 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
+use windows_registry::LOCAL_MACHINE;
+
 use super::accounts::OWN;
 use super::security::{Descriptor, Security, WRITE};
 
+/// The registry key that names `%ProgramData%`. The variable may differ between a command and the service.
+const SHELL_FOLDERS: &str = r"SOFTWARE\Microsoft\Windows\CurrentVersion\Explorer\Shell Folders";
+
 /// The folder that contains the others.
 pub(super) fn root() -> PathBuf {
-    Path::new(&env::var_os("ProgramData").unwrap_or_else(|| r"C:\ProgramData".into())).join("hopmesh")
+    let shared = LOCAL_MACHINE.open(SHELL_FOLDERS).and_then(|key| key.get_string("Common AppData"));
+    Path::new(shared.as_deref().unwrap_or(r"C:\ProgramData")).join("hopmesh")
 }
 
 /// Contains one state directory per network.

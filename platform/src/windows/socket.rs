@@ -10,7 +10,7 @@
 
 use std::io;
 use std::io::ErrorKind::{AddrInUse, NotFound, PermissionDenied};
-use std::os::windows::io::{AsHandle, BorrowedHandle};
+use std::os::windows::io::{AsHandle, AsRawHandle, BorrowedHandle};
 use std::path::Path;
 use std::time::Duration;
 
@@ -19,9 +19,10 @@ use tokio::net::windows::named_pipe::{ClientOptions, NamedPipeClient, NamedPipeS
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use windows_sys::Win32::Foundation::ERROR_PIPE_BUSY;
+use windows_sys::Win32::System::Pipes::GetNamedPipeClientProcessId;
 
 use super::accounts::{OWN, STRANGER, User};
-use super::call::has_code;
+use super::call::{check, has_code};
 use super::security::{Descriptor, Security};
 use crate::descriptors::{DescriptorStream, Pipe};
 
@@ -69,13 +70,9 @@ impl Socket {
             let connected = waiting.connect().await;
             // The next instance comes first, so that the name is never free.
             let pipe = std::mem::replace(&mut *waiting, create(&self.name, false)?);
-            match connected.and_then(|()| User::of_client(pipe.as_handle())) {
-                Ok(user) if user.is_administrator || (user.sid == OWN.sid && !OWN.is_administrator) => {
-                    let peer = Credentials { uid: user.id(), gid: STRANGER };
-                    return Ok(Connection { pipe: Box::new(pipe), peer: Some(peer) });
-                }
-                Ok(user) => tracing::debug!(user.sid, "rejected a control connection"),
-                Err(error) => tracing::debug!(%error, "cannot identify a control connection"),
+            match connected.and_then(|()| admit(pipe.as_handle())) {
+                Ok(peer) => return Ok(Connection { pipe: Box::new(pipe), peer: Some(peer) }),
+                Err(error) => tracing::debug!(%error, "rejected a control connection"),
             }
         }
     }
@@ -117,6 +114,19 @@ impl Connection {
     pub fn into_stream(self, descriptors_max: usize) -> DescriptorStream {
         DescriptorStream::new(self.pipe, descriptors_max)
     }
+}
+
+/// Identifies a client. Both the token that has opened the pipe and that of its process must be allowed.
+fn admit(pipe: BorrowedHandle<'_>) -> io::Result<Credentials> {
+    let mut pid = 0;
+    // SAFETY: the call only writes `pid`.
+    check(unsafe { GetNamedPipeClientProcessId(pipe.as_raw_handle(), &mut pid) })?;
+    let is_allowed = |user: &User| user.is_administrator || (user.sid == OWN.sid && !OWN.is_administrator);
+    let user = User::of_client(pipe)?;
+    if !is_allowed(&user) || !is_allowed(&User::of_process(pid)?) {
+        return Err(PermissionDenied.into());
+    }
+    Ok(Credentials { uid: user.id(), gid: STRANGER })
 }
 
 pub(super) async fn connect(path: &Path) -> io::Result<NamedPipeClient> {

@@ -5,18 +5,18 @@
 use std::fs::File;
 use std::os::windows::io::IntoRawHandle;
 use std::path::PathBuf;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use std::{env, io, thread};
 
 use windows_service::service::{
     ServiceControl, ServiceControlAccept, ServiceExitCode, ServiceState, ServiceStatus, ServiceType,
 };
-use windows_service::service_control_handler::{self, ServiceControlHandlerResult};
+use windows_service::service_control_handler::{self, ServiceControlHandlerResult, ServiceStatusHandle};
 use windows_service::service_dispatcher;
 use windows_sys::Win32::System::Console::{STD_ERROR_HANDLE, SetStdHandle};
 
-use super::name;
+use super::{CHANGE_TIMEOUT, name};
 use crate::windows::accounts::OWN;
 use crate::windows::call::check;
 use crate::windows::folders;
@@ -29,6 +29,8 @@ const FAILED: u8 = 1;
 
 /// The network and the daemon's main function, if this process is a service.
 static SERVICE: OnceLock<(String, Main)> = OnceLock::new();
+/// The handle for reports. The last report ends it.
+static MANAGER: Mutex<Option<ServiceStatusHandle>> = Mutex::new(None);
 
 /// Returns the exit status.
 type Main = fn() -> u8;
@@ -78,33 +80,44 @@ extern "system" fn serve(_count: u32, _arguments: *mut *mut u16) {
     let Ok(manager) = service_control_handler::register(name(network), handle_control) else {
         std::process::exit(FAILED.into());
     };
-    let report = |current_state, controls_accepted| {
-        let _manager_is_gone = manager.set_service_status(ServiceStatus {
-            service_type: ServiceType::OWN_PROCESS,
-            current_state,
-            controls_accepted,
-            exit_code: ServiceExitCode::NO_ERROR,
-            checkpoint: 0,
-            wait_hint: Duration::ZERO,
-            process_id: None,
-        });
-    };
-    report(ServiceState::Running, ServiceControlAccept::STOP | ServiceControlAccept::SHUTDOWN);
+    *MANAGER.lock().unwrap_or_else(PoisonError::into_inner) = Some(manager);
+    report(ServiceState::Running);
     let status = run(*main);
     // Windows restarts a service that ends without a report.
     if status != 0 && !*MUST_STOP.borrow() {
         std::process::exit(status.into());
     }
-    report(ServiceState::Stopped, ServiceControlAccept::empty());
+    report(ServiceState::Stopped);
 }
 
 fn handle_control(control: ServiceControl) -> ServiceControlHandlerResult {
     if matches!(control, ServiceControl::Stop | ServiceControl::Shutdown) {
+        report(ServiceState::StopPending);
         MUST_STOP.send_replace(true);
     } else if control != ServiceControl::Interrogate {
         return ServiceControlHandlerResult::NotImplemented;
     }
     ServiceControlHandlerResult::NoError
+}
+
+fn report(current_state: ServiceState) {
+    let mut manager = MANAGER.lock().unwrap_or_else(PoisonError::into_inner);
+    let Some(handle) = manager.take_if(|_| current_state == ServiceState::Stopped).or(*manager) else {
+        return;
+    };
+    let (controls_accepted, wait_hint) = match current_state == ServiceState::Running {
+        true => (ServiceControlAccept::STOP | ServiceControlAccept::SHUTDOWN, Duration::ZERO),
+        false => (ServiceControlAccept::empty(), CHANGE_TIMEOUT),
+    };
+    let _manager_is_gone = handle.set_service_status(ServiceStatus {
+        service_type: ServiceType::OWN_PROCESS,
+        current_state,
+        controls_accepted,
+        exit_code: ServiceExitCode::NO_ERROR,
+        checkpoint: 0,
+        wait_hint,
+        process_id: None,
+    });
 }
 
 fn open_log() -> io::Result<()> {
