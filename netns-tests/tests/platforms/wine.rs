@@ -44,6 +44,11 @@ fn an_ordinary_user_joins_a_linux_node_and_carries_tcp_in_both_directions() {
     Echo::check(&outbound, &data);
     assert!(on_linux.process.stdout().contains(&joined.v4.to_string()));
 
+    // This client is a program of Windows, so the node can tell that it is the owner's.
+    let through_nc =
+        windows.spawn(&["sh", "-c", "echo hello | wine \"$@\" nc linux 7001", "sh", USER[0], USER[1]]);
+    assert_eq!(through_nc.done(3 * DEADLINE).ok(), "hello\n");
+
     windows.json(USER, &["leave"]);
     assert_eq!(node.done(DEADLINE).code, Some(0));
 }
@@ -71,13 +76,13 @@ fn the_service_starts_and_stops_but_only_from_safe_folders() {
     set_mode("Hopmesh", 0o755);
 
     let is_running = || windows.run(&["net"], &["start"]).ok().contains("Hopmesh (home)");
-    for _ in 0..2 {
-        windows.json(ADMINISTRATOR, &["up"]);
-        assert!(is_running());
-        windows.json(ADMINISTRATOR, &["status"]);
-        windows.json(ADMINISTRATOR, &["down"]);
-        assert!(!is_running());
-    }
+    windows.json(ADMINISTRATOR, &["up"]);
+    assert!(is_running());
+    windows.json(ADMINISTRATOR, &["down"]);
+    assert!(!is_running());
+    windows.json(ADMINISTRATOR, &["up"]);
+    let _ = windows.run(&["net"], &["stop", "hopmesh-home"]).ok();
+    wait_until("the service stops", DEADLINE, || (!is_running()).then_some(()));
     windows.json(ADMINISTRATOR, &["up"]);
     assert_ne!(windows.run(USER, &["down"]).code, Some(0), "an ordinary user must not control the service");
     assert!(is_running());
@@ -166,6 +171,6 @@ impl Wine {
 impl Drop for Wine {
     fn drop(&mut self) {
         // Unlike the signal that ends a `Process`, this also ends the programs that only sleep.
-        self.spawn(&["wineserver", "--kill"]).done(DEADLINE);
+        let _ended = self.spawn(&["wineserver", "--kill"]).done(DEADLINE);
     }
 }
