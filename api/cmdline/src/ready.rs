@@ -7,6 +7,9 @@ use wire::Invite;
 
 use crate::{Context, Failure};
 
+const EXPERIMENTAL: &str = "This mode is experimental on this system: it has been compiled, but never tested on a real \
+    machine. Please report problems with `hopmesh bug-report`.";
+
 /// The output of `hopmeshd prepare`, as JSON.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Prepared {
@@ -55,7 +58,10 @@ pub fn announce(
     let api::Network { name, id, ipv4_range, ipv6_prefix, .. } = status.network.unwrap_or_default();
     let node = status.node.unwrap_or_default();
     let interface = status.interface.unwrap_or_default();
-    let warnings = status.firewall.unwrap_or_default().problems;
+    let mut warnings = status.firewall.unwrap_or_default().problems;
+    if platform::is_experimental(!status.is_userspace) {
+        warnings.push(EXPERIMENTAL.to_owned());
+    }
     if context.json() {
         return context.print_json(&json!({
             "network": { "name": name, "id": id, "ipv4_range": ipv4_range, "ipv6_prefix": ipv6_prefix },

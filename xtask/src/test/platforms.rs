@@ -10,7 +10,6 @@ use crate::process::{Failure, NODE_CRATES, cargo, checkout};
 use crate::setup::{cross, tools};
 
 const WINDOWS: &str = "x86_64-pc-windows-gnu";
-const MACOS: &str = "aarch64-apple-darwin";
 
 /// Installs the tools of a step, and returns its command.
 type Step = fn() -> Result<Command, Failure>;
@@ -20,7 +19,8 @@ const STEPS: &[(&str, Step)] = &[
     ("dist", || Ok(cargo(["xtask", "dist"]))),
     ("Windows", windows),
     ("Windows tests", windows_tests),
-    ("macOS", || cross::build(MACOS, NODE_CRATES)),
+    ("macOS on ARM", || cross::build("aarch64-apple-darwin", NODE_CRATES)),
+    ("macOS on x86-64", || cross::build("x86_64-apple-darwin", NODE_CRATES)),
     ("wheel", wheel),
     ("workflows", workflows),
 ];
