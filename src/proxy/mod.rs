@@ -47,6 +47,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use overlay::{Certificate, PublishedService, Target};
+use platform::doctor::advice::list_port_users;
 use platform::host::ServiceRedirect;
 use tokio::sync::Semaphore;
 use wire::Name;
@@ -74,9 +75,9 @@ pub type Identity = (Name, Option<Version>);
 pub enum ProxyError {
     /// Another program uses the port.
     #[error(
-        "port {port} of this machine's mesh address {ip} is in use: find the program with `ss -lnp sport = :{port}` and stop it, \
+        "port {port} of this machine's mesh address {ip} is in use: find the program with `{command}` and stop it, \
          or choose another --port, which can differ from the target's",
-        port = .0.port(), ip = .0.ip()
+        port = .0.port(), ip = .0.ip(), command = list_port_users(.0.port())
     )]
     InUse(SocketAddr),
     /// Another part of a node on its own stack uses the port.
@@ -90,8 +91,9 @@ pub enum ProxyError {
     NotPermitted(SocketAddr),
     /// Another program uses the port for HTTPS.
     #[error(
-        "another program uses port {0}, which HTTPS needs: find it with `ss -ltnp sport = :{0}`, and give it the files \
-         of `hopmesh cert`, or choose another port with --https-port"
+        "another program uses port {0}, which HTTPS needs: find it with `{command}`, and give it the files \
+         of `hopmesh cert`, or choose another port with --https-port",
+        command = list_port_users(*.0)
     )]
     HttpsInUse(u16),
     /// The port for HTTPS is privileged.

@@ -18,10 +18,10 @@ pub(super) struct Permissions {
 }
 
 /// The permissions of a user with these names.
-pub(super) fn permissions_of(names: &[&str], folders: &[impl AsRef<Path>]) -> Permissions {
+pub(super) fn permissions_of(names: &[impl AsRef<str>], folders: &[impl AsRef<Path>]) -> Permissions {
     let mut permissions = Permissions::default();
     for program in read(folders).into_values().filter_map(|(_, program)| program.ok()) {
-        if names.contains(&program.user.as_str()) {
+        if names.iter().any(|name| name.as_ref() == program.user) {
             permissions.allow.extend(program.allow);
             permissions.namespaces.extend(program.namespaces);
         }

@@ -78,7 +78,7 @@ impl Gate {
     fn lists(&self, uid: u32) -> bool {
         let accounts = Accounts::read();
         let names = accounts.names_of(uid);
-        self.allow.iter().any(|user| user.parse() == Ok(uid) || names.contains(&user.as_str()))
+        self.allow.iter().any(|user| user.parse() == Ok(uid) || names.iter().any(|name| name == user))
     }
 
     /// Counts a client. Returns `None` if there are too many of its standing.

@@ -23,9 +23,9 @@ impl Accounts {
         Some(Group::from_name(name).ok()??.gid.as_raw())
     }
 
-    /// Always empty. Only the permissions of add-ons go by name, and add-ons need Linux.
-    pub fn names_of(&self, _uid: u32) -> Vec<&str> {
-        vec![]
+    /// The name of user `uid`, if there is such a user.
+    pub fn names_of(&self, uid: u32) -> Vec<String> {
+        Vec::from_iter(User::from_uid(uid.into()).ok().flatten().map(|user| user.name))
     }
 
     /// The IDs of the groups of user `uid`.

@@ -1,9 +1,10 @@
 //! The platform on macOS, beside `unix/` and `portable/`. It links no Apple framework, so Linux can build it.
 //!
-//! `launchd` and `resolver_files` use only files and programs, so their tests also run on Linux.
+//! The first three modules make no system calls of their own, so their tests also run on Linux.
 
 mod launchd;
 mod resolver_files;
+mod socket_table;
 
 #[cfg(target_os = "macos")]
 pub mod accounts;
@@ -11,6 +12,8 @@ pub mod accounts;
 pub(crate) mod clock;
 #[cfg(target_os = "macos")]
 pub(crate) mod inspect;
+#[cfg(target_os = "macos")]
+pub(crate) mod listeners;
 #[cfg(target_os = "macos")]
 pub(crate) mod process;
 #[cfg(target_os = "macos")]
