@@ -7,49 +7,44 @@
 //!
 //! A node chooses one implementation of each when it starts.
 //!
-//! | interface | does | on Linux | without privileges |
+//! | interface | does | with privileges | without |
 //! |---|---|---|---|
 //! | [`device::Device`] | reads and writes the IP packets of the mesh | [`tun::Tun`] | the library's TCP/IP stack |
 //! | [`underlay::Underlay`] | opens UDP sockets; reports addresses, routes, name servers and changes | [`open_underlay`] | the same |
 //! | [`host::Host`] | applies, repairs and undoes addresses, routes, DNS, forwarding and the kill switch | [`system_host`] | that stack |
 //!
+//! # Folders
+//!
+//! Every public module has the same name and items on every system. This file selects the implementations under four
+//! aliases. No trait describes a module: its version for Linux is the specification.
+//!
+//! | alias | has | Linux | macOS | Windows |
+//! |---|---|---|---|---|
+//! | `network` | `Underlay`, `Host`, the TUN device, polling, socket options | `linux/` | `portable/` | `portable/` |
+//! | `family` | files, locks, directories, signals, the control socket, the terminal | `unix/` | `unix/` | `windows/` |
+//! | `extras` | `doctor`, `trust`, and what only systemd or virtual wires need | `linux/` | `portable/extras/` | `portable/extras/` |
+//! | `system` | the rest, which the next table lists | `linux/` | `macos/` | `windows/` |
+//!
 //! # Porting to another system
 //!
-//! Add a folder beside `linux/`, and select it in this file with `cfg(target_os)`. It must export the names below, with
-//! the same public items. No trait describes them, so the module in `linux/` is the specification.
+//! Another Unix, such as FreeBSD, takes the column of macOS, with a folder of its own as `system`:
 //!
-//! **The library** compiles only with all of these, even for a node without a TUN device:
-//!
-//! | name | what is specific to Linux |
+//! | module | provides |
 //! |---|---|
-//! | `open_underlay` | netlink |
-//! | `system_host` | netlink, nftables and the resolver. |
-//! | `tun` | queues and offloads, which are optional. Only a VPN needs a device that works. |
-//! | `poll` | epoll, eventfd and timerfd; use kqueue |
-//! | `udp` | options for buffers and fragmentation; segmentation, which is optional. Like `stream`, it must apply [`nat64`]. |
-//! | `mark` | `SO_MARK`, which keeps the node's own datagrams out of the mesh's routes; `/proc/self/fd` |
-//! | `vwire` | TUN ioctls and epoll. `VwireDevice::adopt` may fail with `Unsupported`; `DeviceSet::new` must succeed. |
-//! | `dns`, `multicast`, `proxy`, `stream` | binding to an interface or to an absent address; `TCP_NOTSENT_LOWAT` |
-//! | `listeners` | sock_diag. A port may fail with `Unsupported`. |
-//! | `clock`, `file`, `process` | `CLOCK_BOOTTIME`; memfd and fallocate; `/proc`, prctl and real-time scheduling |
-//! | `paths`, `spare` | the directories, such as `/run` |
-//! | `durable`, `entropy`, `lock` | little or nothing |
-//! | `firewall` | nftables and iptables. A port may report no findings. |
-//! | `resolver` | The library calls only `name_servers`. |
+//! | `accounts` | the names and groups of a user |
+//! | `clock` | the time that the machine has slept, and the CPU time of a thread |
+//! | `inspect` | the process behind a control socket, free disk space, and an interface's MTU |
+//! | `listeners` | the sockets of servers, and the user of a local client |
+//! | `process` | the system's name, limits, priority, and running the other program |
+//! | `resolver` | the machine's name servers, and a `Resolver` that sends our zones to our DNS server |
+//! | `service` | the functions that [`service`] exports: installing, starting and stopping a node |
 //!
-//! **The daemon and the command line**, with `api/` and `api/cmdline/`, also need:
+//! Then follow `target_os = "macos"` and `cfg!(windows)` through `portable/` and `unix/folders.rs`: they mark socket
+//! options, paths and advice. Refuse a feature that the system lacks with a clear error, and never skip it silently. Add the
+//! target to `cargo xtask test platforms`, and let [`is_experimental`] name it until it has run. The cargo feature `portable`
+//! selects `portable/` on Linux, where the namespace tests run it.
 //!
-//! | name | what is specific to Linux |
-//! |---|---|
-//! | `accounts`, `descriptors`, `signal`, `socket`, `subprocess`, `terminal` | little or nothing |
-//! | `systemd`, `notify`, `descriptor_store` | systemd. A port may report that it is absent, and store nothing. |
-//! | `trust` | the stores of the distributions, and the NSS databases of browsers |
-//! | `doctor`, `inspect` | `/proc`, netlink, `ip`, `nft`, and the text of the advice |
-//! | `resolver` | `System` and `serve`: the root helper that changes the resolver |
-//!
-//! A port needs no `netlink`: outside this crate, only tests use it. In this crate's `Cargo.toml`, make `rtnetlink` and
-//! `zbus` dependencies of Linux only. The service files in `systemd/`, the packages, `xtask/`, the tests that need root,
-//! and the add-ons with `api/sdk/` assume Linux too.
+//! The add-ons, `systemd/`, the packages, `xtask/` and the tests that need root assume Linux.
 
 // These modules are the same on every system. They use the selected modules below.
 pub mod advice;

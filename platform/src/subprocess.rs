@@ -1,5 +1,10 @@
 //! Runs other programs on the machine, with limits on their time and their output.
 
+#![cfg_attr(
+    not(any(target_os = "linux", test)),
+    expect(dead_code, reason = "only Linux needs the async functions")
+)]
+
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Read, Write};
 use std::path::Path;

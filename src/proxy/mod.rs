@@ -47,7 +47,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use overlay::{Certificate, PublishedService, Target};
-use platform::doctor::advice::list_port_users;
+use platform::doctor::advice::{NO_REDIRECT, list_port_users};
 use platform::host::ServiceRedirect;
 use tokio::sync::Semaphore;
 use wire::Name;
@@ -105,10 +105,7 @@ pub enum ProxyError {
     )]
     OtherVersion(Name, u16),
     /// The host cannot redirect the published port.
-    #[error(
-        "that needs nftables: install it and restart the node, make the server listen on all addresses, or publish \
-         it with --to"
-    )]
+    #[error("{NO_REDIRECT} make the server listen on all addresses, or publish it with --to")]
     NoRedirect,
     /// The target is not allowed.
     #[error("{0}")]

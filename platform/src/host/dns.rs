@@ -122,18 +122,6 @@ impl fmt::Display for Zone {
     }
 }
 
-impl ResolverPlan {
-    /// The first loopback address. Queries to it fail immediately when our server is not running.
-    pub(crate) fn loopback_server(&self) -> Option<IpAddr> {
-        self.servers.iter().copied().find(IpAddr::is_loopback)
-    }
-
-    /// The first address that is not a loopback address.
-    pub(crate) fn mesh_server(&self) -> Option<IpAddr> {
-        self.servers.iter().copied().find(|server| !server.is_loopback())
-    }
-}
-
 /// The zone of a network, if `domain` is that network's search domain.
 #[must_use]
 pub fn zone_of_search_domain(domain: &str) -> Option<&str> {

@@ -30,6 +30,8 @@ pub use system::System;
 
 pub use crate::host::ResolverSettings as Settings;
 
+use std::net::IpAddr;
+
 use anyhow::Result;
 use bus::Bus;
 use helper::Request;
@@ -262,5 +264,17 @@ pub fn settings() -> Settings {
         servers: host.socket_addresses(),
         behind_stub: host.servers_behind_stub(),
         search: host.search_list(),
+    }
+}
+
+impl ResolverPlan {
+    /// The first loopback address. Queries to it fail immediately when our server is not running.
+    fn loopback_server(&self) -> Option<IpAddr> {
+        self.servers.iter().copied().find(IpAddr::is_loopback)
+    }
+
+    /// The first address that is not a loopback address.
+    fn mesh_server(&self) -> Option<IpAddr> {
+        self.servers.iter().copied().find(|server| !server.is_loopback())
     }
 }

@@ -41,6 +41,8 @@ pub mod advice {
     } else {
         "check with `scutil --dns` whether another VPN or a profile overrides the files in /etc/resolver"
     };
+    /// Why the host does not redirect a port.
+    pub const NO_REDIRECT: &str = "this system cannot redirect ports: use --userspace,";
     /// Finds the cause of an I/O error.
     pub const CHECK_DISK: &str = if IS_WINDOWS {
         "run `chkdsk`: the disk may be damaged"
