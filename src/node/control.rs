@@ -78,6 +78,8 @@ impl Control {
 pub(super) struct ControlThread {
     pub(super) control: Control,
     thread: Option<thread::JoinHandle<()>>,
+    /// The process that has the thread.
+    process: u32,
 }
 
 /// Receives the parts that the program uses directly, as soon as the node is ready.
@@ -98,7 +100,7 @@ impl ControlThread {
                 Err(error) => drop(ready.send(Err(cannot_start(error.into())))),
             }
         })?;
-        let thread = Self { control: Control(sender), thread: Some(thread) };
+        let thread = Self { control: Control(sender), thread: Some(thread), process: std::process::id() };
         let (stack, dialer) = is_ready.await.map_err(|_| Error::Stopped)??;
         Ok((thread, stack, dialer))
     }
@@ -106,6 +108,10 @@ impl ControlThread {
 
 impl Drop for ControlThread {
     fn drop(&mut self) {
+        // A forked child has this value, but not the thread.
+        if std::process::id() != self.process {
+            return std::mem::forget(self.thread.take());
+        }
         self.control.stop();
         let _panic_was_reported = self.thread.take().map(thread::JoinHandle::join);
     }

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+#[cfg(unix)]
 mod examples;
 mod lifecycle;
 mod membership;
