@@ -46,7 +46,7 @@ fn the_example_of_the_readme_calls_and_serves_a_normal_node() {
     normal.up();
     let server = normal.start(&["python3", "-u", "-m", "http.server", "8080"]);
     server.wait_stdout(DEADLINE, |text| text.find("Serving HTTP")).unwrap();
-    normal.json(&["publish", "web", "8080"]);
+    normal.json(&["publish", "web", "--port", "8080"]);
 
     let invite = format!("HOPMESH_INVITE={}", normal.invite(&[]));
     let example = machine
