@@ -56,6 +56,7 @@ impl From<RequestError> for CallError {
             | RequestError::UsesExit
             | RequestError::IsExit
             | RequestError::CutsConnection { .. }
+            | RequestError::Unsupported(_)
             | RequestError::NoDnsServer => CallErrorKind::Precondition,
             RequestError::Store(_) | RequestError::Host(_) => CallErrorKind::Internal,
         };

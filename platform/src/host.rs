@@ -47,9 +47,9 @@ pub trait Host: Send + Sync {
     /// The abilities of the machine, and the parts of the desired state that are not in effect. Makes no system call.
     fn status(&self) -> HostStatus;
 
-    /// Checks that this kind of host can forward packets for other members, as a subnet router or an exit.
-    fn check_forwarding(&self) -> Result<()> {
-        Ok(())
+    /// Why this kind of host can never provide a feature, and what to do instead. `None` if it may.
+    fn refusal(&self, _: Feature) -> Option<&'static str> {
+        None
     }
 
     /// Undoes the applied state when the node ends, and logs failures. With `is_restart`, packets for the mesh are still
@@ -66,6 +66,15 @@ pub trait Host: Send + Sync {
 
     /// Opens the kill switch with this [`KillSwitch::name`], whichever process has closed it.
     async fn open_kill_switch(&mut self, name: &str) -> Result<()>;
+}
+
+/// A feature that some systems lack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Feature {
+    /// Forwarding packets for other members, as a subnet router or an exit.
+    Forwarding,
+    /// The kill switch, which the use of an exit needs.
+    KillSwitch,
 }
 
 /// The abilities of a machine, and the parts of the desired state that are not in effect.

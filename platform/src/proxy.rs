@@ -12,7 +12,7 @@ use rustix::fd::AsFd;
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
-pub use crate::network::sockets::{admits, interfaces};
+pub use crate::network::sockets::{HAS_REDIRECTS, admits, interfaces};
 use crate::network::sockets::{prepare_server, reuse_address, share_port};
 
 /// Connections that the kernel queues until we accept them. Further clients have to retry.

@@ -70,7 +70,8 @@ impl Listeners {
     pub(crate) fn scan(&mut self, own: &[IpAddr], proxy: &ServiceProxy) -> bool {
         let before = self.found.clone();
         for protocol in before.keys().map(|(protocol, _)| *protocol).collect::<BTreeSet<_>>() {
-            let sockets = self.list(protocol);
+            let mut sockets = self.list(protocol);
+            sockets.retain(|socket| !proxy.occupies(protocol, socket.address));
             for ((_, port), listener) in self.found.range_mut((protocol, 0)..=(protocol, u16::MAX)) {
                 let at_port: Vec<ServerSocket> =
                     sockets.iter().filter(|it| it.address.port() == *port).copied().collect();

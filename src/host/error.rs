@@ -56,10 +56,13 @@ pub enum RequestError {
         "an exit must answer DNS queries at its mesh addresses: in the configuration, set `dns.enabled = true` and remove `dns.listen`"
     )]
     NoDnsServer,
+    /// This system lacks a feature.
+    #[error("{0}")]
+    Unsupported(&'static str),
     /// The change cannot be saved.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The host cannot change the kill switch, or cannot forward.
+    /// The kill switch cannot be changed.
     #[error(transparent)]
     Host(anyhow::Error),
 }

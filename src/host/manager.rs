@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use overlay::{HostAddresses, HostRoutes, Node, Selected};
 use platform::clock;
 use platform::firewall::Needs;
-use platform::host::{Host, HostError, HostState, ServiceRedirect, everything};
+use platform::host::{Feature, Host, HostError, HostState, ServiceRedirect, everything};
 use platform::listeners::{self, IncomingConnection};
 use platform::underlay::{Bridge, Underlay};
 use tokio::sync::oneshot;
@@ -448,7 +448,7 @@ impl HostManager {
         node: &mut Node,
         directory: &StateDirectory,
     ) -> Result<(), RequestError> {
-        self.host.check_forwarding().map_err(RequestError::Host)?;
+        self.require(Feature::Forwarding)?;
         self.offers.advertise(offer, node, directory)
     }
 
@@ -460,7 +460,7 @@ impl HostManager {
         directory: &StateDirectory,
     ) -> Result<(), RequestError> {
         if is_offered {
-            self.host.check_forwarding().map_err(RequestError::Host)?;
+            self.require(Feature::Forwarding)?;
         }
         if is_offered && self.desired.exit.is_closed() {
             return Err(RequestError::UsesExit);
@@ -486,6 +486,9 @@ impl HostManager {
         done: oneshot::Sender<Result<(), RequestError>>,
         node: &Node,
     ) -> Result<Option<Selected>, RequestError> {
+        if selector.is_some() {
+            self.require(Feature::KillSwitch)?;
+        }
         if selector.is_some() && self.is_exit() {
             return Err(RequestError::IsExit);
         }
@@ -493,6 +496,10 @@ impl HostManager {
         let choice = selected.as_ref().map(|selected| Choice { node: selected.node, allow_lan });
         self.exit_change = Some(ExitChange { choice, is_announced: false, done });
         Ok(selected)
+    }
+
+    fn require(&self, feature: Feature) -> Result<(), RequestError> {
+        self.host.refusal(feature).map_or(Ok(()), |reason| Err(RequestError::Unsupported(reason)))
     }
 
     /// Checks that an exit would cut no connection that has come in from outside the mesh, such as the owner's login.

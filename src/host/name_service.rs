@@ -9,6 +9,7 @@ use arc_swap::ArcSwap;
 use config::DnsHost;
 use ipnet::IpNet;
 use overlay::{HostAddresses, Node};
+use platform::dns::HAS_LOOPBACK_RANGE;
 use platform::host::{ContainerDns, PortRedirect, ResolverPlan, SHORT_NAMES_LABEL, Zone};
 use tokio::sync::mpsc;
 use wire::address::ipv6_prefix;
@@ -139,9 +140,8 @@ impl NameService {
         if let (Network::Stack(stack), None) = (&self.sources.network, &self.settings.listen) {
             return server.dns.rebind_on_stack(stack, addresses.own.iter().map(IpNet::addr), PORT);
         }
-        let loopback = IpAddr::V4(loopback_address(&own.network));
-        let usual =
-            addresses.own.iter().map(IpNet::addr).chain([loopback]).map(|ip| SocketAddr::new(ip, PORT));
+        let loopback = HAS_LOOPBACK_RANGE.then(|| IpAddr::V4(loopback_address(&own.network)));
+        let usual = addresses.own.iter().map(IpNet::addr).chain(loopback).map(|ip| SocketAddr::new(ip, PORT));
         server
             .dns
             .rebind(self.settings.listen.clone().unwrap_or_else(|| usual.collect()), server.is_redirected);

@@ -194,7 +194,7 @@ impl ProxiedService {
             target,
             sends_proxy_header: published.sends_proxy_header,
             is_shared: published.proxies_loopback,
-            is_redirected: published.proxies_loopback && !common.is_on_stack(),
+            is_redirected: published.proxies_loopback && !common.is_on_stack() && proxy::HAS_REDIRECTS,
             upstream: Arc::new(Upstream::new(published.protocol, destination, common)),
             site: None,
             problem: None,
@@ -209,6 +209,15 @@ impl ProxiedService {
             && published.is_https() == self.site.is_some()
             && published.proxies_loopback == self.is_shared
             && published.sends_proxy_header == self.sends_proxy_header
+    }
+
+    /// Whether it stands in for the server at its port, and has a socket of the system at this address.
+    pub(super) fn occupies(&self, protocol: Protocol, address: SocketAddr) -> bool {
+        let is_at =
+            |((ip, _), (port, _)): (&(IpAddr, _), &(u16, _))| (*ip, *port) == (address.ip(), address.port());
+        // On the node's own stack, its address is the unspecified one.
+        let is_of_system = !address.ip().is_unspecified();
+        self.is_shared && self.upstream.protocol == protocol && is_of_system && self.sockets.iter().any(is_at)
     }
 
     /// The redirects that clients need to reach it.

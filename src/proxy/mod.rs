@@ -345,6 +345,11 @@ impl ServiceProxy {
         self.views().any(|view| (view.protocol, view.port) == (protocol, port) && view.connections > 0)
     }
 
+    /// Whether a socket of the system at this address belongs to the proxy for a server, and not to that server.
+    pub(crate) fn occupies(&self, protocol: Protocol, address: SocketAddr) -> bool {
+        self.running.values().any(|proxied| proxied.occupies(protocol, address))
+    }
+
     /// Whether connections to the port of a service reach its target, even if another service has opened the proxy.
     #[must_use]
     pub fn serves(&self, published: &PublishedService) -> bool {

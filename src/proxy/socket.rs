@@ -16,6 +16,13 @@ pub(super) struct Flow {
     pub(super) destination: SocketAddr,
 }
 
+impl Flow {
+    /// Whether the client is in the mesh or on this machine, if the system cannot restrict a socket to them.
+    pub(super) fn is_admitted(&self) -> bool {
+        platform::proxy::admits(self.destination.ip(), self.source.ip())
+    }
+}
+
 /// Waits for TCP clients.
 pub(super) enum TcpListener {
     System(tokio::net::TcpListener),
@@ -29,7 +36,8 @@ impl TcpListener {
         loop {
             tokio::select! {
                 next = self.next() => match next {
-                    Ok((flow, incoming)) => serve(flow, incoming, &mut tasks),
+                    Ok((flow, incoming)) if flow.is_admitted() => serve(flow, incoming, &mut tasks),
+                    Ok(_) => {}
                     Err(_) => tokio::time::sleep(SOCKET_RETRY_DELAY).await,
                 },
                 Some(_) = tasks.join_next() => {}

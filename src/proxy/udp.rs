@@ -46,7 +46,8 @@ pub(super) async fn serve(listener: Arc<Bound<UdpSocket>>, upstream: Arc<Upstrea
     loop {
         tokio::select! {
             received = table.listener.socket.receive(&mut buffer) => match received {
-                Ok((length, client)) => table.forward(client, &buffer[..length]).await,
+                Ok((length, client)) if client.is_admitted() => table.forward(client, &buffer[..length]).await,
+                Ok(_) => {}
                 Err(_) => tokio::time::sleep(SOCKET_RETRY_DELAY).await,
             },
             Some(ended) = table.tasks.join_next_with_id() => if let Ok((id, ())) = ended {

@@ -10,6 +10,9 @@ use tokio::net::TcpStream;
 
 use crate::underlay::Interface;
 
+/// Whether the host may redirect a published port to a proxy, which then leaves that port free.
+pub const HAS_REDIRECTS: bool = true;
+
 /// Requests buffers beyond the administrator's limit if the process has the privilege. Any size that the kernel
 /// grants is sufficient.
 pub(crate) fn set_buffers(socket: &impl AsFd, size: usize) {

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::future::pending;
 use std::io;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
@@ -16,11 +17,16 @@ use super::diversion::Diversion;
 use super::resolver::{self, Resolver};
 use super::snapshot::{Changes, Route, Snapshot};
 use super::tun::Link;
-use crate::host::{Host, HostError, HostState, HostStatus, Journal, KillSwitch, Table, Zone, async_trait};
+use crate::host::{
+    Feature, Host, HostError, HostState, HostStatus, Journal, KillSwitch, Table, Zone, async_trait,
+};
 use crate::underlay::{NetworkChanges, is_choosable};
 
 /// Interval of the checks that no change of an address or a route causes: of the MTU, the resolver, and failed settings.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A TUN device never looks for its gateway, so the dummy address of RFC 7600 will do.
+const DUMMY_GATEWAY: Ipv4Addr = Ipv4Addr::new(192, 0, 0, 8);
 
 const NO_KILL_SWITCH: &str = "Hopmesh has no kill switch for this system, so the machine cannot use an exit: run the \
     node with --userspace, whose proxy can use one";
@@ -118,8 +124,11 @@ impl Host for Portable {
         }
     }
 
-    fn check_forwarding(&self) -> Result<()> {
-        bail!(NO_FORWARDING)
+    fn refusal(&self, feature: Feature) -> Option<&'static str> {
+        Some(match feature {
+            Feature::Forwarding => NO_FORWARDING,
+            Feature::KillSwitch => NO_KILL_SWITCH,
+        })
     }
 
     async fn undo(&mut self, _is_restart: bool, journal: &dyn Journal) {
@@ -177,20 +186,17 @@ impl Portable {
     /// Adds routes before it removes others, so that no packet leaves unencrypted in between. Tries all of them.
     fn set_routes(&mut self, index: u32, wanted: &BTreeSet<IpNet>, present: &BTreeSet<IpNet>) -> Result<()> {
         let mut manager = RouteManager::new()?;
-        let route = |prefix: &IpNet| {
-            route_manager::Route::new(prefix.addr(), prefix.prefix_len()).with_if_index(index)
-        };
         let mut outcome = Ok(());
         // macOS would delete the route of another interface for the same prefix.
         self.routes.retain(|prefix| present.contains(prefix) || wanted.contains(prefix));
         for prefix in wanted.difference(present) {
-            match manager.add(&route(prefix)) {
+            match manager.add(&route(*prefix, index)) {
                 Ok(()) => _ = self.routes.insert(*prefix),
                 Err(error) => outcome = Err(anyhow!("Cannot route {prefix} into the mesh: {error}")),
             }
         }
         for prefix in &self.routes - wanted {
-            match manager.delete(&route(&prefix)) {
+            match manager.delete(&route(prefix, index)) {
                 Ok(()) => _ = self.routes.remove(&prefix),
                 Err(error) => outcome = Err(anyhow!("Cannot remove the route to {prefix}: {error}")),
             }
@@ -226,6 +232,13 @@ impl Portable {
             )
         })
     }
+}
+
+fn route(prefix: IpNet, index: u32) -> route_manager::Route {
+    let route = route_manager::Route::new(prefix.addr(), prefix.prefix_len()).with_if_index(index);
+    // Without a gateway, Windows would reserve the last IPv4 address of the prefix for broadcasts.
+    let is_ipv4_network = prefix.addr().is_ipv4() && prefix.prefix_len() < 32 && is_choosable(&prefix);
+    if cfg!(windows) && is_ipv4_network { route.with_gateway(DUMMY_GATEWAY.into()) } else { route }
 }
 
 /// Stores the problem of a part for `status`, and logs it if it is new.

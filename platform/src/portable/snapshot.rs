@@ -43,6 +43,7 @@ pub(super) struct Address {
 pub(super) struct Route {
     pub(super) prefix: IpNet,
     pub(super) index: u32,
+    /// A router in a local network. The gateway of a tunnel does not count.
     pub(super) gateway: Option<IpAddr>,
 }
 
@@ -61,6 +62,9 @@ impl Snapshot {
         let of_interface = |index: u32| addresses.iter().filter(move |address| address.index == index);
         let mut routes: Vec<Route> = RouteManager::new()?.list()?.iter().filter_map(route).collect();
         routes.retain(|route| of_interface(route.index).next().is_some());
+        for route in &mut routes {
+            route.gateway.take_if(|_| of_interface(route.index).any(|address| address.is_tunnel));
+        }
         // Each system ranks interfaces in its own way. The source of packets to the internet reveals the winner.
         let is_preferred = |index| of_interface(index).any(|address| outward.contains(&address.own.addr()));
         routes.sort_by_key(|route| Reverse((route.prefix.prefix_len(), is_preferred(route.index))));

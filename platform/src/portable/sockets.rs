@@ -24,6 +24,9 @@ use windows as native;
 pub(super) use native::{ignore_resets, send_through, set_fragmenting};
 pub(crate) use native::{reuse_address, share_port};
 
+/// The host cannot redirect ports, so a proxy listens on the published port itself. Windows and macOS still let a server
+/// bind that port at all addresses.
+pub const HAS_REDIRECTS: bool = false;
 /// The index that stands for no particular interface.
 pub(super) const ANY_INTERFACE: u32 = 0;
 /// The smallest buffer that is worth a request, in bytes.
