@@ -29,6 +29,17 @@ pub(crate) fn programs() -> Vec<PathBuf> {
     [command].into_iter().chain(daemon).collect()
 }
 
+/// A `hopmesh` whose `hopmeshd` runs the network code of Windows and macOS.
+///
+/// # Panics
+/// If there is none.
+#[must_use]
+pub fn portable_hopmesh() -> PathBuf {
+    let path = hopmesh().with_file_name("portable").join("hopmesh");
+    assert!(path.is_file(), "there is no {}: run `cargo xtask test netns`, which builds it", path.display());
+    path
+}
+
 /// The `hopmesh` of the oldest supported version, with its add-ons in the same folder: `$HOPMESH_OLDEST_BIN`, or the
 /// one that `cargo xtask test` has built from the git history.
 ///

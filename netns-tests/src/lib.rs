@@ -58,7 +58,7 @@ mod work;
 use std::time::{Duration, Instant};
 
 pub use add_on::AddOn;
-pub use binary::{hopmesh, oldest_hopmesh};
+pub use binary::{hopmesh, oldest_hopmesh, portable_hopmesh};
 pub use booted::Booted;
 pub use capture::{Capture, captured_udp};
 pub use emulated::{EMULATED_DEADLINE, Emulated, Running};

@@ -10,6 +10,7 @@
 mod formats;
 mod nextest;
 mod platforms;
+mod portable;
 mod quick;
 mod summary;
 
@@ -153,7 +154,11 @@ fn prepare<'a>(selection: &Selection<'a>, root: Option<Privilege>) -> Result<Opt
     }
     thread::scope(|scope| {
         let installation = scope.spawn(install);
-        nextest::build()?;
+        if selection.has(Group::Netns) {
+            portable::build_around(nextest::build)?;
+        } else {
+            nextest::build()?;
+        }
         installation.join().expect("the installation does not panic")
     })?;
     Nextest::new(selection.filters).map(Some)
@@ -222,6 +227,8 @@ fn lint(selection: &Selection<'_>) -> Summary {
     deny.args(["--workspace", "--locked", "check", "--hide-inclusion-graph", "bans", "licenses", "sources"]);
     summary.check("deny", when_idle(&deny));
     summary.check("clippy", when_idle(&workspace("clippy", ["--all-targets", "--", "--deny", "warnings"])));
+    summary
+        .check("clippy portable", when_idle(portable::command("clippy").args(["--", "--deny", "warnings"])));
     let mut doc = workspace("doc", ["--no-deps"]);
     summary.check("doc", when_idle(doc.env("RUSTDOCFLAGS", "--deny warnings")));
     summary

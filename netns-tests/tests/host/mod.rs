@@ -5,6 +5,7 @@ mod coexistence;
 mod disk;
 mod emulated;
 mod firewalls;
+mod portable;
 mod priority;
 mod refusals;
 mod reload;
