@@ -50,9 +50,9 @@ impl Device for StackDevice {
         let now = clock::now();
         self.stack.change(|state| {
             let Some((offload, length)) = state.poll_packet(buffer, now) else {
-                if std::mem::take(&mut state.is_woken) {
-                    self.stack.0.wake.clear();
-                }
+                // The wake may have been set late, after the worker had already done its work.
+                state.is_woken = false;
+                self.stack.0.wake.clear();
                 return Err(ErrorKind::WouldBlock.into());
             };
             let packet = &mut buffer[..length];

@@ -29,7 +29,8 @@ impl Reassembly {
         let known = self.0.iter().position(|partial| partial.header == header);
         let position = known.unwrap_or_else(|| {
             if self.0.len() >= REASSEMBLIES_MAX {
-                self.0.pop_front();
+                let own = self.0.iter().position(|partial| partial.header.source == header.source);
+                self.0.remove(own.unwrap_or(0));
             }
             self.0.push_back(Partial { header, parts: BTreeMap::new(), length: None, started: now });
             self.0.len() - 1

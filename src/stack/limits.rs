@@ -6,8 +6,6 @@ use std::time::Duration;
 pub(super) const CONNECTIONS_MAX: usize = 4096;
 /// A peer can open a connection only while there are fewer than this, so that this node can always open its own.
 pub(super) const INCOMING_MAX: usize = 3584;
-/// Connections with one address, above which it can open no more. One member must not lock out the others.
-pub(super) const INCOMING_PER_SOURCE_MAX: usize = 2048;
 
 /// Bytes of the buffer for each direction of a connection: 140 Mbit/s at a round trip of 30 ms.
 pub(super) const BUFFER_LENGTH_MAX: usize = 512 << 10;
@@ -18,7 +16,7 @@ pub(super) const BUFFERS_BUDGET: usize = 40 << 20;
 /// That share is one in this many.
 pub(super) const BUFFER_SHARE_DIVISOR: usize = 48;
 /// The part of a buffer that was never written needs no memory. One in this many of its bytes counts, so that idle
-/// connections leave large buffers for busy ones. If all of them become busy, they need at most 200 MiB.
+/// connections leave large buffers for busy ones. If all of them become busy, the buffers need at most 200 MiB.
 pub(super) const UNUSED_BUFFER_DIVISOR: usize = 2;
 
 /// Time for the handshake of TCP. It includes that of a new session.
@@ -35,7 +33,7 @@ pub(super) const SACK_RANGES_MAX: usize = 256;
 pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 /// A connection ends if the other end is silent for this long. It outlasts a tunnel on a train.
 pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(300);
-/// The same after the stream was dropped. It is Linux's `tcp_fin_timeout`.
+/// The same after the stream was dropped and its data has arrived. It is Linux's `tcp_fin_timeout`.
 pub(super) const ORPHAN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The least time between two polls of a connection that had nothing to send, so that none can keep the worker busy.
 pub(super) const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
@@ -48,7 +46,7 @@ pub(super) const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 pub(super) const QUEUED_LENGTH_MAX: usize = 1 << 20;
 /// Bytes of datagrams that wait in one UDP socket: twice Linux's default.
 pub(super) const INBOX_LENGTH_MAX: usize = 416 << 10;
-/// Packets that are reassembled at the same time. A further one replaces the oldest.
+/// Packets that are reassembled at the same time. A further one replaces the oldest, if possible of its own source.
 pub(super) const REASSEMBLIES_MAX: usize = 64;
 /// Fragments of one packet: 64 KiB over a link with an MTU of 576 bytes.
 pub(super) const FRAGMENTS_MAX: usize = 128;

@@ -15,7 +15,7 @@ use std::time::Instant;
 use tokio::sync::mpsc;
 use wire::offload::Offload;
 
-use super::limits::{CONNECTIONS_MAX, INCOMING_MAX, INCOMING_PER_SOURCE_MAX, POLL_INTERVAL_MIN};
+use super::limits::{CONNECTIONS_MAX, INCOMING_MAX, POLL_INTERVAL_MIN};
 use super::ports::{self, Binding, Ports};
 use super::{Ends, icmp};
 use connection::{Connection, is_opening, refuse};
@@ -74,12 +74,12 @@ impl Table {
         None
     }
 
+    /// An address gets at most half of the room that the others leave, so that no member can lock them out.
     fn has_room_for(&self, source: IpAddr) -> bool {
         let count = self.connections.len() + self.unanswered.len();
+        let room = INCOMING_MAX.saturating_sub(count);
         let all = self.connections.keys().chain(self.unanswered.keys());
-        count < INCOMING_PER_SOURCE_MAX
-            || (count < INCOMING_MAX
-                && all.filter(|ends| ends.remote.ip() == source).count() < INCOMING_PER_SOURCE_MAX)
+        count < room || all.filter(|ends| ends.remote.ip() == source).count() < room
     }
 
     pub(super) fn handle_error(&mut self, ends: Ends, error: icmp::Error) {

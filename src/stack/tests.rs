@@ -1,5 +1,7 @@
 //! Two stacks, and a thread that carries their packets as the worker and the mesh would.
 
+mod by_hand;
+
 use std::iter::once;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -244,7 +246,7 @@ async fn one_source_cannot_take_all_connections() {
         device.send(offload, once(&header.write(Place::WHOLE, segment.as_flattened())[..])).unwrap();
         !take(&device).is_empty()
     };
-    assert!(!(1..=limits::INCOMING_PER_SOURCE_MAX as u16).any(|port| is_refused("10.7.0.1", port)));
+    assert!(!(1..=limits::INCOMING_MAX as u16 / 2).any(|port| is_refused("10.7.0.1", port)));
     assert!(is_refused("10.7.0.1", 60_000));
     assert!(!is_refused("10.7.0.3", 60_000));
 }

@@ -105,13 +105,22 @@ impl Connection {
 
     /// Handles a segment, and returns an immediate answer.
     pub(super) fn receive(&mut self, packet: &mut [u8], now: Instant) -> Option<Vec<u8>> {
+        if self.is_established && is_opening(packet) && self.socket(|socket| socket.is_open()) {
+            return self.segments.challenge();
+        }
         let queued = self.socket(|socket| socket.send_queue());
         self.segments.incoming(packet, queued, self.is_established, now);
         let failure =
             if self.is_established { ErrorKind::ConnectionReset } else { ErrorKind::ConnectionRefused };
-        let answer = self
-            .run(failure, now, |interface, sockets, time| link::receive(interface, sockets, packet, time));
-        answer.inspect(|answer| self.segments.remember_headers(answer))
+        let fin = segments::split_fin(packet);
+        let mut answer = None;
+        for packet in [&*packet].into_iter().chain(fin.as_deref()) {
+            let step = |interface: &mut _, sockets: &mut SocketSet<'_>, time| {
+                link::receive(interface, sockets, packet, time)
+            };
+            answer = self.run(failure, now, step).or(answer);
+        }
+        self.segments.answer(answer?)
     }
 
     /// Writes the next segment or superpacket into `buffer`. Returns its offload information and its length in bytes.
@@ -127,7 +136,10 @@ impl Connection {
         let length = self.run(ErrorKind::TimedOut, now, |interface, sockets, time| {
             link::transmit(interface, sockets, buffer, time)
         })?;
-        self.segments.outgoing(&mut buffer[..length], now)
+        self.segments.outgoing(&mut buffer[..length], now).or_else(|| {
+            self.fail(ErrorKind::ConnectionAborted);
+            self.transmit(buffer, now)
+        })
     }
 
     /// Runs smoltcp. If that ends the connection without a handshake of FINs, the reason is `failure`.
@@ -151,7 +163,7 @@ impl Connection {
         let result = catch_unwind(AssertUnwindSafe(step));
         self.is_broken = result.is_err();
         let after = self.state();
-        let is_complete = before == State::LastAck && self.socket(|socket| socket.send_queue()) == 0;
+        let is_complete = before == State::LastAck;
         if self.is_broken
             || after == State::Listen
             || (after == State::Closed && before != after && !is_complete)
@@ -168,18 +180,18 @@ impl Connection {
             self.is_established = true;
             self.socket(|socket| socket.set_timeout(Some(SILENCE_TIMEOUT.into())));
         }
-        if self.is_established && self.is_shut_down {
+        let is_sent = self.socket(|socket| socket.send_queue()) == 0;
+        // In LAST-ACK, smoltcp ignores window updates. So it must not get there with data.
+        if self.is_established && self.is_shut_down && (is_sent || self.state() != State::CloseWait) {
             self.socket(|socket| socket.close());
         }
-        if self.is_established && self.is_orphan {
-            self.socket(|socket| {
-                socket.set_keep_alive(None);
-                socket.set_timeout(Some(ORPHAN_TIMEOUT.into()));
-            });
-            // The peer must learn that nobody has read its data (RFC 2525 section 2.17).
-            if self.socket(|socket| socket.can_recv() && socket.is_open()) {
-                self.fail(ErrorKind::ConnectionAborted);
-            }
+        if self.is_established && self.is_orphan && is_sent {
+            self.socket(|socket| socket.set_keep_alive(None));
+            self.socket(|socket| socket.set_timeout(Some(ORPHAN_TIMEOUT.into())));
+        }
+        // The peer must learn that nobody has read its data (RFC 2525 section 2.17).
+        if self.is_orphan && self.socket(|socket| socket.can_recv() && socket.is_open()) {
+            self.fail(ErrorKind::ConnectionAborted);
         }
     }
 

@@ -7,7 +7,8 @@ use smoltcp::phy::{self, Checksum, DeviceCapabilities, Medium};
 use smoltcp::time::Instant;
 use smoltcp::wire::{HardwareAddress, TcpPacket};
 use wire::packet::Packet;
-use wire::transport::Transport;
+
+use super::segments::with_checksum;
 
 /// Bytes of a superpacket: as much as the worker sends in one system call.
 const SUPERPACKET_LENGTH_MAX: usize = 60 << 10;
@@ -35,10 +36,10 @@ pub(in crate::stack::tcp) fn is_opening(packet: &[u8]) -> bool {
 
 /// The reset for a segment that belongs to no connection, if it needs one.
 pub(in crate::stack::tcp) fn refuse(packet: &[u8]) -> Option<Vec<u8>> {
-    receive(&mut interface(), &mut SocketSet::new(vec![]), packet, Instant::ZERO)
+    with_checksum(receive(&mut interface(), &mut SocketSet::new(vec![]), packet, Instant::ZERO)?)
 }
 
-/// Passes a segment to smoltcp, and returns its immediate answer.
+/// Passes a segment to smoltcp, and returns its immediate answer without a checksum.
 pub(super) fn receive(
     interface: &mut Interface,
     sockets: &mut SocketSet<'_>,
@@ -49,8 +50,6 @@ pub(super) fn receive(
     let mut link = Link { input: Some(packet), output: Output::new(&mut buffer) };
     interface.poll_ingress_single(time, &mut link, sockets);
     let length = link.output.length?;
-    let packet = Packet::parse(&buffer[..length]).ok()?;
-    Transport::of(&packet, &buffer)?.complete(&packet, &mut buffer);
     Some(buffer[..length].to_vec())
 }
 

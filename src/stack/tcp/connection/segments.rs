@@ -71,37 +71,48 @@ impl Segments {
     }
 
     /// Takes a segment of smoltcp, and removes the data that was sent before. Returns its offload information and its
-    /// new length in bytes.
+    /// new length in bytes; `None` if the sender has missed data, so that the connection must end.
     pub(super) fn outgoing(&mut self, packet: &mut [u8], now: Instant) -> Option<(Offload, usize)> {
         let parsed = Packet::parse(packet).ok()?;
         let Transport { start, headers, .. } = Transport::of(&parsed, packet)?;
-        self.remember_headers(packet);
+        self.advertise(packet, start);
         let mut length = packet.len();
-        let mut tcp = TcpPacket::new_unchecked(&mut packet[start..]);
+        let tcp = TcpPacket::new_unchecked(&packet[start..]);
         let number = tcp.seq_number();
-        let is_window_probe = self.is_peer_full && length == headers + 1;
         if tcp.syn() {
             self.first = Some(number + 1);
             clamp_mss(&parsed, packet, self.mtu, false);
-        } else if let Some(position) = distance(self.first?, number).filter(|_| !is_window_probe) {
-            let repeated = self.sender.sent().saturating_sub(position);
-            if repeated > 0 {
-                tcp.set_seq_number(number + repeated);
-                let removed = repeated.min(length - headers);
-                packet.copy_within(headers + removed.., headers);
-                length -= removed;
+        }
+        let is_window_probe = self.is_peer_full && length == headers + 1;
+        if let Some(first) = self.first.filter(|_| length > headers && !is_window_probe) {
+            let repeated = distance(number, first + self.sender.sent())?;
+            let old = repeated.min(length - headers);
+            self.sender.handle_sent(&packet[headers + old..], now);
+            // What starts earlier is a keepalive, or smoltcp has missed an acknowledgement. It needs an answer.
+            if repeated > 0 && number >= first {
+                TcpPacket::new_unchecked(&mut packet[start..]).set_seq_number(number + repeated);
+                packet.copy_within(headers + old.., headers);
+                length -= old;
             }
-            self.sender.handle_sent(&packet[headers..length], now);
         }
         self.finish(&mut packet[..length])
     }
 
-    /// Notes a segment of smoltcp.
-    pub(super) fn remember_headers(&mut self, packet: &[u8]) {
-        if let Some(headers) =
-            Packet::parse(packet).ok().and_then(|ip| packet.get(..ip.payload_offset + TCP_LENGTH))
-        {
-            headers.clone_into(&mut self.headers);
+    /// Takes smoltcp's immediate answer to a segment.
+    pub(super) fn answer(&mut self, mut packet: Vec<u8>) -> Option<Vec<u8>> {
+        let parsed = Packet::parse(&packet).ok()?;
+        let transport = Transport::of(&parsed, &packet)?;
+        self.advertise(&mut packet, transport.start);
+        with_checksum(packet)
+    }
+
+    /// Narrows our window by one unit of its scale, and remembers the headers. smoltcp rounds the window down, so its end
+    /// can move backwards. It would then ignore even the acknowledgements of a peer that has used all of it.
+    fn advertise(&mut self, packet: &mut [u8], start: usize) {
+        let mut tcp = TcpPacket::new_unchecked(&mut packet[start..]);
+        tcp.set_window_len(tcp.window_len().saturating_sub(1));
+        if !tcp.rst() {
+            packet[..start + TCP_LENGTH].clone_into(&mut self.headers);
         }
     }
 
@@ -113,26 +124,34 @@ impl Segments {
     ) -> Option<(Offload, usize)> {
         let (headers, data) = buffer.split_at_mut(self.headers.len());
         let positions = self.sender.poll_retransmission(data, now)?;
+        self.write_headers(headers, positions.start)?;
+        self.finish(&mut buffer[..self.headers.len() + positions.len()])
+    }
+
+    /// The answer to a SYN. A peer that has forgotten the connection resets it, and can then use its port again
+    /// (RFC 5961 section 4.2).
+    pub(super) fn challenge(&self) -> Option<Vec<u8>> {
+        let mut packet = self.headers.clone();
+        self.write_headers(&mut packet, self.sender.sent())?;
+        set_length(&mut packet);
+        with_checksum(packet)
+    }
+
+    /// Writes the headers for the data at a position of the sender.
+    fn write_headers(&self, headers: &mut [u8], position: usize) -> Option<()> {
         headers.copy_from_slice(&self.headers);
         let mut tcp = TcpPacket::new_unchecked(headers.last_chunk_mut::<TCP_LENGTH>()?);
         tcp.set_header_len(TCP_LENGTH as u8);
         tcp.clear_flags();
         tcp.set_ack(true);
-        tcp.set_seq_number(self.first? + positions.start);
-        self.finish(&mut buffer[..self.headers.len() + positions.len()])
+        tcp.set_seq_number(self.first? + position);
+        Some(())
     }
 
     /// Sets the length of a packet, and leaves its checksum and its segmentation to the worker.
     fn finish(&self, packet: &mut [u8]) -> Option<(Offload, usize)> {
         let length = packet.len();
-        if packet[0] >> 4 == 4 {
-            let mut ip = Ipv4Packet::new_unchecked(&mut *packet);
-            ip.set_total_len(length as u16);
-            ip.fill_checksum();
-        } else {
-            let mut ip = Ipv6Packet::new_unchecked(&mut *packet);
-            ip.set_payload_len((length - ip.header_len()) as u16);
-        }
+        set_length(packet);
         let parsed = Packet::parse(packet).ok()?;
         let transport = Transport::of(&parsed, packet)?;
         let at = transport.start + transport.checksum_offset();
@@ -144,6 +163,42 @@ impl Segments {
         let segments = (length > transport.headers).then_some(segments);
         Some((Offload { checksum: Some(transport.partial_checksum()), segments }, length))
     }
+}
+
+/// Removes the FIN from a segment with data, and returns it as a segment of its own. smoltcp would accept a FIN even if it
+/// had no room for all data before it.
+pub(super) fn split_fin(packet: &mut [u8]) -> Option<Vec<u8>> {
+    let Transport { start, headers, .. } = Transport::of(&Packet::parse(packet).ok()?, packet)?;
+    let data_length = packet.len() - headers;
+    if data_length == 0 || !TcpPacket::new_unchecked(&packet[start..]).fin() {
+        return None;
+    }
+    let mut fin = packet[..headers].to_vec();
+    TcpPacket::new_unchecked(&mut packet[start..]).set_fin(false);
+    let mut tcp = TcpPacket::new_unchecked(&mut fin[start..]);
+    tcp.set_seq_number(tcp.seq_number() + data_length);
+    set_length(&mut fin);
+    Some(fin)
+}
+
+/// Makes the IP header state the length of `packet`.
+fn set_length(packet: &mut [u8]) {
+    let length = packet.len();
+    if packet[0] >> 4 == 4 {
+        let mut ip = Ipv4Packet::new_unchecked(packet);
+        ip.set_total_len(length as u16);
+        ip.fill_checksum();
+    } else {
+        let mut ip = Ipv6Packet::new_unchecked(packet);
+        ip.set_payload_len((length - ip.header_len()) as u16);
+    }
+}
+
+/// The segment with its checksum.
+pub(super) fn with_checksum(mut packet: Vec<u8>) -> Option<Vec<u8>> {
+    let parsed = Packet::parse(&packet).ok()?;
+    Transport::of(&parsed, &packet)?.complete(&parsed, &mut packet);
+    Some(packet)
 }
 
 /// The bytes from one sequence number to another; `None` if that one is earlier.
