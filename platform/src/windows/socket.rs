@@ -50,11 +50,7 @@ impl Socket {
     /// If a daemon listens there, if another user has taken the name, or the system's. The text names the pipe.
     pub fn bind(path: &Path) -> io::Result<Self> {
         let name = pipe_name(if OWN.is_administrator { PROTECTED } else { ORDINARY }, path)?;
-        let first = match create(&name, true) {
-            Err(error) if error.kind() == PermissionDenied => take_over(&name),
-            created => created,
-        };
-        let first = first.map_err(|error| {
+        let first = claim(&name).map_err(|error| {
             io::Error::new(error.kind(), format!("cannot create the control pipe {name}: {error}"))
         })?;
         Ok(Self { name, waiting: Mutex::new(first) })
@@ -152,15 +148,18 @@ fn create(name: &str, is_first: bool) -> io::Result<NamedPipeServer> {
     unsafe { options.create_with_security_attributes_raw(name, (&raw mut attributes).cast()) }
 }
 
-/// Continues the pipe of a daemon that has ended. A pipe exists until its last client has closed it.
-fn take_over(name: &str) -> io::Result<NamedPipeServer> {
+/// Creates the first instance of a pipe, or continues that of a daemon that has ended: a pipe exists until its last
+/// client has closed it.
+fn claim(name: &str) -> io::Result<NamedPipeServer> {
+    let in_use = |reason| Err(io::Error::new(AddrInUse, reason));
     let has_listener = ClientOptions::new().open(name).is_ok();
-    match create(name, false) {
+    match create(name, true).or_else(|_| create(name, false)) {
         Ok(pipe) if is_trusted(pipe.as_handle())? => match has_listener {
-            true => Err(io::Error::new(AddrInUse, "a daemon is already running")),
+            true => in_use("a daemon is already running"),
             false => Ok(pipe),
         },
-        _ => Err(io::Error::new(AddrInUse, "another user has taken its name: choose another --state-dir")),
+        Err(error) if error.kind() != PermissionDenied => Err(error),
+        Ok(_) | Err(_) => in_use("another user has taken its name: choose another --state-dir"),
     }
 }
 

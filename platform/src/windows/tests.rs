@@ -1,6 +1,6 @@
 //! These tests need an administrator, because they write to the registry. `netns-tests/tests/platforms/wine.rs` runs them.
 
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -109,6 +109,9 @@ fn a_client_has_an_owner_only_while_its_socket_exists() {
         let tcp = TcpStream::connect(server).unwrap();
         assert!(listeners::list(Protocol::Tcp).unwrap().iter().any(|socket| socket.address == server));
         let udp = UdpSocket::bind(address).unwrap();
+        // Wine knows the process of a socket only after its first use.
+        (&tcp).write_all(b"hello").unwrap();
+        udp.send_to(b"hello", server).unwrap();
         let sender = udp.local_addr().unwrap();
         assert_eq!(
             listeners::owner(Protocol::Tcp, tcp.local_addr().unwrap(), server).unwrap(),
