@@ -170,7 +170,12 @@ impl<D: Device> Opened<D> {
             }
             (None, Some(invite)) => {
                 crate::reach::nat64::discover(&*underlay, &name).await;
-                let reached = underlay.reached_beside(&name).await?;
+                let mut reached = underlay.reached_beside(&name).await?;
+                let is_userspace = matches!(interface.network, net::Network::Stack(_));
+                if is_userspace && consent::is_connected_to(&invite.network, &reached) {
+                    // The machine's owner has accepted this network already, so its traces are no conflict.
+                    reached = Reached::default();
+                }
                 let lan = match params.settings.lan.enabled {
                     true => MulticastClient::new(&underlay.lan_interfaces().await?),
                     false => MulticastClient::default(),

@@ -48,6 +48,23 @@ pub(crate) fn check_range(own: &Claims, reached: Reached, settings: &Settings) -
     }
 }
 
+/// Whether another node has connected this machine to `network` with a TUN device. A node in userspace can run beside it.
+pub(crate) fn is_connected_to(network: &NetworkId, reached: &Reached) -> bool {
+    let own = IpNet::V6(ipv6_prefix(network));
+    reached.attached.iter().any(|prefix| own.contains(prefix))
+}
+
+/// Removes the network's own prefixes from those of the machine, if [`is_connected_to`] explains them.
+pub(super) fn ignore_own_network(reached: &mut Reached, own: &Claims) {
+    if !is_connected_to(&own.network, reached) {
+        return;
+    }
+    let ranges = own.network_prefixes();
+    for prefixes in [&mut reached.attached, &mut reached.local, &mut reached.routed] {
+        prefixes.retain(|prefix| !ranges.contains(prefix));
+    }
+}
+
 /// The networks and name servers that the machine reaches without this mesh.
 pub(super) fn host_networks(reached: Reached, network: &NetworkId) -> HostNetworks {
     let Reached {

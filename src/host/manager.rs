@@ -14,7 +14,7 @@ use wire::record::AdvertisedRoute;
 use wire::{Claims, NodeId};
 
 use super::RequestError;
-use super::consent::{host_networks, invited_ranges};
+use super::consent::{host_networks, ignore_own_network, invited_ranges};
 use super::desired::{Desired, MeshInterface, Stage};
 use super::dns_entries::{DnsEntryView, underlay_hosts};
 use super::exit::Choice;
@@ -149,7 +149,7 @@ impl HostManager {
         node: &mut Node,
         directory: &StateDirectory,
     ) {
-        let reached = match underlay.reached_beside(&self.desired.interface.name).await {
+        let mut reached = match underlay.reached_beside(&self.desired.interface.name).await {
             Ok(reached) => reached,
             Err(error) => return tracing::warn!("{error}; using the previous list of routes"),
         };
@@ -158,6 +158,9 @@ impl HostManager {
             self.desired.routes.bridges.clone_from(&reached.bridges);
             self.desired.routes.exit_bypass = self.desired.exit.bypass();
             self.is_outdated = true;
+        }
+        if self.desired.names.is_userspace() {
+            ignore_own_network(&mut reached, node.claims());
         }
         let mut networks = host_networks(reached, &node.claims().network);
         if node.claims().roles.is_public() {

@@ -22,6 +22,15 @@ fn a_node_without_privileges_answers_pings_and_names_and_keeps_its_mode() {
 }
 
 #[test]
+fn a_node_in_userspace_joins_beside_a_member_with_a_tun_device() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    a.up();
+    let (joined, _node) = a.run_node_in("home", &["join", &a.invite(&[]), "--userspace", "--node-name", "b"]);
+    a.await_ping(joined.v4.into(), DEADLINE);
+}
+
+#[test]
 fn a_user_without_a_home_finds_the_node_and_trusts_no_planted_directory() {
     let lab = Lab::new();
     let a = lab.machine("a");
