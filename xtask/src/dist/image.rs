@@ -22,7 +22,10 @@ const RELEASE: &str = "bookworm";
 const FILL: &str = r#"umask 022
 cp -a "$1"/lib* "$1/usr" .
 find usr/share -mindepth 1 ! -type d ! -name copyright -delete
-rm -r usr/lib/*/gconv
+# nft does not need these libraries.
+for part in gconv libc_malloc_debug libgcc_s libm.so libmvec libnsl libnss_ libresolv libthread_db libtic; do
+    rm -rf lib/*/$part* usr/lib/*/$part*
+done
 find . -type d -empty -delete
 install -D -t etc "$1/etc/protocols" "$1/etc/services" --mode=644
 install -D -t usr/bin "$0"/usr/bin/*
