@@ -114,14 +114,18 @@ struct Wine {
 impl Wine {
     fn boot(machine: Machine) -> Self {
         let mut wine = Self { machine, server: None };
-        fs::create_dir(wine.prefix()).unwrap();
+        // The first program installs Wine. On a busy machine, a service needs more than the default of 10 s to start.
+        let set_timeout =
+            r"wine reg add 'HKLM\System\CurrentControlSet\Control' /v ServicesPipeTimeout /d 80000";
+        let install = format!("{set_timeout} >/dev/null 2>&1 && wineserver --wait");
+        let _ = wine.spawn(&["sh", "-c", &install]).done(10 * DEADLINE).ok();
         wine.server = Some(wine.spawn(&["wineserver", "--foreground", "--persistent"]));
         // Another program would start a second server.
         wait_until("the server of Wine runs", DEADLINE, || {
             wine.spawn(&["wineserver", "--kill=0"]).done(DEADLINE).code.filter(|code| *code == 0)
         });
         // The services of Wine would keep the output open.
-        let _ = wine.spawn(&["sh", "-c", "wine wineboot --init >/dev/null 2>&1"]).done(10 * DEADLINE).ok();
+        let _ = wine.spawn(&["sh", "-c", "wine wineboot >/dev/null 2>&1"]).done(10 * DEADLINE).ok();
         wine.compile("random.c", "windows/system32/bcryptprimitives.dll", &["-shared"]);
         wine.compile("user.c", "user.exe", &[]);
         fs::create_dir(wine.path("Hopmesh")).unwrap();
