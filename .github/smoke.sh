@@ -50,7 +50,7 @@ eventually fetch --proxy socks5h://127.0.0.1:1080 http://wiki.home.internal:8002
 host down
 host up
 eventually fetch http://web.home.internal:8001/
-eventually host doctor
+host doctor
 
 guest leave
 host leave --force

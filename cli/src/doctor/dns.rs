@@ -106,7 +106,8 @@ fn judge(facts: &DnsFacts) -> Outcome {
                 "check whether a firewall on this machine drops port 53, or another program uses it; the daemon's log shows which",
             );
         }
-        Ok(answered) if answered != own => {
+        // The server omits the IPv6 address while this machine publishes a server that listens only on IPv4.
+        Ok(answered) if answered.is_empty() || !answered.is_subset(own) => {
             return Outcome::failed(
                 format!(
                     "the daemon's DNS server returns {} for {name}, but the node has {}",
@@ -176,6 +177,7 @@ mod tests {
         let no_dns = Trouble { reason: "nsswitch.conf has no DNS".to_owned(), to_do: String::new() };
         assert_eq!(judge(&healthy()).word(), "ok");
         assert_eq!(judge(&DnsFacts { host: Ok(set(&["10.77.0.1"])), ..healthy() }).word(), "ok");
+        assert_eq!(judge(&DnsFacts { server: Ok(set(&["10.77.0.1"])), ..healthy() }).word(), "ok");
         for (facts, word) in [
             (DnsFacts { server: Err("10.77.0.1:53: no answer".to_owned()), ..healthy() }, "no answer"),
             (DnsFacts { server: Ok(set(&[])), ..healthy() }, "returns nothing"),
