@@ -133,6 +133,9 @@ impl Wine {
             let copied = fs::copy(Path::new(BUILT).join(program), wine.path("Hopmesh").join(program));
             copied.expect("`cargo xtask test platforms` builds the programs");
         }
+        // Otherwise a node that syncs its state would wait for the 800 MB above, and so would the server of Wine.
+        let _ =
+            wine.spawn(&["sync", "--file-system", wine.prefix().to_str().unwrap()]).done(10 * DEADLINE).ok();
         wine
     }
 
@@ -174,6 +177,12 @@ impl Wine {
 
 impl Drop for Wine {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!(
+                "{}",
+                fs::read_to_string(self.path("ProgramData/hopmesh/logs/home.log")).unwrap_or_default()
+            );
+        }
         // Unlike the signal that ends a `Process`, this also ends the programs that only sleep.
         let _ended = self.spawn(&["wineserver", "--kill"]).done(DEADLINE);
     }
