@@ -52,6 +52,13 @@ impl Callers {
         table.clients.iter().filter(|(key, _)| is_wanted(key)).map(|(_, client)| *client).collect()
     }
 
+    /// Whether a socket of the proxy sends from `source` to `server`. It is known before it sends its first byte.
+    #[must_use]
+    pub fn contains(&self, protocol: Protocol, source: SocketAddr, server: SocketAddr) -> bool {
+        let flow = Flow { source: canonical(source), destination: canonical(server) };
+        self.0.borrow().clients.contains_key(&(flow, protocol))
+    }
+
     /// Announces a socket that is about to connect.
     pub(super) fn reserve(&self) -> Entry {
         self.0.send_modify(|table| table.connecting += 1);

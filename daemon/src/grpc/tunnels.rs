@@ -2,6 +2,7 @@
 
 use std::future::ready;
 use std::net::SocketAddr;
+use std::ops::Range;
 
 use futures_util::StreamExt;
 use futures_util::stream::{once, poll_fn};
@@ -12,6 +13,9 @@ use super::convert::{invalid, shutting_down};
 use super::{Replies, Reply};
 use crate::control_thread::ControlThread;
 use crate::local_proxy::Tunnels;
+
+/// Ports that need a privilege, which the daemon may have and its caller may lack.
+const PRIVILEGED_PORTS: Range<u16> = 1..1024;
 
 /// The service, for one user.
 pub(super) struct TunnelService {
@@ -32,6 +36,11 @@ impl api::tunnels_server::Tunnels for TunnelService {
             return Err(invalid(format!(
                 "other machines can reach {listen}: add `--allow everyone` if they should"
             )));
+        }
+        if !may_listen(self.caller, listen.port()) {
+            return Err(Status::permission_denied(
+                "only root may forward this port: choose one above 1023, or use sudo",
+            ));
         }
         let opened = self.tunnels(request.allow).await?.forward(listen, to, protocol).await;
         let (listen, mut problems) = opened.map_err(failed)?;
@@ -58,6 +67,23 @@ impl TunnelService {
     }
 }
 
+fn may_listen(caller: Option<u32>, port: u16) -> bool {
+    let is_owner = caller.is_some_and(|uid| uid == 0 || uid == platform::process::effective_uid());
+    is_owner || !PRIVILEGED_PORTS.contains(&port)
+}
+
 fn failed(error: anyhow::Error) -> Status {
     Status::failed_precondition(format!("{error:#}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_operator_cannot_borrow_the_daemons_right_to_low_ports() {
+        let operator = Some(platform::process::effective_uid() + 1);
+        assert_eq!([0, 22, 1023, 1024].map(|port| may_listen(operator, port)), [true, false, false, true]);
+        assert!(may_listen(Some(0), 22));
+    }
 }

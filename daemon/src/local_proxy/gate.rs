@@ -1,14 +1,16 @@
 //! Decides who may use a local port, and for which targets. The kernel names the owner of each client's socket.
 //!
 //! **Must never** admit a client whose owner is unknown, unless everyone is allowed; or connect to this machine for
-//! another user, because the server there, which may be the proxy itself, would see the node's own user.
+//! another user, because the server there would see the node's own user; or take a socket of the node itself for the
+//! owner's, because it carries the traffic of others.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use hopmesh::dial::Dialer;
 use hopmesh::net::{Connection, Datagrams};
+use hopmesh::proxy::Callers;
 use platform::accounts::Accounts;
 use platform::{listeners, process};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -30,16 +32,20 @@ pub(super) enum Standing {
     Stranger,
 }
 
-/// Counts the clients of all ports, by their standing.
-#[derive(Clone)]
-pub(super) struct Quotas([Arc<Semaphore>; 3]);
+/// A port of the node that must not be its own client or target.
+pub(super) type OwnPort = (Protocol, u16);
 
-impl Default for Quotas {
+/// What all gates share.
+pub(super) struct Shared {
+    /// Counts the clients, by their standing.
+    quotas: [Arc<Semaphore>; 3],
+    own_ports: Mutex<Vec<Weak<OwnPort>>>,
+}
+
+impl Default for Shared {
     fn default() -> Self {
-        Self(
-            [OWNER_CLIENTS_MAX, ALLOWED_CLIENTS_MAX, STRANGER_CLIENTS_MAX]
-                .map(|max| Arc::new(Semaphore::new(max))),
-        )
+        let limits = [OWNER_CLIENTS_MAX, ALLOWED_CLIENTS_MAX, STRANGER_CLIENTS_MAX];
+        Self { quotas: limits.map(|max| Arc::new(Semaphore::new(max))), own_ports: Mutex::default() }
     }
 }
 
@@ -47,7 +53,9 @@ impl Default for Quotas {
 #[derive(Clone)]
 pub(super) struct Gate {
     pub(super) dialer: Dialer,
-    quotas: Quotas,
+    shared: Arc<Shared>,
+    /// The sockets of published services. Empty for a fixed target: publishing its port shares nothing else.
+    callers: Callers,
     /// Names or IDs of users, or "everyone".
     allow: Arc<[String]>,
     /// Whether an operator has chosen the target, which may therefore be this machine.
@@ -55,23 +63,50 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    pub(super) fn of_proxy(dialer: Dialer, quotas: Quotas, allow: Vec<String>) -> Self {
-        Self { dialer: dialer.for_any_program(), quotas, allow: allow.into(), has_fixed_target: false }
+    pub(super) fn of_proxy(
+        dialer: Dialer,
+        shared: Arc<Shared>,
+        callers: Callers,
+        allow: Vec<String>,
+    ) -> Self {
+        Self {
+            dialer: dialer.for_any_program(),
+            shared,
+            callers,
+            allow: allow.into(),
+            has_fixed_target: false,
+        }
     }
 
-    pub(super) fn of_tunnel(dialer: Dialer, quotas: Quotas, allow: Vec<String>) -> Self {
-        Self { dialer, quotas, allow: allow.into(), has_fixed_target: true }
+    pub(super) fn of_tunnel(dialer: Dialer, shared: Arc<Shared>, allow: Vec<String>) -> Self {
+        Self { dialer, shared, callers: Callers::default(), allow: allow.into(), has_fixed_target: true }
+    }
+
+    /// Notes a port as the node's own, until the result is dropped.
+    pub(super) fn claim(&self, port: OwnPort) -> Arc<OwnPort> {
+        let port = Arc::new(port);
+        let mut ports = self.shared.own_ports.lock().unwrap_or_else(PoisonError::into_inner);
+        ports.retain(|port| port.strong_count() > 0);
+        ports.push(Arc::downgrade(&port));
+        port
+    }
+
+    fn is_own(&self, port: OwnPort) -> bool {
+        let ports = self.shared.own_ports.lock().unwrap_or_else(PoisonError::into_inner);
+        ports.iter().filter_map(Weak::upgrade).any(|own| *own == port)
     }
 
     /// The standing of the user whose socket at `client` has sent something to ours at `server`.
     pub(super) fn standing(&self, protocol: Protocol, client: SocketAddr, server: SocketAddr) -> Standing {
+        let is_node =
+            self.callers.contains(protocol, client, server) || self.is_own((protocol, client.port()));
         let owner = listeners::owner(protocol, client, server)
             .inspect_err(|error| tracing::debug!(%client, %error, "cannot identify a local client"));
-        match owner {
-            Ok(uid) if uid == 0 || uid == process::effective_uid() => Standing::Owner,
+        match owner.ok().filter(|_| !is_node) {
+            Some(uid) if uid == 0 || uid == process::effective_uid() => Standing::Owner,
             _ if self.allow.iter().any(|user| user == config::Proxy::EVERYONE) => Standing::Allowed,
-            Ok(uid) if self.lists(uid) => Standing::Allowed,
-            Ok(_) | Err(_) => Standing::Stranger,
+            Some(uid) if self.lists(uid) => Standing::Allowed,
+            Some(_) | None => Standing::Stranger,
         }
     }
 
@@ -83,7 +118,7 @@ impl Gate {
 
     /// Counts a client. Returns `None` if there are too many of its standing.
     pub(super) fn admit(&self, standing: Standing) -> Option<Client> {
-        let permit = self.quotas.0[standing as usize].clone().try_acquire_owned().ok()?;
+        let permit = self.shared.quotas[standing as usize].clone().try_acquire_owned().ok()?;
         Some(Client { gate: self.clone(), standing, _permit: permit })
     }
 }
@@ -96,6 +131,12 @@ pub(super) struct Client {
 }
 
 impl Client {
+    /// Identifies a TCP client again after its first byte: only then is a socket of a published service known.
+    pub(super) fn confirm(self, client: SocketAddr, server: SocketAddr) -> Option<Self> {
+        let standing = self.gate.standing(Protocol::Tcp, client, server);
+        if standing == self.standing { Some(self) } else { self.gate.admit(standing) }
+    }
+
     /// Fails with `PermissionDenied` if the user may not use the port.
     pub(super) fn check(&self) -> io::Result<()> {
         if self.standing != Standing::Stranger {
@@ -108,13 +149,13 @@ impl Client {
 
     /// Opens a TCP connection for this user.
     pub(super) async fn connect(&self, host: &str, port: u16) -> io::Result<Connection> {
-        self.gate.dialer.connect_any(&self.resolve(host).await?, port).await
+        self.gate.dialer.connect_any(&self.resolve(host, (Protocol::Tcp, port)).await?, port).await
     }
 
     /// Opens a UDP socket for this user, and returns it with the address of the target.
     pub(super) async fn connect_udp(&self, host: &str, port: u16) -> io::Result<(Datagrams, SocketAddr)> {
         let mut outcome = Err(ErrorKind::NotFound.into());
-        for address in self.resolve(host).await? {
+        for address in self.resolve(host, (Protocol::Udp, port)).await? {
             let target = SocketAddr::new(address, port);
             outcome = self.gate.dialer.network().connect_udp(target).await.map(|socket| (socket, target));
             if outcome.is_ok() {
@@ -124,13 +165,14 @@ impl Client {
         outcome
     }
 
-    async fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>> {
+    async fn resolve(&self, host: &str, port: OwnPort) -> io::Result<Vec<IpAddr>> {
         self.check()?;
         let mut addresses = self.gate.dialer.resolve(host).await?;
-        let is_trusted = self.standing == Standing::Owner || self.gate.has_fixed_target;
+        let is_trusted =
+            (self.standing == Standing::Owner || self.gate.has_fixed_target) && !self.gate.is_own(port);
         addresses.retain(|address| is_trusted || is_elsewhere(*address));
         if addresses.is_empty() {
-            let message = format!("{host} is this machine: connect to it without the proxy");
+            let message = format!("{host} is this machine: connect to it directly");
             return Err(io::Error::new(ErrorKind::PermissionDenied, message));
         }
         Ok(addresses)

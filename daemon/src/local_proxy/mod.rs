@@ -16,13 +16,16 @@ mod udp;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
+use anyhow::Context;
 use hopmesh::driver::Driver;
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
+use wire::service::Protocol;
 
-use gate::{Client, Gate, Quotas};
+use gate::{Client, Gate, OwnPort, Shared};
 pub(crate) use tunnel::Tunnels;
 
 /// The usual port of SOCKS, and the next ones, so that a second node gets the same port at each start.
@@ -33,7 +36,7 @@ const DEFAULT_PORTS: RangeInclusive<u16> = 1080..=1089;
 pub(crate) struct LocalProxy {
     /// Dropping the sender stops the thread.
     thread: Option<(Handle, oneshot::Sender<()>)>,
-    quotas: Quotas,
+    shared: Arc<Shared>,
     /// The settings of `port`.
     settings: Option<config::Proxy>,
     port: Option<Port>,
@@ -43,6 +46,7 @@ pub(crate) struct LocalProxy {
 /// The open port of the proxy.
 struct Port {
     listener: TcpListener,
+    _claim: Arc<OwnPort>,
     /// Dropping the sender closes the connections.
     _stop: oneshot::Sender<()>,
 }
@@ -73,8 +77,10 @@ impl LocalProxy {
     }
 
     fn serve(&mut self, listener: TcpListener, driver: &Driver) -> io::Result<()> {
-        let gate =
-            Gate::of_proxy(driver.dialer(), self.quotas.clone(), driver.settings().proxy.allow.clone());
+        let callers = driver.services.proxy().callers();
+        let allow = driver.settings().proxy.allow.clone();
+        let gate = Gate::of_proxy(driver.dialer(), self.shared.clone(), callers, allow);
+        let claim = gate.claim((Protocol::Tcp, listener.local_addr()?.port()));
         let runtime = self.runtime()?;
         let _entered = runtime.enter();
         let accepting = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
@@ -86,7 +92,7 @@ impl LocalProxy {
             }
         });
         tracing::info!(address = %listener.local_addr()?, "the proxy is running");
-        self.port = Some(Port { listener, _stop: stop });
+        self.port = Some(Port { listener, _claim: claim, _stop: stop });
         Ok(())
     }
 
@@ -100,7 +106,7 @@ impl LocalProxy {
         let users = allow.into_iter().chain(caller.map(|uid| uid.to_string())).collect();
         Ok(Tunnels {
             runtime: self.runtime()?,
-            gate: Gate::of_tunnel(driver.dialer(), self.quotas.clone(), users),
+            gate: Gate::of_tunnel(driver.dialer(), self.shared.clone(), users),
         })
     }
 
@@ -133,13 +139,24 @@ impl LocalProxy {
 
 fn listen_at_default() -> io::Result<TcpListener> {
     let listen = |port| platform::proxy::listen((Ipv4Addr::LOCALHOST, port).into(), None);
-    DEFAULT_PORTS.into_iter().find_map(|port| listen(port).ok()).map_or_else(|| listen(0), Ok)
+    let listener =
+        DEFAULT_PORTS.into_iter().find_map(|port| listen(port).ok()).map_or_else(|| listen(0), Ok)?;
+    let usual = *DEFAULT_PORTS.start();
+    let port = listener.local_addr()?.port();
+    if port != usual {
+        tracing::warn!(
+            "another program has port {usual}: tell your programs that the proxy is at port {port}"
+        );
+    }
+    Ok(listener)
 }
 
 /// Serves one connection to the proxy. Its first byte tells the protocol.
 async fn serve_client(stream: TcpStream, client: Client, gate: Gate) -> anyhow::Result<()> {
     let mut first = [0];
     tokio::time::timeout(tcp::REQUEST_TIMEOUT, stream.peek(&mut first)).await??;
+    let client =
+        client.confirm(stream.peer_addr()?, stream.local_addr()?).context("too many local clients")?;
     match first {
         [fast_socks5::consts::SOCKS5_VERSION] => socks::serve(stream, client, gate).await,
         _ => http::serve(stream, client).await,

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -40,11 +40,11 @@ impl Tunnels {
             let _has_room = problems.try_send(error.to_string());
         }
         let _entered = runtime.enter();
-        let refusal = || format!("cannot listen at {listen}: choose another port");
+        let refusal = |error| anyhow!("cannot listen at {listen} ({error}): choose a free port above 1023");
         let address = match protocol {
             Protocol::Tcp => {
                 let listener =
-                    TcpListener::from_std(platform::proxy::listen(listen, None).with_context(refusal)?)?;
+                    TcpListener::from_std(platform::proxy::listen(listen, None).map_err(refusal)?)?;
                 let address = listener.local_addr()?;
                 runtime.spawn(async move {
                     let serve = |stream, client| forward_client(stream, client, to.clone(), problems.clone());
@@ -56,8 +56,7 @@ impl Tunnels {
                 address
             }
             Protocol::Udp => {
-                let socket =
-                    UdpSocket::from_std(platform::proxy::receive(listen, None).with_context(refusal)?)?;
+                let socket = UdpSocket::from_std(platform::proxy::receive(listen, None).map_err(refusal)?)?;
                 let address = socket.local_addr()?;
                 runtime.spawn(async move {
                     tokio::select! {

@@ -30,7 +30,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Where the datagrams of a port go.
 pub(super) enum Target {
     Fixed(HostPort),
-    /// Each datagram starts with the header of SOCKS5.
+    /// Each datagram starts with the header of SOCKS5. Only the first admitted socket may send.
     InHeader,
 }
 
@@ -47,6 +47,9 @@ struct Flow {
 /// Forwards the datagrams of one port, forever. Dropping the future ends its flows.
 pub(super) async fn serve(socket: UdpSocket, gate: &Gate, target: Target) -> io::Result<()> {
     let server = socket.local_addr()?;
+    let _claim = gate.claim((Protocol::Udp, server.port()));
+    let has_header = matches!(target, Target::InHeader);
+    let mut only_source = None;
     let socket = Arc::new(socket);
     let mut flows: BTreeMap<FlowKey, Flow> = BTreeMap::new();
     let mut tasks = JoinSet::new();
@@ -58,6 +61,9 @@ pub(super) async fn serve(socket: UdpSocket, gate: &Gate, target: Target) -> io:
         };
         // Windows reports here that an earlier client has ended.
         let Ok((length, source)) = received else { continue };
+        if only_source.is_some_and(|only| only != source) {
+            continue;
+        }
         let Some((to, payload)) = target.parse(&buffer[..length]).await else { continue };
         let key = (source, to);
         let identify = || gate.standing(Protocol::Udp, source, server);
@@ -66,7 +72,7 @@ pub(super) async fn serve(socket: UdpSocket, gate: &Gate, target: Target) -> io:
             let standing = identify();
             let Some(client) = gate.admit(standing).filter(|client| client.check().is_ok()) else { continue };
             let (outbound, waiting) = mpsc::channel(WAITING_MAX);
-            let has_header = matches!(target, Target::InHeader);
+            only_source = has_header.then_some(source);
             tasks.spawn(carry(client, key.clone(), waiting, socket.clone(), has_header));
             flow = Some(Flow { outbound, standing, checked: Instant::now() });
             make_room(&mut flows);

@@ -26,6 +26,8 @@ const REQUEST_LENGTH: u32 = 72;
 const DATAGRAM_LENGTH_MAX: usize = 32 * 1024;
 /// `INET_DIAG_MARK` in linux/inet_diag.h: the attribute with the mark of a socket.
 const MARK_ATTRIBUTE: u16 = 15;
+/// `INET_DIAG_SKV6ONLY`: the attribute that says whether an IPv6 socket leaves its port free in IPv4.
+const V6_ONLY_ATTRIBUTE: u16 = 11;
 /// An SSH server keeps its sessions when it stops listening.
 const SSH_PORT: u16 = 22;
 
@@ -86,18 +88,29 @@ pub fn incoming() -> io::Result<Vec<IncomingConnection>> {
 pub fn owner(protocol: Protocol, client: SocketAddr, server: SocketAddr) -> io::Result<u32> {
     let client = SocketAddr::new(client.ip().to_canonical(), client.port());
     let server = SocketAddr::new(server.ip().to_canonical(), server.port());
-    let mut owners = match protocol {
-        Protocol::Tcp => Vec::from_iter(tcp_owner(client, server)?),
+    let owner = match protocol {
+        Protocol::Tcp => tcp_owner(client, server)?,
         // A datagram from another machine may have the port of a local socket that is bound to all addresses.
-        Protocol::Udp if !client.ip().is_loopback() => vec![],
-        Protocol::Udp => dump_states(libc::IPPROTO_UDP, u32::MAX, |message| {
-            let local = address(message, LOCAL_ADDRESS, LOCAL_PORT)?;
-            let may_send = local == client || (local.ip().is_unspecified() && local.port() == client.port());
-            field(message, UID).map(u32::from_ne_bytes).filter(|_| may_send)
-        })?,
+        Protocol::Udp if !client.ip().is_loopback() => None,
+        Protocol::Udp => udp_owner(client, server)?,
     };
-    owners.dedup();
-    if let [owner] = owners[..] { Ok(owner) } else { Err(io::ErrorKind::NotFound.into()) }
+    owner.ok_or_else(|| io::ErrorKind::NotFound.into())
+}
+
+/// With `IP_PKTINFO`, any socket can send from any loopback address. So all sockets with the client's port must belong to
+/// one user, and one of them must be able to send such a datagram without that option.
+fn udp_owner(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> {
+    let sockets = dump_states(libc::IPPROTO_UDP, u32::MAX, |message| {
+        let local = address(message, LOCAL_ADDRESS, LOCAL_PORT).filter(|it| it.port() == client.port())?;
+        let remote = address(message, REMOTE_ADDRESS, REMOTE_PORT)?;
+        let has_family =
+            local.is_ipv4() == client.is_ipv4() || attribute(message, V6_ONLY_ATTRIBUTE) == Some([0]);
+        let has_source = local == client || (local.ip().is_unspecified() && has_family);
+        let may_send = has_source && (remote.port() == 0 || remote == server);
+        Some((u32::from_ne_bytes(field(message, UID)?), may_send))
+    })?;
+    let sender = sockets.iter().find_map(|(uid, may_send)| may_send.then_some(*uid));
+    Ok(sender.filter(|sender| sockets.iter().all(|(uid, _)| uid == sender)))
 }
 
 /// Asks for one connection. A dump would walk the kernel's whole table.
@@ -202,13 +215,18 @@ fn address(message: &[u8], ip_offset: usize, port_offset: usize) -> Option<Socke
     Some(SocketAddr::new(ip, u16::from_be_bytes(field(message, port_offset)?)))
 }
 
-/// The mark of a socket. The kernel reveals it only to `CAP_NET_ADMIN`. Each attribute starts with its length and type.
+/// The mark of a socket. The kernel reveals it only to `CAP_NET_ADMIN`.
 fn mark(message: &[u8]) -> Option<u32> {
+    attribute(message, MARK_ATTRIBUTE).map(u32::from_ne_bytes)
+}
+
+/// The value of an attribute. Each starts with its length and type.
+fn attribute<const N: usize>(message: &[u8], kind: u16) -> Option<[u8; N]> {
     let mut at = ATTRIBUTES;
-    while u16::from_ne_bytes(field(message, at + 2)?) != MARK_ATTRIBUTE {
+    while u16::from_ne_bytes(field(message, at + 2)?) != kind {
         at += usize::from(u16::from_ne_bytes(field(message, at)?)).max(1).next_multiple_of(4);
     }
-    field(message, at + 4).map(u32::from_ne_bytes)
+    field(message, at + 4)
 }
 
 fn field<const N: usize>(message: &[u8], offset: usize) -> Option<[u8; N]> {
@@ -237,6 +255,22 @@ mod tests {
             drop((tcp, udp));
             assert!(!owners().contains(&Some(0)), "a closed socket must not count as root's");
         }
+    }
+
+    #[test]
+    fn only_a_socket_that_could_have_sent_a_datagram_vouches_for_it() {
+        let server = SocketAddr::from(([127, 0, 0, 1], 9));
+        let vouches = |socket: &UdpSocket| {
+            let client = SocketAddr::new(server.ip(), socket.local_addr().unwrap().port());
+            owner(Protocol::Udp, client, server).is_ok()
+        };
+        assert!(!vouches(&crate::proxy::receive("[::]:0".parse().unwrap(), None).unwrap()), "it lacks IPv4");
+        let socket = UdpSocket::bind("[::]:0").unwrap();
+        assert!(vouches(&socket));
+        socket.connect("[::ffff:127.0.0.1]:9").unwrap();
+        assert!(vouches(&socket));
+        socket.connect("[::ffff:127.0.0.1]:10").unwrap();
+        assert!(!vouches(&socket), "it sends to another server");
     }
 
     #[test]
