@@ -134,7 +134,10 @@ impl<D: Device> Opened<D> {
         let invite = params.invite();
         check_invite(&params, invite)?;
         // This comes first, because any later step may fail. Those steps report the same errors themselves.
-        let _reported_later = host::close_exit(&mut *host, &params.state_dir).await;
+        // After a run in userspace, there is no kill switch to keep, and `exit use none` would not open a new one.
+        if !super::was_userspace(&params.state_dir) {
+            let _reported_later = host::close_exit(&mut *host, &params.state_dir).await;
+        }
         let directory = open_directory(&params.state_dir, &mut *host).await?;
         let loaded = state::load(&directory)?;
         if let Some(loaded) = &loaded {
@@ -147,7 +150,11 @@ impl<D: Device> Opened<D> {
         let udp = bind(&*underlay, &directory, params.settings.listen.port)?;
         let interface = create_interface(&params.settings, &network_name)?;
         let name = interface.device.name().to_owned();
-        state::save_mode(&directory, matches!(interface.network, net::Network::Stack(_)));
+        let is_userspace = matches!(interface.network, net::Network::Stack(_));
+        if is_userspace && loaded.is_some() && matches!(directory.read(state::USERSPACE), Ok(None)) {
+            host::give_up_system(&directory).await?;
+        }
+        state::save_mode(&directory, is_userspace);
         let host = GuardedHost::new(host, &name, network_name.as_str(), &*underlay, &directory).await?;
         Ok(Self { params, directory, loaded, network_name, udp, interface, underlay, host })
     }

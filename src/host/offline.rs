@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use anyhow::{anyhow, bail};
 use platform::host::{Host, HostState};
 use platform::paths::{DEFAULT_NETWORK, Paths};
 use platform::underlay::Underlay;
@@ -96,6 +97,28 @@ pub(crate) async fn release(host: &mut dyn Host, directory: &StateDirectory) -> 
     if may_be_chosen(directory.path()) {
         load_exit(directory).open(host, directory).await?;
     }
+    Ok(())
+}
+
+/// Undoes the changes of a node with a TUN device before it runs in userspace, where nothing would undo them later.
+///
+/// # Errors
+/// If an exit is chosen, because the machine would lose its kill switch; or if a change cannot be undone.
+pub(crate) async fn give_up_system(directory: &StateDirectory) -> anyhow::Result<()> {
+    let mut host = platform::system_host();
+    if let Some(kill_switch) = load_exit(directory).kill_switch(None) {
+        let _needs_root = host.close_kill_switch(&kill_switch).await;
+        bail!(
+            "this machine uses an exit, which in userspace would cover only the proxy: run `sudo hopmesh exit use none` \
+             first, or start the node with a TUN device"
+        );
+    }
+    undo_changes(&mut *host, directory, false).await.map_err(|error| {
+        anyhow!("the last run with a TUN device has left changes ({error:#}): run `sudo hopmesh restore-host` first")
+    })?;
+    tracing::warn!(
+        "this node now runs in userspace, also at later starts: to use a TUN device again, set `interface.mode` to \"tun\""
+    );
     Ok(())
 }
 
