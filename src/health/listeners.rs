@@ -18,7 +18,7 @@ use crate::proxy::ServiceProxy;
 pub(crate) enum Listener {
     /// Neither at a mesh address nor at a loopback address.
     Absent,
-    /// Like `Absent`, after `Loopback`. The proxy stays while it has clients, which the server may still answer.
+    /// Like `Absent`, after a proxied server. The proxy stays while it has clients, which the server may still answer.
     Left(IpAddr),
     /// Like `Absent`, for one scan after `Left`: the proxy is still closing, and would pass a check by connection.
     Released,
@@ -77,12 +77,26 @@ impl Listeners {
                     sockets.iter().filter(|it| it.address.port() == *port).copied().collect();
                 let first = at_port.iter().min_by_key(|socket| !socket.address.ip().is_loopback());
                 let owner = first.map(|socket| *self.owners.entry((protocol, *port)).or_insert(socket.uid));
-                let bound = owner.map(|owner| bound_addresses(&at_port, owner)).unwrap_or_default();
+                let bound = match owner {
+                    Some(owner) if self.is_on_stack => trusted_addresses(&at_port, owner),
+                    Some(owner) => bound_addresses(&at_port, owner),
+                    None => vec![],
+                };
+                let is_taken = bound.len() < at_port.len();
                 let found = match (*listener, classify(&bound, own)) {
-                    (Listener::Left(_), Listener::Absent) if !proxy.has_clients(protocol, *port) => {
+                    (Listener::Left(_), Listener::Absent)
+                        if is_taken || !proxy.has_clients(protocol, *port) =>
+                    {
                         Listener::Released
                     }
+                    (Listener::Ipv4Only | Listener::Mesh, Listener::Absent) if self.is_on_stack => {
+                        Listener::Left(Ipv4Addr::LOCALHOST.into())
+                    }
                     (Listener::Loopback(ip) | Listener::Left(ip), Listener::Absent) => Listener::Left(ip),
+                    // The server has left 127.0.0.1 to another user.
+                    (_, Listener::Mesh) if self.is_on_stack && is_taken => {
+                        Listener::Loopback(Ipv6Addr::LOCALHOST.into())
+                    }
                     (_, found) => found,
                 };
                 if std::mem::replace(listener, found) != found {
@@ -134,8 +148,12 @@ impl Listeners {
         self.can_list
     }
 
-    /// The proxy stays open without a server, so it does not depend on the list of sockets.
+    /// With a TUN device, the proxy stays open without a server, so that no client reaches a new one without a header.
     fn adapt_to_proxy(&self, mut service: PublishedService, listener: Listener) -> PublishedService {
+        if self.is_on_stack && self.can_list && matches!(listener, Listener::Absent | Listener::Released) {
+            // Whoever answers at the port is another user.
+            return service;
+        }
         let host = match listener {
             // `localhost` prefers 127.0.0.1, where another user could listen.
             Listener::Loopback(IpAddr::V6(_)) | Listener::Left(IpAddr::V6(_)) => "[::1]",
@@ -150,9 +168,8 @@ impl Listeners {
         if service.health == HealthCheck::Listening {
             let is_listed = matches!(listener, Listener::Loopback(_) | Listener::Ipv4Only | Listener::Mesh);
             service.health = match service.protocol {
-                Protocol::Tcp if !is_listed => HealthCheck::Tcp,
-                // Nothing but the list reveals a UDP server.
-                Protocol::Udp if !is_listed && self.can_list => HealthCheck::Listening,
+                Protocol::Tcp if !is_listed && !(self.is_on_stack && self.can_list) => HealthCheck::Tcp,
+                Protocol::Tcp | Protocol::Udp if !is_listed && self.can_list => HealthCheck::Listening,
                 Protocol::Tcp | Protocol::Udp => HealthCheck::None,
             };
         }
@@ -189,6 +206,12 @@ fn bound_addresses(sockets: &[ServerSocket], owner: u32) -> Vec<IpAddr> {
     let is_listening = sockets.iter().any(|socket| socket.uid == owner);
     let counts = |socket: &&ServerSocket| !is_listening || [owner, 0].contains(&socket.uid);
     sockets.iter().filter(counts).map(|socket| socket.address.ip()).collect()
+}
+
+/// Like [`bound_addresses`], for a node in userspace, whose machine is often shared: other users never count.
+fn trusted_addresses(sockets: &[ServerSocket], owner: u32) -> Vec<IpAddr> {
+    let trusted = [owner, 0, platform::process::effective_uid()];
+    sockets.iter().filter(|socket| trusted.contains(&socket.uid)).map(|socket| socket.address.ip()).collect()
 }
 
 /// The listener of a port that has sockets at the addresses `bound`.
