@@ -49,7 +49,9 @@ impl Daemon {
     /// Connects to the daemon of the selected network.
     pub(super) fn reach(context: &Context<'_>) -> Result<Self, Failure> {
         Self::find(context)?.ok_or_else(|| {
-            let needs_sudo = context.state_dir().is_none() && platform::process::effective_uid() != 0;
+            let needs_sudo = context.state_dir().is_none()
+                && platform::process::effective_uid() != 0
+                && !platform::user_dirs::is_own(&context.paths.state_dir);
             let sudo = if needs_sudo { "sudo " } else { "" };
             let [up, join] = ["up", "join"].map(|command| format!("{sudo}{}", context.command_line(command)));
             // On a machine that should join a network, `up` would create another one.
@@ -64,7 +66,9 @@ impl Daemon {
             if needs_sudo && context.lacks_membership() && context.other_networks().is_empty() {
                 advice += "; without root, use --userspace";
             }
-            let others = context.other_networks();
+            let hidden = context.hidden_networks();
+            let mut others = context.other_networks();
+            others.extend(hidden.iter().map(String::as_str));
             if !others.is_empty() {
                 advice += &format!(", or choose another with --network ({})", others.join(", "));
             }

@@ -106,7 +106,11 @@ impl Publish {
             )));
         }
         let trust = context.command_line("trust");
-        let hint = is_https.then(|| format!("On each machine that opens it, run `sudo {trust}` once."));
+        let here = context
+            .is_users_own()
+            .then(|| format!(" On this one, that is `{}`.", context.sudo_line("trust")));
+        let here = here.unwrap_or_default();
+        let hint = is_https.then(|| format!("On each machine that opens it, run `sudo {trust}` once.{here}"));
         let warning = reply.warning.as_ref().map(|warning| format!("Warning: {warning}"));
         context.print(&reply, std::iter::once(published(&reply)).chain(warning).chain(hint))
     }

@@ -22,10 +22,9 @@ pub(super) fn milliseconds(ms: f64) -> String {
 
 /// Formats the target of a proxy, with a warning if that is a loopback address.
 pub(super) fn target(to: &str) -> String {
-    match to.parse::<SocketAddr>() {
-        Ok(address) if address.ip().is_loopback() => format!("{to} (callers look local)"),
-        Ok(_) | Err(_) => to.to_owned(),
-    }
+    let is_local = to.starts_with("localhost:")
+        || to.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback());
+    if is_local { format!("{to} (callers look local)") } else { to.to_owned() }
 }
 
 /// Formats per mille as a percentage: 0 %, 1.5 %, 100 %.

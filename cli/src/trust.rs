@@ -109,9 +109,12 @@ fn report(changes: &[Change], verb: &str, summary: String, context: &mut Context
         Some(error) => format!("Cannot change {store}: {error}"),
     };
     let stores: Vec<_> = changes.iter().map(|it| json!({ "store": it.store, "error": it.error })).collect();
-    // Root does not look for a node in the user's directories.
-    let as_root = context.state_dir().filter(|_| context.global.state_dir.is_none()).map(|directory| {
-        format!("Under sudo, add --network {} --state-dir {}", context.network(), directory.display())
+    let as_root = context.is_users_own().then(|| {
+        format!(
+            "Under sudo, name your node: `{}`. Without root, use `{}`.",
+            context.sudo_line("trust"),
+            context.command_line("trust --export FILE")
+        )
     });
     let lines = changes.iter().map(line).chain(if is_complete { Some(summary) } else { as_root });
     context.print(&json!({ "ok": is_complete, "stores": stores }), lines)?;

@@ -28,7 +28,7 @@ pub(super) enum Command {
         #[arg(value_name = "LOCAL", value_parser = local)]
         local: SocketAddr,
         /// Name or address of the target, and its port
-        #[arg(value_name = "NAME:PORT")]
+        #[arg(value_name = "NAME:PORT", value_parser = target)]
         to: HostPort,
         /// Forward UDP instead of TCP
         #[arg(long)]
@@ -74,6 +74,10 @@ fn local(text: &str) -> Result<SocketAddr, String> {
     port.or_else(|_| text.parse()).map_err(|_| "expected a port, or an address with a port".to_owned())
 }
 
+fn target(text: &str) -> Result<HostPort, &'static str> {
+    text.parse().map_err(|_| "expected a name or address with a port, such as db:5432")
+}
+
 fn forward(
     request: api::ForwardRequest,
     context: &mut Context<'_>,
@@ -94,12 +98,13 @@ fn forward(
 
 fn connect(to: &HostPort, context: &Context<'_>) -> Result<TcpStream, Failure> {
     let request = api::DialRequest { to: to.to_string() };
-    let reply = Daemon::reach(context)?
-        .call_within(DIAL_TIMEOUT, async |client| client.tunnels().dial(request).await);
+    let daemon = Daemon::reach(context)?;
+    let has_tun = || daemon.status().is_ok_and(|status| !status.is_userspace);
+    let reply = daemon.call_within(DIAL_TIMEOUT, async |client| client.tunnels().dial(request).await);
     let connected = match reply {
         Ok(reply) => TcpStream::connect(reply.address),
-        // The node of a service has a TUN device, which every user can use.
-        Err(refusal) if refusal.code() == Code::PermissionDenied => {
+        // Every user can use a TUN device. Without one, this connection would leave outside the mesh.
+        Err(refusal) if refusal.code() == Code::PermissionDenied && has_tun() => {
             TcpStream::connect((to.host.as_str(), to.port))
         }
         Err(error) => return Err(error.into()),

@@ -15,15 +15,15 @@ const DHT_LISTEN: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 6881);
 pub struct Global {
     /// Name of the network (default: the only one, else home)
     #[arg(long, global = true, help_heading = "Global options", value_name = "NAME", value_parser = label)]
-    #[arg(env = "HOPMESH_NETWORK", hide_env = true)]
+    #[arg(env = unless_empty("HOPMESH_NETWORK"), hide_env = true)]
     pub network: Option<String>,
     /// Keys and state (default: /var/lib/hopmesh/NAME)
     #[arg(long, global = true, help_heading = "Global options", value_name = "DIR")]
-    #[arg(env = "HOPMESH_STATE_DIR", hide_env = true)]
+    #[arg(env = unless_empty("HOPMESH_STATE_DIR"), hide_env = true)]
     pub state_dir: Option<PathBuf>,
     /// Configuration (default: /etc/hopmesh/NAME.toml)
     #[arg(long, global = true, help_heading = "Global options", value_name = "FILE")]
-    #[arg(env = "HOPMESH_CONFIG", hide_env = true)]
+    #[arg(env = unless_empty("HOPMESH_CONFIG"), hide_env = true)]
     pub config: Option<PathBuf>,
     /// Print JSON for programs
     #[arg(long, global = true, help_heading = "Global options")]
@@ -143,6 +143,11 @@ impl Global {
         let wide = self.wide.then(|| "--wide".into());
         [network, state_dir, config].into_iter().flatten().flatten().chain(json).chain(wide).collect()
     }
+}
+
+/// Hides an empty variable from clap. Compose files often define one for a value that is not set.
+fn unless_empty(variable: &'static str) -> Option<&'static str> {
+    std::env::var_os(variable).is_none_or(|value| !value.is_empty()).then_some(variable)
 }
 
 /// Parses a single DNS label, and converts it to lower case.

@@ -90,6 +90,12 @@ impl<'w> Context<'w> {
         (self.global.state_dir.is_some() || self.user_dirs.is_some()).then_some(&self.paths.state_dir)
     }
 
+    /// The networks of the machine that the user's own hide, and that `--network` can select.
+    pub fn hidden_networks(&self) -> Vec<String> {
+        let networks = if self.is_users_own() { paths::networks() } else { vec![] };
+        networks.into_iter().filter(|name| !self.networks.contains(name)).collect()
+    }
+
     /// The networks of this machine, except the selected one.
     pub fn other_networks(&self) -> Vec<&str> {
         self.networks.iter().map(String::as_str).filter(|name| *name != self.network()).collect()
@@ -150,6 +156,23 @@ impl<'w> Context<'w> {
     /// A command line for the same network.
     pub fn command_line(&self, command: &str) -> String {
         format!("{} {command}", self.program())
+    }
+
+    /// A command line with sudo for the same network. Root does not look for a node in the user's directories.
+    pub fn sudo_line(&self, command: &str) -> String {
+        if self.user_dirs.is_none() {
+            return format!("sudo {}", self.command_line(command));
+        }
+        format!(
+            "sudo hopmesh --network {} --state-dir {} {command}",
+            self.network(),
+            self.paths.state_dir.display()
+        )
+    }
+
+    /// Whether the selected node is in the user's own directories.
+    pub fn is_users_own(&self) -> bool {
+        self.user_dirs.is_some()
     }
 
     /// Adds `--network` to the commands in an error message, unless they select this network without it.
