@@ -6,6 +6,8 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 
 use netns_tests::{DEADLINE, Lab, Machine, Process, Up, rss_kib, wait_until};
 
+use super::outgoing::OTHER_USER;
+
 /// Port 8080 expects the PROXY protocol, and answers with the caller and the port that it has dialled.
 const NGINX: &str = "daemon off; master_process off; pid nginx.pid; error_log stderr notice; events {}
 http {
@@ -101,6 +103,21 @@ fn only_published_ports_of_a_userspace_node_are_open() {
 
     u.json(&["unpublish", "web"]);
     wait_until("the port is closed", DEADLINE, || connect(&a, (joined.v4, 80)).err());
+}
+
+#[test]
+fn another_user_cannot_take_over_a_published_port() {
+    let lab = Lab::new();
+    let (a, _, u, joined) = pair(&lab);
+    let server = u.enter(|| TcpListener::bind("127.0.0.1:3000")).unwrap();
+    u.json(&["publish", "app", "--port", "3000"]);
+    connect(&a, (joined.v4, 3000)).unwrap();
+    drop(server);
+    let script = "import socket, time; s = socket.create_server(('', 3000)); print('ready', flush=True); time.sleep(600)";
+    let thief = u.start(&[&OTHER_USER[..], &["/usr/bin/python3", "-c", script]].concat());
+    thief.wait_stdout(DEADLINE, |text| text.find("ready")).unwrap();
+    wait_until("the port is closed", DEADLINE, || connect(&a, (joined.v4, 3000)).err());
+    wait_until("app is unhealthy", DEADLINE, || u.status()["problems"].to_string().find("unhealthy"));
 }
 
 #[test]

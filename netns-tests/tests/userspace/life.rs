@@ -1,6 +1,6 @@
 //! A user starts, finds and stops a node.
 
-use netns_tests::{DEADLINE, Lab, as_nobody, refused, with_mount};
+use netns_tests::{DEADLINE, Lab, as_nobody, refused, wait_until, with_mount};
 use serde_json::json;
 
 #[test]
@@ -28,6 +28,31 @@ fn a_node_in_userspace_joins_beside_a_member_with_a_tun_device() {
     a.up();
     let (joined, _node) = a.run_node_in("home", &["join", &a.invite(&[]), "--userspace", "--node-name", "b"]);
     a.await_ping(joined.v4.into(), DEADLINE);
+}
+
+#[test]
+fn a_switch_to_userspace_needs_an_open_kill_switch_and_leaves_nothing_behind() {
+    let lab = Lab::new();
+    let (a, _, b, _) = lab.pair();
+    let tables = || b.run(&["nft", "list", "tables"]).ok();
+    a.json(&["exit", "offer"]);
+    wait_until("the exit is known", DEADLINE, || {
+        b.hopmesh(&["exit", "use", "a"]).code.filter(|code| *code == 0)
+    });
+    b.kill();
+    b.refused(&["up", "--userspace"], &["exit use none"]);
+    assert!(tables().contains("hopmesh-home-exit"));
+    b.json(&["exit", "use", "none"]);
+    b.run_node(&["up", "--userspace"]);
+    assert_eq!(tables(), "");
+    assert_eq!(b.run(&["ip", "rule"]).ok().lines().count(), 3, "only the kernel's own rules");
+}
+
+#[test]
+fn empty_variables_are_ignored() {
+    let lab = Lab::new();
+    let empty = ["env", "HOPMESH_NETWORK=", "HOPMESH_STATE_DIR=", "HOPMESH_CONFIG="];
+    lab.machine("a").refused_under(&empty, &["status"], &["no daemon"]);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! The proxy, `forward` and `nc`: who may use them, and where their traffic goes.
 
+use std::net::UdpSocket;
+
 use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, as_nobody, refused, wait_until};
 
 /// Answers each TCP connection to port 7, after its end, and each datagram with the client's address and its data.
@@ -65,8 +67,24 @@ except (AssertionError, OSError):
     print("refused")
 "#;
 
+/// Sends to the forwarded port in the name of that port itself, and of the port `argv[1]`, whose socket stays open.
+const FORGER: &str = r#"
+import socket, sys, time
+def forge(port):
+    udp = socket.socket(type=socket.SOCK_DGRAM)
+    udp.bind(("127.0.0.2", port))
+    source = bytes([0, 0, 0, 0, 127, 0, 0, 1, 0, 0, 0, 0])
+    udp.sendmsg([b"forged"], [(socket.IPPROTO_IP, 8, source)], 0, ("127.0.0.1", 7007))
+    return udp
+forge(7007).close()
+kept = forge(int(sys.argv[1]))
+print("sent", flush=True)
+time.sleep(600)
+"#;
+
 const WAYS: [&str; 5] = ["socks", "socks-udp", "http", "forward", "forward-udp"];
-const OTHER_USER: [&str; 6] = ["setpriv", "--reuid", "60001", "--regid", "60001", "--clear-groups"];
+pub(super) const OTHER_USER: [&str; 6] =
+    ["setpriv", "--reuid", "60001", "--regid", "60001", "--clear-groups"];
 
 fn echo(machine: &Machine) -> Process {
     let server = machine.start(&["python3", "-c", ECHO]);
@@ -125,6 +143,56 @@ fn other_users_need_permission_and_never_reach_this_machine() {
         expect(&b, OTHER_USER, ("socks", host), None);
     }
     expect(&b, OTHER_USER, ("socks-udp", "127.0.0.1"), None);
+}
+
+#[test]
+fn a_forged_source_does_not_make_a_datagram_the_owners() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    a.up_userspace();
+    let target = a.enter(|| UdpSocket::bind("127.0.0.1:7")).unwrap();
+    target.set_read_timeout(Some(DEADLINE)).unwrap();
+    let port = a.launch(&[], &["forward", "--udp", "7007", "127.0.0.1:7"], None);
+    port.wait_stdout(DEADLINE, |text| text.find("127.0.0.1:7007")).unwrap();
+    let _of_root = a.enter(|| UdpSocket::bind("127.0.0.1:7008")).unwrap();
+    let forger = a.start(&[&OTHER_USER[..], &["/usr/bin/python3", "-c", FORGER, "7008"]].concat());
+    assert!(forger.wait_stdout(DEADLINE, |text| text.find("sent")).is_some(), "{}", forger.stderr());
+    let honest = a.enter(|| UdpSocket::bind("127.0.0.1:0")).unwrap();
+    honest.send_to(b"honest", "127.0.0.1:7007").unwrap();
+    let mut first = [0; 6];
+    target.recv(&mut first).unwrap();
+    assert_eq!(&first, b"honest");
+}
+
+#[test]
+fn sharing_the_proxys_port_makes_nobody_its_owner() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    let b = lab.machine("b");
+    a.up();
+    let joined = b.join_userspace(&a.invite(&[]));
+    a.await_ping(joined.v4.into(), DEADLINE);
+    let status = |from: &Machine, proxy: &str| {
+        let curl = ["curl", "-s", "-o", "/dev/null", "-w", "%{http_code}", "--noproxy", "", "-x"];
+        from.run(&[&curl[..], &[proxy, "http://127.0.0.1:9/"]].concat()).stdout
+    };
+    assert_eq!(status(&b, "http://127.0.0.1:1080"), "502", "the owner reaches the closed port");
+    b.json(&["publish", "proxy", "--port", "1080"]);
+    assert_eq!(status(&a, &format!("http://{}:1080", joined.v4)), "403");
+    let port = b.launch(&[], &["forward", "--allow", "everyone", "7007", "localhost:1080"], None);
+    port.wait_stdout(DEADLINE, |text| text.find("127.0.0.1:7007")).unwrap();
+    assert_eq!(status(&b, "http://127.0.0.1:7007"), "000");
+}
+
+#[test]
+fn nc_of_another_user_does_not_bypass_a_node_in_userspace() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    a.run_node(&["up", "--userspace"]);
+    let _ = a.run(&["chmod", "a+x", &a.state_dir().to_string_lossy()]).ok();
+    a.install(&as_nobody().map(str::to_owned), &a.public_binary());
+    assert_eq!(a.status()["is_userspace"], true);
+    a.refused(&["nc", "127.0.0.1", "9"], &["may not control"]);
 }
 
 #[test]
