@@ -28,7 +28,7 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use platform::clock;
 use platform::host::Host;
@@ -146,6 +146,31 @@ impl Stack {
     /// Like [`Stack::listen`].
     pub fn forwarded(&self) -> io::Result<(TcpListener, UdpSocket)> {
         Ok((TcpListener::bind(self, Binding::Forwarded)?, UdpSocket::bind(self, Binding::Forwarded)?))
+    }
+
+    /// Waits until the peers have acknowledged the data that was written before this call.
+    ///
+    /// # Errors
+    /// `TimedOut` if they acknowledge none of it for `patience`.
+    pub(crate) async fn deliver(&self, patience: Duration) -> io::Result<()> {
+        let written = self.lock().tcp.written();
+        let mut least = u64::MAX;
+        let mut progressed = clock::now();
+        loop {
+            let left = self.lock().tcp.unacknowledged(&written);
+            if left == 0 {
+                return Ok(());
+            } else if left < least {
+                least = left;
+                progressed = clock::now();
+            } else if clock::now() >= progressed + patience {
+                let message = format!(
+                    "{left} written bytes may be lost: their receiver has stopped reading, or is gone"
+                );
+                return Err(io::Error::new(ErrorKind::TimedOut, message));
+            }
+            tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
+        }
     }
 
     /// Delivers the data that was written, and resets the connections that are still open, because no kernel does that

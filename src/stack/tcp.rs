@@ -144,6 +144,19 @@ impl Table {
         self.connections.values_mut().all(|entry| entry.connection.is_delivered())
     }
 
+    /// The bytes that were written to each connection so far.
+    pub(super) fn written(&self) -> Vec<(Ends, u64)> {
+        self.connections.iter().map(|(ends, entry)| (*ends, entry.connection.usage.sent)).collect()
+    }
+
+    /// How many bytes of an earlier [`Table::written`] the peers have yet to acknowledge.
+    pub(super) fn unacknowledged(&mut self, written: &[(Ends, u64)]) -> u64 {
+        let of_connection = |(ends, length): &(Ends, u64)| {
+            Some(self.connections.get_mut(ends)?.connection.unacknowledged(*length))
+        };
+        written.iter().filter_map(of_connection).sum()
+    }
+
     /// Resets the connections whose end the peer has not seen.
     pub(super) fn reset_open(&mut self) {
         for ends in self.connections.keys().copied().collect::<Vec<_>>() {

@@ -235,6 +235,19 @@ async fn a_closing_node_delivers_its_data_and_resets_open_connections() {
 }
 
 #[tokio::test]
+async fn a_delivery_fails_while_the_receiver_does_not_read() {
+    let pair = pair().await;
+    let listener = pair.b.listen(80).unwrap();
+    let (mut client, mut server) = connect(&pair.a, &listener, "10.7.0.2:80").await;
+    let mut data = vec![7; limits::BUFFER_LENGTH_MAX + 1000];
+    client.write_all(&data).await.unwrap();
+    let error = pair.a.deliver(Duration::from_millis(50)).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::TimedOut);
+    server.read_exact(&mut data).await.unwrap();
+    pair.a.deliver(Duration::from_secs(60)).await.unwrap();
+}
+
+#[tokio::test]
 async fn one_source_cannot_take_all_connections() {
     let (device, stack) = node(2).await;
     let _listener = stack.listen(80).unwrap();

@@ -232,6 +232,13 @@ impl Connection {
         self.error.is_some() || (self.socket(|socket| socket.send_queue()) == 0 && !awaits_fin)
     }
 
+    /// How many of the first `written` bytes the peer has yet to acknowledge. A failed connection waits for none.
+    pub(super) fn unacknowledged(&mut self, written: u64) -> u64 {
+        let queued = self.socket(|socket| socket.send_queue()) as u64;
+        let later = self.usage.sent.saturating_sub(written);
+        if self.error.is_some() { 0 } else { queued.saturating_sub(later) }
+    }
+
     /// Whether this end is closed, and the peer knows it.
     pub(super) fn has_ended_in_order(&mut self) -> bool {
         self.is_shut_down && self.is_delivered()
