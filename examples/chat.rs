@@ -20,15 +20,17 @@ async fn main() -> anyhow::Result<()> {
     let mut others = vec![];
     let mut input = BufReader::new(stdin()).lines();
     let mut message = [0; 4096];
+    let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
     loop {
         tokio::select! {
+            _ = &mut interrupted => break,
             instances = room.next() => {
                 others = instances?;
                 others.retain(|instance| !instance.is_local);
                 println!("also here: {:?}", Vec::from_iter(others.iter().map(|other| &other.node)));
             }
             line = input.next_line() => {
-                let Some(line) = line? else { return Ok(()) };
+                let Some(line) = line? else { break };
                 for other in &others {
                     socket.send_to(line.as_bytes(), other.address).await?;
                 }
@@ -41,4 +43,7 @@ async fn main() -> anyhow::Result<()> {
             }
         }
     }
+    node.shutdown().await?;
+    // Returning would wait for the next line of input.
+    std::process::exit(0)
 }

@@ -23,5 +23,5 @@ async fn main() -> anyhow::Result<()> {
     let request = Request::get(url.path()).header("host", host).body(String::new())?;
     let body = sender.send_request(request).await?.collect().await?.to_bytes();
     print!("{}", String::from_utf8_lossy(&body));
-    Ok(())
+    Ok(node.shutdown().await?)
 }

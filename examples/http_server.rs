@@ -18,8 +18,13 @@ async fn main() -> anyhow::Result<()> {
 
     let app = axum::Router::new().route("/", get(greet));
     // With `tap_io`, axum passes a listener's kind of address to handlers.
-    axum::serve(listener.tap_io(|_| {}), app.into_make_service_with_connect_info::<Identity>()).await?;
-    Ok(())
+    let server = axum::serve(listener.tap_io(|_| {}), app.into_make_service_with_connect_info::<Identity>());
+    tokio::select! {
+        served = server => served?,
+        stopped = node.stopped() => stopped?,
+        interrupted = tokio::signal::ctrl_c() => interrupted?,
+    }
+    Ok(node.shutdown().await?)
 }
 
 async fn greet(ConnectInfo(caller): ConnectInfo<Identity>) -> String {
@@ -34,7 +39,11 @@ impl axum::serve::Listener for Mesh {
     type Addr = Identity;
 
     async fn accept(&mut self) -> (TcpStream, Identity) {
-        self.0.accept().await.expect("the node runs as long as the server")
+        match self.0.accept().await {
+            Ok(accepted) => accepted,
+            // `main` reports why the node has stopped.
+            Err(_) => std::future::pending().await,
+        }
     }
 
     fn local_addr(&self) -> io::Result<Identity> {

@@ -36,13 +36,13 @@ pub struct Dialer {
     network: Network,
     resolver: Resolver,
     short_names: ShortNames,
-    /// Whether names that the node does not know go to the system's resolver.
-    asks_system: bool,
+    /// Whether the system's resolver and sockets serve for what is outside the mesh.
+    uses_system: bool,
 }
 
 impl Dialer {
     pub(crate) fn new(network: Network, resolver: Resolver) -> Self {
-        Self { network, resolver, short_names: ShortNames::Always, asks_system: true }
+        Self { network, resolver, short_names: ShortNames::Always, uses_system: true }
     }
 
     /// A dialer for programs that may mean the local network when they say `router`. It finds short names in the mesh
@@ -52,9 +52,9 @@ impl Dialer {
         Self { short_names: ShortNames::AsConfigured, ..self }
     }
 
-    /// A dialer that finds only the names that the network defines.
-    pub(crate) fn without_system_resolver(self) -> Self {
-        Self { asks_system: false, ..self }
+    /// A dialer that finds only the names that the network defines, and connects only through the stack.
+    pub(crate) fn within_mesh(self) -> Self {
+        Self { uses_system: false, ..self }
     }
 
     /// The network through which this dialer connects.
@@ -90,7 +90,7 @@ impl Dialer {
         if let Some(addresses) = self.resolver.resolve(host, self.short_names).await.ok()? {
             return Some(addresses);
         }
-        if !self.asks_system {
+        if !self.uses_system {
             return Some(vec![]);
         }
         // Behind the kill switch, names must not leave either.
@@ -128,7 +128,15 @@ impl Dialer {
             loop {
                 if let Some(&address) = untried.next() {
                     let network = self.network.clone();
-                    attempts.spawn(async move { network.connect(address).await });
+                    let uses_system = self.uses_system;
+                    attempts.spawn(async move {
+                        match &network {
+                            Network::Stack(stack) if !uses_system => {
+                                stack.connect(address).await.map(Connection::Stack)
+                            }
+                            Network::Stack(_) | Network::System => network.connect(address).await,
+                        }
+                    });
                 }
                 tokio::select! {
                     ended = attempts.join_next() => match ended.transpose()? {

@@ -29,15 +29,17 @@ pub use udp::UdpSocket;
 pub use watch::{Instance, Watch};
 
 use self::control::{Control, ControlThread};
+use self::limits::DELIVERY_PATIENCE;
 use crate::dial::Dialer;
 use crate::stack::Stack;
 
 /// A running member of a network. Clones are cheap, and refer to the same node.
 ///
-/// Dropping the last clone stops the node like [`Node::shutdown`], and blocks until it has stopped. Listeners, streams and
-/// sockets do not keep it running: they fail from then on.
+/// End it with [`Node::shutdown`]. Dropping the last clone also stops the node, but blocks the thread for up to some seconds,
+/// and discards written data that has not arrived after two. Listeners, streams and sockets do not keep it running.
 ///
-/// Every method that returns a [`Result`] fails with [`Error::Stopped`] if the node has stopped.
+/// A node stops by itself when an admin revokes it. Calls then fail with [`Error::Revoked`], and after any other stop with
+/// [`Error::Stopped`].
 #[derive(Clone)]
 pub struct Node {
     control: Control,
@@ -60,11 +62,45 @@ impl Node {
 
     /// Stops the node, also for its clones, and releases its state directory. Does nothing if it has stopped.
     ///
-    /// The node first delivers the data that was written to its streams, withdraws its services, and notifies its peers.
-    /// That usually takes milliseconds, and a few seconds if a peer or the router does not answer.
-    pub async fn shutdown(&self) {
-        self.control.stop();
-        self.control.stopped().await;
+    /// The node first waits for the data that was written to its streams, for as long as some of it keeps arriving. Then it
+    /// resets the streams that are still open, withdraws its services, and notifies its peers. Dropping this future stops
+    /// the node without that wait, so a timeout can limit it.
+    ///
+    /// # Errors
+    /// [`Error::Io`] if the peers have accepted none of that data for 20 seconds. The node has stopped nevertheless.
+    pub async fn shutdown(&self) -> Result<()> {
+        let stop = StopOnDrop(&self.control);
+        let delivered = self.stack.deliver(DELIVERY_PATIENCE).await;
+        drop(stop);
+        let _earlier_failure = self.control.stopped().await;
+        Ok(delivered?)
+    }
+
+    /// Like [`Node::shutdown`], and also gives up the membership and erases the keys in the state directory.
+    ///
+    /// # Errors
+    /// [`Error::Denied`] for the founder of a network with other members, and [`Error::Io`] if written data does not arrive.
+    /// In both cases, the node keeps running. [`Error::Io`] also if the keys cannot be erased.
+    pub async fn leave(&self) -> Result<()> {
+        self.stack.deliver(DELIVERY_PATIENCE).await?;
+        self.control.leave().await?;
+        self.control.stopped().await
+    }
+
+    /// Waits until the node has stopped, without stopping it. Cancel-safe.
+    ///
+    /// # Errors
+    /// Unless the program has stopped it: [`Error::Revoked`], or [`Error::Io`] if the system has failed.
+    pub async fn stopped(&self) -> Result<()> {
+        self.control.stopped().await
+    }
+}
+
+struct StopOnDrop<'a>(&'a Control);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.stop();
     }
 }
 

@@ -10,7 +10,7 @@ use hopmesh::{Identity, Instance};
 use pyo3::prelude::*;
 use tokio::sync::Mutex;
 
-use crate::operation::{Operation, runtime};
+use crate::operation::{Operation, exception, runtime};
 use crate::socket::{Listener, Stream, UdpSocket};
 
 #[pyclass(frozen, module = "hopmesh._native")]
@@ -27,7 +27,7 @@ impl Builder {
 
     fn join(&self, invite: String) -> Operation {
         let builder = self.0.clone();
-        Operation::new(async { builder.join(invite).await.map(Node) })
+        Operation::new(async { builder.join(invite).await.map(Node::new) })
     }
 
     fn create(&self, network: String, is_open: bool) -> Operation {
@@ -35,96 +35,120 @@ impl Builder {
         Operation::new(async move {
             let node =
                 if is_open { builder.create_open(&network).await } else { builder.create(&network).await };
-            node.map(Node)
+            node.map(Node::new)
         })
     }
 
     fn start(&self) -> Operation {
         let builder = self.0.clone();
-        Operation::new(async { builder.start().await.map(Node) })
+        Operation::new(async { builder.start().await.map(Node::new) })
     }
 }
 
 #[pyclass(frozen, module = "hopmesh._native")]
-pub(crate) struct Node(hopmesh::Node);
+pub(crate) struct Node(Option<hopmesh::Node>);
+
+impl Node {
+    fn new(node: hopmesh::Node) -> Self {
+        Self(Some(node))
+    }
+
+    fn node(&self) -> hopmesh::Node {
+        self.0.clone().expect("only `drop` takes the node")
+    }
+}
+
+/// Stopping can take seconds, during which Python's other threads must run.
+impl Drop for Node {
+    fn drop(&mut self) {
+        let node = self.0.take();
+        Python::attach(|py| py.detach(|| drop(node)));
+    }
+}
 
 #[pymethods]
 impl Node {
     fn addresses(&self) -> Vec<String> {
-        self.0.addresses().iter().map(IpAddr::to_string).collect()
+        self.node().addresses().iter().map(IpAddr::to_string).collect()
     }
 
     fn identity(&self) -> Operation {
-        let node = self.0.clone();
+        let node = self.node();
         Operation::new(async move { node.identity().await.map(identity) })
     }
 
     fn whois(&self, address: &str) -> Operation {
-        let node = self.0.clone();
+        let node = self.node();
         let address = parse_ip(address);
         Operation::new(async move { node.whois(address?).await.map(identity) })
     }
 
     fn resolve(&self, address: String) -> Operation {
-        let node = self.0.clone();
+        let node = self.node();
         Operation::new(
             async move { Ok(node.resolve(address).await?.into_iter().map(pair).collect::<Vec<_>>()) },
         )
     }
 
     fn connect(&self, address: String) -> Operation {
-        let node = self.0.clone();
+        let node = self.node();
         Operation::new(async move { node.connect(address).await.map(Stream::new) })
     }
 
     fn publish(&self, service: Service, port: u16) -> Operation {
-        let node = self.0.clone();
+        let node = self.node();
         Operation::new(async move { node.publish(service.build(), port).await.map(Listener::new) })
     }
 
     fn publish_udp(&self, service: Service, port: u16) -> Operation {
-        let node = self.0.clone();
+        let node = self.node();
         Operation::new(async move { node.publish_udp(service.build(), port).await.map(UdpSocket::new) })
     }
 
     fn bind_udp(&self, port: u16) -> Operation {
-        let node = self.0.clone();
+        let node = self.node();
         Operation::new(async move { node.bind_udp(port).await.map(UdpSocket::new) })
     }
 
     fn watch(&self, service: String) -> Operation {
-        let node = self.0.clone();
+        let node = self.node();
         Operation::new(async move { Ok(Watch(Arc::new(Mutex::new(node.watch(&service).await?)))) })
     }
 
     fn invite(&self, terms: InviteTerms) -> Operation {
-        let node = self.0.clone();
+        let node = self.node();
         Operation::new(async move { node.invite(terms.build()).await })
     }
 
     fn link(&self) -> Operation {
-        let node = self.0.clone();
+        let node = self.node();
         Operation::new(async move { node.link().await })
     }
 
     fn revoke(&self, member: String) -> Operation {
-        let node = self.0.clone();
+        let node = self.node();
         Operation::new(async move { node.revoke(&member).await })
     }
 
     fn shutdown(&self) -> Operation {
-        let node = self.0.clone();
-        Operation::new(async move {
-            node.shutdown().await;
-            Ok(())
-        })
+        let node = self.node();
+        Operation::new(async move { node.shutdown().await })
+    }
+
+    fn leave(&self) -> Operation {
+        let node = self.node();
+        Operation::new(async move { node.leave().await })
+    }
+
+    fn stopped(&self) -> Operation {
+        let node = self.node();
+        Operation::new(async move { node.stopped().await })
     }
 
     /// For the exit of the interpreter, when no event loop runs.
     fn shutdown_blocking(&self, py: Python<'_>) -> PyResult<()> {
         let runtime = runtime()?;
-        py.detach(|| runtime.block_on(self.0.shutdown()));
-        Ok(())
+        py.detach(|| runtime.block_on(self.node().shutdown())).map_err(exception)
     }
 }
 

@@ -21,7 +21,9 @@ import_exception!(hopmesh._types, InUseError);
 import_exception!(hopmesh._types, InvalidInputError);
 import_exception!(hopmesh._types, JoinError);
 import_exception!(hopmesh._types, NotFoundError);
+import_exception!(hopmesh._types, RevokedError);
 import_exception!(hopmesh._types, StartError);
+import_exception!(hopmesh._types, UnavailableError);
 
 /// Provides the timers and sockets of the futures.
 static RUNTIME: LazyLock<io::Result<Runtime>> =
@@ -74,10 +76,12 @@ impl Operation {
     }
 
     /// Cancels the call. A task that awaits it gets `ClosedError`.
-    fn close(&self) {
+    fn close(&self, py: Python<'_>) {
         let future = lock(&self.future).take();
         if future.is_some() {
             self.waker.wake_by_ref();
+            // Cancelling a start waits for the node's thread.
+            py.detach(|| drop(future));
         }
     }
 }
@@ -110,12 +114,14 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn exception(error: Error) -> PyErr {
+pub(crate) fn exception(error: Error) -> PyErr {
     let message = error.to_string();
     match error {
         Error::InvalidInput(_) => InvalidInputError::new_err(message),
         Error::Start(_) => StartError::new_err(message),
         Error::Join(_) => JoinError::new_err(message),
+        Error::Unavailable(_) => UnavailableError::new_err(message),
+        Error::Revoked => RevokedError::new_err(message),
         Error::NotFound(_) => NotFoundError::new_err(message),
         Error::InUse(_) => InUseError::new_err(message),
         Error::Denied(_) => DeniedError::new_err(message),

@@ -63,6 +63,11 @@ pub(super) struct Joined {
     pub(super) invite_urls: Vec<StreamUrl>,
 }
 
+/// No member has answered. The text gives the likely causes.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Unanswered(String);
+
 /// Joins a network with an invite and reports progress. Fails if the issuer does not answer within 20 s, or within
 /// two minutes if a rendezvous record was published in the DHT. Tries TCP and the DHT if there is no answer over UDP
 /// for a while.
@@ -117,7 +122,7 @@ pub(super) async fn enrol(
             }
             JoinOutput::Failed(error @ (JoinError::NoAnswer | JoinError::NoRendezvous)) => {
                 let hint = firewall_hint(joiner.addresses());
-                bail!("{}", tcp.explain(format!("{error}{hint}")))
+                bail!(Unanswered(tcp.explain(format!("{error}{hint}"))))
             }
             JoinOutput::Failed(error) => return Err(error.into()),
             JoinOutput::Wait(until) => {

@@ -4,12 +4,17 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use tokio::time::{Instant, sleep};
 use wire::{Invite, Name};
 
-use super::error::parse;
+use super::error::{parse, without_commands};
+use super::limits::{REJOIN_INTERVAL, REJOIN_WAIT};
 use super::{ControlThread, Error, Node, Result};
 use crate::driver::{self, Launch, StartParams};
 use crate::store::IN_MEMORY;
+
+/// The tables of the settings that only `hopmeshd` has a use for.
+const DAEMON_TABLES: [&str; 5] = ["log", "metrics", "proxy", "service", "viewers"];
 
 /// Describes a node before it starts.
 ///
@@ -22,8 +27,10 @@ use crate::store::IN_MEMORY;
 /// ```
 ///
 /// The four ways to start return when the node knows the network's names, or when no peer has answered for two seconds.
-/// Dropping their future stops the node. They all fail with [`Error::InvalidInput`] for a malformed name or setting,
-/// [`Error::InUse`] if another node has the state directory, and [`Error::Start`] for other problems on this machine.
+/// Dropping their future stops the node, and blocks like dropping a [`Node`]. A join that a member has answered is completed
+/// first, so it may use up the invite. They all fail with [`Error::InvalidInput`] for a malformed name or setting,
+/// [`Error::InUse`] if another node has the state directory, [`Error::Revoked`] if the member was revoked,
+/// and [`Error::Start`] for other problems on this machine.
 #[derive(Clone, Default)]
 #[must_use]
 pub struct Builder {
@@ -49,7 +56,8 @@ impl Builder {
     }
 
     /// Changes the settings, with the text of a configuration file; `config/example.toml` lists the keys. By default, a node
-    /// looks for its peers on the LAN and in the public DHT, and asks the router to forward its port.
+    /// looks for its peers on the LAN and in the public DHT, and asks the router to forward its port. The tables `log`, `metrics`,
+    /// `proxy`, `service` and `viewers` are for `hopmeshd`, and are refused.
     ///
     /// ```
     /// let builder = hopmesh::Node::builder().settings("dht.enabled = false\nlisten.port = 41821");
@@ -62,11 +70,22 @@ impl Builder {
     /// the invite is used or has expired.
     ///
     /// # Errors
-    /// [`Error::Join`] if the invite is refused, or no member answers. That can take two minutes.
+    /// [`Error::Join`] if the invite is refused. [`Error::Unavailable`] if no member answers, which can take two minutes.
+    /// [`Error::InUse`] if the name is taken; a node in memory first waits 12 seconds for its previous run to disappear.
     pub async fn join(self, invite: impl AsRef<str>) -> Result<Node> {
-        let invite =
-            invite.as_ref().parse::<Invite>().map_err(|error| Error::InvalidInput(error.to_string()))?;
-        self.launch(Launch::Join(Box::new(invite)), None).await
+        let invite = invite
+            .as_ref()
+            .parse::<Invite>()
+            .map_err(|error| Error::InvalidInput(without_commands(&error.to_string())))?;
+        let launch = Launch::Join(Box::new(invite));
+        let deadline = Instant::now() + REJOIN_WAIT;
+        loop {
+            match self.clone().launch(launch.clone(), None).await {
+                Err(Error::InUse(_)) if self.state_dir.is_none() && Instant::now() < deadline => {}
+                outcome => return outcome,
+            }
+            sleep(REJOIN_INTERVAL).await;
+        }
     }
 
     /// Creates a private network with this name, and becomes its admin. A member of that network just starts.
@@ -95,6 +114,13 @@ impl Builder {
     async fn launch(self, launch: Launch, network: Option<Name>) -> Result<Node> {
         let mut settings = config::parse(&self.settings)
             .map_err(|error| Error::InvalidInput(format!("the settings are invalid: {error}")))?;
+        let changed = config::changes(&config::Settings::default(), &settings);
+        if let Some(key) = changed.iter().find(|key| DAEMON_TABLES.contains(&key.table)) {
+            return Err(Error::InvalidInput(format!(
+                "the table `{}` is only for hopmeshd: remove it from the settings",
+                key.table
+            )));
+        }
         // A library must not preempt the program that it is a part of.
         settings.interface.realtime = false;
         let node_name = self.name.or_else(|| settings.node.name.clone());
@@ -108,7 +134,7 @@ impl Builder {
         let network = network.map(|name| name.to_string());
         let params = StartParams { state_dir, network, node_name, launch, settings };
         let (thread, stack, dialer) = ControlThread::start(params).await?;
-        let dialer = dialer.without_system_resolver();
+        let dialer = dialer.within_mesh();
         Ok(Node { control: thread.control.clone(), stack, dialer, _thread: Arc::new(thread) })
     }
 }

@@ -23,9 +23,9 @@ impl Node {
         let addresses = self.resolve(address).await?;
         match self.dialer.connect_first(&addresses).await {
             Ok(Connection::Stack(stream)) => Ok(TcpStream(stream)),
-            // The route was withdrawn just now.
+            // This dialer makes none.
             Ok(Connection::System(_)) => Err(io::Error::from(io::ErrorKind::NetworkUnreachable).into()),
-            Err(_) if self.control.has_stopped() => Err(Error::Stopped),
+            Err(_) if self.control.has_stopped() => Err(self.control.stop_error()),
             Err(error) => Err(error.into()),
         }
     }
@@ -79,7 +79,7 @@ impl Node {
         let started = Instant::now();
         loop {
             let error = match self.dialer.resolve(host).await {
-                _ if self.control.has_stopped() => return Err(Error::Stopped),
+                _ if self.control.has_stopped() => return Err(self.control.stop_error()),
                 Ok(ips) => return Ok(ips),
                 Err(error) => error,
             };

@@ -3,31 +3,46 @@
 //! It has its own runtime. So the program's runtime never waits for the disk, a busy program does not delay handshakes,
 //! and a drop can stop the node completely.
 
+use std::cell::Cell;
+use std::io;
 use std::path::Path;
+use std::sync::{Arc, OnceLock};
 use std::thread;
 
 use platform::clock;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
+use tokio::time::sleep;
 use wire::Name;
 use wire::service::Version;
 
+use super::error::without_commands;
+use super::limits::ENROLMENT_GRACE;
 use super::{Error, Result};
 use crate::dial::Dialer;
-use crate::driver::{Driver, Event, ExpiredInvite, Interface, Launch, Member, Opened, Shutdown, StartParams};
+use crate::driver::{Driver, Event, Interface, Launch, Member, Opened, Progress, Shutdown, StartParams};
 use crate::stack::{self, Stack, StackDevice};
 use crate::store::{IN_MEMORY, StoreError};
 
 /// Sends commands to the thread. It does not keep the node running.
 #[derive(Debug, Clone)]
-pub(super) struct Control(
+pub(super) struct Control {
     /// Unbounded, because `drop` cannot wait for room. Each command stems from a call or a value of the program.
-    mpsc::UnboundedSender<Command>,
-);
+    commands: mpsc::UnboundedSender<Command>,
+    failure: Arc<OnceLock<Failure>>,
+}
+
+/// Why a node has not stopped in order.
+#[derive(Debug)]
+enum Failure {
+    Revoked,
+    System(String),
+}
 
 enum Command {
     Call(Box<dyn FnOnce(&mut Driver) + Send>),
     Withdraw(Withdrawal),
+    Leave(oneshot::Sender<Result<()>>),
     Stop,
 }
 
@@ -48,7 +63,7 @@ impl Control {
     ) -> Result<T> {
         let (reply, result) = oneshot::channel();
         self.send(Command::Call(Box::new(|driver| drop(reply.send(command(driver))))));
-        result.await.map_err(|_| Error::Stopped)?
+        result.await.map_err(|_| self.stop_error())?
     }
 
     /// Later commands find the service's name and port free.
@@ -60,17 +75,34 @@ impl Control {
         self.send(Command::Stop);
     }
 
+    /// Gives up the membership, and stops the node if that succeeds.
+    pub(super) async fn leave(&self) -> Result<()> {
+        let (reply, result) = oneshot::channel();
+        self.send(Command::Leave(reply));
+        result.await.map_err(|_| self.stop_error())?
+    }
+
     /// Waits until the node has released everything.
-    pub(super) async fn stopped(&self) {
-        self.0.closed().await;
+    pub(super) async fn stopped(&self) -> Result<()> {
+        self.commands.closed().await;
+        match self.failure.get() {
+            None => Ok(()),
+            Some(Failure::Revoked) => Err(Error::Revoked),
+            Some(Failure::System(message)) => Err(io::Error::other(message.clone()).into()),
+        }
     }
 
     pub(super) fn has_stopped(&self) -> bool {
-        self.0.is_closed()
+        self.commands.is_closed() || self.failure.get().is_some()
+    }
+
+    /// The error of a call that finds the node stopped.
+    pub(super) fn stop_error(&self) -> Error {
+        if matches!(self.failure.get(), Some(Failure::Revoked)) { Error::Revoked } else { Error::Stopped }
     }
 
     fn send(&self, command: Command) {
-        let _has_stopped = self.0.send(command);
+        let _has_stopped = self.commands.send(command);
     }
 }
 
@@ -90,18 +122,20 @@ impl ControlThread {
     pub(super) async fn start(params: StartParams) -> Result<(Self, Stack, Dialer)> {
         let (sender, mut commands) = mpsc::unbounded_channel();
         let (ready, is_ready) = oneshot::channel();
+        let control = Control { commands: sender, failure: Arc::default() };
+        let failure = control.failure.clone();
         let thread = thread::Builder::new().name("hopmesh".to_owned()).spawn(move || {
             match tokio::runtime::Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => {
-                    runtime.block_on(run(params, &mut commands, ready));
+                    runtime.block_on(run(params, &mut commands, ready, &failure));
                     // Do not wait for unanswered name lookups: they would block for half a minute.
                     runtime.shutdown_background();
                 }
-                Err(error) => drop(ready.send(Err(cannot_start(error.into())))),
+                Err(error) => drop(ready.send(Err(Error::of_start(error.into())))),
             }
         })?;
-        let thread = Self { control: Control(sender), thread: Some(thread), process: std::process::id() };
-        let (stack, dialer) = is_ready.await.map_err(|_| Error::Stopped)??;
+        let thread = Self { control, thread: Some(thread), process: std::process::id() };
+        let (stack, dialer) = is_ready.await.map_err(|_| thread.control.stop_error())??;
         Ok((thread, stack, dialer))
     }
 }
@@ -117,83 +151,116 @@ impl Drop for ControlThread {
     }
 }
 
-async fn run(params: StartParams, commands: &mut mpsc::UnboundedReceiver<Command>, ready: Ready) {
+async fn run(
+    params: StartParams,
+    commands: &mut mpsc::UnboundedReceiver<Command>,
+    mut ready: Ready,
+    failure: &OnceLock<Failure>,
+) {
     let is_in_memory = params.state_dir == Path::new(IN_MEMORY);
+    let may_be_admitted = Cell::new(false);
+    let cancelled = async {
+        ready.closed().await;
+        // Otherwise, the network could keep a member whose keys are gone.
+        if may_be_admitted.get() {
+            sleep(ENROLMENT_GRACE).await;
+        }
+    };
     let joined = tokio::select! {
-        joined = become_member(params) => joined,
-        // Only `Stop` can arrive before the node is ready.
-        _ = commands.recv() => return,
+        joined = become_member(params, &may_be_admitted) => joined,
+        () = cancelled => return,
     };
     let started = async {
         let (member, stack) = joined?;
-        Ok((Driver::start(member).await.map_err(cannot_start)?, stack))
+        Ok((Driver::start(member).await.map_err(Error::of_start)?, stack))
     };
     let (mut driver, stack) = match started.await {
         Ok(started) => started,
         Err(error) => return drop(ready.send(Err(error))),
     };
     let mut ready = Some(ready);
-    while serve_next(&mut driver, commands, &stack, &mut ready).await {}
-    if is_in_memory {
+    let mut ending = driver.node.view(clock::now()).is_revoked.then_some(Ending::Revoked);
+    while ending.is_none() {
+        ending = serve_next(&mut driver, commands, &stack, &mut ready).await;
+    }
+    if ending == Some(Ending::Revoked) {
+        failure.get_or_init(|| Failure::Revoked);
+    }
+    if is_in_memory && ending == Some(Ending::Stopped) {
         // The keys end here, so free the name and the address. A founder cannot leave.
         let _is_founder = driver.node.leave(false, clock::now());
     }
-    if let Err(error) = driver.close(Shutdown::Down).await.finish() {
+    let erases_keys = ending == Some(Ending::Left) && !is_in_memory;
+    let shutdown = if erases_keys { Shutdown::Leave } else { Shutdown::Down };
+    if let Err(error) = driver.close(shutdown).await.finish() {
         tracing::error!("{error:#}");
+        failure.get_or_init(|| Failure::System(without_commands(&format!("{error:#}"))));
     }
 }
 
-async fn become_member(params: StartParams) -> Result<(Member<StackDevice>, Stack)> {
+async fn become_member(
+    params: StartParams,
+    may_be_admitted: &Cell<bool>,
+) -> Result<(Member<StackDevice>, Stack)> {
     let is_joining = matches!(params.launch, Launch::Join(_));
-    let (device, stack) = stack::open().map_err(|error| cannot_start(error.into()))?;
+    let (device, stack) = stack::open().map_err(|error| Error::of_start(error.into()))?;
     let interface = Interface::userspace(device, stack.clone());
-    let opened = Opened::open(params, stack.host(), |_, _| Ok(interface)).await.map_err(cannot_start)?;
-    let member = opened.become_member(|_| {}).await.map_err(|error| {
-        match is_joining && !error.is::<StoreError>() {
-            true => Error::Join(format!("{error:#}")),
-            false => cannot_start(error),
+    let opened = Opened::open(params, stack.host(), |_, _| Ok(interface)).await.map_err(Error::of_start)?;
+    let on_progress = |step: &Progress| {
+        // An answer over a stream is not reported.
+        if matches!(step, Progress::Answered(_) | Progress::Dialling(_)) {
+            may_be_admitted.set(true);
         }
+    };
+    let member = opened.become_member(on_progress).await.map_err(|error| {
+        if is_joining && !error.is::<StoreError>() { Error::of_join(error) } else { Error::of_start(error) }
     })?;
     Ok((member, stack))
 }
 
-fn cannot_start(error: anyhow::Error) -> Error {
-    if matches!(error.downcast_ref(), Some(StoreError::AlreadyRunning(_))) {
-        Error::InUse("another node is using the state directory: give each node its own".to_owned())
-    } else if error.is::<ExpiredInvite>() {
-        Error::Join(error.to_string())
-    } else {
-        Error::Start(format!("{error:#}"))
-    }
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Stopped,
+    Left,
+    Revoked,
 }
 
-/// Handles one input or command. Returns whether the node continues.
+/// Handles one input or command. Returns `None` if the node continues.
 async fn serve_next(
     driver: &mut Driver,
     commands: &mut mpsc::UnboundedReceiver<Command>,
     stack: &Stack,
     ready: &mut Option<Ready>,
-) -> bool {
+) -> Option<Ending> {
     driver.apply_changes().await;
     while let Some(event) = driver.poll_event() {
         match event {
             Event::Ready => drop(ready.take().map(|ready| ready.send(Ok((stack.clone(), driver.dialer()))))),
-            Event::Ended(_) => return false,
+            Event::Ended(_) => return Some(Ending::Stopped),
+            Event::Node(overlay::Event::SelfRevoked) => return Some(Ending::Revoked),
             Event::Node(_) | Event::Tables | Event::DeviceGone(_) => {}
         }
     }
     tokio::select! {
         input = driver.wait() => driver.handle(input).await,
-        command = commands.recv() => match command {
+        // Even a cancelled start becomes ready first, because leaving needs a session.
+        command = commands.recv(), if ready.is_none() => match command {
             Some(Command::Call(call)) => {
                 driver.read_wall_clock();
                 call(driver);
             }
             Some(Command::Withdraw(withdrawal)) => withdraw(driver, withdrawal).await,
-            Some(Command::Stop) | None => return false,
+            Some(Command::Leave(reply)) => {
+                driver.read_wall_clock();
+                let left = driver.leave(false).map_err(Error::of_call);
+                let ending = left.is_ok().then_some(Ending::Left);
+                drop(reply.send(left));
+                return ending;
+            }
+            Some(Command::Stop) | None => return Some(Ending::Stopped),
         },
     }
-    true
+    None
 }
 
 async fn withdraw(driver: &mut Driver, Withdrawal { name, version, acceptor }: Withdrawal) {

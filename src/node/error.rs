@@ -4,7 +4,16 @@ use std::fmt::Display;
 use std::io;
 use std::str::FromStr;
 
+use overlay::JoinError;
+use wire::enrolment::EnrolmentRefusal;
+
+use crate::driver::ExpiredInvite;
+use crate::driver::enrol::Unanswered;
 use crate::error::{CallError, CallErrorKind};
+use crate::store::StoreError;
+
+/// Marks advice that only a user of the command line can follow.
+const COMMAND_MARKS: [&str; 4] = ["`hopmesh ", "run hopmesh", "the command", " --"];
 
 /// The result of a call to this library.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -29,9 +38,15 @@ pub enum Error {
     /// The node cannot start, for example because its state directory is damaged or belongs to another network.
     #[error("{0}")]
     Start(String),
-    /// The invite has expired or was refused, or no member has answered.
+    /// The invite has expired or was refused. Trying it again does not help.
     #[error("{0}")]
     Join(String),
+    /// No member has answered the invite, or none can admit this node now. A later try may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+    /// An admin has removed this node from the network, so it has stopped.
+    #[error("this node was revoked: delete its state directory if it has one, and join with a new invite")]
+    Revoked,
     /// No machine or service has this name, or the state directory holds no membership.
     #[error("{0}")]
     NotFound(String),
@@ -50,7 +65,31 @@ pub enum Error {
 }
 
 impl Error {
+    pub(super) fn of_start(error: anyhow::Error) -> Self {
+        let message = without_commands(&format!("{error:#}"));
+        if matches!(error.downcast_ref(), Some(StoreError::AlreadyRunning(_))) {
+            Self::InUse("another node is using the state directory: give each node its own".to_owned())
+        } else if error.is::<ExpiredInvite>() {
+            Self::Join(message)
+        } else {
+            Self::Start(message)
+        }
+    }
+
+    pub(super) fn of_join(error: anyhow::Error) -> Self {
+        use EnrolmentRefusal::{Crowded, Full, NameTaken, NeedsAdmin, Revoked, Unable};
+        let message = without_commands(&format!("{error:#}"));
+        match error.downcast_ref() {
+            Some(JoinError::Refused(NameTaken)) => Self::InUse(message),
+            Some(JoinError::Refused(Revoked)) => Self::Revoked,
+            Some(JoinError::Refused(Crowded | Full | NeedsAdmin | Unable)) => Self::Unavailable(message),
+            None if error.is::<Unanswered>() => Self::Unavailable(message),
+            Some(_) | None => Self::Join(message),
+        }
+    }
+
     pub(super) fn of_call(CallError { kind, message }: CallError) -> Self {
+        let message = without_commands(&message);
         match kind {
             CallErrorKind::InvalidArgument => Self::InvalidInput(message),
             CallErrorKind::NotFound => Self::NotFound(message),
@@ -81,12 +120,21 @@ impl From<Error> for io::Error {
             Error::InvalidInput(_) => io::ErrorKind::InvalidInput,
             Error::NotFound(_) => io::ErrorKind::NotFound,
             Error::InUse(_) => io::ErrorKind::AddrInUse,
-            Error::Denied(_) => io::ErrorKind::PermissionDenied,
+            Error::Denied(_) | Error::Revoked => io::ErrorKind::PermissionDenied,
+            Error::Unavailable(_) => io::ErrorKind::HostUnreachable,
             Error::Stopped => io::ErrorKind::NetworkDown,
             Error::Start(_) | Error::Join(_) => io::ErrorKind::Other,
         };
         Self::new(kind, error)
     }
+}
+
+/// Cuts a message that `hopmeshd` shares before its first clause about the command line. Such messages state the fact first.
+pub(super) fn without_commands(message: &str) -> String {
+    let mark = COMMAND_MARKS.iter().filter_map(|mark| message.find(mark)).min();
+    let clause =
+        mark.and_then(|mark| [": ", "; ", ". "].iter().filter_map(|end| message[..=mark].rfind(end)).max());
+    message[..clause.unwrap_or(message.len())].to_owned()
 }
 
 /// Parses an argument. The error repeats it, so it must not be a secret.

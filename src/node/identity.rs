@@ -22,7 +22,8 @@ use super::{Control, Error, Node, Result};
 pub struct Identity {
     /// Its name. That of a guest is `GUEST.HOST`, so it never equals a member's. Another machine can get a name later.
     pub name: String,
-    /// Its public key as text, which no other machine can have. That of a guest is only as reliable as its host.
+    /// Its public key as text, which no other machine can have. That of a guest is `KEY.HOST_ID`, because its host
+    /// can claim any key for it.
     pub id: String,
     /// The tags that an admin has given it.
     pub tags: Vec<String>,
@@ -44,7 +45,7 @@ impl Identity {
             WhoIs::Node(claims) => Self::of_member(&claims),
             WhoIs::Guest(guest, tags) => Self {
                 name: format!("{}.{}", guest.name, guest.host_name),
-                id: guest.key.to_string(),
+                id: format!("{}.{}", guest.key, guest.host),
                 tags: tags.iter().map(Name::to_string).collect(),
                 is_guest: true,
                 is_public: false,
@@ -82,4 +83,31 @@ pub(super) async fn whois(control: &Control, address: IpAddr) -> Result<Identity
     let machine = control.call(move |driver| Ok(driver.node.who_is(address))).await?;
     let unknown = || Error::NotFound(format!("no machine of this network has the address {address}"));
     machine.map(Identity::of).ok_or_else(unknown)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv6Addr;
+
+    use overlay::ZoneGuest;
+    use wire::{GuestKey, NodeId};
+
+    use super::*;
+
+    #[test]
+    fn a_host_cannot_give_its_guest_the_id_of_another_machine() {
+        let id_on = |host| {
+            let guest = ZoneGuest {
+                name: "phone".parse().unwrap(),
+                host: NodeId([host; 32]),
+                host_name: "host".parse().unwrap(),
+                v4: None,
+                v6: Ipv6Addr::LOCALHOST,
+                key: GuestKey([5; 32]),
+            };
+            Identity::of(WhoIs::Guest(guest, vec![])).id
+        };
+        assert_ne!(id_on(1), NodeId([5; 32]).to_string());
+        assert_ne!(id_on(1), id_on(2));
+    }
 }

@@ -34,8 +34,8 @@ impl Node {
         let wrap = |listener: stack::TcpListener, mut publication: Publication| {
             let port = listener.port();
             let (sender, backlog) = mpsc::channel(BACKLOG);
-            publication.attach(tokio::spawn(fill_backlog(listener, control, sender)));
-            Listener { port, backlog: Mutex::new(backlog), _publication: publication }
+            publication.attach(tokio::spawn(fill_backlog(listener, control.clone(), sender)));
+            Listener { port, backlog: Mutex::new(backlog), control, _publication: publication }
         };
         self.offer(service.into(), Protocol::Tcp, bind, wrap).await
     }
@@ -74,17 +74,18 @@ async fn fill_backlog(
 pub struct Listener {
     port: u16,
     backlog: Mutex<mpsc::Receiver<(TcpStream, Identity)>>,
+    control: Control,
     _publication: Publication,
 }
 
 impl Listener {
     /// Waits for a connection, and returns it with the machine that has opened it. Callers that are neither members nor
-    /// guests are refused. Cancel-safe.
+    /// guests are refused. The handshake may still fail, and the stream with it. Cancel-safe.
     ///
     /// # Errors
-    /// Only [`Error::Stopped`].
+    /// Only [`Error::Stopped`] and [`Error::Revoked`].
     pub async fn accept(&self) -> Result<(TcpStream, Identity)> {
-        self.backlog.lock().await.recv().await.ok_or(Error::Stopped)
+        self.backlog.lock().await.recv().await.ok_or_else(|| self.control.stop_error())
     }
 
     /// The port on which it listens.
@@ -98,6 +99,8 @@ impl Listener {
 ///
 /// Use it with tokio's `AsyncReadExt` and `AsyncWriteExt`. `shutdown` ends only the sending direction. Dropping it closes
 /// the connection after the written data is delivered. Small writes are sent at once, and keepalives detect a dead peer.
+///
+/// As with a system's socket, `flush` and `shutdown` do not wait for the data to arrive. [`Node::shutdown`] does.
 #[derive(Debug)]
 pub struct TcpStream(pub(super) stack::TcpStream);
 

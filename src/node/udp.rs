@@ -7,7 +7,7 @@ use wire::service::Protocol;
 
 use super::publish::Publication;
 use super::{Error, Node, Result, Service};
-use crate::stack::{self, Stack};
+use crate::stack::{self, Route, Stack};
 
 impl Node {
     /// Like [`Node::publish`], for UDP.
@@ -17,7 +17,8 @@ impl Node {
             let port = socket.port();
             Ok((socket, port))
         };
-        let wrap = |socket, publication| UdpSocket { socket, _publication: Some(publication) };
+        let stack = self.stack.clone();
+        let wrap = |socket, publication| UdpSocket { socket, stack, _publication: Some(publication) };
         self.offer(service.into(), Protocol::Udp, bind, wrap).await
     }
 
@@ -29,7 +30,7 @@ impl Node {
         let stack = self.stack.clone();
         let socket =
             self.control.call(move |_| stack.bind(port).map_err(|error| Error::of_port(port, error)));
-        Ok(UdpSocket { socket: socket.await?, _publication: None })
+        Ok(UdpSocket { socket: socket.await?, stack: self.stack.clone(), _publication: None })
     }
 }
 
@@ -48,6 +49,7 @@ impl Node {
 #[derive(Debug)]
 pub struct UdpSocket {
     socket: stack::UdpSocket,
+    stack: Stack,
     _publication: Option<Publication>,
 }
 
@@ -57,6 +59,12 @@ impl UdpSocket {
     /// # Errors
     /// If it is too long for UDP, the address is outside the mesh, or the node has stopped.
     pub async fn send_to(&self, datagram: &[u8], to: SocketAddr) -> io::Result<usize> {
+        if self.stack.route(to.ip()) != Route::Mesh {
+            return Err(io::Error::new(
+                io::ErrorKind::NetworkUnreachable,
+                format!("this node has no route to {to}"),
+            ));
+        }
         self.socket.send_to(datagram, to).await
     }
 

@@ -8,7 +8,7 @@ use tokio::sync::broadcast::error::RecvError;
 use wire::Name;
 
 use super::error::parse;
-use super::{Error, Node, Result};
+use super::{Control, Node, Result};
 use crate::driver::ZoneWatch;
 
 /// One node's offer of a service.
@@ -37,7 +37,7 @@ impl Node {
             self.control.call(|driver| Ok(driver.snapshots.subscribe_zones(&driver.node))).await?;
         // The watch keeps asking, and reports the instances when an answer arrives.
         let _unanswered = zones.follow(name.clone()).await;
-        Ok(Watch { name, zones, reported: None })
+        Ok(Watch { name, zones, reported: None, control: self.control.clone() })
     }
 }
 
@@ -56,6 +56,7 @@ pub struct Watch {
     name: Name,
     zones: ZoneWatch,
     reported: Option<Vec<Instance>>,
+    control: Control,
 }
 
 impl Watch {
@@ -63,7 +64,7 @@ impl Watch {
     /// the last result. A new order is no difference. A slow caller skips states. Cancel-safe.
     ///
     /// # Errors
-    /// Only [`Error::Stopped`].
+    /// Only [`Stopped`](super::Error::Stopped) and [`Revoked`](super::Error::Revoked).
     pub async fn next(&mut self) -> Result<Vec<Instance>> {
         loop {
             if !self.zones.is_behind() {
@@ -76,7 +77,7 @@ impl Watch {
                 }
             }
             if let Err(RecvError::Closed) = self.zones.advance().await {
-                return Err(Error::Stopped);
+                return Err(self.control.stop_error());
             }
         }
     }

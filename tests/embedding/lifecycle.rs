@@ -1,5 +1,7 @@
 //! Starting and stopping.
 
+use std::time::Duration;
+
 use hopmesh::{Error, InviteTerms};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -34,6 +36,7 @@ async fn a_member_starts_with_its_old_invite_but_not_with_that_of_another_networ
     let foreign = founder().await.invite(InviteTerms::new()).await.unwrap();
     let error = saved().join(foreign).await.unwrap_err();
     assert!(matches!(&error, Error::Start(text) if text.contains("another network")), "{error}");
+    assert!(error.to_string().ends_with("is a member"), "a program has no command line: {error}");
 }
 
 #[tokio::test]
@@ -48,7 +51,9 @@ async fn everything_fails_after_the_node_has_stopped() {
     let (mut stream, _) = listener.accept().await.unwrap();
 
     let mut buffer = [0; 1];
-    let (read, ()) = tokio::join!(stream.read(&mut buffer), node.shutdown());
+    let (read, stopped) = tokio::join!(stream.read(&mut buffer), node.shutdown());
+    stopped.unwrap();
+    node.stopped().await.unwrap();
     read.unwrap_err();
     stream.write_all(b"late").await.unwrap_err();
     socket.recv_from(&mut buffer).await.unwrap_err();
@@ -59,17 +64,22 @@ async fn everything_fails_after_the_node_has_stopped() {
 }
 
 #[tokio::test]
-async fn written_data_arrives_although_the_node_is_dropped_at_once() {
+async fn a_shutdown_waits_for_a_receiver_that_pauses() {
     let server = founder().await;
     let client = member(&server, "client").await;
     let listener = server.publish("sink", 9).await.unwrap();
-    let sent = vec![7; 1 << 20];
+    let sent = vec![7; 800_000];
     let send = async {
         client.connect("sink").await.unwrap().write_all(&sent).await.unwrap();
-        client.shutdown().await;
+        client.shutdown().await.unwrap();
     };
     let mut received = vec![];
-    let receive = async { listener.accept().await.unwrap().0.read_to_end(&mut received).await.unwrap() };
+    let receive = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        // Longer than a dropped node would wait.
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        stream.read_to_end(&mut received).await.unwrap();
+    };
     tokio::join!(send, receive);
     assert!(received == sent);
 }
@@ -79,6 +89,25 @@ async fn a_cancelled_join_releases_the_state_directory() {
     let folder = tempfile::tempdir().unwrap();
     let saved = || builder("saved").state_dir(folder.path());
     let unanswered = founder().await.invite(InviteTerms::new()).await.unwrap();
-    tokio::time::timeout(std::time::Duration::from_millis(200), saved().join(unanswered)).await.unwrap_err();
+    tokio::time::timeout(Duration::from_millis(200), saved().join(unanswered)).await.unwrap_err();
     saved().create("lab").await.unwrap();
+}
+
+/// The longer the wait, the later the step at which the join is cancelled.
+#[tokio::test]
+async fn a_cancelled_join_leaves_no_member_behind() {
+    let admin = founder().await;
+    let invite = admin.invite(InviteTerms::new().reusable()).await.unwrap();
+    let mut wait = Duration::from_millis(1);
+    while tokio::time::timeout(wait, builder("job").join(&invite)).await.map(Result::unwrap).is_err() {
+        wait = wait.mul_f32(1.5);
+    }
+}
+
+#[tokio::test]
+async fn settings_that_are_only_for_the_daemon_are_refused() {
+    for settings in ["[[service]]\nname = 'web'\nport = 8080", "log.level = 'debug'"] {
+        let error = builder("founder").settings(settings).create("lab").await.unwrap_err();
+        assert!(matches!(&error, Error::InvalidInput(text) if text.contains("only for hopmeshd")), "{error}");
+    }
 }

@@ -21,24 +21,42 @@ async fn an_invite_admits_only_on_its_terms() {
 async fn a_node_in_memory_frees_its_name_when_it_stops() {
     let admin = founder().await;
     for terms in [InviteTerms::new(), InviteTerms::new().ephemeral(), InviteTerms::new()] {
-        let node = builder("job").join(admin.invite(terms).await.unwrap()).await.unwrap();
-        let address = node.addresses()[0];
-        drop(node);
-        while admin.whois(address).await.is_ok() {
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-        }
+        builder("job").join(admin.invite(terms).await.unwrap()).await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_revoked_member_loses_its_services() {
+async fn a_node_that_leaves_erases_its_keys_and_a_taken_name_has_its_own_error() {
+    let folder = tempfile::tempdir().unwrap();
+    let saved = |name| builder(name).state_dir(folder.path().join("state"));
     let admin = founder().await;
-    let node = member(&admin, "lost").await;
-    let _listener = node.publish("db", 5432).await.unwrap();
+    let invite = admin.invite(InviteTerms::new()).await.unwrap();
+    let error = saved("founder").join(&invite).await.unwrap_err();
+    assert!(matches!(&error, Error::InUse(text) if text.ends_with("taken in this network")), "{error}");
+    let node = saved("job").join(&invite).await.unwrap();
+    assert!(matches!(admin.leave().await, Err(Error::Denied(_))));
+    node.leave().await.unwrap();
+    assert!(matches!(saved("job").start().await, Err(Error::NotFound(_))));
+    member(&admin, "job").await;
+}
+
+#[tokio::test]
+async fn a_revoked_member_loses_its_services_stops_and_does_not_start_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let saved = || builder("lost").state_dir(folder.path());
+    let admin = founder().await;
+    let node = saved().join(admin.invite(InviteTerms::new()).await.unwrap()).await.unwrap();
+    let listener = node.publish("db", 5432).await.unwrap();
     let mut watch = admin.watch("db").await.unwrap();
     await_instances(&mut watch, &["lost"]).await;
     admin.revoke("lost").await.unwrap();
     await_instances(&mut watch, &[]).await;
+
+    assert!(matches!(listener.accept().await, Err(Error::Revoked)));
+    assert!(matches!(node.connect("founder:1").await, Err(Error::Revoked)));
+    assert!(matches!(node.stopped().await, Err(Error::Revoked)));
+    let invite = admin.invite(InviteTerms::new()).await.unwrap();
+    assert!(matches!(saved().join(invite).await, Err(Error::Revoked)));
 }
 
 /// Public members store no names, so they also show that a watch finds those of other shards.

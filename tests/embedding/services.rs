@@ -61,6 +61,8 @@ async fn a_connection_never_leaves_the_mesh() {
     for host in ["127.0.0.1", "localhost", "nobody"] {
         assert!(matches!(node.connect(format!("{host}:{port}")).await, Err(Error::NotFound(_))), "{host}");
     }
+    let socket = node.bind_udp(0).await.unwrap();
+    socket.send_to(b"lost", "192.0.2.7:9".parse().unwrap()).await.unwrap_err();
 }
 
 #[tokio::test]
