@@ -17,7 +17,9 @@ from ._types import (
     InvalidInputError,
     JoinError,
     NotFoundError,
+    RevokedError,
     StartError,
+    UnavailableError,
 )
 
 __all__ = [
@@ -33,8 +35,10 @@ __all__ = [
     "Listener",
     "Node",
     "NotFoundError",
+    "RevokedError",
     "StartError",
     "UdpSocket",
+    "UnavailableError",
     "create",
     "join",
     "start",

@@ -5,17 +5,16 @@ from __future__ import annotations
 import asyncio
 import atexit
 import os
+import warnings
 import weakref
 from collections.abc import AsyncIterator, Mapping, Sequence
 
 from . import _native
 from ._operation import run
 from ._sockets import Listener, UdpSocket
-from ._transport import Streams, open_streams
+from ._transport import Flushes, Streams, flush, open_streams
 from ._types import Address, ClosedError, Identity, Instance
 
-# Seconds for which `Node.close` waits for peers that do not read what was written to them.
-_FLUSH_TIMEOUT = 5
 # The nodes to stop at exit, each with the process that runs it. A forked child does not have their threads.
 _nodes: weakref.WeakKeyDictionary[Node, int] = weakref.WeakKeyDictionary()
 
@@ -29,7 +28,8 @@ async def join(
     and the node leaves its network when it stops. `name` is that of a new member; the default is derived from the host name.
     `settings` is the text of a configuration file.
 
-    Raises `JoinError` if the invite is refused, or no member answers. That can take two minutes.
+    Raises `JoinError` if the invite is refused, `InUseError` if the name is taken, `RevokedError` if the member in `state_dir`
+    was revoked, and `UnavailableError` if no member answers, which can take two minutes.
     """
     return Node(await run(_native.Builder(state_dir, name, settings).join(invite)))
 
@@ -57,12 +57,13 @@ async def start(state_dir: str | os.PathLike[str], *, settings: str = "") -> Nod
 class Node:
     """A running member of a network, from `join`, `create` or `start`.
 
-    It stops with `close`, at the end of `async with`, when nothing refers to it, or when the interpreter exits.
+    Stop it with `close` or `async with`. It also stops when nothing refers to it, which can block the event loop for seconds,
+    and when the interpreter exits; both can lose written data. If an admin revokes it, it stops, and calls raise `RevokedError`.
     """
 
     def __init__(self, native: _native.Node) -> None:
         self._native = native
-        self._flushes: set[asyncio.Task[None]] = set()
+        self._flushes: Flushes = {}
         _nodes[self] = os.getpid()
 
     @property
@@ -168,14 +169,26 @@ class Node:
         await run(self._native.revoke(member))
 
     async def close(self) -> None:
-        """Delivers what was written to the streams, and stops the node. Its listeners, streams and sockets then fail."""
+        """Waits for the data that was written to the streams, and stops the node. Its listeners, streams and sockets then fail.
+
+        Raises `TimeoutError` if the peers have accepted none of that data for 20 seconds. The node has stopped nevertheless.
+        """
         try:
-            # Streams that were just closed end in the next round of the loop.
-            await asyncio.sleep(0)
-            if self._flushes:
-                await asyncio.wait(self._flushes, timeout=_FLUSH_TIMEOUT)
+            await flush(self._flushes)
         finally:
             await run(self._native.shutdown())
+
+    async def leave(self) -> None:
+        """Like `close`, and also gives up the membership and erases the keys.
+
+        Raises `DeniedError` for the founder of a network with other members. After that or a `TimeoutError`, the node still runs.
+        """
+        await flush(self._flushes)
+        await run(self._native.leave())
+
+    async def wait_closed(self) -> None:
+        """Waits until the node has stopped. Raises `RevokedError` or `OSError` unless the program has stopped it."""
+        await run(self._native.stopped())
 
     async def __aenter__(self) -> Node:
         return self
@@ -195,4 +208,7 @@ def _text(address: str | Address) -> str:
 def _stop_nodes() -> None:
     for node, process in list(_nodes.items()):
         if process == os.getpid():
-            node._native.shutdown_blocking()
+            try:
+                node._native.shutdown_blocking()
+            except OSError as error:
+                warnings.warn(str(error), RuntimeWarning)

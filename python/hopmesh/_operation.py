@@ -6,6 +6,7 @@ import asyncio
 import atexit
 import contextlib
 import functools
+import os
 import threading
 from typing import TypeVar
 
@@ -21,7 +22,8 @@ _running: dict[int, tuple[asyncio.AbstractEventLoop, asyncio.Event]] = {}
 
 async def run(operation: _native.Operation[T]) -> T:
     """Returns the result of an operation. Cancelling the task cancels the operation."""
-    _start_thread()
+    if _start_thread() != os.getpid():
+        raise RuntimeError("hopmesh has run in the parent of this forked process: use `spawn`, or start nodes only after the fork")
     woken = asyncio.Event()
     _running[operation.number] = (asyncio.get_running_loop(), woken)
     try:
@@ -35,12 +37,14 @@ async def run(operation: _native.Operation[T]) -> T:
 
 
 @functools.cache
-def _start_thread() -> None:
+def _start_thread() -> int:
+    """Returns the process that has the thread."""
     thread = threading.Thread(target=_wake_tasks, name="hopmesh-waker", daemon=True)
     thread.start()
     # The thread must leave native code before the interpreter ends. These run in reverse order.
     atexit.register(thread.join)
     atexit.register(_native.wake, _STOP)
+    return os.getpid()
 
 
 def _wake_tasks() -> None:

@@ -8,7 +8,7 @@ from typing import Any, Generic, TypeVar
 
 from . import _native
 from ._operation import T, run
-from ._transport import open_streams
+from ._transport import Flushes, open_streams
 from ._types import Address, ClosedError, Identity
 
 Native = TypeVar("Native", _native.Listener, _native.UdpSocket)
@@ -48,14 +48,14 @@ class _Port(Generic[Native]):
 class Listener(_Port[_native.Listener]):
     """A published TCP service. `async for` accepts connections until the listener or its node is closed."""
 
-    def __init__(self, native: _native.Listener, flushes: set[asyncio.Task[None]]) -> None:
+    def __init__(self, native: _native.Listener, flushes: Flushes) -> None:
         super().__init__(native)
         self._flushes = flushes
 
     async def accept(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter, Identity]:
         """Waits for a connection, and returns it with the machine that has opened it. Cancelling it loses none."""
         stream, caller = await self._run(_native.Listener.accept)
-        return *open_streams(stream, self._flushes), Identity(*caller)
+        return *open_streams(stream, self._flushes, is_server=True), Identity(*caller)
 
     def __aiter__(self) -> Listener:
         return self

@@ -11,24 +11,59 @@ from ._operation import run
 # Bytes per write, and the default size of the buffer above which `drain` waits, as in asyncio's own transports.
 _CHUNK = 64 * 1024
 
+# Seconds for which a closing node waits while no data is accepted, as in the native module.
+_PATIENCE = 20
+
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+# The transports of a node that have buffered data, by the task that writes it.
+Flushes = dict["asyncio.Task[None]", asyncio.Transport]
 
 
-def open_streams(stream: _native.Stream, flushes: set[asyncio.Task[None]]) -> Streams:
-    """Wraps a connection. `flushes` contains a task while the connection has unwritten data."""
-    loop = asyncio.get_running_loop()
+def open_streams(stream: _native.Stream, flushes: Flushes, *, is_server: bool = False) -> Streams:
+    """Wraps a connection."""
     reader = asyncio.StreamReader()
+    if is_server:
+        # `start_tls` takes the server's side only if the protocol has made the writer for a callback.
+        writers: list[asyncio.StreamWriter] = []
+        _Transport(stream, asyncio.StreamReaderProtocol(reader, lambda _, writer: writers.append(writer)), flushes)
+        return reader, writers.pop()
     protocol = asyncio.StreamReaderProtocol(reader)
-    return reader, asyncio.StreamWriter(_Transport(stream, protocol, flushes), protocol, reader, loop)
+    return reader, asyncio.StreamWriter(_Transport(stream, protocol, flushes), protocol, reader, asyncio.get_running_loop())
+
+
+async def flush(flushes: Flushes) -> None:
+    """Waits until the buffers are empty. If they stop shrinking, or the task is cancelled, it aborts their connections."""
+    # Streams that were just closed end in the next round of the loop.
+    await asyncio.sleep(0)
+    waiting = dict(flushes)
+
+    def buffered() -> int:
+        return sum(transport.get_write_buffer_size() for transport in waiting.values())
+
+    try:
+        while waiting:
+            before = buffered()
+            done, _ = await asyncio.wait(waiting.keys(), timeout=_PATIENCE)
+            if not done and buffered() >= before:
+                raise TimeoutError(f"{buffered()} written bytes are lost: their receiver has stopped reading, or is gone")
+            for task in done:
+                del waiting[task]
+    finally:
+        for task, transport in waiting.items():
+            if not task.done():
+                transport.abort()
 
 
 class _Transport(asyncio.Transport):
-    def __init__(self, stream: _native.Stream, protocol: asyncio.Protocol, flushes: set[asyncio.Task[None]]) -> None:
+    # asyncio's TLS needs this, and `_force_close`.
+    _start_tls_compatible = True
+
+    def __init__(self, stream: _native.Stream, protocol: asyncio.BaseProtocol, flushes: Flushes) -> None:
         super().__init__({"peername": stream.peer_address(), "sockname": stream.local_address()})
         self._loop = asyncio.get_running_loop()
         # Deleted when the connection has ended, which closes it.
         self._stream = stream
-        self._protocol = protocol
+        self._protocol: Any = protocol
         self._flushes = flushes
         self._flush: asyncio.Task[None] | None = None
         self._buffer = bytearray()
@@ -45,6 +80,9 @@ class _Transport(asyncio.Transport):
     def get_protocol(self) -> asyncio.BaseProtocol:
         return self._protocol
 
+    def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
+        self._protocol = protocol
+
     def is_reading(self) -> bool:
         return self._may_read.is_set() and not self._is_closing
 
@@ -57,13 +95,31 @@ class _Transport(asyncio.Transport):
     async def _read(self) -> None:
         try:
             while data := await run(self._stream.read()):
-                self._protocol.data_received(data)
-                # A fast peer must not keep other tasks from running.
-                await asyncio.sleep(0)
-                await self._may_read.wait()
-            self._protocol.eof_received()
-        except OSError as error:
-            self._end(error)
+                while data:
+                    await self._until_reading()
+                    data = data[self._pass_on(data) :]
+                    # A fast peer must not keep other tasks from running.
+                    await asyncio.sleep(0)
+            await self._until_reading()
+            if not self._protocol.eof_received():
+                self.close()
+        except Exception as error:
+            self._force_close(error)
+
+    async def _until_reading(self) -> None:
+        while not self._may_read.is_set():
+            await self._may_read.wait()
+
+    def _pass_on(self, data: bytes) -> int:
+        """Returns the number of bytes that the protocol has taken."""
+        if not isinstance(self._protocol, asyncio.BufferedProtocol):
+            self._protocol.data_received(data)
+            return len(data)
+        with memoryview(self._protocol.get_buffer(len(data))) as buffer:
+            length = min(len(buffer), len(data))
+            buffer[:length] = data[:length]
+        self._protocol.buffer_updated(length)
+        return length
 
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
         if self._is_at_eof:
@@ -108,8 +164,8 @@ class _Transport(asyncio.Transport):
     def _start_flush(self) -> None:
         if not self._flush:
             self._flush = self._loop.create_task(self._write_buffer())
-            self._flushes.add(self._flush)
-            self._flush.add_done_callback(self._flushes.discard)
+            self._flushes[self._flush] = self
+            self._flush.add_done_callback(self._flushes.pop)
 
     async def _write_buffer(self) -> None:
         try:
@@ -149,11 +205,14 @@ class _Transport(asyncio.Transport):
             self._end(None)
 
     def abort(self) -> None:
+        self._force_close(None)
+
+    def _force_close(self, error: Exception | None) -> None:
         if not self._has_ended:
             self._stream.reset()
-            self._end(None)
+            self._end(error)
 
-    def _end(self, error: OSError | None) -> None:
+    def _end(self, error: Exception | None) -> None:
         if self._has_ended:
             return
         self._has_ended = self._is_closing = True

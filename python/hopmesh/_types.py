@@ -13,7 +13,7 @@ class Identity:
     name: str
     """Its name. That of a guest is `GUEST.HOST`. Another machine can get a name later."""
     id: str
-    """Its public key. That of a guest is only as reliable as its host."""
+    """Its public key. That of a guest is `KEY.HOST_ID`, because its host can claim any key for it."""
     tags: list[str]
     """The tags that an admin has given it."""
     is_guest: bool
@@ -57,7 +57,15 @@ class StartError(Error):
 
 
 class JoinError(Error):
-    """The invite has expired or was refused, or no member has answered."""
+    """The invite has expired or was refused. Trying it again does not help."""
+
+
+class UnavailableError(Error):
+    """No member has answered the invite, or none can admit this node now. A later try may succeed."""
+
+
+class RevokedError(Error):
+    """An admin has removed this node, so it has stopped. Delete its state directory, and join with a new invite."""
 
 
 class NotFoundError(Error, LookupError):

@@ -1,6 +1,7 @@
 """Tests of the installed package, with several nodes in one process: `python -m unittest discover python/tests`."""
 
 import asyncio
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -46,6 +47,56 @@ class TwoNodes(unittest.IsolatedAsyncioTestCase):
         await self.client.close()
         self.assertEqual(len(await reading), 3_000_000)
         remote_writer.close()
+
+    async def test_closing_a_node_waits_for_a_receiver_that_pauses(self) -> None:
+        _, writer = await self.client.connect("db")
+        reader, remote_writer, _ = await self.listener.accept()
+        writer.write(bytes(1_000_000))
+        writer.close()
+        closing = asyncio.create_task(self.client.close())
+        await asyncio.sleep(3)
+        self.assertEqual(len(await reader.read()), 1_000_000)
+        await closing
+        remote_writer.close()
+
+    async def test_a_connection_can_start_tls(self) -> None:
+        async def secure(writer: asyncio.StreamWriter, is_server: bool) -> asyncio.WriteTransport:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
+            # These ciphers need no certificate.
+            context.check_hostname = False
+            context.verify_mode = ssl.CERT_NONE
+            context.maximum_version = ssl.TLSVersion.TLSv1_2
+            context.set_ciphers("aNULL:@SECLEVEL=0")
+            plain = writer.transport
+            secured = await asyncio.get_running_loop().start_tls(plain, plain.get_protocol(), context, server_side=is_server)
+            assert secured
+            return secured
+
+        _, writer = await self.client.connect("db")
+        reader, remote_writer, _ = await self.listener.accept()
+        client, _server = await asyncio.gather(secure(writer, False), secure(remote_writer, True))
+        client.write(bytes(300_000))
+        self.assertEqual(await reader.readexactly(300_000), bytes(300_000))
+        writer.close()
+        remote_writer.close()
+
+    async def test_a_revoked_node_says_so(self) -> None:
+        await self.client.connect("db")
+        await self.server.revoke("client")
+        with self.assertRaises(hopmesh.RevokedError):
+            await self.client.wait_closed()
+
+    @unittest.skipIf(sys.platform == "win32", "Windows cannot fork")
+    async def test_a_forked_child_gets_an_error(self) -> None:
+        program = f"""
+import asyncio, hopmesh, os
+node = asyncio.run(hopmesh.create("lab", settings={SETTINGS!r}))
+if os.fork() == 0:
+    asyncio.run(node.identity())
+os.wait()
+"""
+        done = await asyncio.to_thread(lambda: subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=60))
+        self.assertIn(b"forked process", done.stderr)
 
     async def test_an_abort_and_a_closed_node_are_errors(self) -> None:
         reader, writer = await self.client.connect("db")
