@@ -105,6 +105,8 @@ fn report(current_state: ServiceState) {
     let Some(handle) = manager.take_if(|_| current_state == ServiceState::Stopped).or(*manager) else {
         return;
     };
+    // The system may hold a lock of its own while it calls `handle_control`, and need the same one for a report.
+    drop(manager);
     let (controls_accepted, wait_hint) = match current_state == ServiceState::Running {
         true => (ServiceControlAccept::STOP | ServiceControlAccept::SHUTDOWN, Duration::ZERO),
         false => (ServiceControlAccept::empty(), CHANGE_TIMEOUT),
