@@ -13,7 +13,7 @@ fn joins_and_reaches_a_service_by_name(architecture: &str) {
     let computer = Emulated::arm(machine, &programs);
     let pi = computer.boot();
     assert_eq!(pi.shell("uname -m").trim(), "aarch64");
-    pi.shell("touch /etc/resolv.conf; export HOPMESH_DNS_HOST=auto");
+    pi.shell("echo nameserver 192.0.2.254 >/etc/resolv.conf; export HOPMESH_DNS_HOST=auto");
     let joined = pi.run_node(&format!("join {} --node-name pi", founder.invite(&[])));
     wait_until("the service is reached by name", EMULATED_DEADLINE, || {
         let page = pi.try_shell("timeout 10 wget -q -O - http://files.home.internal:8000")?;
