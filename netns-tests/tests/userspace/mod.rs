@@ -1,5 +1,7 @@
 //! Nodes without root and without a TUN device.
 
+#![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
+
 mod incoming;
 mod life;
 mod outgoing;
