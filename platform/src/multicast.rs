@@ -2,7 +2,8 @@
 //!
 //! There is one socket per interface and family. Each datagram therefore has a known interface,
 //! and leaves only through the intended one. Several programs, and several Hopmesh networks, share the port. We also
-//! receive our own datagrams, which the caller has to recognise.
+//! receive our own datagrams, which the caller has to recognise. On Windows and macOS, unicast to the port arrives too, from
+//! any interface.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;

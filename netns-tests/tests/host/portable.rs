@@ -104,6 +104,13 @@ fn a_founder_routes_to_an_office_and_roams() {
     // A DHCP server must not divert a part of the office.
     p.ip(&format!("route add 192.168.9.0/26 via {}", p.router()));
     await_route(&p, [192, 168, 9, 5].into(), "hm-home");
+
+    // No route is longer than one for a single address, so the node can only report that.
+    let is_reported = || p.status()["problems"].to_string().contains("route to 192.168.9.5/32");
+    p.ip(&format!("route add 192.168.9.5/32 via {}", p.router()));
+    wait_until("the route is reported", DEADLINE, || is_reported().then_some(()));
+    p.ip("route del 192.168.9.5/32");
+    wait_until("the problem ends", DEADLINE, || (!is_reported()).then_some(()));
 }
 
 #[test]

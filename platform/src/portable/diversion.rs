@@ -69,7 +69,8 @@ impl Diversion {
     /// A prefix is always split in halves. They win against another route for the same prefix, and leave room for the
     /// system to add one when the machine moves into such a network.
     pub(super) fn routes(&self) -> BTreeSet<IpNet> {
-        // A DHCP server must not divert a part of our prefixes with a longer route of its own.
+        // A DHCP server must not divert a part of our prefixes with a longer route of its own. Routes without a gateway
+        // may be those of another tunnel, which would outbid us in turn. `leaks` names the routes that still win.
         let rivals = self.others.iter().filter(|route| route.gateway.is_some()).map(|route| route.prefix);
         let rivals = rivals.filter(|prefix| prefix.prefix_len() < prefix.max_prefix_len());
         let mut routes = BTreeSet::new();
@@ -79,6 +80,19 @@ impl Diversion {
             }
         }
         routes
+    }
+
+    /// The routes of other interfaces that take packets from the mesh, although the interface has the routes `own`.
+    pub(super) fn leaks(&self, own: &BTreeSet<IpNet>) -> BTreeSet<IpNet> {
+        let others = self.others.iter().map(|route| route.prefix);
+        others.filter(|prefix| self.takes(*prefix) && !self.is_outbid(*prefix, own)).collect()
+    }
+
+    /// Whether the routes `own` have a longer match for each address that we take in `prefix`.
+    fn is_outbid(&self, prefix: IpNet, own: &BTreeSet<IpNet>) -> bool {
+        let mut needed = BTreeSet::new();
+        halves(prefix).for_each(|half| self.cover(half, &mut needed));
+        prefix.prefix_len() < prefix.max_prefix_len() && needed.is_subset(own)
     }
 
     /// Adds routes for the parts of `prefix` that have no exception.
@@ -190,6 +204,19 @@ mod tests {
             prefixes("10.0.0.0/17 10.0.1.0/25 10.0.1.128/25 10.0.128.0/17")
         );
         assert_eq!(routes("10.0.0.0/23", "10.0.1.0/24", others()), prefixes("10.0.0.0/24"));
+    }
+
+    #[test]
+    fn routes_that_still_win_are_leaks() {
+        let table =
+            Table { mesh: prefixes("10.7.0.0/16"), beside: prefixes("10.7.9.0/24"), ..Table::default() };
+        let on_link = |prefix| Route { gateway: None, ..via_gateway(prefix, 2) };
+        let others = [
+            ["10.7.0.5/32", "10.7.1.0/24", "10.7.9.1/32", "0.0.0.0/0"].map(|prefix| via_gateway(prefix, 2)),
+            ["10.7.0.0/25", "10.7.0.0/16", "10.7.9.0/24", "10.0.0.0/8"].map(on_link),
+        ];
+        let diversion = Diversion::new(&[], &table, others.concat());
+        assert_eq!(Vec::from_iter(diversion.leaks(&diversion.routes())), prefixes("10.7.0.0/25 10.7.0.5/32"));
     }
 
     #[test]

@@ -44,6 +44,7 @@ pub fn system_host() -> Box<dyn Host> {
         routes: BTreeSet::new(),
         is_ipv4_only: false,
         link_problem: None,
+        leak_problem: None,
         dns_problem: None,
         watch: None,
     })
@@ -57,6 +58,7 @@ struct Portable {
     routes: BTreeSet<IpNet>,
     is_ipv4_only: bool,
     link_problem: Option<String>,
+    leak_problem: Option<String>,
     dns_problem: Option<String>,
     /// The machine's changes, and the time of the next check. `None` before the interface has addresses.
     watch: Option<(Changes, Instant)>,
@@ -111,8 +113,14 @@ impl Host for Portable {
         let saved_routes =
             refused_routes.first().map(|_| format!("{NO_FORWARDING}. Otherwise, withdraw the routes."));
         let no_ipv6 = self.is_ipv4_only.then(|| NO_IPV6.to_owned());
-        let problems =
-            [self.link_problem.clone(), self.dns_problem.clone(), saved_exit, saved_routes, no_ipv6];
+        let problems = [
+            self.link_problem.clone(),
+            self.leak_problem.clone(),
+            self.dns_problem.clone(),
+            saved_exit,
+            saved_routes,
+            no_ipv6,
+        ];
         HostStatus {
             mtu: interface.as_ref().map_or(0, |interface| interface.mtu),
             is_ipv4_only: self.is_ipv4_only,
@@ -177,6 +185,7 @@ impl Portable {
         let table = self.desired.routing.as_ref().map_or(&empty, |routing| &routing.table);
         let diversion = Diversion::new(addresses, table, others);
         let mut wanted = diversion.routes();
+        note(&mut self.leak_problem, reject_leaks(&diversion.leaks(&wanted)));
         wanted.retain(|prefix| prefix.addr().is_ipv4() || !self.is_ipv4_only);
         diversion.publish(link.index);
         let present = own.iter().map(|route| route.prefix).collect();
@@ -232,6 +241,16 @@ impl Portable {
             )
         })
     }
+}
+
+/// Names only the first route, because a DHCP server chooses their number.
+fn reject_leaks(leaks: &BTreeSet<IpNet>) -> Result<()> {
+    let Some(first) = leaks.first() else { return Ok(()) };
+    let others = if leaks.len() > 1 { format!(" (and {} more)", leaks.len() - 1) } else { String::new() };
+    bail!(
+        "Another interface has a route to {first}{others}, so packets for these addresses can leave unencrypted instead of \
+        through the mesh. Remove that route, or leave the network whose DHCP server sets it"
+    )
 }
 
 fn route(prefix: IpNet, index: u32) -> route_manager::Route {
