@@ -37,6 +37,7 @@
 //! | `listeners` | the sockets of servers, and the user of a local client |
 //! | `process` | the system's name, limits, priority, and running the other program |
 //! | `resolver` | the machine's name servers, and a `Resolver` that sends our zones to our DNS server |
+//! | `roots` | adding and removing a root certificate that is trusted only for servers |
 //! | `service` | the functions that [`service`] exports: installing, starting and stopping a node |
 //!
 //! Then follow `target_os = "macos"` and `cfg!(windows)` through `portable/` and `unix/folders.rs`: they mark socket

@@ -19,4 +19,6 @@ pub(crate) mod process;
 #[cfg(target_os = "macos")]
 pub mod resolver;
 #[cfg(target_os = "macos")]
+pub(crate) mod roots;
+#[cfg(target_os = "macos")]
 pub(crate) mod service;

@@ -13,6 +13,7 @@ pub(crate) mod lock;
 mod nrpt;
 pub(crate) mod process;
 pub mod resolver;
+pub(crate) mod roots;
 mod security;
 pub(crate) mod service;
 pub(crate) mod signal;

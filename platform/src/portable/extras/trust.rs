@@ -4,20 +4,14 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
 
-use data_encoding::{BASE64, HEXUPPER};
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use data_encoding::BASE64;
 
 pub use crate::outcome::Change;
 use crate::paths::Paths;
-use crate::{durable, process, subprocess};
+use crate::system::roots;
+use crate::{durable, process};
 
-/// Maximum running time of a tool. macOS asks for a password in a window.
-const TOOL_TIME_MAX: Duration = Duration::from_secs(120);
-/// The name of the store for the system's tool.
-const STORE: &str = if cfg!(windows) { "Root" } else { "/Library/Keychains/System.keychain" };
 /// The copies are called `NETWORK.trusted.crt`.
 const SUFFIX: &str = ".trusted.crt";
 
@@ -47,10 +41,11 @@ fn change(work: impl FnOnce() -> Result<(), String>) -> Change {
         _ if cfg!(windows) => Some("run this command as an administrator".to_owned()),
         _ => Some("run this command with sudo".to_owned()),
     };
-    Change { store: format!("the store {STORE}"), error }
+    Change { store: format!("the store {}", roots::STORE), error }
 }
 
 fn add(copy: &Path, pem: &str) -> Result<(), String> {
+    let der = decode(pem).ok_or("the CA is damaged")?;
     let is_same = fs::read_to_string(copy).is_ok_and(|earlier| earlier == pem);
     if copy.exists() && !is_same {
         delete(copy)?;
@@ -58,14 +53,9 @@ fn add(copy: &Path, pem: &str) -> Result<(), String> {
     durable::create_directory(&folder(), 0o755)
         .and_then(|()| durable::write(copy, pem.as_bytes(), durable::PUBLIC))
         .map_err(|error| format!("cannot write {}: {error}", copy.display()))?;
-    let file = &copy.to_string_lossy();
-    let added = if cfg!(windows) {
-        run(&["certutil", "-f", "-addstore", STORE, file])
-    } else {
-        run(&["security", "add-trusted-cert", "-d", "-r", "trustRoot", "-p", "ssl", "-k", STORE, file])
-    };
+    let added = roots::add(copy, &der).map_err(|error| error.to_string());
     if added.is_err() && !is_same {
-        let _reported_by_the_tool = fs::remove_file(copy);
+        let _reported_by_the_store = fs::remove_file(copy);
     }
     added
 }
@@ -73,22 +63,15 @@ fn add(copy: &Path, pem: &str) -> Result<(), String> {
 fn delete(copy: &Path) -> Result<(), String> {
     let shown = copy.display();
     let pem = fs::read_to_string(copy).map_err(|error| format!("cannot read {shown}: {error}"))?;
-    let hash = thumbprint(&pem).ok_or_else(|| format!("{shown} is damaged: remove it and its CA by hand"))?;
-    let deleted = if cfg!(windows) {
-        run(&["certutil", "-delstore", STORE, &hash])
-    } else {
-        run(&["security", "remove-trusted-cert", "-d", &copy.to_string_lossy()])
-            .and_then(|()| run(&["security", "delete-certificate", "-Z", &hash, STORE]))
-    };
+    let der = decode(&pem).ok_or_else(|| format!("{shown} is damaged: remove it and its CA by hand"))?;
+    let deleted = roots::remove(copy, &der);
     deleted.map_err(|why| format!("{why}; if the CA is gone already, remove {shown}"))?;
     fs::remove_file(copy).map_err(|error| format!("cannot remove {shown}: {error}"))
 }
 
-/// The hash by which both systems find a certificate.
-fn thumbprint(pem: &str) -> Option<String> {
+fn decode(pem: &str) -> Option<Vec<u8>> {
     let body: String = pem.lines().filter(|line| !line.starts_with('-')).collect();
-    let der = BASE64.decode(body.as_bytes()).ok()?;
-    Some(HEXUPPER.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, &der).as_ref()))
+    BASE64.decode(body.as_bytes()).ok()
 }
 
 fn copy_of(network: &str) -> PathBuf {
@@ -97,8 +80,4 @@ fn copy_of(network: &str) -> PathBuf {
 
 fn folder() -> PathBuf {
     Paths::new(None, None).config.with_file_name("")
-}
-
-fn run(words: &[&str]) -> Result<(), String> {
-    subprocess::run_command(Command::new(words[0]).args(&words[1..]), "", TOOL_TIME_MAX).map(drop)
 }
