@@ -91,6 +91,7 @@ fn start(
     if options.foreground || options.userspace || !has_service(context) {
         return Err(hopmeshd::replace_process(command_line));
     }
+    service::check_start()?;
     let output = hopmeshd::output(context, &[&["prepare".into()], command_line].concat())?;
     let Prepared { network, first_invite_s, is_new } = serde_json::from_slice(&output).map_err(|error| {
         Failure::Failed(format!(
@@ -112,6 +113,9 @@ fn start(
     if let Some(wanted) = options.node_name.as_ref().filter(|wanted| !is_new && name != Some(*wanted)) {
         let rename = context.command_line(&format!("rename {wanted}"));
         let _closed = writeln!(err, "Warning: a member keeps its name. `{rename}` changes it.");
+    }
+    if let Some(warning) = service::firewall_warning().filter(|_| change != Change::Nothing) {
+        let _closed = writeln!(err, "Warning: {warning}");
     }
     let invite = if goal == Goal::Open {
         let request = api::AdmissionRequest::default();

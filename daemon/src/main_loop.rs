@@ -220,7 +220,7 @@ impl Daemon {
         problems.extend(self.telemetry.problem());
         problems.extend(self.local_proxy.problem());
         problems.extend(self.reload.problem(self.driver.settings()));
-        problems.extend(control::problems(&CALLER_FOLDERS));
+        problems.extend(control::problems(CALLER_FOLDERS));
         problems
     }
 }

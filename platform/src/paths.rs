@@ -12,8 +12,8 @@ use crate::{durable, spare};
 /// The name of a new network, and the network that commands use on a machine in several.
 pub const DEFAULT_NETWORK: &str = "home";
 /// The folders with the permissions of programs: the administrator's, and the one of packages. A file in the first
-/// replaces the file with the same name in the second.
-pub const CALLER_FOLDERS: [&str; 2] = ["/etc/hopmesh/callers", "/usr/lib/hopmesh/callers"];
+/// replaces the file with the same name in the second. Windows has none.
+pub const CALLER_FOLDERS: &[&str] = crate::family::folders::CALLER_FOLDERS;
 /// Name of the control socket inside a state directory that was given explicitly.
 const SOCKET_NAME: &str = "control.sock";
 /// The file that a state directory contains while the machine is a member. The systemd unit tests it too.

@@ -14,3 +14,23 @@ pub fn host(main: fn() -> u8) -> u8 {
         _ => { main() }
     }
 }
+
+/// Checks the programs before the machine is enrolled for a service that [`start`] would refuse.
+///
+/// # Errors
+/// A sentence with a solution.
+pub fn check_start() -> anyhow::Result<()> {
+    cfg_select! {
+        windows => { crate::system::service::check_start() }
+        _ => { Ok(()) }
+    }
+}
+
+/// A warning after the start of a service, on a system whose firewall blocks it by default and cannot be inspected.
+#[must_use]
+pub fn firewall_warning() -> Option<String> {
+    cfg_select! {
+        windows => { crate::system::service::firewall_warning() }
+        _ => { None }
+    }
+}

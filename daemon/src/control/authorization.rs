@@ -53,7 +53,7 @@ impl Caller {
         let rights = rights(uid, &[], daemon_uid, None).unwrap_or_else(|| {
             let accounts = Accounts::read();
             let groups = [accounts.groups_of(uid), vec![gid]].concat();
-            let program = || Rights::Program(permissions_of(&accounts.names_of(uid), &CALLER_FOLDERS));
+            let program = || Rights::Program(permissions_of(&accounts.names_of(uid), CALLER_FOLDERS));
             rights(uid, &groups, daemon_uid, accounts.group_id(GROUP)).unwrap_or_else(program)
         });
         Self { uid: Some(uid), rights }
@@ -96,7 +96,7 @@ impl Caller {
                 "only root may do this, because it returns a key: run it with sudo".to_owned()
             }
             (Rights::Program(Permissions { allow, .. }), Access::Program(needed)) if !allow.is_empty() => {
-                let [folder, _] = CALLER_FOLDERS;
+                let folder = administrators_folder();
                 format!(
                     "{} may not do this: add \"{needed}\" to `allow` in its file in {folder}",
                     self.name()
@@ -115,7 +115,7 @@ impl Caller {
     pub(crate) fn check_namespace(&self, namespace: &str) -> Result<(), Status> {
         match &self.rights {
             Rights::Program(Permissions { namespaces, .. }) if !namespaces.contains(namespace) => {
-                let [folder, _] = CALLER_FOLDERS;
+                let folder = administrators_folder();
                 Err(Status::permission_denied(format!(
                     "{} may not write records in the namespace {namespace}: add \"{namespace}\" to `namespaces` in its file in {folder}",
                     self.name()
@@ -129,6 +129,11 @@ impl Caller {
     fn name(&self) -> String {
         self.uid.map_or_else(|| "an unknown user".to_owned(), |uid| format!("user {uid}"))
     }
+}
+
+/// The folder in which the administrator permits more to a program.
+fn administrators_folder() -> &'static str {
+    CALLER_FOLDERS.first().unwrap_or(&"a folder that only Linux and macOS have")
 }
 
 /// The rights of a user in these groups, or `None` if the user is neither the owner nor an operator. `group` is the ID

@@ -67,19 +67,32 @@ fn the_service_starts_and_stops_but_only_from_safe_folders() {
     assert!(planted.stderr.contains("can be changed by other users"), "{planted:?}");
     fs::remove_dir(windows.path("ProgramData/hopmesh")).unwrap();
 
-    refused(windows.run(ADMINISTRATOR, &["up"]), &[r"C:\Hopmesh\wintun.dll is missing", "--userspace"]);
-    refused(windows.run(ADMINISTRATOR, &["share", "80"]), &["only on Linux"]);
-
-    fs::write(windows.path("ProgramData/hopmesh/config/home.toml"), "interface.mode = 'userspace'").unwrap();
     set_mode("Hopmesh", 0o777);
     refused(windows.run(ADMINISTRATOR, &["up"]), &["take over the service"]);
+    assert!(!windows.path("ProgramData/hopmesh").exists(), "the refusal must come before any change");
     set_mode("Hopmesh", 0o755);
 
+    refused(windows.run(ADMINISTRATOR, &["up"]), &[r"C:\Hopmesh\wintun.dll is missing", "--userspace"]);
+    refused(windows.run(ADMINISTRATOR, &["share", "80"]), &["only on Linux"]);
+    fs::write(windows.path("ProgramData/hopmesh/config/home.toml"), "interface.mode = 'userspace'").unwrap();
+
     let is_running = || windows.run(&["net"], &["start"]).ok().contains("Hopmesh (home)");
-    windows.json(ADMINISTRATOR, &["up"]);
+    let first = windows.run(ADMINISTRATOR, &["up"]);
+    assert!(first.code == Some(0) && first.stderr.contains("netsh advfirewall"), "{first:?}");
     assert!(is_running());
-    windows.json(ADMINISTRATOR, &["down"]);
+
+    // Any user can create `C:\etc`.
+    fs::create_dir_all(windows.path("etc/hopmesh/callers")).unwrap();
+    fs::write(windows.path("etc/hopmesh/callers/planted.toml"), "wrong").unwrap();
+    let status = windows.json(ADMINISTRATOR, &["status"]).to_string();
+    assert!(!status.contains("planted"), "{status}");
+
+    fs::create_dir(windows.path("Downloads")).unwrap();
+    fs::copy(windows.path("Hopmesh/hopmesh.exe"), windows.path("Downloads/hopmesh.exe")).unwrap();
+    windows.json(&[r"C:\Downloads\hopmesh.exe", "--json"], &["down"]);
     assert!(!is_running());
+    let service = windows.registry(r"HKLM\SYSTEM\CurrentControlSet\Services\hopmesh-home");
+    assert!(service.contains(r"C:\Hopmesh\hopmeshd.exe") && service.contains("0x4"), "{service}");
     windows.json(ADMINISTRATOR, &["up"]);
     let _ = windows.run(&["net"], &["stop", "hopmesh-home"]).ok();
     wait_until("the service stops", DEADLINE, || (!is_running()).then_some(()));
@@ -89,6 +102,24 @@ fn the_service_starts_and_stops_but_only_from_safe_folders() {
     assert_eq!(windows.json(ADMINISTRATOR, &["uninstall"])["removed"][0], "hopmesh-home");
     refused(windows.run(ADMINISTRATOR, &["status"]), &["no daemon is running"]);
     assert_ne!(fs::read_to_string(windows.path("ProgramData/hopmesh/logs/home.log")).unwrap(), "");
+}
+
+#[test]
+fn the_ca_is_trusted_only_for_servers() {
+    // Property 9 of a stored certificate lists its purposes. These 12 bytes name only `serverAuth`.
+    const ONLY_SERVERS: &str = "09000000010000000C000000300A06082B06010505070301";
+    let lab = Lab::new();
+    let windows = Wine::boot(lab.machine("windows"));
+    windows.json(ADMINISTRATOR, &["install"]);
+    fs::write(windows.path("ProgramData/hopmesh/config/home.toml"), "interface.mode = 'userspace'").unwrap();
+    windows.json(ADMINISTRATOR, &["up"]);
+    let roots = || windows.registry(r"HKLM\SOFTWARE\Microsoft\SystemCertificates\Root");
+    for _ in 0..2 {
+        windows.json(ADMINISTRATOR, &["trust"]);
+        assert_eq!(roots().matches(ONLY_SERVERS).count(), 1);
+    }
+    windows.json(ADMINISTRATOR, &["trust", "--remove"]);
+    assert!(!roots().contains(ONLY_SERVERS));
 }
 
 #[test]
@@ -153,6 +184,11 @@ impl Wine {
     /// The place of a path below `C:\`.
     fn path(&self, path: &str) -> PathBuf {
         self.prefix().join("drive_c").join(path)
+    }
+
+    /// All values in and below a key.
+    fn registry(&self, key: &str) -> String {
+        self.run(&["reg"], &["query", key, "/s"]).ok()
     }
 
     fn json(&self, program: &[&str], arguments: &[&str]) -> Value {

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 const IS_MACOS: bool = cfg!(target_os = "macos");
 /// Contains one control socket per network. Emptied at boot.
 pub(super) const RUN_ROOT: &str = if IS_MACOS { "/var/run/hopmesh" } else { "/run/hopmesh" };
+/// See [`crate::paths::CALLER_FOLDERS`].
+pub(crate) const CALLER_FOLDERS: &[&str] = &["/etc/hopmesh/callers", "/usr/lib/hopmesh/callers"];
 
 /// Contains one state directory per network.
 pub(crate) fn state_root() -> PathBuf {

@@ -4,15 +4,18 @@
 //! installed. So the daemon checks the folder before it reads anything in it.
 
 use std::path::{Path, PathBuf};
-use std::{env, fs, io};
+use std::{env, io};
 
 use windows_registry::LOCAL_MACHINE;
 
 use super::accounts::OWN;
-use super::security::{Descriptor, Security, WRITE};
+use super::security::{Descriptor, WRITE, reserved};
 
 /// The registry key that names `%ProgramData%`. The variable may differ between a command and the service.
 const SHELL_FOLDERS: &str = r"SOFTWARE\Microsoft\Windows\CurrentVersion\Explorer\Shell Folders";
+
+/// None, because programs have no users of their own here.
+pub(crate) const CALLER_FOLDERS: &[&str] = &[];
 
 /// The folder that contains the others.
 pub(super) fn root() -> PathBuf {
@@ -62,9 +65,7 @@ fn secure_one(path: &Path, security: &Descriptor) -> io::Result<()> {
             return created.map_err(|error| io::Error::other(format!("cannot create {shown}: {error}")));
         }
     }
-    // A link is not a directory here.
-    let is_directory = fs::symlink_metadata(path).is_ok_and(|found| found.is_dir());
-    if is_directory && Security::of_path(path).is_ok_and(|found| found.reserves(WRITE)) {
+    if matches!(reserved(path, WRITE), Ok(Some(kind)) if kind.is_dir()) {
         return Ok(());
     }
     let advice = "move it away, and Hopmesh creates a safe one";

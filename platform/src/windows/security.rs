@@ -2,7 +2,7 @@
 
 #![expect(unsafe_code, reason = "the standard library knows no access lists")]
 
-use std::fs::File;
+use std::fs::{File, FileType};
 use std::io;
 use std::os::windows::fs::OpenOptionsExt;
 use std::os::windows::io::{AsHandle, AsRawHandle, BorrowedHandle};
@@ -19,7 +19,8 @@ use windows_sys::Win32::Security::{
 };
 use windows_sys::Win32::Storage::FileSystem::{
     CreateDirectoryW, DELETE, FILE_APPEND_DATA, FILE_DELETE_CHILD, FILE_FLAG_BACKUP_SEMANTICS,
-    FILE_READ_DATA, FILE_WRITE_DATA, READ_CONTROL, WRITE_DAC, WRITE_OWNER,
+    FILE_FLAG_OPEN_REPARSE_POINT, FILE_READ_ATTRIBUTES, FILE_READ_DATA, FILE_WRITE_DATA, READ_CONTROL,
+    WRITE_DAC, WRITE_OWNER,
 };
 
 use super::accounts::{OWN, sid_text};
@@ -136,11 +137,19 @@ impl Security {
             Ok(Self { owner, others })
         }
     }
+}
 
-    /// Whether only administrators have any of these rights.
-    pub(super) fn reserves(&self, rights: u32) -> bool {
-        OWN.id_of(&self.owner) == 0 && self.others & rights == 0
-    }
+/// The type of an entry, if it is no link and only administrators have any of these rights.
+///
+/// One handle gives both answers: a user could swap the entry between two. For the same reason, check its parent first.
+pub(super) fn reserved(path: &Path, rights: u32) -> io::Result<Option<FileType>> {
+    let entry = File::options()
+        .access_mode(READ_CONTROL | FILE_READ_ATTRIBUTES)
+        .custom_flags(FILE_FLAG_BACKUP_SEMANTICS | FILE_FLAG_OPEN_REPARSE_POINT)
+        .open(path)?;
+    let kind = entry.metadata()?.file_type();
+    let Security { owner, others } = Security::of(entry.as_handle())?;
+    Ok((!kind.is_symlink() && OWN.id_of(&owner) == 0 && others & rights == 0).then_some(kind))
 }
 
 /// # Safety

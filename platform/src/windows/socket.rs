@@ -23,6 +23,7 @@ use windows_sys::Win32::System::Pipes::GetNamedPipeClientProcessId;
 
 use super::accounts::{OWN, STRANGER, User};
 use super::call::{check, has_code};
+use super::folders;
 use super::security::{Descriptor, Security};
 use crate::descriptors::{DescriptorStream, Pipe};
 
@@ -126,8 +127,10 @@ fn admit(pipe: BorrowedHandle<'_>) -> io::Result<Credentials> {
 }
 
 pub(super) async fn connect(path: &Path) -> io::Result<NamedPipeClient> {
+    // Only an administrator runs the machine's nodes, so another user's pipe must not even delay their clients.
+    let is_machines = path.starts_with(folders::root());
     let pipe = match open(&pipe_name(PROTECTED, path)?).await {
-        Err(error) if error.kind() == NotFound => open(&pipe_name(ORDINARY, path)?).await?,
+        Err(error) if error.kind() == NotFound && !is_machines => open(&pipe_name(ORDINARY, path)?).await?,
         opened => opened?,
     };
     if is_trusted(pipe.as_handle())? { Ok(pipe) } else { Err(NotFound.into()) }

@@ -7,8 +7,9 @@ mod process;
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
+use std::ptr::{null, null_mut};
 use std::time::Duration;
-use std::{env, fs, thread};
+use std::{env, io, thread};
 
 use anyhow::{Error, Result, anyhow, bail, ensure};
 use windows_registry::LOCAL_MACHINE;
@@ -18,9 +19,11 @@ use windows_service::service::{
     ServiceType,
 };
 use windows_service::service_manager::{ServiceManager, ServiceManagerAccess};
+use windows_sys::Win32::System::Services::{ChangeServiceConfigW, SERVICE_DISABLED, SERVICE_NO_CHANGE};
 
 use super::accounts::OWN;
-use super::security::{REPLACE, Security, WRITE};
+use super::call::check;
+use super::security::{REPLACE, WRITE, reserved};
 use super::{folders, inspect, wintun};
 use crate::clock;
 use crate::paths::Paths;
@@ -59,12 +62,26 @@ pub fn is_active(network: &str) -> bool {
     open(network, ServiceAccess::QUERY_STATUS).is_ok_and(|service| !is_stopped(&service))
 }
 
+/// See [`crate::service::check_start`]. Other users are refused later, with better advice.
+pub(crate) fn check_start() -> Result<()> {
+    if OWN.is_administrator { check_programs(&env::current_exe()?) } else { Ok(()) }
+}
+
+/// See [`crate::service::firewall_warning`].
+pub(crate) fn firewall_warning() -> Option<String> {
+    let daemon = daemon_beside(&env::current_exe().ok()?);
+    Some(format!(
+        "Windows Firewall silently blocks connections to a service. To let peers dial this machine: netsh advfirewall \
+        firewall add rule name=Hopmesh dir=in action=allow program=\"{}\"",
+        daemon.display()
+    ))
+}
+
 /// Runs the node of `network` now, after each boot and after a failure. Returns when its control socket exists.
 ///
 /// # Errors
 /// A sentence with a solution. A node that did not start at boot before does not afterwards either.
 pub fn start(network: &str) -> Result<()> {
-    check_programs(&env::current_exe()?)?;
     let was_enabled = is_enabled(network);
     let service = register(network)?;
     let socket = Paths::new(Some(network), None).socket;
@@ -94,7 +111,7 @@ pub fn start(network: &str) -> Result<()> {
 /// A sentence with a solution.
 pub fn disable(network: &str) -> Result<()> {
     let service = open(network, ServiceAccess::ALL_ACCESS).map_err(refused)?;
-    service.change_config(&description(network, ServiceStartType::Disabled)?).map_err(refused)?;
+    forbid_start(&service).map_err(|error| refused(windows_service::Error::Winapi(error)))?;
     let _may_be_stopping = service.stop();
     ensure!(
         wait_until(|| is_stopped(&service)),
@@ -145,7 +162,7 @@ pub fn show_log(network: &str) -> String {
 
 /// Creates the service, or updates it.
 fn register(network: &str) -> Result<Service> {
-    let description = description(network, ServiceStartType::AutoStart)?;
+    let description = description(network)?;
     let register = || {
         let service = match open(network, ServiceAccess::ALL_ACCESS) {
             Ok(service) => service.change_config(&description).map(|()| service)?,
@@ -169,14 +186,40 @@ fn register(network: &str) -> Result<Service> {
     register().map_err(refused)
 }
 
-fn description(network: &str, start_type: ServiceStartType) -> Result<ServiceInfo> {
+/// Changes only the start type. The library would also replace the program.
+#[expect(unsafe_code, reason = "no crate changes a single setting")]
+fn forbid_start(service: &Service) -> io::Result<()> {
+    let handle = service.raw_handle();
+    let same = SERVICE_NO_CHANGE;
+    // SAFETY: the handle is open, and a null pointer keeps a setting.
+    check(unsafe {
+        ChangeServiceConfigW(
+            handle,
+            same,
+            SERVICE_DISABLED,
+            same,
+            null(),
+            null(),
+            null_mut(),
+            null(),
+            null(),
+            null(),
+            null(),
+        )
+    })
+}
+
+/// The service with the daemon beside this program, if that is safe.
+fn description(network: &str) -> Result<ServiceInfo> {
+    let command = env::current_exe()?;
+    check_programs(&command)?;
     Ok(ServiceInfo {
         name: name(network).into(),
         display_name: format!("Hopmesh ({network})").into(),
         service_type: ServiceType::OWN_PROCESS,
-        start_type,
+        start_type: ServiceStartType::AutoStart,
         error_control: ServiceErrorControl::Normal,
-        executable_path: daemon_beside(&env::current_exe()?),
+        executable_path: daemon_beside(&command),
         launch_arguments: process::arguments(network).map(Into::into).into(),
         dependencies: DEPENDENCIES.map(|name| ServiceDependency::Service(name.into())).into(),
         account_name: None,
@@ -190,9 +233,11 @@ fn check_programs(command: &Path) -> Result<()> {
     let library = Some(daemon.with_file_name(wintun::LIBRARY)).filter(|library| library.exists());
     // Above the program's folder, new entries do no harm.
     let rights = [WRITE, WRITE].into_iter().chain(std::iter::repeat(REPLACE));
-    for (place, rights) in daemon.ancestors().zip(rights).chain(library.as_deref().map(|it| (it, WRITE))) {
-        let is_link = fs::symlink_metadata(place)?.is_symlink();
-        if is_link || !Security::of_path(place)?.reserves(rights) {
+    let mut places: Vec<(&Path, u32)> = daemon.ancestors().zip(rights).collect();
+    places.reverse();
+    places.extend(library.as_deref().map(|library| (library, WRITE)));
+    for (place, rights) in places {
+        if reserved(place, rights)?.is_none() {
             bail!(
                 "{} can be changed by other users than administrators, who could take over the service: copy the programs \
                 to {LIBEXEC}, and run `hopmesh up` from there",
