@@ -72,7 +72,10 @@ impl std::fmt::Debug for Tun {
 fn build(name: &str) -> io::Result<SyncDevice> {
     let builder = DeviceBuilder::new();
     cfg_select! {
-        windows => { builder.name(name).wintun_file(crate::windows::wintun::library()?).build_sync() }
+        windows => {
+            use crate::windows::wintun;
+            builder.name(name).device_guid(wintun::guid(name)).wintun_file(wintun::library()?).build_sync()
+        }
         target_os = "macos" => {
             // tun-rs adds and removes the four bytes with which utun starts each packet.
             let builder = builder.packet_information(false).associate_route(false);

@@ -37,7 +37,7 @@ const JOURNAL: JournalFile = JournalFile {
 };
 
 /// The registry keys that we change.
-#[derive(Encode, Decode)]
+#[derive(Default, Encode, Decode)]
 struct Changes {
     #[n(0)]
     rules: Vec<String>,
@@ -55,7 +55,7 @@ pub(crate) fn open() -> Box<dyn Resolver> {
 #[async_trait]
 impl Resolver for Nrpt {
     async fn apply(&mut self, plan: &ResolverPlan, journal: &dyn Journal) -> Result<()> {
-        self.restore(journal).await?;
+        let mut stale: Changes = JOURNAL.read(journal)?.unwrap_or_default();
         let rules = rules(plan);
         let adapter = adapters().unwrap_or_default().into_iter().find(|adapter| adapter.index == plan.index);
         let interface = adapter.map(|adapter| format!(r"{TCPIP}\Interfaces\{}", adapter.guid));
@@ -64,24 +64,29 @@ impl Resolver for Nrpt {
             rules: rules.iter().map(Rule::key).collect(),
             interface: search.as_ref().map(|(key, _)| key.clone()),
         };
-        JOURNAL.write(journal, &changes)?;
+        stale.rules.retain(|key| !changes.rules.contains(key));
+        if stale.interface != changes.interface {
+            remove_search(stale.interface.as_deref());
+        }
+        // Old rules go last, so that no name of the mesh is without one in between.
+        let both = [changes.rules.as_slice(), &stale.rules].concat();
+        JOURNAL.write(journal, &Changes { rules: both, interface: changes.interface.clone() })?;
         let written = rules.iter().try_for_each(|rule| rule.write(plan)).and_then(|()| match search {
             Some((key, domain)) => Ok(LOCAL_MACHINE.create(key)?.set_string(SEARCH_LIST, domain.as_str())?),
             None => Ok(()),
         });
+        let written = written.context("cannot add a name resolution rule, which needs an administrator");
+        let replaced = written.and_then(|()| remove_rules(&stale.rules));
         notify();
-        written.context("cannot add a name resolution rule, which needs an administrator")
+        replaced?;
+        JOURNAL.write(journal, &changes)?;
+        Ok(())
     }
 
     async fn restore(&mut self, journal: &dyn Journal) -> Result<bool> {
         let Some(Changes { rules, interface }) = JOURNAL.read(journal)? else { return Ok(false) };
-        for key in rules.iter().filter(|key| exists(key)) {
-            LOCAL_MACHINE.remove_tree(key).with_context(|| format!(r"cannot remove HKLM\{key}"))?;
-        }
-        if let Some(key) = interface {
-            let settings = LOCAL_MACHINE.options().write().open(key);
-            let _gone_with_the_interface = settings.and_then(|settings| settings.remove_value(SEARCH_LIST));
-        }
+        remove_rules(&rules)?;
+        remove_search(interface.as_deref());
         notify();
         JOURNAL.clear(journal)?;
         Ok(true)
@@ -138,6 +143,19 @@ impl Rule {
         rule.set_string("GenericDNSServers", servers.join(";"))?;
         Ok(rule.set_u32("ConfigOptions", GENERIC_SERVERS)?)
     }
+}
+
+fn remove_rules(keys: &[String]) -> Result<()> {
+    for key in keys.iter().filter(|key| exists(key)) {
+        LOCAL_MACHINE.remove_tree(key).with_context(|| format!(r"cannot remove HKLM\{key}"))?;
+    }
+    Ok(())
+}
+
+fn remove_search(interface: Option<&str>) {
+    let Some(key) = interface else { return };
+    let settings = LOCAL_MACHINE.options().write().open(key);
+    let _gone_with_the_interface = settings.and_then(|settings| settings.remove_value(SEARCH_LIST));
 }
 
 fn exists(key: &str) -> bool {

@@ -46,6 +46,10 @@ async fn name_resolution_rules_are_written_repaired_and_removed_after_a_crash() 
     assert!(resolver.is_lost(&plan));
     resolver.apply(&plan, &journal).await.unwrap();
     assert!(!resolver.is_lost(&plan));
+    let smaller = ResolverPlan { zones: vec![zone("home.internal")], search: None, ..plan.clone() };
+    resolver.apply(&smaller, &journal).await.unwrap();
+    assert_eq!((names(), search()), (2, None));
+    resolver.apply(&plan, &journal).await.unwrap();
 
     let mut after_crash = nrpt::open();
     assert!(after_crash.restore(&journal).await.unwrap());
