@@ -1,5 +1,7 @@
 //! The programs for Windows, under Wine. Wine cannot load Wintun, and enforces no access lists.
 
+#![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
+
 use std::fs::{self, Permissions};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
