@@ -124,6 +124,7 @@ pub(super) fn visible_status(daemon: &Daemon, former_members: bool) -> api::Stat
         allow_lan: full.allow_lan,
         is_exit: full.is_exit,
         is_revoked: full.is_revoked,
+        is_userspace: full.is_userspace,
         ..api::StatusReply::default()
     }
 }
