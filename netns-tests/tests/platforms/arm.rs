@@ -15,13 +15,22 @@ fn joins_and_reaches_a_service_by_name(architecture: &str) {
     assert_eq!(pi.shell("uname -m").trim(), "aarch64");
     pi.shell("echo nameserver 192.0.2.254 >/etc/resolv.conf; export HOPMESH_DNS_HOST=auto");
     let joined = pi.run_node(&format!("join {} --node-name pi", founder.invite(&[])));
-    wait_until("the service is reached by name", EMULATED_DEADLINE, || {
-        let page = pi.try_shell("timeout 10 wget -q -O - http://files.home.internal:8000")?;
-        (page.stdout == "here").then_some(())
-    });
+    let fetch = || {
+        wait_until("the service is reached by name", EMULATED_DEADLINE, || {
+            let page = pi.try_shell("timeout 10 wget -q -O - http://files.home.internal:8000")?;
+            (page.stdout == "here").then_some(())
+        });
+    };
+    fetch();
     for address in joined.addresses() {
         founder.await_ping(address, EMULATED_DEADLINE);
     }
+    pi.json("down");
+
+    // This kernel lacks the modules that name the owner of a socket.
+    pi.shell("wait; export HOPMESH_PROXY_ALLOW=everyone http_proxy=http://127.0.0.1:1080");
+    pi.run_node("up --userspace");
+    fetch();
     pi.json("down");
 }
 

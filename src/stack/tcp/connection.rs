@@ -13,7 +13,7 @@ use memmap2::MmapMut;
 use self_cell::{MutBorrow, self_cell};
 use smoltcp::iface::{Interface, SocketSet};
 use smoltcp::socket::AnySocket;
-use smoltcp::socket::tcp::{CongestionControl, RecvError, Socket, SocketBuffer, State};
+use smoltcp::socket::tcp::{RecvError, Socket, SocketBuffer, State};
 use tokio::io::ReadBuf;
 use wire::offload::Offload;
 
@@ -61,8 +61,6 @@ impl Connection {
         let sockets = Sockets::new(MutBorrow::new(memory), |memory| {
             let (receiving, sending) = memory.borrow_mut().split_at_mut(usage.length);
             let mut socket = Socket::new(SocketBuffer::new(receiving), SocketBuffer::new(sending));
-            // `sender` does this.
-            socket.set_congestion_control(CongestionControl::None);
             socket.set_nagle_enabled(false);
             // The worker takes one acknowledgement after each batch of segments.
             socket.set_ack_delay(None);
