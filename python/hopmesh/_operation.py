@@ -41,10 +41,15 @@ def _start_thread() -> int:
     """Returns the process that has the thread."""
     thread = threading.Thread(target=_wake_tasks, name="hopmesh-waker", daemon=True)
     thread.start()
-    # The thread must leave native code before the interpreter ends. These run in reverse order.
-    atexit.register(thread.join)
-    atexit.register(_native.wake, _STOP)
+    atexit.register(_stop_thread, thread, os.getpid())
     return os.getpid()
+
+
+def _stop_thread(thread: threading.Thread, process: int) -> None:
+    """The thread must leave native code before the interpreter ends. In a forked child, its queue may be locked for ever."""
+    if process == os.getpid():
+        _native.wake(_STOP)
+        thread.join()
 
 
 def _wake_tasks() -> None:

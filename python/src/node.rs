@@ -46,22 +46,30 @@ impl Builder {
 }
 
 #[pyclass(frozen, module = "hopmesh._native")]
-pub(crate) struct Node(Option<hopmesh::Node>);
+pub(crate) struct Node {
+    node: Option<hopmesh::Node>,
+    /// The process that runs it.
+    process: u32,
+}
 
 impl Node {
     fn new(node: hopmesh::Node) -> Self {
-        Self(Some(node))
+        Self { node: Some(node), process: std::process::id() }
     }
 
     fn node(&self) -> hopmesh::Node {
-        self.0.clone().expect("only `drop` takes the node")
+        self.node.clone().expect("only `drop` takes the node")
     }
 }
 
 /// Stopping can take seconds, during which Python's other threads must run.
 impl Drop for Node {
     fn drop(&mut self) {
-        let node = self.0.take();
+        let node = self.node.take();
+        // In a forked child, the node's locks may be held by threads that do not exist.
+        if std::process::id() != self.process {
+            return std::mem::forget(node);
+        }
         Python::attach(|py| py.detach(|| drop(node)));
     }
 }

@@ -81,7 +81,7 @@ class TwoNodes(unittest.IsolatedAsyncioTestCase):
         remote_writer.close()
 
     async def test_a_revoked_node_says_so(self) -> None:
-        await self.client.connect("db")
+        await self.client.resolve("db")
         await self.server.revoke("client")
         with self.assertRaises(hopmesh.RevokedError):
             await self.client.wait_closed()
