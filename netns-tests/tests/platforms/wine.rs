@@ -90,7 +90,7 @@ fn the_service_starts_and_stops_but_only_from_safe_folders() {
     assert!(!status.contains("planted"), "{status}");
 
     fs::create_dir(windows.path("Downloads")).unwrap();
-    fs::copy(windows.path("Hopmesh/hopmesh.exe"), windows.path("Downloads/hopmesh.exe")).unwrap();
+    fs::hard_link(windows.path("Hopmesh/hopmesh.exe"), windows.path("Downloads/hopmesh.exe")).unwrap();
     windows.json(&[r"C:\Downloads\hopmesh.exe", "--json"], &["down"]);
     assert!(!is_running());
     let service = windows.registry(r"HKLM\SYSTEM\CurrentControlSet\Services\hopmesh-home");

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::ptr::{NonNull, null, null_mut};
 
 use windows_sys::Win32::Security::Cryptography::{
-    CERT_CONTEXT, CERT_FIND_EXISTING, CERT_STORE_ADD_REPLACE_EXISTING, CERT_STORE_PROV_SYSTEM_W,
+    CERT_CONTEXT, CERT_FIND_EXISTING, CERT_STORE_ADD_REPLACE_EXISTING, CERT_STORE_PROV_SYSTEM_REGISTRY_W,
     CERT_SYSTEM_STORE_LOCAL_MACHINE, CTL_USAGE, CertAddCertificateContextToStore, CertCloseStore,
     CertCreateCertificateContext, CertDeleteCertificateFromStore, CertFindCertificateInStore,
     CertFreeCertificateContext, CertOpenStore, CertSetEnhancedKeyUsage, HCERTSTORE, X509_ASN_ENCODING,
@@ -72,12 +72,13 @@ impl Drop for Certificate {
 struct Store(HCERTSTORE);
 
 impl Store {
+    /// Opens only the machine's own store, without those of Microsoft and of group policies.
     fn open() -> io::Result<Self> {
         let name = wide(STORE);
         // SAFETY: this provider takes a name with a final zero.
         let store = unsafe {
             CertOpenStore(
-                CERT_STORE_PROV_SYSTEM_W,
+                CERT_STORE_PROV_SYSTEM_REGISTRY_W,
                 0,
                 0,
                 CERT_SYSTEM_STORE_LOCAL_MACHINE,
