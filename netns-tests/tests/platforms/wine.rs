@@ -15,6 +15,11 @@ const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/platforms/wine
 /// `hopmesh` with the rights of an administrator, and without them.
 const ADMINISTRATOR: &[&str] = &[r"C:\Hopmesh\hopmesh.exe", "--json"];
 const USER: &[&str] = &[r"C:\user.exe", r"C:\Hopmesh\hopmesh.exe", "--json"];
+/// Hides ICMP errors from Wine. Windows returns such an error from the next `recv` of a UDP socket. Wine 8 discards it, and
+/// reports a failed connection instead. tokio takes that for a socket that stays readable, and retries without ever
+/// yielding. So a router that refuses a port mapping would freeze the node.
+const DROP_ICMP_ERRORS: &str = "table inet wine { chain input { type filter hook input priority 0; \
+    icmp type destination-unreachable drop; icmpv6 type destination-unreachable drop; }; }";
 
 #[test]
 fn an_ordinary_user_joins_a_linux_node_and_carries_tcp_in_both_directions() {
@@ -146,6 +151,7 @@ struct Wine {
 
 impl Wine {
     fn boot(machine: Machine) -> Self {
+        let _ = machine.run(&["nft", DROP_ICMP_ERRORS]).ok();
         let mut wine = Self { machine, server: None };
         // The first program installs Wine. On a busy machine, a service needs more than the default of 10 s to start.
         let set_timeout =
@@ -166,9 +172,6 @@ impl Wine {
             let copied = fs::copy(Path::new(BUILT).join(program), wine.path("Hopmesh").join(program));
             copied.expect("`cargo xtask test platforms` builds the programs");
         }
-        // Otherwise a node that syncs its state would wait for the 800 MB above, and so would the server of Wine.
-        let _ =
-            wine.spawn(&["sync", "--file-system", wine.prefix().to_str().unwrap()]).done(10 * DEADLINE).ok();
         wine
     }
 
