@@ -13,7 +13,7 @@ use std::process::Command;
 use crate::deb::{Build, VERSION};
 use crate::privilege::Privilege;
 use crate::process::{
-    Failure, NODE_CRATES, announce, checkout, profile_folder, run, target_directory, unusable,
+    Failure, NODE_CRATES, announce, checkout, output, profile_folder, run, target_directory, unusable,
 };
 use crate::setup::{cross, packages, tools};
 use image::Image;
@@ -74,8 +74,13 @@ impl Architecture {
 pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
     let (architectures, profile) = parse(arguments)?;
     let mut emulators = architectures.iter().filter_map(|architecture| architecture.emulator());
-    if !tools::is_installed("rpmbuild") || emulators.any(|emulator| !tools::is_installed(&emulator)) {
-        packages::install(Privilege::find("installing rpm and qemu-user")?, &["qemu-user", "rpm"])?;
+    let has_venv = output(Command::new("python3").args(["-c", "import ensurepip"])).is_some();
+    if !has_venv
+        || !tools::is_installed("rpmbuild")
+        || emulators.any(|emulator| !tools::is_installed(&emulator))
+    {
+        let needed = ["ca-certificates", "python3-venv", "qemu-user", "rpm"];
+        packages::install(Privilege::find("installing the tools for a release")?, &needed)?;
     }
     let target = target_directory()?;
     let dist = target.join("dist");

@@ -40,7 +40,9 @@ fn manifests(root: &Path, files: &[PathBuf]) -> BTreeSet<PathBuf> {
         let folders = file.ancestors().skip(1);
         folders.map(|folder| root.join(folder).join("Cargo.toml")).find(|manifest| manifest.exists())
     };
-    files.iter().filter(is_source).filter_map(manifest).collect()
+    // Its tests are in Python, and belong to the group `platforms`.
+    let files = files.iter().filter(|file| !file.starts_with("python"));
+    files.filter(is_source).filter_map(manifest).collect()
 }
 
 #[cfg(test)]
