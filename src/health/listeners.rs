@@ -168,7 +168,7 @@ impl Listeners {
         if service.health == HealthCheck::Listening {
             let is_listed = matches!(listener, Listener::Loopback(_) | Listener::Ipv4Only | Listener::Mesh);
             service.health = match service.protocol {
-                Protocol::Tcp if !is_listed && !(self.is_on_stack && self.can_list) => HealthCheck::Tcp,
+                Protocol::Tcp if !(is_listed || (self.is_on_stack && self.can_list)) => HealthCheck::Tcp,
                 Protocol::Tcp | Protocol::Udp if !is_listed && self.can_list => HealthCheck::Listening,
                 Protocol::Tcp | Protocol::Udp => HealthCheck::None,
             };
