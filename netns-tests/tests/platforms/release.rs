@@ -85,6 +85,7 @@ fn dpkg_installs_a_working_service_and_purges_it() {
     let [founder, machine] = ["founder", "debian"].map(|name| lab.machine(name));
     let _server = found_with_service(&founder);
     let booted = Booted::start(&machine);
+    machine.await_stable_addresses();
     let before = snapshot(&booted);
     booted.put(&file(&machine, "*_amd64.deb"), "root/release.deb");
     install(&booted, "release.deb");
