@@ -20,6 +20,12 @@ pub enum Network {
 }
 
 impl Network {
+    /// Whether the node has its own TCP/IP stack instead of an interface on the machine.
+    #[must_use]
+    pub fn is_userspace(&self) -> bool {
+        matches!(self, Self::Stack(_))
+    }
+
     /// Connects to any address, along its route.
     ///
     /// # Errors

@@ -351,7 +351,7 @@ impl Driver {
     /// Whether the node has its own TCP/IP stack instead of an interface on the machine.
     #[must_use]
     pub fn is_userspace(&self) -> bool {
-        matches!(self.network, Network::Stack(_))
+        self.network.is_userspace()
     }
 
     /// Resolves the network's names, and connects to them.

@@ -66,7 +66,7 @@ pub(super) fn apply(node: &mut Node, settings: &config::Settings) {
 
 /// Whether this machine takes part in broadcast. On the stack, no program could receive it.
 pub(super) fn allows_broadcast(settings: &config::Settings, network: &Network) -> bool {
-    settings.broadcast.enabled && matches!(network, Network::System)
+    settings.broadcast.enabled && !network.is_userspace()
 }
 
 /// The DNS names and URLs under which this machine can be reached.

@@ -67,7 +67,7 @@ pub struct Services {
 
 impl Services {
     pub(super) fn new(interface: &str, network: Network, zone: Arc<ArcSwap<Zone>>) -> Self {
-        let is_on_stack = matches!(network, Network::Stack(_));
+        let is_on_stack = network.is_userspace();
         let dialer = UpstreamDialer::new(network, zone);
         Self {
             health: Checker::new(dialer.clone()),

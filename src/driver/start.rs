@@ -150,7 +150,7 @@ impl<D: Device> Opened<D> {
         let udp = bind(&*underlay, &directory, params.settings.listen.port)?;
         let interface = create_interface(&params.settings, &network_name)?;
         let name = interface.device.name().to_owned();
-        let is_userspace = matches!(interface.network, net::Network::Stack(_));
+        let is_userspace = interface.network.is_userspace();
         if is_userspace && loaded.is_some() && matches!(directory.read(state::USERSPACE), Ok(None)) {
             host::give_up_system(&directory).await?;
         }
@@ -178,7 +178,7 @@ impl<D: Device> Opened<D> {
             (None, Some(invite)) => {
                 crate::reach::nat64::discover(&*underlay, &name).await;
                 let mut reached = underlay.reached_beside(&name).await?;
-                let is_userspace = matches!(interface.network, net::Network::Stack(_));
+                let is_userspace = interface.network.is_userspace();
                 if is_userspace && consent::is_connected_to(&invite.network, &reached) {
                     // The machine's owner has accepted this network already, so its traces are no conflict.
                     reached = Reached::default();

@@ -194,7 +194,7 @@ impl NameService {
 
     /// Whether the machine has neither the mesh's addresses nor its routes.
     pub(super) fn is_userspace(&self) -> bool {
-        matches!(self.sources.network, Network::Stack(_))
+        self.sources.network.is_userspace()
     }
 
     /// The settings for the host's resolver, if it should use the server. The mesh addresses come first, because every
