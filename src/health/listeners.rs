@@ -151,7 +151,7 @@ impl Listeners {
     /// With a TUN device, the proxy stays open without a server, so that no client reaches a new one without a header.
     fn adapt_to_proxy(&self, mut service: PublishedService, listener: Listener) -> PublishedService {
         if self.is_on_stack && self.can_list && matches!(listener, Listener::Absent | Listener::Released) {
-            // Whoever answers at the port is another user.
+            // A server at this port belongs to another user.
             return service;
         }
         let host = match listener {

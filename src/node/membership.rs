@@ -12,7 +12,7 @@ use super::error::parse;
 use super::limits::INVITE_LIFE;
 use super::{Error, Node, Result};
 
-/// What an invite permits. By default, one machine can become a permanent member within an hour.
+/// The terms of an invite. By default, one machine can become a permanent member within an hour.
 ///
 /// ```no_run
 /// # async fn example(node: hopmesh::Node) -> hopmesh::Result<()> {

@@ -23,7 +23,7 @@ const ALLOWED_CLIENTS_MAX: usize = 2048;
 /// Connections that wait for their refusal. Further ones are closed without an explanation.
 const STRANGER_CLIENTS_MAX: usize = 16;
 
-/// What a user may do.
+/// The rights of a local user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Standing {
     /// Root, or the node's own user.
@@ -35,7 +35,7 @@ pub(super) enum Standing {
 /// A port of the node that must not be its own client or target.
 pub(super) type OwnPort = (Protocol, u16);
 
-/// What all gates share.
+/// The quotas and ports that all gates share.
 pub(super) struct Shared {
     /// Counts the clients, by their standing.
     quotas: [Arc<Semaphore>; 3],

@@ -1,4 +1,4 @@
-//! What Linux and macOS have in common. Each of them adds to `process`.
+//! The code that Linux and macOS share. Each of them adds to `process`.
 
 pub mod durable;
 pub mod file;
