@@ -4,20 +4,23 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
 /// Delay after a socket error, for example when the process has run out of file descriptors.
 pub(crate) const SOCKET_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Accepts connections forever. `serve` gets each of them with its source, and may spawn a task for it. Dropping the
-/// future aborts these tasks.
-pub(crate) async fn accept_all(listener: &TcpListener, serve: impl Fn(TcpStream, IpAddr, &mut JoinSet<()>)) {
+/// Accepts clients forever. `accept` must be cancel-safe. `serve` gets each client, and may spawn a task for it. Dropping
+/// the future aborts these tasks.
+pub(crate) async fn accept_all<C, F>(accept: impl Fn() -> F, serve: impl Fn(C, &mut JoinSet<()>))
+where
+    F: Future<Output = io::Result<C>>,
+{
     let mut tasks = JoinSet::new();
     loop {
         tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((stream, source)) => serve(stream, source.ip(), &mut tasks),
+            accepted = accept() => match accepted {
+                Ok(client) => serve(client, &mut tasks),
                 Err(_) => tokio::time::sleep(SOCKET_RETRY_DELAY).await,
             },
             Some(_) = tasks.join_next() => {}

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use tokio::task::JoinSet;
 
 use crate::net::Connection;
-use crate::socket::SOCKET_RETRY_DELAY;
+use crate::socket::accept_all;
 use crate::stack;
 
 /// The two ends of a client's connection or datagrams.
@@ -32,17 +32,13 @@ pub(super) enum TcpListener {
 impl TcpListener {
     /// Passes each client to `serve`, forever, which may spawn a task for it. Dropping the future aborts these tasks.
     pub(super) async fn serve_all(&self, serve: impl Fn(Flow, Incoming, &mut JoinSet<()>)) {
-        let mut tasks = JoinSet::new();
-        loop {
-            tokio::select! {
-                next = self.next() => match next {
-                    Ok((flow, incoming)) if flow.is_admitted() => serve(flow, incoming, &mut tasks),
-                    Ok(_) => {}
-                    Err(_) => tokio::time::sleep(SOCKET_RETRY_DELAY).await,
-                },
-                Some(_) = tasks.join_next() => {}
+        let accept = || self.next();
+        accept_all(accept, |(flow, incoming), tasks| {
+            if flow.is_admitted() {
+                serve(flow, incoming, tasks);
             }
-        }
+        })
+        .await;
     }
 
     async fn next(&self) -> io::Result<(Flow, Incoming)> {

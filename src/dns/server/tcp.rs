@@ -16,7 +16,9 @@ use crate::sync::lock;
 
 /// Accepts connections on one socket, forever. Dropping the future closes them.
 pub(super) async fn serve(server: &Rc<Server>, listener: &TcpListener) {
-    accept_all(listener, |stream, source, tasks| {
+    let accept = || listener.accept();
+    accept_all(accept, |(stream, source), tasks| {
+        let source = source.ip();
         if let Some(permit) = admit(server, source) {
             tasks.spawn_local(serve_connection(server.clone(), stream, source, permit));
         }
