@@ -128,13 +128,9 @@ impl Image {
     }
 }
 
-/// The files of Debian's packages for `nft`. They are downloaded once.
+/// The files of Debian's packages for `nft`. Each release downloads them again, to get their security updates.
 fn nftables(architecture: &Architecture) -> Result<PathBuf, Failure> {
     let name = format!("nftables-{}", architecture.debian);
-    let tree = tools::folder().join(&name).join("tree");
-    if tree.exists() {
-        return Ok(tree);
-    }
     let download = ["install", "--download-only", "--no-install-recommends", "nftables", "netbase"];
     tools::unpack_for(architecture.debian, &name, RELEASE, &download)
 }
