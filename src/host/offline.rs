@@ -115,12 +115,11 @@ pub(crate) async fn give_up_system(directory: &StateDirectory) -> anyhow::Result
     }
     undo_changes(&mut *host, directory, false).await.map_err(|error| {
         anyhow!(
-            "the last run with a TUN device has left changes ({error:#}): run `sudo hopmesh restore-host` first; in a \
-             container, that needs NET_ADMIN"
+            "the last run with a TUN device has left changes ({error:#}): run `sudo hopmesh restore-host` first"
         )
     })?;
     tracing::warn!(
-        "this node now runs in userspace, also at later starts: to use a TUN device again, set `interface.mode` to \"tun\""
+        "this node now runs in userspace, and keeps that mode unless `interface.mode` selects another, such as \"tun\""
     );
     Ok(())
 }

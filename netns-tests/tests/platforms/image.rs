@@ -113,6 +113,19 @@ fn with_a_tun_device_a_node_keeps_its_identity_until_it_is_revoked() {
 }
 
 #[test]
+fn a_container_that_was_killed_with_a_tun_device_starts_again_without_one() {
+    let lab = Lab::new();
+    let host = lab.machine("host");
+    let podman = load(&host);
+    start(&podman, TUN, "up");
+    let first = status(&podman, "node");
+    let _ = podman.shell("podman kill node").ok();
+    start(&podman, "", "up");
+    let second = status(&podman, "node");
+    assert_eq!((&second["node"]["id"], &second["is_userspace"]), (&first["node"]["id"], &true.into()));
+}
+
+#[test]
 fn without_privileges_a_node_joins_with_a_file_and_runs_in_userspace() {
     let lab = Lab::new();
     let [founder, host] = ["founder", "host"].map(|name| lab.machine(name));

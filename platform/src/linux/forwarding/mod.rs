@@ -347,8 +347,13 @@ impl Forwarding {
 pub(super) async fn restore(state: &dyn Journal, is_restart: bool) -> Result<bool> {
     let mut undo = Undo::load(state)?;
     let has_rules = undo.rules.is_some() || !undo.switches.is_empty();
-    if has_rules {
-        undo.revert_forwarding(state).await?;
+    if has_rules && let Err(error) = undo.revert_forwarding(state).await {
+        // A killed node leaves its routing table. If that is gone, the other changes have also ended with the network
+        // namespace, as in a new container, which may have no right to try.
+        return match undo.table {
+            Some(table) if !Netlink::open()?.has_table(table)? => Undo::default().save(state).map(|()| false),
+            Some(_) | None => Err(error),
+        };
     }
     let Some(table) = undo.table.filter(|_| !is_restart) else { return Ok(has_rules) };
     Netlink::open()?.undivert(table).await?;

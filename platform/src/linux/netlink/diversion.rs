@@ -112,6 +112,11 @@ impl Netlink {
         Ok(())
     }
 
+    /// Whether the table with this number has a route. Asking needs no privilege.
+    pub fn has_table(&self, table: u32) -> io::Result<bool> {
+        Ok(self.dump_routes()?.iter().any(|route| table_of(route) == table))
+    }
+
     /// Makes `content` the exact content of the table with this number. Returns whether any route was missing. A refused
     /// route does not keep out the others.
     pub async fn fill_table(&self, number: u32, interface: &str, content: &Table) -> io::Result<bool> {
