@@ -67,7 +67,8 @@ impl Node {
     /// the node without that wait, so a timeout can limit it.
     ///
     /// # Errors
-    /// [`Error::Io`] if the peers have accepted none of that data for 20 seconds. The node has stopped nevertheless.
+    /// [`Error::Io`] if the peers have accepted none of that data for 20 seconds, or if a connection fails during this call
+    /// before it has sent all of it. The node has stopped nevertheless. Only an answer proves that a program has read it.
     pub async fn shutdown(&self) -> Result<()> {
         let stop = StopOnDrop(&self.control);
         let delivered = self.stack.deliver(DELIVERY_PATIENCE).await;

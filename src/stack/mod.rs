@@ -151,15 +151,17 @@ impl Stack {
     /// Waits until the peers have acknowledged the data that was written before this call.
     ///
     /// # Errors
-    /// `TimedOut` if they acknowledge none of it for `patience`.
+    /// `TimedOut` if they acknowledge none of it for `patience`; `ConnectionReset` if a connection fails meanwhile, before
+    /// it has sent all of its data.
     pub(crate) async fn deliver(&self, patience: Duration) -> io::Result<()> {
+        let lost_before = self.lock().tcp.lost();
         let written = self.lock().tcp.written();
         let mut least = u64::MAX;
         let mut progressed = clock::now();
         loop {
             let left = self.lock().tcp.unacknowledged(&written);
             if left == 0 {
-                return Ok(());
+                break;
             } else if left < least {
                 least = left;
                 progressed = clock::now();
@@ -171,6 +173,12 @@ impl Stack {
             }
             tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
         }
+        let lost = self.lock().tcp.lost().saturating_sub(lost_before);
+        if lost > 0 {
+            let message = format!("{lost} written bytes are lost: their connection has failed");
+            return Err(io::Error::new(ErrorKind::ConnectionReset, message));
+        }
+        Ok(())
     }
 
     /// Delivers the data that was written, and resets the connections that are still open, because no kernel does that

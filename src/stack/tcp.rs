@@ -37,6 +37,8 @@ pub(super) struct Table {
     /// The connections that may have something to send, in the order of their turns.
     ready: VecDeque<Ends>,
     timers: BTreeSet<(Instant, Ends)>,
+    /// The part of [`Table::lost`] whose connections were removed.
+    lost_by_removed: u64,
 }
 
 struct Entry {
@@ -114,6 +116,7 @@ impl Table {
                 self.timers.extend(timer.map(|timer| (timer, ends)));
             }
             if is_finished {
+                self.lost_by_removed += entry.connection.lost;
                 self.connections.remove(&ends);
             }
         }
@@ -155,6 +158,11 @@ impl Table {
             Some(self.connections.get_mut(ends)?.connection.unacknowledged(*length))
         };
         written.iter().filter_map(of_connection).sum()
+    }
+
+    /// The bytes that failed connections have never sent, since the start.
+    pub(super) fn lost(&self) -> u64 {
+        self.lost_by_removed + self.connections.values().map(|entry| entry.connection.lost).sum::<u64>()
     }
 
     /// Resets the connections whose end the peer has not seen.

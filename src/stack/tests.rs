@@ -248,6 +248,19 @@ async fn a_delivery_fails_while_the_receiver_does_not_read() {
 }
 
 #[tokio::test]
+async fn a_delivery_fails_if_the_receiver_resets_the_connection() {
+    let pair = pair().await;
+    let listener = pair.b.listen(80).unwrap();
+    let (mut client, server) = connect(&pair.a, &listener, "10.7.0.2:80").await;
+    client.write_all(&vec![7; limits::BUFFER_LENGTH_MAX * 3 / 2]).await.unwrap();
+    drop(client);
+    let delivery = pair.a.deliver(Duration::from_secs(60));
+    let (delivered, ()) = tokio::join!(biased; delivery, async { server.reset() });
+    assert_eq!(delivered.unwrap_err().kind(), ErrorKind::ConnectionReset);
+    pair.a.deliver(Duration::from_secs(60)).await.unwrap();
+}
+
+#[tokio::test]
 async fn one_source_cannot_take_all_connections() {
     let (device, stack) = node(2).await;
     let _listener = stack.listen(80).unwrap();

@@ -50,6 +50,8 @@ pub(super) struct Connection {
     /// Whether its stream was dropped.
     is_orphan: bool,
     error: Option<ErrorKind>,
+    /// Bytes that were written, and not yet sent when it failed. Those that were on their way may have arrived.
+    pub(super) lost: u64,
     /// Whether smoltcp has panicked, and must not run again.
     is_broken: bool,
 }
@@ -81,6 +83,7 @@ impl Connection {
             is_shut_down: false,
             is_orphan: false,
             error: None,
+            lost: 0,
             is_broken: false,
         })
     }
@@ -242,8 +245,17 @@ impl Connection {
         self.is_shut_down && self.is_delivered()
     }
 
-    /// Resets the connection, unless it has ended. Its stream then fails with `kind`.
+    /// Like [`Connection::reset`], but against the will of its program, which loses the data that it has written.
     pub(super) fn fail(&mut self, kind: ErrorKind) {
+        if self.error.is_none() {
+            let queued = self.socket(|socket| socket.send_queue());
+            self.lost = queued.saturating_sub(self.segments.sender.sent()) as u64;
+        }
+        self.reset(kind);
+    }
+
+    /// Resets the connection, unless it has ended. Its stream then fails with `kind`.
+    pub(super) fn reset(&mut self, kind: ErrorKind) {
         if self.state() != State::TimeWait || self.is_broken {
             self.error.get_or_insert(kind);
             self.socket(|socket| socket.abort());

@@ -137,7 +137,7 @@ impl TcpStream {
 
     /// Ends the connection at once with a reset, so that the other end does not take it for complete.
     pub fn reset(&self) {
-        self.change(|connection| connection.fail(ErrorKind::ConnectionAborted));
+        self.change(|connection| connection.reset(ErrorKind::ConnectionAborted));
     }
 
     /// Tries an operation, and gives other tasks their turn like tokio's own sockets.
