@@ -26,7 +26,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub struct StateLock {
     file: File,
-    _directory: File,
+    directory: File,
 }
 
 impl StateLock {
@@ -66,15 +66,18 @@ impl StateLock {
                 continue;
             }
             let _only_for_error_messages = write_pid(&mut file);
-            return Ok(Self { file, _directory: whole });
+            return Ok(Self { file, directory: whole });
         }
     }
 }
 
 impl Drop for StateLock {
     fn drop(&mut self) {
-        // Closing the file releases the lock. Emptying it shows that this process no longer holds it.
+        // Emptying the file shows that this process no longer holds the lock.
         let _ = self.file.set_len(0);
+        // Closing would not release the locks while a forked child shares the files.
+        let _ = self.directory.unlock();
+        let _ = self.file.unlock();
     }
 }
 
@@ -105,12 +108,20 @@ mod tests {
     #[test]
     fn a_child_that_outlives_its_daemon_only_delays_the_next_one() {
         let directory = tempfile::tempdir().unwrap();
-        let first = StateLock::acquire(directory.path()).unwrap();
-        let inherited = first.file.try_clone().unwrap();
+        let inherited = File::create(directory.path().join(LOCK_FILE)).unwrap();
+        inherited.lock().unwrap();
         let mut child = std::process::Command::new("sleep").arg("0.1").stdin(inherited).spawn().unwrap();
-        drop(first);
         StateLock::acquire(directory.path()).unwrap();
         child.wait().unwrap();
+    }
+
+    #[test]
+    fn a_forked_child_does_not_keep_a_released_lock() {
+        let directory = tempfile::tempdir().unwrap();
+        let first = StateLock::acquire(directory.path()).unwrap();
+        let _inherited = [&first.file, &first.directory].map(|file| file.try_clone().unwrap());
+        drop(first);
+        StateLock::acquire(directory.path()).unwrap();
     }
 
     #[test]
