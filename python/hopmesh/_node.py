@@ -171,17 +171,27 @@ class Node:
     async def close(self) -> None:
         """Waits for the data that was written to the streams, and stops the node. Its listeners, streams and sockets then fail.
 
-        Raises `TimeoutError` if the peers have accepted none of that data for 20 seconds. The node has stopped nevertheless.
+        Raises `TimeoutError` if the peers have accepted none of that data for 20 seconds, and `ConnectionResetError` if a
+        connection fails before it has sent all of it. The node stops nevertheless, and at once if this call is cancelled.
         """
+        shutdown = self._native.shutdown()
         try:
             await flush(self._flushes)
-        finally:
-            await run(self._native.shutdown())
+        except asyncio.CancelledError:
+            # Cancelling an operation that has begun stops the node without waiting.
+            shutdown.poll()
+            shutdown.close()
+            raise
+        except OSError:
+            await run(shutdown)
+            raise
+        await run(shutdown)
 
     async def leave(self) -> None:
         """Like `close`, and also gives up the membership and erases the keys.
 
-        Raises `DeniedError` for the founder of a network with other members. After that or a `TimeoutError`, the node still runs.
+        Raises `DeniedError` for the founder of a network with other members. After that, or if written data is lost, the node
+        still runs, but the connections that have lost data are reset.
         """
         await flush(self._flushes)
         await run(self._native.leave())

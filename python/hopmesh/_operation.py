@@ -18,10 +18,14 @@ T = TypeVar("T")
 _STOP = 0
 # The loop and the event of each running operation, by its number.
 _running: dict[int, tuple[asyncio.AbstractEventLoop, asyncio.Event]] = {}
+_threads: list[threading.Thread] = []
+_has_exited = threading.Event()
 
 
 async def run(operation: _native.Operation[T]) -> T:
     """Returns the result of an operation. Cancelling the task cancels the operation."""
+    if _has_exited.is_set():
+        raise RuntimeError("hopmesh has already stopped its nodes at exit: import it before you call `atexit.register`")
     if _start_thread() != os.getpid():
         raise RuntimeError("hopmesh has run in the parent of this forked process: use `spawn`, or start nodes only after the fork")
     woken = asyncio.Event()
@@ -41,15 +45,18 @@ def _start_thread() -> int:
     """Returns the process that has the thread."""
     thread = threading.Thread(target=_wake_tasks, name="hopmesh-waker", daemon=True)
     thread.start()
-    atexit.register(_stop_thread, thread, os.getpid())
+    _threads.append(thread)
     return os.getpid()
 
 
-def _stop_thread(thread: threading.Thread, process: int) -> None:
-    """The thread must leave native code before the interpreter ends. In a forked child, its queue may be locked for ever."""
-    if process == os.getpid():
+@atexit.register
+def _stop_threads() -> None:
+    """They must leave native code before the interpreter ends. In a forked child, their queue may be locked for ever."""
+    _has_exited.set()
+    if _threads and _start_thread() == os.getpid():
         _native.wake(_STOP)
-        thread.join()
+        for thread in _threads:
+            thread.join()
 
 
 def _wake_tasks() -> None:

@@ -16,7 +16,7 @@ _PATIENCE = 20
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 # The transports of a node that have buffered data, by the task that writes it.
-Flushes = dict["asyncio.Task[None]", asyncio.Transport]
+Flushes = dict["asyncio.Task[None]", "_Transport"]
 
 
 def open_streams(stream: _native.Stream, flushes: Flushes, *, is_server: bool = False) -> Streams:
@@ -32,22 +32,23 @@ def open_streams(stream: _native.Stream, flushes: Flushes, *, is_server: bool = 
 
 
 async def flush(flushes: Flushes) -> None:
-    """Waits until the buffers are empty. If they stop shrinking, or the task is cancelled, it aborts their connections."""
+    """Waits until the buffers are empty. If no data is accepted, or the task is cancelled, it aborts their connections."""
     # Streams that were just closed end in the next round of the loop.
     await asyncio.sleep(0)
     waiting = dict(flushes)
 
-    def buffered() -> int:
-        return sum(transport.get_write_buffer_size() for transport in waiting.values())
+    def written() -> int:
+        return sum(transport.written for transport in waiting.values())
 
     try:
-        while waiting:
-            before = buffered()
-            done, _ = await asyncio.wait(waiting.keys(), timeout=_PATIENCE)
-            if not done and buffered() >= before:
-                raise TimeoutError(f"{buffered()} written bytes are lost: their receiver has stopped reading, or is gone")
-            for task in done:
-                del waiting[task]
+        while pending := [task for task in waiting if not task.done()]:
+            before = written()
+            done, _ = await asyncio.wait(pending, timeout=_PATIENCE)
+            if not done and written() == before:
+                lost = sum(transport.get_write_buffer_size() for transport in waiting.values())
+                raise TimeoutError(f"{lost} written bytes are lost: their receiver has stopped reading, or is gone")
+        if lost := sum(transport.lost for transport in waiting.values()):
+            raise ConnectionResetError(f"{lost} written bytes are lost: their connection has failed")
     finally:
         for task, transport in waiting.items():
             if not task.done():
@@ -67,6 +68,9 @@ class _Transport(asyncio.Transport):
         self._flushes = flushes
         self._flush: asyncio.Task[None] | None = None
         self._buffer = bytearray()
+        # Bytes that have left the buffer, and that it held when the connection failed.
+        self.written = 0
+        self.lost = 0
         self._limits = (_CHUNK // 4, _CHUNK)
         self._is_writing_paused = False
         self._is_at_eof = False
@@ -172,6 +176,7 @@ class _Transport(asyncio.Transport):
             while self._buffer:
                 written = await run(self._stream.write(bytes(self._buffer[:_CHUNK])))
                 del self._buffer[:written]
+                self.written += written
                 self._control_flow()
             if self._is_at_eof:
                 await run(self._stream.write_eof())
@@ -219,6 +224,7 @@ class _Transport(asyncio.Transport):
         self._reading.cancel()
         if self._flush:
             self._flush.cancel()
+        self.lost = len(self._buffer) if error else 0
         self._buffer.clear()
         del self._stream
         self._loop.call_soon(self._protocol.connection_lost, error)

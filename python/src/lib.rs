@@ -1,6 +1,7 @@
 //! The native part of the Python package `hopmesh`: a thin wrapper of the library. `hopmesh/_native.pyi` has its types, and
 //! the Python files beside it have the interface and its documentation.
 
+mod fork;
 mod node;
 mod operation;
 mod socket;

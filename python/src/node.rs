@@ -10,6 +10,7 @@ use hopmesh::{Identity, Instance};
 use pyo3::prelude::*;
 use tokio::sync::Mutex;
 
+use crate::fork::OfProcess;
 use crate::operation::{Operation, exception, runtime};
 use crate::socket::{Listener, Stream, UdpSocket};
 
@@ -46,30 +47,22 @@ impl Builder {
 }
 
 #[pyclass(frozen, module = "hopmesh._native")]
-pub(crate) struct Node {
-    node: Option<hopmesh::Node>,
-    /// The process that runs it.
-    process: u32,
-}
+pub(crate) struct Node(Option<OfProcess<hopmesh::Node>>);
 
 impl Node {
     fn new(node: hopmesh::Node) -> Self {
-        Self { node: Some(node), process: std::process::id() }
+        Self(Some(OfProcess::new(node)))
     }
 
     fn node(&self) -> hopmesh::Node {
-        self.node.clone().expect("only `drop` takes the node")
+        self.0.as_deref().cloned().expect("only `drop` takes the node")
     }
 }
 
 /// Stopping can take seconds, during which Python's other threads must run.
 impl Drop for Node {
     fn drop(&mut self) {
-        let node = self.node.take();
-        // In a forked child, the node's locks may be held by threads that do not exist.
-        if std::process::id() != self.process {
-            return std::mem::forget(node);
-        }
+        let node = self.0.take();
         Python::attach(|py| py.detach(|| drop(node)));
     }
 }
@@ -120,7 +113,10 @@ impl Node {
 
     fn watch(&self, service: String) -> Operation {
         let node = self.node();
-        Operation::new(async move { Ok(Watch(Arc::new(Mutex::new(node.watch(&service).await?)))) })
+        Operation::new(async move {
+            let watch = Mutex::new(node.watch(&service).await?);
+            Ok(Watch(OfProcess::new(Arc::new(watch))))
+        })
     }
 
     fn invite(&self, terms: InviteTerms) -> Operation {
@@ -161,7 +157,7 @@ impl Node {
 }
 
 #[pyclass(frozen, module = "hopmesh._native")]
-pub(crate) struct Watch(Arc<Mutex<hopmesh::Watch>>);
+pub(crate) struct Watch(OfProcess<Arc<Mutex<hopmesh::Watch>>>);
 
 #[pymethods]
 impl Watch {

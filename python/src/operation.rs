@@ -15,6 +15,8 @@ use pyo3::prelude::*;
 use pyo3::{IntoPyObjectExt, import_exception};
 use tokio::runtime::{Builder, Runtime};
 
+use crate::fork::OfProcess;
+
 import_exception!(hopmesh._types, ClosedError);
 import_exception!(hopmesh._types, DeniedError);
 import_exception!(hopmesh._types, InUseError);
@@ -44,7 +46,7 @@ pub(crate) struct Operation {
     #[pyo3(get)]
     number: u64,
     waker: Waker,
-    future: Mutex<Option<BoxedFuture>>,
+    future: Mutex<Option<OfProcess<BoxedFuture>>>,
 }
 
 impl Operation {
@@ -57,7 +59,8 @@ impl Operation {
             let value = future.await.map_err(exception)?;
             Python::attach(|py| value.into_py_any(py))
         };
-        Self { number, waker: Arc::new(Number(number)).into(), future: Mutex::new(Some(Box::pin(converted))) }
+        let future = Mutex::new(Some(OfProcess::<BoxedFuture>::new(Box::pin(converted))));
+        Self { number, waker: Arc::new(Number(number)).into(), future }
     }
 }
 

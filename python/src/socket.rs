@@ -9,6 +9,7 @@ use std::task::{Context, Poll, Waker, ready};
 use pyo3::prelude::*;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::fork::OfProcess;
 use crate::node::{identity, pair, parse_ip};
 use crate::operation::{Operation, lock};
 
@@ -16,11 +17,11 @@ use crate::operation::{Operation, lock};
 const READ_LENGTH_MAX: usize = 64 << 10;
 
 #[pyclass(frozen, module = "hopmesh._native")]
-pub(crate) struct Listener(Arc<hopmesh::Listener>);
+pub(crate) struct Listener(OfProcess<Arc<hopmesh::Listener>>);
 
 impl Listener {
     pub(crate) fn new(listener: hopmesh::Listener) -> Self {
-        Self(Arc::new(listener))
+        Self(OfProcess::new(Arc::new(listener)))
     }
 }
 
@@ -40,11 +41,11 @@ impl Listener {
 }
 
 #[pyclass(frozen, module = "hopmesh._native")]
-pub(crate) struct Stream(Arc<Mutex<hopmesh::TcpStream>>);
+pub(crate) struct Stream(OfProcess<Arc<Mutex<hopmesh::TcpStream>>>);
 
 impl Stream {
     pub(crate) fn new(stream: hopmesh::TcpStream) -> Self {
-        Self(Arc::new(Mutex::new(stream)))
+        Self(OfProcess::new(Arc::new(Mutex::new(stream))))
     }
 
     fn operation<T>(
@@ -103,11 +104,11 @@ impl Stream {
 }
 
 #[pyclass(frozen, module = "hopmesh._native")]
-pub(crate) struct UdpSocket(Arc<hopmesh::UdpSocket>);
+pub(crate) struct UdpSocket(OfProcess<Arc<hopmesh::UdpSocket>>);
 
 impl UdpSocket {
     pub(crate) fn new(socket: hopmesh::UdpSocket) -> Self {
-        Self(Arc::new(socket))
+        Self(OfProcess::new(Arc::new(socket)))
     }
 }
 

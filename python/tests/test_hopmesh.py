@@ -13,6 +13,11 @@ import hopmesh
 SETTINGS = "dht.enabled = false\nlan.enabled = false\nport_mapping.enabled = false\nstream.enabled = false"
 
 
+async def run_python(program: str, *arguments: str) -> subprocess.CompletedProcess[bytes]:
+    command = [sys.executable, "-c", program, *arguments]
+    return await asyncio.to_thread(lambda: subprocess.run(command, capture_output=True, timeout=60))
+
+
 class TwoNodes(unittest.IsolatedAsyncioTestCase):
     async def asyncSetUp(self) -> None:
         self.server = await hopmesh.create("lab", name="server", settings=SETTINGS)
@@ -59,6 +64,19 @@ class TwoNodes(unittest.IsolatedAsyncioTestCase):
         await closing
         remote_writer.close()
 
+    async def test_closing_a_node_reports_a_receiver_that_resets(self) -> None:
+        _, writer = await self.client.connect("db")
+        _, remote_writer, _ = await self.listener.accept()
+        writer.write(bytes(5_000_000))
+        writer.close()
+        closing = asyncio.create_task(self.client.close())
+        # `close` waits from the second round of the loop on.
+        for _round in range(3):
+            await asyncio.sleep(0)
+        remote_writer.transport.abort()
+        with self.assertRaises(ConnectionResetError):
+            await closing
+
     async def test_a_connection_can_start_tls(self) -> None:
         async def secure(writer: asyncio.StreamWriter, is_server: bool) -> asyncio.WriteTransport:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
@@ -95,8 +113,35 @@ if os.fork() == 0:
     asyncio.run(node.identity())
 os.wait()
 """
-        done = await asyncio.to_thread(lambda: subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=60))
+        done = await run_python(program)
         self.assertIn(b"forked process", done.stderr)
+
+    @unittest.skipIf(sys.platform == "win32", "Windows cannot fork")
+    async def test_a_node_starts_again_while_a_forked_child_lives(self) -> None:
+        program = f"""
+import asyncio, hopmesh, os, sys
+node = asyncio.run(hopmesh.create("lab", state_dir=sys.argv[1], settings={SETTINGS!r}))
+listener = asyncio.run(node.publish("web", 80))
+ended, alive = os.pipe()
+if os.fork() == 0:
+    os.close(alive)
+    os.read(ended, 1)
+    sys.exit()
+asyncio.run(node.close())
+asyncio.run(hopmesh.start(sys.argv[1], settings={SETTINGS!r}))
+"""
+        with tempfile.TemporaryDirectory() as folder:
+            done = await run_python(program, f"{folder}/state")
+        self.assertEqual((done.returncode, done.stderr), (0, b""))
+
+    async def test_a_handler_of_atexit_can_use_a_node(self) -> None:
+        program = f"""
+import asyncio, atexit, hopmesh
+atexit.register(lambda: print(asyncio.run(node.identity()).name))
+node = asyncio.run(hopmesh.create("lab", name="job", settings={SETTINGS!r}))
+"""
+        done = await run_python(program)
+        self.assertEqual((done.stdout.strip(), done.stderr), (b"job", b""))
 
     async def test_an_abort_and_a_closed_node_are_errors(self) -> None:
         reader, writer = await self.client.connect("db")
@@ -163,8 +208,7 @@ async def main():
     accepting = asyncio.create_task(listener.accept())
 asyncio.run(main())
 """
-        command = [sys.executable, "-c", program, await self.server.invite()]
-        done = await asyncio.to_thread(lambda: subprocess.run(command, capture_output=True))
+        done = await run_python(program, await self.server.invite())
         self.assertEqual((done.returncode, done.stderr), (0, b""))
         async for instances in self.server.watch("work"):
             if not instances:
