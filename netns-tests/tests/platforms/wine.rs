@@ -125,6 +125,11 @@ fn the_ca_is_trusted_only_for_servers() {
         windows.json(ADMINISTRATOR, &["trust"]);
         assert_eq!(roots().matches(ONLY_SERVERS).count(), 1);
     }
+    assert_eq!(
+        windows.run(USER, &["trust", "--remove"]).code,
+        Some(1),
+        "only an administrator can remove it"
+    );
     windows.json(ADMINISTRATOR, &["trust", "--remove"]);
     assert!(!roots().contains(ONLY_SERVERS));
 }

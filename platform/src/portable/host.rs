@@ -245,7 +245,14 @@ impl Portable {
 
 /// Names only the first route, because a DHCP server chooses their number.
 fn reject_leaks(leaks: &BTreeSet<IpNet>) -> Result<()> {
-    let Some(first) = leaks.first() else { return Ok(()) };
+    let (leaks, groups): (Vec<&IpNet>, _) = leaks.iter().partition(|prefix| is_choosable(prefix));
+    let Some(first) = leaks.first() else {
+        let Some(group) = groups.first() else { return Ok(()) };
+        bail!(
+            "This system keeps its own route to {group}, which `broadcast.default_route` cannot replace. Switch that off, \
+            and select the mesh interface in the programs"
+        )
+    };
     let others = if leaks.len() > 1 { format!(" (and {} more)", leaks.len() - 1) } else { String::new() };
     bail!(
         "Another interface has a route to {first}{others}, so packets for these addresses can leave unencrypted instead of \

@@ -33,8 +33,13 @@ pub(crate) fn state_root() -> PathBuf {
 pub(crate) fn config_root() -> PathBuf {
     match env::var_os("LOCALAPPDATA").filter(|_| !OWN.is_administrator) {
         Some(own) => Path::new(&own).join("hopmesh"),
-        None => root().join("config"),
+        None => machine_config_root(),
     }
+}
+
+/// The [`config_root`] of administrators. All users may read it.
+pub(crate) fn machine_config_root() -> PathBuf {
+    root().join("config")
 }
 
 /// Does not exist: the paths of control sockets only give their pipes a name.
@@ -48,7 +53,7 @@ pub(super) fn log(network: &str) -> PathBuf {
 }
 
 /// Creates the folders so that only administrators can change them, or checks that this is so. Returns their paths.
-pub(super) fn secure() -> io::Result<[PathBuf; 3]> {
+pub(crate) fn secure() -> io::Result<[PathBuf; 3]> {
     let logs = root().join("logs");
     secure_one(&root(), &Descriptor::public()?)?;
     secure_one(&state_root(), &Descriptor::public()?)?;

@@ -161,7 +161,7 @@ fn claim(name: &str) -> io::Result<NamedPipeServer> {
             true => in_use("a daemon is already running"),
             false => Ok(pipe),
         },
-        Err(error) if error.kind() != PermissionDenied => Err(error),
+        Err(error) if error.kind() != PermissionDenied && !has_code(&error, ERROR_PIPE_BUSY) => Err(error),
         Ok(_) | Err(_) => in_use("another user has taken its name: choose another --state-dir"),
     }
 }

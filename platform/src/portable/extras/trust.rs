@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use data_encoding::BASE64;
 
+use crate::family::folders;
 pub use crate::outcome::Change;
-use crate::paths::Paths;
 use crate::system::roots;
 use crate::{durable, process};
 
@@ -37,7 +37,7 @@ pub fn installed() -> Vec<String> {
 
 fn change(work: impl FnOnce() -> Result<(), String>) -> Change {
     let error = match process::effective_uid() {
-        0 => work().err(),
+        0 => secure_folder().and_then(|()| work()).err(),
         _ if cfg!(windows) => Some("run this command as an administrator".to_owned()),
         _ => Some("run this command with sudo".to_owned()),
     };
@@ -78,6 +78,17 @@ fn copy_of(network: &str) -> PathBuf {
     folder().join(format!("{network}{SUFFIX}"))
 }
 
+/// It is the same for all users, so that each of them sees what the machine trusts.
 fn folder() -> PathBuf {
-    Paths::new(None, None).config.with_file_name("")
+    #[cfg(windows)]
+    return folders::machine_config_root();
+    #[cfg(unix)]
+    return folders::config_root();
+}
+
+/// On Windows, any user can create the folder first, and put the copy of another root into it.
+fn secure_folder() -> Result<(), String> {
+    #[cfg(windows)]
+    folders::secure().map_err(|error| error.to_string())?;
+    Ok(())
 }

@@ -5,7 +5,7 @@
 use std::fs::File;
 use std::os::windows::io::IntoRawHandle;
 use std::path::PathBuf;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{OnceLock, mpsc};
 use std::time::Duration;
 use std::{env, io, thread};
 
@@ -29,8 +29,6 @@ const FAILED: u8 = 1;
 
 /// The network and the daemon's main function, if this process is a service.
 static SERVICE: OnceLock<(String, Main)> = OnceLock::new();
-/// The handle for reports. The last report ends it.
-static MANAGER: Mutex<Option<ServiceStatusHandle>> = Mutex::new(None);
 
 /// Returns the exit status.
 type Main = fn() -> u8;
@@ -74,44 +72,48 @@ fn run(main: Main) -> u8 {
     }
 }
 
-/// Runs on a thread of the service manager's library.
+/// Runs on a thread of the service manager's library. It makes all reports, because none may follow the last one.
 extern "system" fn serve(_count: u32, _arguments: *mut *mut u16) {
     let Some((network, main)) = SERVICE.get() else { return };
-    let Ok(manager) = service_control_handler::register(name(network), handle_control) else {
+    let (on_end, stopping) = mpsc::channel();
+    let on_stop = on_end.clone();
+    let handler = move |control| handle_control(control, &on_stop);
+    let Ok(manager) = service_control_handler::register(name(network), handler) else {
         std::process::exit(FAILED.into());
     };
-    *MANAGER.lock().unwrap_or_else(PoisonError::into_inner) = Some(manager);
-    report(ServiceState::Running);
-    let status = run(*main);
+    report(manager, ServiceState::Running);
+    let daemon = thread::spawn(move || {
+        let status = run(*main);
+        let _is_stopping = on_end.send(());
+        status
+    });
+    if stopping.recv().is_ok() && *MUST_STOP.borrow() {
+        report(manager, ServiceState::StopPending);
+    }
+    let status = daemon.join().unwrap_or(FAILED);
     // Windows restarts a service that ends without a report.
     if status != 0 && !*MUST_STOP.borrow() {
         std::process::exit(status.into());
     }
-    report(ServiceState::Stopped);
+    report(manager, ServiceState::Stopped);
 }
 
-fn handle_control(control: ServiceControl) -> ServiceControlHandlerResult {
+fn handle_control(control: ServiceControl, on_stop: &mpsc::Sender<()>) -> ServiceControlHandlerResult {
     if matches!(control, ServiceControl::Stop | ServiceControl::Shutdown) {
-        report(ServiceState::StopPending);
         MUST_STOP.send_replace(true);
+        let _has_ended = on_stop.send(());
     } else if control != ServiceControl::Interrogate {
         return ServiceControlHandlerResult::NotImplemented;
     }
     ServiceControlHandlerResult::NoError
 }
 
-fn report(current_state: ServiceState) {
-    let mut manager = MANAGER.lock().unwrap_or_else(PoisonError::into_inner);
-    let Some(handle) = manager.take_if(|_| current_state == ServiceState::Stopped).or(*manager) else {
-        return;
-    };
-    // The system may hold a lock of its own while it calls `handle_control`, and need the same one for a report.
-    drop(manager);
+fn report(manager: ServiceStatusHandle, current_state: ServiceState) {
     let (controls_accepted, wait_hint) = match current_state == ServiceState::Running {
         true => (ServiceControlAccept::STOP | ServiceControlAccept::SHUTDOWN, Duration::ZERO),
         false => (ServiceControlAccept::empty(), CHANGE_TIMEOUT),
     };
-    let _manager_is_gone = handle.set_service_status(ServiceStatus {
+    let _manager_is_gone = manager.set_service_status(ServiceStatus {
         service_type: ServiceType::OWN_PROCESS,
         current_state,
         controls_accepted,
