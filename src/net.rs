@@ -49,6 +49,18 @@ impl Network {
         }
     }
 
+    /// Waits until a socket of the kernel may no longer send to `remote`, for example because an exit was chosen. Its
+    /// owner must then close it. Never returns for `None`, or if the kernel applies the node's routes itself.
+    pub fn diverted(&self, remote: Option<SocketAddr>) -> impl Future<Output = ()> + use<> {
+        let network = self.clone();
+        async move {
+            match (network, remote) {
+                (Self::Stack(stack), Some(remote)) => stack.diverted(remote.ip()).await,
+                (Self::Stack(_), None) | (Self::System, _) => std::future::pending().await,
+            }
+        }
+    }
+
     /// The stack, if traffic to `destination` must take it.
     fn stack_for(&self, destination: IpAddr) -> io::Result<Option<&Stack>> {
         let Self::Stack(stack) = self else { return Ok(None) };

@@ -36,7 +36,8 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// The longest prefix decides. Of equal ones, the greater [`Route`] wins.
+    /// The longest prefix decides. Of equal ones, the greater [`Route`] wins. The kill switch comes after the routes,
+    /// as a firewall does: they leave out the default gateway, whose address a DHCP server chooses.
     pub(super) fn route(&self, destination: IpAddr) -> Route {
         let is_within = |prefixes: &[IpNet]| prefixes.iter().any(|prefix| prefix.contains(&destination));
         if destination.is_loopback() || destination.is_unspecified() {
@@ -51,13 +52,14 @@ impl Settings {
             let matching = prefixes.iter().filter(|prefix| prefix.contains(&destination));
             matching.map(move |prefix| (prefix.prefix_len(), route))
         });
-        if let Some((_, route)) = matches.max() {
-            return route;
-        }
         let is_confined = self.routing.as_ref().is_some_and(|routing| is_within(&routing.confined));
         let is_cut_off =
             self.kill_switch.as_ref().is_some_and(|it| !it.lan.as_deref().is_some_and(is_within));
-        if is_confined || is_cut_off { Route::Blocked } else { Route::Outside }
+        let fallback = if is_confined { Route::Blocked } else { Route::Outside };
+        match matches.max().map_or(fallback, |(_, route)| route) {
+            Route::Outside if is_cut_off => Route::Blocked,
+            route @ (Route::Outside | Route::Blocked | Route::Mesh) => route,
+        }
     }
 
     /// The socket that receives packets for this address and port, if the node accepts the address at all.
@@ -80,7 +82,8 @@ impl Settings {
 #[async_trait]
 impl Host for Stack {
     async fn apply(&mut self, desired: &HostState, _: &dyn Journal) -> Result<(), HostError> {
-        let settings = &mut self.lock().settings;
+        let mut state = self.lock();
+        let settings = &mut state.settings;
         if let Some(interface) = &desired.interface {
             settings.mtu = u16::try_from(interface.mtu).unwrap_or(u16::MAX);
             settings.networks = interface.addresses.clone().unwrap_or_default();
@@ -89,6 +92,8 @@ impl Host for Stack {
         }
         settings.kill_switch = desired.kill_switch.clone().or(settings.kill_switch.take());
         settings.routing = desired.routing.clone().or(settings.routing.take());
+        drop(state);
+        self.0.routes_changed.notify_waiters();
         Ok(())
     }
 

@@ -54,6 +54,7 @@ pub fn open() -> io::Result<(StackDevice, Stack)> {
         state: Mutex::default(),
         wake: Wake::new()?,
         deadline_changed: Notify::new(),
+        routes_changed: Notify::new(),
         queue_room: Arc::new(Semaphore::new(QUEUED_LENGTH_MAX)),
     }));
     let timers = Task(tokio::spawn(stack.clone().run_timers()));
@@ -69,6 +70,7 @@ struct Shared {
     /// Set while the stack may have packets for the worker.
     wake: Wake,
     deadline_changed: Notify,
+    routes_changed: Notify,
     /// The bytes that [`State::queued`] can still take.
     queue_room: Arc<Semaphore>,
 }
@@ -113,6 +115,17 @@ impl Stack {
     #[must_use]
     pub fn route(&self, destination: IpAddr) -> Route {
         self.lock().settings.route(destination.to_canonical())
+    }
+
+    /// Waits until traffic to `destination` may no longer take [`Route::Outside`].
+    pub(crate) async fn diverted(&self, destination: IpAddr) {
+        loop {
+            let changed = self.0.routes_changed.notified();
+            if self.route(destination) != Route::Outside {
+                return;
+            }
+            changed.await;
+        }
     }
 
     /// Connects to a mesh address, which may be the node's own, or to an address that a member routes.

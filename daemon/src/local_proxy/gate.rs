@@ -165,6 +165,21 @@ impl Client {
         outcome
     }
 
+    /// Waits until a connection of this client must end, because it bypasses an exit that was chosen later.
+    pub(super) fn diverted(&self, target: &Connection) -> impl Future<Output = ()> + use<> {
+        let outside = target.peer_addr().ok().filter(|_| matches!(target, Connection::System(_)));
+        self.gate.dialer.network().diverted(outside)
+    }
+
+    /// Like [`Client::diverted`], for a UDP socket with the target `address`.
+    pub(super) fn diverted_udp(
+        &self,
+        target: &Datagrams,
+        address: SocketAddr,
+    ) -> impl Future<Output = ()> + use<> {
+        self.gate.dialer.network().diverted(matches!(target, Datagrams::System(_)).then_some(address))
+    }
+
     async fn resolve(&self, host: &str, port: OwnPort) -> io::Result<Vec<IpAddr>> {
         self.check()?;
         let mut addresses = self.gate.dialer.resolve(host).await?;

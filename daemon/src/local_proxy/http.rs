@@ -37,7 +37,7 @@ type Reply = Response<Either<Full<Bytes>, Incoming>>;
 struct Exchange {
     client: Client,
     /// Drives the connection to the server of the current request.
-    server: Mutex<JoinSet<hyper::Result<()>>>,
+    server: Mutex<JoinSet<()>>,
     /// Both ends of an accepted CONNECT.
     tunnel: Mutex<Option<(OnUpgrade, Connection)>>,
 }
@@ -61,7 +61,7 @@ pub(super) async fn serve(stream: TcpStream, client: Client) -> anyhow::Result<(
         parts.map_err(|_| anyhow!("hyper has changed the connection"))?;
     target.write_all(&read_buf).await?;
     drop(read_buf);
-    Ok(tcp::relay(io.into_inner(), target).await?)
+    Ok(tcp::relay(&exchange.client, io.into_inner(), target).await?)
 }
 
 impl Exchange {
@@ -96,6 +96,7 @@ impl Exchange {
         port: Option<u16>,
     ) -> io::Result<Reply> {
         let target = self.client.connect(host, port.unwrap_or(DEFAULT_PORT)).await?;
+        let diverted = self.client.diverted(&target);
         let (mut sender, connection) = client::conn::http1::Builder::new()
             .max_buf_size(HEAD_LENGTH_MAX)
             .preserve_header_case(true)
@@ -103,7 +104,12 @@ impl Exchange {
             .await
             .map_err(io::Error::other)?;
         let mut task = JoinSet::new();
-        task.spawn(connection);
+        task.spawn(async move {
+            tokio::select! {
+                _seen_in_the_response = connection => {}
+                () = diverted => {}
+            }
+        });
         *self.server.lock().await = task;
         *request.uri_mut() = request.uri().path_and_query().cloned().map(Uri::from).unwrap_or_default();
         let headers = request.headers_mut();

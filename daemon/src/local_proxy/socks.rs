@@ -23,7 +23,7 @@ pub(super) async fn serve(stream: TcpStream, client: Client, gate: Gate) -> anyh
         Socks5Command::TCPConnect => match client.connect(&host, port).await {
             Ok(target) => {
                 let stream = request.reply_success(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))).await?;
-                tcp::relay(stream, target).await?;
+                tcp::relay(&client, stream, target).await?;
             }
             Err(error) => request.reply_error(&reply_to(&error)).await?,
         },

@@ -48,7 +48,11 @@ pub(super) async fn accept(listener: &TcpListener, gate: &Gate) -> (TcpStream, S
     }
 }
 
-/// See [`hopmesh::proxy::relay`].
-pub(super) async fn relay(client: TcpStream, target: Connection) -> io::Result<()> {
-    hopmesh::proxy::relay(Connection::System(client), target).await
+/// Runs [`hopmesh::proxy::relay`] for the `stream` of a client, while its target may be reached that way.
+pub(super) async fn relay(client: &Client, stream: TcpStream, target: Connection) -> io::Result<()> {
+    let diverted = client.diverted(&target);
+    tokio::select! {
+        ended = hopmesh::proxy::relay(Connection::System(stream), target) => ended,
+        () = diverted => Err(io::ErrorKind::NetworkUnreachable.into()),
+    }
 }

@@ -81,13 +81,13 @@ impl Tunnels {
                 let target = target.with_context(|| format!("cannot connect to {to}"))?;
                 anyhow::Ok((client, target, TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?))
             };
-            let (_client, target, listener) = match open.await {
+            let (client, target, listener) = match open.await {
                 Ok(opened) => opened,
                 Err(error) => return drop(reply.send(Err(error))),
             };
             let _gone = reply.send(listener.local_addr().map_err(Into::into));
             if let Ok(stream) = timeout(REQUEST_TIMEOUT, accept_caller(listener, &gate)).await {
-                let _noticed_by_the_caller: io::Result<()> = tcp::relay(stream, target).await;
+                let _noticed_by_the_caller: io::Result<()> = tcp::relay(&client, stream, target).await;
             }
         });
         outcome.await.context("the daemon is shutting down")?
@@ -101,7 +101,7 @@ async fn forward_client(
     problems: mpsc::Sender<String>,
 ) -> anyhow::Result<()> {
     match client.connect(&to.host, to.port).await {
-        Ok(target) => tcp::relay(stream, target).await?,
+        Ok(target) => tcp::relay(&client, stream, target).await?,
         Err(error) => {
             platform::proxy::reset_when_closed(&stream);
             let _full = problems.try_send(format!("cannot connect a client to {to}: {error}"));

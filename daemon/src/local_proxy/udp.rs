@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -128,8 +129,10 @@ async fn carry(
     let header = if has_header { new_udp_header(address)? } else { vec![] };
     let mut inbound = vec![0; header.len() + DATAGRAM_LENGTH_MAX];
     inbound[..header.len()].copy_from_slice(&header);
+    let mut diverted = pin!(client.diverted_udp(&target, address));
     loop {
         tokio::select! {
+            () = &mut diverted => return Ok(()),
             datagram = outbound.recv() => match datagram {
                 Some(datagram) => drop(target.send(&datagram).await),
                 None => return Ok(()),

@@ -1,6 +1,6 @@
 //! The proxy, `forward` and `nc`: who may use them, and where their traffic goes.
 
-use std::net::UdpSocket;
+use std::net::{TcpListener, UdpSocket};
 
 use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, as_nobody, refused, wait_until};
 
@@ -230,6 +230,29 @@ fn the_proxy_follows_the_admins_records_and_name_servers() {
     a.json(&["dns", "forward", "office.example", "a"]);
     for name in ["nas.office.example", "git.example.org"] {
         expect(&b, as_nobody(), ("socks-udp", name), Some(own.clone()));
+    }
+}
+
+#[test]
+fn nothing_bypasses_an_exit_neither_earlier_connections_nor_those_to_the_gateway() {
+    let lab = Lab::new();
+    let [a, b, gateway] = ["a", "b", "gateway"].map(|name| lab.machine(name));
+    let [of_b, target] = [&b, &gateway].map(|machine| machine.underlay4().unwrap().to_string());
+    b.ip(&format!("route replace default via {target}"));
+    let _server = echo(&gateway);
+    let listener = gateway.enter(|| TcpListener::bind("0.0.0.0:8")).unwrap();
+    a.up();
+    a.json(&["exit", "offer"]);
+    b.join_userspace(&a.invite(&[]));
+    expect(&b, as_nobody(), ("socks-udp", &target), Some(of_b));
+    let earlier = b.launch(&[], &["nc", &target, "8"], Some(b""));
+    let _accepted = listener.accept().unwrap();
+    wait_until("the exit is known", DEADLINE, || {
+        b.hopmesh(&["exit", "use", "a"]).code.filter(|code| *code == 0)
+    });
+    refused(earlier.done(DEADLINE), &["lost"]);
+    for way in ["socks", "socks-udp"] {
+        expect(&b, as_nobody(), (way, &target), None);
     }
 }
 
