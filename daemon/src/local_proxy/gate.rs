@@ -165,6 +165,11 @@ impl Client {
         outcome
     }
 
+    /// Whether a name now has only other addresses than `address`.
+    pub(super) async fn has_moved(&self, host: &str, address: IpAddr) -> bool {
+        self.gate.dialer.resolve(host).await.is_ok_and(|addresses| !addresses.contains(&address))
+    }
+
     /// Waits until a connection of this client must end, because it bypasses an exit that was chosen later.
     pub(super) fn diverted(&self, target: &Connection) -> impl Future<Output = ()> + use<> {
         let outside = target.peer_addr().ok().filter(|_| matches!(target, Connection::System(_)));

@@ -27,6 +27,10 @@ const WAITING_MAX: usize = 64;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Another user may get the port of a client that has ended, so its owner is checked again after this time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A flow without answers checks after this time whether its target's name has moved to another address.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+/// Time for that check, during which datagrams wait. The node knows the names of the mesh at once.
+const MOVE_CHECK_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Where the datagrams of a port go.
 pub(super) enum Target {
@@ -117,7 +121,7 @@ fn make_room(flows: &mut BTreeMap<FlowKey, Flow>) {
     }
 }
 
-/// Carries the datagrams of one flow in both directions, until it is idle or dropped.
+/// Carries the datagrams of one flow in both directions, until it is idle or dropped, or must take another way.
 async fn carry(
     client: Client,
     (source, (host, port)): FlowKey,
@@ -130,16 +134,26 @@ async fn carry(
     let mut inbound = vec![0; header.len() + DATAGRAM_LENGTH_MAX];
     inbound[..header.len()].copy_from_slice(&header);
     let mut diverted = pin!(client.diverted_udp(&target, address));
+    let mut confirmed = Instant::now();
     loop {
         tokio::select! {
             () = &mut diverted => return Ok(()),
             datagram = outbound.recv() => match datagram {
-                Some(datagram) => drop(target.send(&datagram).await),
+                Some(datagram) => {
+                    let _lost = target.send(&datagram).await;
+                    if confirmed.elapsed() >= SILENCE_MAX {
+                        confirmed = Instant::now();
+                        if timeout(MOVE_CHECK_TIMEOUT, client.has_moved(&host, address.ip())).await == Ok(true) {
+                            return Ok(());
+                        }
+                    }
+                }
                 None => return Ok(()),
             },
             received = timeout(IDLE_TIMEOUT, target.recv(&mut inbound[header.len()..])) => {
                 // After an error, such as a closed port, the next datagram starts a new flow.
                 let length = header.len() + received??;
+                confirmed = Instant::now();
                 let _lost = socket.send_to(&inbound[..length], source).await;
             }
         }

@@ -1,6 +1,7 @@
 //! The proxy, `forward` and `nc`: who may use them, and where their traffic goes.
 
 use std::net::{TcpListener, UdpSocket};
+use std::time::Duration;
 
 use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, as_nobody, refused, wait_until};
 
@@ -143,6 +144,31 @@ fn other_users_need_permission_and_never_reach_this_machine() {
         expect(&b, OTHER_USER, ("socks", host), None);
     }
     expect(&b, OTHER_USER, ("socks-udp", "127.0.0.1"), None);
+}
+
+#[test]
+fn a_busy_udp_flow_follows_its_target_to_a_new_address() {
+    let lab = Lab::new();
+    let [a, b] = ["a", "b"].map(|name| lab.machine(name));
+    let [first, second, ..] = a.up().v4.octets();
+    b.join_userspace(&a.invite(&[]));
+    let _server = echo(&a);
+    let _ports = forward(&b, &[]);
+    let client = b.enter(|| UdpSocket::bind("127.0.0.1:0")).unwrap();
+    client.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
+    let await_echo = |word: &str| {
+        wait_until(word, DEADLINE, || {
+            let mut answer = [0; 64];
+            client.send_to(word.as_bytes(), "127.0.0.1:7007").unwrap();
+            let length = client.recv(&mut answer).ok()?;
+            answer[..length].ends_with(word.as_bytes()).then_some(())
+        });
+    };
+    await_echo("before");
+    let moved = format!("{first}.{second}.0.60");
+    a.json(&["assign", "a", &moved]);
+    wait_until("b knows the new address", DEADLINE, || b.hopmesh(&["ip", "a"]).stdout.find(&moved));
+    await_echo("after");
 }
 
 #[test]
