@@ -9,10 +9,12 @@ use cmdline::{Context, Failure};
 use tonic::Code;
 use wire::HostPort;
 
-use super::client::Daemon;
+use super::client::{BROKEN, Daemon};
 
 /// The daemon takes up to 15 s for a name, and 30 s for the connection.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time between the attempts of `forward` to reach a node that has stopped.
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
 /// Bytes that `nc` copies at once.
 const CHUNK_LENGTH: usize = 64 << 10;
 
@@ -78,22 +80,35 @@ fn target(text: &str) -> Result<HostPort, &'static str> {
     text.parse().map_err(|_| "expected a name or address with a port, such as db:5432")
 }
 
+/// Keeps the port open, and opens it again after each restart of the node.
 fn forward(
-    request: api::ForwardRequest,
+    mut request: api::ForwardRequest,
     context: &mut Context<'_>,
     err: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let to = request.to.clone();
-    let daemon = Daemon::reach(context)?;
-    let mut replies = daemon.call(async |client| client.tunnels().forward(request).await)?;
-    while let Some(reply) = daemon.next(&mut replies)? {
-        if reply.problem.is_empty() || context.json() {
-            context.print(&reply, [format!("forwarding {} to {to}; Ctrl-C stops it", reply.listen)])?;
-        } else {
-            let _closed = writeln!(err, "Warning: {}", sdk::clean(&reply.problem));
+    let mut daemon = Daemon::reach(context)?;
+    let mut replies = daemon.call(async |client| client.tunnels().forward(request.clone()).await)?;
+    loop {
+        while let Ok(Some(reply)) = daemon.next(&mut replies) {
+            // The node may have chosen the port.
+            request.listen.clone_from(&reply.listen);
+            if reply.problem.is_empty() || context.json() {
+                let line = format!("forwarding {} to {}; Ctrl-C stops it", reply.listen, request.to);
+                context.print(&reply, [line])?;
+            } else {
+                let _closed = writeln!(err, "Warning: {}", sdk::clean(&reply.problem));
+            }
         }
+        let _closed = writeln!(err, "Warning: the node has stopped: waiting for it");
+        (daemon, replies) = loop {
+            daemon.pause(RECONNECT_INTERVAL);
+            let Some(daemon) = Daemon::find(context)? else { continue };
+            match daemon.call(async |client| client.tunnels().forward(request.clone()).await) {
+                Err(error) if BROKEN.contains(&error.code()) => {}
+                opened => break (daemon, opened?),
+            }
+        };
     }
-    Ok(())
 }
 
 fn connect(to: &HostPort, context: &Context<'_>) -> Result<TcpStream, Failure> {

@@ -100,6 +100,12 @@ pub fn reset_when_closed(stream: &impl AsFd) {
     let _refused = SockRef::from(&stream.as_fd()).set_linger(Some(Duration::ZERO));
 }
 
+/// Undoes [`reset_when_closed`].
+pub fn finish_when_closed(stream: &impl AsFd) {
+    // This fails only if the connection has already ended.
+    let _ended = SockRef::from(&stream.as_fd()).set_linger(None);
+}
+
 /// The reason for a failure to listen, as far as the system error reveals it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Obstacle {

@@ -74,7 +74,7 @@ impl Incoming {
     }
 }
 
-/// A connection that is reset when dropped: an interrupted transfer must not look complete.
+/// A connection that is reset when it is dropped, or the process is killed: an interrupted transfer must not look complete.
 pub(super) struct ResetOnDrop(Option<Connection>);
 
 impl ResetOnDrop {
@@ -83,6 +83,7 @@ impl ResetOnDrop {
         if let Connection::System(stream) = &connection {
             // These options are only optimizations.
             let _refused = platform::proxy::prepare(stream);
+            platform::proxy::reset_when_closed(stream);
         }
         Self(Some(connection))
     }
@@ -93,7 +94,11 @@ impl ResetOnDrop {
 
     /// The connection, which now closes normally.
     pub(super) fn into_inner(mut self) -> Connection {
-        self.0.take().expect("only `into_inner` takes the connection")
+        let connection = self.0.take().expect("only `into_inner` takes the connection");
+        if let Connection::System(stream) = &connection {
+            platform::proxy::finish_when_closed(stream);
+        }
+        connection
     }
 }
 

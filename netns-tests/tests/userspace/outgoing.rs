@@ -1,5 +1,6 @@
 //! The proxy, `forward` and `nc`: who may use them, and where their traffic goes.
 
+use std::io::Write;
 use std::net::{TcpListener, UdpSocket};
 use std::time::Duration;
 
@@ -169,6 +170,29 @@ fn a_busy_udp_flow_follows_its_target_to_a_new_address() {
     a.json(&["assign", "a", &moved]);
     wait_until("b knows the new address", DEADLINE, || b.hopmesh(&["ip", "a"]).stdout.find(&moved));
     await_echo("after");
+}
+
+#[test]
+fn a_killed_node_resets_its_connections_and_forward_resumes_after_its_restart() {
+    let lab = Lab::new();
+    let [a, b] = ["a", "b"].map(|name| lab.machine(name));
+    a.up();
+    let own = b.join_userspace(&a.invite(&[])).v4.to_string();
+    let _server = echo(&a);
+    let ports = forward(&b, &[]);
+    let listener = a.enter(|| TcpListener::bind("[::]:8")).unwrap();
+    let download = b.launch(&[], &["nc", "a", "8"], Some(b""));
+    let (mut accepted, _) = listener.accept().unwrap();
+    accepted.write_all(b"a part").unwrap();
+    download.wait_stdout(DEADLINE, |text| text.find("a part")).unwrap();
+    b.kill();
+    assert_eq!(download.done(DEADLINE).code, Some(1), "a part must not look like the whole");
+    b.run_node(&["up"]);
+    for (port, way) in ports.iter().zip(["forward", "forward-udp"]) {
+        port.wait_stdout(DEADLINE, |text| text.match_indices("127.0.0.1:7007").nth(1).map(drop)).unwrap();
+        wait_until("b knows a", DEADLINE, || b.hopmesh(&["ping", "a"]).code.filter(|code| *code == 0));
+        expect(&b, as_nobody(), (way, "a"), Some(own.clone()));
+    }
 }
 
 #[test]
