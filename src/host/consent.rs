@@ -63,6 +63,11 @@ pub(super) fn ignore_own_network(reached: &mut Reached, own: &Claims) {
     for prefixes in [&mut reached.attached, &mut reached.local, &mut reached.routed] {
         prefixes.retain(|prefix| !ranges.contains(prefix));
     }
+    // The machine's own node in this network also has routes to its members and subnets.
+    let subnets = reached.held.iter().filter(|(table, _)| *table == table_number(&own.network));
+    let taken: Vec<IpNet> = subnets.map(|(_, prefix)| *prefix).chain(ranges).collect();
+    let is_taken = |prefix: &IpNet| taken.iter().any(|taken| taken.contains(prefix));
+    reached.attached.retain(|prefix| reached.local.contains(prefix) || !is_taken(prefix));
 }
 
 /// The networks and name servers that the machine reaches without this mesh.

@@ -31,6 +31,21 @@ fn a_node_in_userspace_joins_beside_a_member_with_a_tun_device() {
 }
 
 #[test]
+fn a_node_in_userspace_uses_the_subnets_that_the_machines_own_node_has_routes_to() {
+    let lab = Lab::new();
+    let (router, _, b, _) = lab.pair();
+    router.json(&["route", "advertise", "10.9.9.0/24"]);
+    let is_active = |listed: &str| listed.contains("\"active\"").then_some(());
+    wait_until("the machine has the route", DEADLINE, || is_active(&b.hopmesh(&["route", "list"]).stdout));
+    let (_, _node) = b.run_node_in("home", &["join", &router.invite(&[]), "--userspace", "--node-name", "u"]);
+    wait_until("the user has the route", DEADLINE, || {
+        is_active(&b.hopmesh_in("home", &["route", "list"]).stdout)
+    });
+    let status = b.hopmesh_in("home", &["status"]).ok();
+    assert!(!status.contains("overlaps"), "{status}");
+}
+
+#[test]
 fn a_switch_to_userspace_needs_an_open_kill_switch_and_leaves_nothing_behind() {
     let lab = Lab::new();
     let (a, _, b, _) = lab.pair();
