@@ -78,7 +78,11 @@ impl Dialer {
         }
         match timeout(RESOLVE_TIMEOUT, self.look_up(host)).await {
             Ok(Some(addresses)) if !addresses.is_empty() => Ok(addresses),
-            Ok(Some(_)) => Err(io::Error::new(ErrorKind::NotFound, format!("{host} has no known address"))),
+            Ok(Some(_)) => {
+                let message =
+                    format!("{host} has no known address: the name is wrong, or its service is down");
+                Err(io::Error::new(ErrorKind::NotFound, message))
+            }
             Ok(None) | Err(_) => {
                 Err(io::Error::new(ErrorKind::TimedOut, format!("no name server answers for {host}")))
             }

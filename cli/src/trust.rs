@@ -77,7 +77,7 @@ fn export(authority: &api::GetAuthorityReply, file: &Path, context: &mut Context
     let lines = [
         &format!("Wrote {shown}, the CA of {}. Its SHA-256 fingerprint is:", authority.zone),
         &format!("  {}", authority.fingerprint),
-        "Copy it to the phone, and compare the fingerprint there.",
+        "Import it in a browser, or pass it to `curl --cacert`. On a phone, compare the fingerprint.",
         "Android: in Settings, search for \"CA certificate\", and select the file.",
         "iOS: open the file, and install the profile in Settings. Then enable it under",
         "  General, About, Certificate Trust Settings.",

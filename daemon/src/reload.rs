@@ -47,6 +47,12 @@ impl Reload {
             }
         };
         proxy.configure(driver);
+        let outcome = outcome.and_then(|reply| match proxy.problem() {
+            Some(problem) => {
+                Err(Status::failed_precondition(format!("{problem} The other keys were applied.")))
+            }
+            None => Ok(reply),
+        });
         for reply in callers {
             // The caller may have disconnected, so a failed send is ignored.
             let _gone = reply.send(outcome.clone());

@@ -205,6 +205,10 @@ impl Check {
         }
         let option = version.as_ref().map(|version| format!(" --version {version}")).unwrap_or_default();
         let server = match &self.at {
+            // No server can listen at the addresses of the node's own stack.
+            CheckTarget::Own(addresses) if self.shared.dialer.network().is_userspace() => {
+                addresses.first().map(|own| format!("localhost:{}", own.port())).unwrap_or_default()
+            }
             CheckTarget::Own(addresses) => addresses.first().map(ToString::to_string).unwrap_or_default(),
             CheckTarget::Target(target) => target.to_string(),
         };

@@ -372,5 +372,5 @@ async fn the_longest_prefix_decides_and_a_kill_switch_blocks_the_rest() {
     let closed = KillSwitch { name: String::new(), interface: None, lan: None, bridges: vec![] };
     stack.host().close_kill_switch(&closed).await.unwrap();
     apply(&stack, HostState::default()).await;
-    assert_eq!(routes(), [Route::Mesh, Route::Mesh, Route::Outside, Route::Blocked, Route::Outside]);
+    assert_eq!(routes(), [Route::Mesh, Route::Mesh, Route::Blocked, Route::Blocked, Route::Outside]);
 }

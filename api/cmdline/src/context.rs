@@ -148,7 +148,7 @@ impl<'w> Context<'w> {
             line += &format!(" --network {network}");
         }
         if let Some(directory) = &self.global.state_dir {
-            line += &format!(" --state-dir {}", directory.display());
+            line += &format!(" --state-dir {}", quoted(directory));
         }
         line
     }
@@ -166,7 +166,7 @@ impl<'w> Context<'w> {
         format!(
             "sudo hopmesh --network {} --state-dir {} {command}",
             self.network(),
-            self.paths.state_dir.display()
+            quoted(&self.paths.state_dir)
         )
     }
 
@@ -232,4 +232,10 @@ impl<'w> Context<'w> {
         }
         self.print(&Success { ok: true, reply }, lines)
     }
+}
+
+/// A path as one word of a command line.
+fn quoted(path: &Path) -> String {
+    let text = path.display().to_string();
+    if text.contains(char::is_whitespace) { format!("\"{text}\"") } else { text }
 }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -17,6 +18,8 @@ use super::udp::{self, Target};
 
 /// Problems that wait for the caller of `forward`. Further ones are dropped.
 const PROBLEMS_MAX: usize = 16;
+/// Time to find a typo in the target's name, before the port opens.
+const NAME_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Opens a port for one caller of the API.
 pub(crate) struct Tunnels {
@@ -36,11 +39,15 @@ impl Tunnels {
         let Self { runtime, gate } = self;
         let (problems, receiver) = mpsc::channel(PROBLEMS_MAX);
         // A service may appear later, so this is no reason to fail.
-        if let Err(error) = gate.dialer.resolve(&to.host).await {
+        if let Ok(Err(error)) = timeout(NAME_CHECK_TIMEOUT, gate.dialer.resolve(&to.host)).await {
             let _has_room = problems.try_send(error.to_string());
         }
         let _entered = runtime.enter();
-        let refusal = |error| anyhow!("cannot listen at {listen} ({error}): choose a free port above 1023");
+        let refusal = |error: io::Error| {
+            let is_privileged = error.kind() == io::ErrorKind::PermissionDenied;
+            let advice = if is_privileged { "a port above 1023" } else { "another port or address" };
+            anyhow!("cannot listen at {listen} ({error}): choose {advice}")
+        };
         let address = match protocol {
             Protocol::Tcp => {
                 let listener =

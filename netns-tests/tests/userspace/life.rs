@@ -38,10 +38,9 @@ fn a_node_in_userspace_uses_the_subnets_that_the_machines_own_node_has_routes_to
     let is_active = |listed: &str| listed.contains("\"active\"").then_some(());
     wait_until("the machine has the route", DEADLINE, || is_active(&b.hopmesh(&["route", "list"]).stdout));
     let (_, _node) = b.run_node_in("home", &["join", &router.invite(&[]), "--userspace", "--node-name", "u"]);
-    wait_until("the user has the route", DEADLINE, || {
-        is_active(&b.hopmesh_in("home", &["route", "list"]).stdout)
-    });
-    let status = b.hopmesh_in("home", &["status"]).ok();
+    let ask = |args: &[&str]| b.launch_in("home", args).done(DEADLINE).ok();
+    wait_until("the user has the route", DEADLINE, || is_active(&ask(&["route", "list"])));
+    let status = ask(&["status"]);
     assert!(!status.contains("overlaps"), "{status}");
 }
 
