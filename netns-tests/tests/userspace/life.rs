@@ -35,6 +35,7 @@ fn a_node_in_userspace_uses_the_subnets_that_the_machines_own_node_has_routes_to
     let lab = Lab::new();
     let (router, _, b, _) = lab.pair();
     router.json(&["route", "advertise", "10.9.9.0/24"]);
+    router.json(&["route", "approve", "a", "10.9.9.0/24"]);
     let is_active = |listed: &str| listed.contains("\"active\"").then_some(());
     wait_until("the machine has the route", DEADLINE, || is_active(&b.hopmesh(&["route", "list"]).stdout));
     let (_, _node) = b.run_node_in("home", &["join", &router.invite(&[]), "--userspace", "--node-name", "u"]);
