@@ -349,9 +349,12 @@ pub(super) async fn restore(state: &dyn Journal, is_restart: bool) -> Result<boo
     let has_rules = undo.rules.is_some() || !undo.switches.is_empty();
     if has_rules && let Err(error) = undo.revert_forwarding(state).await {
         // A killed node leaves its routing table. If that is gone, the other changes have also ended with the network
-        // namespace, as in a new container, which may have no right to try.
+        // namespace, as in a new container, which may have no right to try. The journal stays, in case they have not.
         return match undo.table {
-            Some(table) if !Netlink::open()?.has_table(table)? => Undo::default().save(state).map(|()| false),
+            Some(table) if !Netlink::open()?.has_table(table)? => {
+                tracing::info!(%error, "cannot undo the changes of the last run, which seem to be gone");
+                Ok(false)
+            }
             Some(_) | None => Err(error),
         };
     }
