@@ -5,13 +5,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use fast_socks5::{new_udp_header, parse_udp_request};
+use hopmesh::net::Datagrams;
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use wire::HostPort;
 use wire::service::Protocol;
 
@@ -27,10 +29,8 @@ const WAITING_MAX: usize = 64;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Another user may get the port of a client that has ended, so its owner is checked again after this time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A flow without answers checks after this time whether its target's name has moved to another address.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
-/// Time for that check, during which datagrams wait. The node knows the names of the mesh at once.
-const MOVE_CHECK_TIMEOUT: Duration = Duration::from_millis(100);
+/// A flow without answers checks at this interval whether its target's name has moved to another address.
+const MOVE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Where the datagrams of a port go.
 pub(super) enum Target {
@@ -134,26 +134,30 @@ async fn carry(
     let mut inbound = vec![0; header.len() + DATAGRAM_LENGTH_MAX];
     inbound[..header.len()].copy_from_slice(&header);
     let mut diverted = pin!(client.diverted_udp(&target, address));
-    let mut confirmed = Instant::now();
+    let is_unanswered = AtomicBool::new(false);
+    let mut moved = pin!(async {
+        loop {
+            sleep(MOVE_CHECK_INTERVAL).await;
+            if is_unanswered.swap(false, Relaxed) && client.has_moved(&host, address.ip()).await {
+                return;
+            }
+        }
+    });
     loop {
         tokio::select! {
             () = &mut diverted => return Ok(()),
+            () = &mut moved, if matches!(target, Datagrams::Stack(..)) => return Ok(()),
             datagram = outbound.recv() => match datagram {
                 Some(datagram) => {
                     let _lost = target.send(&datagram).await;
-                    if confirmed.elapsed() >= SILENCE_MAX {
-                        confirmed = Instant::now();
-                        if timeout(MOVE_CHECK_TIMEOUT, client.has_moved(&host, address.ip())).await == Ok(true) {
-                            return Ok(());
-                        }
-                    }
+                    is_unanswered.store(true, Relaxed);
                 }
                 None => return Ok(()),
             },
             received = timeout(IDLE_TIMEOUT, target.recv(&mut inbound[header.len()..])) => {
                 // After an error, such as a closed port, the next datagram starts a new flow.
                 let length = header.len() + received??;
-                confirmed = Instant::now();
+                is_unanswered.store(false, Relaxed);
                 let _lost = socket.send_to(&inbound[..length], source).await;
             }
         }
