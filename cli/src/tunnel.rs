@@ -86,7 +86,9 @@ fn forward(
     context: &mut Context<'_>,
     err: &mut dyn Write,
 ) -> Result<(), Failure> {
+    let network_of = |daemon: &Daemon| daemon.status().map(|status| status.network.map(|network| network.id));
     let mut daemon = Daemon::reach(context)?;
+    let network = network_of(&daemon)?;
     let mut replies = daemon.call(async |client| client.tunnels().forward(request.clone()).await)?;
     loop {
         while let Ok(Some(reply)) = daemon.next(&mut replies) {
@@ -103,6 +105,10 @@ fn forward(
         (daemon, replies) = loop {
             daemon.pause(RECONNECT_INTERVAL);
             let Some(daemon) = Daemon::find(context)? else { continue };
+            let Ok(now) = network_of(&daemon) else { continue };
+            if now != network {
+                return Err(Failure::Failed("this machine is now in another network".to_owned()));
+            }
             match daemon.call(async |client| client.tunnels().forward(request.clone()).await) {
                 Err(error) if BROKEN.contains(&error.code()) => {}
                 opened => break (daemon, opened?),

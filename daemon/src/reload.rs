@@ -48,10 +48,10 @@ impl Reload {
         };
         proxy.configure(driver);
         let outcome = outcome.and_then(|reply| match proxy.problem() {
-            Some(problem) => {
-                Err(Status::failed_precondition(format!("{problem} The other keys were applied.")))
+            Some(problem) if reply.applied.iter().any(|key| key.starts_with("proxy.")) => {
+                Err(Status::failed_precondition(problem))
             }
-            None => Ok(reply),
+            Some(_) | None => Ok(reply),
         });
         for reply in callers {
             // The caller may have disconnected, so a failed send is ignored.

@@ -14,7 +14,8 @@ SETTINGS = "dht.enabled = false\nlan.enabled = false\nport_mapping.enabled = fal
 
 
 async def run_python(program: str, *arguments: str) -> subprocess.CompletedProcess[bytes]:
-    command = [sys.executable, "-c", program, *arguments]
+    # Python 3.12 warns of a fork in a process with threads.
+    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", program, *arguments]
     return await asyncio.to_thread(lambda: subprocess.run(command, capture_output=True, timeout=60))
 
 
