@@ -82,7 +82,8 @@ class _Transport(asyncio.Transport):
         self._reading = self._loop.create_task(self._read())
 
     def get_protocol(self) -> asyncio.BaseProtocol:
-        return self._protocol
+        protocol: asyncio.BaseProtocol = self._protocol
+        return protocol
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
         self._protocol = protocol
