@@ -189,7 +189,8 @@ impl Running {
     /// # Panics
     /// If the node ends instead.
     pub fn run_node(&self, arguments: &str) -> Up {
-        let start = format!("mkfifo /tmp/out; {HOPMESH} {arguments} >/tmp/out 2>/tmp/log & exec 3</tmp/out");
+        self.shell("rm -f /tmp/out; mkfifo /tmp/out");
+        let start = format!("{HOPMESH} {arguments} >/tmp/out 2>/tmp/log & exec 3</tmp/out");
         let text = self.shell(&format!("{start}; grep -m 1 '\"listen\"' <&3 || cat /tmp/log"));
         Up::parse(&text).unwrap_or_else(|| panic!("the node does not start: {text}"))
     }
