@@ -13,7 +13,6 @@
 //! A start takes three steps: [`Opened::open`], [`Opened::become_member`] and [`Driver::start`]. Each part owns its
 //! state in its own file; this file only routes between them. Most programs use [`crate::Node`] instead.
 
-mod commands;
 mod discovery;
 pub(crate) mod enrol;
 mod events;
@@ -24,7 +23,6 @@ mod inputs;
 mod lifecycle;
 mod lookup;
 mod offline;
-mod outputs;
 mod params;
 mod ping;
 mod progress;
@@ -62,12 +60,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 
 use anyhow::Result;
-use overlay::{Node, View};
+use overlay::state::StateFile;
+use overlay::{HostedGuests, InviteRequest, Node, Output, SocketId, View};
 use platform::clock;
 use platform::device::Device;
 use platform::firewall::Needs;
 use platform::underlay::Underlay;
 use tokio::sync::mpsc::channel;
+use wire::Invite;
 
 use self::discovery::Discovery;
 use self::files::StateFiles;
@@ -77,11 +77,13 @@ use self::lifecycle::Lifecycle;
 use self::rotation::KeyRotation;
 use crate::dial::Dialer;
 use crate::dns::LOOKUPS_MAX;
+use crate::error::{CallError, CallErrorKind};
 use crate::guests::{GuestThread, Guests};
-use crate::host::{HostManager, HostOutput, HostParams, NameSources};
+use crate::host::{HostManager, HostOutput, HostParams, NameSources, consent};
 use crate::net::Network;
 use crate::reach::nat64::Nat64Discovery;
-use crate::worker::{RELEASED_MAX, SLOW_MAX, Shared, ToNode, WorkerPool};
+use crate::store::StateDirectory;
+use crate::worker::{RELEASED_MAX, SLOW_MAX, Shared, ToNode, ToWorker, WorkerPool};
 
 /// A running node. Its owner loops over [`Driver::apply_changes`], [`Driver::poll_event`], [`Driver::wait`] and
 /// [`Driver::handle`]. Commands act on the public parts in between.
@@ -311,6 +313,14 @@ impl Driver {
         self.services.set_can_redirect(self.host.redirects_ports());
     }
 
+    fn dial(&self, to: overlay::StreamAddress) {
+        let needs_mesh = |name: &str| {
+            self.host.resolves_through_mesh(name, &self.node)
+                && !discovery::is_mesh_name(name, &self.settings, &self.node)
+        };
+        self.reach.dial(to, &self.node, needs_mesh);
+    }
+
     fn firewall_needs(&self) -> Needs {
         let url_port = self.settings.stream.served_url().map(|url| url.server().port);
         // Behind a web server, our own port may stay closed.
@@ -408,4 +418,207 @@ impl Driver {
         self.files.save_guest_places(self.shared.guests.places(), &self.node.hosted_guests());
         Closed { shutdown, files: self.files, threads: self.threads }
     }
+
+    /// Carries out the Node's outputs until it waits. State is written before the next output is taken, so later outputs
+    /// may rely on it.
+    pub fn drain_outputs(&mut self) {
+        let mut has_packets = false;
+        loop {
+            match self.node.poll_output(clock::now()) {
+                Output::Transmit { remote, bytes, ttl } => self.shared.send_with_ttl(remote, &bytes, ttl),
+                Output::TransmitWhole { remote, bytes, node, token } => {
+                    if !self.shared.send_whole(remote, &bytes) {
+                        self.node.handle_refused(node, token, clock::now());
+                    }
+                }
+                Output::InterfaceMtu(mtu) => self.host.handle_path_mtu(mtu),
+                Output::Beacon(bytes) => self.discovery.beacon(&bytes),
+                Output::Dht(request) => self.discovery.ask_dht(request),
+                Output::Dial(to) => self.dial(to),
+                Output::CloseStream(number) => self.reach.close_stream(number),
+                Output::OpenSockets { first, count } => {
+                    sockets(first, count).for_each(|id| self.shared.open_spare(id))
+                }
+                Output::CloseSockets { first, count } => {
+                    sockets(first, count).for_each(|id| self.shared.udp.close_spare(id))
+                }
+                Output::Publish(tables) => {
+                    self.shared.tables.store(tables);
+                    self.events.push_back(Event::Tables);
+                    self.host.handle_new_names();
+                    self.snapshots.publish_grants(&self.node);
+                }
+                Output::Release(packets) => {
+                    packets.into_iter().for_each(|packet| self.shared.queue(ToWorker::Released(packet)));
+                    has_packets = true;
+                }
+                Output::Broadcast { packet, peers } => {
+                    self.shared.queue(ToWorker::Broadcast(packet, peers));
+                    has_packets = true;
+                }
+                Output::Unreachable { packet, reason } => {
+                    self.shared.queue(ToWorker::Unreachable(packet, reason));
+                    has_packets = true;
+                }
+                Output::Persist { file, bytes, ticket } => {
+                    let is_written = self.files.write(file, &bytes);
+                    self.node.handle_persisted(ticket, is_written, clock::now());
+                    if file == StateFile::Certificates {
+                        self.snapshots.certificates.send_replace(());
+                    }
+                }
+                Output::PingDone { ticket, outcome } => self.pings.handle_done(&self.node, ticket, outcome),
+                Output::Addresses(addresses) => {
+                    tracing::info!(?addresses, "an admin has changed this machine's mesh addresses");
+                    self.host.handle_new_addresses();
+                }
+                Output::Guests(hosted) => self.set_guests(&hosted),
+                Output::Routes(routes) => self.set_routes(routes),
+                Output::Zone(zone) => {
+                    self.snapshots.publish_zone(zone);
+                    self.host.handle_new_names();
+                    self.snapshots.publish_grants(&self.node);
+                }
+                Output::AppRecords(records) => {
+                    self.node.handle_workloads(workloads::heads(&records));
+                    self.snapshots.publish_app_records(records);
+                }
+                Output::Found { name, zone } => self.lookups.handle_found(&name, zone.as_ref()),
+                Output::Event(event) => self.handle_node_event(event),
+                Output::Wait(deadline, _) => break self.lifecycle.set_deadline(deadline),
+            }
+        }
+        if has_packets {
+            self.shared.wake_first();
+        }
+    }
+
+    fn handle_node_event(&mut self, event: overlay::Event) {
+        events::log(&event);
+        if let overlay::Event::Certified(name) = &event {
+            self.services.handle_certificate(&mut self.node, name);
+        }
+        self.events.push_back(Event::Node(event));
+    }
+
+    fn set_routes(&mut self, routes: overlay::HostRoutes) {
+        self.services.handle_served_routes(&routes.served);
+        self.host.handle_routes(routes);
+    }
+
+    /// Opens and closes the tunnels of guests, and permits their DNS queries for names outside the mesh.
+    pub(super) fn set_guests(&mut self, hosted: &HostedGuests) {
+        let mut tunnels = hosted.clone();
+        tunnels.retain(|_, guest| !guest.is_transient);
+        self.shared.guests.set(&tunnels);
+        self.services.handle_guests(&mut self.node, hosted);
+        self.host.refresh_dns_clients(&self.node);
+    }
+
+    /// Carries out the outputs of a command, and reports whether its changes are on the disk.
+    ///
+    /// # Errors
+    /// If a state file cannot be written. The command has taken effect anyway, and the node retries the write.
+    pub fn save(&mut self) -> Result<(), CallError> {
+        self.write_outputs().map_err(|failure| {
+            let message =
+                format!("done, but not saved yet, so a reboot may undo it: {failure}; the node retries every few seconds");
+            CallError::new(CallErrorKind::Internal, message)
+        })
+    }
+
+    fn write_outputs(&mut self) -> Result<(), String> {
+        self.files.clear_failure();
+        self.drain_outputs();
+        self.files.take_failure().map_or(Ok(()), Err)
+    }
+
+    /// Creates an invite. The caller receives it only after it has been saved.
+    ///
+    /// # Errors
+    /// If this node may not invite on these terms, or cannot save the invite.
+    pub fn invite(&mut self, request: &InviteRequest) -> Result<Invite, CallError> {
+        let invite = self.node.invite(request, clock::now())?;
+        if let Err(failure) = self.write_outputs() {
+            self.node.forget_invite(&invite.id);
+            let message = format!("cannot save the invite: {failure}");
+            return Err(CallError::new(CallErrorKind::Internal, message));
+        }
+        Ok(invite)
+    }
+
+    /// Replaces this machine's keys. When that has succeeded, the node ends with [`Shutdown::NewKeys`].
+    ///
+    /// # Errors
+    /// If an earlier request is unanswered, the invite is for another network, or the new keys cannot be saved.
+    pub fn rotate_key(&mut self, invite: Option<Invite>) -> Result<Pending<Rotated>, CallError> {
+        self.rotation.start(&mut self.node, self.files.directory(), invite)
+    }
+
+    /// Revokes this node. Then close it with [`Shutdown::Leave`].
+    ///
+    /// # Errors
+    /// If the disk is read-only, or if only this machine holds the root key and `force` is not set.
+    pub fn leave(&mut self, force: bool) -> Result<(), CallError> {
+        // Leaving revokes this machine and opens the kill switch, so it must not begin if the keys cannot be erased.
+        if platform::file::is_on_read_only_disk(self.files.directory().path()) {
+            let message = "cannot erase this machine's keys, because the disk is read-only: repair it first";
+            return Err(CallError::new(CallErrorKind::Precondition, message));
+        }
+        Ok(self.node.leave(force, clock::now())?)
+    }
+
+    /// Runs a command about subnet routes or exits.
+    pub fn with_host<T>(
+        &mut self,
+        command: impl FnOnce(&mut HostManager, &mut Node, &StateDirectory) -> T,
+    ) -> T {
+        command(&mut self.host, &mut self.node, self.files.directory())
+    }
+
+    /// Applies a changed configuration without closing a session. Some keys take effect only at the next start.
+    pub async fn reconfigure(&mut self, settings: config::Settings) {
+        let changed = config::changes(&self.settings, &settings);
+        let has = |table| changed.iter().any(|key| key.table == table);
+        params::apply(&mut self.node, &settings);
+        if has("addresses") || has("stream") {
+            self.host.handle_underlay_settings(&settings);
+        }
+        if has("addresses") {
+            self.reach.apply_settings(&settings);
+            self.discovery.forget_seeds();
+            self.discovery.resolve_names(&self.node, &self.host, &settings, false);
+            self.node.handle_carriers(self.discovery.carriers(), clock::now());
+            self.reach.refresh_addresses(&self.shared.udp, &mut self.node).await;
+        }
+        if has("dns") {
+            self.node.handle_suffix(&settings.dns.suffix, clock::now());
+            self.services.refresh(&mut self.node);
+            self.host.handle_dns_settings(&settings.dns, &self.node, self.files.directory()).await;
+        }
+        if has("routes") {
+            self.host.handle_route_settings(&settings.routes);
+            self.host.refresh_networks(&*self.underlay, &mut self.node, self.files.directory()).await;
+        }
+        if has("inbound") {
+            self.node.handle_exposure(consent::exposure(&settings.inbound));
+        }
+        if has("broadcast") {
+            self.node.handle_broadcast_consent(params::allows_broadcast(&settings, &self.network));
+            self.host.handle_broadcast_settings(&settings.broadcast);
+        }
+        if has("service") {
+            self.services.reconfigure(&mut self.node, settings.service.clone());
+        }
+        self.settings = settings;
+        if has("stream") || self.reach.has_url_problem() {
+            self.rotation.apply_settings(&self.settings);
+            self.configure_streams().await;
+        }
+        self.apply_host().await;
+    }
+}
+
+fn sockets(first: SocketId, count: u16) -> impl Iterator<Item = SocketId> {
+    (first.0..first.0.saturating_add(count)).map(SocketId)
 }
