@@ -103,6 +103,9 @@ pub enum Message {
         /// The shard that the sender holds, as in the ping.
         #[n(3)]
         share: Option<ShardReport>,
+        /// Whether the sender accepts shaped datagrams; absent if not. Since [`crate::Revision::EIGHTH`].
+        #[n(4)]
+        accepts_shaping: Option<bool>,
     },
     /// A summary of all records with key hashes in a range.
     #[n(2)]
@@ -362,6 +365,14 @@ pub enum Message {
     /// A message about the certificates of mesh names. Since [`crate::Revision::SIXTH`].
     #[n(28)]
     Certificate(#[n(0)] Box<CertificateMessage>),
+    /// The path of the sender's packets has stopped answering, so the receiver should check its own. It is sent over the
+    /// alternatives. Since [`crate::Revision::EIGHTH`].
+    #[n(29)]
+    Stalled,
+    /// The sender combines several uplinks, and this message has left through one of them. The receiver may spread its
+    /// packets over the sources of such messages. Since [`crate::Revision::EIGHTH`].
+    #[n(30)]
+    Combine,
 }
 
 /// Maximum number of addresses in a [`Message::Observed`].
@@ -435,6 +446,7 @@ mod tests {
                 digest: 2,
                 observed: Candidate::new("[2001:db8::1]:5".parse().unwrap()),
                 share: Some(ShardReport::ALL),
+                accepts_shaping: Some(true),
             },
             Message::Have { from: 0, to: 9, entries: vec![HaveEntry { key: 3, sequence: 4 }] },
             Message::Want { keys: vec![1, 2] },
@@ -474,6 +486,8 @@ mod tests {
             Message::Observed { label: 1, addresses: vec![] },
             Message::OtherPort { port: 5 },
             Message::Duplicate,
+            Message::Stalled,
+            Message::Combine,
             Message::Rename { name: "web".parse().unwrap() },
         ] {
             assert_eq!(cbor::decode(&cbor::encode(&message)), Ok(message));

@@ -4,10 +4,15 @@
 //! are little-endian. The fast path parses `Data`; all other types go to the Node.
 
 mod address_record;
+mod shaped;
 mod vwire;
 
 pub use address_record::{
     ADDRESS_RECORD_LENGTH, ASK_LENGTH, AddressRecordMessage, AddressRecordStage, write_address_record,
+};
+pub use shaped::{
+    REPORT_ARRIVALS_MAX, REPORT_COUNTERS_MAX, Report, SHAPED_CLEAR_LENGTH, SHAPED_HEADER_LENGTH,
+    ShapedContent, ShapedHeader,
 };
 pub use vwire::{VwireAddress, VwireForm, VwireHeader};
 
@@ -84,6 +89,8 @@ pub enum Datagram<'a> {
     Fragment(Sealed, Fragment),
     /// A sealed packet or frame of a virtual wire, or half of one.
     Vwire(VwireHeader),
+    /// A sealed [`ShapedHeader`], and a packet or a [`Report`].
+    Shaped(Sealed),
     /// A sealed control message.
     Control(Sealed),
     /// A message of an enrolment.
@@ -290,6 +297,9 @@ impl<'a> Datagram<'a> {
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         let (&first, rest) = bytes.split_first()?;
         match first {
+            kind::DATA if rest.first() == Some(&shaped::MARKER) => {
+                Sealed::parse_shaped(bytes).map(Self::Shaped)
+            }
             kind::DATA | kind::CHECKSUM_OFFLOADED | kind::FIRST_HALF | kind::SECOND_HALF
                 if rest.first() != Some(&0) =>
             {

@@ -28,12 +28,14 @@ impl Revision {
     pub const SIXTH: Self = Self(6);
     /// Adds records of endpoints and of forwarding faults, and broadcast and multicast packets.
     pub const SEVENTH: Self = Self(7);
+    /// Adds shaped datagrams, and the control messages about stalled and combined paths.
+    pub const EIGHTH: Self = Self(8);
     /// The revision of the oldest version that is supported. Earlier ones still connect.
     pub const OLDEST_SUPPORTED: Self = Self::FOURTH;
     /// The lowest revision that this code supports.
     pub const LOWEST: Self = Self::FIRST;
     /// The highest revision that this code supports.
-    pub const CURRENT: Self = Self::SEVENTH;
+    pub const CURRENT: Self = Self::EIGHTH;
 
     /// Creates a revision; `None` for 0, which does not exist.
     #[must_use]

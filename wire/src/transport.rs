@@ -15,6 +15,8 @@ const UDP_LENGTH: usize = 8;
 
 /// Bits in byte 13 of a TCP header.
 pub mod tcp_flag {
+    /// Ends the sender's direction of a connection.
+    pub const FIN: u8 = 0x01;
     /// Opens a connection.
     pub const SYN: u8 = 0x02;
     /// Aborts a connection.

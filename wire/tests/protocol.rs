@@ -515,7 +515,8 @@ fn example_payloads() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 fn example_messages() -> Vec<(&'static str, Vec<u8>)> {
-    let pong = |observed| Message::Pong { token: 1, digest: u64::MAX, observed, share: None };
+    let pong =
+        |observed| Message::Pong { token: 1, digest: u64::MAX, observed, share: None, accepts_shaping: None };
     let entries = vec![HaveEntry { key: 3, sequence: 4 }, HaveEntry { key: 5, sequence: 300 }];
     vec![
         ("ping", cbor::encode(&Message::Ping { token: 1, digest: 2, share: None })),
@@ -568,6 +569,8 @@ fn example_messages_about_paths() -> Vec<(&'static str, Vec<u8>)> {
         ("observed", Message::Observed { label, addresses: vec![candidate("198.51.100.1:6")] }),
         ("other port", Message::OtherPort { port: 5 }),
         ("duplicate", Message::Duplicate),
+        ("stalled", Message::Stalled),
+        ("combine", Message::Combine),
         ("rename", Message::Rename { name: "b".parse().unwrap() }),
     ]
     .map(|(name, message)| (name, cbor::encode(&message)))
