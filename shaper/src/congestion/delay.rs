@@ -1,0 +1,81 @@
+//! Measures the queue on the way to the receiver: the one-way delay above its recent minimum, as in LEDBAT (RFC 6817).
+//! The offset between the two clocks cancels out, and a queue in the other direction has no effect.
+
+use crate::limits::{
+    BASE_DELAY_PERIOD, DELAY_DOUBTS_MAX, PAUSE_MEMORY, PAUSE_QUEUE_MAX, QUEUE_DRAINED, QUEUE_EMPTY,
+    QUEUE_SLACK_MAX, QUEUE_TARGET,
+};
+use std::time::{Duration, Instant};
+
+/// The one-way delay of a path.
+#[derive(Debug, Default)]
+pub(super) struct Delay {
+    /// The latest delay in microseconds, with the offset of the clocks. `None` before the first.
+    latest_us: Option<i64>,
+    /// The lowest delays of the last periods, the current one first, and when that one ends.
+    lowest_us: [i64; 3],
+    period_end: Option<Instant>,
+    /// The mean difference between consecutive delays (RFC 3550 section 6.4.1).
+    jitter: Duration,
+    /// The longest recent pause of the path, which fades, and the departure of the latest datagram.
+    pause: Duration,
+    departure: Option<Instant>,
+    /// The number of delays that were just ignored.
+    doubts: u32,
+}
+
+impl Delay {
+    /// Adds a delay: the receiver's clock at the arrival less ours at the `departure`.
+    /// Returns the time that the datagram has spent in queues; `None` for an outlier.
+    pub(super) fn add(&mut self, delay_us: u32, departure: Instant, now: Instant) -> Option<Duration> {
+        let latest_us = *self.latest_us.get_or_insert_with(|| {
+            self.lowest_us.fill(delay_us.into());
+            delay_us.into()
+        });
+        let step_us = delay_us.wrapping_sub(latest_us as u32).cast_signed();
+        let step = Duration::from_micros(step_us.unsigned_abs().into());
+        if step_us < 0 && step > 4 * self.jitter + 2 * QUEUE_EMPTY && self.doubts < DELAY_DOUBTS_MAX {
+            self.doubts += 1;
+            return None;
+        }
+        self.doubts = 0;
+        self.jitter = (self.jitter * 15 + step.min(QUEUE_TARGET)) / 16;
+        let gap = departure.saturating_duration_since(self.departure.replace(departure).unwrap_or(departure));
+        self.pause = self.pause.mul_f64((1.0 - gap.div_duration_f64(PAUSE_MEMORY)).max(0.0));
+        // A queue cannot grow much faster than we send, so such a jump is a pause. If a queue was there before, we may have
+        // caused the pause ourselves, by overflowing it.
+        let queue_us = latest_us.abs_diff(self.lowest_us.into_iter().fold(latest_us, i64::min));
+        if step_us > 0 && step > QUEUE_DRAINED + 2 * gap && Duration::from_micros(queue_us) <= PAUSE_QUEUE_MAX
+        {
+            self.pause = self.pause.max(step.min(QUEUE_SLACK_MAX));
+        }
+        let delay_us = latest_us + i64::from(step_us);
+        self.latest_us = Some(delay_us);
+        if self.period_end.is_none_or(|end| now >= end) {
+            self.period_end = Some(now + BASE_DELAY_PERIOD);
+            self.lowest_us.rotate_right(1);
+            self.lowest_us[0] = delay_us;
+        }
+        // No queue is longer than the round trip. If it seems so, the receiver has restarted with another clock.
+        let floor_us = delay_us - now.saturating_duration_since(departure).as_micros() as i64;
+        self.lowest_us = self.lowest_us.map(|lowest| if lowest < floor_us { delay_us } else { lowest });
+        self.lowest_us[0] = self.lowest_us[0].min(delay_us);
+        let base_us = self.lowest_us.into_iter().fold(delay_us, i64::min);
+        Some(Duration::from_micros(delay_us.abs_diff(base_us)))
+    }
+
+    pub(super) fn jitter(&self) -> Duration {
+        self.jitter
+    }
+
+    /// How long the path has recently stopped at once, as Wi-Fi, mobile networks and TCP do when they retransmit. A
+    /// sender needs this much more in flight to keep such a path busy.
+    pub(super) fn pause(&self) -> Duration {
+        self.pause
+    }
+
+    /// Whether a datagram that has waited for this long has met no queue.
+    pub(super) fn is_empty(&self, queue: Duration) -> bool {
+        queue <= QUEUE_EMPTY + self.jitter * 3 / 2
+    }
+}

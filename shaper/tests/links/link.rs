@@ -1,0 +1,94 @@
+//! One direction of a simulated link: a policer, random loss, a bottleneck with a drop-tail queue, and a delay.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use wire::SplitMix64;
+
+/// The properties of a link. Times are in milliseconds, rates in Mbit/s, and probabilities in per cent.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Conditions {
+    pub(crate) rate: f64,
+    /// One way.
+    pub(crate) delay: f64,
+    /// The longest wait at the bottleneck.
+    pub(crate) buffer: f64,
+    /// The chance that a burst of losses begins, and its mean length in datagrams.
+    pub(crate) loss: f64,
+    pub(crate) burst: f64,
+    /// The most that is added to the delay at random. It reorders datagrams.
+    pub(crate) jitter: f64,
+    /// The chance that a datagram skips the queue and the delay, as with netem's `reorder`.
+    pub(crate) shortcut: f64,
+    /// A token bucket without a queue: its rate, and its size in bytes.
+    pub(crate) policer: Option<(f64, f64)>,
+}
+
+impl Conditions {
+    pub(crate) const fn new(rate: f64, delay: f64, buffer: f64) -> Self {
+        Self { rate, delay, buffer, loss: 0.0, burst: 1.0, jitter: 0.0, shortcut: 0.0, policer: None }
+    }
+}
+
+pub(crate) fn ms(milliseconds: f64) -> Duration {
+    Duration::from_secs_f64(milliseconds / 1e3)
+}
+
+/// A number from 0 to 1.
+pub(crate) fn uniform(random: &mut SplitMix64) -> f64 {
+    (random.draw() >> 11) as f64 / (1u64 << 53) as f64
+}
+
+pub(crate) struct Link<T> {
+    pub(crate) conditions: Conditions,
+    pub(crate) sent: u64,
+    pub(crate) lost: u64,
+    random: SplitMix64,
+    is_in_burst: bool,
+    tokens: (f64, Instant),
+    busy_until: Instant,
+    travelling: BTreeMap<(Instant, u64), T>,
+}
+
+impl<T> Link<T> {
+    pub(crate) fn new(conditions: Conditions, seed: u64, now: Instant) -> Self {
+        Self {
+            conditions,
+            sent: 0,
+            lost: 0,
+            random: SplitMix64::new(seed),
+            is_in_burst: false,
+            tokens: (f64::MAX, now),
+            busy_until: now,
+            travelling: BTreeMap::new(),
+        }
+    }
+
+    /// Returns whether the datagram will arrive.
+    pub(crate) fn send(&mut self, datagram: T, length: usize, now: Instant) -> bool {
+        let Conditions { rate, delay, buffer, loss, burst, jitter, shortcut, .. } = self.conditions;
+        self.sent += 1;
+        let continues = self.is_in_burst && uniform(&mut self.random) > 1.0 / burst;
+        self.is_in_burst = continues || uniform(&mut self.random) * 100.0 < loss;
+        if self.is_in_burst || self.busy_until > now + ms(buffer) || !self.conforms(length, now) {
+            self.lost += 1;
+            return false;
+        }
+        self.busy_until = self.busy_until.max(now) + ms(length as f64 * 8e-3 / rate);
+        let usual = self.busy_until + ms(delay + jitter * uniform(&mut self.random));
+        let arrival = if uniform(&mut self.random) * 100.0 < shortcut { now } else { usual };
+        self.travelling.insert((arrival, self.sent), datagram);
+        true
+    }
+
+    fn conforms(&mut self, length: usize, now: Instant) -> bool {
+        let Some((rate, size)) = self.conditions.policer else { return true };
+        let tokens = (self.tokens.0 + (now - self.tokens.1).as_secs_f64() * rate * 125e3).min(size);
+        let conforms = tokens >= length as f64;
+        self.tokens = (if conforms { tokens - length as f64 } else { tokens }, now);
+        conforms
+    }
+
+    pub(crate) fn receive(&mut self, now: Instant) -> Option<T> {
+        Some(self.travelling.first_entry().filter(|first| first.key().0 <= now)?.remove())
+    }
+}
