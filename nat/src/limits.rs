@@ -83,6 +83,51 @@ pub(crate) const PENALTY_MS: u32 = 2_000;
 /// How long this penalty lasts.
 pub(crate) const PENALTY_TIME: Duration = Duration::from_secs(30);
 
+// The choice of paths for packets (`paths::choice`, `paths::uplinks`).
+
+/// Interval of the probes on other paths while packets flow. A probe without an answer by then is lost.
+pub(crate) const CHOICE_ROUND: Duration = PROBE_TIMEOUT;
+/// A path with a shorter round trip is on a local network, where TCP repairs losses faster than we could.
+pub(crate) const SLOW_ROUND_TRIP: Duration = Duration::from_millis(5);
+/// So many of the latest 64 probes may be lost on a good path.
+pub(crate) const LOSSES_BY_CHANCE: u32 = 2;
+/// The cost of a path that loses all probes: one per cent counts like 10 ms.
+pub(crate) const LOSS_COST: Duration = Duration::from_secs(1);
+/// A lossy primary path gives way to one of a lower rank only after this many unanswered retries.
+pub(crate) const LOSSY_RETRIES: u32 = 5;
+/// Maximum number of paths beside the primary one: the uplinks of both sides, circuits, and some addresses.
+pub(crate) const OTHER_PATHS_MAX: usize = 16;
+/// Such a path is no longer used after this many unanswered rounds.
+pub(crate) const MISSED_ROUNDS_MAX: u32 = 3;
+/// Probes that both the primary path and a detour need before they are compared.
+pub(crate) const DETOUR_PROBES_MIN: u32 = 4;
+/// A detour must gain more than this, because it loads another machine, which may fail.
+pub(crate) const DETOUR_MARGIN: Duration = Duration::from_millis(15);
+/// Interval at which a route for a detour is computed, while the primary path is poor and in use.
+pub(crate) const DETOUR_SEARCH_PAUSE: Duration = Duration::from_secs(15);
+/// A detour that limits the rate also costs the time for this many bytes, the size of a picture.
+pub(crate) const DETOUR_TRANSFER_BYTES: u64 = 128 << 10;
+/// Its rate is known after this many rounds at the limit, when the slow start is over.
+pub(crate) const DETOUR_SATURATED_ROUNDS: u32 = 4;
+/// How long that rate is expected of detours to the same peer.
+pub(crate) const DETOUR_RATE_LIFE: Duration = Duration::from_secs(600);
+/// A working path stays in use for this long after a change. The time doubles with each further change.
+pub(crate) const CHOICE_HOLD: Duration = Duration::from_secs(10);
+/// The maximum of that time.
+pub(crate) const CHOICE_HOLD_MAX: Duration = Duration::from_secs(600);
+/// A detour ends after this time without packets.
+pub(crate) const CHOICE_IDLE_TIME: Duration = Duration::from_secs(30);
+/// Minimum interval between reactions to stalls.
+pub(crate) const STALL_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for the stalled path to answer after an alternative has. A pause of a shared link delays both answers alike.
+pub(crate) const STALL_GRACE: Duration = Duration::from_millis(10);
+/// Maximum number of combined uplinks.
+pub const UPLINKS_MAX: usize = 4;
+/// Every so many rounds, an uplink without a path tries all addresses of the peer.
+pub(crate) const UPLINK_SEARCH_EVERY: u32 = 4;
+/// An uplink of the peer is used for this long after its latest offer, some of which may be lost.
+pub(crate) const OFFER_LIFE: Duration = Duration::from_secs(5);
+
 // Path MTU discovery (`path_mtu`), after RFC 8899 section 5.1.
 
 /// MAX_PROBES: a length does not fit after this many unanswered probes, since a single one may be lost by chance.

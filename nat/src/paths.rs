@@ -12,15 +12,24 @@
 //! address and the primary path are probed at the same time, and the primary path moves only if the other one answers
 //! and it does not. A copied datagram proves nothing about the location of its sender, and of two working paths we keep
 //! the current one.
+//!
+//! Packets use the primary path too, unless `choice` or `uplinks` have found better ones.
 
 mod challenge;
+mod choice;
 mod primary;
+mod quality;
+mod uplinks;
 
 use crate::candidates::Candidates;
-use crate::limits::{CHALLENGE_TIME, PROBE_ACTIVE_INTERVAL, PROBES_MAX, TRAFFIC_CHECK_ACTIVE};
+use crate::limits::{
+    CHALLENGE_TIME, LOSSES_BY_CHANCE, LOSSY_RETRIES, PROBE_ACTIVE_INTERVAL, PROBES_MAX, TRAFFIC_CHECK_ACTIVE,
+};
 use crate::unverified::UnverifiedAddressBudget;
 use crate::{Remote, SocketId};
 use challenge::Challenge;
+use choice::Choice;
+pub use choice::Diversion;
 pub use primary::Traffic;
 use primary::{Liveness, Primary, RetryUrgency};
 use std::collections::VecDeque;
@@ -34,6 +43,8 @@ use wire::address::{BlockSize, is_private};
 pub enum Output {
     /// Send a ping with this token to this address.
     Probe(u64, Remote),
+    /// Send this message on this path.
+    Announce(Announcement, Remote),
     /// This is the new primary path.
     Promoted(Remote),
     /// The primary path has not answered a probe: prepare an alternative.
@@ -42,6 +53,15 @@ pub enum Output {
     Lost,
     /// Nothing to do until [`Paths::deadline`].
     Wait,
+}
+
+/// A message to the peer about paths.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Announcement {
+    /// The path of our packets has stalled. The peer calls [`Paths::handle_stall`].
+    Stalled,
+    /// This path leaves through one of our combined uplinks. The peer calls [`Paths::handle_offer`].
+    Combine,
 }
 
 /// The purpose of a deadline.
@@ -81,6 +101,10 @@ pub struct Paths {
     /// A TCP stream that may lead to the peer.
     stream: Option<Remote>,
     queue: VecDeque<Remote>,
+    announcements: VecDeque<(Announcement, Remote)>,
+    choice: Choice,
+    /// Bytes per second, if the path for packets has limited them since the last round of the choice.
+    saturated_rate: Option<u64>,
     unverified: UnverifiedAddressBudget,
     /// The same limit for probes that open a direct path.
     punched: UnverifiedAddressBudget,
@@ -116,10 +140,20 @@ impl Paths {
         self.primary?.round_trip
     }
 
-    /// Recent loss of regular probes on the primary path, per thousand.
+    /// Latest round trip of the path for packets.
+    #[must_use]
+    pub fn data_round_trip(&self) -> Option<Duration> {
+        if self.diversion().is_none() {
+            self.round_trip()
+        } else {
+            self.quality(self.data_path()?)?.round_trip(1)
+        }
+    }
+
+    /// Recent loss of regular probes on the path for packets, per thousand.
     #[must_use]
     pub fn loss_per_mille(&self) -> Option<u16> {
-        self.primary?.answers.loss_per_mille()
+        self.quality(self.data_path()?)?.loss_per_mille()
     }
 
     /// Whether an answer from the primary path is outstanding, overdue or not.
@@ -203,22 +237,32 @@ impl Paths {
     /// There is a circuit to the peer. It is probed and kept as a fallback.
     pub fn handle_circuit(&mut self, circuit: Remote) {
         self.circuit = Some(circuit);
+        self.note_detour(circuit);
         self.queue.push_back(circuit);
     }
 
     /// The peer has opened a circuit or a stream to us, which works in both directions.
     fn record_incoming_path(&mut self, remote: Remote) {
         match remote {
-            Remote::Circuit(_) => _ = self.circuit.get_or_insert(remote),
+            Remote::Circuit(_) => {
+                self.circuit.get_or_insert(remote);
+                self.note_detour(remote);
+            }
             Remote::Stream(_) => _ = self.stream.get_or_insert(remote),
             Remote::Udp { .. } => {}
         }
     }
 
-    /// Whether this is the primary path or a fallback.
+    fn note_detour(&mut self, circuit: Remote) {
+        if self.choice.is_enabled && self.primary().is_some_and(|primary| primary != circuit) {
+            self.choice.other(circuit);
+        }
+    }
+
+    /// Whether this is the primary path, the path for packets, or a fallback.
     #[must_use]
     pub fn uses(&self, remote: Remote) -> bool {
-        [self.primary(), self.circuit, self.stream].contains(&Some(remote))
+        [self.primary(), self.data_path(), self.circuit, self.stream].contains(&Some(remote))
     }
 
     /// A stream to a possible address of the peer is open.
@@ -239,6 +283,7 @@ impl Paths {
         self.stream.take_if(|stream| *stream == remote);
         self.queue.retain(|queued| *queued != remote);
         self.challenge.take_if(|challenge| challenge.remote == remote);
+        self.choice.forget(remote);
         self.primary.take_if(|primary| primary.remote == remote).is_some()
     }
 
@@ -263,15 +308,36 @@ impl Paths {
         let round_trip = now.saturating_duration_since(probe.sent);
         let is_primary = self.primary() == Some(remote);
         let is_better = self.primary.is_none_or(|primary| remote.rank() > primary.remote.rank());
-        let is_needed = is_better || self.is_overdue();
+        let is_needed = is_better || self.gives_way_to(remote);
         if is_primary || is_needed {
             self.promote(remote, Some(round_trip), now);
         }
-        if is_primary && let Some(primary) = &mut self.primary {
-            primary.answers.note(true);
+        if let Some(primary) = self.primary.as_mut().filter(|primary| primary.remote == remote) {
+            primary.quality.note_round_trip(round_trip);
+            if is_primary {
+                primary.quality.note(true);
+            }
         }
+        self.note_choice_answer(remote, probe.sent, now);
         self.note_answer(remote, is_primary, round_trip, now);
         Some(is_needed && !is_primary)
+    }
+
+    /// Whether the primary path is overdue for long enough to be replaced by this one. A path that often loses probes
+    /// would otherwise alternate with a circuit.
+    fn gives_way_to(&self, remote: Remote) -> bool {
+        let Some(Primary { liveness: Liveness::Suspect { unanswered, .. }, .. }) = self.primary else {
+            return false;
+        };
+        unanswered >= if self.outranks_despite_loss(remote) { LOSSY_RETRIES } else { 1 }
+    }
+
+    /// Whether the primary path is of a better kind than this one, and has lost probes before.
+    fn outranks_despite_loss(&self, remote: Remote) -> bool {
+        let outranks = |primary: Primary| {
+            primary.remote.rank() > remote.rank() && primary.quality.losses() >= LOSSES_BY_CHANCE
+        };
+        self.choice.is_enabled && self.primary.is_some_and(outranks)
     }
 
     /// Our own addresses or routes have changed. The primary path is probed at once, so that the peer learns our new
@@ -294,6 +360,8 @@ impl Paths {
         self.primary = None;
         self.probes.clear();
         self.queue.clear();
+        self.announcements.clear();
+        self.choice.clear();
         self.challenge = None;
         self.suspicion = false;
     }
@@ -304,10 +372,23 @@ impl Paths {
         if same.is_none() {
             self.failed_challengers.clear();
         }
-        let answers = same.map(|primary| primary.answers).unwrap_or_default();
+        let mut quality = self.quality(remote).unwrap_or_default();
+        let former = self.primary.filter(|_| same.is_none() && self.choice.is_enabled);
+        if let Some(former) = former {
+            // Its measurements are kept, since it may return.
+            self.choice.other(former.remote).quality = former.quality;
+            // Another address of the peer is usually on the same link, and only seems better because it was not measured.
+            if former.quality.is_lossy() && former.remote.is_direct() && remote.is_direct() {
+                quality.adopt_losses(former.quality);
+            }
+        }
         let check = if self.is_flowing { TRAFFIC_CHECK_ACTIVE } else { PROBE_ACTIVE_INTERVAL };
         let liveness = Liveness::Alive { next: now + check };
-        self.primary = Some(Primary { remote, round_trip, liveness, last_probe, answers });
+        self.primary = Some(Primary { remote, round_trip, liveness, last_probe, quality });
+        // The packets need not follow when a poor direct path returns.
+        if former.is_some_and(|former| !former.remote.is_direct()) && remote.is_direct() {
+            self.choose_detour(remote, now);
+        }
         // An address reached from a spare socket is no use to the main one.
         if let Remote::Udp { socket: SocketId::MAIN, address } = remote
             && let Some(candidate) = Candidate::new(address)

@@ -31,7 +31,11 @@ impl Paths {
     /// An authenticated datagram arrived on this path.
     pub fn handle_datagram(&mut self, remote: Remote, now: Instant) {
         self.record_incoming_path(remote);
-        if self.primary() == Some(remote) {
+        // The peer's choice of another path says nothing against the primary one.
+        let is_better = self.primary().is_none_or(|primary| remote.rank() > primary.rank());
+        let is_expected = self.is_expected(remote) && !self.is_overdue();
+        let is_chosen = !is_better && (is_expected || self.outranks_despite_loss(remote));
+        if self.primary() == Some(remote) || is_chosen {
             return;
         }
         // If both sides use paths of different rank, one side has not found the better path yet, or has lost it. Probes

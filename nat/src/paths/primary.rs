@@ -1,5 +1,6 @@
 //! The liveness, round trip and loss of the primary path, and its deadlines: traffic checks, probes and retries.
 
+use super::quality::Quality;
 use super::{Output, Paths, WaitReason};
 use crate::limits::{
     CHALLENGE_MARGIN, CHALLENGE_TIME, PROBE_ACTIVE_INTERVAL, PROBE_ALL_EVERY, PROBE_IDLE_INTERVAL,
@@ -35,33 +36,13 @@ pub(super) enum RetryUrgency {
     Idle,
 }
 
-/// Results of the latest regular probes, one bit each, with the latest in the lowest bit; and their number.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Answers {
-    bits: u64,
-    count: u32,
-}
-
-impl Answers {
-    pub(super) fn note(&mut self, answered: bool) {
-        self.bits = self.bits << 1 | u64::from(answered);
-        self.count = (self.count + 1).min(u64::BITS);
-    }
-
-    pub(super) fn loss_per_mille(self) -> Option<u16> {
-        let mask = u64::MAX.checked_shr(u64::BITS - self.count)?;
-        let lost = self.count - (self.bits & mask).count_ones();
-        u16::try_from(lost * 1000 / self.count).ok()
-    }
-}
-
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Primary {
     pub(super) remote: Remote,
     pub(super) round_trip: Option<Duration>,
     pub(super) liveness: Liveness,
     pub(super) last_probe: Instant,
-    pub(super) answers: Answers,
+    pub(super) quality: Quality,
 }
 
 impl Primary {
@@ -88,13 +69,15 @@ impl Paths {
     /// When to call [`Paths::poll_output`] next, which may be now, and why; `None` if there is no path.
     #[must_use]
     pub fn deadline(&self, now: Instant) -> Option<(Instant, WaitReason)> {
-        if self.suspicion || !self.queue.is_empty() {
+        if self.suspicion || !self.queue.is_empty() || !self.announcements.is_empty() {
             return Some((now, WaitReason::NextProbe));
         }
         let (next, reason) = match self.primary?.liveness {
             Liveness::Alive { next } => (next, WaitReason::NextProbe),
             Liveness::Suspect { next, .. } => (next, WaitReason::ProbeAnswer),
         };
+        let fallback = self.choice.deadline().filter(|at| *at < next);
+        let (next, reason) = fallback.map_or((next, reason), |at| (at, WaitReason::ProbeAnswer));
         Some(self.before_challenge_ends(next, reason))
     }
 
@@ -108,6 +91,10 @@ impl Paths {
     pub fn poll_output(&mut self, traffic: Traffic, now: Instant) -> Output {
         if std::mem::take(&mut self.suspicion) {
             return Output::Suspect;
+        }
+        self.review_choice(traffic, now);
+        if let Some((announcement, remote)) = self.announcements.pop_front() {
+            return Output::Announce(announcement, remote);
         }
         if let Some(remote) = self.queue.pop_front() {
             return self.probe(remote, now);
@@ -189,7 +176,7 @@ impl Paths {
     /// An answer from the primary path is overdue: probes it again, along with the alternatives.
     fn miss(&mut self, unanswered: u32, is_idle: bool, now: Instant) {
         let Some(primary) = &mut self.primary else { return };
-        primary.answers.note(false);
+        primary.quality.note(false);
         let (urgency, pause) = if is_idle {
             (RetryUrgency::Idle, PROBE_IDLE_PAUSE)
         } else {

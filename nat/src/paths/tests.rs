@@ -1,3 +1,5 @@
+mod choice;
+
 use super::*;
 use crate::Source;
 use crate::limits::*;
@@ -64,7 +66,8 @@ impl Fixture {
                         self.paths.handle_pong(token, remote, self.now);
                     }
                     Output::Probe(..) => {}
-                    output @ (Output::Promoted(_) | Output::Suspect | Output::Lost) => {
+                    output
+                    @ (Output::Announce(..) | Output::Promoted(_) | Output::Suspect | Output::Lost) => {
                         return Some((self.now - start, output));
                     }
                 }
@@ -130,7 +133,7 @@ fn a_silent_path_is_lost_after_twelve_more_probes() {
                 assert_eq!(probes, 1, "the path must be suspected once, after the first unanswered probe")
             }
             Output::Lost => break,
-            output @ (Output::Wait | Output::Promoted(_)) => panic!("{output:?}"),
+            output @ (Output::Wait | Output::Announce(..) | Output::Promoted(_)) => panic!("{output:?}"),
         }
     }
     assert_eq!(probes, 1 + PROBE_TRIES);
@@ -151,7 +154,9 @@ fn another_candidate_that_answers_takes_over() {
         match f.advance().1 {
             Output::Probe(token, remote) if remote == address(2) => break token,
             Output::Probe(..) | Output::Suspect => {}
-            output @ (Output::Wait | Output::Promoted(_) | Output::Lost) => panic!("{output:?}"),
+            output @ (Output::Wait | Output::Announce(..) | Output::Promoted(_) | Output::Lost) => {
+                panic!("{output:?}")
+            }
         }
     };
     assert!(f.paths.handle_pong(token, address(2), f.now).unwrap());
@@ -210,7 +215,7 @@ fn a_failed_challenger_causes_no_further_probes_while_the_path_is_alive() {
     f.paths.handle_datagram(address(9), f.now);
     let probed: Vec<_> = std::iter::from_fn(|| match f.poll() {
         Output::Probe(_, remote) => Some(remote),
-        Output::Promoted(_) | Output::Suspect | Output::Lost | Output::Wait => None,
+        Output::Announce(..) | Output::Promoted(_) | Output::Suspect | Output::Lost | Output::Wait => None,
     })
     .collect();
     assert!(
@@ -292,7 +297,9 @@ fn prefers_a_direct_path_and_falls_back_to_the_circuit() {
             match f.advance().1 {
                 Output::Probe(token, remote) if remote == wanted => break token,
                 Output::Probe(..) | Output::Suspect => {}
-                output @ (Output::Wait | Output::Promoted(_) | Output::Lost) => panic!("{output:?}"),
+                output @ (Output::Wait | Output::Announce(..) | Output::Promoted(_) | Output::Lost) => {
+                    panic!("{output:?}")
+                }
             }
         };
         f.paths.handle_pong(token, wanted, f.now).unwrap()
@@ -392,7 +399,11 @@ fn outbound_traffic_shortens_the_timeout_of_an_idle_path() {
             match f.advance().1 {
                 Output::Lost => return f.now - start - PROBE_IDLE_INTERVAL - PROBE_TIMEOUT,
                 Output::Suspect if sends => f.traffic.sent += 1,
-                Output::Suspect | Output::Probe(..) | Output::Wait | Output::Promoted(_) => {}
+                Output::Announce(..)
+                | Output::Suspect
+                | Output::Probe(..)
+                | Output::Wait
+                | Output::Promoted(_) => {}
             }
         }
     };
@@ -428,7 +439,7 @@ fn lost_probes_are_counted() {
                 f.paths.handle_pong(token, remote, f.now);
             }
             Output::Probe(..) => seen += 1,
-            Output::Suspect | Output::Wait | Output::Promoted(_) | Output::Lost => {}
+            Output::Announce(..) | Output::Suspect | Output::Wait | Output::Promoted(_) | Output::Lost => {}
         }
     }
     assert_eq!(f.paths.loss_per_mille(), Some(500));

@@ -1,0 +1,66 @@
+//! The loss and the round trip of a path, from the answers to its probes.
+
+use crate::limits::{LOSS_COST, LOSSES_BY_CHANCE};
+use std::time::Duration;
+
+/// The results of the latest probes of a path.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Quality {
+    /// One bit for each probe, set if it was answered, with the latest in the lowest bit; and their number.
+    answers: u64,
+    count: u32,
+    /// The latest round trips, the newest first.
+    round_trips: [Option<Duration>; 8],
+}
+
+impl Quality {
+    pub(super) fn note(&mut self, is_answered: bool) {
+        self.answers = self.answers << 1 | u64::from(is_answered);
+        self.count = (self.count + 1).min(u64::BITS);
+    }
+
+    pub(super) fn note_round_trip(&mut self, round_trip: Duration) {
+        self.round_trips.rotate_right(1);
+        self.round_trips[0] = Some(round_trip);
+    }
+
+    /// Takes the answers and losses of another path for those of this one.
+    pub(super) fn adopt_losses(&mut self, other: Self) {
+        (self.answers, self.count) = (other.answers, other.count);
+    }
+
+    /// The number of probes.
+    pub(super) fn count(&self) -> u32 {
+        self.count
+    }
+
+    /// The number of latest probes without an answer.
+    pub(super) fn missed(&self) -> u32 {
+        self.answers.trailing_zeros().min(self.count)
+    }
+
+    pub(super) fn loss_per_mille(&self) -> Option<u16> {
+        let lost = self.count - self.answers.count_ones();
+        u16::try_from((lost * 1000).checked_div(self.count)?).ok()
+    }
+
+    /// The number of runs of unanswered probes. An outage counts once.
+    pub(super) fn losses(&self) -> u32 {
+        (!self.answers & self.answers >> 1).count_ones()
+    }
+
+    pub(super) fn is_lossy(&self) -> bool {
+        self.losses() > LOSSES_BY_CHANCE
+    }
+
+    /// The shortest of the latest `count` round trips. Longer ones have waited in a queue.
+    pub(super) fn round_trip(&self, count: usize) -> Option<Duration> {
+        self.round_trips.into_iter().take(count).flatten().min()
+    }
+
+    /// The round trip, plus a penalty for loss; `None` before the first answer.
+    pub(super) fn cost(&self) -> Option<Duration> {
+        let penalty = LOSS_COST * self.losses().saturating_sub(LOSSES_BY_CHANCE) / self.count.max(1);
+        Some(self.round_trip(usize::MAX)? + penalty)
+    }
+}

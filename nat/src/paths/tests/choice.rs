@@ -1,0 +1,117 @@
+//! The choice of the path for packets. The simulator has the scenarios with whole nodes.
+
+use super::*;
+
+const DETOUR: Remote = Remote::Circuit(5);
+
+/// A peer with a primary path and a circuit, and the round trips of all paths that answer, in milliseconds.
+struct Network {
+    fixture: Fixture,
+    round_trips: Vec<(Remote, u64)>,
+    pongs: Vec<(Instant, u64, Remote)>,
+}
+
+impl Network {
+    fn new(round_trips: &[(Remote, u64)]) -> Self {
+        let mut fixture = Fixture::new();
+        fixture.paths.set_choice(true, &[]);
+        fixture.paths.handle_handshake(address(1), fixture.now);
+        fixture.paths.handle_circuit(DETOUR);
+        Self { fixture, round_trips: round_trips.to_vec(), pongs: vec![] }
+    }
+
+    /// Lets time pass, and calls `each` every 10 ms.
+    fn run(&mut self, seconds: u32, mut each: impl FnMut(&mut Fixture)) -> &mut Paths {
+        let f = &mut self.fixture;
+        for _ in 0..seconds * 100 {
+            f.now += Duration::from_millis(10);
+            each(f);
+            for (_, token, remote) in self.pongs.extract_if(.., |(due, ..)| *due <= f.now) {
+                f.paths.handle_pong(token, remote, f.now);
+            }
+            loop {
+                match f.poll() {
+                    Output::Wait => break,
+                    Output::Probe(token, remote) => {
+                        let answers = self.round_trips.iter().filter(|(path, _)| *path == remote);
+                        self.pongs.extend(
+                            answers.map(|(_, ms)| (f.now + Duration::from_millis(*ms), token, remote)),
+                        );
+                    }
+                    Output::Announce(..) | Output::Promoted(_) | Output::Suspect | Output::Lost => {}
+                }
+            }
+        }
+        &mut f.paths
+    }
+}
+
+#[test]
+fn a_detour_must_prove_itself_again_after_a_pause() {
+    let mut network = Network::new(&[(address(1), 200), (DETOUR, 30)]);
+    assert_eq!(network.run(20, Fixture::packets).data_path(), Some(DETOUR));
+    assert_eq!(network.run(60, |_| {}).data_path(), Some(address(1)));
+}
+
+#[test]
+fn a_detour_that_limits_the_rate_is_left() {
+    let mut network = Network::new(&[(address(1), 200), (DETOUR, 30)]);
+    assert_eq!(network.run(20, Fixture::packets).data_path(), Some(DETOUR));
+    let download = |f: &mut Fixture| {
+        f.packets();
+        f.paths.handle_saturation(if f.paths.data_path() == Some(DETOUR) { 100_000 } else { 2_000_000 });
+    };
+    assert_eq!(network.run(20, download).data_path(), Some(address(1)));
+    assert_eq!(network.run(120, download).data_path(), Some(address(1)));
+}
+
+#[test]
+fn a_faster_address_is_not_chosen_because_it_may_be_metered() {
+    let mut network = Network::new(&[(address(1), 200), (address(2), 10)]);
+    let paths = network.run(20, |f| {
+        f.packets();
+        f.paths.handle_offer(address(2), f.now);
+    });
+    assert_eq!(paths.data_path(), Some(address(1)));
+}
+
+#[test]
+fn offered_uplinks_are_used_once_they_answer_and_only_while_they_are_offered() {
+    let mut network = Network::new(&[(address(1), 30), (address(2), 50)]);
+    let offer = |f: &mut Fixture| {
+        f.packets();
+        (1..=3).for_each(|host| f.paths.handle_offer(address(host), f.now));
+    };
+    network.run(10, offer);
+    assert_eq!(network.fixture.paths.combined(network.fixture.now), [address(1), address(2)]);
+    assert!(network.fixture.paths.alternatives().all(|remote| remote != address(3)));
+    network.run(10, Fixture::packets);
+    assert_eq!(network.fixture.paths.combined(network.fixture.now), []);
+}
+
+#[test]
+fn a_stall_moves_the_packets_only_if_the_path_stays_silent() {
+    let mut network = Network::new(&[(address(1), 30), (DETOUR, 40)]);
+    network.run(10, Fixture::packets);
+    network.fixture.paths.handle_stall(false, network.fixture.now);
+    network.run(2, |f| assert_eq!(f.paths.diversion(), None));
+
+    network.round_trips.remove(0);
+    network.fixture.paths.handle_stall(false, network.fixture.now);
+    let (limit, mut moved) = (network.fixture.now + Duration::from_millis(100), None);
+    network.run(1, |f| moved = moved.or(f.paths.diversion().map(|why| (why, f.now <= limit))));
+    assert_eq!(moved, Some((Diversion::Stall, true)));
+}
+
+#[test]
+fn packets_do_not_return_to_a_stalled_path_before_it_answers() {
+    let mut network = Network::new(&[(address(1), 30), (DETOUR, 40)]);
+    network.run(10, Fixture::packets);
+    network.round_trips.remove(0);
+    network.fixture.paths.handle_stall(false, network.fixture.now);
+    let settled = network.fixture.now + Duration::from_millis(100);
+    network.run(3, |f| {
+        f.packets();
+        assert!(f.now < settled || f.paths.data_path() == Some(DETOUR));
+    });
+}
