@@ -17,7 +17,7 @@ use std::net::{IpAddr, SocketAddr};
 use rustix::fd::{AsFd, BorrowedFd};
 use rustix::io::Errno;
 
-use crate::network::sockets::set_buffers;
+use crate::network::sockets::{interface_index, set_buffers};
 use crate::network::udp::FamilySocket;
 use crate::poll::SocketSet;
 use batch::{is_too_long, send_in_batches};
@@ -302,6 +302,14 @@ impl Udp {
             return tracing::warn!(%error, "replies may have another source address than the one that was contacted");
         }
         self.spares.keep_at(addresses, self.port(), &self.set);
+    }
+
+    /// Opens a socket for each family on each of these interfaces, at most 128, and closes those on all others. Their
+    /// datagrams leave through that interface, whatever the best route is. Returns the open ones, whose ids are
+    /// [`SocketId::uplink`] of the interface's position; an interface that does not exist has none.
+    pub fn keep_uplinks(&self, interfaces: &[String]) -> Vec<SocketId> {
+        let indices: Vec<Option<u32>> = interfaces.iter().map(|name| interface_index(name)).collect();
+        self.spares.keep_uplinks(&indices, &self.set)
     }
 
     /// Closes a spare socket and discards its received datagrams. Does nothing if there is no such socket.

@@ -29,6 +29,11 @@ pub(crate) fn set_receive_buffer(socket: &impl AsFd, size: usize) {
     let _refused = set_socket_recv_buffer_size_force(socket, size);
 }
 
+/// The index of the interface with this name, if it exists.
+pub(crate) fn interface_index(name: &str) -> Option<u32> {
+    rustix::net::netdevice::name_to_index(std::os::unix::net::UnixDatagram::unbound().ok()?, name).ok()
+}
+
 /// Lets further sockets of this user bind the same port.
 pub(crate) fn share_port(socket: &impl AsFd) -> io::Result<()> {
     SockRef::from(socket).set_reuse_port(true)

@@ -4,6 +4,7 @@ pub(crate) mod fragmenting;
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::SocketAddr;
+use std::num::NonZeroU32;
 use std::os::fd::AsRawFd;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -20,6 +21,8 @@ use fragmenting::set_fragmenting;
 pub(crate) struct FamilySocket {
     pub(crate) socket: Socket,
     pub(crate) local: SocketAddr,
+    /// The index of the interface that the socket is restricted to.
+    pub(crate) interface: Option<u32>,
     /// Replaced as a whole to try segmentation again, because quinn-udp disables it permanently after a refusal.
     state: ArcSwap<UdpSocketState>,
     /// Whether the kernel supports segmentation.
@@ -38,10 +41,18 @@ impl FamilySocket {
         Ok(Self {
             socket,
             local,
+            interface: None,
             state: ArcSwap::from_pointee(state),
             has_segmentation,
             changing: Mutex::default(),
         })
+    }
+
+    /// Restricts the socket to the interface with this index. That needs no privilege since Linux 5.7.
+    pub(crate) fn pin(&mut self, index: u32) -> io::Result<()> {
+        self.interface = Some(index);
+        // Linux has one option for both families.
+        self.socket.bind_device_by_index_v4(NonZeroU32::new(index))
     }
 
     /// Sends one datagram, or several of `segment_size` bytes. The kernel must accept `remote` as a destination.

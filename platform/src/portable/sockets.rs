@@ -43,6 +43,11 @@ pub(crate) fn set_receive_buffer(socket: &impl AsFd, size: usize) {
     request(size, |size| SockRef::from(&socket.as_fd()).set_recv_buffer_size(size));
 }
 
+/// The index of the interface with this name, if it exists and has an address.
+pub(crate) fn interface_index(name: &str) -> Option<u32> {
+    if_addrs::get_if_addrs().ok()?.into_iter().find(|interface| interface.name == name)?.index
+}
+
 /// macOS rejects a size above its limit instead of reducing it.
 fn request(mut size: usize, set: impl Fn(usize) -> io::Result<()>) {
     while set(size).is_err() && size > BUFFER_SIZE_MIN {

@@ -15,6 +15,8 @@ use crate::udp::{Fragmenting, RECEIVE_SIZE, ReceiveBuffers, SEGMENT_BATCHES_MAX}
 pub(crate) struct FamilySocket {
     pub(crate) socket: Arc<UdpSocket>,
     pub(crate) local: SocketAddr,
+    /// The index of the interface that the socket is restricted to.
+    pub(crate) interface: Option<u32>,
     /// Held while sending. The TTL and the interface of a datagram are options of the whole socket, and would make a
     /// datagram of another thread get lost. There is only one worker, so it rarely waits.
     sending: Mutex<()>,
@@ -25,7 +27,13 @@ impl FamilySocket {
     pub(crate) fn new(socket: Socket, local: SocketAddr) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         ignore_resets(&socket);
-        Ok(Self { socket: Arc::new(socket.into()), local, sending: Mutex::default() })
+        Ok(Self { socket: Arc::new(socket.into()), local, interface: None, sending: Mutex::default() })
+    }
+
+    /// Restricts the socket to the interface with this index.
+    pub(crate) fn pin(&mut self, index: u32) -> io::Result<()> {
+        self.interface = Some(index);
+        send_through(&self.socket, self.local, index)
     }
 
     /// Sends one datagram, or several of `segment_size` bytes.
@@ -77,7 +85,8 @@ impl FamilySocket {
 
     /// Sends past the routes of the mesh. The caller must hold the lock.
     fn send_one(&self, remote: SocketAddr, datagram: &[u8]) -> io::Result<()> {
-        let Some(index) = diversion::uplink(remote.ip())? else {
+        let uplink = if self.interface.is_some() { None } else { diversion::uplink(remote.ip())? };
+        let Some(index) = uplink else {
             return self.socket.send_to(datagram, remote).map(drop);
         };
         send_through(&self.socket, remote, index)?;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
@@ -54,7 +54,7 @@ impl Spares {
         if now.len() >= SPARES_MAX {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
-        let half = open(id, (Ipv4Addr::UNSPECIFIED, 0).into(), PortUse::Alone, BUFFER_SIZE, set)?;
+        let half = open(id, (Ipv4Addr::UNSPECIFIED, 0).into(), PortUse::Alone, BUFFER_SIZE, None, set)?;
         let mut table = Table::clone(&now);
         table.insert(id, half);
         self.table.store(Arc::new(table));
@@ -81,7 +81,7 @@ impl Spares {
             else {
                 continue;
             };
-            match open(id, (*ip, port).into(), PortUse::Shared, SOCKET_BUFFER_SIZE, set) {
+            match open(id, (*ip, port).into(), PortUse::Shared, SOCKET_BUFFER_SIZE, None, set) {
                 Ok(half) => {
                     table.insert(id, half);
                     is_changed = true;
@@ -92,6 +92,32 @@ impl Spares {
         if is_changed {
             self.table.store(Arc::new(table));
         }
+    }
+
+    /// See [`super::Udp::keep_uplinks`]. `indices` has the index of each interface, if it exists.
+    pub(super) fn keep_uplinks(&self, indices: &[Option<u32>], set: &SocketSet) -> Vec<SocketId> {
+        let _replacing = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut wanted = BTreeMap::new();
+        for (number, index) in (0..).zip(indices).filter_map(|(number, index)| Some((number, (*index)?))) {
+            wanted.insert(SocketId::uplink(number, false), (IpAddr::V4(Ipv4Addr::UNSPECIFIED), index));
+            wanted.insert(SocketId::uplink(number, true), (IpAddr::V6(Ipv6Addr::UNSPECIFIED), index));
+        }
+        let mut table = Table::clone(&self.table.load());
+        // An interface that was created again has another index.
+        let is_outdated = |id: &SocketId, half: &mut Arc<FamilySocket>| {
+            id.is_uplink() && wanted.get(id).map(|(_, index)| *index) != half.interface
+        };
+        table.extract_if(.., is_outdated).for_each(|(_, half)| set.remove(&half.socket));
+        wanted.retain(|id, _| !table.contains_key(id));
+        for (id, (any, index)) in wanted {
+            match open(id, (any, 0).into(), PortUse::Alone, SOCKET_BUFFER_SIZE, Some(index), set) {
+                Ok(half) => _ = table.insert(id, half),
+                Err(error) => tracing::debug!(index, %any, %error, "cannot open a socket on an uplink"),
+            }
+        }
+        let open = table.keys().copied().filter(|id| id.is_uplink()).collect();
+        self.table.store(Arc::new(table));
+        open
     }
 
     /// See [`super::Udp::close_spare`].
@@ -115,18 +141,22 @@ impl Spares {
     }
 }
 
-/// Binds a socket, and adds it to a set.
+/// Binds a socket, optionally to the interface with this index, and adds it to a set.
 fn open(
     id: SocketId,
     local: SocketAddr,
     use_of_port: PortUse,
     buffer_size: usize,
+    interface: Option<u32>,
     set: &SocketSet,
 ) -> io::Result<Arc<FamilySocket>> {
-    let half = bind_socket(local, use_of_port, buffer_size).map_err(|error| match error {
+    let mut half = bind_socket(local, use_of_port, buffer_size).map_err(|error| match error {
         BindError::Os(error) => error,
         other @ (BindError::PortInUse { .. } | BindError::NotPermitted { .. }) => io::Error::other(other),
     })?;
+    if let Some(index) = interface {
+        half.pin(index)?;
+    }
     set.add(&half.socket, Token::Udp(id, if local.is_ipv4() { Family::V4 } else { Family::V6 }))?;
     Ok(Arc::new(half))
 }
